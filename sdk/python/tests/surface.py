@@ -102,14 +102,15 @@ def describe_exports() -> Iterator[str]:
             yield from (f"{name} includes {member}" for member in alternatives(export))
 
 
-def describe_error(code: str, status: int) -> str:
-    """Report what a write raises when a node responds with this code."""
+def describe_error(code: str, status: int) -> list[str]:
+    """Report the classes that catch what a write raises when a node responds with this code."""
     response = httpx.Response(status, json={"code": code, "outcome": "not_applied"})
     with kvonce.Client("http://127.0.0.1:1", transport=httpx.MockTransport(lambda _: response)) as client:
         try:
             client.put("key", "value")
         except kvonce.KvonceError as error:
-            return f"{code} raises {type(error).__name__} with {error.code}, {error.outcome}, {error.status}"
+            details = f"{error.code}, {error.outcome}, {error.status}"
+            return [f"{code} raises {kind.__name__} with {details}" for kind in type(error).__mro__]
     raise AssertionError(f"{code} raised nothing")
 
 
@@ -120,5 +121,5 @@ def describe_codes() -> Iterator[str]:
 
 
 if __name__ == "__main__":
-    errors = [describe_error(code, status) for code, status in json.loads(sys.argv[1]).items()]
+    errors = [fact for code, status in json.loads(sys.argv[1]).items() for fact in describe_error(code, status)]
     print(*describe_exports(), *errors, *describe_codes(), sep="\n")

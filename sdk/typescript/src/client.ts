@@ -21,12 +21,13 @@ import type {
 import { PendingReports } from "./pending.js";
 import type { Limits, Reply, Request } from "./request.js";
 import { checkSerializer, type Receipt, type Serializer, type Stored } from "./result.js";
+import { Session, type SessionOptions } from "./session.js";
 import { Transport } from "./transport.js";
 import {
-  type Compare,
   decodeTxnResult,
   encodeMessageTxn,
   encodeTxn,
+  expecting,
   type MessageTxn,
   type Txn,
   type TxnResult,
@@ -87,6 +88,14 @@ export class Client {
   async close(): Promise<void> {
     this.#closed = true;
     await this.#pending.close(this.#timeoutMs);
+  }
+
+  /**
+   * Returns a session, for writes that leave no record, ephemeral keys and locks. It registers on
+   * first use, and again after it has expired.
+   */
+  session(options: SessionOptions = {}): Session {
+    return new Session({ access: this.#access, transport: this.#transport, limits: this.#limits.bind(this) }, options);
   }
 
   /** Returns the key's entry, or undefined if the key does not exist. */
@@ -166,9 +175,7 @@ export class Client {
     checkFields("options", options, [...WRITE_OPTIONS, "ttlMs"]);
     const { ttlMs, ...writeOptions } = options;
     const put = { key: toKey("key", key), value: toBytes("value", value), ttlMs };
-    const compare: Compare =
-      expected === null ? { key, exists: false } : { key, value: toBytes("expected (null for absent)", expected) };
-    return (await this.txn({ compare: [compare], then: [{ put }] }, writeOptions)).succeeded;
+    return (await this.txn({ compare: [expecting(key, expected)], then: [{ put }] }, writeOptions)).succeeded;
   }
 
   /** Runs a transaction atomically. A failed comparison is not an error: check `succeeded`. */

@@ -91,6 +91,16 @@ export class LeaseLostError extends KvonceError {
   override readonly name = "LeaseLostError";
 }
 
+/** Another client holds the lock, and the caller stopped waiting. */
+export class LockHeldError extends KvonceError {
+  override readonly name = "LockHeldError";
+}
+
+/** The lock, or the place in its queue, has expired or was deleted. */
+export class LockLostError extends KvonceError {
+  override readonly name = "LockLostError";
+}
+
 /** The work was done, but its result has expired or could not be stored. */
 export class ResultUnavailableError extends KvonceError {
   override readonly name = "ResultUnavailableError";
@@ -146,6 +156,8 @@ const classByCode = new Map<string, typeof KvonceError>([
   ["UNAVAILABLE", UnavailableError],
   ["TOO_MANY_WAITING", UnavailableError],
   ["ANSWER_GONE", ResultUnavailableError],
+  ["LOCK_LOST", LockLostError],
+  ["LOCK_HELD", LockHeldError],
   ["CANCELLED", AbortError],
   ["IDEMPOTENCY_KEY_REUSED", ConflictError],
   ["UNAUTHENTICATED", AuthError],

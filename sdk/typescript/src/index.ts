@@ -13,6 +13,8 @@ export {
   InvalidArgumentError,
   KvonceError,
   LeaseLostError,
+  LockHeldError,
+  LockLostError,
   NotSent,
   type Outcome,
   OutcomeUnknownError,
@@ -21,10 +23,12 @@ export {
   UncertainError,
 } from "./errors.js";
 export type { ConsistentListing, WatchBatch, WatchEvent } from "./events.js";
+export type { Lifetime } from "./lifetime.js";
 export type { Attempt } from "./once.js";
 export type * from "./options.js";
 export type { Fetch } from "./request.js";
 export type { Receipt, Serializer, Stored } from "./result.js";
+export type { Lock, LockOptions, Session, SessionOptions } from "./session.js";
 export { type SqlClient, SqlInbox, type SqlInboxOptions, type SqlOnceOptions } from "./sql.js";
 export type { Compare, Integer, MessageTxn, Operation, OperationResult, Relation, Txn, TxnResult } from "./txn.js";
 export { VERSION } from "./version.js";

@@ -1,3 +1,5 @@
+import type { Failure } from "./failure.js";
+
 /** The part of `fetch` that the client uses. It must honor `init.signal` and `init.redirect`. */
 export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
 
@@ -19,6 +21,11 @@ export interface Request<T> {
   /** JSON text, or a raw value. */
   body?: string | Uint8Array;
   idempotencyKey?: string;
+  headers?: Record<string, string>;
+  /** Returns text to append to the path of the next attempt. */
+  stamp?: () => string;
+  /** Corrects the failure that a node reported for one attempt. */
+  review?: (failure: Failure, headers: Headers) => Failure;
   /**
    * Marks a call about a grant, which must not queue behind other calls while its lease runs out.
    */

@@ -59,6 +59,13 @@ export async function sleepUntil(time: number, signal: AbortSignal | undefined):
   cancel?.();
 }
 
+/** Waits for the promise, but returns undefined at the deadline or when the signal aborts. */
+export async function settleBy<T>(promise: Promise<T>, deadline: number, signal?: AbortSignal): Promise<T | undefined> {
+  let cancel: (() => void) | undefined;
+  const over = new Promise<void>((resolve) => (cancel = onDeadlineOrAbort(deadline, signal, resolve)));
+  return Promise.race([promise, over.then(() => undefined)]).finally(cancel);
+}
+
 /** Waits for an exponentially growing, jittered delay, but not beyond the deadline. */
 export function backOff(round: number, deadline: number, signal: AbortSignal | undefined): Promise<void> {
   const delayMs = Math.min(20 * 2 ** round, 500) * (0.5 + Math.random() / 2);

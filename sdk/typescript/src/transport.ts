@@ -44,16 +44,17 @@ export class Transport {
   async #attempt<T>(endpoint: string, request: Request<T>, signal: AbortSignal): Promise<AttemptResult<T>> {
     const sentAt = performance.now();
     try {
-      const response = await this.#fetch(endpoint + request.path, this.#init(request, signal));
+      const response = await this.#fetch(endpoint + request.path + (request.stamp?.() ?? ""), this.#init(request, signal));
       const body = await response.text();
-      return decode(request, response, body, sentAt) ?? responseFailure(endpoint, response, body);
+      const result = decode(request, response, body, sentAt) ?? responseFailure(endpoint, response, body);
+      return "value" in result ? result : (request.review?.(result, response.headers) ?? result);
     } catch (error) {
       return networkFailure(endpoint, error);
     }
   }
 
-  #init({ method, body, idempotencyKey }: Request<unknown>, signal: AbortSignal): RequestInit {
-    const headers: Record<string, string> = { Accept: "application/json" };
+  #init({ method, body, idempotencyKey, headers: own }: Request<unknown>, signal: AbortSignal): RequestInit {
+    const headers: Record<string, string> = { Accept: "application/json", ...own };
     if (this.#token !== undefined) headers.Authorization = `Bearer ${this.#token}`;
     if (idempotencyKey !== undefined) headers["Idempotency-Key"] = quoteIfNeeded(idempotencyKey);
     if (body !== undefined) {

@@ -5,6 +5,7 @@ import { bytesField, type Data, toBytes, toKey } from "./bytes.js";
 import { Entry } from "./entry.js";
 import { invalid } from "./errors.js";
 import { asObject, type JsonObject, readBoolean, readInteger, readObjects } from "./json.js";
+import type { Lifetime } from "./lifetime.js";
 import { checkBoolean, checkDuration, checkFields, checkInt64, checkUint64, optional, typeName } from "./validate.js";
 
 /** A 64-bit integer. A number must be a safe integer. */
@@ -24,6 +25,10 @@ export type Compare =
 export type Operation =
   | { get: { key: Data } }
   | { put: { key: Data; value: Data; ttlMs?: number | undefined } }
+  /** In a session, the cluster deletes the key when the session closes or expires. */
+  | { put: { key: Data; value: Data; ephemeral: boolean } }
+  /** Fails the whole transaction with LockLostError unless this `Lock.key` holds its lock. */
+  | { checkLock: { key: Data } }
   | { delete: { key: Data } }
   | { increment: { key: Data; by?: Integer | undefined; min?: Integer | undefined } }
   | { append: { key: Data; suffix: Data } }
@@ -61,6 +66,8 @@ export interface TxnResult {
   revision: bigint;
   /** One result for each operation of the branch that ran. */
   results: OperationResult[];
+  /** Set if a session's transaction wrote an ephemeral key. */
+  lifetime?: Lifetime;
 }
 
 export type EncodedTxn = Record<"compare" | "then" | "else", JsonObject[]>;
@@ -69,6 +76,8 @@ export type EncodedTxn = Record<"compare" | "then" | "else", JsonObject[]>;
 type FieldEncoder = (path: string, value: unknown) => JsonObject;
 
 const key: FieldEncoder = (path, value) => bytesField("key", toKey(path, value));
+
+const ephemeral: FieldEncoder = (path, value) => (optional(path, value, checkBoolean) ? { ephemeral: true } : {});
 
 function data(name: string): FieldEncoder {
   return (path, value) => bytesField(name, toBytes(path, value));
@@ -104,12 +113,18 @@ const TARGETS: Record<string, FieldEncoder> = {
 
 const OPERATIONS: Record<string, FieldEncoder> = {
   get: operation("get", { key }),
-  put: operation("put", { key, value: data("value"), ttlMs: omittable("ttl_ms", checkDuration) }),
+  put: operation("put", { key, value: data("value"), ttlMs: omittable("ttl_ms", checkDuration), ephemeral }),
+  checkLock: operation("check_lock", { key }),
   delete: operation("delete", { key }),
   increment: operation("increment", { key, by: omittable("by", checkInt64, 1n), min: omittable("min", checkInt64) }),
   append: operation("append", { key, suffix: data("suffix") }),
   deleteRange: operation("delete_range", { start: data("start"), end: data("end") }),
 };
+
+/** Returns the comparison of a compare-and-swap. */
+export function expecting(key: Data, expected: Data | null): Compare {
+  return expected === null ? { key, exists: false } : { key, value: toBytes("expected (null for absent)", expected) };
+}
 
 export function encodeTxn(txn: unknown): EncodedTxn {
   const encoded = encodeBranches(checkFields("the transaction", txn, ["compare", "then", "else"]));

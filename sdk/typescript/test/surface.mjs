@@ -80,11 +80,13 @@ function describeFunction(name, { parameters, typeParameters = [], type }) {
   }
 }
 
-/** Reports what a write throws when a node responds with this code. */
+/** Reports the classes of what a write throws when a node responds with this code. */
 async function describeError(code, status) {
   const fetch = async () => Response.json({ code, outcome: "not_applied" }, { status });
   const error = await new kvonce.Client({ endpoints: "http://127.0.0.1:1", fetch }).put("key", "value").catch((e) => e);
-  console.log(`${code} raises ${error.name} with ${error.code}, ${error.outcome}, ${error.status}`);
+  for (let kind = error.constructor; kind !== Error; kind = Object.getPrototypeOf(kind)) {
+    console.log(`${code} raises ${kind.name} with ${error.code}, ${error.outcome}, ${error.status}`);
+  }
 }
 
 /** Lists the codes in the source, which include those that the client reports itself. */

@@ -1,6 +1,7 @@
 """Client for kvonce, a replicated key-value store with exactly-once writes."""
 
 from ._async_client import AsyncClient
+from ._async_session import AsyncLock, AsyncSession
 from ._async_watch import AsyncWatch
 from ._client import Client
 from ._entry import Entry
@@ -15,6 +16,8 @@ from ._errors import (
     InvalidArgumentError,
     KvonceError,
     LeaseLostError,
+    LockHeldError,
+    LockLostError,
     NotSent,
     Outcome,
     OutcomeUnknownError,
@@ -25,8 +28,10 @@ from ._errors import (
 )
 from ._events import ConsistentListing, Event, EventType, WatchBatch
 from ._lease import Attempt, current_attempt
+from ._lifetime import Lifetime
 from ._message import OnceOptions
 from ._result import Receipt, Serializer
+from ._session import Lock, Session
 from ._sql import SqlDialect, SqlInbox
 from ._sql_session import SqlConnection
 from ._sync_watch import Watch
@@ -38,6 +43,8 @@ __version__ = "0.4.0.dev0"
 __all__ = [
     "Action",
     "AsyncClient",
+    "AsyncLock",
+    "AsyncSession",
     "AsyncWatch",
     "Attempt",
     "AuthError",
@@ -55,6 +62,10 @@ __all__ = [
     "InvalidArgumentError",
     "KvonceError",
     "LeaseLostError",
+    "Lifetime",
+    "Lock",
+    "LockHeldError",
+    "LockLostError",
     "NotSent",
     "OnceOptions",
     "Op",
@@ -64,6 +75,7 @@ __all__ = [
     "Receipt",
     "ResultUnavailableError",
     "Serializer",
+    "Session",
     "SqlConnection",
     "SqlDialect",
     "SqlInbox",

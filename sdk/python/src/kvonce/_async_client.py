@@ -12,7 +12,9 @@ import httpx
 
 from . import _kv
 from ._async_runner import AsyncRunner
+from ._async_session import AsyncSession
 from ._async_watch import AsyncWatch
+from ._background import Tasks
 from ._cluster import Cluster
 from ._config import Path, base_headers, parse_endpoints, tls_context
 from ._encoding import Data, Duration
@@ -24,7 +26,9 @@ from ._handler import Extractor, Extractors, check_finished, check_function, che
 from ._lease import Attempt, running
 from ._message import Message, OnceOptions, Policy
 from ._once import acquire, process
+from ._registrar import Registrars
 from ._result import Codec, Receipt
+from ._session_flows import SessionFlows
 from ._txn import Compare, Op, TxnResult, message_txn
 from ._watch import ListingBuilder, WatchOptions, WatchState
 
@@ -59,6 +63,8 @@ class AsyncClient:
         self._runner = AsyncRunner(context, transport)
         self._watch_state = functools.partial(WatchState, self._cluster, headers)
         self._open_watch = functools.partial(AsyncWatch, context=context, transport=transport)
+        self._background = Tasks(self._runner, self._watch_state, self._open_watch)
+        self._registrars = Registrars()
 
     def __repr__(self) -> str:
         return f"AsyncClient({self._cluster.urls!r})"
@@ -70,12 +76,20 @@ class AsyncClient:
         await self.aclose()
 
     async def aclose(self) -> None:
-        """Close the connections and reject new calls. Calls in progress can still finish.
+        """Close the sessions and connections, and reject new calls. Calls in progress can still finish.
 
         It waits up to the client's timeout for shielded functions and unconfirmed completions.
         """
         self._cluster.close()
-        await self._runner.close(self._cluster.timeout)
+        try:
+            await self._runner.run(self._registrars.close(self._cluster.timeout))
+        finally:
+            await self._background.stop()
+            await self._runner.close(self._cluster.timeout)
+
+    def session(self, *, ttl: Duration | None = None, name: str | None = None) -> AsyncSession:
+        """Like `Client.session`. It sends nothing yet, so it needs no `await`."""
+        return AsyncSession(self._runner, SessionFlows(self._cluster, self._background, self._registrars, ttl, name))
 
     async def get(self, key: Data, *, timeout: Duration | None = None) -> Entry | None:
         """Return the key's entry, or None if it does not exist."""

@@ -10,6 +10,7 @@ import httpx
 
 from ._cancellation import CancellationGuard
 from ._flow import MAX_AWAITED, MAX_SPAWNED, Admit, Collect, Failure, Flow, Send, Sleep, Spawn, Step, slow
+from ._latch import Wait
 from ._pool import NETWORK_ERRORS, Exchange, Pool, transport_options
 
 T = TypeVar("T")
@@ -91,6 +92,9 @@ class AsyncRunner:
     async def _perform(self, step: Step) -> object:
         if isinstance(step, Sleep):
             await asyncio.sleep(step.seconds)
+            return None
+        if isinstance(step, Wait):
+            await step.suspend()
             return None
         if isinstance(step, Spawn):
             self._spawn(step)

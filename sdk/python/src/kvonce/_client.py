@@ -9,6 +9,7 @@ from typing import Any, ParamSpec, Self, TypeVar, Unpack, overload
 import httpx
 
 from . import _kv
+from ._background import Threads
 from ._cluster import Cluster
 from ._config import Path, base_headers, parse_endpoints, tls_context
 from ._encoding import Data, Duration
@@ -20,8 +21,11 @@ from ._handler import Extractor, Extractors, check_finished, check_function, che
 from ._lease import Attempt, running
 from ._message import Message, OnceOptions, Policy
 from ._once import acquire, process
+from ._registrar import Registrars
 from ._result import Codec, Receipt
 from ._runner import Runner
+from ._session import Session
+from ._session_flows import SessionFlows
 from ._sync_watch import Watch
 from ._txn import Compare, Op, TxnResult, message_txn
 from ._watch import ListingBuilder, WatchOptions, WatchState
@@ -66,6 +70,8 @@ class Client:
         self._runner = Runner(context, transport)
         self._watch_state = functools.partial(WatchState, self._cluster, headers)
         self._open_watch = functools.partial(Watch, context=context, transport=transport)
+        self._background = Threads(self._runner, self._watch_state, self._open_watch)
+        self._registrars = Registrars()
 
     def __repr__(self) -> str:
         return f"Client({self._cluster.urls!r})"
@@ -77,12 +83,26 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Close the connections and reject new calls. Calls in progress can still finish.
+        """Close the sessions and connections, and reject new calls. Calls in progress can still finish.
 
         It waits up to the client's timeout for completions that the cluster has not confirmed.
         """
         self._cluster.close()
-        self._runner.close(self._cluster.timeout)
+        try:
+            self._runner.run(self._registrars.close(self._cluster.timeout))
+        finally:
+            self._runner.close(self._cluster.timeout)
+
+    def session(self, *, ttl: Duration | None = None, name: str | None = None) -> Session:
+        """Return a session, for writes that leave no record, ephemeral keys and locks.
+
+        It registers on first use, and again after it has expired or in a forked child.
+
+        Args:
+            ttl: How long its ephemeral keys outlive a crash. The default is `client_ttl_ms`.
+            name: A label for `kvclient clients`.
+        """
+        return Session(self._runner, SessionFlows(self._cluster, self._background, self._registrars, ttl, name))
 
     def get(self, key: Data, *, timeout: Duration | None = None) -> Entry | None:
         """Return the key's entry, or None if it does not exist."""

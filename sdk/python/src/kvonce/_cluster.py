@@ -46,6 +46,10 @@ class Request(Generic[T]):
     # If set, the next node is tried after at most this long, and slow attempts stay in flight.
     patience: float | None = None
     slow_attempts: list[object] = field(default_factory=list)
+    # Returns text to append to the target of the next attempt. It may raise to end the call.
+    stamp: Callable[[], str] = str
+    # Corrects the error that a node reported for one attempt.
+    review: Callable[[KvonceError, httpx.Response], KvonceError] | None = None
 
 
 class Cluster:
@@ -130,9 +134,10 @@ class Cluster:
     def _build(self, url: str, request: Request[T]) -> httpx.Request:
         headers = self._headers.copy()
         headers.update(request.headers)
-        if len(request.target) < _MAX_URL_LENGTH:
-            return httpx.Request(request.method, url + request.target, headers=headers, content=request.body)
-        extensions = {"target": request.target.encode()}
+        target = request.target + request.stamp()
+        if len(target) < _MAX_URL_LENGTH:
+            return httpx.Request(request.method, url + target, headers=headers, content=request.body)
+        extensions = {"target": target.encode()}
         return httpx.Request(request.method, url, headers=headers, content=request.body, extensions=extensions)
 
 
@@ -163,6 +168,8 @@ class _History(Generic[T]):
         except ValueError:
             self._note_foreign(url, reply)
             return None
+        if self._request.review:
+            problem = self._request.review(problem, reply)
         if _is_temporary(problem):
             self._note_problem(url, problem)
             return None
@@ -236,4 +243,5 @@ def _reserve(timeout: float) -> float:
 
 def _is_temporary(problem: KvonceError) -> bool:
     # INBOX_FULL with 503 means that an operator paused the consumer, which outlasts any timeout.
-    return problem.status in (503, 504) and problem.code != "INBOX_FULL"
+    # ANSWERS_FULL ends when a session acknowledges its earlier responses.
+    return (problem.status in (503, 504) and problem.code != "INBOX_FULL") or problem.code == "ANSWERS_FULL"

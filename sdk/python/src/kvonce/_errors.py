@@ -1,7 +1,8 @@
 """The exceptions of the public API."""
 
-from typing import Any, Literal
+from typing import Any, Literal, TypeVar
 
+T = TypeVar("T")
 Outcome = Literal["applied", "not_applied", "refused", "unknown"]
 Action = Literal["ack", "retry", "dead_letter"]
 
@@ -79,6 +80,14 @@ class LeaseLostError(KvonceError):
     """The lease expired, or another worker took the message over."""
 
 
+class LockHeldError(KvonceError):
+    """Another client holds the lock, and the caller stopped waiting."""
+
+
+class LockLostError(KvonceError):
+    """The lock, or the place in its queue, has expired or was deleted."""
+
+
 class ResultUnavailableError(KvonceError):
     """The work was done, but its result has expired or could not be stored."""
 
@@ -136,11 +145,16 @@ def idempotency_key_of(error: BaseException) -> str | None:
     It accepts a KvonceError, CancelledError or KeyboardInterrupt, and any exception raised from
     one, such as the TimeoutError of `asyncio.timeout`.
     """
+    return find_attribute(error, "idempotency_key", str)
+
+
+def find_attribute(error: BaseException, name: str, kind: type[T]) -> T | None:
+    """Return an attribute of the error, or of the first of its causes that has it."""
     seen: set[int] = set()
     cause: BaseException | None = error
     while cause is not None and id(cause) not in seen:
-        if isinstance(key := getattr(cause, "idempotency_key", None), str):
-            return key
+        if isinstance(value := getattr(cause, name, None), kind):
+            return value
         seen.add(id(cause))
         cause = cause.__cause__
     return None

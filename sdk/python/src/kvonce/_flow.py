@@ -14,6 +14,8 @@ from typing import Any, TypeVar
 
 import httpx
 
+from ._latch import Wait
+
 
 @dataclass(frozen=True)
 class Admit:
@@ -83,5 +85,5 @@ def slow(attempt: object) -> Failure:
 
 
 T = TypeVar("T")
-Step = Admit | Send | Collect | Sleep | Spawn
+Step = Admit | Send | Collect | Sleep | Spawn | Wait
 Flow = Generator[Step, Any, T]

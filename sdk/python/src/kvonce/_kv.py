@@ -23,7 +23,7 @@ from ._encoding import (
 from ._entry import Entry, parse_entry
 from ._errors import KvonceError, Outcome
 from ._flow import Flow
-from ._txn import Compare, Op, TxnResult, encode_txn, parse_txn
+from ._txn import Compare, Op, TxnResult, encode_txn, expecting, parse_txn
 
 T = TypeVar("T")
 
@@ -84,11 +84,7 @@ class Write:
         return self._send("POST", _path("incr", key) + query, lambda response: read(response.json(), "value", int))
 
     def compare_and_swap(self, key: Data, expected: Data | None, value: Data, ttl: Duration | None) -> Flow[bool]:
-        if expected is None:
-            compare = Compare.exists(key, False)
-        else:
-            compare = Compare.value(key, "=", to_bytes("expected", expected))
-        result = yield from self.txn([compare], [Op.put(key, value, ttl=ttl)], [])
+        result = yield from self.txn([expecting(key, expected)], [Op.put(key, value, ttl=ttl)], [])
         return result.succeeded
 
     def txn(self, compare: Iterable[Compare], then: Iterable[Op], otherwise: Iterable[Op]) -> Flow[TxnResult]:

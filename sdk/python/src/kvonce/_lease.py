@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from typing import Protocol
 from weakref import WeakSet
 
 from ._errors import LeaseLostError
@@ -64,10 +65,16 @@ class Lease:
         return isinstance(error, LeaseLostError) and error in self._errors
 
 
-class _LossEvent(threading.Event):
+class _Expiring(Protocol):
+    def remaining(self) -> float: ...
+    def end(self) -> None: ...
+    def wait(self, timeout: float) -> bool: ...
+
+
+class LossEvent(threading.Event):
     """An event that reads the clock, so that it is correct right after a process pause."""
 
-    def __init__(self, lease: Lease) -> None:
+    def __init__(self, lease: _Expiring) -> None:
         super().__init__()
         self._lease = lease
 
@@ -102,7 +109,7 @@ class Attempt:
     @property
     def lost(self) -> threading.Event:
         """An event that is set when the lease is lost or the attempt has finished."""
-        return _LossEvent(self._lease)
+        return LossEvent(self._lease)
 
     def check(self) -> None:
         """Raise LeaseLostError if the lease is lost. Call it before each external side effect."""

@@ -12,6 +12,8 @@ from ._errors import Action, KvonceError, Outcome
 # Generated from internal/wire/codes/table.go by `go generate ./...`. Do not edit this list.
 _CLASSES: dict[str, type[KvonceError]] = {
     "ANSWER_GONE": errors.ResultUnavailableError,
+    "LOCK_LOST": errors.LockLostError,
+    "LOCK_HELD": errors.LockHeldError,
     "IDEMPOTENCY_KEY_REUSED": errors.ConflictError,
     "UNAUTHENTICATED": errors.AuthError,
     "NOT_ALLOWED": errors.AuthError,

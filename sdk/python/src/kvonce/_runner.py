@@ -12,6 +12,7 @@ from typing import TypeVar
 import httpx
 
 from ._flow import MAX_AWAITED, MAX_SPAWNED, Admit, Collect, Failure, Flow, Send, Sleep, Spawn, Step, slow
+from ._latch import Wait
 from ._pool import NETWORK_ERRORS, Exchange, Pool, transport_options
 
 T = TypeVar("T")
@@ -62,6 +63,9 @@ class Runner:
     def _perform(self, step: Step) -> object:
         if isinstance(step, Sleep):
             time.sleep(step.seconds)
+            return None
+        if isinstance(step, Wait):
+            step.block()
             return None
         if isinstance(step, Spawn):
             self._spawn(step)

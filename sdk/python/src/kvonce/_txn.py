@@ -1,8 +1,8 @@
 """Comparisons, operations and results of transactions."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass
-from typing import Literal, Self, get_args
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Literal, Self, TypeVar, get_args
 
 import httpx
 
@@ -22,6 +22,10 @@ from ._encoding import (
 from ._entry import Entry, parse_entry
 from ._errors import invalid
 
+if TYPE_CHECKING:
+    from ._lifetime import Lifetime
+
+T = TypeVar("T")
 Relation = Literal["=", "!=", "<", ">"]
 
 
@@ -80,9 +84,11 @@ class Op:
         return cls({"get": _key_field(key)})
 
     @classmethod
-    def put(cls, key: Data, value: Data, *, ttl: Duration | None = None) -> Self:
-        """Set a key. Without `ttl`, it never expires."""
-        expiry = {} if ttl is None else {"ttl_ms": to_milliseconds("ttl", ttl)}
+    def put(cls, key: Data, value: Data, *, ttl: Duration | None = None, ephemeral: bool = False) -> Self:
+        """Set a key. It never expires unless it has a `ttl`, or is an ephemeral key of a session."""
+        expiry: Json = {} if ttl is None else {"ttl_ms": to_milliseconds("ttl", ttl)}
+        if to_flag("ephemeral", ephemeral):
+            expiry["ephemeral"] = True
         return cls({"put": _key_field(key) | _data_field("value", value) | expiry})
 
     @classmethod
@@ -106,6 +112,11 @@ class Op:
         """Delete the keys from `start` up to, but excluding, `end`. An empty `end` has no limit."""
         return cls({"delete_range": _data_field("start", start) | _data_field("end", end)})
 
+    @classmethod
+    def check_lock(cls, key: Data) -> Self:
+        """Fail the whole transaction with LockLostError unless this `Lock.key` holds its lock."""
+        return cls({"check_lock": _key_field(key)})
+
 
 @dataclass(frozen=True, slots=True)
 class OpResult:
@@ -126,11 +137,15 @@ class OpResult:
 
 @dataclass(frozen=True, slots=True)
 class TxnResult:
-    """Whether the comparisons held, and one result for each operation that ran."""
+    """Whether the comparisons held, and one result for each operation that ran.
+
+    `lifetime` is set if a session's transaction wrote an ephemeral key.
+    """
 
     succeeded: bool
     results: tuple[OpResult, ...]
     revision: int
+    lifetime: "Lifetime | None" = field(default=None, repr=False, compare=False)
 
     def __bool__(self) -> bool:
         return self.succeeded
@@ -154,11 +169,22 @@ class StagedTxn:
         self._sealed = True
 
 
-def encode_txn(compare: Iterable[Compare], then: Iterable[Op], otherwise: Iterable[Op]) -> bytes:
-    txn = _encode_branches(compare, then, otherwise)
-    if not any(txn.values()):
+def expecting(key: Data, expected: Data | None) -> Compare:
+    """Return the comparison of a compare-and-swap."""
+    return Compare.exists(key, False) if expected is None else Compare.value(key, "=", to_bytes("expected", expected))
+
+
+def check_txn(
+    compare: Iterable[Compare], then: Iterable[Op], otherwise: Iterable[Op]
+) -> tuple[list[Compare], list[Op], list[Op]]:
+    txn = _to_list("compare", compare, Compare), _to_list("then", then, Op), _to_list("otherwise", otherwise, Op)
+    if not any(txn):
         raise invalid("the transaction is empty; give at least one comparison or operation")
-    return dump_json(txn)
+    return txn
+
+
+def encode_txn(compare: Iterable[Compare], then: Iterable[Op], otherwise: Iterable[Op]) -> bytes:
+    return dump_json(_encode_branches(*check_txn(compare, then, otherwise)))
 
 
 def message_txn(compare: Iterable[Compare], then: Iterable[Op], otherwise: Iterable[Op], record_failed: bool) -> Json:
@@ -171,9 +197,9 @@ def message_txn(compare: Iterable[Compare], then: Iterable[Op], otherwise: Itera
 
 def _encode_branches(compare: Iterable[Compare], then: Iterable[Op], otherwise: Iterable[Op]) -> Json:
     return {
-        "compare": _encode_list("compare", compare, Compare),
-        "then": _encode_list("then", then, Op),
-        "else": _encode_list("otherwise", otherwise, Op),
+        "compare": [item._json for item in _to_list("compare", compare, Compare)],
+        "then": [item._json for item in _to_list("then", then, Op)],
+        "else": [item._json for item in _to_list("otherwise", otherwise, Op)],
     }
 
 
@@ -191,15 +217,14 @@ def _parse_result(fields: Json) -> OpResult:
     return OpResult(parse_entry(fields["previous"]) if "previous" in fields else None, number, deleted, length)
 
 
-def _encode_list(name: str, items: object, kind: type[Compare | Op]) -> list[Json]:
+def _to_list(name: str, items: object, kind: type[T]) -> list[T]:
     if not isinstance(items, Iterable):
         raise invalid(f"{name} must be a list of {kind.__name__}, not {type(items).__name__}")
-    encoded = []
-    for index, item in enumerate(items):
+    members = list(items)
+    for index, item in enumerate(members):
         if not isinstance(item, kind):
             raise invalid(f"{name}[{index}] must be built with kvonce.{kind.__name__}, not {type(item).__name__}")
-        encoded.append(item._json)
-    return encoded
+    return members
 
 
 def _key_field(key: Data) -> Json:

@@ -1,0 +1,258 @@
+// One registration in the cluster's client registry, and the sequenced writes made under it.
+
+import { randomBytes } from "node:crypto";
+
+import { errorFor, KvonceError, type Outcome, ResultUnavailableError } from "./errors.js";
+import type { Failure } from "./failure.js";
+import { type JsonObject, parseObject, readInteger, readString } from "./json.js";
+import { type Instant, instantAt, type Lost, now, Term } from "./lifetime.js";
+import type { Limits, Reply } from "./request.js";
+import type { Transport } from "./transport.js";
+
+/** An unused registration is closed after this long, so a forgotten session leaks nothing. */
+const IDLE_MS = 60_000;
+const RENEWALS_PER_TTL = 6;
+const MAX_RENEWAL_MS = 10_000;
+const LAPSE = "the cluster was unreachable, the token was rejected, or this process was paused for almost the TTL";
+
+/** What successive registrations share. */
+export interface Owner {
+  transport: Transport;
+  timeoutMs: number;
+  lost: Lost;
+}
+
+export type Decode<T> = (registration: Registration, json: JsonObject) => T;
+
+/** Allows for 10% of clock drift, and for cluster time advancing in steps of up to 200 ms. */
+export function marginMs(ttlMs: number): number {
+  return ttlMs / 10 + 250;
+}
+
+/** Whether the cluster no longer has the registration. */
+export function isOver({ status, code }: KvonceError): boolean {
+  const gone = status === 410 && ["CLIENT_EXPIRED", "UNKNOWN_CLIENT", "WRONG_CLUSTER"].includes(code);
+  return gone || code === "WRONG_SECRET";
+}
+
+/** Narrows what the transport throws, which is always a KvonceError. */
+export function asKvonceError(error: unknown): KvonceError {
+  if (error instanceof KvonceError) return error;
+  throw error;
+}
+
+export function withOutcome(error: KvonceError, outcome: Outcome, message = error.message): KvonceError {
+  const { code, status, retryAfterMs, cause } = error;
+  const details = { code, status, retryAfterMs, cause, outcome };
+  return outcome === "applied" ? new ResultUnavailableError(message, details) : errorFor(message, details);
+}
+
+/** It is renewed while it has `writes` or `holders`, which are ephemeral keys and locks. */
+export class Registration {
+  readonly owner: Owner;
+  readonly headers: Record<string, string>;
+  readonly query: string;
+  readonly ttlMs: number;
+  readonly retryDelayMs: number;
+  readonly term: Term;
+  readonly writes = new Set<object>();
+  readonly holders = new Set<unknown>();
+  /** In ascending order. */
+  readonly #outstanding = new Set<number>();
+  readonly #abandoned = new Map<number, Write<unknown>>();
+  #next = 1;
+  #usedAt = performance.now();
+  #resolving = false;
+  #closed = false;
+
+  constructor(owner: Owner, headers: Record<string, string>, json: JsonObject, sent: Instant) {
+    const ids = { cluster_id: readString(json, "cluster_id"), client_id: readString(json, "client_id") };
+    this.owner = owner;
+    this.headers = headers;
+    this.query = new URLSearchParams(ids).toString();
+    this.ttlMs = Number(readInteger(json, "ttl_ms"));
+    this.retryDelayMs = Math.min(1000, this.ttlMs / 10);
+    this.term = new Term(sent, this.ttlMs - marginMs(this.ttlMs), LAPSE, owner.lost);
+  }
+
+  get firstOutstanding(): number {
+    const [first = this.#next] = this.#outstanding;
+    return first;
+  }
+
+  assign(): number {
+    this.#outstanding.add(this.#next);
+    return this.#next++;
+  }
+
+  /** Keeps a write outstanding until it is cancelled, or its response is known. */
+  abandon(sequence: number, write: Write<unknown>): void {
+    this.#abandoned.set(sequence, write);
+    if (!this.#resolving) void this.#resolveAbandoned();
+  }
+
+  /** Lets the next request acknowledge a write, which also stops it from ever running. */
+  settle(sequence: number, write: object): void {
+    this.#outstanding.delete(sequence);
+    this.#abandoned.delete(sequence);
+    this.writes.delete(write);
+    this.#usedAt = performance.now();
+  }
+
+  note(error: KvonceError): void {
+    if (isOver(error)) this.term.end(error.message);
+  }
+
+  /** Deletes the registration with its ephemeral keys. The term must have ended. */
+  async close(timeoutMs: number): Promise<void> {
+    if (this.#closed) return;
+    this.#closed = true;
+    // After a failure, the registration expires.
+    await this.#call("close", this.writes.size > 0 ? "&unresolved" : "", { timeoutMs }).catch(asKvonceError);
+  }
+
+  async renew(): Promise<void> {
+    const { term, owner } = this;
+    const renewAtMs = term.durationMs - this.ttlMs / RENEWALS_PER_TTL; // as the time that remains
+    while (await term.pause(term.remainingMs() - renewAtMs)) {
+      if (this.writes.size + this.holders.size === 0 && performance.now() - this.#usedAt >= IDLE_MS) {
+        term.end("it was idle");
+        return this.close(owner.timeoutMs);
+      }
+      try {
+        // The signal stops retries, which would keep keys alive whose loss was already reported.
+        // The timeout bounds how long a request delays the exit of the process.
+        const limits = { timeoutMs: Math.ceil(Math.min(term.remainingMs(), MAX_RENEWAL_MS)), signal: term.signal };
+        term.extend(await this.#call("keepalive", "", limits));
+      } catch (error) {
+        this.note(asKvonceError(error));
+        await term.pause(this.retryDelayMs);
+      }
+    }
+  }
+
+  /** Returns when the successful attempt was sent. */
+  #call(name: string, flag: string, limits: Limits): Promise<Instant> {
+    const started = now();
+    const decode = (reply: Reply): Instant => {
+      parseObject(reply.body);
+      return instantAt(reply.sentAt, started);
+    };
+    const path = `/v1/clients/${name}?${this.query}${flag}`;
+    const stamp = (): string => `&first_outstanding=${this.firstOutstanding}`;
+    const { headers, owner } = this;
+    return owner.transport.send({ kind: "read", method: "POST", path, headers, stamp, urgent: true, decode }, limits);
+  }
+
+  async #resolveAbandoned(): Promise<void> {
+    this.#resolving = true;
+    for (const limits = { timeoutMs: Math.min(this.owner.timeoutMs, this.ttlMs) }; this.term.remainingMs() > 0; ) {
+      // The lowest comes first, because the others may be beyond the window.
+      const sequence = [...this.#abandoned.keys()].reduce((a, b) => Math.min(a, b), Infinity);
+      const write = this.#abandoned.get(sequence);
+      if (!write) break;
+      await write.resolve(limits).catch(asKvonceError);
+      if (this.#abandoned.has(sequence)) await this.term.pause(this.retryDelayMs);
+    }
+    this.#resolving = false;
+  }
+}
+
+const writeByError = new WeakMap<object, Write<unknown>>();
+
+/** Returns the write that threw the error or one of its causes. */
+export function writeOf(error: unknown): Write<unknown> | undefined {
+  const seen = new Set<unknown>();
+  for (let cause = error; cause instanceof Error && !seen.has(cause); cause = cause.cause) {
+    if (writeByError.has(cause)) return writeByError.get(cause);
+    seen.add(cause);
+  }
+  return undefined;
+}
+
+/**
+ * A transaction with a sequence number. It never moves to another registration.
+ *
+ * It gets its number when it leaves the client's queue, so queued writes take no part of the
+ * window. A write beyond the window is refused by the cluster, and retried.
+ */
+export class Write<T> {
+  readonly registration: Registration;
+  readonly #body: string;
+  readonly #decode: Decode<T>;
+  readonly #salt = randomBytes(16).toString("hex");
+  #sequence = 0;
+  #final: { value: T } | KvonceError | undefined;
+
+  constructor(registration: Registration, body: string, decode: Decode<T>) {
+    this.registration = registration;
+    this.#body = body;
+    this.#decode = decode;
+  }
+
+  async send(limits: Limits, { urgent = false } = {}): Promise<T> {
+    this.registration.writes.add(this);
+    const result = await this.#request("", limits, urgent);
+    if (!(result instanceof KvonceError)) return this.#settle(result);
+    if (result.outcome === "unknown") {
+      this.registration.abandon(this.#sequence, this);
+      throw this.#claim(result);
+    }
+    // Settling the write rules out any other attempt.
+    return this.#settle(withOutcome(result, result.outcome === "applied" ? "applied" : "not_applied"));
+  }
+
+  /** Returns the write's result if it was applied. Otherwise it makes sure that it never is. */
+  async resolve(limits: Limits): Promise<T> {
+    // It is urgent, because writes that wait for the window may fill the queue.
+    const result = this.#final ?? (await this.#request("&cancel", limits, true));
+    if (this.#final || !(result instanceof KvonceError)) return this.#settle(result);
+    const { outcome, status = 0, message } = result;
+    if (outcome === "applied" || outcome === "not_applied") return this.#settle(withOutcome(result, outcome));
+    const unknown = withOutcome(result, "unknown", `the write may have been applied; cancelling it failed: ${message}`);
+    if (isOver(result) || [400, 409, 413, 422].includes(status)) return this.#settle(unknown); // a retry fails alike
+    throw this.#claim(unknown);
+  }
+
+  async #request(flag: string, limits: Limits, urgent: boolean): Promise<{ value: T } | KvonceError> {
+    const { registration } = this;
+    const { headers, owner } = registration;
+    const path = `/v1/txn?${registration.query}&salt=${this.#salt}${flag}`;
+    const stamp = (): string => {
+      this.#sequence ||= registration.assign();
+      return `&sequence=${this.#sequence}&first_outstanding=${Math.min(registration.firstOutstanding, this.#sequence)}`;
+    };
+    const decode = (reply: Reply): { value: T } => {
+      if (!reply.headers.has("Kvonce-Index")) throw new TypeError("the response is not from the log");
+      return { value: this.#decode(registration, parseObject(reply.body)) };
+    };
+    const request = { path, headers, body: this.#body, stamp, review, urgent, decode };
+    try {
+      return await owner.transport.send({ kind: "write", method: "POST", ...request }, limits);
+    } catch (error) {
+      registration.note(asKvonceError(error));
+      return asKvonceError(error);
+    }
+  }
+
+  #settle(result: { value: T } | KvonceError): T {
+    // The first result stands: a concurrent cancellation may only find the write acknowledged.
+    this.#final ??= result;
+    this.registration.settle(this.#sequence, this);
+    if (this.#final instanceof KvonceError) throw this.#claim(this.#final);
+    return this.#final.value;
+  }
+
+  #claim(error: KvonceError): KvonceError {
+    writeByError.set(error, this);
+    return error;
+  }
+}
+
+/** Keeps an outcome that the log has decided. Any other rejection holds only for its attempt. */
+function review(failure: Failure, headers: Headers): Failure {
+  // A restored cluster runs nothing for the old one's clients.
+  const refused = failure.code === "WRONG_CLUSTER" || (failure.outcome !== "unknown" && !headers.has("Kvonce-Index"));
+  if (!refused) return failure;
+  return { ...failure, outcome: "refused", retry: failure.code === "ANSWERS_FULL" ? "anywhere" : failure.retry };
+}

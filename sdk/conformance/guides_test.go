@@ -5,7 +5,6 @@ package conformance
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -81,15 +80,15 @@ type guide struct {
 	env                   []string
 }
 
+// localAddress matches the HTTP addresses of `kvnode local`.
+var localAddress = regexp.MustCompile(`127\.0\.0\.1:430[123]`)
+
 func loadGuide(t *testing.T, page, language string) (g guide) {
-	var replacements, endpoints []string
-	for i, n := range clustertest.Start(t, localcluster.Config{}).Nodes() {
-		replacements = append(replacements, fmt.Sprint("127.0.0.1:", 4301+i), n.HTTPAddress())
-		endpoints = append(endpoints, "http://"+n.HTTPAddress())
-	}
-	g.env = []string{"KVONCE_ENDPOINTS=" + strings.Join(endpoints, ",")}
+	// One node stands in for all three, because the examples inject no faults.
+	address := clustertest.Start(t, localcluster.Config{Nodes: 1}).Nodes()[0].HTTPAddress()
+	g.env = []string{"KVONCE_ENDPOINTS=http://" + address}
 	for _, b := range doctest.AllBlocks(t, page) {
-		text := strings.NewReplacer(replacements...).Replace(b.Text)
+		text := localAddress.ReplaceAllString(b.Text, address)
 		switch {
 		case b.Marker == "prints":
 			g.prints = append(g.prints, strings.Split(strings.TrimSpace(text), "\n")...)

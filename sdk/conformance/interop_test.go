@@ -59,6 +59,8 @@ func shareResults(e *env, writer *client) {
 	e.once(e.unique, "results", returning("a duplicate ran")).returns(jsonResults)
 	writer.once(e.unique, "no result").succeeds()
 	e.once(e.unique, "no result", returning("a duplicate ran")).returns(nil)
+	writer.once(e.unique, "declined", steps("decline"), returning("é")).fails()
+	e.once(e.unique, "declined").failsWith(failure{Kind: "declined", Message: "é", Replayed: true})
 	writer.once(e.unique, "unstorable", steps("unstorable")).fails()
 	e.once(e.unique, "unstorable").failsWith(failure{Outcome: "applied", Action: "ack"})
 }

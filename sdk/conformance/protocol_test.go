@@ -42,6 +42,8 @@ type attempt struct {
 	IdempotencyKey string `json:"idempotency_key"`
 	Fence          uint64 `json:"fence,string"`
 	Number         int    `json:"attempt"`
+	MaybeSent      bool   `json:"maybe_sent"`
+	StepKey        string `json:"step_key"`
 }
 
 // failure describes an exception.
@@ -52,6 +54,8 @@ type failure struct {
 	Outcome        string `json:"outcome"`
 	Status         int    `json:"status"`
 	Action         string `json:"action"`
+	Stopped        bool   `json:"stopped"`
+	Replayed       bool   `json:"replayed"`
 	IdempotencyKey string `json:"idempotency_key"`
 }
 

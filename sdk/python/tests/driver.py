@@ -55,8 +55,16 @@ def operation(fields):
     return getattr(kvonce.Op, name)(**key | arguments(operands, *operands))
 
 
+def transaction(fields):
+    then, otherwise = (map(operation, fields.get(name) or []) for name in ("then", "else"))
+    compare = map(comparison, fields.get("compare") or [])
+    return {"compare": compare, "then": then, "otherwise": otherwise} | arguments(fields, "record_failed")
+
+
 def encode(result):
     match result:
+        case kvonce.Receipt():
+            return {"result": result.result, "replayed": result.replayed, "txn": encode(result.txn)}
         case kvonce.Entry():
             return {
                 "key": base64.b64encode(result.key).decode(),
@@ -111,19 +119,21 @@ class Call:
             options |= arguments(request, "key", "prefix", "start", "end", "after", "listing", "reset")
             return self.follow(method(**options, **arguments(request, "heartbeat_ms", "progress")))
         if op == "txn":
-            then, otherwise = (map(operation, request.get(name) or []) for name in ("then", "else"))
-            compare = map(comparison, request.get("compare") or [])
-            return method(compare=compare, then=then, otherwise=otherwise, **options)
-        if op == "once":
+            return method(**transaction(request), **options)
+        if op == "process":
+            options |= transaction(request["txn"]) | arguments(request, "body")
+            return method(request["consumer"], request["key"], **options)
+        if op in ("once", "handle"):
             options |= arguments(request, "lease_ms", "idempotency_window_ms", "rerunnable", "wait_ms")
-            options |= arguments(request, "body", "fingerprint")
+            options |= arguments(request, "body", "fingerprint", "max_attempts")
             return method(data(request.get("consumer")), data(request.get("key")), self.handle, **options)
         operands = {"put": ["value"], "compare_and_swap": ["expected", "value"]}.get(op, [])
         return method(*(data(request.get(name)) for name in ["key", *operands]), **options)
 
     def start(self, attempt):
         fence, key = str(attempt.fence), attempt.idempotency_key
-        emit(id=self.id, event="started", idempotency_key=key, fence=fence, attempt=attempt.number)
+        more = {"maybe_sent": attempt.maybe_sent, "step_key": attempt.step_key("capture")}
+        emit(id=self.id, event="started", idempotency_key=key, fence=fence, attempt=attempt.number, **more)
         return self.request.get("steps") or []
 
     def step(self, name, attempt):
@@ -131,6 +141,13 @@ class Call:
             emit(id=self.id, event="effect")
         elif name == "check":
             attempt.check()
+        elif name == "stage":
+            attempt.stage(**transaction(self.request["txn"]))
+        elif name == "decline":
+            raise kvonce.Declined(self.request["result"])
+        elif name == "give_up":
+            self.raised = kvonce.GiveUp(self.request["message"], **arguments(self.request, "not_sent"))
+            raise self.raised
         elif name == "unstorable":
             self.request["result"] = self.request
         else:
@@ -144,13 +161,15 @@ class Call:
         emit(id=self.id, result=result if self.request["op"] == "once" else encode(result))
 
     def fail(self, error):
-        names = ("code", "outcome", "status", "action", "idempotency_key")
+        names = ("code", "outcome", "status", "action", "idempotency_key", "stopped", "replayed")
         fields = {name: getattr(error, name) for name in names if getattr(error, name, None) is not None}
         emit(id=self.id, error={"kind": self.kind(error), "message": str(error), **fields})
 
     def kind(self, error):
         if error is self.raised:
             return "handler"
+        if isinstance(error, kvonce.Declined):
+            return "declined"
         if self.cancelled and isinstance(error, asyncio.CancelledError):
             return "cancelled"
         if isinstance(error, kvonce.KvonceError):

@@ -12,6 +12,7 @@ import sqlite3
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
 
 import django
 import kvonce
@@ -176,6 +177,15 @@ def test_duplicates_get_the_stored_result(db):
         with db.transaction() as connection:
             assert db.inbox.once(connection, "k", lambda _, r=result: r) == {"a": [1, 2**64], "é": None}
     assert db.deliver("k", 1, db.new_inbox("another consumer")) == 1
+
+
+def test_a_result_has_its_annotated_type(db):
+    def total(connection) -> Decimal:
+        return Decimal("1.10")
+
+    for _ in range(2):
+        with db.transaction() as connection:
+            assert db.inbox.once(connection, "k", total) == Decimal("1.10")
 
 
 def test_concurrent_copies(db):

@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { writeSync } from "node:fs";
 import { createInterface } from "node:readline";
 
-import { AbortError, Client, KvonceError, NotSent } from "kvonce";
+import { AbortError, Client, Declined, GiveUp, KvonceError, NotSent } from "kvonce";
 
 const INTEGER_FIELDS = ["by", "min", "number", "version", "create_revision", "mod_revision", "after"];
 
@@ -55,6 +55,17 @@ function eventJson({ type, key, revision, entry }) {
   return { type, key: Buffer.from(key).toString("base64"), revision, entry: entryJson(entry) };
 }
 
+function txnJson({ succeeded, results }) {
+  return { succeeded, results: results.map(({ entry, number }) => ({ entry: entryJson(entry), number })) };
+}
+
+const receiptJson = (receipt) => ({ ...receipt, txn: txnJson(receipt.txn) });
+
+function deliver(method, client, r, options, call) {
+  const names = ["leaseMs", "idempotencyWindowMs", "rerunnable", "body", "fingerprint", "waitMs", "maxAttempts"];
+  return client[method](r.consumer, r.key, (attempt) => runSteps(r, attempt, call), options(...names));
+}
+
 const operations = {
   connect(_, r) {
     clients.set(r.client, new Client(pick(r, "endpoints", "token", "timeoutMs")));
@@ -84,14 +95,10 @@ const operations = {
       if (!(error instanceof AbortError)) throw error;
     }
   },
-  async txn(client, r, options) {
-    const { succeeded, results } = await client.txn(pick(r, "compare", "then", "else"), options("idempotencyKey"));
-    return { succeeded, results: results.map(({ entry, number }) => ({ entry: entryJson(entry), number })) };
-  },
-  once(client, r, options, call) {
-    const names = ["leaseMs", "idempotencyWindowMs", "rerunnable", "body", "fingerprint", "waitMs"];
-    return client.once(r.consumer, r.key, (attempt) => runSteps(r, attempt, call), options(...names));
-  },
+  txn: (client, r, options) => client.txn(pick(r, "compare", "then", "else"), options("idempotencyKey")).then(txnJson),
+  process: (client, r, options) => client.process(r.consumer, r.key, r.txn, options("body")).then(receiptJson),
+  once: (...args) => deliver("once", ...args),
+  handle: (...args) => deliver("handle", ...args).then(receiptJson),
 };
 
 function perform(request, call) {
@@ -113,6 +120,9 @@ const steps = {
   check: (_, attempt) => attempt.check(),
   raise: (request, _, call) => raise(call, new Error(request.message)),
   not_sent: (request, _, call) => raise(call, new NotSent(request.message)),
+  give_up: (request, _, call) => raise(call, new GiveUp(request.message, pick(request, "notSent"))),
+  decline: (request) => Promise.reject(new Declined(request.result)),
+  stage: (request, attempt) => attempt.stage(request.txn),
   async nested(request, _, call) {
     try {
       await perform(request.nested, call);
@@ -129,7 +139,8 @@ function raise(call, error) {
 
 async function runSteps(request, attempt, call) {
   const { idempotencyKey, fence, count } = attempt;
-  emit({ id: call.id, event: "started", idempotency_key: idempotencyKey, fence, attempt: count });
+  const more = { maybe_sent: attempt.maybeSent, step_key: attempt.stepKey("capture") };
+  emit({ id: call.id, event: "started", idempotency_key: idempotencyKey, fence, attempt: count, ...more });
   for (const step of request.steps ?? []) {
     if (step === "unstorable") return circular();
     await steps[step](request, attempt, call);
@@ -145,6 +156,7 @@ function circular() {
 
 function errorKind(error, call) {
   if (error === call.raised) return "handler";
+  if (error instanceof Declined) return "declined";
   if (call.cancel.signal.aborted) return "cancelled";
   if (error instanceof KvonceError) return "kvonce";
   return error instanceof TypeError || error instanceof RangeError ? "argument" : "other";
@@ -156,7 +168,8 @@ async function serve(request) {
   try {
     emit({ id: call.id, result: (await perform(request, call)) ?? null });
   } catch (error) {
-    const details = error instanceof KvonceError ? pick(error, "code", "outcome", "status", "action") : {};
+    const details = error instanceof KvonceError ? pick(error, "code", "outcome", "status", "action", "stopped") : {};
+    if (error instanceof Declined) Object.assign(details, { message: error.result, replayed: error.replayed });
     const kind = errorKind(error, call);
     emit({ id: call.id, error: { kind, message: error.message, ...details, idempotency_key: error.idempotencyKey } });
   } finally {

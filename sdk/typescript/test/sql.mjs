@@ -48,6 +48,14 @@ test("duplicates get the stored result", async () => {
   assert.equal(await deliver("k", 1, {}, newInbox({}, "another consumer")), 1);
 });
 
+test("a serializer replaces JSON", async () => {
+  const serializer = { encode: (set) => Uint8Array.from(set), decode: (bytes) => new Set(bytes) };
+  for (const result of [new Set([255]), "ignored"]) {
+    const stored = await transaction((client) => inbox.once(client, "k", () => result, { serializer }));
+    assert.deepEqual(stored, new Set([255]));
+  }
+});
+
 for (const [end, winner] of Object.entries({ COMMIT: 1, ROLLBACK: 2 })) {
   test(`a copy waits for the first one's ${end}`, { timeout: 60_000 }, async () => {
     const waiting = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query ~ '^INSERT INTO ts_'";

@@ -151,6 +151,10 @@ func TestGreedyUserLeavesRequestSlotsForOthers(t *testing.T) {
 		for range 600 {
 			greedy = append(greedy, s.connect("greedy", http.MethodPut, "/v1/kv/k/small", true))
 		}
+		// The user's own writes do not make its registrations expire.
+		c := newHTTPClient(t, s.handler)
+		c.token = "greedy"
+		c.want("200", c.registered("").call("POST /v1/clients/keepalive", ""))
 		require.Equal(t, http.StatusCreated, s.do("quiet", http.MethodPut, "/v1/kv/k", "v").Code)
 		for range 100 {
 			s.connect("quiet", http.MethodPut, "/v1/kv/k/small", true)

@@ -4,6 +4,9 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -56,4 +59,37 @@ func withSequence(all []exchangeCase) (list []exchangeCase) {
 		}
 	}
 	return list
+}
+
+// An earlier attempt may have run, so the rejection of a malformed one is never final.
+func TestIncompleteSequencedWritesAreRefused(t *testing.T) {
+	type attempt struct{ query, headers, body, want string }
+	attempts := []attempt{
+		{someSequence, "", "", secretHeader},
+		{someSequence, withSecret + "ff", "", secretHeader},
+		{someSequence, withSecret + "\nIdempotency-Key: a", "", "Idempotency-Key"},
+		{someSequence, withSecret + "\nContent-Encoding: gzip", "", "Content-Encoding"},
+		{someSequence, withSecret, strings.Repeat("v", 1001), "max_request_bytes"},
+		{someSequence + "&secret=" + someSecret, "", "", "unknown query parameter"},
+		{strings.Replace(someSequence, "client_id=7", "client_id=0", 1), withSecret, "", "client_id"},
+		{someSequence + "f", withSecret, "", "salt"},
+		{"", withSecret, "", "cluster_id is missing"},
+		{"cancel", "", "", "cluster_id is missing"},
+	}
+	fields := strings.Split(someSequence, "&")
+	for i, field := range fields {
+		name, _, _ := strings.Cut(field, "=")
+		others := strings.Join(slices.Delete(slices.Clone(fields), i, i+1), "&")
+		attempts = append(attempts, attempt{others, withSecret, "", name + " is missing"}, attempt{field, "", "", ""})
+	}
+	for _, a := range attempts {
+		for _, operation := range []string{"PUT /v1/kv/{key}", "POST /v1/inbox/process/{consumer}/{key}"} {
+			_, w := exchangeCase{operation, "k?" + a.query, a.headers, a.body + "{}", nil, 0}.run()
+			require.Contains(t, []int{http.StatusBadRequest, http.StatusRequestEntityTooLarge}, w.Code, "%+v", a)
+			require.Contains(t, w.Body.String(), a.want)
+			require.Contains(t, w.Body.String(), `"outcome":"refused"`)
+			require.NotContains(t, w.Body.String(), someSecret)
+			require.Empty(t, w.Header().Get("Kvonce-Index"))
+		}
+	}
 }

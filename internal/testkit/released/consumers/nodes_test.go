@@ -40,11 +40,16 @@ func TestCurrentClientWorksWithNodesFromEarlierReleases(t *testing.T) {
 		checkConsumers(t, "released", cluster)
 
 		restart(nodes[0], current)
+		for clustertest.WaitReady(t, cluster) == nodes[0] {
+			restart(nodes[0], current)
+		}
+		checkSequencedWritesFail(f, cluster, 1)
 		restart(nodes[1], current)
 		for clustertest.WaitReady(t, cluster) == nodes[2] {
 			restart(nodes[2], old.Node)
 		}
 		checkConsumers(t, "current leader at the old level", cluster)
+		checkSequencedWritesFail(f, cluster, 2)
 
 		restart(nodes[2], current)
 		f.await("the current feature level", func() bool {

@@ -64,6 +64,8 @@ func TestUsageErrorsSendNothing(t *testing.T) {
 		{`{"then":[{}]}`, []string{"txn"}, "then[0] must have exactly one of"},
 		{`{"compare":[{"key":"a"}]}`, []string{"txn"}, "compare[0] must have exactly one of value"},
 		{`{"compare":[{"key":"a","version":1,"op":"~"}]}`, []string{"txn"}, "compare[0].op must be one of"},
+		{`{"then":[{"join_lock":{"name":"a"}}]}`, []string{"txn"}, "'kvclient lock'"},
+		{`{"else":[{"put":{"key":"a","value":"","ephemeral":true}}]}`, []string{"txn"}, "'kvclient put --ephemeral'"},
 		{`{"unknown":1}`, []string{"txn"}, `has an unknown field "unknown"`},
 		{" \n", []string{"txn"}, "standard input is empty"},
 		{"", []string{"member", "fly"}, `unknown command "member fly"`},

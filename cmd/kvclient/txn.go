@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/wire/kvjson"
@@ -55,8 +56,14 @@ func (a *app) readTxn(advice string) (*kvoncev1.Txn, error) {
 	if err != nil {
 		return nil, usagef("standard input is not a valid transaction: %w%s", err, advice)
 	}
+	if slices.ContainsFunc(slices.Concat(in.GetThenOps(), in.GetElseOps()), endsWithClient) {
+		return nil, usagef("an ephemeral key or a lock would end with this command; " +
+			"use 'kvclient put --ephemeral' or 'kvclient lock'")
+	}
 	return in, nil
 }
+
+func endsWithClient(o *kvoncev1.Op) bool { return o.GetPutEphemeral() != nil || o.GetJoinLock() != nil }
 
 func (a *app) txnResult(r client.TxnResult) error {
 	ops := []kvjson.Object{}

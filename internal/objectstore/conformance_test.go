@@ -61,7 +61,6 @@ func conformObjects(t *testing.T, s objectstore.Store) {
 	require.NoError(t, s.Delete(t.Context()))
 	require.NoError(t, s.Delete(t.Context(), "missing/object", "a/b"))
 	require.Empty(t, list(t, s, "", ""))
-	require.Empty(t, directories(t, s, ""))
 }
 
 func conformListing(t *testing.T, s objectstore.Store) {
@@ -73,7 +72,8 @@ func conformListing(t *testing.T, s objectstore.Store) {
 	require.Equal(t, all[:5], list(t, s, "a", ""))
 	require.Equal(t, all[1:3], list(t, s, "a/b", ""))
 	require.Equal(t, all[2:4], list(t, s, "a/", "a/b/1"))
-	require.Equal(t, all[1:], list(t, s, "", "a/b"))
+	require.Equal(t, all[1:4], list(t, s, "a/", "a/a/9"))
+	require.Equal(t, all[1:4], list(t, s, "a/", "a/b/0."))
 	require.Equal(t, all[3:], list(t, s, "", "a/b/3"))
 	require.Equal(t, all[5:], list(t, s, "b/", "a/b/1"))
 	require.Empty(t, list(t, s, "a/", "b"))

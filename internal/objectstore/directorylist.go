@@ -39,7 +39,7 @@ func (d *directory) Directories(ctx context.Context, prefix string) ([]string, e
 			continue
 		}
 		empty, err := d.walk(ctx, dir, dir, "", func(o Object) bool { return isTemporary(o.Name) })
-		if err != nil {
+		if err != nil && !errors.Is(err, fs.ErrPermission) { // it may belong to another program
 			return nil, d.failure("list", dir, err)
 		}
 		if !empty {

@@ -34,15 +34,17 @@ type Store interface {
 	// Get opens an object, or returns ErrNotFound. The context also applies to reading it.
 	Get(ctx context.Context, name string) (io.ReadCloser, error)
 	// List yields, in lexical order, the objects whose names start with prefix and sort after the
-	// name after. An error ends the sequence. The caller may stop early.
+	// name after. That must not be the name of a directory, whose objects SeaweedFS would skip. An
+	// error ends the sequence. The caller may stop early.
 	List(ctx context.Context, prefix, after string) iter.Seq2[Object, error]
 	// Directories returns the sorted names, without prefix or slashes, of the directories that are
-	// one level below prefix and hold an object. The prefix is empty or ends in a slash.
+	// one level below prefix, which is empty or ends in a slash. Some stores include empty ones.
 	Directories(ctx context.Context, prefix string) ([]string, error)
 	// Delete removes objects in no particular order. A missing object is not an error.
 	Delete(ctx context.Context, names ...string) error
 	// RemoveIncomplete removes the multipart uploads or temporary files under prefix that are older
-	// than before. A Put that is still writing one of them fails.
+	// than before. A Put that is still writing one of them fails. It keeps uploads whose age the store
+	// does not report.
 	RemoveIncomplete(ctx context.Context, prefix string, before time.Time) error
 	// String returns the location, which contains no credentials.
 	String() string

@@ -65,7 +65,8 @@ func (s credentialSources) find(transport *http.Transport) (credentials.Value, e
 	if err == nil || s.profile != "" || !errors.Is(err, errNoKeys) {
 		return value, err
 	}
-	direct := &http.Transport{DisableKeepAlives: true, TLSClientConfig: transport.TLSClientConfig} // no proxy
+	direct := transport.Clone()
+	direct.Proxy, direct.DisableKeepAlives = nil, true // these services are local to the host
 	if c := s.container.Container; c.CredentialsRelativeURI != "" || c.CredentialsFullURI != "" {
 		return retrieve("the container's role", &s.container, direct, lookupTimeout)
 	}

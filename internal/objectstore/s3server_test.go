@@ -39,7 +39,7 @@ func TestS3Conforms(t *testing.T) {
 	})
 	// moto checks no credentials, and needs several seconds of CPU time for a thousand objects. Mock
 	// servers cover both in every run.
-	if server.ChecksCredentials {
+	if server.SeaweedFS {
 		t.Run("wrong credentials", func(t *testing.T) { testWrongCredentials(t, server) })
 		t.Run("several pages", func(t *testing.T) { testSeveralPages(t, server.Open(t, server.NewLocation())) })
 	}
@@ -67,7 +67,11 @@ func testIncompleteUploads(t *testing.T, server *s3server.Server) {
 	require.NoError(t, s.RemoveIncomplete(t.Context(), "a/", time.Now().Add(-time.Hour)))
 	require.ElementsMatch(t, keys, uploads(t, server))
 	require.NoError(t, s.RemoveIncomplete(t.Context(), "a/", time.Now().Add(time.Hour)))
-	require.ElementsMatch(t, keys[1:], uploads(t, server))
+	if server.SeaweedFS { // it does not report when an upload began
+		require.ElementsMatch(t, keys, uploads(t, server))
+	} else {
+		require.ElementsMatch(t, keys[1:], uploads(t, server))
+	}
 }
 
 func testWrongCredentials(t *testing.T, server *s3server.Server) {

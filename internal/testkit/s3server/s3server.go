@@ -36,26 +36,27 @@ type Server struct {
 	// Env holds the credentials for a child process, and must follow os.Environ. It overrides the
 	// settings that could lead to another host.
 	Env []string
-	// ChecksCredentials reports whether the server rejects wrong credentials.
-	ChecksCredentials bool
+	// SeaweedFS reports that the server is not moto, and so rejects wrong credentials.
+	SeaweedFS bool
 }
 
 // Start runs a server until the test ends. It skips the test unless slow tests are enabled and
 // brokerserver.Variable is set.
 func Start(t testing.TB) *Server {
 	t.Helper()
-	s := &Server{ChecksCredentials: os.Getenv(Variable) != ""}
-	if s.ChecksCredentials {
+	s := &Server{SeaweedFS: os.Getenv(Variable) != ""}
+	if s.SeaweedFS {
 		s.Addr = brokerserver.StartSeaweedFS(t, AccessKey, SecretKey)
 	} else {
 		s.Addr = brokerserver.StartMotoS3(t)
 	}
 	s.Location, s.Env = s.NewLocation(), Env("http://"+s.Addr)
-	client := s.Client(t)
+	client, store := s.Client(t), s.Open(t, s.NewLocation())
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
 		if exists, _ := client.BucketExists(t.Context(), Bucket); !exists {
 			assert.NoError(c, client.MakeBucket(t.Context(), Bucket, minio.MakeBucketOptions{}))
 		}
+		assert.NoError(c, objectstore.Check(t.Context(), store)) // SeaweedFS listens before it can store
 	}, 2*time.Minute, 100*time.Millisecond)
 	return s
 }

@@ -67,9 +67,9 @@ type cluster struct {
 
 // start launches the nodes and opens the clients. The caller must close the cluster even if start
 // fails.
-func start(s system, binary string, firstPort int, e *encryption) (*cluster, error) {
+func start(s system, binary, dir string, firstPort int, e *encryption) (*cluster, error) {
 	port := func(node, service int) string { return freeport.Address(firstPort + node*10 + service) }
-	c := &cluster{system: s, dir: binary + "-data", port: port}
+	c := &cluster{system: s, dir: dir, port: port}
 	for i := range nodes {
 		dir := filepath.Join(c.dir, strconv.Itoa(i))
 		if err := os.MkdirAll(dir, 0o700); err != nil {

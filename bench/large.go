@@ -29,7 +29,7 @@ func large(ctx context.Context, o options, dir string, port int, r *results) err
 	ctx, cancel := context.WithTimeout(ctx, largeTimeout)
 	defer cancel()
 	for i, s := range systems {
-		c, err := start(s, filepath.Join(dir, s.name), port+1+i*100, nil)
+		c, err := start(s, filepath.Join(dir, s.name), filepath.Join(dir, s.name+"-data"), port+1+i*100, nil)
 		if err == nil {
 			err = c.waitReady(ctx)
 		}

@@ -1,7 +1,8 @@
-// Command bench compares kvonce with etcd under the same load. It builds both and runs three nodes
-// of each on this machine, with new data directories in each round. From the repository root:
+// Command bench compares kvonce with other systems under the same load. It runs three nodes of each
+// on this machine, with new data directories in each round. From the repository root:
 //
-//	go run -C bench .
+//	go run -C bench . dedup   # deduplicating messages: etcd, PostgreSQL and Valkey
+//	go run -C bench .         # keys, watches, locks and failover: etcd
 package main
 
 import (
@@ -35,8 +36,30 @@ type options struct {
 	dir       string
 }
 
+const dirUsage = "parent of the temporary data directories; use a disk, not tmpfs"
+
 func main() {
-	o := options{}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := runCommand(ctx); err != nil {
+		fmt.Fprintln(os.Stderr, "bench:", cmp.Or(context.Cause(ctx), err))
+		os.Exit(1)
+	}
+}
+
+func runCommand(ctx context.Context) error {
+	if len(os.Args) < 2 || os.Args[1] != "dedup" {
+		o := parseOptions()
+		return inWorkspace(o.dir, func(dir string, port int) error { return run(ctx, o, dir, port) })
+	}
+	o, err := parseDedup(os.Args[2:])
+	if err != nil {
+		return err
+	}
+	return inWorkspace(o.dir, func(dir string, port int) error { return runDedup(ctx, o, dir, port) })
+}
+
+func parseOptions() (o options) {
 	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds")
 	flag.DurationVar(&o.duration, "duration", 1500*time.Millisecond, "duration of each load")
 	flag.Int64Var(&o.fill, "fill", 30_000, "writes before memory is measured and the loads start; at least 10000")
@@ -44,22 +67,18 @@ func main() {
 	flag.IntVar(&o.kills, "kills", 45, "leader kills for the failover percentiles; 0 skips them")
 	flag.StringVar(&o.output, "o", "table", "output format: table or json")
 	flag.StringVar(&o.svg, "svg", "", "write a chart to this file, relative to the bench directory")
-	flag.StringVar(&o.dir, "dir", "/var/tmp", "parent of the temporary data directories; use a disk, not tmpfs")
+	flag.StringVar(&o.dir, "dir", "/var/tmp", dirUsage)
 	flag.Parse()
 	if flag.NArg() > 0 || o.output != "table" && o.output != "json" || o.rounds < 1 || o.duration <= 0 || o.largeKeys < 0 || o.fill < keys {
 		flag.Usage()
 		os.Exit(2)
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	if err := run(ctx, o); err != nil {
-		fmt.Fprintln(os.Stderr, "bench:", cmp.Or(context.Cause(ctx), err))
-		os.Exit(1)
-	}
+	return o
 }
 
-func run(ctx context.Context, o options) (err error) {
-	dir, err := filepath.Abs(o.dir)
+// inWorkspace calls f with a temporary directory in parent and a block of free ports.
+func inWorkspace(parent string, f func(dir string, port int) error) (err error) {
+	dir, err := filepath.Abs(parent)
 	if err != nil {
 		return err
 	}
@@ -67,17 +86,21 @@ func run(ctx context.Context, o options) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	port, release, err := freeport.Reserve()
+	if err != nil {
+		return err
+	}
+	defer release()
+	return f(dir, port)
+}
+
+func run(ctx context.Context, o options, dir string, port int) error {
 	logf("building kvnode and etcd; the first time takes minutes")
 	for _, s := range systems {
 		if err := build(ctx, filepath.Join(dir, s.name), s); err != nil {
 			return err
 		}
 	}
-	port, release, err := freeport.Reserve()
-	if err != nil {
-		return err
-	}
-	defer release()
 	var r results
 	e, err := newEncryption(filepath.Join(dir, "certs"))
 	if err != nil {

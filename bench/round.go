@@ -27,7 +27,7 @@ func round(ctx context.Context, steps []step, e *encryption, dir string, port in
 		}
 	}()
 	for i, s := range systems {
-		c, err := start(s, filepath.Join(dir, s.name), port+1+i*100, e)
+		c, err := start(s, filepath.Join(dir, s.name), filepath.Join(dir, s.name+"-data"), port+1+i*100, e)
 		clusters = append(clusters, c)
 		if err == nil {
 			err = c.waitReady(ctx)

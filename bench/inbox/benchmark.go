@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"github.com/kvonce/kvonce/bench/internal/pgserver"
 )
 
 // benchmark is one run of the command.
@@ -16,8 +18,8 @@ type benchmark struct {
 
 func (b *benchmark) run(ctx context.Context) (err error) {
 	if b.needsPostgres() { // Check for PostgreSQL now, before spending minutes on loading records.
-		if _, err := findPostgres(); err != nil {
-			return err
+		if _, err := pgserver.Find(); err != nil {
+			return fmt.Errorf("%w, or use --postgres=false", err)
 		}
 	}
 	if b.kvnode, err = b.buildNode(ctx, workingTree); err != nil {

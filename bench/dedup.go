@@ -1,0 +1,93 @@
+package main
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// redeliveryEvery makes every tenth delivery of a worker a duplicate of its previous one.
+	redeliveryEvery = 10
+	// lateRedeliveries is the number of old messages that are delivered again after a load.
+	lateRedeliveries = 1000
+	// accounts is the number of keys that the messages' effects overwrite.
+	accounts = 10_000
+)
+
+// processFunc records a message's key and writes value to the account, in one durable, replicated
+// step. It does neither if the key is already recorded, and reports that.
+type processFunc func(ctx context.Context, key, account string) (duplicate bool, err error)
+
+// messages delivers numbered messages to one system, and checks every verdict.
+type messages struct {
+	process processFunc
+	sent    atomic.Int64 // the number of distinct messages
+}
+
+func (m *messages) deliver(ctx context.Context, n int64, again bool) error {
+	sum := sha256.Sum256(binary.BigEndian.AppendUint64(nil, uint64(n)))
+	duplicate, err := m.process(ctx, hex.EncodeToString(sum[:18]), fmt.Sprintf("account/%08d", n%accounts))
+	if err == nil && duplicate != again {
+		err = fmt.Errorf("message %d: duplicate is %t, but should be %t", n, duplicate, again)
+	}
+	return err
+}
+
+// run delivers messages as fast as the load allows. Unlike other loads, it stops at the first error,
+// because a retry could turn a wrong verdict into a right one.
+func (m *messages) run(ctx context.Context, l load) (outcome, error) {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	done, err := l.runPerWorker(ctx, func(int) requestFunc {
+		var deliveries, n int64
+		return func(ctx context.Context, _ int64) error {
+			deliveries++
+			again := deliveries%redeliveryEvery == 0
+			if !again {
+				n = m.sent.Add(1)
+			}
+			err := m.deliver(ctx, n, again)
+			if err != nil {
+				fail(err)
+			}
+			return err
+		}
+	})
+	if cause := context.Cause(ctx); cause != nil {
+		return done, cause
+	}
+	return done, err
+}
+
+// fill delivers messages until the system has stored the given number.
+func (m *messages) fill(ctx context.Context, records int64) error {
+	for m.sent.Load() < records {
+		missing := (records - m.sent.Load()) * redeliveryEvery / (redeliveryEvery - 1)
+		if _, err := m.run(ctx, load{inFlight: 1024, duration: 20 * time.Second, requests: missing + 1}); err != nil {
+			return err
+		}
+		logf("  %d of %d records stored", m.sent.Load(), records)
+	}
+	return nil
+}
+
+// redeliverOld checks that messages from any earlier time are still duplicates.
+func (m *messages) redeliverOld(ctx context.Context) error {
+	sent := m.sent.Load()
+	if sent == 0 {
+		return errors.New("no message was processed")
+	}
+	for range lateRedeliveries {
+		if err := m.deliver(ctx, 1+rand.Int64N(sent), true); err != nil {
+			return err
+		}
+	}
+	return nil
+}

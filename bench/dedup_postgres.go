@@ -1,0 +1,85 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/kvonce/kvonce/bench/internal/pgserver"
+)
+
+// postgresSettings make a commit wait for the disks of the primary and one standby. Memory and WAL
+// limits are raised so that checkpoints are rare, and the standbys serve no reads.
+const postgresSettings = "-c listen_addresses=127.0.0.1 -c shared_buffers=1GB -c max_wal_size=8GB -c wal_keep_size=2GB " +
+	"-c checkpoint_timeout=15min -c hot_standby=off -c synchronous_commit=on -c synchronous_standby_names='ANY 1 (*)'"
+
+// postgresConnections limits the pool. More connections make PostgreSQL slower on few CPUs.
+const postgresConnections = 64
+
+const (
+	postgresSchema = `CREATE TABLE inbox (consumer text, key text, result bytea, at timestamptz DEFAULT now(),
+			PRIMARY KEY (consumer, key));
+		CREATE TABLE accounts (id text PRIMARY KEY, value bytea) WITH (fillfactor = 70)`
+	// postgresProcess is prepared once per connection, and commits in one round trip.
+	postgresProcess = `WITH new AS (INSERT INTO inbox VALUES ('payments', $1, 'ok') ON CONFLICT DO NOTHING RETURNING 1)
+		INSERT INTO accounts SELECT $2, $3 FROM new ON CONFLICT (id) DO UPDATE SET value = excluded.value`
+)
+
+func findPostgres(context.Context, string) (string, error) { return pgserver.Find() }
+
+func startPostgres(ctx context.Context, _, dir string, firstPort int) (processFunc, func() error, error) {
+	// The postgres user cannot access the benchmark's own directory.
+	dir, err := os.MkdirTemp(filepath.Dir(filepath.Dir(dir)), "kvonce-postgres-")
+	s := &servers{dir: dir}
+	if err == nil {
+		err = startPostgresServers(s, firstPort)
+	}
+	if err != nil {
+		return nil, s.stop, err
+	}
+	pool, err := pgxpool.New(ctx, fmt.Sprintf("host=127.0.0.1 port=%d user=postgres sslmode=disable pool_max_conns=%d",
+		firstPort, postgresConnections))
+	if err != nil {
+		return nil, s.stop, err
+	}
+	stop := func() error { pool.Close(); return s.stop() }
+	err = awaitReplicas(ctx, func(ctx context.Context) (n int, err error) {
+		err = pool.QueryRow(ctx, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'").Scan(&n)
+		return n, err
+	})
+	if err == nil {
+		_, err = pool.Exec(ctx, postgresSchema)
+	}
+	return func(ctx context.Context, key, account string) (bool, error) {
+		tag, err := pool.Exec(ctx, postgresProcess, key, account, value)
+		return tag.RowsAffected() == 0, err
+	}, stop, err
+}
+
+func startPostgresServers(s *servers, firstPort int) error {
+	programs, err := pgserver.In(s.dir)
+	if err != nil {
+		return err
+	}
+	for i := range nodes {
+		data := "data" + strconv.Itoa(i)
+		if i == 0 {
+			err = programs.Init(data)
+		} else {
+			err = programs.Run("pg_basebackup", "-D", data, "-h", "127.0.0.1", "-p", strconv.Itoa(firstPort), "-U", "postgres",
+				"--write-recovery-conf", "--checkpoint=fast")
+		}
+		s.stops = append(s.stops, func() error { return programs.Stop(data) })
+		if err == nil {
+			err = programs.Start(data, fmt.Sprintf("%s -p %d", postgresSettings, firstPort+i))
+		}
+		if err != nil {
+			return fmt.Errorf("server %d: %w", i, err)
+		}
+	}
+	return nil
+}

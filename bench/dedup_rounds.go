@@ -1,0 +1,136 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// dedupOptions holds the flags of the dedup command.
+type dedupOptions struct {
+	rounds   int
+	duration time.Duration
+	stored   int64
+	systems  []deduplicator
+	dir      string
+}
+
+func parseDedup(args []string) (o dedupOptions, err error) {
+	fs := flag.NewFlagSet("bench dedup", flag.ExitOnError)
+	fs.IntVar(&o.rounds, "rounds", 3, "number of rounds")
+	fs.DurationVar(&o.duration, "duration", time.Minute, "duration with 256 messages in flight; with one, a sixth of it")
+	fs.Int64Var(&o.stored, "stored", 10_000_000, "records that kvonce stores before its last measurement; 0 skips it")
+	names := fs.String("peers", "kvonce-0.3.0,etcd,postgres,valkey", "the systems to compare kvonce with")
+	fs.StringVar(&o.dir, "dir", "/var/tmp", dirUsage)
+	_ = fs.Parse(args) // exits on an error
+	if fs.NArg() > 0 || o.rounds < 1 || o.duration <= 0 || o.stored < 0 {
+		return o, errors.New("invalid arguments; see -help")
+	}
+	o.systems = deduplicators[:1:1]
+	for name := range strings.FieldsFuncSeq(*names, func(r rune) bool { return r == ',' || r == ' ' }) {
+		i := slices.IndexFunc(deduplicators, func(d deduplicator) bool { return d.name == name })
+		if i < 1 {
+			return o, fmt.Errorf("-peers: unknown system %q; see -help", name)
+		}
+		o.systems = append(o.systems, deduplicators[i])
+	}
+	return o, nil
+}
+
+// dedupResult holds one system's figures, by round.
+type dedupResult struct {
+	name, server       string
+	single, busy, tail []float64 // messages/s with 1 and 256 in flight; p99 of the latter in ms
+}
+
+// runDedup measures every system in every round, one at a time and on fresh data. Every other round
+// reverses the order.
+func runDedup(ctx context.Context, o dedupOptions, dir string, port int) error {
+	results := make([]*dedupResult, len(o.systems))
+	for i, d := range o.systems {
+		logf("preparing %s", d.name)
+		own := filepath.Join(dir, d.name)
+		if err := os.Mkdir(own, 0o700); err != nil {
+			return err
+		}
+		server, err := d.prepare(ctx, own)
+		if err != nil {
+			return err
+		}
+		results[i] = &dedupResult{name: d.name, server: server}
+	}
+	data := filepath.Join(dir, "data")
+	for round := range o.rounds {
+		for i := range o.systems {
+			if round%2 == 1 {
+				i = len(o.systems) - 1 - i
+			}
+			logf("round %d of %d: %s", round+1, o.rounds, o.systems[i].name)
+			if err := results[i].measure(ctx, o.systems[i], data, port, o.duration, 0); err != nil {
+				return fmt.Errorf("%s: %w", o.systems[i].name, err)
+			}
+		}
+	}
+	if o.stored > 0 {
+		large := &dedupResult{name: fmt.Sprintf("kvonce with %d records", o.stored), server: results[0].server}
+		if err := large.measure(ctx, o.systems[0], data, port, o.duration, o.stored); err != nil {
+			return fmt.Errorf("%s: %w", large.name, err)
+		}
+		results = append(results, large)
+	}
+	return writeDedup(os.Stdout, results)
+}
+
+func (r *dedupResult) measure(ctx context.Context, d deduplicator, dir string, port int, duration time.Duration, stored int64) (err error) {
+	process, stop, err := d.start(ctx, r.server, dir, port+1)
+	defer func() { err = errors.Join(err, stop()) }()
+	if err != nil {
+		return err
+	}
+	m := &messages{process: process}
+	if err := m.fill(ctx, stored); err != nil {
+		return err
+	}
+	var done [3]outcome
+	// The first load only warms up connections and caches.
+	for i, l := range []load{{256, duration / 60, 0}, {1, duration / 6, 0}, {256, duration, 0}} {
+		if done[i], err = m.run(ctx, l); err != nil {
+			return err
+		}
+	}
+	single, busy, tail := done[1].rate(), done[2].rate(), milliseconds(done[2].percentile(0.99))
+	r.single, r.busy, r.tail = append(r.single, single), append(r.busy, busy), append(r.tail, tail)
+	logf("  %.0f messages/s with 1 in flight; %.0f with 256, p99 %.1f ms", single, busy, tail)
+	return m.redeliverOld(ctx)
+}
+
+// writeDedup prints each median, and the first system's median relative to it.
+func writeDedup(w io.Writer, results []*dedupResult) error {
+	ours := results[0]
+	table := "| System | 1 in flight (messages/s) | kvonce / system | 256 in flight (messages/s) | kvonce / system " +
+		"| p99 latency (ms) | kvonce / system |\n|---|---|---|---|---|---|---|\n"
+	for _, r := range results {
+		table += fmt.Sprintf("| %s | %s | %s | %s |\n", r.name,
+			compare(ours.single, r.single), compare(ours.busy, r.busy), compare(ours.tail, r.tail))
+	}
+	_, err := io.WriteString(w, table)
+	return err
+}
+
+// compare formats the median of theirs, and the ratio of the medians with its range over the rounds.
+func compare(ours, theirs []float64) string {
+	median, ratios := spreadOf(theirs).Median, ""
+	if len(ours) == len(theirs) {
+		if s := spreadOf((&row{values: [2][]float64{ours, theirs}}).ratios()); s.Least != s.Most {
+			ratios = fmt.Sprintf(" (%s to %s)", formatNumber(s.Least), formatNumber(s.Most))
+		}
+	}
+	return formatNumber(median) + " | " + formatNumber(spreadOf(ours).Median/median) + ratios
+}

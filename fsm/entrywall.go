@@ -17,9 +17,6 @@ func EntryWall(data []byte) uint64 {
 	return e.Wall
 }
 
-// EntryRise is like [EntryWall], but returns the Rise field.
-func EntryRise(data []byte) uint64 { return decodeEntryHeader(canon.NewReader(data)).Rise }
-
 // EntryWall returns the wall time of the last applied entry, in Unix milliseconds. A snapshot does
 // not hold that time, so until the next entry it returns [State.Wall].
 func (s *State) EntryWall() uint64 { return cmp.Or(s.entryWall, s.wall) }

@@ -84,22 +84,13 @@ func rejectFlagAsValue(fs *pflag.FlagSet, names ...string) error {
 	return nil
 }
 
-// timeLayouts are the accepted formats of a time, once a space after the date is replaced by T.
-var timeLayouts = []string{
-	time.RFC3339, "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05Z0700", "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly,
-}
-
 // timeFlag parses a time, or a duration before now. It returns the zero time for empty text.
 func timeFlag(name, text string, now time.Time) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
-	stamp := strings.TrimSuffix(strings.ToUpper(strings.TrimSpace(text)), " UTC")
-	stamp = strings.ReplaceAll(strings.Replace(stamp, " ", "T", 1), " ", "")
-	for _, layout := range timeLayouts {
-		if t, err := time.Parse(layout, stamp); err == nil && !t.IsZero() {
-			return t, nil
-		}
+	if t, _ := typed.Time(text); !t.IsZero() {
+		return t, nil
 	}
 	if d, err := typed.Duration(text); err == nil && d > 0 {
 		return now.Add(-d), nil

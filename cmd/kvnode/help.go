@@ -24,7 +24,8 @@ Usage:
   kvnode admin COMMAND [flags]           inspect or administer a node running on this machine
   kvnode certs init|node|client          create a CA and TLS certificates
   kvnode config check|show [flags]       validate or print the effective configuration
-  kvnode restore FILE [flags]            create a data directory from a backup
+  kvnode backup list|verify LOCATION     examine a continuous backup
+  kvnode restore LOCATION|FILE [flags]   create a data directory from a backup
   kvnode recover [flags]                 rebuild a cluster from one node after losing quorum
   kvnode version                         print the version (also --version)
   kvnode help [COMMAND|settings]         show help for a command, or list the cluster settings
@@ -119,11 +120,15 @@ An existing certificate and its key are replaced only with --renew. The CA is ne
 const restoreHelp = `kvnode restore creates a node's data directory from a backup.
 
 Usage:
-  kvnode restore FILE --id n1 --data-dir DIR --initial-cluster n1=host1:4201,... [flags]
+  kvnode restore LOCATION|FILE --id n1 --data-dir DIR --initial-cluster n1=host1:4201,... [flags]
 
 The restored nodes form a new cluster, which can have any size and addresses. Run the command once
-per node, with the same FILE and --initial-cluster, then start the nodes. The cluster serves
+per node, with the same backup and --initial-cluster, then start the nodes. The cluster serves
 requests once all of them have connected. If FILE is -, the backup is read from standard input.
+
+LOCATION is the directory or s3:// URL of a continuous backup. Its latest point is restored, unless
+--to-time, --to-revision or --to-index selects an earlier one, which requires --pause-consumers.
+Pass the --from-cluster and --to-index that the first restore prints to the others.
 
 The backup is verified as it is read, and a failed restore leaves no data. A directory that has
 data is rejected.
@@ -154,6 +159,7 @@ func commandHelps() map[string]commandHelp {
 	return map[string]commandHelp{
 		"local":   {localHelp, new(localOptions).flags()},
 		"admin":   {adminHelp, new(adminOptions).flags()},
+		"backup":  {backupHelp, new(backupOptions).flags()},
 		"certs":   {certsHelp, new(certsOptions).flags()},
 		"config":  {configHelp, new(nodeOptions).flags()},
 		"restore": {restoreHelp, new(restoreOptions).flags()},

@@ -125,6 +125,8 @@ func (m *Main) run(ctx context.Context) error {
 		return m.runLocal(ctx, rest)
 	case "admin":
 		return m.runAdmin(ctx, rest)
+	case "backup":
+		return m.runBackup(ctx, rest)
 	case "certs":
 		return m.runCerts(rest)
 	case "config":
@@ -132,7 +134,7 @@ func (m *Main) run(ctx context.Context) error {
 	case "recover":
 		return m.runRecover(rest)
 	case "restore":
-		return m.runRestore(rest)
+		return m.runRestore(ctx, rest)
 	case "version":
 		m.out.Printf("kvnode %s %s %s/%s\n", cli.Version(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
 		return nil

@@ -23,7 +23,9 @@ import (
 type restoreOptions struct {
 	nodeOptions
 	datadir.RestoreOptions
-	saved nodeOptions // the flags that are only saved for the node
+	source    sourceOptions
+	samePoint string      // the flags that select the restored point of a continuous backup
+	saved     nodeOptions // the flags that are only saved for the node
 }
 
 func (o *restoreOptions) flags() *pflag.FlagSet {
@@ -34,29 +36,27 @@ func (o *restoreOptions) flags() *pflag.FlagSet {
 	fs.StringSliceVar(&o.cluster, "initial-cluster", nil, "comma-separated `list` of id=host:port: the Raft addresses of all new members, including this node")
 	fs.StringVar(&c.ClusterName, "cluster-name", "", "`name` of the new cluster; defaults to the old name, which lets Go clients follow the new cluster")
 	fs.StringVar(&o.Token, "cluster-token", "", "`text` that makes the cluster id unique; use the same value on all nodes, "+
-		"and a new one each time you restore the same file at the same addresses")
+		"and a new one each time you restore the same point at the same addresses")
 	fs.BoolVar(&o.PauseConsumers, "pause-consumers", false, pauseConsumersUsage+"; use it on all nodes or none")
 	fs.StringVar(&c.LogStore, "log-store", "", "Raft log `store`: wal (the default) or boltdb")
 	cli.Enum(fs, "log-store", datadir.LogInWAL, datadir.LogInBolt)
 	nodeFlags := o.saved.flags()
-	for _, name := range slices.Concat(safeguards, continuousBackupFlags) { // These flags are not part of a backup. They are saved in the new data directory.
+	// These flags are not part of a backup. They are saved in the new data directory.
+	for _, name := range slices.Concat(safeguards, continuousBackupFlags) {
 		fs.AddFlag(nodeFlags.Lookup(name))
 	}
+	o.source.define(fs)
 	configFlag(fs)
 	return fs
 }
 
-// runRestore creates a data directory from a backup.
-func (m *Main) runRestore(args []string) error {
-	var o restoreOptions
-	fs := o.flags()
-	if err := parse(fs, args, m.Env); errors.Is(err, pflag.ErrHelp) {
-		return m.help([]string{"restore"})
-	} else if err != nil {
+// parse reads and validates the command line.
+func (o *restoreOptions) parse(fs *pflag.FlagSet, args, env []string) error {
+	if err := parse(fs, args, env); err != nil {
 		return err
 	}
 	if fs.NArg() != 1 {
-		return usagef("kvnode restore takes one file: the backup, or - for standard input")
+		return usagef("kvnode restore takes one backup: a location, a file, or - for standard input")
 	}
 	if o.config.ID == "" {
 		return usagef("--id is missing")
@@ -67,30 +67,75 @@ func (m *Main) runRestore(args []string) error {
 	if err := o.saved.config.ContinuousBackup.Validate(); err != nil {
 		return &usageError{err}
 	}
-	name, file := fs.Arg(0), io.NopCloser(m.Stdin)
-	if name != "-" {
-		var err error
-		if file, err = os.Open(name); err != nil {
-			return err
-		}
-	}
-	read := progress.NewCounter(func(n uint64) { _, _ = fmt.Fprintf(m.Stderr, "restoring: %d MiB of the backup read\n", n>>20) })
-	s, err := node.Restore(io.TeeReader(file, read), o.config, o.RestoreOptions)
-	if _, bad := errors.AsType[*backup.InvalidError](err); bad {
-		err = fmt.Errorf("cannot restore %s: %w", name, err)
-	}
-	if err = errors.Join(err, file.Close()); err != nil {
+	return nil
+}
+
+// runRestore creates a data directory from a backup.
+func (m *Main) runRestore(ctx context.Context, args []string) error {
+	var o restoreOptions
+	fs := o.flags()
+	if err := o.parse(fs, args, m.Env); errors.Is(err, pflag.ErrHelp) {
+		return m.help([]string{"restore"})
+	} else if err != nil {
 		return err
+	}
+	restore := m.restoreFile
+	if isLocation(fs.Arg(0)) {
+		restore = m.restoreLocation
+	}
+	s, err := restore(ctx, fs, &o)
+	if err != nil {
+		return interruption(ctx, err)
 	}
 	m.printRestoreSummary(s.State, &o, fs.Lookup("config").Value.String())
 	if c := &o.saved.config; c.Backups.Dir == "" && c.ContinuousBackup.Location == "" {
 		m.out.Printf("Backups are off: a backup does not contain the old node's flags. Start the node with --backup-to or\n" +
 			"--backup-dir, and with --audit-log and the TLS flags if you used them.\n")
 	}
-	if old := s.OldNodes(context.Background()); len(old) > 0 {
+	if old := s.OldNodes(ctx); len(old) > 0 {
 		_, _ = fmt.Fprintf(m.Stderr, oldClusterWarning, strings.Join(old, "\n  "))
 	}
 	return errors.Join(fs.Set("cluster-name", s.ClusterName()), o.saveFlags(fs))
+}
+
+func (m *Main) restoreFile(ctx context.Context, fs *pflag.FlagSet, o *restoreOptions) (_ *node.Restored, err error) {
+	name, file := fs.Arg(0), io.NopCloser(m.Stdin)
+	if name != "-" {
+		if file, err = os.Open(name); err != nil {
+			return nil, err
+		}
+	}
+	defer func() { err = errors.Join(err, file.Close()) }()
+	if i := slices.IndexFunc(pointFlags, fs.Changed); i >= 0 {
+		return nil, usagef("--%s needs the location of a continuous backup; a backup file holds only one point", pointFlags[i])
+	}
+	read := progress.NewCounter(func(n uint64) { m.eprintf("restoring: %d MiB of the backup read\n", n>>20) })
+	s, err := node.Restore(io.TeeReader(interruptible{ctx, file}, read), o.config, o.RestoreOptions)
+	if _, bad := errors.AsType[*backup.InvalidError](err); bad {
+		err = fmt.Errorf("cannot restore %s: %w", name, err)
+	}
+	return s, err
+}
+
+// interruptible is a reader that fails once its context is cancelled.
+type interruptible struct {
+	ctx    context.Context
+	source io.Reader
+}
+
+func (r interruptible) Read(b []byte) (int, error) {
+	if err := r.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return r.source.Read(b)
+}
+
+// interruption replaces the error that a signal has caused.
+func interruption(ctx context.Context, err error) error {
+	if errors.Is(err, context.Canceled) && ctx.Err() != nil {
+		return errors.New("interrupted; the unfinished data was removed")
+	}
+	return err
 }
 
 const oldClusterWarning = `
@@ -112,6 +157,9 @@ func (m *Main) printRestoreSummary(s *fsm.State, o *restoreOptions, configFile s
 	_ = parse(start.flags(), []string{"--config=" + configFile}, m.Env)
 	m.out.Printf("cluster  %x (%s)\ndigest   %016x, the same on all nodes\nkeys     %d\nmessages %d, including HTTP idempotency keys\n",
 		s.Incarnation(), s.ClusterName(), s.Digest(), s.Keys(), s.Inbox().Stats().Records)
+	if o.samePoint != "" {
+		m.out.Printf("\nLater writes are lost, and their messages can run again. To restore this point on the other hosts, use\n  %s\n", o.samePoint)
+	}
 	m.out.Printf("\nRestore and start every member; the cluster serves requests once all have connected:\n"+
 		"  kvnode --id %s --data-dir %s --cluster-name %s --initial-cluster %s %s\n",
 		o.config.ID, o.config.DataDir, s.ClusterName(), strings.Join(o.cluster, ","), rest)

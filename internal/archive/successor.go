@@ -9,6 +9,40 @@ import (
 // This file creates the archive of a restored or recovered cluster. The archive is written before
 // the new data directory is complete.
 
+// Draft is an archive that no node uses yet, so its builder can discard it and start again.
+type Draft struct {
+	parent  string
+	options Options
+	store   *pebbleStore
+}
+
+// NewDraft returns a draft in a parent directory that has no archive.
+func NewDraft(parent string, o Options) *Draft { return &Draft{parent: parent, options: o} }
+
+// Start returns an empty store. It closes and deletes the store of the previous call.
+func (d *Draft) Start() (_ Store, err error) {
+	if old := d.store; old != nil {
+		if err := errors.Join(old.Close(), old.fs.RemoveAll(old.path(serialFile)), old.fs.RemoveAll(old.path(databaseDir))); err != nil {
+			return nil, err
+		}
+	}
+	if d.store, err = openStore(d.parent, d.options); err != nil {
+		return nil, err
+	}
+	return d.store, nil
+}
+
+// Assign associates the current store with the first state of a new cluster.
+func (d *Draft) Assign(first State) error { return d.store.assign(first) }
+
+// Close closes the current store, if there is one.
+func (d *Draft) Close() error {
+	if d.store == nil {
+		return nil
+	}
+	return d.store.Close()
+}
+
 // Importer fills a new archive from a backup, in bounded memory.
 type Importer struct {
 	store Store
@@ -37,7 +71,7 @@ func (m *Importer) flush() error {
 	return m.store.importBatch(batch)
 }
 
-// Finish stores the remaining records, and assigns the archive to the new cluster's first state.
+// Finish stores the remaining records, and assigns the archive to the backup's state.
 func (m *Importer) Finish(first State) error {
 	if err := m.flush(); err != nil {
 		return err

@@ -38,27 +38,53 @@ type RestoreOptions struct {
 	PauseConsumers bool   // pauses all consumers in the first snapshot
 }
 
+// Source is a backup to restore.
+type Source struct {
+	// Load returns the backup's state, and stores its archived messages in the last archive that it
+	// has requested.
+	Load func(newArchive func() (archive.Store, error)) (*fsm.State, error)
+	// Accept, if not nil, may reject the first state of the new cluster.
+	Accept func(*fsm.State) error
+}
+
+// File returns the source that reads a backup file.
+func File(from io.Reader) Source {
+	return Source{Load: func(newArchive func() (archive.Store, error)) (*fsm.State, error) {
+		store, err := newArchive()
+		if err != nil {
+			return nil, err
+		}
+		messages := archive.NewImporter(store)
+		s, _, err := backup.Import(from, messages.Add)
+		if err != nil {
+			return nil, err
+		}
+		return s, messages.Finish(replica.ArchiveState(s))
+	}}
+}
+
 // Restore creates the data directory for one member of a new cluster. Members that use the same
 // backup, name, peers and options derive the same cluster id. The directory becomes usable only
 // after the backup is verified. Restore returns the restored state and the Raft addresses at which
 // old nodes may still be running. The returned state cannot read its archived messages.
-func Restore(from io.Reader, t Target) (s *fsm.State, addresses []string, err error) {
+func Restore(from Source, t Target) (s *fsm.State, addresses []string, err error) {
 	if err := requireNew(t.Path); err != nil {
 		return nil, nil, err
 	}
 	err = t.create(func(raftDir string, directory ID) (_ *fsm.State, err error) {
-		store, err := archive.Open(raftDir, archive.Options{Owner: directory})
-		if err != nil {
-			return nil, err
-		}
-		defer func() { err = errors.Join(err, store.Close()) }()
-		messages := archive.NewImporter(store)
-		if s, _, err = backup.Import(from, messages.Add); err != nil {
+		draft := archive.NewDraft(raftDir, archive.Options{Owner: directory})
+		defer func() { err = errors.Join(err, draft.Close()) }()
+		if s, err = from.Load(draft.Start); err != nil {
 			return nil, err
 		}
 		addresses = knownAddresses(s, t.Peers)
 		t.startCluster(s)
-		return s, messages.Finish(replica.ArchiveState(s))
+		if from.Accept != nil {
+			if err := from.Accept(s); err != nil {
+				return nil, err
+			}
+		}
+		return s, draft.Assign(replica.ArchiveState(s))
 	})
 	return s, addresses, err
 }

@@ -16,9 +16,14 @@ type Restored struct {
 	addresses []string // where nodes of the old cluster may still run
 }
 
-// Restore validates the configuration fields that are needed for a restore, and then calls
+// Restore restores a backup file; see RestoreFrom.
+func Restore(file io.Reader, c Config, o datadir.RestoreOptions) (*Restored, error) {
+	return RestoreFrom(datadir.File(file), c, o)
+}
+
+// RestoreFrom validates the configuration fields that are needed for a restore, and then calls
 // datadir.Restore.
-func Restore(from io.Reader, c Config, o datadir.RestoreOptions) (*Restored, error) {
+func RestoreFrom(from datadir.Source, c Config, o datadir.RestoreOptions) (*Restored, error) {
 	for _, p := range c.InitialCluster {
 		if p.ID == c.ID {
 			c.AdvertiseRaft = p.RaftAddress

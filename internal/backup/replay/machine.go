@@ -1,0 +1,119 @@
+package replay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/archive"
+	"github.com/kvonce/kvonce/internal/backup"
+	"github.com/kvonce/kvonce/internal/backup/history"
+	"github.com/kvonce/kvonce/internal/progress"
+)
+
+// batchRecords is the number of finished messages in memory at which they move to the archive.
+// Tests lower it.
+var batchRecords uint64 = archive.BatchRecords
+
+// machine is a state and its archive. Unlike a node's, it archives between two entries, so it needs
+// no lock and cannot fall behind.
+type machine struct {
+	state      *fsm.State
+	archive    archive.Store
+	maintained time.Time
+}
+
+func (m *machine) archiveState() archive.State {
+	return archive.State{Cluster: m.state.Incarnation(), Index: m.state.Index(), Extent: m.state.Inbox().Extent()}
+}
+
+// load reads a base into the empty archive.
+func (m *machine) load(ctx context.Context, c *Catalog, b Base) error {
+	importer := archive.NewImporter(m.archive)
+	err := c.readBase(ctx, b, func(file io.Reader) (_ uint64, err error) {
+		if m.state, _, err = backup.Import(file, importer.Add); err != nil {
+			return 0, err
+		}
+		if m.state.Incarnation() != c.Cluster || m.state.Index() != b.Index {
+			return 0, &backup.InvalidError{Reason: fmt.Sprintf("it holds index %d of cluster %x", m.state.Index(), m.state.Incarnation())}
+		}
+		return m.state.Digest(), nil
+	})
+	if err != nil {
+		return err
+	}
+	m.state.UseArchive(m.archive)
+	return importer.Finish(m.archiveState())
+}
+
+// readBase passes a base's backup file to decode, which returns the digest of the state in it.
+func (c *Catalog) readBase(ctx context.Context, b Base, decode func(io.Reader) (uint64, error)) error {
+	if level := b.Manifest.FeatureLevel; level > fsm.FeatureLevel {
+		return unknownLevel(b.Name, level)
+	}
+	read := progress.NewCounter(func(n uint64) {
+		c.reader.report("reading the base at index %d: %d of %d MiB", b.Index, n>>20, b.Size>>20)
+	})
+	return c.history.ReadBase(ctx, b.Base, b.Manifest, c.reader.keys, func(file io.Reader) error {
+		digest, err := decode(io.TeeReader(file, read))
+		if invalid, ok := errors.AsType[*backup.InvalidError](err); ok {
+			return &history.CorruptError{Name: b.Name, Reason: invalid.Reason}
+		} else if err == nil && digest != b.Manifest.Digest {
+			return &history.CorruptError{Name: b.Name, Reason: "its digest differs from the manifest's"}
+		}
+		return err
+	})
+}
+
+func unknownLevel(what string, level uint64) error {
+	return fmt.Errorf("%s has feature level %d, but this version supports up to %d; use a newer version", what, level, fsm.FeatureLevel)
+}
+
+// prepare sizes the archive's cache, and warms it if lookups have been waiting for the disk.
+func (m *machine) prepare(entries []raft.Log) {
+	live := m.state.Inbox().Extent()
+	if time.Since(m.maintained) >= time.Second {
+		m.archive.Maintain(live.Len())
+		m.maintained = time.Now()
+	}
+	if !m.archive.Cold() {
+		return
+	}
+	var keys []inbox.Key
+	for i := range entries {
+		if entries[i].Type == raft.LogCommand {
+			keys = append(keys, fsm.MessageKeys(entries[i].Data)...)
+		}
+	}
+	m.archive.Prefetch(keys, live)
+}
+
+// holdsBatches reports whether the finished messages in memory fill the given number of batches.
+func (m *machine) holdsBatches(n uint64) bool {
+	records, bytes := m.state.Inbox().Unarchived()
+	return m.state.ArchivableBytes() > 0 && (records >= n*batchRecords || bytes >= n*archive.BatchBytes)
+}
+
+// archiveIfDue moves finished messages to the archive, and deletes the expired ones from it.
+// Earlier copies of the state cannot be used afterwards.
+func (m *machine) archiveIfDue(ctx context.Context) error {
+	if !m.holdsBatches(1) {
+		return nil
+	}
+	for rest := m.state.Archivable(); len(rest) > 0 && ctx.Err() == nil; {
+		var batch []*inbox.Record
+		batch, rest = inbox.SplitBatch(rest, 2*archive.BatchRecords, 2*archive.BatchBytes)
+		if err := m.archive.Add(m.state.Incarnation(), batch, inbox.BoundAfter(batch)); err != nil {
+			return err
+		}
+		m.state.MarkArchived(batch)
+		clear(batch)
+	}
+	return m.archive.Clean(ctx, m.archiveState())
+}

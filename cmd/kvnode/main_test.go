@@ -103,7 +103,7 @@ var usageErrors = []struct{ args, env, want string }{
 	{"--id n1", "KVNODE_HEARTBEAT_TIMEOUT=soon", "KVNODE_HEARTBEAT_TIMEOUT"},
 	{"--id n1", "KVNODE_LISTEN_RAFT=127.0.0.1:99999", "KVNODE_LISTEN_RAFT is"},
 	{"help me", "", "no help"},
-	{"restore", "", "one file"},
+	{"restore", "", "one backup"},
 	{"restore /dev/null --id n1", "", "--initial-cluster"},
 	{"restore /dev/null --id n1 --initial-cluster n2=127.0.0.1:4201", "", "--initial-cluster"},
 	{"restore /dev/null --initial-cluster n1=127.0.0.1:4201", "", "--id"},

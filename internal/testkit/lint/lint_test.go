@@ -33,6 +33,7 @@ var allowedImports = map[string][]string{
 	"internal/writable":                   {},
 	"internal/backup":                     {"fsm", "internal/durable", "inbox"},
 	"internal/backup/history":             {"fsm", "internal/canon", "internal/objectstore"},
+	"internal/backup/replay":              {"fsm", "inbox", "internal/archive", "internal/backoff", "internal/backup", "internal/backup/history", "internal/objectstore", "internal/progress"},
 	"internal/canon":                      {},
 	"internal/canon/canontest":            {},
 	"internal/backoff":                    {},

@@ -5,15 +5,18 @@ package conformance
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/localcluster"
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
@@ -36,6 +39,18 @@ func TestGuides(t *testing.T) {
 	if dir := os.Getenv(nodeVariable); dir != "" {
 		t.Run("typescript", func(t *testing.T) { testTypeScriptGuide(t, dir, typescriptGuide) })
 		t.Run("typescript shared", func(t *testing.T) { testTypeScriptGuide(t, dir, sharedGuide) })
+	}
+}
+
+func TestGuideStatesTheWriteRateThatTheQuotaSustains(t *testing.T) {
+	shipped := regexp.MustCompile(`http_key_records: (\d+)`).FindStringSubmatch(doctest.Read(t, "deploy/kvnode.yaml"))
+	require.NotNil(t, shipped)
+	shippedRecords, err := strconv.ParseUint(shipped[1], 10, 64)
+	require.NoError(t, err)
+	defaults := fsm.DefaultSettings()
+	for _, records := range []uint64{defaults[fsm.HTTPKeyRecords], shippedRecords} {
+		rate := 1000 * float64(records) / float64(defaults[fsm.HTTPRetention])
+		require.Contains(t, doctest.Read(t, sharedGuide), fmt.Sprintf("%.0f writes/s", rate))
 	}
 }
 

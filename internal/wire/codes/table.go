@@ -124,11 +124,11 @@ var Table = []Group{
 			{"BODY_CONSUMED", "500: an outer handler consumed the body, so the request cannot be fingerprinted", 0, 0, "", "", ""},
 		}},
 	{"Python and TypeScript clients only",
-		"The [Python](../guides/python.md) and [TypeScript](../guides/typescript.md) clients raise these codes in addition to those above.", []Row{
+		"The [Python and TypeScript clients](../guides/sdks.md) raise these codes in addition to those above.", []Row{
 			{"TLS_FAILED", "the TLS handshake failed, for example because a certificate is not trusted", 0, 0, "", "", "UnavailableError"},
 			{"UNEXPECTED_RESPONSE", "the response is not from the HTTP API, such as a proxy's error page; check the outcome", 0, 0, "", "", "UnavailableError"},
 			{"RESULT_NOT_STORED", "the message was processed, but its result could not be stored; acknowledge it", 0, 0, "", "", ""},
-			{"RESULT_NOT_JSON", "the message was processed, but another client stored a result that is not JSON; acknowledge it", 0, 0, "", "", ""},
+			{"RESULT_NOT_JSON", "the message was processed, but its result is not JSON, or the serializer cannot read it; acknowledge it", 0, 0, "", "", ""},
 		}},
 	{"kvclient only",
 		"The error message explains what to do.", []Row{

@@ -110,7 +110,8 @@ def describe_error(code: str, status: int) -> list[str]:
             client.put("key", "value")
         except kvonce.KvonceError as error:
             details = f"{error.code}, {error.outcome}, {error.status}"
-            return [f"{code} raises {kind.__name__} with {details}" for kind in type(error).__mro__]
+            kinds = [kind for kind in type(error).__mro__ if issubclass(kind, kvonce.KvonceError)]
+            return [f"{code} raises {kind.__name__} with {details}" for kind in kinds]
     raise AssertionError(f"{code} raised nothing")
 
 

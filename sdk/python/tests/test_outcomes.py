@@ -83,7 +83,7 @@ def cancel_the_caller(nodes, rest_of_function):
         async def fn(attempt):
             caller.cancel()
             await asyncio.wait([caller])
-            return await rest_of_function()
+            return await rest_of_function(client)
 
         async with nodes.client(kvonce.AsyncClient) as client:
             caller = asyncio.create_task(client.once("c", "k", fn, shield=True))
@@ -94,22 +94,22 @@ def cancel_the_caller(nodes, rest_of_function):
 
 
 def test_a_shielded_function_survives_its_caller_and_renews(monkeypatch):
-    async def wait_for_a_renewal():
+    async def wait_for_a_renewal(client):
         renewals = nodes.calls().count("extend")
         while nodes.calls().count("extend") == renewals:  # noqa: ASYNC110
             await asyncio.sleep(0.001)
-        return "done"
+        return await client.increment("paid")  # the client is being closed
 
     monkeypatch.setattr(Lease, "until_renewal", lambda _: 0.001)
-    nodes = Nodes()
+    nodes = Nodes(ok(value=1))
     cancel_the_caller(nodes, wait_for_a_renewal)
-    assert nodes.bodies("complete") == [{"fence": 7, "result": '"done"'}]
+    assert nodes.bodies("complete") == [{"fence": 7, "result": "1"}]
 
 
 def test_losing_the_lease_cancels_a_shielded_function(monkeypatch, caplog):
     monkeypatch.setattr(Lease, "until_renewal", lambda _: 0.001)
     nodes = Nodes(extend=[problem(409, "FENCED", "not_applied")])
-    cancel_the_caller(nodes, asyncio.Event().wait)
+    cancel_the_caller(nodes, lambda _: asyncio.Event().wait())
     assert nodes.calls() == ["begin", "extend", "abandon"]
     assert "LeaseLostError" in caplog.text
 

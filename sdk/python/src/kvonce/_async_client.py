@@ -78,9 +78,12 @@ class AsyncClient:
     async def aclose(self) -> None:
         """Close the sessions and connections, and reject new calls. Calls in progress can still finish.
 
-        It waits up to the client's timeout for shielded functions and unconfirmed completions.
+        It waits up to the client's timeout for shielded functions, and then for unconfirmed completions.
         """
-        self._cluster.close()
+        try:
+            await self._runner.wait_for_detached(self._cluster.timeout)  # they may still use the client
+        finally:
+            self._cluster.close()
         try:
             await self._runner.run(self._registrars.close(self._cluster.timeout))
         finally:

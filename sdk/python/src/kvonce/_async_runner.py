@@ -52,17 +52,17 @@ class AsyncRunner:
         return result
 
     def detach(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        """Run work in its own task, which `close` waits for but never cancels."""
+        """Run work in its own task, which the client never cancels."""
         task = asyncio.create_task(work, name="kvonce-shielded")
         self._detached.add(task)
         task.add_done_callback(self._detached.discard)
         return task
 
+    async def wait_for_detached(self, timeout: float) -> None:
+        await _wait(self._detached, timeout)
+
     async def close(self, timeout: float) -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(timeout):
-                while pending := _awaitable(self._detached | self._awaited):
-                    await asyncio.wait(pending)
+        await _wait(self._awaited, timeout)
         self._closed = True
         if spawned := _awaitable(self._spawned | self._awaited):
             for task in spawned:
@@ -148,6 +148,14 @@ class AsyncRunner:
                 pool.put(step.request.url, transport)
             else:
                 await transport.aclose()
+
+
+async def _wait(tasks: set[asyncio.Task[Any]], timeout: float) -> None:
+    """Wait until the timeout for the tasks, including those that are added in the meantime."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout):
+            while pending := _awaitable(tasks):
+                await asyncio.wait(pending)
 
 
 def _awaitable(tasks: set[asyncio.Task[Any]]) -> list[asyncio.Task[Any]]:

@@ -6,6 +6,7 @@ The annotation alone selects the classes to build, so stored data can never choo
 import base64
 import collections.abc
 import dataclasses
+import functools
 import inspect
 import json
 import types
@@ -56,15 +57,25 @@ def _namespace(fn: Any) -> dict[str, Any]:
     return names
 
 
-def is_plain(hint: Any, outer: tuple[object, ...] = ()) -> bool:
+def is_plain(hint: Any) -> bool:
     """Report whether JSON can hold the type as it is. Such a result is never converted."""
+    try:
+        return _is_plain_cached(hint)
+    except TypeError:  # the type is not hashable
+        return _is_plain(hint)
+
+
+def _is_plain(hint: Any, outer: tuple[object, ...] = ()) -> bool:
     hint, kind = _resolve(hint)
     if hint in outer:
         return True
     if kind in _SCALARS or _is_model(kind) or dataclasses.is_dataclass(kind) or _is(kind, Enum, collections.abc.Set):
         return False
     inner = [*get_args(hint), *_field_types(hint).values()]
-    return all(is_plain(member, (*outer, hint)) for member in inner)
+    return all(_is_plain(member, (*outer, hint)) for member in inner)
+
+
+_is_plain_cached = functools.lru_cache(1024)(_is_plain)
 
 
 def dump(value: Any, hint: Any) -> Any:
@@ -175,17 +186,18 @@ def _field_types(hint: Any) -> dict[str, Any]:
     kind = get_origin(hint) or hint
     if not (dataclasses.is_dataclass(kind) or _is(kind, dict, tuple)):
         return {}
-    fields = _class_hints(kind, {kind.__name__: kind})
+    fields = _class_hints(kind)
     arguments = dict(zip(getattr(kind, "__parameters__", ()), get_args(hint), strict=False))
     return {name: _substitute(field, arguments) for name, field in fields.items()}
 
 
-def _class_hints(kind: type, names: dict[str, Any]) -> dict[str, Any]:
+@functools.lru_cache(1024)
+def _class_hints(kind: type, unknown: tuple[str, ...] = ()) -> dict[str, Any]:
     """Treat a name that exists only for the type checker as Any, so that the other fields still work."""
     try:
-        return typing.get_type_hints(kind, localns=names)
+        return typing.get_type_hints(kind, localns={kind.__name__: kind} | dict.fromkeys(unknown, Any))
     except NameError as error:
-        return _class_hints(kind, names | {error.name: Any}) if error.name and error.name not in names else {}
+        return _class_hints(kind, (*unknown, error.name)) if error.name and error.name not in unknown else {}
     except Exception:
         return {}
 

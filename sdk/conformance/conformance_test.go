@@ -4,6 +4,8 @@ package conformance
 
 import (
 	"crypto/rand"
+	"os"
+	"slices"
 	"testing"
 	"time"
 
@@ -192,7 +194,10 @@ func TestConformance(t *testing.T) {
 	sdks := enabledSDKs(t)
 	c := startCluster(t, currentVersion(t), clustertest.Steady()...)
 	drivers := startDrivers(t, sdks, c)
-	runCases(t, c, drivers, cases, false)
+	runCases(t, c, drivers, slices.Concat(cases, sessionCases), false)
+	if python := os.Getenv(pythonVariable); python != "" {
+		t.Run("forked session", func(t *testing.T) { testForkedSession(t, c, python) })
+	}
 	t.Run("concurrent duplicates", func(t *testing.T) { testConcurrentDuplicates(t, c, drivers) })
 	t.Run("shared messages", func(t *testing.T) { testSharedMessages(t, c, drivers) })
 }

@@ -51,16 +51,21 @@ func TestAcrossVersions(t *testing.T) {
 		t.Run("current SDKs with nodes "+number, func(t *testing.T) {
 			programs, err := released.Build(t.Context(), version, clustertest.TempDir(t))
 			require.NoError(t, err)
-			runCrossVersionCases(t, current.sdks(t), programs)
+			c, drivers := runCrossVersionCases(t, current.sdks(t), programs)
+			if released.Levels[version] < 4 {
+				testSessionsUnsupported(t, c, drivers)
+			}
 		})
 		// This comes last, because it edits the release's files.
 		t.Run("API of "+number, func(t *testing.T) { testAPIStillExists(t, version, old, current) })
 	}
 }
 
-func runCrossVersionCases(t *testing.T, sdks []sdk, programs released.Programs) {
+func runCrossVersionCases(t *testing.T, sdks []sdk, programs released.Programs) (*cluster, []*driver) {
 	selected := slices.DeleteFunc(slices.Clone(cases), func(tc testCase) bool { return !slices.Contains(crossVersionCases, tc.name) })
 	require.Len(t, selected, len(crossVersionCases))
 	c := startCluster(t, programs, clustertest.Steady()...)
-	runCases(t, c, startDrivers(t, sdks, c), selected, false)
+	drivers := startDrivers(t, sdks, c)
+	runCases(t, c, drivers, selected, false)
+	return c, drivers
 }

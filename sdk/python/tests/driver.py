@@ -6,14 +6,19 @@ sdk/conformance/README.md describes the protocol.
 import asyncio
 import base64
 import inspect
+import itertools
 import json
+import math
 import sys
 import threading
 from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
 
 import kvonce
 
-clients = {}
+clients = {}  # also sessions, locks and lifetimes
+errors = {}
+SESSION_OPS = ("session", "put_ephemeral", "lock", "close", "unlock", "check", "wait_lost", "resolve", "increments")
 output_lock = threading.Lock()
 
 
@@ -111,8 +116,10 @@ class Call:
             options = arguments(request, "token", "timeout_ms", "ca_file")
             clients[request["client"]] = self.client_class(request.get("endpoints"), **options)
             return None
-        method = getattr(clients[request["client"]], op)
         options = arguments(request, "timeout_ms", "idempotency_key", "ttl_ms", "by", "min")
+        if op in SESSION_OPS:
+            return self.invoke_session(clients[request["client"]], op, options)
+        method = getattr(clients[request["client"]], op)
         if op in ("list", "list_consistent"):
             return method(**options, **arguments(request, "prefix", "start", "end", "keys_only"))
         if op == "watch":
@@ -129,6 +136,24 @@ class Call:
             return method(data(request.get("consumer")), data(request.get("key")), self.handle, **options)
         operands = {"put": ["value"], "compare_and_swap": ["expected", "value"]}.get(op, [])
         return method(*(data(request.get(name)) for name in ["key", *operands]), **options)
+
+    def invoke_session(self, target, op, options):
+        request = self.request
+        if op in ("close", "wait_lost", "increments"):
+            return getattr(self, f"session_{op}")(target)
+        if op == "resolve":
+            return target.resolve(errors[request["target"]], **options)
+        return getattr(target, op)(**options, **arguments(request, "key", "name", "value", "wait_ms"))
+
+    def turns(self, taken):
+        """Yield once for each increment that one worker makes."""
+        while (turn := next(taken)) < self.request.get("count", math.inf):
+            last = self.proceed.is_set()
+            yield
+            if turn == 0:
+                emit(id=self.id, event="written")
+            if last:
+                return
 
     def start(self, attempt):
         fence, key = str(attempt.fence), attempt.idempotency_key
@@ -158,9 +183,15 @@ class Call:
         return type(self)(self.request["nested"], self.proceed)
 
     def succeed(self, result):
+        if "as" in self.request:
+            clients[self.request["as"]] = result
+            holder = {"key": result.key, "token": str(result.token)} if self.request["op"] == "lock" else None
+            emit(id=self.id, result=holder)
+            return
         emit(id=self.id, result=result if self.request["op"] == "once" else encode(result))
 
     def fail(self, error):
+        errors[self.id] = error
         names = ("code", "outcome", "status", "action", "idempotency_key", "stopped", "replayed")
         fields = {name: getattr(error, name) for name in names if getattr(error, name, None) is not None}
         emit(id=self.id, error={"kind": self.kind(error), "message": str(error), **fields})
@@ -185,6 +216,20 @@ class SyncCall(Call):
             self.succeed(self.invoke())
         except Exception as error:
             self.fail(error)
+
+    def session_close(self, session):
+        session.close()
+
+    def session_wait_lost(self, lifetime):
+        lifetime.lost.wait()
+
+    def session_increments(self, writer):
+        def work(_):
+            return [writer.increment(self.request["key"]) for _ in self.turns(taken)]
+
+        taken, workers = itertools.count(), self.request["workers"]
+        with ThreadPoolExecutor(workers) as pool:
+            return list(itertools.chain(*pool.map(work, range(workers))))
 
     def follow(self, watch):
         threading.Thread(target=lambda: self.proceed.wait() and watch.close(), daemon=True).start()
@@ -221,6 +266,19 @@ class AsyncCall(Call):
             self.succeed(await result if inspect.isawaitable(result) else result)
         except (Exception, asyncio.CancelledError) as error:
             self.fail(error)
+
+    def session_close(self, session):
+        return session.aclose()
+
+    def session_wait_lost(self, lifetime):
+        return lifetime.wait_lost()
+
+    async def session_increments(self, writer):
+        async def work():
+            return [await writer.increment(self.request["key"]) for _ in self.turns(taken)]
+
+        taken = itertools.count()
+        return list(itertools.chain(*await asyncio.gather(*(work() for _ in range(self.request["workers"])))))
 
     async def follow(self, watch):
         async def close():

@@ -8,7 +8,8 @@ import { AbortError, Client, Declined, GiveUp, KvonceError, NotSent } from "kvon
 
 const INTEGER_FIELDS = ["by", "min", "number", "version", "create_revision", "mod_revision", "after"];
 
-const clients = new Map();
+const clients = new Map(); // also sessions, locks and lifetimes
+const errors = new Map();
 const calls = new Map();
 
 /** Writes synchronously, so that the suite sees every event even if it kills the process next. */
@@ -36,7 +37,7 @@ function toArguments(value, name) {
 }
 
 function pick(request, ...names) {
-  return Object.fromEntries(names.map((name) => [name, request[name]]));
+  return Object.fromEntries(names.filter((name) => name in request).map((name) => [name, request[name]]));
 }
 
 function entryJson(entry) {
@@ -99,6 +100,32 @@ const operations = {
   process: (client, r, options) => client.process(r.consumer, r.key, r.txn, options("body")).then(receiptJson),
   once: (...args) => deliver("once", ...args),
   handle: (...args) => deliver("handle", ...args).then(receiptJson),
+  session: (client, r) => void clients.set(r.as, client.session(pick(r, "ttlMs"))),
+  async put_ephemeral(session, r, options) {
+    clients.set(r.as, await session.putEphemeral(r.key, r.value, options()));
+  },
+  async lock(session, r, options) {
+    const lock = await session.lock(r.name, options("ttlMs", "value", "waitMs"));
+    clients.set(r.as, lock);
+    return { key: lock.key, token: lock.token };
+  },
+  close: (session) => session.close(),
+  unlock: (lock, _, options) => lock.unlock(options()),
+  check: (lifetime) => lifetime.check(),
+  wait_lost: (lifetime) => aborted(lifetime.signal),
+  resolve: (session, r, options) => session.resolve(errors.get(r.target), options()).then(txnJson),
+  async increments(writer, { key, workers, count = Infinity }, _, call) {
+    const values = [];
+    let taken = 0;
+    async function work() {
+      for (let last = false; !last && taken++ < count; ) {
+        last = call.proceed.signal.aborted;
+        if (values.push(await writer.increment(key)) === 1) emit({ id: call.id, event: "written" });
+      }
+    }
+    await Promise.all(Array.from({ length: workers }, work));
+    return values;
+  },
 };
 
 function perform(request, call) {
@@ -168,6 +195,7 @@ async function serve(request) {
   try {
     emit({ id: call.id, result: (await perform(request, call)) ?? null });
   } catch (error) {
+    errors.set(call.id, error);
     const details = error instanceof KvonceError ? pick(error, "code", "outcome", "status", "action", "stopped") : {};
     if (error instanceof Declined) Object.assign(details, { message: error.result, replayed: error.replayed });
     const kind = errorKind(error, call);

@@ -28,7 +28,7 @@ func TestConfigCheckRejectsUnwritablePaths(t *testing.T) {
 		require.NoError(t, os.Mkdir(parents[2], 0o500))
 	}
 	for _, parent := range parents {
-		for _, flag := range []string{"--data-dir", "--backup-dir", "--audit-log"} {
+		for _, flag := range []string{"--data-dir", "--backup-dir", "--backup-to", "--audit-log"} {
 			code, errs := runConfigIn(dir, "check", flag, filepath.Join(parent, "x"))
 			require.Equal(t, node.ExitUsage, code, "%s below %s", flag, parent)
 			require.Contains(t, errs, parent)

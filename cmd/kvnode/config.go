@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"io"
 
@@ -8,12 +9,27 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/kvonce/kvonce/internal/cli"
+	"github.com/kvonce/kvonce/internal/objectstore"
 )
+
+const testStoreFlag = "test-backup-store"
+
+// configOptions are the flags of kvnode config.
+type configOptions struct {
+	nodeOptions
+	testStore bool
+}
+
+func (o *configOptions) flags() *pflag.FlagSet {
+	fs := o.nodeOptions.flags()
+	fs.BoolVar(&o.testStore, testStoreFlag, false, "with check: write, list, read and delete a test object at --backup-to")
+	return fs
+}
 
 // runConfig validates or prints the configuration that a node would get from its flags, environment
 // and --config file.
-func (m *Main) runConfig(args []string) error {
-	var o nodeOptions
+func (m *Main) runConfig(ctx context.Context, args []string) error {
+	var o configOptions
 	fs := o.flags()
 	if err := parse(fs, args, m.Env); errors.Is(err, pflag.ErrHelp) {
 		return m.help([]string{"config"})
@@ -30,19 +46,39 @@ func (m *Main) runConfig(args []string) error {
 	if err != nil {
 		return err
 	}
-	if fs.Arg(0) == "check" {
-		if err := n.Check(); err != nil {
-			return &usageError{err}
+	if fs.Arg(0) == "show" {
+		if o.testStore {
+			return usagef("--%s is for 'kvnode config check'", testStoreFlag)
 		}
-		m.out.Printf("OK\n")
-		return nil
+		return m.showConfig(fs)
 	}
-	return m.showConfig(fs)
+	if err := n.Check(); err != nil {
+		return &usageError{err}
+	}
+	if o.testStore {
+		if err := m.testStore(ctx, o.config.ContinuousBackup.Location); err != nil {
+			return err
+		}
+	}
+	m.out.Printf("OK\n")
+	return nil
+}
+
+func (m *Main) testStore(ctx context.Context, location string) error {
+	if location == "" {
+		return usagef("--%s needs --backup-to", testStoreFlag)
+	}
+	store, err := objectstore.OpenWithEnv(location, m.getenv)
+	if err != nil {
+		return &usageError{err}
+	}
+	return objectstore.Check(ctx, store)
 }
 
 // showConfig prints every option in the format of a --config file, with its source as a comment.
 func (m *Main) showConfig(fs *pflag.FlagSet) error {
-	text, err := flagsAsYAML(fs, func(f *pflag.Flag) bool { return !f.Hidden && f.Name != "config" }, true)
+	isOption := func(f *pflag.Flag) bool { return !f.Hidden && f.Name != "config" && f.Name != testStoreFlag }
+	text, err := flagsAsYAML(fs, isOption, true)
 	m.out.Printf("%s", text)
 	return err
 }

@@ -51,7 +51,8 @@ Usage:
   kvnode config show [flags]    print every option and its source, as YAML for --config
 
 Run check as the user that runs the node: it also tests the certificate and write access to the
-data directory, backup directory and audit log. Neither command creates files.
+data directory, backup directories and audit log. Only --test-backup-store writes anything or
+contacts a bucket. It needs the node's credentials in the environment.
 
 The configuration file is one YAML document whose keys are flag names. A list can be a YAML
 sequence, and a list of name=value pairs can be a mapping:
@@ -63,7 +64,7 @@ sequence, and a list of name=value pairs can be a mapping:
     n2: 10.0.0.2:4201
     n3: 10.0.0.3:4201
 
-Exit codes: 0 if the configuration is valid, 2 if it is not.
+Exit codes: 0 if the configuration is valid, 2 if it is not, 1 if the test of the store fails.
 `
 
 const localHelp = `kvnode local runs a development cluster on 127.0.0.1, with one process per node.
@@ -161,7 +162,7 @@ func commandHelps() map[string]commandHelp {
 		"admin":   {adminHelp, new(adminOptions).flags()},
 		"backup":  {backupHelp, new(backupOptions).flags()},
 		"certs":   {certsHelp, new(certsOptions).flags()},
-		"config":  {configHelp, new(nodeOptions).flags()},
+		"config":  {configHelp, new(configOptions).flags()},
 		"restore": {restoreHelp, new(restoreOptions).flags()},
 		"recover": {recoverHelp, new(recoverOptions).flags()},
 	}

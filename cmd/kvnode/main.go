@@ -130,7 +130,7 @@ func (m *Main) run(ctx context.Context) error {
 	case "certs":
 		return m.runCerts(rest)
 	case "config":
-		return m.runConfig(rest)
+		return m.runConfig(ctx, rest)
 	case "recover":
 		return m.runRecover(rest)
 	case "restore":

@@ -228,6 +228,7 @@ func (n *Node) Check() error {
 		// If the root user ran a restore, this directory is owned by root.
 		{"--data-dir", datadir.RaftPath(n.config.DataDir)},
 		{"--backup-dir", n.config.Backups.Dir},
+		{"--backup-to", n.config.ContinuousBackup.directory()},
 	} {
 		if d.path == "" {
 			continue

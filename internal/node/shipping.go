@@ -30,6 +30,14 @@ func (c *ContinuousBackup) Validate() error {
 	return err
 }
 
+// directory returns the location's path, or "" if it is not a directory.
+func (c *ContinuousBackup) directory() string {
+	if store, err := objectstore.Open(c.Location); err == nil && !objectstore.IsURL(store.String()) {
+		return store.String()
+	}
+	return ""
+}
+
 func (c *ContinuousBackup) parse() (out shipping.Config, err error) {
 	if out.Store, err = objectstore.Open(c.Location); err != nil {
 		return out, fmt.Errorf("--backup-to: %w", err)

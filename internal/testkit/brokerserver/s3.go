@@ -27,7 +27,8 @@ func StartMotoS3(t testing.TB) string {
 func StartSeaweedFS(t testing.TB, accessKey, secretKey string) string {
 	t.Helper()
 	weed := find(t, "seaweedfs")
-	weed.env = append(weed.env, "AWS_EC2_METADATA_DISABLED=true")
+	// By default it creates seven volumes at once, and blocks writes for 15 s after the first.
+	weed.env = append(weed.env, "AWS_EC2_METADATA_DISABLED=true", "WEED_MASTER_VOLUME_GROWTH_COPY_1=1")
 	identities := fmt.Sprintf(`{"identities": [{"name": "test", "actions": ["Admin", "Read", "Write", "List"],
 		"credentials": [{"accessKey": %q, "secretKey": %q}]}]}`, accessKey, secretKey)
 	require.NoError(t, os.WriteFile(filepath.Join(weed.home, "s3.json"), []byte(identities), 0o600))
@@ -38,7 +39,9 @@ func StartSeaweedFS(t testing.TB, accessKey, secretKey string) string {
 	}
 	base := freeport.Block(t) + 1
 	for i, service := range []string{"s3", "master", "volume", "filer"} {
-		args = append(args, fmt.Sprintf("-%s.port=%d", service, base+2*i), fmt.Sprintf("-%s.port.grpc=%d", service, base+2*i+1))
+		port := base + 2*i
+		args = append(args, fmt.Sprintf("-%s.port=%d", service, port), fmt.Sprintf("-%s.port.grpc=%d", service, port+1))
+		t.Cleanup(func() { _ = os.Remove(fmt.Sprintf("/tmp/seaweedfs-%s-grpc-%d.sock", service, port+1)) })
 	}
 	addr := freeport.Address(base)
 	weed.serve(t, addr, "bin/weed", args...)

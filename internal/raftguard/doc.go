@@ -18,6 +18,8 @@
 //   - Transport and Paced, large RPCs: a follower that is missing large entries or has a slow link
 //     never catches up, because Raft sends 64 entries per RPC with a fixed timeout, regardless of
 //     their size.
+//   - Transport, small entries: a distant follower falls further and further behind, because it
+//     receives only 64 entries per round trip.
 //   - Transport, votes: an election times out because its only vote request used a pooled
 //     connection to a restarted peer. Transport.Stand starts an election once the leader is known
 //     to be gone.

@@ -36,6 +36,7 @@ type Transport struct {
 	onConfirmed func(id raft.ServerID, index uint64)
 	applied     atomic.Pointer[func() uint64]
 	stored      func() uint64
+	logs        raft.LogStore
 
 	once      sync.Once
 	campaigns chan campaign
@@ -62,6 +63,10 @@ func (t *Transport) SetSnapshotFilter(filter func(io.Reader) io.Reader) { t.filt
 // SetStored sets the function that returns the last log index on this node's disk; see the Ahead
 // type. SetStored must be called before Raft starts.
 func (t *Transport) SetStored(index func() uint64) { t.stored = index }
+
+// SetLog sets the log from which AppendEntries adds entries to the requests for a lagging follower.
+// SetLog must be called before Raft starts.
+func (t *Transport) SetLog(logs raft.LogStore) { t.logs = logs }
 
 // SetConfirmed sets a callback that is invoked whenever an RPC shows that a peer has stored all
 // committed entries up to an index. SetConfirmed must be called before Raft starts.
@@ -105,6 +110,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	if slices.ContainsFunc(req.Entries, func(l *raft.Log) bool { return l.Type == placeholder }) {
 		return errCompacted
 	}
+	t.extendEntries(req)
 	limitEntries(req)
 	sent := time.Now()
 	clamped := clampCommitIndex(req, t.stored())
@@ -121,6 +127,34 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 // maxMessageBytes limits the total size of the entries in one RPC. A single entry that exceeds the
 // limit is still sent.
 const maxMessageBytes = 1 << 20
+
+// maxExtendedEntries limits the number of entries in an RPC that extendEntries has filled.
+const maxExtendedEntries = 1024
+
+// extendEntries appends the committed entries that follow req.Entries, and modifies Raft's own
+// request as limitEntries does. Without pipelining, a follower would otherwise receive only
+// maxAppendEntries per round trip, which is too few across regions. Raising that limit instead
+// would make Raft read up to 1 GiB for each RPC.
+//
+// Only committed entries are safe to add, because this node may have been deposed since Raft built
+// the request, and a new leader may have replaced the others.
+func (t *Transport) extendEntries(req *raft.AppendEntriesRequest) {
+	if t.logs == nil || len(req.Entries) == 0 {
+		return
+	}
+	size := 0
+	for _, l := range req.Entries {
+		size += len(l.Data)
+	}
+	next := req.Entries[len(req.Entries)-1].Index + 1
+	for ; next <= req.LeaderCommitIndex && size < maxMessageBytes && len(req.Entries) < maxExtendedEntries; next++ {
+		l := new(raft.Log)
+		if t.logs.GetLog(next, l) != nil || l.Type == placeholder {
+			return // Raft handles this when it reads the entry for the next RPC.
+		}
+		req.Entries, size = append(req.Entries, l), size+len(l.Data)
+	}
+}
 
 // limitEntries truncates req.Entries to maxMessageBytes, leaving the rest for the next RPC. It must
 // modify Raft's own request, because Raft treats the request's last entry as the follower's last

@@ -2,6 +2,7 @@ package replica_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -19,8 +20,8 @@ func TestSlowJoinIsNotMistakenForRemoval(t *testing.T) {
 	t.Parallel()
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
-		for i := range 1000 {
-			require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put(fmt.Sprint(i), "v")).Code)
+		for i := range 100 { // enough data for several RPCs
+			require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put(fmt.Sprint(i), strings.Repeat("v", 40<<10))).Code)
 		}
 		m := &Node{ID: "n2:1", Disk: raft.NewInmemStore(), Snapshots: NewSnapshots(), Tuning: Tuning(),
 			Slow: 500 * time.Millisecond}

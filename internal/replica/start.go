@@ -91,6 +91,7 @@ func (r *Replica) guardStores() (raft.LogStore, raft.SnapshotStore, error) {
 		return nil, nil, err
 	}
 	r.guardTransport()
+	r.transport.SetLog(guard.Logs())
 	snapshots := guard.Snapshots()
 	if a := r.machine.archiver; a != nil {
 		snapshots = pinnedSnapshots{snapshots, &a.pins}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -123,4 +124,17 @@ func TestSpanIsBridgedByALaterSegment(t *testing.T) {
 	c.log.add(history.Segment{First: 30, Last: 70})
 	require.False(t, c.broken())
 	require.EqualValues(t, 70, c.log.reach)
+}
+
+// Otherwise one failed request would be reported until the next base, a day later.
+func TestFailedPruningIsRetried(t *testing.T) {
+	withCluster(t, func(t *testing.T, r *rig) {
+		var failed atomic.Bool
+		r.intercept(func(c storetest.Call) bool { return c.Op == storetest.RemoveIncomplete && !failed.Swap(true) },
+			func(context.Context) error { return errors.New("slow down") })
+		m := r.Leader()
+		r.ship(m)
+		r.within(time.Minute, "pruning fails", func() bool { return r.shippers[m].Status().Err != nil })
+		r.within(10*time.Second, "the error clears", func() bool { return r.shippers[m].Status().Err == nil })
+	})
 }

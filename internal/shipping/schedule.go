@@ -28,6 +28,8 @@ const (
 	fullSurveyInterval = time.Hour
 	// turnDelay is how long each node leaves an urgent base to the node before it.
 	turnDelay = 2 * time.Second
+	// pruneAttempts outlasts a brief outage of the store. Each attempt may read a whole base.
+	pruneAttempts = 6
 )
 
 var baseRetryDelay = backoff.New(2*time.Second, 30*time.Second)
@@ -46,7 +48,8 @@ type baseKeeper struct {
 	appliedThen time.Duration // the replica's total apply time at that moment
 	dueSince    time.Time     // since when a base has been due with no node writing one, or zero
 	// failure is why this node's last base or pruning failed. A newer base makes it irrelevant.
-	failure error
+	failure    error
+	prunesLeft int
 }
 
 func newBaseKeeper(s *Shipper, r *replica.Replica, h *history.History) *baseKeeper {
@@ -99,7 +102,7 @@ func (b *baseKeeper) step(ctx context.Context) (time.Duration, error) {
 	reason := b.due()
 	if reason == "" {
 		b.dueSince = time.Time{}
-		return b.surveyEvery(), nil
+		return b.surveyEvery(), b.pruneIfOwed(ctx)
 	}
 	if !turn {
 		b.dueSince = cmp.Or(b.dueSince, time.Now())
@@ -114,10 +117,23 @@ func (b *baseKeeper) step(ctx context.Context) (time.Duration, error) {
 		b.failure = fmt.Errorf("write a base: %w", err)
 		return 0, b.failure
 	}
+	b.prunesLeft = pruneAttempts
 	if err = b.survey(ctx); err == nil {
-		b.failure = b.prune(ctx)
+		err = b.pruneIfOwed(ctx)
 	}
-	return b.surveyEvery(), cmp.Or(err, b.failure)
+	return b.surveyEvery(), err
+}
+
+// pruneIfOwed prunes unless that has succeeded, or failed too often, since this node's last base.
+func (b *baseKeeper) pruneIfOwed(ctx context.Context) error {
+	if b.prunesLeft == 0 {
+		return nil
+	}
+	b.prunesLeft--
+	if b.failure = b.prune(ctx); b.failure == nil {
+		b.prunesLeft = 0
+	}
+	return b.failure
 }
 
 func (b *baseKeeper) survey(ctx context.Context) error {

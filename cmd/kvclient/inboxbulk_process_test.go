@@ -246,6 +246,12 @@ func retryCorrected(in incident) {
 	in.run(exitOK, "fixed", "retry b --corrected-body -")
 	in.deliver(exitOK, "b", "fixed")
 	require.Contains(t, in.ok("retry --all"), "0 retried, 2 skipped (replaced: 2)")
+
+	in.deliver(exitOK, "completed", "first")
+	in.deliver(exitRejected, "completed", "second")
+	for _, flag := range []string{"--corrected", "--corrected-body -"} {
+		require.Contains(t, in.run(exitRejected, "third", "retry completed "+flag).stderr, "another body has completed")
+	}
 }
 
 func TestBulkCommandsBelowFeatureLevel4(t *testing.T) {

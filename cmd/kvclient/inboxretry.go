@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 var inboxRetryCommand = &command{
@@ -133,6 +134,10 @@ func (c *correctionFlags) fingerprintFor(d *client.DeadLetter, letters []client.
 		return d.Reason != "key_conflict" || d.RedrivenAs != ""
 	})
 	switch {
+	case d.Reason == "key_conflict" && (c.conflict || c.fingerprint != nil):
+		return nil, failure("retry", client.Code(kvoncev1.Code_NOT_RESOLVABLE.String()), client.NotApplied,
+			"only a rejected message can be corrected, but this dead letter is a key_conflict: another body has completed "+
+				"or still holds the key ('kvclient inbox get' shows which); to process this body too, use 'kvclient inbox redrive'")
 	case c.file != "":
 		return c.fingerprint, c.checkBody(d, conflicts)
 	case !c.conflict:

@@ -80,8 +80,9 @@ type handlerSlots struct {
 	slots       *weighted.Weighted // first come, first served, so no handler overtakes a suspect
 	size        int64
 	suspectTurn semaphore
-	// waitingSince is when the suspects began to wait in vain, or zero. They share it, so that a
-	// handler that hangs delays the worker once and not for each of them. suspectTurn guards it.
+	// waitingSince is when the suspects' first unsuccessful wait began, or zero. They share it, so
+	// that a handler that hangs delays the worker once and not for each of them. suspectTurn guards
+	// it.
 	waitingSince time.Time
 }
 

@@ -90,7 +90,7 @@ func (x *call) decideStopped(r *Record) (Decision, bool) {
 
 // resolveUnrecorded applies a verdict to a stopped message that has no record. The operator names
 // no fingerprint, so the verdict covers any, unless a dead letter shows which one is retried or
-// is to be rejected for good.
+// is to be rejected permanently.
 func (x *call) resolveUnrecorded(s *StopRecord) Decision {
 	if x.Verdict == WasNotApplied {
 		return x.unstop()

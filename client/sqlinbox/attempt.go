@@ -68,15 +68,15 @@ func (t *task) attempt(ctx context.Context) store.Result {
 
 func (t *task) trackAndApply(ctx context.Context) store.Result {
 	if t.supervisor.Tracked() {
-		switch refusal, err := t.track(ctx); {
+		switch rejection, err := t.track(ctx); {
 		case err != nil:
 			return t.resultOf(err)
-		case refusal == errRival:
+		case rejection == errRival:
 			return store.Result{Action: store.Wait, Err: errRival, Delay: lostAfter, Routine: true}
-		case errors.Is(refusal, store.ErrNotAlone):
+		case errors.Is(rejection, store.ErrNotAlone):
 			return store.Result{Action: store.Wait, Err: store.ErrNotAlone}
-		case refusal != nil:
-			return t.reject(ctx, refusal)
+		case rejection != nil:
+			return t.reject(ctx, rejection)
 		}
 	}
 	handled, err := t.apply(ctx)

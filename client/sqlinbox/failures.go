@@ -68,10 +68,10 @@ func (t *task) updateFailures(ctx context.Context, change func(*failures)) error
 	return err
 }
 
-// track records an attempt before it starts, unless the loop refuses it. Another task's attempt is
+// track records an attempt before it starts, unless the loop rejects it. Another task's attempt is
 // also recorded as running just before and after its transaction, so it counts as lost only if it
 // is found twice.
-func (t *task) track(ctx context.Context) (refusal, err error) {
+func (t *task) track(ctx context.Context) (rejection, err error) {
 	if err := t.checkUndecided(ctx); err != nil {
 		return nil, err
 	}
@@ -84,7 +84,7 @@ func (t *task) track(ctx context.Context) (refusal, err error) {
 	err = t.updateFailures(ctx, func(f *failures) {
 		if len(f.running) > 0 {
 			if !bytes.Equal(f.running, t.rival) {
-				t.rival, refusal = f.running, errRival
+				t.rival, rejection = f.running, errRival
 				return
 			}
 			f.history.Lost++
@@ -93,11 +93,11 @@ func (t *task) track(ctx context.Context) (refusal, err error) {
 			}
 		}
 		f.running, f.alone = nil, false
-		if refusal = t.supervisor.Admit(f.history); refusal == nil {
+		if rejection = t.supervisor.Admit(f.history); rejection == nil {
 			f.running, f.alone = t.name, t.alone
 		}
 	})
-	return refusal, err
+	return rejection, err
 }
 
 // endAttempt withdraws the loss if the attempt was so slow that another task has counted it.

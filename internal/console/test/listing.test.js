@@ -116,7 +116,7 @@ async function sendHundred(errorOf, cancelAfter = Infinity) {
   return report;
 }
 
-test("a bulk action skips what has changed, and goes on", async () => {
+test("a bulk action skips what has changed, and continues", async () => {
   const report = await sendHundred((i) => i % 2 && new ApiError(409, { code: "VERSION_CHANGED", outcome: "not_applied" }));
   const { count, examples } = report.skipped.get("changed after the list was read");
   assert.deepEqual([report.applied, count, examples.length, report.remaining, report.failure], [50, 50, maxExamples, 0, ""]);

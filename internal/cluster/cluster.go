@@ -82,7 +82,7 @@ func (p *Peers) NewTransport() *raft.NetworkTransport {
 }
 
 // StartReplica fills in the peer-related fields of c and creates the replica. Before it accepts
-// Raft connections, it confirms with the other voters that this node may take part in the cluster.
+// Raft connections, it confirms with the other members that this node may take part in the cluster.
 func (p *Peers) StartReplica(ctx context.Context, c replica.Config) (*replica.Replica, error) {
 	c.Peers, c.Remotes, c.PrepareLevel = p, p.Remotes, p.prepareLevel
 	c.Confirmed, c.Directories = p.confirmed, p.directories
@@ -96,7 +96,7 @@ func (p *Peers) StartReplica(ctx context.Context, c replica.Config) (*replica.Re
 	p.checkInitialCluster(members.Servers)
 	p.checkHold()
 	p.started(p.dir.Identity, k)
-	p.yieldToSuccessor(ctx, k, p.probeVoters(ctx, members))
+	p.yieldToSuccessor(ctx, k, p.probeMembers(ctx, members))
 	p.Layer.Open()
 	p.serving.Store(k)
 	return k, nil

@@ -111,17 +111,18 @@ func (p *Peers) disconnected(id string) {
 	}
 }
 
-// probeVoters probes every known address of the other voters, verifies each node that responds, and
-// returns the hello messages that pass verification. At startup, this detects an outdated data
+// probeMembers probes every known address of the other members, verifies each node that responds,
+// and returns the hello messages that pass verification. At startup, this detects an outdated data
 // directory or a successor cluster before any peer relies on this node. Peers that do not respond
-// are checked when they connect.
-func (p *Peers) probeVoters(ctx context.Context, members raft.Configuration) (accepted []*kvoncev1.PeerHello) {
+// are checked when they connect. Non-voters are included, because a successor may have been
+// recovered from one, and the old voters must find it before they elect a leader.
+func (p *Peers) probeMembers(ctx context.Context, members raft.Configuration) (accepted []*kvoncev1.PeerHello) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, s := range members.Servers {
-		if string(s.ID) == p.config.ID || s.Suffrage != raft.Voter {
+		if string(s.ID) == p.config.ID {
 			continue
 		}
 		member, found := context.WithCancel(ctx)

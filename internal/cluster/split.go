@@ -82,7 +82,7 @@ func (p *Peers) WatchSplit(ctx context.Context, k *replica.Replica, report func(
 		case <-ctx.Done():
 			return
 		}
-		p.yieldToSuccessor(ctx, k, p.probeVoters(ctx, k.Members()))
+		p.yieldToSuccessor(ctx, k, p.probeMembers(ctx, k.Members()))
 		alarm = p.splitAlarm(ctx, k, alarm)
 		report(alarm)
 	}

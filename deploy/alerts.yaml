@@ -77,6 +77,15 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} log entries behind where the cluster was a minute ago."
+      # The leader reports this, so it also fires when the non-voter is down or cannot be scraped.
+      - alert: KvonceNonVoterBehind
+        expr: |
+          max by (job, member) (kvonce_member_lag_entries{voter="false"})
+            > on (job) group_left max by (job) (kvonce_commit_index) - max by (job) (kvonce_commit_index offset 1m)
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: Non-voter {{ $labels.member }} of {{ $labels.job }} is over a minute behind. A failover to it would lose {{ $value }} log entries.
       - alert: KvonceDiskSlow
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(kvonce_disk_sync_seconds_bucket[5m]))) > 0.2
         for: 5m
@@ -177,6 +186,45 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: A scheduled backup of {{ $labels.job }} is overdue.
+      # One node that keeps the store up to date is enough. A node that is cut off from the cluster
+      # sees no writes, and one without a base cannot measure its lag, so neither counts.
+      - alert: KvonceBackupBehind
+        expr: |
+          min by (job) (
+            kvonce_continuous_backup_lag_seconds
+              and on (job, instance) kvonce_continuous_backup_state{state="current"} == 1
+              and on (job, instance) kvonce_ready == 1
+          ) >= 60
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: The continuous backup of {{ $labels.job }} is {{ $value | humanizeDuration }} behind.
+      - alert: KvonceBackupBroken
+        expr: max by (job, state) (kvonce_continuous_backup_state{state=~"broken|conflict"}) == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: The continuous backup of {{ $labels.job }} is in the state {{ $labels.state }}, so recent writes cannot be restored.
+      - alert: KvonceBackupNoBase
+        expr: |
+          max by (job) (kvonce_continuous_backup_state{state="starting"}) == 1
+            unless max by (job) (kvonce_continuous_backup_state{state!="starting"}) == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: No node of {{ $labels.job }} finds a base in the continuous backup, so there may be nothing to restore.
+      - alert: KvonceBackupBaseOld
+        expr: time() - max by (job) (kvonce_continuous_backup_base_timestamp_seconds != 0) > 48 * 3600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The newest base in the continuous backup of {{ $labels.job }} is over 48 hours old.
+      - alert: KvonceBackupStoreFailing
+        expr: kvonce_continuous_backup_failing == 1 unless on (job, instance) kvonce_continuous_backup_state{state="conflict"} == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the store of the continuous backup. 'kvclient status' shows the error."
       - alert: KvonceAuditLogFailing
         expr: kvonce_audit_log_failing == 1 or increase(kvonce_audit_events_lost_total[15m]) > 0
         for: 1m

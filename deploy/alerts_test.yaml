@@ -553,3 +553,105 @@ tests:
           - exp_labels: { job: kvonce, instance: n1, severity: warning }
             exp_annotations: { summary: "n1 has dropped log lines, because its standard error is blocked or too slow." }
       - { alertname: KvonceLogLinesDropped, eval_time: 22m }
+  - name: a non-voter lags a little, and later is cut off from a cluster that becomes idle
+    interval: 1m
+    input_series:
+      # The cluster commits 1,000 entries per minute until 12m. Leadership moves from n1 to n2 at 13m.
+      - { series: 'kvonce_commit_index{job="kvonce", instance="n1"}', values: "0+1000x12 12000x10" }
+      - { series: 'kvonce_commit_index{job="kvonce", instance="n2"}', values: "0+1000x12 12000x10" }
+      - { series: 'kvonce_member_lag_entries{job="kvonce", instance="n1", member="r1", voter="false"}', values: "0 50x9 1000 2000 3000 stale" }
+      - { series: 'kvonce_member_lag_entries{job="kvonce", instance="n2", member="r1", voter="false"}', values: "_x13 3000x10" }
+      - { series: 'kvonce_member_lag_entries{job="kvonce", instance="n2", member="n3", voter="true"}', values: "_x13 3000x10" }
+      - { series: 'kvonce_member_lag_entries{job="kvonce", instance="n2", member="r2", voter="false"}', values: "_x13 0x10" }
+    alert_rule_test:
+      - { alertname: KvonceNonVoterBehind, eval_time: 10m }
+      - { alertname: KvonceNonVoterBehind, eval_time: 12m }
+      - alertname: KvonceNonVoterBehind
+        eval_time: 14m
+        exp_alerts:
+          - exp_labels: { job: kvonce, member: r1, severity: warning }
+            exp_annotations: { summary: "Non-voter r1 of kvonce is over a minute behind. A failover to it would lose 3000 log entries." }
+      - alertname: KvonceNonVoterBehind
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: kvonce, member: r1, severity: warning }
+            exp_annotations: { summary: "Non-voter r1 of kvonce is over a minute behind. A failover to it would lose 3000 log entries." }
+  - name: the store fails briefly, then for one node, then for all
+    interval: 1m
+    input_series:
+      # n3 is cut off from the cluster, n4 has not read the store, and n5 runs without --backup-to.
+      - { series: 'kvonce_continuous_backup_lag_seconds{job="kvonce", instance="n1"}', values: "0 70 0x17 60+60x10" }
+      - { series: 'kvonce_continuous_backup_lag_seconds{job="kvonce", instance="n2"}', values: "0 70 0x2 60+60x25" }
+      - { series: 'kvonce_continuous_backup_lag_seconds{job="kvonce", instance="n3"}', values: "0x30" }
+      - { series: 'kvonce_continuous_backup_lag_seconds{job="kvonce", instance="n4"}', values: "0x30" }
+      - { series: 'kvonce_continuous_backup_lag_seconds{job="kvonce", instance="n5"}', values: "0x30" }
+      - { series: 'kvonce_continuous_backup_state{job="kvonce", instance="n1", state="current"}', values: "1x30" }
+      - { series: 'kvonce_continuous_backup_state{job="kvonce", instance="n2", state="current"}', values: "1x30" }
+      - { series: 'kvonce_continuous_backup_state{job="kvonce", instance="n3", state="current"}', values: "1x30" }
+      - { series: 'kvonce_continuous_backup_state{job="kvonce", instance="n4", state="current"}', values: "0x30" }
+      - { series: 'kvonce_continuous_backup_state{job="kvonce", instance="n5", state="current"}', values: "0x30" }
+      - { series: 'kvonce_ready{job="kvonce", instance="n1"}', values: "1x30" }
+      - { series: 'kvonce_ready{job="kvonce", instance="n2"}', values: "1x30" }
+      - { series: 'kvonce_ready{job="kvonce", instance="n3"}', values: "0x30" }
+      - { series: 'kvonce_ready{job="kvonce", instance="n4"}', values: "1x30" }
+      - { series: 'kvonce_ready{job="kvonce", instance="n5"}', values: "1x30" }
+      - { series: 'kvonce_continuous_backup_failing{job="kvonce", instance="n1"}', values: "0 1 0x17 1x10" }
+      - { series: 'kvonce_continuous_backup_failing{job="kvonce", instance="n2"}', values: "0 1 0x2 1x25" }
+    alert_rule_test:
+      - { alertname: KvonceBackupBehind, eval_time: 2m }
+      - { alertname: KvonceBackupBehind, eval_time: 19m }
+      - { alertname: KvonceBackupStoreFailing, eval_time: 2m }
+      - { alertname: KvonceBackupStoreFailing, eval_time: 14m }
+      - alertname: KvonceBackupStoreFailing
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { job: kvonce, instance: n2, severity: warning }
+            exp_annotations: { summary: "n2 cannot use the store of the continuous backup. 'kvclient status' shows the error." }
+      - alertname: KvonceBackupBehind
+        eval_time: 23m
+        exp_alerts:
+          - exp_labels: { job: kvonce, severity: critical }
+            exp_annotations: { summary: "The continuous backup of kvonce is 4m 0s behind." }
+  - name: a base repairs the chain, and later the store conflicts
+    interval: 1m
+    input_series:
+      - { series: 'kvonce_continuous_backup_state{job="kvonce", instance="n1", state="broken"}', values: "0 1x2 0x20" }
+      - { series: 'kvonce_continuous_backup_state{job="kvonce", instance="n1", state="conflict"}', values: "0x9 1x14" }
+      - { series: 'kvonce_continuous_backup_failing{job="kvonce", instance="n1"}', values: "0x9 1x14" }
+    alert_rule_test:
+      - { alertname: KvonceBackupStoreFailing, eval_time: 22m }
+      - { alertname: KvonceBackupBroken, eval_time: 3m }
+      - { alertname: KvonceBackupBroken, eval_time: 9m }
+      - alertname: KvonceBackupBroken
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { job: kvonce, state: conflict, severity: critical }
+            exp_annotations: { summary: "The continuous backup of kvonce is in the state conflict, so recent writes cannot be restored." }
+  - name: the first base never completes
+    interval: 1m
+    input_series:
+      - { series: 'kvonce_continuous_backup_state{job="kvonce", instance="n1", state="starting"}', values: "1x40" }
+      - { series: 'kvonce_continuous_backup_state{job="kvonce", instance="n1", state="current"}', values: "0x40" }
+      - { series: 'kvonce_continuous_backup_state{job="kvonce-one-node", instance="n1", state="starting"}', values: "1x40" }
+      - { series: 'kvonce_continuous_backup_state{job="kvonce-one-node", instance="n2", state="current"}', values: "1x40" }
+      - { series: 'kvonce_continuous_backup_state{job="kvonce-without", instance="n1", state="starting"}', values: "0x40" }
+    alert_rule_test:
+      - { alertname: KvonceBackupNoBase, eval_time: 29m }
+      - alertname: KvonceBackupNoBase
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { job: kvonce, severity: warning }
+            exp_annotations: { summary: "No node of kvonce finds a base in the continuous backup, so there may be nothing to restore." }
+  - name: no new base for two days
+    interval: 1m
+    input_series:
+      # The test starts at Unix time 0, when this base is 47 h 55 min old.
+      - { series: 'kvonce_continuous_backup_base_timestamp_seconds{job="kvonce", instance="n1"}', values: "-172500+0x15" }
+      - { series: 'kvonce_continuous_backup_base_timestamp_seconds{job="kvonce-without", instance="n1"}', values: "0x15" }
+    alert_rule_test:
+      - { alertname: KvonceBackupBaseOld, eval_time: 9m }
+      - alertname: KvonceBackupBaseOld
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: kvonce, severity: warning }
+            exp_annotations: { summary: "The newest base in the continuous backup of kvonce is over 48 hours old." }

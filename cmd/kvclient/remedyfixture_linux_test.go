@@ -188,10 +188,14 @@ func (s *site) cluster(n int, flags string) []*host {
 
 // start starts or restarts the node. The given flags override its usual ones.
 func (h *host) start(flags string) {
-	h.kill()
-	args := h.words(fmt.Sprintf("--id=%s --data-dir=@%[1]s --listen-client=%s --listen-raft=%s --listen-http=%s %s %s",
+	h.run(fmt.Sprintf("--id=%s --data-dir=@%[1]s --listen-client=%s --listen-raft=%s --listen-http=%s %s %s",
 		h.id, h.client, h.raft, h.http, h.flags, flags))
-	cmd := exec.Command(clustertest.Build(h.t), args...)
+}
+
+// run starts or restarts the node with exactly the given flags.
+func (h *host) run(flags string) {
+	h.kill()
+	cmd := exec.Command(clustertest.Build(h.t), h.words(flags)...)
 	if h.openFiles > 0 {
 		cmd = exec.Command("sh", append([]string{"-c", fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, h.openFiles)}, cmd.Args...)...)
 	}

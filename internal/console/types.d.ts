@@ -82,7 +82,10 @@ interface Member {
   certificate_expiry_unix_ms: number;
   last_backup_unix_ms: number;
   backup_every_ms: number;
+  continuous_backup?: ContinuousBackup;
 }
+
+interface ContinuousBackup { state: string; lag_ms: number; base_unix_ms: number; error: string }
 
 interface Quota { name: string; used: number; limit: number }
 

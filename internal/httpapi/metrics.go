@@ -3,6 +3,7 @@ package httpapi
 import (
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -126,6 +127,8 @@ var (
 	expired    = newDesc("expired_total", "Items that expired. Log replay at startup counts some again.", "reason")
 	deliveries = newDesc("inbox_deliveries_total",
 		"Inbox calls and HTTP writes with an Idempotency-Key that this node handled.", "status")
+	memberLag = newDesc("member_lag_entries",
+		"On the leader, committed log entries that a member has not stored yet, even if it is down or cut off.", "member", "voter")
 	ages = newDesc("inbox_duplicate_age_ratio",
 		"Age of duplicates as a fraction of their retention. Past 1, a duplicate would be processed again.")
 )
@@ -138,7 +141,7 @@ func (collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, m := range metricsOf(&service.Stats{}) {
 		ch <- m.desc
 	}
-	for _, d := range []*prometheus.Desc{readiness, build, deliveries, expired, setting, ages, quotaUsed, quotaProjected, backupState} {
+	for _, d := range []*prometheus.Desc{readiness, build, deliveries, expired, setting, ages, quotaUsed, quotaProjected, backupState, memberLag} {
 		ch <- d
 	}
 }
@@ -163,6 +166,9 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	for _, x := range s.Settings {
 		ch <- prometheus.MustNewConstMetric(setting, prometheus.GaugeValue, float64(x.GetValue()), x.GetName())
+	}
+	for _, m := range s.MemberLags {
+		ch <- prometheus.MustNewConstMetric(memberLag, prometheus.GaugeValue, float64(m.Entries), m.ID, strconv.FormatBool(m.Voter))
 	}
 	collectBackupState(ch, s.ContinuousBackup)
 	collectQuotas(ch, quotaUsed, s.Quotas)

@@ -29,6 +29,8 @@ type Stats struct {
 	LeaderChanges uint64
 	// UnreachableMembers counts the members that do not respond to this node as their leader.
 	UnreachableMembers int
+	// MemberLags is empty unless this node is the leader.
+	MemberLags []MemberLag
 	// SnapshotAt is when this process last took, received or restored a snapshot, or zero if it
 	// never has. SnapshotTook is how long that took.
 	SnapshotAt   time.Time
@@ -59,6 +61,7 @@ func (r *Replica) Stats() Stats {
 		SnapshotAt: at, SnapshotTook: took, Snapshot: snapshot, SnapshotFailures: r.failedSnapshots.Load(),
 		Archive: r.machine.archiveStats(), Watches: r.Watches().Stats(), UnreachableMembers: r.unreachableMembers(),
 		Replay: r.machine.replay.cost(), LeaderChanges: r.leaderChanges.Load(), DigestsCompared: r.LastDigestComparison(),
+		MemberLags: r.memberLags(),
 	}
 }
 

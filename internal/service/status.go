@@ -18,11 +18,12 @@ func (s *Service) Describe() *kvoncev1.StatusResponse {
 		PlainTextExposed: s.plaintextExposed(), OpenToAll: s.OpenToAll(), ConflictingCluster: s.conflictingCluster(),
 		CertificateExpiryUnixMs: unixMs(s.certificateExpiry()), LastBackupUnixMs: unixMs(s.lastBackup()),
 		BackupEveryMs: uint64(s.self.BackupEvery.Milliseconds()), ContinuousBackup: s.continuousBackup()}
-	for _, w := range s.Warnings() {
-		out.Warnings = append(out.Warnings, &kvoncev1.Warning{Name: w.Name, Message: w.Message})
-	}
 	if q := s.started.Load(); q != nil {
 		q.describe(out, q.diskSpace())
+	}
+	// The warnings come last, because a node that has not caught up yet omits most of them.
+	for _, w := range s.Warnings() {
+		out.Warnings = append(out.Warnings, &kvoncev1.Warning{Name: w.Name, Message: w.Message})
 	}
 	return out
 }

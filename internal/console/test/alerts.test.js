@@ -25,6 +25,7 @@ const states = {
   NodeNotReady: node({ ready: false }),
   LeaderChanges: (_, trends) => (trends.leaderChanges = 6),
   NodeBehind: node({ applied_index: 99 }),
+  NonVoterBehind: node({ voter: false, applied_index: 99 }),
   NearLimit: warning("inbox_records"),
   RateExceedsQuota: warning("inbox_records_projected"),
   DiskSpaceLow: warning("disk_space"),
@@ -34,6 +35,11 @@ const states = {
   ConsumersPaused: warning("consumers_paused"),
   DeadLetters: messages({ dead_letters: 122 }),
   BackupOld: (cluster) => cluster.nodes.forEach((n) => (n.last_backup_unix_ms -= 2 * day)),
+  BackupBehind: (cluster) => cluster.nodes[0].continuous_backup.lag_ms++,
+  BackupBroken: warning("backup_broken"),
+  BackupNoBase: warning("backup_no_base"),
+  BackupBaseOld: warning("backup_base_overdue"),
+  BackupStoreFailing: warning("backup_store"),
   AuditLogFailing: warning("audit_log"),
   LogLinesDropped: warning("log_output"),
   ClockMarkAlarm: warning("clock_mark"),
@@ -57,6 +63,7 @@ function levelAfter(change) {
     nodes: ["n1", "n2"].map((id) => ({
       id, answers: true, ready: true, warnings: [], applied_index: 100, certificate_expiry_unix_ms: Date.now() + 15 * day,
       last_backup_unix_ms: Date.now() - day, backup_every_ms: day,
+      continuous_backup: { state: "current", lag_ms: id === "n1" ? 59_999 : day },
     })),
   };
   const trends = { leaderChanges: 5, indexMinuteAgo: 100 };

@@ -6,7 +6,7 @@ import { get, pathTo } from "../static/console/api.js";
 import { bytesOf, fromText, toLine } from "../static/console/bytes.js";
 import { readCluster, traffic, trends } from "../static/console/cluster.js";
 import { duration, size } from "../static/console/format.js";
-import { healthReasons } from "../static/console/health.js";
+import { continuousBackup, healthReasons } from "../static/console/health.js";
 import { href, parseQuery } from "../static/console/route.js";
 
 const day = 86_400_000;
@@ -86,4 +86,13 @@ test("health names each reason once, critical ones first", () => {
     "warning: n4: not ready: cannot reach n3.",
     "warning: A scheduled backup is overdue: the last one was 3 d ago.",
   ]);
+});
+
+test("the continuous backup is as current as its best ready node, unless one finds it broken", () => {
+  const node = (state, lag, ready = true) => ({ ready, continuous_backup: { state, lag_ms: lag } });
+  const view = (...nodes) => Object.values(continuousBackup({ nodes }) ?? {}).join();
+  assert.equal(view({ ready: true }), "");
+  assert.equal(view(node("current", 9), node("starting", 0), node("current", 5), node("current", 0, false)), "current,5");
+  assert.equal(view(node("current", 0), node("broken", 7)), "broken,7");
+  assert.equal(view({ ready: true }, node("starting", 0, false)), "starting,0");
 });

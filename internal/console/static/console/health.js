@@ -8,7 +8,8 @@ import { ago, duration, plural } from "./format.js";
 const certificateWarningMs = 14 * 86_400_000;
 const stuckMs = 1_800_000;
 const maxLeaderChanges = 5;
-const criticalWarnings = ["clock_mark", "cluster_disk_full"];
+const maxBackupLagMs = 60_000;
+const criticalWarnings = ["clock_mark", "cluster_disk_full", "backup_broken", "backup_conflict"];
 
 /** @type {(level: Level, text: string | false) => Reason[]} */
 const reason = (level, text) => (text ? [{ level, text }] : []);
@@ -25,11 +26,14 @@ export function healthReasons(cluster, trends) {
   }
   const backup = backups(cluster);
   const overdue = backup.everyMs > 0 && backup.ageMs !== undefined && backup.ageMs > 2 * backup.everyMs;
+  const continuous = continuousBackup(cluster);
   const all = [
     ...reason("critical", !cluster.leader && "This node finds no leader, so it cannot serve reads or writes. An " +
       "election needs a quorum: start or reconnect a majority of the voters."),
     ...reason("warning", !cluster.loaded && "This node has not caught up since it started, so its counts are unknown."),
     ...reason("critical", cluster.leader !== "" && !cluster.nodes.some((node) => node.ready) && "No node is ready."),
+    ...reason("critical", continuous?.state === "current" && continuous.lag_ms >= maxBackupLagMs &&
+      `The continuous backup is ${duration(continuous.lag_ms)} behind.`),
     ...mergeNodeReasons(cluster.nodes, trends),
     ...reason("warning", trends.leaderChanges > maxLeaderChanges && `The leader has changed ${trends.leaderChanges} times within minutes.`),
     ...(cluster.loaded ? inboxReasons(cluster) : []),
@@ -105,4 +109,20 @@ export function backups({ nodes }) {
     everyMs: Math.max(0, ...nodes.map((node) => node.backup_every_ms)),
     ageMs: newest ? Date.now() - newest : undefined,
   };
+}
+
+/** A node's bad news takes precedence, except that a node that is still starting may just not know. */
+const backupStates = ["conflict", "broken", "current", "starting"];
+
+/**
+ * Picks the view of the continuous backup that describes the cluster. One node that keeps the store
+ * up to date is enough, but a node that is not ready may not have seen the latest writes.
+ * @param {Cluster} cluster
+ * @returns {ContinuousBackup | undefined}
+ */
+export function continuousBackup({ nodes }) {
+  const shipping = nodes.filter((node) => node.continuous_backup);
+  const ready = shipping.filter((node) => node.ready);
+  return (ready.length > 0 ? ready : shipping).flatMap((node) => node.continuous_backup ?? [])
+    .sort((a, b) => backupStates.indexOf(a.state) - backupStates.indexOf(b.state) || a.lag_ms - b.lag_ms)[0];
 }

@@ -5,7 +5,7 @@ import { chart } from "./chart.js";
 import { readCluster, traffic, trends } from "./cluster.js";
 import { h } from "./dom.js";
 import { ago, compact, count, duration, latency, none, plural, size } from "./format.js";
-import { backups, healthReasons } from "./health.js";
+import { backups, continuousBackup, healthReasons } from "./health.js";
 import { letterReasons } from "./message.js";
 import { badge, banner, hint, labelled, link, messageLink, name, preview, section, table } from "./widgets.js";
 
@@ -31,11 +31,24 @@ function health(cluster) {
     reasons.length > 0 && h("ul", {}, ...reasons.map((reason) => h("li", {}, reason.text))));
 }
 
+const backupProblems = new Map(Object.entries({ starting: "No base yet", broken: "Broken", conflict: "Conflict" }));
+
+/** @type {(backup: ContinuousBackup) => string} */
+const backupLag = ({ state, lag_ms: lag }) =>
+  backupProblems.get(state) ?? (lag < 1000 ? "Up to date" : `${duration(lag)} behind`);
+
+/** @type {(cluster: Cluster) => [string, Child]} */
+function backupTile(cluster) {
+  const continuous = continuousBackup(cluster);
+  if (continuous) return ["Continuous backup", backupLag(continuous)];
+  const { ageMs, everyMs } = backups(cluster);
+  const noBackup = everyMs ? "None yet" : "Not scheduled";
+  return ["Last backup", ageMs === undefined ? (cluster.loaded ? noBackup : none) : ago(ageMs)];
+}
+
 /** @type {(cluster: Cluster) => HTMLElement} */
 function totals(cluster) {
   const now = traffic().at(-1);
-  const backup = backups(cluster);
-  const noBackup = backup.everyMs ? "None yet" : "Not scheduled";
   /** @type {(view: string, n: number) => Child} */
   const total = (view, n) => (cluster.loaded ? link(view, {}, count(n)) : none);
   return labelled("tiles", [
@@ -43,7 +56,7 @@ function totals(cluster) {
     ["p50 latency", now?.p50 === undefined ? none : latency(now.p50)],
     ["p99 latency", now?.p99 === undefined ? none : latency(now.p99)],
     ["Duplicates suppressed", count(cluster.duplicates)],
-    ["Last backup", backup.ageMs === undefined ? (cluster.loaded ? noBackup : none) : ago(backup.ageMs)],
+    backupTile(cluster),
     ["Uncertain messages", total("inbox", cluster.messages.uncertain)],
     ["Dead letters", total("inbox", cluster.messages.dead_letters)],
     ["Keys", total("keys", cluster.keys)],

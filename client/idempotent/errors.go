@@ -101,11 +101,11 @@ var errorResponses = []struct {
 	{client.ErrDead, problem.Details{Status: http.StatusConflict,
 		Detail: "the request was permanently rejected", Outcome: problem.NotApplied}},
 	{client.ErrUnavailable, unavailable},
+	{client.ErrKeyTooLong, problem.Details{Status: http.StatusRequestURITooLong, Detail: "the path is too long to record"}},
 	// The middleware builds only valid messages, so this error means that its options are invalid.
 	// A 4xx status would make the sender drop the request.
 	{client.ErrInvalid, problem.Details{Status: http.StatusServiceUnavailable, RetryAfter: 60,
 		Detail: "the service's idempotency middleware is misconfigured; retry later"}},
-	{client.ErrKeyTooLong, problem.Details{Status: http.StatusRequestURITooLong, Detail: "the path is too long to record"}},
 }
 
 // writeError writes the error response for a request whose handler did not run.

@@ -17,6 +17,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -95,6 +96,8 @@ type downstream struct {
 	mu      sync.Mutex
 	effects map[string][]effect
 	holds   map[string]chan struct{}
+	// releases has the function that ends each hold.
+	releases []func()
 }
 
 type effect struct {
@@ -135,7 +138,17 @@ func (d *downstream) hold(name string) (release func()) {
 	defer d.mu.Unlock()
 	released := make(chan struct{})
 	d.holds[name] = released
-	return func() { close(released) }
+	release = sync.OnceFunc(func() { close(released) })
+	d.releases = append(d.releases, release)
+	return release
+}
+
+func (d *downstream) releaseAll() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, release := range d.releases {
+		release()
+	}
 }
 
 func (d *downstream) received(name string) []effect {
@@ -203,14 +216,16 @@ func sendInBackground(ctx context.Context, r httpRequest) func() (httpResponse, 
 	return result
 }
 
-// sendUntilDone repeats a request, as a sender would, for as long as the response asks for a retry.
-func sendUntilDone(t *testing.T, r httpRequest) (response httpResponse) {
+// sendUntilDone repeats a request, as a sender would, while the response asks for a prompt retry.
+func sendUntilDone(t *testing.T, r httpRequest) httpResponse {
 	t.Helper()
-	eventually(t, r.uri+" is handled", func() bool {
-		var err error
-		response, err = sendTo(t.Context(), r)
+	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(pollEvery) {
+		response, err := sendTo(t.Context(), r)
 		require.NoError(t, err)
-		return response.status != http.StatusServiceUnavailable && response.header.Get("Retry-After") != "1"
-	})
-	return response
+		delay := response.header.Get("Retry-After")
+		if delay != "1" && (delay != "" || response.status != http.StatusServiceUnavailable) {
+			return response
+		}
+		require.True(t, time.Now().Before(deadline), "still %d %s", response.status, response.body)
+	}
 }

@@ -3,6 +3,7 @@
 package conformance
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"os"
@@ -60,7 +61,7 @@ func TestRecipes(t *testing.T) {
 	}
 	t.Parallel()
 	c := startCluster(t, currentVersion(t), clustertest.Steady()...)
-	recipes := map[string]func(*recipe){"gunicorn": testGunicorn, "celery": testCelery}
+	recipes := map[string]func(*recipe){"gunicorn": testGunicorn, "django asgi": testDjangoASGI, "celery": testCelery}
 	runConcurrently(t, recipes, func(t *testing.T, test func(*recipe)) {
 		d := startDownstream(t)
 		p := project{t: t, dir: t.TempDir(), env: c.applicationEnv(d)}
@@ -122,6 +123,36 @@ func (r *recipe) requireOneKey(name string) {
 		require.NotEmpty(r, e.key)
 		require.Equal(r, effects[0].key, e.key)
 	}
+}
+
+// Django cancels an asynchronous view when its client disconnects.
+func testDjangoASGI(r *recipe) {
+	r.writeRecipe(frameworksGuide, "django-asgi")
+	r.copyFixtures("django_asgi.py")
+	url := r.serve(r.python, "-m", "uvicorn", "--fd=3", "--lifespan=off", "django_asgi:application")
+	// Each function returns once the server has had time to notice the disconnect.
+	for order, noticed := range map[string]func(httpRequest){
+		"shielded": func(httpRequest) { r.await(r.T, "view-cancelled") },
+		"middleware": func(request httpRequest) {
+			response, err := sendTo(r.Context(), request)
+			require.NoError(r, err)
+			require.NotEqual(r, http.StatusOK, response.status)
+		},
+	} {
+		request := orderRequest(url+"/"+order, order)
+		request.header = http.Header{"Idempotency-Key": {order}}
+		release := r.hold(order)
+		ctx, disconnect := context.WithCancel(r.Context())
+		abandoned := sendInBackground(ctx, request)
+		r.await(r.T, order)
+		disconnect()
+		_, err := abandoned()
+		require.ErrorIs(r, err, context.Canceled)
+		noticed(request)
+		release()
+		require.JSONEq(r, fmt.Sprintf(`{"captured": %q}`, order), string(sendUntilDone(r.T, request).body))
+	}
+	require.Equal(r, map[string]int{"shielded": 1, "middleware": 1, "view-cancelled": 1}, r.counts())
 }
 
 // Both kills cause a redelivery while the dead worker still holds the lease.

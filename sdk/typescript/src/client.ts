@@ -5,7 +5,7 @@ import { Entry, KeyInfo } from "./entry.js";
 import { invalid, KvonceError } from "./errors.js";
 import type { ConsistentListing, WatchBatch } from "./events.js";
 import type { Policy } from "./grant.js";
-import { type Delivery, InboxMessage } from "./inbox.js";
+import { type Delivery, Digest, InboxMessage } from "./inbox.js";
 import { type JsonObject, parseObject, readInteger, readObjects, readString, stringify } from "./json.js";
 import { type Attempt, OnceCall } from "./once.js";
 import type {
@@ -238,6 +238,12 @@ export class Client {
     return new OnceCall(this.#transport, this.#pending, deliveryOf(consumer, key, options), limits, policy).run(fn);
   }
 
+  /** @internal Deletes a dead letter for the middleware. If that fails, an operator can still do it. */
+  async discard(consumer: Data, key: Data, fingerprint: Digest): Promise<void> {
+    const message = new InboxMessage(this.#transport, deliveryOf(consumer, key, { fingerprint }));
+    await message.discard({ timeoutMs: 1000 }).catch(() => undefined);
+  }
+
   #read<T>(path: string, decode: (reply: Reply) => T, options: CallOptions): Promise<T> {
     return this.#transport.send({ kind: "read", method: "GET", path, decode }, this.#limits(options));
   }
@@ -257,6 +263,7 @@ export class Client {
 }
 
 function deliveryOf(consumer: Data, key: Data, options: OnceOptions): Delivery {
+  const { fingerprint } = options;
   const rerunnable = optional("rerunnable", options.rerunnable, checkBoolean);
   const windowMs = optional("idempotencyWindowMs", options.idempotencyWindowMs, checkDurationOrZero);
   if (rerunnable && windowMs !== undefined) throw invalid("set either rerunnable or idempotencyWindowMs, not both");
@@ -264,7 +271,7 @@ function deliveryOf(consumer: Data, key: Data, options: OnceOptions): Delivery {
     consumer: toKey("consumer", consumer),
     key: toKey("key", key),
     body: optional("body", options.body, toBytes),
-    fingerprint: optional("fingerprint", options.fingerprint, toBytes),
+    fingerprint: fingerprint instanceof Digest ? fingerprint : optional("fingerprint", fingerprint, toBytes),
     leaseMs: optional("leaseMs", options.leaseMs, checkLease),
     spanMs: rerunnable ? undefined : (windowMs ?? 0),
   };

@@ -45,6 +45,9 @@ export interface Delivery {
   spanMs: number | undefined;
 }
 
+/** A fingerprint that is already hashed. */
+export class Digest extends Uint8Array {}
+
 type Decision = Grant | Completed | { status: "other"; name: string };
 
 const MAX_REASON_BYTES = 1024;
@@ -104,6 +107,11 @@ export class InboxMessage {
     return decision.status === "other" && decision.name === "dead";
   }
 
+  /** Deletes the dead letter that has the delivery's fingerprint. */
+  async discard(limits: Limits): Promise<void> {
+    await this.#call("discard", contentFields(this.delivery), limits, false);
+  }
+
   /** Derives the key that the cluster returns only for messages with an external side effect. */
   downstreamKey(): string {
     const hash = createHash("sha256").update("kvonce downstream 1\0\0");
@@ -128,7 +136,8 @@ export class InboxMessage {
 function contentFields(delivery: Delivery): JsonObject {
   const sent = bodyField(delivery);
   const hashed = delivery.fingerprint ?? (sent ? undefined : delivery.body);
-  return { ...sent, ...(hashed && { fingerprint: createHash("sha256").update(hashed).digest("hex") }) };
+  const digest = !hashed || hashed instanceof Digest ? hashed : createHash("sha256").update(hashed).digest();
+  return { ...sent, ...(digest && { fingerprint: Buffer.from(digest).toString("hex") }) };
 }
 
 function bodyField({ body }: Delivery): JsonObject | undefined {
@@ -189,6 +198,6 @@ function truncate(reason: string): string {
   return buffer.toString("utf8", 0, buffer.write(reason));
 }
 
-function uvarint(n: number): Uint8Array {
+export function uvarint(n: number): Uint8Array {
   return n < 0x80 ? Uint8Array.of(n) : Uint8Array.of((n & 0x7f) | 0x80, ...uvarint(n >>> 7));
 }

@@ -124,7 +124,8 @@ export async function twice<M, T>(handle: (message: M) => T, ...messages: M[]): 
   for (const m of messages) {
     const all = [...(await deliverPair(m)), ...(await deliverPair(m))] as const;
     if (!all.every((result) => isDeepStrictEqual(result, all[0]))) {
-      throw new AssertionError({ message: `the deliveries of ${inspect(m)} returned different results: ${inspect(all)}` });
+      const message = `the deliveries of ${inspect(m)} returned different results: ${inspect(all)}`;
+      throw new AssertionError({ message });
     }
     results.push(all[0]);
   }

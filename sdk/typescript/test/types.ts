@@ -1,6 +1,8 @@
 // Tests of the public types. `npm run lint` compiles this file; nothing runs it.
 
 import type { Client, SqlInbox } from "kvonce";
+import { idempotent } from "kvonce/express";
+import type { Express, Request } from "express";
 import type pg from "pg";
 
 interface Tree {
@@ -41,4 +43,10 @@ export async function onlyAClientCanBeInATransaction(inbox: SqlInbox, pool: pg.P
   (await inbox.cleanup(pool)) satisfies number;
   // @ts-expect-error A pool runs each query on any of its connections.
   await inbox.once(pool, "k", () => null);
+}
+
+export function middlewareFitsExpress(client: Client, app: Express) {
+  app.use(idempotent({ client, service: "s", principal: (req: Request) => req.get("X-User") ?? "" }));
+  // @ts-expect-error A missing principal must not become a shared one.
+  idempotent({ client, service: "s", principal: (req: Request) => req.get("X-User") });
 }

@@ -28,3 +28,12 @@ def send_invoice(order: str, key: str) -> None:
 async def capture(order: str) -> dict[str, str]:
     await asyncio.to_thread(effect, order)
     return {"captured": order}
+
+
+def charge(order: str, key: str) -> dict[str, str]:
+    effect(order, key)
+    return {"charged": order}
+
+
+def user_of(scope: dict) -> str:
+    return dict(scope["headers"]).get(b"x-user", b"").decode()

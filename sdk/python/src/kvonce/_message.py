@@ -88,6 +88,10 @@ class Policy:
         return Codec(fn, self._options.get("result_type"), self._options.get("serializer"))
 
 
+class Digest(bytes):
+    """A fingerprint that is already hashed."""
+
+
 class Message:
     """One delivery of a message."""
 
@@ -108,7 +112,7 @@ class Message:
     def downstream_key(self) -> str:
         """Derive the key as the cluster does (inbox.Key.Downstream), which omits it if rerunnable."""
         user_scope = b"\0"
-        name = b"kvonce downstream 1\0" + user_scope + _with_length(self.policy.consumer) + _with_length(self.key)
+        name = b"kvonce downstream 1\0" + user_scope + with_length(self.policy.consumer) + with_length(self.key)
         return "kvonce-" + hashlib.sha256(name).hexdigest()[:32]
 
 
@@ -135,12 +139,14 @@ def _content_fields(body: object, fingerprint: object) -> Json:
             fields = bytes_field("body", payload)
         elif fingerprint is None:
             fingerprint = payload  # gives the fingerprint that the cluster would compute
-    if fingerprint is not None:
+    if isinstance(fingerprint, Digest):
+        fields["fingerprint"] = fingerprint.hex()
+    elif fingerprint is not None:
         fields["fingerprint"] = hashlib.sha256(to_bytes("fingerprint", fingerprint)).hexdigest()
     return fields
 
 
-def _with_length(data: bytes) -> bytes:
+def with_length(data: bytes) -> bytes:
     """Prefix the data with its length as an unsigned varint."""
     prefix, length = bytearray(), len(data)
     while length >= 0x80:

@@ -1,0 +1,65 @@
+// The Express twin of the service in middlewareservice_test.go.
+
+import { pipeline } from "node:stream/promises";
+import { gzipSync } from "node:zlib";
+
+import express from "express";
+import { Client } from "kvonce";
+import { currentAttempt, idempotent, nothingDone } from "kvonce/express";
+
+import { app as documented } from "./app.mjs";
+import * as shop from "./shop.mjs";
+
+const VARIANTS = {
+  default: {},
+  "parser-first": {},
+  legacy: {},
+  rerunnable: { rerunnable: true },
+  formatted: { formatError: ({ code, outcome, status }) => ({ error: { code, outcome, status } }) },
+  custom: { key: (_, body) => JSON.parse(body).id },
+  fingerprinted: { fingerprint: (_, body) => JSON.parse(body).type },
+};
+
+const effect = (req) => shop.effect(req.get("X-Effect"), currentAttempt(req)?.idempotencyKey);
+const parsers = express.Router().use(express.json(), express.urlencoded({ extended: true }));
+
+async function* chunks(req) {
+  yield "first,";
+  await effect(req);
+  yield "second";
+}
+
+async function handle(req, res) {
+  const action = req.get("X-Do");
+  if (action === "stream") return pipeline(chunks(req), res);
+  if (action === "throw midway") res.write("first,");
+  await effect(req);
+  let body = Buffer.from("done\xff", "latin1");
+  if (action === "parse") {
+    await new Promise((resolve) => parsers(req, res, resolve));
+    body = `amount=${req.body?.amount ?? ""}`;
+  }
+  if (action?.startsWith("throw")) throw new Error("the handler failed");
+  if (action === "nothing done") nothingDone(req);
+  if (action === "large") body = "x".repeat(1001);
+  if (action === "gzip" || action === "br") {
+    body = gzipSync(body);
+    res.set("Content-Encoding", action);
+  }
+  res.cookie("session", "secret");
+  res.writeHead(Number(req.get("X-Status") ?? 201), { "X-Order": ["17", "18"] }).end(body);
+}
+
+const client = new Client({ endpoints: process.env.KVONCE_ENDPOINTS, token: process.env.KVONCE_TOKEN });
+const common = { leaseMs: 60_000, maxRequest: 100_000, maxResponse: 1000, deciding: ["account"] };
+const app = express();
+app.use((req, res, next) => {
+  res.set("X-Request-Id", req.get("X-Request-Id") ?? "");
+  next();
+});
+app.use("/parser-first", parsers);
+for (const [variant, options] of Object.entries(VARIANTS)) {
+  app.use(`/${variant}`, idempotent({ client, service: "orders", principal: shop.userOf, ...common, ...options }), handle);
+}
+app.use(documented);
+app.listen({ fd: 3 });

@@ -1,0 +1,12 @@
+// The side effects that the recipes import. The test's downstream server counts them.
+
+export async function effect(name, key = "") {
+  await (await fetch(`${process.env.DOWNSTREAM}/${name}?pid=${process.pid}&key=${key}`)).text();
+}
+
+export async function charge(order, key) {
+  await effect(order, key);
+  return { charged: order };
+}
+
+export const userOf = (req) => Buffer.from(req.get("X-User") ?? "", "latin1").toString();

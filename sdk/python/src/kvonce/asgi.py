@@ -1,0 +1,253 @@
+"""Idempotency-Key middleware for ASGI applications, with the rules of Go's client/idempotent."""
+
+import asyncio
+import base64
+import hashlib
+import inspect
+import json
+import logging
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
+from urllib.parse import quote
+
+from ._asgi_run import App, HandlerFailedError, Receive, Run, Scope, Send, decode_headers, nothing_done
+from ._async_client import AsyncClient
+from ._encoding import Data, Duration, dump_json, to_bytes, to_integer
+from ._errors import ConflictError, KvonceError, NotSent, ResultUnavailableError, invalid
+from ._lease import Attempt
+from ._message import Digest, Message, OnceOptions, Policy
+from ._request_identity import UNSET, Request, custom_message_key
+from ._stored_response import Problem, Response, gone, record, rejection, replay
+
+__all__ = ["IdempotencyMiddleware", "Problem", "nothing_done"]
+
+_log = logging.getLogger("kvonce")
+
+_SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
+_REFERENCE = b"idempotent: see "  # Go's middleware stores the response under another key by default
+_REPLAYED = ("idempotent-replayed", "true")
+_MAX_INLINE_BYTES = 64 << 10  # fingerprinting a larger body would stall the event loop
+
+
+class IdempotencyMiddleware:
+    """Runs each request once, and replays its response to retries.
+
+    The response is buffered until it is stored, and the handler keeps running if the caller
+    disconnects. In the handler, `kvonce.current_attempt()` has the key for downstream systems.
+
+    Args:
+        service: The inbox consumer that all instances of the service share.
+        principal: Returns the authenticated caller, directly or as an awaitable. Callers with the
+            same principal share keys and can receive each other's responses.
+        key: Returns the key to use instead of the Idempotency-Key header, such as a webhook's ID.
+        fingerprint: Returns the data that a retry must repeat, instead of the request's content.
+        required: The methods that require a key.
+        deciding: Headers of your own that a retry must repeat.
+        rerunnable: A retry may run the handler again after a 5xx status, an exception or a crash.
+        lease: How long a crashed instance blocks the retries of its requests.
+        max_request: The largest body of a request that has a key, in bytes.
+        max_response: The largest body that is stored. The retries of a larger one get 410.
+        format_error: Returns the JSON body for one of the middleware's own errors.
+    """
+
+    def __init__(
+        self,
+        app: App,
+        *,
+        client: AsyncClient,
+        service: str,
+        principal: Callable[[Scope], str | Awaitable[str]],
+        key: Callable[[Scope, bytes], str | None] | None = None,
+        fingerprint: Callable[[Scope, bytes], Data] | None = None,
+        required: Iterable[str] = ("POST", "PATCH"),
+        deciding: Iterable[str] = (),
+        rerunnable: bool = False,
+        lease: Duration = 10,
+        max_request: int = 8 << 20,
+        max_response: int = 256 << 10,
+        format_error: Callable[[Problem], object] | None = None,
+    ) -> None:
+        if not isinstance(client, AsyncClient):
+            raise invalid(f"client must be an AsyncClient, not {type(client).__name__}")
+        if not callable(principal):
+            raise invalid("principal must be a function that returns the authenticated caller")
+        for name, function in (("key", key), ("fingerprint", fingerprint), ("format_error", format_error)):
+            if function is not None and (not callable(function) or inspect.iscoroutinefunction(function)):
+                raise invalid(f"{name} must be a function that is not async")
+        if isinstance(required, str) or isinstance(deciding, str):
+            raise invalid("required and deciding must be lists of names, not a str")
+        self._app, self._client, self._service, self._principal = app, client, service, principal
+        self._key, self._fingerprint, self._format_error = key, fingerprint, format_error
+        self._required, self._deciding = [method.upper() for method in required], list(deciding)
+        self._max_request = to_integer("max_request", max_request, 1)
+        self._max_response = to_integer("max_response", max_response, 1)
+        self._options = OnceOptions(rerunnable=rerunnable, lease=lease, wait=0, shield=True, serializer=_Raw())
+        self._policy = Policy(client._cluster, service, self._options)
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] != "http" or scope["method"] in _SAFE_METHODS:
+            await self._app(scope, receive, send)
+            return
+        run = Run(self._app, scope, receive, send)
+        try:
+            if (response := await self._serve(run)) is not None:
+                await _respond(send, response)
+        except Problem as problem:
+            await _respond(send, self._render(problem))
+        finally:
+            run.responded.set()
+        if run.task:  # It may continue after its response, and its exception belongs to the server.
+            await asyncio.wait([run.task])
+            if not run.task.cancelled():
+                run.task.result()
+
+    async def _serve(self, run: Run) -> Response | None:
+        """Return the response, unless the application's own has been sent."""
+        request = _parse(run.scope)
+        key = "" if self._key else _header_key(request)
+        if (key or self._key) and not await run.read_body(request, self._max_request):
+            return None
+        key = key or self._custom_key(run)
+        if key:
+            return await self._serve_once(run, request, key)
+        if request.method in self._required:
+            detail = f"{request.method} requires an Idempotency-Key header so that retries are safe"
+            detail = "the request lacks the ID by which this service deduplicates it" if self._key else detail
+            raise Problem(400, "IDEMPOTENCY_KEY_REQUIRED", detail, "not_applied")
+        await run.pass_through()
+        return None
+
+    def _custom_key(self, run: Run) -> str:
+        try:
+            key = self._key(run.scope, run.body) if self._key else None
+        except Exception as error:
+            raise _bad_request(f"cannot determine the request's key: {error}") from error
+        if key is not None and not isinstance(key, str):
+            raise TypeError(f"key must return a str or None, not {type(key).__name__}")
+        if key in UNSET:
+            raise _bad_request(f"key {key} looks like an unset variable; give each request a unique key")
+        return key or ""
+
+    async def _digest(self, run: Run, request: Request) -> Digest:
+        def identity() -> bytes:
+            return request.identity(run.body, self._deciding, with_method=self._key is not None)
+
+        if self._fingerprint is None:
+            data = identity() if len(run.body) <= _MAX_INLINE_BYTES else await asyncio.to_thread(identity)
+        else:
+            try:
+                data = to_bytes("fingerprint", self._fingerprint(run.scope, run.body))
+            except Exception as error:
+                raise Problem(400, "INVALID_ARGUMENT", f"cannot fingerprint the request: {error}") from error
+        return Digest(hashlib.sha256(data).digest())
+
+    async def _serve_once(self, run: Run, request: Request, key: str) -> Response | None:
+        principal = self._principal(run.scope)
+        principal = await principal if inspect.isawaitable(principal) else principal
+        if not isinstance(principal, str):  # a default would let callers see each other's responses
+            raise TypeError(f"principal must return a str, not {type(principal).__name__}")
+        name = custom_message_key(principal, key) if self._key else request.message_key(principal, key)
+        try:
+            stored = await self._handle(run, name, await self._digest(run, request))
+        except KvonceError as error:
+            if not run.task:
+                return self._explain(error)
+            if not (run.unstored or error.outcome == "applied"):
+                _log.warning("cannot store the response to %r: %s", name, error)
+                detail = "the request was executed, but its response may not have been stored"
+                raise Problem(504, "NOT_RECORDED", detail, "unknown", [("retry-after", "1")]) from error
+        except (NotSent, HandlerFailedError):
+            pass
+        else:
+            if not run.task:
+                return _replayed(stored, request)
+        await run.send_response()
+        return None
+
+    async def _handle(self, run: Run, name: bytes, digest: Digest) -> bytes:
+        async def execute(_: Attempt) -> bytes:
+            response = await run.execute()
+            if self._key and len(response.body) > self._max_response:
+                response = Response(response.status)  # a webhook provider would take 410 for a failure
+            return record(response, self._max_response)
+
+        body = run.body if self._key else None  # for the dead letter of a conflict
+        try:
+            stored = await self._client.once(
+                self._service, name, execute, body=body, fingerprint=digest, **self._options
+            )
+        except ConflictError:
+            if not self._key:  # The caller gets the error, so no operator needs to see the dead letter.
+                await self._discard(name, digest)
+            raise
+        if not stored.startswith(_REFERENCE):
+            return stored
+        target = {field: base64.b64decode(text) for field, text in json.loads(stored.removeprefix(_REFERENCE)).items()}
+        return await self._handle(run, target["Key"], Digest(target["Fingerprint"]))
+
+    async def _discard(self, name: bytes, digest: Digest) -> None:
+        message = Message(self._policy, name, None, digest)
+        request = message.request("discard", message.content_fields, protected=False)
+        with suppress(KvonceError):  # an operator can still discard it
+            await self._client._runner.run(self._policy.cluster.call(request, 1))
+
+    def _explain(self, error: KvonceError) -> Response:
+        """Return the response, or raise the problem, for a request whose handler did not run."""
+        if isinstance(error, ResultUnavailableError):
+            if self._key:
+                return Response(200, [_REPLAYED])
+            raise gone([_REPLAYED])
+        if isinstance(error, ConflictError):
+            detail = "this key was used for a different request; send this one with a new key"
+            raise Problem(422, error.code if self._key else "IDEMPOTENCY_KEY_REUSED", detail)
+        problem = rejection(error)
+        if problem.status >= 500:
+            _log.warning("cannot admit a request for %r: %s", self._service, error)
+        raise problem
+
+    def _render(self, problem: Problem) -> Response:
+        if self._format_error is None:
+            return problem.response()
+        headers = [("content-type", "application/json"), *problem.headers]
+        return Response(problem.status, headers, dump_json(self._format_error(problem)))
+
+
+class _Raw:
+    def dumps(self, value: bytes, /) -> bytes:
+        return value
+
+    def loads(self, data: bytes, /) -> bytes:
+        return data
+
+
+def _replayed(stored: bytes, request: Request) -> Response:
+    try:
+        response = replay(stored, request.headers)
+    except Problem as problem:
+        problem.headers.append(_REPLAYED)
+        raise
+    return Response(response.status, [*response.headers, _REPLAYED], response.body)
+
+
+def _parse(scope: Scope) -> Request:
+    path = scope["raw_path"].decode("latin-1").partition("?")[0] if scope.get("raw_path") else quote(scope["path"])
+    query = scope.get("query_string", b"").decode("latin-1")
+    return Request(scope["method"], path, query, decode_headers(scope["headers"]))
+
+
+def _header_key(request: Request) -> str:
+    try:
+        return request.idempotency_key()
+    except ValueError as error:
+        raise _bad_request(str(error)) from None
+
+
+def _bad_request(detail: str) -> Problem:
+    return Problem(400, "INVALID_ARGUMENT", detail, "not_applied")
+
+
+async def _respond(send: Send, response: Response) -> None:
+    response = response.framed()
+    headers = [(name.encode("latin-1"), value.encode("latin-1")) for name, value in response.headers]
+    await send({"type": "http.response.start", "status": response.status, "headers": headers})
+    await send({"type": "http.response.body", "body": response.body})

@@ -1,0 +1,263 @@
+// Idempotency-Key middleware for Express, with the rules of Go's client/idempotent.
+
+import { Buffer } from "node:buffer";
+import { createHash } from "node:crypto";
+import type { IncomingMessage, ServerResponse } from "node:http";
+
+import { type Data, toBytes, toKey } from "./bytes.js";
+import { Client } from "./client.js";
+import { ConflictError, invalid, KvonceError, messageOf, NotSent, ResultUnavailableError } from "./errors.js";
+import { BufferedResponse, readBody } from "./expressbuffer.js";
+import { Digest } from "./inbox.js";
+import { parseObject, readString } from "./json.js";
+import type { Attempt } from "./once.js";
+import { customMessageKey, idempotencyKey, identity, messageKey, UNSET } from "./requestidentity.js";
+import { empty, gone, type HttpResponse, Problem, record, rejection, render, replay } from "./storedresponse.js";
+import { checkBoolean, checkFields, checkFunction, checkLease, optional, typeName } from "./validate.js";
+
+export type { Problem };
+
+export interface IdempotencyOptions<Req extends IncomingMessage = IncomingMessage> {
+  client: Client;
+  /** The inbox consumer that all instances of the service share. */
+  service: string;
+  /**
+   * Returns the authenticated caller. Callers with the same principal share keys and can receive
+   * each other's responses.
+   */
+  principal: (req: Req) => string | Promise<string>;
+  /** Returns the key to use instead of the Idempotency-Key header, such as a webhook's ID. */
+  key?: ((req: Req, body: Buffer) => string | undefined) | undefined;
+  /** Returns the data that a retry must repeat, instead of the request's content. */
+  fingerprint?: ((req: Req, body: Buffer) => Data) | undefined;
+  /** The methods that require a key. Default: POST and PATCH. */
+  required?: readonly string[] | undefined;
+  /** Headers of your own that a retry must repeat. */
+  deciding?: readonly string[] | undefined;
+  /** A retry may run the handler again after a 5xx status, an error or a crash. */
+  rerunnable?: boolean | undefined;
+  /** How long a crashed instance blocks the retries of its requests. Default: 10,000. */
+  leaseMs?: number | undefined;
+  /** The largest body of a request that has a key, in bytes. Default: 8 MiB. */
+  maxRequest?: number | undefined;
+  /** The largest body that is stored. The retries of a larger one get 410. Default: 256 KiB. */
+  maxResponse?: number | undefined;
+  /** Returns the JSON body for one of the middleware's own errors. */
+  formatError?: ((problem: Problem) => unknown) | undefined;
+}
+
+const OPTIONS = ["client", "service", "principal", "key", "fingerprint", "required", "deciding", "rerunnable"];
+const SAFE_METHODS = ["GET", "HEAD", "OPTIONS", "TRACE"];
+const TRANSIENT_STATUSES = [408, 425, 429]; // the request had no effect, and a retry may succeed
+const REFERENCE = "idempotent: see "; // Go's middleware stores the response under another key by default
+const REPLAYED = "Idempotent-Replayed";
+const RAW = { encode: (stored: Buffer) => stored, decode: (stored: Uint8Array): Buffer => Buffer.from(stored) };
+
+const runs = new WeakMap<IncomingMessage, { attempt: Attempt; nothingDone: boolean }>();
+
+/** Returns the attempt, which has the key for downstream systems, or undefined if the request has no key. */
+export function currentAttempt(req: IncomingMessage): Attempt | undefined {
+  return runs.get(req)?.attempt;
+}
+
+/**
+ * Declares that the request has had no side effects that are unsafe to repeat. Its response is not
+ * stored, and a retry runs the handler again. Without a key, it has no effect.
+ */
+export function nothingDone(req: IncomingMessage): void {
+  const run = runs.get(req);
+  if (run) run.nothingDone = true;
+}
+
+/**
+ * Returns middleware that runs each request once, and replays its response to retries. The response
+ * is buffered until it is stored, and the handler keeps running if the caller disconnects.
+ */
+export function idempotent<Req extends IncomingMessage>(
+  options: IdempotencyOptions<Req>,
+): (req: Req, res: ServerResponse, next: (error?: unknown) => void) => void {
+  const settings = settingsOf(options);
+  return (req, res, next) => {
+    if (SAFE_METHODS.includes(req.method ?? "")) next();
+    else new Exchange(settings, req, res, next).serve().catch(next);
+  };
+}
+
+function settingsOf<Req extends IncomingMessage>(options: IdempotencyOptions<Req>) {
+  checkFields("options", options, [...OPTIONS, "leaseMs", "maxRequest", "maxResponse", "formatError"]);
+  if (!(options.client instanceof Client)) throw invalid(`client must be a Client, not ${typeName(options.client)}`);
+  checkFunction("principal", options.principal);
+  for (const name of ["key", "fingerprint", "formatError"] as const) optional(name, options[name], checkFunction);
+  toKey("service", options.service);
+  return {
+    ...options,
+    required: optional("required", options.required, checkNames)?.map((m) => m.toUpperCase()) ?? ["POST", "PATCH"],
+    deciding: optional("deciding", options.deciding, checkNames) ?? [],
+    rerunnable: optional("rerunnable", options.rerunnable, checkBoolean),
+    leaseMs: optional("leaseMs", options.leaseMs, checkLease) ?? 10_000,
+    maxRequest: optional("maxRequest", options.maxRequest, checkSize) ?? 8 << 20,
+    maxResponse: optional("maxResponse", options.maxResponse, checkSize) ?? 256 << 10,
+  };
+}
+
+function checkNames(name: string, value: unknown): string[] {
+  if (Array.isArray(value) && value.every((element) => typeof element === "string")) return value;
+  throw invalid(`${name} must be an array of strings`);
+}
+
+function checkSize(name: string, value: unknown): number {
+  if (typeof value === "number" && value > 0) return value;
+  throw invalid(`${name} must be a positive number of bytes`);
+}
+
+/** One request and its response. */
+class Exchange<Req extends IncomingMessage> {
+  #body: Buffer = Buffer.alloc(0);
+  #buffer: BufferedResponse | undefined; // undefined until the handler runs
+  #unstored = false; // the handler finished with a response that is not meant to be stored
+
+  constructor(
+    private readonly settings: ReturnType<typeof settingsOf<Req>>,
+    private readonly req: Req,
+    private readonly res: ServerResponse,
+    private readonly next: () => void,
+  ) {}
+
+  async serve(): Promise<void> {
+    try {
+      await this.#route();
+    } catch (error) {
+      if (!(error instanceof Problem)) throw error;
+      this.#respond(render(error, this.settings.formatError));
+    }
+  }
+
+  async #route(): Promise<void> {
+    const { req, settings } = this;
+    let key = settings.key ? "" : orBadRequest("", () => idempotencyKey(req));
+    if (key || settings.key) {
+      const body = await readBody(req, settings.maxRequest);
+      if (!body) return;
+      this.#body = body;
+    }
+    key ||= this.#customKey();
+    if (key) return this.#serveOnce(key);
+    if (settings.required.includes(req.method ?? "")) {
+      const detail = settings.key
+        ? "the request lacks the ID by which this service deduplicates it"
+        : `${req.method ?? ""} requires an Idempotency-Key header so that retries are safe`;
+      throw new Problem(400, "IDEMPOTENCY_KEY_REQUIRED", detail, "not_applied");
+    }
+    this.next();
+  }
+
+  #customKey(): string {
+    const find = (): unknown => this.settings.key?.(this.req, this.#body) ?? "";
+    const key = orBadRequest("cannot determine the request's key: ", find);
+    if (typeof key !== "string") throw new TypeError(`key must return a string or undefined, not ${typeName(key)}`);
+    if (!UNSET.includes(key)) return key;
+    const detail = `key ${key} looks like an unset variable; give each request a unique key`;
+    throw new Problem(400, "INVALID_ARGUMENT", detail, "not_applied");
+  }
+
+  #digest(): Digest {
+    const { fingerprint, deciding, key } = this.settings;
+    const custom = (): Uint8Array => toBytes("fingerprint", fingerprint?.(this.req, this.#body));
+    const data = fingerprint
+      ? orBadRequest("cannot fingerprint the request: ", custom, "refused")
+      : identity(this.req, this.#body, deciding, key !== undefined);
+    return new Digest(createHash("sha256").update(data).digest());
+  }
+
+  async #serveOnce(key: string): Promise<void> {
+    const principal: unknown = await this.settings.principal(this.req);
+    // A default would let callers see each other's responses.
+    if (typeof principal !== "string") {
+      throw new TypeError(`principal must return a string, not ${typeName(principal)}`);
+    }
+    const name = this.settings.key ? customMessageKey(principal, key) : messageKey(this.req, principal, key);
+    const digest = this.#digest();
+    try {
+      const stored = await this.#handle(name, digest);
+      if (!this.#buffer) {
+        this.res.setHeader(REPLAYED, "true");
+        this.#respond(replay(stored, this.req.headers["accept-encoding"] ?? ""));
+      }
+    } catch (error) {
+      if (!this.#buffer) this.#explain(error);
+      else if (!this.#unstored && !(error instanceof ResultUnavailableError)) {
+        this.#buffer.drop();
+        const detail = "the request was executed, but its response may not have been stored";
+        throw new Problem(504, "NOT_RECORDED", detail, "unknown", { "retry-after": "1" });
+      }
+    }
+    this.#buffer?.send();
+  }
+
+  async #handle(name: Uint8Array, fingerprint: Digest): Promise<Buffer> {
+    const { client, service, key, rerunnable, leaseMs } = this.settings;
+    const body = key && this.#body; // for the dead letter of a conflict
+    const options = { body, fingerprint, rerunnable, leaseMs, waitMs: 0, serializer: RAW };
+    const call = client.once(service, name, (attempt) => this.#execute(attempt), options);
+    const stored = await call.catch(async (error: unknown) => {
+      // The caller gets the error, so no operator needs to see the dead letter.
+      if (error instanceof ConflictError && !key) await client.discard(service, name, fingerprint);
+      throw error;
+    });
+    if (stored.toString("latin1", 0, REFERENCE.length) !== REFERENCE) return stored;
+    const target = parseObject(stored.toString("utf8", REFERENCE.length));
+    const field = (name: string): Buffer => Buffer.from(readString(target, name), "base64");
+    return this.#handle(field("Key"), new Digest(field("Fingerprint")));
+  }
+
+  async #execute(attempt: Attempt): Promise<Buffer> {
+    // Node has discarded the body of such a request, so the handler would see a different one.
+    if (!this.req.socket.readable) throw new NotSent("the caller disconnected before the handler started");
+    const run = { attempt, nothingDone: false };
+    runs.set(this.req, run);
+    this.#buffer = new BufferedResponse(this.res);
+    this.next();
+    const response = await this.#buffer.ended;
+    const reason = response ? `status ${response.status}` : "the response is incomplete";
+    const notSent = run.nothingDone || TRANSIENT_STATUSES.includes(response?.status ?? 0);
+    if (notSent || !response || response.status >= 500) {
+      this.#unstored = true;
+      throw notSent ? new NotSent(reason) : new Error(reason);
+    }
+    const { key, maxResponse } = this.settings;
+    // A webhook provider would take 410 for a failure.
+    return record(key && response.body.length > maxResponse ? empty(response.status) : response, maxResponse);
+  }
+
+  /** Responds to a request whose handler did not run. */
+  #explain(error: unknown): void {
+    const custom = this.settings.key !== undefined;
+    if (error instanceof ResultUnavailableError) {
+      this.res.setHeader(REPLAYED, "true");
+      if (!custom) throw gone();
+      this.#respond(empty(200));
+    } else if (error instanceof ConflictError) {
+      const detail = "this key was used for a different request; send this one with a new key";
+      throw new Problem(422, custom ? error.code : "IDEMPOTENCY_KEY_REUSED", detail);
+    } else if (!(error instanceof NotSent)) {
+      throw error instanceof KvonceError ? rejection(error) : error;
+    }
+  }
+
+  #respond({ status, headers, body }: HttpResponse): void {
+    for (const [name, values] of headers) {
+      if (values.length === 0) this.res.removeHeader(name);
+      else this.res.setHeader(name, values.length === 1 ? values.join() : values);
+    }
+    this.res.statusCode = status;
+    this.res.end(body);
+  }
+}
+
+function orBadRequest<T>(prefix: string, fn: () => T, outcome: Problem["outcome"] = "not_applied"): T {
+  try {
+    return fn();
+  } catch (error) {
+    throw new Problem(400, "INVALID_ARGUMENT", prefix + messageOf(error), outcome);
+  }
+}

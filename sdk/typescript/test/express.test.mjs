@@ -1,0 +1,100 @@
+// What is particular to Node. TestMiddleware in sdk/conformance has the cases that all languages share.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { text } from "node:stream/consumers";
+import { test } from "node:test";
+
+import { Client } from "kvonce";
+import { idempotent } from "kvonce/express";
+
+const GRANT = { status: "granted", fence: 7, attempts: 1, lease_ms: 600_000, downstream_key: "k" };
+
+/** Starts a server whose cluster is scripted. `outer` runs before the middleware. */
+async function serve(t, { handler, outer, begin = () => GRANT, ...options }) {
+  const calls = [];
+  const cluster = async (url, { body }) => {
+    const call = new URL(url).pathname.split("/")[3];
+    calls.push({ call, ...JSON.parse(body) });
+    server.emit(call);
+    return Response.json(call === "begin" ? await begin() : { status: "processed", result: "" });
+  };
+  const client = new Client({ endpoints: "http://127.0.0.1:1", timeoutMs: 600_000, fetch: cluster });
+  const middleware = idempotent({ client, service: "s", principal: () => "", ...options });
+  const server = createServer(async (req, res) => {
+    await outer?.(req, res);
+    middleware(req, res, (error) => (error ? res.writeHead(500).end(String(error)) : handler(req, res)));
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  t.after(() => server.close().closeAllConnections());
+  const url = `http://127.0.0.1:${server.address().port}`;
+  const post = (signal) => fetch(url, { method: "POST", headers: { "Idempotency-Key": "k" }, body: "body", signal });
+  return { server, calls, post };
+}
+
+test("the handler does not start if the caller has already disconnected", async (t) => {
+  const caller = new AbortController();
+  let socket;
+  const { server, calls, post } = await serve(t, {
+    outer: (req) => (socket = req.socket),
+    begin: async () => {
+      caller.abort();
+      await new Promise((resolve) => socket.once("close", resolve));
+      return GRANT;
+    },
+  });
+  await Promise.all([assert.rejects(post(caller.signal)), once(server, "abandon")]);
+  assert.equal(calls[1].not_sent, true);
+});
+
+test("the handler sees an ordinary request and response", async (t) => {
+  const { calls, post } = await serve(t, {
+    outer: (_, res) => res.setHeader("X-Outer", "1").setHeader("X-Removed", "1"),
+    handler: async (req, res) => {
+      res.removeHeader("X-Removed");
+      res.writeHead(201, "Made", ["X-A", "1", "X-A", "2", "Content-Type", "text/plain"]);
+      assert.ok(res.headersSent);
+      assert.throws(() => res.setHeader("X-Late", "1"), /after they are sent/);
+      await new Promise((written) => res.write("2d", "hex", written));
+      res.end(await text(req));
+      assert.ok(res.writableEnded);
+    },
+  });
+  const response = await post();
+  assert.deepEqual([response.statusText, response.headers.get("X-A"), await response.text()], ["Made", "1, 2", "-body"]);
+  const head = "Content-Length: 5\r\nX-A: 1\r\nX-A: 2\r\nContent-Type: text/plain\r\nIdempotent-Without: X-Removed";
+  assert.equal(calls[1].result, `HTTP/1.1 201 Created\r\n${head}\r\n\r\n-body`);
+});
+
+test("a request that cannot be identified does not reach the cluster", async (t) => {
+  for (const [options, expected] of [
+    [{ outer: (req) => text(req) }, /BODY_CONSUMED/],
+    [{ principal: async () => undefined }, /principal must return a string, not undefined/],
+    [{ key: () => 17 }, /key must return a string or undefined, not number/],
+  ]) {
+    const { calls, post } = await serve(t, options);
+    const response = await post();
+    assert.equal(response.status, 500);
+    assert.match(await response.text(), expected);
+    assert.deepEqual(calls, []);
+  }
+});
+
+test("an expired response", async (t) => {
+  for (const [key, status] of [[undefined, 410], [() => "id", 200]]) {
+    const response = await (await serve(t, { key, begin: () => ({ status: "duplicate_result_gone" }) })).post();
+    assert.deepEqual([response.status, response.headers.get("Idempotent-Replayed")], [status, "true"]);
+  }
+});
+
+test("an operator's result is the body", async (t) => {
+  const response = await (await serve(t, { begin: () => ({ status: "duplicate", result: "by hand" }) })).post();
+  assert.deepEqual([response.status, await response.text()], [200, "by hand"]);
+});
+
+test("invalid options are named", async (t) => {
+  for (const options of [{ client: {} }, { principal: "alice" }, { required: "POST" }, { maxRequest: "1mb" }, { lease: 1 }]) {
+    await assert.rejects(serve(t, options), new RegExp(Object.keys(options)[0]));
+  }
+});

@@ -71,7 +71,9 @@ func (a *api) closeClient(w http.ResponseWriter, r *request) *problem.Details {
 }
 
 // callRegistry executes a request that is about the registration itself.
-func (a *api) callRegistry(w http.ResponseWriter, r *request, h *kvoncev1.Hello, m *kvoncev1.Request) (*kvoncev1.Response, *problem.Details) {
+func (a *api) callRegistry(
+	w http.ResponseWriter, r *request, h *kvoncev1.Hello, m *kvoncev1.Request,
+) (*kvoncev1.Response, *problem.Details) {
 	if r.hasBody() {
 		return nil, badRequest("%s takes no request body; pass its parameters in the query", r.operation.path)
 	}
@@ -102,7 +104,9 @@ func (a *api) sendSequenced(w http.ResponseWriter, r *request, c *kvoncev1.Comma
 }
 
 // callRegistered submits a request unless one of its parameters or headers was invalid.
-func (a *api) callRegistered(w http.ResponseWriter, r *request, h *kvoncev1.Hello, m *kvoncev1.Request) (*kvoncev1.Response, *problem.Details) {
+func (a *api) callRegistered(
+	w http.ResponseWriter, r *request, h *kvoncev1.Hello, m *kvoncev1.Request,
+) (*kvoncev1.Response, *problem.Details) {
 	if len(r.Header.Values("Idempotency-Key")) > 0 {
 		return nil, badRequest("a registered client's request cannot have an Idempotency-Key; send one or the other")
 	}

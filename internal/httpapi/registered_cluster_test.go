@@ -84,7 +84,8 @@ func (c httpClient) call(route, body string) *httptest.ResponseRecorder {
 	if strings.Contains(route, "?") {
 		separator = "&"
 	}
-	return c.send(fmt.Sprintf("%s%scluster_id=%s&client_id=%s&first_outstanding=%d", route, separator, c.clusterID, c.clientID, c.first), body)
+	query := fmt.Sprintf("cluster_id=%s&client_id=%s&first_outstanding=%d", c.clusterID, c.clientID, c.first)
+	return c.send(route+separator+query, body)
 }
 
 func (c httpClient) write(sequence int, route, body string) *httptest.ResponseRecorder {

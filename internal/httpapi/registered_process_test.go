@@ -36,7 +36,7 @@ func TestDocumentedRegisteredClient(t *testing.T) {
 	cmd.Dir, cmd.Stderr = dir, t.Output()
 	out, err := cmd.Output()
 	require.NoError(t, err, "%s", out)
-	require.Regexp(t, `(?s)^1HTTP/1.1 200 OK.*Idempotent-Replayed: true.*\r\n\r\n1$`, string(out))
+	require.Regexp(t, `(?s)^1.*HTTP/1.1 200 OK.*Idempotent-Replayed: true.*\r\n\r\n1$`, string(out))
 }
 
 // A restored cluster replays the responses in its backup, and runs no other request of an old

@@ -68,7 +68,9 @@ func (s *Service) callInCluster(
 	return out
 }
 
-func (s *Service) callOrForward(ctx context.Context, q *requestHandler, c transport.Caller, r *kvoncev1.Request) *kvoncev1.Response {
+func (s *Service) callOrForward(
+	ctx context.Context, q *requestHandler, c transport.Caller, r *kvoncev1.Request,
+) *kvoncev1.Response {
 	if q.replica.Leads() == nil || q.hasStored(c, r.GetWrite()) {
 		return s.callHere(ctx, q, c, r)
 	}

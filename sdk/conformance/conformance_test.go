@@ -73,6 +73,7 @@ var cases = []testCase{
 	{name: "once attempt limit", run: testAttemptLimit},
 	{name: "once maybe sent", run: testMaybeSent},
 	{name: "once give up", run: testGiveUp},
+	{name: "once provider retries", run: testProviderRetries},
 	{name: "once declined", run: testDeclined},
 	{name: "once cancelled before start", run: testCancelledBeforeStart, cancels: true},
 	{name: "once cancelled after success", run: testCancelledAfterSuccess, cancels: true},

@@ -2,7 +2,11 @@
 
 package conformance
 
-import "github.com/stretchr/testify/require"
+import (
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/testkit/doctest"
+)
 
 var dead = failure{Code: "DEAD", Action: "dead_letter"}
 
@@ -70,4 +74,20 @@ func testCompletionAfterOutage(e *env) {
 	p.heal()
 	requireDuplicate(e, "done")
 	require.Equal(e, "1", e.counter())
+}
+
+// testProviderRetries checks the webhook guide's warning about a provider that stops after a few
+// failures, and the mode that it recommends.
+func testProviderRetries(e *env) {
+	warning := doctest.Paragraph(e.T, "docs/guides/webhooks.md", "provider-retries")
+	require.Contains(e, warning, "after 8 failures")
+	e.deliver(e.client, raising("raise", "a bug")).failsWith(failure{Kind: "handler"})
+	for range 8 {
+		requireRejected(e, uncertain)
+	}
+
+	require.Contains(e, warning, "`rerunnable`")
+	safe := modes["rerunnable"].options
+	e.once(e.unique, "safe", safe, raising("raise", "a bug")).failsWith(failure{Kind: "handler"})
+	e.once(e.unique, "safe", safe, returning("done")).returns("done")
 }

@@ -29,7 +29,7 @@ snapshot:
   version_template: "0.4.0-dev.{{ .CommitTimestamp }}.g{{ .ShortCommit }}"
 
 archives:
-  - files: [LICENSE, README.md, CHANGELOG.md, deploy/kvonce.service, deploy/kvnode.yaml]
+  - files: [LICENSE, README.md, CHANGELOG.md, deploy/kvonce.service, deploy/kvnode.yaml, deploy/kvnode.env]
 
 nfpms:
   - formats: [deb, rpm]
@@ -44,6 +44,7 @@ nfpms:
       Idempotency-Key, across nodes and leader changes. This package contains the
       server (kvnode), the command-line client (kvclient) and a systemd unit.
     dependencies: [systemd]
+    recommends: [ca-certificates] # to verify an S3 endpoint
     contents:
       - {src: LICENSE, dst: /usr/share/doc/kvonce/copyright, packager: deb}
       - {src: LICENSE, dst: /usr/share/licenses/kvonce/LICENSE, type: license, packager: rpm}
@@ -52,6 +53,7 @@ nfpms:
       - {src: deploy/package/sysusers.conf, dst: /usr/lib/sysusers.d/kvonce.conf}
       - {src: deploy/package/completion.bash, dst: /usr/share/bash-completion/completions/kvclient}
       - {src: deploy/kvnode.yaml, dst: /etc/kvonce/kvnode.yaml, type: config|noreplace}
+      - {src: deploy/kvnode.env, dst: /etc/kvonce/kvnode.env, type: config|noreplace, file_info: {mode: 0600}}
     scripts:
       postinstall: deploy/package/postinstall.sh
       preremove: deploy/package/preremove.sh

@@ -11,6 +11,8 @@ RUN install -d -m 0700 /state/kvonce
 FROM scratch
 LABEL org.opencontainers.image.version="0.4.0-dev"
 COPY --from=build /out/ /usr/bin/
+# The continuous backup needs the public CAs to verify an S3 endpoint.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build --chown=65532:65532 /state/ /var/lib/
 USER 65532:65532
 ENV PATH=/usr/bin \

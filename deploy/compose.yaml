@@ -8,6 +8,9 @@ x-node: &node
   restart: unless-stopped
   mem_limit: 2g
   stop_grace_period: 30s
+  # For a continuous backup, create deploy/backup.env with KVNODE_BACKUP_TO=s3://BUCKET/PREFIX,
+  # AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, one per line.
+  env_file: [{path: backup.env, required: false}]
 
 x-cluster: &cluster
   KVNODE_INITIAL_CLUSTER: n1=n1:4201,n2=n2:4201,n3=n3:4201

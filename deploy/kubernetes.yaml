@@ -65,6 +65,7 @@ spec:
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
+      # serviceAccountName: kvonce # an account whose IAM role replaces the keys in kvonce-backup
       terminationGracePeriodSeconds: 30
       securityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532, fsGroupChangePolicy: OnRootMismatch, seccompProfile: {type: RuntimeDefault}}
       affinity:
@@ -106,6 +107,8 @@ spec:
             # can already create a root token.
             - {name: KVCLIENT_TLS_CA, value: /tls/ca.crt}
             - {name: KVCLIENT_TOKEN, valueFrom: {secretKeyRef: {name: kvonce-root, key: token, optional: true}}}
+          # This Secret turns on the continuous backup, with KVNODE_BACKUP_TO and the credentials.
+          envFrom: [{secretRef: {name: kvonce-backup, optional: true}}]
           ports:
             - {name: client, containerPort: 4101}
             - {name: raft, containerPort: 4201}

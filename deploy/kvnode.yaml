@@ -19,6 +19,11 @@ tls-key: /etc/kvonce/n1.key
 tls-ca: /etc/kvonce/ca.crt
 require-tls: true
 
+# For a continuous backup, set these on every node, and put the credentials into kvnode.env.
+# A directory also needs ReadWritePaths=DIRECTORY under [Service] in 'systemctl edit kvonce'.
+# backup-to: s3://BUCKET/PREFIX
+# backup-recipient: AGE_PUBLIC_KEY # optional, encrypts the backup
+
 # Quotas for 2 GiB of memory and 10 GiB of disk per node, without backups.
 # They apply to a new cluster. To grow, see docs/operations/capacity.md.
 setting:

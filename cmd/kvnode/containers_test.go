@@ -4,9 +4,12 @@ package main
 
 import (
 	"encoding/json"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path"
@@ -24,6 +27,7 @@ import (
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
+	"github.com/kvonce/kvonce/internal/testkit/s3server"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
@@ -88,6 +92,7 @@ func asJSON(t *testing.T, value any) any {
 type image struct {
 	root        string
 	env, health []string
+	publicCAs   string // the file that the Dockerfile copies the public CAs to
 }
 
 // instruction returns the arguments of the last Dockerfile instruction with the given keyword.
@@ -112,6 +117,10 @@ func newImage(t *testing.T) *image {
 	require.NoError(t, err, "%s", out)
 	_, health, _ := strings.Cut(instruction(t, file, "HEALTHCHECK"), "CMD ")
 	require.NoError(t, json.Unmarshal([]byte(health), &i.health))
+	cas := regexp.MustCompile(`COPY --from=build \S*/(ca-certificates.crt) (\S+)`).FindStringSubmatch(file)
+	require.NotNil(t, cas, "the image needs the public CAs")
+	i.publicCAs = filepath.Join(i.root, cas[2], cas[1])
+	require.NoError(t, os.MkdirAll(filepath.Dir(i.publicCAs), 0o755))
 	data := filepath.Join(i.root, instruction(t, file, "VOLUME"))
 	require.NoError(t, os.MkdirAll(data, 0o755))
 	require.Equal(t, "65532:65532", instruction(t, file, "USER"))
@@ -146,6 +155,22 @@ func TestContainerImageRunsNode(t *testing.T) {
 	require.NoError(t, err, "%s", out)
 	require.NoError(t, node.Process.Signal(syscall.SIGTERM))
 	require.NoError(t, node.Wait())
+	requireTrustsPublicCAs(t, i)
+}
+
+// requireTrustsPublicCAs checks that kvnode reaches an S3 endpoint whose CA is among the image's.
+func requireTrustsPublicCAs(t *testing.T, i *image) {
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusForbidden)
+	}))
+	defer server.Close()
+	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+	require.NoError(t, os.WriteFile(i.publicCAs, ca, 0o644))
+	check := i.command("kvnode", "config", "check", "--id=n1", "--data-dir=/var/lib/kvonce",
+		"--backup-to=s3://bucket", "--test-backup-store")
+	check.Env = s3server.Env(server.URL)
+	out, _ := check.CombinedOutput()
+	require.Contains(t, string(out), "access denied (AccessDenied")
 }
 
 // requireValidConfig checks that a node in the image would accept these arguments and environment
@@ -185,6 +210,10 @@ func TestComposeFileIsValid(t *testing.T) {
 type container struct {
 	Args []string
 	Env  []struct{ Name, Value string }
+	// EnvFrom names the Secrets whose keys become environment variables.
+	EnvFrom []struct {
+		SecretRef struct{ Name string } `yaml:"secretRef"`
+	} `yaml:"envFrom"`
 }
 
 // environment returns the container's environment variables in the form NAME=value, with

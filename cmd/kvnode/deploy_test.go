@@ -7,10 +7,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
+	"filippo.io/age"
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
@@ -53,6 +55,18 @@ func TestSampleConfigurationIsValid(t *testing.T) {
 	path := filepath.Join(dir, "kvnode.yaml")
 	require.NoError(t, os.WriteFile(path, []byte(strings.ReplaceAll(string(sample), "/etc/kvonce", dir)), 0o600))
 	code, _, errs = runMain(nil, "config", "check", "--config", path, "--data-dir", dir)
+	require.Zero(t, code, errs)
+
+	// The continuous backup works once its lines are enabled, with the command in kvnode.env.
+	key, err := age.GenerateX25519Identity()
+	require.NoError(t, err)
+	edit := strings.NewReplacer("/etc/kvonce", dir, "# backup-", "backup-",
+		"s3://BUCKET/PREFIX", t.TempDir(), "AGE_PUBLIC_KEY", key.Recipient().String())
+	require.NoError(t, os.WriteFile(path, []byte(edit.Replace(string(sample))), 0o600))
+	env, err := os.ReadFile(deploy + "kvnode.env")
+	require.NoError(t, err)
+	command := edit.Replace(regexp.MustCompile(`config check .*--test-backup-store`).FindString(string(env)))
+	code, _, errs = runMain(nil, append(strings.Fields(command), "--data-dir", dir)...)
 	require.Zero(t, code, errs)
 }
 

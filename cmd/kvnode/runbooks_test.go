@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"filippo.io/age"
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
@@ -26,15 +27,16 @@ func TestKubernetesRunbooks(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
 	o := &operator{statefulSet: newStatefulSet(t), count: 4}
-	o.apply()
-	o.exec(0, "kvclient put k saved")
+	o.turnOnBackup()
+	o.exec(0, "kvclient put k first")
 	o.clientEnv = []string{"KVCLIENT_TOKEN=" + o.exec(0, "kvnode admin token")}
 	o.exec(0, "kvclient auth enable")
 	o.follow("kubernetes-add", "kubernetes-replace")
-	o.requireCluster(4, "saved")
+	o.requireCluster(4, "first")
 
-	o.exec(0, "kvclient snapshot save kvonce.backup")
-	o.exec(0, "kvclient put k unsaved")
+	o.exec(0, "kvclient put k saved")
+	o.exec(0, "kvclient put marker shipped")
+	o.await(0, "kvnode backup verify --identity backup.key "+o.location(), func(out string) bool { return strings.Contains(out, " 2 keys") })
 	o.follow("kubernetes-stop", "kubernetes-restore", "kubernetes-rejoin")
 	o.resumeConsumers()
 	o.requireCluster(4, "saved")
@@ -63,6 +65,28 @@ type operator struct {
 	*statefulSet
 	count int // the number of replicas before all pods are stopped
 }
+
+func (o *operator) location() string { return filepath.Join(o.dir, "store") }
+
+// turnOnBackup creates the documented Secret, with a directory in place of the bucket. It then starts
+// the pods and runs the documented check.
+func (o *operator) turnOnBackup() {
+	key, err := age.GenerateX25519Identity()
+	require.NoError(o.t, err)
+	require.NoError(o.t, os.WriteFile(filepath.Join(o.dir, "backup.key"), []byte(key.String()), 0o600))
+	values := strings.NewReplacer(documentedLocation, o.location(), "AGE_PUBLIC_KEY", key.Recipient().String())
+	commands := doctest.Commands(o.t, containersPage, "kubernetes-backup")
+	words := strings.Fields(values.Replace(commands[0]))
+	for i, word := range words {
+		if word == "--from-literal" {
+			o.secrets[words[4]] = append(o.secrets[words[4]], words[i+1])
+		}
+	}
+	o.apply()
+	o.run(commands[len(commands)-1])
+}
+
+const documentedLocation = "s3://BUCKET/PREFIX"
 
 // steps returns a runbook's commands and manifest edits. Manifest edits can be recognized by their
 // indentation. Commands joined by && count as one step.
@@ -156,7 +180,7 @@ func (o *operator) await(pod int, command string, wanted func(string) bool) stri
 
 // runOffline runs kvnode in the same way as the runbooks' shell function "offline".
 func (o *operator) runOffline(pod int, command string) {
-	args, input, redirected := strings.Cut(command, " < ")
+	args, input, redirected := strings.Cut(strings.ReplaceAll(command, documentedLocation, o.location()), " < ")
 	cmd := o.command(pod, o.offline, "kvnode", strings.Fields(args)...)
 	if redirected {
 		data, err := os.ReadFile(filepath.Join(o.dir, input))
@@ -204,5 +228,5 @@ func (o *operator) requireNoDeletionWithoutQuorum(runbook string) {
 func (o *operator) requireOldData(pod int, dir string) {
 	code, out, errs := runMain(nil, "recover", "--data-dir", o.mounts(pod).Replace(dir))
 	require.Zero(o.t, code, errs)
-	require.Regexp(o.t, `keys +1\n`, out)
+	require.Regexp(o.t, `keys +[12]\n`, out) // a follower may have stopped before the second key
 }

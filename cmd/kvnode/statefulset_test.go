@@ -31,10 +31,11 @@ type statefulSet struct {
 	replicas      int               // takes effect when the apply method is called
 	pods          map[int]*exec.Cmd
 	clientEnv     []string
+	secrets       map[string][]string // the contents of each Secret, in the form NAME=value
 }
 
 func newStatefulSet(t *testing.T) *statefulSet {
-	s := &statefulSet{t: t, dir: t.TempDir(), base: freeport.Block(t), pods: map[int]*exec.Cmd{}}
+	s := &statefulSet{t: t, dir: t.TempDir(), base: freeport.Block(t), pods: map[int]*exec.Cmd{}, secrets: map[string][]string{}}
 	set := objectOfKind(t, "StatefulSet").Spec
 	s.files, s.replicas, s.node = objectOfKind(t, "ConfigMap").Data, set.Replicas, set.Template.Spec.Containers[0]
 	var pod struct {
@@ -92,6 +93,9 @@ func (s *statefulSet) command(pod int, c container, name string, args ...string)
 	imageEnv := []string{"KVNODE_DATA_DIR=" + s.volume(pod), "KVNODE_LISTEN_CLIENT=" + s.address(pod, "4101"),
 		"KVNODE_LISTEN_RAFT=" + s.address(pod, "4201"), "KVNODE_LISTEN_HTTP=" + s.address(pod, "4301"),
 		"KVCLIENT_ENDPOINTS=" + s.address(pod, "4101"), "KVCLIENT_TIMEOUT=30s"}
+	for _, source := range c.EnvFrom {
+		imageEnv = append(imageEnv, s.secrets[source.SecretRef.Name]...)
+	}
 	cmd.Dir, cmd.Env = s.dir, slices.Concat(imageEnv, c.environment(s.mounts(pod)), s.clientEnv)
 	return cmd
 }

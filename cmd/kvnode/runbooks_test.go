@@ -68,8 +68,8 @@ type operator struct {
 
 func (o *operator) location() string { return filepath.Join(o.dir, "store") }
 
-// turnOnBackup creates the documented Secret, with a directory in place of the bucket. It then starts
-// the pods and runs the documented check.
+// turnOnBackup creates the documented Secret, with a directory in place of the bucket. It then
+// starts the pods and runs the documented check.
 func (o *operator) turnOnBackup() {
 	key, err := age.GenerateX25519Identity()
 	require.NoError(o.t, err)

@@ -1,5 +1,5 @@
-// Package objectstore stores named, immutable objects in a directory or an S3-compatible bucket. The
-// continuous backup is built on it.
+// Package objectstore stores named, immutable objects in a directory or an S3-compatible bucket.
+// The continuous backup is built on it.
 //
 // Every operation returns promptly when its context ends, and fails if the store makes no progress
 // for a minute. A Put or Delete that failed may still take effect, even later.
@@ -43,8 +43,8 @@ type Store interface {
 	// Delete removes objects in no particular order. A missing object is not an error.
 	Delete(ctx context.Context, names ...string) error
 	// RemoveIncomplete removes the multipart uploads or temporary files under prefix that are older
-	// than before. A Put that is still writing one of them fails. It keeps uploads whose age the store
-	// does not report.
+	// than before. A Put that is still writing one of them fails. It keeps uploads whose age the
+	// store does not report.
 	RemoveIncomplete(ctx context.Context, prefix string, before time.Time) error
 	// String returns the location, which contains no credentials.
 	String() string

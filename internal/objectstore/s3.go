@@ -155,7 +155,8 @@ func (b *bucket) Delete(ctx context.Context, names ...string) error {
 func (b *bucket) RemoveIncomplete(ctx context.Context, prefix string, before time.Time) error {
 	for page := (minio.ListMultipartUploadsResult{IsTruncated: true}); page.IsTruncated; {
 		err := b.request(ctx, func(ctx context.Context, c *client, _ *stallTimer) (err error) {
-			page, err = c.ListMultipartUploads(ctx, b.name, b.prefix+prefix, page.NextKeyMarker, page.NextUploadIDMarker, "", maxKeys)
+			page, err = c.ListMultipartUploads(ctx, b.name, b.prefix+prefix,
+				page.NextKeyMarker, page.NextUploadIDMarker, "", maxKeys)
 			return err
 		})
 		if err != nil {

@@ -22,6 +22,9 @@ const (
 	attempts = 4
 	// rereadInterval is how long credentials without an expiry are used before they are read again.
 	rereadInterval = time.Minute
+	// roleInterval is the same for those that expire, because an operator may have replaced the
+	// role.
+	roleInterval = 5 * time.Minute
 	// renewalPause is the time between attempts to renew credentials that are still valid.
 	renewalPause = 5 * time.Second
 )
@@ -33,7 +36,8 @@ type client struct {
 }
 
 // connector provides a client with current credentials. It looks them up in one background
-// goroutine, because the library would hold a lock during a lookup and ignore the callers' contexts.
+// goroutine, because the library would hold a lock during a lookup and ignore the callers'
+// contexts.
 type connector struct {
 	endpoint  *url.URL
 	region    string
@@ -54,7 +58,8 @@ type lookup struct {
 }
 
 func newConnector(endpoint *url.URL, region string, getenv func(string) string) (*connector, error) {
-	if _, err := minio.New(endpoint.String(), &minio.Options{Secure: endpoint.Scheme == "https", Transport: &http.Transport{}}); err != nil {
+	options := &minio.Options{Secure: endpoint.Scheme == "https", Transport: &http.Transport{}}
+	if _, err := minio.New(endpoint.String(), options); err != nil { // this only validates
 		return nil, fmt.Errorf("invalid endpoint: %w", err)
 	}
 	sources := newCredentialSources(region, getenv)
@@ -95,7 +100,7 @@ func (c *connector) renew(l *lookup, previous *client) {
 	if l.err == nil {
 		c.current, pause = l.client, rereadInterval
 		if expiry := l.client.keys.Expiration; !expiry.IsZero() {
-			pause = max(time.Until(expiry)/2, renewalPause)
+			pause = min(max(time.Until(expiry)/2, renewalPause), roleInterval)
 		}
 	}
 	c.lookup, c.renewAt = nil, time.Now().Add(pause)

@@ -50,8 +50,8 @@ func newCredentialSources(region string, getenv func(string) string) credentialS
 	return s
 }
 
-// find returns the credentials of the first source that is configured, in the order of the AWS SDKs.
-// If that source fails, it tries no other.
+// find returns the credentials of the first source that is configured, in the order of the AWS
+// SDKs. If that source fails, it tries no other.
 func (s credentialSources) find(transport *http.Transport) (credentials.Value, error) {
 	switch id, secret := s.static.AccessKeyID, s.static.SecretAccessKey; {
 	case id != "" && secret != "":
@@ -84,7 +84,8 @@ var errNoKeys = errors.New("no access key was found")
 func retrieve(source string, p credentials.Provider, transport http.RoundTripper, limit time.Duration) (credentials.Value, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	value, err := p.RetrieveWithCredContext(&credentials.CredContext{Client: &http.Client{Transport: transport}, Context: ctx})
+	client := &http.Client{Transport: transport}
+	value, err := p.RetrieveWithCredContext(&credentials.CredContext{Client: client, Context: ctx})
 	if err == nil && (value.AccessKeyID == "" || value.SecretAccessKey == "") {
 		err = errNoKeys
 	}

@@ -124,6 +124,21 @@ func TestHungMetadataServiceDelaysOperationsBriefly(t *testing.T) {
 	})
 }
 
+func TestAReplacedRoleIsNoticedLongBeforeItsCredentialsExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMock(t, func(w http.ResponseWriter, r *http.Request, n int) {
+			if n > 1 && r.URL.Path == "/container" {
+				r.URL.Path = "/instance"
+			}
+			serveRoles(w, r, n)
+		}, withContainer...)
+		require.Equal(t, "container", accessKeyUsed(t, m))
+		time.Sleep(5 * time.Minute)
+		accessKeyUsed(t, m) // starts the lookup
+		require.Equal(t, "instance", accessKeyUsed(t, m))
+	})
+}
+
 func TestRoleCredentialsAreUsedUntilTheyExpireWhileRenewalFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var failing atomic.Bool

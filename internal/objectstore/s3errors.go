@@ -9,9 +9,15 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/minio/minio-go/v7"
+)
+
+var (
+	errNoUpload      = errors.New("the multipart upload no longer exists")
+	wrongRegionCodes = []string{minio.AuthorizationHeaderMalformed, minio.InvalidRegion}
 )
 
 // explain gives an error from the library its kind, and adds what to do where that is known.
@@ -44,7 +50,8 @@ func (c *client) explainResponse(r minio.ErrorResponse) error {
 			message = strings.ReplaceAll(message, secret, "[redacted]")
 		}
 	}
-	detail := fmt.Sprintf("%s: %.400s", cmp.Or(r.Code, http.StatusText(r.StatusCode)), strings.Join(strings.Fields(message), " "))
+	message = strings.Join(strings.Fields(message), " ")
+	detail := fmt.Sprintf("%s: %.400s", cmp.Or(r.Code, http.StatusText(r.StatusCode)), message)
 	switch r.Code {
 	case minio.NoSuchKey:
 		return ErrNotFound
@@ -60,13 +67,15 @@ func (c *client) explainResponse(r minio.ErrorResponse) error {
 	switch {
 	case r.Code == minio.AccessDenied || r.StatusCode == http.StatusForbidden || r.StatusCode == http.StatusUnauthorized:
 		return fmt.Errorf("%w (%s)", ErrDenied, detail)
-	case r.StatusCode >= 500 && r.StatusCode != http.StatusNotImplemented && r.StatusCode != http.StatusInsufficientStorage,
-		r.StatusCode == http.StatusTooManyRequests, r.Code == "RequestTimeout", r.Code == "SlowDown", r.Code == "InternalError":
+	case isTransient(r):
 		return fmt.Errorf("%w at %s (%s)", ErrUnreachable, c.EndpointURL(), detail)
-	case r.Region != "" && (r.StatusCode/100 == 3 || r.Code == minio.AuthorizationHeaderMalformed || r.Code == minio.InvalidRegion):
+	case r.Region != "" && (r.StatusCode/100 == 3 || slices.Contains(wrongRegionCodes, r.Code)):
 		return fmt.Errorf("the bucket is in another region; add the parameter region=%s to the location", r.Region)
 	}
 	return errors.New(detail)
 }
 
-var errNoUpload = errors.New("the multipart upload no longer exists")
+func isTransient(r minio.ErrorResponse) bool {
+	return slices.Contains([]int{429, 500, 502, 503, 504}, r.StatusCode) ||
+		slices.Contains([]string{"RequestTimeout", "SlowDown", "InternalError"}, r.Code)
+}

@@ -37,8 +37,8 @@ func TestS3Conforms(t *testing.T) {
 		require.NoError(t, s.Put(t.Context(), "object", iotest.HalfReader(bytes.NewReader(content))))
 		require.True(t, bytes.Equal(content, get(t, s, "object")))
 	})
-	// moto checks no credentials, and needs several seconds of CPU time for a thousand objects. Mock
-	// servers cover both in every run.
+	// moto checks no credentials, and needs several seconds of CPU time for a thousand objects.
+	// Mock servers cover both in every run.
 	if server.SeaweedFS {
 		t.Run("wrong credentials", func(t *testing.T) { testWrongCredentials(t, server) })
 		t.Run("several pages", func(t *testing.T) { testSeveralPages(t, server.Open(t, server.NewLocation())) })

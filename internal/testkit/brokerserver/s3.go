@@ -15,20 +15,19 @@ import (
 //go:embed moto_s3.py
 var motoS3Script string
 
-// StartMotoS3 runs an S3 emulator until the test ends, and returns its host and port. It accepts any
-// credentials.
+// StartMotoS3 runs an S3 emulator until the test ends, and returns its host and port. It accepts
+// any credentials.
 func StartMotoS3(t testing.TB) string {
 	t.Helper()
 	return startMoto(t, motoS3Script)
 }
 
 // StartSeaweedFS runs an S3 server that accepts only the given credentials until the test ends, and
-// returns its host and port. It may listen before it can store objects.
+// returns its host and port. Soon after it starts, it blocks writes for 20 s.
 func StartSeaweedFS(t testing.TB, accessKey, secretKey string) string {
 	t.Helper()
 	weed := find(t, "seaweedfs")
-	// By default it creates seven volumes at once, and blocks writes for 15 s after the first.
-	weed.env = append(weed.env, "AWS_EC2_METADATA_DISABLED=true", "WEED_MASTER_VOLUME_GROWTH_COPY_1=1")
+	weed.env = append(weed.env, "AWS_EC2_METADATA_DISABLED=true")
 	identities := fmt.Sprintf(`{"identities": [{"name": "test", "actions": ["Admin", "Read", "Write", "List"],
 		"credentials": [{"accessKey": %q, "secretKey": %q}]}]}`, accessKey, secretKey)
 	require.NoError(t, os.WriteFile(filepath.Join(weed.home, "s3.json"), []byte(identities), 0o600))

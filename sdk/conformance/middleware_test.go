@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 	"testing"
@@ -267,7 +268,8 @@ func encodings(o *order) map[string][3]*order {
 	raw := func(body, different string) [3]*order { return bodies("application/json", body, body, different) }
 	const form = "application/x-www-form-urlencoded"
 	deep, long := strings.Repeat("[", 101)+strings.Repeat("]", 101), strings.Repeat(`é\n`, 20_000)
-	a, b, c, d, e := o.another("default"), o.another("default"), o.another("default"), o.another("default"), o.another("default")
+	upload, query, match := o.another("default"), o.another("default"), o.another("default")
+	account, chunked := o.another("default"), o.another("default")
 	return map[string][3]*order{
 		"json": bodies("application/json", `{"b": [1.50, {"😀": 1, "ﬁ": "é/<\u2028\u001f\u007f"}], "a": null, "": true}`,
 			"\ufeff"+`{"":true,"a":null,"b":[1.50,{"\ufb01":"\u00e9\/<\u2028\u001F\u007f","\ud83d\ude00":1}]}`+"\n",
@@ -282,12 +284,14 @@ func encodings(o *order) map[string][3]*order {
 		"empty":          raw("", "{}"),
 		"form":           bodies(form, "b=x+y&a=2&a=1&c&d=%ff*~", "a=2&&d=%FF%2A%7E&c=&a=1&b=x%20y", "b=x+y&a=1&a=2&c&d=%ff*~"),
 		"invalid form":   bodies(form, "a=%zz&b=1", "a=%zz&b=1", "b=1&a=%zz"),
-		"multipart":      {multipartForm(a, "one", "\xff", true), multipartForm(a, `"t:wo"`, "\xff", false), multipartForm(a, "one", "\xfe", true)},
-		"url": {b.withPath("/default/%7ea:%c3%a9?b=x+y&a=&a=1"), b.withPath("/default/~a%3A%C3%A9?a&a=1&b=x%20y"),
-			b.withPath("/default/~a:%C3%A9?a=1&a&b=x+y")},
-		"precondition":    {c.with("If-Match", `"1"`, `"2"`), c.with("If-Match", `"1", "2"`), c.with("If-Match", `"1"`)},
-		"deciding header": {d.with("Account", "1"), d.with("Account", "1").with("X-Other", "1"), d.with("Account", "2")},
-		"chunked":         {e.with("Transfer-Encoding", "chunked"), e, e.with("Content-Type", "text/plain")},
+		"multipart": {multipartForm(upload, "one", "\xff", true), multipartForm(upload, `"t:wo"`, "\xff", false),
+			multipartForm(upload, "one", "\xfe", true)},
+		"url": {query.withPath("/default/%7ea:%c3%a9?b=x+y&a=&a=1"), query.withPath("/default/~a%3A%C3%A9?a&a=1&b=x%20y"),
+			query.withPath("/default/~a:%C3%A9?a=1&a&b=x+y")},
+		"precondition": {match.with("If-Match", `"1"`, `"2"`), match.with("If-Match", `"1", "2"`), match.with("If-Match", `"1"`)},
+		"deciding header": {account.with("Account", "1"), account.with("Account", "1").with("X-Other", "1"),
+			account.with("Account", "2")},
+		"chunked": {chunked.with("Transfer-Encoding", "chunked"), chunked, chunked.with("Content-Type", "text/plain")},
 	}
 }
 
@@ -304,15 +308,12 @@ func testRequestEncodings(o *order) {
 	}
 }
 
-// deadLetters counts the dead letters whose key contains the order's ID.
-func (o *order) deadLetters() int {
-	response := o.cluster.asRoot(o.T, http.MethodGet, "/v1/inbox/dead-letters/"+middlewareConsumer, "")
-	require.Equal(o, http.StatusOK, response.status, "%s", response.body)
+func (o *order) deadLetters(key string) int {
 	var page struct {
-		DeadLetters []struct{ Key string } `json:"dead_letters"`
+		DeadLetters []object `json:"dead_letters"`
 	}
-	require.NoError(o, json.Unmarshal(response.body, &page))
-	return strings.Count(fmt.Sprint(page), o.id)
+	o.cluster.getJSON(o.T, "/v1/inbox/dead-letters/"+middlewareConsumer+"/"+url.PathEscape(key), &page)
+	return len(page.DeadLetters)
 }
 
 func testBodyParsers(o *order) {
@@ -355,10 +356,12 @@ func testConcurrentRequests(o *order) {
 	require.Equal(o, 1, executed)
 	o.replays(http.StatusCreated, doneBody)
 	o.ran(1)
+	key := fmt.Sprintf("request 0:,4:POST,%d:%s,%d:%s,", len(o.path), o.path, len(o.id), o.id)
+	require.Equal(o, "completed", o.cluster.message(o.T, middlewareConsumer, key).State)
 	// The caller got the error, so the dead letter is discarded. That step has a short timeout.
 	eventually(o.T, "the dead letter is discarded", func() bool {
 		require.Equal(o, keyReused, problemOf(o.T, sendUntilDone(o.T, o.withBody("{}").request())))
-		return o.deadLetters() == 0
+		return o.deadLetters(key) == 0
 	})
 }
 
@@ -490,7 +493,7 @@ func testCustomKey(o *order) {
 	}
 	require.Equal(o, "completed", o.cluster.message(o.T, middlewareConsumer, o.id).State)
 	withID(o.id).withMethod(http.MethodPatch).rejected("422 CONFLICT refused")
-	require.Equal(o, 1, o.deadLetters())
+	require.Equal(o, 1, o.deadLetters(o.id))
 	withID(o.id+"large").with("X-Do", "large").responds(http.StatusCreated, largeBody)
 	withID(o.id+"large").replays(http.StatusCreated, "")
 	o.ran(len(requests) + 2)

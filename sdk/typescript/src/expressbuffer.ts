@@ -14,7 +14,7 @@ export async function readBody(req: IncomingMessage, limit: number): Promise<Buf
   const length = Number(req.headers["content-length"] ?? 0);
   if (length === 0 && !req.headers["transfer-encoding"]) return Buffer.alloc(0);
   const consumed = req.readableDidRead || req.readableEnded;
-  const body = length > limit ? undefined : consumed ? parsedBody(req) : await peek(req, limit);
+  const body = consumed ? parsedBody(req) : await peek(req, limit);
   if (Math.max(length, body?.length ?? 0) <= limit) return body;
   req.resume(); // A caller that is still sending would not read the response.
   throw new Problem(413, "REQUEST_TOO_LARGE", `request body exceeds ${limit} bytes, the limit with a key`);

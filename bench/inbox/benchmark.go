@@ -25,6 +25,9 @@ func (b *benchmark) run(ctx context.Context) (err error) {
 	if b.kvnode, err = b.buildNode(ctx, workingTree); err != nil {
 		return err
 	}
+	if b.backup {
+		return b.measureBackup(ctx)
+	}
 	if b.needsRecords() {
 		if err := b.measureLoadedCluster(ctx); err != nil {
 			return err

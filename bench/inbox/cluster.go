@@ -55,10 +55,16 @@ func (b *benchmark) newCluster(binary string) (*cluster, error) {
 
 // startEmpty starts a new cluster with default settings. The caller must close it.
 func (b *benchmark) startEmpty(ctx context.Context, binary string) (*cluster, error) {
+	return b.startEmptyWith(ctx, binary, nil)
+}
+
+// startEmptyWith is like startEmpty, but adds environment variables and flags.
+func (b *benchmark) startEmptyWith(ctx context.Context, binary string, env []string, flags ...string) (*cluster, error) {
 	c, err := b.newCluster(binary)
 	if err != nil {
 		return nil, err
 	}
+	c.site.env, c.site.flags = env, flags
 	if err := c.start(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("%w%s", err, c.logTails()), c.close())
 	}

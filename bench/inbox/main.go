@@ -5,6 +5,11 @@
 //	go run -C bench ./inbox --records 10000000 --base 0d8a497
 //	go run -C bench ./inbox --records 100000000 --nodes 1 --measure footprint,restart
 //
+// With the argument "backup", it measures the continuous backup against its targets instead:
+//
+//	go run -C bench ./inbox backup
+//	go run -C bench ./inbox backup --measure loss,shipping --rounds 10
+//
 // Progress goes to standard error, and a Markdown table to standard output.
 package main
 
@@ -13,6 +18,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"log"
 	"os"
 	"os/signal"
@@ -28,13 +34,13 @@ func main() {
 		fmt.Fprintln(os.Stderr, "inbox:", err)
 		os.Exit(2)
 	}
-	if err := run(o); err != nil {
+	if err := run(o, os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, "inbox:", err)
 		os.Exit(1)
 	}
 }
 
-func run(o options) error {
+func run(o options, out io.Writer) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
@@ -49,5 +55,5 @@ func run(o options) error {
 	b := &benchmark{options: o, workDir: dir}
 	err = b.run(ctx)
 	// A late failure must not discard the results that took minutes to measure.
-	return errors.Join(err, b.report.write(os.Stdout), os.RemoveAll(dir))
+	return errors.Join(err, b.report.write(out), os.RemoveAll(dir))
 }

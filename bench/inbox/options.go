@@ -19,11 +19,11 @@ const (
 	maxRecords = 900_000_000
 )
 
-var measurements = []string{"throughput", "footprint", "restart", "catchup", "writes", "build"}
-
 type options struct {
+	backup        bool // measure the continuous backup
 	measure       []string
 	records       int64
+	logRecords    int64
 	nodes, rounds int
 	duration      time.Duration
 	outage        time.Duration
@@ -36,16 +36,15 @@ type options struct {
 
 func parseOptions(args []string) (o options, err error) {
 	fs := flag.NewFlagSet("inbox", flag.ContinueOnError)
-	measure := fs.String("measure", strings.Join(measurements, ","), "comma-separated `list` of measurements")
+	if o.backup = len(args) > 0 && args[0] == "backup"; o.backup {
+		args = args[1:]
+		o.addBackupFlags(fs)
+	} else {
+		o.addInboxFlags(fs)
+	}
+	measure := fs.String("measure", strings.Join(o.measurements(), ","), "comma-separated `list` of measurements")
 	fs.Int64Var(&o.records, "records", 10_000_000, "finished messages to load")
 	fs.IntVar(&o.nodes, "nodes", 3, "cluster size: 1 or 3")
-	fs.IntVar(&o.rounds, "rounds", 3, "repetitions of throughput, restart, catchup and writes")
-	fs.DurationVar(&o.duration, "duration", 20*time.Second, "duration of the load on each system in each round")
-	fs.DurationVar(&o.outage, "outage", 30*time.Second, "how long catchup stops a follower")
-	fs.IntVar(&o.rate, "rate", 2000, "messages/s during catchup")
-	fs.BoolVar(&o.postgres, "postgres", true, "compare throughput with PostgreSQL; --postgres=false skips it")
-	fs.StringVar(&o.release, "release", released.V020[:7], "`commit` whose empty cluster throughput is compared with")
-	fs.StringVar(&o.base, "base", released.V020[:7], "`commit` that writes and build are compared with")
 	fs.StringVar(&o.dir, "dir", "/var/tmp", "parent of the temporary data directories; use a disk, not tmpfs")
 	fs.DurationVar(&o.timeout, "timeout", 2*time.Hour, "time limit for the whole run")
 	if err := fs.Parse(args); err != nil {
@@ -61,10 +60,34 @@ func parseOptions(args []string) (o options, err error) {
 	return o, o.validate()
 }
 
+func (o *options) addInboxFlags(fs *flag.FlagSet) {
+	fs.IntVar(&o.rounds, "rounds", 3, "repetitions of throughput, restart, catchup and writes")
+	fs.DurationVar(&o.duration, "duration", 20*time.Second, "duration of the load on each system in each round")
+	fs.DurationVar(&o.outage, "outage", 30*time.Second, "how long catchup stops a follower")
+	fs.IntVar(&o.rate, "rate", 2000, "messages/s during catchup")
+	fs.BoolVar(&o.postgres, "postgres", true, "compare throughput with PostgreSQL; --postgres=false skips it")
+	fs.StringVar(&o.release, "release", released.V020[:7], "`commit` whose empty cluster throughput is compared with")
+	fs.StringVar(&o.base, "base", released.V020[:7], "`commit` that writes and build are compared with")
+}
+
+func (o *options) addBackupFlags(fs *flag.FlagSet) {
+	fs.IntVar(&o.rounds, "rounds", 5, "repetitions of loss and shipping")
+	fs.DurationVar(&o.duration, "duration", 8*time.Second, "duration of volume, and of each load in a round of shipping")
+	fs.IntVar(&o.rate, "rate", 100, "messages/s during volume")
+	fs.Int64Var(&o.logRecords, "log-records", 1_000_000, "messages that replay writes at full load and then restores")
+}
+
+func (o options) measurements() []string {
+	if o.backup {
+		return []string{"volume", "replay", "loss", "shipping"}
+	}
+	return []string{"throughput", "footprint", "restart", "catchup", "writes", "build"}
+}
+
 func (o options) validate() error {
 	for _, name := range o.measure {
-		if !slices.Contains(measurements, name) {
-			return fmt.Errorf("unknown measurement %q; choose from %s", name, strings.Join(measurements, ", "))
+		if !slices.Contains(o.measurements(), name) {
+			return fmt.Errorf("unknown measurement %q; choose from %s", name, strings.Join(o.measurements(), ", "))
 		}
 	}
 	switch {
@@ -72,10 +95,14 @@ func (o options) validate() error {
 		return fmt.Errorf("--records is %d, must be %d to %d", o.records, minRecords, maxRecords)
 	case o.nodes != 1 && o.nodes != 3:
 		return fmt.Errorf("--nodes is %d, must be 1 or 3", o.nodes)
-	case o.nodes == 1 && o.selected("catchup"):
-		return errors.New("catchup needs a follower; use --nodes 3 or omit it from --measure")
-	case o.rounds < 1 || o.rate < 1 || o.duration <= 0 || o.outage <= 0 || o.timeout <= 0:
-		return errors.New("--rounds, --rate, --duration, --outage and --timeout must be positive")
+	case o.nodes == 1 && o.selected("catchup", "loss"):
+		return errors.New("catchup and loss need a follower; use --nodes 3 or omit them from --measure")
+	case o.rounds < 1 || o.rate < 1 || o.duration <= 0 || o.timeout <= 0:
+		return errors.New("--rounds, --rate, --duration and --timeout must be positive")
+	case o.selected("catchup") && o.outage <= 0:
+		return errors.New("--outage must be positive")
+	case o.selected("replay") && o.logRecords < 1:
+		return errors.New("--log-records must be positive")
 	}
 	return nil
 }
@@ -86,7 +113,7 @@ func (o options) selected(names ...string) bool {
 }
 
 func (o options) needsRecords() bool {
-	return o.selected("throughput", "footprint", "restart", "catchup")
+	return o.selected("throughput", "footprint", "restart", "catchup", "volume", "replay")
 }
 
 func (o options) needsPostgres() bool { return o.postgres && o.selected("throughput") }
@@ -101,6 +128,9 @@ func (o options) diskEstimate() int64 {
 	total := int64(logsAndBuilds)
 	if o.needsRecords() {
 		total += int64(o.nodes) * o.records * kvonceRecord
+	}
+	if o.selected("volume", "replay") { // a base and a restored node
+		total += 2 * (o.records + o.logRecords) * kvonceRecord
 	}
 	if o.needsPostgres() {
 		total += o.records*postgresRecord + postgresMaxWAL

@@ -52,7 +52,10 @@ func formatNumber(v float64) string {
 }
 
 // report collects the rows of the result table.
-type report struct{ rows []string }
+type report struct {
+	rows       []string
+	hasTargets bool // the last two columns hold a target and whether it is met
+}
 
 func (r *report) add(name string, values series) { r.addRow(name, values.String(), "", "") }
 
@@ -60,6 +63,15 @@ func (r *report) add(name string, values series) { r.addRow(name, values.String(
 func (r *report) compare(name string, values series, referenceName string, reference series) {
 	ratio := fmt.Sprintf("%.2f", values.median()/reference.median())
 	r.addRow(name, values.String(), referenceName+": "+reference.String(), ratio)
+}
+
+// judge adds a row with a target.
+func (r *report) judge(name string, values series, target string, met bool) {
+	verdict := "NO"
+	if met {
+		verdict = "yes"
+	}
+	r.addRow(name, values.String(), target, verdict)
 }
 
 func (r *report) addRow(name, value, reference, ratio string) {
@@ -72,7 +84,10 @@ func (r *report) write(w io.Writer) error {
 	if len(r.rows) == 0 {
 		return nil
 	}
-	const header = "| Measurement | Median (range) | Compared with | Ratio |\n|---|---|---|---|\n"
-	_, err := fmt.Fprintln(w, header+strings.Join(r.rows, "\n"))
+	columns := "Compared with | Ratio"
+	if r.hasTargets {
+		columns = "Target | Met"
+	}
+	_, err := fmt.Fprintf(w, "| Measurement | Median (range) | %s |\n|---|---|---|---|\n%s\n", columns, strings.Join(r.rows, "\n"))
 	return err
 }

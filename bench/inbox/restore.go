@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
 	"strings"
 	"syscall"
@@ -87,8 +88,12 @@ func (p *restoreProcess) wait(cost *restoreCost) error {
 	}
 	state := p.cmd.ProcessState
 	cost.cpuSeconds = append(cost.cpuSeconds, (state.UserTime() + state.SystemTime()).Seconds())
-	cost.peakRSS = append(cost.peakRSS, float64(state.SysUsage().(*syscall.Rusage).Maxrss)*1024)
+	cost.peakRSS = append(cost.peakRSS, peakRSSOf(state))
 	return nil
+}
+
+func peakRSSOf(exited *os.ProcessState) float64 {
+	return float64(exited.SysUsage().(*syscall.Rusage).Maxrss) * 1024
 }
 
 func (b *benchmark) reportRestore(cost restoreCost) {

@@ -10,8 +10,9 @@ import (
 // site is a localcluster.Site that runs nodes on loopback. When a Site is set, localcluster accepts
 // data directories that it did not create, and starts a node only on request.
 type site struct {
-	dir   string
-	flags []string // added whenever a node starts
+	dir string
+	// flags and env are added whenever a node starts.
+	flags, env []string
 }
 
 // Host implements localcluster.Site.
@@ -23,7 +24,7 @@ func (s *site) LogPath(id string) string { return filepath.Join(s.dir, id+".log"
 
 // Start implements localcluster.Site.
 func (s *site) Start(_ string, cmd *exec.Cmd) error {
-	cmd.Args = append(cmd.Args, s.flags...)
+	cmd.Args, cmd.Env = append(cmd.Args, s.flags...), append(cmd.Env, s.env...)
 	return cmd.Start()
 }
 

@@ -1,0 +1,141 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"time"
+
+	"github.com/kvonce/kvonce/jepsen/bucket"
+)
+
+// measureBackup measures the continuous backup. The loaded cluster comes first, because Linux
+// counts this process's peak memory into that of a child, and the later parts keep their stores in
+// memory.
+func (b *benchmark) measureBackup(ctx context.Context) error {
+	b.report.hasTargets = true
+	if b.needsRecords() {
+		if err := b.measureLoadedBackup(ctx); err != nil {
+			return err
+		}
+	}
+	if b.selected("loss") {
+		if err := b.measureLoss(ctx); err != nil {
+			return fmt.Errorf("loss: %w", err)
+		}
+	}
+	if b.selected("shipping") {
+		if err := b.measureShipping(ctx); err != nil {
+			return fmt.Errorf("shipping: %w", err)
+		}
+	}
+	return nil
+}
+
+// backupStore is the location of one cluster's continuous backup.
+type backupStore struct {
+	*benchmark
+	location string
+	env      []string
+}
+
+// startShipping starts an empty cluster that ships to a bucket, and waits for the first base. The
+// caller must close the cluster.
+func (b *benchmark) startShipping(ctx context.Context, to *bucket.Bucket) (*cluster, backupStore, error) {
+	s := backupStore{b, to.Location(), to.Env()}
+	c, err := b.startEmptyWith(ctx, b.kvnode, s.env, "--backup-to="+s.location)
+	if err != nil {
+		return nil, s, err
+	}
+	if _, err := s.awaitIndex(ctx, c, 1); err != nil {
+		return nil, s, errors.Join(fmt.Errorf("%w%s", err, c.logTails()), c.close())
+	}
+	return c, s, nil
+}
+
+// run runs a kvnode command, and copies its standard error to progress.
+func (s backupStore) run(ctx context.Context, progress io.Writer, args ...string) ([]byte, *os.ProcessState, error) {
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(ctx, s.kvnode, args...)
+	cmd.Env, cmd.Stderr = append([]string{}, s.env...), io.MultiWriter(&stderr, progress)
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, nil, fmt.Errorf("kvnode %s: %w\n%s", args[0], err, &stderr)
+	}
+	return out, cmd.ProcessState, nil
+}
+
+// backupListing is the part of "kvnode backup list" that the benchmark uses.
+type backupListing struct {
+	Bytes float64
+	Bases []struct {
+		Index uint64
+		Bytes float64
+	}
+	Ranges []struct{ To struct{ Index uint64 } }
+}
+
+func (l backupListing) logBytes() float64 {
+	total := l.Bytes
+	for _, base := range l.Bases {
+		total -= base.Bytes
+	}
+	return total
+}
+
+// awaitIndex waits until the store can restore a log entry.
+func (s backupStore) awaitIndex(ctx context.Context, c *cluster, index uint64) (l backupListing, err error) {
+	const interval = 200 * time.Millisecond // each attempt starts a process
+	err = c.poll(ctx, func(ctx context.Context) error {
+		var listed struct{ Clusters []backupListing }
+		out, _, err := s.run(ctx, io.Discard, "backup", "list", s.location, "--output=json")
+		if err == nil {
+			err = json.Unmarshal(out, &listed)
+		}
+		for _, l = range listed.Clusters {
+			if n := len(l.Ranges); n > 0 && l.Ranges[n-1].To.Index >= index {
+				return nil
+			}
+		}
+		return errors.Join(fmt.Errorf("the backup lacks entry %d", index), err, sleep(ctx, interval))
+	})
+	return l, err
+}
+
+// restoredPoint is the result of restoring one node.
+type restoredPoint struct {
+	index   uint64
+	elapsed time.Duration
+	peakRSS float64
+}
+
+var restoredIndex = regexp.MustCompile(`(?m)^index +(\d+)$`)
+
+// restore restores a node into a temporary directory, under a name that keeps it from looking for
+// the old nodes. It never starts that node.
+func (s backupStore) restore(ctx context.Context, flags ...string) (p restoredPoint, err error) {
+	dir := filepath.Join(s.workDir, "restored")
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	start := time.Now()
+	out, state, err := s.run(ctx, log.Writer(), append([]string{"restore", s.location, "--id=n1", "--data-dir=" + dir,
+		"--initial-cluster=n1=127.0.0.1:1", "--cluster-name=restored", "--pause-consumers"}, flags...)...)
+	if err != nil {
+		return p, err
+	}
+	p.elapsed, p.peakRSS = time.Since(start), peakRSSOf(state)
+	match := restoredIndex.FindSubmatch(out)
+	if match == nil {
+		return p, fmt.Errorf("kvnode restore printed no index:\n%s", out)
+	}
+	p.index, err = strconv.ParseUint(string(match[1]), 10, 64)
+	return p, err
+}

@@ -34,7 +34,10 @@ type Basis struct {
 // for it to check but no reads. Its verdict is then undecided, because only a read could reveal an
 // error.
 func All(ops []history.Operation, events []history.Event, b Basis) []history.Verdict {
-	verdicts := []history.Verdict{Indices(ops), Replicas(events), Restores(events), Local(ops, events)}
+	// A restore to an earlier point loses acknowledged writes, and their log indexes are used
+	// again.
+	kept := withoutLost(ops, events)
+	verdicts := []history.Verdict{Indices(kept), Replicas(events), Restores(events), Local(kept, events)}
 	if slices.ContainsFunc(ops, func(op history.Operation) bool { return op.Sequence > 0 }) {
 		verdicts = append(verdicts, Answers(ops))
 	}
@@ -65,8 +68,11 @@ func All(ops []history.Operation, events []history.Event, b Basis) []history.Ver
 	if present[history.Hold] {
 		verdicts = append(verdicts, Locks(ops, events, b.Expect))
 	}
+	if present[history.Post] {
+		verdicts = append(verdicts, Backups(ops, events))
+	}
 	if countEvents(events, history.Ready) > 0 {
-		verdicts = append(verdicts, Ready(ops, events))
+		verdicts = append(verdicts, Ready(kept, events))
 	}
 	if b.Steady {
 		verdicts = append(verdicts, Steady(events))

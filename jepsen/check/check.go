@@ -98,6 +98,12 @@ const (
 	// SlowFailover means that after a leader's process exited, the followers waited for a timeout
 	// instead of electing a new leader promptly.
 	SlowFailover = "slow failover"
+	// WrongPoint means that a restore did not end at the requested point.
+	WrongPoint = "wrong restore point"
+	// ForeignWrite means that a restored cluster has a write that the original did not commit.
+	ForeignWrite = "write not in the original"
+	// Unrestorable means that a backup cannot restore a point that it lists or must retain.
+	Unrestorable = "point not restorable"
 	// ProcessFailure means that a node's log or exit status shows a failure, such as a panic.
 	ProcessFailure = "process"
 )

@@ -61,7 +61,7 @@ func (n *Node) withAddresses(args []string) (list []string) {
 		switch name, _, _ := strings.Cut(arg, "="); {
 		case name == "--initial-cluster" && current.WithoutPeers:
 		case name == "--initial-cluster":
-			list = append(list, n.bootstrapFlag())
+			list = append(list, n.BootstrapFlag())
 		case name == "--listen-client":
 			list = append(list, name+"="+n.ClientAddress())
 		case name == "--listen-raft":

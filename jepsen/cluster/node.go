@@ -29,6 +29,7 @@ type Node struct {
 	binary     atomic.Value // holds a string
 	standalone atomic.Bool
 	joins      atomic.Bool
+	flags      atomic.Value // holds a []string
 	placement  atomic.Pointer[placement]
 }
 
@@ -67,6 +68,9 @@ func (n *Node) Binary() string { return n.binary.Load().(string) }
 // SetBinary sets the kvnode binary for the node's next start, for example to change its version.
 func (n *Node) SetBinary(path string) { n.binary.Store(path) }
 
+// SetFlags sets flags that follow, and so override, all others from the node's next start on.
+func (n *Node) SetFlags(flags ...string) { n.flags.Store(flags) }
+
 // SetStandalone makes the node bootstrap a single-node cluster if its data directory is empty at
 // its next start.
 func (n *Node) SetStandalone() { n.standalone.Store(true) }
@@ -78,9 +82,9 @@ func (n *Node) Standalone() bool { return n.standalone.Load() }
 // start.
 func (n *Node) SetJoins() { n.joins.Store(true) }
 
-// bootstrapFlag returns the flag that determines whether a node with an empty data directory
+// BootstrapFlag returns the flag that determines whether a node with an empty data directory
 // bootstraps a cluster or joins one.
-func (n *Node) bootstrapFlag() string {
+func (n *Node) BootstrapFlag() string {
 	founders := n.cluster.Founders()
 	if n.standalone.Load() {
 		founders = []*Node{n}

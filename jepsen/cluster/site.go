@@ -27,7 +27,8 @@ func (s site) LogPath(id string) string { return filepath.Join(s.cluster.Node(id
 func (s site) Start(id string, cmd *exec.Cmd) error {
 	n := s.cluster.Node(id)
 	cmd.Path = n.Binary()
-	cmd.Args = n.withAddresses(cmd.Args)
+	flags, _ := n.flags.Load().([]string)
+	cmd.Args = append(n.withAddresses(cmd.Args), flags...)
 	cmd.Env = append(cmd.Env, "KVNODE_CLOCK_OFFSET_FILE="+n.ClockFile(), "KVNODE_FAULT_POINT_FILE="+n.PointFile(), s.cluster.run.envMarker())
 	cmd.Env = append(cmd.Env, s.cluster.network.environment(n.number)...)
 	cmd.Env = append(cmd.Env, s.cluster.config.Env...)

@@ -61,15 +61,20 @@ func compactPast(ctx context.Context, e *Env, behind *cluster.Node, last uint64)
 		if n == behind {
 			return nil
 		}
-		if err := snapshot(ctx, e, n); err != nil {
-			return err
-		}
-		s, err := n.Details(ctx)
-		if err == nil && (s.GetSnapshotIndex() <= last || s.GetLastLogIndex() > 0 && s.GetFirstLogIndex() <= last+1) {
-			err = fmt.Errorf("%s has not yet compacted the log entries that %s is missing", n.ID(), behind.ID())
-		}
-		return err
+		return Compact(ctx, e, n, last+1)
 	})(ctx, e, e.Members())
+}
+
+// Compact makes a node take a snapshot, and returns nil if its log no longer has the given entry.
+func Compact(ctx context.Context, e *Env, n *cluster.Node, index uint64) error {
+	if err := snapshot(ctx, e, n); err != nil {
+		return err
+	}
+	s, err := n.Details(ctx)
+	if err == nil && (s.GetSnapshotIndex() < index || s.GetLastLogIndex() > 0 && s.GetFirstLogIndex() <= index) {
+		err = fmt.Errorf("%s has not yet compacted log entry %d", n.ID(), index)
+	}
+	return err
 }
 
 // LateSnapshot partitions a follower so that it needs a snapshot, and delays that snapshot until

@@ -39,7 +39,7 @@ const Declare Kind = "declare"
 // Writes reports whether operations of this kind modify state.
 func (k Kind) Writes() bool {
 	switch k {
-	case List, Count, Get, Balances, Scan, Settled, Watch, Ledger, Hold, Tenure, Orphan:
+	case List, Count, Get, Balances, Scan, Settled, Watch, Ledger, Hold, Tenure, Orphan, Tally:
 		return false
 	}
 	return true
@@ -185,6 +185,11 @@ type Event struct {
 	// Health is set on a Surveyed event, and Footprint on a Measured event.
 	Health    []Health   `json:"health,omitempty"`
 	Footprint *Footprint `json:"footprint,omitempty"`
+	// Contents is set on an Audited event, Listing on a Listed event and Point on an Inspected
+	// event.
+	Contents *Contents `json:"contents,omitempty"`
+	Listing  *Listing  `json:"listing,omitempty"`
+	Point    *Point    `json:"point,omitempty"`
 }
 
 // Write writes records as JSON, one per line.

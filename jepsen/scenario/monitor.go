@@ -142,7 +142,8 @@ func (m *harness) usage(ctx context.Context) (map[string]cluster.Usage, error) {
 func (m *harness) checkLeaks(ctx context.Context, before map[string]cluster.Usage) {
 	base := before[m.cluster.Nodes()[0].ID()]
 	if m.scenario.Accidents {
-		// For each peer, a node keeps as many idle workers as that peer has forwarded calls at once.
+		// For each peer, a node keeps as many idle workers as that peer has forwarded calls at
+		// once.
 		base.Goroutines += writers * (len(before) - 1)
 	}
 	// A query uses the outer context, so that the last attempt reports the leak and not a timeout.
@@ -166,6 +167,10 @@ var forbiddenLogLine = regexp.MustCompile(`^panic:|DATA RACE|^fatal error:|level
 // The second alternative is the wording of earlier releases.
 var clockAlarm = regexp.MustCompile(`clock skew exceeds|the wall clock of this node is off`)
 
+// gapAlarm matches the alarm about a gap in the continuous backup, which the backup scenario
+// causes.
+var gapAlarm = regexp.MustCompile(`continuous backup has a gap`)
+
 // clocksWereSkewed reports whether the run injected a clock fault.
 func (m *harness) clocksWereSkewed() bool {
 	_, events := m.recorder.History()
@@ -185,8 +190,10 @@ func (m *harness) forbiddenLogLines(n *cluster.Node) (lines []string) {
 	scanner := bufio.NewScanner(f)
 	scanner.Buffer(nil, 1<<20)
 	for scanner.Scan() {
-		if forbiddenLogLine.MatchString(scanner.Text()) && !(skewed && clockAlarm.MatchString(scanner.Text())) {
-			lines = append(lines, n.ID()+": "+scanner.Text())
+		line := scanner.Text()
+		expected := skewed && clockAlarm.MatchString(line) || m.scenario.Backup && gapAlarm.MatchString(line)
+		if forbiddenLogLine.MatchString(line) && !expected {
+			lines = append(lines, n.ID()+": "+line)
 		}
 	}
 	return lines

@@ -103,6 +103,7 @@ type harness struct {
 	disks        map[string]*lossfs.FS
 	schedule     *os.File
 	old          string // path of the earlier release's kvnode, if the scenario needs it
+	backup       *backupSetup
 	conns        []*grpc.ClientConn
 	environment  *fault.Env
 	violations   []string // incorrect behavior that is not visible in the recorded operations
@@ -166,7 +167,7 @@ func (m *harness) run(ctx context.Context) error {
 // continue for the cooldown.
 func (m *harness) runFaults(ctx, traffic context.Context, halt func(), side *background) (*workload.Pool, error) {
 	run := &Run{Env: m.environment, Scenario: m.scenario, Seed: m.options.Seed, Payments: m.options.Payments, Today: m.options.Binary, Old: m.old, open: m.open}
-	run.background = side
+	run.background, run.backup = side, m.backup
 	pool := &workload.Pool{Recorder: m.recorder, Seed: m.options.Seed, Workers: cmp.Or(m.scenario.Workers, 4), Rate: cmp.Or(m.scenario.Rate, 100),
 		Open: m.open, Nodes: len(m.cluster.Founders())}
 	if m.scenario.NoErrors {
@@ -226,6 +227,13 @@ func (m *harness) start(ctx context.Context) (err error) {
 	if d := m.scenario.Heartbeat; d > 0 {
 		flags = append(flags, raftTimeoutFlags(d)...)
 	}
+	env := m.scenario.memoryLimit()
+	if m.scenario.Backup {
+		if m.backup, err = m.newBackupSetup(); err != nil {
+			return err
+		}
+		flags, env = append(flags, m.backup.flags...), append(env, m.backup.bucket.Env()...)
+	}
 	first := m.options.Binary
 	// Use BoltDB on some nodes, so that both log stores are exposed to all faults.
 	nodeFlags := map[string][]string{"n2": {"--log-store=boltdb"}, "n4": {"--log-store=boltdb"}}
@@ -233,7 +241,7 @@ func (m *harness) start(ctx context.Context) (err error) {
 		first, nodeFlags = m.old, nil
 	}
 	m.cluster, err = cluster.New(cluster.Config{Nodes: m.scenario.Nodes, Joining: m.scenario.Joining, Dir: m.options.Dir, Binary: first,
-		Backend: m.scenario.Backend, Flags: flags, NodeFlags: nodeFlags, Env: m.scenario.memoryLimit(),
+		Backend: m.scenario.Backend, Flags: flags, NodeFlags: nodeFlags, Env: env,
 		ArchiveRecords: m.scenario.ArchiveRecords, LogPipes: m.scenario.Accidents})
 	if err != nil {
 		return err
@@ -244,7 +252,7 @@ func (m *harness) start(ctx context.Context) (err error) {
 	if err := m.cluster.Prepare(ctx); err != nil {
 		return err
 	}
-	if err := m.mount(); err != nil {
+	if err := errors.Join(m.mount(), m.connectPostings()); err != nil {
 		return err
 	}
 	for _, n := range m.cluster.Founders() {
@@ -360,6 +368,9 @@ func (m *harness) close() (err error) {
 		for _, n := range m.cluster.Nodes() {
 			m.violations = append(m.violations, m.forbiddenLogLines(n)...)
 		}
+	}
+	if m.backup != nil {
+		m.backup.bucket.Close()
 	}
 	if m.schedule != nil {
 		err = errors.Join(err, m.schedule.Close())

@@ -28,6 +28,8 @@ type Scenario struct {
 	Backend cluster.Backend
 	// Disks mounts a fault-injecting file system under each data directory.
 	Disks bool
+	// Backup makes the nodes ship a continuous backup to a bucket. It needs the Loopback backend.
+	Backup bool
 	// Flags are passed to every node.
 	Flags []string
 	// MemoryMiB caps the memory of each node; 0 for no cap.
@@ -92,6 +94,7 @@ type Run struct {
 	Today, Old string
 	// Askers are the clients through which Scenario.Steps sends requests.
 	Askers     []*workload.Copier
+	backup     *backupSetup // nil unless Scenario.Backup is set
 	background *background
 	open       func(context.Context, int, ...client.Option) (*client.Client, error)
 }

@@ -27,6 +27,9 @@ func NewRecorder() *Recorder { return &Recorder{began: time.Now(), kinds: map[hi
 // unfinished operation.
 func (r *Recorder) Now() int64 { return max(1, int64(time.Since(r.began))) }
 
+// Time converts a time on the run's clock to wall time.
+func (r *Recorder) Time(at int64) time.Time { return r.began.Add(time.Duration(at)) }
+
 // NextID returns a unique operation ID.
 func (r *Recorder) NextID() uint64 { return r.last.Add(1) }
 

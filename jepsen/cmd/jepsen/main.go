@@ -70,7 +70,7 @@ func (o *options) flags() *pflag.FlagSet {
 	fs.Uint64Var(&o.seed, "seed", uint64(time.Now().UnixNano()), "random seed for operations and faults; taken from the clock if unset")
 	fs.StringVar(&o.out, "out", "", "results directory (default: a new temporary directory)")
 	fs.StringVar(&o.planted, "planted", "", "build kvnode and the Go client with this fault from jepsen/planted")
-	fs.StringSliceVar(&o.kinds, "kinds", []string{"sequences", "accidents", "sequences", "swarm"},
+	fs.StringSliceVar(&o.kinds, "kinds", []string{"sequences", "accidents", "sequences", "swarm", "backup"},
 		"kinds of soak rounds, run in rotation; a retention round lasts for all of --duration")
 	fs.IntVar(&o.nodes, "nodes", 3, "cluster size for a soak, 3 to 9; sequences rounds use at most 5")
 	fs.IntVar(&o.times, "times", 5, "number of runs per schedule for replay and shrink")

@@ -19,7 +19,7 @@ import (
 func soak(ctx context.Context, o *options, _ []string) (history.Result, error) {
 	unknown := func(kind string) bool { return o.soakRound(kind, o.seed) == nil }
 	if len(o.kinds) == 0 || slices.ContainsFunc(o.kinds, unknown) {
-		return "", fmt.Errorf("invalid --kinds %q: use sequences, accidents, swarm or retention", o.kinds)
+		return "", fmt.Errorf("invalid --kinds %q: use sequences, accidents, swarm, backup or retention", o.kinds)
 	}
 	r, err := o.runner(ctx)
 	if err != nil {
@@ -50,6 +50,8 @@ func (o *options) soakRound(kind string, seed uint64) *scenario.Scenario {
 		return scenario.Sequences(o.round, o.nodes, backendFor(seed), seed)
 	case scenario.AccidentsName:
 		return scenario.Accidents(o.round, o.nodes)
+	case scenario.BackupName:
+		return scenario.Named(kind)
 	case scenario.RetentionName:
 		return scenario.Retention(o.duration, o.nodes)
 	}

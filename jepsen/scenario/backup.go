@@ -119,6 +119,11 @@ func (b *backupRun) awaitListing(ctx context.Context, goal string, ok func(*list
 		if err == nil && ok(l) {
 			return nil
 		}
+		for id, s := range b.Cluster.Survey(ctx) {
+			if s.GetContinuousBackup().GetState() == "conflict" {
+				return &fault.Misbehaviour{Text: id + " found entries in the store that are not the cluster's"}
+			}
+		}
 		workload.Sleep(ctx, interval)
 		return errors.Join(fmt.Errorf("the store has %+v", l), err)
 	})

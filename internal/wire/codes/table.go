@@ -16,7 +16,7 @@ var Table = []Group{
 			{"UNAVAILABLE", "no node is reachable, or there is no leader", 0, 5, "ErrUnavailable", "Unavailable", "UnavailableError"},
 			{"NOT_SENT", "the context was canceled or timed out before the request was sent", 0, 5, "ErrUnavailable", "", ""},
 			{"TOO_MANY_WAITING", "the client has too many queued calls", 0, 5, "ErrUnavailable", "", "UnavailableError"},
-			{"WINDOW_FULL", "the client has too many unresolved requests", 0, 5, "ErrUnavailable", "", ""},
+			{"WINDOW_FULL", "the client has too many unresolved requests", 0, 5, "ErrUnavailable", "", "UnavailableError"},
 			{"WINDOW_EXCEEDED", "the sequence number is too far ahead of the oldest unresolved request", 503, 5, "ErrUnavailable", "", ""},
 			{"OUT_OF_ORDER", "an ordered client skipped a sequence number", 503, 5, "ErrUnavailable", "", ""},
 		}},

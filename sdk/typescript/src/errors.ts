@@ -155,6 +155,7 @@ export class Declined extends Error {
 const classByCode = new Map<string, typeof KvonceError>([
   ["UNAVAILABLE", UnavailableError],
   ["TOO_MANY_WAITING", UnavailableError],
+  ["WINDOW_FULL", UnavailableError],
   ["ANSWER_GONE", ResultUnavailableError],
   ["LOCK_LOST", LockLostError],
   ["LOCK_HELD", LockHeldError],

@@ -7,7 +7,7 @@ import { parseObject } from "./json.js";
 import { instantAt, now } from "./lifetime.js";
 import { asKvonceError, type Decode, isOver, type Owner, Registration, withOutcome, Write } from "./registration.js";
 import type { Limits, Reply } from "./request.js";
-import { settleBy, sleepUntil } from "./timing.js";
+import { msUntil, settleBy, sleepUntil } from "./timing.js";
 
 const MAX_RESENDS = 3;
 const DRAIN_POLL_MS = 10;
@@ -94,8 +94,4 @@ export function notApplied(code: string, message: string, cause?: unknown): Kvon
 
 export function aborted(signal: AbortSignal): KvonceError {
   return notApplied("CANCELLED", "the call was aborted", signal.reason);
-}
-
-function msUntil(deadline: number): number {
-  return Math.max(Math.ceil(deadline - performance.now()), 1);
 }

@@ -7,6 +7,7 @@ import type { Failure } from "./failure.js";
 import { type JsonObject, parseObject, readInteger, readString } from "./json.js";
 import { type Instant, instantAt, type Lost, now, Term } from "./lifetime.js";
 import type { Limits, Reply } from "./request.js";
+import { msUntil, onAbort, sleepUntil } from "./timing.js";
 import type { Transport } from "./transport.js";
 
 /** An unused registration is closed after this long, so a forgotten session leaks nothing. */
@@ -60,6 +61,11 @@ export class Registration {
   /** In ascending order. */
   readonly #outstanding = new Set<number>();
   readonly #abandoned = new Map<number, Write<unknown>>();
+  readonly #window: number;
+  /** The writes that wait for space in the window. */
+  readonly #waiting = new Map<object, AbortController>();
+  /** The writes that have space, but no number yet. */
+  readonly #admitted = new Set<object>();
   #next = 1;
   #usedAt = performance.now();
   #resolving = false;
@@ -71,6 +77,7 @@ export class Registration {
     this.headers = headers;
     this.query = new URLSearchParams(ids).toString();
     this.ttlMs = Number(readInteger(json, "ttl_ms"));
+    this.#window = Number(readInteger(json, "window"));
     this.retryDelayMs = Math.min(1000, this.ttlMs / 10);
     this.term = new Term(sent, this.ttlMs - marginMs(this.ttlMs), LAPSE, owner.lost);
   }
@@ -80,7 +87,27 @@ export class Registration {
     return first;
   }
 
-  assign(): number {
+  /** Waits for space in the window. The write must be settled even if this returns an error. */
+  async enter(write: object, deadline: number, signal: AbortSignal | undefined): Promise<KvonceError | undefined> {
+    this.writes.add(write);
+    if (this.#waiting.size === 0 && this.#hasSpace()) {
+      this.#admitted.add(write);
+      return undefined;
+    }
+    const wake = new AbortController();
+    this.#waiting.set(write, wake);
+    const stopListening = [signal, this.term.signal].map((source) => onAbort(source, wake.abort.bind(wake)));
+    await sleepUntil(deadline, wake.signal);
+    for (const stop of stopListening) stop();
+    if (this.#admitted.has(write) || signal?.aborted) return undefined; // the transport reports an abort
+    if (this.term.remainingMs() === 0) {
+      return errorFor("the registration has ended", { code: "CLIENT_EXPIRED", outcome: "refused", status: 410 });
+    }
+    return errorFor("timed out behind the session's unresolved writes", { code: "WINDOW_FULL", outcome: "refused" });
+  }
+
+  assign(write: object): number {
+    this.#admitted.delete(write);
     this.#outstanding.add(this.#next);
     return this.#next++;
   }
@@ -96,7 +123,15 @@ export class Registration {
     this.#outstanding.delete(sequence);
     this.#abandoned.delete(sequence);
     this.writes.delete(write);
+    this.#waiting.delete(write);
+    this.#admitted.delete(write);
     this.#usedAt = performance.now();
+    for (const [next, wake] of this.#waiting) {
+      if (!this.#hasSpace()) break;
+      this.#waiting.delete(next);
+      this.#admitted.add(next);
+      wake.abort("it was admitted");
+    }
   }
 
   note(error: KvonceError): void {
@@ -131,6 +166,10 @@ export class Registration {
     }
   }
 
+  #hasSpace(): boolean {
+    return this.#next + this.#admitted.size - this.firstOutstanding < this.#window;
+  }
+
   /** Returns when the successful attempt was sent. */
   #call(name: string, flag: string, limits: Limits): Promise<Instant> {
     const started = now();
@@ -146,13 +185,12 @@ export class Registration {
 
   async #resolveAbandoned(): Promise<void> {
     this.#resolving = true;
-    for (const limits = { timeoutMs: Math.min(this.owner.timeoutMs, this.ttlMs) }; this.term.remainingMs() > 0; ) {
-      // The lowest comes first, because the others may be beyond the window.
-      const sequence = [...this.#abandoned.keys()].reduce((a, b) => Math.min(a, b), Infinity);
-      const write = this.#abandoned.get(sequence);
-      if (!write) break;
-      await write.resolve(limits).catch(asKvonceError);
-      if (this.#abandoned.has(sequence)) await this.term.pause(this.retryDelayMs);
+    // The iteration includes writes that are abandoned while it runs.
+    for (const [sequence, write] of this.#abandoned) {
+      while (this.#abandoned.has(sequence) && this.term.remainingMs() > 0) {
+        await write.resolve({ timeoutMs: Math.min(this.owner.timeoutMs, this.ttlMs) }).catch(asKvonceError);
+        if (this.#abandoned.has(sequence)) await this.term.pause(this.retryDelayMs);
+      }
     }
     this.#resolving = false;
   }
@@ -173,8 +211,8 @@ export function writeOf(error: unknown): Write<unknown> | undefined {
 /**
  * A transaction with a sequence number. It never moves to another registration.
  *
- * It gets its number when it leaves the client's queue, so queued writes take no part of the
- * window. A write beyond the window is refused by the cluster, and retried.
+ * It gets its number only when it leaves the client's queue. Otherwise the first outstanding write
+ * could be queued behind later ones that the cluster refuses until it is acknowledged.
  */
 export class Write<T> {
   readonly registration: Registration;
@@ -190,9 +228,10 @@ export class Write<T> {
     this.#decode = decode;
   }
 
-  async send(limits: Limits, { urgent = false } = {}): Promise<T> {
-    this.registration.writes.add(this);
-    const result = await this.#request("", limits, urgent);
+  async send({ timeoutMs, signal }: Limits, { urgent = false } = {}): Promise<T> {
+    const deadline = performance.now() + timeoutMs;
+    const refusal = await this.registration.enter(this, deadline, signal);
+    const result = refusal ?? (await this.#request("", { timeoutMs: msUntil(deadline), signal }, urgent));
     if (!(result instanceof KvonceError)) return this.#settle(result);
     if (result.outcome === "unknown") {
       this.registration.abandon(this.#sequence, this);
@@ -204,7 +243,6 @@ export class Write<T> {
 
   /** Returns the write's result if it was applied. Otherwise it makes sure that it never is. */
   async resolve(limits: Limits): Promise<T> {
-    // It is urgent, because writes that wait for the window may fill the queue.
     const result = this.#final ?? (await this.#request("&cancel", limits, true));
     if (this.#final || !(result instanceof KvonceError)) return this.#settle(result);
     const { outcome, status = 0, message } = result;
@@ -219,7 +257,7 @@ export class Write<T> {
     const { headers, owner } = registration;
     const path = `/v1/txn?${registration.query}&salt=${this.#salt}${flag}`;
     const stamp = (): string => {
-      this.#sequence ||= registration.assign();
+      this.#sequence ||= registration.assign(this);
       return `&sequence=${this.#sequence}&first_outstanding=${Math.min(registration.firstOutstanding, this.#sequence)}`;
     };
     const decode = (reply: Reply): { value: T } => {

@@ -59,6 +59,11 @@ export async function sleepUntil(time: number, signal: AbortSignal | undefined):
   cancel?.();
 }
 
+/** Returns the timeout of a call that must end by the deadline. */
+export function msUntil(deadline: number): number {
+  return Math.max(Math.ceil(deadline - performance.now()), 1);
+}
+
 /** Waits for the promise, but returns undefined at the deadline or when the signal aborts. */
 export async function settleBy<T>(promise: Promise<T>, deadline: number, signal?: AbortSignal): Promise<T | undefined> {
   let cancel: (() => void) | undefined;

@@ -5,6 +5,7 @@ import logging
 import secrets
 import threading
 import time
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import Any, Generic, Protocol, TypeVar
 
@@ -61,7 +62,10 @@ class Registration:
         self.writes: set[object] = set()
         self.holders: set[object] = set()
         self._mutex = threading.RLock()  # reentrant, because a signal handler may close the session
+        self._window = read(fields, "window", int)
         self._next = 1
+        self._waiting: OrderedDict[object, Latch] = OrderedDict()  # for space in the window
+        self._admitted: set[object] = set()  # they have space, but no number yet
         self._outstanding: dict[int, None] = {}  # in ascending order
         self._abandoned: dict[int, Callable[[float], Flow[object]]] = {}
         self._more_abandoned = Latch()
@@ -70,15 +74,24 @@ class Registration:
         self._renewer: SingleJob[None] = SingleJob(owner.background)
         self._resolver: SingleJob[None] = SingleJob(owner.background)
 
-    def enter(self, write: object) -> None:
+    def enter(self, write: object, timeout: float) -> Flow[None]:
+        """Wait for space in the window. The write must be settled even if this fails."""
+        self.writes.add(write)
         # Every write checks the jobs, because they end with the event loop that started them.
         self._renewer.ensure(self._renew)
         if self._abandoned:
             self._resolver.ensure(self._resolve_abandoned)
-        self.writes.add(write)
-
-    def assign(self) -> int:
         with self._mutex:
+            admitted = self._waiting[write] = Latch()
+        self._admit()
+        if not (yield from self.term.pause(timeout, admitted)):
+            raise KvonceError("the registration has ended", "CLIENT_EXPIRED", "refused", status=410)
+        if not admitted.is_set:
+            raise UnavailableError("timed out behind the session's unresolved writes", "WINDOW_FULL", "refused")
+
+    def assign(self, write: object) -> int:
+        with self._mutex:
+            self._admitted.discard(write)
             sequence = self._next
             self._next += 1
             self._outstanding[sequence] = None
@@ -99,6 +112,9 @@ class Registration:
         """Let the next request acknowledge a write, which also stops it from ever running."""
         with self._mutex:
             self._outstanding.pop(sequence, None)
+            self._waiting.pop(write, None)
+            self._admitted.discard(write)
+        self._admit()
         self._used_at = time.monotonic()
         self._abandoned.pop(sequence, None)
         self.writes.discard(write)
@@ -122,6 +138,13 @@ class Registration:
         """Stop a call that a forked child has inherited, as it does under gevent."""
         if self.term.inherited:
             raise OutcomeUnknownError(f"the call cannot continue: {FORKED}", "CLIENT_CLOSED")
+
+    def _admit(self) -> None:
+        with self._mutex:
+            while self._waiting and self._next + len(self._admitted) - self.first_outstanding() < self._window:
+                write, admitted = self._waiting.popitem(last=False)
+                self._admitted.add(write)
+                admitted.release()
 
     def _call(self, name: str, timeout: float, before_attempt: Callable[[], str]) -> Flow[object]:
         def stamp() -> str:
@@ -161,7 +184,7 @@ class Registration:
             if not abandoned:
                 yield from self.term.pause(self.ttl, more)
                 continue
-            sequence = min(abandoned)  # the others may be beyond the window
+            sequence = min(abandoned)
             try:
                 yield from abandoned[sequence](min(self.owner.cluster.timeout, self.ttl))
             except KvonceError:
@@ -172,8 +195,8 @@ class Registration:
 class Write(Generic[T]):
     """A transaction with a sequence number. It never moves to another registration.
 
-    It gets its number when it leaves the client's queue, so queued writes take no part of the
-    window. A write beyond the window is refused by the cluster, and retried.
+    It gets its number only when it leaves the client's queue. Otherwise the first outstanding
+    write could be queued behind later ones that the cluster refuses until it is acknowledged.
     """
 
     def __init__(self, registration: Registration, body: bytes, parse: Callable[[Registration, httpx.Response], T]):
@@ -188,10 +211,10 @@ class Write(Generic[T]):
         return type(None), ()
 
     def send(self, timeout: float, *, protected: bool = False) -> Flow[T]:
-        request = self._request("", protected)
+        request, deadline = self._request("", protected), time.monotonic() + timeout
         try:
-            self.registration.enter(self)
-            result = yield from self.registration.owner.cluster.call(request, timeout)
+            yield from self.registration.enter(self, timeout)
+            result = yield from self.registration.owner.cluster.call(request, max(deadline - time.monotonic(), 0.001))
         except KvonceError as error:
             self.registration.note(error)
             if error.outcome == "refused":  # settling the write rules out any other attempt
@@ -213,10 +236,7 @@ class Write(Generic[T]):
         return result
 
     def resolve(self, timeout: float, *, protected: bool = True) -> Flow[T]:
-        """Return the write's result if it was applied. Otherwise make sure that it never is.
-
-        In the background it is protected, because writes that wait for the window fill the queue.
-        """
+        """Return the write's result if it was applied. Otherwise make sure that it never is."""
         final = self._final or self._settle((yield from self._cancel(timeout, protected)))
         if isinstance(final, KvonceError):
             raise copy.copy(final)
@@ -245,7 +265,7 @@ class Write(Generic[T]):
 
     def _stamp(self) -> str:
         self.registration.check_process()
-        self._sequence = self._sequence or self.registration.assign()
+        self._sequence = self._sequence or self.registration.assign(self)
         first = min(self.registration.first_outstanding(), self._sequence)
         return f"&sequence={self._sequence}&first_outstanding={first}"
 

@@ -1,0 +1,201 @@
+"""Sessions against scripted nodes. The conformance suite covers them against real ones."""
+
+import asyncio
+import pickle
+import threading
+import time
+
+import httpx
+import kvonce
+import pytest
+from kvonce import _lifetime, _lock_queue, _registrar, _registration
+from support import RESET, URLS, Nodes, ok, problem
+
+DECIDED = {"Kvonce-Index": "9"}
+KEY = "job#00000000000000000007"
+
+
+def applied(**fields):
+    ops = [{"number": 1, "deleted": 1, "length": 0} | fields]
+    return httpx.Response(200, json={"succeeded": True, "revision": 7, "ops": ops}, headers=DECIDED)
+
+
+class Registry:
+    """Registers clients, and leaves their writes to a script."""
+
+    def __init__(self, *script, ttl_ms=86_400_000):
+        self.writes, self.ttl_ms = Nodes(*script), ttl_ms
+        self.calls, self.closed = [], threading.Event()
+
+    def __call__(self, request):
+        if not request.url.path.startswith("/v1/clients/"):
+            return self.writes(request)
+        self.calls.append(request.url.path.removeprefix("/v1/clients/"))
+        if self.calls[-1] == "close":
+            self.closed.set()
+        return ok(cluster_id="ab", client_id=str(self.calls.count("register")), ttl_ms=self.ttl_ms, window=2)
+
+    def client(self, kind=kvonce.Client):
+        return kind(URLS, transport=httpx.MockTransport(self), timeout=600)
+
+    def sent(self, *names):
+        return [tuple(request.url.params.get(name) for name in names) for request in self.writes.requests]
+
+
+def test_refused_write_is_retried_with_the_latest_acknowledgement():
+    async def main():
+        refused = asyncio.Event()
+
+        async def slow(request):
+            await refused.wait()
+            return applied()
+
+        def respond(request):
+            if request.url.params["sequence"] == "1":
+                return slow(request)
+            if request.url.params["first_outstanding"] == "2":
+                return applied()
+            refused.set()
+            return problem(507, "ANSWERS_FULL", "refused")
+
+        registry = Registry(respond)
+        async with registry.client(kvonce.AsyncClient) as client:
+            session = client.session()
+            await asyncio.gather(session.increment("a"), session.increment("b"))
+        return registry
+
+    registry = asyncio.run(main())
+    assert sorted(set(registry.sent("sequence", "first_outstanding"))) == [("1", "1"), ("2", "1"), ("2", "2")]
+    assert registry.calls == ["register", "close"]
+
+
+def test_abandoned_write_holds_the_window_until_it_is_cancelled():
+    async def main():
+        sent, may_cancel = asyncio.Event(), asyncio.Event()
+
+        async def hold(request):
+            sent.set()
+            await may_cancel.wait()
+            return problem(409, "CANCELLED", "not_applied", DECIDED)
+
+        registry = Registry(lambda request: hold(request) if request.url.params["sequence"] == "1" else applied())
+        async with registry.client(kvonce.AsyncClient) as client:
+            session = client.session()
+            abandoned = asyncio.create_task(session.increment("k"))
+            await sent.wait()
+            abandoned.cancel()
+            await session.increment("k")
+            with pytest.raises(kvonce.UnavailableError, match="outcome not_applied"):
+                await session.increment("k", timeout=0.01)
+            may_cancel.set()
+            await asyncio.gather(*(session.increment("k") for _ in range(5)))
+        return registry.sent("sequence", "first_outstanding")
+
+    sent = asyncio.run(main())
+    assert sorted(int(sequence) for sequence, _ in sent) == [1, 1, 2, 3, 4, 5, 6, 7]
+    assert all(int(sequence) - int(first) < 2 for sequence, first in sent)
+
+
+def test_only_the_log_decides_that_a_lost_write_was_not_applied():
+    registry = Registry(RESET, problem(400, "INVALID_ARGUMENT", "not_applied"))  # as a released node responds
+    with registry.client() as client:
+        session = client.session()
+        with pytest.raises(kvonce.OutcomeUnknownError) as raised:
+            session.increment("k")
+        with pytest.raises(kvonce.OutcomeUnknownError):
+            session.resolve(raised.value)
+        # No cancellation can succeed, so the write must not hold the window.
+        with pytest.raises(kvonce.InvalidArgumentError):
+            session.increment("k")
+    assert ("2", "2") in registry.sent("sequence", "first_outstanding")
+    secret = registry.writes.requests[0].headers["Kvonce-Secret"]
+    assert secret.encode() not in pickle.dumps(raised.value)
+    assert pickle.loads(pickle.dumps(raised.value)).outcome == "unknown"
+
+
+@pytest.mark.parametrize("code", ["UNKNOWN_CLIENT", "CLIENT_EXPIRED"])
+def test_write_with_an_unknown_outcome_never_moves_to_another_registration(code):
+    registry = Registry(problem(410, code, "unknown", DECIDED), applied())
+    with registry.client() as client:
+        session = client.session()
+        with pytest.raises(kvonce.OutcomeUnknownError):
+            session.increment("first")
+        session.increment("second")
+    assert registry.sent("client_id") == [("1",), ("2",)]
+
+
+def test_keyboard_interrupt_leaves_the_write_to_be_resolved():
+    registry = Registry(KeyboardInterrupt(), problem(409, "CANCELLED", "not_applied", DECIDED))
+    with registry.client() as client:
+        session = client.session()
+        with pytest.raises(KeyboardInterrupt) as interrupted:
+            session.increment("k")
+        with pytest.raises(kvonce.KvonceError, match="CANCELLED, outcome not_applied"):
+            session.resolve(interrupted.value)
+    assert set(registry.sent("sequence", "cancel")) == {("1", None), ("1", "")}
+
+
+@pytest.mark.parametrize("jump", [(1, 0), (0, 1)], ids=["process pause", "machine sleep"])
+def test_lock_is_lost_before_its_ttl(monkeypatch, jump):
+    elapsed = 0
+    for module in (_lifetime, _lock_queue, _registrar):
+        monkeypatch.setattr(module, "now", lambda: (elapsed * jump[0], elapsed * jump[1]))
+    monkeypatch.setattr(_lock_queue, "_MONITOR_DELAY", 600)
+    monkeypatch.setattr(_registration, "_RENEWALS_PER_TTL", 0.1)
+    registry = Registry(applied(number=7, key=KEY, ahead=[]), ttl_ms=60_000)
+    with registry.client() as client:
+        lock = client.session().lock("job", ttl=60)
+        elapsed = 53.74
+        lock.check()
+        elapsed = 53.75
+        assert lock.lost.is_set()
+        elapsed = 0
+        for use in (lock.check, lambda: lock.put("k", "v"), lock.unlock):
+            with pytest.raises(kvonce.LockLostError):
+                use()
+    assert len(registry.writes.requests) == 1
+
+
+def test_idle_session_closes_its_registration_and_registers_again(monkeypatch):
+    monkeypatch.setattr(_registration, "_IDLE", 0)
+    monkeypatch.setattr(_registration, "_RENEWALS_PER_TTL", 10**7)
+    registry = Registry(applied())
+    with registry.client() as client:
+        session = client.session()
+        session.increment("k")
+        assert registry.closed.wait(60)
+        lifetime = session.put_ephemeral("k", "v")
+        renewals = registry.calls.count("keepalive")
+        while registry.calls.count("keepalive") < renewals + 3 and not lifetime.lost.is_set():
+            time.sleep(0.001)
+        lifetime.check()
+    assert lifetime.lost.is_set()
+    assert registry.sent("client_id") == [("1",), ("2",)]
+
+
+def test_async_session_outlives_an_event_loop():
+    registry = Registry(applied())
+    client = registry.client(kvonce.AsyncClient)
+    session = client.session()
+    for call in (session.increment("k"), session.increment("k"), client.aclose()):
+        asyncio.run(call)
+    assert registry.sent("client_id", "sequence") == [("1", "1"), ("1", "2")]
+    assert registry.calls == ["register", "close"]
+
+
+@pytest.mark.parametrize(
+    ("call", "message"),
+    [
+        (lambda session: session.lock(""), "name is empty"),
+        (lambda session: session.lock(b"job"), "name must be a str"),
+        (lambda session: session.lock("job", ttl=10_000), "from 1 to 60 seconds"),
+        (lambda session: session.lock("job", wait=-1), "wait must be"),
+        (lambda session: session.txn(), "the transaction is empty"),
+        (lambda session: session.resolve(ValueError()), "did not interrupt"),
+    ],
+)
+def test_invalid_arguments_send_nothing(call, message):
+    registry = Registry()
+    with registry.client() as client, pytest.raises(kvonce.InvalidArgumentError, match=message):
+        call(client.session())
+    assert registry.calls == []

@@ -1,0 +1,144 @@
+// Sessions against scripted nodes. The conformance suite covers them against real ones.
+
+import assert from "node:assert/strict";
+
+import { InvalidArgumentError, LockLostError, OutcomeUnknownError } from "kvonce";
+
+import {
+  aborted,
+  after,
+  connectionRefused,
+  connectionReset,
+  failure,
+  fakeClient,
+  frozen,
+  inTurn,
+  json,
+  problem,
+  sleep,
+  text,
+  timedTest,
+} from "./fake.mjs";
+
+const DECIDED = { "Kvonce-Index": "9" };
+const KEY = "job#00000000000000000007";
+
+const applied = (more) => json({ succeeded: true, revision: 7, ops: [{ number: 1, deleted: 1, ...more }] }, DECIDED);
+const joined = applied({ number: 7, key: KEY, ahead: [] });
+const queue = json({ revision: 7, keys: [{ key: KEY, version: 1, create_revision: 7, mod_revision: 7 }] });
+const parameter = (request, name) => new URLSearchParams(request.path.split("?")[1]).get(name);
+
+/** Returns a session whose requests go to the responder that is named after the end of their path. */
+function fakeSession(responders) {
+  let id = 0;
+  const register = () => json({ cluster_id: "ab", client_id: String(++id), ttl_ms: 10_000, window: 2 })();
+  const all = { register, keepalive: json({}), close: json({}), watch: frozen, kv: queue, ...responders };
+  const route = (request) => /\w+(?=\?)/.exec(request.path)[0];
+  const { client, requests } = fakeClient((request) => all[route(request)](request));
+  const to = (name) => requests.filter((request) => route(request) === name);
+  const sent = (...names) => to("txn").map((request) => names.map((name) => parameter(request, name)).join());
+  return { session: client.session(), to, sent };
+}
+
+timedTest("a refused write is retried with the latest acknowledgement", async () => {
+  const txn = (request) => {
+    if (parameter(request, "sequence") === "1") return after(100, applied())(request);
+    return parameter(request, "first_outstanding") === "2" ? applied()() : problem(507, "ANSWERS_FULL", "refused")();
+  };
+  const { session, to, sent } = fakeSession({ txn });
+  await Promise.all([session.increment("a"), session.increment("b")]);
+  assert.deepEqual([...new Set(sent("sequence", "first_outstanding"))], ["1,1", "2,1", "2,2"]);
+  assert.equal(to("register").length, 1);
+});
+
+timedTest("an abandoned write holds the window until it is cancelled", async () => {
+  const cancelled = after(1000, text(409, JSON.stringify({ code: "CANCELLED", outcome: "not_applied" }), DECIDED));
+  const { session, sent } = fakeSession({ txn: inTurn(frozen, cancelled, applied()) });
+  assert.equal((await failure(session.increment("k", { timeoutMs: 100 }))).outcome, "unknown");
+  await session.increment("k");
+  assert.equal((await failure(session.increment("k", { timeoutMs: 100 }))).code, "WINDOW_FULL");
+  const caller = new AbortController();
+  const queued = failure(session.increment("k", { signal: caller.signal }));
+  await sleep(100);
+  caller.abort();
+  assert.equal((await queued).outcome, "not_applied");
+  await Promise.all([1, 2, 3].map(() => session.increment("k")));
+  assert.deepEqual(sent("sequence"), ["1", "1", "2", "3", "4", "5"]);
+  assert.deepEqual(sent("first_outstanding").slice(0, 5), ["1", "1", "1", "3", "3"]);
+});
+
+timedTest("only the log decides that a lost write was not applied", async () => {
+  const releasedNode = problem(400, "INVALID_ARGUMENT", "not_applied");
+  const { session, sent } = fakeSession({ txn: inTurn(connectionReset, releasedNode) });
+  const error = await failure(session.increment("k"));
+  assert.ok(error instanceof OutcomeUnknownError);
+  assert.ok((await failure(session.resolve(new Error("wrapped", { cause: error })))) instanceof OutcomeUnknownError);
+  // No cancellation can succeed, so the write must not hold the window.
+  assert.equal((await failure(session.increment("k"))).outcome, "not_applied");
+  assert.equal(sent("sequence", "first_outstanding").at(-1), "2,2");
+});
+
+for (const code of ["UNKNOWN_CLIENT", "CLIENT_EXPIRED"]) {
+  timedTest(`a write with an unknown outcome never moves to another registration after ${code}`, async () => {
+    const gone = text(410, JSON.stringify({ code, outcome: "unknown" }), DECIDED);
+    const { session, sent } = fakeSession({ txn: inTurn(gone, applied()) });
+    assert.equal((await failure(session.increment("first"))).outcome, "unknown");
+    await session.increment("second");
+    assert.deepEqual(sent("client_id"), ["1", "2"]);
+  });
+}
+
+timedTest("a lock is lost before its TTL, counted from when the last renewal was sent", async (clock) => {
+  const { session, to } = fakeSession({ txn: joined, keepalive: inTurn(after(900, json({})), connectionRefused) });
+  const lock = await session.lock("job");
+  await aborted(lock.signal);
+  assert.ok(Math.abs(clock.now - to("keepalive")[0].at - 8750) <= 1, `lost at ${clock.now}`);
+  assert.ok((await failure(lock.put("k", "v"))) instanceof LockLostError);
+  assert.ok((await failure(lock.unlock())) instanceof LockLostError);
+  const renewals = to("keepalive").length;
+  await sleep(60_000);
+  assert.deepEqual([to("keepalive").length, to("txn").length], [renewals, 1]);
+});
+
+timedTest("a holder that cannot read its key gives the lock up, and frees it after a margin", async (clock) => {
+  const { session, to } = fakeSession({ txn: joined, kv: inTurn(queue, problem(403, "NOT_ALLOWED", "refused")) });
+  const lock = await session.lock("job");
+  await aborted(lock.signal);
+  const lostAt = clock.now;
+  assert.equal(lostAt - to("kv")[0].at, 10_000);
+  await sleep(5000);
+  assert.equal(to("txn")[1].at - lostAt, 1250);
+});
+
+timedTest("a lock that cannot be released ends its registration", async () => {
+  const { session } = fakeSession({ txn: inTurn(joined, joined, problem(403, "NOT_ALLOWED", "refused")) });
+  const [first, second] = [await session.lock("job"), await session.lock("job")];
+  await first.unlock();
+  assert.throws(() => second.check(), /could not be released/);
+});
+
+timedTest("an idle session closes its registration, unless it has ephemeral keys", async () => {
+  const { session, to, sent } = fakeSession({ txn: applied() });
+  await session.increment("k");
+  await sleep(70_000);
+  const lifetime = await session.putEphemeral("k", "v");
+  await sleep(70_000);
+  lifetime.check();
+  assert.deepEqual([sent("client_id"), to("close").length], [["1", "2"], 1]);
+  await session.close();
+  assert.equal(lifetime.signal.reason.code, "EPHEMERAL_LOST");
+});
+
+timedTest("invalid arguments send nothing", async () => {
+  const { session, to } = fakeSession({});
+  const calls = [
+    session.lock(""),
+    session.lock("job", { ttlMs: 10 }),
+    session.lock("job", { ttlMs: 60_001 }),
+    session.lock("job", { wait: 1 }),
+    session.increment("k", { idempotencyKey: "order-1" }),
+    session.resolve(new Error("other")),
+  ];
+  for (const error of await Promise.all(calls.map(failure))) assert.ok(error instanceof InvalidArgumentError, error);
+  assert.deepEqual(to("register"), []);
+});

@@ -80,7 +80,7 @@ func (r *Reader) Catalogs(ctx context.Context, idPrefix string) ([]*Catalog, err
 // explainEmpty returns the error for a location without a history, with a hint for common mistakes.
 func (r *Reader) explainEmpty(ctx context.Context, dirs []string) error {
 	empty := fmt.Errorf("%s holds no continuous backup", r.store)
-	if slices.Contains(dirs, "base") && slices.Contains(dirs, "log") {
+	if slices.Contains(dirs, "base") || slices.Contains(dirs, "log") {
 		return fmt.Errorf("%w; remove the cluster ID from the end of the location, and pass it as --from-cluster", empty)
 	}
 	var file objectstore.Object

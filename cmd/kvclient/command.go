@@ -39,7 +39,7 @@ var commands []*command
 func init() {
 	commands = []*command{
 		putCommand, getCommand, deleteCommand, listCommand, watchCommand, incrCommand, appendCommand, casCommand, txnCommand,
-		onceCommand, lockCommand, holderCommand,
+		importCommand, onceCommand, lockCommand, holderCommand,
 		inboxCommand, statusCommand, clientsCommand, clockCommand, memberCommand, settingsCommand, authCommand, userCommand,
 		roleCommand, tokenCommand, snapshotCommand, benchCommand, drillCommand, completionCommand, versionCommand,
 	}

@@ -27,8 +27,8 @@ import (
 
 // The location and the members that the backup guide uses.
 const (
-	documentedLocation = "s3://backups/kvonce"
-	documentedMembers  = "n1=10.0.0.1:4201,n2=10.0.0.2:4201,n3=10.0.0.3:4201"
+	guideLocation = "s3://backups/kvonce"
+	guideMembers  = "n1=10.0.0.1:4201,n2=10.0.0.2:4201,n3=10.0.0.3:4201"
 )
 
 func TestDocumentedContinuousBackup(t *testing.T) {
@@ -91,7 +91,7 @@ const (
 
 // documented returns the commands of a block, with the test's location and the given replacements.
 func (g *backupGuide) documented(marker string, pairs ...string) []string {
-	localize := strings.NewReplacer(append(pairs, documentedLocation, "'"+g.location+"'")...)
+	localize := strings.NewReplacer(append(pairs, guideLocation, "'"+g.location+"'")...)
 	return mapped(doctest.Commands(g.t, "docs/operations/backup.md", marker), localize.Replace)
 }
 
@@ -169,7 +169,7 @@ func (g *backupGuide) restoreCluster(nodes int) {
 		members, endpoints = append(members, fmt.Sprintf("n%d=127.0.0.1:%d", i, base+100+i)), append(endpoints, freeport.Address(base+i))
 	}
 	restore := func(id, dir string) string {
-		return g.documented("restore", "--id n1", "--id "+id, "/var/lib/kvonce-restored", dir, documentedMembers, strings.Join(members, ","))[0] + samePoint
+		return g.documented("restore", "--id n1", "--id "+id, "/var/lib/kvonce-restored", dir, guideMembers, strings.Join(members, ","))[0] + samePoint
 	}
 	for i := 1; i <= nodes; i++ {
 		out := g.shell(restore(fmt.Sprint("n", i), fmt.Sprint("restored", i)))

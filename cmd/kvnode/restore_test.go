@@ -51,7 +51,7 @@ func TestDocumentedRestoreCreatesWorkingCluster(t *testing.T) {
 	digest := ""
 	var programs []*program
 	for i := range 3 {
-		localize := strings.NewReplacer(documentedLocation, filepath.Join(dir, "kvonce.backup"), "--id n1", fmt.Sprint("--id n", i+1),
+		localize := strings.NewReplacer(guideLocation, filepath.Join(dir, "kvonce.backup"), "--id n1", fmt.Sprint("--id n", i+1),
 			"/var/lib/kvonce-restored", filepath.Join(dir, fmt.Sprint("n", i+1)),
 			"10.0.0.1:4201", fmt.Sprint("127.0.0.1:", base+101), "10.0.0.2:4201", fmt.Sprint("127.0.0.1:", base+102), "10.0.0.3:4201", fmt.Sprint("127.0.0.1:", base+103))
 		code, out, errs := runMain(nil, strings.Fields(localize.Replace(documentedRestore(t)))...)

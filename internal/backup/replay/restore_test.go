@@ -19,6 +19,7 @@ import (
 	"github.com/kvonce/kvonce/internal/backup/history"
 	"github.com/kvonce/kvonce/internal/objectstore"
 	"github.com/kvonce/kvonce/internal/objectstore/storetest"
+	"github.com/kvonce/kvonce/internal/progress"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
@@ -328,5 +329,16 @@ func TestFetchingAheadIsConcurrentBoundedAndCancellable(t *testing.T) {
 		_, _, err := w.restore(ctx, latest)
 		require.ErrorIs(t, err, context.Canceled)
 		require.Len(t, started, fetchRequests)
+	})
+}
+
+func TestEachPhaseReportsItsProgress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 4)
+		w.base(1)
+		w.ship(2, 4)
+		w.store.SetHook(func(context.Context, storetest.Call) error { time.Sleep(progress.Interval); return nil })
+		w.requireRestores(latest, 4)
+		require.Regexp(t, `listing cluster c1.*\nreading the base at index 1: .*\nreplaying the log: 1 of 3 entries`, w.messages.String())
 	})
 }

@@ -12,7 +12,7 @@ export const clients = {
   async load({ after }) {
     const page = /** @type {Page & {clients: RegisteredClient[]}} */ (await get("clients", { after, limit: pageSize }));
     return [
-      hint("Go clients and kvclient register here; HTTP callers do not. The cluster stores a client's responses " +
+      hint("Go clients, kvclient and some HTTP callers register here. The cluster stores a client's responses " +
         "from its first outstanding sequence number on, and returns them to retries."),
       page.clients.length === 0 ? empty(after ? "No more clients." : "No registered clients.") : table(page.clients, {
         ID: (c) => h("code", {}, c.id),

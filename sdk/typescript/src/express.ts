@@ -55,7 +55,7 @@ const RAW = { encode: (stored: Buffer) => stored, decode: (stored: Uint8Array): 
 
 const runs = new WeakMap<IncomingMessage, { attempt: Attempt; nothingDone: boolean }>();
 
-/** Returns the attempt, which has the key for downstream systems, or undefined if the request has no key. */
+/** Returns the attempt, with the key for downstream systems, if the request has a key. */
 export function currentAttempt(req: IncomingMessage): Attempt | undefined {
   return runs.get(req)?.attempt;
 }

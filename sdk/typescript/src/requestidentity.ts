@@ -8,7 +8,7 @@ import type { IncomingMessage } from "node:http";
 import { percentEncode, toText } from "./bytes.js";
 import { uvarint } from "./inbox.js";
 
-/** Languages print these for a variable without a value. Unrelated requests would look like duplicates. */
+/** Languages print these for an unset variable, so unrelated requests would share the key. */
 export const UNSET = ["undefined", "null", "NaN", "None", "nil", "<nil>"];
 
 const DECIDING = ["If-Match", "If-None-Match", "If-Modified-Since", "If-Unmodified-Since", "Content-Range"];
@@ -56,7 +56,7 @@ export function messageKey(req: Request, principal: string, key: string): Uint8A
   return bytes("request " + netstrings(utf8(principal), req.method ?? "", shortPath, key));
 }
 
-/** Keeps the key unchanged if possible, so that an operator can look it up. Others end in a comma. */
+/** Keeps the key unchanged if possible, for operators to look up. All others end in a comma. */
 export function customMessageKey(principal: string, key: string): Uint8Array {
   const name = principal || key.endsWith(",") ? "key " + netstrings(utf8(principal), utf8(key)) : utf8(key);
   return bytes(name.length > MAX_MESSAGE_KEY_BYTES ? "sha256 " + netstrings(sha256(name).toString("hex")) : name);

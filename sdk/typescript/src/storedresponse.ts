@@ -1,4 +1,4 @@
-// The middleware's errors, and HTTP responses in the form in which Go's client/idempotent stores them.
+// The middleware's errors, and the stored form of responses, as in Go's client/idempotent.
 
 import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
@@ -8,7 +8,7 @@ import { gunzipSync, inflateSync } from "node:zlib";
 import { InvalidArgumentError, type KvonceError, type Outcome } from "./errors.js";
 import { canonicalName, cut } from "./requestidentity.js";
 
-/** Headers with names in lower case. An empty list removes a header that outer middleware has set. */
+/** Names are in lower case. An empty list removes a header that outer middleware has set. */
 export type Headers = Map<string, string[]>;
 
 export interface HttpResponse {
@@ -57,7 +57,7 @@ export function empty(status: number): HttpResponse {
   return { status, headers: new Map(), body: Buffer.alloc(0) };
 }
 
-/** Describes why a request did not run. The error's own text would reveal the cluster's addresses. */
+/** Describes why a request did not run. The error's own text would reveal node addresses. */
 export function rejection(error: KvonceError): Problem {
   const { code } = error;
   const outcome = error.outcome === "unknown" ? "unknown" : "refused";

@@ -34,7 +34,7 @@ export interface LocalNode {
   readonly close: () => Promise<void>;
 }
 
-/** Starts an empty one-node cluster on loopback. It runs until `close`, or until this process exits. */
+/** Starts an empty one-node cluster on loopback. It runs until `close` or the process exits. */
 export async function startLocalNode(options: LocalNodeOptions = {}): Promise<LocalNode> {
   checkFields("options", options, ["flags", "binary"]);
   const { flags = [], binary = "kvnode" } = options;

@@ -1,4 +1,4 @@
-// What is particular to Node. TestMiddleware in sdk/conformance has the cases that all languages share.
+// What is particular to Node. TestMiddleware in sdk/conformance has the shared cases.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";

@@ -15,7 +15,7 @@ from ._message import with_length
 
 Headers = list[tuple[str, str]]  # with names in lower case
 
-# Languages print these for a variable without a value. Unrelated requests would look like duplicates.
+# Languages print these for an unset variable, so unrelated requests would share the key.
 UNSET = ("undefined", "null", "NaN", "None", "nil", "<nil>")
 
 _DECIDING = ("If-Match", "If-None-Match", "If-Modified-Since", "If-Unmodified-Since", "Content-Range")

@@ -1,4 +1,4 @@
-"""The middleware's errors, and HTTP responses in the form in which Go's client/idempotent stores them."""
+"""The middleware's errors, and the stored form of responses, as in Go's client/idempotent."""
 
 import base64
 import hashlib

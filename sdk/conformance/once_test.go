@@ -146,13 +146,18 @@ func testLostOnceResponses(e *env) {
 }
 
 func testUnconfirmedCompletion(e *env) {
-	e, _, delivery := timeOutAfter(e, 1, completeRoute, func(e *env, c *client, p *proxy) *call {
+	e, p, delivery := timeOutAfter(e, 1, completeRoute, func(e *env, c *client, p *proxy) *call {
 		p.always(completeRoute, dropResponse)
 		return e.deliver(c, returning("done"))
 	})
 	delivery.failsWith(failure{Outcome: "unknown", Action: "retry"})
 	require.Equal(e, 1, count("effect", delivery))
 	requireDuplicate(e, "done")
+
+	// Let the client finish, or it would keep retrying at the proxy's port after the test.
+	attempts := len(p.received(completeRoute))
+	p.heal()
+	eventually(e.T, "the client retries", func() bool { return len(p.received(completeRoute)) > attempts })
 }
 
 func testCancelledBeforeStart(e *env) {

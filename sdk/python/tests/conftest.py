@@ -1,3 +1,5 @@
+import threading
+
 import httpx
 import kvonce
 import pytest
@@ -15,6 +17,16 @@ def patient_attempts(request, monkeypatch):
     """In real time, a stalled machine must not cause a retry that the test did not script."""
     if "clock" not in request.fixturenames:
         monkeypatch.setattr(_cluster, "_FIRST_ATTEMPT_LIMIT", 120)
+
+
+@pytest.fixture(autouse=True)
+def no_pending_completions(monkeypatch):
+    """A thread that outlived its test's patches would advance the next test's clock."""
+    yield
+    for thread in threading.enumerate():
+        if thread.name.startswith("kvonce-completion"):
+            thread.join(30)
+            assert not thread.is_alive(), "close the client"
 
 
 class Clock:

@@ -118,7 +118,12 @@ func cloneCommand(c *kvoncev1.Command) *kvoncev1.Command {
 		k.Put.Value = bytes.Clone(k.Put.Value)
 		return c
 	}
-	return proto.CloneOf(c)
+	// The generated code is several times faster than proto.Clone, which uses reflection.
+	clone := new(kvoncev1.Command)
+	if encoded, err := c.MarshalVT(); err != nil || clone.UnmarshalVT(encoded) != nil {
+		return proto.CloneOf(c)
+	}
+	return clone
 }
 
 func newRead(op string, r *kvoncev1.Read) *call {

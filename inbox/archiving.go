@@ -72,11 +72,11 @@ func (b *Inbox) MarkArchived(batch []*Record) {
 	changes := segmentChanges{}
 	for _, captured := range batch {
 		sum := b.records.Sum()
-		r, found := b.records.Delete(&captured.Key)
+		r, found := b.records.Delete(captured.Key)
 		switch {
 		case !found: // the record expired after the batch was taken
 		case r.Since != captured.Since || r.State != captured.State: // the record expired, and its key was reused
-			b.records.Set(&r.Key, r)
+			b.records.Set(r)
 		default:
 			b.unindexRecord(r)
 			changes.of(b, r.Queue()).add(r, sum-b.records.Sum())
@@ -128,7 +128,7 @@ func (b *Inbox) setSegment(next *segment) {
 
 // record returns the record of a message, from memory or the archive.
 func (b *Inbox) record(k *Key) (*Record, bool) {
-	if r, ok := b.records.Get(k); ok || !b.extent.hasConsumer(k.ConsumerKey) {
+	if r, ok := b.records.Get(*k); ok || !b.extent.hasConsumer(k.ConsumerKey) {
 		return r, ok
 	}
 	row, err := b.archive.Find(*k, b.extent)

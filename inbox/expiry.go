@@ -271,7 +271,7 @@ func (b *Inbox) expire(h head, now uint64) {
 // argument is KindRecord. Until ExpireInOrder is called, an overdue record is removed together with
 // its result, even if older records remain.
 func (b *Inbox) dropResult(k Key, due byte, now uint64) {
-	r, ok := b.records.Get(&k)
+	r, ok := b.records.Get(k)
 	switch {
 	case !ok:
 	case due == KindRecord, !b.inOrder && r.Since+b.retentionFor(k.ConsumerKey, KindRecord) <= now:
@@ -289,7 +289,7 @@ func (r *Record) expireAsUncertain(now uint64) {
 }
 
 func (b *Inbox) changeRecord(k Key, change func(*Record)) {
-	if old, ok := b.records.Get(&k); ok {
+	if old, ok := b.records.Get(k); ok {
 		next := *old
 		change(&next)
 		b.setRecord(&next)

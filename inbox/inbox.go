@@ -4,8 +4,8 @@ import "github.com/kvonce/kvonce/internal/cow"
 
 // Inbox holds message records, entities, dead letters and consumers. Create one with [New].
 type Inbox struct {
-	fence     uint64                   // last fencing token issued
-	records   cow.Table[*Key, *Record] // each key points into its record
+	fence     uint64 // last fencing token issued
+	records   cow.HashTable[Key, *Record]
 	entities  cow.Table[entityKey, *Entity]
 	letters   cow.Table[letterKey, *DeadLetter]
 	consumers cow.Table[ConsumerKey, *Consumer]
@@ -32,6 +32,7 @@ type Inbox struct {
 	finishedBytes  uint64
 	latest         finishedTotal
 	retried        int       // the number of dead letters with Retried set
+	lastLoaded     Key       // the last KindRecord of a snapshot, to check their order
 	cachedConsumer *Consumer // most recently used consumer, or nil
 }
 
@@ -59,7 +60,7 @@ func (r *Record) older(o *Record) bool {
 // New returns an empty inbox.
 func New() *Inbox {
 	return &Inbox{
-		records:   cow.NewTable[*Key, *Record](KindRecord, (*Key).less),
+		records:   cow.NewHashTable(KindRecord, func(r *Record) Key { return r.Key }, Key.hash),
 		entities:  cow.NewTable[entityKey, *Entity](KindEntity, entityKey.less),
 		letters:   cow.NewTable[letterKey, *DeadLetter](KindDeadLetter, letterKey.less),
 		consumers: cow.NewTable[ConsumerKey, *Consumer](KindConsumer, ConsumerKey.less),
@@ -184,7 +185,7 @@ func (b *Inbox) commitRecord(r *Record) {
 }
 
 func (b *Inbox) setRecord(r *Record) {
-	old, _ := b.records.Set(&r.Key, r)
+	old, _ := b.records.Set(r)
 	b.untrackRecord(old)
 	b.trackRecord(r)
 }
@@ -231,7 +232,7 @@ func (b *Inbox) unindexRecord(r *Record) {
 }
 
 func (b *Inbox) removeRecord(k Key) {
-	old, _ := b.records.Delete(&k)
+	old, _ := b.records.Delete(k)
 	b.untrackRecord(old)
 }
 

@@ -32,7 +32,7 @@ func apply(b *Inbox, at Moment, lim *Limits, c *Call, e effect) (d Decision, ran
 		return d, false
 	}
 	if r := d.Change.record; r != nil {
-		if old, ok := b.records.Get(&r.Key); ok && old.State.finished() {
+		if old, ok := b.records.Get(r.Key); ok && old.State.finished() {
 			panic("a call replaced a finished record, which the archive requires to be immutable")
 		}
 	}
@@ -79,7 +79,7 @@ func checkInvariants(t require.TestingT, b *Inbox) {
 		sum += cow.Hash(rec[0], rec[1:])
 	}
 	require.Equal(t, sum, b.Digest(), "the digest isn't the sum of the records (G6)")
-	b.records.Scan(func(r *Record) bool {
+	for _, r := range b.sortedRecords(true) {
 		require.True(t, r.valid(), "%+v", r)
 		byState = append(byState, r)
 		if r.State == InProgress && r.Entity != "" {
@@ -92,8 +92,7 @@ func checkInvariants(t require.TestingT, b *Inbox) {
 		if w := r.expiry(); w.kind != 0 {
 			waits = append(waits, w)
 		}
-		return true
-	})
+	}
 	b.entities.Scan(func(e *Entity) bool {
 		used[e.ConsumerKey], waits = true, append(waits, e.expiry())
 		return true
@@ -116,7 +115,7 @@ func checkInvariants(t require.TestingT, b *Inbox) {
 		return true
 	})
 	b.stops.Scan(func(s *StopRecord) bool {
-		r, ok := b.records.Get(&s.Key)
+		r, ok := b.records.Get(s.Key)
 		require.False(t, ok && r.State.finished(), "finished message %q is stopped", s.Message)
 		size, used[s.ConsumerKey] = size+s.size(), true
 		return true

@@ -1,9 +1,12 @@
 package inbox
 
 import (
+	"cmp"
 	"crypto/sha256"
+	"encoding/binary"
 	"encoding/hex"
 	"errors"
+	"strings"
 
 	"github.com/kvonce/kvonce/internal/canon"
 	"github.com/kvonce/kvonce/internal/inboxlimits"
@@ -94,11 +97,20 @@ type Key struct {
 	Message string
 }
 
-func (a *Key) less(b *Key) bool {
+func (a *Key) less(b *Key) bool { return a.compare(b) < 0 }
+
+func (a *Key) compare(b *Key) int {
 	if a.ConsumerKey != b.ConsumerKey {
-		return a.ConsumerKey.less(b.ConsumerKey)
+		return cmp.Or(cmp.Compare(a.Scope, b.Scope), strings.Compare(a.Name, b.Name))
 	}
-	return a.Message < b.Message
+	return strings.Compare(a.Message, b.Message)
+}
+
+// hash places a key in the table of records. Callers choose the keys, and could force collisions
+// with a weak hash. SHA-256 needs no secret seed for that.
+func (a Key) hash() uint64 {
+	sum := sha256.Sum256(a.append(make([]byte, 0, 128)))
+	return binary.BigEndian.Uint64(sum[:])
 }
 
 func (a Key) append(b []byte) []byte { return canon.AppendBytes(a.ConsumerKey.append(b), a.Message) }

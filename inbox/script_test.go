@@ -266,7 +266,7 @@ func (s *script) state() string {
 		fmt.Fprintf(&b, "consumer %s retention=%d results=%d horizon=%d entities=%d declared=%v\n", c.Name, c.Retention, c.ResultRetention, c.Horizon, c.EntityRetention, c.Declared)
 		return true
 	})
-	s.b.records.Scan(func(r *Record) bool {
+	for _, r := range s.b.sortedRecords(true) {
 		fmt.Fprintf(&b, "message %s of %s: %s since=%d fence=%d", r.Message, r.Name, stateNames[r.State], r.Since, r.Fence)
 		if r.External {
 			fmt.Fprintf(&b, " external span=%d from=%d wall=%d maybe-sent=%v", r.Span, r.FirstTime, r.FirstWall, r.MaybeSent)
@@ -278,8 +278,7 @@ func (s *script) state() string {
 			fmt.Fprintf(&b, " lost=%d crashes=%d", r.LostGrants, r.Crashes)
 		}
 		fmt.Fprintln(&b)
-		return true
-	})
+	}
 	s.b.entities.Scan(func(e *Entity) bool {
 		fmt.Fprintf(&b, "entity %s: %d by %s since=%d\n", e.Entity, e.Sequence, e.Message, e.Since)
 		return true

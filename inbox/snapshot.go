@@ -3,6 +3,7 @@ package inbox
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/kvonce/kvonce/internal/canon"
 	"github.com/kvonce/kvonce/internal/cow"
@@ -22,7 +23,7 @@ func (b *Inbox) scan(byQueue bool, f func(kind byte, rec cow.Record) bool) {
 		b.consumers.Scan(func(c *Consumer) bool { more = f(KindConsumer, c); return more })
 	}
 	if more {
-		b.records.Scan(func(r *Record) bool { more = byQueue && r.State.finished() || f(KindRecord, r); return more })
+		more = !slices.ContainsFunc(b.sortedRecords(!byQueue), func(r *Record) bool { return !f(KindRecord, r) })
 	}
 	if more && byQueue {
 		b.consumers.Scan(func(c *Consumer) bool { more = b.scanFinished(c.ConsumerKey, f); return more })
@@ -39,6 +40,16 @@ func (b *Inbox) scan(byQueue bool, f func(kind byte, rec cow.Record) bool) {
 	if more {
 		b.stops.Scan(func(s *StopRecord) bool { return f(KindStop, s) })
 	}
+}
+
+// sortedRecords returns the records in memory in key order, with or without the finished ones.
+func (b *Inbox) sortedRecords(finished bool) []*Record {
+	records := b.records.All()
+	if !finished {
+		records = slices.DeleteFunc(records, func(r *Record) bool { return r.State.finished() })
+	}
+	slices.SortFunc(records, func(x, y *Record) int { return x.Key.compare(&y.Key) })
+	return records
 }
 
 func (b *Inbox) scanFinished(c ConsumerKey, f func(kind byte, rec cow.Record) bool) bool {
@@ -149,7 +160,7 @@ func (b *Inbox) decodeOwnFinished(record []byte) (*Record, error) {
 }
 
 func (b *Inbox) loadFinished(r *Record) error {
-	if _, duplicated := b.records.Set(&r.Key, r); duplicated {
+	if _, duplicated := b.records.Set(r); duplicated {
 		return fmt.Errorf("message %q of consumer %q is duplicated", r.Message, r.Name)
 	}
 	b.trackRecord(r)
@@ -160,9 +171,10 @@ func (b *Inbox) loadRecord(r *Record) error {
 	if err := b.checkRecord(r); err != nil {
 		return err
 	}
-	if !b.records.Push(&r.Key, r) {
+	if _, duplicated := b.records.Set(r); duplicated || r.Key.less(&b.lastLoaded) {
 		return fmt.Errorf("message %q of consumer %q is duplicated or out of order", r.Message, r.Name)
 	}
+	b.lastLoaded = r.Key
 	b.trackRecord(r)
 	return nil
 }

@@ -1,8 +1,8 @@
-// Package cow provides copy-on-write B-trees with O(1) copies and incrementally updated digests.
+// Package cow provides copy-on-write trees with O(1) copies and incrementally updated digests.
 //
-// Table holds records of any type. Ranges holds many small records and supports range deletion and
-// expiry. Stored records are immutable, so one goroutine can read a copy while another modifies the
-// original.
+// Table holds records of any type in order, and HashTable without an order. Ranges holds many small
+// records and supports range deletion and expiry. Stored records are immutable, so one goroutine can
+// read a copy while another modifies the original.
 //
 // Table and Index are interfaces to keep builds fast. The Go compiler instantiates all methods of a
 // generic struct in every package that can reach it, even through unexported fields. With structs,

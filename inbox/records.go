@@ -1,12 +1,10 @@
 package inbox
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
-	"strings"
 
 	"github.com/kvonce/kvonce/internal/canon"
 	"github.com/kvonce/kvonce/internal/inboxlimits"
@@ -97,13 +95,11 @@ type Key struct {
 	Message string
 }
 
-func (a *Key) less(b *Key) bool { return a.compare(b) < 0 }
-
-func (a *Key) compare(b *Key) int {
+func (a *Key) less(b *Key) bool {
 	if a.ConsumerKey != b.ConsumerKey {
-		return cmp.Or(cmp.Compare(a.Scope, b.Scope), strings.Compare(a.Name, b.Name))
+		return a.ConsumerKey.less(b.ConsumerKey)
 	}
-	return strings.Compare(a.Message, b.Message)
+	return a.Message < b.Message
 }
 
 // hash places a key in the table of records. Callers choose the keys, and could force collisions

@@ -42,16 +42,6 @@ func (b *Inbox) scan(byQueue bool, f func(kind byte, rec cow.Record) bool) {
 	}
 }
 
-// sortedRecords returns the records in memory in key order, with or without the finished ones.
-func (b *Inbox) sortedRecords(finished bool) []*Record {
-	records := b.records.All()
-	if !finished {
-		records = slices.DeleteFunc(records, func(r *Record) bool { return r.State.finished() })
-	}
-	slices.SortFunc(records, func(x, y *Record) int { return x.Key.compare(&y.Key) })
-	return records
-}
-
 func (b *Inbox) scanFinished(c ConsumerKey, f func(kind byte, rec cow.Record) bool) bool {
 	more := true
 	emit := func(r *Record) bool { more = f(KindFinished, r); return more }

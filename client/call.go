@@ -118,12 +118,16 @@ func cloneCommand(c *kvoncev1.Command) *kvoncev1.Command {
 		k.Put.Value = bytes.Clone(k.Put.Value)
 		return c
 	}
-	// The generated code is several times faster than proto.Clone, which uses reflection.
-	clone := new(kvoncev1.Command)
-	if encoded, err := c.MarshalVT(); err != nil || clone.UnmarshalVT(encoded) != nil {
-		return proto.CloneOf(c)
+	if k := c.GetInbox(); k.GetProcess() != nil || k.GetComplete() != nil {
+		// The client never reads these again, so their encoding can be the copy. A message sends its
+		// unknown fields unchanged, and this is several times faster than cloning.
+		if encoded, err := c.MarshalVT(); err == nil {
+			opaque := new(kvoncev1.Command)
+			opaque.ProtoReflect().SetUnknown(encoded)
+			return opaque
+		}
 	}
-	return clone
+	return proto.CloneOf(c)
 }
 
 func newRead(op string, r *kvoncev1.Read) *call {

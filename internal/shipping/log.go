@@ -23,6 +23,9 @@ const (
 	followerDelay = 10 * time.Second
 	// leaderGrace is how long a node still ships after losing leadership. No other leader may follow.
 	leaderGrace = 2 * time.Second
+	// gapPatience is how long a new leader waits for its predecessor to ship the entries that it
+	// lacks. Later entries could not be restored before those anyway.
+	gapPatience = leaderGrace + uploadInterval
 	// segmentBytes and segmentEntries end a segment, which bounds the memory of an upload.
 	segmentBytes   = 8 << 20
 	segmentEntries = 1 << 16
@@ -46,7 +49,7 @@ type logShipper struct {
 	history *history.History
 	backlog backlog
 
-	led              time.Time // when this node last was the leader
+	ledSince, led    time.Time // when this node last became, and last was, the leader
 	ledTerm          uint64
 	listed, uploaded time.Time // when the last listing and the last upload began
 	// resumed is false if backlog.shipped may be outdated, such as after an upload that timed out.
@@ -78,9 +81,10 @@ func (l *logShipper) run(ctx context.Context) {
 // leads reports whether this node is the leader, or just was.
 func (l *logShipper) leads() bool {
 	if l.replica.Leads() == nil {
-		term := l.replica.Leader().GetTerm()
-		l.resumed = l.resumed && term == l.ledTerm
-		l.led, l.ledTerm = time.Now(), term
+		l.led = time.Now()
+		if term := l.replica.Leader().GetTerm(); term != l.ledTerm {
+			l.ledSince, l.ledTerm, l.resumed = l.led, term, false
+		}
 	}
 	return time.Since(l.led) < leaderGrace
 }
@@ -95,10 +99,20 @@ func (l *logShipper) step(ctx context.Context) error {
 			return err
 		}
 	}
-	if l.backlog.dueFor(0) && time.Since(l.uploaded) >= uploadInterval {
-		return l.uploadBacklog(ctx)
+	if !l.backlog.dueFor(0) || time.Since(l.uploaded) < uploadInterval {
+		return nil
 	}
-	return nil
+	if l.leavesGap() && time.Since(l.ledSince) < gapPatience {
+		l.uploaded, l.resumed = time.Now(), false
+		return nil
+	}
+	return l.uploadBacklog(ctx)
+}
+
+// leavesGap reports whether the store's chain needs entries that this node does not have.
+func (l *logShipper) leavesGap() bool {
+	c := l.knowledge().chain
+	return c.hasBase() && firstOnDisk(l.replica) > max(l.backlog.shipped, c.base.Index)+1
 }
 
 func (l *logShipper) follow(ctx context.Context) error {
@@ -211,9 +225,7 @@ func (l *logShipper) upload(ctx context.Context, entries []raft.Log, bytes int, 
 	if err != nil {
 		return err
 	}
-	if shipped := l.backlog.shipped; segment.First > shipped+1 {
-		l.config.Log.Warn("the continuous backup lacks earlier log entries that this node no longer has; it needs a new base",
-			"shipped", shipped, "resumed_at", segment.First)
+	if segment.First > l.backlog.shipped+1 {
 		l.requestSurvey()
 	}
 	l.backlog.setShipped(segment.Last)

@@ -230,3 +230,42 @@ func TestAnotherHistoryUnderTheSameIDIsLeftAlone(t *testing.T) {
 		})
 	}
 }
+
+func TestNewLeaderThatInstalledASnapshotWaitsForItsPredecessor(t *testing.T) {
+	withBackup(t, func(t *testing.T, r *rig) {
+		old := r.Leader()
+		next := r.Others(old)[0]
+		r.intercept(anyCall, hang)
+		r.Isolate(next)
+		r.writeFor(time.Second)
+		for _, stop := range r.stops {
+			stop()
+		}
+		// The new leader can get these entries only in a snapshot, so no other node may have them.
+		var held []raft.Log
+		for index := r.stored().log.reach + 1; index <= old.View().Index(); index++ {
+			e, err := old.Committed(index)
+			require.NoError(t, err)
+			held = append(held, e)
+		}
+		for _, m := range r.Others(next) {
+			m.HoldLogFrom(1 << 60)
+			require.NoError(t, m.Snapshot(t.Context()))
+		}
+		r.store.SetHook(nil)
+		r.Heal(next)
+		r.Applied(next, old)
+		require.Greater(t, firstOnDisk(next.Replica), held[0].Index)
+		require.NoError(t, r.Leader().TransferTo(t.Context(), next.ID))
+		r.ship(next)
+		index := r.write("value")
+		for range 15 {
+			time.Sleep(100 * time.Millisecond)
+			require.NotEqual(t, Broken, r.shippers[next].Status().State)
+		}
+		_, err := r.history().PutSegment(t.Context(), held, nil)
+		require.NoError(t, err)
+		r.awaitRestorable(index, gapPatience)
+		require.Len(t, r.bases(), 1)
+	})
+}

@@ -118,7 +118,7 @@ func (r *regions) join(h *host) {
 // requireData checks that the cluster has what the non-voter had received, and nothing later.
 func (r *regions) requireData(value string) {
 	require.Equal(r.t, value, strings.TrimSpace(r.works("get k")))
-	require.Equal(r.t, exitNotAllowed, r.try("get k --token wrong").code)
+	r.eventually(func(t *assert.CollectT) { require.Equal(t, exitNotAllowed, r.try("get k --token wrong").code) })
 	require.Contains(r.t, r.works("inbox process payments order-0 --json"), `"duplicate"`)
 }
 

@@ -99,14 +99,31 @@ func (p *proxy) last(route string) httpRequest {
 
 // expire makes the cluster expire a registration. Any goroutine may call it.
 func (c *cluster) expire(t *testing.T, clientID string) {
-	header := http.Header{"Authorization": {"Bearer " + c.tokens["root"]}}
-	response, err := c.exchange(httpRequest{http.MethodPost, "/v1/clients/expire?ids=" + clientID, header, nil})
+	response, err := c.exchange(httpRequest{http.MethodPost, "/v1/clients/expire?ids=" + clientID, c.rootHeader(), nil})
 	assert.NoError(t, err)
 	assert.Equal(t, http.StatusOK, response.status, "%s", response.body)
+	c.catchUp(t)
+}
+
+// catchUp waits until every node has applied all acknowledged writes. A follower that lags still
+// replays responses that the leader has deleted. Any goroutine may call it.
+func (c *cluster) catchUp(t *testing.T) {
+	read := httpRequest{http.MethodGet, "/v1/kv?limit=1", c.rootHeader(), nil}
+	for _, endpoint := range c.urls() {
+		assert.Eventually(t, func() bool {
+			response, err := c.exchangeWith(t.Context(), endpoint, read)
+			return err == nil && response.status == http.StatusOK
+		}, waitTimeout, pollEvery)
+	}
+}
+
+func (c *cluster) rootHeader() http.Header {
+	return http.Header{"Authorization": {"Bearer " + c.tokens["root"]}}
 }
 
 // redeliver sends a copy of a request to the cluster, and checks its response.
 func (e *env) redeliver(r httpRequest, want string) {
+	e.cluster.catchUp(e.T)
 	response, err := e.cluster.exchange(r)
 	require.NoError(e, err)
 	require.Regexp(e, want, string(response.body))

@@ -52,18 +52,8 @@ type usage struct{ inboxRecords, clients, tombstones, answers, answerBytes int }
 
 // usage reads the metrics of a node that has applied every acknowledged write.
 func (c *cluster) usage(t *testing.T) usage {
-	get := func(uri string) string {
-		for deadline := time.Now().Add(waitTimeout); ; time.Sleep(pollEvery) {
-			request := httpRequest{http.MethodGet, uri, http.Header{"Authorization": {"Bearer " + c.tokens["root"]}}, nil}
-			response, err := c.exchangeWith(t.Context(), c.urls()[0], request)
-			if err == nil && response.status == http.StatusOK {
-				return string(response.body)
-			}
-			require.True(t, time.Now().Before(deadline), "%s: %v %s", uri, err, response.body)
-		}
-	}
-	get("/v1/kv?limit=1")
-	metrics := get("/metrics")
+	c.catchUp(t)
+	metrics := string(c.asRoot(t, http.MethodGet, "/metrics", "").body)
 	gauge := func(name string) int {
 		match := regexp.MustCompile(`(?m)^kvonce_` + name + ` (.*)$`).FindStringSubmatch(metrics)
 		require.NotNil(t, match, name)

@@ -164,10 +164,12 @@ func (c *Catalog) Broken() error {
 
 // unreachable adds the last reachable point, and the flags that restore it, to an error.
 func unreachable(cause error, last Point) error {
-	if errors.As(cause, new(*history.KeyError)) { // the remedy is the key
-		return cause
+	the := "The"
+	if errors.As(cause, new(*history.KeyError)) {
+		the = "Only if that key is lost, the"
 	}
-	return fmt.Errorf("%w. The last reachable point is %v; restore it with --to-index %d --pause-consumers", cause, last, last.Index)
+	return fmt.Errorf("%w. %s last reachable point is %v; restore it with --to-index %d --pause-consumers",
+		cause, the, last, last.Index)
 }
 
 // String returns a line that names the cluster and its predecessor, and a line for each range.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/archive"
+	"github.com/kvonce/kvonce/internal/backup/history"
 )
 
 // NewArchive returns an empty archive. Each call closes and deletes the archive of the previous
@@ -51,8 +52,12 @@ func (p *Plan) Restore(ctx context.Context, newArchive NewArchive) (*fsm.State, 
 // base.
 func (p *Plan) withEarlierRange(err error) error {
 	i := slices.Index(p.catalog.Ranges, p.span)
-	if i == 0 || !unusable(err) {
+	switch {
+	case !unusable(err), i == 0 && errors.As(err, new(*history.KeyError)):
 		return err
+	case i == 0:
+		return fmt.Errorf("%w. No usable base precedes the target; restore a point after a later base, "+
+			"or put back an intact copy of this one", err)
 	}
 	return unreachable(err, p.catalog.Ranges[i-1].To)
 }

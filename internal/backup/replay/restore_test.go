@@ -139,11 +139,13 @@ func TestAnOlderBaseReplacesABadOne(t *testing.T) {
 
 func TestRangeWithoutAUsableBaseNamesTheEarlierRange(t *testing.T) {
 	w := newWorld(t, 10)
-	w.base(2)
+	first := w.base(2)
 	w.ship(3, 4)
 	w.damage(w.base(7))
 	w.ship(8, 10)
 	w.requireStopsAt(latest, 4, "is corrupt")
+	w.damage(first)
+	w.requireFails(toIndex(4), "No usable base precedes the target")
 }
 
 func TestRecordedDigestIsAnErrorUnlessRefuted(t *testing.T) {
@@ -238,6 +240,8 @@ func TestHistoryWithSeveralKeysNeedsThemAll(t *testing.T) {
 		w.keys = history.Keys{key}
 		w.requireFails(latest, "is encrypted for another key")
 	}
+	w.keys = history.Keys{old}
+	w.requireStopsAt(latest, 6, "Only if that key is lost")
 	w.keys = history.Keys{current, old}
 	w.requireRestores(latest, 9)
 	require.Empty(t, w.verify().Problems)

@@ -38,7 +38,8 @@ type backupOptions struct {
 func (o *backupOptions) flags() *pflag.FlagSet {
 	fs := newFlagSet("kvnode backup")
 	o.source.define(fs)
-	fs.StringVar(&o.tempDir, "temp-dir", "", "`directory` for the messages that verify archives; defaults to the system's, which may be in memory")
+	fs.StringVar(&o.tempDir, "temp-dir", "",
+		"`directory` for the messages that verify archives; defaults to the system's, which may be in memory")
 	fs.StringVarP(&o.output, "output", "o", "plain", "output `format`: plain or json")
 	cli.Enum(fs, "output", "plain", "json")
 	return fs
@@ -138,7 +139,8 @@ func (m *Main) verifyBackup(ctx context.Context, o *backupOptions, catalogs []*r
 	return err
 }
 
-func verifyCluster(ctx context.Context, c *replay.Catalog, target replay.Target, newArchive replay.NewArchive) (*replay.Verification, error) {
+func verifyCluster(ctx context.Context, c *replay.Catalog, target replay.Target,
+	newArchive replay.NewArchive) (*replay.Verification, error) {
 	if target == (replay.Target{}) {
 		return c.Verify(ctx, newArchive)
 	}
@@ -156,7 +158,8 @@ func verifyCluster(ctx context.Context, c *replay.Catalog, target replay.Target,
 func (m *Main) printVerification(c *replay.Catalog, v *replay.Verification) {
 	m.out.Printf("%v\n", c)
 	for _, end := range v.Ends {
-		m.out.Printf("  verified:   up to %v: digest %016x, %d keys, %d messages\n", end.Point, end.Digest, end.Keys, end.Messages)
+		m.out.Printf("  verified:   up to %v: digest %016x, %d keys, %d messages\n",
+			end.Point, end.Digest, end.Keys, end.Messages)
 	}
 	for _, problem := range v.Problems {
 		m.out.Printf("  problem:    %v\n", problem)

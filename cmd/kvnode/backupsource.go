@@ -26,11 +26,14 @@ type sourceOptions struct {
 var pointFlags = []string{"to-time", "to-revision", "to-index"}
 
 func (o *sourceOptions) define(fs *pflag.FlagSet) {
-	fs.StringVar(&o.time, "to-time", "", "stop at the last entry at or before this `time`, such as 2026-03-01T14:30:00Z; the zone is required")
+	fs.StringVar(&o.time, "to-time", "",
+		"stop at the last entry at or before this `time`, such as 2026-03-01T14:30:00Z; the zone is required")
 	fs.Uint64Var(&o.revision, "to-revision", 0, "stop at the last entry that does not exceed this `revision`")
 	fs.Uint64Var(&o.index, "to-index", 0, "stop at this log `index`")
-	fs.StringVar(&o.cluster, "from-cluster", "", "`ID` of the backed-up cluster, or its first digits, if the location holds several")
-	fs.StringSliceVar(&o.identities, "identity", nil, "`file` with an age private key; repeat it for each key that the backup has used")
+	fs.StringVar(&o.cluster, "from-cluster", "",
+		"`ID` of the backed-up cluster, or its first digits, if the location holds several")
+	fs.StringSliceVar(&o.identities, "identity", nil,
+		"`file` with an age private key; repeat it for each key that the backup has used")
 	fs.BoolVar(&o.ignoreDigests, "ignore-digests", false, "only warn if the replayed state differs from the recorded digests")
 }
 
@@ -60,7 +63,8 @@ func (o *sourceOptions) target(fs *pflag.FlagSet) (t replay.Target, err error) {
 // openBackup returns a reader of a location, without contacting the store.
 func (m *Main) openBackup(location string, o *sourceOptions) (*replay.Reader, error) {
 	if info, err := os.Stat(location); err == nil && !info.IsDir() {
-		return nil, usagef("%s is a file, not the location of a continuous backup; check a backup file with 'kvclient snapshot inspect'", location)
+		return nil, usagef("%s is a file, not the location of a continuous backup; "+
+			"check a backup file with 'kvclient snapshot inspect'", location)
 	}
 	store, err := objectstore.OpenWithEnv(location, m.getenv)
 	if err != nil {

@@ -158,7 +158,8 @@ func (m *Main) printRestoreSummary(s *fsm.State, o *restoreOptions, configFile s
 	m.out.Printf("cluster  %x (%s)\ndigest   %016x, the same on all nodes\nkeys     %d\nmessages %d, including HTTP idempotency keys\n",
 		s.Incarnation(), s.ClusterName(), s.Digest(), s.Keys(), s.Inbox().Stats().Records)
 	if o.samePoint != "" {
-		m.out.Printf("\nLater writes are lost, and their messages can run again. To restore this point on the other hosts, use\n  %s\n", o.samePoint)
+		m.out.Printf("\nLater writes are lost, and their messages can run again. "+
+			"To restore this point on the other hosts, use\n  %s\n", o.samePoint)
 	}
 	m.out.Printf("\nRestore and start every member; the cluster serves requests once all have connected:\n"+
 		"  kvnode --id %s --data-dir %s --cluster-name %s --initial-cluster %s %s\n",

@@ -46,7 +46,8 @@ func (m *Main) restoreLocation(ctx context.Context, fs *pflag.FlagSet, o *restor
 		return nil, err
 	}
 	p := r.reached
-	m.out.Printf("source   %x\nindex    %d\ntime     %s\nrevision %d\n", r.catalog.Cluster, p.Index, p.Time.Format(replay.TimeLayout), p.Revision)
+	m.out.Printf("source   %x\nindex    %d\ntime     %s\nrevision %d\n",
+		r.catalog.Cluster, p.Index, p.Time.Format(replay.TimeLayout), p.Revision)
 	o.samePoint = fmt.Sprintf("--from-cluster %x --to-index %d", r.catalog.Cluster, p.Index)
 	return s, nil
 }
@@ -115,7 +116,8 @@ func (m *Main) requireUnusedID(ctx context.Context, source *replay.Reader, o *re
 	}
 	if used {
 		return fmt.Errorf("this point was already restored with these flags, and cluster %x has written a backup since; "+
-			"restore every node with a new --cluster-token. To replace one member of that cluster, use --join instead", s.Incarnation())
+			"restore every node with a new --cluster-token. To replace one member of that cluster, use --join instead",
+			s.Incarnation())
 	}
 	return ctx.Err()
 }

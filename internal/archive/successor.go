@@ -22,7 +22,8 @@ func NewDraft(parent string, o Options) *Draft { return &Draft{parent: parent, o
 // Start returns an empty store. It closes and deletes the store of the previous call.
 func (d *Draft) Start() (_ Store, err error) {
 	if old := d.store; old != nil {
-		if err := errors.Join(old.Close(), old.fs.RemoveAll(old.path(serialFile)), old.fs.RemoveAll(old.path(databaseDir))); err != nil {
+		err := errors.Join(old.Close(), old.fs.RemoveAll(old.path(serialFile)), old.fs.RemoveAll(old.path(databaseDir)))
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -88,7 +88,8 @@ func (h *History) listBases(ctx context.Context) ([]Base, error) {
 // PutBase streams content, the backup file of state, into the store, and completes it with a
 // manifest.
 func (h *History) PutBase(ctx context.Context, state *fsm.State, now time.Time, content io.Reader) (_ Base, err error) {
-	b := Base{Index: state.Index(), Time: wallTime(uint64(max(0, now.UnixMilli()))), Encrypted: len(h.recipients) > 0, hasManifest: true}
+	b := Base{Index: state.Index(), Time: wallTime(uint64(max(0, now.UnixMilli()))),
+		Encrypted: len(h.recipients) > 0, hasManifest: true}
 	b.stem = h.baseStem(b.Index, b.Time, rand.Uint32())
 	b.Name = b.stem + suffix(baseSuffix, b.Encrypted)
 	if b.Encrypted {
@@ -102,7 +103,8 @@ func (h *History) PutBase(ctx context.Context, state *fsm.State, now time.Time, 
 	}
 	b.Size = stored.size
 	m := Manifest{Cluster: hex.EncodeToString(h.cluster[:]), ClusterName: state.ClusterName(), Index: b.Index, Term: state.Term(),
-		Time: wallTime(state.EntryWall()), Revision: state.Revision(), Digest: state.Digest(), FeatureLevel: state.Level(), SHA256: stored.sum()}
+		Time: wallTime(state.EntryWall()), Revision: state.Revision(), Digest: state.Digest(),
+		FeatureLevel: state.Level(), SHA256: stored.sum()}
 	if old := state.Replaced(); len(old) > 0 {
 		m.Predecessor = hex.EncodeToString(old[len(old)-1].Cluster[:])
 	}

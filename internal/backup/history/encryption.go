@@ -17,11 +17,13 @@ func ParseRecipients(keys []string) ([]age.Recipient, error) {
 	var recipients []age.Recipient
 	for i, key := range keys {
 		if strings.Contains(strings.ToUpper(key), "AGE-SECRET-KEY-") {
-			return nil, fmt.Errorf("recipient %d is a private key; keep it off the nodes, and use the public key that 'age-keygen -y' prints", i+1)
+			return nil, fmt.Errorf("recipient %d is a private key; keep it off the nodes, "+
+				"and use the public key that 'age-keygen -y' prints", i+1)
 		}
 		parsed, err := age.ParseRecipients(strings.NewReader(strings.TrimSpace(key)))
 		if err != nil {
-			return nil, fmt.Errorf("recipient %d is not an age public key, which starts with age1; create one with age-keygen", i+1)
+			return nil, fmt.Errorf("recipient %d is not an age public key, which starts with age1; "+
+				"create one with age-keygen", i+1)
 		}
 		recipients = append(recipients, parsed...)
 	}

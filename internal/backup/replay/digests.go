@@ -86,7 +86,8 @@ func (d *digestCheck) claim(c *fsm.Claim) error {
 		d.confirm(own.Point)
 		return nil
 	}
-	mismatch := fmt.Errorf("a majority of the voters had digest %016x at index %d, but the replayed state has %016x", c.Sum, c.Index, own.sum)
+	mismatch := fmt.Errorf("a majority of the voters had digest %016x at index %d, but the replayed state has %016x",
+		c.Sum, c.Index, own.sum)
 	if !d.lenient {
 		return &digestError{mismatch, d.claimed}
 	}

@@ -167,8 +167,9 @@ func (m *merger) compare(s history.Segment, repeated []raft.Log) error {
 			continue
 		}
 		if first := m.recent[e.Index-(m.next-known)]; fingerprintOf(e, first.source) != first {
-			return &logError{index: e.Index, err: fmt.Errorf("%s and %s disagree about entry %d, so two clusters have written this history; "+
-				"move the objects of the wrong one away", m.history.SegmentName(*first.source), m.history.SegmentName(s), e.Index)}
+			return &logError{index: e.Index, err: fmt.Errorf("%s and %s disagree about entry %d, so two clusters "+
+				"have written this history; move the objects of the wrong one away",
+				m.history.SegmentName(*first.source), m.history.SegmentName(s), e.Index)}
 		}
 	}
 	return nil

@@ -41,7 +41,8 @@ func (m *machine) load(ctx context.Context, c *Catalog, b Base) error {
 			return 0, err
 		}
 		if m.state.Incarnation() != c.Cluster || m.state.Index() != b.Index {
-			return 0, &backup.InvalidError{Reason: fmt.Sprintf("it holds index %d of cluster %x", m.state.Index(), m.state.Incarnation())}
+			return 0, &backup.InvalidError{Reason: fmt.Sprintf("it holds index %d of cluster %x",
+				m.state.Index(), m.state.Incarnation())}
 		}
 		return m.state.Digest(), nil
 	})
@@ -72,7 +73,8 @@ func (c *Catalog) readBase(ctx context.Context, b Base, decode func(io.Reader) (
 }
 
 func unknownLevel(what string, level uint64) error {
-	return fmt.Errorf("%s has feature level %d, but this version supports up to %d; use a newer version", what, level, fsm.FeatureLevel)
+	return fmt.Errorf("%s has feature level %d, but this version supports up to %d; use a newer version",
+		what, level, fsm.FeatureLevel)
 }
 
 // prepare sizes the archive's cache, and warms it if lookups have been waiting for the disk.

@@ -128,7 +128,9 @@ func (c *Catalog) lastEntryAt(ctx context.Context, t time.Time) (last Point, err
 // warnOfLaterTimes warns if a clock went backwards, so that the point includes entries dated after
 // t.
 func (c *Catalog) warnOfLaterTimes(ctx context.Context, t time.Time, index uint64) {
-	i := slices.IndexFunc(c.segments, func(s history.Segment) bool { return s.First < index && (s.Time.After(t) || s.Last >= index) })
+	i := slices.IndexFunc(c.segments, func(s history.Segment) bool {
+		return s.First < index && (s.Time.After(t) || s.Last >= index)
+	})
 	if i < 0 {
 		return
 	}

@@ -100,6 +100,7 @@ func watchLatency(duration time.Duration) step {
 
 // idleWatches measures how much writes are slowed down by watchers whose keys never change. The
 // baseline without watchers is measured both before and after, which cancels out any drift.
+// The load with watchers takes twice the duration, which should cover a round of their heartbeats.
 func idleWatches(duration time.Duration) step {
 	return func(ctx context.Context, c *cluster, add func(string, string, float64)) error {
 		rate := func(ctx context.Context, d time.Duration) (float64, error) {

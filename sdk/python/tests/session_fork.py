@@ -12,6 +12,7 @@ if sys.argv[1] == "gevent":
 
 import gc
 import os
+import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -42,6 +43,7 @@ def raises(code, call):
 
 
 def run_child(session, lock, lifetime):
+    signal.alarm(240)  # the suite can stop only the parent
     requests.clear()
     assert lock.lost.is_set()
     assert raises("EPHEMERAL_LOST", lifetime.check)

@@ -58,6 +58,7 @@ type Bucket struct {
 	fault    Fault
 	ended    chan struct{} // closed when the fault changes
 	affected int
+	outage   time.Time // when Busy was last set
 }
 
 // Start starts an empty bucket. The caller must close it.
@@ -79,13 +80,16 @@ func (b *Bucket) Location() string { return "s3://" + name + "?endpoint=" + b.se
 // Env returns the environment variables that keep a process from looking for real credentials.
 func (b *Bucket) Env() []string { return s3server.Env(b.server.URL) }
 
-// Set replaces the fault. No request that arrived under an earlier one is executed afterwards,
-// unless the new fault is None.
+// Set replaces the fault. Busy also discards the requests that are still delayed, so that nothing
+// sent before it changes the bucket later.
 func (b *Bucket) Set(f Fault) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	close(b.ended)
 	b.fault, b.ended, b.affected = f, make(chan struct{}), 0
+	if f == Busy {
+		b.outage = time.Now()
+	}
 }
 
 // Affected returns the number of requests that the current fault has hit.
@@ -122,6 +126,7 @@ func (b *Bucket) admit(r *http.Request) (Fault, <-chan struct{}) {
 }
 
 func (b *Bucket) serve(w http.ResponseWriter, r *http.Request) {
+	arrived := time.Now()
 	fault, ended := b.admit(r)
 	body, err := io.ReadAll(r.Body)
 	switch {
@@ -142,7 +147,7 @@ func (b *Bucket) serve(w http.ResponseWriter, r *http.Request) {
 	// The response is buffered, so that a slow reader does not hold the lock.
 	response := httptest.NewRecorder()
 	b.mu.Lock()
-	current := b.fault == None || b.ended == ended
+	current := arrived.After(b.outage)
 	if current {
 		b.execute(response, r, body)
 	}

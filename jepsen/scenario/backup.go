@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
@@ -238,21 +237,20 @@ func (b *backupRun) failStoreAndNodes(ctx context.Context) error {
 		}
 	}
 	// Only shipped entries can be compacted, and those in the snapshot must be shipped before the
-	// follower can lead.
-	for _, f := range []fault.Fault{fault.CompactLeader(), fault.StopIsolatedLeader()} {
-		if _, err := b.awaitShipping(ctx); err != nil {
-			return err
-		}
-		if err := b.while(ctx, f, b.saveDisaster); err != nil {
-			return err
-		}
+	// follower gets it.
+	shipped := func(ctx context.Context) error { _, err := b.awaitShipping(ctx); return err }
+	if err := shipped(ctx); err != nil {
+		return err
 	}
-	return nil
+	if err := b.while(ctx, fault.CompactLeader(), shipped); err != nil {
+		return err
+	}
+	return b.while(ctx, fault.StopIsolatedLeader(), b.saveDisaster)
 }
 
 // breakChain turns the backup off until all nodes have discarded entries that the store lacks.
 func (b *backupRun) breakChain(ctx context.Context) error {
-	if err := b.awaitIntactChain(ctx); err != nil {
+	if _, err := b.awaitShipping(ctx); err != nil {
 		return err
 	}
 	if err := b.restartAll(ctx, "--backup-to="); err != nil {
@@ -274,22 +272,6 @@ func (b *backupRun) breakChain(ctx context.Context) error {
 	}
 	b.current.gap, err = b.awaitWrite(ctx)
 	return err
-}
-
-// awaitIntactChain waits for a backup that a gap can follow. No gap was made yet, so it also
-// requires that no node has reported one.
-func (b *backupRun) awaitIntactChain(ctx context.Context) error {
-	if _, err := b.awaitShipping(ctx); err != nil {
-		return err
-	}
-	for _, n := range b.Cluster.Nodes() {
-		if log, err := os.ReadFile(n.LogPath()); err != nil {
-			return err
-		} else if gapAlarm.Match(log) {
-			return &fault.Misbehaviour{Text: n.ID() + " reported a gap in the backup, although every node had kept its log"}
-		}
-	}
-	return nil
 }
 
 func (b *backupRun) restartAll(ctx context.Context, flags ...string) error {

@@ -176,12 +176,12 @@ func (p *Postings) Retry(ctx context.Context, conn *grpc.ClientConn) (map[string
 	group.SetLimit(retriers)
 	for key, call := range p.sent {
 		group.Go(func() error {
-			out, err := kvoncev1.NewKVClient(conn).Call(ctx, call)
-			if err != nil || out.Response == nil || out.Response.Outcome == kvoncev1.Outcome_REFUSED {
-				return errors.Join(fmt.Errorf("the retry of %s got no final response: %v", key, out), err)
+			out, err := callUntilAdmitted(ctx, conn, call)
+			if err != nil {
+				return fmt.Errorf("retry %s: %w", key, err)
 			}
-			result := out.Response.GetCommand()
-			duplicate := out.Response.Replayed || result.GetInbox().GetStatus() == kvoncev1.InboxResult_DUPLICATE
+			result := out.GetCommand()
+			duplicate := out.Replayed || result.GetInbox().GetStatus() == kvoncev1.InboxResult_DUPLICATE
 			if duplicate && len(result.GetOps()) > 0 {
 				mu.Lock()
 				defer mu.Unlock()
@@ -192,4 +192,14 @@ func (p *Postings) Retry(ctx context.Context, conn *grpc.ClientConn) (map[string
 		})
 	}
 	return stored, group.Wait()
+}
+
+// callUntilAdmitted repeats only refused attempts, because any other may have processed a message.
+func callUntilAdmitted(ctx context.Context, conn *grpc.ClientConn, call *kvoncev1.CallRequest) (*kvoncev1.Response, error) {
+	for ; ; Sleep(ctx, requestPause) {
+		out, err := kvoncev1.NewKVClient(conn).Call(ctx, call)
+		if err != nil || out.Response != nil && out.Response.Outcome != kvoncev1.Outcome_REFUSED {
+			return out.GetResponse(), err
+		}
+	}
 }

@@ -45,18 +45,19 @@ func TestContinuousBackupFlagsAreSavedWhereOlderVersionsIgnoreThem(t *testing.T)
 func TestInvalidContinuousBackupFlagsAreRejectedWithoutRevealingSecrets(t *testing.T) {
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
-	for flag, args := range map[string][]string{
+	for want, args := range map[string][]string{
+		"is a private key":   {"--backup-recipient=" + key.String()}, // It would be saved even without a location.
 		"--backup-to":        {"--backup-to=s3://user:hunter2@bucket/prefix?endpoint=http://127.0.0.1:1"},
 		"--backup-recipient": {"--backup-to=dir", "--backup-recipient=" + key.String()},
 		"--backup-retention": {"--backup-to=dir", "--backup-retention=0"},
 	} {
 		data, code, output := restoreWith(t, args...)
 		require.Equal(t, 2, code, output)
-		require.Contains(t, output, flag)
+		require.Contains(t, output, want)
 		require.NoDirExists(t, data)
 		code, out, errs := runMain(nil, append([]string{"config", "show", "--id=n1", "--join", "--data-dir=" + data}, args...)...)
 		require.Equal(t, 2, code)
-		require.Contains(t, errs, flag)
+		require.Contains(t, errs, want)
 		require.NotContains(t, output+out+errs, "hunter2")
 		require.NotContains(t, output+out+errs, key.String())
 	}

@@ -23,9 +23,6 @@ type ContinuousBackup struct {
 
 // Validate checks the settings without contacting the store.
 func (c *ContinuousBackup) Validate() error {
-	if c.Location == "" {
-		return nil
-	}
 	_, err := c.parse()
 	return err
 }
@@ -39,11 +36,15 @@ func (c *ContinuousBackup) directory() string {
 }
 
 func (c *ContinuousBackup) parse() (out shipping.Config, err error) {
-	if out.Store, err = objectstore.Open(c.Location); err != nil {
-		return out, fmt.Errorf("--backup-to: %w", err)
-	}
+	// The recipients are saved even without a location, so a private key must always be rejected.
 	if out.Recipients, err = history.ParseRecipients(c.Recipients); err != nil {
 		return out, fmt.Errorf("--backup-recipient: %w", err)
+	}
+	if c.Location == "" {
+		return out, nil
+	}
+	if out.Store, err = objectstore.Open(c.Location); err != nil {
+		return out, fmt.Errorf("--backup-to: %w", err)
 	}
 	if out.Retention = c.Retention; c.Retention < time.Second {
 		return out, errors.New("--backup-retention must be at least 1s")
@@ -54,11 +55,8 @@ func (c *ContinuousBackup) parse() (out shipping.Config, err error) {
 // prepareShipper creates the shipper, if the node has a continuous backup.
 func (n *Node) prepareShipper() error {
 	c := &n.config
-	if c.ContinuousBackup.Location == "" {
-		return nil
-	}
 	config, err := c.ContinuousBackup.parse()
-	if err != nil {
+	if err != nil || config.Store == nil {
 		return err
 	}
 	if len(config.Recipients) > 0 && c.Backups.Dir != "" {

@@ -67,6 +67,18 @@ func (r *Replica) compareClocks(ctx context.Context) clocks {
 	return clocks{ahead, voters, r.maxSkew()}
 }
 
+// ClockDisputed queries the voters' clocks, and reports whether at least half of those that respond
+// differ from this node's by more than max_clock_skew_ms. The alarm would lag behind a jump.
+func (r *Replica) ClockDisputed(ctx context.Context) bool {
+	c, differing := r.compareClocks(ctx), 0
+	for _, ahead := range c.ahead {
+		if ahead.Abs() > c.maxSkew {
+			differing++
+		}
+	}
+	return differing > 0 && 2*differing >= len(c.ahead)
+}
+
 // maxSkew returns the max_clock_skew_ms setting. Before the genesis entry, it returns the value
 // that this node would propose.
 func (r *Replica) maxSkew() time.Duration {

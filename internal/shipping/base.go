@@ -29,6 +29,7 @@ var (
 	// readiness already reports why.
 	errCannotRead  = errors.New("this node cannot read the current state")
 	errDigestAlarm = errors.New("the voters' state digests differ, so this node's state may be corrupt")
+	errWrongClock  = errors.New("this node's clock differs from the other voters'; correct the wrong clock")
 )
 
 // takeBase uploads the cluster's current state.
@@ -92,7 +93,13 @@ func (b *baseKeeper) prune(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, pruneTimeout+restoreTime(b.chain.base))
 	defer cancel()
-	pruned, err := b.history.Prune(ctx, b.config.Now(), b.config.Retention)
+	// A directory may take its timestamps from this node's clock, so the store is not enough of a
+	// witness.
+	now := b.config.Now()
+	if b.replica.ClockDisputed(ctx) {
+		return fmt.Errorf("expired backups stay until the next base: %w", errWrongClock)
+	}
+	pruned, err := b.history.Prune(ctx, now, b.config.Retention)
 	if len(pruned.Corrupt) > 0 {
 		b.config.Log.Error("the continuous backup has corrupt bases; keeping an older one", "bases", pruned.Corrupt)
 	}

@@ -138,3 +138,20 @@ func TestFailedPruningIsRetried(t *testing.T) {
 		r.within(10*time.Second, "the error clears", func() bool { return r.shippers[m].Status().Err == nil })
 	})
 }
+
+// A directory's timestamps may come from the node's own clock, so they agree with a wrong one.
+func TestWrongClockThatTheStoreSharesPrunesNothing(t *testing.T) {
+	withCluster(t, func(t *testing.T, r *rig) {
+		r.retention = 30 * time.Second
+		m := r.Others(r.Leader())[0]
+		r.ship(m)
+		r.within(time.Minute, "two bases", func() bool { return len(r.bases()) == 2 })
+		needed := r.bases()
+		m.Ahead.Store(int64(1000 * time.Hour))
+		r.store.SetClockOffset(1000 * time.Hour)
+		time.Sleep(15 * time.Second)
+		require.Subset(t, r.bases(), needed)
+		require.Greater(t, len(r.bases()), 2)
+		require.ErrorContains(t, r.shippers[m].Status().Err, "clock")
+	})
+}

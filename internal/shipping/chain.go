@@ -30,11 +30,13 @@ func (s *span) add(segment history.Segment) {
 type chain struct {
 	base history.Base
 	log  span
+	// required is an index that the chain must reach, although no segment may show that.
+	required uint64
 }
 
 func (c *chain) hasBase() bool { return c.base.Index > 0 }
 
-func (c *chain) broken() bool { return c.log.last.Last > c.log.reach }
+func (c *chain) broken() bool { return max(c.log.last.Last, c.required) > c.log.reach }
 
 // survey returns the chain as it is now. While the base is the same, it lists only the segments
 // that c does not cover.

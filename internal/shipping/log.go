@@ -21,7 +21,8 @@ const (
 	uploadInterval = time.Second
 	// followerDelay is how long a follower leaves an upload to the leader.
 	followerDelay = 10 * time.Second
-	// leaderGrace is how long a node still ships after losing leadership. No other leader may follow.
+	// leaderGrace is how long a node still ships after losing leadership. No other leader may
+	// follow.
 	leaderGrace = 2 * time.Second
 	// gapPatience is how long a new leader waits for its predecessor to ship the entries that it
 	// lacks. Later entries could not be restored before those anyway.
@@ -57,7 +58,7 @@ type logShipper struct {
 	retries     int    // failed attempts since the last progress
 	failedAt    uint64 // backlog.shipped at the last failure
 	retryAt     time.Time
-	conflicting string // the segment that was found to conflict with the log
+	conflicting history.Segment // the segment that was found to conflict with the log, or zero
 }
 
 func newLogShipper(s *Shipper, r *replica.Replica, h *history.History) *logShipper {
@@ -187,6 +188,7 @@ func (l *logShipper) uploadBacklog(ctx context.Context) error {
 	for {
 		first := max(l.backlog.shipped+1, firstOnDisk(l.replica))
 		if first > last {
+			l.leaveToBase(last)
 			return nil
 		}
 		entries, bytes, err := l.readSegment(first, last)
@@ -200,6 +202,19 @@ func (l *logShipper) uploadBacklog(ctx context.Context) error {
 		if err := l.upload(ctx, entries, bytes, checkpoint); err != nil {
 			return err
 		}
+	}
+}
+
+// leaveToBase handles unshipped entries up to last that are no longer on disk. No segment follows
+// them, so a survey alone would not find the gap.
+func (l *logShipper) leaveToBase(last uint64) {
+	switch k := l.knowledge(); {
+	case last <= l.backlog.shipped:
+	case last <= k.chain.log.reach:
+		l.backlog.setShipped(last)
+	case last > k.unshippable:
+		l.update(func(k *knowledge) { k.unshippable = last })
+		l.requestSurvey()
 	}
 }
 

@@ -269,3 +269,53 @@ func TestNewLeaderThatInstalledASnapshotWaitsForItsPredecessor(t *testing.T) {
 		require.Len(t, r.bases(), 1)
 	})
 }
+
+// dropLog makes every node give up its whole log, as a long outage or a low disk does.
+func (r *rig) dropLog() {
+	for range 40 {
+		r.write(strings.Repeat("x", 500_000))
+	}
+	time.Sleep(30 * time.Second) // Digest claims follow the last write.
+	r.SnapshotAll(r.Leader())
+	for _, m := range r.Nodes {
+		m.SetBelowDiskReserve(true)
+		r.within(5*time.Second, "the log is empty", func() bool { return firstOnDisk(m.Replica) > m.View().Index() })
+	}
+}
+
+// No segment follows this gap, so the store's listing does not show it.
+func TestGapAtTheEndOfTheLogStartsABase(t *testing.T) {
+	withBackup(t, func(t *testing.T, r *rig) {
+		r.intercept(anyCall, hang)
+		r.dropLog()
+		leader := r.Leader()
+		r.intercept(baseUpload, func(context.Context) error { return errors.New("no bases yet") })
+		r.awaitState(Broken, leader)
+		r.store.SetHook(nil)
+		r.awaitRestorable(leader.View().Index(), time.Minute)
+		r.awaitState(Current, r.Nodes...)
+		for _, m := range r.Nodes {
+			r.within(time.Minute, "the lag ends", func() bool { return r.shippers[m].Status().Lag == 0 })
+		}
+		r.awaitRestorable(r.write("after the base"), 2*time.Second)
+	})
+}
+
+func TestConflictOutlastsTheLogThatShowedIt(t *testing.T) {
+	withCluster(t, func(t *testing.T, r *rig) {
+		index, leader := r.write("value"), r.Leader()
+		entry := fsm.Entry{Wall: leader.View().Wall() - 1000}
+		foreign, err := r.history().PutSegment(t.Context(),
+			[]raft.Log{{Index: index, Term: leader.View().Term(), Data: entry.Encode(nil)}}, nil)
+		require.NoError(t, err)
+		r.ship(r.Nodes...)
+		r.awaitState(Conflict, r.Nodes...)
+		r.dropLog()
+		r.writeFor(15 * time.Second)
+		require.Len(t, r.store.Objects(), 1)
+		r.awaitState(Conflict, r.Nodes...)
+
+		require.NoError(t, r.store.Delete(t.Context(), foreign.Name))
+		r.awaitState(Current, r.Nodes...)
+	})
+}

@@ -12,13 +12,14 @@ import (
 )
 
 var (
-	// errBehindStore means that the store has entries that this node cannot compare with its log yet.
+	// errBehindStore means that the store has entries that this node cannot compare with its log
+	// yet.
 	errBehindStore = errors.New("this node has not caught up with the store")
 	errConflict    = errors.New("the store holds a different history under this cluster's ID")
 )
 
-// resume finds the first entry that the store lacks and that this node can supply. It lists only the
-// segments that overlap the local log, because a history can have hundreds of thousands.
+// resume finds the first entry that the store lacks and that this node can supply. It lists only
+// the segments that overlap the local log, because a history can have hundreds of thousands.
 func (l *logShipper) resume(ctx context.Context) error {
 	began, before := time.Now(), firstOnDisk(l.replica)-1
 	span, err := l.listFrom(ctx, max(l.backlog.shipped, before))
@@ -30,19 +31,43 @@ func (l *logShipper) resume(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = l.verifyHistory(ctx, span.last)
-	conflict := errors.Is(err, errConflict)
+	if err = l.recheckConflict(ctx); err == nil {
+		l.conflicting = history.Segment{}
+		if err = l.verifyHistory(ctx, span.last); errors.Is(err, errConflict) {
+			l.conflicting = span.last
+		}
+	}
 	l.update(func(k *knowledge) {
-		k.verified, k.conflict = err == nil, conflict || k.conflict && err != nil
+		k.verified, k.conflict = err == nil, errors.Is(err, errConflict) || k.conflict && err != nil
 	})
-	if conflict {
-		l.conflicting = span.last.Name
+	if l.conflicting.Name != "" {
 		return err
 	}
 	l.backlog.setShipped(max(span.reach, l.backlog.shipped))
 	l.resumed, l.listed = err == nil, began
 	l.publish()
 	return err
+}
+
+// recheckConflict verifies the conflicting segment again for as long as the store holds it. The
+// listing in resume omits it once the local log begins later.
+func (l *logShipper) recheckConflict(ctx context.Context) error {
+	if l.conflicting.Name == "" {
+		return nil
+	}
+	listing, stall := withStallTimer(ctx, l.timeout(0))
+	defer stall.stop()
+	for segment, err := range l.history.Segments(listing, l.conflicting.Last-1) {
+		switch {
+		case err != nil:
+			return err
+		case segment.Name == l.conflicting.Name:
+			return l.verifyHistory(ctx, segment)
+		case segment.Last > l.conflicting.Last:
+			return nil
+		}
+	}
+	return nil
 }
 
 // listFrom summarizes the segments that end at index or later.
@@ -78,7 +103,7 @@ func (l *logShipper) verifyHistory(ctx context.Context, last history.Segment) er
 		}
 	}
 	e, err := l.replica.Committed(last.Last)
-	if errors.Is(err, raft.ErrLogNotFound) && (last.Name == "" || last.Name != l.conflicting) {
+	if errors.Is(err, raft.ErrLogNotFound) && (last.Name == "" || last.Name != l.conflicting.Name) {
 		return nil
 	} else if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
 		return fmt.Errorf("read log entry %d: %w", last.Last, err)

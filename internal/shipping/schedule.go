@@ -145,6 +145,9 @@ func (b *baseKeeper) survey(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if found.hasBase() {
+		found.required = b.knowledge().unshippable
+	}
 	if found.base.Name != b.chain.base.Name {
 		b.baseSeen, b.appliedThen, b.failure = time.Now(), b.replica.ApplyTime(), nil
 	}
@@ -162,8 +165,8 @@ func (b *baseKeeper) survey(ctx context.Context) error {
 // due returns why a base is needed, or "" if none is.
 func (b *baseKeeper) due() string {
 	base := b.chain.base
-	// The age on the wall clock needs two witnesses, so that one wrong clock cannot cause a stream of
-	// bases. The monotonic clock keeps it from preventing them.
+	// The age on the wall clock needs two witnesses, so that one wrong clock cannot cause a stream
+	// of bases. The monotonic clock keeps it from preventing them.
 	now := b.config.Now()
 	age := max(time.Since(b.baseSeen), min(now.Sub(base.Time), now.Sub(base.Stored)))
 	switch {
@@ -189,8 +192,8 @@ func (b *baseKeeper) surveyEvery() time.Duration {
 	return min(surveyInterval, max(time.Second, b.baseEvery()/10))
 }
 
-// turnLength is how long a node leaves a base to the node before it. Unless the base is urgent, that
-// node gets the time to notice that it is due.
+// turnLength is how long a node leaves a base to the node before it. Unless the base is urgent,
+// that node gets the time to notice that it is due.
 func (b *baseKeeper) turnLength() time.Duration {
 	if !b.chain.hasBase() || b.chain.broken() {
 		return turnDelay

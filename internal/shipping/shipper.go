@@ -41,8 +41,11 @@ type Shipper struct {
 // knowledge is what the goroutines of a Shipper share.
 type knowledge struct {
 	shipped uint64
-	// unshippedSince is when the oldest unshipped write was applied, or zero. Its age is measured at
-	// lagAsOf, or now if that is zero.
+	// unshippable is the last entry that left this node's log before it was shipped, if no later
+	// entry remained.
+	unshippable uint64
+	// unshippedSince is when the oldest unshipped write was applied, or zero. Its age is measured
+	// at lagAsOf, or now if that is zero.
 	unshippedSince, lagAsOf time.Time
 	// verified is true if the store's history is known to be this cluster's.
 	verified, conflict bool

@@ -105,7 +105,7 @@ func newCall(k kind, op string) *call {
 // command may be resent after the caller has stopped waiting and has reused its buffers.
 func newCommand(k kind, cmd command) *call {
 	c := newCall(k, cmd.op)
-	c.command, c.conditional, c.fences = cloneCommand(cmd.pb), cmd.conditional, cmd.fences
+	c.command, c.conditional, c.fences = cloneCommand(cmd.pb, cmd.opaque), cmd.conditional, cmd.fences
 	c.size += c.command.SizeVT()
 	if k == kindWrite {
 		c.salt = newSalt()
@@ -113,18 +113,16 @@ func newCommand(k kind, cmd command) *call {
 	return c
 }
 
-func cloneCommand(c *kvoncev1.Command) *kvoncev1.Command {
+func cloneCommand(c *kvoncev1.Command, opaque bool) *kvoncev1.Command {
 	if k, ok := c.GetKind().(*kvoncev1.Command_Put); ok { // only the value is shared with the caller
 		k.Put.Value = bytes.Clone(k.Put.Value)
 		return c
 	}
-	if k := c.GetInbox(); k.GetProcess() != nil || k.GetComplete() != nil {
-		// The client never reads these again, so their encoding can be the copy. A message sends its
-		// unknown fields unchanged, and this is several times faster than cloning.
+	if opaque { // A message sends its unknown fields unchanged, and encoding is far cheaper than cloning.
 		if encoded, err := c.MarshalVT(); err == nil {
-			opaque := new(kvoncev1.Command)
-			opaque.ProtoReflect().SetUnknown(encoded)
-			return opaque
+			clone := new(kvoncev1.Command)
+			clone.ProtoReflect().SetUnknown(encoded)
+			return clone
 		}
 	}
 	return proto.CloneOf(c)

@@ -101,7 +101,10 @@ func (c *Consumer) call(ctx context.Context, op string, m *Message, k *kvoncev1.
 	k.Consumer, k.MessageKey = []byte(c.name), []byte(m.Key)
 	start := time.Now()
 	c.calls.begin()
-	resp, failure := c.submit(ctx, command{op: op, pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: k}}})
+	// The client reads a begin call again, and a dial option may add an interceptor that reads any.
+	opaque := k.GetBegin() == nil && len(c.client.config.dial) == 0
+	resp, failure := c.submit(ctx, command{op: op, opaque: opaque,
+		pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: k}}})
 	c.calls.end(ctx.Err() == nil)
 	var err error
 	if failure != nil {

@@ -25,6 +25,8 @@ type command struct {
 	conditional bool
 	// fences is the number of lock checks that precede the caller's operations.
 	fences int
+	// opaque is true if only the node reads the command once it is submitted.
+	opaque bool
 }
 
 // Meta is response metadata. A retry gets the same Revision, Index and Term as the original.

@@ -313,8 +313,8 @@ func (p *scriptedLeader) Process(context.Context, string, *kvoncev1.ProcessKeyed
 	return out, nil
 }
 
-// G4: if a caller loses a permission while an earlier attempt may still take effect, the outcome is
-// reported as unknown.
+// G4: if a retry is refused while an earlier attempt may still take effect, the outcome is reported
+// as unknown. That includes a refusal by the log, which the earlier attempt can reach afterwards.
 func TestG4DenialAfterUnknownOutcomeStaysUnknown(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		follower := c.Others(c.Leader())[0]
@@ -323,14 +323,8 @@ func TestG4DenialAfterUnknownOutcomeStaysUnknown(t *testing.T) {
 		for code, index := range map[kvoncev1.Code]uint64{kvoncev1.Code_NOT_ALLOWED: 0, kvoncev1.Code_UNAUTHENTICATED: 0, kvoncev1.Code_INBOX_FULL: 7} {
 			refused := &kvoncev1.Response{Code: code, Outcome: kvoncev1.Outcome_REFUSED, Index: index}
 			s := service.Beside(follower.Replica, &scriptedLeader{responses: []*kvoncev1.Response{lost, refused}})
-			outcome := kvoncev1.Outcome_UNKNOWN
-			if index > 0 {
-				// This attempt reached the log, so it would have been detected as a duplicate if
-				// the first attempt had taken effect.
-				outcome = kvoncev1.Outcome_REFUSED
-			}
 			out := s.Process(t.Context(), keyedWrite("k", "x"))
-			require.Equal(t, []any{code, outcome}, []any{out.GetCode(), out.GetOutcome()})
+			require.Equal(t, []any{code, kvoncev1.Outcome_UNKNOWN}, []any{out.GetCode(), out.GetOutcome()})
 		}
 	})
 }

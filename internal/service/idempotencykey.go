@@ -22,15 +22,9 @@ import (
 // a full inbox, has the outcome REFUSED, because a later attempt may still take effect.
 func (s *Service) Process(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
 	r.Caller, r.Trace = callerTo(transport.ClaimOf(ctx)), tracecontext.Of(ctx)
-	out, unresolved := s.retry(ctx, func(ctx context.Context, q *requestHandler) *kvoncev1.Response {
+	return s.retry(ctx, func(ctx context.Context, q *requestHandler) *kvoncev1.Response {
 		return q.processOrForward(ctx, r)
 	})
-	// The last attempt was rejected before it reached the log, so an earlier attempt may still take
-	// effect.
-	if unresolved && out.GetOutcome() == kvoncev1.Outcome_REFUSED && out.GetIndex() == 0 {
-		out.Outcome = kvoncev1.Outcome_UNKNOWN
-	}
-	return out
 }
 
 func (q *requestHandler) processOrForward(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {

@@ -103,6 +103,9 @@ func (p *peer) CallFor(ctx context.Context, r *kvoncev1.CallForRequest) (*kvonce
 	if err != nil {
 		return nil, err
 	}
+	if r.GetRequest() == nil {
+		return responseToError(invalid("request", "is missing")), nil
+	}
 	caller := transport.Caller{Claim: claimFrom(r.GetCaller()), ClientID: r.GetClientId()}
 	copy(caller.Verifier[:], r.GetVerifier())
 	return p.service.callHere(ctx, q, caller, r.GetRequest()), nil

@@ -34,12 +34,7 @@ func (s *Service) CallRegistered(ctx context.Context, h *kvoncev1.Hello, r *kvon
 	if r.GetWrite() == nil && r.GetCancel() == nil {
 		return s.attempt(ctx, attempt)
 	}
-	out, unresolved := s.retry(ctx, attempt)
-	if unresolved && out.GetOutcome() == kvoncev1.Outcome_REFUSED {
-		// An earlier attempt may still take effect, so no log entry has decided this request.
-		out.Outcome, out.Index, out.Term = kvoncev1.Outcome_UNKNOWN, 0, 0
-	}
-	return out
+	return s.retry(ctx, attempt)
 }
 
 // callInCluster executes a request if its client belongs to this cluster, or to one that this

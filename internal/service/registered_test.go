@@ -42,3 +42,13 @@ func TestG4ForwardedWriteIsNotRefusedAfterALostAttempt(t *testing.T) {
 		requireResponse(t, kvoncev1.Code_WINDOW_EXCEEDED, kvoncev1.Outcome_REFUSED, call())
 	})
 }
+
+func TestForwardedCallWithoutARequestIsRejected(t *testing.T) {
+	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+		leader := c.Leader()
+		id := leader.Replica.View().Incarnation()
+		out, err := leader.Service.Peer().CallFor(t.Context(), &kvoncev1.CallForRequest{Incarnation: id[:]})
+		require.NoError(t, err)
+		requireResponse(t, kvoncev1.Code_INVALID_ARGUMENT, kvoncev1.Outcome_REFUSED, out)
+	})
+}

@@ -22,20 +22,26 @@ const (
 type attemptFunc func(context.Context, *requestHandler) *kvoncev1.Response
 
 // retry repeats a deduplicated write across leader changes, until it has a result or ctx is
-// cancelled. It also reports whether the outcome of any attempt is unknown.
-func (s *Service) retry(ctx context.Context, attempt attemptFunc) (out *kvoncev1.Response, unresolved bool) {
+// cancelled.
+func (s *Service) retry(ctx context.Context, attempt attemptFunc) *kvoncev1.Response {
+	unresolved := false
 	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
-		if out = s.attempt(ctx, attempt); !retryable(out.GetCode()) {
-			return out, unresolved
+		out := s.attempt(ctx, attempt)
+		if !retryable(out.GetCode()) {
+			if unresolved && out.GetOutcome() == kvoncev1.Outcome_REFUSED {
+				// An earlier attempt may still take effect, so no log entry has decided the write.
+				out.Outcome, out.Index, out.Term = kvoncev1.Outcome_UNKNOWN, 0, 0
+			}
+			return out
 		}
 		unresolved = unresolved || out.GetOutcome() == kvoncev1.Outcome_UNKNOWN
 		if s.waitToRetry(ctx, delay) {
 			continue
 		}
 		if unresolved {
-			return responseToError(replica.ErrTimeout), true
+			return responseToError(replica.ErrTimeout)
 		}
-		return out, false
+		return out
 	}
 }
 

@@ -6,8 +6,9 @@ import inspect
 import kvonce
 import pytest
 from kvonce import _grant
+from kvonce._async_runner import AsyncRunner
 from kvonce._lease import Lease
-from support import REFUSED, Nodes, granted, ok, problem
+from support import REFUSED, RESET, Nodes, granted, ok, problem
 
 DEADLINE = 120
 THEN = [kvonce.Op.increment("paid")]
@@ -166,3 +167,30 @@ def test_a_nested_give_up_does_not_dead_letter_the_outer_message():
 def test_maybe_sent_errs_on_the_safe_side_if_the_cluster_does_not_track_it(fields, expected):
     client = Nodes(begin=[ok(**granted().json() | fields)]).client()
     assert client.once("c", "k", lambda attempt: attempt.maybe_sent, idempotency_window=3600) is expected
+
+
+@pytest.mark.parametrize(
+    ("replies", "outcome"),
+    [
+        ([problem(409, "BELOW_MIN", "not_applied")], "not_applied"),
+        ([RESET, problem(409, "BELOW_MIN", "not_applied")], "unknown"),
+        ([RESET, problem(412, "COMPARE_FAILED", "not_applied")], "unknown"),
+        ([RESET, problem(409, "DEAD", "not_applied")], "not_applied"),
+    ],
+)
+def test_a_rejected_transaction_does_not_rule_out_a_lost_attempt(replies, outcome):
+    with pytest.raises(kvonce.KvonceError) as raised:
+        Nodes(process=replies).client().process("c", "k", then=THEN)
+    assert raised.value.outcome == outcome
+
+
+def test_a_shielded_function_does_not_start_after_its_lease(monkeypatch):
+    def detach_after_a_stall(runner, work):
+        monkeypatch.setattr(Lease, "remaining", lambda _: 0)
+        return detach(runner, work)
+
+    detach, nodes, runs = AsyncRunner.detach, Nodes(), []
+    monkeypatch.setattr(AsyncRunner, "detach", detach_after_a_stall)
+    with pytest.raises(kvonce.LeaseLostError):
+        asyncio.run(nodes.client(kvonce.AsyncClient).once("c", "k", runs.append, shield=True))
+    assert (runs, nodes.bodies("abandon")) == ([], [{"fence": 7, "not_sent": True}])

@@ -120,6 +120,11 @@ def test_a_json_result_is_unchanged(hint):
     assert deliver_twice(returning({1: (2, 3)}, hint)) == ({"1": [2, 3]}, {"1": [2, 3]}, '{"1":[2,3]}')
 
 
+def test_an_enum_that_json_can_hold_is_stored_as_in_earlier_releases():
+    status = enum.StrEnum("Status", ["PAID"])
+    assert deliver_twice(returning(status.PAID, status | int)) == (status.PAID, status.PAID, '"paid"')
+
+
 def test_the_type_is_found_however_the_function_is_passed(kind):
     def charge(order: "Undefined", attempt=None) -> "Decimal":  # noqa: F821
         return Decimal(1)

@@ -135,6 +135,16 @@ def test_keyboard_interrupt_leaves_the_write_to_be_resolved():
     assert set(registry.sent("sequence", "cancel")) == {("1", None), ("1", "")}
 
 
+def test_an_error_that_has_lost_its_write_does_not_resolve_as_not_applied():
+    with Registry().client() as client:
+        unregistered = kvonce.UnavailableError("timed out", "UNAVAILABLE", "not_applied")
+        # A timeout helper may replace the CancelledError that refers to the write.
+        for error, outcome in [(TimeoutError(), "unknown"), (unregistered, "not_applied")]:
+            with pytest.raises(kvonce.InvalidArgumentError) as raised:
+                client.session().resolve(error)
+            assert raised.value.outcome == outcome
+
+
 @pytest.mark.parametrize("jump", [(1, 0), (0, 1)], ids=["process pause", "machine sleep"])
 def test_lock_is_lost_before_its_ttl(monkeypatch, jump):
     elapsed = 0

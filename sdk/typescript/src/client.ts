@@ -66,6 +66,8 @@ export class Client {
   readonly #transport: Transport;
   readonly #timeoutMs: number;
   readonly #pending = new PendingReports();
+  /** One entry for each registration, so that a session without any can be garbage collected. */
+  readonly #registered = new Set<{ session: Session }>();
   #closed = false;
 
   constructor(options: ClientOptions) {
@@ -82,12 +84,13 @@ export class Client {
   }
 
   /**
-   * Rejects new calls, and waits up to the client's timeout for completions that the cluster has
-   * not confirmed. Calls in progress can still finish.
+   * Closes the sessions, rejects new calls, and waits up to the client's timeout for completions
+   * that the cluster has not confirmed. Calls in progress can still finish.
    */
   async close(): Promise<void> {
     this.#closed = true;
-    await this.#pending.close(this.#timeoutMs);
+    const sessions = [...this.#registered].map(({ session }) => session.close());
+    await Promise.all([...sessions, this.#pending.close(this.#timeoutMs)]);
   }
 
   /**
@@ -95,7 +98,14 @@ export class Client {
    * first use, and again after it has expired.
    */
   session(options: SessionOptions = {}): Session {
-    return new Session({ access: this.#access, transport: this.#transport, limits: this.#limits.bind(this) }, options);
+    const connection = {
+      access: this.#access,
+      transport: this.#transport,
+      limits: this.#limits.bind(this),
+      closingLimits: this.#closingLimits.bind(this),
+      track: this.#track.bind(this),
+    };
+    return new Session(connection, options);
   }
 
   /** Returns the key's entry, or undefined if the key does not exist. */
@@ -253,8 +263,19 @@ export class Client {
     return this.#transport.send({ ...request, kind: "write", idempotencyKey }, this.#limits(options));
   }
 
-  #limits({ timeoutMs, signal }: CallOptions): Limits {
+  #track(session: Session): () => void {
+    const entry = { session };
+    this.#registered.add(entry);
+    if (this.#closed) void session.close(); // a write in progress has outlasted its registration
+    return () => this.#registered.delete(entry);
+  }
+
+  #limits(options: CallOptions): Limits {
     if (this.#closed) throw new KvonceError("the client is closed", { code: "CLIENT_CLOSED", outcome: "not_applied" });
+    return this.#closingLimits(options);
+  }
+
+  #closingLimits({ timeoutMs, signal }: CallOptions): Limits {
     return {
       timeoutMs: optional("timeoutMs", timeoutMs, checkDuration) ?? this.#timeoutMs,
       signal: optional("signal", signal, checkSignal),

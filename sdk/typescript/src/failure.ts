@@ -157,9 +157,11 @@ export class FailureLog {
   }
 
   /** Whether the response is the cluster's decision on the request, and so covers every attempt. */
-  #isRecorded({ outcome, status = 0 }: Failure): boolean {
+  #isRecorded({ code, outcome, status = 0 }: Failure): boolean {
     if (this.#kind === "read") return false;
-    if (this.#kind === "inbox") return [409, 412, 422].includes(status);
+    // A rejected transaction records nothing, so an earlier attempt can still apply it.
+    if (this.#kind === "process" && this.#maybeApplied) return ["CONFLICT", "DEAD", "STALE"].includes(code);
+    if (this.#kind !== "write") return [409, 412, 422].includes(status);
     return outcome === "applied" || (outcome === "not_applied" && ![401, 403, 503].includes(status));
   }
 

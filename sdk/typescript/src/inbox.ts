@@ -122,8 +122,9 @@ export class InboxMessage {
   #call(name: string, body: JsonObject, limits: Limits, urgent = true): Promise<Decision> {
     const { consumer, key } = this.delivery;
     const path = `/v1/inbox/${name}/${percentEncode(consumer)}/${percentEncode(key)}`;
+    const kind = name === "process" ? "process" : "inbox";
     return this.#transport.send(
-      { kind: "inbox", method: "POST", path, body: stringify(body), urgent, decode: decodeDecision },
+      { kind, method: "POST", path, body: stringify(body), urgent, decode: decodeDecision },
       limits,
     );
   }

@@ -16,13 +16,16 @@ export class Registrar {
   readonly #owner: Owner;
   readonly #query: string;
   readonly #closed: AbortSignal;
+  readonly #track: () => () => void;
   #registering: Promise<KvonceError | undefined> | undefined;
   current: Registration | undefined;
 
-  constructor(owner: Owner, query: string, closed: AbortSignal) {
+  /** `track` is called for each registration, and the function that it returns when that has ended. */
+  constructor(owner: Owner, query: string, closed: AbortSignal, track: () => () => void) {
     this.#owner = owner;
     this.#query = query;
     this.#closed = closed;
+    this.#track = track;
   }
 
   /** Sends a transaction. It moves to a new registration only if it can never run under the old. */
@@ -59,12 +62,14 @@ export class Registrar {
     const decode = ({ body, sentAt }: Reply): Registration =>
       new Registration(this.#owner, headers, parseObject(body), instantAt(sentAt, started));
     const request = { kind: "read", method: "POST", path: `/v1/clients/register?${this.#query}` } as const;
+    const forget = this.#track();
     try {
       const limits = { timeoutMs, signal: this.#closed };
       this.current = await this.#owner.transport.send({ ...request, headers, decode }, limits);
-      void this.current.renew();
+      void this.current.renew().finally(forget);
       return undefined;
     } catch (thrown) {
+      forget();
       const error = asKvonceError(thrown);
       if (this.#closed.aborted) return undefined;
       if (error.code !== "UNKNOWN_COMMAND" && error.status !== 404 && error.status !== 405) {

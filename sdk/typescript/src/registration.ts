@@ -89,6 +89,7 @@ export class Registration {
 
   /** Waits for space in the window. The write must be settled even if this returns an error. */
   async enter(write: object, deadline: number, signal: AbortSignal | undefined): Promise<KvonceError | undefined> {
+    if (this.term.remainingMs() === 0) return ended();
     this.writes.add(write);
     if (this.#waiting.size === 0 && this.#hasSpace()) {
       this.#admitted.add(write);
@@ -100,9 +101,7 @@ export class Registration {
     await sleepUntil(deadline, wake.signal);
     for (const stop of stopListening) stop();
     if (this.#admitted.has(write) || signal?.aborted) return undefined; // the transport reports an abort
-    if (this.term.remainingMs() === 0) {
-      return errorFor("the registration has ended", { code: "CLIENT_EXPIRED", outcome: "refused", status: 410 });
-    }
+    if (this.term.remainingMs() === 0) return ended();
     return errorFor("timed out behind the session's unresolved writes", { code: "WINDOW_FULL", outcome: "refused" });
   }
 
@@ -194,6 +193,10 @@ export class Registration {
     }
     this.#resolving = false;
   }
+}
+
+function ended(): KvonceError {
+  return errorFor("the registration has ended", { code: "CLIENT_EXPIRED", outcome: "refused", status: 410 });
 }
 
 const writeByError = new WeakMap<object, Write<unknown>>();

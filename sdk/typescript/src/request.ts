@@ -12,7 +12,7 @@ export interface Reply {
   sentAt: number;
 }
 
-export type RequestKind = "read" | "write" | "inbox";
+export type RequestKind = "read" | "write" | "inbox" | "process";
 
 export interface Request<T> {
   kind: RequestKind;

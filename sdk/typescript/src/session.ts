@@ -3,7 +3,7 @@
 import { Buffer } from "node:buffer";
 
 import { type Data, percentEncode, toBytes, toKey } from "./bytes.js";
-import { invalid, KvonceError } from "./errors.js";
+import { invalid, InvalidArgumentError, KvonceError } from "./errors.js";
 import { type JsonObject, stringify } from "./json.js";
 import type { Lifetime, Lost } from "./lifetime.js";
 import { acquire, lockLost, type Place } from "./lockqueue.js";
@@ -44,7 +44,12 @@ type Sequenced<Options> = Omit<Options, "idempotencyKey">;
 export interface Connection {
   access: Access;
   transport: Transport;
+  /** Throws if the client is closed. */
   limits: (options: CallOptions) => Limits;
+  /** For calls that finish earlier work, which a closed client still allows. */
+  closingLimits: (options: CallOptions) => Limits;
+  /** Makes the client close the session, until the returned function is called. */
+  track: (session: Session) => () => void;
 }
 
 /** The writes of `Client`, deduplicated by sequence number. A lock fences them. */
@@ -127,8 +132,12 @@ export class Session extends Writer {
   async resolve(error: unknown, options: CallOptions = {}): Promise<TxnResult> {
     checkFields("options", options, CALL_OPTIONS);
     const write = writeOf(error);
-    if (write?.registration.owner.lost !== ephemeralLost) throw invalid("the error is not from a session's write");
-    return (await write.resolve(this.#connection.limits(options))) as TxnResult;
+    if (write?.registration.owner.lost !== ephemeralLost) {
+      // The error may have replaced one that is, so the caller must not repeat the write.
+      const outcome = error instanceof KvonceError && error.outcome === "not_applied" ? "not_applied" : "unknown";
+      throw new InvalidArgumentError("the error is not from a session's write", { code: "INVALID_ARGUMENT", outcome });
+    }
+    return (await write.resolve(this.#connection.closingLimits(options))) as TxnResult;
   }
 
   /** Acquires a lock, in order of arrival. It is not reentrant. */
@@ -139,19 +148,19 @@ export class Session extends Writer {
     if (ttlMs > MAX_LOCK_TTL_MS) throw invalid(`the ttlMs of a lock must be at most ${MAX_LOCK_TTL_MS}, not ${ttlMs}`);
     const value = optional("value", options.value, toBytes) ?? new Uint8Array();
     const waitMs = optional("waitMs", options.waitMs, checkDurationOrZero) ?? Infinity;
-    const { access, limits } = this.#connection;
+    const { access, limits, closingLimits } = this.#connection;
     const label = this.#name ? `${this.#name} (locks)` : "locks";
     const registrar = this.#locksByTtl.get(ttlMs) ?? this.#newRegistrar(label, ttlMs, lockLost);
     this.#locksByTtl.set(ttlMs, registrar);
     const place = await acquire(access, registrar, { name, value, waitMs }, limits(options));
-    return new Lock(place, limits, (txn, callOptions) => this.#txn(txn, callOptions, place));
+    return new Lock(place, closingLimits, (txn, callOptions) => this.#txn(txn, callOptions, place));
   }
 
   /** Deletes the ephemeral keys and releases the locks. If that fails, they expire. */
   close(): Promise<void> {
     this.#closed.abort();
     const registrars = [this.#writes, ...this.#locksByTtl.values()];
-    return (this.#closing ??= closeAll(registrars, this.#connection.limits({}).timeoutMs));
+    return (this.#closing ??= closeAll(registrars, this.#connection.closingLimits({}).timeoutMs));
   }
 
   async #txn(txn: Txn, options: CallOptions, lock?: Place): Promise<TxnResult> {
@@ -179,9 +188,10 @@ export class Session extends Writer {
   }
 
   #newRegistrar(name: string, ttlMs: number | undefined, lost: Lost): Registrar {
-    const { transport, limits } = this.#connection;
+    const { transport, limits, track } = this.#connection;
     const query = `name=${percentEncode(Buffer.from(name))}${ttlMs ? `&ttl=${ttlMs}ms` : ""}`;
-    return new Registrar({ transport, timeoutMs: limits({}).timeoutMs, lost }, query, this.#closed.signal);
+    const owner = { transport, timeoutMs: limits({}).timeoutMs, lost };
+    return new Registrar(owner, query, this.#closed.signal, () => track(this));
   }
 }
 

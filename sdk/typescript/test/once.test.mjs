@@ -459,6 +459,17 @@ timedTest("a transaction that is rejected after an outage fails the attempt", as
   assert.match(calls.at(-1)[1].reason, /BELOW_MIN/);
 });
 
+timedTest("a rejected transaction does not rule out a lost attempt", async () => {
+  for (const [replies, outcome] of [
+    [[problem(409, "BELOW_MIN", "not_applied")], "not_applied"],
+    [[connectionReset, problem(409, "BELOW_MIN", "not_applied")], "unknown"],
+    [[connectionReset, problem(412, "COMPARE_FAILED", "not_applied")], "unknown"],
+    [[connectionReset, problem(409, "DEAD", "not_applied")], "not_applied"],
+  ]) {
+    await assert.rejects(fakeInbox({ process: inTurn(...replies) }).client.process("c", "k", TXN), { outcome });
+  }
+});
+
 timedTest("a transaction that would be lost cannot be staged", async () => {
   const attempt = await new Promise((resolve) => void fakeInbox().once(resolve));
   await sleep(1);

@@ -37,7 +37,7 @@ function fakeSession(responders) {
   const { client, requests } = fakeClient((request) => all[route(request)](request));
   const to = (name) => requests.filter((request) => route(request) === name);
   const sent = (...names) => to("txn").map((request) => names.map((name) => parameter(request, name)).join());
-  return { session: client.session(), to, sent };
+  return { client, session: client.session(), to, sent };
 }
 
 timedTest("a refused write is retried with the latest acknowledgement", async () => {
@@ -127,6 +127,36 @@ timedTest("an idle session closes its registration, unless it has ephemeral keys
   assert.deepEqual([sent("client_id"), to("close").length], [["1", "2"], 1]);
   await session.close();
   assert.equal(lifetime.signal.reason.code, "EPHEMERAL_LOST");
+});
+
+timedTest("closing the client closes its sessions", async () => {
+  const { client, session, to } = fakeSession({ txn: inTurn(joined, applied()) });
+  const lock = await session.lock("job");
+  const lifetime = await client.session().putEphemeral("k", "v");
+  await client.close();
+  assert.deepEqual([lock.signal.aborted, lifetime.signal.aborted, to("close").length], [true, true, 2]);
+  assert.ok((await failure(lock.unlock())) instanceof LockLostError);
+  await session.close();
+});
+
+timedTest("a closed client still resolves a write", async () => {
+  const { client, session } = fakeSession({ txn: inTurn(frozen, applied()) });
+  const error = await failure(session.increment("k", { timeoutMs: 100 }));
+  await client.close();
+  assert.equal((await session.resolve(error)).results[0].number, 1n);
+});
+
+timedTest("a write is not sent after its session has closed", async () => {
+  const { session, to } = fakeSession({ txn: inTurn(applied(), problem(410, "UNKNOWN_CLIENT", "unknown")) });
+  await session.increment("k");
+  const [error] = await Promise.all([failure(session.increment("k")), session.close()]);
+  assert.deepEqual([error.code, error.outcome, to("txn").length], ["CLIENT_CLOSED", "not_applied", 1]);
+});
+
+timedTest("an error that has lost its write does not resolve as not applied", async () => {
+  const { session } = fakeSession({ register: connectionRefused });
+  assert.equal((await failure(session.resolve(new Error("timed out")))).outcome, "unknown");
+  assert.equal((await failure(session.resolve(await failure(session.increment("k"))))).outcome, "not_applied");
 });
 
 timedTest("invalid arguments send nothing", async () => {

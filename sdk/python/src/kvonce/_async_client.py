@@ -294,6 +294,9 @@ class AsyncClient:
         return task.result()
 
     async def _execute(self, grant: Grant, fn: Callable[[Attempt], object], codec: Codec) -> Receipt[Any]:
+        if grant.lease.remaining() == 0:  # other tasks may have blocked the loop before this one started
+            await self._runner.run(grant.give_back())
+            raise grant.lease.error()
         try:
             result = await self._run_under_lease(grant, fn)
             check_finished(result)

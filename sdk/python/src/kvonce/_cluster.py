@@ -34,7 +34,7 @@ def backoff(retries: int, limit: float) -> float:
 class Request(Generic[T]):
     """A request that is safe to repeat. `parse` raises ValueError for a malformed response."""
 
-    kind: Literal["read", "write", "inbox"]
+    kind: Literal["read", "write", "inbox", "process"]
     method: str
     target: str
     parse: Callable[[httpx.Response], T]
@@ -195,6 +195,8 @@ class _History(Generic[T]):
 
     def _is_recorded(self, problem: KvonceError) -> bool:
         """Report whether the error holds for every attempt, rather than only for the last."""
+        if self._request.kind == "process":  # a rejected transaction records nothing
+            return problem.code in ("CONFLICT", "DEAD", "STALE", "UNCERTAIN")
         if self._request.kind == "inbox":
             return problem.status in (409, 412, 422)  # the state of the message or its keys
         return problem.outcome in ("applied", "not_applied") and problem.status not in (401, 403, 503)

@@ -32,6 +32,7 @@ def process(message: Message, txn: Json) -> Flow[Receipt[None]]:
     """Record the message and apply its transaction, in one request."""
     message.policy.cluster.check_open()
     request = message.request("process", message.content_fields | txn, protected=False)
+    request.kind = "process"
     request.unsent_outcome = "refused"  # another delivery may have been applied
     response = check_completed((yield from message.policy.cluster.call(request, message.policy.timeout)))
     return Receipt(None, response["status"] != "processed", txn_of(response))

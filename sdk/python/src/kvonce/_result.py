@@ -63,9 +63,8 @@ class Codec:
             if not isinstance(data, str | bytes) or not data:  # an empty result marks one that was not stored
                 raise TypeError("the serializer must return str or bytes that are not empty")
             return data.encode() if isinstance(data, str) else data
-        if self._plain:
-            with suppress(TypeError):
-                return dump_json(value)
+        with suppress(TypeError):  # whatever the annotation, JSON keeps the form that every release reads
+            return dump_json(value)
         return dump_json(_typed.dump(value, self._type))
 
     def decode(self, stored: bytes, *, replayed: bool) -> Any:

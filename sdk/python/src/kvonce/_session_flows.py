@@ -75,7 +75,11 @@ class SessionFlows:
     def resolve(self, error: BaseException, timeout: Duration | None) -> Flow[TxnResult]:
         write = write_of(error)
         if write is None or write.registration.owner.lost is not _ephemeral_lost:
-            raise invalid("the error did not interrupt a session's write")
+            # The error may have replaced one that did, so the caller must not repeat the write.
+            failure = invalid("the error did not interrupt a session's write")
+            if not (isinstance(error, KvonceError) and error.outcome == "not_applied"):
+                failure.outcome = "unknown"
+            raise failure
         return write.resolve(self._cluster.timeout_or_default(timeout), protected=False)
 
     def lock(

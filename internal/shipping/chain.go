@@ -12,8 +12,9 @@ const listTimeout = 20 * time.Second
 
 // span summarizes segments, which must be added in the order of their last index.
 type span struct {
-	reach uint64          // the last index before the first gap
-	last  history.Segment // the segment that ends last, or zero
+	firstEnd uint64          // the last index of the first segment; only listFrom sets it
+	reach    uint64          // the last index before the first gap
+	last     history.Segment // the segment that ends last, or zero
 }
 
 func (s *span) empty() bool { return s.last.Last == 0 }

@@ -23,10 +23,12 @@ var (
 func (l *logShipper) resume(ctx context.Context) error {
 	began, before := time.Now(), firstOnDisk(l.replica)-1
 	span, err := l.listFrom(ctx, max(l.backlog.shipped, before))
-	if err == nil && span.empty() && l.backlog.shipped > before { // segments were deleted
-		l.backlog.setShipped(0)
+	if err == nil && l.backlog.shipped > before && span.firstEnd != l.backlog.shipped { // segments were deleted
 		l.requestSurvey()
-		span, err = l.listFrom(ctx, before)
+		if span.empty() {
+			l.backlog.setShipped(0)
+			span, err = l.listFrom(ctx, before)
+		}
 	}
 	if err != nil {
 		return err
@@ -79,7 +81,7 @@ func (l *logShipper) listFrom(ctx context.Context, index uint64) (s span, err er
 			return s, err
 		}
 		if s.empty() {
-			s.reach = segment.Last
+			s.firstEnd, s.reach = segment.Last, segment.Last
 		}
 		s.add(segment)
 		stall.renew()

@@ -150,6 +150,10 @@ func (b *baseKeeper) survey(ctx context.Context) error {
 	}
 	if found.base.Name != b.chain.base.Name {
 		b.baseSeen, b.appliedThen, b.failure = time.Now(), b.replica.ApplyTime(), nil
+		if found.base.Encrypted && len(b.config.Recipients) == 0 {
+			b.config.Log.Warn("the newest base is encrypted, but this node uploads unencrypted data; set --backup-recipient",
+				"location", b.config.Store.String())
+		}
 	}
 	if found.broken() && !b.chain.broken() {
 		b.config.Log.Error("ALARM: the continuous backup has a gap; later writes cannot be restored until a new base completes",

@@ -121,9 +121,11 @@ func (c *Catalog) readBases(ctx context.Context) error {
 
 // unusable reports whether err concerns only one object, so that another may take its place.
 func unusable(err error) bool {
-	return errors.As(err, new(*history.CorruptError)) || errors.As(err, new(*history.KeyError)) ||
+	return errors.As(err, new(*history.CorruptError)) || lacksKey(err) ||
 		errors.As(err, new(*history.FormatError)) || errors.Is(err, objectstore.ErrNotFound)
 }
+
+func lacksKey(err error) bool { return errors.As(err, new(*history.KeyError)) }
 
 // rangesOf extends each base as far as the segments, which are sorted by First, follow without a
 // hole.
@@ -165,7 +167,7 @@ func (c *Catalog) Broken() error {
 // unreachable adds the last reachable point, and the flags that restore it, to an error.
 func unreachable(cause error, last Point) error {
 	the := "The"
-	if errors.As(cause, new(*history.KeyError)) {
+	if lacksKey(cause) {
 		the = "Only if that key is lost, the"
 	}
 	return fmt.Errorf("%w. %s last reachable point is %v; restore it with --to-index %d --pause-consumers",

@@ -161,10 +161,10 @@ func (c *Catalog) eachCommand(ctx context.Context, s history.Segment, visit func
 }
 
 // explainUnresolved names the point before a segment that cannot be read, if that point is
-// restorable.
+// restorable. A missing key may be needed for that point too.
 func (c *Catalog) explainUnresolved(err error, index uint64) error {
 	i := slices.IndexFunc(c.segments, func(s history.Segment) bool { return s.Last == index })
-	if _, outside := c.planIndex(index, ""); i < 0 || outside != nil || !unusable(err) {
+	if _, outside := c.planIndex(index, ""); i < 0 || outside != nil || !unusable(err) || lacksKey(err) {
 		return err
 	}
 	return unreachable(err, endOf(c.segments[i]))

@@ -8,7 +8,6 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/archive"
-	"github.com/kvonce/kvonce/internal/backup/history"
 )
 
 // NewArchive returns an empty archive. Each call closes and deletes the archive of the previous
@@ -53,7 +52,7 @@ func (p *Plan) Restore(ctx context.Context, newArchive NewArchive) (*fsm.State, 
 func (p *Plan) withEarlierRange(err error) error {
 	i := slices.Index(p.catalog.Ranges, p.span)
 	switch {
-	case !unusable(err), i == 0 && errors.As(err, new(*history.KeyError)):
+	case !unusable(err), lacksKey(err): // the previous range may need the same key
 		return err
 	case i == 0:
 		return fmt.Errorf("%w. No usable base precedes the target; restore a point after a later base, "+

@@ -247,6 +247,20 @@ func TestHistoryWithSeveralKeysNeedsThemAll(t *testing.T) {
 	require.Empty(t, w.verify().Problems)
 }
 
+func TestMissingKeySuggestsNoPointThatNeedsItToo(t *testing.T) {
+	key, _ := age.GenerateX25519Identity()
+	w := newWorld(t, 9)
+	w.recipients = []age.Recipient{key.Recipient()}
+	w.base(1)
+	w.ship(2, 3, 6)
+	w.base(9)
+	for _, target := range []Target{toTime(at(5)), latest} {
+		_, _, err := w.restore(t.Context(), target)
+		require.ErrorContains(t, err, "--identity")
+		require.NotContains(t, err.Error(), "--to-index")
+	}
+}
+
 func TestVerifyContinuesAtTheNextBase(t *testing.T) {
 	w := newWorld(t, 16)
 	w.base(1)

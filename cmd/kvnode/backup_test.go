@@ -19,6 +19,7 @@ import (
 
 	"filippo.io/age"
 	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
@@ -43,7 +44,7 @@ type storedCluster struct {
 func storeCluster(t *testing.T, location string, id fsm.Incarnation, recipients ...age.Recipient) *storedCluster {
 	store, err := objectstore.Open(location)
 	require.NoError(t, err)
-	c := &storedCluster{t, location, history.New(store, id, recipients), fsm.New(), "n1=" + freeport.Address(freeport.Block(t))}
+	c := &storedCluster{t, location, history.New(store, id, recipients), fsm.New(), "n1=" + freeport.Address(freeport.Block(t)+1)}
 	c.apply(fsm.Item{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{ClusterName: "shop", Incarnation: id, Settings: fsm.DefaultSettings()}})
 	c.addBase()
 	return c
@@ -206,6 +207,26 @@ func TestRestoreExplainsAWrongKeyOrLocation(t *testing.T) {
 	c.requireRejected(1, "but files from --backup-dir; pass one of them, such as "+filepath.Base(file))
 	c.location = file
 	c.requireRejected(2, "a backup file holds only one point", "--to-index=1")
+}
+
+func TestRestoreOfAnEncryptedBackupAsksForARecipient(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	key := filepath.Join(t.TempDir(), "backup.key")
+	recipient := writeIdentity(t, key)
+	c := storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa}, recipient)
+	out := c.restore("--identity", key)
+	assert.Contains(t, out, "--backup-recipient")
+	assert.Contains(t, out, ", must be the same on all nodes")
+
+	warnings := func(c *storedCluster, flags ...string) string {
+		code, _, errs := runMain(nil, c.restoreArgs(t.TempDir(), append(flags, "--identity", key, "--backup-to", c.location))...)
+		require.Zero(t, code, errs)
+		return errs
+	}
+	assert.Contains(t, warnings(c), "warning: this backup is encrypted")
+	assert.Empty(t, warnings(c, fmt.Sprint("--backup-recipient=", recipient)))
+	assert.Empty(t, warnings(storeCluster(t, t.TempDir(), fsm.Incarnation{0xbb})))
 }
 
 func TestRestoreFromAFailingStoreLeavesNoDirectory(t *testing.T) {

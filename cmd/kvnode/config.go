@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os"
+	"path/filepath"
 
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
@@ -55,6 +57,9 @@ func (m *Main) runConfig(ctx context.Context, args []string) error {
 	if err := n.Check(); err != nil {
 		return &usageError{err}
 	}
+	if c := &o.config.ContinuousBackup; c.Location == "" && len(c.Recipients) > 0 {
+		m.eprintf("warning: --backup-recipient has no effect without --backup-to\n")
+	}
 	if o.testStore {
 		if err := m.testStore(ctx, o.config.ContinuousBackup.Location); err != nil {
 			return err
@@ -72,7 +77,29 @@ func (m *Main) testStore(ctx context.Context, location string) error {
 	if err != nil {
 		return &usageError{err}
 	}
+	if root := store.String(); !objectstore.IsURL(root) {
+		missing := missingDirectories(root)
+		if len(missing) > 0 {
+			m.eprintf("warning: %s does not exist; the node will create it, so check that its volume is mounted\n", root)
+		}
+		defer func() {
+			for _, dir := range missing {
+				_ = os.Remove(dir) // this fails if a node has begun to use the directory
+			}
+		}()
+	}
 	return objectstore.Check(ctx, store)
+}
+
+// missingDirectories returns dir and its parents, as far as they do not exist.
+func missingDirectories(dir string) (missing []string) {
+	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if _, err := os.Lstat(dir); !errors.Is(err, os.ErrNotExist) {
+			break
+		}
+		missing = append(missing, dir)
+	}
+	return missing
 }
 
 // showConfig prints every option in the format of a --config file, with its source as a comment.

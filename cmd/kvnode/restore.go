@@ -90,7 +90,7 @@ func (m *Main) runRestore(ctx context.Context, args []string) error {
 	m.printRestoreSummary(s.State, &o, fs.Lookup("config").Value.String())
 	if c := &o.saved.config; c.Backups.Dir == "" && c.ContinuousBackup.Location == "" {
 		m.out.Printf("Backups are off: a backup does not contain the old node's flags. Start the node with --backup-to or\n" +
-			"--backup-dir, and with --audit-log and the TLS flags if you used them.\n")
+			"--backup-dir, and with --backup-recipient, --audit-log and the TLS flags if you used them.\n")
 	}
 	if old := s.OldNodes(ctx); len(old) > 0 {
 		_, _ = fmt.Fprintf(m.Stderr, oldClusterWarning, strings.Join(old, "\n  "))
@@ -155,7 +155,7 @@ func (m *Main) printRestoreSummary(s *fsm.State, o *restoreOptions, configFile s
 	}
 	// Ignore errors here, because the node reports them when it starts.
 	_ = parse(start.flags(), []string{"--config=" + configFile}, m.Env)
-	m.out.Printf("cluster  %x (%s)\ndigest   %016x, the same on all nodes\nkeys     %d\nmessages %d, including HTTP idempotency keys\n",
+	m.out.Printf("cluster  %x (%s)\ndigest   %016x, must be the same on all nodes\nkeys     %d\nmessages %d, including HTTP idempotency keys\n",
 		s.Incarnation(), s.ClusterName(), s.Digest(), s.Keys(), s.Inbox().Stats().Records)
 	if o.samePoint != "" {
 		m.out.Printf("\nLater writes are lost, and their messages can run again. "+

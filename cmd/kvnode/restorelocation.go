@@ -48,6 +48,10 @@ func (m *Main) restoreLocation(ctx context.Context, fs *pflag.FlagSet, o *restor
 	p := r.reached
 	m.out.Printf("source   %x\nindex    %d\ntime     %s\nrevision %d\n",
 		r.catalog.Cluster, p.Index, p.Time.Format(replay.TimeLayout), p.Revision)
+	if c := &o.saved.config.ContinuousBackup; r.catalog.Encrypted && c.Location != "" && len(c.Recipients) == 0 {
+		m.eprintf("warning: this backup is encrypted, but the new cluster's will not be; " +
+			"start every node with --backup-recipient\n")
+	}
 	o.samePoint = fmt.Sprintf("--from-cluster %x --to-index %d", r.catalog.Cluster, p.Index)
 	return s, nil
 }

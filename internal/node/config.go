@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -222,7 +223,8 @@ func (c *Config) validateCluster() error {
 // Check reports problems that New ignores but that would cause errors once the node runs. It
 // creates no files.
 func (n *Node) Check() error {
-	err := errors.Join(n.keys.Check(), n.audit.Check(), n.config.checkListeners(), datadir.Check(n.config.DataDir, n.config.ID, n.config.ClusterName))
+	err := errors.Join(n.keys.Check(), n.audit.Check(), n.config.checkListeners(), n.config.checkBackupLocation(),
+		datadir.Check(n.config.DataDir, n.config.ID, n.config.ClusterName))
 	for _, d := range []struct{ flag, path string }{
 		{"--data-dir", n.config.DataDir},
 		// If the root user ran a restore, this directory is owned by root.
@@ -238,6 +240,21 @@ func (n *Node) Check() error {
 		}
 	}
 	return err
+}
+
+func (c *Config) checkBackupLocation() error {
+	location := c.ContinuousBackup.directory()
+	if location == "" {
+		return nil
+	}
+	data, err := filepath.Abs(c.DataDir)
+	if err != nil {
+		return err
+	}
+	if relative, err := filepath.Rel(data, location); err == nil && filepath.IsLocal(relative) {
+		return errors.New("--backup-to is inside --data-dir, so the backup would be lost with the data; choose another directory")
+	}
+	return nil
 }
 
 func (c *Config) checkListeners() error {

@@ -9,6 +9,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
+// normalBackupLag is how far a healthy backup can be behind, just after a leader change.
+const normalBackupLag = 5 * time.Second
+
 // showContinuousBackup prints a line for each node that has a continuous backup. Nodes with the
 // same view share a line.
 func (a *app) showContinuousBackup(all []nodeStatus) {
@@ -32,7 +35,11 @@ func backupSummaryOf(r *kvoncev1.StatusResponse) string {
 		return ""
 	}
 	lag := time.Duration(b.GetLagMs()) * time.Millisecond
-	parts := []string{b.GetState(), fmt.Sprintf("%s behind", lag.Round(100*time.Millisecond))}
+	state := b.GetState()
+	if state == "current" && lag > normalBackupLag {
+		state = "lagging"
+	}
+	parts := []string{state, fmt.Sprintf("%s behind", lag.Round(100*time.Millisecond))}
 	if b.GetBaseUnixMs() > 0 {
 		parts = append(parts, "base from "+time.UnixMilli(b.GetBaseUnixMs()).UTC().Format(time.RFC3339))
 	}

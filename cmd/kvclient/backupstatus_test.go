@@ -28,3 +28,10 @@ func TestStatusShowsTheContinuousBackup(t *testing.T) {
 		require.Contains(t, out.String(), expected)
 	}
 }
+
+func TestBackupThatIsFarBehindIsNotCalledCurrent(t *testing.T) {
+	for state, want := range map[string]string{"current": "lagging", "broken": "broken"} {
+		b := &kvoncev1.ContinuousBackup{Location: "/b", State: state, LagMs: 74_600}
+		require.Equal(t, want+", 1m14.6s behind, in /b", backupSummaryOf(&kvoncev1.StatusResponse{ContinuousBackup: b}))
+	}
+}

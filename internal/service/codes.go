@@ -258,7 +258,9 @@ func detail(a *fsm.Answer) string {
 	case a.Failure == fsm.InvalidCommand && a.Detail == fsm.DetailRegistered:
 		return ": send this command as an unregistered request"
 	case a.Failure == fsm.InvalidCommand && a.Detail == "ephemeral":
-		return ": an ephemeral key or a lock requires a registered client"
+		return ": an ephemeral key or a lock requires a registered client; in Python or TypeScript, use a session"
+	case a.Failure == fsm.InvalidCommand && a.Detail == "client ttl_ms":
+		return fmt.Sprintf(": the client's TTL is too long for a lock; register with ttl=%ds or less", a.Limit/1000)
 	case a.Failure == fsm.InvalidCommand && a.Detail == fsm.DetailQueueKeyTTL:
 		return ": a key in a lock's queue is deleted when its owner ends, so it cannot have a TTL"
 	case a.Failure == fsm.InvalidCommand && a.Detail == fsm.DetailQueueKeyTaken:

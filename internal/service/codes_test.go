@@ -139,3 +139,9 @@ func TestPermissionErrorIncludesUserName(t *testing.T) {
 	require.Equal(t, "anna", out.GetUser())
 	require.Regexp(t, "^user anna needs ", out.GetMessage(), "version 0.3.0 of kvclient parses this")
 }
+
+func TestRejectedLocksAndEphemeralKeysNameTheRemedy(t *testing.T) {
+	for field, remedy := range map[string]string{"client ttl_ms": "register with ttl=60s or less", "ephemeral": "use a session"} {
+		require.Contains(t, detail(&fsm.Answer{Failure: fsm.InvalidCommand, Detail: field, Limit: fsm.MaxLockTTL}), remedy)
+	}
+}

@@ -41,6 +41,6 @@ func TestInvalidClientTTLErrorShowsValidRange(t *testing.T) {
 		request, _ := RegisterRequest("a", 1)
 		out := c.Leader().Do(transport.Caller{}, request)
 		require.Equal(t, kvoncev1.Code_INVALID, out.Code)
-		require.Contains(t, out.Message, "must be 1000 to 86400000 ms")
+		require.Contains(t, out.Message, "the TTL of a client, session or lock must be 1000 to 86400000 ms")
 	})
 }

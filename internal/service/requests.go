@@ -237,7 +237,7 @@ func (q *requestHandler) registerResponse(r fsm.Result, err error) *kvoncev1.Res
 	out := responseTo(&r)
 	if r.Code == registry.Invalid { // The name has already been validated, so the TTL must be invalid.
 		s := q.replica.View().Settings()
-		out.Message = fmt.Sprintf("the client TTL (--ttl, --journal-ttl, client.WithTTL, client.LockTTL) must be %d to %d ms "+
+		out.Message = fmt.Sprintf("the TTL of a client, session or lock must be %d to %d ms "+
 			"(settings client_ttl_min_ms and client_ttl_max_ms)",
 			s[fsm.ClientTTLMin], s[fsm.ClientTTLMax])
 	}

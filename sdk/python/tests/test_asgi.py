@@ -100,7 +100,7 @@ def test_a_missing_principal_is_not_shared():
     async def nobody(scope):
         return None
 
-    with pytest.raises(TypeError, match="principal must return a str, not NoneType"):
+    with pytest.raises(TypeError, match="principal must return a str, not NoneType; authenticate"):
         asyncio.run(Server(None, principal=nobody).post())
 
 

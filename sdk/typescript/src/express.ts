@@ -173,7 +173,8 @@ class Exchange<Req extends IncomingMessage> {
     const principal: unknown = await this.settings.principal(this.req);
     // A default would let callers see each other's responses.
     if (typeof principal !== "string") {
-      throw new TypeError(`principal must return a string, not ${typeName(principal)}`);
+      const remedy = "authenticate before this middleware, and reject anonymous requests there";
+      throw new TypeError(`principal must return a string, not ${typeName(principal)}; ${remedy}`);
     }
     const name = this.settings.key ? customMessageKey(principal, key) : messageKey(this.req, principal, key);
     const digest = this.#digest();

@@ -13,7 +13,7 @@ import { type Registration, writeOf } from "./registration.js";
 import type { Limits } from "./request.js";
 import type { Transport } from "./transport.js";
 import { decodeTxnResult, encodeTxn, expecting, type Txn, type TxnResult } from "./txn.js";
-import { checkDurationOrZero, checkFields, checkLease, optional, typeName } from "./validate.js";
+import { checkDuration, checkDurationOrZero, checkFields, optional, typeName } from "./validate.js";
 import type { Access } from "./watch.js";
 
 const CALL_OPTIONS = ["timeoutMs", "signal"];
@@ -110,7 +110,7 @@ export class Session extends Writer {
     this.#name = optional("name", options.name, checkText) ?? "";
     const size = Buffer.byteLength(this.#name);
     if (size > MAX_NAME_BYTES) throw invalid(`name has ${size} bytes; the limit is ${MAX_NAME_BYTES}`);
-    this.#writes = this.#newRegistrar(this.#name, optional("ttlMs", options.ttlMs, checkLease), ephemeralLost);
+    this.#writes = this.#newRegistrar(this.#name, optional("ttlMs", options.ttlMs, checkTtl), ephemeralLost);
   }
 
   override txn(txn: Txn, options: CallOptions = {}): Promise<TxnResult> {
@@ -144,7 +144,7 @@ export class Session extends Writer {
   async lock(name: string, options: LockOptions = {}): Promise<Lock> {
     checkFields("options", options, [...CALL_OPTIONS, "ttlMs", "value", "waitMs"]);
     toKey("name", checkText("name", name));
-    const ttlMs = optional("ttlMs", options.ttlMs, checkLease) ?? 10_000;
+    const ttlMs = optional("ttlMs", options.ttlMs, checkTtl) ?? 10_000;
     if (ttlMs > MAX_LOCK_TTL_MS) throw invalid(`the ttlMs of a lock must be at most ${MAX_LOCK_TTL_MS}, not ${ttlMs}`);
     const value = optional("value", options.value, toBytes) ?? new Uint8Array();
     const waitMs = optional("waitMs", options.waitMs, checkDurationOrZero) ?? Infinity;
@@ -232,6 +232,13 @@ export class Lock extends Writer implements Lifetime {
     checkFields("options", options, CALL_OPTIONS);
     await this.#place.unlock(this.#limits(options));
   }
+}
+
+/** Rejects what no cluster accepts. Only the cluster knows its own minimum. */
+function checkTtl(name: string, value: unknown): number {
+  const ms = checkDuration(name, value);
+  if (ms >= 1000) return ms;
+  throw invalid(`${name} is in milliseconds and must be at least client_ttl_min_ms (5000 by default), not ${ms}`);
 }
 
 function isEphemeral({ put }: JsonObject): boolean {

@@ -70,7 +70,7 @@ test("the handler sees an ordinary request and response", async (t) => {
 test("a request that cannot be identified does not reach the cluster", async (t) => {
   for (const [options, expected] of [
     [{ outer: (req) => text(req) }, /BODY_CONSUMED/],
-    [{ principal: async () => undefined }, /principal must return a string, not undefined/],
+    [{ principal: async () => undefined }, /principal must return a string, not undefined; authenticate/],
     [{ key: () => 17 }, /key must return a string or undefined, not number/],
   ]) {
     const { calls, post } = await serve(t, options);

@@ -172,3 +172,9 @@ timedTest("invalid arguments send nothing", async () => {
   for (const error of await Promise.all(calls.map(failure))) assert.ok(error instanceof InvalidArgumentError, error);
   assert.deepEqual(to("register"), []);
 });
+
+timedTest("a TTL in seconds is rejected with the cluster's minimum", async () => {
+  const minimum = /client_ttl_min_ms \(5000 by default\)/;
+  assert.throws(() => fakeClient(frozen).client.session({ ttlMs: 10 }), minimum);
+  await assert.rejects(fakeSession({}).session.lock("job", { ttlMs: 10 }), minimum);
+});

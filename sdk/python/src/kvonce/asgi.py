@@ -145,7 +145,8 @@ class IdempotencyMiddleware:
         principal = self._principal(run.scope)
         principal = await principal if inspect.isawaitable(principal) else principal
         if not isinstance(principal, str):  # a default would let callers see each other's responses
-            raise TypeError(f"principal must return a str, not {type(principal).__name__}")
+            remedy = "authenticate before this middleware, and reject anonymous requests there"
+            raise TypeError(f"principal must return a str, not {type(principal).__name__}; {remedy}")
         name = custom_message_key(principal, key) if self._key else request.message_key(principal, key)
         try:
             stored = await self._handle(run, name, await self._digest(run, request))

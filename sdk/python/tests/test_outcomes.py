@@ -1,7 +1,11 @@
 """How the end of an attempt is recorded: outages, shielding, limits and transactions."""
 
 import asyncio
+import functools
 import inspect
+import sqlite3
+from contextlib import closing
+from types import SimpleNamespace
 
 import kvonce
 import pytest
@@ -194,3 +198,51 @@ def test_a_shielded_function_does_not_start_after_its_lease(monkeypatch):
     with pytest.raises(kvonce.LeaseLostError):
         asyncio.run(nodes.client(kvonce.AsyncClient).once("c", "k", runs.append, shield=True))
     assert (runs, nodes.bodies("abandon")) == ([], [{"fence": 7, "not_sent": True}])
+
+
+@pytest.mark.parametrize("begin", [granted(), ok(status="duplicate", result="kvonce-declined:402")])
+def test_a_nested_decline_fails_the_outer_attempt(kind, begin):
+    def outer(attempt):
+        attempt.stage(then=THEN)
+        Nodes(begin=[begin]).client().once("c", "inner", staging(kvonce.Declined(402)))
+
+    nodes = Nodes()
+    with pytest.raises(kvonce.HandlerError) as raised:
+        nodes.client(kind).once("c", "outer", outer)
+    assert (raised.value.action, raised.value.__cause__.result) == ("retry", 402)
+    assert nodes.calls() == ["begin", "abandon"]
+    assert "not_sent" not in nodes.bodies("abandon")[0]
+
+
+@pytest.fixture
+def sql_once():
+    inbox = kvonce.SqlInbox("sqlite", "c")
+    inbox._checked = True  # the checks reject a database in memory
+    with closing(sqlite3.connect(":memory:")) as connection:
+        inbox.create_schema(connection)
+        connection.execute("BEGIN")
+        yield functools.partial(inbox.once, connection, "k")
+
+
+@pytest.mark.parametrize("error", [kvonce.NotSent(), kvonce.GiveUp(not_sent=True), kvonce.Declined()])
+def test_a_function_of_the_sql_inbox_does_not_speak_for_the_outer_message(sql_once, error):
+    def inner(_):
+        raise error
+
+    nodes = Nodes()
+    with pytest.raises(kvonce.HandlerError if isinstance(error, kvonce.Declined) else type(error)):
+        nodes.client().once("c", "outer", lambda _: sql_once(inner))
+    assert [set(body) for body in nodes.bodies("abandon")] == [{"fence", "reason"}]
+
+
+def test_a_nested_decline_cannot_acknowledge_a_message_of_the_sql_inbox(sql_once):
+    with pytest.raises(kvonce.HandlerError):
+        sql_once(lambda _: Nodes().client().once("c", "inner", staging(kvonce.Declined())))
+
+
+@pytest.mark.parametrize("output", ["kvonce-declined:1", b"kvonce-declined:1"])
+def test_a_serializer_cannot_produce_a_decline(output):
+    nodes, serializer = Nodes(), SimpleNamespace(dumps=lambda _: output, loads=bytes)
+    with pytest.raises(kvonce.ResultUnavailableError, match="must not start with kvonce-declined:"):
+        nodes.client().once("c", "k", lambda _: 1, serializer=serializer)
+    assert nodes.calls() == ["begin", "complete"]

@@ -106,7 +106,7 @@ export class ResultUnavailableError extends KvonceError {
   override readonly name = "ResultUnavailableError";
 }
 
-/** The KvonceError in `cause` came from a call in the function, or rejected its transaction. */
+/** The error in `cause` came from a call in the function, or rejected its transaction. */
 export class HandlerError extends KvonceError {
   override readonly name = "HandlerError";
 }

@@ -6,6 +6,9 @@ import type { IncomingMessage, OutgoingHttpHeader, ServerResponse } from "node:h
 import { FORM_TYPE, isJsonType, mediaType } from "./requestidentity.js";
 import { type Headers, type HttpResponse, Problem } from "./storedresponse.js";
 
+/** How long a handler may take to end its response after its socket has closed. */
+const CLOSED_SOCKET_GRACE_MS = 60_000;
+
 /**
  * Returns the request's body, and leaves it in the stream for a later body parser. Returns
  * undefined if the caller disconnects first.
@@ -66,7 +69,7 @@ function formFields(name: string, value: unknown): [string, string][] {
 
 /** Holds back everything that the handler writes, until `send` or `drop`. */
 export class BufferedResponse {
-  /** The response, with the headers that the handler changed. Undefined if it was destroyed instead. */
+  /** The response, with the headers that the handler changed. Undefined if it is incomplete. */
   readonly ended: Promise<HttpResponse | undefined>;
   readonly #res: ServerResponse;
   readonly #before: Headers;
@@ -74,14 +77,24 @@ export class BufferedResponse {
   readonly #chunks: Buffer[] = [];
   #status: number | undefined; // undefined until the handler starts the response
   #isEnded = false;
+  #timedOut = false;
+  #lostBody = false; // the socket closed before the handler had read the request
+  readonly #onTimeout = (): void => {
+    this.#timedOut = true;
+  };
 
   constructor(res: ServerResponse) {
     this.#res = res;
     this.#before = headersOf(res);
     let resolve!: (response: HttpResponse | undefined) => void;
     this.ended = new Promise((r) => (resolve = r));
+    res.req.socket.on("timeout", this.#onTimeout);
     res.once("close", () => {
-      resolve(undefined);
+      this.#lostBody = res.req.readableLength > 0;
+      // Express destroys the socket if a handler throws after starting its response. Any other
+      // handler may still be running, and a retry must not overlap it.
+      if (this.#isEnded || (this.#status !== undefined && !this.#timedOut)) resolve(undefined);
+      else setTimeout(resolve, CLOSED_SOCKET_GRACE_MS, undefined).unref();
     });
     const overrides = Object.getOwnPropertyDescriptors(this.#overrides(resolve));
     this.#originals = Object.keys(overrides).map((name) => [name, Object.getOwnPropertyDescriptor(res, name)]);
@@ -111,11 +124,12 @@ export class BufferedResponse {
       if (descriptor) Object.defineProperty(this.#res, name, descriptor);
       else Reflect.deleteProperty(this.#res, name);
     }
-    this.#res.req.socket.resume();
+    this.#res.req.socket.off("timeout", this.#onTimeout).resume();
   }
 
-  #overrides(resolve: (response: HttpResponse) => void): object {
-    const [res, setHeader] = [this.#res, this.#res.setHeader.bind(this.#res)];
+  #overrides(resolve: (response: HttpResponse | undefined) => void): object {
+    const res = this.#res;
+    const [setHeader, destroy] = [res.setHeader.bind(res), res.destroy.bind(res)];
     const [isStarted, isEnded] = [() => this.#status !== undefined, () => this.#isEnded];
     return {
       get headersSent() {
@@ -137,8 +151,12 @@ export class BufferedResponse {
       end: (...args: unknown[]) => {
         this.#write(args);
         this.#isEnded = true;
-        resolve(this.#response());
+        resolve(this.#lostBody ? undefined : this.#response());
         return res.once("finish", callbackOf(args));
+      },
+      destroy: (error?: Error) => {
+        resolve(undefined);
+        return destroy(error);
       },
     };
   }

@@ -1,6 +1,7 @@
 // Records how the function ended: completes its message, or ends its grant after a failure.
 
 import {
+  Declined,
   GiveUp,
   HandlerError,
   KvonceError,
@@ -11,6 +12,7 @@ import {
 } from "./errors.js";
 import type { Completed, Grant, InboxMessage } from "./inbox.js";
 import type { JsonObject } from "./json.js";
+import { markHandled, Nesting } from "./nesting.js";
 import type { PendingReports } from "./pending.js";
 import type { Limits } from "./request.js";
 import { decodeResult, encodeResult, notStored, type Receipt, type Serializer } from "./result.js";
@@ -23,10 +25,6 @@ const GRANT_ENDED = ["FENCED", "DEAD", "STALE", "UNCERTAIN"];
 const TXN_FAILED = [400, 409, 412, 413];
 /** These are the fault of a permission, the feature level or a quota. */
 const TXN_BLOCKED = [403, 501, 507];
-
-/** Orders the starts of grants and the handling of NotSent and GiveUp. */
-let sequence = 0;
-const handledAt = new WeakMap<Error, number>();
 
 export interface Policy {
   timeoutMs: number;
@@ -43,7 +41,7 @@ export class HeldGrant {
   readonly #grant: Grant;
   readonly #policy: Policy;
   readonly #pending: PendingReports;
-  readonly #startedAt = ++sequence;
+  readonly #nesting = new Nesting();
 
   constructor(message: InboxMessage, grant: Grant, policy: Policy, pending: PendingReports) {
     this.#message = message;
@@ -58,6 +56,10 @@ export class HeldGrant {
     return maybeSent || (attempts > 1 && failures === 0 && !!this.#message.delivery.spanMs);
   }
 
+  isDeclinedBy(error: unknown): boolean {
+    return error instanceof Declined && !this.#nesting.isNested(error);
+  }
+
   /** Ends a grant whose function never started. */
   async giveBack(): Promise<void> {
     await this.#end((limits) => this.#message.abandon(this.#grant.fence, true, undefined, limits));
@@ -66,14 +68,15 @@ export class HeldGrant {
   /** Completes the message even if its result cannot be stored, so that the work never runs again. */
   async complete(value: unknown, txn: JsonObject): Promise<Receipt<unknown>> {
     const { serializer } = this.#policy;
+    const { key } = this.#message.delivery;
     let result: Uint8Array;
     try {
       result = encodeResult(value, serializer);
     } catch (error) {
-      await this.#pending.persist((signal) => this.#record(undefined, txn, signal));
+      await this.#pending.persist(key, (signal) => this.#record(undefined, txn, signal));
       throw error;
     }
-    const completed = await this.#pending.persist((signal) => this.#recordOrDrop(result, txn, signal));
+    const completed = await this.#pending.persist(key, (signal) => this.#recordOrDrop(result, txn, signal));
     // This is the same value that duplicates get.
     return { result: decodeResult(result, serializer, false), replayed: false, txn: completed.txn };
   }
@@ -146,14 +149,15 @@ export class HeldGrant {
   /** If a nested `once` has handled the error, it speaks only for that call's message. */
   #declarations(error: unknown): { notSent: boolean; giveUp: boolean } {
     if (!(error instanceof NotSent || error instanceof GiveUp)) return { notSent: false, giveUp: false };
-    const own = (handledAt.get(error) ?? 0) < this.#startedAt;
-    handledAt.set(error, ++sequence);
+    const own = !this.#nesting.isNested(error);
+    markHandled(error);
     return { notSent: own && (error instanceof NotSent || error.notSent), giveUp: own && error instanceof GiveUp };
   }
 
   /** If the report never arrives, the lease expires, which is as safe as a crash. */
   #end<T>(report: (limits: Limits) => Promise<T>): Promise<T | undefined> {
-    return this.#pending.persist((signal) => report({ ...GRACE, signal })).catch(() => undefined);
+    const { key } = this.#message.delivery;
+    return this.#pending.persist(key, (signal) => report({ ...GRACE, signal })).catch(() => undefined);
   }
 }
 

@@ -6,7 +6,6 @@ import { randomUUID } from "node:crypto";
 import {
   Declined,
   errorFor,
-  HandlerError,
   InProgressError,
   invalid,
   KvonceError,
@@ -17,6 +16,7 @@ import { GRACE, HeldGrant, type Policy } from "./grant.js";
 import { type Completed, type Delivery, type Grant, InboxMessage } from "./inbox.js";
 import type { JsonObject } from "./json.js";
 import { Lease, renewalTime } from "./lease.js";
+import { handlerError } from "./nesting.js";
 import { Orphan } from "./orphan.js";
 import type { PendingReports } from "./pending.js";
 import type { Limits } from "./request.js";
@@ -160,12 +160,13 @@ export class OnceCall {
       value = await fn(this.#attempt(grant, held, lease, staged));
       checkFinished(value);
     } catch (error) {
-      if (!(error instanceof Declined)) {
+      if (!held.isDeclinedBy(error)) {
         lease.stop();
         staged.seal();
         // An abort or the loss of the lease is not the message's fault.
         await held.fail(error, !lease.signal.aborted);
-        throw error instanceof KvonceError && !lease.raised(error) ? handlerError(error) : error;
+        const nested = error instanceof Declined || (error instanceof KvonceError && !lease.raised(error));
+        throw nested ? handlerError(error) : error;
       }
       value = error;
     }
@@ -212,10 +213,4 @@ class StagedTxn {
 function shellWord(name: Uint8Array): string {
   const text = Buffer.from(name).toString();
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'"'"'`)}'`;
-}
-
-/** The class, outcome and action of a nested call's error must not settle the outer message. */
-export function handlerError(cause: KvonceError): HandlerError {
-  const message = `the function failed: ${cause.message}`;
-  return new HandlerError(message, { code: "HANDLER_FAILED", outcome: "unknown", cause });
 }

@@ -1,7 +1,9 @@
 // Keeps trying to record how attempts ended, after `once` has stopped waiting for the cluster.
 
-import { OutcomeUnknownError, UnavailableError } from "./errors.js";
-import { sleepUntil } from "./timing.js";
+import { Buffer } from "node:buffer";
+
+import { messageOf, OutcomeUnknownError, UnavailableError } from "./errors.js";
+import { onAbort, sleepUntil } from "./timing.js";
 
 const PAUSE_MS = 500;
 const MAX_PENDING = 1000;
@@ -18,12 +20,12 @@ export class PendingReports {
   readonly #closed = new AbortController();
 
   /** Runs a report. If an outage defeats it, it is also repeated in the background. */
-  async persist<T>(report: Report<T>): Promise<T> {
+  async persist<T>(key: Uint8Array, report: Report<T>): Promise<T> {
     try {
       return await report(undefined);
     } catch (error) {
       if (isOutage(error) && this.#pending.size < MAX_PENDING) {
-        const retries = this.#keepTrying(report).finally(() => this.#pending.delete(retries));
+        const retries = this.#keepTrying(key, report).finally(() => this.#pending.delete(retries));
         this.#pending.add(retries);
       }
       throw error;
@@ -36,13 +38,27 @@ export class PendingReports {
     this.#closed.abort();
   }
 
-  async #keepTrying(report: Report<unknown>): Promise<void> {
+  async #keepTrying(key: Uint8Array, report: Report<unknown>): Promise<void> {
     const { signal } = this.#closed;
+    // The process may exit before the loop notices the close.
+    const stopListening = onAbort(signal, () => {
+      warnUnrecorded(key, "the client was closed");
+    });
+    const retryAfter = (error: unknown): boolean => {
+      if (!isOutage(error) && !signal.aborted) warnUnrecorded(key, messageOf(error));
+      return isOutage(error);
+    };
     for (let again = true; again && !signal.aborted; ) {
       await new Promise((resolve) => setTimeout(resolve, PAUSE_MS).unref());
-      again = await report(signal).then(() => false, isOutage);
+      again = await report(signal).then(() => false, retryAfter);
     }
+    stopListening();
   }
+}
+
+function warnUnrecorded(key: Uint8Array, why: string): void {
+  const name = JSON.stringify(Buffer.from(key).toString());
+  process.emitWarning(`stopped trying to record the outcome of message ${name}: ${why}`, "KvonceWarning");
 }
 
 function isOutage(error: unknown): boolean {

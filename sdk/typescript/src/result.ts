@@ -6,6 +6,7 @@ import { isGeneratorObject, isPromise } from "node:util/types";
 import { type Data, toBytes, toText } from "./bytes.js";
 import { Declined, invalid, messageOf, ResultUnavailableError } from "./errors.js";
 import { parse, stringify } from "./json.js";
+import { markHandled } from "./nesting.js";
 import type { TxnResult } from "./txn.js";
 
 /** The outcome of a message that is complete. */
@@ -79,6 +80,7 @@ export function serialize(value: unknown, serializer: Serializer<unknown> | unde
   if (!serializer) return Buffer.from(stringify(value ?? null));
   const result = toBytes("the serializer's output", serializer.encode(value));
   if (result.length === 0) throw new TypeError("the serializer's output is empty");
+  if (isDeclined(result)) throw new TypeError(`the serializer's output must not start with ${DECLINED}`);
   return result;
 }
 
@@ -103,7 +105,7 @@ export function decodeResult(
 ): unknown {
   if (!result) throw unavailable("ANSWER_GONE", "has expired");
   if (result.length === 0) throw unavailable("RESULT_NOT_STORED", "was not stored");
-  const declined = Buffer.from(DECLINED).equals(result.subarray(0, DECLINED.length));
+  const declined = isDeclined(result);
   let value: unknown;
   try {
     if (serializer && !declined) return serializer.decode(result);
@@ -111,8 +113,12 @@ export function decodeResult(
   } catch (error) {
     throw unavailable("RESULT_NOT_JSON", serializer ? "cannot be read by the serializer" : "is not JSON", error);
   }
-  if (declined) throw Object.assign(new Declined(value), { replayed });
+  if (declined) throw markHandled(Object.assign(new Declined(value), { replayed }));
   return value;
+}
+
+function isDeclined(result: Uint8Array): boolean {
+  return Buffer.from(DECLINED).equals(result.subarray(0, DECLINED.length));
 }
 
 export function notStored(code: string, cause: unknown): ResultUnavailableError {

@@ -6,8 +6,8 @@ import { createHash, randomBytes } from "node:crypto";
 import { setTimeout } from "node:timers/promises";
 
 import { type Data, toBytes } from "./bytes.js";
-import { errorFor, HandlerError, invalid, InvalidArgumentError, KvonceError, messageOf } from "./errors.js";
-import { handlerError } from "./once.js";
+import { Declined, errorFor, HandlerError, invalid, InvalidArgumentError, KvonceError, messageOf } from "./errors.js";
+import { handlerError, markHandled, Nesting } from "./nesting.js";
 import { checkFinished, checkSerializer, decodeResult, serialize, type Serializer, type Stored } from "./result.js";
 import { STATEMENTS } from "./sqltext.js";
 import type { Integer } from "./txn.js";
@@ -268,11 +268,13 @@ async function inSavepoint<T extends { keep: boolean }>(client: SqlClient, name:
 }
 
 async function run<C>(fn: (client: C) => unknown, client: C, serializer?: Serializer<unknown>): Promise<Buffer> {
+  const nesting = new Nesting();
   let value: unknown;
   try {
     value = await fn(client);
   } catch (error) {
-    throw error instanceof KvonceError ? handlerError(error) : error;
+    const nested = error instanceof KvonceError || (error instanceof Declined && nesting.isNested(error));
+    throw nested ? handlerError(error) : markHandled(error);
   }
   checkFinished(value);
   const result = Buffer.from(serialize(value, serializer));

@@ -5,6 +5,7 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 
 import { Client } from "kvonce";
 import { idempotent } from "kvonce/express";
@@ -96,5 +97,46 @@ test("an operator's result is the body", async (t) => {
 test("invalid options are named", async (t) => {
   for (const options of [{ client: {} }, { principal: "alice" }, { required: "POST" }, { maxRequest: "1mb" }, { lease: 1 }]) {
     await assert.rejects(serve(t, options), new RegExp(Object.keys(options)[0]));
+  }
+});
+
+/** Makes the server time out, and returns after the middleware has reacted. */
+async function timeOut(req, res) {
+  req.socket.emit("timeout");
+  await once(res, "close");
+  await setImmediate();
+}
+
+test("a response is stored after the server has closed its socket", async (t) => {
+  const { server, calls, post } = await serve(t, {
+    handler: async (req, res) => {
+      const body = await text(req);
+      res.write(body);
+      await timeOut(req, res);
+      res.end();
+    },
+  });
+  await Promise.all([assert.rejects(post()), Promise.race([once(server, "complete"), once(server, "abandon")])]);
+  assert.match(calls[1].result ?? calls[1].call, /^HTTP\/1.1 200 OK.*body$/s);
+});
+
+test("a handler without a socket keeps its lease until it is over", async (t) => {
+  for (const finish of [
+    (res) => res.writeHead(400).end("the body was lost with the socket"),
+    (res) => res.destroy(),
+    (_, timers) => timers.find(([, ms]) => ms === 60_000)[0](),
+  ]) {
+    const timers = t.mock.method(globalThis, "setTimeout");
+    let callsWhileRunning;
+    const { server, calls, post } = await serve(t, {
+      handler: async (req, res) => {
+        await timeOut(req, res);
+        callsWhileRunning = calls.length;
+        finish(res, timers.mock.calls.map((call) => call.arguments));
+      },
+    });
+    await Promise.all([assert.rejects(post()), Promise.race([once(server, "complete"), once(server, "abandon")])]);
+    assert.deepEqual([callsWhileRunning, calls[1].call], [1, "abandon"]);
+    timers.mock.restore();
   }
 });

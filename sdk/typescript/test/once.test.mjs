@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
+import { mock } from "node:test";
 
-import { Declined, GiveUp, InProgressError, LeaseLostError, NotSent } from "kvonce";
+import { Declined, GiveUp, InProgressError, LeaseLostError, NotSent, SqlInbox } from "kvonce";
 
 import {
   aborted,
@@ -515,5 +516,58 @@ timedTest("maybeSent errs on the safe side if the cluster does not track it", as
   ]) {
     const { once } = fakeInbox({ begin: grant(fields) });
     assert.equal(await once((attempt) => attempt.maybeSent, { idempotencyWindowMs: 3_600_000 }), expected);
+  }
+});
+
+timedTest("a nested Declined fails the outer attempt", async () => {
+  for (const begin of [grant(), duplicate("kvonce-declined:402")]) {
+    const { once, calls } = fakeInbox();
+    const error = await failure(once((a) => (a.stage(TXN), fakeInbox({ begin }).once(throwing(new Declined(402))))));
+    assert.deepEqual([error.name, error.action, error.cause?.result], ["HandlerError", "retry", 402]);
+    assert.deepEqual([calls.length, calls[1][0], !!calls[1][1].not_sent], [2, "abandon", false]);
+  }
+});
+
+/** Runs fn in the SQL inbox, on a database in which every message is new. */
+function sqlOnce(fn) {
+  const inbox = Object.assign(new SqlInbox("postgres", "c"), { check: async () => {} });
+  const query = async (_, values = []) => ({ rowCount: 1, rows: [{ token: values[4] }] });
+  return inbox.once({ query }, "k", fn);
+}
+
+timedTest("a function of the SQL inbox does not speak for the outer message", async () => {
+  for (const error of [new NotSent(), new GiveUp("bad", { notSent: true }), new Declined()]) {
+    const { once, calls } = fakeInbox();
+    const thrown = await failure(once(() => sqlOnce(throwing(error))));
+    assert.equal(error instanceof Declined ? thrown.cause : thrown, error);
+    assert.deepEqual([calls[1][0], !!calls[1][1].not_sent], ["abandon", false]);
+  }
+});
+
+timedTest("a nested Declined cannot acknowledge a message of the SQL inbox", async () => {
+  const error = await failure(sqlOnce(() => fakeInbox().once(throwing(new Declined()))));
+  assert.deepEqual([error.name, error.cause?.name], ["HandlerError", "Declined"]);
+});
+
+timedTest("a serializer cannot produce a decline", async () => {
+  const { once, calls } = fakeInbox();
+  const serializer = { encode: String, decode: String };
+  const expected = { code: "RESULT_NOT_STORED", message: /must not start with kvonce-declined:/ };
+  await assert.rejects(once(() => "kvonce-declined:1", { serializer }), expected);
+  assert.deepEqual(calls.at(-1), ["complete", { fence: 7 }]);
+});
+
+timedTest("an outcome that is never recorded causes one warning", async (clock) => {
+  for (const [reply, expected] of [
+    [connectionRefused, /^stopped trying to record the outcome of message "k": the client was closed$/],
+    [fenced, /^stopped trying .*could not be confirmed.*$/],
+    [processed, /^$/],
+  ]) {
+    const warn = mock.method(process, "emitWarning", () => {});
+    const { client, once } = fakeInbox({ complete: until(clock.now + 15_000, connectionRefused, reply) });
+    await failure(once(() => 1));
+    await client.close();
+    warn.mock.restore();
+    assert.match(warn.mock.calls.map((call) => call.arguments[0]).join("\n"), expected);
   }
 });

@@ -300,13 +300,13 @@ class AsyncClient:
         try:
             result = await self._run_under_lease(grant, fn)
             check_finished(result)
-        except Declined as decline:
-            result = decline
         except GeneratorExit:  # the coroutine is being destroyed, and cannot await anything
             raise
         except BaseException as error:
-            await self._runner.run(grant.fail(error))
-            raise
+            if not grant.is_declined_by(error):
+                await self._runner.run(grant.fail(error))
+                raise
+            result = error
         return await self._runner.run(grant.complete(result, codec))
 
     async def _run_under_lease(self, grant: Grant, fn: Callable[[Attempt], object]) -> object:

@@ -14,7 +14,6 @@ from ._cluster import Cluster
 from ._config import Path, base_headers, parse_endpoints, tls_context
 from ._encoding import Data, Duration
 from ._entry import Entry
-from ._errors import Declined
 from ._events import ConsistentListing
 from ._grant import Grant
 from ._handler import Extractor, Extractors, check_finished, check_function, check_takes_attempt
@@ -303,11 +302,11 @@ class Client:
             with running(grant.attempt):
                 result = fn(grant.attempt)
             check_finished(result)
-        except Declined as decline:
-            result = decline
         except BaseException as error:
-            self._runner.run(grant.fail(error))
-            raise
+            if not grant.is_declined_by(error):
+                self._runner.run(grant.fail(error))
+                raise
+            result = error
         return self._runner.run(grant.complete(result, codec))
 
     def _keep_alive(self, grant: Grant) -> None:

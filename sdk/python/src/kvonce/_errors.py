@@ -93,7 +93,7 @@ class ResultUnavailableError(KvonceError):
 
 
 class HandlerError(KvonceError):
-    """The KvonceError in `__cause__` came from a call in the function, or rejected its transaction."""
+    """The error in `__cause__` came from a call in the function, or rejected its transaction."""
 
 
 class NotSent(Exception):  # noqa: N818 - it is an assertion by the caller, named as in the other clients
@@ -102,7 +102,7 @@ class NotSent(Exception):  # noqa: N818 - it is an assertion by the caller, name
     Never raise it after a timeout: the request may have arrived.
     """
 
-    _handled_at = -1  # see Grant._declarations
+    _handled_at = -1  # see Nesting
 
 
 class GiveUp(Exception):  # noqa: N818 - named as in the other clients
@@ -128,6 +128,8 @@ class Declined(Exception):  # noqa: N818 - it is a result
         result: What the function passed, after it was stored as JSON.
         replayed: Whether an earlier delivery stored it.
     """
+
+    _handled_at = -1
 
     def __init__(self, result: Any = None) -> None:
         super().__init__(result)

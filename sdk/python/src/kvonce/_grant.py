@@ -1,13 +1,13 @@
 """The flows of a grant: renew it, and record how its function ended."""
 
 import functools
-import itertools
 import logging
 from collections.abc import Callable
 from typing import Any, TypeVar
 
 from ._encoding import Json, bytes_field
 from ._errors import (
+    Declined,
     GiveUp,
     HandlerError,
     KvonceError,
@@ -20,6 +20,7 @@ from ._errors import (
 from ._flow import Flow, Sleep, Spawn
 from ._lease import Attempt, Lease
 from ._message import COMPLETED, Message, check_completed
+from ._nesting import Nesting, handler_error, mark_handled
 from ._result import Codec, Receipt, no_result, txn_of
 from ._txn import StagedTxn
 
@@ -35,8 +36,6 @@ _GRANT_ENDED = ("FENCED", "DEAD", "STALE", "UNCERTAIN")
 _TXN_FAILED = (400, 409, 412, 413)
 _TXN_BLOCKED = (403, 501, 507)
 
-_sequence = itertools.count()  # orders the starts of grants and the handling of NotSent and GiveUp
-
 
 class Grant:
     """The right to run the function for a message. End it with complete, fail or give_back."""
@@ -48,7 +47,7 @@ class Grant:
         self._policy = message.policy
         self._txn = StagedTxn()
         self._failures = response.get("failures", 0)
-        self._started_at = next(_sequence)
+        self._nesting = Nesting()
         self._renewable = True
         key, attempts = response.get("downstream_key") or message.downstream_key(), response["attempts"]
         # Below feature level 3 the cluster reports neither field, and any earlier grant may have sent.
@@ -86,6 +85,9 @@ class Grant:
             self.lease.end("FENCED", "the message was completed by another caller")
         return False
 
+    def is_declined_by(self, error: BaseException) -> bool:
+        return isinstance(error, Declined) and not self._nesting.is_nested(error)
+
     def complete(self, result: object, codec: Codec) -> Flow[Receipt[Any]]:
         """Record the result, even if the lease has expired, and return it as duplicates get it."""
         self._stop()
@@ -101,9 +103,8 @@ class Grant:
         """Report the function's exception. The caller re-raises it, unless this flow raises."""
         # A cancellation, a shutdown or the loss of the lease is not the message's fault.
         yield from self._fail(error, counts=isinstance(error, Exception) and self.lease.remaining() > 0)
-        if isinstance(error, KvonceError) and not self.lease.raised(error):
-            # Its class, outcome and action describe another call, and must not settle this message.
-            raise HandlerError(f"the function failed: {error}", "HANDLER_FAILED", "unknown") from error
+        if isinstance(error, Declined) or (isinstance(error, KvonceError) and not self.lease.raised(error)):
+            raise handler_error(error) from error
 
     def give_back(self, *, persist: bool = True) -> Flow[bool]:
         """End a grant whose function never started. Report whether the cluster confirmed it."""
@@ -168,8 +169,8 @@ class Grant:
         """
         if not isinstance(error, NotSent | GiveUp):
             return False, False
-        own = error._handled_at < self._started_at
-        error._handled_at = next(_sequence)
+        own = not self._nesting.is_nested(error)
+        mark_handled(error)
         return own and (isinstance(error, NotSent) or error.not_sent), own and isinstance(error, GiveUp)
 
     def _end(self, call: str, fields: Json, *, persist: bool = True) -> Flow[str | None]:

@@ -10,6 +10,7 @@ from typing import Any, Generic, Protocol, TypeVar
 from . import _typed
 from ._encoding import Json, dump_json, read_bytes
 from ._errors import Declined, ResultUnavailableError, invalid
+from ._nesting import mark_handled
 from ._txn import TxnResult, read_txn
 
 T = TypeVar("T")
@@ -62,7 +63,10 @@ class Codec:
             data = self._serializer.dumps(value)
             if not isinstance(data, str | bytes) or not data:  # an empty result marks one that was not stored
                 raise TypeError("the serializer must return str or bytes that are not empty")
-            return data.encode() if isinstance(data, str) else data
+            stored = data.encode() if isinstance(data, str) else data
+            if stored.startswith(_DECLINED):
+                raise ValueError(f"the serializer's output must not start with {_DECLINED.decode()}")
+            return stored
         with suppress(TypeError):  # whatever the annotation, JSON keeps the form that every release reads
             return dump_json(value)
         return dump_json(_typed.dump(value, self._type))
@@ -79,6 +83,7 @@ class Codec:
         if declined:
             decline = Declined(data)
             decline.replayed = replayed
+            mark_handled(decline)
             raise decline
         if self._plain or self._serializer is not None:
             return data

@@ -14,6 +14,7 @@ from ._encoding import Data, Duration, to_bytes, to_integer, to_milliseconds
 from ._errors import (
     AuthError,
     ConflictError,
+    Declined,
     HandlerError,
     InvalidArgumentError,
     KvonceError,
@@ -21,6 +22,7 @@ from ._errors import (
     invalid,
 )
 from ._handler import check_finished, check_function
+from ._nesting import Nesting, handler_error, mark_handled
 from ._result import Codec, Serializer
 from ._sql_session import Session, SqlConnection, describe
 from ._sql_text import STATEMENTS
@@ -260,10 +262,14 @@ def _row_id(consumer: bytes, name: bytes) -> bytes:
 
 
 def _run(fn: Callable[[C], object], connection: C, codec: Codec) -> bytes:
+    nesting = Nesting()
     try:
         value = fn(connection)
-    except KvonceError as error:  # Its class, outcome and action describe another call.
-        raise HandlerError(f"the function failed: {error}", "HANDLER_FAILED", "unknown") from error
+    except Exception as error:
+        if isinstance(error, KvonceError) or (isinstance(error, Declined) and nesting.is_nested(error)):
+            raise handler_error(error) from error
+        mark_handled(error)
+        raise
     check_finished(value)
     result = codec.encode(value)
     if len(result) > _MAX_RESULT_BYTES:

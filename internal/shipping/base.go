@@ -88,9 +88,6 @@ func (b *baseKeeper) uploadBase(ctx context.Context, view *fsm.State) (base hist
 
 // prune deletes what the retention window no longer needs. It reads a base to verify it first.
 func (b *baseKeeper) prune(ctx context.Context) error {
-	if !b.knowledge().verified {
-		return nil
-	}
 	ctx, cancel := context.WithTimeout(ctx, pruneTimeout+restoreTime(b.chain.base))
 	defer cancel()
 	// A directory may take its timestamps from this node's clock, so the store is not enough of a
@@ -98,6 +95,11 @@ func (b *baseKeeper) prune(ctx context.Context) error {
 	now := b.config.Now()
 	if b.replica.ClockDisputed(ctx) {
 		return fmt.Errorf("expired backups stay until the next base: %w", errWrongClock)
+	}
+	// Only a new base shows the store's clock. Otherwise the window ends when the newest was
+	// stored.
+	if stored := b.chain.base.Stored; time.Since(b.baseStored) > time.Minute && stored.Before(now) {
+		now = stored
 	}
 	pruned, err := b.history.Prune(ctx, now, b.config.Retention)
 	if len(pruned.Corrupt) > 0 {

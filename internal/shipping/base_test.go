@@ -155,3 +155,21 @@ func TestWrongClockThatTheStoreSharesPrunesNothing(t *testing.T) {
 		require.ErrorContains(t, r.shippers[m].Status().Err, "clock")
 	})
 }
+
+func TestRestartWithAShorterRetentionFreesAFullStore(t *testing.T) {
+	withCluster(t, func(t *testing.T, r *rig) {
+		for range 3 {
+			r.write("value")
+			view, err := r.Leader().Newest(t.Context())
+			require.NoError(t, err)
+			_, err = r.history().PutBase(t.Context(), view, time.Now(), strings.NewReader("content"))
+			require.NoError(t, err)
+			time.Sleep(6 * time.Second)
+		}
+		r.intercept(func(c storetest.Call) bool { return c.Op == storetest.Put },
+			func(context.Context) error { return errors.New("no space left on device") })
+		r.retention = 5 * time.Second
+		r.ship(r.Nodes...)
+		r.within(10*time.Second, "the oldest base is deleted", func() bool { return len(r.bases()) == 2 })
+	})
+}

@@ -46,6 +46,7 @@ type baseKeeper struct {
 	fullSurvey  time.Time     // when the whole chain was last listed
 	baseSeen    time.Time     // when this node first saw chain.base
 	appliedThen time.Duration // the replica's total apply time at that moment
+	baseStored  time.Time     // when this node last completed a base
 	dueSince    time.Time     // since when a base has been due with no node writing one, or zero
 	// failure is why this node's last base or pruning failed. A newer base makes it irrelevant.
 	failure    error
@@ -53,7 +54,7 @@ type baseKeeper struct {
 }
 
 func newBaseKeeper(s *Shipper, r *replica.Replica, h *history.History) *baseKeeper {
-	return &baseKeeper{Shipper: s, replica: r, history: h,
+	return &baseKeeper{Shipper: s, replica: r, history: h, prunesLeft: pruneAttempts,
 		markers: markers{store: s.config.Store, prefix: h.Prefix() + "running/", node: s.config.Node}}
 }
 
@@ -99,10 +100,11 @@ func (b *baseKeeper) step(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	reason := b.due()
+	// Pruning comes first, because a full store has no space for a base. Its error is in b.failure.
+	pruneErr, reason := b.pruneIfOwed(ctx), b.due()
 	if reason == "" {
 		b.dueSince = time.Time{}
-		return b.surveyEvery(), b.pruneIfOwed(ctx)
+		return b.surveyEvery(), pruneErr
 	}
 	if !turn {
 		b.dueSince = cmp.Or(b.dueSince, time.Now())
@@ -117,16 +119,17 @@ func (b *baseKeeper) step(ctx context.Context) (time.Duration, error) {
 		b.failure = fmt.Errorf("write a base: %w", err)
 		return 0, b.failure
 	}
-	b.prunesLeft = pruneAttempts
+	b.prunesLeft, b.baseStored = pruneAttempts, time.Now()
 	if err = b.survey(ctx); err == nil {
 		err = b.pruneIfOwed(ctx)
 	}
 	return b.surveyEvery(), err
 }
 
-// pruneIfOwed prunes unless that has succeeded, or failed too often, since this node's last base.
+// pruneIfOwed prunes unless that has succeeded, or failed too often, since this node started or
+// last took a base.
 func (b *baseKeeper) pruneIfOwed(ctx context.Context) error {
-	if b.prunesLeft == 0 {
+	if b.prunesLeft == 0 || !b.chain.hasBase() || !b.knowledge().verified {
 		return nil
 	}
 	b.prunesLeft--

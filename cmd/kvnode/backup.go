@@ -26,7 +26,7 @@ verify reads every base and replays every range. With --to-time, --to-revision o
 replays only what a restore of that point needs. It uses about as much memory and disk space as a
 node, and deletes its files afterwards.
 
-Exit codes: 0 on success, 2 for invalid arguments, 1 for other errors, such as a damaged backup.
+Exit codes: 0 on success, 2 for invalid arguments, 1 for other errors, such as a corrupt backup.
 `
 
 // backupOptions are the flags of kvnode backup.
@@ -134,7 +134,7 @@ func (m *Main) verifyBackup(ctx context.Context, o *backupOptions, catalogs []*r
 		err = printClusters(m, reports)
 	}
 	if problems > 0 {
-		return fmt.Errorf("the backup is damaged or incomplete; problems found: %d", problems)
+		return fmt.Errorf("the backup is corrupt or incomplete; problems found: %d", problems)
 	}
 	return err
 }

@@ -314,7 +314,7 @@ func (p *scriptedLeader) Process(context.Context, string, *kvoncev1.ProcessKeyed
 }
 
 // G4: if a retry is refused while an earlier attempt may still take effect, the outcome is reported
-// as unknown. That includes a refusal by the log, which the earlier attempt can reach afterwards.
+// as unknown. That includes a rejection by the log, which the earlier attempt can reach afterwards.
 func TestG4DenialAfterUnknownOutcomeStaysUnknown(t *testing.T) {
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		follower := c.Others(c.Leader())[0]

@@ -137,8 +137,8 @@ func (w *world) divergedAt(index uint64) *fsm.State {
 	return other.states[index]
 }
 
-// damage flips a bit near the end of an object.
-func (w *world) damage(name string) {
+// corrupt flips a bit near the end of an object.
+func (w *world) corrupt(name string) {
 	r, err := w.store.Get(w.t.Context(), name)
 	require.NoError(w.t, err)
 	object, err := io.ReadAll(r)

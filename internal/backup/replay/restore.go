@@ -69,8 +69,8 @@ func (p *Plan) bases() []Base {
 }
 
 // start loads a base.
-func (p *Plan) start(ctx context.Context, b Base, newArchive NewArchive, damaged func(error)) (_ *run, err error) {
-	r := &run{Plan: p, damaged: damaged}
+func (p *Plan) start(ctx context.Context, b Base, newArchive NewArchive, reportCorrupt func(error)) (_ *run, err error) {
+	r := &run{Plan: p, reportCorrupt: reportCorrupt}
 	r.digests.warn, r.digests.lenient = p.catalog.reader.warn, p.catalog.reader.IgnoreDigests
 	r.ahead = slices.DeleteFunc(slices.Clone(p.catalog.Bases), func(other Base) bool { return other.Index < b.Index })
 	if r.archive, err = newArchive(); err != nil {

@@ -85,7 +85,7 @@ func TestTimeUsesTheEntriesOwnTimes(t *testing.T) {
 func TestLatestNeverFallsBackSilently(t *testing.T) {
 	for name, breakIt := range map[string]func(w *world, segment string){
 		"entry 5 is missing":     func(w *world, segment string) { require.NoError(t, w.store.Delete(t.Context(), segment)) },
-		"checksum mismatch":      (*world).damage,
+		"checksum mismatch":      (*world).corrupt,
 		"disagree about entry 5": func(w *world, _ string) { w.log[5].Term++; w.ship(5, 8) },
 	} {
 		w := newWorld(t, 10)
@@ -102,26 +102,26 @@ func TestLatestNeverFallsBackSilently(t *testing.T) {
 func TestTimeInACorruptSegmentNamesThePointBefore(t *testing.T) {
 	w := newWorld(t, 10)
 	w.base(1)
-	w.damage(w.ship(2, 4, 10))
+	w.corrupt(w.ship(2, 4, 10))
 	w.requireStopsAt(toTime(at(6)), 4, "checksum mismatch")
 }
 
 func TestOverlapsReplaceACorruptSegment(t *testing.T) {
 	w := newWorld(t, 10)
 	w.base(1)
-	damaged := w.ship(2, 4, 8)
-	w.damage(damaged)
+	corrupted := w.ship(2, 4, 8)
+	w.corrupt(corrupted)
 	w.ship(5, 6, 10)
 	w.requireRestores(latest, 10)
-	require.Contains(t, w.messages.String(), "warning: "+damaged+" is corrupt")
+	require.Contains(t, w.messages.String(), "warning: "+corrupted+" is corrupt")
 	w.requireRestores(toTime(at(5)), 5)
-	require.ErrorContains(t, errors.Join(w.verify().Problems...), damaged)
+	require.ErrorContains(t, errors.Join(w.verify().Problems...), corrupted)
 }
 
 func TestAnOlderBaseReplacesABadOne(t *testing.T) {
 	for warning, addBase := range map[string]func(*world){
-		"using the base at index 2": func(w *world) { w.damage(w.base(6)) },
-		".manifest is corrupt":      func(w *world) { w.damage(manifestOf(w.base(6))) },
+		"using the base at index 2": func(w *world) { w.corrupt(w.base(6)) },
+		".manifest is corrupt":      func(w *world) { w.corrupt(manifestOf(w.base(6))) },
 		"may be wrong":              func(w *world) { w.baseOf(w.divergedAt(6)) },
 	} {
 		w := newWorld(t, 10)
@@ -141,10 +141,10 @@ func TestRangeWithoutAUsableBaseNamesTheEarlierRange(t *testing.T) {
 	w := newWorld(t, 10)
 	first := w.base(2)
 	w.ship(3, 4)
-	w.damage(w.base(7))
+	w.corrupt(w.base(7))
 	w.ship(8, 10)
 	w.requireStopsAt(latest, 4, "is corrupt")
-	w.damage(first)
+	w.corrupt(first)
 	w.requireFails(toIndex(4), "No usable base precedes the target")
 }
 
@@ -208,7 +208,7 @@ func TestReplayArchivesAcrossLevelChanges(t *testing.T) {
 		w.run(process(i), process(i/2), process(max(0, i-15)))
 	}
 	w.base(5)
-	w.damage(w.base(45)) // its messages reach the archive before the damage is noticed
+	w.corrupt(w.base(45)) // its messages reach the archive before the corruption is noticed
 	w.base(60)
 	w.ship(2, 20, 40, 55, w.last())
 	for _, index := range []uint64{15, 35, 50, 59, w.last()} {
@@ -264,7 +264,7 @@ func TestMissingKeySuggestsNoPointThatNeedsItToo(t *testing.T) {
 func TestVerifyContinuesAtTheNextBase(t *testing.T) {
 	w := newWorld(t, 16)
 	w.base(1)
-	w.damage(w.ship(2, 3, 5))
+	w.corrupt(w.ship(2, 3, 5))
 	w.base(7)
 	w.ship(6, 9)
 	w.base(12)

@@ -22,8 +22,9 @@ type run struct {
 	ahead    []Base     // the bases that the replay has not passed yet
 	queued   []raft.Log // the entries that were read but not applied
 	progress *progress.Counter
-	// damaged is told of the objects that are unusable or wrong, but that the replay does not need.
-	damaged func(error)
+	// reportCorrupt receives the objects that are unusable or wrong, but that the replay does not
+	// need.
+	reportCorrupt func(error)
 
 	// result is the state at the target. The machine continues beyond it only to settle a doubt
 	// about a digest, and then no longer changes the archive.
@@ -75,7 +76,7 @@ func (r *run) applyLog(ctx context.Context) error {
 	r.progress = progress.NewCounter(func(n uint64) {
 		r.catalog.reader.report("replaying the log: %d of %d entries, at %v", n, r.index-first, r.applied)
 	})
-	for p, err := range r.catalog.readLog(ctx, first, r.span.To.Index, r.damaged) {
+	for p, err := range r.catalog.readLog(ctx, first, r.span.To.Index, r.reportCorrupt) {
 		if err != nil {
 			return err
 		}
@@ -175,7 +176,7 @@ func (r *run) apply(e *raft.Log, s history.Segment) error {
 func (r *run) passBases() {
 	for ; len(r.ahead) > 0 && r.ahead[0].Index <= r.applied.Index; r.ahead = r.ahead[1:] {
 		if b := r.ahead[0]; r.digests.recorded(func() string { return b.Name }, b.Index, b.Manifest.Digest) {
-			r.damaged(fmt.Errorf("%s differs from the state that the log leads to", b.Name))
+			r.reportCorrupt(fmt.Errorf("%s differs from the state that the log leads to", b.Name))
 		}
 	}
 }

@@ -27,7 +27,7 @@ func Describe(s *fsm.State, p Point) Verified {
 type Verification struct {
 	// Ends holds the end of each range that could be replayed.
 	Ends []Verified
-	// Problems lists the damaged objects, even those that others replace, and the unreachable
+	// Problems lists the corrupt objects, even those that others replace, and the unreachable
 	// entries.
 	Problems []error
 }

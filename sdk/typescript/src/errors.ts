@@ -135,7 +135,7 @@ export class GiveUp extends Error {
 }
 
 /**
- * Throw this from the function passed to `once` to complete the message with a refusal as its
+ * Throw this from the function passed to `once` to complete the message with a rejection as its
  * result. The first call and every duplicate then throw it.
  */
 export class Declined extends Error {

@@ -233,8 +233,8 @@ export class Write<T> {
 
   async send({ timeoutMs, signal }: Limits, { urgent = false } = {}): Promise<T> {
     const deadline = performance.now() + timeoutMs;
-    const refusal = await this.registration.enter(this, deadline, signal);
-    const result = refusal ?? (await this.#request("", { timeoutMs: msUntil(deadline), signal }, urgent));
+    const rejection = await this.registration.enter(this, deadline, signal);
+    const result = rejection ?? (await this.#request("", { timeoutMs: msUntil(deadline), signal }, urgent));
     if (!(result instanceof KvonceError)) return this.#settle(result);
     if (result.outcome === "unknown") {
       this.registration.abandon(this.#sequence, this);

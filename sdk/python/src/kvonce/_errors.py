@@ -120,7 +120,7 @@ class GiveUp(Exception):  # noqa: N818 - named as in the other clients
 
 
 class Declined(Exception):  # noqa: N818 - it is a result
-    """Raise this in a function given to `once` to complete the message with a refusal as its result.
+    """Raise this in a function given to `once` to complete the message with a rejection as its result.
 
     The first call and every duplicate then raise it.
 

@@ -9,8 +9,10 @@ package history
 import (
 	"encoding/hex"
 	"fmt"
+	"sync"
 
 	"filippo.io/age"
+	"github.com/klauspost/compress/zstd"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/objectstore"
@@ -22,12 +24,15 @@ type History struct {
 	cluster    fsm.Incarnation
 	prefix     string
 	recipients []age.Recipient
+	encoder    func() *zstd.Encoder
+	decoder    func() *zstd.Decoder
 }
 
 // New returns a cluster's history, without any I/O. New objects are encrypted if there are
 // recipients.
 func New(store objectstore.Store, cluster fsm.Incarnation, recipients []age.Recipient) *History {
-	return &History{store, cluster, hex.EncodeToString(cluster[:]) + "/", recipients}
+	return &History{store, cluster, hex.EncodeToString(cluster[:]) + "/", recipients,
+		sync.OnceValue(newEncoder), sync.OnceValue(newDecoder)}
 }
 
 // Prefix returns the start of the names of the cluster's objects: its ID in hexadecimal and a

@@ -178,7 +178,7 @@ func FuzzNames(f *testing.F) {
 func FuzzSegment(f *testing.F) {
 	for _, c := range []Content{goldenContent, {Entries: ticks(1, 1)}} {
 		compressed, _ := unwrap("", segmentKind, encodeSegment(cluster, c))
-		body, _ := decoder().DecodeAll(compressed, nil)
+		body, _ := newDecoder().DecodeAll(compressed, nil)
 		f.Add(body)
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
@@ -193,4 +193,8 @@ func FuzzSegment(f *testing.F) {
 			require.Equal(t, c, again)
 		}
 	})
+}
+
+func encodeSegment(cluster fsm.Incarnation, c Content) []byte {
+	return New(nil, cluster, nil).encodeSegment(c)
 }

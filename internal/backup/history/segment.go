@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -69,7 +68,7 @@ func (h *History) PutSegment(ctx context.Context, entries []raft.Log, end *Check
 	if err != nil {
 		return Segment{}, err
 	}
-	object := encodeSegment(h.cluster, content)
+	object := h.encodeSegment(content)
 	if s.Encrypted = len(h.recipients) > 0; s.Encrypted {
 		if object, err = h.encryptBytes(object); err != nil {
 			return Segment{}, err
@@ -105,25 +104,23 @@ func (c Content) describe() (Segment, error) {
 // EntryTime returns the time that the leader gave a command.
 func EntryTime(e *raft.Log) time.Time { return wallTime(fsm.EntryWall(e.Data)) }
 
-// The options are constant and valid, so the constructors cannot fail.
-var (
-	encoder = sync.OnceValue(func() *zstd.Encoder {
-		z, _ := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
-			zstd.WithWindowSize(1<<20), zstd.WithEncoderCRC(false))
-		return z
-	})
-	decoder = sync.OnceValue(func() *zstd.Decoder {
-		z, _ := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxSegmentBytes))
-		return z
-	})
-)
+func newEncoder() *zstd.Encoder {
+	z, _ := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
+		zstd.WithWindowSize(1<<20), zstd.WithEncoderCRC(false)) // never fails
+	return z
+}
 
-func encodeSegment(cluster fsm.Incarnation, c Content) []byte {
+func newDecoder() *zstd.Decoder {
+	z, _ := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxSegmentBytes)) // never fails
+	return z
+}
+
+func (h *History) encodeSegment(c Content) []byte {
 	size := 64
 	for i := range c.Entries {
 		size += len(c.Entries[i].Data) + 16
 	}
-	b := append(make([]byte, 0, size), cluster[:]...)
+	b := append(make([]byte, 0, size), h.cluster[:]...)
 	b = canon.AppendBool(canon.AppendUint(b, c.Entries[0].Index), c.End != nil)
 	if c.End != nil {
 		b = canon.AppendUint(canon.AppendUint(b, c.End.Revision), c.End.Digest)
@@ -131,7 +128,7 @@ func encodeSegment(cluster fsm.Incarnation, c Content) []byte {
 	b = canon.AppendList(b, c.Entries, func(e *raft.Log, b []byte) []byte {
 		return canon.AppendBytes(append(canon.AppendUint(b, e.Term), byte(e.Type)), e.Data)
 	})
-	object := encoder().EncodeAll(b, header(segmentKind))
+	object := h.encoder().EncodeAll(b, header(segmentKind))
 	return append(object, trailer(object)...)
 }
 
@@ -169,7 +166,7 @@ func (h *History) DecodeSegment(s Segment, object []byte) (Content, error) {
 	if err != nil {
 		return Content{}, err
 	}
-	if body, err = decoder().DecodeAll(body, nil); err != nil {
+	if body, err = h.decoder().DecodeAll(body, nil); err != nil {
 		return Content{}, corrupt(name, "%v", err)
 	}
 	cluster, c, err := decodeContent(body)

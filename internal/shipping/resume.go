@@ -23,9 +23,9 @@ var (
 func (l *logShipper) resume(ctx context.Context) error {
 	began, before := time.Now(), firstOnDisk(l.replica)-1
 	span, err := l.listFrom(ctx, max(l.backlog.shipped, before))
-	if err == nil && l.backlog.shipped > before && span.firstEnd != l.backlog.shipped { // segments were deleted
-		l.requestSurvey()
-		if span.empty() {
+	if err == nil && !l.listed.IsZero() && span.firstEnd != l.backlog.shipped {
+		l.requestSurvey() // segments were deleted, or this node cannot see whether they connect
+		if span.empty() && l.backlog.shipped > before {
 			l.backlog.setShipped(0)
 			span, err = l.listFrom(ctx, before)
 		}

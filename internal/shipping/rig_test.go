@@ -1,6 +1,7 @@
 package shipping
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"strings"
@@ -8,11 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/backup/history"
+	"github.com/kvonce/kvonce/internal/objectstore"
 	"github.com/kvonce/kvonce/internal/objectstore/storetest"
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
@@ -34,9 +34,6 @@ type rig struct {
 func withCluster(t *testing.T, test func(t *testing.T, r *rig)) {
 	slow.Test(t)
 	t.Parallel()
-	// The shared compressor has a channel, which must be created outside any synctest bubble.
-	_, err := history.New(storetest.NewMemory(), fsm.Incarnation{}, nil).PutSegment(t.Context(), []raft.Log{{Index: 1}}, nil)
-	require.NoError(t, err)
 	configure := func(m *memcluster.Node) { m.ShipsLog, m.Tuning.TrailingEntries = true, 0 }
 	memcluster.Replay(t, 3, configure, func(t *testing.T, c *memcluster.Cluster) {
 		r := &rig{Cluster: c, t: t, store: storetest.NewMemory(), retention: 7 * 24 * time.Hour,
@@ -132,7 +129,15 @@ func (r *rig) awaitRestorable(index uint64, d time.Duration) {
 func (r *rig) awaitState(state State, nodes ...*memcluster.Node) {
 	r.t.Helper()
 	for _, m := range nodes {
-		r.within(3*time.Minute, m.ID+" reports "+string(state), func() bool { return r.shippers[m].Status().State == state })
+		for end := time.Now().Add(3 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
+			status := r.shippers[m].Status()
+			if status.State == state {
+				break
+			}
+			if time.Now().After(end) {
+				r.t.Fatalf("%s is not %s: %+v\n%v", m.ID, state, status, r.store.Objects())
+			}
+		}
 	}
 }
 
@@ -156,9 +161,10 @@ func baseUpload(c storetest.Call) bool {
 	return c.Op == storetest.Put && !c.After && strings.Contains(c.Name, ".backup")
 }
 
+// hang ends eventually, as the real stores' operations do, but later than the shipper's own limits.
 func hang(ctx context.Context) error {
-	<-ctx.Done()
-	return context.Cause(ctx)
+	sleep(ctx, baseStallTimeout+30*time.Second)
+	return cmp.Or(context.Cause(ctx), objectstore.ErrUnreachable)
 }
 
 // counter counts calls by node.

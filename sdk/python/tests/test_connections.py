@@ -8,6 +8,7 @@ import threading
 
 import kvonce
 import pytest
+from httpcore._backends.anyio import AnyIOStream
 
 DEADLINE = 120
 
@@ -40,6 +41,25 @@ def test_the_async_client_reuses_its_connection(url):
 
     first, second = asyncio.run(main())
     assert first == second
+
+
+def test_a_connection_that_closes_as_it_opens_is_retried(url, monkeypatch):
+    """With uvloop, anyio finds no socket if the node was killed right after it accepted."""
+    original, sockets = AnyIOStream.get_extra_info, [None]
+
+    def get_extra_info(self, info):
+        if not sockets:
+            return original(self, info)
+        self._stream._transport.abort()
+        return sockets.pop().getpeername()
+
+    async def main():
+        async with kvonce.AsyncClient(url, timeout=DEADLINE) as client:
+            return await client.increment("n")
+
+    monkeypatch.setattr(AnyIOStream, "get_extra_info", get_extra_info)
+    assert asyncio.run(main()) > 0
+    assert not sockets
 
 
 def test_a_connection_is_reused_only_in_its_own_process(url, monkeypatch):

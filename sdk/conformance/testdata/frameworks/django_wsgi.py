@@ -10,11 +10,11 @@ from django.http import HttpResponse
 from django.urls import path
 
 DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres"}}
-exec(Path("payments/settings.py").read_text())
+exec(Path("payments/settings.py").read_text())  # noqa: S102 - the settings from the guide
 settings.configure(DATABASES=DATABASES, INSTALLED_APPS=["payments"], ROOT_URLCONF=__name__, DEBUG=True)
 application = get_wsgi_application()
 
-from payments import models, views  # noqa: E402 - Django must be set up first
+from payments import models, views  # Django must be set up first
 
 post_save.connect(lambda **_: shop.effect("insert"), sender=models.Payment, weak=False)
 urlpatterns = [

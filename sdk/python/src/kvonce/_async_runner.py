@@ -191,3 +191,8 @@ async def _exchange(transport: httpx.AsyncBaseTransport, step: Send) -> httpx.Re
             return response
     except NETWORK_ERRORS as error:  # includes TimeoutError
         return exchange.failure(error)
+    except AttributeError as error:
+        # With uvloop, anyio raises this for a connection that the peer has just closed.
+        if error.name != "getpeername":
+            raise
+        return exchange.failure(ConnectionResetError("the connection was closed"))

@@ -1,6 +1,7 @@
 """Serves the SQL inbox guide's Django application. Inserting a payment is a downstream effect."""
 
-from pathlib import Path
+from importlib import import_module
+from runpy import run_path
 
 import shop
 from django.conf import settings
@@ -10,11 +11,11 @@ from django.http import HttpResponse
 from django.urls import path
 
 DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres"}}
-exec(Path("payments/settings.py").read_text())  # noqa: S102 - the settings from the guide
+DATABASES = run_path("payments/settings.py", {"DATABASES": DATABASES})["DATABASES"]
 settings.configure(DATABASES=DATABASES, INSTALLED_APPS=["payments"], ROOT_URLCONF=__name__, DEBUG=True)
 application = get_wsgi_application()
 
-from payments import models, views  # Django must be set up first
+models, views = import_module("payments.models"), import_module("payments.views")  # Django must be set up first
 
 post_save.connect(lambda **_: shop.effect("insert"), sender=models.Payment, weak=False)
 urlpatterns = [

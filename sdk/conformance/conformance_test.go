@@ -22,6 +22,9 @@ type testCase struct {
 	released bool
 	// cancels reports whether the case needs an SDK whose calls can be cancelled.
 	cancels bool
+	// timed reports whether the SDK must act before a short lease or TTL expires. Such cases get a
+	// driver of their own: on a busy machine, the others delay a driver's one thread by many seconds.
+	timed bool
 }
 
 var cases = []testCase{
@@ -58,8 +61,8 @@ var cases = []testCase{
 	{name: "once keys", run: testMessageKeys},
 	{name: "once in progress", run: testInProgress, released: true},
 	{name: "once conflict", run: testConflict, released: true},
-	{name: "once exception", run: testException, released: true},
-	{name: "once resolved by an operator", run: testResolve},
+	{name: "once exception", run: testException, released: true, timed: true},
+	{name: "once resolved by an operator", run: testResolve, timed: true},
 	{name: "once long exception", run: testLongException},
 	{name: "once unreported exception", run: testUnreportedException},
 	{name: "once nested error", run: testNestedError},
@@ -85,8 +88,8 @@ var cases = []testCase{
 	{name: "once transaction rejected", run: testRejectedTransaction},
 	{name: "stopped message", run: testStoppedMessage},
 
-	{name: "once lease renewal", run: testLeaseRenewal, released: true},
-	{name: "once lease lost", run: testLeaseLost},
+	{name: "once lease renewal", run: testLeaseRenewal, released: true, timed: true},
+	{name: "once lease lost", run: testLeaseLost, timed: true},
 	{name: "once lease expired on arrival", run: testLeaseExpiredOnArrival},
 	{name: "once killed worker", run: testKilledWorker},
 	{name: "once paused worker", run: testPausedWorker},
@@ -178,10 +181,17 @@ func startDrivers(t *testing.T, sdks []sdk, c *cluster) (drivers []*driver) {
 
 // runCases starts the cases as parallel subtests.
 func runCases(t *testing.T, c *cluster, drivers []*driver, selected []testCase, released bool) {
+	timedDrivers := map[*driver]*driver{}
 	for _, tc := range selected {
 		for _, d := range drivers {
 			if released && !tc.released || tc.cancels && !d.cancellable {
 				continue
+			}
+			if tc.timed {
+				if timedDrivers[d] == nil {
+					timedDrivers[d] = startDrivers(t, []sdk{d.sdk}, c)[0]
+				}
+				d = timedDrivers[d]
 			}
 			t.Run(tc.name+"/"+d.name, func(t *testing.T) {
 				t.Parallel()

@@ -34,7 +34,7 @@ var sessionCases = []testCase{
 	{name: "lock forced release", run: testForcedRelease},
 	{name: "lock cancelled", run: testCancelledLock, cancels: true},
 	{name: "lock unanswered join", run: testUnansweredJoin},
-	{name: "lock holder cut off", run: testHolderCutOff},
+	{name: "lock holder cut off", run: testHolderCutOff, timed: true},
 	{name: "lock holder paused", run: testPausedHolder},
 }
 

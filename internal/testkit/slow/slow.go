@@ -22,6 +22,8 @@ const (
 	// the directory and name of each skipped or shortened test to that file. CI then reruns only
 	// those tests.
 	ListVariable = "KVONCE_SLOW_LIST"
+	// FullVariable is the environment variable that selects complete test matrices and full sizes.
+	FullVariable = "KVONCE_FULL_TESTS"
 )
 
 // Test marks a test as slow. It skips the test unless slow tests are enabled.
@@ -50,6 +52,10 @@ func Rounds(n int) int {
 	}
 	return n
 }
+
+// Full reports whether a test should run its complete matrix, as it does nightly, instead of the
+// selection that fits the time budget of CI.
+func Full() bool { return os.Getenv(FullVariable) != "" }
 
 // Cases returns how many of its n random cases a test should run: all of them if slow tests are
 // enabled, and 10% otherwise.

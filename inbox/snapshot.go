@@ -3,7 +3,6 @@ package inbox
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/kvonce/kvonce/internal/canon"
 	"github.com/kvonce/kvonce/internal/cow"
@@ -23,7 +22,11 @@ func (b *Inbox) scan(byQueue bool, f func(kind byte, rec cow.Record) bool) {
 		b.consumers.Scan(func(c *Consumer) bool { more = f(KindConsumer, c); return more })
 	}
 	if more {
-		more = !slices.ContainsFunc(b.sortedRecords(!byQueue), func(r *Record) bool { return !f(KindRecord, r) })
+		for _, r := range b.sortedRecords(!byQueue) {
+			if !f(KindRecord, r) {
+				return
+			}
+		}
 	}
 	if more && byQueue {
 		b.consumers.Scan(func(c *Consumer) bool { more = b.scanFinished(c.ConsumerKey, f); return more })

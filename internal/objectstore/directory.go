@@ -40,7 +40,7 @@ func (d *directory) Put(ctx context.Context, name string, content io.Reader) err
 		return err
 	}
 	ctx, timer := withStallTimer(ctx)
-	defer timer.close()
+	defer timer.Close()
 	// The pipe keeps an abandoned write from using content after Put has returned.
 	r, w := io.Pipe()
 	defer context.AfterFunc(ctx, func() { w.CloseWithError(context.Cause(ctx)) })()
@@ -53,8 +53,8 @@ func (d *directory) Put(ctx context.Context, name string, content io.Reader) err
 		return d.failure("write", name, err)
 	}
 	_, err = io.Copy(w, readerFunc(func(b []byte) (int, error) {
-		timer.pause()
-		defer timer.restart()
+		timer.Pause()
+		defer timer.Restart()
 		return content.Read(b)
 	}))
 	w.CloseWithError(cmp.Or(err, context.Cause(ctx)))
@@ -121,10 +121,10 @@ func (d *directory) Get(ctx context.Context, name string) (io.ReadCloser, error)
 		err = ErrNotFound
 	}
 	if err != nil {
-		timer.close()
+		timer.Close()
 		return nil, d.failure("read", name, err)
 	}
-	timer.pause()
+	timer.Pause()
 	return &download{ctx, timer, r, func(err error) error { return d.failure("read", name, err) }}, nil
 }
 

@@ -20,7 +20,7 @@ type mount struct {
 // running, so the caller must not use what f writes.
 func (m *mount) run(ctx context.Context, f func() error) error {
 	ctx, timer := withStallTimer(ctx)
-	defer timer.close()
+	defer timer.Close()
 	done, err := m.start(ctx, f)
 	if err != nil {
 		return err

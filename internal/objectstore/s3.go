@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
+
+	"github.com/kvonce/kvonce/internal/nonblock"
 )
 
 // maxKeys is the most objects that S3 lists or deletes in one request.
@@ -30,9 +32,9 @@ func (b *bucket) failure(operation, name string, err error) error {
 }
 
 // request calls f with a client and a context that ends when the request stalls.
-func (b *bucket) request(ctx context.Context, f func(context.Context, *client, *stallTimer) error) error {
+func (b *bucket) request(ctx context.Context, f func(context.Context, *client, *nonblock.StallTimer) error) error {
 	ctx, timer := withStallTimer(ctx)
-	defer timer.close()
+	defer timer.Close()
 	c, err := b.connector.connect(ctx)
 	if err != nil {
 		return err
@@ -45,16 +47,16 @@ func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 		return nil, err
 	}
 	ctx, timer := withStallTimer(ctx)
-	defer timer.pause()
+	defer timer.Pause()
 	c, err := b.connector.connect(ctx)
 	if err != nil {
-		timer.close()
+		timer.Close()
 		return nil, b.failure("read", name, err)
 	}
 	explain := func(err error) error { return b.failure("read", name, causeOr(ctx, c.explain(err))) }
 	content, _, _, err := c.GetObject(ctx, b.name, b.prefix+name, minio.GetObjectOptions{})
 	if err != nil {
-		defer timer.close()
+		defer timer.Close()
 		return nil, explain(err)
 	}
 	return &download{ctx, timer, content, explain}, nil
@@ -96,13 +98,13 @@ func (b *bucket) list(ctx context.Context, options minio.ListObjectsOptions, vis
 	options.FetchOwner = new(false)
 	for more := true; more; {
 		var page []Object
-		err := b.request(ctx, func(ctx context.Context, c *client, timer *stallTimer) error {
+		err := b.request(ctx, func(ctx context.Context, c *client, timer *nonblock.StallTimer) error {
 			more = false
 			for o := range c.ListObjectsIter(ctx, b.name, options) {
 				if o.Err != nil {
 					return o.Err
 				}
-				timer.restart()
+				timer.Restart()
 				page = append(page, Object{strings.TrimPrefix(o.Key, b.prefix), o.Size, o.LastModified})
 				if more = options.Recursive && len(page) == maxKeys; more {
 					options.StartAfter = o.Key
@@ -132,13 +134,13 @@ func (b *bucket) Delete(ctx context.Context, names ...string) error {
 		for _, name := range batch {
 			objects = append(objects, minio.ObjectInfo{Key: b.prefix + name})
 		}
-		err := b.request(ctx, func(ctx context.Context, c *client, timer *stallTimer) error {
+		err := b.request(ctx, func(ctx context.Context, c *client, timer *nonblock.StallTimer) error {
 			results, err := c.RemoveObjectsWithIter(ctx, b.name, slices.Values(objects), minio.RemoveObjectsOptions{})
 			if err != nil {
 				return err
 			}
 			for r := range results { // a successful response can still report a failure for each object
-				timer.restart()
+				timer.Restart()
 				if r.Err != nil && minio.ToErrorResponse(r.Err).Code != minio.NoSuchKey {
 					return r.Err
 				}
@@ -154,7 +156,7 @@ func (b *bucket) Delete(ctx context.Context, names ...string) error {
 
 func (b *bucket) RemoveIncomplete(ctx context.Context, prefix string, before time.Time) error {
 	for page := (minio.ListMultipartUploadsResult{IsTruncated: true}); page.IsTruncated; {
-		err := b.request(ctx, func(ctx context.Context, c *client, _ *stallTimer) (err error) {
+		err := b.request(ctx, func(ctx context.Context, c *client, _ *nonblock.StallTimer) (err error) {
 			page, err = c.ListMultipartUploads(ctx, b.name, b.prefix+prefix,
 				page.NextKeyMarker, page.NextUploadIDMarker, "", maxKeys)
 			return err

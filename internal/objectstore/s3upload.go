@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
+
+	"github.com/kvonce/kvonce/internal/nonblock"
 )
 
 const (
@@ -68,7 +70,7 @@ func fill(r io.Reader, buf []byte) (filled []byte, last bool, err error) {
 
 func (b *bucket) putWhole(ctx context.Context, key string, content []byte) error {
 	md5Sum, sha256Sum := checksums(content)
-	return b.request(ctx, func(ctx context.Context, c *client, timer *stallTimer) error {
+	return b.request(ctx, func(ctx context.Context, c *client, timer *nonblock.StallTimer) error {
 		body := &requestBody{content: bytes.NewReader(content), timer: timer}
 		defer body.detach()
 		options := minio.PutObjectOptions{DisableContentSha256: true} // it would hash the content again
@@ -82,7 +84,7 @@ func (b *bucket) putWhole(ctx context.Context, key string, content []byte) error
 
 func (b *bucket) putParts(ctx context.Context, key string, first []byte, rest io.Reader) error {
 	var id string
-	err := b.request(ctx, func(ctx context.Context, c *client, _ *stallTimer) (err error) {
+	err := b.request(ctx, func(ctx context.Context, c *client, _ *nonblock.StallTimer) (err error) {
 		id, err = c.NewMultipartUpload(ctx, b.name, key, minio.PutObjectOptions{})
 		return err
 	})
@@ -91,8 +93,8 @@ func (b *bucket) putParts(ctx context.Context, key string, first []byte, rest io
 	}
 	parts, err := b.sendParts(ctx, key, id, first, rest)
 	if err == nil {
-		err = b.request(ctx, func(ctx context.Context, c *client, timer *stallTimer) error {
-			timer.allow(completionLimit)
+		err = b.request(ctx, func(ctx context.Context, c *client, timer *nonblock.StallTimer) error {
+			timer.Allow(completionLimit)
 			_, err := c.CompleteMultipartUpload(ctx, b.name, key, id, parts, minio.PutObjectOptions{})
 			return err
 		})
@@ -137,7 +139,7 @@ func (b *bucket) sendPart(ctx context.Context, key, id string, number int, conte
 	options := minio.PutObjectPartOptions{DisableContentSha256: true}
 	options.Md5Base64, options.Sha256Hex = checksums(content)
 	for began := time.Now(); ; {
-		err = b.request(ctx, func(ctx context.Context, c *client, timer *stallTimer) error {
+		err = b.request(ctx, func(ctx context.Context, c *client, timer *nonblock.StallTimer) error {
 			body := &requestBody{content: bytes.NewReader(content), timer: timer}
 			defer body.detach()
 			part, err := c.PutObjectPart(ctx, b.name, key, id, number, body, int64(len(content)), options)
@@ -156,7 +158,7 @@ func (b *bucket) sendPart(ctx context.Context, key, id string, number int, conte
 }
 
 func (b *bucket) abort(ctx context.Context, key, id string) error {
-	return b.request(ctx, func(ctx context.Context, c *client, _ *stallTimer) error {
+	return b.request(ctx, func(ctx context.Context, c *client, _ *nonblock.StallTimer) error {
 		return c.AbortMultipartUpload(ctx, b.name, key, id)
 	})
 }
@@ -173,7 +175,7 @@ func checksums(content []byte) (md5Base64, sha256Hex string) {
 type requestBody struct {
 	mu      sync.Mutex
 	content *bytes.Reader
-	timer   *stallTimer
+	timer   *nonblock.StallTimer
 }
 
 func (r *requestBody) Read(b []byte) (int, error) {
@@ -181,7 +183,7 @@ func (r *requestBody) Read(b []byte) (int, error) {
 	defer r.mu.Unlock()
 	n, err := r.content.Read(b)
 	if n > 0 {
-		r.timer.restart()
+		r.timer.Restart()
 	}
 	return n, err
 }

@@ -65,7 +65,7 @@ func (b *baseKeeper) takeBase(ctx context.Context, reason string) error {
 // uploadBase streams a state to the store. The archive is pinned only while the state is read.
 func (b *baseKeeper) uploadBase(ctx context.Context, view *fsm.State) (base history.Base, err error) {
 	ctx, stall := withStallTimer(ctx, baseStallTimeout)
-	defer stall.stop()
+	defer stall.Close()
 	content, pipe := io.Pipe()
 	defer context.AfterFunc(ctx, func() { content.CloseWithError(context.Cause(ctx)) })()
 	written := progress.NewCounter(func(bytes uint64) { b.config.Log.Info("writing a base", "MiB", bytes>>20) })
@@ -81,7 +81,7 @@ func (b *baseKeeper) uploadBase(ctx context.Context, view *fsm.State) (base hist
 		return b.replica.StopIfCorrupt(backup.Write(w, view, b.config.Node, b.config.Version, now))
 	})
 	pipe.CloseWithError(err)
-	stall.timer.Reset(baseCommitTimeout)
+	stall.Allow(baseCommitTimeout)
 	err = cmp.Or(<-stored, err)
 	return base, err
 }

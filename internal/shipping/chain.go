@@ -43,7 +43,7 @@ func (c *chain) broken() bool { return max(c.log.last.Last, c.required) > c.log.
 // that c does not cover.
 func (c chain) survey(ctx context.Context, h *history.History) (chain, error) {
 	ctx, stall := withStallTimer(ctx, listTimeout)
-	defer stall.stop()
+	defer stall.Close()
 	bases, err := h.Bases(ctx)
 	if err != nil || len(bases) == 0 {
 		return chain{}, err
@@ -57,7 +57,7 @@ func (c chain) survey(ctx context.Context, h *history.History) (chain, error) {
 			return chain{}, err
 		}
 		c.log.add(segment)
-		stall.renew()
+		stall.Restart()
 	}
 	return c, nil
 }

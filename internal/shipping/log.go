@@ -235,7 +235,7 @@ func (l *logShipper) readSegment(first, last uint64) (entries []raft.Log, bytes 
 
 func (l *logShipper) upload(ctx context.Context, entries []raft.Log, bytes int, end *history.Checkpoint) error {
 	ctx, stall := withStallTimer(ctx, l.timeout(bytes))
-	defer stall.stop()
+	defer stall.Close()
 	segment, err := l.history.PutSegment(ctx, entries, end)
 	if err != nil {
 		return err

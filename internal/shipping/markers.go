@@ -34,7 +34,7 @@ func (m *markers) own() string { return m.prefix + url.PathEscape(m.node) }
 // othersWriting reports whether another node is writing a base.
 func (m *markers) othersWriting(ctx context.Context) (busy bool, err error) {
 	ctx, stall := withStallTimer(ctx, markerExpiry)
-	defer stall.stop()
+	defer stall.Close()
 	seen := map[string]sighting{}
 	for o, err := range m.store.List(ctx, m.prefix, "") {
 		if err != nil {
@@ -80,6 +80,6 @@ func (m *markers) announce(ctx context.Context) (withdraw func(), err error) {
 
 func (m *markers) put(ctx context.Context) error {
 	ctx, stall := withStallTimer(ctx, markerExpiry)
-	defer stall.stop()
+	defer stall.Close()
 	return m.store.Put(ctx, m.own(), bytes.NewReader(nil))
 }

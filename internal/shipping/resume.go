@@ -58,7 +58,7 @@ func (l *logShipper) recheckConflict(ctx context.Context) error {
 		return nil
 	}
 	listing, stall := withStallTimer(ctx, l.timeout(0))
-	defer stall.stop()
+	defer stall.Close()
 	for segment, err := range l.history.Segments(listing, l.conflicting.Last-1) {
 		switch {
 		case err != nil:
@@ -75,7 +75,7 @@ func (l *logShipper) recheckConflict(ctx context.Context) error {
 // listFrom summarizes the segments that end at index or later.
 func (l *logShipper) listFrom(ctx context.Context, index uint64) (s span, err error) {
 	ctx, stall := withStallTimer(ctx, l.timeout(0))
-	defer stall.stop()
+	defer stall.Close()
 	for segment, err := range l.history.Segments(ctx, max(index, 1)-1) {
 		if err != nil {
 			return s, err
@@ -84,7 +84,7 @@ func (l *logShipper) listFrom(ctx context.Context, index uint64) (s span, err er
 			s.firstEnd, s.reach = segment.Last, segment.Last
 		}
 		s.add(segment)
-		stall.renew()
+		stall.Restart()
 	}
 	return s, nil
 }

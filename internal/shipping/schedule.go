@@ -59,7 +59,7 @@ func newBaseKeeper(s *Shipper, r *replica.Replica, h *history.History) *baseKeep
 }
 
 func (b *baseKeeper) run(ctx context.Context) {
-	for retries := 0; ; retries++ {
+	for failures := 0; ; {
 		began := time.Now()
 		pause, err := b.step(ctx)
 		if ctx.Err() != nil {
@@ -67,11 +67,12 @@ func (b *baseKeeper) run(ctx context.Context) {
 		}
 		b.update(func(k *knowledge) { k.baseErr = cmp.Or(err, b.failure) })
 		if err == nil {
-			retries = -1
+			failures = 0
 		} else {
 			b.failed("cannot maintain the bases of the continuous backup; will retry", err)
 			// The pause gives another node its turn, and limits the work that long attempts waste.
-			pause = max(baseRetryDelay.Delay(retries), time.Since(began)/2)
+			pause = max(baseRetryDelay.Delay(failures), time.Since(began)/2)
+			failures++
 		}
 		if !b.pause(ctx, pause) {
 			return

@@ -31,6 +31,8 @@ failures() {
 		$1 == "===" { quiet = $3 in passed && !($3 in failed); next }
 		/^[^ ]/ { quiet = 0 }
 		!quiet && !($1 == "---" && $2 ~ /PASS|SKIP/)' "$1" "$1"
+	# The first failed assertions come again last, because node logs follow them.
+	grep -E -m 3 -A 2 '^\s+Error:\s' "$1" | cut -c 1-400 || true
 }
 
 # packages PATTERN FILES... lists the packages that have a matching line.

@@ -35,6 +35,8 @@ jobs:
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
+        env:
+          KVONCE_FULL_TESTS: ${{ github.event_name == 'schedule' && '1' || '' }}
 
   nightly:
     name: ${{ matrix.name }}

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -72,7 +73,45 @@ func TestSampleConfigurationIsValid(t *testing.T) {
 
 func TestAlertRulesFireWhenExpected(t *testing.T) {
 	slow.Test(t)
-	promtool(t, "test", "rules", deploy+"alerts_test.yaml")
+	files := []string{deploy + "alerts_test.yaml"}
+	if !slow.Full() {
+		files = splitAlertTests(t)
+	}
+	promtool(t, append([]string{"test", "rules"}, files...)...)
+}
+
+// splitAlertTests writes each of the promtool tests to its own file, with only the rules that it
+// checks. Otherwise promtool evaluates every rule at every step of every test.
+func splitAlertTests(t *testing.T) (files []string) {
+	type object = map[string]any
+	var rules struct{ Groups []struct{ Rules []object } }
+	var suite struct {
+		Interval string `yaml:"evaluation_interval"`
+		Tests    []object
+	}
+	readYAML(t, "alerts.yaml", &rules)
+	readYAML(t, "alerts_test.yaml", &suite)
+	require.Len(t, rules.Groups, 1)
+	require.NotEmpty(t, suite.Tests)
+	dir := t.TempDir()
+	write := func(name string, content object) string {
+		text, err := yaml.Marshal(content)
+		require.NoError(t, err)
+		path := filepath.Join(dir, name+".yaml")
+		require.NoError(t, os.WriteFile(path, text, 0o600))
+		return path
+	}
+	for i, test := range suite.Tests {
+		checked := map[any]bool{}
+		for _, c := range test["alert_rule_test"].([]any) {
+			checked[c.(object)["alertname"]] = true
+		}
+		needed := slices.DeleteFunc(slices.Clone(rules.Groups[0].Rules), func(r object) bool { return !checked[r["alert"]] })
+		ruleFile := write(fmt.Sprint("rules", i), object{"groups": []object{{"name": "kvonce", "rules": needed}}})
+		files = append(files, write(fmt.Sprint("test", i),
+			object{"rule_files": []string{ruleFile}, "evaluation_interval": suite.Interval, "tests": []object{test}}))
+	}
+	return files
 }
 
 // The promtool tests cover each alert both firing and not firing.

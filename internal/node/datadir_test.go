@@ -144,7 +144,7 @@ func TestNodeWithLostSnapshotsDoesNotStart(t *testing.T) {
 }
 
 func TestNodeWithCorruptLogDoesNotStart(t *testing.T) {
-	slow.Test(t)
+	slow.Lengthy(t)
 	t.Parallel()
 	for store, file := range map[string]string{datadir.LogInBolt: boltFile, datadir.LogInWAL: "wal/00000000000000000001-0000000000000000.wal"} {
 		t.Run(store, func(t *testing.T) { testCorruptLog(t, store, file) })

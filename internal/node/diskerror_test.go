@@ -46,7 +46,7 @@ func TestNodeStartsAgainOnceItsDiskWorks(t *testing.T) {
 
 // A crash can interrupt Raft between completing a snapshot and removing the oldest one.
 func TestExcessSnapshotIsRemovedAtStartup(t *testing.T) {
-	slow.Test(t)
+	slow.Lengthy(t)
 	t.Parallel()
 	c := archivingCluster(t, 1)
 	m := c.nodes[0]

@@ -88,6 +88,7 @@ func TestFullDiskIsRemediedByAddingSpace(t *testing.T) {
 }
 
 func TestFullDiskIsRemediedByDeletingKeys(t *testing.T) {
+	slow.Lengthy(t)
 	c, v, k := startOnVolume(t)
 	for i := range 24 {
 		putSized(t, k, "old/"+strconv.Itoa(i), 1<<20)
@@ -102,6 +103,7 @@ func TestFullDiskIsRemediedByDeletingKeys(t *testing.T) {
 }
 
 func TestFullDiskIsRemediedByShorteningARetention(t *testing.T) {
+	slow.Lengthy(t)
 	c, v, k := startOnVolume(t)
 	result := make([]byte, 1000<<10)
 	for i := range 48 {
@@ -119,6 +121,7 @@ func TestFullDiskIsRemediedByShorteningARetention(t *testing.T) {
 }
 
 func TestFullNodeIsReplacedWhileTheClusterRejectsWrites(t *testing.T) {
+	slow.Lengthy(t)
 	c, v, k := startOnVolume(t)
 	first, second := c.nodes[0], c.replacement("n2")
 	second.config.DiskSpace = nil

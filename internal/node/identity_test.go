@@ -135,7 +135,7 @@ func TestMemberRestoredTwiceFromBackupCannotElectAStaleNode(t *testing.T) {
 // A member that joins after bootstrap can learn the directory ids of the founding members only from
 // the log.
 func TestPromotionRecordsDirectoryIDOfOfflineFoundingMember(t *testing.T) {
-	slow.Test(t)
+	slow.Lengthy(t)
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)

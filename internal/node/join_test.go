@@ -41,7 +41,7 @@ func TestNewNodeWithoutJoinFlagExitsWithAdvice(t *testing.T) {
 // An initial member that was started with --join by mistake does not bootstrap. The other members
 // wait until that member restarts with an empty data directory.
 func TestInitialMemberWithJoinFlagBlocksBootstrap(t *testing.T) {
-	slow.Test(t)
+	slow.Lengthy(t)
 	t.Parallel()
 	c := newNetCluster(t, 2)
 	first, second := c.nodes[0], c.nodes[1]

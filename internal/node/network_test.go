@@ -275,7 +275,7 @@ func (c *netCluster) replacement(id string) *netNode {
 // A wiped node is removed and rejoins under a new id, first as a non-voter and then as a voter that
 // counts toward the quorum. It must not rejoin under its old id.
 func TestG2WipedNodeIsReplacedUnderNewID(t *testing.T) {
-	slow.Test(t)
+	slow.Lengthy(t)
 	t.Parallel()
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)

@@ -30,7 +30,7 @@ func backupWithRejectedMessage(t *testing.T) []byte {
 }
 
 func TestConsumersPausedByRestoreStayPausedAfterMemberReplacement(t *testing.T) {
-	slow.Test(t)
+	slow.Lengthy(t)
 	t.Parallel()
 	c := newNetCluster(t, 1)
 	first := c.nodes[0]

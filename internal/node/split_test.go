@@ -99,7 +99,7 @@ func recovered(t *testing.T) (successor, old *netCluster) {
 }
 
 func TestSupersededNodesStayDownUntilMarkerFileIsDeleted(t *testing.T) {
-	slow.Test(t)
+	slow.Lengthy(t)
 	t.Parallel()
 	successor, old := recovered(t)
 	successor.start(successor.nodes...)
@@ -149,7 +149,7 @@ func TestSupersededNodeCanBeRecovered(t *testing.T) {
 // Both clusters may have acknowledged writes, so neither cluster shuts itself down, even when its
 // nodes restart.
 func TestTwoLiveClustersRaiseAnAlarm(t *testing.T) {
-	slow.Test(t)
+	slow.Lengthy(t)
 	t.Parallel()
 	successor, old := recovered(t)
 	old.start(old.nodes...)

@@ -161,7 +161,7 @@ func (m *netNode) requireRejectsPlaintext(t *testing.T) {
 // A node that requires TLS never accepts plaintext. This holds before the cluster has bootstrapped,
 // and also after a crash, when the node cannot yet apply the log entry that sets require_tls.
 func TestPlaintextIsRejectedFromStartup(t *testing.T) {
-	slow.Test(t)
+	slow.Lengthy(t)
 	t.Parallel()
 	dir := newAuthority(t)
 	c := newNetCluster(t, 3)
@@ -230,7 +230,7 @@ func TestNodeWithoutCertificateRejectsPlaintext(t *testing.T) {
 // The nodes of a plaintext cluster get certificates one at a time, and no write fails. The cluster
 // is then configured to require TLS.
 func TestRollingMigrationFromPlaintextToTLS(t *testing.T) {
-	slow.Test(t)
+	slow.Lengthy(t)
 	t.Parallel()
 	dir := newAuthority(t)
 	c := newNetCluster(t, 3)

@@ -234,7 +234,7 @@ func TestThousandsOfWatchesResume(t *testing.T) {
 	c := startForWatches(t, 1, smallHistory)
 	var link cuttableLink
 	k, reader := c.open(), c.open(link.option())
-	const watches = 2500
+	watches := slow.Rounds(2500)
 	results := make(chan error, 2*watches)
 	ctx := testContext(t)
 	for range watches {

@@ -150,7 +150,7 @@ func TestG9ClusterTimeAdvancesWhileLeaderChangesEverySecond(t *testing.T) {
 // Many keys expire at once on an idle cluster: 20 times the number that a single log entry can
 // remove.
 func TestManyExpiredKeysAreRemovedPromptly(t *testing.T) {
-	slow.Test(t)
+	slow.Lengthy(t)
 	t.Parallel()
 	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()

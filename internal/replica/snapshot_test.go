@@ -108,7 +108,7 @@ func TestShutdownSnapshotIsTakenOnlyIfWorthwhile(t *testing.T) {
 // A snapshot that does not fit on the disk is retried with backoff, and the node keeps serving
 // requests.
 func TestSnapshotOnFullDiskIsRetriedWithBackoff(t *testing.T) {
-	slow.Test(t)
+	slow.Lengthy(t)
 	t.Parallel()
 	full := &fullStore{}
 	Replay(t, 1, func(m *Node) {

@@ -16,7 +16,7 @@ const (
 	// Variable is the environment variable that enables slow tests.
 	Variable = "KVONCE_SLOW_TESTS"
 	// sample is the value of Variable with which CI repeats slow tests under the race detector,
-	// after it has run them in full. See Sequential and Rounds.
+	// after it has run them in full. See Sequential, Lengthy, Rounds and Cases.
 	sample = "sample"
 	// ListVariable is an environment variable that names a file. A run without slow tests appends
 	// the directory and name of each skipped or shortened test to that file. CI then reruns only
@@ -44,6 +44,16 @@ func Sequential(t testing.TB) {
 	}
 }
 
+// Lengthy is like Test, for a test that mostly moves data or waits, and whose concurrency shorter
+// tests share. A sample run skips it, unless the run is [Full].
+func Lengthy(t testing.TB) {
+	t.Helper()
+	Test(t)
+	if os.Getenv(Variable) == sample && !Full() {
+		t.Skip("lengthy: it runs when " + Variable + " is 1")
+	}
+}
+
 // Rounds returns how many of its n identical rounds a slow test should run: all of them, or 10% but
 // at least two in a sample run.
 func Rounds(n int) int {
@@ -57,11 +67,29 @@ func Rounds(n int) int {
 // selection that fits the time budget of CI.
 func Full() bool { return os.Getenv(FullVariable) != "" }
 
-// Cases returns how many of its n random cases a test should run: all of them if slow tests are
-// enabled, and 10% otherwise.
+// FullOnly is like Test, for a test that only repeats another one at a larger size or by another
+// method. It skips the test unless the run is [Full].
+func FullOnly(t testing.TB) {
+	t.Helper()
+	if !Full() {
+		t.Skip("it runs when " + FullVariable + " is set")
+	}
+	Test(t)
+}
+
+// Size returns the usual size of a test, or the full size if the run is [Full].
+func Size(usual, full int) int {
+	if Full() {
+		return full
+	}
+	return usual
+}
+
+// Cases returns how many of its n random cases a test should run: 10% in a quick run or a sample
+// run, and all of them otherwise.
 func Cases(t testing.TB, n int) int {
 	t.Helper()
-	if !Enabled(t) {
+	if !Enabled(t) || os.Getenv(Variable) == sample {
 		return n / quickDivisor
 	}
 	return n

@@ -58,7 +58,7 @@ compatibility() {
 scenarios() {
 	full_run -parallel 3 -run '^TestScenarios$' ./jepsen # they wait most of the time
 	show_skips
-	passed TestScenarios/upgrade
+	grep -q -- '--- PASS: TestScenarios/upgrade' "$log" || { echo "an upgrade scenario must run in CI"; return 1; }
 	none_skipped TestScenarios/upgrade
 }
 

@@ -29,22 +29,21 @@ func TestMain(m *testing.M) {
 // run does not count as a pass.
 const maxAttempts = 3
 
-// TestScenarios runs every scenario. Scenarios spend most of their time waiting, so they run in
+// TestScenarios runs the selected scenarios. They spend most of their time waiting, so they run in
 // parallel, one per CPU. If this machine cannot run a scenario, the test skips it and logs the
 // reason. The seeds are fixed, so the faults are the same each time; soak runs use other seeds.
 func TestScenarios(t *testing.T) {
 	slow.Test(t)
-	binaries := map[bool]string{
-		false: clustertest.Build(t, "-tags", "faults"),
-		true:  clustertest.Build(t, "-race", "-tags", "faults,pebblegozstd"),
+	binaries := map[string]string{}
+	for _, s := range selection() {
+		binaries[s.Name] = compile(t, s)
 	}
-	compileReleases(t)
 	clustertest.Exclusive(t)
 	// A run is usually undecided because a busy machine completed too few operations, so no other
 	// scenario runs during a retry.
 	var machine sync.RWMutex
-	for _, s := range scenario.All() {
-		binary := binaries[s.Race]
+	for _, s := range selection() {
+		binary := binaries[s.Name]
 		t.Run(s.Name, func(t *testing.T) {
 			t.Parallel()
 			verdicts := run(t, s, binary, 1, machine.RLocker())
@@ -58,15 +57,19 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-// compileReleases fills the build cache for the upgrade scenarios. Otherwise their compilers would
-// starve the scenarios that run at the same time.
-func compileReleases(t *testing.T) {
-	for _, version := range released.Versions {
-		_, err := released.Build(t.Context(), version, t.TempDir(), "-tags", "faults")
+// compile returns the binary for a scenario, and fills the build cache for its release. Otherwise
+// the compilers would starve the scenarios that run at the same time.
+func compile(t *testing.T, s *scenario.Scenario) string {
+	if s.Released {
+		_, err := released.Build(t.Context(), s.From, t.TempDir(), "-tags", "faults")
 		if !errors.Is(err, released.ErrNoHistory) { // the upgrade scenarios report this as a skip
 			require.NoError(t, err)
 		}
 	}
+	if s.Race {
+		return clustertest.Build(t, "-race", "-tags", "faults,pebblegozstd")
+	}
+	return clustertest.Build(t, "-tags", "faults")
 }
 
 // run runs a scenario once while it holds the lock, and logs the verdicts of the checkers.

@@ -50,7 +50,7 @@ func TestConformance(t *testing.T) {
 			t.Parallel()
 			addr := brokerserver.StartMoto(t)
 			conformance.Run(t, conformance.Driver{
-				Name: kind, Addr: addr, Ordered: suffix != "", RedeliveryTimeout: testVisibility,
+				Name: kind, Addr: addr, Ordered: suffix != "", RedeliveryTimeout: testVisibility, Costly: true,
 				NewQueue: func(t *testing.T, name string) conformance.Queue { return newMotoQueue(t, addr, name+suffix) },
 			})
 		})

@@ -39,6 +39,9 @@ type Driver struct {
 	RedeliveryTimeout time.Duration
 	// KeepsReplayed reports that the broker cannot delete a dead letter after its replay.
 	KeepsReplayed bool
+	// Costly reports that the broker needs much CPU time. Only a full run then includes the cases
+	// that test the inbox more than the adapter; see internal/testkit/slow.
+	Costly bool
 }
 
 // Message is a message as the broker stores it. Its body and headers are valid UTF-8.

@@ -41,6 +41,10 @@ var portableCases = []testCase{
 	{"detects-early-ack", transactional, detectEarlyAck},
 }
 
+// pauseCase needs the cluster. It shows that an adapter can hold messages back without using up
+// their deliveries, so it runs with every broker.
+var pauseCase = testCase{"pause", external, pauseAndResume}
+
 // inboxCases need the cluster, but affect only their own consumer.
 var inboxCases = []testCase{
 	{"duplicates-external", external, duplicates},
@@ -50,7 +54,7 @@ var inboxCases = []testCase{
 	{"outage-breaker-external", external, breakerOutage},
 	{"stuck-message", external, stuckMessage},
 	{"rebalance-external", external, rebalance},
-	{"pause", external, pauseAndResume},
+	pauseCase,
 }
 
 // clusterCases disturb the whole cluster, so they run one at a time.
@@ -60,10 +64,14 @@ var clusterCases = []testCase{
 	{"leader-kills-external", external, leaderKills},
 }
 
-// Run runs every case as a subtest and returns when all have finished. It is a slow test.
+// Run runs the cases as subtests and returns when all have finished. It is a slow test.
 func Run(t *testing.T, driver Driver) {
 	slow.Test(t)
 	c := startCluster(t)
+	if driver.Costly && !slow.Full() {
+		runConcurrently(t, driver, c, append(slices.Clone(portableCases), pauseCase))
+		return
+	}
 	runConcurrently(t, driver, c, slices.Concat(portableCases, inboxCases))
 	for _, test := range clusterCases {
 		test.runWith(t, driver, c)

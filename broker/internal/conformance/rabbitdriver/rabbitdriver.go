@@ -25,6 +25,7 @@ func Start(t *testing.T) conformance.Driver {
 	return conformance.Driver{
 		Name:     "rabbitmq",
 		Addr:     addr,
+		Costly:   true,
 		NewQueue: func(t *testing.T, name string) conformance.Queue { return newQueue(t, addr, name) },
 	}
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // readModifyWrite returns a handler that appends "x" to a key. The handler runs the given callback
@@ -29,6 +31,7 @@ func readModifyWrite(key string, meanwhile func(*Work)) Handler {
 
 func TestWorkGetPreventsLostUpdates(t *testing.T) {
 	t.Parallel()
+	messages := slow.Size(12, 40) // the reruns grow quadratically
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		for mode, options := range localModes {
 			c := f.Consumer(mode, append(options, WithMaxAttempts(1))...)
@@ -38,11 +41,11 @@ func TestWorkGetPreventsLostUpdates(t *testing.T) {
 				<-time.After(time.Millisecond)
 			})
 			var workers sync.WaitGroup
-			for i := range 40 {
+			for i := range messages {
 				workers.Go(func() { assert.NoError(t, handleOnce(t.Context(), c, Message{Key: strconv.Itoa(i)}, h).err) })
 			}
 			workers.Wait()
-			require.Equal(t, strings.Repeat("x", 40), f.value(mode))
+			require.Equal(t, strings.Repeat("x", messages), f.value(mode))
 			require.Empty(t, f.value("else"))
 		}
 	})

@@ -17,7 +17,7 @@ import (
 // the G1 tests against it. The tests must fail in both the registry and fsm packages, which shows
 // that they can detect the bug.
 func TestRemovingDuplicateCheckFailsG1Tests(t *testing.T) {
-	slow.Test(t)
+	slow.FullOnly(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	overlay, err := planted.Overlay("no-duplicate-check", t.TempDir())

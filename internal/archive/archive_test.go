@@ -101,7 +101,7 @@ func TestArchiveHandlesManyConsumers(t *testing.T) {
 }
 
 func TestArchiveHandlesAsManyConsumersAsDefaultQuotaAllows(t *testing.T) {
-	slow.Test(t)
+	slow.FullOnly(t)
 	t.Parallel()
 	manyConsumers(t, 100_000)
 }

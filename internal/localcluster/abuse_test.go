@@ -61,9 +61,9 @@ func TestNodesSurviveRandomBytesOnEveryPort(t *testing.T) {
 	slow.Test(t)
 	c := start(t)
 	k := open(t, c)
-	l := startLoad(k, "n", 16)
+	l := startLightLoad(k, "n", 16)
 	var sent atomic.Int64
-	var senders sync.WaitGroup // they mostly wait, while the load uses all CPUs
+	var senders sync.WaitGroup // they mostly wait
 	for _, address := range ports(c) {
 		senders.Go(func() {
 			for range 20 {

@@ -51,9 +51,21 @@ type load struct {
 	stop      context.CancelFunc
 	wg        sync.WaitGroup
 	failed    atomic.Pointer[error]
+	// awaited is set while the test waits for progress.
+	awaited atomic.Bool
 }
 
 func startLoad(k *client.Client, key string, workers int) *load {
+	return startPausingLoad(k, key, workers, 0)
+}
+
+// startLightLoad is for tests that only need the cluster to keep serving. Its workers pause between
+// increments, except while the test waits for progress.
+func startLightLoad(k *client.Client, key string, workers int) *load {
+	return startPausingLoad(k, key, workers, 100*time.Millisecond)
+}
+
+func startPausingLoad(k *client.Client, key string, workers int, pause time.Duration) *load {
 	ctx, cancel := context.WithCancel(context.Background())
 	l := &load{stop: cancel}
 	begin := time.Now()
@@ -71,6 +83,9 @@ func startLoad(k *client.Client, key string, workers int) *load {
 				if r.Replayed {
 					l.replayed.Add(1)
 				}
+				if !l.awaited.Load() {
+					time.Sleep(pause)
+				}
 			}
 		})
 	}
@@ -80,6 +95,8 @@ func startLoad(k *client.Client, key string, workers int) *load {
 // progress waits until n more increments are acknowledged.
 func (l *load) progress(tb testing.TB, n int64) {
 	tb.Helper()
+	l.awaited.Store(true)
+	defer l.awaited.Store(false)
 	want := l.acknowledged.Load() + n
 	require.Eventually(tb, func() bool { return l.acknowledged.Load() >= want }, clustertest.ReadyTimeout, 5*time.Millisecond)
 }
@@ -123,7 +140,7 @@ func TestG1G2CounterIsExactAfterTenLeaderKills(t *testing.T) {
 // This test validates the testing approach: with deduplication disabled in the server, the counter
 // must exceed the number of acknowledged increments.
 func TestG1ViolationIsDetectedWhenDeduplicationIsDisabled(t *testing.T) {
-	slow.Test(t)
+	slow.FullOnly(t)
 	overlay, err := planted.Overlay("no-duplicate-check", t.TempDir())
 	require.NoError(t, err)
 	c := clustertest.Start(t, localcluster.Config{Binary: clustertest.Build(t, overlay), RestartDelay: 200 * time.Millisecond})
@@ -149,7 +166,8 @@ func TestG1ViolationIsDetectedWhenDeduplicationIsDisabled(t *testing.T) {
 // #20418).
 func TestG5PausedLeaderServesNoStaleRead(t *testing.T) {
 	slow.Test(t)
-	const rounds, readers = 30, 16
+	const readers = 16
+	rounds := slow.Size(6, 30)
 	c := start(t)
 	succeeded := 0
 	for round := range rounds {

@@ -24,7 +24,7 @@ import (
 func TestUnauthorizedAccessIsRejected(t *testing.T) {
 	slow.Test(t)
 	c := startSecured(t)
-	l := startLoad(c.root, "n", 4)
+	l := startLightLoad(c.root, "n", 4)
 	none, caller, node := c.trust, c.withClientCert(c.issueCert(c.dir, "reader", certs.Client)), c.withClientCert(c.issueCert(c.dir, "n9", certs.Node))
 	foreign, expired := c.withClientCert(c.foreignCert()), c.withClientCert(c.expiredCert())
 	registration, _ := RegisterRequest("root's", 0)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -21,19 +22,34 @@ const (
 	accounts = 10_000
 )
 
-// processFunc records a message's key and writes value to the account, in one durable, replicated
-// step. It does neither if the key is already recorded, and reports that.
-type processFunc func(ctx context.Context, key, account string) (duplicate bool, err error)
+// processor is a running system that does the job.
+type processor interface {
+	// process records a message's key and writes content to the account, in one durable, replicated
+	// step. It does neither if the key is already recorded, and reports that.
+	process(ctx context.Context, key, account string, content []byte) (duplicate bool, err error)
+	// read returns an account's content.
+	read(ctx context.Context, account string) ([]byte, error)
+}
 
 // messages delivers numbered messages to one system, and checks every verdict.
 type messages struct {
-	process processFunc
-	sent    atomic.Int64 // the number of distinct messages
+	processor
+	sent atomic.Int64 // the number of distinct messages
+}
+
+func accountOf(n int64) string { return fmt.Sprintf("account/%08d", n%accounts) }
+
+// effectOf returns what message n writes. Duplicates would write the effect of message 0.
+func effectOf(n int64) []byte {
+	return append(binary.BigEndian.AppendUint64(make([]byte, 0, valueBytes), uint64(n)), value[8:]...)
 }
 
 func (m *messages) deliver(ctx context.Context, n int64, again bool) error {
-	sum := sha256.Sum256(binary.BigEndian.AppendUint64(nil, uint64(n)))
-	duplicate, err := m.process(ctx, hex.EncodeToString(sum[:18]), fmt.Sprintf("account/%08d", n%accounts))
+	sum, writer := sha256.Sum256(binary.BigEndian.AppendUint64(nil, uint64(n))), n
+	if again {
+		writer = 0
+	}
+	duplicate, err := m.process(ctx, hex.EncodeToString(sum[:18]), accountOf(n), effectOf(writer))
 	if err == nil && duplicate != again {
 		err = fmt.Errorf("message %d: duplicate is %t, but should be %t", n, duplicate, again)
 	}
@@ -78,15 +94,27 @@ func (m *messages) fill(ctx context.Context, records int64) error {
 	return nil
 }
 
-// redeliverOld checks that messages from any earlier time are still duplicates.
+// redeliverOld checks that messages from any earlier time are still duplicates, and have had their
+// effect exactly once.
 func (m *messages) redeliverOld(ctx context.Context) error {
 	sent := m.sent.Load()
 	if sent == 0 {
 		return errors.New("no message was processed")
 	}
 	for range lateRedeliveries {
-		if err := m.deliver(ctx, 1+rand.Int64N(sent), true); err != nil {
+		n := 1 + rand.Int64N(sent)
+		if err := m.deliver(ctx, n, true); err != nil {
 			return err
+		}
+		content, err := m.read(ctx, accountOf(n))
+		if err != nil {
+			return err
+		}
+		// Any of the account's messages may have written last, because they run concurrently.
+		if len(content) != valueBytes {
+			return fmt.Errorf("message %d had no effect", n)
+		} else if bytes.Equal(content, effectOf(0)) {
+			return fmt.Errorf("a duplicate of message %d had an effect", n)
 		}
 	}
 	return nil

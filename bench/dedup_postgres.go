@@ -31,7 +31,7 @@ const (
 
 func findPostgres(context.Context, string) (string, error) { return pgserver.Find() }
 
-func startPostgres(ctx context.Context, _, dir string, firstPort int) (processFunc, func() error, error) {
+func startPostgres(ctx context.Context, _, dir string, firstPort int) (processor, func() error, error) {
 	// The postgres user cannot access the benchmark's own directory.
 	dir, err := os.MkdirTemp(filepath.Dir(filepath.Dir(dir)), "kvonce-postgres-")
 	s := &servers{dir: dir}
@@ -54,10 +54,19 @@ func startPostgres(ctx context.Context, _, dir string, firstPort int) (processFu
 	if err == nil {
 		_, err = pool.Exec(ctx, postgresSchema)
 	}
-	return func(ctx context.Context, key, account string) (bool, error) {
-		tag, err := pool.Exec(ctx, postgresProcess, key, account, value)
-		return tag.RowsAffected() == 0, err
-	}, stop, err
+	return postgresInbox{pool}, stop, err
+}
+
+type postgresInbox struct{ *pgxpool.Pool }
+
+func (p postgresInbox) process(ctx context.Context, key, account string, content []byte) (bool, error) {
+	tag, err := p.Exec(ctx, postgresProcess, key, account, content)
+	return tag.RowsAffected() == 0, err
+}
+
+func (p postgresInbox) read(ctx context.Context, account string) (content []byte, err error) {
+	err = p.QueryRow(ctx, "SELECT (SELECT value FROM accounts WHERE id = $1)", account).Scan(&content)
+	return content, err
 }
 
 func startPostgresServers(s *servers, firstPort int) error {

@@ -27,7 +27,7 @@ func parseDedup(args []string) (o dedupOptions, err error) {
 	fs.IntVar(&o.rounds, "rounds", 3, "number of rounds")
 	fs.DurationVar(&o.duration, "duration", time.Minute, "duration with 256 messages in flight; with one, a sixth of it")
 	fs.Int64Var(&o.stored, "stored", 10_000_000, "records that kvonce stores before its last measurement; 0 skips it")
-	names := fs.String("peers", "kvonce-0.3.0,etcd,postgres,valkey", "the systems to compare kvonce with")
+	names := fs.String("peers", "kvonce-0.3.0,etcd,postgres,valkey,valkey-pipelined", "the systems to compare kvonce with")
 	fs.StringVar(&o.dir, "dir", "/var/tmp", dirUsage)
 	_ = fs.Parse(args) // exits on an error
 	if fs.NArg() > 0 || o.rounds < 1 || o.duration <= 0 || o.stored < 0 {
@@ -89,12 +89,12 @@ func runDedup(ctx context.Context, o dedupOptions, dir string, port int) error {
 }
 
 func (r *dedupResult) measure(ctx context.Context, d deduplicator, dir string, port int, duration time.Duration, stored int64) (err error) {
-	process, stop, err := d.start(ctx, r.server, dir, port+1)
+	p, stop, err := d.start(ctx, r.server, dir, port+1)
 	defer func() { err = errors.Join(err, stop()) }()
 	if err != nil {
 		return err
 	}
-	m := &messages{process: process}
+	m := &messages{processor: p}
 	if err := m.fill(ctx, stored); err != nil {
 		return err
 	}

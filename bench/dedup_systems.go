@@ -20,16 +20,19 @@ type deduplicator struct {
 	prepare func(ctx context.Context, dir string) (string, error)
 	// start runs three servers with their data in the new directory dir. The caller must call stop,
 	// even after an error.
-	start func(ctx context.Context, server, dir string, firstPort int) (process processFunc, stop func() error, err error)
+	start startFunc
 }
+
+type startFunc func(ctx context.Context, server, dir string, firstPort int) (p processor, stop func() error, err error)
 
 // deduplicators lists the compared systems. Ratios divide the first by each of the others.
 var deduplicators = []deduplicator{
-	{"kvonce", builder(systems[0]), starter(systems[0], kvonceProcess)},
-	{"kvonce-0.3.0", buildRelease, starter(systems[0], kvonceProcess)},
-	{"etcd", builder(systems[1]), starter(systems[1], etcdProcess)},
+	{"kvonce", builder(systems[0]), starter(systems[0], newKvonceInbox)},
+	{"kvonce-0.3.0", buildRelease, starter(systems[0], newKvonceInbox)},
+	{"etcd", builder(systems[1]), starter(systems[1], newEtcdMarkers)},
 	{"postgres", findPostgres, startPostgres},
-	{"valkey", findValkey, startValkey},
+	{"valkey", findValkey, valkeyStarter(256, 1)},
+	{"valkey-pipelined", findValkey, valkeyStarter(4, 64)},
 }
 
 func builder(s system) func(context.Context, string) (string, error) {
@@ -45,8 +48,8 @@ func buildRelease(ctx context.Context, dir string) (string, error) {
 	return p.Node, err
 }
 
-func starter(s system, process func(store) processFunc) func(context.Context, string, string, int) (processFunc, func() error, error) {
-	return func(ctx context.Context, server, dir string, firstPort int) (processFunc, func() error, error) {
+func starter(s system, newProcessor func(store) processor) startFunc {
+	return func(ctx context.Context, server, dir string, firstPort int) (processor, func() error, error) {
 		c, err := start(s, server, dir, firstPort, nil)
 		if err == nil {
 			err = c.waitReady(ctx)
@@ -54,29 +57,50 @@ func starter(s system, process func(store) processFunc) func(context.Context, st
 		if err != nil {
 			return nil, c.close, err
 		}
-		return process(c.clients[0]), c.close, nil
+		return newProcessor(c.clients[0]), c.close, nil
 	}
 }
 
-func kvonceProcess(s store) processFunc {
-	consumer := s.(kvonce).Consumer("payments")
-	return func(ctx context.Context, key, account string) (bool, error) {
-		r, err := consumer.Handle(ctx, client.Message{Key: key, Body: value}, func(_ context.Context, w *client.Work) ([]byte, error) {
-			w.Txn.Then(client.OpPut(account, value))
-			return []byte("ok"), nil
-		})
-		return r.Duplicate, err
-	}
+type kvonceInbox struct {
+	kvonce
+	consumer *client.Consumer
 }
 
-// etcdProcess uses a marker key without a lease, so etcd does no work for expiry.
-func etcdProcess(s store) processFunc {
-	c, text := s.(etcd), string(value)
-	return func(ctx context.Context, key, account string) (bool, error) {
-		r, err := c.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", 0)).
-			Then(clientv3.OpPut(key, "ok"), clientv3.OpPut(account, text)).Commit()
-		return err == nil && !r.Succeeded, err
+func newKvonceInbox(s store) processor {
+	return kvonceInbox{s.(kvonce), s.(kvonce).Consumer("payments")}
+}
+
+func (k kvonceInbox) process(ctx context.Context, key, account string, content []byte) (bool, error) {
+	message := client.Message{Key: key, Body: value}
+	r, err := k.consumer.Handle(ctx, message, func(_ context.Context, w *client.Work) ([]byte, error) {
+		w.Txn.Then(client.OpPut(account, content))
+		return []byte("ok"), nil
+	})
+	return r.Duplicate, err
+}
+
+func (k kvonceInbox) read(ctx context.Context, account string) ([]byte, error) {
+	r, err := k.Get(ctx, account)
+	return r.Value, err
+}
+
+// etcdMarkers uses marker keys without a lease, so etcd does no work for expiry.
+type etcdMarkers struct{ etcd }
+
+func newEtcdMarkers(s store) processor { return etcdMarkers{s.(etcd)} }
+
+func (e etcdMarkers) process(ctx context.Context, key, account string, content []byte) (bool, error) {
+	r, err := e.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", 0)).
+		Then(clientv3.OpPut(key, "ok"), clientv3.OpPut(account, string(content))).Commit()
+	return err == nil && !r.Succeeded, err
+}
+
+func (e etcdMarkers) read(ctx context.Context, account string) ([]byte, error) {
+	r, err := e.Get(ctx, account)
+	if err != nil || len(r.Kvs) == 0 {
+		return nil, err
 	}
+	return r.Kvs[0].Value, nil
 }
 
 // servers are the processes of one system and their data directory.

@@ -3,30 +3,53 @@ package main
 import (
 	"context"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 )
 
-// remembering returns a system that recognizes duplicates until it has stored limit keys.
-func remembering(limit int) processFunc {
-	var mu sync.Mutex
-	seen := map[string]bool{}
-	return func(_ context.Context, key, _ string) (bool, error) {
-		mu.Lock()
-		defer mu.Unlock()
-		duplicate := seen[key]
-		if len(seen) < limit {
-			seen[key] = true
-		}
-		return duplicate, nil
+// fakeSystem recognizes duplicates until it has stored limit keys. It applies the effect of the
+// deliveries for which applies returns true.
+type fakeSystem struct {
+	limit    int
+	applies  func(duplicate bool) bool
+	seen     map[string]bool
+	accounts map[string][]byte
+}
+
+func remembering(limit int) *fakeSystem {
+	return &fakeSystem{limit, func(duplicate bool) bool { return !duplicate }, map[string]bool{}, map[string][]byte{}}
+}
+
+func (s *fakeSystem) process(_ context.Context, key, account string, content []byte) (bool, error) {
+	duplicate := s.seen[key]
+	if len(s.seen) < s.limit {
+		s.seen[key] = true
+	}
+	if s.applies(duplicate) {
+		s.accounts[account] = content
+	}
+	return duplicate, nil
+}
+
+func (s *fakeSystem) read(_ context.Context, account string) ([]byte, error) {
+	return s.accounts[account], nil
+}
+
+func TestLostOrRepeatedEffectFailsTheBenchmark(t *testing.T) {
+	for want, applies := range map[string]bool{"had no effect": false, "a duplicate of message": true} {
+		s := remembering(1000)
+		s.applies = func(bool) bool { return applies }
+		m := &messages{processor: s}
+		_, err := m.run(t.Context(), load{inFlight: 1, duration: time.Minute, requests: 100})
+		require.NoError(t, err)
+		require.ErrorContains(t, m.redeliverOld(t.Context()), want)
 	}
 }
 
 func TestOneDeliveryInTenIsADuplicate(t *testing.T) {
-	m := &messages{process: remembering(1000)}
+	m := &messages{processor: remembering(1000)}
 	done, err := m.run(t.Context(), load{inFlight: 1, duration: time.Minute, requests: 100})
 	require.NoError(t, err)
 	require.Len(t, done.latencies, 100)
@@ -35,10 +58,10 @@ func TestOneDeliveryInTenIsADuplicate(t *testing.T) {
 }
 
 func TestMissedDuplicateFailsTheBenchmark(t *testing.T) {
-	m := &messages{process: remembering(50)}
+	m := &messages{processor: remembering(50)}
 	_, err := m.run(t.Context(), load{inFlight: 1, duration: time.Minute, requests: 100})
 	require.ErrorContains(t, err, "duplicate is false, but should be true")
-	m.process = remembering(0)
+	m.processor = remembering(0)
 	require.ErrorContains(t, m.redeliverOld(t.Context()), "duplicate is false")
 }
 

@@ -27,31 +27,90 @@ func findValkey(context.Context, string) (string, error) {
 	return path, nil
 }
 
-func startValkey(ctx context.Context, server, dir string, firstPort int) (processFunc, func() error, error) {
-	s := &servers{dir: dir}
-	for i := range nodes {
-		if err := startValkeyServer(s, server, i, firstPort); err != nil {
-			return nil, s.stop, err
+// valkeyStarter starts servers whose client has the given number of connections. Each sends up to
+// depth waiting messages at a time.
+func valkeyStarter(connections, depth int) startFunc {
+	return func(ctx context.Context, server, dir string, firstPort int) (processor, func() error, error) {
+		s := &servers{dir: dir}
+		for i := range nodes {
+			if err := startValkeyServer(s, server, i, firstPort); err != nil {
+				return nil, s.stop, err
+			}
 		}
+		v := &valkeyMarkers{queue: make(chan *valkeyMessage, connections*depth), Client: redis.NewClient(&redis.Options{
+			Addr: freeport.Address(firstPort), PoolSize: connections, MaxRetries: -1, ReadTimeout: stallTimeout})}
+		s.stops = append(s.stops, func() error { close(v.queue); return v.Close() })
+		err := awaitReplicas(ctx, func(ctx context.Context) (int, error) {
+			info, err := v.Info(ctx, "replication").Result()
+			return strings.Count(info, "state=online"), err
+		})
+		if err == nil {
+			v.script, err = v.ScriptLoad(ctx, valkeyProcess).Result()
+		}
+		for range connections {
+			go v.sendPipelines(ctx, depth)
+		}
+		return v, s.stop, err
 	}
-	// WAITAOF blocks its connection, so each message in flight needs its own.
-	c := redis.NewClient(&redis.Options{Addr: freeport.Address(firstPort), PoolSize: 1024, MaxRetries: -1, ReadTimeout: stallTimeout})
-	s.stops = append(s.stops, c.Close)
-	err := awaitReplicas(ctx, func(ctx context.Context) (int, error) {
-		info, err := c.Info(ctx, "replication").Result()
-		return strings.Count(info, "state=online"), err
-	})
-	if err != nil {
-		return nil, s.stop, err
-	}
-	script, err := c.ScriptLoad(ctx, valkeyProcess).Result()
-	return func(ctx context.Context, key, account string) (bool, error) {
-		p := c.Pipeline()
-		seen := p.EvalSha(ctx, script, []string{key, account}, value)
+}
+
+type valkeyMarkers struct {
+	*redis.Client
+	script string
+	queue  chan *valkeyMessage
+}
+
+type valkeyMessage struct {
+	keys    []string
+	content []byte
+	seen    *redis.Cmd
+	done    chan error
+}
+
+func (v *valkeyMarkers) process(_ context.Context, key, account string, content []byte) (bool, error) {
+	m := &valkeyMessage{keys: []string{key, account}, content: content, done: make(chan error, 1)}
+	v.queue <- m
+	err := <-m.done
+	return m.seen.Val() == int64(1), err
+}
+
+func (v *valkeyMarkers) sendPipelines(ctx context.Context, depth int) {
+	for first := range v.queue {
+		batch, p := v.addWaiting([]*valkeyMessage{first}, depth), v.Pipeline()
+		for _, m := range batch {
+			m.seen = p.EvalSha(ctx, v.script, m.keys, m.content)
+		}
+		// Without WAIT, a replica may respond before its fsync, and report that a second later.
+		p.Do(ctx, "WAIT", 1, 0)
 		p.Do(ctx, "WAITAOF", 1, 1, 0) // on the disks of the primary and one replica, like a quorum
 		_, err := p.Exec(ctx)
-		return seen.Val() == int64(1), err
-	}, s.stop, err
+		for _, m := range batch {
+			m.done <- err
+		}
+	}
+}
+
+func (v *valkeyMarkers) addWaiting(batch []*valkeyMessage, depth int) []*valkeyMessage {
+	for len(batch) < depth {
+		select {
+		case m := <-v.queue:
+			if m == nil {
+				return batch
+			}
+			batch = append(batch, m)
+		default:
+			return batch
+		}
+	}
+	return batch
+}
+
+func (v *valkeyMarkers) read(ctx context.Context, account string) ([]byte, error) {
+	content, err := v.Get(ctx, account).Bytes()
+	if errors.Is(err, redis.Nil) {
+		return nil, nil
+	}
+	return content, err
 }
 
 func startValkeyServer(s *servers, server string, i, firstPort int) error {
@@ -60,7 +119,8 @@ func startValkeyServer(s *servers, server string, i, firstPort int) error {
 		return err
 	}
 	flags := []string{"--bind", "127.0.0.1", "--port", strconv.Itoa(firstPort + i), "--dir", dir, "--save", "",
-		"--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"}
+		"--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-min-size", "8gb",
+		"--repl-diskless-sync-delay", "0"}
 	if i > 0 {
 		flags = append(flags, "--replicaof", "127.0.0.1", strconv.Itoa(firstPort))
 	}

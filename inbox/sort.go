@@ -34,7 +34,8 @@ type sortItem struct {
 // sortByMessage sorts records whose keys agree before the offset, 8 bytes at a time. Comparing the
 // keys themselves is several times slower, because each comparison misses the CPU's cache.
 func sortByMessage(items []sortItem, offset int) {
-	if len(items) < 8 || offset >= MaxMessageKeyBytes {
+	continues := func(it sortItem) bool { return len(it.record.Message) > offset }
+	if len(items) < 8 || !slices.ContainsFunc(items, continues) {
 		slices.SortFunc(items, func(x, y sortItem) int { return cmp.Compare(x.record.Message, y.record.Message) })
 		return
 	}

@@ -19,6 +19,12 @@ def patient_attempts(request, monkeypatch):
         monkeypatch.setattr(_cluster, "_FIRST_ATTEMPT_LIMIT", 120)
 
 
+@pytest.fixture
+def single_attempt(monkeypatch):
+    """A call times out after one failed attempt. A short timeout could expire before that attempt."""
+    monkeypatch.setattr(_cluster, "_reserve", lambda timeout: timeout)
+
+
 @pytest.fixture(autouse=True)
 def no_pending_completions(monkeypatch):
     """A thread that outlived its test's patches would advance the next test's clock."""

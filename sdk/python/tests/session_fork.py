@@ -19,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 import httpx
 import kvonce
 
-TTL = 12
+TTL = 15
 prefix = f"fork/{sys.argv[1]}/"
 requests = []
 handle_request = httpx.HTTPTransport.handle_request

@@ -50,11 +50,11 @@ async def close(client):
         (kvonce.NotSent(), "abandon", ok(status="abandoned"), "abandon"),
     ],
 )
-def test_the_end_of_an_attempt_is_recorded_after_an_outage(kind, result, call, reply, last_call):
+def test_the_end_of_an_attempt_is_recorded_after_an_outage(single_attempt, kind, result, call, reply, last_call):
     async def main():
         client = nodes.client(kind)
         with pytest.raises((kvonce.OutcomeUnknownError, kvonce.NotSent)):
-            await finish(client.once("c", "k", staging(result), timeout=0.05))
+            await finish(client.once("c", "k", staging(result)))
         replies.append(reply)
         await close(client)
 
@@ -69,11 +69,11 @@ def test_the_end_of_an_attempt_is_recorded_after_an_outage(kind, result, call, r
 
 
 @pytest.mark.parametrize("kind", [kvonce.Client, kvonce.AsyncClient])
-def test_close_stops_waiting_for_a_completion(kind, caplog):
+def test_close_stops_waiting_for_a_completion(single_attempt, kind, caplog):
     async def main():
         client = Nodes(complete=[REFUSED]).client(kind, timeout=0.05)
         with pytest.raises(kvonce.OutcomeUnknownError):
-            await finish(client.once("c", "k", lambda _: 1))
+            await finish(client.once("c", "k", lambda _: 1, timeout=DEADLINE))
         await close(client)
         while "stopped trying" not in caplog.text:  # noqa: ASYNC110 - a thread has no event to await
             await asyncio.sleep(0.001)

@@ -13,7 +13,9 @@ NAME = "kvonce-background"
 
 
 @pytest.fixture(autouse=True)
-def short_pause(monkeypatch):
+def short_pause(monkeypatch, single_attempt):
+    for name in ("_DISOWN_TIMEOUT", "_ORPHAN_TIMEOUT"):
+        monkeypatch.setattr(_once, name, DEADLINE)
     monkeypatch.setattr(_once, "_ORPHAN_PAUSE", 0.001, raising=False)
 
 
@@ -24,7 +26,7 @@ class Stalled:
         self.resumed = False
         self.nodes = Nodes(begin=[lambda _: granted() if self.resumed else RESET], **scripts)
         self.use_async = use_async
-        self.client = self.nodes.client(kvonce.AsyncClient if use_async else kvonce.Client, timeout=0.5)
+        self.client = self.nodes.client(kvonce.AsyncClient if use_async else kvonce.Client)
         self._older = set(threading.enumerate())
 
     async def fail_once(self):

@@ -149,6 +149,14 @@ func (e *env) proxied(options ...object) (*client, *proxy) {
 	return e.connect(append(options, object{"endpoints": []string{p.url}})...), p
 }
 
+// releasing returns a client for a delivery that releases its message. After a stall, a second
+// attempt at its begin request could otherwise arrive later than the release, and get a new grant.
+func (e *env) releasing() *client {
+	c, p := e.proxied()
+	p.coalesceBegins()
+	return c
+}
+
 // timeOutAfter runs a call that must fail after its proxy has received n requests for a route. It
 // returns the env, the proxy and the failed call. On a loaded machine, the timeout can expire
 // before the requests are sent. In that case the call is repeated with a new env, a new proxy and
@@ -194,7 +202,7 @@ func runCases(t *testing.T, c *cluster, drivers []*driver, selected []testCase, 
 				d = timedDrivers[d]
 			}
 			t.Run(tc.name+"/"+d.name, func(t *testing.T) {
-				t.Parallel()
+				d.turns.take(t)
 				tc.run(newEnv(t, c, d, released))
 			})
 		}

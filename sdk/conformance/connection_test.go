@@ -22,13 +22,15 @@ func testEndpoints(e *env) {
 	c := e.connect(object{"endpoints": endpoints, "token": e.cluster.tokens["app"] + "\n"})
 	c.increment(e.key("counter")).returns("1")
 
-	failed := len(broken.received(anyRoute))
-	for n := 2; n <= 20; n++ {
-		c.increment(e.key("counter")).returns(strconv.Itoa(n))
-	}
 	// A client also switches endpoints when a response is slow, which can happen on a loaded
 	// machine.
-	require.LessOrEqual(e, len(broken.received(anyRoute)), failed+2, "the client must keep using the endpoint that worked")
+	allowed := len(broken.received(anyRoute)) + 2
+	for n := 2; n <= 20; n++ {
+		began := time.Now()
+		c.increment(e.key("counter")).returns(strconv.Itoa(n))
+		allowed += int(time.Since(began) / attemptLimit)
+	}
+	require.LessOrEqual(e, len(broken.received(anyRoute)), allowed, "the client must keep using the endpoint that worked")
 }
 
 // withoutSlowAttempt runs a call that must fail, and returns it. On a loaded machine, a single

@@ -74,12 +74,21 @@ func (in installation) sdks(t *testing.T) (sdks []sdk) {
 	return sdks
 }
 
+// onePerLanguage leaves out one of the Python clients, except in a full run. The two share the code
+// that builds requests and reads responses, which is all that depends on a node's version.
+func onePerLanguage(sdks []sdk, omitted string) []sdk {
+	return fullOr(sdks, slices.DeleteFunc(slices.Clone(sdks), func(s sdk) bool { return s.name == omitted }))
+}
+
 // driver is a running driver process.
 type driver struct {
 	sdk
 	process *os.Process
 	stderr  lockedbuffer.Buffer
 	exited  chan struct{} // closed when all of the driver's output has been dispatched
+	// turns is for the cases that share the driver. Once a driver lags by attemptLimit, every call
+	// opens another TLS connection, which makes it lag more. Few calls must therefore be in flight.
+	turns turns
 
 	inputMu sync.Mutex
 	input   *json.Encoder
@@ -89,7 +98,7 @@ type driver struct {
 }
 
 func startDriver(t *testing.T, s sdk, caFile string) *driver {
-	d := &driver{sdk: s, exited: make(chan struct{})}
+	d := &driver{sdk: s, exited: make(chan struct{}), turns: make(turns, 3)}
 	cmd := exec.Command(s.command[0], s.command[1:]...)
 	cmd.Dir, cmd.Stderr = s.dir, &d.stderr
 	cmd.Env = slices.Concat(os.Environ(), s.env, []string{"NODE_EXTRA_CA_CERTS=" + caFile})

@@ -47,7 +47,7 @@ func testException(e *env) {
 			// wait for the lease to expire.
 			options = options.with(shortLived)
 		}
-		first := e.deliver(e.client, options, raising("raise", "the bank timed out"))
+		first := e.deliver(e.releasing(), options, raising("raise", "the bank timed out"))
 		first.failsWith(failure{Kind: "handler", Message: "the bank timed out"})
 		if !e.released {
 			record := e.message()
@@ -94,7 +94,7 @@ func testNestedError(e *env) {
 
 func testNotSent(e *env) {
 	each(e, modes, func(e *env, m mode) {
-		first := e.deliver(e.client, m.options, raising("not_sent", "connection refused"))
+		first := e.deliver(e.releasing(), m.options, raising("not_sent", "connection refused"))
 		first.failsWith(failure{Kind: "handler"})
 		require.Equal(e, "released", e.message().State)
 		requireRerun(e, first.started(), m.options)

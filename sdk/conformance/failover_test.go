@@ -21,13 +21,13 @@ import (
 
 func TestFailover(t *testing.T) {
 	sdks := enabledSDKs(t)
-	t.Parallel()
+	machine.take(t)
 	c := startCluster(t, currentVersion(t))
 	drivers := startDrivers(t, sdks, c)
 
 	t.Run("leader kills", func(t *testing.T) {
 		l := startLoad(t, c, drivers, drivers...)
-		for range 6 {
+		for range fullOr(6, 2) {
 			leader := clustertest.WaitReady(t, c.Cluster)
 			l.during(func() { c.kill(t, leader) })
 			c.start(t, leader)
@@ -67,7 +67,7 @@ type load struct {
 // startLoad starts workers on the drivers, and starts a watch on the counter in each of the
 // watchers.
 func startLoad(t *testing.T, c *cluster, drivers []*driver, watchers ...*driver) *load {
-	const workersPerDriver = 6
+	workersPerDriver := fullOr(6, 3)
 	l := &load{t: t, cluster: c, name: rand.Text(), deliveries: map[int][]*call{}}
 	for _, d := range watchers {
 		l.watches = append(l.watches, connect(t, d, c).startWatch(object{"key": l.name, "heartbeat_ms": 250}))

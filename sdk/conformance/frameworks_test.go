@@ -20,7 +20,7 @@ import (
 
 func TestTestingHelpers(t *testing.T) {
 	in := installed(t)
-	t.Parallel()
+	machine.take(t)
 	env := []string{"PATH=" + filepath.Dir(clustertest.Build(t)) + ":" + os.Getenv("PATH")}
 	if in.python != "" {
 		t.Run("python", func(t *testing.T) {
@@ -59,7 +59,7 @@ func TestRecipes(t *testing.T) {
 	if python == "" {
 		return // all recipes are for Python, and .ci/sdk treats a skipped test as a failure
 	}
-	t.Parallel()
+	machine.take(t)
 	c := startCluster(t, currentVersion(t), clustertest.Steady()...)
 	recipes := map[string]func(*recipe){"gunicorn": testGunicorn, "django asgi": testDjangoASGI, "celery": testCelery}
 	runConcurrently(t, recipes, func(t *testing.T, test func(*recipe)) {

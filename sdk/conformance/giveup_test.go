@@ -12,7 +12,7 @@ var dead = failure{Code: "DEAD", Action: "dead_letter"}
 
 func testAttemptLimit(e *env) {
 	options := modes["rerunnable"].options.with(object{"max_attempts": 2, "body": "the payload"})
-	e.deliver(e.client, options, raising("raise", "a bug")).failsWith(failure{Kind: "handler"})
+	e.deliver(e.releasing(), options, raising("raise", "a bug")).failsWith(failure{Kind: "handler"})
 	e.deliver(e.client, options, raising("raise", "a bug")).failsWith(dead)
 	requireRejected(e, dead, options)
 
@@ -33,7 +33,7 @@ func testMaybeSent(e *env) {
 		step      string
 		maybeSent bool
 	}{{"not_sent", false}, {"raise", false}, {"not_sent", true}} {
-		delivery := e.deliver(e.client, options, raising(want.step, "the bank timed out"))
+		delivery := e.deliver(e.releasing(), options, raising(want.step, "the bank timed out"))
 		delivery.failsWith(failure{Kind: "handler"})
 		got := delivery.started()
 		require.Equal(e, want.maybeSent, got.MaybeSent)
@@ -88,6 +88,6 @@ func testProviderRetries(e *env) {
 
 	require.Contains(e, warning, "`rerunnable`")
 	safe := modes["rerunnable"].options
-	e.once(e.unique, "safe", safe, raising("raise", "a bug")).failsWith(failure{Kind: "handler"})
+	e.releasing().once(e.unique, "safe", safe, raising("raise", "a bug")).failsWith(failure{Kind: "handler"})
 	e.once(e.unique, "safe", safe, returning("done")).returns("done")
 }

@@ -30,7 +30,7 @@ const (
 
 func TestGuides(t *testing.T) {
 	enabledSDKs(t)
-	t.Parallel()
+	machine.take(t)
 	if python := os.Getenv(pythonVariable); python != "" {
 		t.Run("python", func(t *testing.T) { testPythonGuide(t, python, pythonGuide) })
 		t.Run("python shared", func(t *testing.T) { testPythonGuide(t, python, sharedGuide) })
@@ -71,7 +71,8 @@ func testTypeScriptGuide(t *testing.T, nodeDir, page string) {
 	p.write("tsconfig.json", `{"files": ["all.mts", "guide.mts"],
 		"compilerOptions": {"strict": true, "module": "nodenext", "target": "es2022", "types": ["node"],
 			"skipDefaultLibCheck": true}}`)
-	p.run(filepath.Join(nodeDir, "node_modules/.bin/tsc"))
+	// Checking the packages' declarations takes most of the time, and once is enough.
+	p.run(filepath.Join(nodeDir, "node_modules/.bin/tsc"), "--skipLibCheck", strconv.FormatBool(page != typescriptGuide))
 	g.checkOutput(t, p.run("node", "guide.mjs"))
 }
 

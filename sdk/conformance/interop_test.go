@@ -22,7 +22,7 @@ func testConcurrentDuplicates(t *testing.T, c *cluster, drivers []*driver) {
 	}
 	for name, m := range modes {
 		consumer := rand.Text()
-		for key := range 5 {
+		for key := range fullOr(5, 2) {
 			var deliveries []*call
 			for i := range 2 * len(workers) {
 				worker := workers[(key+i)%len(workers)]
@@ -39,15 +39,15 @@ func testConcurrentDuplicates(t *testing.T, c *cluster, drivers []*driver) {
 }
 
 // testSharedMessages checks that each SDK understands the messages that every other SDK has
-// recorded.
+// recorded. Except in a full run, each SDK writes only for the next one.
 func testSharedMessages(t *testing.T, c *cluster, drivers []*driver) {
-	for _, first := range drivers {
-		for _, second := range drivers {
+	for i, first := range drivers {
+		for _, second := range fullOr(drivers, []*driver{drivers[(i+1)%len(drivers)]}) {
 			t.Run(first.name+" to "+second.name, func(t *testing.T) {
 				writer, e := connect(t, first, c), newEnv(t, c, second, false)
 				shareResults(e, writer)
 				shareFingerprint(e, writer)
-				shareDownstreamKey(e, writer)
+				shareDownstreamKey(e, newEnv(t, c, first, false).releasing())
 				shareIdempotencyKeys(e, writer)
 			})
 		}

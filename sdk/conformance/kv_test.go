@@ -25,6 +25,10 @@ var awkwardKeys = []string{
 	"\xff\xfe", "\xc3", "\xed\xa0\x80",
 }
 
+// concurrentKeys is how many keys a case writes at once. The nodes commit such writes together,
+// which is cheaper than one at a time, but each needs a connection.
+const concurrentKeys = 8
+
 // forms returns the ways to pass data to an SDK: as bytes, and as text if it is valid UTF-8.
 func forms(data string) []any {
 	if utf8.ValidString(data) {
@@ -73,8 +77,7 @@ func testValues(e *env) {
 func testKeys(e *env) {
 	e.cluster.unprefixedKeys.Lock()
 	defer e.cluster.unprefixedKeys.Unlock()
-	// The nodes commit concurrent writes together, which costs much less than one at a time.
-	for keys := range slices.Chunk(awkwardKeys, 8) {
+	for keys := range slices.Chunk(awkwardKeys, concurrentKeys) {
 		variants := map[string]string{}
 		for _, key := range keys {
 			variants[fmt.Sprintf("%x", key)] = key
@@ -141,18 +144,20 @@ func testInvalidKeys(e *env) {
 func testList(e *env) {
 	prefix := e.key("a+b &%/é/")
 	var keys []string
-	var writes []*call
 	for _, suffix := range awkwardKeys {
 		keys = append(keys, prefix+suffix)
 	}
 	for i := range pageKeys { // Add enough keys that a page starts at a key that is not valid UTF-8.
 		keys = append(keys, fmt.Sprintf("%s\xff+%d", prefix, i))
 	}
-	for _, key := range append([]string{e.key("a"), e.key("b")}, keys...) {
-		writes = append(writes, e.put(binary(key), binary("value of "+key)))
-	}
-	for _, write := range writes {
-		write.succeeds()
+	for chunk := range slices.Chunk(append([]string{e.key("a"), e.key("b")}, keys...), concurrentKeys) {
+		var writes []*call
+		for _, key := range chunk {
+			writes = append(writes, e.put(binary(key), binary("value of "+key)))
+		}
+		for _, write := range writes {
+			write.succeeds()
+		}
 	}
 	slices.Sort(keys)
 

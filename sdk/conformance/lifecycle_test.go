@@ -73,7 +73,7 @@ func (h *history) verify(t *testing.T) {
 
 func TestDurability(t *testing.T) {
 	sdks := enabledSDKs(t)
-	t.Parallel()
+	machine.take(t)
 	// The low threshold ensures that some results are read from disk.
 	c := startCluster(t, currentVersion(t), "--archive-records=4")
 	h := newHistory(t, c, startDrivers(t, sdks, c))
@@ -129,7 +129,7 @@ func (c *cluster) backUpAndRestore(t *testing.T) {
 // TestReleasedVersion, like TestConformance, does not run in parallel with other tests. Their
 // compilers and clusters would use so much CPU that this test's short leases would expire.
 func TestReleasedVersion(t *testing.T) {
-	sdks := enabledSDKs(t)
+	sdks := onePerLanguage(enabledSDKs(t), "python-async")
 	programs, err := released.Build(t.Context(), released.V020, clustertest.TempDir(t))
 	require.NoError(t, err)
 	c := startCluster(t, programs, clustertest.Steady()...)

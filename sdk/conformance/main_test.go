@@ -14,6 +14,7 @@ import (
 	"github.com/kvonce/kvonce/internal/certs"
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/parallel"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 const (
@@ -24,17 +25,38 @@ const (
 	// shortTimeout is the timeout of calls that are meant to time out. If the request must be sent
 	// before then, use timeOutAfter.
 	shortTimeout = 4 * time.Second
-	// shortLease is the lease duration for cases that wait for a lease to expire. It is long enough
-	// for a loaded machine to start the handler function.
-	shortLease = 6 * time.Second
+	// shortLease is the lease duration for cases that wait for a lease to expire. Until then, it
+	// must survive: a renewal has two thirds of it, which covers a stall of 5 s and a slow attempt.
+	shortLease = 15 * time.Second
 	pollEvery  = 100 * time.Millisecond
 )
 
 func TestMain(m *testing.M) {
-	// The cases mostly wait for leases and timeouts, so the default of one parallel test per CPU is
-	// too low.
-	parallel.SetDefault(18)
+	// Tests wait for their turn while they count as running, so only turns may limit them.
+	parallel.SetDefault(1000)
 	os.Exit(clustertest.Main(m))
+}
+
+// turns limits how many parallel tests use a resource at once.
+type turns chan struct{}
+
+// take is like t.Parallel, but also waits for a turn, which lasts until the test ends.
+func (q turns) take(t *testing.T) {
+	t.Parallel()
+	q <- struct{}{}
+	t.Cleanup(func() { <-q })
+}
+
+// machine is for the top-level tests. Each has a cluster and several SDK processes, and all of them
+// together would starve each other.
+var machine = make(turns, 3)
+
+// fullOr returns the first value in a full run, and otherwise the second.
+func fullOr[T any](full, reduced T) T {
+	if slow.Full() {
+		return full
+	}
+	return reduced
 }
 
 // newCA creates a certificate authority and node certificates, and returns their directory.
@@ -48,10 +70,10 @@ func newCA(t *testing.T, nodes ...string) string {
 }
 
 // eventually polls a condition in the test's goroutine, so that the condition can use package
-// require.
+// require. It may be waiting for a process to start, or for a call that takes up to waitTimeout.
 func eventually(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(waitTimeout); !condition(); time.Sleep(pollEvery) {
+	for deadline := time.Now().Add(2 * waitTimeout); !condition(); time.Sleep(pollEvery) {
 		require.True(t, time.Now().Before(deadline), "timed out waiting until %s", what)
 	}
 }

@@ -44,7 +44,7 @@ var middlewareCases = map[string]func(*order){
 
 func TestMiddleware(t *testing.T) {
 	in := installed(t)
-	t.Parallel()
+	machine.take(t)
 	c, d := startCluster(t, currentVersion(t), clustertest.Steady()...), startDownstream(t)
 	services := startServices(t, in, c, d)
 	start := func(t *testing.T, service string) *order {

@@ -94,7 +94,7 @@ func testRejectedTransaction(e *env) {
 	modeOf := map[string]string{"COMPARE_FAILED": "default", "BELOW_MIN": "window", "REQUEST_TOO_LARGE": "rerunnable"}
 	for code, name := range modeOf {
 		e, m := newEnv(e.T, e.cluster, e.driver, e.released), modes[name]
-		first := e.deliver(e.client, m.options, staging(rejectedTxns(e)[code]), returning("done"))
+		first := e.deliver(e.releasing(), m.options, staging(rejectedTxns(e)[code]), returning("done"))
 		require.Contains(e, first.failsWith(failure{Code: "HANDLER_FAILED", Action: "retry"}).Message, code)
 		require.Equal(e, missing, e.counter())
 		require.Equal(e, 1, e.message().Failures)

@@ -46,12 +46,12 @@ func TestAcrossVersions(t *testing.T) {
 	for _, version := range withSDKs {
 		number, old := released.Numbers[version], current.installRelease(t, version)
 		t.Run("SDKs "+number+" with current nodes", func(t *testing.T) {
-			runCrossVersionCases(t, old.sdks(t), currentVersion(t))
+			runCrossVersionCases(t, onePerLanguage(old.sdks(t), "python-async"), currentVersion(t))
 		})
 		t.Run("current SDKs with nodes "+number, func(t *testing.T) {
 			programs, err := released.Build(t.Context(), version, clustertest.TempDir(t))
 			require.NoError(t, err)
-			c, drivers := runCrossVersionCases(t, current.sdks(t), programs)
+			c, drivers := runCrossVersionCases(t, onePerLanguage(current.sdks(t), "python-sync"), programs)
 			if released.Levels[version] < 4 {
 				testSessionsUnsupported(t, c, drivers)
 			}

@@ -21,7 +21,7 @@ import (
 // TestSessions has the cases that need a cluster to themselves. Each leaves it for the next.
 func TestSessions(t *testing.T) {
 	sdks := enabledSDKs(t)
-	t.Parallel()
+	machine.take(t)
 	c := startCluster(t, currentVersion(t), "--hold-feature-level=3")
 	drivers := startDrivers(t, sdks, c)
 	t.Run("level 3", func(t *testing.T) { testSessionsUnsupported(t, c, drivers) })
@@ -80,7 +80,7 @@ func (c *cluster) expireClients(t *testing.T) (remaining usage) {
 
 // testVolume checks that the cluster retains the same after every batch of concurrent writes.
 func testVolume(t *testing.T, c *cluster, drivers []*driver) {
-	batches, size := 4, 250
+	batches, size := fullOr(4, 2), 250
 	if os.Getenv("KVONCE_CONFORMANCE_FULL") != "" {
 		batches, size = 50, 2000
 	}

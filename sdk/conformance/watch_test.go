@@ -223,6 +223,7 @@ func testWatchRevokedToken(e *env) {
 	user := strings.ToLower(e.unique)
 	e.cluster.kvclient(e.T, "user", "set", user, "reader")
 	token := e.cluster.kvclient(e.T, "token", "create", user)
+	e.cluster.catchUp(e.T)
 	w := e.connect(object{"token": token}).startWatch(object{"prefix": e.key("")})
 	e.cluster.kvclient(e.T, "user", "delete", user)
 	e.write(e.key("secret"), "")

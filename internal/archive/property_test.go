@@ -22,8 +22,12 @@ func TestArchivingMatchesInMemoryState(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}
 	unseen := []string{"archived duplicate", "cleanup", "broken transfer", "install", "recover", "restore"}
-	full := slow.Enabled(t) // a quick run stops as soon as every event has occurred
-	for seed := uint64(0); seed < 32 && !t.Failed() && (full || len(unseen) > 0); seed++ {
+	const seeds = 32
+	var least uint64 // after this many seeds, the test stops as soon as every event has occurred
+	if slow.Enabled(t) {
+		least = uint64(slow.Size(8, seeds))
+	}
+	for seed := uint64(0); seed < seeds && !t.Failed() && (seed < least || len(unseen) > 0); seed++ {
 		t.Run("", func(t *testing.T) {
 			t.Logf("seed %d", seed)
 			newSimulation(t, seed, seen).run()

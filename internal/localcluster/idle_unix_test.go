@@ -20,12 +20,12 @@ import (
 )
 
 // The nodes keep 10,000 idle client connections open without delaying other clients. The test opens
-// fewer connections if the open file limit is too low.
+// fewer connections unless the run is full, or if the open file limit is too low.
 func TestIdleConnectionsDoNotBlockClients(t *testing.T) {
 	slow.Test(t)
 	var files syscall.Rlimit
 	require.NoError(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files))
-	idle := min(10_000, int(min(files.Cur, 1<<20))-500)
+	idle := min(slow.Size(2_000, 10_000), int(min(files.Cur, 1<<20))-500)
 	require.Greater(t, idle, 300, "ulimit -n")
 
 	c := start(t)

@@ -71,18 +71,19 @@ func TestCustomersAreChargedOnce(t *testing.T) {
 	db := startDatabase(t)
 	_, err := db.Exec(ctx, schema)
 	require.NoError(t, err)
-	k, err := client.Open(ctx, client.WithEndpoints(clustertest.Start(t, localcluster.Config{}).Endpoints()...))
+	k, err := client.Open(ctx, client.WithEndpoints(clustertest.Start(t, localcluster.Config{Nodes: 1}).Endpoints()...))
 	require.NoError(t, err)
 	defer func() { require.NoError(t, k.Close(context.Background())) }()
-	charges := k.Consumer("charges", client.WithLease(3*time.Second), client.WithExtension(),
-		client.WithExternal(24*time.Hour)) // the table keeps its rows for more than 24 hours
+	external := client.WithExternal(24 * time.Hour) // the table keeps its rows for more than 24 hours
+	charges := k.Consumer("charges", external, client.WithExtension())
 	handle := func(ctx context.Context, m client.Message) (client.Receipt, error) {
 		return charges.Handle(ctx, m, charge(db))
 	}
 
-	// A worker charges the customer and crashes before it records the completion.
+	// A worker charges the customer and crashes before it records the completion. Only its lease
+	// is short, because only that one must expire.
 	order := client.Message{Key: "order-9527/payment", Body: []byte("USD 100")}
-	g, _, err := charges.Begin(ctx, order)
+	g, _, err := k.Consumer("charges", external, client.WithLease(3*time.Second)).Begin(ctx, order)
 	require.NoError(t, err)
 	first, err := charge(db)(ctx, &client.Work{Message: order, Grant: g})
 	require.NoError(t, err)

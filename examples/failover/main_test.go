@@ -43,15 +43,24 @@ func TestRetryAcrossALeaderChangeIsAppliedOnce(t *testing.T) {
 	defer killer.Wait()
 	defer cancel()
 
-	// Run only the README's second command. The first one starts a cluster, which this test has
-	// already done.
+	// The example gives up after a minute, in which a busy machine may manage only a few kills.
+	out, stderr, err := runExample(t, cluster)
+	for retries := 2; retries > 0 && strings.Contains(stderr, "no retry crossed a leader change"); retries-- {
+		out, stderr, err = runExample(t, cluster)
+	}
+	require.NoError(t, err, "%s%s", out, stderr)
+	t.Logf("output:\n%s", out)
+	requireRetryAppliedOnce(t, out)
+}
+
+// runExample runs only the README's second command. The first one starts a cluster.
+func runExample(t *testing.T, cluster *localcluster.Cluster) (stdout, stderr string, err error) {
+	var diagnostics strings.Builder
 	cmd := exec.Command("sh", "-c", doctest.Commands(t, readme, "failover-command")[1])
-	cmd.Dir, cmd.Stderr = doctest.Path(t, "."), t.Output()
+	cmd.Dir, cmd.Stderr = doctest.Path(t, "."), &diagnostics
 	cmd.Env = append(os.Environ(), "KVONCE_ENDPOINTS="+strings.Join(cluster.Endpoints(), ","))
 	out, err := cmd.Output()
-	require.NoError(t, err, "%s", out)
-	t.Logf("output:\n%s", out)
-	requireRetryAppliedOnce(t, string(out))
+	return string(out), diagnostics.String(), err
 }
 
 // killLeaders kills the leader every second until ctx is done, like "kvnode local

@@ -20,7 +20,7 @@ func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
 func TestPaymentsAreDebitedOnce(t *testing.T) {
 	const payments, cents = 50, 125
-	endpoints := clustertest.Start(t, localcluster.Config{}).Endpoints()
+	endpoints := clustertest.Start(t, localcluster.Config{Nodes: 1}).Endpoints()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	broker, err := kfake.NewCluster(kfake.SeedTopics(1, "payments", "payments-dead"))

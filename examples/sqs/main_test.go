@@ -48,7 +48,7 @@ func TestPaymentsAreDebitedOnce(t *testing.T) {
 	}
 	publish(queue, "malformed", "not JSON", map[string]types.MessageAttributeValue{})
 
-	endpoints := clustertest.Start(t, localcluster.Config{}).Endpoints()
+	endpoints := clustertest.Start(t, localcluster.Config{Nodes: 1}).Endpoints()
 	c, err := client.Open(t.Context(), client.WithEndpoints(endpoints...))
 	require.NoError(t, err)
 	defer closeClient(c)

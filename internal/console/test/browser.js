@@ -6,12 +6,15 @@ import { deadlineMs } from "./cluster.js";
 
 export function launch() {
   const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
-  return chromium.launch({ executablePath, timeout: deadlineMs });
+  // Without a GPU, Chromium would emulate one, which costs far more than drawing in software.
+  return chromium.launch({ executablePath, timeout: deadlineMs, args: ["--disable-gpu"] });
 }
 
+export const newWindow = (browser, options) => browser.newContext({ ignoreHTTPSErrors: true, ...options });
+
 /** Opens a tab. Its `problems` collect script errors, policy violations and requests to other sites. */
-export async function newTab(browser, origin, options = {}) {
-  const page = await browser.newPage({ ignoreHTTPSErrors: true, ...options });
+export async function newTab(window, origin) {
+  const page = await window.newPage();
   page.setDefaultTimeout(deadlineMs);
   page.problems = [];
   page.on("pageerror", (error) => page.problems.push(error.message));

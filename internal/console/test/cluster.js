@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import https from "node:https";
 import net from "node:net";
 import { tmpdir } from "node:os";
@@ -18,7 +18,8 @@ export const deadlineMs = 90_000;
 
 /** Repeats a check until it passes, and returns its result. */
 export async function eventually(check) {
-  for (const end = Date.now() + deadlineMs; ; await sleep(100)) {
+  const end = Date.now() + deadlineMs;
+  for (let pauseMs = 100; ; await sleep(pauseMs), pauseMs = Math.min(1.5 * pauseMs, 400)) {
     try {
       return await check();
     } catch (error) {
@@ -52,12 +53,17 @@ export class Cluster {
   #agent;
 
   async start() {
-    await run("go", ["build", "-o", this.#directory, "./cmd/kvnode", "./cmd/kvclient"],
-      { cwd: new URL("../../..", import.meta.url) });
+    for (const program of ["kvnode", "kvclient"]) {
+      // Unlike go build, go run caches the linked program, which the Go tests need too.
+      await run("go", ["run", "-exec", `sh -c 'cp "$0" "$DESTINATION"'`, `./cmd/${program}`], {
+        cwd: new URL("../../..", import.meta.url), env: { ...process.env, DESTINATION: join(this.#directory, program) },
+      });
+    }
     this.#base = await freeBasePort();
     const supervisor = this.#spawn("./kvnode", ["local", "--secure", "--base-port", this.#base, "--",
       "--audit-log", "-", "--backup-dir", join(this.#directory, "backups"),
-      "--heartbeat-timeout", "3s", "--election-timeout", "3s", "--leader-lease-timeout", "3s"]); // for a busy machine
+      // The console never retries an action, so the leader must survive a stall of the machine.
+      "--heartbeat-timeout", "6s", "--election-timeout", "6s", "--leader-lease-timeout", "6s"]);
     for (const stream of [supervisor.stdout, supervisor.stderr]) {
       stream.on("data", (text) => (this.#output += text));
     }
@@ -169,6 +175,11 @@ export class Cluster {
   signal(node, signal) {
     const starts = [...this.#output.matchAll(new RegExp(`${node} started \\(pid (\\d+)\\)`, "g"))];
     process.kill(Number(starts.at(-1)[1]), signal);
+  }
+
+  /** A node takes a snapshot once its log took 2 s to apply, which a busy machine can cause. */
+  hasSnapshot(node) {
+    return readdirSync(join(this.#directory, "kvonce-data", node, "raft/snapshots")).some((name) => !name.endsWith(".tmp"));
   }
 
   auditEvents() {

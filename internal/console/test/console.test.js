@@ -4,11 +4,14 @@ import assert from "node:assert/strict";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import axe from "axe-core";
-import { launch, newTab, signIn } from "./browser.js";
+import { launch, newTab, newWindow, signIn } from "./browser.js";
 import { Cluster, eventually } from "./cluster.js";
 
+const full = Boolean(process.env.KVONCE_FULL_TESTS);
 const cluster = new Cluster();
 let browser;
+/** A window costs seconds of CPU time, so tests share one. The console's state belongs to a tab. */
+let sharedWindow;
 
 /** Runs in the page. Most of a test's time would otherwise be spent waiting for the next refresh. */
 function shortenRefreshes() {
@@ -16,10 +19,11 @@ function shortenRefreshes() {
   window.setTimeout = (run, ms, ...rest) => schedule(run, ms === 1000 || ms === 2000 ? 400 : ms, ...rest);
 }
 
-async function open(t, user, route, { node = "n1", ...options } = {}) {
-  const page = await newTab(browser, cluster.url(node), options);
+async function open(t, user, route, { node = "n1", ownWindow } = {}) {
+  const context = ownWindow ? await newWindow(browser, ownWindow) : sharedWindow;
+  const page = await newTab(context, cluster.url(node));
   t.after(async () => {
-    await page.close();
+    await (ownWindow ? context : page).close();
     assert.deepEqual(page.problems, []);
   });
   await page.addInitScript(shortenRefreshes);
@@ -73,6 +77,8 @@ describe("console", () => {
     await cluster.addUser("monitor", "--monitor");
     await cluster.addUser("shop", "--read", "shop/*", "--read-messages", "orders");
     browser = await launch();
+    sharedWindow = await newWindow(browser, { timezoneId: "Asia/Tokyo" }); // times must still be in UTC
+    await sharedWindow.newPage(); // a window closes with its last tab
   });
   after(async () => {
     await browser?.close();
@@ -113,7 +119,7 @@ describe("console", () => {
   test("an operator resolves an uncertain message with only the keyboard", async (t) => {
     await cluster.makeUncertain("payments/order-1", "card network timed out");
     const { downstream_key: downstreamKey, created_at: createdAt } = await cluster.call("GET", "inbox/message/payments/order-1");
-    const page = await open(t, "operator", "", { timezoneId: "Asia/Tokyo" });
+    const page = await open(t, "operator", "");
     await sees(page, "1 uncertain message must be resolved");
     await tabTo(page, "order-1");
     await page.keyboard.press("Enter");
@@ -222,17 +228,21 @@ describe("console", () => {
     await audited("operator", "inbox discard", "emails", "b");
   });
 
-  test("500 dead letters are filtered and retried with one confirmation", async (t) => {
-    const errorOf = (i) => (i < 500 ? `dial tcp 10.0.0.${i % 7}:5432: connection refused (order-${i})` : `account ${i} is closed`);
-    await inParallel(530, (i) => cluster.makeDeadLetter(`ledger/order-${i}`, errorOf(i), "{}"));
+  /** The dead letters of the consumer "ledger": these, and 30 with another error. */
+  const refused = full ? 500 : 100;
+
+  test("many dead letters are filtered and retried with one confirmation", async (t) => {
+    const errorOf = (i) => (i < refused ? `dial tcp 10.0.0.${i % 7}:5432: connection refused (order-${i})` : `account ${i} is closed`);
+    await inParallel(refused + 30, (i) => cluster.makeDeadLetter(`ledger/order-${i}`, errorOf(i), "{}"));
     const page = await open(t, "operator", "");
-    await sees(page, "Needs attention.", /53\d dead letters must be retried/);
+    await sees(page, "Needs attention.", new RegExp(`${refused / 100}3\\d dead letters must be retried`));
     await go(page, "consumer?consumer=ledger");
-    await sees(page, /dial tcp #: connection refused \(#\)\s+500\s.*account # is closed\s+30\s/s, "530 dead letters, newest first");
+    await sees(page, new RegExp(String.raw`dial tcp #: connection refused \(#\)\s+${refused}\s.*account # is closed\s+30\s`, "s"),
+      `${refused + 30} dead letters, newest first`);
     const times = () => page.locator('td[data-label="Last delivery"]').allInnerTexts();
     const newest = await times();
     await follow(page, "Show oldest first");
-    await sees(page, "530 dead letters, oldest first");
+    await sees(page, `${refused + 30} dead letters, oldest first`);
     const sorted = [...await times(), ...newest.toReversed()];
     assert.deepEqual([sorted.length, sorted], [100, sorted.toSorted()]);
 
@@ -242,21 +252,23 @@ describe("console", () => {
     await page.waitForResponse(/dead-letters/);
     await page.waitForResponse(/dead-letters/); // the input survives a refresh
     await press(page, "Filter");
-    await act(page, "Retry 500 dead letters", /ledger.*Connection refused.*waiting.*2020-01-01 00:00.*does not deliver/s);
-    await sees(page, "500 of 500 dead letters readmitted.", "Failing (500)", "No messages.");
+    await act(page, `Retry ${refused} dead letters`,
+      /ledger.*Connection refused.*waiting.*2020-01-01 00:00.*does not deliver/s);
+    await sees(page, `${refused} of ${refused} dead letters readmitted.`, `Failing (${refused})`, "No messages.");
     for (const { text, retried } of await letters("ledger")) assert.equal(retried, text.includes("refused"), text);
-    await audited("operator", "inbox retry", "ledger", "order-499");
+    await audited("operator", "inbox retry", "ledger", `order-${refused - 1}`);
   });
 
   test("a bulk action skips what has changed, shows its progress and can be cancelled", async (t) => {
+    const [changed, left] = [`order-${refused}`, refused + 1];
     const page = await open(t, "operator", "consumer?consumer=ledger&list=dead_letters");
     await follow(page, "account # is closed");
     await press(page, "Discard 30 dead letters");
-    const { fingerprint } = (await letters("ledger")).find(({ key }) => key === "order-500");
-    await cluster.call("POST", "inbox/retry/ledger/order-500", { fingerprint });
+    const { fingerprint } = (await letters("ledger")).find(({ key }) => key === changed);
+    await cluster.call("POST", `inbox/retry/ledger/${changed}`, { fingerprint });
     await press(page.getByRole("dialog"), "Discard 30 dead letters");
-    await sees(page, "29 of 30 dead letters discarded.", "1 skipped (changed after the list was read): order-500");
-    assert.equal((await letters("ledger")).length, 501);
+    await sees(page, "29 of 30 dead letters discarded.", `1 skipped (changed after the list was read): ${changed}`);
+    assert.equal((await letters("ledger")).length, left);
 
     await follow(page, "Clear the filter");
     let sent = 0;
@@ -267,11 +279,12 @@ describe("console", () => {
       if (++sent > 10) await cancelled;
       await route.continue();
     });
-    await act(page, "Discard 501 dead letters", /501 of them were retried.*deleted permanently/s);
-    await sees(page, "10 of 501 sent");
+    await act(page, `Discard ${left} dead letters`, new RegExp(`${left} of them were retried.*deleted permanently`, "s"));
+    await sees(page, `10 of ${left} sent`);
     await press(page.getByRole("dialog"), "Cancel");
     release();
-    await sees(page, "18 of 501 dead letters discarded.", "483 not sent because you cancelled", "Dead letters (483)");
+    await sees(page, `18 of ${left} dead letters discarded.`, `${left - 18} not sent because you cancelled`,
+      `Dead letters (${left - 18})`);
   });
 
   test("an operator finds a crashing message by its downstream key, stops it and rejects it", async (t) => {
@@ -283,8 +296,8 @@ describe("console", () => {
       await page.getByLabel("Key prefix or downstream key").fill(text);
       await press(page, "Find");
     };
-    await search("order-499");
-    await sees(page, /order-499\s+ledger\s+Failing.*order-499\s+ledger\s+Dead letters/s);
+    await search("order-99");
+    await sees(page, /order-99\s+ledger\s+Failing.*order-99\s+ledger\s+Dead letters/s);
     await eventually(async () => assert.equal((await attempt()).status, "granted"));
     await search(`${downstreamKey}-step`);
     await eventually(async () => assert.deepEqual(await rowNames(page), ["r-17"]));
@@ -453,6 +466,9 @@ describe("console", () => {
     assert.doesNotMatch(String(await page.evaluate(() => window.shown)), /secret-value/);
   });
 
+  /** An audit is expensive. These views have the tiles, charts, tables, forms and buttons. */
+  const auditedOnPhone = ["overview", "dead-letters", "dialog"];
+
   for (const [device, colorScheme, viewport] of [
     ["desktop", "light", { width: 1280, height: 800 }], ["phone", "dark", { width: 360, height: 740 }],
   ]) {
@@ -460,14 +476,16 @@ describe("console", () => {
       const long = "x".repeat(200);
       await cluster.put(long, long.repeat(10));
       await cluster.makeDeadLetter(`${device}/${long}`, long, long.repeat(10));
-      const page = await open(t, undefined, "", { colorScheme, viewport });
+      const page = await open(t, undefined, "", { ownWindow: { colorScheme, viewport } });
       await page.evaluate(axe.source);
       const check = async (name, text) => {
         await sees(page, text);
         const directory = process.env.KVONCE_SCREENSHOTS;
         if (directory) await page.screenshot({ path: join(directory, `${device}-${name}.png`), fullPage: name !== "dialog" });
-        const { violations } = await page.evaluate(() => window.axe.run({ preload: false }));
-        assert.deepEqual(violations.map(({ id, nodes }) => `${id}: ${nodes[0].html}`), [], name);
+        if (full || device === "desktop" || auditedOnPhone.includes(name)) {
+          const { violations } = await page.evaluate(() => window.axe.run({ preload: false, resultTypes: ["violations"] }));
+          assert.deepEqual(violations.map(({ id, nodes }) => `${id}: ${nodes[0].html}`), [], name);
+        }
         assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= document.documentElement.clientWidth), name);
       };
       await check("sign-in", "Sign in required");
@@ -493,7 +511,8 @@ describe("console", () => {
   test("the page survives a leader change, and the loss of its own node", async (t) => {
     const leader = await cluster.leader();
     const followerPage = await open(t, "operator", "", { node: leader === "n1" ? "n2" : "n1" });
-    const leaderPage = await open(t, "operator", "message?consumer=orders&key=secret-key", { node: leader });
+    const leaderPage = await open(t, "operator", "message?consumer=orders&key=secret-key",
+      { node: leader, ownWindow: {} });
     await sees(followerPage, /n\d is the leader/);
     await sees(leaderPage, /State\s+uncertain/, `node ${leader}`);
 
@@ -525,19 +544,26 @@ describe("console", () => {
     for (const node of others) cluster.signal(node, "SIGSTOP");
     try {
       cluster.signal("n1", "SIGKILL");
-      await sees(page, "needs a quorum", "its counts are unknown", /Uncertain messages\s+–\s+Dead letters\s+–\s+Keys\s+–/);
+      await sees(page, "needs a quorum");
+      if (cluster.hasSnapshot("n1")) {
+        t.diagnostic("the node has a snapshot, and shows the counts from it");
+        await sees(page, "needs a quorum", /Keys\s+\d/);
+      } else {
+        await sees(page, "needs a quorum", "its counts are unknown", /Uncertain messages\s+–\s+Dead letters\s+–\s+Keys\s+–/);
+      }
     } finally {
       for (const node of others) cluster.signal(node, "SIGCONT");
     }
     await sees(page, onlyDeadLetters, /Keys\s+[1-9]/);
   });
 
-  test("100,000 keys and many messages are shown one page at a time", async (t) => {
+  test("many keys and messages are shown one page at a time", async (t) => {
+    const keys = full ? 100_000 : 2000;
     const messages = Number(process.env.KVONCE_TEST_MESSAGES ?? 1100); // each takes a request
     const id = (i) => String(i).padStart(6, "0");
     const node = await cluster.leader();
     const post = async (path, body) => assert.equal((await cluster.call("POST", path, body, { node })).httpStatus, 200);
-    await inParallel(1000, (i) => post("txn",
+    await inParallel(keys / 100, (i) => post("txn",
       { then: Array.from({ length: 100 }, (_, j) => ({ put: { key: `many/${id(100 * i + j)}`, value: "v" } })) }));
     await inParallel(messages, (i) => post(`inbox/begin/many/${id(i)}`, { owner: "worker" }));
 
@@ -550,8 +576,8 @@ describe("console", () => {
     await follow(page, "Next page");
     await sees(page, "many/000099");
     assert.deepEqual(await rowNames(page), Array.from({ length: 50 }, (_, i) => `many/${id(50 + i)}`));
-    await go(page, "keys?prefix=many/&start=many/099990");
-    await sees(page, "many/099999");
+    await go(page, `keys?prefix=many/&start=many/${id(keys - 10)}`);
+    await sees(page, `many/${id(keys - 1)}`);
     assert.equal(await page.getByRole("link", { name: "Next page" }).count(), 0);
 
     await go(page, "consumer?consumer=many");

@@ -104,8 +104,9 @@ func FuzzDecode(f *testing.F) {
 		require.NoError(f, err)
 		f.Add(b)
 	}
-	f.Add([]byte("\x2a\x03\x12\x01\xff")) // a name that is not valid UTF-8
-	f.Add([]byte("\x10\x01"))             // a varint where a message is expected
+	f.Add([]byte("\x2a\x03\x12\x01\xff"))         // a name that is not valid UTF-8
+	f.Add([]byte("\x10\x01"))                     // a varint where a message is expected
+	f.Add([]byte("\x3a\x05\x62\x03\x0a\x01\xff")) // a packed list that ends within a number
 	f.Fuzz(func(t *testing.T, b []byte) {
 		want, got := &kvoncev1.Request{}, &kvoncev1.Request{}
 		_, err := ShapeOf(got).Parts(b)

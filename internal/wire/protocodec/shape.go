@@ -49,13 +49,14 @@ func Next(b []byte) (f Field, rest []byte, err error) {
 	return f, b[n:], nil
 }
 
-// Shape describes which fields of a message type hold nested messages or strings.
+// Shape describes which fields of a message type hold nested messages, strings or packed lists.
 type Shape struct {
 	fields []*Shape // indexed by field number; nil for other field types
 }
 
 var (
 	stringShape = &Shape{} // sentinel for string fields
+	packedShape = &Shape{} // sentinel for lists of varints, the only numbers that the protocol repeats
 	shapes      sync.Map   // cache of shapes, keyed by message descriptor
 )
 
@@ -72,10 +73,12 @@ func shapeOf(d protoreflect.MessageDescriptor) *Shape {
 		for len(s.fields) <= int(f.Number()) {
 			s.fields = append(s.fields, nil)
 		}
-		switch f.Kind() {
-		case protoreflect.StringKind:
+		switch {
+		case f.IsPacked():
+			s.fields[f.Number()] = packedShape
+		case f.Kind() == protoreflect.StringKind:
 			s.fields[f.Number()] = stringShape
-		case protoreflect.MessageKind:
+		case f.Kind() == protoreflect.MessageKind:
 			s.fields[f.Number()] = shapeOf(f.Message())
 		}
 	}
@@ -101,6 +104,12 @@ func (s *Shape) Parts(b []byte) (parts int, err error) {
 		if f.Type != protowire.BytesType || int(f.Number) >= len(s.fields) || s.fields[f.Number] == nil {
 			continue
 		}
+		if s.fields[f.Number] == packedShape {
+			if !validVarints(f.Value) {
+				return 0, errMalformed
+			}
+			continue
+		}
 		inner, err := s.fields[f.Number].Parts(f.Value)
 		if err != nil {
 			return 0, err
@@ -108,4 +117,15 @@ func (s *Shape) Parts(b []byte) (parts int, err error) {
 		parts += 1 + inner
 	}
 	return parts, nil
+}
+
+func validVarints(b []byte) bool {
+	for len(b) > 0 {
+		_, n := protowire.ConsumeVarint(b)
+		if n < 0 {
+			return false
+		}
+		b = b[n:]
+	}
+	return true
 }

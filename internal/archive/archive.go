@@ -66,6 +66,10 @@ type pebbleStore struct {
 	metadata atomic.Pointer[metadata]
 	stripped markers // guarded by the writing mutex
 
+	buffering sync.Mutex             // serializes changes of the buffer; taken before the other locks
+	buffer    atomic.Pointer[buffer] // nil if empty
+	buffered  atomic.Pointer[Size]   // omits a batch that Buffer is still adding
+
 	lookups   lookupCache
 	latency   lookupLatency
 	diskBytes atomic.Uint64

@@ -15,8 +15,8 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// Lookups reuse a cached iterator. A stale iterator must never hide a batch that the reader's state
-// has marked as archived.
+// Lookups reuse a cached iterator. Neither a stale iterator nor a flush of the buffer may hide a
+// batch that the reader's state has marked as archived.
 func TestConcurrentLookupsSeeEveryBatch(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, newFS(t))
@@ -31,12 +31,15 @@ func TestConcurrentLookupsSeeEveryBatch(t *testing.T) {
 				box := view.Load().Inbox()
 				_, found := box.Get(keyOf("c", messageName(int(box.Extent().Len())-1)))
 				assert.True(t, found)
+				assert.NoError(t, box.Extent().Verify(f.store, inbox.Queue{ConsumerKey: keyOf("c", "").ConsumerKey,
+					State: inbox.Completed}, func(*inbox.Record) bool { return true }))
 				runtime.Gosched()
 			}
 		})
 	}
 	for i := 1; i < 30; i++ {
-		f.fill(i, i+1)
+		f.finish(i, i+1)
+		f.state.MarkArchived(f.buffer(3))
 		view.Store(f.state.Copy())
 		f.store.Maintain(uint64(i))
 	}

@@ -111,12 +111,7 @@ func messageName(i int) string { return fmt.Sprintf("message-%06d", i) }
 
 // fill finishes and archives the messages in [from, to) of the consumer "c".
 func (f *fixture) fill(from, to int) {
-	var items []fsm.Item
-	for i := from; i < to; i++ {
-		items = append(items, process("c", messageName(i), []byte(messageName(i))))
-	}
-	f.after(1, items...)
-	f.after(1)
+	f.finish(from, to)
 	f.archive()
 }
 

@@ -21,7 +21,8 @@ import (
 func TestArchivingMatchesInMemoryState(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}
-	unseen := []string{"archived duplicate", "cleanup", "broken transfer", "install", "recover", "restore"}
+	unseen := []string{"archived duplicate", "buffered duplicate", "lost buffer", "late batch", "cleanup",
+		"broken transfer", "install", "recover", "restore"}
 	const seeds = 32
 	var least uint64 // after this many seeds, the test stops as soon as every event has occurred
 	if slow.Enabled(t) {
@@ -66,6 +67,7 @@ type simulatedNode struct {
 	pinned    *fsm.State // state held by a simulated backup
 	// A batch is first captured, then written, and then marked as archived in parts.
 	batch   []*inbox.Record
+	from    uint64
 	written bool
 }
 
@@ -151,7 +153,7 @@ func (s *simulation) randomCall(box *inbox.Inbox) inbox.Call {
 
 func (s *simulation) run() {
 	actions := []func(*simulatedNode){s.apply, s.apply, s.apply, s.apply, s.apply, s.apply,
-		s.archive, s.archive, s.archive, s.archive, s.archive, s.snapshot, s.snapshot,
+		s.archive, s.archive, s.archive, s.archive, s.archive, s.archive, s.archive, s.archive, s.snapshot, s.snapshot,
 		s.pin, s.clean, s.clean, s.powerCut, s.transfer, s.transfer, s.replaceCluster}
 	for range 300 {
 		i := s.random.IntN(len(s.nodes))
@@ -177,6 +179,9 @@ func (s *simulation) apply(n *simulatedNode) {
 			if a, _ := results[i].Answer(); a != nil && a.Inbox != nil && a.Inbox.Status == inbox.Duplicate &&
 				a.Inbox.Since < n.state.Inbox().Extent().Bound() {
 				s.seen["archived duplicate"]++
+				if n.store.bufferBelow(a.Inbox.Since+1) != nil {
+					s.seen["buffered duplicate"]++
+				}
 			}
 		}
 		require.Equal(s.t, want.state.Digest(), n.state.Digest(), "entry %d", index)
@@ -187,9 +192,9 @@ func (s *simulation) archive(n *simulatedNode) {
 	switch {
 	case len(n.batch) == 0:
 		n.batch, _ = inbox.SplitBatch(n.state.Copy().Archivable(), 1+s.random.Uint64N(20), BatchBytes)
-		n.written = false
+		n.from, n.written = n.state.Inbox().Extent().Bound(), false
 	case !n.written:
-		require.NoError(s.t, n.store.Add(n.state.Incarnation(), n.batch, inbox.BoundAfter(n.batch)))
+		require.NoError(s.t, n.store.Buffer(n.state.Incarnation(), n.from, n.batch, 1+s.random.Uint64N(60)))
 		n.written = true
 	default:
 		var slice []*inbox.Record
@@ -200,6 +205,7 @@ func (s *simulation) archive(n *simulatedNode) {
 
 func (s *simulation) snapshot(n *simulatedNode) {
 	var b bytes.Buffer
+	require.NoError(s.t, n.store.Flush(n.state.Inbox().Extent()))
 	require.NoError(s.t, n.state.WriteLocalSnapshot(&b))
 	n.snapshots = append(n.snapshots[max(0, len(n.snapshots)-1):], b.Bytes())
 }
@@ -237,6 +243,9 @@ func (s *simulation) clean(n *simulatedNode) {
 }
 
 func (s *simulation) powerCut(n *simulatedNode) {
+	if n.store.Buffered().Records > 0 {
+		s.seen["lost buffer"]++
+	}
 	survived := n.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: s.random.IntN(100), RNG: s.random})
 	require.NoError(s.t, n.store.Close())
 	n.fs, n.state, n.batch, n.pinned = survived, fsm.New(), nil, nil
@@ -276,6 +285,10 @@ func (s *simulation) transfer(n *simulatedNode) {
 	covered := n.store.Covers(stateOf(n.state), snapshot)
 	require.True(s.t, covered || errors.Is(err, broken), "%v", err)
 	if covered && s.random.IntN(3) > 0 {
+		if len(n.batch) > 0 && !n.written { // the archiver notices the new state only when it marks a batch
+			s.archive(n)
+			s.seen["late batch"]++
+		}
 		n.state, n.batch = s.load(n, content), nil
 		n.snapshots = append(n.snapshots[max(0, len(n.snapshots)-1):], content)
 		s.seen["install"]++

@@ -10,7 +10,18 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-func (s *pebbleStore) Find(k inbox.Key, live inbox.Extent) (r *inbox.Record, err error) {
+func (s *pebbleStore) Find(k inbox.Key, live inbox.Extent) (*inbox.Record, error) {
+	hash := hashOf(k.Message)
+	if b := s.bufferBelow(live.Bound()); b != nil {
+		// The database does not exist until the first buffer is flushed.
+		if r, err := b.find(k, hash, live); r != nil || err != nil || b.from == 0 && s.db.Load() == nil {
+			return r, s.fail(err)
+		}
+	}
+	return s.findStored(k, hash, live)
+}
+
+func (s *pebbleStore) findStored(k inbox.Key, hash messageHash, live inbox.Extent) (r *inbox.Record, err error) {
 	defer s.latency.observe(time.Now())
 	var orphaned, searched bool
 	err = s.read(func(db *database) error {
@@ -19,7 +30,7 @@ func (s *pebbleStore) Find(k inbox.Key, live inbox.Extent) (r *inbox.Record, err
 			return err
 		}
 		searched = true
-		r, orphaned, err = l.find(db, k, live)
+		r, orphaned, err = l.find(db, k, hash, live)
 		return errors.Join(err, s.lookups.put(l, err == nil))
 	})
 	switch {
@@ -42,8 +53,7 @@ type lookup struct {
 	generation uint64
 }
 
-func (l *lookup) find(db *database, k inbox.Key, live inbox.Extent) (r *inbox.Record, orphaned bool, err error) {
-	hash := hashOf(k.Message)
+func (l *lookup) find(db *database, k inbox.Key, hash messageHash, live inbox.Extent) (r *inbox.Record, orphaned bool, err error) {
 	l.key = appendIndexPrefix(l.key[:0], k.ConsumerKey, hash)
 	for ok := l.index.SeekPrefixGE(l.key); ok; ok = l.index.Next() {
 		state, since, err := parseIndexSuffix(l.index.Key()[len(l.key):])
@@ -114,7 +124,25 @@ func decodeCurrent(q inbox.Queue, it *pebble.Iterator) (*inbox.Record, error) {
 	return rowKey(it.Key()).decode(q, value)
 }
 
-func (s *pebbleStore) Read(q inbox.Queue, from inbox.Place, before, maxBytes uint64) (records []*inbox.Record, err error) {
+func (s *pebbleStore) Read(q inbox.Queue, from inbox.Place, before, maxBytes uint64) ([]*inbox.Record, error) {
+	b := s.bufferBelow(before)
+	if b == nil {
+		return s.readStored(q, from, before, maxBytes)
+	}
+	if records, err := s.readStored(q, from, b.from, maxBytes); len(records) > 0 || err != nil {
+		return records, err
+	}
+	rows, bound := b.queue(q)
+	if records, err := rows.read(from, min(before, bound), maxBytes); len(records) > 0 || err != nil {
+		return records, s.fail(err)
+	}
+	if from.Since < bound { // a snapshot's records may follow the buffer
+		from = inbox.Place{Since: bound}
+	}
+	return s.readStored(q, from, before, maxBytes)
+}
+
+func (s *pebbleStore) readStored(q inbox.Queue, from inbox.Place, before, maxBytes uint64) (records []*inbox.Record, err error) {
 	if from.Since >= before {
 		return nil, nil
 	}

@@ -31,12 +31,14 @@ const (
 
 // room returns how many bytes one step of cleanup may write. It leaves most of the free space to
 // the Raft log and to Pebble's compactions.
-func (s *pebbleStore) room() uint64 {
+func (s *pebbleStore) room() uint64 { return s.freeBytes() / 4 }
+
+func (s *pebbleStore) freeBytes() uint64 {
 	usage, err := s.fs.GetDiskUsage(s.parent)
 	if err != nil { // not all file systems report their free space
 		return math.MaxUint64
 	}
-	return usage.AvailBytes / 4
+	return usage.AvailBytes
 }
 
 // reclaim rewrites the tables that hold garbage, if there is enough of it. If the disk has no room

@@ -14,7 +14,10 @@ import (
 const scrubStep = 10_000
 
 func (s *pebbleStore) Scrub(live inbox.Extent, pace func(records int) error) (err error) {
-	check := &scrub{store: s, live: live, pace: pace}
+	check := &scrub{store: s, live: live, indexed: live.Bound(), pace: pace}
+	if b := s.bufferBelow(live.Bound()); b != nil {
+		check.indexed = b.from
+	}
 	live.Queues(inbox.Queue{}, func(q inbox.Queue) bool {
 		check.queue = q
 		err = check.run()
@@ -26,6 +29,7 @@ func (s *pebbleStore) Scrub(live inbox.Extent, pace func(records int) error) (er
 type scrub struct {
 	store   *pebbleStore
 	live    inbox.Extent
+	indexed uint64 // records from this cluster time on may be in the buffer
 	queue   inbox.Queue
 	pace    func(records int) error
 	visited int
@@ -40,7 +44,7 @@ func (s *scrub) run() error {
 	var expected uint64
 	var key []byte
 	err := s.eachRecord(func(r *inbox.Record) error {
-		if r.Since == firstTime {
+		if r.Since == firstTime || r.Since >= s.indexed {
 			return s.lookUp(r)
 		}
 		key = appendIndexKey(key[:0], s.queue, hashOf(r.Message), r.Since)
@@ -76,12 +80,15 @@ func (s *scrub) lookUp(r *inbox.Record) error {
 }
 
 // indexSum returns the sum of the hashes of the queue's index keys, from the given cluster time up
-// to the extent's bound.
+// to s.indexed.
 func (s *scrub) indexSum(from uint64) (sum uint64, err error) {
+	if from >= s.indexed { // the database may not exist yet
+		return 0, nil
+	}
 	prefix := appendConsumer(nil, indexTag, s.queue.ConsumerKey)
 	add := func(key []byte) error {
 		state, since, err := parseIndexSuffix(key[comparer.Split(key):])
-		if err == nil && state == s.queue.State && since >= from && since < s.live.Bound() {
+		if err == nil && state == s.queue.State && since >= from && since < s.indexed {
 			sum += xxhash.Sum64(key)
 		}
 		return err

@@ -24,6 +24,14 @@ type Store interface {
 	// Add durably stores a batch. The batch must hold all of the cluster's finished records between
 	// the previous extent bound and the new one.
 	Add(cluster [16]byte, batch []*inbox.Record, bound uint64) error
+	// Buffer is like Add, for a batch that starts at the extent bound from. It may keep the batch in
+	// memory until maxRecords or BatchBytes have accumulated. Calls must not overlap with Add.
+	Buffer(cluster [16]byte, from uint64, batch []*inbox.Record, maxRecords uint64) error
+	// Buffered returns the size of the records that only memory holds.
+	Buffered() Size
+	// Flush makes an extent's records durable. Call it before storing a state with that extent. If
+	// the disk is too full, it returns an error and the store stays usable.
+	Flush(live inbox.Extent) error
 	// Clean deletes the rows and results that are not needed by the given state or by any later
 	// state, and reclaims their disk space. The caller must make sure that no earlier state will be
 	// read or restored again. Calls must not overlap.

@@ -81,7 +81,7 @@ func (m *Importer) Finish(first State) error {
 }
 
 func (s *pebbleStore) importBatch(batch []*inbox.Record) error {
-	return s.write(func(w *writer) error { return w.add(batch) })
+	return s.write(func(w *writer) error { return w.add(encodeRows(batch)) })
 }
 
 func (s *pebbleStore) assign(first State) error {
@@ -97,6 +97,9 @@ func (s *pebbleStore) assign(first State) error {
 func (s *pebbleStore) CloneFor(parent string, owner [16]byte, first State) error {
 	if first.Extent.Bound() == 0 {
 		return nil
+	}
+	if err := s.Flush(first.Extent); err != nil {
+		return err
 	}
 	destination := &pebbleStore{parent: parent, fs: s.fs}
 	err := s.read(func(db *database) error {

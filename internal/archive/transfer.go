@@ -53,6 +53,9 @@ func (p progress) plan(own State, index, bound uint64) progress {
 func (p progress) complete() bool { return p.from >= p.to }
 
 func (s *pebbleStore) Covers(own, snapshot State) bool {
+	if s.Flush(own.Extent) != nil {
+		return false
+	}
 	m := s.metadata.Load()
 	return !m.belongsToAnother(snapshot.Cluster) && m.transfer.plan(own, snapshot.Index, snapshot.Extent.Bound()).complete()
 }
@@ -78,6 +81,10 @@ func (s *pebbleStore) Send(snapshot State, call func(request []byte, records int
 }
 
 func (s *pebbleStore) Receive(own State, request []byte) (response []byte, stored int, err error) {
+	// The stored progress will claim that the node has its own state's records.
+	if err := s.Flush(own.Extent); err != nil {
+		return nil, 0, err
+	}
 	c, records, err := decodeChunk(request)
 	m := s.metadata.Load()
 	switch {
@@ -95,7 +102,7 @@ func (s *pebbleStore) Receive(own State, request []byte) (response []byte, store
 	p = p.after(records, c.last)
 	err = s.write(func(w *writer) error {
 		w.cluster, w.transfer, w.bound = c.cluster, p, max(w.bound, p.from)
-		return w.add(records)
+		return w.add(encodeRows(records))
 	})
 	if err != nil {
 		return nil, 0, err

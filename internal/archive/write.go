@@ -2,12 +2,10 @@ package archive
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
@@ -37,13 +35,19 @@ const (
 )
 
 func (s *pebbleStore) Add(cluster [16]byte, batch []*inbox.Record, bound uint64) error {
+	return s.addRows(cluster, encodeRows(batch), bound)
+}
+
+func (s *pebbleStore) addRows(cluster [16]byte, batch rowSet, bound uint64) error {
 	return s.write(func(w *writer) error {
 		if w.belongsToAnother(cluster) {
 			return corrupt("%s belongs to cluster %x, not to %x", s.path(databaseDir), w.cluster, cluster)
 		}
-		for _, r := range batch {
-			if r.Since < w.bound { // the node archived it before a restart
-				w.hidden += r.Size()
+		for _, q := range batch {
+			for _, r := range q.rows {
+				if q.key(r).since() < w.bound { // the node archived it before a restart
+					w.hidden += uint64(r.size)
+				}
 			}
 		}
 		w.cluster, w.bound = cluster, max(w.bound, bound)
@@ -59,18 +63,19 @@ type writer struct {
 	tables []string
 }
 
-func (w *writer) add(records []*inbox.Record) error {
-	records = slices.Clone(records)
-	slices.SortFunc(records, inRowOrder)
+func (w *writer) add(batch rowSet) error {
+	queues := batch.inKeyOrder()
 	var index keyList
-	for _, r := range records {
-		index.addIndexKey(r.Queue(), hashOf(r.Message), r.Since)
+	for _, q := range queues {
+		for _, r := range q.rows {
+			index.addIndexKey(q.queue, r.hash, q.key(r).since())
+		}
 	}
-	records, err := w.withoutStoredResults(records)
+	queues, err := w.withoutStoredResults(queues)
 	if err != nil {
 		return err
 	}
-	if err := w.writeRows(records); err != nil {
+	if err := w.writeQueues(queues); err != nil {
 		return err
 	}
 	if err := w.writeIndex(&index, func(t *sstable.Writer, key []byte) error { return t.Set(key, nil) }); err != nil {
@@ -79,53 +84,48 @@ func (w *writer) add(records []*inbox.Record) error {
 	return w.commit()
 }
 
-// inRowOrder compares two records in the order of their row keys.
-func inRowOrder(a, b *inbox.Record) int {
-	switch {
-	case a.ConsumerKey != b.ConsumerKey:
-		return cmp.Or(cmp.Compare(a.Scope, b.Scope), cmp.Compare(len(a.Name), len(b.Name)), strings.Compare(a.Name, b.Name))
-	case a.State != b.State:
-		return cmp.Compare(a.State, b.State)
-	case a.Since != b.Since:
-		return cmp.Compare(a.Since, b.Since)
-	}
-	return strings.Compare(a.Message, b.Message)
-}
-
-// withoutStoredResults filters out the records that have an expired result and already have a row.
-// That row must not be overwritten, because it may still hold a result that an older state needs.
+// withoutStoredResults filters out the rows that have an expired result and are already stored.
+// Such a row must not be overwritten, because it may still hold a result that an older state needs.
 // Only cleanup may remove the result.
-func (w *writer) withoutStoredResults(sorted []*inbox.Record) ([]*inbox.Record, error) {
+func (w *writer) withoutStoredResults(sorted []queueRows) ([]queueRows, error) {
 	it, err := w.db.NewIter(within(rowTag))
 	if err != nil {
 		return nil, err
 	}
-	var key []byte
 	exhausted := false
-	sorted = slices.DeleteFunc(sorted, func(r *inbox.Record) bool {
-		if !r.ResultGone || exhausted {
-			return false
+	for i, q := range sorted {
+		if !slices.ContainsFunc(q.rows, func(r row) bool { return r.resultGone }) {
+			continue
 		}
-		key = appendRowKey(key[:0], r.Queue(), r.Place())
-		if !it.Valid() || bytes.Compare(it.Key(), key) < 0 {
-			exhausted = !it.SeekGE(key)
-		}
-		return !exhausted && bytes.Equal(it.Key(), key)
-	})
-	return sorted, it.Close()
+		// The buffer's readers share the rows.
+		sorted[i].rows = slices.DeleteFunc(slices.Clone(q.rows), func(r row) bool {
+			if !r.resultGone || exhausted {
+				return false
+			}
+			if !it.Valid() || bytes.Compare(it.Key(), q.key(r)) < 0 {
+				exhausted = !it.SeekGE(q.key(r))
+			}
+			return !exhausted && bytes.Equal(it.Key(), q.key(r))
+		})
+	}
+	return slices.DeleteFunc(sorted, func(q queueRows) bool { return len(q.rows) == 0 }), it.Close()
 }
 
-func (w *writer) writeRows(sorted []*inbox.Record) error {
-	var key, value []byte
+func (w *writer) writeRows(records []*inbox.Record) error {
+	return w.writeQueues(encodeRows(records).inKeyOrder())
+}
+
+func (w *writer) writeQueues(sorted []queueRows) error {
 	for len(sorted) > 0 {
 		group := sorted[:tableLength(sorted)]
 		err := w.writeTable(false, func(t *sstable.Writer) error {
-			for size := 0; len(group) > 0 && size < rowTableBytes; group, sorted = group[1:], sorted[1:] {
-				r := group[0]
-				key, value = appendRowKey(key[:0], r.Queue(), r.Place()), r.AppendValue(value[:0])
-				size += len(key) + len(value)
-				if err := t.Set(key, value); err != nil {
+			for size := 0; len(group) > 0 && size < rowTableBytes; {
+				q, r := &group[0], group[0].rows[0]
+				if err := t.Set(q.key(r), q.value(r)); err != nil {
 					return err
+				}
+				if size, q.rows = size+r.end-r.start, q.rows[1:]; len(q.rows) == 0 {
+					group, sorted = group[1:], sorted[1:]
 				}
 			}
 			return nil
@@ -137,18 +137,11 @@ func (w *writer) writeRows(sorted []*inbox.Record) error {
 	return nil
 }
 
-// tableLength returns how many records may go into the next SSTable: those of either one large
-// queue or several adjacent small queues.
-func tableLength(sorted []*inbox.Record) int {
-	for start := 0; start < len(sorted); {
-		end, size := start, uint64(0)
-		for ; end < len(sorted) && sorted[end].Queue() == sorted[start].Queue(); end++ {
-			size += sorted[end].Size()
-		}
-		if size >= busyQueueBytes {
-			return cmp.Or(start, end)
-		}
-		start = end
+// tableLength returns how many queues may go into the next SSTable: either one large queue or
+// several adjacent small ones.
+func tableLength(sorted []queueRows) int {
+	if busy := slices.IndexFunc(sorted, func(q queueRows) bool { return q.size >= busyQueueBytes }); busy >= 0 {
+		return max(busy, 1)
 	}
 	return len(sorted)
 }

@@ -21,8 +21,12 @@ const (
 	// sliceRecords is the maximum number of archived records that are evicted from memory before
 	// the state lock is released. Releasing the lock lets log entries be applied in between.
 	sliceRecords = 1000
-	// maxBacklogBytes limits the size of the archiving backlog. When the backlog reaches this size,
-	// the node pauses applying entries.
+	// Records are much cheaper in the archive's buffer than in the state, so they move there in small
+	// steps. The first step is larger, because a snapshot flushes whatever the buffer holds, and the
+	// archive must not consist of tiny tables. These values divide the size of a batch.
+	firstStepDivisor, stepDivisor = 8, 64
+	// maxBacklogBytes limits the size of the archiving backlog, buffer included. When the backlog
+	// reaches this size, the node pauses applying entries.
 	maxBacklogBytes = archive.BatchBytes * 3 / 2
 )
 
@@ -32,7 +36,7 @@ type archiver struct {
 	machine   *machine
 	store     archive.Store
 	snapshots raft.SnapshotStore
-	threshold uint64 // number of records that triggers archiving
+	threshold uint64 // number of records in a batch on disk
 	pins      pins
 
 	due        chan struct{} // signaled when enough records may be ready to archive
@@ -76,13 +80,22 @@ func signal(c chan<- struct{}) {
 // observe is called with each published state, and wakes the archiver when enough records are ready
 // to archive.
 func (a *archiver) observe(s *fsm.State) {
-	records, bytes := s.Inbox().Unarchived()
+	_, bytes := s.Inbox().Unarchived()
 	if !s.Archives() || bytes < a.inherited {
 		a.inherited = bytes
 	}
-	if s.ArchivableBytes() > 0 && (records >= a.threshold || bytes >= archive.BatchBytes) {
+	if s.ArchivableBytes() > 0 && a.isDue(s) {
 		signal(a.due)
 	}
+}
+
+func (a *archiver) isDue(s *fsm.State) bool {
+	divisor := uint64(stepDivisor)
+	if a.store.Buffered().Records == 0 {
+		divisor = firstStepDivisor
+	}
+	records, bytes := s.Inbox().Unarchived()
+	return records >= max(1, a.threshold/divisor) || bytes >= archive.BatchBytes/divisor
 }
 
 // prepare runs before a batch of entries is applied. It blocks while archiving lags too far behind
@@ -113,7 +126,7 @@ func (a *archiver) prepare(logs []*raft.Log) {
 func (a *archiver) behind() bool {
 	a.machine.stateMu.Lock()
 	defer a.machine.stateMu.Unlock()
-	return a.machine.state.ArchivableBytes() >= a.inherited+maxBacklogBytes
+	return a.machine.state.ArchivableBytes()+a.store.Buffered().Bytes >= a.inherited+maxBacklogBytes
 }
 
 // archiveWhenDue archives until ctx is cancelled or the archive fails.
@@ -136,30 +149,31 @@ func (a *archiver) archiveWhenDue(ctx context.Context) {
 // except after an upgrade.
 func (a *archiver) archiveBacklog(ctx context.Context) error {
 	view, restores := a.machine.viewAndRestores()
-	if records, bytes := view.Inbox().Unarchived(); records < a.threshold && bytes < archive.BatchBytes {
+	if !a.isDue(view) {
 		return nil // the signal was sent before the last batch was archived
 	}
-	cluster, rest := view.Incarnation(), view.Archivable()
+	cluster, bound, rest := view.Incarnation(), view.Inbox().Extent().Bound(), view.Archivable()
 	total := len(rest)
 	done := progress.NewCounter(func(n uint64) { a.machine.log.Info("archiving finished messages", "done", n, "total", total) })
 	for len(rest) > 0 && ctx.Err() == nil {
 		var batch []*inbox.Record
 		batch, rest = inbox.SplitBatch(rest, 2*archive.BatchRecords, 2*archive.BatchBytes)
 		faultpoint.Hit(faultpoint.BeforeArchive)
-		if err := a.store.Add(cluster, batch, inbox.BoundAfter(batch)); err != nil {
+		if err := a.store.Buffer(cluster, bound, batch, a.threshold); err != nil {
 			return err
 		}
 		faultpoint.Hit(faultpoint.AfterArchive)
 		if !a.markArchived(batch, restores) {
 			return nil
 		}
+		bound = inbox.BoundAfter(batch)
 		done.Add(len(batch))
 		clear(batch)
 	}
 	return nil
 }
 
-// markArchived updates the state to show that a batch is durably archived. It returns false if a
+// markArchived updates the state to show that the archive has a batch. It returns false if a
 // snapshot has replaced the state that the batch was taken from.
 func (a *archiver) markArchived(batch []*inbox.Record, restores uint64) bool {
 	for len(batch) > 0 {
@@ -191,6 +205,18 @@ func (m *machine) viewAndRestores() (view *fsm.State, restores uint64) {
 	m.stateMu.Lock()
 	defer m.stateMu.Unlock()
 	return m.View(), m.restores.Load()
+}
+
+// flushArchive makes a state's archived records durable, as its snapshot requires.
+func (m *machine) flushArchive(s *fsm.State) error {
+	if m.archiver == nil {
+		return nil
+	}
+	err := m.archiver.store.Flush(s.Inbox().Extent())
+	if err != nil && m.archiver.store.Err() != nil {
+		m.archiveFailed(err)
+	}
+	return err
 }
 
 // archiveFailed stops the node. After this call, nothing is applied, published or snapshotted. The
@@ -255,6 +281,8 @@ func (m *machine) archiveStats() (s ArchiveStats) {
 	s.Records = box.Extent().Len()
 	s.Backlog, _ = box.Unarchived()
 	if a := m.archiver; a != nil {
+		buffered := min(a.store.Buffered().Records, s.Records) // some may have expired
+		s.Records, s.Backlog = s.Records-buffered, s.Backlog+buffered
 		s.DiskBytes, s.OldestPin = a.store.DiskBytes(), a.pins.oldest()
 		if at := a.scrubbed.Load(); at != nil {
 			s.Verified = *at

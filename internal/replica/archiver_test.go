@@ -89,13 +89,18 @@ func (m *archivingMachine) finishAndArchive(n int) error {
 }
 
 func (m *archivingMachine) snapshot() string {
+	id, err := m.trySnapshot()
+	require.NoError(m.t, err)
+	return id
+}
+
+func (m *archivingMachine) trySnapshot() (id string, err error) {
 	c, err := m.Snapshot()
 	require.NoError(m.t, err)
 	_, transport := raft.NewInmemTransport("")
 	sink, err := m.stores.Snapshots.Create(1, m.index, 1, raft.Configuration{}, 1, transport)
 	require.NoError(m.t, err)
-	require.NoError(m.t, c.Persist(sink))
-	return sink.ID()
+	return sink.ID(), c.Persist(sink)
 }
 
 func (m *archivingMachine) fail(kind errorfs.OpKind, err error) {
@@ -145,6 +150,37 @@ func TestSnapshotKeepsRecordsUntilTheyAreDurablyArchived(t *testing.T) {
 		_, found := m.View().Inbox().Get(messageKey(n))
 		require.True(t, found, n)
 	}
+}
+
+func TestSnapshotFlushesBufferedRecords(t *testing.T) {
+	m := newArchivingMachine(t)
+	m.archiver.threshold = 3 * firstStepDivisor
+	for n, want := range []ArchiveStats{{Backlog: 1}, {Backlog: 2}, {Records: 3}, {Records: 3, Backlog: 1}} {
+		require.NoError(t, m.finishAndArchive(n))
+		require.Equal(t, uint64(n+1), m.archiveStats().Backlog+m.archiveStats().Records)
+		m.snapshot()
+		m.start()
+		m.archiver.threshold = 3 * firstStepDivisor
+		got := m.archiveStats()
+		require.Equal(t, want, ArchiveStats{Records: got.Records, Backlog: got.Backlog}, "no batch is smaller than the first step")
+		for earlier := range n + 1 {
+			_, found := m.View().Inbox().Get(messageKey(earlier))
+			require.True(t, found)
+		}
+	}
+}
+
+func TestFailedFlushCancelsTheSnapshot(t *testing.T) {
+	m := newArchivingMachine(t)
+	m.archiver.threshold = firstStepDivisor
+	require.NoError(t, m.finishAndArchive(1))
+	m.fail(errorfs.OpCreate, syscall.EIO)
+	_, err := m.trySnapshot()
+	require.ErrorIs(t, err, syscall.EIO)
+	require.ErrorIs(t, <-m.fatals, syscall.EIO)
+	list, err := m.stores.Snapshots.List()
+	require.NoError(t, err)
+	require.Empty(t, list)
 }
 
 func TestCleanupWaitsForSnapshotsAndReaders(t *testing.T) {

@@ -1,0 +1,137 @@
+package archive
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/kvonce/kvonce/inbox"
+)
+
+const (
+	// appendStep is how many records are added to the buffer before waiting lookups may proceed.
+	appendStep = 256
+	// flushOverheadBytes allows for the files that a write needs besides its rows.
+	flushOverheadBytes = 1 << 20
+)
+
+// buffer collects small batches in memory until they are written as one. It holds all records with
+// a cluster time in [from, bound), and the database holds all others.
+type buffer struct {
+	cluster [16]byte
+	from    uint64
+	size    Size // guarded by the store's buffering mutex
+
+	mu    sync.RWMutex // changing the next fields also requires the buffering mutex
+	bound uint64
+	rows  rowSet
+}
+
+func (s *pebbleStore) Buffer(cluster [16]byte, from uint64, batch []*inbox.Record, maxRecords uint64) error {
+	s.buffering.Lock()
+	defer s.buffering.Unlock()
+	// After a restart or a snapshot, the batch may repeat stored rows. It must not hide them, because
+	// an older state may need rows and results that the batch lacks.
+	overlaps := from < s.metadata.Load().bound
+	b := s.buffer.Load()
+	if b != nil && (overlaps || b.bound != from) {
+		if err := s.flush(); err != nil {
+			return err
+		}
+		b, overlaps = nil, from < s.metadata.Load().bound
+	}
+	if overlaps {
+		return s.Add(cluster, batch, inbox.BoundAfter(batch))
+	}
+	if b == nil {
+		b = &buffer{cluster: cluster, from: from, bound: from, rows: rowSet{}}
+		s.buffer.Store(b)
+	}
+	if b.append(batch); b.size.Records >= maxRecords || b.size.Bytes >= BatchBytes {
+		return s.flush()
+	}
+	s.buffered.Store(new(b.size))
+	return s.Err()
+}
+
+func (b *buffer) append(batch []*inbox.Record) {
+	for _, r := range batch {
+		b.size = Size{b.size.Records + 1, b.size.Bytes + r.Size()}
+	}
+	for records := range slices.Chunk(sortedByPlace(batch), appendStep) {
+		b.mu.Lock()
+		b.rows.append(records)
+		b.mu.Unlock()
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.bound = inbox.BoundAfter(batch)
+}
+
+// Size is a number of records, and the sum of their [inbox.Record.Size].
+type Size struct{ Records, Bytes uint64 }
+
+func (s *pebbleStore) Buffered() Size {
+	if size := s.buffered.Load(); size != nil {
+		return *size
+	}
+	return Size{}
+}
+
+func (s *pebbleStore) Flush(live inbox.Extent) error {
+	if s.bufferBelow(live.Bound()) == nil {
+		return nil
+	}
+	s.buffering.Lock()
+	defer s.buffering.Unlock()
+	switch b := s.bufferBelow(live.Bound()); {
+	case b == nil: // it was flushed in the meantime
+		return nil
+	case s.freeBytes() < b.size.Bytes+flushOverheadBytes: // a failed write would be fatal
+		return fmt.Errorf("the disk lacks the free space to archive %d bytes of messages", b.size.Bytes)
+	}
+	return s.flush()
+}
+
+// flush drops the buffer only once its rows are in the database, so a reader that checks the buffer
+// first always finds them.
+func (s *pebbleStore) flush() error {
+	b := s.buffer.Load()
+	if err := s.addRows(b.cluster, b.rows, b.bound); err != nil {
+		return err
+	}
+	s.buffer.Store(nil)
+	s.buffered.Store(nil)
+	return nil
+}
+
+// bufferBelow returns the buffer if it may have rows before the given cluster time, or else nil.
+func (s *pebbleStore) bufferBelow(bound uint64) *buffer {
+	if b := s.buffer.Load(); b != nil && b.from < bound {
+		return b
+	}
+	return nil
+}
+
+func (b *buffer) find(k inbox.Key, hash messageHash, live inbox.Extent) (*inbox.Record, error) {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for _, state := range [...]inbox.State{inbox.Completed, inbox.Stale} {
+		if q := b.rows[inbox.Queue{ConsumerKey: k.ConsumerKey, State: state}]; q != nil {
+			if r, err := q.find(k.Message, hash, live); r != nil || err != nil {
+				return r, err
+			}
+		}
+	}
+	return nil, nil
+}
+
+// queue returns the buffer's bound, and a copy of a queue's rows that can be read without the lock.
+func (b *buffer) queue(q inbox.Queue) (rows *queueRows, bound uint64) {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	if rows := b.rows[q]; rows != nil {
+		return new(*rows), b.bound
+	}
+	return &queueRows{queue: q}, b.bound
+}

@@ -1,0 +1,118 @@
+package archive
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/inbox"
+)
+
+// finish finishes the messages in [from, to) of the consumer "c".
+func (f *fixture) finish(from, to int) {
+	var items []fsm.Item
+	for i := from; i < to; i++ {
+		items = append(items, process("c", messageName(i), []byte(messageName(i))))
+	}
+	f.after(1, items...)
+	f.after(1)
+}
+
+// buffer passes the finished messages to the buffer, and returns them.
+func (f *fixture) buffer(maxRecords uint64) []*inbox.Record {
+	batch := f.state.Copy().Archivable()
+	require.NoError(f.t, f.store.Buffer(testCluster, f.state.Inbox().Extent().Bound(), batch, maxRecords))
+	return batch
+}
+
+// requireMessages checks that lookups and scans find the first n messages.
+func (f *fixture) requireMessages(n int) {
+	for i := range n {
+		a, err := f.redeliver("c", messageName(i))
+		require.NoError(f.t, err)
+		require.Equal(f.t, inbox.Duplicate, a.Status, i)
+	}
+	require.NoError(f.t, f.store.Scrub(f.state.Inbox().Extent(), noPause))
+}
+
+func (f *fixture) receiveFrom(leader *fixture) {
+	require.NoError(f.t, leader.store.Send(stateOf(leader.state), func(request []byte, _ int) ([]byte, error) {
+		response, _, err := f.store.Receive(stateOf(f.state), request)
+		return response, err
+	}))
+}
+
+func (f *fixture) install(leader *fixture) {
+	require.True(f.t, f.store.Covers(stateOf(f.state), stateOf(leader.state)))
+	f.state = leader.state.Copy()
+	f.state.UseArchive(f.store)
+}
+
+func TestBufferIsWrittenAsOneBatch(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, newFS(t))
+	for i, onDisk := range []int{0, 0, 30, 30} {
+		f.finish(10*i, 10*i+10)
+		f.state.MarkArchived(f.buffer(25))
+		f.requireMessages(10*i + 10)
+		rows, _ := stored(t, f.store, rowTag)
+		require.Equal(t, onDisk, rows)
+		require.EqualValues(t, 10*i+10-onDisk, f.store.Buffered().Records)
+	}
+}
+
+// The leader sends only what the follower's state lacks, so the follower must store the rest itself.
+func TestBufferedRecordsSurviveARestartAfterATransfer(t *testing.T) {
+	t.Parallel()
+	for name, missed := range map[string]int{"with records": 10, "without records": 0} {
+		t.Run(name, func(t *testing.T) {
+			leader, follower := newFixture(t, newFS(t)), newFixture(t, newFS(t))
+			leader.finish(0, 10)
+			follower.finish(0, 10)
+			follower.state.MarkArchived(follower.buffer(100))
+			leader.fill(10, 10+missed)
+			if missed > 0 {
+				follower.receiveFrom(leader)
+				require.NoError(t, follower.reopen())
+			}
+			follower.install(leader)
+			require.NoError(t, follower.reopen())
+			follower.requireMessages(10 + missed)
+		})
+	}
+}
+
+func TestBufferFromAReplacedStateHidesNoRecords(t *testing.T) {
+	t.Parallel()
+	leader, follower := newFixture(t, newFS(t)), newFixture(t, newFS(t))
+	leader.finish(0, 10)
+	follower.finish(0, 10)
+	follower.buffer(100) // the snapshot arrives before the batch is marked as archived
+	leader.fill(10, 20)
+	follower.receiveFrom(leader)
+	follower.install(leader)
+	require.NotZero(t, follower.store.Buffered())
+	follower.requireMessages(20)
+
+	follower.finish(20, 30)
+	follower.state.MarkArchived(follower.buffer(100))
+	follower.requireMessages(30)
+}
+
+func TestFlushOnAFullDiskCanBeRetried(t *testing.T) {
+	t.Parallel()
+	disk := newSmallDisk(t)
+	f := newFixture(t, disk)
+	f.finish(0, 10)
+	f.state.MarkArchived(f.buffer(100))
+	size := disk.size.Swap(0)
+	require.ErrorContains(t, f.store.Flush(f.state.Inbox().Extent()), "free space")
+	require.NoError(t, f.store.Err())
+	f.requireMessages(10)
+
+	disk.size.Store(size)
+	require.NoError(t, f.store.Flush(f.state.Inbox().Extent()))
+	require.NoError(t, f.reopen())
+	f.requireMessages(10)
+}

@@ -30,8 +30,8 @@ type buffer struct {
 func (s *pebbleStore) Buffer(cluster [16]byte, from uint64, batch []*inbox.Record, maxRecords uint64) error {
 	s.buffering.Lock()
 	defer s.buffering.Unlock()
-	// After a restart or a snapshot, the batch may repeat stored rows. It must not hide them, because
-	// an older state may need rows and results that the batch lacks.
+	// After a restart or a snapshot, the batch may repeat stored rows. It must not hide them,
+	// because an older state may need rows and results that the batch lacks.
 	overlaps := from < s.metadata.Load().bound
 	b := s.buffer.Load()
 	if b != nil && (overlaps || b.bound != from) {

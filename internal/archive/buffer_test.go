@@ -62,7 +62,8 @@ func TestBufferIsWrittenAsOneBatch(t *testing.T) {
 	}
 }
 
-// The leader sends only what the follower's state lacks, so the follower must store the rest itself.
+// The leader sends only what the follower's state lacks, so the follower must store the rest
+// itself.
 func TestBufferedRecordsSurviveARestartAfterATransfer(t *testing.T) {
 	t.Parallel()
 	for name, missed := range map[string]int{"with records": 10, "without records": 0} {
@@ -98,6 +99,21 @@ func TestBufferFromAReplacedStateHidesNoRecords(t *testing.T) {
 	follower.finish(20, 30)
 	follower.state.MarkArchived(follower.buffer(100))
 	follower.requireMessages(30)
+}
+
+func TestRepeatedBatchHidesNoRecordsFromAnOlderState(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, newFS(t), fsm.Change{Setting: fsm.InboxRetention, Value: 1000})
+	f.finish(0, 10)
+	unarchived := f.state.Copy()
+	f.archive()
+	older := f.state
+	f.state = unarchived // as in a snapshot from a node that had archived less
+	f.after(2000)
+	f.finish(10, 20)
+	require.Len(t, f.buffer(100), 10, "the first messages have expired")
+	f.state = older
+	f.requireMessages(10)
 }
 
 func TestFlushOnAFullDiskCanBeRetried(t *testing.T) {

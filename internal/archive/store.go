@@ -24,8 +24,8 @@ type Store interface {
 	// Add durably stores a batch. The batch must hold all of the cluster's finished records between
 	// the previous extent bound and the new one.
 	Add(cluster [16]byte, batch []*inbox.Record, bound uint64) error
-	// Buffer is like Add, for a batch that starts at the extent bound from. It may keep the batch in
-	// memory until maxRecords or BatchBytes have accumulated. Calls must not overlap with Add.
+	// Buffer is like Add, for a batch that starts at the extent bound from. It may keep the batch
+	// in memory until maxRecords or BatchBytes have accumulated. Calls must not overlap with Add.
 	Buffer(cluster [16]byte, from uint64, batch []*inbox.Record, maxRecords uint64) error
 	// Buffered returns the size of the records that only memory holds.
 	Buffered() Size

@@ -21,9 +21,9 @@ const (
 	// sliceRecords is the maximum number of archived records that are evicted from memory before
 	// the state lock is released. Releasing the lock lets log entries be applied in between.
 	sliceRecords = 1000
-	// Records are much cheaper in the archive's buffer than in the state, so they move there in small
-	// steps. The first step is larger, because a snapshot flushes whatever the buffer holds, and the
-	// archive must not consist of tiny tables. These values divide the size of a batch.
+	// Records are much cheaper in the archive's buffer than in the state, so they move there in
+	// small steps. The first step is larger, because a snapshot flushes whatever the buffer holds,
+	// and the archive must not consist of tiny tables. These values divide the size of a batch.
 	firstStepDivisor, stepDivisor = 8, 64
 	// maxBacklogBytes limits the size of the archiving backlog, buffer included. When the backlog
 	// reaches this size, the node pauses applying entries.

@@ -68,7 +68,7 @@ type pebbleStore struct {
 
 	buffering sync.Mutex             // serializes changes of the buffer; taken before the other locks
 	buffer    atomic.Pointer[buffer] // nil if empty
-	buffered  atomic.Pointer[Size]   // omits a batch that Buffer is still adding
+	buffered  atomic.Pointer[bufferSizes]
 
 	lookups   lookupCache
 	latency   lookupLatency

@@ -30,6 +30,9 @@ type buffer struct {
 func (s *pebbleStore) Buffer(cluster [16]byte, from uint64, batch []*inbox.Record, maxRecords uint64) error {
 	s.buffering.Lock()
 	defer s.buffering.Unlock()
+	if err := s.Err(); err != nil { // a failed flush may still be reading the buffer
+		return err
+	}
 	// After a restart or a snapshot, the batch may repeat stored rows. It must not hide them,
 	// because an older state may need rows and results that the batch lacks.
 	overlaps := from < s.metadata.Load().bound
@@ -47,11 +50,12 @@ func (s *pebbleStore) Buffer(cluster [16]byte, from uint64, batch []*inbox.Recor
 		b = &buffer{cluster: cluster, from: from, bound: from, rows: rowSet{}}
 		s.buffer.Store(b)
 	}
+	before := b.size
 	if b.append(batch); b.size.Records >= maxRecords || b.size.Bytes >= BatchBytes {
 		return s.flush()
 	}
-	s.buffered.Store(new(b.size))
-	return s.Err()
+	s.buffered.Store(&bufferSizes{before, b.size, b.bound})
+	return nil
 }
 
 func (b *buffer) append(batch []*inbox.Record) {
@@ -71,11 +75,21 @@ func (b *buffer) append(batch []*inbox.Record) {
 // Size is a number of records, and the sum of their [inbox.Record.Size].
 type Size struct{ Records, Bytes uint64 }
 
-func (s *pebbleStore) Buffered() Size {
-	if size := s.buffered.Load(); size != nil {
-		return *size
+// bufferSizes holds the buffer's size before and after its last batch, which ends at the bound.
+type bufferSizes struct {
+	before, after Size
+	bound         uint64
+}
+
+func (s *pebbleStore) Buffered(live inbox.Extent) Size {
+	switch sizes := s.buffered.Load(); {
+	case sizes == nil:
+		return Size{}
+	case live.Bound() < sizes.bound: // the state still has the last batch
+		return sizes.before
+	default:
+		return sizes.after
 	}
-	return Size{}
 }
 
 func (s *pebbleStore) Flush(live inbox.Extent) error {

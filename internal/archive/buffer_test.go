@@ -58,7 +58,7 @@ func TestBufferIsWrittenAsOneBatch(t *testing.T) {
 		f.requireMessages(10*i + 10)
 		rows, _ := stored(t, f.store, rowTag)
 		require.Equal(t, onDisk, rows)
-		require.EqualValues(t, 10*i+10-onDisk, f.store.Buffered().Records)
+		require.EqualValues(t, 10*i+10-onDisk, f.store.Buffered(f.state.Inbox().Extent()).Records)
 	}
 }
 
@@ -93,12 +93,31 @@ func TestBufferFromAReplacedStateHidesNoRecords(t *testing.T) {
 	leader.fill(10, 20)
 	follower.receiveFrom(leader)
 	follower.install(leader)
-	require.NotZero(t, follower.store.Buffered())
+	require.NotZero(t, follower.store.Buffered(follower.state.Inbox().Extent()))
 	follower.requireMessages(20)
 
 	follower.finish(20, 30)
 	follower.state.MarkArchived(follower.buffer(100))
 	follower.requireMessages(30)
+}
+
+func TestBufferFromAReplacedStateRestoresNoResults(t *testing.T) {
+	t.Parallel()
+	leader, follower := newFixture(t, newFS(t)), newFixture(t, newFS(t))
+	for _, f := range []*fixture{leader, follower} {
+		f.after(1, declare("c", 100_000, 1000))
+		f.finish(0, 10)
+	}
+	follower.buffer(100)
+	leader.after(2000)
+	leader.archive()
+	follower.receiveFrom(leader)
+	follower.install(leader)
+	require.NoError(t, follower.store.Clean(t.Context(), stateOf(follower.state)))
+	require.NoError(t, follower.store.Flush(follower.state.Inbox().Extent()))
+	_, want := stored(t, leader.store, rowTag)
+	_, got := stored(t, follower.store, rowTag)
+	require.Equal(t, want, got)
 }
 
 func TestRepeatedBatchHidesNoRecordsFromAnOlderState(t *testing.T) {

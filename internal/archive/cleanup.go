@@ -23,6 +23,10 @@ const (
 )
 
 func (s *pebbleStore) Clean(ctx context.Context, oldest State) (err error) {
+	// A buffer from before an installed snapshot would later restore results that are removed now.
+	if s.Flush(oldest.Extent) != nil {
+		return s.Err() // on a full disk, the next cleanup tries again
+	}
 	selection := func(q inbox.Queue) obsolete {
 		rows, results := oldest.Extent.Obsolete(q)
 		return obsolete{rowsBefore: rows, resultsBefore: results}

@@ -243,7 +243,7 @@ func (s *simulation) clean(n *simulatedNode) {
 }
 
 func (s *simulation) powerCut(n *simulatedNode) {
-	if n.store.Buffered().Records > 0 {
+	if n.store.Buffered(n.state.Inbox().Extent()).Records > 0 {
 		s.seen["lost buffer"]++
 	}
 	survived := n.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: s.random.IntN(100), RNG: s.random})

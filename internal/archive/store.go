@@ -27,8 +27,9 @@ type Store interface {
 	// Buffer is like Add, for a batch that starts at the extent bound from. It may keep the batch
 	// in memory until maxRecords or BatchBytes have accumulated. Calls must not overlap with Add.
 	Buffer(cluster [16]byte, from uint64, batch []*inbox.Record, maxRecords uint64) error
-	// Buffered returns the size of the records that only memory holds.
-	Buffered() Size
+	// Buffered returns the size of the current extent's records that only the buffer holds,
+	// including those that have expired there.
+	Buffered(live inbox.Extent) Size
 	// Flush makes an extent's records durable. Call it before storing a state with that extent. If
 	// the disk is too full, it returns an error and the store stays usable.
 	Flush(live inbox.Extent) error

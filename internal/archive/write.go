@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/faultpoint"
 )
 
 // Default limits on the size of one write. Bytes are counted as in [inbox.Record.Size].
@@ -39,6 +40,8 @@ func (s *pebbleStore) Add(cluster [16]byte, batch []*inbox.Record, bound uint64)
 }
 
 func (s *pebbleStore) addRows(cluster [16]byte, batch rowSet, bound uint64) error {
+	faultpoint.Hit(faultpoint.BeforeArchive)
+	defer faultpoint.Hit(faultpoint.AfterArchive)
 	return s.write(func(w *writer) error {
 		if w.belongsToAnother(cluster) {
 			return corrupt("%s belongs to cluster %x, not to %x", s.path(databaseDir), w.cluster, cluster)

@@ -26,7 +26,7 @@ const (
 // Points that a node reaches only while it archives messages.
 const (
 	BeforeArchive  Point = "archive.before"   // before a batch is written
-	AfterArchive   Point = "archive.after"    // the batch is durable, but the archive bound has not advanced yet
+	AfterArchive   Point = "archive.after"    // the batch is durable, but no snapshot refers to it yet
 	DuringTransfer Point = "archive.transfer" // a follower has stored a chunk of rows
 	DuringCleanup  Point = "archive.cleanup"  // index entries are deleted but their rows remain
 )

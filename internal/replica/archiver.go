@@ -13,7 +13,6 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/archive"
-	"github.com/kvonce/kvonce/internal/faultpoint"
 	"github.com/kvonce/kvonce/internal/progress"
 )
 
@@ -90,13 +89,16 @@ func (a *archiver) observe(s *fsm.State) {
 }
 
 func (a *archiver) isDue(s *fsm.State) bool {
-	divisor := uint64(stepDivisor)
-	if a.store.Buffered().Records == 0 {
+	buffered, divisor := a.buffered(s).Records, uint64(stepDivisor)
+	if buffered == 0 {
 		divisor = firstStepDivisor
 	}
 	records, bytes := s.Inbox().Unarchived()
-	return records >= max(1, a.threshold/divisor) || bytes >= archive.BatchBytes/divisor
+	return records >= max(1, a.threshold/divisor) || bytes >= archive.BatchBytes/divisor ||
+		buffered+records >= a.threshold
 }
+
+func (a *archiver) buffered(s *fsm.State) archive.Size { return a.store.Buffered(s.Inbox().Extent()) }
 
 // prepare runs before a batch of entries is applied. It blocks while archiving lags too far behind
 // the log, which keeps memory use bounded. It also warms the archive's cache.
@@ -126,7 +128,8 @@ func (a *archiver) prepare(logs []*raft.Log) {
 func (a *archiver) behind() bool {
 	a.machine.stateMu.Lock()
 	defer a.machine.stateMu.Unlock()
-	return a.machine.state.ArchivableBytes()+a.store.Buffered().Bytes >= a.inherited+maxBacklogBytes
+	s := a.machine.state
+	return s.ArchivableBytes()+a.buffered(s).Bytes >= a.inherited+maxBacklogBytes
 }
 
 // archiveWhenDue archives until ctx is cancelled or the archive fails.
@@ -158,11 +161,9 @@ func (a *archiver) archiveBacklog(ctx context.Context) error {
 	for len(rest) > 0 && ctx.Err() == nil {
 		var batch []*inbox.Record
 		batch, rest = inbox.SplitBatch(rest, 2*archive.BatchRecords, 2*archive.BatchBytes)
-		faultpoint.Hit(faultpoint.BeforeArchive)
 		if err := a.store.Buffer(cluster, bound, batch, a.threshold); err != nil {
 			return err
 		}
-		faultpoint.Hit(faultpoint.AfterArchive)
 		if !a.markArchived(batch, restores) {
 			return nil
 		}
@@ -211,6 +212,9 @@ func (m *machine) viewAndRestores() (view *fsm.State, restores uint64) {
 func (m *machine) flushArchive(s *fsm.State) error {
 	if m.archiver == nil {
 		return nil
+	}
+	if m.abandoned.Load() {
+		return errAbandoned
 	}
 	err := m.archiver.store.Flush(s.Inbox().Extent())
 	if err != nil && m.archiver.store.Err() != nil {
@@ -269,6 +273,8 @@ type ArchiveStats struct {
 	// that are still in memory.
 	Records, Backlog uint64
 	DiskBytes        uint64
+	// BufferBytes is how much the next snapshot will add to the archive.
+	BufferBytes uint64
 	// OldestPin is how long the oldest backup, transfer, scrub or read has held back cleanup.
 	OldestPin time.Duration
 	// Verified is the time at which this process last finished verifying the archive, or zero if it
@@ -277,12 +283,14 @@ type ArchiveStats struct {
 }
 
 func (m *machine) archiveStats() (s ArchiveStats) {
-	box := m.View().Inbox()
+	view := m.View()
+	box := view.Inbox()
 	s.Records = box.Extent().Len()
 	s.Backlog, _ = box.Unarchived()
 	if a := m.archiver; a != nil {
-		buffered := min(a.store.Buffered().Records, s.Records) // some may have expired
-		s.Records, s.Backlog = s.Records-buffered, s.Backlog+buffered
+		buffered := a.buffered(view)
+		live := min(buffered.Records, s.Records) // some may have expired
+		s.Records, s.Backlog, s.BufferBytes = s.Records-live, s.Backlog+live, buffered.Bytes
 		s.DiskBytes, s.OldestPin = a.store.DiskBytes(), a.pins.oldest()
 		if at := a.scrubbed.Load(); at != nil {
 			s.Verified = *at

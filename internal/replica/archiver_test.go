@@ -158,6 +158,7 @@ func TestSnapshotFlushesBufferedRecords(t *testing.T) {
 	for n, want := range []ArchiveStats{{Backlog: 1}, {Backlog: 2}, {Records: 3}, {Records: 3, Backlog: 1}} {
 		require.NoError(t, m.finishAndArchive(n))
 		require.Equal(t, uint64(n+1), m.archiveStats().Backlog+m.archiveStats().Records)
+		require.Equal(t, n == 2, m.archiveStats().BufferBytes > 0)
 		m.snapshot()
 		m.start()
 		m.archiver.threshold = 3 * firstStepDivisor

@@ -307,10 +307,10 @@ type pendingSnapshot struct {
 
 // Persist implements raft.FSMSnapshot.
 func (c *pendingSnapshot) Persist(sink raft.SnapshotSink) error {
+	began := time.Now()
 	if err := c.machine.flushArchive(c.state); err != nil {
 		return errors.Join(err, sink.Cancel())
 	}
-	began := time.Now()
 	var size byteCount
 	if err := c.state.WriteLocalSnapshot(io.MultiWriter(abandonable{sink, &c.machine.abandoned}, &size)); err != nil {
 		return errors.Join(c.machine.stopIfCorrupt(err), sink.Cancel())

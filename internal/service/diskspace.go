@@ -64,7 +64,7 @@ func (s *Service) sampleDisk(q *requestHandler) {
 	if s.self.Disk != nil {
 		d.Free, d.Total = s.self.Disk()
 	}
-	snapshot := snapshotBytes(q.replica.View())
+	snapshot := snapshotBytes(q.replica.View()) + stats.Archive.BufferBytes
 	working := workingSpaceOn(d.Total)
 	d.Minimum = working + snapshot + min(stats.Archive.DiskBytes/10, maxCompactionSpace)
 	d.Reserve = max(diskReserve(&stats), d.Minimum)

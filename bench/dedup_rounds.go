@@ -88,7 +88,8 @@ func runDedup(ctx context.Context, o dedupOptions, dir string, port int) error {
 	return writeDedup(os.Stdout, results)
 }
 
-func (r *dedupResult) measure(ctx context.Context, d deduplicator, dir string, port int, duration time.Duration, stored int64) (err error) {
+func (r *dedupResult) measure(ctx context.Context, d deduplicator, dir string, port int,
+	duration time.Duration, stored int64) (err error) {
 	p, stop, err := d.start(ctx, r.server, dir, port+1)
 	defer func() { err = errors.Join(err, stop()) }()
 	if err != nil {

@@ -53,7 +53,8 @@ type lookup struct {
 	generation uint64
 }
 
-func (l *lookup) find(db *database, k inbox.Key, hash messageHash, live inbox.Extent) (r *inbox.Record, orphaned bool, err error) {
+func (l *lookup) find(db *database, k inbox.Key, hash messageHash,
+	live inbox.Extent) (r *inbox.Record, orphaned bool, err error) {
 	l.key = appendIndexPrefix(l.key[:0], k.ConsumerKey, hash)
 	for ok := l.index.SeekPrefixGE(l.key); ok; ok = l.index.Next() {
 		state, since, err := parseIndexSuffix(l.index.Key()[len(l.key):])
@@ -142,7 +143,8 @@ func (s *pebbleStore) Read(q inbox.Queue, from inbox.Place, before, maxBytes uin
 	return s.readStored(q, from, before, maxBytes)
 }
 
-func (s *pebbleStore) readStored(q inbox.Queue, from inbox.Place, before, maxBytes uint64) (records []*inbox.Record, err error) {
+func (s *pebbleStore) readStored(q inbox.Queue, from inbox.Place,
+	before, maxBytes uint64) (records []*inbox.Record, err error) {
 	if from.Since >= before {
 		return nil, nil
 	}

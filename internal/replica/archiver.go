@@ -148,8 +148,8 @@ func (a *archiver) archiveWhenDue(ctx context.Context) {
 	}
 }
 
-// archiveBacklog archives the finished messages in the current view. The messages fit in one batch,
-// except after an upgrade.
+// archiveBacklog passes the finished messages in the current view to the archive's buffer. The
+// messages fit in one batch, except after an upgrade.
 func (a *archiver) archiveBacklog(ctx context.Context) error {
 	view, restores := a.machine.viewAndRestores()
 	if !a.isDue(view) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/replica"
 	. "github.com/kvonce/kvonce/internal/testkit/memcluster"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport"
@@ -95,14 +96,15 @@ func TestBugD9StalenessIsUnknownAfterRestart(t *testing.T) {
 		m := c.Others(l)[0]
 		c.Applied(m, l)
 		require.Equal(t, kvoncev1.Code_OK, m.Do(transport.Caller{}, Get("k")).Code)
-		require.NoError(t, m.Snapshot(t.Context()))
+		snapshotWholeLog(t, c, m)
 		c.Crash(m)
 		l.Do(transport.Caller{}, Put("k", "new"))
 		<-time.After(5 * time.Minute)
-		c.Start(m)
-		c.Isolate(m)
-		require.Equal(t, "old", string(m.Do(transport.Caller{}, serializable("k", 0)).GetRead().Kvs[0].Value))
-		out := m.Do(transport.Caller{}, serializable("k", time.Hour))
+		c.StartIsolated(m)
+		out := m.Do(transport.Caller{}, serializable("k", 0))
+		require.Equal(t, kvoncev1.Code_OK, out.Code, out.Message)
+		require.Equal(t, "old", string(out.GetRead().Kvs[0].Value))
+		out = m.Do(transport.Caller{}, serializable("k", time.Hour))
 		require.Equal(t, kvoncev1.Code_TOO_OLD, out.Code, "an unknown age exceeds every limit")
 		c.Heal(m)
 		require.Eventually(t, func() bool { return m.Do(transport.Caller{}, Get("k")).Code == kvoncev1.Code_OK }, time.Minute, time.Millisecond)
@@ -113,6 +115,21 @@ func TestBugD9StalenessIsUnknownAfterRestart(t *testing.T) {
 		require.Equal(t, kvoncev1.Code_OK, out.Code, out.Message)
 		require.Equal(t, "new", string(out.GetRead().Kvs[0].Value))
 	})
+}
+
+// snapshotWholeLog isolates m and takes a snapshot that no log entry follows. The leader appends
+// entries of its own at any time, and with one of those, m would serve no reads after a restart.
+func snapshotWholeLog(t *testing.T, c *Cluster, m *Node) {
+	require.Eventually(t, func() bool {
+		c.Isolate(m)
+		<-time.After(time.Millisecond) // for a request that was already sent
+		if stats := m.Stats(); stats.AppliedIndex == stats.LastLogIndex {
+			return true
+		}
+		c.Heal(m)
+		return false
+	}, time.Minute, 100*time.Millisecond)
+	require.NoError(t, m.Snapshot(t.Context()))
 }
 
 // A node's state is stale until the node has caught up (etcd #3879, #14140). A local read must
@@ -130,10 +147,10 @@ func TestBugD6LocalReadReportsItsLogIndex(t *testing.T) {
 		require.Equal(t, "old", string(out.GetRead().Kvs[0].Value))
 		require.Less(t, out.Index, newest.Index)
 		require.Equal(t, kvoncev1.Outcome_REFUSED, m.Do(transport.Caller{}, Get("k")).Outcome)
-		c.Restart(m)
-		c.Isolate(m)
+		c.Crash(m)
+		c.StartIsolated(m)
 		out = m.Do(transport.Caller{}, serializable("k", 0))
-		require.Less(t, out.Index, newest.Index)
+		require.Equal(t, replica.ErrNotRecalled.Error(), out.Message, "only a leader can confirm the node's log")
 		c.Heal(m)
 		require.Eventually(t, func() bool { return m.Do(transport.Caller{}, Get("k")).Code == kvoncev1.Code_OK }, time.Minute, time.Millisecond)
 		out = m.Do(transport.Caller{}, serializable("k", 0))

@@ -48,6 +48,19 @@ func Slowly(m *Node) { m.Slow = 100 * time.Millisecond }
 
 // Start starts a node from its stored data and connects it to all others.
 func (c *Cluster) Start(m *Node) {
+	c.open(m)
+	c.Heal(m)
+	m.run()
+}
+
+// StartIsolated is like Start, but connects the node to no other. Between Start and Isolate, the
+// leader may already replicate to it.
+func (c *Cluster) StartIsolated(m *Node) {
+	c.open(m)
+	m.run()
+}
+
+func (c *Cluster) open(m *Node) {
 	_, m.Net = raft.NewInmemTransportWithTimeout(raft.ServerAddress(m.ID), time.Second)
 	m.Fatal = make(chan error, 16)
 	settings := fsm.DefaultSettings()
@@ -67,10 +80,13 @@ func (c *Cluster) Start(m *Node) {
 	s := service.New(service.Identity{ID: m.ID, ClusterName: "test"}, m.Audit)
 	s.Start(r, others)
 	c.setReplica(m, r, s)
-	c.Heal(m)
+}
+
+func (m *Node) run() {
 	ctx, cancel := context.WithCancel(context.Background())
-	m.stop, m.done = cancel, make(chan struct{})
-	go func() { r.Run(ctx); close(m.done) }()
+	r, done := m.Replica, make(chan struct{})
+	m.stop, m.done = cancel, done
+	go func() { r.Run(ctx); close(done) }()
 }
 
 func (m *Node) logger() *slog.Logger {

@@ -64,7 +64,9 @@ func (b *buffer) append(batch []*inbox.Record) {
 	}
 	for records := range slices.Chunk(sortedByPlace(batch), appendStep) {
 		b.mu.Lock()
-		b.rows.append(records)
+		for _, r := range records {
+			b.rows.append(r).indexLastRow()
+		}
 		b.mu.Unlock()
 	}
 	b.mu.Lock()

@@ -31,9 +31,12 @@ type row struct {
 	resultGone             bool
 }
 
+// encodeRows returns rows that are only to be written, so it does not index them.
 func encodeRows(records []*inbox.Record) rowSet {
 	set := rowSet{}
-	set.append(sortedByPlace(records))
+	for _, r := range sortedByPlace(records) {
+		set.append(r)
+	}
 	return set
 }
 
@@ -48,18 +51,15 @@ func sortedByPlace(records []*inbox.Record) []*inbox.Record {
 	return records
 }
 
-// append adds records that follow the set's rows in their queues.
-func (s rowSet) append(sorted []*inbox.Record) {
-	var q *queueRows
-	for _, r := range sorted {
-		if q == nil || q.queue != r.Queue() {
-			if q = s[r.Queue()]; q == nil {
-				q = &queueRows{queue: r.Queue(), last: map[messageHash]int{}}
-				s[q.queue] = q
-			}
-		}
-		q.append(r)
+// append adds a record that follows the set's rows in its queue, and returns that queue.
+func (s rowSet) append(r *inbox.Record) *queueRows {
+	q := s[r.Queue()]
+	if q == nil {
+		q = &queueRows{queue: r.Queue(), last: map[messageHash]int{}}
+		s[q.queue] = q
 	}
+	q.append(r)
+	return q
 }
 
 // inKeyOrder returns copies of the queues in the order of their row keys.
@@ -77,9 +77,14 @@ func (q *queueRows) append(r *inbox.Record) {
 	q.data = appendRowKey(q.data, q.queue, r.Place())
 	next.valueStart = len(q.data)
 	q.data = r.AppendValue(q.data)
-	next.end, next.previous = len(q.data), q.last[next.hash]
+	next.end = len(q.data)
 	q.rows, q.size = append(q.rows, next), q.size+uint64(next.size)
-	q.last[next.hash] = len(q.rows)
+}
+
+// indexLastRow makes the last row visible to find.
+func (q *queueRows) indexLastRow() {
+	r := &q.rows[len(q.rows)-1]
+	r.previous, q.last[r.hash] = q.last[r.hash], len(q.rows)
 }
 
 // withRoom doubles a full slice. The built-in append grows a large slice in much smaller steps, and

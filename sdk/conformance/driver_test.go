@@ -18,6 +18,7 @@ import (
 
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 const (
@@ -77,7 +78,7 @@ func (in installation) sdks(t *testing.T) (sdks []sdk) {
 // onePerLanguage leaves out one of the Python clients, except in a full run. The two share the code
 // that builds requests and reads responses, which is all that depends on a node's version.
 func onePerLanguage(sdks []sdk, omitted string) []sdk {
-	return fullOr(sdks, slices.DeleteFunc(slices.Clone(sdks), func(s sdk) bool { return s.name == omitted }))
+	return slow.Size(slices.DeleteFunc(slices.Clone(sdks), func(s sdk) bool { return s.name == omitted }), sdks)
 }
 
 // driver is a running driver process.

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 func TestFailover(t *testing.T) {
@@ -27,7 +28,7 @@ func TestFailover(t *testing.T) {
 
 	t.Run("leader kills", func(t *testing.T) {
 		l := startLoad(t, c, drivers, drivers...)
-		for range fullOr(6, 2) {
+		for range slow.Size(2, 6) {
 			leader := clustertest.WaitReady(t, c.Cluster)
 			l.during(func() { c.kill(t, leader) })
 			c.start(t, leader)
@@ -67,7 +68,7 @@ type load struct {
 // startLoad starts workers on the drivers, and starts a watch on the counter in each of the
 // watchers.
 func startLoad(t *testing.T, c *cluster, drivers []*driver, watchers ...*driver) *load {
-	workersPerDriver := fullOr(6, 3)
+	workersPerDriver := slow.Size(3, 6)
 	l := &load{t: t, cluster: c, name: rand.Text(), deliveries: map[int][]*call{}}
 	for _, d := range watchers {
 		l.watches = append(l.watches, connect(t, d, c).startWatch(object{"key": l.name, "heartbeat_ms": 250}))

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // testConcurrentDuplicates delivers each message several times at once to two processes of every
@@ -22,7 +24,7 @@ func testConcurrentDuplicates(t *testing.T, c *cluster, drivers []*driver) {
 	}
 	for name, m := range modes {
 		consumer := rand.Text()
-		for key := range fullOr(5, 2) {
+		for key := range slow.Size(2, 5) {
 			var deliveries []*call
 			for i := range 2 * len(workers) {
 				worker := workers[(key+i)%len(workers)]
@@ -42,7 +44,7 @@ func testConcurrentDuplicates(t *testing.T, c *cluster, drivers []*driver) {
 // recorded. Except in a full run, each SDK writes only for the next one.
 func testSharedMessages(t *testing.T, c *cluster, drivers []*driver) {
 	for i, first := range drivers {
-		for _, second := range fullOr(drivers, []*driver{drivers[(i+1)%len(drivers)]}) {
+		for _, second := range slow.Size([]*driver{drivers[(i+1)%len(drivers)]}, drivers) {
 			t.Run(first.name+" to "+second.name, func(t *testing.T) {
 				writer, e := connect(t, first, c), newEnv(t, c, second, false)
 				shareResults(e, writer)

@@ -14,7 +14,6 @@ import (
 	"github.com/kvonce/kvonce/internal/certs"
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/parallel"
-	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 const (
@@ -50,14 +49,6 @@ func (q turns) take(t *testing.T) {
 // machine is for the top-level tests. Each has a cluster and several SDK processes, and all of them
 // together would starve each other.
 var machine = make(turns, 3)
-
-// fullOr returns the first value in a full run, and otherwise the second.
-func fullOr[T any](full, reduced T) T {
-	if slow.Full() {
-		return full
-	}
-	return reduced
-}
 
 // newCA creates a certificate authority and node certificates, and returns their directory.
 func newCA(t *testing.T, nodes ...string) string {

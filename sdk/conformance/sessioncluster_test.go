@@ -16,6 +16,7 @@ import (
 
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // TestSessions has the cases that need a cluster to themselves. Each leaves it for the next.
@@ -80,7 +81,7 @@ func (c *cluster) expireClients(t *testing.T) (remaining usage) {
 
 // testVolume checks that the cluster retains the same after every batch of concurrent writes.
 func testVolume(t *testing.T, c *cluster, drivers []*driver) {
-	batches, size := fullOr(4, 2), 250
+	batches, size := slow.Size(2, 4), 250
 	if os.Getenv("KVONCE_CONFORMANCE_FULL") != "" {
 		batches, size = 50, 2000
 	}

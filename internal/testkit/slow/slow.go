@@ -78,7 +78,7 @@ func FullOnly(t testing.TB) {
 }
 
 // Size returns the usual size of a test, or the full size if the run is [Full].
-func Size(usual, full int) int {
+func Size[T any](usual, full T) T {
 	if Full() {
 		return full
 	}

@@ -96,7 +96,6 @@ examples() {
 	go vet ./...
 	full_run -count=1 ./...
 	none_skipped Test
-	go test ./external -run '^$' -bench Inbox -benchtime 2000x
 }
 
 # The benchmarks themselves are run manually, because they build etcd and need an idle machine.

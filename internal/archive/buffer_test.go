@@ -1,8 +1,10 @@
 package archive
 
 import (
+	"syscall"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
@@ -150,4 +152,24 @@ func TestFlushOnAFullDiskCanBeRetried(t *testing.T) {
 	require.NoError(t, f.store.Flush(f.state.Inbox().Extent()))
 	require.NoError(t, f.reopen())
 	f.requireMessages(10)
+}
+
+// A flush that has stalled may still be reading the buffer.
+func TestBufferRejectsRecordsAfterAFailedFlush(t *testing.T) {
+	t.Parallel()
+	fs, inject := injectable(newFS(t))
+	f := newFixture(t, fs)
+	f.finish(0, 10)
+	f.state.MarkArchived(f.buffer(100))
+	f.finish(10, 20)
+	live, batch := f.state.Inbox().Extent(), f.state.Copy().Archivable()
+	inject.Store(new(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpCreate {
+			return syscall.EIO
+		}
+		return nil
+	}))
+	require.ErrorIs(t, f.store.Flush(live), syscall.EIO)
+	inject.Store(nil)
+	require.ErrorIs(t, f.store.Buffer(testCluster, live.Bound(), batch, 100), syscall.EIO)
 }

@@ -71,6 +71,32 @@ func startOnVolume(t *testing.T) (*netCluster, *volume, *client.Client) {
 	return c, v, c.open(client.WithOrdered())
 }
 
+// The next snapshot writes the archive's buffer, so its records need space although they have left
+// the state.
+func TestDiskMinimumIncludesBufferedRecords(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	const resultBytes = 1000 << 10
+	c := archivingCluster(t, 1)
+	m := c.nodes[0]
+	m.config.Tuning.ArchiveRecords = 8 // each record is buffered at once, and none is written
+	mountVolume(m)
+	c.start(m)
+	c.ready(m)
+	minimum := func() uint64 { return m.node.Service().Stats().Disk.Minimum }
+	require.Eventually(t, func() bool { return minimum() > 0 }, testTimeout, poll)
+	empty, k := minimum(), c.open()
+	for i := range 3 {
+		message := client.Message{Key: strconv.Itoa(i)}
+		_, err := k.Consumer("c").Process(testContext(t), message, nil, client.RecordResult(make([]byte, resultBytes)))
+		require.NoError(t, err)
+	}
+	require.Eventually(t, func() bool {
+		buffered := m.node.replica.Load().Stats().Archive.BufferBytes
+		return buffered > 2*resultBytes && minimum() > empty+3*resultBytes
+	}, testTimeout, poll)
+}
+
 func TestFullDiskIsRemediedByAddingSpace(t *testing.T) {
 	c, v, k := startOnVolume(t)
 	c.finish(k, 0, 3, c.nodes...)

@@ -89,7 +89,7 @@ func (m *messages) fill(ctx context.Context, records int64) error {
 		if _, err := m.run(ctx, load{inFlight: 1024, duration: 20 * time.Second, requests: missing + 1}); err != nil {
 			return err
 		}
-		logf("  %d of %d records stored", m.sent.Load(), records)
+		logf("  %d of %d records stored", min(m.sent.Load(), records), records)
 	}
 	return nil
 }

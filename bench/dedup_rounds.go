@@ -30,8 +30,15 @@ func parseDedup(args []string) (o dedupOptions, err error) {
 	names := fs.String("peers", "kvonce-0.3.0,etcd,postgres,valkey,valkey-pipelined", "the systems to compare kvonce with")
 	fs.StringVar(&o.dir, "dir", "/var/tmp", dirUsage)
 	_ = fs.Parse(args) // exits on an error
-	if fs.NArg() > 0 || o.rounds < 1 || o.duration <= 0 || o.stored < 0 {
-		return o, errors.New("invalid arguments; see -help")
+	switch {
+	case fs.NArg() > 0:
+		return o, fmt.Errorf("unexpected argument %q; see -help", fs.Arg(0))
+	case o.rounds < 1:
+		return o, fmt.Errorf("-rounds is %d, but must be at least 1", o.rounds)
+	case o.duration <= 0:
+		return o, fmt.Errorf("-duration is %v, but must be positive", o.duration)
+	case o.stored < 0:
+		return o, fmt.Errorf("-stored is %d, but must be at least 0", o.stored)
 	}
 	o.systems = deduplicators[:1:1]
 	for name := range strings.FieldsFuncSeq(*names, func(r rune) bool { return r == ',' || r == ' ' }) {
@@ -50,21 +57,38 @@ type dedupResult struct {
 	single, busy, tail []float64 // messages/s with 1 and 256 in flight; p99 of the latter in ms
 }
 
+// prepareSystems finds the installed servers before it builds any, so that a missing one is
+// reported at once.
+func prepareSystems(ctx context.Context, systems []deduplicator, dir string) ([]*dedupResult, error) {
+	results := make([]*dedupResult, len(systems))
+	for _, installed := range []bool{true, false} {
+		for i, d := range systems {
+			if d.installed != installed {
+				continue
+			}
+			logf("preparing %s", d.name)
+			own := filepath.Join(dir, d.name)
+			if err := os.Mkdir(own, 0o700); err != nil {
+				return nil, err
+			}
+			server, err := d.prepare(ctx, own)
+			if err != nil && installed {
+				return nil, fmt.Errorf("%w; to skip %s, list the other systems in -peers", err, d.name)
+			} else if err != nil {
+				return nil, err
+			}
+			results[i] = &dedupResult{name: d.name, server: server}
+		}
+	}
+	return results, nil
+}
+
 // runDedup measures every system in every round, one at a time and on fresh data. Every other round
 // reverses the order.
 func runDedup(ctx context.Context, o dedupOptions, dir string, port int) error {
-	results := make([]*dedupResult, len(o.systems))
-	for i, d := range o.systems {
-		logf("preparing %s", d.name)
-		own := filepath.Join(dir, d.name)
-		if err := os.Mkdir(own, 0o700); err != nil {
-			return err
-		}
-		server, err := d.prepare(ctx, own)
-		if err != nil {
-			return err
-		}
-		results[i] = &dedupResult{name: d.name, server: server}
+	results, err := prepareSystems(ctx, o.systems, dir)
+	if err != nil {
+		return err
 	}
 	data := filepath.Join(dir, "data")
 	for round := range o.rounds {
@@ -80,6 +104,7 @@ func runDedup(ctx context.Context, o dedupOptions, dir string, port int) error {
 	}
 	if o.stored > 0 {
 		large := &dedupResult{name: fmt.Sprintf("kvonce with %d records", o.stored), server: results[0].server}
+		logf("last round: %s", large.name)
 		if err := large.measure(ctx, o.systems[0], data, port, o.duration, o.stored); err != nil {
 			return fmt.Errorf("%s: %w", large.name, err)
 		}
@@ -116,7 +141,7 @@ func (r *dedupResult) measure(ctx context.Context, d deduplicator, dir string, p
 func writeDedup(w io.Writer, results []*dedupResult) error {
 	ours := results[0]
 	table := "| System | 1 in flight (messages/s) | kvonce / system | 256 in flight (messages/s) | kvonce / system " +
-		"| p99 latency (ms) | kvonce / system |\n|---|---|---|---|---|---|---|\n"
+		"| p99 latency (ms) | kvonce / system, lower is better |\n|---|---|---|---|---|---|---|\n"
 	for _, r := range results {
 		table += fmt.Sprintf("| %s | %s | %s | %s |\n", r.name,
 			compare(ours.single, r.single), compare(ours.busy, r.busy), compare(ours.tail, r.tail))

@@ -16,6 +16,8 @@ import (
 // deduplicator is a system that can do the job on three replicas.
 type deduplicator struct {
 	name string
+	// installed says that the user provides the server, whereas the benchmark builds the others.
+	installed bool
 	// prepare builds or finds the server, and returns its path. It may use the empty directory dir.
 	prepare func(ctx context.Context, dir string) (string, error)
 	// start runs three servers with their data in the new directory dir. The caller must call stop,
@@ -27,12 +29,12 @@ type startFunc func(ctx context.Context, server, dir string, firstPort int) (p p
 
 // deduplicators lists the compared systems. Ratios divide the first by each of the others.
 var deduplicators = []deduplicator{
-	{"kvonce", builder(systems[0]), starter(systems[0], newKvonceInbox)},
-	{"kvonce-0.3.0", buildRelease, starter(systems[0], newKvonceInbox)},
-	{"etcd", builder(systems[1]), starter(systems[1], newEtcdMarkers)},
-	{"postgres", findPostgres, startPostgres},
-	{"valkey", findValkey, valkeyStarter(256, 1)},
-	{"valkey-pipelined", findValkey, valkeyStarter(4, 64)},
+	{name: "kvonce", prepare: builder(systems[0]), start: starter(systems[0], newKvonceInbox)},
+	{name: "kvonce-0.3.0", prepare: buildRelease, start: starter(systems[0], newKvonceInbox)},
+	{name: "etcd", prepare: builder(systems[1]), start: starter(systems[1], newEtcdMarkers)},
+	{name: "postgres", installed: true, prepare: findPostgres, start: startPostgres},
+	{name: "valkey", installed: true, prepare: findValkey, start: valkeyStarter(256, 1)},
+	{name: "valkey-pipelined", installed: true, prepare: findValkey, start: valkeyStarter(4, 64)},
 }
 
 func builder(s system) func(context.Context, string) (string, error) {

@@ -73,3 +73,22 @@ func TestDedupTableShowsRatiosOfMediansWithTheirRange(t *testing.T) {
 	}))
 	require.Contains(t, table.String(), "| peer | 1000 | 0.60 (0.50 to 0.90) | 10.0 | 3.00 | 20.0 | 0.25 |\n")
 }
+
+func TestDedupErrorsNameTheArgument(t *testing.T) {
+	for args, want := range map[string]string{
+		"-rounds 0": "-rounds is 0", "-duration 0s": "-duration is 0s", "-stored -1": "-stored is -1",
+		"-peers redis": `unknown system "redis"`, "etcd": `unexpected argument "etcd"`,
+	} {
+		_, err := parseDedup(strings.Fields(args))
+		require.ErrorContains(t, err, want)
+	}
+}
+
+func TestMissingServerIsReportedBeforeAnyBuild(t *testing.T) {
+	t.Setenv("PATH", t.TempDir()) // a build would fail too, with another error
+	o, err := parseDedup([]string{"-peers", "valkey,etcd"})
+	require.NoError(t, err)
+	err = runDedup(t.Context(), o, t.TempDir(), 0)
+	require.ErrorContains(t, err, "valkey-server is not in PATH")
+	require.ErrorContains(t, err, "-peers")
+}

@@ -68,6 +68,11 @@ func parseOptions() (o options) {
 	flag.StringVar(&o.output, "o", "table", "output format: table or json")
 	flag.StringVar(&o.svg, "svg", "", "write a chart to this file, relative to the bench directory")
 	flag.StringVar(&o.dir, "dir", "/var/tmp", dirUsage)
+	flag.Usage = func() {
+		logf("Usage:\n  bench dedup [flags]   deduplicate messages; see bench dedup -help\n" +
+			"  bench [flags]         compare keys, watches, locks and failover with etcd\n\nFlags:")
+		flag.PrintDefaults()
+	}
 	flag.Parse()
 	if flag.NArg() > 0 || o.output != "table" && o.output != "json" || o.rounds < 1 || o.duration <= 0 || o.largeKeys < 0 || o.fill < keys {
 		flag.Usage()

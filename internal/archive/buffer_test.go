@@ -173,3 +173,21 @@ func TestBufferRejectsRecordsAfterAFailedFlush(t *testing.T) {
 	inject.Store(nil)
 	require.ErrorIs(t, f.store.Buffer(testCluster, live.Bound(), batch, 100), syscall.EIO)
 }
+
+func TestLargeFlushLeavesSpaceForTheLog(t *testing.T) {
+	t.Parallel()
+	disk := newSmallDisk(t)
+	f := newFixture(t, disk)
+	f.finishLarge(0, 6<<20/largeResult, "c")
+	f.after(1)
+	f.state.MarkArchived(f.buffer(100))
+	live := f.state.Inbox().Extent()
+	buffered := int64(f.store.Buffered(live).Bytes)
+	disk.size.Store(buffered + 8<<20) // enough for the rows, but not for a log segment
+	require.ErrorContains(t, f.store.Flush(live), "free space")
+	require.NoError(t, f.store.Err())
+
+	disk.size.Store(buffered + 40<<20)
+	require.NoError(t, f.store.Flush(live))
+	require.Zero(t, f.store.Buffered(live))
+}

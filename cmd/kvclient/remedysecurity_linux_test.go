@@ -55,176 +55,207 @@ func (h *host) expire() {
 	require.NoError(h.t, os.WriteFile(h.path(h.id+".crt"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600))
 }
 
-func TestTLSRemedies(t *testing.T) {
-	const read = "get k --tls-ca @ca.crt"
-	testRemedies(t, map[string]func(*testing.T, *site){
-		"plaintext client": func(_ *testing.T, s *site) {
-			h := s.secured()
-			s.fails(exitUnavailable, "this port takes TLS alone", "get k")
-			s.works("get k", "KVCLIENT_TLS_CA=@ca.crt")
+const readOverTLS = "get k --tls-ca @ca.crt"
 
-			h.responds(http.StatusBadRequest, s.documented("This port requires HTTPS"), http.MethodGet, "/v1/kv/k", "")
-			https := &http.Client{Transport: &http.Transport{TLSClientConfig: s.trustCA()}}
-			s.eventually(func(t *assert.CollectT) {
-				_, value := send(https, http.MethodGet, "https://"+h.http+"/v1/kv/k", "")
-				require.Equal(t, "v", value)
-			})
-		},
-		"wrong CA": func(_ *testing.T, s *site) {
-			s.secured()
-			s.kvnode("certs init --dir @other --cluster-name other")
-			s.fails(exitUnavailable, "certificate signed by unknown authority", "get k --tls-ca @other/ca.crt")
-			s.works(read)
-		},
-		"wrong name": func(_ *testing.T, s *site) {
-			byName := read + " --endpoints " + strings.Replace(s.secured().client, "127.0.0.1", "localhost", 1)
-			s.fails(exitUnavailable, "certificate is not valid for any names", byName)
-			s.works(read)
-			s.kvnode("certs node n1 --dir @ --host 127.0.0.1,n1.test --renew")
-			s.fails(exitUnavailable, "certificate is valid for", byName)
-			s.kvnode("certs node n1 --dir @ --host 127.0.0.1,localhost --renew")
-			s.works(byName)
-		},
-		"expired certificate": func(_ *testing.T, s *site) {
-			h := s.secured()
-			h.expire()
-			h.start("")
-			s.fails(exitUnavailable, "certificate has expired or is not yet valid", read)
-			h.certify()
-			s.works(read)
-		},
-		"rejected peer": func(_ *testing.T, s *site) {
-			hosts := s.founders(2)
-			for _, h := range hosts {
-				h.flags += " --require-tls " + h.certify()
-			}
-			hosts[1].expire()
-			hosts[0].start("")
-			hosts[1].start("")
-			hosts[0].logs("the certificate of n2 at")
-			hosts[1].certify()
-			s.works("put k v --tls-ca @ca.crt")
-		},
-		"node without a certificate": func(_ *testing.T, s *site) {
-			hosts := s.founders(2)
-			hosts[0].flags += " " + hosts[0].certify()
-			hosts[0].start("")
-			hosts[1].start("")
-			s.works("put k v")
-			s.fails(exitUnavailable, "the node does not use TLS", read+" --endpoints "+hosts[1].client)
-			hosts[0].start("--require-tls")
-			hosts[0].logs("does not accept TLS")
-			hosts[1].start(hosts[1].certify())
-			s.works(read + " --endpoints " + hosts[1].client)
-		},
-		"peer that is not listed": func(_ *testing.T, s *site) {
-			hosts := s.founders(2)
-			for _, h := range hosts {
-				h.flags += " --require-tls " + h.certify()
-			}
-			hosts[0].start("--tls-peer-names=n1")
-			hosts[1].start("--tls-peer-names=n1,n2")
-			hosts[0].logs("is not accepted as a node certificate")
-			hosts[0].start("--tls-peer-names=n1,n2")
-			s.works("put k v --tls-ca @ca.crt")
-		},
-		"failed reload": func(t *testing.T, s *site) {
-			h := s.secured()
-			require.NoError(t, os.WriteFile(s.path("n1.crt"), []byte("truncated"), 0o600))
-			logsAfterConnecting := func(text string) {
-				s.eventually(func(t *assert.CollectT) {
-					require.Equal(t, exitOK, s.try(read).code)
-					require.Contains(t, h.log.String(), text)
-				})
-			}
-			logsAfterConnecting(s.documented("certificate reload failed; keeping the previous certificate"))
-			h.certify()
-			logsAfterConnecting("certificate reloaded")
-		},
+func TestTLSRemedies(t *testing.T) {
+	testRemedies(t, map[string]func(*testing.T, *site){
+		"plaintext client":           remedyPlaintextClient,
+		"wrong CA":                   remedyWrongCA,
+		"wrong name":                 remedyWrongName,
+		"expired certificate":        remedyExpiredCertificate,
+		"rejected peer":              remedyRejectedPeer,
+		"node without a certificate": remedyNodeWithoutCertificate,
+		"peer that is not listed":    remedyUnlistedPeer,
+		"failed reload":              remedyFailedReload,
 	})
 }
 
-func TestAuthenticationRemedies(t *testing.T) {
-	const root = "KVCLIENT_TOKEN_FILE=@root.token"
-	// enable starts a node with authentication and a user anna, and returns her token.
-	enable := func(s *site) string {
-		s.secured()
-		s.env = []string{"KVCLIENT_TLS_CA=@ca.crt"}
-		s.works("auth enable --save-token @root.token")
-		s.works("role set reader --read k", root)
-		s.works("user set anna reader", root)
-		s.works("token create anna --save-token @anna", root)
-		token, err := os.ReadFile(s.path("anna"))
-		require.NoError(s.t, err)
-		return strings.TrimSpace(string(token))
-	}
-	testRemedies(t, map[string]func(*testing.T, *site){
-		"unusable token": func(t *testing.T, s *site) {
-			token := enable(s)
-			const file = "KVCLIENT_TOKEN_FILE=@anna"
-			for _, c := range []struct {
-				code         int
-				symptom      string
-				wrong, right string
-			}{
-				{exitNotAllowed, "no token was given", "", file},
-				{exitNotAllowed, "is empty", "KVCLIENT_TOKEN=", "KVCLIENT_TOKEN=" + token},
-				{exitUsage, "cannot read the token file", file + ".typo", file},
-				{exitUsage, "is malformed", "KVCLIENT_TOKEN=OK\n" + token, "KVCLIENT_TOKEN=" + token},
-				{exitNotAllowed, "not in the usual format", `KVCLIENT_TOKEN="` + token + `"`, "KVCLIENT_TOKEN=" + token},
-			} {
-				s.fails(c.code, c.symptom, "get k", c.wrong)
-				require.Equal(t, "v", s.works("get k", c.right))
-			}
-			s.works("token delete "+tokenID(t, s.path("anna")), root)
-			s.fails(exitNotAllowed, "the token is not recognized", "get k", root, "KVCLIENT_TOKEN="+token)
-			s.works("get k", root)
-		},
-		"expired token": func(_ *testing.T, s *site) {
-			enable(s)
-			s.works("token create anna --ttl 1ms --save-token @expired", root)
-			s.fails(exitNotAllowed, "the token has expired", "get k --token-file @expired")
-			s.works("token create anna --save-token @renewed", root)
-			s.works("get k --token-file @renewed")
-		},
-		"certificate without a user": func(_ *testing.T, s *site) {
-			enable(s)
-			s.kvnode("certs client bob --dir @")
-			const asBob = "get k --tls-cert @bob.crt --tls-key @bob.key"
-			s.fails(exitNotAllowed, "which is not a user", asBob)
-			s.works("user set bob reader", root)
-			s.works(asBob)
-		},
-		"token without TLS": func(t *testing.T, s *site) {
-			token := enable(s)
-			s.env = nil
-			// The client treats 0.0.0.0 as remote, although it reaches the site's own node.
-			s.kvnode("certs node n1 --dir @ --host 127.0.0.1,0.0.0.0 --renew")
-			s.endpoints[0] = strings.Replace(s.endpoints[0], "127.0.0.1", "0.0.0.0", 1)
-			s.fails(exitUsage, "without TLS", "get k --token-file @anna")
-			s.works("get k --token-file @anna --tls-ca @ca.crt")
+func remedyPlaintextClient(_ *testing.T, s *site) {
+	h := s.secured()
+	s.fails(exitUnavailable, "this port takes TLS alone", "get k")
+	s.works("get k", "KVCLIENT_TLS_CA=@ca.crt")
 
-			ctx, c := s.open(client.WithToken(token))
-			_, err := c.Get(ctx, "k")
-			require.ErrorContains(t, err, s.documented("cannot send a token to a remote host without TLS"))
-			ctx, c = s.open(client.WithToken(token), client.WithTLS(s.trustCA()))
-			_, err = c.Get(ctx, "k")
-			require.NoError(t, err)
-		},
-		"missing permission": func(t *testing.T, s *site) {
-			enable(s)
-			s.works("put other v", root)
-			s.fails(exitNotAllowed, "needs the read permission for key", "get other --token-file @anna")
-			require.Regexp(t, `reader.*\bk\b`, s.works("role list", root))
-			s.works("role set reader --read k --read other", root)
-			s.works("get other --token-file @anna")
-			s.works("get k --token-file @anna")
-		},
-		"lost root token": func(t *testing.T, s *site) {
-			enable(s)
-			require.NoError(t, os.Remove(s.path("root.token")))
-			s.fails(exitNotAllowed, "NOT_ALLOWED", "user set bob reader --token-file @anna")
-			s.works("user set bob reader", "KVCLIENT_TOKEN="+strings.TrimSpace(s.kvnode("admin token --data-dir @n1")))
-		},
+	h.responds(http.StatusBadRequest, s.documented("This port requires HTTPS"), http.MethodGet, "/v1/kv/k", "")
+	https := &http.Client{Transport: &http.Transport{TLSClientConfig: s.trustCA()}}
+	s.eventually(func(t *assert.CollectT) {
+		_, value := send(https, http.MethodGet, "https://"+h.http+"/v1/kv/k", "")
+		require.Equal(t, "v", value)
 	})
+}
+
+func remedyWrongCA(_ *testing.T, s *site) {
+	s.secured()
+	s.kvnode("certs init --dir @other --cluster-name other")
+	s.fails(exitUnavailable, "certificate signed by unknown authority", "get k --tls-ca @other/ca.crt")
+	s.works(readOverTLS)
+}
+
+func remedyWrongName(_ *testing.T, s *site) {
+	byName := readOverTLS + " --endpoints " + strings.Replace(s.secured().client, "127.0.0.1", "localhost", 1)
+	s.fails(exitUnavailable, "certificate is not valid for any names", byName)
+	s.works(readOverTLS)
+	s.kvnode("certs node n1 --dir @ --host 127.0.0.1,n1.test --renew")
+	s.fails(exitUnavailable, "certificate is valid for", byName)
+	s.kvnode("certs node n1 --dir @ --host 127.0.0.1,localhost --renew")
+	s.works(byName)
+}
+
+func remedyExpiredCertificate(_ *testing.T, s *site) {
+	h := s.secured()
+	h.expire()
+	h.start("")
+	s.fails(exitUnavailable, "certificate has expired or is not yet valid", readOverTLS)
+	h.certify()
+	s.works(readOverTLS)
+}
+
+func remedyRejectedPeer(_ *testing.T, s *site) {
+	hosts := s.founders(2)
+	for _, h := range hosts {
+		h.flags += " --require-tls " + h.certify()
+	}
+	hosts[1].expire()
+	hosts[0].start("")
+	hosts[1].start("")
+	hosts[0].logs("the certificate of n2 at")
+	hosts[1].certify()
+	s.works("put k v --tls-ca @ca.crt")
+}
+
+func remedyNodeWithoutCertificate(_ *testing.T, s *site) {
+	hosts := s.founders(2)
+	hosts[0].flags += " " + hosts[0].certify()
+	hosts[0].start("")
+	hosts[1].start("")
+	s.works("put k v")
+	s.fails(exitUnavailable, "the node does not use TLS", readOverTLS+" --endpoints "+hosts[1].client)
+	hosts[0].start("--require-tls")
+	hosts[0].logs("does not accept TLS")
+	hosts[1].start(hosts[1].certify())
+	s.works(readOverTLS + " --endpoints " + hosts[1].client)
+}
+
+func remedyUnlistedPeer(_ *testing.T, s *site) {
+	hosts := s.founders(2)
+	for _, h := range hosts {
+		h.flags += " --require-tls " + h.certify()
+	}
+	hosts[0].start("--tls-peer-names=n1")
+	hosts[1].start("--tls-peer-names=n1,n2")
+	hosts[0].logs("is not accepted as a node certificate")
+	hosts[0].start("--tls-peer-names=n1,n2")
+	s.works("put k v --tls-ca @ca.crt")
+}
+
+func remedyFailedReload(t *testing.T, s *site) {
+	h := s.secured()
+	require.NoError(t, os.WriteFile(s.path("n1.crt"), []byte("truncated"), 0o600))
+	logsAfterConnecting := func(text string) {
+		s.eventually(func(t *assert.CollectT) {
+			require.Equal(t, exitOK, s.try(readOverTLS).code)
+			require.Contains(t, h.log.String(), text)
+		})
+	}
+	logsAfterConnecting(s.documented("certificate reload failed; keeping the previous certificate"))
+	h.certify()
+	logsAfterConnecting("certificate reloaded")
+}
+
+const rootTokenEnv = "KVCLIENT_TOKEN_FILE=@root.token"
+
+// enableAuthentication starts a node with authentication and a user anna, and returns her token.
+func (s *site) enableAuthentication() string {
+	s.secured()
+	s.env = []string{"KVCLIENT_TLS_CA=@ca.crt"}
+	s.works("auth enable --save-token @root.token")
+	s.works("role set reader --read k", rootTokenEnv)
+	s.works("user set anna reader", rootTokenEnv)
+	s.works("token create anna --save-token @anna", rootTokenEnv)
+	token, err := os.ReadFile(s.path("anna"))
+	require.NoError(s.t, err)
+	return strings.TrimSpace(string(token))
+}
+
+func TestAuthenticationRemedies(t *testing.T) {
+	testRemedies(t, map[string]func(*testing.T, *site){
+		"unusable token":             remedyUnusableToken,
+		"expired token":              remedyExpiredToken,
+		"certificate without a user": remedyCertificateWithoutUser,
+		"token without TLS":          remedyTokenWithoutTLS,
+		"missing permission":         remedyMissingPermission,
+		"lost root token":            remedyLostRootToken,
+	})
+}
+
+func remedyUnusableToken(t *testing.T, s *site) {
+	token := s.enableAuthentication()
+	const file = "KVCLIENT_TOKEN_FILE=@anna"
+	for _, c := range []struct {
+		code         int
+		symptom      string
+		wrong, right string
+	}{
+		{exitNotAllowed, "no token was given", "", file},
+		{exitNotAllowed, "is empty", "KVCLIENT_TOKEN=", "KVCLIENT_TOKEN=" + token},
+		{exitUsage, "cannot read the token file", file + ".typo", file},
+		{exitUsage, "is malformed", "KVCLIENT_TOKEN=OK\n" + token, "KVCLIENT_TOKEN=" + token},
+		{exitNotAllowed, "not in the usual format", `KVCLIENT_TOKEN="` + token + `"`, "KVCLIENT_TOKEN=" + token},
+	} {
+		s.fails(c.code, c.symptom, "get k", c.wrong)
+		require.Equal(t, "v", s.works("get k", c.right))
+	}
+	s.works("token delete "+tokenID(t, s.path("anna")), rootTokenEnv)
+	s.fails(exitNotAllowed, "the token is not recognized", "get k", rootTokenEnv, "KVCLIENT_TOKEN="+token)
+	s.works("get k", rootTokenEnv)
+}
+
+func remedyExpiredToken(_ *testing.T, s *site) {
+	s.enableAuthentication()
+	s.works("token create anna --ttl 1ms --save-token @expired", rootTokenEnv)
+	s.fails(exitNotAllowed, "the token has expired", "get k --token-file @expired")
+	s.works("token create anna --save-token @renewed", rootTokenEnv)
+	s.works("get k --token-file @renewed")
+}
+
+func remedyCertificateWithoutUser(_ *testing.T, s *site) {
+	s.enableAuthentication()
+	s.kvnode("certs client bob --dir @")
+	const asBob = "get k --tls-cert @bob.crt --tls-key @bob.key"
+	s.fails(exitNotAllowed, "which is not a user", asBob)
+	s.works("user set bob reader", rootTokenEnv)
+	s.works(asBob)
+}
+
+func remedyTokenWithoutTLS(t *testing.T, s *site) {
+	token := s.enableAuthentication()
+	s.env = nil
+	// The client treats 0.0.0.0 as remote, although it reaches the site's own node.
+	s.kvnode("certs node n1 --dir @ --host 127.0.0.1,0.0.0.0 --renew")
+	s.endpoints[0] = strings.Replace(s.endpoints[0], "127.0.0.1", "0.0.0.0", 1)
+	s.fails(exitUsage, "without TLS", "get k --token-file @anna")
+	s.works("get k --token-file @anna --tls-ca @ca.crt")
+
+	ctx, c := s.open(client.WithToken(token))
+	_, err := c.Get(ctx, "k")
+	require.ErrorContains(t, err, s.documented("cannot send a token to a remote host without TLS"))
+	ctx, c = s.open(client.WithToken(token), client.WithTLS(s.trustCA()))
+	_, err = c.Get(ctx, "k")
+	require.NoError(t, err)
+}
+
+func remedyMissingPermission(t *testing.T, s *site) {
+	s.enableAuthentication()
+	s.works("put other v", rootTokenEnv)
+	s.fails(exitNotAllowed, "needs the read permission for key", "get other --token-file @anna")
+	require.Regexp(t, `reader.*\bk\b`, s.works("role list", rootTokenEnv))
+	s.works("role set reader --read k --read other", rootTokenEnv)
+	s.works("get other --token-file @anna")
+	s.works("get k --token-file @anna")
+}
+
+func remedyLostRootToken(t *testing.T, s *site) {
+	s.enableAuthentication()
+	require.NoError(t, os.Remove(s.path("root.token")))
+	s.fails(exitNotAllowed, "NOT_ALLOWED", "user set bob reader --token-file @anna")
+	s.works("user set bob reader", "KVCLIENT_TOKEN="+strings.TrimSpace(s.kvnode("admin token --data-dir @n1")))
 }

@@ -115,6 +115,24 @@ func (s *site) kvnode(line string) string {
 	return string(out)
 }
 
+// shell runs a script in the site's directory, with kvnode and kvclient in PATH. It must succeed.
+func (s *site) shell(script string) {
+	s.t.Helper()
+	path := []string{filepath.Dir(clustertest.Build(s.t)), filepath.Dir(clustertest.BuildClient(s.t)), os.Getenv("PATH")}
+	cmd := exec.Command("bash", "-e", "-o", "pipefail", "-c", script)
+	cmd.Dir = s.dir
+	cmd.Env = append(os.Environ(), "PATH="+strings.Join(path, ":"),
+		"KVCLIENT_ENDPOINTS="+strings.Join(s.endpoints, ","), "KVCLIENT_TIMEOUT=1m")
+	out, err := cmd.CombinedOutput()
+	require.NoError(s.t, err, "%s: %s", script, out)
+}
+
+// runPage runs a page's commands that have the marker, after replacing pairs of old and new text.
+func (s *site) runPage(page, marker string, replacements ...string) {
+	s.t.Helper()
+	s.shell(strings.NewReplacer(replacements...).Replace(strings.Join(doctest.Commands(s.t, page, marker), "\n")))
+}
+
 // send sends an HTTP request with pairs of header names and values. The status is 0 if there is no
 // response.
 func send(c *http.Client, method, url, body string, headers ...string) (status int, response string) {

@@ -18,8 +18,10 @@ type transcript struct {
 	text []byte
 }
 
-func (w *transcript) record(e *Entry) []Result {
-	e.Wall = year2026 + w.time
+func (w *transcript) record(e *Entry) []Result { return w.recordAt(year2026+w.time, e) }
+
+func (w *transcript) recordAt(wall uint64, e *Entry) []Result {
+	e.Wall = wall
 	results := w.apply(e)
 	w.text = fmt.Appendf(w.text, "entry %x\n", e.Encode(nil))
 	for _, r := range results {

@@ -39,7 +39,7 @@ func TestBackupFromEarlierReleaseCanBeRestored(t *testing.T) {
 	slow.Test(t)
 	for _, version := range withBackups {
 		forEachVersion(t, []string{version}, func(t *testing.T, data string, s *recordedState) {
-			n := startCurrent(t, restore(t, data))
+			n := startCurrent(t, restore(t, filepath.Join(data, backupFile)))
 			n.tokens = s.Tokens
 			if slices.Contains(withLevel3, version) {
 				requireLevel3Restored(t, n)
@@ -50,11 +50,11 @@ func TestBackupFromEarlierReleaseCanBeRestored(t *testing.T) {
 	}
 }
 
-// restore restores the recorded backup and returns the new data directory.
-func restore(t *testing.T, data string) string {
-	dir := filepath.Join(data, "restored")
-	cmd := exec.Command(clustertest.Build(t), "restore", filepath.Join(data, backupFile), "--id=n1",
-		"--data-dir="+dir, "--initial-cluster=n1="+freeport.Address(freeport.Block(t)+2))
+// restore restores the backup that the arguments select, and returns the new data directory.
+func restore(t *testing.T, source ...string) string {
+	dir := filepath.Join(clustertest.TempDir(t), "restored")
+	cmd := exec.Command(clustertest.Build(t), append([]string{"restore", "--id=n1", "--data-dir=" + dir,
+		"--initial-cluster=n1=" + freeport.Address(freeport.Block(t)+2)}, source...)...)
 	cmd.Env = slices.DeleteFunc(os.Environ(), isKvonceEnv)
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)

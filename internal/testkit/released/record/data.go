@@ -33,6 +33,10 @@ type recordedState struct {
 	Responses []exchange `json:"answers"`
 	// Tokens holds the recorded cluster's tokens, keyed by user name. Release 0.1.0 has no users.
 	Tokens map[string]string `json:"tokens,omitempty"`
+	// Continuous describes the continuous backups by name. Releases before 0.4.0 have none.
+	Continuous map[string]*continuousBackup `json:"continuous,omitempty"`
+	// Dir is the directory in which the data was recorded. Saved flags hold paths below it.
+	Dir string `json:"dir,omitempty"`
 }
 
 type exchange struct {
@@ -60,13 +64,17 @@ const (
 // behind, and a snapshot followed by more log entries. It also enables authentication and saves a
 // backup.
 func (n *node) writeRemainingData(ctx context.Context, dir string) (s *recordedState, err error) {
-	if err := n.createTombstone(ctx); err != nil {
+	if err := errors.Join(n.createTombstone(ctx), n.createCrashedMessage(ctx)); err != nil {
 		return nil, err
 	}
 	if err := n.enableAuthentication(ctx); err != nil {
 		return nil, err
 	}
-	s = &recordedState{Lost: lostDelta, Tokens: n.tokens}
+	sequenced, err := n.createHTTPClient(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s = &recordedState{Lost: lostDelta, Tokens: n.tokens, Dir: dir}
 	if s.Received, err = n.createInterruptedJournal(ctx, filepath.Join(dir, "journal")); err != nil {
 		return nil, err
 	}
@@ -82,12 +90,10 @@ func (n *node) writeRemainingData(ctx context.Context, dir string) (s *recordedS
 	if _, err := n.do(ctx, step{Request: "kvclient incr " + labelLost}); err != nil {
 		return nil, err
 	}
-	for _, r := range slices.Concat(reads, userReads, levelThreeReads, ephemeralReads, retries()) {
-		a, err := n.do(ctx, r)
-		if err != nil {
-			return nil, err
-		}
-		s.Responses = append(s.Responses, exchange{r, a})
+	s.Responses, err = n.exchanges(ctx, slices.Concat(reads, userReads, levelThreeReads, ephemeralReads, levelFourReads,
+		retries(), []step{crashedMessage, sequenced}))
+	if err != nil {
+		return nil, err
 	}
 	if _, err := n.must(ctx, step{Request: "kvclient snapshot save " + filepath.Join(dir, backupFile)}); err != nil {
 		return nil, err
@@ -110,6 +116,10 @@ func retries() []step {
 // createTombstone makes a client write and then stop sending requests, and waits until the client
 // has expired.
 func (n *node) createTombstone(ctx context.Context) error {
+	before, err := n.state(ctx)
+	if err != nil {
+		return err
+	}
 	var l lossyDialer
 	c, err := client.Open(ctx, client.WithEndpoints(n.clients), client.WithTTL(time.Second), client.WithDialOptions(grpc.WithContextDialer(l.dial)))
 	if err != nil {
@@ -121,7 +131,7 @@ func (n *node) createTombstone(ctx context.Context) error {
 	l.dropWrites.Store(true)
 	return n.await(ctx, "kvnode admin state", func(a result) bool {
 		var s state
-		return json.Unmarshal([]byte(a.Text), &s) == nil && s.Tombstones > 0
+		return json.Unmarshal([]byte(a.Text), &s) == nil && s.Tombstones > before.Tombstones
 	})
 }
 
@@ -200,7 +210,7 @@ func (c *conn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// pack writes the data directory, the backup and the journal into an archive.
+// pack writes the data directory, the backups, the saved flags and the journal into an archive.
 func pack(dir, archive string) error {
 	f, err := os.Create(archive)
 	if err != nil {

@@ -44,7 +44,7 @@ func (n *node) sessionResponses(ctx context.Context) (list []string, err error) 
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, c.Close(ctx)) }()
-	for _, s := range slices.Concat(session, reads, levelTwo, levelThree, levelThreeReads) {
+	for _, s := range slices.Concat(session, reads, levelTwo, levelThree, levelThreeReads, levelFour, levelFourReads) {
 		a, err := n.do(ctx, s)
 		if err != nil {
 			return nil, err
@@ -86,7 +86,7 @@ var (
 
 // nodeHelp lists the flags and exit codes in kvnode's help text.
 func (n *node) nodeHelp(ctx context.Context) (list []string, err error) {
-	for _, command := range []string{"", " local", " admin", " certs", " config", " restore", " recover"} {
+	for _, command := range []string{"", " local", " admin", " backup", " certs", " config", " restore", " recover"} {
 		help, err := n.do(ctx, step{Request: "kvnode help" + command})
 		if err != nil {
 			return nil, err

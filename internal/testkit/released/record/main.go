@@ -121,11 +121,22 @@ func record(ctx context.Context, programs released.Programs, out string) (err er
 	if err != nil {
 		return err
 	}
+	if err := n.stop(); err != nil {
+		return err
+	}
+	if err := errors.Join(recordContinuousBackups(ctx, programs, dir, s), n.recordSavedFlags(ctx, dir)); err != nil {
+		return err
+	}
+	return save(out, dir, s, items)
+}
+
+// save writes a recording to the output directory: the data in dir, its state and the interface.
+func save(out, dir string, s *recordedState, items []string) error {
 	text, err := json.MarshalIndent(s, "", "\t")
 	if err != nil {
 		return err
 	}
-	return errors.Join(n.stop(), pack(dir, filepath.Join(out, dataFile)), os.WriteFile(filepath.Join(out, stateFile), append(text, '\n'), 0o644),
+	return errors.Join(pack(dir, filepath.Join(out, dataFile)), os.WriteFile(filepath.Join(out, stateFile), append(text, '\n'), 0o644),
 		os.WriteFile(filepath.Join(out, interfaceFile), []byte(strings.Join(items, "\n")+"\n"), 0o644))
 }
 

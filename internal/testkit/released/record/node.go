@@ -37,7 +37,19 @@ type node struct {
 }
 
 // start starts a node on a new or existing data directory and waits until it is ready.
-func start(ctx context.Context, programs released.Programs, dir string) (*node, error) {
+func start(ctx context.Context, programs released.Programs, dir string, flags ...string) (*node, error) {
+	n, err := launch(ctx, programs, dir, flags)
+	if err != nil {
+		return nil, err
+	}
+	if err := n.await(ctx, "GET /readyz", func(a result) bool { return a.Code == http.StatusOK }); err != nil {
+		return nil, errors.Join(err, n.stop())
+	}
+	return n, nil
+}
+
+// launch starts a node's process.
+func launch(ctx context.Context, programs released.Programs, dir string, flags []string) (*node, error) {
 	port, release, err := freeport.Reserve()
 	if err != nil {
 		return nil, err
@@ -45,13 +57,13 @@ func start(ctx context.Context, programs released.Programs, dir string) (*node, 
 	n := &node{programs: programs, clients: freeport.Address(port + 1), http: freeport.Address(port + 3), exited: make(chan struct{}), release: release}
 	raft := freeport.Address(port + 2)
 	n.env = append(slices.DeleteFunc(os.Environ(), isKvonceEnv), "KVNODE_ID=n1", "KVNODE_DATA_DIR="+dir, "KVNODE_INITIAL_CLUSTER=n1="+raft, "KVNODE_LISTEN_RAFT="+raft,
-		"KVNODE_LISTEN_CLIENT="+n.clients, "KVNODE_LISTEN_HTTP="+n.http, "KVNODE_OUTPUT=json",
+		"KVNODE_ADVERTISE_RAFT="+raft, "KVNODE_LISTEN_CLIENT="+n.clients, "KVNODE_LISTEN_HTTP="+n.http, "KVNODE_OUTPUT=json",
 		"KVNODE_ARCHIVE_RECORDS=4", // Use a low threshold, so that the session's few messages are archived.
 		"KVCLIENT_ENDPOINTS="+n.clients, "KVCLIENT_OUTPUT=json", "KVCLIENT_TIMEOUT=1m")
 	inner, cancel := context.WithCancel(ctx)
 	n.terminate = cancel
 	// With --parent-pipe, the node exits when this process exits.
-	cmd := exec.CommandContext(inner, programs.Node, "--parent-pipe")
+	cmd := exec.CommandContext(inner, programs.Node, append([]string{"--parent-pipe"}, flags...)...)
 	cmd.Env, cmd.Stderr, cmd.WaitDelay = n.env, &n.log, stopTimeout
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	if _, err = cmd.StdinPipe(); err == nil {
@@ -66,9 +78,6 @@ func start(ctx context.Context, programs released.Programs, dir string) (*node, 
 		_ = cmd.Wait() // The stop method checks the log for a clean exit.
 		close(n.exited)
 	}()
-	if err := n.await(ctx, "GET /readyz", func(a result) bool { return a.Code == http.StatusOK }); err != nil {
-		return nil, errors.Join(err, n.stop())
-	}
 	return n, nil
 }
 
@@ -98,6 +107,8 @@ type step struct {
 	// User is the user who sends the request if authentication is enabled. If User is empty, the
 	// administrator sends the request.
 	User string `json:"user,omitempty"`
+	// Secret is the value of the Kvonce-Secret header.
+	Secret string `json:"secret,omitempty"`
 }
 
 func (n *node) token(s step) string { return n.tokens[cmp.Or(s.User, administrator)] }
@@ -123,6 +134,9 @@ func (n *node) do(ctx context.Context, s step) (result, error) {
 	if s.Key != "" {
 		r.Header.Set("Idempotency-Key", s.Key)
 	}
+	if s.Secret != "" {
+		r.Header.Set("Kvonce-Secret", s.Secret)
+	}
 	if token := n.token(s); token != "" {
 		r.Header.Set("Authorization", "Bearer "+token)
 	}
@@ -132,6 +146,18 @@ func (n *node) do(ctx context.Context, s step) (result, error) {
 	}
 	text, err := io.ReadAll(response.Body)
 	return result{response.StatusCode, string(text)}, errors.Join(err, response.Body.Close())
+}
+
+// exchanges runs the steps and returns each with its result.
+func (n *node) exchanges(ctx context.Context, steps []step) (list []exchange, err error) {
+	for _, s := range steps {
+		a, err := n.do(ctx, s)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, exchange{s, a})
+	}
+	return list, nil
 }
 
 // must runs a step that has to succeed and returns its output.
@@ -159,10 +185,14 @@ func (n *node) run(ctx context.Context, program string, s step, args ...string) 
 
 // await repeats a request until the given predicate accepts the result.
 func (n *node) await(ctx context.Context, request string, good func(result) bool) error {
+	return n.awaitStep(ctx, step{Request: request}, good)
+}
+
+func (n *node) awaitStep(ctx context.Context, s step, good func(result) bool) error {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
-		a, err := n.do(ctx, step{Request: request})
+		a, err := n.do(ctx, s)
 		if err == nil && good(a) {
 			return nil
 		}
@@ -171,7 +201,7 @@ func (n *node) await(ctx context.Context, request string, good func(result) bool
 		case <-n.exited:
 			return errors.New("the node has exited")
 		case <-ctx.Done():
-			return errors.Join(context.Cause(ctx), err, fmt.Errorf("%s: %d %s", request, a.Code, a.Text))
+			return errors.Join(context.Cause(ctx), err, fmt.Errorf("%s: %d %s", s.Request, a.Code, a.Text))
 		}
 	}
 }

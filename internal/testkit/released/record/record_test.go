@@ -162,7 +162,8 @@ func TestCurrentClientResumesJournalFromEarlierRelease(t *testing.T) {
 
 // volatileFields lists the fields that are not compared. They either differ on every run, or hold
 // metadata about settings, which may change between versions.
-var volatileFields = []string{"index", "term", "age_ms", "known_ms", "lease_ms", "ttl_ms", "first_ms", "last_ms", "description", "default", "min", "max"}
+var volatileFields = []string{"index", "term", "age_ms", "known_ms", "lease_ms", "ttl_ms", "first_ms", "last_ms",
+	"retry_after_ms", "description", "default", "min", "max"}
 
 // decoded parses the text as JSON. If the text is not valid JSON, decoded returns it unchanged.
 func decoded(text string) any {
@@ -182,6 +183,9 @@ func expected(text string, ignored []string) any {
 	}
 	if failure, ok := fields["error"].(map[string]any); ok {
 		delete(failure, "message")
+	}
+	if fields["action"] == "retry" { // Such an error is not stored, so its wording may change.
+		delete(fields, "detail")
 	}
 	return v
 }

@@ -142,3 +142,46 @@ var levelThreeReads = []step{
 	{Request: "kvclient inbox process payments done --body USD"},
 	{Request: "POST /v1/inbox/process/payments/second", Input: `{"entity":"alice","sequence":2}`},
 }
+
+// levelFour exercises the features that release 0.4.0 added (feature level 4). Those that need a
+// value from an earlier response, or have to wait, are in levelfour.go.
+var levelFour = []step{
+	{Request: "kvclient settings set max_clients_per_user=100"},
+	{Request: "kvclient import", Input: `{"keys":[{"key":"imported","value":"1"},{"key":"greeting","value":"ignored"}]}`},
+	{Request: "kvclient clock reset-mark"},
+	{Request: "POST /v1/clients/register?name=batch", Secret: "000102030405060708090a0b0c0d0e0f"},
+	{Request: "kvclient clients expire --name batch"},
+	{Request: "POST /v1/clients/expire?ids=999"},
+
+	{Request: "kvclient inbox stop shipping held --reason recalled"},
+	{Request: "POST /v1/inbox/process/shipping/held", Input: `{}`},
+	{Request: "kvclient inbox unstop shipping held --if-version 0000000000000000"},
+	{Request: "POST /v1/inbox/stop/shipping/resumed", Input: `{}`},
+	{Request: "POST /v1/inbox/unstop/shipping/resumed", Input: `{}`},
+	{Request: "kvclient inbox stop shipping unseen"},
+	{Request: "kvclient inbox resolve shipping unseen --applied --result manual"},
+
+	{Request: "kvclient inbox stop shipping corrected"},
+	{Request: "kvclient inbox resolve shipping corrected --dead --reason misspelled"},
+	{Request: "kvclient inbox process shipping corrected --body Lisbn"},
+	{Request: "kvclient inbox retry shipping --all --dry-run"},
+	{Request: "kvclient inbox retry shipping corrected --corrected-body -", Input: "Lisbon"},
+	{Request: "kvclient inbox discard shipping --key-prefix none --yes"},
+
+	{Request: "POST /v1/inbox/begin/shipping/leased",
+		Input: `{"owner":"i","external":true,"span_ms":86400000,"lease_ms":43200000,"entity":"parcel","sequence":1}`},
+}
+
+// levelFourReads lists requests that return the state that levelFour creates. The last three change
+// nothing: one message is stopped, one waits for the lease on its entity, and one was resolved.
+var levelFourReads = []step{
+	{Request: "kvclient inbox list shipping --state stopped"},
+	{Request: "GET /v1/inbox/stopped/shipping"},
+	{Request: "kvclient inbox get shipping unseen"},
+	{Request: "kvclient inbox get shipping leased"},
+	{Request: "kvclient inbox dead-letters shipping"},
+	{Request: "GET /v1/inbox/dead-letters/shipping?error=misspelled"},
+	{Request: "POST /v1/inbox/process/shipping/held", Input: `{}`},
+	{Request: "POST /v1/inbox/process/shipping/next", Input: `{"entity":"parcel","sequence":2}`},
+	{Request: "kvclient inbox process shipping unseen --body anything"},
+}

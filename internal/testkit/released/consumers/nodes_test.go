@@ -43,13 +43,13 @@ func TestCurrentClientWorksWithNodesFromEarlierReleases(t *testing.T) {
 		for clustertest.WaitReady(t, cluster) == nodes[0] {
 			restart(nodes[0], current)
 		}
-		checkSequencedWritesFail(f, cluster, 1)
+		checkSequencedWrites(f, cluster, version, 1)
 		restart(nodes[1], current)
 		for clustertest.WaitReady(t, cluster) == nodes[2] {
 			restart(nodes[2], old.Node)
 		}
 		checkConsumers(t, "current leader at the old level", cluster)
-		checkSequencedWritesFail(f, cluster, 2)
+		checkSequencedWrites(f, cluster, version, 2)
 
 		restart(nodes[2], current)
 		f.await("the current feature level", func() bool {
@@ -59,7 +59,7 @@ func TestCurrentClientWorksWithNodesFromEarlierReleases(t *testing.T) {
 		checkConsumers(t, "upgraded", cluster)
 		finishJob()
 		finishMessage()
-		if version == released.V030 {
+		if released.Levels[version] >= 3 { // earlier releases have no "once" command
 			checkJobWaitsWhileStopped(f, old.Client)
 		}
 	})

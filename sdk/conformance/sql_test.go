@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -22,21 +23,18 @@ const sqlGuide = "docs/guides/sql-inbox.md"
 // Like TestConformance, this test is not parallel: its servers would starve the other tests' clusters.
 func TestSQLInbox(t *testing.T) {
 	in := installed(t)
-	postgres := startDatabase(t, sqlserver.StartPostgres)
-	env := []string{"PGHOST=" + postgres.Dir, "PGHOSTADDR=", "PGPORT=5432", "PGUSER=postgres", "PGDATABASE=postgres"}
-	languages := map[string]deliverer{"go": {project{dir: doctest.Path(t, "examples"), env: env},
-		[]string{"go", "run", doctest.Path(t, "sdk/conformance/testdata/deliver/main.go")}}}
+	env := postgresEnv(startDatabase(t, sqlserver.StartPostgres))
 	if in.python != "" {
 		t.Run("python", func(t *testing.T) { testPythonSQL(t, in.python, env) })
-		languages["python"] = deliverer{project{env: env},
-			[]string{in.python, "-B", doctest.Path(t, "sdk/python/tests/sql_deliver.py")}}
 	}
 	if in.nodeDir != "" {
 		t.Run("typescript", func(t *testing.T) { testTypeScriptSQL(t, in.nodeDir, env) })
-		languages["typescript"] = deliverer{project{dir: in.nodeDir, env: env},
-			[]string{"node", "--input-type=module", "--eval", doctest.Read(t, "sdk/typescript/test/sqldeliver.mjs")}}
 	}
-	t.Run("shared keys", func(t *testing.T) { testSharedKeys(t, languages) })
+	t.Run("shared keys", func(t *testing.T) { testSharedKeys(t, in.deliverers(t, env), in.deliverers(t, env)) })
+}
+
+func postgresEnv(server *sqlserver.Server) []string {
+	return []string{"PGHOST=" + server.Dir, "PGHOSTADDR=", "PGPORT=5432", "PGUSER=postgres", "PGDATABASE=postgres"}
 }
 
 func startDatabase(t *testing.T, start func(...string) (*sqlserver.Server, error)) *sqlserver.Server {
@@ -104,22 +102,41 @@ type deliverer struct {
 	command []string
 }
 
-// testSharedKeys checks that the languages agree on keys, fingerprints, sequences and results.
-func testSharedKeys(t *testing.T, languages map[string]deliverer) {
-	names := slices.Sorted(maps.Keys(languages)) // Go is first, and creates the tables.
+// deliverers returns the deliverer of Go and of each installed SDK, by language.
+func (in installation) deliverers(t *testing.T, env []string) map[string]deliverer {
+	languages := map[string]deliverer{"go": {project{dir: filepath.Join(in.source, "../examples"), env: env},
+		[]string{"go", "run", filepath.Join(in.source, "conformance/testdata/deliver/main.go")}}}
+	if in.python != "" {
+		languages["python"] = in.pythonDeliverer(t, env)
+	}
+	if in.nodeDir != "" {
+		languages["typescript"] = deliverer{project{dir: in.nodeDir, env: env},
+			[]string{"node", "--input-type=module", "--eval", doctest.Read(t, "sdk/typescript/test/sqldeliver.mjs")}}
+	}
+	return languages
+}
+
+func (in installation) pythonDeliverer(t *testing.T, env []string) deliverer {
+	return deliverer{project{env: slices.Concat(env, in.env)},
+		[]string{in.python, "-B", doctest.Path(t, "sdk/python/tests/sql_deliver.py")}}
+}
+
+// testSharedKeys checks that every reader agrees with every writer on keys, fingerprints, sequences
+// and results. Both maps have the same languages.
+func testSharedKeys(t *testing.T, writers, readers map[string]deliverer) {
+	names := slices.Sorted(maps.Keys(writers)) // Go is first, and creates the tables.
 	message := func(writer string) object {
 		return object{"key": writer + " \x00é🔑", "body": "é", "entity": writer, "sequence": 10}
 	}
 	result := func(writer string) string { return fmt.Sprintf(`{"by":"%s é"}`, writer) }
-	deliver := func(name string, messages ...object) []string {
+	deliver := func(d deliverer, messages ...object) []string {
 		argument, err := json.Marshal(messages)
 		require.NoError(t, err)
-		d := languages[name]
 		d.t = t
 		return strings.Split(strings.TrimSpace(d.run(d.command[0], append(d.command[1:], string(argument))...)), "\n")
 	}
 	for _, name := range names {
-		require.Equal(t, []string{result(name)}, deliver(name, message(name)))
+		require.Equal(t, []string{result(name)}, deliver(writers[name], message(name)))
 	}
 	for _, name := range names {
 		var messages []object
@@ -129,6 +146,6 @@ func testSharedKeys(t *testing.T, languages map[string]deliverer) {
 			messages = append(messages, m, m.with(object{"body": "e"}), m.with(object{"key": name + writer, "sequence": 9}))
 			want = append(want, result(writer), "CONFLICT", "STALE")
 		}
-		require.Equal(t, want, deliver(name, messages...), name)
+		require.Equal(t, want, deliver(readers[name], messages...), name)
 	}
 }

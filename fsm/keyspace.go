@@ -95,8 +95,11 @@ func (k *keyspace) keep(now uint64, removal EventType) {
 		k.recordMutations(now, removal)
 	}
 	for i := range k.undo {
-		if d := k.undo[i].deleted; d != nil {
-			k.reindexQueueRange(d.start, d.end)
+		switch u := &k.undo[i]; {
+		case u.deleted != nil:
+			k.reindexQueueRange(u.deleted.start, u.deleted.end)
+		case u.after == "": // the set method has already indexed the other keys
+			k.reindexQueueKey(u.key)
 		}
 	}
 	k.clearUndo()
@@ -121,15 +124,15 @@ func (k *keyspace) discard() {
 			k.keys.Delete(u.key)
 		}
 	}
+	for i := range k.undo {
+		k.reindexQueueKey(k.undo[i].key)
+	}
 	k.clearUndo()
 }
 
 // clearUndo empties the undo list. It keeps the list's capacity but releases the records in it.
 func (k *keyspace) clearUndo() {
 	k.pruneOwners()
-	for i := range k.undo {
-		k.reindexQueueKey(k.undo[i].key)
-	}
 	clear(k.undo)
 	k.undo = k.undo[:0]
 }

@@ -20,13 +20,14 @@ const (
 	DetailQueueKeyTaken = "queue key taken"
 )
 
-// splitLockKey reverses lockKey, and reports whether the key has that form.
-func splitLockKey(key string) (name string, token uint64, ok bool) {
+// splitLockKey reverses lockKey, and reports whether the key has that form. It accepts bytes too,
+// so that checking the key of every write needs no copy.
+func splitLockKey[K string | []byte](key K) (name K, token uint64, ok bool) {
 	at := len(key) - tokenDigits - len(lockSeparator)
 	if at < 0 || key[at] != lockSeparator[0] {
-		return "", 0, false
+		return name, 0, false
 	}
-	token, err := strconv.ParseUint(key[at+1:], 10, 64)
+	token, err := strconv.ParseUint(string(key[at+1:]), 10, 64)
 	return key[:at], token, err == nil
 }
 
@@ -118,11 +119,7 @@ func (s *State) avoidQueueRevisions(ops ...Op) {
 	}
 	var tokens []uint64
 	for i := range ops {
-		key := ops[i].Key
-		if at := len(key) - tokenDigits - 1; at < 0 || key[at] != lockSeparator[0] || !ops[i].Kind.createsKey() {
-			continue // avoids converting every key to a string
-		}
-		if _, token, ok := splitLockKey(string(key)); ok {
+		if _, token, ok := splitLockKey(ops[i].Key); ok && ops[i].Kind.createsKey() {
 			tokens = append(tokens, token)
 		}
 	}

@@ -7,12 +7,10 @@ type quota struct {
 	used, limit uint64
 }
 
-// exceeded returns a Problem for the first quota that is enabled and exceeded.
-func exceeded(quotas ...quota) *Problem {
-	for _, q := range quotas {
-		if q.limit > 0 && q.used > q.limit {
-			return &Problem{Full, q.limit, q.name}
-		}
+// exceeded returns a Problem if the quota is enabled and exceeded.
+func exceeded(q quota) *Problem {
+	if q.limit > 0 && q.used > q.limit {
+		return &Problem{Full, q.limit, q.name}
 	}
 	return nil
 }

@@ -47,21 +47,30 @@ func (d *Dir) StoreVerdict(err error) error {
 func (d *Dir) CheckVerdicts() error {
 	for _, kind := range replica.VerdictKinds {
 		path := d.verdictPath(kind)
-		text, err := os.ReadFile(path)
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		} else if err != nil {
-			return fmt.Errorf("data directory: %w", err)
-		}
 		var mark verdictMark
-		if json.Unmarshal(text, &mark) != nil {
+		found, err := readMark(path, &mark)
+		switch own := d.Identity().Cluster; {
+		case found && err != nil:
 			return verdictError(path, fmt.Sprintf("this node was marked as %s, and its log from that time has the details; %s", kind, replica.Replace))
-		}
-		if own := d.Identity().Cluster; mark.Cluster == own || mark.Cluster == (ID{}) || own == (ID{}) {
+		case err != nil:
+			return err
+		case found && (mark.Cluster == own || mark.Cluster == (ID{}) || own == (ID{})):
 			return verdictError(path, mark.Reason)
 		}
 	}
 	return nil
+}
+
+// readMark decodes a file that prevents startup, and reports whether there is one. If found is
+// true, an error means that its content is invalid.
+func readMark(path string, mark any) (found bool, err error) {
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	} else if err != nil {
+		return false, fmt.Errorf("data directory: %w", err)
+	}
+	return true, json.Unmarshal(text, mark)
 }
 
 func verdictError(path, reason string) error {
@@ -128,18 +137,14 @@ func (d *Dir) Supersede(successor ID, seenAt string) error {
 // apply to a cluster that was later recovered or restored into the same directory.
 func (d *Dir) CheckSuperseded() error {
 	path := filepath.Join(d.path, supersededFile)
-	text, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return fmt.Errorf("data directory: %w", err)
-	}
 	var mark supersededMark
-	if err := json.Unmarshal(text, &mark); err != nil {
+	switch found, err := readMark(path, &mark); {
+	case !found:
+		return err
+	case err != nil:
 		return replica.Unrecoverable("this node's cluster was superseded, but the details in %s are unreadable (%w); "+
 			"delete that file only if no restored or recovered cluster is in use", path, err)
-	}
-	if mark.Cluster != d.Identity().Cluster {
+	case mark.Cluster != d.Identity().Cluster:
 		return nil
 	}
 	return d.supersededError(mark)

@@ -44,6 +44,9 @@ type Options struct {
 	Failed func(error)
 	// StallTimeout is how long one read, write or sync may take; 0 for no limit.
 	StallTimeout time.Duration
+	// LogReserveBytes is the disk space that a large flush must leave free for the Raft log,
+	// because the node exits if it cannot write its log.
+	LogReserveBytes uint64
 	// ChunkBytes is the target size of one transfer request.
 	ChunkBytes   int
 	MaxOpenFiles int

@@ -13,9 +13,9 @@ const (
 	appendStep = 256
 	// flushOverheadBytes allows for the files that a write needs besides its rows.
 	flushOverheadBytes = 1 << 20
-	// Like a snapshot, a large flush must leave space for two segments of the Raft log, because the
-	// node exits if it cannot write its log. A small one may proceed, to let the log be truncated.
-	largeFlushBytes, logReserveBytes = 4 << 20, 32 << 20
+	// largeFlushBytes is the size from which a flush must leave Options.LogReserveBytes free. A
+	// smaller one may use that space, because it lets the log be truncated.
+	largeFlushBytes = 4 << 20
 )
 
 // buffer collects small batches in memory until they are written as one. It holds all records with
@@ -106,20 +106,20 @@ func (s *pebbleStore) Flush(live inbox.Extent) error {
 	switch b := s.bufferBelow(live.Bound()); {
 	case b == nil: // it was flushed in the meantime
 		return nil
-	case s.freeBytes() < b.spaceToFlush(): // a failed write would be fatal
+	case s.freeBytes() < b.spaceToFlush(s.options.LogReserveBytes): // a failed write would be fatal
 		return fmt.Errorf("the disk lacks the free space to archive %d bytes of messages", b.size.Bytes)
 	}
 	return s.flush()
 }
 
 // spaceToFlush returns the free disk space that a flush requires.
-func (b *buffer) spaceToFlush() uint64 {
+func (b *buffer) spaceToFlush(logReserve uint64) uint64 {
 	needed, encoded := b.size.Bytes+flushOverheadBytes, 0
 	for _, q := range b.rows {
 		encoded += len(q.data)
 	}
 	if encoded >= largeFlushBytes {
-		needed += logReserveBytes
+		needed += logReserve
 	}
 	return needed
 }

@@ -87,7 +87,7 @@ func (f *fixture) reopen() error {
 	if f.store != nil {
 		require.NoError(f.t, f.store.Close())
 	}
-	store, err := openStore(parent, Options{FS: f.fs})
+	store, err := openStore(parent, Options{FS: f.fs, LogReserveBytes: 32 << 20})
 	if err != nil {
 		return err
 	}

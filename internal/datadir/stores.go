@@ -81,7 +81,7 @@ func (d *Dir) OpenStores(logStore string, log *slog.Logger, fatal func(error)) (
 
 // OpenArchive opens the message archive. Call CloseStores even after an error.
 func (d *Dir) OpenArchive(o archive.Options) (archive.Store, error) {
-	o.Owner = d.Identity().Directory
+	o.Owner, o.LogReserveBytes = d.Identity().Directory, raftguard.LogReserveBytes
 	store, err := archive.Open(d.raft(), o)
 	if err != nil {
 		return nil, ExplainCorruption(err)

@@ -61,7 +61,7 @@ func TestOlderSnapshotMakesRoomForANewOne(t *testing.T) {
 	}
 	state, err := os.Stat(filepath.Join(newestDir, snapshotState))
 	require.NoError(t, err)
-	require.Len(t, kept(logReserveBytes+2*uint64(state.Size())), 2)
-	require.Equal(t, []string{newestDir}, kept(logReserveBytes-1))
+	require.Len(t, kept(LogReserveBytes+2*uint64(state.Size())), 2)
+	require.Equal(t, []string{newestDir}, kept(LogReserveBytes-1))
 	require.Equal(t, []string{newestDir}, kept(0), "the newest snapshot is never removed")
 }

@@ -162,7 +162,7 @@ func NewCheckedSnapshots(inner raft.SnapshotStore, dir string) *CheckedSnapshots
 
 // Create implements raft.SnapshotStore.
 func (c *CheckedSnapshots) Create(v raft.SnapshotVersion, index, term uint64, members raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
-	if err := c.makeRoom(); err != nil {
+	if err := c.freeSpace(); err != nil {
 		return nil, err
 	}
 	sink, err := c.SnapshotStore.Create(v, index, term, members, at, t)
@@ -172,14 +172,14 @@ func (c *CheckedSnapshots) Create(v raft.SnapshotVersion, index, term uint64, me
 	return &checkedSink{SnapshotSink: sink, store: c}, nil
 }
 
-// makeRoom removes the older snapshot early if the disk has no room for a third one. Without a new
-// snapshot, a node could neither truncate its log nor clean up its archive.
-func (c *CheckedSnapshots) makeRoom() error {
+// freeSpace removes the older snapshot early if the disk lacks the space for a third one. Without a
+// new snapshot, a node could neither truncate its log nor clean up its archive.
+func (c *CheckedSnapshots) freeSpace() error {
 	list, err := c.List()
 	if err != nil || len(list) < 2 {
 		return err
 	}
-	if free, err := c.free(c.dir); err != nil || free >= uint64(list[0].Size)+logReserveBytes {
+	if free, err := c.free(c.dir); err != nil || free >= uint64(list[0].Size)+LogReserveBytes {
 		return err
 	}
 	return c.RemoveOlder()
@@ -214,10 +214,10 @@ func (c *CheckedSnapshots) removeUnfinished(pattern string) error {
 // would delay the log's fsyncs.
 const syncEvery = 4 << 20
 
-// logReserveBytes is the disk space that a snapshot must leave free for the log, because the node
+// LogReserveBytes is the disk space that a snapshot must leave free for the log, because the node
 // exits if it cannot write its log. Small snapshots are not checked, so that a node with little
 // data can still compact its log on a nearly full disk.
-const logReserveBytes = 2 * segmentSize
+const LogReserveBytes = 2 * segmentSize
 
 type checkedSink struct {
 	raft.SnapshotSink
@@ -234,8 +234,8 @@ func (s *checkedSink) Write(b []byte) (int, error) {
 		return n, err
 	}
 	s.unsynced = 0
-	if free, err := s.store.free(s.store.dir); err != nil || free < logReserveBytes {
-		return n, errors.Join(err, fmt.Errorf("the snapshot would fill the disk: %d MiB free, %d MiB reserved for the log", free>>20, logReserveBytes>>20))
+	if free, err := s.store.free(s.store.dir); err != nil || free < LogReserveBytes {
+		return n, errors.Join(err, fmt.Errorf("the snapshot would fill the disk: %d MiB free, %d MiB reserved for the log", free>>20, LogReserveBytes>>20))
 	}
 	return n, syncFile(filepath.Join(s.store.dir, s.ID()+unfinishedSuffix, snapshotState))
 }

@@ -207,7 +207,7 @@ func TestSnapshotLeavesDiskSpaceForTheLog(t *testing.T) {
 	store, err := raft.NewFileSnapshotStoreWithLogger(dir, 2, hclog.NewNullLogger())
 	require.NoError(t, err)
 	checked := NewCheckedSnapshots(store, dir)
-	free := uint64(logReserveBytes)
+	free := uint64(LogReserveBytes)
 	checked.free = func(string) (uint64, error) { return free, nil }
 	s := sink(t, checked, 20, 1)
 	piece := make([]byte, syncEvery)

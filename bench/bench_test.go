@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/bench/internal/harness"
 )
 
 // respondsAfter returns a request that succeeds after d.
@@ -21,7 +23,7 @@ func TestLoadKeepsFixedNumberOfRequestsInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		done, err := load{inFlight: 10, duration: time.Second}.run(t.Context(), respondsAfter(2*time.Millisecond))
 		require.NoError(t, err)
-		require.Equal(t, 5000.0, done.rate())
+		require.Equal(t, 5000.0, done.Rate())
 		require.Equal(t, 2*time.Millisecond, done.percentile(0.99))
 	})
 }
@@ -72,6 +74,23 @@ func TestLongestGapIncludesRetries(t *testing.T) {
 		require.Equal(t, outage+time.Millisecond, gap)
 		require.Equal(t, killedAt+gap+gapMargin, time.Since(begin))
 	})
+}
+
+func TestErrorsNameTheArgument(t *testing.T) {
+	valid := options{rounds: 1, duration: time.Second, fill: keys, output: "json"}
+	require.NoError(t, valid.validate(nil))
+	require.ErrorContains(t, valid.validate([]string{"etcd"}), `unexpected argument "etcd"`)
+	for want, change := range map[string]func(*options){
+		"-rounds is 0":    func(o *options) { o.rounds = 0 },
+		"-duration is 0s": func(o *options) { o.duration = 0 },
+		"-fill is 9999":   func(o *options) { o.fill-- },
+		"-many is -1":     func(o *options) { o.largeKeys = -1 },
+		`-o is "xml"`:     func(o *options) { o.output = "xml" },
+	} {
+		o := valid
+		change(&o)
+		require.ErrorContains(t, o.validate(nil), want)
+	}
 }
 
 func TestPercentileUsesNearestRank(t *testing.T) {
@@ -136,7 +155,7 @@ func TestChartHasProportionalBarsWithUnits(t *testing.T) {
 func TestEachWorkerUsesItsOwnClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var sent [3]int
-		_, err := load{inFlight: 3, duration: time.Second}.runPerWorker(t.Context(), func(worker int) requestFunc {
+		_, err := load{inFlight: 3, duration: time.Second}.runPerWorker(t.Context(), func(worker int) harness.Request {
 			return func(context.Context, int64) error {
 				sent[worker]++
 				time.Sleep(100 * time.Millisecond)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/kvonce/kvonce/bench/internal/harness"
 )
 
 const separateClientCount = 256
@@ -11,10 +13,10 @@ const separateClientCount = 256
 // separateClients gives every worker its own client, so that no client can batch requests.
 func separateClients(duration time.Duration) step {
 	return func(ctx context.Context, c *cluster, add func(string, string, float64)) error {
-		put := func(s store) requestFunc {
+		put := func(s store) harness.Request {
 			return func(ctx context.Context, i int64) error { return s.put(ctx, key(i), value) }
 		}
-		get := func(s store) requestFunc {
+		get := func(s store) harness.Request {
 			return func(ctx context.Context, i int64) error { return s.get(ctx, key(i)) }
 		}
 		var stores []store
@@ -29,14 +31,14 @@ func separateClients(duration time.Duration) step {
 			}
 			stores = append(stores, s)
 		}
-		run := func(name string, request func(store) requestFunc) error {
+		run := func(name string, request func(store) harness.Request) error {
 			l := load{inFlight: len(stores), duration: duration}
-			requestOf := func(worker int) requestFunc { return request(stores[worker]) }
+			requestOf := func(worker int) harness.Request { return request(stores[worker]) }
 			if _, err := l.runPerWorker(ctx, requestOf); err != nil { // warm up every connection
 				return err
 			}
 			done, err := l.runPerWorker(ctx, requestOf)
-			add(fmt.Sprintf("%s, %d separate clients", name, len(stores)), "ops/s", done.rate())
+			add(fmt.Sprintf("%s, %d separate clients", name, len(stores)), "ops/s", done.Rate())
 			return err
 		}
 		if err := run("writes", put); err != nil {

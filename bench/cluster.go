@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/kvonce/kvonce/bench/internal/harness"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 )
 
@@ -120,10 +121,8 @@ func (c *cluster) leader(ctx context.Context) (*node, error) {
 				return c.nodes[i], nil
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if harness.Sleep(ctx, 100*time.Millisecond) != nil {
 			return nil, errors.New("there is no leader")
-		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"math/rand/v2"
 	"sync/atomic"
 	"time"
+
+	"github.com/kvonce/kvonce/bench/internal/harness"
 )
 
 const (
@@ -61,7 +63,7 @@ func (m *messages) deliver(ctx context.Context, n int64, again bool) error {
 func (m *messages) run(ctx context.Context, l load) (outcome, error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	done, err := l.runPerWorker(ctx, func(int) requestFunc {
+	done, err := l.runPerWorker(ctx, func(int) harness.Request {
 		var deliveries, n int64
 		return func(ctx context.Context, _ int64) error {
 			deliveries++

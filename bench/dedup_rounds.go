@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/kvonce/kvonce/bench/internal/harness"
 )
 
 // dedupOptions holds the flags of the dedup command.
@@ -28,16 +30,12 @@ func parseDedup(args []string) (o dedupOptions, err error) {
 	fs.DurationVar(&o.duration, "duration", time.Minute, "duration with 256 messages in flight; with one, a sixth of it")
 	fs.Int64Var(&o.stored, "stored", 10_000_000, "records that kvonce stores before its last measurement; 0 skips it")
 	names := fs.String("peers", "kvonce-0.3.0,etcd,postgres,valkey,valkey-pipelined", "the systems to compare kvonce with")
-	fs.StringVar(&o.dir, "dir", "/var/tmp", dirUsage)
+	fs.StringVar(&o.dir, "dir", "/var/tmp", harness.DirUsage)
 	_ = fs.Parse(args) // exits on an error
-	switch {
-	case fs.NArg() > 0:
-		return o, fmt.Errorf("unexpected argument %q; see -help", fs.Arg(0))
-	case o.rounds < 1:
-		return o, fmt.Errorf("-rounds is %d, but must be at least 1", o.rounds)
-	case o.duration <= 0:
-		return o, fmt.Errorf("-duration is %v, but must be positive", o.duration)
-	case o.stored < 0:
+	if err := validateCommon(fs.Args(), o.rounds, o.duration); err != nil {
+		return o, err
+	}
+	if o.stored < 0 {
 		return o, fmt.Errorf("-stored is %d, but must be at least 0", o.stored)
 	}
 	o.systems = deduplicators[:1:1]
@@ -60,27 +58,37 @@ type dedupResult struct {
 // prepareSystems finds the installed servers before it builds any, so that a missing one is
 // reported at once.
 func prepareSystems(ctx context.Context, systems []deduplicator, dir string) ([]*dedupResult, error) {
-	results := make([]*dedupResult, len(systems))
-	for _, installed := range []bool{true, false} {
-		for i, d := range systems {
-			if d.installed != installed {
-				continue
-			}
-			logf("preparing %s", d.name)
-			own := filepath.Join(dir, d.name)
-			if err := os.Mkdir(own, 0o700); err != nil {
-				return nil, err
-			}
-			server, err := d.prepare(ctx, own)
-			if err != nil && installed {
-				return nil, fmt.Errorf("%w; to skip %s, list the other systems in -peers", err, d.name)
-			} else if err != nil {
-				return nil, err
-			}
-			results[i] = &dedupResult{name: d.name, server: server}
+	var installed, built []int
+	for i, d := range systems {
+		if d.installed {
+			installed = append(installed, i)
+		} else {
+			built = append(built, i)
 		}
 	}
+	results := make([]*dedupResult, len(systems)) // in the order of systems, which the table keeps
+	for _, i := range slices.Concat(installed, built) {
+		server, err := systems[i].prepareIn(ctx, dir)
+		if err != nil {
+			return nil, err
+		}
+		results[i] = &dedupResult{name: systems[i].name, server: server}
+	}
 	return results, nil
+}
+
+// prepareIn prepares the system in a new directory below parent, and returns its server's path.
+func (d deduplicator) prepareIn(ctx context.Context, parent string) (string, error) {
+	logf("preparing %s", d.name)
+	dir := filepath.Join(parent, d.name)
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return "", err
+	}
+	server, err := d.prepare(ctx, dir)
+	if err != nil && d.installed {
+		err = fmt.Errorf("%w; to skip %s, list the other systems in -peers", err, d.name)
+	}
+	return server, err
 }
 
 // runDedup measures every system in every round, one at a time and on fresh data. Every other round
@@ -131,7 +139,7 @@ func (r *dedupResult) measure(ctx context.Context, d deduplicator, dir string, p
 			return err
 		}
 	}
-	single, busy, tail := done[1].rate(), done[2].rate(), milliseconds(done[2].percentile(0.99))
+	single, busy, tail := done[1].Rate(), done[2].Rate(), milliseconds(done[2].percentile(0.99))
 	r.single, r.busy, r.tail = append(r.single, single), append(r.busy, busy), append(r.tail, tail)
 	logf("  %.0f messages/s with 1 in flight; %.0f with 256, p99 %.1f ms", single, busy, tail)
 	return m.redeliverOld(ctx)

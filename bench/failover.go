@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"slices"
 	"time"
+
+	"github.com/kvonce/kvonce/bench/internal/harness"
 )
 
 const (
@@ -21,7 +23,7 @@ const (
 
 // failovers kills the leader repeatedly while one client sends sequential writes. It reports
 // percentiles of the longest gap between two acknowledged writes.
-func failovers(name string, kills int, writer func(*cluster) requestFunc) step {
+func failovers(name string, kills int, writer func(*cluster) harness.Request) step {
 	return func(ctx context.Context, c *cluster, add func(string, string, float64)) error {
 		var gaps outcome
 		write := writer(c)
@@ -45,7 +47,7 @@ func failovers(name string, kills int, writer func(*cluster) requestFunc) step {
 }
 
 // writeGap kills the leader once, and restarts that node after writes have resumed.
-func (c *cluster) writeGap(ctx context.Context, write requestFunc) (time.Duration, error) {
+func (c *cluster) writeGap(ctx context.Context, write harness.Request) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
 	leader, err := c.leader(ctx)
@@ -65,7 +67,7 @@ func (c *cluster) writeGap(ctx context.Context, write requestFunc) (time.Duratio
 // longestGap sends writes one at a time and returns the longest latency, including retries. Once a
 // write that was sent after the leader was killed succeeds, it continues for gapMargin and then
 // stops.
-func longestGap(ctx context.Context, write requestFunc, killed func() bool) (longest time.Duration, err error) {
+func longestGap(ctx context.Context, write harness.Request, killed func() bool) (longest time.Duration, err error) {
 	var resumed time.Time
 	for i := int64(0); resumed.IsZero() || time.Since(resumed) < gapMargin; i++ {
 		afterKill, sent := killed(), time.Now()
@@ -81,12 +83,12 @@ func longestGap(ctx context.Context, write requestFunc, killed func() bool) (lon
 }
 
 // goWriter writes through one Go client.
-func goWriter(c *cluster) requestFunc {
+func goWriter(c *cluster) harness.Request {
 	return c.bounded(func(ctx context.Context, i int64) error { return c.clients[0].put(ctx, key(i), value) })
 }
 
 // httpWriter sends writes to one node until a write fails, and then switches to the next node.
-func httpWriter(c *cluster) requestFunc {
+func httpWriter(c *cluster) harness.Request {
 	connections, node := &http.Transport{}, 0
 	return c.bounded(func(ctx context.Context, i int64) error {
 		request, err := c.httpPut(ctx, "http://"+c.port(node, c.httpService), key(i))
@@ -103,7 +105,7 @@ func httpWriter(c *cluster) requestFunc {
 // bounded applies attemptTimeout to each write, unless the client retries automatically. Without
 // the timeout, a write that was lost when the leader died would take seconds to fail, which would
 // inflate the failover time.
-func (c *cluster) bounded(write requestFunc) requestFunc {
+func (c *cluster) bounded(write harness.Request) harness.Request {
 	if c.retriesWrites {
 		return write
 	}

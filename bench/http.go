@@ -57,7 +57,7 @@ func (c *cluster) httpRate(ctx context.Context, node int, duration time.Duration
 		return 0, err
 	}
 	done, err := load{inFlight: httpConnections, duration: duration}.run(ctx, put)
-	return done.rate(), err
+	return done.Rate(), err
 }
 
 func roundTrip(connections *http.Transport, request *http.Request) error {

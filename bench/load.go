@@ -1,16 +1,14 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"math"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
+	"github.com/kvonce/kvonce/bench/internal/harness"
 )
 
 // retryDelay is the delay before a request is retried.
@@ -24,65 +22,46 @@ type load struct {
 	requests int64 // 0 means no limit
 }
 
-// outcome holds the sorted request latencies and the total duration of a load.
+// outcome adds the sorted request latencies to the outcome of a load.
 type outcome struct {
+	harness.Outcome
 	latencies []time.Duration
-	elapsed   time.Duration
 }
 
-// requestFunc sends request number i.
-type requestFunc = func(ctx context.Context, i int64) error
-
-// run sends the requests. It fails if any request hangs.
-func (l load) run(ctx context.Context, request requestFunc) (outcome, error) {
-	return l.runPerWorker(ctx, func(int) requestFunc { return request })
+// run sends the requests, numbered from 1. It fails if any request hangs.
+func (l load) run(ctx context.Context, request harness.Request) (outcome, error) {
+	return l.runPerWorker(ctx, func(int) harness.Request { return request })
 }
 
 // runPerWorker is like run, but gives each worker its own request function.
-func (l load) runPerWorker(ctx context.Context, requestOf func(worker int) requestFunc) (outcome, error) {
-	ctx, cancel := context.WithTimeout(ctx, l.duration+stallTimeout)
-	defer cancel()
-	limit := cmp.Or(l.requests, math.MaxInt64)
-	var next atomic.Int64
+func (l load) runPerWorker(ctx context.Context, requestOf func(worker int) harness.Request) (outcome, error) {
 	took := make([][]time.Duration, l.inFlight)
-	group, ctx := errgroup.WithContext(ctx)
-	begin := time.Now()
-	for worker := range took {
+	timed := func(worker int) harness.Request {
 		request := requestOf(worker)
-		group.Go(func() error {
-			for i := next.Add(1); i <= limit && time.Since(begin) < l.duration; i = next.Add(1) {
-				sent := time.Now()
-				if err := retry(ctx, i, request); err != nil {
-					return err
-				}
+		return func(ctx context.Context, i int64) error {
+			sent := time.Now()
+			err := retry(ctx, i+1, request)
+			if err == nil {
 				took[worker] = append(took[worker], time.Since(sent))
 			}
-			return nil
-		})
+			return err
+		}
 	}
-	err := group.Wait()
-	done := outcome{latencies: slices.Concat(took...), elapsed: time.Since(begin)}
-	slices.Sort(done.latencies)
-	return done, err
+	done, err := harness.Load{InFlight: l.inFlight, Duration: l.duration, Limit: l.requests}.Run(ctx, stallTimeout, timed)
+	latencies := slices.Concat(took...)
+	slices.Sort(latencies)
+	return outcome{done, latencies}, err
 }
 
 // retry sends a request until it succeeds, as the kvonce client does automatically. Latency is
 // therefore measured from the first attempt.
 func retry(ctx context.Context, i int64, request func(ctx context.Context, i int64) error) error {
 	for {
-		err := request(ctx, i)
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
+		if err := request(ctx, i); err == nil || harness.Sleep(ctx, retryDelay) != nil {
 			return err
-		case <-time.After(retryDelay):
 		}
 	}
 }
-
-func (o outcome) rate() float64 { return float64(len(o.latencies)) / o.elapsed.Seconds() }
 
 // percentile returns the nearest-rank percentile, such as 0.99, of the latencies.
 func (o outcome) percentile(part float64) time.Duration {

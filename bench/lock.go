@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/kvonce/kvonce/bench/internal/harness"
 )
 
 const lockContenders = 8
@@ -14,7 +16,7 @@ type locker = func(ctx context.Context) error
 // lockHandoffs returns a step in which separate clients compete for one lock.
 func lockHandoffs(duration time.Duration) step {
 	return func(ctx context.Context, c *cluster, add func(string, string, float64)) error {
-		var requests []requestFunc
+		var requests []harness.Request
 		for range lockContenders {
 			s, err := c.open(c.endpoints, nil)
 			if err != nil {
@@ -27,12 +29,12 @@ func lockHandoffs(duration time.Duration) step {
 			}
 			requests = append(requests, func(ctx context.Context, _ int64) error { return cycle(ctx) })
 		}
-		l, requestOf := load{inFlight: lockContenders, duration: duration}, func(worker int) requestFunc { return requests[worker] }
+		l, requestOf := load{inFlight: lockContenders, duration: duration}, func(worker int) harness.Request { return requests[worker] }
 		if _, err := l.runPerWorker(ctx, requestOf); err != nil { // connect and register
 			return err
 		}
 		done, err := l.runPerWorker(ctx, requestOf)
-		add(fmt.Sprintf("lock handoffs, %d clients", lockContenders), "ops/s", done.rate())
+		add(fmt.Sprintf("lock handoffs, %d clients", lockContenders), "ops/s", done.Rate())
 		return err
 	}
 }

@@ -8,16 +8,13 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
-	"os/signal"
 	"path/filepath"
-	"syscall"
 	"time"
 
+	"github.com/kvonce/kvonce/bench/internal/harness"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 )
 
@@ -36,10 +33,8 @@ type options struct {
 	dir       string
 }
 
-const dirUsage = "parent of the temporary data directories; use a disk, not tmpfs"
-
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	ctx, stop := harness.Interruptible()
 	defer stop()
 	if err := runCommand(ctx); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", cmp.Or(context.Cause(ctx), err))
@@ -67,36 +62,53 @@ func parseOptions() (o options) {
 	flag.IntVar(&o.kills, "kills", 45, "leader kills for the failover percentiles; 0 skips them")
 	flag.StringVar(&o.output, "o", "table", "output format: table or json")
 	flag.StringVar(&o.svg, "svg", "", "write a chart to this file, relative to the bench directory")
-	flag.StringVar(&o.dir, "dir", "/var/tmp", dirUsage)
+	flag.StringVar(&o.dir, "dir", "/var/tmp", harness.DirUsage)
 	flag.Usage = func() {
 		logf("Usage:\n  bench dedup [flags]   deduplicate messages; see bench dedup -help\n" +
 			"  bench [flags]         compare keys, watches, locks and failover with etcd\n\nFlags:")
 		flag.PrintDefaults()
 	}
 	flag.Parse()
-	if flag.NArg() > 0 || o.output != "table" && o.output != "json" || o.rounds < 1 || o.duration <= 0 || o.largeKeys < 0 || o.fill < keys {
-		flag.Usage()
+	if err := o.validate(flag.Args()); err != nil {
+		logf("bench: %v", err)
 		os.Exit(2)
 	}
 	return o
 }
 
+func (o options) validate(args []string) error {
+	switch {
+	case o.output != "table" && o.output != "json":
+		return fmt.Errorf("-o is %q, but must be table or json", o.output)
+	case o.largeKeys < 0:
+		return fmt.Errorf("-many is %d, but must be at least 0", o.largeKeys)
+	case o.fill < keys:
+		return fmt.Errorf("-fill is %d, but must be at least %d", o.fill, keys)
+	}
+	return validateCommon(args, o.rounds, o.duration)
+}
+
+// validateCommon checks the arguments and flags that both commands have.
+func validateCommon(args []string, rounds int, duration time.Duration) error {
+	switch {
+	case len(args) > 0:
+		return fmt.Errorf("unexpected argument %q; see -help", args[0])
+	case rounds < 1:
+		return fmt.Errorf("-rounds is %d, but must be at least 1", rounds)
+	case duration <= 0:
+		return fmt.Errorf("-duration is %v, but must be positive", duration)
+	}
+	return nil
+}
+
 // inWorkspace calls f with a temporary directory in parent and a block of free ports.
-func inWorkspace(parent string, f func(dir string, port int) error) (err error) {
-	dir, err := filepath.Abs(parent)
-	if err != nil {
-		return err
-	}
-	if dir, err = os.MkdirTemp(dir, "kvonce-bench-"); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+func inWorkspace(parent string, f func(dir string, port int) error) error {
 	port, release, err := freeport.Reserve()
 	if err != nil {
 		return err
 	}
 	defer release()
-	return f(dir, port)
+	return harness.InTempDir(parent, "kvonce-bench-", func(dir string) error { return f(dir, port) })
 }
 
 func run(ctx context.Context, o options, dir string, port int) error {
@@ -148,11 +160,8 @@ func run(ctx context.Context, o options, dir string, port int) error {
 }
 
 func build(ctx context.Context, path string, s system) error {
-	cmd := exec.CommandContext(ctx, "go", "build", "-C", s.module, "-o", path, s.source)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%v (must run in the bench directory): %w\n%s", cmd, err, out)
-	}
-	return nil
+	_, err := harness.GoBuild(ctx, s.module, nil, "-o", path, s.source)
+	return err
 }
 
 func logf(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) }

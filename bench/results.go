@@ -8,6 +8,8 @@ import (
 	"text/tabwriter"
 
 	"go.etcd.io/etcd/api/v3/version"
+
+	"github.com/kvonce/kvonce/bench/internal/harness"
 )
 
 // results holds the rows in the order in which they were first measured.
@@ -45,9 +47,7 @@ type spread struct {
 }
 
 func spreadOf(values []float64) spread {
-	s := slices.Sorted(slices.Values(values))
-	n := len(s)
-	return spread{Median: (s[(n-1)/2] + s[n/2]) / 2, Least: s[0], Most: s[n-1]}
+	return spread{Median: harness.Median(values), Least: slices.Min(values), Most: slices.Max(values)}
 }
 
 // formatNumber formats a number with about three significant digits.

@@ -110,7 +110,7 @@ func measure(name string, request func(*cluster, context.Context, int64) error, 
 			return err
 		}
 		name := fmt.Sprintf("%s, %d in flight", name, l.inFlight)
-		add(name, "ops/s", done.rate())
+		add(name, "ops/s", done.Rate())
 		if l.inFlight == 256 {
 			add(name+", p99 latency", "ms", milliseconds(done.percentile(0.99)))
 		}

@@ -105,7 +105,7 @@ func idleWatches(duration time.Duration) step {
 	return func(ctx context.Context, c *cluster, add func(string, string, float64)) error {
 		rate := func(ctx context.Context, d time.Duration) (float64, error) {
 			done, err := load{inFlight: 256, duration: d}.run(ctx, c.put)
-			return done.rate(), err
+			return done.Rate(), err
 		}
 		before, err := rate(ctx, duration)
 		if err != nil {

@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"os/exec"
 	"path/filepath"
 
+	"github.com/kvonce/kvonce/bench/internal/harness"
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
@@ -50,12 +50,9 @@ func (b *benchmark) buildNode(ctx context.Context, commit string) (string, error
 // goBuild builds kvnode in the same way as a release, and returns the CPU time that the whole
 // toolchain used, in seconds.
 func goBuild(ctx context.Context, source, binary string, env ...string) (float64, error) {
-	cmd := exec.CommandContext(ctx, "go", "build", "-C", source, "-trimpath", "-o", binary, "./cmd/kvnode")
-	cmd.Env = append(append(os.Environ(), "CGO_ENABLED=0"), env...)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return 0, fmt.Errorf("%v: %w\n%s", cmd, err, out)
-	}
-	return (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds(), nil
+	env = append([]string{"CGO_ENABLED=0"}, env...)
+	cpu, err := harness.GoBuild(ctx, source, env, "-trimpath", "-o", binary, "./cmd/kvnode")
+	return cpu.Seconds(), err
 }
 
 func (b *benchmark) measureBuild(ctx context.Context) error {

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvonce/kvonce/bench/internal/harness"
 	"github.com/kvonce/kvonce/internal/localcluster"
 )
 
@@ -96,7 +97,7 @@ func (b *benchmark) catchUpRound(ctx context.Context, c *loadedCluster, results 
 	}
 	log.Printf("node %s caught up in %.2f s; snapshots installed: %d", n.ID(), elapsed.Seconds(), after-before)
 	results.seconds = append(results.seconds, elapsed.Seconds())
-	results.loadRate = append(results.loadRate, done.rate())
+	results.loadRate = append(results.loadRate, done.Rate())
 	results.installs = append(results.installs, float64(after-before))
 	return c.verify(ctx, n)
 }
@@ -104,7 +105,7 @@ func (b *benchmark) catchUpRound(ctx context.Context, c *loadedCluster, results 
 // outageUnderLoad stops a node for the duration of the outage. The load keeps running until the
 // node has caught up again.
 func (b *benchmark) outageUnderLoad(ctx context.Context, c *loadedCluster, n *localcluster.Node) (
-	catchUp time.Duration, done outcome, err error,
+	catchUp time.Duration, done harness.Outcome, err error,
 ) {
 	if _, err := n.Stop(ctx); err != nil {
 		return 0, done, err
@@ -117,7 +118,7 @@ func (b *benchmark) outageUnderLoad(ctx context.Context, c *loadedCluster, n *lo
 	})
 	group.Go(func() (err error) {
 		defer close(stop)
-		if err = sleep(ctx, b.outage); err == nil {
+		if err = harness.Sleep(ctx, b.outage); err == nil {
 			catchUp, err = c.startAndCatchUp(ctx, n)
 		}
 		return err

@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/kvonce/kvonce/bench/internal/harness"
 	"github.com/kvonce/kvonce/jepsen/bucket"
 )
 
@@ -106,7 +107,7 @@ func (s backupStore) awaitIndex(ctx context.Context, c *cluster, index uint64) (
 				return nil
 			}
 		}
-		return errors.Join(fmt.Errorf("the backup lacks entry %d", index), err, sleep(ctx, interval))
+		return errors.Join(fmt.Errorf("the backup lacks entry %d", index), err, harness.Sleep(ctx, interval))
 	})
 	return l, err
 }

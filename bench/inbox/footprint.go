@@ -19,7 +19,7 @@ func (b *benchmark) measureFootprint(ctx context.Context, c *loadedCluster) erro
 	if err != nil {
 		return err
 	}
-	b.report.add("Load before the footprint (messages/s)", single(done.rate()))
+	b.report.add("Load before the footprint (messages/s)", single(done.Rate()))
 	b.report.add("Records stored", single(float64(stored)))
 	for _, row := range []struct {
 		name    string

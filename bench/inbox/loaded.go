@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvonce/kvonce/bench/internal/harness"
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/localcluster"
 )
@@ -85,8 +86,8 @@ func (c *loadedCluster) verify(ctx context.Context, n *localcluster.Node) error 
 	if err != nil {
 		return fmt.Errorf("verify node %s: %w", n.ID(), err)
 	}
-	c.verified += done.requests
-	log.Printf("node %s reports %d sampled old keys as duplicates", n.ID(), done.requests)
+	c.verified += done.Requests
+	log.Printf("node %s reports %d sampled old keys as duplicates", n.ID(), done.Requests)
 	return nil
 }
 
@@ -115,7 +116,7 @@ func (c *loadedCluster) requireDuplicate(ctx context.Context, m message) error {
 }
 
 // processNew sends new messages while old ones expire at the same rate.
-func (c *loadedCluster) processNew(ctx context.Context, l load) (outcome, error) {
+func (c *loadedCluster) processNew(ctx context.Context, l load) (harness.Outcome, error) {
 	done, err := c.traffic.run(ctx, l, c)
 	if err != nil {
 		return done, err

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvonce/kvonce/bench/internal/harness"
 	"github.com/kvonce/kvonce/jepsen/bucket"
 )
 
@@ -64,11 +65,11 @@ func (b *benchmark) lossRound(ctx context.Context, changeLeader bool, delay time
 		})
 		stop(err)
 	})
-	err = sleep(loading, b.warmUp().duration)
+	err = harness.Sleep(loading, b.warmUp().duration)
 	if err == nil && changeLeader {
 		err = c.killLeader(loading, acks)
 	}
-	err = errors.Join(err, sleep(loading, delay))
+	err = errors.Join(err, harness.Sleep(loading, delay))
 	destroyed := time.Now()
 	err = errors.Join(err, c.killAll(ctx))
 	stop(nil)
@@ -90,7 +91,7 @@ func (c *cluster) killLeader(ctx context.Context, acks *acknowledgements) error 
 		return err
 	}
 	for err == nil && acks.lastTerm() <= status.GetTerm() {
-		err = sleep(ctx, pollInterval)
+		err = harness.Sleep(ctx, pollInterval)
 	}
 	return err
 }

@@ -21,8 +21,8 @@ import (
 	"io"
 	"log"
 	"os"
-	"os/signal"
-	"syscall"
+
+	"github.com/kvonce/kvonce/bench/internal/harness"
 )
 
 func main() {
@@ -41,19 +41,17 @@ func main() {
 }
 
 func run(o options, out io.Writer) error {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	ctx, stop := harness.Interruptible()
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
 	if err := requireFreeSpace(o.dir, o.diskEstimate()); err != nil {
 		return err
 	}
-	dir, err := os.MkdirTemp(o.dir, "kvonce-inbox-")
-	if err != nil {
-		return err
-	}
-	b := &benchmark{options: o, workDir: dir}
-	err = b.run(ctx)
-	// A late failure must not discard the results that took minutes to measure.
-	return errors.Join(err, b.report.write(out), os.RemoveAll(dir))
+	return harness.InTempDir(o.dir, "kvonce-inbox-", func(dir string) error {
+		b := &benchmark{options: o, workDir: dir}
+		err := b.run(ctx)
+		// A late failure must not discard the results that took minutes to measure.
+		return errors.Join(err, b.report.write(out))
+	})
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/kvonce/kvonce/bench/internal/harness"
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
@@ -45,7 +46,7 @@ func parseOptions(args []string) (o options, err error) {
 	measure := fs.String("measure", strings.Join(o.measurements(), ","), "comma-separated `list` of measurements")
 	fs.Int64Var(&o.records, "records", 10_000_000, "finished messages to load")
 	fs.IntVar(&o.nodes, "nodes", 3, "cluster size: 1 or 3")
-	fs.StringVar(&o.dir, "dir", "/var/tmp", "parent of the temporary data directories; use a disk, not tmpfs")
+	fs.StringVar(&o.dir, "dir", "/var/tmp", harness.DirUsage)
 	fs.DurationVar(&o.timeout, "timeout", 2*time.Hour, "time limit for the whole run")
 	if err := fs.Parse(args); err != nil {
 		return o, err

@@ -7,6 +7,8 @@ import (
 	"log"
 	"path/filepath"
 	"time"
+
+	"github.com/kvonce/kvonce/bench/internal/harness"
 )
 
 // measureLoadedBackup turns the backup on in a loaded cluster. The store is a directory, because a
@@ -41,7 +43,7 @@ func (b *benchmark) measureLoadedBackup(ctx context.Context) (err error) {
 }
 
 // sendNew sends new messages. Unlike processNew, it adds no changes of the retention to the log.
-func (c *loadedCluster) sendNew(ctx context.Context, l load) (outcome, error) {
+func (c *loadedCluster) sendNew(ctx context.Context, l load) (harness.Outcome, error) {
 	return l.run(ctx, func(ctx context.Context, i int64) error {
 		if i > 0 && i%100_000 == 0 {
 			log.Printf("sent %d messages", i)
@@ -75,7 +77,7 @@ func (s backupStore) measureVolume(ctx context.Context, c *loadedCluster) error 
 	if err != nil {
 		return err
 	}
-	perMessage, base := (after.logBytes()-before.logBytes())/float64(done.requests), after.Bases[0].Bytes
+	perMessage, base := (after.logBytes()-before.logBytes())/float64(done.Requests), after.Bases[0].Bytes
 	day := base + perMessage*float64(s.rate)*(24*time.Hour).Seconds()
 	s.report.add(fmt.Sprintf("Base of %d records (MB)", s.records), single(base/megabyte))
 	s.report.add(fmt.Sprintf("Log at %d messages/s (bytes/message)", s.rate), single(perMessage))
@@ -113,13 +115,13 @@ func (s backupStore) measureReplay(ctx context.Context, c *loadedCluster) error 
 	return nil
 }
 
-func (b *benchmark) reportReplay(written outcome, before, after restoredPoint) {
-	b.report.add("Log written at full load (messages/s)", single(written.rate()))
+func (b *benchmark) reportReplay(written harness.Outcome, before, after restoredPoint) {
+	b.report.add("Log written at full load (messages/s)", single(written.Rate()))
 	b.report.add("Restore without that log (s)", single(before.elapsed.Seconds()))
 	b.report.add("Restore with that log (s)", single(after.elapsed.Seconds()))
 	const name, target = "Replay speed, relative to the write speed", "at least 2"
 	if replay := after.elapsed - before.elapsed; replay > 0 {
-		speedup := written.elapsed.Seconds() / replay.Seconds()
+		speedup := written.Elapsed.Seconds() / replay.Seconds()
 		b.report.judge(name, single(speedup), target, speedup >= 2)
 	} else {
 		b.report.addRow(name, "too short to measure", target, "")

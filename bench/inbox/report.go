@@ -6,6 +6,8 @@ import (
 	"log"
 	"slices"
 	"strings"
+
+	"github.com/kvonce/kvonce/bench/internal/harness"
 )
 
 // series is one quantity, measured in several rounds or on several nodes.
@@ -13,10 +15,7 @@ type series []float64
 
 func single(v float64) series { return series{v} }
 
-func (s series) median() float64 {
-	sorted := slices.Sorted(slices.Values(s))
-	return (sorted[(len(s)-1)/2] + sorted[len(s)/2]) / 2
-}
+func (s series) median() float64 { return harness.Median(s) }
 
 // maxIncrease returns the largest increase of any value over the corresponding value in an earlier
 // series.

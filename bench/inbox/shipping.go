@@ -73,7 +73,7 @@ func (b *benchmark) shippingTurn(ctx context.Context, s *shipper) error {
 	if err != nil {
 		return err
 	}
-	s.rate, s.rss = append(s.rate, done.rate()), append(s.rss, slices.Max(rss)/megabyte)
+	s.rate, s.rss = append(s.rate, done.Rate()), append(s.rss, slices.Max(rss)/megabyte)
 	return s.awaitIdle(ctx)
 }
 

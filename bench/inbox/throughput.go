@@ -7,6 +7,8 @@ import (
 	"log"
 	"sync/atomic"
 	"time"
+
+	"github.com/kvonce/kvonce/bench/internal/harness"
 )
 
 // maxWarmUp bounds the unmeasured load that opens connections and fills caches before each run.
@@ -18,16 +20,16 @@ type runs struct {
 	expired series // records expired per new message
 }
 
-func (r *runs) add(done outcome, expired int64) {
-	r.rate = append(r.rate, done.rate())
-	r.expired = append(r.expired, float64(expired)/float64(done.requests))
-	log.Printf("%.0f messages/s: %d new, %d expired", done.rate(), done.requests, expired)
+func (r *runs) add(done harness.Outcome, expired int64) {
+	r.rate = append(r.rate, done.Rate())
+	r.expired = append(r.expired, float64(expired)/float64(done.Requests))
+	log.Printf("%.0f messages/s: %d new, %d expired", done.Rate(), done.Requests, expired)
 }
 
 // contender is a system whose throughput is measured.
 type contender struct {
 	name    string
-	measure func(context.Context) (done outcome, expired int64, err error)
+	measure func(context.Context) (done harness.Outcome, expired int64, err error)
 	runs
 }
 
@@ -38,10 +40,10 @@ func (b *benchmark) measureThroughput(ctx context.Context, c *loadedCluster) (er
 	if err != nil {
 		return err
 	}
-	loaded := &contender{name: "loaded cluster", measure: func(ctx context.Context) (outcome, int64, error) {
+	loaded := &contender{name: "loaded cluster", measure: func(ctx context.Context) (harness.Outcome, int64, error) {
 		return b.runLoaded(ctx, c)
 	}}
-	empty := &contender{name: b.release + ", empty", measure: func(ctx context.Context) (outcome, int64, error) {
+	empty := &contender{name: b.release + ", empty", measure: func(ctx context.Context) (harness.Outcome, int64, error) {
 		done, err := b.runEmpty(ctx, binary)
 		return done, 0, err
 	}}
@@ -73,7 +75,7 @@ func (b *benchmark) alternateWithPostgres(ctx context.Context, loaded, empty *co
 	if err := b.reportTableSize(ctx, table, "after loading"); err != nil {
 		return err
 	}
-	postgres := &contender{name: "PostgreSQL", measure: func(ctx context.Context) (outcome, int64, error) {
+	postgres := &contender{name: "PostgreSQL", measure: func(ctx context.Context) (harness.Outcome, int64, error) {
 		return b.runPostgres(ctx, table)
 	}}
 	if err := b.alternate(ctx, loaded, empty, postgres); err != nil {
@@ -110,7 +112,7 @@ func (b *benchmark) alternate(ctx context.Context, contenders ...*contender) err
 	return nil
 }
 
-func (b *benchmark) runLoaded(ctx context.Context, c *loadedCluster) (done outcome, expired int64, err error) {
+func (b *benchmark) runLoaded(ctx context.Context, c *loadedCluster) (done harness.Outcome, expired int64, err error) {
 	if _, err := c.processNew(ctx, b.warmUp()); err != nil {
 		return done, 0, err
 	}
@@ -125,12 +127,12 @@ func (b *benchmark) runLoaded(ctx context.Context, c *loadedCluster) (done outco
 	if err != nil {
 		return done, 0, err
 	}
-	return done, before + done.requests - after, c.awaitIdle(ctx)
+	return done, before + done.Requests - after, c.awaitIdle(ctx)
 }
 
 // runEmpty runs one round on a new cluster, because a cluster that has already served a round is no
 // longer empty.
-func (b *benchmark) runEmpty(ctx context.Context, binary string) (done outcome, err error) {
+func (b *benchmark) runEmpty(ctx context.Context, binary string) (done harness.Outcome, err error) {
 	c, err := b.startEmpty(ctx, binary)
 	if err != nil {
 		return done, err
@@ -147,7 +149,7 @@ func (b *benchmark) runEmpty(ctx context.Context, binary string) (done outcome, 
 	return load{duration: b.duration}.run(ctx, request)
 }
 
-func (b *benchmark) runPostgres(ctx context.Context, t *inboxTable) (done outcome, expired int64, err error) {
+func (b *benchmark) runPostgres(ctx context.Context, t *inboxTable) (done harness.Outcome, expired int64, err error) {
 	if _, err := t.run(ctx, b.warmUp(), t); err != nil {
 		return done, 0, err
 	}

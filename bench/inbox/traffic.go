@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/kvonce/kvonce/bench/internal/harness"
 )
 
 const expiryInterval = 100 * time.Millisecond
@@ -34,7 +36,7 @@ func (t *traffic) firstRetained() message {
 	return t.expiryTarget() + message(uint64(stallTimeout.Milliseconds())/t.interval) + 1
 }
 
-func (t *traffic) run(ctx context.Context, l load, s store) (done outcome, err error) {
+func (t *traffic) run(ctx context.Context, l load, s store) (done harness.Outcome, err error) {
 	group, ctx := errgroup.WithContext(ctx)
 	finished := make(chan struct{})
 	group.Go(func() (err error) {

@@ -7,6 +7,7 @@ import (
 	"log"
 	"time"
 
+	"github.com/kvonce/kvonce/bench/internal/harness"
 	"github.com/kvonce/kvonce/internal/localcluster"
 )
 
@@ -26,7 +27,7 @@ func (c *cluster) poll(ctx context.Context, check func(context.Context) error) e
 		if err == nil {
 			return nil
 		}
-		if fatal := errors.Join(c.requireRunning(), sleep(ctx, pollInterval)); fatal != nil {
+		if fatal := errors.Join(c.requireRunning(), harness.Sleep(ctx, pollInterval)); fatal != nil {
 			return errors.Join(fatal, err)
 		}
 	}
@@ -81,7 +82,7 @@ func (c *cluster) awaitIdle(ctx context.Context) error {
 	)
 	before, err := c.perNode(cpuSeconds)
 	for start := time.Now(); err == nil && time.Since(start) < limit; {
-		if err := sleep(ctx, window); err != nil {
+		if err := harness.Sleep(ctx, window); err != nil {
 			return err
 		}
 		var after series

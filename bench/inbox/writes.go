@@ -6,6 +6,8 @@ import (
 	"log"
 	"strconv"
 	"time"
+
+	"github.com/kvonce/kvonce/bench/internal/harness"
 )
 
 const (
@@ -31,15 +33,15 @@ func (b *benchmark) measureWrites(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		log.Printf("%.0f writes/s; %s: %.0f writes/s", totals[0].rate(), b.base, totals[1].rate())
-		current, base = append(current, totals[0].rate()), append(base, totals[1].rate())
+		log.Printf("%.0f writes/s; %s: %.0f writes/s", totals[0].Rate(), b.base, totals[1].Rate())
+		current, base = append(current, totals[0].Rate()), append(base, totals[1].Rate())
 	}
 	b.report.compare("Plain writes (writes/s)", current, b.base, base)
 	return nil
 }
 
 // writeRound starts a cluster of each binary and returns the outcomes in the same order.
-func (b *benchmark) writeRound(ctx context.Context, binaries ...string) (totals []outcome, err error) {
+func (b *benchmark) writeRound(ctx context.Context, binaries ...string) (totals []harness.Outcome, err error) {
 	var clusters []*cluster
 	defer func() {
 		for _, c := range clusters {
@@ -59,8 +61,8 @@ func (b *benchmark) writeRound(ctx context.Context, binaries ...string) (totals 
 	return b.writeInTurns(ctx, clusters)
 }
 
-func (b *benchmark) writeInTurns(ctx context.Context, clusters []*cluster) ([]outcome, error) {
-	totals := make([]outcome, len(clusters))
+func (b *benchmark) writeInTurns(ctx context.Context, clusters []*cluster) ([]harness.Outcome, error) {
+	totals := make([]harness.Outcome, len(clusters))
 	turn := load{duration: min(b.duration, maxWriteTurn)}
 	for range b.duration / turn.duration {
 		for i, c := range clusters {
@@ -68,7 +70,7 @@ func (b *benchmark) writeInTurns(ctx context.Context, clusters []*cluster) ([]ou
 			if err != nil {
 				return nil, err
 			}
-			totals[i] = totals[i].plus(done)
+			totals[i] = totals[i].Plus(done)
 		}
 	}
 	return totals, nil

@@ -160,7 +160,7 @@ tests:
             exp_annotations: { summary: "A scheduled backup of kvonce is overdue." }
           - exp_labels: { job: kvonce-failing, severity: warning }
             exp_annotations: { summary: "A scheduled backup of kvonce-failing is overdue." }
-  - name: a disk has no room for snapshots
+  - name: a disk lacks the space for snapshots
     interval: 15s
     input_series:
       - { series: 'kvonce_snapshot_failures_total{job="kvonce", instance="n1"}', values: "0x20 1x20" }

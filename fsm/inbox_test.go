@@ -244,7 +244,7 @@ func TestG1FailureOverHTTPIsRecorded(t *testing.T) {
 		want Failure
 	}{
 		"not a number":          {increment("text", 1), NotANumber},
-		"no room in key space":  {put("more", strings.Repeat("x", 950_000)), KeySpaceFull},
+		"key space is full":     {put("more", strings.Repeat("x", 950_000)), KeySpaceFull},
 		"the answer is too big": {Op{Kind: Get, Key: []byte("big")}, InboxFailure + Failure(inbox.ResultTooLarge)},
 	} {
 		process := messageCall(inbox.Process, key, "x")

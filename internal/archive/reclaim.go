@@ -41,8 +41,8 @@ func (s *pebbleStore) freeBytes() uint64 {
 	return usage.AvailBytes
 }
 
-// reclaim rewrites the tables that hold garbage, if there is enough of it. If the disk has no room
-// for a step, it leaves the rest to the next cleanup.
+// reclaim rewrites the tables that hold garbage, if there is enough of it. If the disk lacks the
+// space for a step, it leaves the rest to the next cleanup.
 func (s *pebbleStore) reclaim(ctx context.Context) error {
 	room, hidden := s.room(), s.metadata.Load().hidden
 	if room < minStepBytes {

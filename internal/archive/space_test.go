@@ -199,7 +199,7 @@ func TestCleanupFreesSpaceOnANearlyFullDisk(t *testing.T) {
 	require.NoError(t, f.store.db.Load().Compact(t.Context(), []byte{indexTag}, []byte{indexTag + 1}, false))
 	require.NoError(t, f.reopen())
 	disk.size.Store(fileBytes(disk, parent) + 4<<20)
-	// Pebble deletes files in the background, so one cleanup can run out of room and leave the rest.
+	// Pebble deletes files in the background, so one cleanup can run out of space and leave the rest.
 	limit := f.compactSize(live * batches)
 	for deadline := time.Now().Add(time.Minute); fileBytes(disk, parent) > limit && time.Now().Before(deadline); {
 		f.clean()

@@ -14,7 +14,7 @@ import (
 // follower lacks. Each response tells the leader what to send next. The first request carries no
 // records.
 
-// defaultChunkBytes leaves room for one more record within the size limit of a gRPC message.
+// defaultChunkBytes leaves space for one more record within the size limit of a gRPC message.
 const defaultChunkBytes = 8 << 20
 
 // ErrBadTransfer reports a transfer request or response that is malformed or meant for another

@@ -63,7 +63,7 @@ func TestRecoveryKeepsTheNewIdentityAfterAFailedSync(t *testing.T) {
 	require.Equal(t, next.id.Cluster, d.id.Cluster)
 }
 
-// A full disk usually has no space for a new file, but has room in a directory for another name.
+// A full disk usually has no space for a new file, but a directory can still take another name.
 func TestVerdictsAreStoredOnAFullDisk(t *testing.T) {
 	disk, d := lossyDataDir(t)
 	require.NoError(t, durable.MkdirAll(d.raft()))

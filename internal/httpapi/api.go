@@ -161,7 +161,7 @@ func (a *api) serveAdmitted(w http.ResponseWriter, r *request) *problem.Details 
 		return p
 	}
 	if permission, ok := pathPermissions[r.operation.path]; ok {
-		if out := a.node.Refusal(r.Context(), permission, r.operation.path); out != nil {
+		if out := a.node.CheckPermission(r.Context(), permission, r.operation.path); out != nil {
 			return problemOf(out)
 		}
 	}

@@ -37,11 +37,11 @@ type Node interface {
 	Waiting(ctx context.Context, limit int) []service.Waiting
 	// ListClients returns a page of the client registry. Its errors are gRPC statuses.
 	ListClients(context.Context, *kvoncev1.ListClientsRequest) (*kvoncev1.ListClientsResponse, error)
-	// Refusal checks that the caller has the cluster-wide permission that the path requires. It
-	// returns nil if the caller does, and an error response otherwise.
-	Refusal(ctx context.Context, right access.Right, path string) *kvoncev1.Response
+	// CheckPermission checks that the caller has the cluster-wide permission that the path
+	// requires. It returns nil if the caller does, and an error response otherwise.
+	CheckPermission(ctx context.Context, right access.Right, path string) *kvoncev1.Response
 	// WhoAmI returns the caller's user name, or an error response if authentication fails.
-	WhoAmI(ctx context.Context, path string) (user string, refusal *kvoncev1.Response)
+	WhoAmI(ctx context.Context, path string) (user string, denial *kvoncev1.Response)
 	// MetricsClosed reports whether metrics require the monitor permission.
 	MetricsClosed() bool
 	// MaxRequestBytes returns the maximum size of a request body.
@@ -137,7 +137,7 @@ func route(n Node, metrics, api http.Handler) http.Handler {
 			writeReadiness(w, n.Checks(), r.URL.Query().Has("verbose"))
 		case path == "/metrics":
 			if n.MetricsClosed() {
-				if out := n.Refusal(r.Context(), access.Monitor, path); out != nil {
+				if out := n.CheckPermission(r.Context(), access.Monitor, path); out != nil {
 					(&request{Request: r}).fail(w, problemOf(out))
 					return
 				}

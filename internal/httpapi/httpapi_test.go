@@ -61,7 +61,7 @@ func (f stubNode) Survey(context.Context, *kvoncev1.StatusResponse) []*kvoncev1.
 	return []*kvoncev1.StatusResponse{{NodeId: "n1", Role: "leader", Duplicates: 7,
 		Writes: &kvoncev1.Times{AtMost: []*kvoncev1.TimeBound{{Seconds: 0.5}}}}, {NodeId: "n2"}}
 }
-func (f stubNode) Refusal(context.Context, access.Right, string) *kvoncev1.Response {
+func (f stubNode) CheckPermission(context.Context, access.Right, string) *kvoncev1.Response {
 	if c := f.response.GetCode(); c == kvoncev1.Code_UNAUTHENTICATED || c == kvoncev1.Code_NOT_ALLOWED {
 		return f.response
 	}

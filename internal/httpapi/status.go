@@ -28,9 +28,9 @@ func (a *api) status(w http.ResponseWriter, _ *request) *problem.Details {
 
 // whoAmI reports the user that the caller's credentials identify.
 func (a *api) whoAmI(w http.ResponseWriter, r *request) *problem.Details {
-	user, refusal := a.node.WhoAmI(r.Context(), r.operation.path)
-	if refusal != nil {
-		return problemOf(refusal)
+	user, denial := a.node.WhoAmI(r.Context(), r.operation.path)
+	if denial != nil {
+		return problemOf(denial)
 	}
 	writeJSON(w, kvjson.Object{"user": user})
 	return nil

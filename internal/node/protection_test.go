@@ -58,8 +58,8 @@ func TestAuthIsEnforcedBeforeLogIsApplied(t *testing.T) {
 		t.Helper()
 		s := m.node.Service()
 		require.True(t, s.MetricsClosed())
-		require.Equal(t, kvoncev1.Code_UNAUTHENTICATED, s.Refusal(t.Context(), access.Operate, "/metrics").GetCode())
-		require.Nil(t, s.Refusal(transport.WithClaim(t.Context(), access.ClaimOf("Bearer "+rootToken, "")), access.Operate, "/metrics"))
+		require.Equal(t, kvoncev1.Code_UNAUTHENTICATED, s.CheckPermission(t.Context(), access.Operate, "/metrics").GetCode())
+		require.Nil(t, s.CheckPermission(transport.WithClaim(t.Context(), access.ClaimOf("Bearer "+rootToken, "")), access.Operate, "/metrics"))
 	}
 	m.loseSnapshots(t)
 	c.start(m)

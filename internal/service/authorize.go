@@ -74,9 +74,9 @@ func (s *Service) UserOf(c transport.Caller) string {
 	return q.callerEvent(c.Claim).User
 }
 
-// Refusal returns nil if the caller has the cluster-wide permission that an HTTP path requires.
-// Otherwise it records the denial in the audit log and returns an error response.
-func (s *Service) Refusal(ctx context.Context, permission access.Right, path string) *kvoncev1.Response {
+// CheckPermission returns nil if the caller has the cluster-wide permission that an HTTP path
+// requires. Otherwise it records the denial in the audit log and returns an error response.
+func (s *Service) CheckPermission(ctx context.Context, permission access.Right, path string) *kvoncev1.Response {
 	err := s.authorizeCluster(ctx, permission)
 	if err == nil {
 		return nil

@@ -18,7 +18,7 @@ const (
 var (
 	IdempotentCommand = idempotentCommand
 	CheckLockout      = checkLockout
-	Refusal           = responseToError
+	ResponseToError   = responseToError
 	Invalid           = invalid
 )
 

@@ -60,7 +60,7 @@ func TestNumericOperationsRequireFeatureLevel2(t *testing.T) {
 type firstRelease struct{ service.Remotes }
 
 func (firstRelease) Call(context.Context, string, *kvoncev1.Request) (*kvoncev1.Response, error) {
-	return service.Refusal(service.Invalid("then_ops[0]", "is of an unknown kind")), nil
+	return service.ResponseToError(service.Invalid("then_ops[0]", "is of an unknown kind")), nil
 }
 
 func (firstRelease) CallFor(context.Context, string, *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
@@ -68,7 +68,7 @@ func (firstRelease) CallFor(context.Context, string, *kvoncev1.CallForRequest) (
 }
 
 func (firstRelease) Process(context.Context, string, *kvoncev1.ProcessKeyedRequest) (*kvoncev1.Response, error) {
-	return service.Refusal(service.Invalid("compare.target", "is missing")), nil
+	return service.ResponseToError(service.Invalid("compare.target", "is missing")), nil
 }
 
 // If the leader's release is too old for a command, a node on a newer release reports the required

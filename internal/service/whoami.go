@@ -8,8 +8,9 @@ import (
 )
 
 // WhoAmI returns the caller's user name, which is empty while authentication is disabled. Like
-// [Service.Refusal], it audits a failed authentication and returns an error response for it.
-func (s *Service) WhoAmI(ctx context.Context, path string) (user string, refusal *kvoncev1.Response) {
+// [Service.CheckPermission], it audits a failed authentication and returns an error response for
+// it.
+func (s *Service) WhoAmI(ctx context.Context, path string) (user string, denial *kvoncev1.Response) {
 	if err := s.authorizeCaller(ctx); err != nil {
 		s.recordAudit(ctx, statusOf(err), "read", path)
 		return "", responseToError(err)

@@ -106,7 +106,7 @@ func (c *Command) SetDeadline(deadline Instant) { c.send(request{Deadline: deadl
 
 // signalDelay is how long to wait for a signal that was sent to the whole process group, as Ctrl-C
 // is. The command can handle such a signal and exit before this process has been scheduled. The
-// delay also lets a process that only copies the command's output, such as tee, finish by itself.
+// delay also lets a process that only copies the command's output, such as tee, exit normally.
 const signalDelay = 250 * time.Millisecond
 
 // Wait waits for the command to exit. If the command failed or was asked to terminate, Wait also

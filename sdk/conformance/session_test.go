@@ -218,7 +218,7 @@ func testSessionCancelledWrite(e *env) {
 	})
 }
 
-// verify checks that a write stays outstanding, and that the session then resolves it by itself.
+// verify checks that a write stays outstanding, and that the session resolves it automatically.
 func (a abandonment) verify(e *env, p *proxy, s *client, write *call) {
 	key, original := e.key("counter"), p.received(txnRoute)[0]
 	eventually(e.T, "the write has its effect", func() bool { return a.effects == 0 || e.value(key) == "1" })

@@ -143,8 +143,9 @@ func testSharedKeys(t *testing.T, writers, readers map[string]deliverer) {
 		var want []string
 		for _, writer := range names {
 			m := message(writer)
-			messages = append(messages, m, m.with(object{"body": "e"}), m.with(object{"key": name + writer, "sequence": 9}))
-			want = append(want, result(writer), "CONFLICT", "STALE")
+			// The duplicate comes last, because a reader that missed the rows would create them from it.
+			messages = append(messages, m.with(object{"key": name + writer, "sequence": 9}), m.with(object{"body": "e"}), m)
+			want = append(want, "STALE", "CONFLICT", result(writer))
 		}
 		require.Equal(t, want, deliver(readers[name], messages...), name)
 	}

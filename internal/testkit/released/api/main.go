@@ -4,16 +4,15 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"go/types"
+	"maps"
 	"os"
 	"regexp"
 	"slices"
 	"strings"
 
 	"golang.org/x/exp/apidiff"
-	"golang.org/x/tools/go/packages"
 
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
@@ -35,74 +34,66 @@ func run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if breaks := breakingChanges(old, current); len(breaks) > 0 {
+		breaks, err := compare(old, current)
+		if err != nil {
+			return err
+		}
+		if len(breaks) > 0 {
 			return fmt.Errorf("incompatible API changes since %s:\n%s", released.Numbers[version], strings.Join(breaks, "\n"))
 		}
-		fmt.Printf("%d packages are compatible with %s\n", len(old.Packages), released.Numbers[version])
+		fmt.Printf("%d packages are compatible with %s\n", len(old.packages), released.Numbers[version])
 	}
 	return nil
 }
 
-func loadReleased(ctx context.Context, version string) (m *apidiff.Module, err error) {
-	dir, err := os.MkdirTemp("", "kvonce-released-")
+// compare lists the API changes that could break existing programs.
+//
+// apidiff takes a type that has moved to another package for a different type, even if an alias
+// remains. So the release is compared as if it already had those aliases, and each moved type is
+// compared with its released declaration separately.
+func compare(old, current *module) ([]string, error) {
+	moves := findMoves(old, current)
+	aliased, err := old.exports.read(moves.aliases())
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if err := released.Source(ctx, version, dir); err != nil {
-		return nil, err
-	}
-	return load(ctx, dir)
+	return append(breakingChanges(aliased, current), moves.breakingChanges()...), nil
 }
 
-// load loads the public packages of the module in dir.
-func load(ctx context.Context, dir string) (*apidiff.Module, error) {
-	pkgs, err := packages.Load(&packages.Config{Context: ctx, Dir: dir, BuildFlags: []string{"-trimpath"},
-		Mode: packages.NeedName | packages.NeedTypes | packages.NeedImports | packages.NeedModule}, "./...")
-	if err != nil {
-		return nil, err
-	}
-	m := &apidiff.Module{}
-	for _, p := range pkgs {
-		if len(p.Errors) > 0 {
-			return nil, p.Errors[0]
-		}
-		m.Path = p.Module.Path
-		if p.Name != "main" && importable(strings.TrimPrefix(p.PkgPath, m.Path+"/")) {
-			m.Packages = append(m.Packages, p.Types)
-		}
-	}
-	if len(m.Packages) == 0 {
-		return nil, fmt.Errorf("no public packages in %s", dir)
-	}
-	return m, nil
-}
-
-// importable reports whether a package is public API. The jepsen packages are not, because they
-// exist only to test this module.
-func importable(path string) bool {
-	elements := strings.Split(path, "/")
-	return elements[0] != "jepsen" && !slices.Contains(elements, "internal")
-}
-
-// breakingChanges lists the API changes that could break existing programs.
-func breakingChanges(old, current *apidiff.Module) (list []string) {
-	byPath := map[string]*types.Package{}
-	for _, p := range current.Packages {
-		byPath[p.Path()] = p
-	}
-	for _, p := range old.Packages {
-		if byPath[p.Path()] == nil {
-			list = append(list, p.Path()+": removed")
+func breakingChanges(old, current *module) (list []string) {
+	for _, path := range slices.Sorted(maps.Keys(old.packages)) {
+		if current.packages[path] == nil {
+			list = append(list, path+": removed")
 			continue
 		}
-		for _, c := range apidiff.Changes(p, byPath[p.Path()]).Changes {
-			if !c.Compatible && !allowedGrowth(c.Message) {
-				list = append(list, p.Path()+"."+c.Message)
-			}
+		for _, change := range incompatibilities(old.packages[path], current.packages[path]) {
+			list = append(list, path+"."+change)
 		}
 	}
 	return list
+}
+
+func incompatibilities(old, current *types.Package) (messages []string) {
+	for _, c := range apidiff.Changes(old, current).Changes {
+		if !c.Compatible && !allowedGrowth(c.Message) && !replacesInternalStore(c.Message) {
+			messages = append(messages, c.Message)
+		}
+	}
+	return messages
+}
+
+// internalStore matches the type of a parameter of client.RunStore and client.ReplayStore in 0.4.0.
+var internalStore = regexp.MustCompile(`[\w./]+/client/internal/store\.Store\[[\w./]+\]`)
+
+// replacesInternalStore reports whether only that parameter has changed. No program could pass one.
+func replacesInternalStore(message string) bool {
+	name, change, _ := strings.Cut(message, ": changed from ")
+	from, to, _ := strings.Cut(change, " to ")
+	if name != "RunStore" && name != "ReplayStore" || !internalStore.MatchString(from) {
+		return false
+	}
+	unqualified := strings.NewReplacer("github.com/kvonce/kvonce/client/consume.", "")
+	return unqualified.Replace(internalStore.ReplaceAllString(from, "Store")) == unqualified.Replace(to)
 }
 
 // stubMethod matches the report of a method that was added to a generated gRPC client interface.

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"iter"
+
+	"github.com/kvonce/kvonce/client/internal/grace"
 )
 
 // bulkWindow is the number of calls that a bulk operation keeps in flight. It is a small part of a
@@ -100,7 +102,7 @@ type bulkRun struct {
 
 // run executes the tasks, bulkWindow at a time.
 func (o BulkOptions) run(ctx context.Context, op string, tasks iter.Seq2[bulkTask, error]) (BulkSummary, error) {
-	calls, cancel := withGrace(ctx)
+	calls, cancel := grace.Extend(ctx)
 	defer cancel()
 	b := bulkRun{BulkOptions: o, summary: BulkSummary{Skipped: map[BulkSkip]uint64{}}}
 	for task, err := range tasks {
@@ -108,7 +110,7 @@ func (o BulkOptions) run(ctx context.Context, op string, tasks iter.Seq2[bulkTas
 			b.collect()
 		}
 		if err == nil && ctx.Err() != nil {
-			err = &Error{Op: op, Code: CodeNotSent, Outcome: NotApplied, Cause: contextError(ctx)}
+			err = &Error{Op: op, Code: CodeNotSent, Outcome: NotApplied, Cause: grace.ContextError(ctx)}
 		}
 		if b.err = cmp.Or(b.err, err); b.err != nil {
 			break

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/client/internal/journal"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -91,7 +92,7 @@ func (c *Client) awaitRegistration(ctx context.Context, r *call) error {
 		return asError(r.err)
 	}
 	err := c.engine.waitError(r)
-	err.Cause = contextError(ctx)
+	err.Cause = grace.ContextError(ctx)
 	return err
 }
 
@@ -164,7 +165,7 @@ func (c *Client) await(ctx context.Context, x *call) (*kvoncev1.Response, *Error
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := c.engine.abandon(x, contextError(ctx)); err != nil {
+	if err := c.engine.abandon(x, grace.ContextError(ctx)); err != nil {
 		return nil, err
 	}
 	return x.response, x.err
@@ -178,7 +179,7 @@ func (c *Client) begin(ctx context.Context, x *call) *Error {
 	}
 	if ctx.Err() != nil {
 		err := x.fail(CodeNotSent, NotApplied, "")
-		err.Cause = contextError(ctx)
+		err.Cause = grace.ContextError(ctx)
 		return err
 	}
 	c.mu.Lock()

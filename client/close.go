@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -46,7 +47,7 @@ func (c *Client) Close(ctx context.Context) error {
 	case <-c.closed:
 		return c.closeErr
 	case <-ctx.Done():
-		return contextError(ctx)
+		return grace.ContextError(ctx)
 	}
 }
 
@@ -158,7 +159,7 @@ func (c *Client) closeResult(ctx context.Context, closeCall *call, unresolved *U
 		return asError(closeCall.err)
 	}
 	err := c.engine.waitError(closeCall)
-	err.Cause = contextError(ctx)
+	err.Cause = grace.ContextError(ctx)
 	return err
 }
 

@@ -70,7 +70,7 @@ func (c *Consumer) Process(ctx context.Context, m Message, t *Txn, options ...Re
 
 func (c *Consumer) process(ctx context.Context, m *Message, txn *kvoncev1.Txn, r record) (inboxResponse, error) {
 	return c.call(ctx, "process", m, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Process{Process: &kvoncev1.Process{
-		Delivery: m.delivery(), Txn: txn, Result: r.result, RecordFailed: r.failed}}})
+		Delivery: deliveryOf(m), Txn: txn, Result: r.result, RecordFailed: r.failed}}})
 }
 
 // RecordOption configures what is stored with a completed message.
@@ -125,7 +125,7 @@ func (c *Consumer) call(ctx context.Context, op string, m *Message, k *kvoncev1.
 // logStale logs that a stale message was dropped. It uses the warning level if the producer is
 // probably at fault.
 func (c *Consumer) logStale(m *Message, sameSequence bool) {
-	log := c.logger().With(m.logArgs("entity", m.Entity, "sequence", m.Sequence)...)
+	log := c.logger().With(logArgs(m, "entity", m.Entity, "sequence", m.Sequence)...)
 	switch {
 	case m.Sequence == 0:
 		log.Warn("stale message has sequence 0; set Message.Sequence whenever Entity is set")
@@ -140,9 +140,9 @@ func (c *Consumer) logStale(m *Message, sameSequence bool) {
 // the dead letter still records the fingerprints of this message and of the original.
 func (c *Consumer) attach(ctx context.Context, m *Message, limit int) {
 	_, err := c.call(ctx, "attach", m, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Attach{Attach: &kvoncev1.Attach{
-		Fingerprint: m.fingerprint(), Payload: m.payload(limit), PayloadBytes: uint64(len(m.Body))}}})
+		Fingerprint: fingerprintOf(m), Payload: payloadOf(m, limit), PayloadBytes: uint64(len(m.Body))}}})
 	if err != nil {
-		c.logger().Warn("failed to attach the payload to a dead letter", m.logArgs("err", err)...)
+		c.logger().Warn("failed to attach the payload to a dead letter", logArgs(m, "err", err)...)
 	}
 }
 

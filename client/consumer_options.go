@@ -5,12 +5,13 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/internal/backoff"
 )
 
 // DefaultMaxAttempts is the attempt limit of [Consumer.Run]. With the default backoff, a message
 // that always fails is dead-lettered after 7 to 14 minutes.
-const DefaultMaxAttempts = 20
+const DefaultMaxAttempts = consume.DefaultMaxAttempts
 
 var defaultBackoff = backoff.New(time.Second, time.Minute)
 

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/kvonce/kvonce/internal/logthrottle"
 )
 
 // outageCheckInterval is longer than a failover, which is not worth a warning.
@@ -37,14 +39,14 @@ func (c *clusterCalls) end(responded bool) {
 func (c *clusterCalls) warnOfOutages(logger *slog.Logger) (stop func()) {
 	stopped := make(chan struct{})
 	var watching sync.WaitGroup
-	watching.Go(func() { c.watch(&throttledLog{logger: logger}, stopped) })
+	watching.Go(func() { c.watch(&logthrottle.Logger{Unthrottled: logger}, stopped) })
 	return func() {
 		close(stopped)
 		watching.Wait()
 	}
 }
 
-func (c *clusterCalls) watch(log *throttledLog, stopped <-chan struct{}) {
+func (c *clusterCalls) watch(log *logthrottle.Logger, stopped <-chan struct{}) {
 	var silentSince time.Time
 	var responses uint64
 	for warned := false; ; {
@@ -58,7 +60,7 @@ func (c *clusterCalls) watch(log *throttledLog, stopped <-chan struct{}) {
 		switch {
 		case responses != previous:
 			if warned {
-				log.logger.Info("the cluster is responding again")
+				log.Unthrottled.Info("the cluster is responding again")
 			}
 			silentSince, warned = time.Time{}, false
 		case waiting == 0:
@@ -67,7 +69,7 @@ func (c *clusterCalls) watch(log *throttledLog, stopped <-chan struct{}) {
 			silentSince = time.Now()
 		default:
 			warned = true
-			log.warn("the cluster is not responding; holding the messages",
+			log.Warn("the cluster is not responding; holding the messages",
 				"requests", waiting, "for", time.Since(silentSince).Round(time.Second))
 		}
 	}

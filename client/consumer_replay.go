@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/kvonce/kvonce/client/internal/store"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 // Replay runs h over this consumer's messages in the dead-letter target of source, and returns when
@@ -14,36 +14,29 @@ import (
 // options and handler as [Consumer.Run]. Nothing is republished, so no other subscriber sees the
 // messages again, and workers may keep running.
 //
-// Replay checks the inbox before it runs h, and never readmits a message: first retry the rejected
-// messages ([Inbox.Retry]) and resolve the uncertain ones. It acknowledges a dead letter when the
-// message has been applied. It leaves all others intact, logs each one, and counts it under a
-// [SkipReason]; that is not an error. A message that fails again is not retried.
-//
-// Replay is safe to interrupt and to repeat. It returns an error if it did not reach the end, for
-// example because the consumer is paused, or could not remove a dead letter. It also stops when 5
-// messages in a row fail after they may have had an external side effect, unless [WithBreaker] is
-// 0. The report is valid in either case.
+// Replay never readmits a message: first retry the rejected messages ([Inbox.Retry]) and resolve the
+// uncertain ones. It is safe to interrupt and to repeat. [consume.Replay] describes which dead
+// letters it leaves intact, and when it returns an error.
 func (c *Consumer) Replay(
 	ctx context.Context, source DeadLetterSource, h Handler, options ...RunOption,
 ) (ReplayReport, error) {
-	if err := checkRunArguments(source, h, options); err != nil {
-		return ReplayReport{}, err
+	if source == nil || h == nil {
+		return ReplayReport{}, invalidOption("run", "the source and the handler must not be nil")
 	}
-	consumer, err := c.forRun(ctx)
-	if err != nil {
-		return ReplayReport{}, err
-	}
+	consumer := c.forRun()
 	defer consumer.calls.warnOfOutages(consumer.logger())()
-	s, err := consumer.replayStore(ctx, h)
-	if err != nil {
-		return ReplayReport{}, err
-	}
-	return ReplayStore(ctx, s, source, options...)
+	return consume.Replay(ctx, consumer.replayStore(h), source, options...)
 }
 
-func (c *Consumer) replayStore(ctx context.Context, h Handler) (store.Store[Message], error) {
+func (c *Consumer) replayStore(h Handler) consume.Store {
 	s := c.store(h)
-	retention, err := c.retention(ctx)
+	var retention time.Duration
+	s.Check = func(ctx context.Context) (err error) {
+		if err = c.preflight(ctx); err == nil {
+			retention, err = c.retention(ctx)
+		}
+		return err
+	}
 	s.CanReplay = func(ctx context.Context, m Message, age time.Duration) (bool, error) {
 		if age < retention {
 			return true, nil
@@ -58,7 +51,7 @@ func (c *Consumer) replayStore(ctx context.Context, h Handler) (store.Store[Mess
 		}
 		return r.State != MessageCompleted || r.Age < retention/2, err
 	}
-	return s, err
+	return s
 }
 
 // retention returns how long the cluster retains this consumer's keys.

@@ -32,59 +32,13 @@ func (c *Consumer) validate(op string) error {
 	return nil
 }
 
-// validateFingerprint rejects an oversized fingerprint as a configuration error. The program
-// chooses the format of its fingerprints, so if one is too long, they all are.
-func (m *Message) validateFingerprint() error {
-	if len(m.Fingerprint) <= inboxlimits.FingerprintBytes {
-		return nil
-	}
-	return invalidOption("handle", fmt.Sprintf(
-		"message %q: Message.Fingerprint has %d bytes, but the limit is %d; use a shorter hash",
-		sanitizeText(m.Key), len(m.Fingerprint), inboxlimits.FingerprintBytes))
-}
-
-// validate returns an error that matches ErrInvalid if no consumer could process the message.
-func (m *Message) validate() error {
-	switch {
-	case m.Key == "":
-		return invalidField("handle", "the message has no key")
-	case len(m.Key) > inboxlimits.MessageKeyBytes:
-		return messageFieldTooLong("key", m.Key)
-	case len(m.Entity) > inboxlimits.MessageKeyBytes:
-		return messageFieldTooLong("entity", m.Entity)
-	case m.Entity == "" && m.Sequence != 0:
-		return invalidField("handle", "the message has a sequence number but no entity")
-	}
-	return nil
-}
-
-func messageFieldTooLong(field, value string) error {
-	return &Error{Op: "handle", Code: wireCode(kvoncev1.Code_KEY_TOO_LONG), Outcome: NotApplied,
-		Limit: inboxlimits.MessageKeyBytes, Cause: ErrInvalid,
-		Message: fmt.Sprintf("the message %s has %d bytes, but the limit is %d",
-			field, len(value), inboxlimits.MessageKeyBytes)}
-}
-
-// forRun validates the consumer and returns a copy with the retry policy of Run.
-func (c *Consumer) forRun(ctx context.Context) (*Consumer, error) {
-	if err := c.validate("run"); err != nil {
-		return nil, err
-	}
-	if err := c.preflight(ctx); err != nil {
-		return nil, err
-	}
-	held := *c
-	held.holdsMessages, held.extended, held.calls = true, c.exclusive, &clusterCalls{}
-	if !c.maxAttemptsSet {
-		held.maxAttempts = DefaultMaxAttempts
-	}
-	return &held, nil
-}
-
 // preflight checks for configuration errors before Run receives a message, so that such an error
 // does not use up one of the message's delivery attempts. If the cluster cannot be queried now, the
 // error is detected when the first message is attempted.
 func (c *Consumer) preflight(ctx context.Context) error {
+	if err := c.validate("run"); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	switch _, err := c.client.Inbox().Consumer(ctx, c.name); {

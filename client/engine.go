@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/internal/journal"
+	"github.com/kvonce/kvonce/internal/logthrottle"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -22,7 +23,7 @@ const maxReissues = 8
 // can simulate long histories quickly.
 type engine struct {
 	config    *config
-	log       throttledLog
+	log       logthrottle.Logger
 	endpoints *endpoints
 
 	id          *identity
@@ -83,7 +84,7 @@ type engine struct {
 }
 
 func newEngine(c *config) *engine {
-	return &engine{config: c, log: throttledLog{logger: c.log}, endpoints: newEndpoints(c.endpoints, c.pinned),
+	return &engine{config: c, log: logthrottle.Logger{Unthrottled: c.log}, endpoints: newEndpoints(c.endpoints, c.pinned),
 		streams: make(map[*stream]struct{}), drained: make(chan struct{}), resends: resendQueue{ordered: c.ordered}, eager: c.eager}
 }
 

@@ -57,11 +57,14 @@ func TestSentinelErrorsMatchTheCodeTable(t *testing.T) {
 	}
 	files, err := filepath.Glob("*.go")
 	require.NoError(t, err)
+	shared, err := filepath.Glob("consume/*.go")
+	require.NoError(t, err)
+	files = append(files, shared...)
 	declared := map[string]bool{}
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		require.NoError(t, err)
-		for _, m := range regexp.MustCompile(`(?m)^(?:var|\t)\s*(\w+) += named\("(\w+)"`).FindAllStringSubmatch(string(text), -1) {
+		for _, m := range regexp.MustCompile(`(?m)^(?:var|\t)\s*(\w+) += codes\.Sentinel\("(\w+)"`).FindAllStringSubmatch(string(text), -1) {
 			require.Equal(t, m[1], m[2], file)
 			declared[m[1]] = true
 		}

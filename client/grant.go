@@ -8,7 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvonce/kvonce/client/internal/store"
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/label"
+	"github.com/kvonce/kvonce/internal/wire/codes"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -19,7 +21,7 @@ const ownerBytes = 16
 const failureTrackingLevel = 3
 
 // ErrLeaseOver is the cancellation cause of a grant's context when its lease expires.
-var ErrLeaseOver = named("ErrLeaseOver", "lease expired")
+var ErrLeaseOver = codes.Sentinel("ErrLeaseOver", "lease expired")
 
 // Grant is a worker's lease on a message. After the lease expires, another worker may take over,
 // and calls on this grant then fail with [ErrFenced]. The cluster uses the fencing token, never a
@@ -36,7 +38,7 @@ type Grant struct {
 	// tracked field is true.
 	tracked, maybeSent bool
 	failures           uint64
-	history            store.History // zero below feature level 4
+	history            consume.History // zero below feature level 4
 
 	parent   context.Context
 	mu       sync.Mutex
@@ -75,7 +77,7 @@ func (c *Consumer) acquire(ctx context.Context, m Message, alone bool) (*Grant, 
 		if time.Now().Before(end) {
 			return g, nil, nil
 		}
-		c.logger().Warn("lease expired before the grant arrived; retrying", m.logArgs("lease", resp.leaseRemaining())...)
+		c.logger().Warn("lease expired before the grant arrived; retrying", logArgs(&m, "lease", resp.leaseRemaining())...)
 		// If this call fails, the next Begin call reports the message's state.
 		_, _ = g.abandon(ctx, &kvoncev1.Abandon{NotSent: true})
 	}
@@ -88,7 +90,7 @@ func (c *Consumer) begin(ctx context.Context, m *Message, alone bool) (inboxResp
 		return inboxResponse{}, invalidOption("begin", c.invalid.Error())
 	}
 	return c.call(ctx, "begin", m, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Begin{Begin: &kvoncev1.Begin{
-		Delivery: m.delivery(), Owner: random(ownerBytes), LeaseMs: c.lease,
+		Delivery: deliveryOf(m), Owner: random(ownerBytes), LeaseMs: c.lease,
 		External: c.external, SpanMs: c.idempotencyWindow, Alone: alone}}})
 }
 
@@ -125,7 +127,7 @@ func (c *Consumer) grant(ctx context.Context, m *Message, resp *inboxResponse, e
 	i := resp.result()
 	return &Grant{consumer: c, message: *m, lease: resp.leaseRemaining(), fence: i.GetFence(), attempt: i.GetAttempts(), key: i.GetDownstreamKey(),
 		tracked: i.GetFeatureLevel() >= failureTrackingLevel, maybeSent: i.GetMaybeSent(), failures: i.GetFailures(),
-		history:      store.History{Lost: i.GetLostGrants(), Crashes: i.GetCrashes()},
+		history:      consume.History{Lost: i.GetLostGrants(), Crashes: i.GetCrashes()},
 		payloadLimit: resp.payloadLimit(), parent: ctx, deadline: end}
 }
 
@@ -303,7 +305,7 @@ func (g *Grant) complete(ctx context.Context, txn *kvoncev1.Txn, r record) (inbo
 // error.
 func (g *Grant) Abandon(ctx context.Context, reason error) error {
 	_, err := g.abandon(ctx, &kvoncev1.Abandon{
-		NotSent: isNotSent(reason), GiveUp: isGiveUp(reason), Reason: failureText(reason)})
+		NotSent: consume.IsNotSent(reason), GiveUp: consume.IsGiveUp(reason), Reason: failureText(reason)})
 	return err
 }
 
@@ -313,13 +315,13 @@ func failureText(reason error) string {
 	if reason == nil {
 		return ""
 	}
-	return cmp.Or(sanitizeText(fmt.Sprint(reason)), "unspecified error")
+	return cmp.Or(label.Text(fmt.Sprint(reason)), "unspecified error")
 }
 
 func (g *Grant) abandon(ctx context.Context, x *kvoncev1.Abandon) (inboxResponse, error) {
 	x.Fence = g.fence
 	if x.GiveUp {
-		x.Payload, x.PayloadBytes = g.message.payload(g.payloadLimit), uint64(len(g.message.Body))
+		x.Payload, x.PayloadBytes = payloadOf(&g.message, g.payloadLimit), uint64(len(g.message.Body))
 	}
 	resp, err := g.call(ctx, "abandon", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Abandon{Abandon: x}})
 	switch resp.result().GetStatus() {

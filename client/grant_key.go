@@ -1,10 +1,6 @@
 package client
 
-import (
-	"crypto/sha256"
-	"encoding/binary"
-	"encoding/hex"
-)
+import "github.com/kvonce/kvonce/inbox"
 
 // IdempotencyKey returns the key to send with every downstream request, for example in an
 // Idempotency-Key header. It depends only on the consumer name and message key, so it is the same
@@ -14,7 +10,7 @@ func (g *Grant) IdempotencyKey() string {
 		panic("an idempotency key requires a consumer with the WithExternal or WithLease option")
 	}
 	if g.key == "" { // The cluster sends the key only for external work.
-		return downstreamKey(g.consumer.name, g.message.Key)
+		return inbox.Key{ConsumerKey: inbox.ConsumerKey{Name: g.consumer.name}, Message: g.message.Key}.Downstream()
 	}
 	return g.key
 }
@@ -23,14 +19,3 @@ func (g *Grant) IdempotencyKey() string {
 // [Grant.IdempotencyKey] followed by a hyphen and the step name. Give each request a short step
 // name, such as "capture", and never change the name while messages are unfinished.
 func (g *Grant) StepKey(step string) string { return g.IdempotencyKey() + "-" + step }
-
-// downstreamKey derives the same key as the cluster.
-func downstreamKey(consumer, key string) string {
-	const userScope = "\x00"
-	b := []byte("kvonce downstream 1\x00" + userScope)
-	for _, part := range [...]string{consumer, key} {
-		b = append(binary.AppendUvarint(b, uint64(len(part))), part...)
-	}
-	sum := sha256.Sum256(b)
-	return "kvonce-" + hex.EncodeToString(sum[:16])
-}

@@ -3,23 +3,7 @@ package client
 import (
 	"context"
 	"errors"
-	"time"
 )
-
-// Delivery reports a message's result to its queue. [Consumer.Handle] makes exactly one method call
-// per delivery. If that call fails, the error is only logged, because the resulting redelivery is
-// deduplicated.
-type Delivery interface {
-	// Ack acknowledges the message, so that the queue does not redeliver it.
-	Ack() error
-	// Retry requests redelivery after at least the given delay. A queue that limits delivery
-	// attempts may wait longer, and should keep the message until an operator has had time to act.
-	Retry(delay time.Duration) error
-	// DeadLetter stops redelivery of a message that was not processed. The cluster normally has a
-	// dead letter for the message. If reason matches [ErrInvalid], the cluster could not store the
-	// message, so DeadLetter must keep a copy.
-	DeadLetter(reason error) error
-}
 
 // Handler processes a message. By default it also runs for duplicates; only its transaction is
 // deduplicated. It must have no side effects unless the consumer uses [WithExternal]. w.Txn commits
@@ -56,12 +40,12 @@ func (c *Consumer) Handle(ctx context.Context, m Message, h Handler) (Receipt, e
 	d := c.newTask(m).handle(ctx, h)
 	if d.action == actionStop && !errors.Is(d.err, ErrClosed) {
 		c.client.config.log.Error("consumer is misconfigured; the message was not consumed",
-			m.logArgs("consumer", c.name, "err", d.err)...)
+			logArgs(&m, "consumer", c.name, "err", d.err)...)
 	}
 	if m.Delivery != nil {
 		if err := d.reportTo(m.Delivery); err != nil {
 			c.client.config.log.Warn("failed to report the delivery result to the queue",
-				m.logArgs("consumer", c.name, "err", err)...)
+				logArgs(&m, "consumer", c.name, "err", err)...)
 		}
 	}
 	return d.receipt, d.err

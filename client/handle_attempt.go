@@ -2,24 +2,18 @@ package client
 
 import (
 	"context"
-	"time"
 
-	"github.com/kvonce/kvonce/client/internal/store"
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
-
-// gracePeriod is how long an attempt may take to record its result after its context is done.
-const gracePeriod = 5 * time.Second
 
 // task is one delivery of a message, across its attempts. Between attempts it holds no grant or
 // goroutine. It is not safe for concurrent use.
 type task struct {
-	consumer *Consumer
-	message  Message
-	// No handler may start once any of these contexts is done. A handler that is already running
-	// continues.
-	interrupts []context.Context
-	supervisor store.Supervisor // nil unless the task belongs to Run or Replay
+	consumer   *Consumer
+	message    Message
+	supervisor consume.Supervisor // nil unless the task belongs to Run or Replay
 	// unrecorded holds a result that the cluster could not accept yet, from a handler that
 	// succeeded without a grant. The next attempt commits the result without rerunning the handler.
 	unrecorded            *Work
@@ -32,14 +26,13 @@ func (c *Consumer) newTask(m Message) *task { return &task{consumer: c, message:
 
 // attempt runs h at most once and records the result. The consumer must be valid.
 func (t *task) attempt(ctx context.Context, h Handler) disposition {
-	if err := t.message.validateFingerprint(); err != nil {
+	if err := t.message.Validate(); hasCode(err, CodeInvalidOption) {
 		return t.dispose(Receipt{}, err)
-	}
-	if err := t.message.validate(); err != nil {
+	} else if err != nil {
 		return disposition{action: actionDeadLetter, err: err}
 	}
 	if ctx.Err() != nil {
-		return t.dispose(Receipt{}, &Error{Op: "handle", Code: CodeNotSent, Outcome: NotApplied, Cause: contextError(ctx)})
+		return t.dispose(Receipt{}, &Error{Op: "handle", Code: CodeNotSent, Outcome: NotApplied, Cause: grace.ContextError(ctx)})
 	}
 	if t.consumer.exclusive || t.supervisor != nil && t.supervisor.Tracked() {
 		return t.attemptWithGrant(ctx, h)
@@ -58,7 +51,7 @@ func (t *task) attemptWithoutGrant(ctx context.Context, h Handler) disposition {
 		w = t.consumer.newWork(&t.message)
 		f = t.runHandler(ctx, w, h)
 	}
-	ctx, cancel := withGrace(ctx)
+	ctx, cancel := grace.Extend(ctx)
 	defer cancel()
 	if f != nil {
 		return t.failWithoutGrant(ctx, f)
@@ -96,7 +89,7 @@ func (t *task) attemptWithGrant(ctx context.Context, h Handler) disposition {
 	stopRenewing := g.keepAlive()
 	f := t.runHandler(ctx, w, h)
 	stopRenewing()
-	ctx, cancel := withGrace(ctx)
+	ctx, cancel := grace.Extend(ctx)
 	defer cancel()
 	if f != nil {
 		return t.fail(ctx, g, f)
@@ -128,7 +121,7 @@ func (t *task) complete(ctx context.Context, g *Grant, w *Work) (Receipt, error)
 		return r, err
 	}
 	t.consumer.client.config.log.Warn("waiting to record a message's result",
-		t.message.logArgs("consumer", t.consumer.name, "err", err)...)
+		logArgs(&t.message, "consumer", t.consumer.name, "err", err)...)
 	defer g.keepAlive()()
 	for mayCommitLater(err) && ctx.Err() == nil {
 		t.consumer.client.sleep(ctx, t.waitDelay(err))
@@ -143,21 +136,4 @@ func mayCommitLater(err error) bool { return actionFor(err) == actionWait && !is
 func stillHoldsGrant(err error) bool {
 	return isTxnFailure(err) ||
 		OutcomeOf(err) == NotApplied && !hasCodeOf(err, ErrUnavailable, ErrFenced, ErrStale, ErrDead)
-}
-
-// withGrace returns a context that is cancelled one gracePeriod after ctx is done. If ctx is
-// already done, the grace period starts now.
-func withGrace(ctx context.Context) (context.Context, context.CancelFunc) {
-	extended, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(ctx, func() {
-		select {
-		case <-time.After(gracePeriod):
-			cancel(contextError(ctx))
-		case <-extended.Done():
-		}
-	})
-	return extended, func() {
-		stop()
-		cancel(nil)
-	}
 }

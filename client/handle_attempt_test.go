@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -26,7 +27,7 @@ func TestTaskCanBeRetriedAfterExhaustingItsAttempts(t *testing.T) {
 			require.Equal(t, DefaultMaxAttempts, runs, mode)
 		}
 		readmit := func(mode string) {
-			_, err := f.Inbox().Retry(t.Context(), DeadLetter{Consumer: mode, Key: payment.Key, Fingerprint: payment.fingerprint()})
+			_, err := f.Inbox().Retry(t.Context(), DeadLetter{Consumer: mode, Key: payment.Key, Fingerprint: fingerprintOf(&payment)})
 			require.NoError(t, err)
 		}
 		for mode := range allModes {
@@ -119,12 +120,12 @@ func TestTaskKeepsItsResultUntilTheClusterAcceptsIt(t *testing.T) {
 					obstruct := func() {
 						runs++
 						obstacle.begin(f)
-						time.AfterFunc(2*gracePeriod, func() { obstacle.end(f); signal(ended) })
+						time.AfterFunc(2*grace.Period, func() { obstacle.end(f); signal(ended) })
 					}
 					task := f.runTask(mode, append(options, WithMaxAttempts(1))...)
 					d := f.finish(task, preceded(obstruct, applying(OpIncrement(mode, 1))))
 					require.NoError(t, d.err, mode)
-					require.GreaterOrEqual(t, time.Since(start), 2*gracePeriod)
+					require.GreaterOrEqual(t, time.Since(start), 2*grace.Period)
 					<-ended
 					require.Equal(t, 1, runs, mode)
 					require.Equal(t, "1", f.value(mode))
@@ -193,7 +194,7 @@ func TestTaskStopsWhenPermissionIsDenied(t *testing.T) {
 		_, err := root.ChangeAccess(t.Context(), &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{Enable: true}})
 		require.NoError(t, err)
 
-		_, err = f.Consumer("forbidden").forRun(t.Context())
+		err = f.Consumer("forbidden").preflight(t.Context())
 		require.ErrorContains(t, err, "--write-messages")
 		require.ErrorIs(t, err, ErrNotAllowed)
 		require.Equal(t, actionStop, f.finish(f.runTask("c", WithLease(24*time.Hour)), returning(nil)).action)

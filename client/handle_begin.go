@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"slices"
+
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/grace"
 )
 
 // begin acquires a grant for the handler. If the grant arrives late, begin renews its lease.
@@ -35,7 +38,7 @@ func (t *task) requestGrant(ctx context.Context) (*Grant, *Receipt, error) {
 // that a worker crash does not block the message for long.
 func (t *task) beginBriefly(ctx context.Context, alone bool) (*Grant, *Receipt, error) {
 	brief := *t.consumer
-	brief.lease, brief.extended = uint64(gracePeriod.Milliseconds()), true
+	brief.lease, brief.extended = uint64(grace.Period.Milliseconds()), true
 	g, done, err := brief.acquire(ctx, t.message, alone)
 	if hasCodeOf(err, ErrInvalid) { // Even the short lease exceeds the cluster's maximum.
 		brief.lease = 0
@@ -56,19 +59,28 @@ func (t *task) admit(g *Grant) error {
 	return err
 }
 
+// interrupts returns the contexts after which no handler may start.
+func (t *task) interrupts() []context.Context {
+	if t.supervisor == nil {
+		return nil
+	}
+	return t.supervisor.Interrupts()
+}
+
 // beginContext returns a context that limits the wait for a grant. After an interruption, Run keeps
 // waiting for the grace period, because a grant that is in flight must be released before the
 // process exits. Otherwise its message may become uncertain.
 func (t *task) beginContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	if len(t.interrupts) == 0 {
+	interrupts := t.interrupts()
+	if len(interrupts) == 0 {
 		return ctx, func() {}
 	}
 	ctx, interrupt := context.WithCancel(ctx)
-	stops := make([]func() bool, len(t.interrupts))
-	for i, c := range t.interrupts {
+	stops := make([]func() bool, len(interrupts))
+	for i, c := range interrupts {
 		stops[i] = context.AfterFunc(c, interrupt)
 	}
-	ctx, cancel := withGrace(ctx)
+	ctx, cancel := grace.Extend(ctx)
 	return ctx, func() {
 		for _, stop := range stops {
 			stop()
@@ -81,9 +93,9 @@ func (t *task) beginContext(ctx context.Context) (context.Context, context.Cance
 // interruption returns the reason why the handler must not start with the grant g, or nil if the
 // handler may start.
 func (t *task) interruption(g *Grant) error {
-	for _, ctx := range append(slices.Clip(t.interrupts), g.Context()) {
+	for _, ctx := range append(slices.Clip(t.interrupts()), g.Context()) {
 		if ctx.Err() != nil {
-			return &Error{Op: "handle", Code: CodeNotSent, Outcome: NotApplied, Cause: contextError(ctx)}
+			return &Error{Op: "handle", Code: CodeNotSent, Outcome: NotApplied, Cause: grace.ContextError(ctx)}
 		}
 	}
 	return nil
@@ -92,10 +104,10 @@ func (t *task) interruption(g *Grant) error {
 // returnUnused ends a grant whose handler never started, without counting a failure. It rejects
 // the message if the reason is wrapped with GiveUp.
 func (t *task) returnUnused(ctx context.Context, g *Grant, reason error) disposition {
-	ctx, cancel := withGrace(ctx)
+	ctx, cancel := grace.Extend(ctx)
 	defer cancel()
 	d := t.fail(ctx, g, &attemptFailure{err: NotSent(reason), action: actionWait})
-	if d.action == actionWait && !isGiveUp(reason) {
+	if d.action == actionWait && !consume.IsGiveUp(reason) {
 		d.err = reason // Report the original reason, because the handler itself did not fail.
 	}
 	return d

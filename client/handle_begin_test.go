@@ -6,6 +6,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client/internal/grace"
+	"github.com/kvonce/kvonce/client/internal/sourcetest"
 )
 
 // onGrant returns an option that calls f after a grant has arrived but before Begin returns it.
@@ -21,19 +24,19 @@ func TestGrantThatArrivesAfterAnInterruptionIsReleasedUnused(t *testing.T) {
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		for _, event := range []string{"shutdown", "ownership", "handle"} {
 			ctx, interrupt := context.WithCancel(t.Context())
-			c, source := f.Consumer(event, WithExternal(0), WithMaxAttempts(1), onGrant(interrupt)), newFakeSource(t)
+			c, source := f.Consumer(event, WithExternal(0), WithMaxAttempts(1), onGrant(interrupt)), sourcetest.New(t)
 			h := preceded(func() { t.Errorf("%s: the handler started", event) }, countMessage)
 			switch event {
 			case "shutdown":
-				source.publish("m", 1, Envelope{})
+				source.Publish("m", 1, Envelope{})
 				require.NoError(t, c.Run(ctx, source, h))
 			case "ownership":
-				source.publish("m", 1, Envelope{Ownership: ctx})
+				source.Publish("m", 1, Envelope{Ownership: ctx})
 				require.NoError(t, c.Run(within(t, 5*time.Second), source, h))
 			case "handle":
 				require.ErrorIs(t, handleOnce(ctx, c, Message{Key: "m0"}, h).err, context.Canceled)
 			}
-			require.Empty(t, source.keys("ack"))
+			require.Empty(t, source.Keys("ack"))
 			g, _, err := c.Begin(t.Context(), Message{Key: "m0"})
 			require.NoError(t, err, event)
 			require.EqualValues(t, 2, g.Attempt())
@@ -44,9 +47,9 @@ func TestGrantThatArrivesAfterAnInterruptionIsReleasedUnused(t *testing.T) {
 
 func TestRunStopsWaitingForAGrantAtShutdown(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
-		c, source := f.Consumer("c", WithExternal(0)), newFakeSource(t)
-		source.publish("m", 1, Envelope{})
-		source.fault = func(_ context.Context, call, _ string) error {
+		c, source := f.Consumer("c", WithExternal(0)), sourcetest.New(t)
+		source.Publish("m", 1, Envelope{})
+		source.Fault = func(_ context.Context, call, _ string) error {
 			if call == "open" {
 				f.stopServing()
 			}
@@ -54,9 +57,9 @@ func TestRunStopsWaitingForAGrantAtShutdown(t *testing.T) {
 		}
 		start := time.Now()
 		require.NoError(t, c.Run(within(t, 3*time.Second), source, countMessage))
-		require.LessOrEqual(t, time.Since(start), 3*time.Second+gracePeriod, "in virtual time")
-		require.Equal(t, []string{"m0"}, source.keys("release"))
-		source.fault = nil
+		require.LessOrEqual(t, time.Since(start), 3*time.Second+grace.Period, "in virtual time")
+		require.Equal(t, []string{"m0"}, source.Keys("release"))
+		source.Fault = nil
 		f.serve()
 		runUntilEmpty(t, c, source, countMessage)
 		require.Equal(t, "1", f.value("count"))
@@ -69,7 +72,7 @@ func TestLateGrantIsRenewedBeforeTheHandlerStarts(t *testing.T) {
 		var remaining time.Duration
 		d := task.attempt(t.Context(), func(ctx context.Context, w *Work) ([]byte, error) {
 			remaining = w.Grant.remaining()
-			return nil, simulateWork(ctx, 2*shortLease)
+			return nil, sourcetest.Work(ctx, 2*shortLease)
 		})
 		require.NoError(t, d.err)
 		require.Greater(t, remaining, shortLease/2)
@@ -82,6 +85,6 @@ func TestRenewalIsScheduledFromTheRemainingLease(t *testing.T) {
 		require.NoError(t, err)
 		<-time.After(shortLease * 3 / 4)
 		defer g.keepAlive()()
-		require.NoError(t, simulateWork(g.Context(), 2*shortLease))
+		require.NoError(t, sourcetest.Work(g.Context(), 2*shortLease))
 	})
 }

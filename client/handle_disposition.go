@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvonce/kvonce/client/internal/store"
+	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/internal/backoff"
 	"github.com/kvonce/kvonce/internal/wire/codes"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -22,15 +22,15 @@ const (
 var pollBackoff = backoff.New(50*time.Millisecond, 5*time.Second)
 
 // nextAction is what must happen to a message after an attempt.
-type nextAction = store.Action
+type nextAction = consume.Action
 
 const (
-	actionAck        = store.Ack
-	actionDeadLetter = store.DeadLetter
-	actionRetry      = store.Retry
-	actionWait       = store.Wait
-	actionUncertain  = store.Uncertain
-	actionStop       = store.Stop
+	actionAck        = consume.ActionAck
+	actionDeadLetter = consume.ActionDeadLetter
+	actionRetry      = consume.ActionRetry
+	actionWait       = consume.ActionWait
+	actionUncertain  = consume.ActionUncertain
+	actionStop       = consume.ActionStop
 )
 
 // disposition is the result of one attempt.
@@ -43,8 +43,8 @@ type disposition struct {
 }
 
 // result converts d for the consumer loop.
-func (d disposition) result() store.Result {
-	return store.Result{Action: d.action, Delay: d.delay, Err: d.err,
+func (d disposition) result() consume.Attempt {
+	return consume.Attempt{Action: d.action, Delay: d.delay, Err: d.err,
 		Applied: d.action == actionAck && d.err == nil && !d.receipt.Duplicate,
 		Routine: d.rerun || hasCodeOf(d.err, ErrInProgress)}
 }
@@ -65,6 +65,11 @@ func actionFor(err error) nextAction {
 		return actionStop
 	}
 	return actionWait
+}
+
+func hasCode(err error, code Code) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Code == code
 }
 
 // hasCodeOf is like errors.Is for several targets, but ignores the error's cause.

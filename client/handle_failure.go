@@ -11,7 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvonce/kvonce/client/internal/store"
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/internal/backoff"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -48,7 +49,7 @@ func (t *task) handlerFailure(ctx, handlerCtx context.Context, w *Work, err erro
 	cause := context.Cause(handlerCtx)
 	renewalFailed := t.consumer.extended && (errors.Is(cause, ErrLeaseOver) || errors.Is(cause, ErrFenced))
 	switch _, readErr := w.reads.snapshot(); {
-	case isGiveUp(err):
+	case consume.IsGiveUp(err):
 	case shutdown || renewalFailed:
 		f.action = actionWait
 	case readErr != nil:
@@ -98,17 +99,17 @@ func (t *task) fail(ctx context.Context, g *Grant, f *attemptFailure) dispositio
 	c := t.consumer
 	if !c.holdsMessages { // Handle can limit the wait, because the broker redelivers the message after an outage.
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, gracePeriod)
+		ctx, cancel = context.WithTimeout(ctx, grace.Period)
 		defer cancel()
 	}
 	f.excused = f.counts() && t.excuses(f.err)
 	t.count(g, f)
-	if !c.external || isNotSent(f.err) {
+	if !c.external || consume.IsNotSent(f.err) {
 		return t.failUnsent(ctx, g, f)
 	}
 	retryable := c.holdsMessages || f.interrupted || f.lostRace || f.excused
 	switch {
-	case c.idempotencyWindow == 0 || !retryable || isGiveUp(f.err):
+	case c.idempotencyWindow == 0 || !retryable || consume.IsGiveUp(f.err):
 		resp, err := g.abandon(ctx, &kvoncev1.Abandon{Reason: failureText(f.err)})
 		return t.afterRelease(f, Unknown, &resp, err)
 	case g.tracked:
@@ -125,9 +126,9 @@ func (t *task) fail(ctx context.Context, g *Grant, f *attemptFailure) dispositio
 // excuses reports whether a failure is attributed to an outage instead of the message.
 func (t *task) excuses(err error) bool {
 	if t.supervisor == nil {
-		return isRetryLater(err)
+		return consume.IsRetryLater(err)
 	}
-	return t.supervisor.Judge(err) == store.Excuse
+	return t.supervisor.Judge(err) == consume.ExcuseFailure
 }
 
 func (f *attemptFailure) recordedText() string {
@@ -178,7 +179,7 @@ func (t *task) failUnsent(ctx context.Context, g *Grant, f *attemptFailure) disp
 // rejection returns the reason to reject the message permanently, or nil to retry it.
 func (t *task) rejection(g *Grant, f *attemptFailure) error {
 	switch limit := t.consumer.maxAttempts; {
-	case isGiveUp(f.err):
+	case consume.IsGiveUp(f.err):
 		return f.err
 	case f.counts() && limit > 0 && t.failures >= limit && !g.maybeSentExcept(t.unsentGrants):
 		return fmt.Errorf("%w (limit %d): %w", ErrAttemptsExhausted, limit, f.err)

@@ -110,8 +110,8 @@ func (f *inboxFixture) record(c *Consumer) MessageRecord {
 
 // runTask returns a task for the payment message, configured as Consumer.Run would configure it.
 func (f *inboxFixture) runTask(name string, options ...ConsumerOption) *task {
-	c, err := f.Consumer(name, options...).forRun(f.t.Context())
-	require.NoError(f.t, err)
+	c := f.Consumer(name, options...).forRun()
+	require.NoError(f.t, c.preflight(f.t.Context()))
 	return c.newTask(payment)
 }
 
@@ -161,6 +161,7 @@ func redeliverUntilAcked(ctx context.Context, c *Consumer, m Message, h Handler)
 const shortLease = 2 * time.Second
 
 var (
+	errInjected  = errors.New("injected failure")
 	errBankDown  = errors.New("the bank is down")
 	externalMode = []ConsumerOption{WithLease(shortLease), WithExternal(24 * time.Hour)}
 	localModes   = map[string][]ConsumerOption{"plain": nil, "lease": {WithLease(shortLease)}}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -22,7 +23,7 @@ func TestHandleRecordsSuccessAfterCancellation(t *testing.T) {
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		for mode, options := range allModes {
 			ctx, cancel := context.WithCancel(t.Context())
-			slowToStop := func() { cancel(); <-time.After(2 * gracePeriod) }
+			slowToStop := func() { cancel(); <-time.After(2 * grace.Period) }
 			out := handleOnce(ctx, f.Consumer(mode, options...), payment, preceded(slowToStop, applying(OpIncrement(mode, 1))))
 			require.True(t, out.acked, "%s: %v", mode, out.err)
 			require.Equal(t, "1", f.value(mode))
@@ -38,7 +39,7 @@ func TestHandleGracePeriodIsBounded(t *testing.T) {
 		out := handleOnce(ctx, f.Consumer("c", externalMode...), payment, preceded(outage, returning(nil)))
 		require.ErrorIs(t, out.err, context.Canceled)
 		require.Positive(t, out.delay)
-		require.Equal(t, gracePeriod, time.Since(cancelled))
+		require.Equal(t, grace.Period, time.Since(cancelled))
 	})
 }
 
@@ -114,7 +115,7 @@ func TestHandleLeavesMessageInQueueOnConfigurationError(t *testing.T) {
 			"WithBackoff":         f.Consumer("c", WithBackoff(time.Minute, time.Second)),
 		} {
 			check(cause, c, payment)
-			_, err := c.forRun(t.Context())
+			err := c.preflight(t.Context())
 			require.ErrorContains(t, err, cause)
 		}
 		check("Fingerprint has 71 bytes", f.Consumer("c"), Message{Key: "k", Fingerprint: make([]byte, 71)})

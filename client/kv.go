@@ -29,52 +29,6 @@ type command struct {
 	opaque bool
 }
 
-// Meta is response metadata. A retry gets the same Revision, Index and Term as the original.
-type Meta struct {
-	Revision    uint64 // the store's revision after the write, or at the read
-	Index, Term uint64 // the log entry that decided the write; for a read, Index is the applied index
-	Replayed    bool   // the cluster returned a stored response to a retry
-	Node        string // the ID of the node that responded
-}
-
-// KeyValue is a key with its value and metadata.
-type KeyValue struct {
-	Key   string
-	Value []byte
-	// CreateRevision and ModRevision are the revisions of the key's creation and last change.
-	CreateRevision, ModRevision uint64
-	// Version is 1 when the key is created and increases with each change.
-	Version uint64
-	// TTL is the cluster time until the key expires, or 0 if it never does.
-	TTL time.Duration
-}
-
-// OpResult is the result of one operation.
-type OpResult struct {
-	Deleted   uint64     // the number of keys deleted
-	Number    int64      // the value after an increment
-	Length    uint64     // the length of the value after an append, in bytes
-	Previous  *KeyValue  // the key read by OpGet or requested with ReturnPrevious; nil if absent
-	KeyValues []KeyValue // the page read by OpRange
-	More      bool       // the range has more keys after this page
-}
-
-// Result is the general form of a write's result.
-type Result struct {
-	Meta
-	// Succeeded reports whether all comparisons of a transaction were true. It is always true for
-	// writes that are not transactions.
-	Succeeded bool
-	// Ops has one result for each operation that ran. For a duplicate message, it is empty if the
-	// original transaction used keys that the user is not allowed to read.
-	Ops []OpResult
-	// Lifetime is set if the executed branch wrote an ephemeral key. See [Ephemeral].
-	Lifetime context.Context
-}
-
-// TxnResult is the result of [Txn.Commit].
-type TxnResult = Result
-
 // PutResult is the result of [Commands.Put] and [Commands.CompareAndSwap].
 type PutResult struct {
 	Meta
@@ -157,7 +111,7 @@ func (c Commands) Put(ctx context.Context, key string, value []byte, options ...
 		cmd.Kind = &kvoncev1.Command_PutEphemeral{PutEphemeral: p.Put}
 	}
 	r, err := c.submitForKey(ctx, "put", key, cmd)
-	return PutResult{r.Meta, r.first().Previous, r.Lifetime}, err
+	return PutResult{r.Meta, firstOp(r).Previous, r.Lifetime}, err
 }
 
 func putOf(key string, value []byte, options []PutOption) (p putRequest, err error) {
@@ -174,7 +128,7 @@ func putOf(key string, value []byte, options []PutOption) (p putRequest, err err
 // Delete removes a key. If the key does not exist, it succeeds with Deleted set to 0.
 func (c Commands) Delete(ctx context.Context, key string, options ...DeleteOption) (DeleteResult, error) {
 	r, err := c.submitForKey(ctx, "delete", key, &kvoncev1.Command{Kind: &kvoncev1.Command_Delete{Delete: deleteOf(key, options)}})
-	return DeleteResult{r.Meta, r.first().Deleted, r.first().Previous}, err
+	return DeleteResult{r.Meta, firstOp(r).Deleted, firstOp(r).Previous}, err
 }
 
 func deleteOf(key string, options []DeleteOption) *kvoncev1.Delete {
@@ -189,7 +143,7 @@ func deleteOf(key string, options []DeleteOption) *kvoncev1.Delete {
 func (c Commands) DeleteRange(ctx context.Context, start, end string) (DeleteResult, error) {
 	d := &kvoncev1.DeleteRange{Start: []byte(start), End: []byte(end)}
 	r, err := c.submit(ctx, command{op: "delete range", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_DeleteRange{DeleteRange: d}}})
-	return DeleteResult{Meta: r.Meta, Deleted: r.first().Deleted}, err
+	return DeleteResult{Meta: r.Meta, Deleted: firstOp(r).Deleted}, err
 }
 
 // DeletePrefix atomically removes the keys that start with prefix, which must not be empty. To
@@ -206,7 +160,7 @@ func (c Commands) DeletePrefix(ctx context.Context, prefix string) (DeleteResult
 func (c Commands) Increment(ctx context.Context, key string, delta int64) (IncrementResult, error) {
 	i := &kvoncev1.Increment{Key: []byte(key), Delta: delta}
 	r, err := c.submitForKey(ctx, "increment", key, &kvoncev1.Command{Kind: &kvoncev1.Command_Increment{Increment: i}})
-	return IncrementResult{r.Meta, r.first().Number}, err
+	return IncrementResult{r.Meta, firstOp(r).Number}, err
 }
 
 // IncrementWithMin is like [Commands.Increment], but changes nothing and returns [ErrBelowMin] if
@@ -216,14 +170,14 @@ func (c Commands) Increment(ctx context.Context, key string, delta int64) (Incre
 func (c Commands) IncrementWithMin(ctx context.Context, key string, delta, minimum int64) (IncrementResult, error) {
 	i := &kvoncev1.IncrementWithMin{Key: []byte(key), Delta: delta, Min: minimum}
 	r, err := c.submitForKey(ctx, "increment", key, &kvoncev1.Command{Kind: &kvoncev1.Command_IncrementWithMin{IncrementWithMin: i}})
-	return IncrementResult{r.Meta, r.first().Number}, err
+	return IncrementResult{r.Meta, firstOp(r).Number}, err
 }
 
 // Append appends suffix to a value. A missing key is treated as empty. The key's TTL is preserved.
 func (c Commands) Append(ctx context.Context, key string, suffix []byte) (AppendResult, error) {
 	a := &kvoncev1.Append{Key: []byte(key), Suffix: suffix}
 	r, err := c.submitForKey(ctx, "append", key, &kvoncev1.Command{Kind: &kvoncev1.Command_Append{Append: a}})
-	return AppendResult{r.Meta, r.first().Length}, err
+	return AppendResult{r.Meta, firstOp(r).Length}, err
 }
 
 // CompareAndSwap atomically sets the condition's key to value if the condition holds. Otherwise it
@@ -234,7 +188,7 @@ func (c Commands) Append(ctx context.Context, key string, suffix []byte) (Append
 func (c Commands) CompareAndSwap(ctx context.Context, condition Cmp, value []byte, options ...PutOption) (PutResult, error) {
 	key := string(condition.pb.GetKey())
 	r, err := c.Txn().If(condition).Then(OpPut(key, value, options...)).submit(ctx, command{op: "compare and swap", conditional: true})
-	return PutResult{r.Meta, r.first().Previous, r.Lifetime}, err
+	return PutResult{r.Meta, firstOp(r).Previous, r.Lifetime}, err
 }
 
 // SetSettings atomically changes the named replicated settings.
@@ -261,7 +215,7 @@ func keyEmpty(op string) error {
 }
 
 // first returns the result of the first operation, or the zero value if there is none.
-func (r *Result) first() OpResult {
+func firstOp(r Result) OpResult {
 	if len(r.Ops) == 0 {
 		return OpResult{}
 	}

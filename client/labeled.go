@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/client/internal/journal"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -75,7 +76,7 @@ func (c *Client) claim(ctx context.Context, x *call) (release func(), err error)
 		case <-used:
 		case <-ctx.Done():
 			err := x.fail(CodeUnanswered, Unknown, "another call with this label is in progress")
-			err.Cause = contextError(ctx)
+			err.Cause = grace.ContextError(ctx)
 			return nil, err
 		}
 	}
@@ -155,7 +156,7 @@ func (c *Client) awaitEarlier(ctx context.Context, x *call) error {
 			err.Message += "; no connection: " + describeConnError(e.connErr.Error())
 		}
 		c.mu.Unlock()
-		err.Cause = contextError(ctx)
+		err.Cause = grace.ContextError(ctx)
 		return &UnknownError{err: err, client: c, call: earlier}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -47,7 +48,7 @@ func (c *Client) joinQueue(ctx context.Context, name string, o lockOptions) (*qu
 			remaining := time.Duration(err.Limit) * time.Millisecond
 			c.config.log.Info("waiting for a lock: locks are suspended after a restore or recovery", "remaining", remaining)
 			if c.sleep(ctx, max(remaining, c.config.timing.check)); ctx.Err() != nil {
-				err.Cause = contextError(ctx)
+				err.Cause = grace.ContextError(ctx)
 				return nil, err
 			}
 		default:
@@ -74,7 +75,7 @@ func (c *Client) joinOnce(ctx context.Context, name string, o lockOptions) (*que
 }
 
 func (c *Client) newQueueEntry(name string, joined Result) *queueEntry {
-	result := joined.first()
+	result := firstOp(joined)
 	token := uint64(result.Number)
 	e := &queueEntry{owner: c, lifetime: joined.Lifetime.(*lifetime), name: name, key: queueKey(name, token), token: token,
 		more: result.More, revision: token}
@@ -107,7 +108,7 @@ func (e *queueEntry) remove(ctx context.Context) (existed bool, err error) {
 	x := newCommand(kindWrite, command{op: "unlock", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Delete{Delete: deleteOf(e.key, nil)}}})
 	x.cluster = e.lifetime.incarnation
 	r, err := e.owner.request(ctx, x)
-	return r.first().Deleted > 0, err
+	return firstOp(r).Deleted > 0, err
 }
 
 // leave removes the entry when no caller is waiting for the result. If the removal fails, the key

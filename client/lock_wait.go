@@ -6,6 +6,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"github.com/kvonce/kvonce/client/internal/grace"
 )
 
 // watchedPredecessors limits the number of keys that a waiter watches, so that releasing a lock
@@ -22,7 +24,7 @@ func (e *queueEntry) awaitTurn(ctx context.Context) error {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
-		err = &Error{Code: codeLockHeld, Outcome: NotApplied, Message: "stopped waiting for the lock", Cause: contextError(ctx)}
+		err = &Error{Code: codeLockHeld, Outcome: NotApplied, Message: "stopped waiting for the lock", Cause: grace.ContextError(ctx)}
 	}
 	go e.leave()
 	if failure, ok := errors.AsType[*Error](err); ok {
@@ -91,7 +93,7 @@ func (e *queueEntry) watchPredecessors(ctx context.Context) error {
 			return nil
 		}
 	}
-	return contextError(ctx)
+	return grace.ContextError(ctx)
 }
 
 // readPredecessors reads the queue up to the entry's own key.

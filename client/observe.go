@@ -10,30 +10,6 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Decision describes the result of one [Consumer] or [Grant] call, for logs and metrics.
-type Decision struct {
-	// Consumer, Key and CorrelationID identify the message.
-	Consumer, Key, CorrelationID string
-	// Call is process, begin, extend, complete, abandon, release or attach.
-	Call string
-	// Status is the message's status, such as processed, duplicate, granted, in_progress, conflict
-	// or uncertain. If there is no such status, it is the error code in lower case.
-	Status string
-	// Outcome is the outcome of the call.
-	Outcome Outcome
-	// Attempt and Fence are the latest grant's attempt number and fencing token, or 0.
-	Attempt, Fence uint64
-	// Elapsed is the latency of the call.
-	Elapsed time.Duration
-}
-
-// LogValue implements [slog.LogValuer].
-func (d Decision) LogValue() slog.Value {
-	return slog.GroupValue(slog.String("correlation", d.CorrelationID), slog.String("consumer", d.Consumer), slog.String("key", d.Key),
-		slog.String("call", d.Call), slog.String("status", d.Status), slog.String("outcome", d.Outcome.String()),
-		slog.Uint64("attempt", d.Attempt), slog.Uint64("fence", d.Fence), slog.Duration("elapsed", d.Elapsed))
-}
-
 // reportDecision logs the result of an inbox call and passes it to the observer, if there is one.
 func (c *Consumer) reportDecision(op string, m *Message, resp *inboxResponse, err error, elapsed time.Duration) {
 	i := resp.result()

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -127,7 +128,7 @@ func queryError(ctx context.Context, op string, err error) *Error {
 		out.Code, out.Message = CodeClosed, ""
 	}
 	if ctx.Err() != nil {
-		out.Cause = contextError(ctx)
+		out.Cause = grace.ContextError(ctx)
 		// Replace gRPC's message, which only repeats the cause.
 		if code == codes.Canceled || code == codes.DeadlineExceeded {
 			out.Message = "the node did not respond"

@@ -54,7 +54,7 @@ func (s *stream) checkAuth(c *call, r *kvoncev1.Response) {
 // reaching the caller.
 func (e *engine) checkCode(r *kvoncev1.Response) {
 	if code := r.GetCode(); code != kvoncev1.Code_OK && kvoncev1.Code_name[int32(code)] == "" {
-		e.log.warn("the cluster returned an unknown error code; upgrade the client",
+		e.log.Warn("the cluster returned an unknown error code; upgrade the client",
 			"code", int32(code), "outcome", r.GetOutcome(), "message", r.GetMessage())
 	}
 }
@@ -130,7 +130,7 @@ func (e *engine) handleTouchResponse(s *stream, r *kvoncev1.Response, now time.T
 	s.touching = false
 	switch {
 	case isAuthFailure(r.GetCode()) && e.id != nil:
-		e.log.warn("a keepalive was denied; retrying with the current credentials until the client expires",
+		e.log.Warn("a keepalive was denied; retrying with the current credentials until the client expires",
 			"client", e.id.id, "reason", r.GetMessage())
 		e.nextTouch = now.Add(min(authRetryDelay, e.id.ttl()/10))
 		s.retire()

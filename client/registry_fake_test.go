@@ -144,7 +144,7 @@ func (g *fakeRegistry) request(id uint64, verifier string, seq uint64, p *kvonce
 	}
 	c.sent = true
 	c.advance(p)
-	fingerprint := fingerprintOf(salt, cmd)
+	fingerprint := commandFingerprint(salt, cmd)
 	switch a := c.responses[seq]; {
 	case seq < c.first:
 		return g.decided(kvoncev1.Code_STALE_SEQUENCE, kvoncev1.Outcome_UNKNOWN)
@@ -170,7 +170,7 @@ func (g *fakeRegistry) request(id uint64, verifier string, seq uint64, p *kvonce
 	return proto.CloneOf(out)
 }
 
-func fingerprintOf(salt []byte, cmd *kvoncev1.Command) string {
+func commandFingerprint(salt []byte, cmd *kvoncev1.Command) string {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(cmd)
 	if err != nil {
 		panic(err)

@@ -9,26 +9,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client/internal/sourcetest"
 )
-
-// fakeDeadLetters ends after it has delivered each message once.
-type fakeDeadLetters struct {
-	*fakeSource
-	end error
-}
-
-func newFakeDeadLetters(t *testing.T) *fakeDeadLetters {
-	return &fakeDeadLetters{newFakeSource(t), io.EOF}
-}
-
-func (s *fakeDeadLetters) DeadLetters() Source { return s }
-
-func (s *fakeDeadLetters) Receive(_ context.Context, limit int) ([]Envelope, error) {
-	if batch := s.take(limit); len(batch) > 0 {
-		return batch, nil
-	}
-	return nil, s.end
-}
 
 func copyFor(consumer string) Envelope {
 	return Envelope{Copy: DeadLetterCopy{Consumer: consumer, Time: time.Now(), Reason: "no key"}}
@@ -42,7 +25,7 @@ func (f *inboxFixture) reject(c *Consumer, keys ...string) {
 
 func (f *inboxFixture) readmit(c *Consumer, keys ...string) {
 	for _, key := range keys {
-		_, err := f.Inbox().Retry(f.t.Context(), DeadLetter{Consumer: c.name, Key: key, Fingerprint: (&Message{}).fingerprint()})
+		_, err := f.Inbox().Retry(f.t.Context(), DeadLetter{Consumer: c.name, Key: key, Fingerprint: fingerprintOf(&Message{})})
 		require.NoError(f.t, err)
 	}
 }
@@ -51,7 +34,7 @@ func TestReplayAcknowledgesOnlyAppliedMessages(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"plain", "external"} {
 		withInbox(t, true, func(t *testing.T, f *inboxFixture) {
-			c, letters, ours := f.Consumer("c", allModes[mode]...), newFakeDeadLetters(t), copyFor("c")
+			c, letters, ours := f.Consumer("c", allModes[mode]...), sourcetest.NewTarget(t), copyFor("c")
 			f.reject(c, "retried0", "rejected0", "failing0", "later0", "foreign0", "unlabeled0")
 			f.readmit(c, "retried0", "failing0", "later0", "foreign0", "unlabeled0")
 			handleOnce(t.Context(), c, Message{Key: "conflict0", Body: []byte("other"), Entity: "e", Sequence: 2}, returning(nil))
@@ -59,12 +42,12 @@ func TestReplayAcknowledgesOnlyAppliedMessages(t *testing.T) {
 			_, err := f.Inbox().Stop(t.Context(), "c", "stopped0", "")
 			require.NoError(t, err)
 			for _, prefix := range []string{"retried", "retried", "rejected", "failing", "later", "conflict", "uncertain", "stopped"} {
-				letters.publish(prefix, 1, ours)
+				letters.Publish(prefix, 1, ours)
 			}
-			letters.publish("foreign", 1, copyFor("other"))
-			letters.publish("unlabeled", 1, copyFor(""))
-			letters.publish("invalid", 1, Envelope{Copy: ours.Copy, Invalid: errInjected})
-			letters.publish("stale", 1, Envelope{Copy: ours.Copy, Message: Message{Entity: "e", Sequence: 1}})
+			letters.Publish("foreign", 1, copyFor("other"))
+			letters.Publish("unlabeled", 1, copyFor(""))
+			letters.Publish("invalid", 1, Envelope{Copy: ours.Copy, Invalid: errInjected})
+			letters.Publish("stale", 1, Envelope{Copy: ours.Copy, Message: Message{Entity: "e", Sequence: 1}})
 
 			var mu sync.Mutex
 			var ran []string
@@ -80,28 +63,28 @@ func TestReplayAcknowledgesOnlyAppliedMessages(t *testing.T) {
 			require.Equal(t, "applied 1, duplicates 1, skipped 10 (conflict 1, failed 2, invalid 1, other_consumer 1, "+
 				"rejected 1, stale 1, stopped 1, uncertain 1, unlabeled 1)", report.String())
 			require.ElementsMatch(t, []string{"retried0", "failing0", "later0"}, ran)
-			require.Equal(t, []string{"retried0", "retried0"}, letters.keys("ack"))
+			require.Equal(t, []string{"retried0", "retried0"}, letters.Keys("ack"))
 			require.Regexp(t, "dead letter left intact.*key=rejected0 .*reason=rejected", f.log.String())
 
 			report, err = c.Replay(t.Context(), letters, countMessage, WithUnlabeled())
 			require.NoError(t, err)
 			require.Equal(t, 3, report.Applied, "a message that failed again needs no second retry")
 			require.Equal(t, "4", f.value("count"))
-			require.Empty(t, letters.keys("dead"))
+			require.Empty(t, letters.Keys("dead"))
 		})
 	}
 }
 
 func TestReplayNeverAppliesAMessageWhoseRecordMayHaveExpired(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
-		c, letters := f.Consumer("c"), newFakeDeadLetters(t)
+		c, letters := f.Consumer("c"), sourcetest.NewTarget(t)
 		_, err := f.Inbox().DeclareConsumer(t.Context(), "c", Spans{Retention: 10 * time.Second})
 		require.NoError(t, err)
 		f.reject(c, "retried0")
 		handleOnce(t.Context(), c, Message{Key: "applied0"}, countMessage)
-		letters.publish("applied", 1, copyFor("c"))
-		letters.publish("retried", 1, copyFor("c"))
-		letters.publish("undated", 1, Envelope{Copy: DeadLetterCopy{Consumer: "c", Reason: "no key"}})
+		letters.Publish("applied", 1, copyFor("c"))
+		letters.Publish("retried", 1, copyFor("c"))
+		letters.Publish("undated", 1, Envelope{Copy: DeadLetterCopy{Consumer: "c", Reason: "no key"}})
 		time.Sleep(20 * time.Second)
 		f.readmit(c, "retried0")
 
@@ -114,8 +97,8 @@ func TestReplayNeverAppliesAMessageWhoseRecordMayHaveExpired(t *testing.T) {
 
 func TestIncompleteReplayReturnsAnError(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
-		c, letters := f.Consumer("c"), newFakeDeadLetters(t)
-		letters.publish("m", 3, copyFor("c"))
+		c, letters := f.Consumer("c"), sourcetest.NewTarget(t)
+		letters.Publish("m", 3, copyFor("c"))
 
 		_, err := f.Inbox().Pause(t.Context(), "c")
 		require.NoError(t, err)
@@ -125,17 +108,17 @@ func TestIncompleteReplayReturnsAnError(t *testing.T) {
 		require.NoError(t, err)
 
 		report, err := c.Replay(within(t, time.Second), letters, func(ctx context.Context, _ *Work) ([]byte, error) {
-			return nil, simulateWork(ctx, time.Hour)
+			return nil, sourcetest.Work(ctx, time.Hour)
 		}, WithDrainTimeout(0))
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.Equal(t, 3, report.Skipped[SkipInterrupted])
-		require.Empty(t, letters.keys("ack"))
+		require.Empty(t, letters.Keys("ack"))
 
-		letters.end = fmt.Errorf("read from the broker: %w", io.EOF)
+		letters.End = fmt.Errorf("read from the broker: %w", io.EOF)
 		_, err = c.Replay(t.Context(), letters, countMessage)
-		require.ErrorIs(t, err, letters.end)
+		require.ErrorIs(t, err, letters.End)
 
-		letters.end = io.EOF
+		letters.End = io.EOF
 		_, err = c.Replay(t.Context(), letters, countMessage)
 		require.NoError(t, err)
 		require.Equal(t, "3", f.value("count"))
@@ -144,7 +127,7 @@ func TestIncompleteReplayReturnsAnError(t *testing.T) {
 
 func TestReplayNeedsTheRecordThatCausedADeadLetter(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
-		c, letters := f.Consumer("c"), newFakeDeadLetters(t)
+		c, letters := f.Consumer("c"), sourcetest.NewTarget(t)
 		_, err := f.Inbox().DeclareConsumer(t.Context(), "c", Spans{Retention: 10 * time.Second})
 		require.NoError(t, err)
 		handleOnce(t.Context(), c, Message{Key: "m0", Body: []byte("original")}, countMessage)
@@ -153,9 +136,9 @@ func TestReplayNeedsTheRecordThatCausedADeadLetter(t *testing.T) {
 		rejection := handleOnce(t.Context(), f.Consumer("other"), payment, returning(GiveUp(errInjected))).dead
 		doubt := handleOnce(t.Context(), f.Consumer("bank", WithExternal(0)), payment, returning(errInjected)).err
 		for _, reason := range []string{conflict.Error(), rejection.Error(), doubt.Error(), ""} {
-			letters.publish("m", 1, Envelope{Copy: DeadLetterCopy{Consumer: "c", Time: time.Now(), Reason: reason}})
+			letters.Publish("m", 1, Envelope{Copy: DeadLetterCopy{Consumer: "c", Time: time.Now(), Reason: reason}})
 		}
-		_, err = f.Inbox().Discard(t.Context(), DeadLetter{Consumer: "c", Key: "m0", Fingerprint: (&Message{}).fingerprint()})
+		_, err = f.Inbox().Discard(t.Context(), DeadLetter{Consumer: "c", Key: "m0", Fingerprint: fingerprintOf(&Message{})})
 		require.NoError(t, err)
 		time.Sleep(6 * time.Second)
 
@@ -168,8 +151,8 @@ func TestReplayNeedsTheRecordThatCausedADeadLetter(t *testing.T) {
 
 func TestReplayStopsBeforeAnOutageMakesEverythingUncertain(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
-		c, letters := f.Consumer("c", WithExternal(0)), newFakeDeadLetters(t)
-		letters.publish("m", 12, copyFor("c"))
+		c, letters := f.Consumer("c", WithExternal(0)), sourcetest.NewTarget(t)
+		letters.Publish("m", 12, copyFor("c"))
 		for _, step := range []struct {
 			err     error
 			options []RunOption
@@ -178,7 +161,7 @@ func TestReplayStopsBeforeAnOutageMakesEverythingUncertain(t *testing.T) {
 			count   int
 		}{
 			{err: NotSent(errBankDown), reason: SkipFailed, count: 12},
-			{err: errBankDown, stops: true, reason: SkipUncertain, count: breakerThreshold},
+			{err: errBankDown, stops: true, reason: SkipUncertain, count: 5},
 			{err: errBankDown, options: []RunOption{WithBreaker(0)}, reason: SkipUncertain, count: 12},
 		} {
 			report, err := c.Replay(t.Context(), letters, returning(step.err), append(step.options, WithConcurrency(1))...)
@@ -190,9 +173,9 @@ func TestReplayStopsBeforeAnOutageMakesEverythingUncertain(t *testing.T) {
 
 func TestReplayReportsADeadLetterThatItCouldNotRemove(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
-		letters := newFakeDeadLetters(t)
-		letters.publish("m", 2, copyFor("c"))
-		letters.fault = func(_ context.Context, call, _ string) error { return map[string]error{"ack": errInjected}[call] }
+		letters := sourcetest.NewTarget(t)
+		letters.Publish("m", 2, copyFor("c"))
+		letters.Fault = func(_ context.Context, call, _ string) error { return map[string]error{"ack": errInjected}[call] }
 		report, err := f.Consumer("c").Replay(t.Context(), letters, countMessage)
 		require.ErrorIs(t, err, errInjected)
 		require.Equal(t, 2, report.Applied)

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/internal/sourcetest"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -17,11 +18,11 @@ func countMessage(_ context.Context, w *Work) ([]byte, error) {
 }
 
 // runUntilEmpty consumes all messages of source. It must be called in virtual time.
-func runUntilEmpty(t *testing.T, c *Consumer, source *fakeSource, h Handler, options ...RunOption) {
+func runUntilEmpty(t *testing.T, c *Consumer, source *sourcetest.Broker, h Handler, options ...RunOption) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- c.Run(ctx, source, h, options...) }()
-	assert.Eventually(t, source.empty, 5*time.Minute, 100*time.Millisecond)
+	assert.Eventually(t, source.Empty, 5*time.Minute, 100*time.Millisecond)
 	cancel()
 	require.NoError(t, <-done)
 }
@@ -29,24 +30,24 @@ func runUntilEmpty(t *testing.T, c *Consumer, source *fakeSource, h Handler, opt
 func TestRunAppliesDuplicatesOnceAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
-		source := newFakeSource(t)
-		source.publish("m", 100, Envelope{})
-		source.publish("m", 100, Envelope{})
-		source.publish("invalid", 1, Envelope{Invalid: errInjected})
+		source := sourcetest.New(t)
+		source.Publish("m", 100, Envelope{})
+		source.Publish("m", 100, Envelope{})
+		source.Publish("invalid", 1, Envelope{Invalid: errInjected})
 		f.stopServing()
 		time.AfterFunc(20*time.Second, f.serve)
 		runUntilEmpty(t, f.Consumer("payments", WithMaxAttempts(1)), source, countMessage)
 		require.Equal(t, "100", f.value("count"))
-		require.Equal(t, []string{"invalid0"}, source.keys("dead"))
+		require.Equal(t, []string{"invalid0"}, source.Keys("dead"))
 	})
 }
 
 func TestRunProcessesRepublishedDeadLettersAfterOperatorAction(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
-		source, payments := newFakeSource(t), f.Consumer("payments", WithExternal(0), WithMaxAttempts(2))
+		source, payments := sourcetest.New(t), f.Consumer("payments", WithExternal(0), WithMaxAttempts(2))
 		deliver := func(h Handler) {
-			source.publish("exhausted", 1, Envelope{})
-			source.publish("uncertain", 1, Envelope{})
+			source.Publish("exhausted", 1, Envelope{})
+			source.Publish("uncertain", 1, Envelope{})
 			runUntilEmpty(t, payments, source, h)
 		}
 		deliver(func(_ context.Context, w *Work) ([]byte, error) {
@@ -56,7 +57,7 @@ func TestRunProcessesRepublishedDeadLettersAfterOperatorAction(t *testing.T) {
 			return nil, errInjected
 		})
 		deliver(countMessage)
-		require.Len(t, source.keys("dead"), 4, "a premature replay returns to the dead-letter target")
+		require.Len(t, source.Keys("dead"), 4, "a premature replay returns to the dead-letter target")
 
 		for letter, err := range f.Inbox().DeadLetters(t.Context(), "payments") {
 			require.NoError(t, err)
@@ -69,7 +70,7 @@ func TestRunProcessesRepublishedDeadLettersAfterOperatorAction(t *testing.T) {
 		deliver(countMessage)
 		deliver(countMessage)
 		require.Equal(t, "2", f.value("count"))
-		require.Len(t, source.keys("dead"), 4)
+		require.Len(t, source.Keys("dead"), 4)
 	})
 }
 
@@ -83,21 +84,21 @@ func TestRunConsumesNoMessagesIfPermissionIsDenied(t *testing.T) {
 		_, err := root.ChangeAccess(t.Context(), &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{Enable: true}})
 		require.NoError(t, err)
 
-		source := newFakeSource(t)
-		source.publish("m", 100, Envelope{})
+		source := sourcetest.New(t)
+		source.Publish("m", 100, Envelope{})
 		ctx := within(t, 15*time.Second)
 		require.ErrorIs(t, worker.Consumer("forbidden").Run(ctx, source, countMessage), ErrNotAllowed)
-		require.Empty(t, source.keys("open"))
+		require.Empty(t, source.Keys("open"))
 		require.ErrorIs(t, worker.Consumer("payments").Run(ctx, source, countMessage), ErrNotAllowed)
 		require.NoError(t, ctx.Err(), "Run must not need the drain timeout")
-		require.Empty(t, source.keys("ack"))
-		require.Empty(t, source.keys("dead"))
-		require.NotEmpty(t, source.keys("release"))
+		require.Empty(t, source.Keys("ack"))
+		require.Empty(t, source.Keys("dead"))
+		require.NotEmpty(t, source.Keys("release"))
 	})
 }
 
 func TestRunChecksConfigurationBeforeOpeningTheSource(t *testing.T) {
-	c, source := newFakeCluster(t, 1).open(), newFakeSource(t)
+	c, source := newFakeCluster(t, 1).open(), sourcetest.New(t)
 	payments := c.Consumer("payments")
 	for cause, err := range map[string]error{
 		"WithConcurrency(0)":      payments.Run(testCtx(t), source, countMessage, WithConcurrency(0)),
@@ -114,36 +115,15 @@ func TestRunChecksConfigurationBeforeOpeningTheSource(t *testing.T) {
 		require.ErrorContains(t, err, cause)
 		require.Equal(t, NotApplied, OutcomeOf(err), cause)
 	}
-	require.Empty(t, source.keys("open"))
+	require.Empty(t, source.Keys("open"))
 }
 
 func TestRunErrorIdentifiesMessageWithOversizedFingerprint(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
-		source := newFakeSource(t)
-		source.publish("order\n", 1, Envelope{Message: Message{Fingerprint: make([]byte, 65)}})
+		source := sourcetest.New(t)
+		source.Publish("order\n", 1, Envelope{Message: Message{Fingerprint: make([]byte, 65)}})
 		require.ErrorContains(t, f.Consumer("c").Run(within(t, time.Minute), source, countMessage), `"order\n0"`)
-		require.Len(t, source.keys("release"), 1)
-		require.Empty(t, source.keys("dead"))
+		require.Len(t, source.Keys("release"), 1)
+		require.Empty(t, source.Keys("dead"))
 	})
-}
-
-func TestRunReturnsTypedSourceErrors(t *testing.T) {
-	for _, failing := range []string{"open", "receive"} {
-		for cause, want := range map[error]Code{errInjected: CodeUnavailable, invalidOption("open", ""): CodeInvalidOption} {
-			withRunFixture(t, func(t *testing.T, f *runFixture) {
-				f.fault = func(_ context.Context, call, _ string) error {
-					if call == failing {
-						return cause
-					}
-					return nil
-				}
-				f.start(attemptsTake(0, attemptSucceeded))
-				var e *Error
-				require.ErrorAs(t, f.stop(), &e)
-				require.ErrorIs(t, e, cause)
-				require.Equal(t, want, e.Code)
-				require.Equal(t, NotApplied, e.Outcome)
-			})
-		}
-	}
 }

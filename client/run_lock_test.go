@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
+	"github.com/kvonce/kvonce/client/internal/sourcetest"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -17,8 +18,8 @@ func TestRunRerunsAHandlerWhoseLockWasLost(t *testing.T) {
 		stale := f.mustLock(f.Client)
 		current := f.relock(stale)
 		for name, options := range allModes {
-			source := newFakeSource(t)
-			source.publish("m", 1, Envelope{})
+			source := sourcetest.New(t)
+			source.Publish("m", 1, Envelope{})
 			var runs atomic.Int32
 			consumer := f.Consumer(name, append([]ConsumerOption{WithMaxAttempts(1)}, options...)...)
 			runUntilEmpty(t, consumer, source, func(_ context.Context, w *Work) ([]byte, error) {
@@ -31,12 +32,12 @@ func TestRunRerunsAHandlerWhoseLockWasLost(t *testing.T) {
 			})
 			if name == "no window" { // The external side effect must not be repeated.
 				require.EqualValues(t, 1, runs.Load())
-				require.Equal(t, []string{"m0"}, source.keys("dead"))
+				require.Equal(t, []string{"m0"}, source.Keys("dead"))
 				require.Empty(t, f.value(name))
 				continue
 			}
 			require.EqualValues(t, 3, runs.Load(), name)
-			require.Empty(t, source.keys("dead"), "a lost lock does not count as a failure of the message")
+			require.Empty(t, source.Keys("dead"), "a lost lock does not count as a failure of the message")
 			require.Equal(t, "1", f.value(name))
 		}
 		require.Contains(t, f.log.String(), "LOCK_LOST")
@@ -75,11 +76,11 @@ func TestRunReportsAndLimitsRetriesOfAnUnknownCode(t *testing.T) {
 			stream, err := open(ctx, d, conn, method, options...)
 			return futureCodeStream{stream, outcome}, err
 		})))
-		source := newFakeSource(t)
-		source.publish("m", 1, Envelope{})
+		source := sourcetest.New(t)
+		source.Publish("m", 1, Envelope{})
 		runUntilEmpty(t, c.Consumer("c", WithMaxAttempts(2)), source, preceded(func() { runs.Add(1) }, applying(OpCheckLock("job#1"))))
 		require.EqualValues(t, 2, runs.Load())
-		require.Equal(t, []string{"m0"}, source.keys("dead"))
+		require.Equal(t, []string{"m0"}, source.Keys("dead"))
 		require.Contains(t, f.log.String(), "unknown error code")
 	})
 }

@@ -7,20 +7,22 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client/internal/sourcetest"
 )
 
 func TestEveryLogLineAboutAMessageHasItsCorrelationID(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
-		source, failed := newFakeSource(t), map[string]bool{}
-		source.fault = func(_ context.Context, call, _ string) (err error) {
-			source.locked(func() {
+		source, failed := sourcetest.New(t), map[string]bool{}
+		source.Fault = func(_ context.Context, call, _ string) (err error) {
+			source.Locked(func() {
 				if (call == "dead" || call == "heartbeat") && !failed[call] {
 					failed[call], err = true, errInjected
 				}
 			})
 			return err
 		}
-		source.publish("m", 1, Envelope{Message: Message{CorrelationID: "order-7"}, HeartbeatInterval: 100 * time.Millisecond})
+		source.Publish("m", 1, Envelope{Message: Message{CorrelationID: "order-7"}, HeartbeatInterval: 100 * time.Millisecond})
 		runUntilEmpty(t, f.Consumer("c", WithMaxAttempts(2)), source, func(context.Context, *Work) ([]byte, error) { panic("boom") })
 		lines := 0
 		for line := range strings.Lines(f.log.String()) {
@@ -35,8 +37,8 @@ func TestEveryLogLineAboutAMessageHasItsCorrelationID(t *testing.T) {
 
 func TestRunLogsAClusterOutage(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
-		source := newFakeSource(t)
-		source.publish("m", 2, Envelope{OrderKey: "k"})
+		source := sourcetest.New(t)
+		source.Publish("m", 2, Envelope{OrderKey: "k"})
 		runUntilEmpty(t, f.Consumer("c"), source, func(ctx context.Context, w *Work) ([]byte, error) {
 			if w.Message.Key == "m0" {
 				f.stopServing()
@@ -53,9 +55,9 @@ func TestRunLogsAClusterOutage(t *testing.T) {
 
 func TestHeadersReachTheHandlerWithoutChangingTheFingerprint(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
-		source := newFakeSource(t)
+		source := sourcetest.New(t)
 		for _, trace := range []string{"first", "second"} {
-			source.publish("m", 1, Envelope{OrderKey: "k",
+			source.Publish("m", 1, Envelope{OrderKey: "k",
 				Message: Message{Topic: "payments", Headers: Headers{"Traceparent": {trace}, "empty": nil}}})
 		}
 		var seen []string
@@ -66,6 +68,6 @@ func TestHeadersReachTheHandlerWithoutChangingTheFingerprint(t *testing.T) {
 		})
 		require.Equal(t, []string{"payments first", "payments second"}, seen)
 		require.Equal(t, "1", f.value("count"))
-		require.Empty(t, source.keys("dead"))
+		require.Empty(t, source.Keys("dead"))
 	})
 }

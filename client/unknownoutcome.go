@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"time"
+
+	"github.com/kvonce/kvonce/client/internal/grace"
 )
 
 // UnknownError reports a write whose outcome is unknown, usually because its context was done while
@@ -38,7 +40,7 @@ func (e *UnknownError) Wait(ctx context.Context) (Result, error) {
 		return e.resolved()
 	case <-ctx.Done():
 		err := *e.err
-		err.Cause = contextError(ctx)
+		err.Cause = grace.ContextError(ctx)
 		return Result{}, &UnknownError{err: &err, client: e.client, call: e.call}
 	}
 }

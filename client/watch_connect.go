@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -169,5 +170,7 @@ func describeWatchFailure(err error) string {
 	if status.Code(err) == codes.Unimplemented {
 		return "no reachable node supports watches and consistent listings; upgrade the nodes"
 	}
-	return describeConnError(withoutOutcomes(err.Error(), err))
+	// Only the outcome of the error that includes this text applies.
+	text, _, _ := strings.Cut(err.Error(), " (outcome ")
+	return describeConnError(text)
 }

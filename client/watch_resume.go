@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -207,7 +208,7 @@ func (w *watcher) interruption(ctx context.Context, connErr error) error {
 	if connErr != nil {
 		err = w.fail(CodeUnavailable, describeWatchFailure(connErr))
 	}
-	err.Cause = contextError(ctx)
+	err.Cause = grace.ContextError(ctx)
 	return err
 }
 

@@ -11,15 +11,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
-// delivery is the [client.Settler] of one record.
+// delivery is the [consume.Settler] of one record.
 type delivery struct {
 	source    *Source
 	partition *partition
 	record    *kgo.Record
-	envelope  client.Envelope // empty for a transaction marker
+	envelope  consume.Envelope // empty for a transaction marker
 	size      usage
 
 	// These fields are guarded by member.mu.
@@ -56,10 +56,10 @@ func cloneRecord(record *kgo.Record) *kgo.Record {
 }
 
 // envelope describes a record by calling the user's functions.
-func (c *Config) envelope(record *kgo.Record) client.Envelope {
+func (c *Config) envelope(record *kgo.Record) consume.Envelope {
 	extractor := adapter.Extractor[*kgo.Record]{Key: c.Key, Prepare: c.Prepare, OrderKey: c.OrderKey}
 	envelope := extractor.Envelope(record,
-		client.Message{Body: record.Value, Topic: record.Topic, Headers: messageHeaders(record.Headers)})
+		consume.Message{Body: record.Value, Topic: record.Topic, Headers: messageHeaders(record.Headers)})
 	key, ordered := envelope.OrderKey, envelope.OrderKey != ""
 	if c.OrderKey == nil {
 		key, ordered = string(record.Key), record.Key != nil
@@ -72,11 +72,11 @@ func (c *Config) envelope(record *kgo.Record) client.Envelope {
 	return envelope
 }
 
-func messageHeaders(native []kgo.RecordHeader) client.Headers {
+func messageHeaders(native []kgo.RecordHeader) consume.Headers {
 	if len(native) == 0 {
 		return nil
 	}
-	headers := make(client.Headers, len(native))
+	headers := make(consume.Headers, len(native))
 	for _, h := range native {
 		headers[h.Key] = append(headers[h.Key], string(h.Value))
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 // revokeTimeout limits the final commit of a revoked partition, because the whole consumer group
@@ -48,7 +48,7 @@ func newMember() *member {
 	}
 }
 
-func (m *member) configure(kafka *kgo.Client, run client.SourceConfig, logger *slog.Logger) {
+func (m *member) configure(kafka *kgo.Client, run consume.SourceConfig, logger *slog.Logger) {
 	m.kafka, m.logger, m.concurrency = kafka, logger, run.Concurrency
 	m.limit = usage{cmp.Or(run.MaxPending, math.MaxInt), cmp.Or(run.MaxPendingBytes, math.MaxInt)}
 	m.margin = int64(max(run.MaxPending, minMargin))

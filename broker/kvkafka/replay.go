@@ -17,20 +17,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 const replayCommitInterval = time.Second
 
-// DeadLetters returns the source for [client.Consumer.Replay]. It joins no group, and keeps its
+// DeadLetters returns the source for [consume.Replay]. It joins no group, and keeps its
 // progress in the offsets of the group "GROUP.replay.CONSUMER". Dead letters stay in their topic
 // until Kafka deletes them, but later replays skip those that were acknowledged.
-func (s *Source) DeadLetters() client.Source { return &replay{config: s.config} }
+func (s *Source) DeadLetters() consume.Source { return &replay{config: s.config} }
 
 // replay reads the partitions of the dead-letter topic, one after another.
 type replay struct {
 	config Config
-	run    client.SourceConfig
+	run    consume.SourceConfig
 	group  string
 	reader reader
 
@@ -48,7 +48,7 @@ type replayPartition struct {
 	done      progress
 }
 
-func (r *replay) Open(ctx context.Context, run client.SourceConfig) error {
+func (r *replay) Open(ctx context.Context, run consume.SourceConfig) error {
 	if err := r.config.checkFields(); err != nil {
 		return adapter.OpenError("kvkafka", err)
 	}
@@ -95,7 +95,7 @@ func (r *replay) load(ctx context.Context) error {
 	return nil
 }
 
-func (r *replay) Receive(ctx context.Context, limit int) ([]client.Envelope, error) {
+func (r *replay) Receive(ctx context.Context, limit int) ([]consume.Envelope, error) {
 	if time.Since(r.lastCommit) >= replayCommitInterval {
 		if err := r.commit(ctx); err != nil && ctx.Err() == nil {
 			r.run.Logger.Warn("cannot store the replay's progress; continuing", "error", err)
@@ -115,7 +115,7 @@ func (r *replay) Receive(ctx context.Context, limit int) ([]client.Envelope, err
 			_ = backoff.Wait(ctx) // if ctx is done, the next fetch fails
 		}
 	}
-	envelopes := make([]client.Envelope, min(limit, len(r.fetched)))
+	envelopes := make([]consume.Envelope, min(limit, len(r.fetched)))
 	for i := range envelopes {
 		envelopes[i] = r.envelope(r.unread[0], r.fetched[i])
 	}
@@ -156,9 +156,9 @@ func (r *replay) fetch(ctx context.Context) error {
 	return nil
 }
 
-func (r *replay) envelope(p *replayPartition, letter *kgo.Record) client.Envelope {
+func (r *replay) envelope(p *replayPartition, letter *kgo.Record) consume.Envelope {
 	record, hasOrigin := restore(letter, r.config.Topics)
-	describe := func(record kgo.Record) client.Envelope { return r.config.envelope(&record) }
+	describe := func(record kgo.Record) consume.Envelope { return r.config.envelope(&record) }
 	envelope := adapter.Restored(*record, describe, lostFields(hasOrigin, r.config.Topics))
 	envelope.Settler = replayDelivery{r, p, letter.Offset}
 	var otherSource string
@@ -206,7 +206,7 @@ func (r *replay) commitRequest(maxBytes int) *kmsg.OffsetCommitRequest {
 	return request
 }
 
-// replayDelivery is the [client.Settler] of one dead letter.
+// replayDelivery is the [consume.Settler] of one dead letter.
 type replayDelivery struct {
 	replay    *replay
 	partition *replayPartition

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 // stallTime is how old the oldest record of a full partition must be before the partition is
@@ -21,7 +21,7 @@ func (u usage) minus(v usage) usage  { return usage{u.records - v.records, u.byt
 func (u usage) exceeds(v usage) bool { return u.records > v.records || u.bytes > v.bytes }
 
 // sizeOf returns what Run counts toward its limits for a message.
-func sizeOf(e *client.Envelope) usage {
+func sizeOf(e *consume.Envelope) usage {
 	m := &e.Message
 	bytes := len(m.Body) + len(m.Key) + len(m.Fingerprint) + len(m.Entity) + len(m.CorrelationID) +
 		len(m.Topic) + len(e.OrderKey)
@@ -36,7 +36,7 @@ func sizeOf(e *client.Envelope) usage {
 // handOut returns up to limit held records, and pauses the partitions that are stuck. A positive
 // delay means that a full partition is not paused, so the caller must not poll. The member calls
 // wake when it can hand out more.
-func (m *member) handOut(limit int, wake func()) (envelopes []client.Envelope, delay time.Duration) {
+func (m *member) handOut(limit int, wake func()) (envelopes []consume.Envelope, delay time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.wake = wake
@@ -89,7 +89,7 @@ func (d *delivery) hasPredecessor() bool {
 	return false
 }
 
-func (m *member) takeHeld(p *partition, now time.Time) client.Envelope {
+func (m *member) takeHeld(p *partition, now time.Time) consume.Envelope {
 	d := p.held[0]
 	p.held[0], p.held = nil, p.held[1:]
 	d.handedOut, p.used, m.used = now, p.used.plus(d.size), m.used.plus(d.size)

@@ -1,4 +1,4 @@
-// Package kvkafka connects [client.Consumer.Run] to a Kafka consumer group, using franz-go.
+// Package kvkafka connects [consume.Run] to a Kafka consumer group, using franz-go.
 //
 // Records with the same partition and record key are handled in order, and all others concurrently.
 // An offset is committed only when every earlier record is applied or in the dead-letter topic.
@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 // Config configures a [Source]. Client, Topics, Key and DeadLetterTopic are required.
@@ -32,7 +32,7 @@ type Config struct {
 	// and OrderKey must not modify the record.
 	Key func(*kgo.Record) (string, error)
 	// Prepare sets other fields of the message, such as Fingerprint, Entity and Sequence.
-	Prepare func(*kgo.Record, *client.Message) error
+	Prepare func(*kgo.Record, *consume.Message) error
 	// DeadLetterTopic receives the records that cannot be applied. It must not be compacted.
 	DeadLetterTopic string
 	// OrderKey replaces the record key for ordering. Records of one partition with the same order
@@ -43,7 +43,7 @@ type Config struct {
 	StopOnDataLoss bool
 }
 
-// Source is a [client.Source] for a Kafka consumer group.
+// Source is a [consume.Source] for a Kafka consumer group.
 type Source struct {
 	config      Config
 	logger      *slog.Logger
@@ -61,18 +61,18 @@ type batch struct {
 	kgo.FetchPartition
 }
 
-var _ client.DeadLetterSource = (*Source)(nil)
+var _ consume.DeadLetterSource = (*Source)(nil)
 
-// NewSource returns a source for [client.Consumer.Run] or [client.Consumer.Replay]. The config is
+// NewSource returns a source for [consume.Run] or [consume.Replay]. The config is
 // not validated until the source is opened.
 func NewSource(config Config) *Source { return &Source{config: config} }
 
 // Open validates the client and the topics, and starts joining the group.
-func (s *Source) Open(ctx context.Context, run client.SourceConfig) error {
+func (s *Source) Open(ctx context.Context, run consume.SourceConfig) error {
 	return adapter.OpenError("kvkafka", s.open(ctx, run))
 }
 
-func (s *Source) open(ctx context.Context, run client.SourceConfig) error {
+func (s *Source) open(ctx context.Context, run consume.SourceConfig) error {
 	logger := cmp.Or(run.Logger, slog.Default())
 	if err := s.config.validate(ctx, logger); err != nil {
 		return err
@@ -91,7 +91,7 @@ func (s *Source) open(ctx context.Context, run client.SourceConfig) error {
 }
 
 // Receive waits for records and returns at most limit of them.
-func (s *Source) Receive(ctx context.Context, limit int) ([]client.Envelope, error) {
+func (s *Source) Receive(ctx context.Context, limit int) ([]consume.Envelope, error) {
 	// The member ends the wait as soon as it can hand out records that it has held back.
 	wait, wake := context.WithCancel(ctx)
 	defer wake()

@@ -39,7 +39,7 @@ const (
 	codeHeaderTooLarge  jetstream.ErrorCode = 10097
 )
 
-// delivery implements client.Settler. Acknowledgements are asynchronous, and Close flushes them. A
+// delivery implements consume.Settler. Acknowledgements are asynchronous, and Close flushes them. A
 // message can still be acknowledged after a reconnect, so the envelope does not need an Ownership
 // context.
 type delivery struct {

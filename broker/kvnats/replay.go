@@ -14,18 +14,18 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
-// DeadLetters returns the source that [client.Consumer.Replay] reads. It needs permission to get
+// DeadLetters returns the source that [consume.Replay] reads. It needs permission to get
 // and delete messages in the stream that stores DeadLetterSubject.
-func (s *Source) DeadLetters() client.Source { return &replaySource{config: s.config} }
+func (s *Source) DeadLetters() consume.Source { return &replaySource{config: s.config} }
 
 // replaySource reads the dead-letter subject once, by sequence number. It creates no consumer,
 // because a work-queue stream allows only one per subject, and a crash would leave it behind.
 type replaySource struct {
 	config   Config
-	run      client.SourceConfig
+	run      consume.SourceConfig
 	stream   jetstream.Stream
 	settings jetstream.StreamConfig
 	backoff  adapter.Backoff
@@ -36,7 +36,7 @@ type replaySource struct {
 	denied atomic.Pointer[error]
 }
 
-func (r *replaySource) Open(ctx context.Context, run client.SourceConfig) error {
+func (r *replaySource) Open(ctx context.Context, run consume.SourceConfig) error {
 	if err := r.config.validate(); err != nil {
 		return adapter.OpenError("kvnats", err)
 	}
@@ -69,7 +69,7 @@ func (r *replaySource) open(ctx context.Context) (err error) {
 	return nil
 }
 
-func (r *replaySource) Receive(ctx context.Context, _ int) ([]client.Envelope, error) {
+func (r *replaySource) Receive(ctx context.Context, _ int) ([]consume.Envelope, error) {
 	if denied := r.denied.Load(); denied != nil {
 		return nil, *denied
 	}
@@ -88,7 +88,7 @@ func (r *replaySource) Receive(ctx context.Context, _ int) ([]client.Envelope, e
 	}
 	r.backoff.Reset()
 	r.next = letter.Sequence + 1
-	return []client.Envelope{r.envelope(letter)}, nil
+	return []consume.Envelope{r.envelope(letter)}, nil
 }
 
 // requestContext applies the client's timeout, which nats.go ignores if ctx has any deadline.
@@ -124,9 +124,9 @@ func (r *replaySource) checkPermission(operation string) error {
 	return err
 }
 
-func (r *replaySource) envelope(letter *jetstream.RawStreamMsg) client.Envelope {
+func (r *replaySource) envelope(letter *jetstream.RawStreamMsg) consume.Envelope {
 	msg := r.config.restore(letter)
-	describe := func(msg restoredMsg) client.Envelope { return r.config.envelope(&msg) }
+	describe := func(msg restoredMsg) consume.Envelope { return r.config.envelope(&msg) }
 	envelope := adapter.Restored(*msg, describe, msg.lostFields())
 	var otherSource string
 	if name := letter.Header.Get(sourceHeader); name != "" && name != r.config.sourceName() {

@@ -1,4 +1,4 @@
-// Package kvnats connects [client.Consumer.Run] to a NATS JetStream pull consumer.
+// Package kvnats connects [consume.Run] to a NATS JetStream pull consumer.
 //
 // A message stays unacknowledged, with in-progress heartbeats, until it is applied or stored in the
 // dead-letter stream. Messages are handled concurrently, in no particular order unless
@@ -19,7 +19,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 const (
@@ -41,7 +41,7 @@ type Config struct {
 	// is dead-lettered. Key and Prepare must not modify or acknowledge the JetStream message.
 	Key func(jetstream.Msg) (string, error)
 	// Prepare sets other fields of the message, such as Entity and Sequence.
-	Prepare func(jetstream.Msg, *client.Message) error
+	Prepare func(jetstream.Msg, *consume.Message) error
 	// OrderKey returns a key, such as the subject. Within one worker, messages with the same
 	// non-empty order key are handled one at a time, in the order of delivery. Those that wait for
 	// an earlier message count towards the consumer's MaxAckPending.
@@ -54,10 +54,10 @@ type Config struct {
 	DeadLetterSubject string
 }
 
-// Source is a [client.Source] for JetStream. It serves one Run call at a time.
+// Source is a [consume.Source] for JetStream. It serves one Run call at a time.
 type Source struct {
 	config   Config
-	run      client.SourceConfig
+	run      consume.SourceConfig
 	consumer jetstream.Consumer
 	settings jetstream.ConsumerConfig
 	backoff  adapter.Backoff
@@ -70,17 +70,17 @@ type Source struct {
 	buffered   []jetstream.Msg // what a cancelled request had received, until it is released
 }
 
-var _ client.DeadLetterSource = (*Source)(nil)
+var _ consume.DeadLetterSource = (*Source)(nil)
 
 // NewSource returns a Source. Run validates the configuration before it consumes any message.
 func NewSource(config Config) *Source { return &Source{config: config} }
 
-// Open implements [client.Source]. It rejects settings under which JetStream could lose a message.
-func (s *Source) Open(ctx context.Context, run client.SourceConfig) error {
+// Open implements [consume.Source]. It rejects settings under which JetStream could lose a message.
+func (s *Source) Open(ctx context.Context, run consume.SourceConfig) error {
 	return adapter.OpenError("kvnats", s.open(ctx, run))
 }
 
-func (s *Source) open(ctx context.Context, run client.SourceConfig) error {
+func (s *Source) open(ctx context.Context, run consume.SourceConfig) error {
 	s.run = run
 	s.run.Logger = cmp.Or(run.Logger, slog.Default())
 	if err := s.config.validate(); err != nil {
@@ -99,9 +99,9 @@ func (s *Source) consumerError(err error) error {
 	return fmt.Errorf("consumer %q of stream %q: %w", s.config.Consumer, s.config.Stream, err)
 }
 
-// Receive implements [client.Source]. It requests no more than limit messages, because a prefetched
+// Receive implements [consume.Source]. It requests no more than limit messages, because a prefetched
 // message would get no heartbeats.
-func (s *Source) Receive(ctx context.Context, limit int) ([]client.Envelope, error) {
+func (s *Source) Receive(ctx context.Context, limit int) ([]consume.Envelope, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.pull == nil {
@@ -117,7 +117,7 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]client.Envelope, err
 		if !open {
 			return nil, s.afterPull(ctx, s.pull.Error())
 		}
-		envelopes := []client.Envelope{s.envelope(first)}
+		envelopes := []consume.Envelope{s.envelope(first)}
 		for len(envelopes) < limit && len(messages) > 0 {
 			envelopes = append(envelopes, s.envelope(<-messages))
 		}
@@ -199,7 +199,7 @@ func (s *Source) discardCancelledPull(ctx context.Context) {
 	_, _ = s.consumer.Info(ctx) // A failure only delays a redelivery.
 }
 
-func (s *Source) envelope(msg jetstream.Msg) client.Envelope {
+func (s *Source) envelope(msg jetstream.Msg) consume.Envelope {
 	envelope := s.config.envelope(msg)
 	metadata, err := msg.Metadata()
 	envelope.Redelivered = err != nil || metadata.NumDelivered > 1
@@ -209,17 +209,17 @@ func (s *Source) envelope(msg jetstream.Msg) client.Envelope {
 }
 
 // envelope calls the user's functions for a message. The caller adds the means to settle it.
-func (c Config) envelope(msg jetstream.Msg) client.Envelope {
+func (c Config) envelope(msg jetstream.Msg) consume.Envelope {
 	// Copy the headers, so that a change by Prepare or the handler does not reach the dead letter.
-	headers := make(client.Headers, len(msg.Headers()))
+	headers := make(consume.Headers, len(msg.Headers()))
 	for name, values := range msg.Headers() {
 		headers[name] = slices.Clone(values)
 	}
 	extractor := adapter.Extractor[jetstream.Msg]{Key: c.Key, Prepare: c.Prepare, OrderKey: c.OrderKey}
-	return extractor.Envelope(msg, client.Message{Body: msg.Data(), Topic: msg.Subject(), Headers: headers})
+	return extractor.Envelope(msg, consume.Message{Body: msg.Data(), Topic: msg.Subject(), Headers: headers})
 }
 
-// Close implements [client.Source].
+// Close implements [consume.Source].
 func (s *Source) Close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()

@@ -10,7 +10,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 // Annotations are the headers that this package adds to a dead letter.
@@ -139,7 +139,7 @@ func (c Config) death(letter amqp.Delivery) (latest amqp.Table) {
 }
 
 // describeCopy returns the owner and the age of a dead letter.
-func (c Config) describeCopy(letter amqp.Delivery, replay client.SourceConfig) client.DeadLetterCopy {
+func (c Config) describeCopy(letter amqp.Delivery, replay consume.SourceConfig) consume.DeadLetterCopy {
 	label := func(name string) string { return text(letter.Headers, name) }
 	stored, _ := time.Parse(time.RFC3339, label(timestampHeader))
 	death := c.death(letter)

@@ -8,22 +8,22 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 // envelope calls the user's functions for a message. The caller adds the means to settle it.
-func (c Config) envelope(m amqp.Delivery) client.Envelope {
+func (c Config) envelope(m amqp.Delivery) consume.Envelope {
 	m.Acknowledger = nil // the user's functions must not settle the message
 	extractor := adapter.Extractor[amqp.Delivery]{Key: c.Key, Prepare: c.Prepare, OrderKey: c.OrderKey}
-	envelope := extractor.Envelope(m, client.Message{Body: m.Body, Topic: m.RoutingKey, Headers: textHeaders(m.Headers)})
+	envelope := extractor.Envelope(m, consume.Message{Body: m.Body, Topic: m.RoutingKey, Headers: textHeaders(m.Headers)})
 	envelope.Message.CorrelationID = cmp.Or(envelope.Message.CorrelationID, m.CorrelationId)
 	return envelope
 }
 
 // textHeaders converts AMQP headers to text. An array becomes several values. Nested tables and
 // null values have no text form, and are omitted.
-func textHeaders(table amqp.Table) client.Headers {
-	headers := make(client.Headers, len(table))
+func textHeaders(table amqp.Table) consume.Headers {
+	headers := make(consume.Headers, len(table))
 	for name, value := range table {
 		if values := appendText(nil, value); len(values) > 0 {
 			headers[name] = values

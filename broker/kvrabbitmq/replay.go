@@ -11,16 +11,16 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 // renewalThreshold is the delivery count at which a replay renews a dead letter before handling it.
 // It is half of a quorum queue's default delivery limit.
 const renewalThreshold = 10
 
-// DeadLetters returns the source that [client.Consumer.Replay] reads. A dead letter that the replay
+// DeadLetters returns the source that [consume.Replay] reads. A dead letter that the replay
 // leaves moves to the back of the dead-letter queue, and gains the header kvonce-replay.
-func (s *Source) DeadLetters() client.Source { return &replaySource{config: s.config} }
+func (s *Source) DeadLetters() consume.Source { return &replaySource{config: s.config} }
 
 // replaySource reads the dead-letter queue once.
 //
@@ -31,7 +31,7 @@ func (s *Source) DeadLetters() client.Source { return &replaySource{config: s.co
 type replaySource struct {
 	*session
 	config    Config
-	run       client.SourceConfig
+	run       consume.SourceConfig
 	id        string // the value of replayHeader
 	publisher *deadLetterQueue
 
@@ -42,7 +42,7 @@ type replaySource struct {
 	requests sync.Mutex
 }
 
-func (r *replaySource) Open(ctx context.Context, run client.SourceConfig) error {
+func (r *replaySource) Open(ctx context.Context, run consume.SourceConfig) error {
 	if err := r.config.validate(); err != nil {
 		return adapter.OpenError("kvrabbitmq", err)
 	}
@@ -119,7 +119,7 @@ func (r *replaySource) request(ctx context.Context, call func() error) error {
 
 // Receive does not reconnect. The broker requeues the unsettled letters of a lost connection, and
 // the source could not tell them from those that it has yet to deliver.
-func (r *replaySource) Receive(ctx context.Context, _ int) ([]client.Envelope, error) {
+func (r *replaySource) Receive(ctx context.Context, _ int) ([]consume.Envelope, error) {
 	for r.remaining > 0 {
 		letter, err := r.next(ctx)
 		if err != nil {
@@ -133,7 +133,7 @@ func (r *replaySource) Receive(ctx context.Context, _ int) ([]client.Envelope, e
 		// unacknowledged until Close.
 		if text(letter.Headers, replayHeader) != r.id {
 			r.remaining--
-			return []client.Envelope{r.envelope(*letter)}, nil
+			return []consume.Envelope{r.envelope(*letter)}, nil
 		}
 	}
 	r.remaining = 0
@@ -148,7 +148,7 @@ func (r *replaySource) next(ctx context.Context) (*amqp.Delivery, error) {
 	return r.get(ctx)
 }
 
-func (r *replaySource) envelope(letter amqp.Delivery) client.Envelope {
+func (r *replaySource) envelope(letter amqp.Delivery) consume.Envelope {
 	m := r.config.restore(letter)
 	envelope := adapter.Restored(m, r.config.envelope, lostFields(m))
 	envelope.Copy = r.config.describeCopy(letter, r.run)

@@ -1,4 +1,4 @@
-// Package kvrabbitmq connects [client.Consumer.Run] to a RabbitMQ quorum or classic queue.
+// Package kvrabbitmq connects [consume.Run] to a RabbitMQ quorum or classic queue.
 //
 // A message stays unacknowledged until it is applied or the broker has confirmed its copy in the
 // dead-letter queue. Retries happen in the worker, so they do not count towards the queue's
@@ -17,7 +17,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 const (
@@ -46,7 +46,7 @@ type Config struct {
 	// Key returns a message's business key. An error or an empty key dead-letters the message.
 	Key func(amqp.Delivery) (string, error)
 	// Prepare sets other fields of the message, such as Entity. An error dead-letters the message.
-	Prepare func(amqp.Delivery, *client.Message) error
+	Prepare func(amqp.Delivery, *consume.Message) error
 	// OrderKey returns a key, such as an account ID. Within one worker, messages with the same
 	// non-empty order key are handled one at a time, in the order of delivery. Those that wait for
 	// an earlier message count towards Prefetch.
@@ -81,7 +81,7 @@ func (c Config) validate() error {
 	return nil
 }
 
-// Source is a [client.Source] for one queue. It serves one Run call at a time.
+// Source is a [consume.Source] for one queue. It serves one Run call at a time.
 type Source struct {
 	config       Config
 	prefetch     int
@@ -91,17 +91,17 @@ type Source struct {
 	backoff      adapter.Backoff
 }
 
-var _ client.DeadLetterSource = (*Source)(nil)
+var _ consume.DeadLetterSource = (*Source)(nil)
 
-// NewSource returns a source to pass to [client.Consumer.Run], which validates config and connects.
+// NewSource returns a source to pass to [consume.Run], which validates config and connects.
 func NewSource(config Config) *Source { return &Source{config: config} }
 
 // Open checks that both queues exist, and subscribes.
-func (s *Source) Open(ctx context.Context, run client.SourceConfig) error {
+func (s *Source) Open(ctx context.Context, run consume.SourceConfig) error {
 	return adapter.OpenError("kvrabbitmq", s.open(ctx, run))
 }
 
-func (s *Source) open(ctx context.Context, run client.SourceConfig) (err error) {
+func (s *Source) open(ctx context.Context, run consume.SourceConfig) (err error) {
 	if err := s.config.validate(); err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func (s *Source) open(ctx context.Context, run client.SourceConfig) (err error) 
 
 // Receive returns the next message. It reconnects as needed, and fails only if ctx is cancelled,
 // the queue is deleted or the broker denies access to it.
-func (s *Source) Receive(ctx context.Context, _ int) ([]client.Envelope, error) {
+func (s *Source) Receive(ctx context.Context, _ int) ([]consume.Envelope, error) {
 	for ctx.Err() == nil {
 		if s.subscription.alive.Err() != nil {
 			if err := s.resubscribe(ctx); err != nil {
@@ -127,7 +127,7 @@ func (s *Source) Receive(ctx context.Context, _ int) ([]client.Envelope, error) 
 		}
 		if message, ok := s.subscription.next(ctx); ok {
 			s.backoff.Reset()
-			return []client.Envelope{s.envelope(message)}, nil
+			return []consume.Envelope{s.envelope(message)}, nil
 		}
 	}
 	return nil, ctx.Err()
@@ -154,7 +154,7 @@ func (s *Source) resubscribe(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (s *Source) envelope(message amqp.Delivery) client.Envelope {
+func (s *Source) envelope(message amqp.Delivery) consume.Envelope {
 	envelope := s.config.envelope(message)
 	envelope.Redelivered = message.Redelivered
 	envelope.Ownership = s.subscription.alive

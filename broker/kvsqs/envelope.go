@@ -7,20 +7,20 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 // envelope calls the user's functions for a message.
-func (s *Source) envelope(m types.Message) client.Envelope {
+func (s *Source) envelope(m types.Message) consume.Envelope {
 	extractor := adapter.Extractor[types.Message]{Key: s.config.Key, Prepare: s.config.Prepare, OrderKey: s.config.OrderKey}
-	return extractor.Envelope(m, client.Message{
+	return extractor.Envelope(m, consume.Message{
 		Body: []byte(aws.ToString(m.Body)), Topic: s.queue.name(), Headers: headersOf(m),
 	})
 }
 
 // envelopes converts the messages of one response. Each envelope's Settler is a *settler.
-func (s *Source) envelopes(messages []types.Message, describe func(types.Message) client.Envelope) []client.Envelope {
-	envelopes := make([]client.Envelope, len(messages))
+func (s *Source) envelopes(messages []types.Message, describe func(types.Message) consume.Envelope) []consume.Envelope {
+	envelopes := make([]consume.Envelope, len(messages))
 	for _, group := range groupsOf(messages, s.queue.fifo) {
 		// The messages of a group share one ownership context, so that no message is processed
 		// ahead of an earlier message whose visibility timeout has expired.
@@ -58,7 +58,7 @@ func groupsOf(messages []types.Message, fifo bool) (groups [][]int) {
 // keepGroupOrder gives a message group one order key: the user's if the whole group shares it, and
 // otherwise the group's ID. It can decide for one response at a time, because SQS returns no more
 // of a group while any of its messages is in flight.
-func keepGroupOrder(envelopes []client.Envelope, group []int, id string) {
+func keepGroupOrder(envelopes []consume.Envelope, group []int, id string) {
 	key := envelopes[group[0]].OrderKey
 	for _, i := range group {
 		if key == "" || envelopes[i].OrderKey != key {
@@ -71,8 +71,8 @@ func keepGroupOrder(envelopes []client.Envelope, group []int, id string) {
 	}
 }
 
-func headersOf(m types.Message) client.Headers {
-	headers := make(client.Headers, len(m.MessageAttributes))
+func headersOf(m types.Message) consume.Headers {
+	headers := make(consume.Headers, len(m.MessageAttributes))
 	for name, value := range m.MessageAttributes {
 		headers.Set(name, aws.ToString(value.StringValue)+string(value.BinaryValue))
 	}

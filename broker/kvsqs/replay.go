@@ -12,17 +12,17 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 // replayVisibility is the visibility timeout of dead letters. It is shorter than countLag, so a
 // replay outwaits the copies that a crashed one left hidden.
 const replayVisibility = 30 * time.Second
 
-// DeadLetters returns the source that [client.Consumer.Replay] reads. A replay hides the dead
+// DeadLetters returns the source that [consume.Replay] reads. A replay hides the dead
 // letters that it skips until it ends, so run one replay at a time for each dead-letter queue. It
 // fails if there may be dead letters that it could not reach.
-func (s *Source) DeadLetters() client.Source { return &replay{source: NewSource(s.config)} }
+func (s *Source) DeadLetters() consume.Source { return &replay{source: NewSource(s.config)} }
 
 // replay reads a dead-letter queue once. SQS has no offsets, so it advances through the queue by
 // deleting each copy or keeping it hidden.
@@ -42,7 +42,7 @@ type replay struct {
 	progress  time.Time // when a copy was last delivered or settled
 }
 
-func (r *replay) Open(ctx context.Context, run client.SourceConfig) error {
+func (r *replay) Open(ctx context.Context, run consume.SourceConfig) error {
 	s := r.source
 	if err := s.describe(ctx, run); err != nil {
 		return adapter.OpenError("kvsqs", err)
@@ -62,7 +62,7 @@ func (r *replay) Open(ctx context.Context, run client.SourceConfig) error {
 	return nil
 }
 
-func (r *replay) Receive(ctx context.Context, limit int) ([]client.Envelope, error) {
+func (r *replay) Receive(ctx context.Context, limit int) ([]consume.Envelope, error) {
 	if denied := r.denied.Load(); denied != nil {
 		return nil, *denied
 	}
@@ -119,7 +119,7 @@ type turn struct {
 }
 
 // deliver returns the envelopes for at most limit new copies of a response.
-func (r *replay) deliver(ctx context.Context, letters []types.Message, limit int) []client.Envelope {
+func (r *replay) deliver(ctx context.Context, letters []types.Message, limit int) []consume.Envelope {
 	chosen, turns, finished := r.choose(letters, limit)
 	for _, t := range finished {
 		r.finish(ctx, t)

@@ -9,7 +9,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 // restore converts a dead letter to the message that the source queue delivered. It removes the
@@ -41,7 +41,7 @@ func (s *Source) restore(letter types.Message) types.Message {
 }
 
 // restoredEnvelope calls the user's functions for the message that a dead letter is a copy of.
-func (s *Source) restoredEnvelope(letter types.Message) client.Envelope {
+func (s *Source) restoredEnvelope(letter types.Message) consume.Envelope {
 	lost := []adapter.Lost[types.Message]{
 		{Field: "MessageId", Vary: func(m *types.Message) { m.MessageId = new("1") }},
 		{Field: "MD5OfMessageAttributes", Vary: func(m *types.Message) { m.MD5OfMessageAttributes = new("1") }},
@@ -73,7 +73,7 @@ func (s *Source) lostAttributes(letter types.Message) []string {
 }
 
 // describeCopy returns the origin of a dead letter.
-func (s *Source) describeCopy(letter types.Message) client.DeadLetterCopy {
+func (s *Source) describeCopy(letter types.Message) consume.DeadLetterCopy {
 	var otherSource string
 	movedFrom := letter.Attributes[redriveSourceAttribute]
 	if movedFrom != "" && movedFrom != s.queue.arn {

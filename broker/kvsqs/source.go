@@ -1,9 +1,9 @@
-// Package kvsqs connects [client.Consumer.Run] to an Amazon SQS standard or FIFO queue.
+// Package kvsqs connects [consume.Run] to an Amazon SQS standard or FIFO queue.
 //
 // The source extends a message's visibility timeout until the message is applied or copied to the
 // dead-letter queue, and then deletes it. Retries happen in the worker, so they do not count
 // towards the queue's maxReceiveCount. On a FIFO queue, each message group is handled in order.
-// The same source lets [client.Consumer.Replay] read the dead-letter queue.
+// The same source lets [consume.Replay] read the dead-letter queue.
 package kvsqs
 
 import (
@@ -19,7 +19,7 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 const (
@@ -43,7 +43,7 @@ type Config struct {
 	// not use MessageId, which changes when a producer resends the message.
 	Key func(types.Message) (string, error)
 	// Prepare sets other fields of the message, such as Entity. An error dead-letters the message.
-	Prepare func(types.Message, *client.Message) error
+	Prepare func(types.Message, *consume.Message) error
 	// OrderKey returns a key, such as an account, whose messages one worker handles one at a time,
 	// in the order in which it received them. An empty key imposes no order. On a FIFO queue the
 	// message group takes precedence: the key applies only if a group's messages all share it.
@@ -64,23 +64,23 @@ func (c Config) validate() error {
 	return nil
 }
 
-// Source is a [client.Source] for one queue. It serves one Run call at a time.
+// Source is a [consume.Source] for one queue. It serves one Run call at a time.
 type Source struct {
 	config      Config
-	run         client.SourceConfig
+	run         consume.SourceConfig
 	queue       queue
 	deadLetters queue
 	receiver    *receiver // nil until the source is open
 }
 
-var _ client.DeadLetterSource = (*Source)(nil)
+var _ consume.DeadLetterSource = (*Source)(nil)
 
-// NewSource returns a source to pass to [client.Consumer.Run] or [client.Consumer.Replay], which
+// NewSource returns a source to pass to [consume.Run] or [consume.Replay], which
 // validate config.
 func NewSource(config Config) *Source { return &Source{config: config} }
 
 // Open reads the attributes of both queues, and checks that the dead-letter queue is suitable.
-func (s *Source) Open(ctx context.Context, run client.SourceConfig) error {
+func (s *Source) Open(ctx context.Context, run consume.SourceConfig) error {
 	if err := s.describe(ctx, run); err != nil {
 		return adapter.OpenError("kvsqs", err)
 	}
@@ -92,7 +92,7 @@ func (s *Source) Open(ctx context.Context, run client.SourceConfig) error {
 	return nil
 }
 
-func (s *Source) describe(ctx context.Context, run client.SourceConfig) (err error) {
+func (s *Source) describe(ctx context.Context, run consume.SourceConfig) (err error) {
 	if err := s.config.validate(); err != nil {
 		return err
 	}
@@ -113,7 +113,7 @@ func (s *Source) describe(ctx context.Context, run client.SourceConfig) (err err
 // Receive returns up to 10 messages. It retries network failures, throttling and server errors, and
 // fails if the queue is deleted or access to it is denied. It waits while deletions or heartbeats
 // are falling behind.
-func (s *Source) Receive(ctx context.Context, limit int) ([]client.Envelope, error) {
+func (s *Source) Receive(ctx context.Context, limit int) ([]consume.Envelope, error) {
 	messages, err := s.receiver.receive(ctx, limit)
 	if err != nil {
 		return nil, err

@@ -7,14 +7,13 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/client/internal/store"
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/grace"
+	"github.com/kvonce/kvonce/client/internal/label"
 	"github.com/kvonce/kvonce/internal/backoff"
 )
 
 const (
-	// gracePeriod is how long a transaction may continue after its context is done.
-	gracePeriod = 5 * time.Second
 	// maxStrikes is how many transient errors a message may have while other messages succeed,
 	// before they count as its failures.
 	maxStrikes = 10
@@ -29,8 +28,8 @@ var waitBackoff = backoff.New(5*time.Millisecond, 5*time.Second)
 // task is one delivery of a message, across its attempts. Between attempts it holds no connection.
 type task struct {
 	*worker
-	message    client.Message
-	supervisor store.Supervisor
+	message    consume.Message
+	supervisor consume.Supervisor
 	// name identifies the latest tracked attempt in the failures table. It is nil until the task
 	// has written there. rival is the name of another task's attempt that was last found running.
 	name, rival []byte
@@ -41,18 +40,18 @@ type task struct {
 	lastHealth              int64 // the worker's health after the task's latest transient error
 }
 
-func (t *task) attempt(ctx context.Context) store.Result {
-	if err := t.message.Validate(); codeOf(err) == client.CodeInvalidOption {
-		return store.Result{Action: store.Stop, Err: err}
+func (t *task) attempt(ctx context.Context) consume.Attempt {
+	if err := t.message.Validate(); codeOf(err) == consume.CodeInvalidOption {
+		return consume.Attempt{Action: consume.ActionStop, Err: err}
 	} else if err != nil {
-		return store.Result{Action: store.DeadLetter, Err: err}
+		return consume.Attempt{Action: consume.ActionDeadLetter, Err: err}
 	}
 	start := time.Now()
 	result := t.trackAndApply(ctx)
 	if t.running { // If this fails, the next attempt tries again. Otherwise the attempt looks lost.
 		_ = t.updateFailures(ctx, t.endAttempt)
 	}
-	if result.Action == store.Uncertain && t.message.Entity != "" {
+	if result.Action == consume.ActionUncertain && t.message.Entity != "" {
 		if err := t.housekeep(ctx, func(s session) error { return s.pinEntity(&t.message) }); err != nil {
 			result = t.resultOf(err)
 		}
@@ -60,21 +59,21 @@ func (t *task) attempt(ctx context.Context) store.Result {
 	if result.Applied {
 		t.health.Add(1)
 	}
-	if result.Err != store.ErrNotAlone && result.Err != errRival {
+	if result.Err != consume.ErrNotAlone && result.Err != errRival {
 		t.report(&t.message, !result.Applied, result.Err, start)
 	}
 	return result
 }
 
-func (t *task) trackAndApply(ctx context.Context) store.Result {
+func (t *task) trackAndApply(ctx context.Context) consume.Attempt {
 	if t.supervisor.Tracked() {
 		switch rejection, err := t.track(ctx); {
 		case err != nil:
 			return t.resultOf(err)
 		case rejection == errRival:
-			return store.Result{Action: store.Wait, Err: errRival, Delay: lostAfter, Routine: true}
-		case errors.Is(rejection, store.ErrNotAlone):
-			return store.Result{Action: store.Wait, Err: store.ErrNotAlone}
+			return consume.Attempt{Action: consume.ActionWait, Err: errRival, Delay: lostAfter, Routine: true}
+		case errors.Is(rejection, consume.ErrNotAlone):
+			return consume.Attempt{Action: consume.ActionWait, Err: consume.ErrNotAlone}
 		case rejection != nil:
 			return t.reject(ctx, rejection)
 		}
@@ -82,7 +81,7 @@ func (t *task) trackAndApply(ctx context.Context) store.Result {
 	handled, err := t.apply(ctx)
 	switch {
 	case err == nil:
-		return store.Result{Action: store.Ack, Applied: true}
+		return consume.Attempt{Action: consume.ActionAck, Applied: true}
 	case !handled || ctx.Err() != nil || stops(err):
 		return t.resultOf(err)
 	case t.isTransient(err) && !errors.Is(err, context.DeadlineExceeded) && !t.strike():
@@ -95,7 +94,7 @@ func (t *task) trackAndApply(ctx context.Context) store.Result {
 // apply runs the message's transaction, and reports whether the handler was called.
 func (t *task) apply(ctx context.Context) (handled bool, err error) {
 	r := t.newRecord(&t.message)
-	lasting, cancel := withGrace(ctx)
+	lasting, cancel := grace.Extend(ctx)
 	defer cancel()
 	err = t.transact(lasting, t.isolation, true, func(s session) error {
 		s.prepared = t.prepared
@@ -117,8 +116,8 @@ func (t *task) apply(ctx context.Context) (handled bool, err error) {
 		t.running = false
 		return handled, r.stale
 	}
-	if e := outermost(err); !handled && e.Code == client.CodeHandlerFailed {
-		e.Code = client.CodeNotSent
+	if e := outermost(err); !handled && e.Code == consume.CodeHandlerFailed {
+		e.Code = consume.CodeNotSent
 	}
 	return handled, err
 }
@@ -128,8 +127,8 @@ func (t *task) handle(ctx context.Context, s session) (result []byte, err error)
 	defer func() {
 		if v := recover(); v != nil {
 			err = fmt.Errorf("handler panicked: %v", v)
-			t.logger.Error("handler panicked", "consumer", t.consumer, "key", label(t.message.Key),
-				"correlation", label(t.message.CorrelationID), "err", err, "stack", string(debug.Stack()))
+			t.logger.Error("handler panicked", "consumer", t.consumer, "key", label.Text(t.message.Key),
+				"correlation", label.Text(t.message.CorrelationID), "err", err, "stack", string(debug.Stack()))
 		}
 	}()
 	return t.handler(ctx, s.tx, t.message)
@@ -151,44 +150,27 @@ func (t *task) strike() bool {
 }
 
 // resultOf returns the result for an error that is not a failure of the message.
-func (t *task) resultOf(err error) store.Result {
+func (t *task) resultOf(err error) consume.Attempt {
 	switch code := codeOf(err); {
 	case errors.Is(err, errDuplicate):
-		return store.Result{Action: store.Ack}
+		return consume.Attempt{Action: consume.ActionAck}
 	case code == codeStale:
-		return store.Result{Action: store.Ack, Err: err}
+		return consume.Attempt{Action: consume.ActionAck, Err: err}
 	case code == codeConflict || code == codeDead:
-		return store.Result{Action: store.DeadLetter, Err: err}
+		return consume.Attempt{Action: consume.ActionDeadLetter, Err: err}
 	case code == codeUncertain:
-		return store.Result{Action: store.Uncertain, Err: err}
+		return consume.Attempt{Action: consume.ActionUncertain, Err: err}
 	case stops(err):
-		return store.Result{Action: store.Stop, Err: err}
+		return consume.Attempt{Action: consume.ActionStop, Err: err}
 	}
 	return t.wait(err)
 }
 
 func stops(err error) bool {
-	return codeOf(err) == client.CodeInvalidOption || codeOf(err) == codeNotAllowed
+	return codeOf(err) == consume.CodeInvalidOption || codeOf(err) == codeNotAllowed
 }
 
-func (t *task) wait(err error) store.Result {
+func (t *task) wait(err error) consume.Attempt {
 	t.waits++
-	return store.Result{Action: store.Wait, Err: err, Delay: waitBackoff.Delay(t.waits - 1), Routine: t.waits <= quietWaits}
-}
-
-// withGrace returns a context that is cancelled one gracePeriod after ctx is done, so that a
-// handler that succeeds during a shutdown can still commit.
-func withGrace(ctx context.Context) (context.Context, context.CancelFunc) {
-	lasting, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(ctx, func() {
-		select {
-		case <-time.After(gracePeriod):
-			cancel()
-		case <-lasting.Done():
-		}
-	})
-	return lasting, func() {
-		stop()
-		cancel()
-	}
+	return consume.Attempt{Action: consume.ActionWait, Err: err, Delay: waitBackoff.Delay(t.waits - 1), Routine: t.waits <= quietWaits}
 }

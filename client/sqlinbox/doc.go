@@ -2,9 +2,9 @@
 // key in the same transaction as the handler's changes, so it needs no kvonce cluster. It supports
 // PostgreSQL, MySQL, MariaDB and SQLite through [database/sql], and imports no driver.
 //
-// [Inbox.Run] consumes from a broker, with the loop of [client.Consumer.Run]. [Inbox.Once] runs a
-// function inside a transaction that the caller owns. Errors are of type [*client.Error].
+// [Inbox.Run] consumes from a broker, with the loop of [consume.Run]. [Inbox.Once] runs a
+// function inside a transaction that the caller owns. Errors are of type [*consume.Error].
 //
 // Only changes that are made through the transaction are covered. For calls to other services, use
-// the cluster's inbox with [client.WithExternal].
+// the cluster's inbox with client.WithExternal.
 package sqlinbox

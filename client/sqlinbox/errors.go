@@ -5,23 +5,21 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strings"
 
-	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/inboxlimits"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 const op = "sql inbox"
 
 // These are the cluster's codes, so the errors match the sentinel errors of package client.
 const (
-	codeConflict        client.Code = "CONFLICT"
-	codeStale           client.Code = "STALE"
-	codeDead            client.Code = "DEAD"
-	codeUncertain       client.Code = "UNCERTAIN"
-	codeNotAllowed      client.Code = "NOT_ALLOWED"
-	codeInvalidArgument client.Code = "INVALID_ARGUMENT"
-	codeResultTooLarge  client.Code = "RESULT_TOO_LARGE"
+	codeConflict        consume.Code = "CONFLICT"
+	codeStale           consume.Code = "STALE"
+	codeDead            consume.Code = "DEAD"
+	codeUncertain       consume.Code = "UNCERTAIN"
+	codeNotAllowed      consume.Code = "NOT_ALLOWED"
+	codeInvalidArgument consume.Code = "INVALID_ARGUMENT"
+	codeResultTooLarge  consume.Code = "RESULT_TOO_LARGE"
 )
 
 var errConnectionLost = errors.New("the connection to the database was lost")
@@ -63,14 +61,14 @@ func (c *config) isTransient(err error) bool {
 }
 
 // classify returns the code for an error of one of the inbox's own statements.
-func (c *config) classify(err error) client.Code {
+func (c *config) classify(err error) consume.Code {
 	switch patterns, text := errorPatterns[c.dialect], errorText(err); {
 	case patterns.denied.MatchString(text):
 		return codeNotAllowed
 	case patterns.misconfigured.MatchString(text), text == "sql: database is closed":
-		return client.CodeInvalidOption
+		return consume.CodeInvalidOption
 	}
-	return client.CodeUnavailable
+	return consume.CodeUnavailable
 }
 
 // databaseError wraps an error of one of the inbox's own statements. It returns nil for nil.
@@ -78,25 +76,25 @@ func (c *config) databaseError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return &client.Error{Op: op, Code: c.classify(err), Outcome: client.NotApplied, Cause: err}
+	return &consume.Error{Op: op, Code: c.classify(err), Outcome: consume.NotApplied, Cause: err}
 }
 
-func failure(code client.Code, format string, args ...any) *client.Error {
-	return &client.Error{Op: op, Code: code, Outcome: client.NotApplied, Message: fmt.Sprintf(format, args...)}
+func failure(code consume.Code, format string, args ...any) *consume.Error {
+	return &consume.Error{Op: op, Code: code, Outcome: consume.NotApplied, Message: fmt.Sprintf(format, args...)}
 }
 
 func misconfigured(format string, args ...any) error {
-	return failure(client.CodeInvalidOption, format, args...)
+	return failure(consume.CodeInvalidOption, format, args...)
 }
 
-func handlerFailed(cause error) *client.Error {
-	return &client.Error{Op: op, Code: client.CodeHandlerFailed, Outcome: client.NotApplied, Cause: mask(cause)}
+func handlerFailed(cause error) *consume.Error {
+	return &consume.Error{Op: op, Code: consume.CodeHandlerFailed, Outcome: consume.NotApplied, Cause: mask(cause)}
 }
 
 // verdicts tell a caller what to do with its message. In a handler's error, they describe another
 // one.
-var verdicts = []error{client.ErrStale, client.ErrConflict, client.ErrDead, client.ErrUncertain,
-	client.ErrAnswerGone, client.ErrStopped, client.ErrPaused}
+var verdicts = []error{consume.ErrStale, consume.ErrConflict, consume.ErrDead, consume.ErrUncertain,
+	consume.ErrAnswerGone, consume.ErrStopped, consume.ErrPaused}
 
 // maskedError matches everything that a handler's error matches, except for the verdicts.
 type maskedError struct{ error }
@@ -114,16 +112,11 @@ func mask(err error) error {
 }
 
 // outermost returns the error that this package created. Those inside it are a handler's.
-func outermost(err error) *client.Error {
-	if e, ok := errors.AsType[*client.Error](err); ok {
+func outermost(err error) *consume.Error {
+	if e, ok := errors.AsType[*consume.Error](err); ok {
 		return e
 	}
-	return &client.Error{}
+	return &consume.Error{}
 }
 
-func codeOf(err error) client.Code { return outermost(err).Code }
-
-// label shortens text for a log or a table.
-func label(text string) string {
-	return strings.ToValidUTF8(text[:min(len(text), inboxlimits.LabelBytes)], "")
-}
+func codeOf(err error) consume.Code { return outermost(err).Code }

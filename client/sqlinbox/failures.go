@@ -6,15 +6,16 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/client/internal/store"
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/grace"
+	"github.com/kvonce/kvonce/client/internal/label"
 )
 
 // failures is a row of the failures table. It is written outside the message's transaction, so that
 // it survives a rollback or a crash. It never decides whether a message was applied.
 type failures struct {
 	count     int
-	history   store.History
+	history   consume.History
 	running   []byte // the tracked attempt that has not ended, if any
 	alone     bool   // whether that attempt runs alone
 	lastError []byte
@@ -27,7 +28,7 @@ var (
 
 // housekeepWithGrace lets the task record the end of an attempt during a shutdown.
 func (t *task) housekeepWithGrace(ctx context.Context, f func(session) error) error {
-	ctx, cancel := withGrace(ctx)
+	ctx, cancel := grace.Extend(ctx)
 	defer cancel()
 	return t.housekeep(ctx, f)
 }
@@ -113,14 +114,14 @@ func (t *task) endAttempt(f *failures) {
 }
 
 // fail handles an error of the handler or of its changes.
-func (t *task) fail(ctx context.Context, err error) store.Result {
+func (t *task) fail(ctx context.Context, err error) consume.Attempt {
 	// The handler may have committed the row, or another copy may have succeeded since the
 	// rollback.
 	if err := t.checkUndecided(ctx); err != nil {
 		return t.resultOf(err)
 	}
 	cause := err
-	if e := outermost(err); e.Code == client.CodeHandlerFailed {
+	if e := outermost(err); e.Code == consume.CodeHandlerFailed {
 		cause = e.Cause
 		if masked, ok := cause.(maskedError); ok {
 			cause = masked.error
@@ -128,29 +129,29 @@ func (t *task) fail(ctx context.Context, err error) store.Result {
 	}
 	t.waits = 0
 	switch t.supervisor.Judge(cause) {
-	case store.Reject:
+	case consume.RejectMessage:
 		return t.reject(ctx, cause)
-	case store.Excuse:
+	case consume.ExcuseFailure:
 		t.excused++
-		return store.Result{Action: store.Retry, Err: handlerFailed(cause), Delay: t.retryDelay(t.excused)}
+		return consume.Attempt{Action: consume.ActionRetry, Err: handlerFailed(cause), Delay: t.retryDelay(t.excused)}
 	}
 	var count int
 	if err := t.updateFailures(ctx, func(f *failures) {
 		t.endAttempt(f)
 		f.count++
-		count, f.lastError = f.count, []byte(label(cause.Error()))
+		count, f.lastError = f.count, []byte(label.Text(cause.Error()))
 	}); err != nil {
 		return t.resultOf(err)
 	}
 	if t.maxAttempts > 0 && count >= t.maxAttempts {
-		return t.reject(ctx, fmt.Errorf("%w (limit %d): %w", client.ErrAttemptsExhausted, t.maxAttempts, cause))
+		return t.reject(ctx, fmt.Errorf("%w (limit %d): %w", consume.ErrAttemptsExhausted, t.maxAttempts, cause))
 	}
-	return store.Result{Action: store.Retry, Err: handlerFailed(cause), Delay: t.retryDelay(count)}
+	return consume.Attempt{Action: consume.ActionRetry, Err: handlerFailed(cause), Delay: t.retryDelay(count)}
 }
 
 // reject marks the message as dead, unless its row has been decided in the meantime. The mark is in
 // the messages table, so that healthy traffic never reads the failures table.
-func (t *task) reject(ctx context.Context, reason error) store.Result {
+func (t *task) reject(ctx context.Context, reason error) consume.Attempt {
 	r := t.newRecord(&t.message)
 	err := t.housekeepWithGrace(ctx, func(s session) error {
 		if err := s.claim(r); err != nil {
@@ -159,7 +160,7 @@ func (t *task) reject(ctx context.Context, reason error) store.Result {
 		if err := s.pinEntity(r.message); err != nil {
 			return err
 		}
-		if _, err := s.exec("reject", []byte(label(reason.Error())), r.id); err != nil {
+		if _, err := s.exec("reject", []byte(label.Text(reason.Error())), r.id); err != nil {
 			return err
 		}
 		_, err := s.exec("delete_failures", r.id)
@@ -167,7 +168,7 @@ func (t *task) reject(ctx context.Context, reason error) store.Result {
 	})
 	if err == nil {
 		t.running = false
-		err = &client.Error{Op: op, Code: codeDead, Outcome: client.NotApplied, Cause: mask(reason)}
+		err = &consume.Error{Op: op, Code: codeDead, Outcome: consume.NotApplied, Cause: mask(reason)}
 	}
 	return t.resultOf(err)
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/internal/backoff"
 	"github.com/kvonce/kvonce/internal/inboxlimits"
 )
@@ -39,8 +39,8 @@ type Inbox struct {
 // after an error of the database.
 //
 // An error or a panic rolls back the changes and the key. For [Inbox.Run], wrap an error with
-// [client.GiveUp] or [client.RetryLater] to change how it is retried.
-type Handler func(ctx context.Context, tx *sql.Tx, m client.Message) (result []byte, err error)
+// [consume.GiveUp] or [consume.RetryLater] to change how it is retried.
+type Handler func(ctx context.Context, tx *sql.Tx, m consume.Message) (result []byte, err error)
 
 // Option configures an [Inbox].
 type Option func(*config)
@@ -54,7 +54,7 @@ type config struct {
 	maxAttemptsSet  bool
 	initial, limit  time.Duration // of the backoff
 	logger          *slog.Logger
-	observeDecision func(client.Decision)
+	observeDecision func(consume.Decision)
 }
 
 // WithTablePrefix replaces "kvonce_inbox" in the table names. The prefix has up to 40 lowercase
@@ -70,14 +70,14 @@ func WithRetention(d time.Duration) Option { return func(c *config) { c.retentio
 // option.
 func WithIsolation(level sql.IsolationLevel) Option { return func(c *config) { c.isolation = level } }
 
-// WithMaxAttempts is like [client.WithMaxAttempts]. Deadlocks, serialization failures, lock
+// WithMaxAttempts is like client.WithMaxAttempts. Deadlocks, serialization failures, lock
 // timeouts and lost connections do not count, unless one message keeps causing them while others
 // succeed.
 func WithMaxAttempts(n int) Option {
 	return func(c *config) { c.maxAttempts, c.maxAttemptsSet = n, true }
 }
 
-// WithBackoff is like [client.WithBackoff].
+// WithBackoff is like client.WithBackoff.
 func WithBackoff(initial, limit time.Duration) Option {
 	return func(c *config) { c.initial, c.limit = initial, limit }
 }
@@ -85,12 +85,12 @@ func WithBackoff(initial, limit time.Duration) Option {
 // WithLogger sets the logger. The default is [slog.Default].
 func WithLogger(logger *slog.Logger) Option { return func(c *config) { c.logger = logger } }
 
-// WithObserver calls f after each attempt, like [client.WithObserver]. f must not block.
-func WithObserver(f func(client.Decision)) Option { return func(c *config) { c.observeDecision = f } }
+// WithObserver calls f after each attempt, like client.WithObserver. f must not block.
+func WithObserver(f func(consume.Decision)) Option { return func(c *config) { c.observeDecision = f } }
 
 func newConfig(dialect Dialect, options []Option) (config, error) {
 	c := config{dialect: dialect, prefix: defaultPrefix, retention: DefaultRetention,
-		maxAttempts: client.DefaultMaxAttempts, initial: time.Second, limit: time.Minute, logger: slog.Default()}
+		maxAttempts: consume.DefaultMaxAttempts, initial: time.Second, limit: time.Minute, logger: slog.Default()}
 	for _, option := range options {
 		option(&c)
 	}
@@ -121,8 +121,8 @@ func (c *config) retryDelay(failures int) time.Duration {
 // Open returns the inbox of a consumer, whose name has at most 1,024 bytes. All processes that
 // share a subscription must use the same name.
 //
-// Open checks the dialect, the tables and the permissions, and fails with [client.ErrInvalid] or
-// [client.ErrNotAllowed] if they are wrong, or with [client.ErrUnavailable] if it cannot check
+// Open checks the dialect, the tables and the permissions, and fails with [consume.ErrInvalid] or
+// [consume.ErrNotAllowed] if they are wrong, or with [consume.ErrUnavailable] if it cannot check
 // them. It creates nothing; see [CreateSchema].
 func Open(ctx context.Context, db *sql.DB, dialect Dialect, consumer string, options ...Option) (*Inbox, error) {
 	c, err := newConfig(dialect, options)
@@ -143,7 +143,7 @@ func Open(ctx context.Context, db *sql.DB, dialect Dialect, consumer string, opt
 }
 
 // report passes the result of an attempt to the log and the observer.
-func (x *Inbox) report(m *client.Message, duplicate bool, err error, start time.Time) {
+func (x *Inbox) report(m *consume.Message, duplicate bool, err error, start time.Time) {
 	status, level := "processed", slog.LevelDebug
 	switch code := codeOf(err); {
 	case code == codeConflict || code == codeUncertain || code == codeDead:
@@ -153,8 +153,8 @@ func (x *Inbox) report(m *client.Message, duplicate bool, err error, start time.
 	case duplicate:
 		status = "duplicate"
 	}
-	d := client.Decision{Consumer: x.consumer, Key: m.Key, CorrelationID: m.CorrelationID, Call: "process",
-		Status: status, Outcome: client.OutcomeOf(err), Elapsed: time.Since(start)}
+	d := consume.Decision{Consumer: x.consumer, Key: m.Key, CorrelationID: m.CorrelationID, Call: "process",
+		Status: status, Outcome: consume.OutcomeOf(err), Elapsed: time.Since(start)}
 	if ctx := context.Background(); x.logger.Enabled(ctx, level) {
 		x.logger.Log(ctx, level, "inbox decision", "decision", d)
 	}

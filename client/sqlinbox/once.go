@@ -7,7 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/grace"
 )
 
 // Once runs h inside the caller's transaction, unless the message was already applied. A duplicate
@@ -16,18 +17,18 @@ import (
 //
 // The key and the changes of h share a savepoint. An error or a panic rolls back both, and leaves
 // the rest of tx intact. Once never retries: after a deadlock, a serialization failure or an error
-// whose outcome is [client.Unknown], roll back tx and start again.
+// whose outcome is [consume.Unknown], roll back tx and start again.
 //
-// If h does not run because of the message's record, the error matches [client.ErrConflict],
-// [client.ErrStale], [client.ErrDead] or [client.ErrUncertain]. It never matches them because of an
+// If h does not run because of the message's record, the error matches [consume.ErrConflict],
+// [consume.ErrStale], [consume.ErrDead] or [consume.ErrUncertain]. It never matches them because of an
 // error of h. Call [Inbox.Cleanup] regularly, unless a process calls [Inbox.Run] on the same
 // tables.
-func (x *Inbox) Once(ctx context.Context, tx *sql.Tx, m client.Message, h Handler) (client.Receipt, error) {
+func (x *Inbox) Once(ctx context.Context, tx *sql.Tx, m consume.Message, h Handler) (consume.Receipt, error) {
 	if tx == nil || h == nil {
-		return client.Receipt{}, failure(codeInvalidArgument, "the transaction and the handler must not be nil")
+		return consume.Receipt{}, failure(codeInvalidArgument, "the transaction and the handler must not be nil")
 	}
 	if err := m.Validate(); err != nil {
-		return client.Receipt{}, err
+		return consume.Receipt{}, err
 	}
 	start, r, s := time.Now(), x.newRecord(&m), session{Inbox: x, ctx: ctx, tx: tx}
 	// Calls can nest, and MySQL would replace a savepoint of the same name.
@@ -37,9 +38,9 @@ func (x *Inbox) Once(ctx context.Context, tx *sql.Tx, m client.Message, h Handle
 	duplicate, err := r.conclude(err)
 	x.report(&m, duplicate, err, start)
 	if err != nil {
-		return client.Receipt{}, err
+		return consume.Receipt{}, err
 	}
-	return client.Receipt{Duplicate: duplicate, Result: r.result}, nil
+	return consume.Receipt{Duplicate: duplicate, Result: r.result}, nil
 }
 
 // inSavepoint undoes the changes of f unless it returns nil.
@@ -53,7 +54,7 @@ func (s session) inSavepoint(name string, f func() error) (err error) {
 			return
 		}
 		// The caller may still commit after ctx is done.
-		ctx, cancel := withGrace(s.ctx)
+		ctx, cancel := grace.Extend(s.ctx)
 		defer cancel()
 		_, undoErr := s.tx.ExecContext(ctx, "ROLLBACK TO SAVEPOINT "+name)
 		if undoErr == nil {
@@ -62,7 +63,7 @@ func (s session) inSavepoint(name string, f func() error) (err error) {
 		if undoErr != nil && err == errDuplicate {
 			err = s.databaseError(undoErr)
 		} else if undoErr != nil {
-			outermost(err).Outcome = client.Unknown
+			outermost(err).Outcome = consume.Unknown
 		}
 	}()
 	if err := f(); err != nil {

@@ -10,7 +10,8 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/label"
 )
 
 // States of a row in the messages table.
@@ -31,14 +32,14 @@ var (
 
 // record is one attempt's view of a message's row.
 type record struct {
-	message   *client.Message
+	message   *consume.Message
 	id, token []byte
 	result    []byte
 	// stale is set if the attempt marked the message as stale, which must be committed.
 	stale error
 }
 
-func (x *Inbox) newRecord(m *client.Message) *record {
+func (x *Inbox) newRecord(m *consume.Message) *record {
 	return &record{message: m, id: x.rowID(m.Key), token: newToken()}
 }
 
@@ -109,7 +110,7 @@ func (s session) claim(r *record) error {
 		return s.reclaim(r, token)
 	}
 	e := failure(codeUncertain, "a handler committed before it finished, so the message may be partly applied")
-	e.Outcome = client.Unknown
+	e.Outcome = consume.Unknown
 	return e
 }
 
@@ -137,7 +138,7 @@ func (s session) advanceEntity(r *record) error {
 		return err
 	}
 	r.stale = staleError()
-	log := s.logger.With("consumer", s.consumer, "key", label(m.Key), "correlation", label(m.CorrelationID),
+	log := s.logger.With("consumer", s.consumer, "key", label.Text(m.Key), "correlation", label.Text(m.CorrelationID),
 		"entity", m.Entity, "sequence", m.Sequence)
 	if last, _ := strconv.ParseUint(text, 10, 64); last == m.Sequence || m.Sequence == 0 {
 		log.Warn("dropped a stale message: its sequence is 0 or was already applied; increase it for every message")
@@ -150,7 +151,7 @@ func (s session) advanceEntity(r *record) error {
 // pinEntity keeps an entity's row forever, because its message does not expire and must still be
 // stale if it is readmitted after a later one. The empty sequence is below all others, and
 // advancing an entity never shortens its retention.
-func (s session) pinEntity(m *client.Message) error {
+func (s session) pinEntity(m *consume.Message) error {
 	if m.Entity == "" {
 		return nil
 	}
@@ -167,7 +168,7 @@ func (s session) finish(r *record, state string) error {
 	rows, err := s.exec("finish", state, r.result, r.id, r.token)
 	if err == nil && rows != 1 || errors.Is(err, sql.ErrTxDone) {
 		e := handlerFailed(errEnded)
-		e.Outcome = client.Unknown
+		e.Outcome = consume.Unknown
 		return e
 	}
 	if err != nil && errorText(err) == "SQLSTATE 25P02" { // PostgreSQL has aborted the transaction.

@@ -8,8 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/client/internal/store"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 // defaultConcurrency lets several workers share the 100 connections of a default PostgreSQL server.
@@ -17,7 +16,7 @@ const defaultConcurrency = 16
 
 // Run consumes messages from source until ctx is cancelled. Each message gets a transaction that
 // contains its key and the changes of h, and is acknowledged only after the commit. Ordering,
-// retries, dead letters and shutdown are as for [client.Consumer.Run]. Run also deletes expired
+// retries, dead letters and shutdown are as for [consume.Run]. Run also deletes expired
 // rows.
 //
 // Each running handler holds one connection. The default concurrency is 16, or the pool's limit if
@@ -25,7 +24,7 @@ const defaultConcurrency = 16
 //
 // Run waits while the database is unavailable. It stops with an error, and leaves the messages in
 // their queue, if one of the inbox's tables or permissions is missing.
-func (x *Inbox) Run(ctx context.Context, source client.Source, h Handler, options ...client.RunOption) error {
+func (x *Inbox) Run(ctx context.Context, source consume.Source, h Handler, options ...consume.RunOption) error {
 	if source == nil || h == nil {
 		return misconfigured("the source and the handler must not be nil")
 	}
@@ -36,32 +35,32 @@ func (x *Inbox) Run(ctx context.Context, source client.Source, h Handler, option
 	cleaner.Go(func() { x.keepClean(cleaning) })
 	defer cleaner.Wait()
 	defer stop()
-	return client.RunStore(ctx, w.store(), source, x.runOptions(options)...)
+	return consume.Run(ctx, w.store(), source, x.runOptions(options)...)
 }
 
 // Replay runs h over this consumer's messages in the dead-letter target of source, like
-// [client.Consumer.Replay]. It skips rejected and uncertain messages, so first readmit them with
+// [consume.Replay]. It skips rejected and uncertain messages, so first readmit them with
 // [Inbox.Retry], [Inbox.RetryAll] or [Inbox.ResolveNotApplied].
 func (x *Inbox) Replay(
-	ctx context.Context, source client.DeadLetterSource, h Handler, options ...client.RunOption,
-) (client.ReplayReport, error) {
+	ctx context.Context, source consume.DeadLetterSource, h Handler, options ...consume.RunOption,
+) (consume.ReplayReport, error) {
 	if source == nil || h == nil {
-		return client.ReplayReport{}, misconfigured("the source and the handler must not be nil")
+		return consume.ReplayReport{}, misconfigured("the source and the handler must not be nil")
 	}
 	w := x.newWorker(ctx, h)
 	defer w.close()
 	w.replaying = true
-	return client.ReplayStore(ctx, w.store(), source, x.runOptions(options)...)
+	return consume.Replay(ctx, w.store(), source, x.runOptions(options)...)
 }
 
-func (x *Inbox) runOptions(options []client.RunOption) []client.RunOption {
+func (x *Inbox) runOptions(options []consume.RunOption) []consume.RunOption {
 	concurrency := defaultConcurrency
 	if x.dialect == SQLite { // It allows only one writer.
 		concurrency = 1
 	} else if limit := x.db.Stats().MaxOpenConnections; limit > 0 {
 		concurrency = min(concurrency, limit)
 	}
-	return slices.Concat([]client.RunOption{client.WithConcurrency(concurrency)}, options)
+	return slices.Concat([]consume.RunOption{consume.WithConcurrency(concurrency)}, options)
 }
 
 // worker is the state of one Run or Replay call.
@@ -95,10 +94,10 @@ func (w *worker) close() {
 	}
 }
 
-func (w *worker) store() store.Store[client.Message] {
-	return store.Store[client.Message]{
+func (w *worker) store() consume.Store {
+	return consume.Store{
 		Consumer: w.consumer, Logger: w.logger, ExplicitAttemptLimit: w.maxAttemptsSet, CanReplay: w.canReplay,
-		NewTask: func(m client.Message, s store.Supervisor) store.Task {
+		NewTask: func(m consume.Message, s consume.Supervisor) consume.Task {
 			return (&task{worker: w, message: m, supervisor: s}).attempt
 		},
 	}
@@ -106,7 +105,7 @@ func (w *worker) store() store.Store[client.Message] {
 
 // canReplay accepts a message that is older than the retention only if it still has a row, and that
 // row cannot expire before the attempt.
-func (x *Inbox) canReplay(ctx context.Context, m client.Message, age time.Duration) (bool, error) {
+func (x *Inbox) canReplay(ctx context.Context, m consume.Message, age time.Duration) (bool, error) {
 	if age < x.retention {
 		return true, nil
 	}

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 // Dialect is a kind of database.
@@ -117,7 +117,7 @@ func (x *Inbox) setUp(ctx context.Context, problem string, f func(*sql.Tx) error
 	if x.isTransient(err) || ctx.Err() != nil {
 		return x.databaseError(cause)
 	}
-	e := &client.Error{Op: op, Code: client.CodeInvalidOption, Outcome: client.NotApplied, Message: problem, Cause: cause}
+	e := &consume.Error{Op: op, Code: consume.CodeInvalidOption, Outcome: consume.NotApplied, Message: problem, Cause: cause}
 	if x.classify(cause) == codeNotAllowed {
 		e.Code = codeNotAllowed
 	}

@@ -6,7 +6,7 @@ import (
 	"database/sql/driver"
 	"strings"
 
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 // session runs the inbox's named statements in one transaction.
@@ -85,7 +85,7 @@ func (x *Inbox) transact(ctx context.Context, level sql.IsolationLevel, hasHandl
 		if err = tx.Commit(); err == nil {
 			return nil
 		}
-		err = &client.Error{Op: op, Code: client.CodeUnavailable, Outcome: client.Unknown, Message: "commit failed", Cause: err}
+		err = &consume.Error{Op: op, Code: consume.CodeUnavailable, Outcome: consume.Unknown, Message: "commit failed", Cause: err}
 	}
 	if !x.rollBack(ctx, conn, tx) {
 		return lostConnection{err}

@@ -22,7 +22,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/kvonce/kvonce/broker/kvnats"
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 )
 
@@ -40,13 +40,13 @@ func consume(ctx context.Context, db *sql.DB, js jetstream.JetStream) error {
 }
 
 // debit runs only for a new payment, in the transaction that records the payment's key.
-func debit(ctx context.Context, tx *sql.Tx, m client.Message) ([]byte, error) {
+func debit(ctx context.Context, tx *sql.Tx, m consume.Message) ([]byte, error) {
 	var payment struct {
 		Account string
 		Cents   int64
 	}
 	if err := json.Unmarshal(m.Body, &payment); err != nil {
-		return nil, client.GiveUp(err) // a retry cannot fix a malformed payment
+		return nil, consume.GiveUp(err) // a retry cannot fix a malformed payment
 	}
 	_, err := tx.ExecContext(ctx, `INSERT INTO accounts VALUES ($1, $2)
 		ON CONFLICT (name) DO UPDATE SET cents = accounts.cents + $2`, payment.Account, -payment.Cents)

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/broker/kvnats"
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/internal/testkit/brokerserver"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
@@ -52,7 +52,7 @@ func TestPaymentsAreDebitedOnceOrDeadLettered(t *testing.T) {
 	inbox, err := sqlinbox.Open(t.Context(), db, sqlinbox.Postgres, "debits")
 	require.NoError(t, err)
 	for _, id := range []string{"payment-1", "webhook-1", "webhook-1"} {
-		require.NoError(t, webhook(t.Context(), db, inbox, client.Message{Key: id, Body: []byte(valid)}, debit))
+		require.NoError(t, webhook(t.Context(), db, inbox, consume.Message{Key: id, Body: []byte(valid)}, debit))
 	}
 	requireBalance(t, db, -12625)
 
@@ -60,14 +60,14 @@ func TestPaymentsAreDebitedOnceOrDeadLettered(t *testing.T) {
 		JetStream: js, Stream: "PAYMENTS", Consumer: "debits", DeadLetterSubject: "payments-dead",
 		Key: func(m jetstream.Msg) (string, error) { return m.Headers().Get("Payment-Id"), nil },
 	})
-	repaired := func(ctx context.Context, tx *sql.Tx, _ client.Message) ([]byte, error) {
-		return debit(ctx, tx, client.Message{Body: []byte(valid)})
+	repaired := func(ctx context.Context, tx *sql.Tx, _ consume.Message) ([]byte, error) {
+		return debit(ctx, tx, consume.Message{Body: []byte(valid)})
 	}
 	require.NoError(t, replay(t.Context(), inbox, source, repaired))
 	requireBalance(t, db, -12750)
 }
 
-func webhook(ctx context.Context, db *sql.DB, inbox *sqlinbox.Inbox, message client.Message, debit sqlinbox.Handler) error {
+func webhook(ctx context.Context, db *sql.DB, inbox *sqlinbox.Inbox, message consume.Message, debit sqlinbox.Handler) error {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
@@ -81,7 +81,7 @@ func webhook(ctx context.Context, db *sql.DB, inbox *sqlinbox.Inbox, message cli
 	return tx.Commit()
 }
 
-func replay(ctx context.Context, inbox *sqlinbox.Inbox, source client.DeadLetterSource, debit sqlinbox.Handler) error {
+func replay(ctx context.Context, inbox *sqlinbox.Inbox, source consume.DeadLetterSource, debit sqlinbox.Handler) error {
 	if _, err := inbox.RetryAll(ctx); err != nil {
 		return err
 	}

@@ -3,7 +3,7 @@ package adapter
 import (
 	"time"
 
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 const maxClockSkew = 5 * time.Minute
@@ -14,7 +14,7 @@ const maxClockSkew = 5 * time.Minute
 // otherSource is empty, unless the letter is known to come from another source than the one that is
 // being replayed, such as "queue refunds". Such a letter belongs to another consumer even if the
 // names are equal, because it needs that source's Key function and handler.
-func DescribeCopy(label func(name string) string, replay client.SourceConfig, otherSource string) client.DeadLetterCopy {
+func DescribeCopy(label func(name string) string, replay consume.SourceConfig, otherSource string) consume.DeadLetterCopy {
 	consumer := label(ConsumerHeader)
 	if consumer == HeaderValue(replay.Consumer) { // A header cannot hold every name unchanged.
 		consumer = replay.Consumer
@@ -26,7 +26,7 @@ func DescribeCopy(label func(name string) string, replay client.SourceConfig, ot
 	default:
 		consumer += " on " + otherSource
 	}
-	return client.DeadLetterCopy{Consumer: consumer, Reason: label(ReasonHeader)}
+	return consume.DeadLetterCopy{Consumer: consumer, Reason: label(ReasonHeader)}
 }
 
 // Earliest returns the earliest plausible time, or the zero time. A producer's timestamp can be

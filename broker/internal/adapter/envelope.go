@@ -6,20 +6,20 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 // Extractor holds the user's functions that describe a broker's message. Only Key is required.
 type Extractor[M any] struct {
 	Key      func(M) (string, error)
-	Prepare  func(M, *client.Message) error
+	Prepare  func(M, *consume.Message) error
 	OrderKey func(M) string
 }
 
 // Envelope converts a broker's message into an envelope. message holds the fields that the adapter
 // knows, such as the body, and Prepare may change them. The envelope is invalid if a function fails
 // or panics, or if the key is empty.
-func (x Extractor[M]) Envelope(native M, message client.Message) (envelope client.Envelope) {
+func (x Extractor[M]) Envelope(native M, message consume.Message) (envelope consume.Envelope) {
 	defer func() {
 		if value := recover(); value != nil {
 			envelope.Invalid = fmt.Errorf("the Key, Prepare or OrderKey function panicked: %v", value)
@@ -36,7 +36,7 @@ func (x Extractor[M]) Envelope(native M, message client.Message) (envelope clien
 	return envelope
 }
 
-func (x Extractor[M]) describe(native M, message *client.Message) (err error) {
+func (x Extractor[M]) describe(native M, message *consume.Message) (err error) {
 	if message.Key, err = x.Key(native); err != nil {
 		return fmt.Errorf("extract the message key: %w", err)
 	}

@@ -3,21 +3,21 @@ package adapter
 import (
 	"errors"
 
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 // OpenError returns the error for the named adapter's Open method: nil if cause is nil, and
-// otherwise a [*client.Error] that wraps cause. The result is a configuration error, unless
+// otherwise a [*consume.Error] that wraps cause. The result is a configuration error, unless
 // [RequestError] marked cause as an outage.
 func OpenError(name string, cause error) error {
 	if cause == nil {
 		return nil
 	}
-	code := client.CodeInvalidOption
+	code := consume.CodeInvalidOption
 	if _, ok := errors.AsType[outageError](cause); ok {
-		code = client.CodeUnavailable
+		code = consume.CodeUnavailable
 	}
-	return &client.Error{Op: name, Code: code, Outcome: client.NotApplied, Cause: cause}
+	return &consume.Error{Op: name, Code: code, Outcome: consume.NotApplied, Cause: cause}
 }
 
 // RequestError marks the failure of a broker request as an outage, unless the failure is permanent,

@@ -5,7 +5,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 // OtherRoute is a value for a lost subject or routing key. It has several segments, because a key
@@ -27,8 +27,8 @@ type Lost[M any] struct {
 //
 // The variations accumulate, to detect a function that needs several fields together. They cannot
 // detect a function that reacts only to one particular value.
-func Restored[M any](message M, describe func(M) client.Envelope, lost []Lost[M]) client.Envelope {
-	varied, variants := message, make([]client.Envelope, len(lost))
+func Restored[M any](message M, describe func(M) consume.Envelope, lost []Lost[M]) consume.Envelope {
+	varied, variants := message, make([]consume.Envelope, len(lost))
 	for i, field := range lost {
 		field.Vary(&varied)
 		variants[i] = describe(varied)
@@ -48,7 +48,7 @@ func Restored[M any](message M, describe func(M) client.Envelope, lost []Lost[M]
 }
 
 // difference names the first part that matters to the inbox and differs, or returns "".
-func difference(a, b client.Envelope) string {
+func difference(a, b consume.Envelope) string {
 	switch x, y := a.Message, b.Message; {
 	case (a.Invalid == nil) != (b.Invalid == nil):
 		return "validity"

@@ -34,7 +34,8 @@ func TestEveryErrorCodeHasOneTableRow(t *testing.T) {
 			seen = append(seen, name)
 		}
 	}
-	seen = append(seen, constants(t, module+"client.Code", module+"client/idempotent.ownCode", module+"internal/httpapi.httpOnlyCode")...)
+	seen = append(seen, constants(t, module+"client.Code", module+"client/consume.Code",
+		module+"client/idempotent.ownCode", module+"internal/httpapi.httpOnlyCode")...)
 	python, typescript := sdkCodes(t, "python/src/kvonce/*.py"), sdkCodes(t, "typescript/src/*.ts")
 	for _, code := range slices.Concat(python, typescript) {
 		if !slices.Contains(seen, code) {
@@ -89,7 +90,8 @@ func packagesWithCodes(t *testing.T) (names []string) {
 	upperCase := regexp.MustCompile(`^"[A-Z_]{3,}"$`)
 	for _, p := range load(t) {
 		name := strings.TrimPrefix(p.PkgPath, module)
-		if name != "client" && name != "internal/httpapi" && p.Imports[module+"client"] == nil {
+		usesCodes := p.Imports[module+"client"] != nil || p.Imports[module+"client/consume"] != nil
+		if name != "client/consume" && name != "internal/httpapi" && !usesCodes {
 			continue
 		}
 		found := false

@@ -5,6 +5,8 @@ import (
 	"go/ast"
 	"go/types"
 	"maps"
+	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -45,10 +47,13 @@ var allowedImports = map[string][]string{
 	"internal/multiplex":                  {"internal/wire/protocodec", "transport/kvoncev1"},
 	"internal/wire/protocodec":            {},
 	"transport/kvoncev1":                  {},
-	"client":                              {"client/internal/journal", "client/internal/store", "internal/backoff", "internal/inboxlimits", "internal/logthrottle", "internal/access", "internal/wire/codes", "internal/wire/protocodec", "internal/secure", "internal/wire/tracecontext", "internal/typed", "transport/kvoncev1"},
+	"client":                              {"client/consume", "client/internal/grace", "client/internal/journal", "client/internal/label", "inbox", "internal/backoff", "internal/inboxlimits", "internal/logthrottle", "internal/access", "internal/wire/codes", "internal/wire/protocodec", "internal/secure", "internal/wire/tracecontext", "internal/typed", "transport/kvoncev1"},
 	"client/internal/journal":             {"internal/durable", "transport/kvoncev1"},
-	"client/internal/store":               {},
-	"client/sqlinbox":                     {"client", "client/internal/store", "internal/backoff", "internal/inboxlimits"},
+	"client/consume":                      {"client/internal/grace", "client/internal/label", "internal/backoff", "internal/inboxlimits", "internal/logthrottle", "internal/wire/codes"},
+	"client/internal/grace":               {},
+	"client/internal/label":               {"internal/inboxlimits"},
+	"client/internal/sourcetest":          {"client/consume"},
+	"client/sqlinbox":                     {"client/consume", "client/internal/grace", "client/internal/label", "internal/backoff", "internal/inboxlimits"},
 	"internal/testkit/sqlserver":          {},
 	"client/clienttest":                   {"client"},
 	"client/idempotent":                   {"client", "internal/inboxlimits", "internal/wire/accept", "internal/wire/idempotencykey", "internal/wire/kvjson", "internal/wire/problem"},
@@ -96,12 +101,12 @@ var allowedImports = map[string][]string{
 	"internal/testkit/released/api":       {"internal/testkit/released"},
 	"internal/testkit/released/record":    {"client", "fsm", "internal/testkit/freeport", "internal/testkit/released", "transport/kvoncev1"},
 	"internal/localcluster/clustertest":   {"internal/testkit/freeport", "internal/localcluster", "internal/testkit/testcache"},
-	"broker/internal/adapter":             {"client", "internal/backoff"},
+	"broker/internal/adapter":             {"client/consume", "internal/backoff"},
 	"broker/internal/conformance":         {"broker/internal/adapter", "client", "internal/localcluster", "internal/localcluster/clustertest", "internal/testkit/doctest", "internal/testkit/lockedbuffer", "internal/testkit/slow", "jepsen/proxy", "transport/kvoncev1"},
-	"broker/kvkafka":                      {"broker/internal/adapter", "client"},
-	"broker/kvnats":                       {"broker/internal/adapter", "client"},
-	"broker/kvrabbitmq":                   {"broker/internal/adapter", "client"},
-	"broker/kvsqs":                        {"broker/internal/adapter", "client", "internal/backoff"},
+	"broker/kvkafka":                      {"broker/internal/adapter", "client/consume"},
+	"broker/kvnats":                       {"broker/internal/adapter", "client/consume"},
+	"broker/kvrabbitmq":                   {"broker/internal/adapter", "client/consume"},
+	"broker/kvsqs":                        {"broker/internal/adapter", "client/consume", "internal/backoff"},
 	"internal/supervise":                  {},
 	"internal/testkit/brokerserver":       {"internal/testkit/freeport", "internal/testkit/slow"},
 	"internal/testkit/s3server":           {"internal/objectstore", "internal/testkit/brokerserver"},
@@ -195,6 +200,24 @@ func TestPackagesImportOnlyAllowedPackages(t *testing.T) {
 		}
 	}
 	require.Empty(t, stale, "allowedImports lists packages that do not exist")
+}
+
+// A program that keeps its keys in SQL must not link the cluster's client, even indirectly.
+func TestConsumerPackagesDoNotDependOnTheClusterClient(t *testing.T) {
+	t.Parallel()
+	testcache.DependsOn(t, root)
+	list := exec.Command("go", "list", "-C", root, "-f", "{{.ImportPath}} {{join .Deps \" \"}}",
+		"./client/consume", "./client/sqlinbox", "./broker/kv...")
+	out, err := list.Output()
+	require.NoError(t, err)
+	require.Greater(t, strings.Count(string(out), "\n"), 5)
+	forbidden := regexp.MustCompile(`kvonce/(client$|transport)|grpc|protobuf|bbolt|opentelemetry`)
+	for line := range strings.Lines(string(out)) {
+		paths := strings.Fields(line)
+		if i := slices.IndexFunc(paths, forbidden.MatchString); i >= 0 {
+			t.Errorf("%s depends on %s", paths[0], paths[i])
+		}
+	}
 }
 
 func TestCorePackagesAreDeterministic(t *testing.T) {

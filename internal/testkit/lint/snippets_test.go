@@ -53,12 +53,13 @@ import (
 	"github.com/kvonce/kvonce/broker/kvsqs"
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/clienttest"
+	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/idempotent"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 )
 
 var _ = []any{errors.New, fmt.Println, http.Error, client.Open, idempotent.Key, otel.GetTracerProvider,
-	tls.Dial, x509.NewCertPool, os.ReadFile, time.Now, clienttest.Twice}
+	tls.Dial, x509.NewCertPool, os.ReadFile, time.Now, clienttest.Twice, consume.GiveUp}
 
 var (
 	source                            client.DeadLetterSource

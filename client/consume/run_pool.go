@@ -1,4 +1,4 @@
-package client
+package consume
 
 import "sync/atomic"
 

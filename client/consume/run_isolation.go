@@ -1,22 +1,17 @@
-package client
+package consume
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
 	weighted "golang.org/x/sync/semaphore"
-
-	"github.com/kvonce/kvonce/client/internal/store"
 )
 
 // A crash does not show which of the messages in flight caused it. The store therefore counts each
 // message's lost attempts. A message that was in flight during two crashes is a suspect and runs
 // alone, and only a crash while it runs alone counts against it.
-
-// ErrCrashesExhausted means that a message has just reached the limit of [WithMaxCrashes].
-var ErrCrashesExhausted = errors.New("the message crashed its worker")
 
 const (
 	// isolationPatience is how long a suspect waits for the running handlers. After that it runs
@@ -50,7 +45,7 @@ type suspicion struct {
 
 func (s *supervisor) Alone() bool { return s.suspicion.alone }
 
-func (s *supervisor) Admit(h store.History) error {
+func (s *supervisor) Admit(h History) error {
 	r := s.runner
 	// If only redeliveries are tracked, the first crash left no record.
 	suspectAt := uint64(1)
@@ -61,16 +56,16 @@ func (s *supervisor) Admit(h store.History) error {
 	case limit == 0:
 	case h.Crashes >= limit:
 		err := fmt.Errorf("%w %d times while no other handler was running", ErrCrashesExhausted, h.Crashes)
-		r.log.logger.Error("setting aside a message that crashes its worker", s.Message.logArgs("err", err)...)
+		r.log.Unthrottled.Error("setting aside a message that crashes its worker", s.Message.logArgs("err", err)...)
 		return err
 	case s.suspicion.alone:
 		// This warning is never throttled: after a crash, it is the line that names the cause.
-		r.log.logger.Warn("running a message alone, because it was in flight when a worker crashed",
+		r.log.Unthrottled.Warn("running a message alone, because it was in flight when a worker crashed",
 			s.Message.logArgs("crashes_while_alone", h.Crashes)...)
 	case h.Lost < suspectAt, s.suspicion.hasTurn, s.suspicion.cleared && h.Lost < suspectAt+clearedTolerance:
 	default:
 		s.suspicion.patience = isolationPatience << min(h.Lost-suspectAt, maxPatienceDoublings)
-		return store.ErrNotAlone
+		return ErrNotAlone
 	}
 	return nil
 }
@@ -86,9 +81,9 @@ type handlerSlots struct {
 	waitingSince time.Time
 }
 
-func newHandlerSlots(config runConfig) *handlerSlots {
-	size := int64(config.concurrency)
-	return &handlerSlots{slots: weighted.NewWeighted(size), size: size, suspectTurn: config.suspectTurn}
+func newHandlerSlots(concurrency int, suspectTurn semaphore) *handlerSlots {
+	size := int64(concurrency)
+	return &handlerSlots{slots: weighted.NewWeighted(size), size: size, suspectTurn: cmp.Or(suspectTurn, processSuspectTurn)}
 }
 
 // acquire takes the slots for the next attempt of s, unless s is interrupted.
@@ -125,7 +120,7 @@ func (h *handlerSlots) acquireForSuspect(ctx context.Context, s *supervisor) boo
 		h.suspectTurn.release()
 		return false
 	default:
-		s.runner.log.warn("other handlers did not finish in time; a suspect message runs next to them",
+		s.runner.log.Warn("other handlers did not finish in time; a suspect message runs next to them",
 			s.Message.logArgs("waited", s.suspicion.patience)...)
 	}
 	s.suspicion.patience, s.suspicion.hasTurn, s.suspicion.alone = 0, true, alone
@@ -137,7 +132,7 @@ func (h *handlerSlots) acquireForSuspect(ctx context.Context, s *supervisor) boo
 func (h *handlerSlots) shareAfter(s *supervisor, d time.Duration) {
 	args := s.Message.logArgs("running_for", d)
 	s.suspicion.sharing = time.AfterFunc(d, func() {
-		s.runner.log.logger.Warn("a message that runs alone has not finished; resuming the other messages", args...)
+		s.runner.log.Unthrottled.Warn("a message that runs alone has not finished; resuming the other messages", args...)
 		h.slots.Release(h.size - 1)
 	})
 }

@@ -1,4 +1,4 @@
-package client
+package consume
 
 import (
 	"cmp"
@@ -25,21 +25,19 @@ func (i *markedError) Unwrap() []error { return []error{i.reason, i.mark} }
 // if every wrapped error does.
 func NotSent(reason error) error { return &markedError{cmp.Or(reason, errNotSent), errNotSent} }
 
-// GiveUp wraps a non-nil error to reject the message permanently. See [Grant.Abandon].
+// GiveUp wraps a non-nil error to reject the message permanently. It is dead-lettered, unless
+// it may have had an external side effect; then it becomes uncertain.
 func GiveUp(reason error) error { return &markedError{cmp.Or(reason, errGiveUp), errGiveUp} }
 
 // RetryLater wraps a handler's error to declare that the message is not at fault, for example
 // because a database is down. The message is retried with backoff for as long as it takes, and the
-// failure does not count towards [WithMaxAttempts].
+// failure does not count towards the attempt limit.
 //
-// RetryLater does not imply [NotSent]. With [WithExternal], use RetryLater(NotSent(err)) if nothing
-// was sent; otherwise the message becomes uncertain when its idempotency window closes.
+// RetryLater does not imply [NotSent]. With client.WithExternal, use RetryLater(NotSent(err)) if
+// nothing was sent; otherwise the message becomes uncertain when its idempotency window closes.
 func RetryLater(reason error) error {
 	return &markedError{cmp.Or(reason, errRetryLater), errRetryLater}
 }
-
-func isNotSent(reason error) bool    { return allMarked(reason, errNotSent) }
-func isRetryLater(reason error) bool { return allMarked(reason, errRetryLater) && !isGiveUp(reason) }
 
 // allMarked reports whether every branch of a handler's error tree has the mark. It ignores a mark
 // inside an *Error, because that mark refers to another message.
@@ -58,15 +56,15 @@ func allMarked(reason, mark error) bool {
 	return false
 }
 
-// isGiveUp is like allMarked, but looks for GiveUp, and a single matching branch is enough.
-func isGiveUp(reason error) bool {
+// givesUp is like allMarked, but looks for GiveUp, and a single matching branch is enough.
+func givesUp(reason error) bool {
 	switch x := reason.(type) {
 	case *Error:
 		return false
 	case interface{ Unwrap() error }:
-		return isGiveUp(x.Unwrap())
+		return givesUp(x.Unwrap())
 	case interface{ Unwrap() []error }:
-		return slices.ContainsFunc(x.Unwrap(), isGiveUp)
+		return slices.ContainsFunc(x.Unwrap(), givesUp)
 	}
 	return reason == errGiveUp
 }

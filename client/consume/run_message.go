@@ -1,4 +1,4 @@
-package client
+package consume
 
 import (
 	"context"
@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/kvonce/kvonce/client/internal/store"
 	"github.com/kvonce/kvonce/internal/backoff"
 )
 
@@ -75,9 +74,9 @@ func (r *runner) applyOrDeadLetter(p *pendingMessage) bool {
 	s := r.supervise(p)
 	for result, ok := r.attempt(s, false); ok; result, ok = r.retry(s, result) {
 		switch result.Action {
-		case store.Ack:
+		case ActionAck:
 			return true
-		case store.DeadLetter, store.Uncertain:
+		case ActionDeadLetter, ActionUncertain:
 			return r.deadLetter(p, result.Err)
 		}
 	}
@@ -86,7 +85,7 @@ func (r *runner) applyOrDeadLetter(p *pendingMessage) bool {
 
 // attempt makes one attempt, when the breaker and the handler slots allow it. It returns false if
 // the message must be released.
-func (r *runner) attempt(s *supervisor, isRetry bool) (result store.Result, ok bool) {
+func (r *runner) attempt(s *supervisor, isRetry bool) (result Attempt, ok bool) {
 	s.failed = false
 	probe := r.breaker.admit(s, isRetry)
 	defer func() { r.breaker.finish(probe, s.failed, result) }()
@@ -98,15 +97,15 @@ func (r *runner) attempt(s *supervisor, isRetry bool) (result store.Result, ok b
 		return result, false
 	}
 	result = s.task(r.handlerCtx)
-	if result.Action == store.Stop {
+	if result.Action == ActionStop {
 		r.fail(result.Err)
 	}
-	return result, result.Action != store.Stop
+	return result, result.Action != ActionStop
 }
 
 // retry is like the attempt method, but first waits for the delay that the last attempt requested,
 // and then for a retry slot.
-func (r *runner) retry(s *supervisor, last store.Result) (store.Result, bool) {
+func (r *runner) retry(s *supervisor, last Attempt) (Attempt, bool) {
 	p := s.pendingMessage
 	r.pending.park(p)
 	if s.suspicion.patience > 0 { // A suspect was only postponed, and waits in a queue of its own.
@@ -114,22 +113,22 @@ func (r *runner) retry(s *supervisor, last store.Result) (store.Result, bool) {
 	}
 	r.logRetry(p, last)
 	if !r.sleep(p, last.Delay) || !r.acquire(p, r.retrySlots) {
-		return store.Result{}, false
+		return Attempt{}, false
 	}
 	defer r.retrySlots.release()
 	return r.attempt(s, true)
 }
 
-func (r *runner) logRetry(p *pendingMessage, last store.Result) {
+func (r *runner) logRetry(p *pendingMessage, last Attempt) {
 	m := &p.Message
 	switch {
 	case r.interrupted(p), last.Routine:
 	case errors.Is(last.Err, ErrLockLost):
-		r.log.warn("a handler's lock was lost; retrying", m.logArgs("err", last.Err)...)
-	case last.Action == store.Wait:
-		r.log.warn("a message cannot be processed now; waiting", m.logArgs("err", last.Err)...)
+		r.log.Warn("a handler's lock was lost; retrying", m.logArgs("err", last.Err)...)
+	case last.Action == ActionWait:
+		r.log.Warn("a message cannot be processed now; waiting", m.logArgs("err", last.Err)...)
 	default:
-		r.log.warn("message failed; retrying", m.logArgs("delay", last.Delay, "err", last.Err)...)
+		r.log.Warn("message failed; retrying", m.logArgs("delay", last.Delay, "err", last.Err)...)
 	}
 }
 
@@ -143,10 +142,10 @@ func (r *runner) deadLetter(p *pendingMessage, reason error) bool {
 		cancel()
 		r.deadLetterSlots.release()
 		if err == nil {
-			r.log.warn("message moved to the dead-letter target", p.Message.logArgs("reason", reason)...)
+			r.log.Warn("message moved to the dead-letter target", p.Message.logArgs("reason", reason)...)
 			return true
 		}
-		r.log.warn("failed to publish a dead letter; keeping the message", p.Message.logArgs("err", err)...)
+		r.log.Warn("failed to publish a dead letter; keeping the message", p.Message.logArgs("err", err)...)
 		if !r.sleep(p, deadLetterBackoff.Delay(failures)) {
 			break
 		}
@@ -156,8 +155,7 @@ func (r *runner) deadLetter(p *pendingMessage, reason error) bool {
 
 func (r *runner) ack(p *pendingMessage) {
 	if err := r.settle(p, p.Settler.Ack); err != nil {
-		r.firstAckError.CompareAndSwap(nil, new(err))
-		r.log.warn("failed to acknowledge a message; expect a redelivery", p.Message.logArgs("err", err)...)
+		r.log.Warn("failed to acknowledge a message; expect a redelivery", p.Message.logArgs("err", err)...)
 	}
 }
 
@@ -169,7 +167,7 @@ func (r *runner) release(p *pendingMessage) {
 		<-r.receiveDone
 	}
 	if err := r.settle(p, p.Settler.Release); err != nil && p.Ownership.Err() == nil {
-		r.log.warn("failed to release a message; its redelivery may be delayed", p.Message.logArgs("err", err)...)
+		r.log.Warn("failed to release a message; its redelivery may be delayed", p.Message.logArgs("err", err)...)
 	}
 }
 
@@ -192,7 +190,7 @@ func (r *runner) sendHeartbeat(p *pendingMessage) {
 	ctx, cancel := context.WithTimeout(r.brokerCtx, max(p.HeartbeatInterval, time.Second))
 	defer cancel()
 	if err := p.Settler.Heartbeat(ctx); err != nil {
-		r.log.warn("heartbeat failed; the broker may redeliver the message", p.Message.logArgs("err", err)...)
+		r.log.Warn("heartbeat failed; the broker may redeliver the message", p.Message.logArgs("err", err)...)
 	}
 }
 

@@ -1,9 +1,10 @@
-package client
+package consume_test
 
 import (
 	"bytes"
 	"context"
 	"fmt"
+	. "github.com/kvonce/kvonce/client/consume"
 	"log/slog"
 	"strings"
 	"testing"
@@ -14,14 +15,14 @@ import (
 
 func TestRunReceivesNoMoreMessagesThanItCanStart(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
-		f.publish("m", 100, Envelope{})
+		f.Publish("m", 100, Envelope{})
 		f.start(attemptsTake(time.Second, attemptSucceeded), WithConcurrency(4))
 		for second := range 25 {
-			require.Equal(t, 4, f.held())
-			require.Len(t, f.keys("ack"), 4*second)
+			require.Equal(t, 4, f.Held())
+			require.Len(t, f.Keys("ack"), 4*second)
 			f.advance(time.Second)
 		}
-		require.True(t, f.empty())
+		require.True(t, f.Empty())
 	})
 }
 
@@ -36,17 +37,17 @@ func TestRunStopsReceivingAtPendingLimits(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withRunFixture(t, func(t *testing.T, f *runFixture) {
-				f.publish("m", 20, Envelope{Message: Message{Body: make([]byte, 1000)}})
+				f.Publish("m", 20, Envelope{Message: Message{Body: make([]byte, 1000)}})
 				f.start(failOnce, WithConcurrency(1), test.limit)
-				require.Equal(t, test.held, f.held())
+				require.Equal(t, test.held, f.Held())
 				f.advance(time.Minute)
-				require.True(t, f.empty())
+				require.True(t, f.Empty())
 			})
 		})
 	}
 }
 
-func failOnce(_ context.Context, _ string, n int) disposition {
+func failOnce(_ context.Context, _ string, n int) Attempt {
 	if n == 1 {
 		return attemptFailed
 	}
@@ -55,79 +56,79 @@ func failOnce(_ context.Context, _ string, n int) disposition {
 
 func TestRunDoesNotLetFailingMessagesStarveHealthyOnes(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
-		f.publish("bad", 1000, Envelope{})
-		f.publish("bad-ordered", 1000, Envelope{OrderKey: "k"})
-		f.start(func(ctx context.Context, key string, n int) disposition {
+		f.Publish("bad", 1000, Envelope{})
+		f.Publish("bad-ordered", 1000, Envelope{OrderKey: "k"})
+		f.start(func(ctx context.Context, key string, n int) Attempt {
 			if strings.HasPrefix(key, "bad") {
 				return attemptsTake(10*time.Second, attemptFailed)(ctx, key, n)
 			}
 			return attemptSucceeded
 		})
 		f.advance(6 * time.Minute)
-		f.publish("good", 100, Envelope{})
+		f.Publish("good", 100, Envelope{})
 		f.advance(0)
-		require.Len(t, f.keys("ack"), 100)
-		require.Equal(t, 2000, f.held())
+		require.Len(t, f.Keys("ack"), 100)
+		require.Equal(t, 2000, f.Held())
 	})
 }
 
 func TestRunDoesNotLetABacklogStarveRetries(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
-		f.publish("m", 100, Envelope{})
-		f.start(func(ctx context.Context, key string, n int) disposition {
+		f.Publish("m", 100, Envelope{})
+		f.start(func(ctx context.Context, key string, n int) Attempt {
 			time.Sleep(time.Second)
 			return failOnce(ctx, key, n)
 		}, WithConcurrency(1))
 		f.advance(5 * time.Second)
-		require.Contains(t, f.keys("ack"), "m0")
+		require.Contains(t, f.Keys("ack"), "m0")
 	})
 }
 
 func TestRunKeepsOrderAcrossRetries(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
-		f.publish("m", 3, Envelope{OrderKey: "k"})
+		f.Publish("m", 3, Envelope{OrderKey: "k"})
 		f.start(failOnce)
 		f.advance(3 * time.Second)
-		require.Equal(t, []string{"m0", "m0", "m1", "m1", "m2", "m2"}, f.keys("attempt"))
+		require.Equal(t, []string{"m0", "m0", "m1", "m1", "m2", "m2"}, f.Keys("attempt"))
 	})
 }
 
 func TestRunQueuesRedeliveriesBehindARunningHandler(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
-		f.publish("m", 3, Envelope{OrderKey: "k"})
+		f.Publish("m", 3, Envelope{OrderKey: "k"})
 		f.start(attemptsTake(time.Minute, attemptSucceeded))
-		f.rebalance()
+		f.Rebalance()
 		f.advance(time.Second)
-		require.Equal(t, []string{"m0"}, f.keys("attempt"))
+		require.Equal(t, []string{"m0"}, f.Keys("attempt"))
 		f.advance(time.Hour)
-		require.Equal(t, []string{"m1", "m2"}, f.keys("release"))
-		require.Equal(t, []string{"m0", "m0", "m1", "m2"}, f.keys("attempt"))
+		require.Equal(t, []string{"m1", "m2"}, f.Keys("release"))
+		require.Equal(t, []string{"m0", "m0", "m1", "m2"}, f.Keys("attempt"))
 	})
 }
 
 func TestRunReleasesMessagesThatAreRevokedDuringBackoff(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
-		f.publish("m", 2, Envelope{OrderKey: "k"})
+		f.Publish("m", 2, Envelope{OrderKey: "k"})
 		f.start(failOnce)
-		f.rebalance()
+		f.Rebalance()
 		f.advance(0)
-		require.Equal(t, []string{"m0", "m1"}, f.keys("release"))
+		require.Equal(t, []string{"m0", "m1"}, f.Keys("release"))
 	})
 }
 
 func TestRunSendsHeartbeatsForEveryHeldMessage(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
 		f.delayCalls(time.Hour, "dead")
-		f.publish("ordered", 2, Envelope{HeartbeatInterval: time.Second, OrderKey: "k"})
-		f.publish("waiting", 1, Envelope{HeartbeatInterval: time.Second})
-		f.publish("invalid", 1, Envelope{HeartbeatInterval: time.Second, Invalid: errInjected})
-		f.start(func(ctx context.Context, key string, _ int) disposition {
+		f.Publish("ordered", 2, Envelope{HeartbeatInterval: time.Second, OrderKey: "k"})
+		f.Publish("waiting", 1, Envelope{HeartbeatInterval: time.Second})
+		f.Publish("invalid", 1, Envelope{HeartbeatInterval: time.Second, Invalid: errInjected})
+		f.start(func(ctx context.Context, key string, _ int) Attempt {
 			if key == "ordered0" {
 				<-ctx.Done()
 			}
-			return disposition{action: actionWait, delay: time.Hour}
+			return Attempt{Action: ActionWait, Delay: time.Hour}
 		})
-		beats := func(key string) int { return strings.Count(fmt.Sprint(f.keys("heartbeat")), key) }
+		beats := func(key string) int { return strings.Count(fmt.Sprint(f.Keys("heartbeat")), key) }
 		f.advance(time.Minute)
 		for _, key := range []string{"ordered0", "ordered1", "waiting0", "invalid0"} {
 			require.Equal(t, 60, beats(key), key)
@@ -140,27 +141,27 @@ func TestRunSendsHeartbeatsForEveryHeldMessage(t *testing.T) {
 }
 
 func TestRunConfirmsDeadLetterBeforeAck(t *testing.T) {
-	for name, result := range map[string]disposition{
-		"rejected":  {action: actionDeadLetter, err: ErrDead},
-		"uncertain": {action: actionUncertain, err: ErrUncertain},
+	for name, result := range map[string]Attempt{
+		"rejected":  {Action: ActionDeadLetter, Err: ErrDead},
+		"uncertain": {Action: ActionUncertain, Err: ErrUncertain},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withRunFixture(t, func(t *testing.T, f *runFixture) {
 				recovery := time.Now().Add(time.Hour)
-				f.fault = func(_ context.Context, call, _ string) error {
+				f.Fault = func(_ context.Context, call, _ string) error {
 					if call == "dead" && time.Now().Before(recovery) {
 						return errInjected
 					}
 					return nil
 				}
-				f.publish("m", 2, Envelope{OrderKey: "k"})
+				f.Publish("m", 2, Envelope{OrderKey: "k"})
 				f.start(attemptsTake(0, result))
 				f.advance(59 * time.Minute)
-				require.Empty(t, f.keys("ack"))
-				require.Equal(t, []string{"m0"}, f.keys("attempt"))
+				require.Empty(t, f.Keys("ack"))
+				require.Equal(t, []string{"m0"}, f.Keys("attempt"))
 				f.advance(2 * time.Minute)
-				require.Equal(t, []string{"m0", "m1"}, f.keys("dead"))
-				require.True(t, f.empty())
+				require.Equal(t, []string{"m0", "m1"}, f.Keys("dead"))
+				require.True(t, f.Empty())
 			})
 		})
 	}
@@ -169,29 +170,29 @@ func TestRunConfirmsDeadLetterBeforeAck(t *testing.T) {
 func TestRunContinuesWhileDeadLettersHang(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
 		f.delayCalls(time.Hour, "dead")
-		f.publish("invalid", 300, Envelope{Invalid: errInjected})
-		f.publish("good", 10, Envelope{})
+		f.Publish("invalid", 300, Envelope{Invalid: errInjected})
+		f.Publish("good", 10, Envelope{})
 		f.start(attemptsTake(0, attemptSucceeded))
-		require.Len(t, f.keys("ack"), 10)
+		require.Len(t, f.Keys("ack"), 10)
 		require.NoError(t, f.stop())
-		require.ElementsMatch(t, f.keys("attempt"), f.keys("ack"))
+		require.ElementsMatch(t, f.Keys("attempt"), f.Keys("ack"))
 	})
 }
 
 func TestRunContinuesWhileAcksHang(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
 		f.delayCalls(time.Hour, "ack", "close")
-		f.publish("m", 400, Envelope{OrderKey: "k"})
+		f.Publish("m", 400, Envelope{OrderKey: "k"})
 		f.start(attemptsTake(0, attemptSucceeded), WithMaxPending(300), WithDrainTimeout(time.Second))
-		require.Len(t, f.keys("attempt"), 300)
+		require.Len(t, f.Keys("attempt"), 300)
 		start := time.Now()
 		require.NoError(t, f.stop())
-		require.Equal(t, time.Second+2*brokerShutdownTimeout, time.Since(start))
+		require.Equal(t, time.Second+2*BrokerShutdownTimeout, time.Since(start))
 	})
 }
 
 func TestRunDrainsRunningHandlersAtShutdown(t *testing.T) {
-	succeedLate := func(ctx context.Context, _ string, _ int) disposition {
+	succeedLate := func(ctx context.Context, _ string, _ int) Attempt {
 		<-ctx.Done()
 		time.Sleep(time.Minute)
 		return attemptSucceeded
@@ -209,15 +210,15 @@ func TestRunDrainsRunningHandlersAtShutdown(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withRunFixture(t, func(t *testing.T, f *runFixture) {
-				f.publish("m", 3, Envelope{OrderKey: "k"})
+				f.Publish("m", 3, Envelope{OrderKey: "k"})
 				f.start(test.script, WithDrainTimeout(time.Minute))
 				start := time.Now()
 				require.NoError(t, f.stop())
 				require.Equal(t, test.takes, time.Since(start))
-				require.Equal(t, []string{"m0"}, f.keys("attempt"))
-				require.Equal(t, test.acked, strings.Join(f.keys("ack"), " "))
-				require.Equal(t, test.released, strings.Join(f.keys("release"), " "))
-				require.Len(t, f.keys("close"), 1)
+				require.Equal(t, []string{"m0"}, f.Keys("attempt"))
+				require.Equal(t, test.acked, strings.Join(f.Keys("ack"), " "))
+				require.Equal(t, test.released, strings.Join(f.Keys("release"), " "))
+				require.Len(t, f.Keys("close"), 1)
 			})
 		})
 	}
@@ -225,28 +226,28 @@ func TestRunDrainsRunningHandlersAtShutdown(t *testing.T) {
 
 func TestRunReleasesMessagesOnlyAfterTheLastReceiveReturns(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
-		f.fault = func(_ context.Context, call, _ string) error {
+		f.Fault = func(_ context.Context, call, _ string) error {
 			if call == "receive" {
 				time.Sleep(time.Second)
 			}
 			return nil
 		}
-		f.publish("early", 1, Envelope{})
+		f.Publish("early", 1, Envelope{})
 		f.start(failOnce)
 		f.advance(time.Second)
 		f.cancel()
-		f.publish("late", 1, Envelope{})
+		f.Publish("late", 1, Envelope{})
 		f.advance(0)
-		require.Empty(t, f.keys("release"))
+		require.Empty(t, f.Keys("release"))
 		require.NoError(t, f.stop())
-		require.ElementsMatch(t, []string{"early0", "late0"}, f.keys("release"))
+		require.ElementsMatch(t, []string{"early0", "late0"}, f.Keys("release"))
 	})
 }
 
 func TestRunReturnsSourceErrors(t *testing.T) {
 	for _, failing := range []string{"open", "receive"} {
 		withRunFixture(t, func(t *testing.T, f *runFixture) {
-			f.fault = func(_ context.Context, call, _ string) error {
+			f.Fault = func(_ context.Context, call, _ string) error {
 				if call == failing {
 					return errInjected
 				}
@@ -263,11 +264,50 @@ func TestRunThrottlesWarnings(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
 		var output bytes.Buffer
 		f.logger = slog.New(slog.NewTextHandler(&output, nil))
-		f.publish("m", 100, Envelope{})
+		f.Publish("m", 100, Envelope{})
 		f.start(attemptsTake(0, attemptFailed))
 		f.advance(time.Minute)
 		require.NoError(t, f.stop())
 		require.Equal(t, 2, strings.Count(output.String(), "\n"))
 		require.Contains(t, output.String(), `err="injected failure" suppressed=5999`)
+	})
+}
+
+func TestRunReturnsTypedSourceErrors(t *testing.T) {
+	for _, failing := range []string{"open", "receive"} {
+		for cause, want := range map[error]Code{errInjected: CodeUnavailable, &Error{Code: CodeInvalidOption, Outcome: NotApplied}: CodeInvalidOption} {
+			withRunFixture(t, func(t *testing.T, f *runFixture) {
+				f.Fault = func(_ context.Context, call, _ string) error {
+					if call == failing {
+						return cause
+					}
+					return nil
+				}
+				f.start(attemptsTake(0, attemptSucceeded))
+				var e *Error
+				require.ErrorAs(t, f.stop(), &e)
+				require.ErrorIs(t, e, cause)
+				require.Equal(t, want, e.Code)
+				require.Equal(t, NotApplied, e.Outcome)
+			})
+		}
+	}
+}
+
+func TestRunReleasesRevokedMessageWhileItsEntityIsBusy(t *testing.T) {
+	withRunFixture(t, func(t *testing.T, f *runFixture) {
+		partition, revoke := context.WithCancel(t.Context())
+		m := Message{Entity: "a"}
+		f.Publish("first", 1, Envelope{Message: m})
+		f.Publish("revoked", 2, Envelope{Message: m, OrderKey: "k", Ownership: partition})
+		f.Publish("last", 1, Envelope{Message: m})
+		f.Publish("unrelated", 1, Envelope{Message: Message{Entity: "b"}, OrderKey: "a"})
+		f.start(attemptsTake(time.Minute, attemptSucceeded))
+		revoke()
+		f.advance(time.Second)
+		require.Equal(t, []string{"revoked0", "revoked1"}, f.Keys("release"))
+		require.ElementsMatch(t, []string{"first0", "unrelated0"}, f.Keys("attempt"))
+		f.advance(2 * time.Minute)
+		require.Contains(t, f.Keys("ack"), "last0")
 	})
 }

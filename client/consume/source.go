@@ -1,4 +1,4 @@
-package client
+package consume
 
 import (
 	"context"
@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Source connects [Consumer.Run] to a broker. The packages under broker/ implement it for Kafka,
+// Source connects [Run] to a broker. The packages under broker/ implement it for Kafka,
 // RabbitMQ, SQS and NATS JetStream. Run calls its methods one at a time.
 type Source interface {
 	// Open checks the configuration, including the dead-letter target, and subscribes. If it fails,
@@ -21,7 +21,7 @@ type Source interface {
 	Close(ctx context.Context) error
 }
 
-// SourceConfig describes the [Consumer.Run] call that opens a [Source].
+// SourceConfig describes the [Run] call that opens a [Source].
 type SourceConfig struct {
 	Consumer    string // the consumer's name
 	Concurrency int    // the maximum number of handlers that run at once
@@ -52,13 +52,13 @@ type Envelope struct {
 	Settler   Settler
 	// Redelivered reports that a worker may have crashed while it had the message. Run then records
 	// each attempt before it starts the handler, which costs one more write. Without this field,
-	// Run can find a message that crashes its workers only with [WithLease] or [WithExternal].
+	// Run can find a message that crashes its workers only if the store tracks every attempt.
 	Redelivered bool
 	// Copy is set only by [DeadLetterSource.DeadLetters].
 	Copy DeadLetterCopy
 }
 
-// DeadLetterSource is a [Source] that supports [Consumer.Replay].
+// DeadLetterSource is a [Source] that supports [Replay].
 type DeadLetterSource interface {
 	Source
 	// DeadLetters returns an unopened source for the dead-letter target. It differs from other

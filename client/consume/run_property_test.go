@@ -1,4 +1,4 @@
-package client
+package consume_test
 
 import (
 	"context"
@@ -12,6 +12,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	. "github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/sourcetest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
@@ -24,16 +26,16 @@ func TestRunUnderRandomFaults(t *testing.T) {
 	for seed := range uint64(slow.Cases(t, 50)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			withRunFixture(t, func(t *testing.T, f *runFixture) {
-				m := newRunModel(f.fakeSource, seed)
-				f.fault = m.brokerCall
+				m := newRunModel(t, f.Broker, seed)
+				f.Fault = m.brokerCall
 				options := []RunOption{WithConcurrency(m.concurrency), WithMaxPending(1 + m.intN(40)),
 					WithMaxPendingBytes(1 + m.intN(2000)), WithDrainTimeout(m.duration())}
 				f.start(m.attempt, options...)
-				for round := 0; !f.empty(); round++ {
+				for round := 0; !f.Empty(); round++ {
 					require.Less(t, round, 10_000, "Run makes no progress")
 					time.Sleep(10 * m.duration())
 					if m.intN(3) > 0 {
-						f.rebalance()
+						f.Rebalance()
 						continue
 					}
 					require.NoError(t, f.stop())
@@ -46,7 +48,8 @@ func TestRunUnderRandomFaults(t *testing.T) {
 
 // runModel injects faults, and checks the safety properties at every attempt and broker call.
 type runModel struct {
-	source      *fakeSource
+	t           *testing.T
+	source      *sourcetest.Broker
 	concurrency int
 	orderKey    map[string]string // by message key
 	predecessor map[string]string // by message key
@@ -57,8 +60,8 @@ type runModel struct {
 	running []string // the order keys of the attempts in progress
 }
 
-func newRunModel(source *fakeSource, seed uint64) *runModel {
-	m := &runModel{source: source, random: rand.New(rand.NewPCG(seed, 0)),
+func newRunModel(t *testing.T, source *sourcetest.Broker, seed uint64) *runModel {
+	m := &runModel{t: t, source: source, random: rand.New(rand.NewPCG(seed, 0)),
 		orderKey: map[string]string{}, predecessor: map[string]string{}, applied: map[string]bool{}}
 	m.concurrency = 1 + m.intN(8)
 	newest := map[string]string{}
@@ -75,7 +78,7 @@ func newRunModel(source *fakeSource, seed uint64) *runModel {
 		if m.intN(20) == 0 {
 			e.Invalid = errInjected
 		}
-		source.publish(prefix, 1, e)
+		source.Publish(prefix, 1, e)
 	}
 	return m
 }
@@ -92,12 +95,12 @@ func (m *runModel) duration() time.Duration { return time.Duration(m.intN(4)) * 
 func (m *runModel) stored(key string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.applied[key] || slices.Contains(m.source.keys("dead"), key)
+	return m.applied[key] || slices.Contains(m.source.Keys("dead"), key)
 }
 
 func (m *runModel) checkOrder(key string) {
 	if previous := m.predecessor[key]; previous != "" {
-		assert.True(m.source.t, m.stored(previous), "%s overtook %s", key, previous)
+		assert.True(m.t, m.stored(previous), "%s overtook %s", key, previous)
 	}
 }
 
@@ -106,25 +109,25 @@ func (m *runModel) brokerCall(ctx context.Context, call, key string) error {
 	case "open", "receive":
 		return nil
 	case "ack":
-		assert.True(m.source.t, m.stored(key), "%s was lost", key)
+		assert.True(m.t, m.stored(key), "%s was lost", key)
 	case "dead":
 		m.checkOrder(key)
 	}
 	if m.intN(5) == 0 {
 		return errInjected
 	}
-	return simulateWork(ctx, m.duration()/4)
+	return sourcetest.Work(ctx, m.duration()/4)
 }
 
-func (m *runModel) attempt(ctx context.Context, key string, n int) disposition {
+func (m *runModel) attempt(ctx context.Context, key string, n int) Attempt {
 	m.checkOrder(key)
 	m.enter(key)
-	results := []disposition{attemptSucceeded, attemptSucceeded, attemptSucceeded, attemptFailed,
-		{action: actionWait, delay: m.duration(), err: ErrInboxFull},
-		{action: actionDeadLetter, err: ErrDead},
-		{action: actionUncertain, err: ErrUncertain}}
+	results := []Attempt{attemptSucceeded, attemptSucceeded, attemptSucceeded, attemptFailed,
+		{Action: ActionWait, Delay: m.duration(), Err: ErrUnavailable},
+		{Action: ActionDeadLetter, Err: ErrDead},
+		{Action: ActionUncertain, Err: ErrUncertain}}
 	d := attemptsTake(m.duration(), results[m.intN(len(results))])(ctx, key, n)
-	m.leave(key, d.action == actionAck)
+	m.leave(key, d.Action == ActionAck)
 	return d
 }
 
@@ -132,10 +135,10 @@ func (m *runModel) enter(key string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.orderKey[key] != "" {
-		assert.NotContains(m.source.t, m.running, m.orderKey[key], "concurrent attempts for one order key")
+		assert.NotContains(m.t, m.running, m.orderKey[key], "concurrent attempts for one order key")
 	}
 	m.running = append(m.running, m.orderKey[key])
-	assert.LessOrEqual(m.source.t, len(m.running), m.concurrency)
+	assert.LessOrEqual(m.t, len(m.running), m.concurrency)
 }
 
 func (m *runModel) leave(key string, applied bool) {

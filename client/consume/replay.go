@@ -1,67 +1,48 @@
-package client
+package consume
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"regexp"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
-	"github.com/kvonce/kvonce/client/internal/store"
+	"github.com/kvonce/kvonce/client/internal/grace"
+	"github.com/kvonce/kvonce/client/internal/label"
 )
 
 const replayProgressInterval = 5 * time.Second
 
-// ReplayReport is the result of [Consumer.Replay]. It counts dead letters, and a message can have
-// several.
-type ReplayReport struct {
-	// Applied and Duplicates count the dead letters that were acknowledged, because the message was
-	// applied by this replay or earlier.
-	Applied, Duplicates int
-	// Skipped counts those that were left intact. Each one is also logged.
-	Skipped map[SkipReason]int
-}
-
-// String summarizes the report in one line.
-func (r ReplayReport) String() string {
-	return fmt.Sprintf("applied %d, duplicates %d, skipped %v", r.Applied, r.Duplicates, r.skippedText())
-}
-
-func (r ReplayReport) skippedText() string {
-	if len(r.Skipped) == 0 {
-		return "0"
+// Replay runs the store's handler over its consumer's messages in the dead-letter target of source,
+// and returns when it has seen those that were there at the start. Applications call it through the
+// Replay method of client.Consumer or sqlinbox.Inbox. Nothing is republished, so no other subscriber
+// sees the messages again, and workers may keep running.
+//
+// Replay checks the store before it runs the handler, and never readmits a message: first retry the
+// rejected messages and resolve the uncertain ones. It acknowledges a dead letter when the message
+// has been applied. It leaves all others intact, logs each one, and counts it under a [SkipReason];
+// that is not an error. A message that fails again is not retried.
+//
+// Replay is safe to interrupt and to repeat. It returns an error if it did not reach the end, for
+// example because the consumer is paused, or could not remove a dead letter. It also stops when 5
+// messages in a row fail after they may have had an external side effect, unless [WithBreaker] is
+// 0. The report is valid in either case.
+func Replay(ctx context.Context, s Store, source DeadLetterSource, options ...RunOption) (ReplayReport, error) {
+	config, err := newRunConfig(options)
+	if err != nil {
+		return ReplayReport{}, err
 	}
-	total, reasons := 0, []string{}
-	for _, reason := range slices.Sorted(maps.Keys(r.Skipped)) {
-		total += r.Skipped[reason]
-		reasons = append(reasons, fmt.Sprint(reason, " ", r.Skipped[reason]))
+	if source == nil || s.NewTask == nil || s.CanReplay == nil {
+		return ReplayReport{}, invalidOption("run", "the source, Store.NewTask and Store.CanReplay must not be nil")
 	}
-	return fmt.Sprintf("%d (%s)", total, strings.Join(reasons, ", "))
+	if err := s.check(ctx); err != nil {
+		return ReplayReport{}, err
+	}
+	return newReplay(s, config).run(ctx, &replaySource{Source: source.DeadLetters()})
 }
-
-// SkipReason is why [Consumer.Replay] left a dead letter intact.
-type SkipReason string
-
-// Reasons for skipping a dead letter.
-const (
-	SkipOtherConsumer SkipReason = "other_consumer" // another consumer dead-lettered it
-	SkipUnlabeled     SkipReason = "unlabeled"      // it names no consumer; see WithUnlabeled
-	SkipTooOld        SkipReason = "too_old"        // the inbox may no longer know that it was applied
-	SkipInvalid       SkipReason = "invalid"        // it has no valid key
-	SkipRejected      SkipReason = "rejected"       // an operator has not retried it
-	SkipUncertain     SkipReason = "uncertain"      // an operator has not resolved it
-	SkipStopped       SkipReason = "stopped"        // an operator has stopped it
-	SkipConflict      SkipReason = "conflict"       // its key belongs to another message
-	SkipStale         SkipReason = "stale"          // a later message of its entity was applied
-	SkipFailed        SkipReason = "failed"         // it failed again
-	SkipInterrupted   SkipReason = "interrupted"    // the replay ended, or the broker took it back
-)
 
 // replay runs the consumer loop over dead letters. It differs from Run in that it leaves a message
 // where it is, instead of retrying a failure or dead-lettering the message again.
@@ -76,7 +57,7 @@ type replay struct {
 	lastProgress time.Time
 }
 
-func newReplay(s store.Store[Message], config runConfig) *replay {
+func newReplay(s Store, config runConfig) *replay {
 	x := &replay{lastProgress: time.Now()}
 	if config.maxOpen(false) > 0 {
 		x.unknownLimit = breakerThreshold
@@ -84,16 +65,18 @@ func newReplay(s store.Store[Message], config runConfig) *replay {
 	config.breaker = new(time.Duration(0)) // A replay has no retries with which to probe.
 	x.runner = newRunner(s, config)
 	x.report.Skipped = map[SkipReason]int{}
-	x.runner.process, x.runner.finite = x.process, true
+	x.runner.process = x.process
 	return x
 }
 
-func (x *replay) run(ctx context.Context, deadLetters Source) (ReplayReport, error) {
+func (x *replay) run(ctx context.Context, deadLetters *replaySource) (ReplayReport, error) {
 	err := x.runner.run(ctx, deadLetters)
-	switch ackErr := x.runner.firstAckError.Load(); {
+	switch ackErr := deadLetters.firstAckError.Load(); {
 	case err != nil:
+	case deadLetters.closeError != nil:
+		err = sourceError("closing the source", deadLetters.closeError)
 	case ctx.Err() != nil:
-		err = &Error{Op: "replay", Code: CodeNotSent, Outcome: NotApplied, Cause: contextError(ctx),
+		err = &Error{Op: "replay", Code: CodeNotSent, Outcome: NotApplied, Cause: grace.ContextError(ctx),
 			Message: "the remaining dead letters were not replayed"}
 	case ackErr != nil:
 		err = sourceError("removing the dead letter of an applied message", *ackErr)
@@ -104,14 +87,14 @@ func (x *replay) run(ctx context.Context, deadLetters Source) (ReplayReport, err
 // process reports whether p may be acknowledged.
 func (x *replay) process(p *pendingMessage) bool {
 	reason, err := x.screen(p)
-	var result store.Result
+	var result Attempt
 	if reason == "" {
 		result, reason = x.attempt(p)
 		err = result.Err
 	}
 	if reason != "" {
-		x.runner.log.logger.Warn("dead letter left intact",
-			p.Message.logArgs("reason", reason, "copy", sanitizeText(p.Copy.ID), "err", err)...)
+		x.runner.log.Unthrottled.Warn("dead letter left intact",
+			p.Message.logArgs("reason", reason, "copy", label.Text(p.Copy.ID), "err", err)...)
 	}
 	x.count(reason, result.Applied)
 	return reason == ""
@@ -120,11 +103,11 @@ func (x *replay) process(p *pendingMessage) bool {
 // screen returns the reason why p must not be attempted, if there is one.
 func (x *replay) screen(p *pendingMessage) (SkipReason, error) {
 	r := x.runner
-	switch label := p.Copy.Consumer; {
-	case label == "" && !r.config.unlabeled:
+	switch owner := p.Copy.Consumer; {
+	case owner == "" && !r.config.unlabeled:
 		return SkipUnlabeled, errors.New("if it belongs to this consumer, replay with WithUnlabeled")
-	case label != "" && label != r.store.Consumer:
-		return SkipOtherConsumer, fmt.Errorf("it belongs to consumer %q", sanitizeText(label))
+	case owner != "" && owner != r.store.Consumer:
+		return SkipOtherConsumer, fmt.Errorf("it belongs to consumer %q", label.Text(owner))
 	}
 	if err := cmp.Or(p.Invalid, p.Message.validate()); err != nil {
 		return SkipInvalid, err
@@ -152,14 +135,14 @@ func (c *DeadLetterCopy) keyAge() time.Duration {
 }
 
 // attempt retries p only while something other than the message is in the way.
-func (x *replay) attempt(p *pendingMessage) (store.Result, SkipReason) {
+func (x *replay) attempt(p *pendingMessage) (Attempt, SkipReason) {
 	r := x.runner
 	s := r.supervise(p)
 	s.tracked = true // so the handler runs only if the store admits the message
 	result, ok := r.attempt(s, false)
 	for ; ok; result, ok = r.retry(s, result) {
 		x.watchForOutage(result, s.failed)
-		if result.Action == store.Ack && result.Err == nil {
+		if result.Action == ActionAck && result.Err == nil {
 			return result, ""
 		}
 		if reason := skipReason(result, s.failed); reason != "" {
@@ -174,7 +157,7 @@ func (x *replay) attempt(p *pendingMessage) (store.Result, SkipReason) {
 
 // watchForOutage ends the replay if its attempts keep failing after they may have had an external
 // side effect. Otherwise an outage could make every dead letter uncertain.
-func (x *replay) watchForOutage(result store.Result, failed bool) {
+func (x *replay) watchForOutage(result Attempt, failed bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	switch {
@@ -189,17 +172,17 @@ func (x *replay) watchForOutage(result store.Result, failed bool) {
 	}
 }
 
-func skipReason(result store.Result, failed bool) SkipReason {
+func skipReason(result Attempt, failed bool) SkipReason {
 	switch {
-	case result.Action == store.Ack:
+	case result.Action == ActionAck:
 		return SkipStale
-	case result.Action == store.Uncertain:
+	case result.Action == ActionUncertain:
 		return SkipUncertain
 	case failed:
 		return SkipFailed
 	case errors.Is(result.Err, ErrStopped):
 		return SkipStopped
-	case result.Action != store.DeadLetter:
+	case result.Action != ActionDeadLetter:
 		return ""
 	case errors.Is(result.Err, ErrConflict):
 		return SkipConflict
@@ -220,6 +203,6 @@ func (x *replay) count(skipped SkipReason, applied bool) {
 	}
 	if time.Since(x.lastProgress) >= replayProgressInterval {
 		x.lastProgress = time.Now()
-		x.runner.log.logger.Info("replaying dead letters", "progress", x.report.String())
+		x.runner.log.Unthrottled.Info("replaying dead letters", "progress", x.report.String())
 	}
 }

@@ -1,10 +1,8 @@
-package client
+package consume
 
 import (
 	"context"
 	"time"
-
-	"github.com/kvonce/kvonce/client/internal/store"
 )
 
 // supervisor holds what the loop knows about the attempts of one delivery, and makes the decisions
@@ -12,7 +10,7 @@ import (
 type supervisor struct {
 	*pendingMessage
 	runner     *runner
-	task       store.Task
+	task       Task
 	interrupts [2]context.Context
 	tracked    bool
 	suspicion  suspicion
@@ -32,17 +30,17 @@ func (s *supervisor) Interrupts() []context.Context { return s.interrupts[:] }
 
 func (s *supervisor) Tracked() bool { return s.tracked }
 
-func (s *supervisor) Judge(err error) store.Verdict {
+func (s *supervisor) Judge(err error) Consequence {
 	s.failed = true
 	s.suspicion.cleared = true
-	if isGiveUp(err) {
-		return store.Reject
+	if IsGiveUp(err) {
+		return RejectMessage
 	}
 	if s.firstFailure.IsZero() {
 		s.firstFailure = time.Now()
 	}
-	if outage := s.runner.breaker.recordFailure(s, err); outage || isRetryLater(err) {
-		return store.Excuse
+	if outage := s.runner.breaker.recordFailure(s, err); outage || IsRetryLater(err) {
+		return ExcuseFailure
 	}
-	return store.Count
+	return CountFailure
 }

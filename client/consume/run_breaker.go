@@ -1,4 +1,4 @@
-package client
+package consume
 
 import (
 	"context"
@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvonce/kvonce/client/internal/store"
+	"github.com/kvonce/kvonce/internal/logthrottle"
 )
 
 const (
@@ -25,7 +25,7 @@ const (
 // and messages are attempted one at a time, as probes.
 type breaker struct {
 	maxOpen time.Duration // 0 disables the breaker
-	log     *throttledLog
+	log     *logthrottle.Logger
 	probing sync.WaitGroup
 
 	outage  atomic.Pointer[outage] // nil while the breaker is closed
@@ -68,7 +68,7 @@ func (b *breaker) recordFailure(s *supervisor, err error) bool {
 		b.failed[s.Message.Key] = struct{}{}
 		if len(b.failed) == breakerThreshold {
 			b.open(s.runner.active)
-			b.log.warn("every message is failing; probing until one succeeds, without counting failures",
+			b.log.Warn("every message is failing; probing until one succeeds, without counting failures",
 				s.Message.logArgs("err", err, "max_open", b.maxOpen)...)
 		}
 	}
@@ -87,7 +87,7 @@ func (b *breaker) recordSuccess() {
 	clear(b.failed)
 	if o := b.outage.Swap(nil); o != nil {
 		o.end()
-		b.log.warn("a message succeeded; resuming at full concurrency")
+		b.log.Warn("a message succeeded; resuming at full concurrency")
 	}
 }
 
@@ -99,7 +99,7 @@ func (b *breaker) open(active context.Context) {
 		defer o.end()
 		o.sendProbes()
 		if active.Err() == nil && b.outage.CompareAndSwap(o, nil) {
-			b.log.logger.Error("no message has succeeded within the limit of WithBreaker; failures count again",
+			b.log.Unthrottled.Error("no message has succeeded within the limit of WithBreaker; failures count again",
 				"max_open", b.maxOpen)
 		}
 	})
@@ -158,15 +158,15 @@ func (b *breaker) admit(s *supervisor, isRetry bool) probe {
 }
 
 // finish records the result of an attempt, which may be a probe.
-func (b *breaker) finish(p probe, failed bool, result store.Result) {
+func (b *breaker) finish(p probe, failed bool, result Attempt) {
 	if result.Applied {
 		b.recordSuccess()
 	}
 	switch {
 	case p == nil:
-	case failed && result.Action == store.Uncertain:
+	case failed && result.Action == ActionUncertain:
 		p <- probeBecameUncertain
-	case failed && result.Action != store.DeadLetter:
+	case failed && result.Action != ActionDeadLetter:
 		p <- probeFailed
 	default:
 		p <- probeInconclusive

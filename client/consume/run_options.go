@@ -1,11 +1,18 @@
-package client
+package consume
 
 import (
 	"fmt"
 	"time"
 )
 
-// RunOption configures [Consumer.Run] or [Consumer.Replay].
+// DefaultMaxAttempts is how often a message may fail before it is dead-lettered, unless its store is
+// given another limit.
+const DefaultMaxAttempts = 20
+
+// maxConcurrency is the number of calls that a cluster client can queue.
+const maxConcurrency = 1 << 16
+
+// RunOption configures [Run] or [Replay].
 type RunOption func(*runConfig)
 
 type runConfig struct {
@@ -14,7 +21,6 @@ type runConfig struct {
 	maxPendingBytes int
 	drainTimeout    time.Duration
 	maxCrashes      int
-	suspectTurn     semaphore
 	breaker         *time.Duration // nil unless WithBreaker is given
 	unlabeled       bool
 }
@@ -25,7 +31,7 @@ func WithConcurrency(n int) RunOption { return func(c *runConfig) { c.concurrenc
 
 // WithMaxPending limits the number of messages that have been received but not yet settled,
 // including those that are waiting for a retry or for an earlier message. At the limit,
-// [Consumer.Run] stops receiving. The default is 10,000.
+// [Run] stops receiving. The default is 10,000.
 func WithMaxPending(n int) RunOption { return func(c *runConfig) { c.maxPending = n } }
 
 // WithMaxPendingBytes is like [WithMaxPending] for the total size of the messages. The default is
@@ -34,12 +40,12 @@ func WithMaxPending(n int) RunOption { return func(c *runConfig) { c.maxPending 
 // the dead-letter target, so the messages use about twice this much memory.
 func WithMaxPendingBytes(n int) RunOption { return func(c *runConfig) { c.maxPendingBytes = n } }
 
-// WithDrainTimeout sets how long running handlers may continue after [Consumer.Run] is cancelled,
+// WithDrainTimeout sets how long running handlers may continue after [Run] is cancelled,
 // before their contexts are cancelled too. The default is 20 seconds; 0 cancels them immediately.
 func WithDrainTimeout(d time.Duration) RunOption { return func(c *runConfig) { c.drainTimeout = d } }
 
 // WithMaxCrashes sets how often a message may crash its worker, for example by exhausting its
-// memory. The default is 3; 0 turns crash isolation off. It requires feature level 4.
+// memory. The default is 3; 0 turns crash isolation off. A cluster needs feature level 4 for it.
 //
 // A message that was in flight during two crashes runs with no other handler active, and only
 // crashes during such attempts count. The other handlers resume if it takes over 5 minutes. At the
@@ -49,14 +55,15 @@ func WithMaxCrashes(n int) RunOption { return func(c *runConfig) { c.maxCrashes 
 
 // WithBreaker keeps an outage of the handler's dependency from dead-lettering healthy messages.
 // When 5 different messages fail with no success in between, the breaker opens: failures stop
-// counting towards the attempt limit, and [Consumer.Run] tries one message at a time, both new
+// counting towards the attempt limit, and [Run] tries one message at a time, both new
 // ones and retries. The breaker closes when a message is applied.
 //
 // A run of bad messages looks like an outage, so failures count again after maxOpen. The default is
-// 1 hour, unless the consumer uses [WithMaxAttempts]; then it is 0, which turns the breaker off.
+// 1 hour, unless the consumer sets its own attempt limit; then it is 0, which turns the breaker
+// off.
 func WithBreaker(maxOpen time.Duration) RunOption { return func(c *runConfig) { c.breaker = &maxOpen } }
 
-// WithUnlabeled makes [Consumer.Replay] also handle dead letters that name no consumer, such as
+// WithUnlabeled makes [Replay] also handle dead letters that name no consumer, such as
 // those that the broker moved. Use it only if no other consumer shares the dead-letter target.
 func WithUnlabeled() RunOption { return func(c *runConfig) { c.unlabeled = true } }
 
@@ -73,7 +80,7 @@ func (c *runConfig) maxOpen(explicitAttemptLimit bool) time.Duration {
 
 func newRunConfig(options []RunOption) (runConfig, error) {
 	c := runConfig{concurrency: 64, maxPending: 10_000, maxPendingBytes: 64 << 20,
-		drainTimeout: 20 * time.Second, maxCrashes: 3, suspectTurn: processSuspectTurn}
+		drainTimeout: 20 * time.Second, maxCrashes: 3}
 	for _, option := range options {
 		option(&c)
 	}
@@ -91,6 +98,6 @@ func newRunConfig(options []RunOption) (runConfig, error) {
 	case c.breaker != nil && *c.breaker < 0:
 		return c, invalidOption("run", fmt.Sprintf("WithBreaker(%v) must not be negative", *c.breaker))
 	}
-	c.concurrency = min(c.concurrency, c.maxPending, MaxWaiting)
+	c.concurrency = min(c.concurrency, c.maxPending, maxConcurrency)
 	return c, nil
 }

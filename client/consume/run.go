@@ -1,15 +1,15 @@
-package client
+package consume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
+	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/kvonce/kvonce/client/internal/store"
+	"github.com/kvonce/kvonce/internal/logthrottle"
 )
 
 const (
@@ -21,19 +21,50 @@ const (
 	minBrokerCalls = 128
 )
 
+// errSourceEnded is returned by a source that has no more messages, and is not a failure.
+var errSourceEnded = errors.New("the source has ended")
+
+// Run consumes messages from source until ctx is cancelled. Applications call it through the Run
+// method of client.Consumer or sqlinbox.Inbox, which supplies the store.
+//
+// Run acknowledges a message only when the store has recorded it, or when the broker has confirmed
+// a copy in the dead-letter target. Handlers run concurrently, but messages with the same
+// [Envelope.OrderKey] or [Message.Entity] run one at a time, in the order in which this call
+// received them.
+//
+// Run retries a failed message in process, with backoff, and sends heartbeats so that the broker
+// does not redeliver it. A message is dead-lettered if it is invalid, conflicting, permanently
+// rejected or uncertain, or if it reaches its attempt limit or the limit of [WithMaxCrashes]. To
+// keep an outage from using up the attempts, see [RetryLater] and [WithBreaker].
+//
+// When ctx is cancelled, Run stops receiving and returns the waiting messages to the broker. It
+// cancels handlers that outlast [WithDrainTimeout], waits for them to return, closes source and
+// returns nil. A configuration or permission error, or a permanent failure of source, causes the
+// same shutdown and is returned. Outages of the store or the broker do not stop Run.
+func Run(ctx context.Context, s Store, source Source, options ...RunOption) error {
+	config, err := newRunConfig(options)
+	if err != nil {
+		return err
+	}
+	if source == nil || s.NewTask == nil {
+		return invalidOption("run", "the source and Store.NewTask must not be nil")
+	}
+	if err := s.check(ctx); err != nil {
+		return unlessCancelled(ctx, err)
+	}
+	return newRunner(s, config).run(ctx, source)
+}
+
 // runner is the state of one Run call. The calling goroutine receives messages from the source.
 // Each message gets its own goroutine once it reaches the front of its ordering queues. A message
 // holds a handler slot only during an attempt.
 type runner struct {
-	store   store.Store[Message]
+	store   Store
 	config  runConfig
-	log     *throttledLog
+	log     *logthrottle.Logger
 	breaker *breaker
 	// process attempts a message until it is finished, and reports whether to acknowledge it.
 	process func(*pendingMessage) bool
-	// finite is set if the source ends with io.EOF.
-	finite        bool
-	firstAckError atomic.Pointer[error]
 
 	pending  *pendingSet
 	pool     *goroutinePool
@@ -55,9 +86,9 @@ type runner struct {
 	fail context.CancelCauseFunc
 }
 
-func newRunner(s store.Store[Message], config runConfig) *runner {
+func newRunner(s Store, config runConfig) *runner {
 	brokerCalls := max(config.concurrency, minBrokerCalls)
-	log := &throttledLog{logger: s.Logger.With("consumer", s.Consumer)}
+	log := &logthrottle.Logger{Unthrottled: cmp.Or(s.Logger, slog.Default()).With("consumer", s.Consumer)}
 	r := &runner{
 		store:           s,
 		config:          config,
@@ -65,7 +96,7 @@ func newRunner(s store.Store[Message], config runConfig) *runner {
 		breaker:         &breaker{maxOpen: config.maxOpen(s.ExplicitAttemptLimit), log: log, failed: map[string]struct{}{}},
 		pending:         newPendingSet(config),
 		pool:            newGoroutinePool(config.concurrency),
-		handlers:        newHandlerSlots(config),
+		handlers:        newHandlerSlots(config.concurrency, s.SuspectTurn),
 		retrySlots:      make(semaphore, (config.concurrency+1)/2),
 		settleSlots:     make(semaphore, brokerCalls),
 		deadLetterSlots: make(semaphore, brokerCalls),
@@ -78,7 +109,7 @@ func newRunner(s store.Store[Message], config runConfig) *runner {
 
 func (r *runner) run(ctx context.Context, source Source) error {
 	err := source.Open(ctx, SourceConfig{
-		Consumer: r.store.Consumer, Concurrency: r.config.concurrency, Logger: r.log.logger,
+		Consumer: r.store.Consumer, Concurrency: r.config.concurrency, Logger: r.log.Unthrottled,
 		MaxPending: r.config.maxPending, MaxPendingBytes: r.config.maxPendingBytes,
 	})
 	if err != nil {
@@ -108,12 +139,8 @@ func (r *runner) run(ctx context.Context, source Source) error {
 
 	closeCtx, cancel := context.WithTimeout(detached, brokerShutdownTimeout)
 	defer cancel()
-	switch err := source.Close(closeCtx); {
-	case err == nil:
-	case r.finite && failure == nil:
-		return sourceError("closing the source", err)
-	default:
-		r.log.warn("failed to close the source; the broker may redeliver duplicates", "err", err)
+	if err := source.Close(closeCtx); err != nil {
+		r.log.Warn("failed to close the source; the broker may redeliver duplicates", "err", err)
 	}
 	return failure
 }
@@ -134,13 +161,13 @@ func unlessCancelled(ctx context.Context, err error) error {
 	return err
 }
 
-// receive admits messages until the shutdown starts or a finite source ends.
+// receive admits messages until the shutdown starts or the source ends.
 func (r *runner) receive(source Source) {
 	defer close(r.receiveDone)
 	for r.active.Err() == nil {
 		limit, full := r.pending.demand()
 		if full {
-			r.log.warn("receiving is paused at the limit of WithMaxPending or WithMaxPendingBytes",
+			r.log.Warn("receiving is paused at the limit of WithMaxPending or WithMaxPendingBytes",
 				"max_pending", r.config.maxPending, "max_pending_bytes", r.config.maxPendingBytes)
 		}
 		if limit == 0 {
@@ -148,8 +175,7 @@ func (r *runner) receive(source Source) {
 			continue
 		}
 		envelopes, err := source.Receive(r.active, limit)
-		// A failed connection can also wrap io.EOF, so only the bare error marks the end.
-		ended := r.finite && err == io.EOF
+		ended := err == errSourceEnded
 		if err != nil && !ended {
 			r.fail(sourceError("receiving from the source", err))
 		}
@@ -167,7 +193,7 @@ func (r *runner) drain(settled <-chan struct{}, cancelHandlers, cancelBrokerCall
 	select {
 	case <-settled:
 	case <-time.After(r.config.drainTimeout):
-		r.log.warn("drain timed out; cancelling the handlers and waiting for them to return", "timeout", r.config.drainTimeout)
+		r.log.Warn("drain timed out; cancelling the handlers and waiting for them to return", "timeout", r.config.drainTimeout)
 	}
 	cancelHandlers()
 	// A cancelled handler may still succeed, so the timeout for broker calls starts only after the

@@ -1,0 +1,102 @@
+package consume
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/kvonce/kvonce/client/internal/label"
+	"github.com/kvonce/kvonce/internal/inboxlimits"
+)
+
+// Message is a message delivered by a queue.
+type Message struct {
+	// Key is the deduplication key, of at most 4,096 bytes. Use a business key such as
+	// "order-9527/payment", or an ID that the producer reuses when it retries. Never use a broker's
+	// delivery ID or log offset: those change when a message is republished or moved to another
+	// queue, so it would be applied twice.
+	Key string
+	// Body is the content. The cluster receives only a prefix, and only for a dead letter.
+	Body []byte
+	// Fingerprint, of at most 64 bytes, distinguishes different messages with the same key. The
+	// default is the SHA-256 of Body. Set it if the same message can have different encodings.
+	Fingerprint []byte
+	// Entity and Sequence put messages in order, using sequence numbers that the producer assigns.
+	// A message is stale, and is never applied, unless its Sequence is higher than the last
+	// sequence number applied for its entity. An empty Entity disables ordering. Always set
+	// Sequence together with Entity: if Sequence stays 0, every message after the first is stale,
+	// and the client logs a warning.
+	Entity   string
+	Sequence uint64
+	// CorrelationID appears in logs and dead letters. The cluster stores its first 1,024 bytes.
+	CorrelationID string
+	// Topic is where the message was published: a Kafka topic, a NATS subject, a RabbitMQ routing
+	// key or the name of an SQS queue. Headers holds its headers or attributes, and may be nil. The
+	// broker adapters set both for the handler. Neither is part of the fingerprint or sent to the
+	// cluster.
+	Topic   string
+	Headers Headers
+	// Delivery, if not nil, is how client.Consumer.Handle responds to the queue. Other calls
+	// ignore it.
+	Delivery Delivery
+}
+
+// Validate returns an error that matches [ErrInvalid] if no inbox would accept the message, because
+// it has no key, has a sequence number but no entity, or exceeds a limit. The code is
+// [CodeInvalidOption] if the program is at fault, and not the message.
+func (m *Message) Validate() error { return cmp.Or(m.validateFingerprint(), m.validate()) }
+
+// validateFingerprint rejects an oversized fingerprint as a configuration error. The program
+// chooses the format of its fingerprints, so if one is too long, they all are.
+func (m *Message) validateFingerprint() error {
+	if len(m.Fingerprint) <= inboxlimits.FingerprintBytes {
+		return nil
+	}
+	return invalidOption("handle", fmt.Sprintf(
+		"message %q: Message.Fingerprint has %d bytes, but the limit is %d; use a shorter hash",
+		label.Text(m.Key), len(m.Fingerprint), inboxlimits.FingerprintBytes))
+}
+
+// validate returns an error that matches ErrInvalid if no consumer could process the message.
+func (m *Message) validate() error {
+	switch {
+	case m.Key == "":
+		return invalidMessage("the message has no key")
+	case len(m.Key) > inboxlimits.MessageKeyBytes:
+		return messageFieldTooLong("key", m.Key)
+	case len(m.Entity) > inboxlimits.MessageKeyBytes:
+		return messageFieldTooLong("entity", m.Entity)
+	case m.Entity == "" && m.Sequence != 0:
+		return invalidMessage("the message has a sequence number but no entity")
+	}
+	return nil
+}
+
+func messageFieldTooLong(field, value string) error {
+	return &Error{Op: "handle", Code: "KEY_TOO_LONG", Outcome: NotApplied,
+		Limit: inboxlimits.MessageKeyBytes, Cause: ErrInvalid,
+		Message: fmt.Sprintf("the message %s has %d bytes, but the limit is %d",
+			field, len(value), inboxlimits.MessageKeyBytes)}
+}
+
+func invalidMessage(problem string) error {
+	return &Error{Op: "handle", Code: "INVALID_ARGUMENT", Outcome: NotApplied, Message: problem}
+}
+
+// logArgs returns the attributes that identify the message in a log, followed by args.
+func (m *Message) logArgs(args ...any) []any { return label.LogArgs(m.Key, m.CorrelationID, args...) }
+
+// Delivery reports a message's result to its queue. client.Consumer.Handle makes exactly one method
+// call per delivery. If that call fails, the error is only logged, because the resulting redelivery
+// is deduplicated.
+type Delivery interface {
+	// Ack acknowledges the message, so that the queue does not redeliver it.
+	Ack() error
+	// Retry requests redelivery after at least the given delay. A queue that limits delivery
+	// attempts may wait longer, and should keep the message until an operator has had time to act.
+	Retry(delay time.Duration) error
+	// DeadLetter stops redelivery of a message that was not processed. The cluster normally has a
+	// dead letter for the message. If reason matches [ErrInvalid], the cluster could not store the
+	// message, so DeadLetter must keep a copy.
+	DeadLetter(reason error) error
+}

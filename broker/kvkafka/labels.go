@@ -23,20 +23,25 @@ const (
 
 var labelNames = []string{
 	adapter.ConsumerHeader, topicHeader, partitionHeader, offsetHeader, timestampHeader, adapter.ReasonHeader,
+	adapter.CodeHeader,
 }
 
 // labelChoices returns the headers to add to a dead letter, followed by ever smaller subsets for a
 // record that is close to the topic's size limit.
 func labelChoices(record *kgo.Record, consumer string, reason error) [][]kgo.RecordHeader {
-	all := []kgo.RecordHeader{
+	origin := []kgo.RecordHeader{
 		{Key: adapter.ConsumerHeader, Value: []byte(adapter.HeaderValue(consumer))},
 		{Key: topicHeader, Value: []byte(record.Topic)},
 		{Key: partitionHeader, Value: strconv.AppendInt(nil, int64(record.Partition), 10)},
 		{Key: offsetHeader, Value: strconv.AppendInt(nil, record.Offset, 10)},
 		{Key: timestampHeader, Value: record.Timestamp.UTC().AppendFormat(nil, timestampLayout)},
-		{Key: adapter.ReasonHeader, Value: []byte(adapter.HeaderValue(reason.Error()))},
 	}
-	return [][]kgo.RecordHeader{all, all[:len(all)-1], all[:1], nil}
+	all := append(slices.Clip(origin),
+		kgo.RecordHeader{Key: adapter.ReasonHeader, Value: []byte(adapter.HeaderValue(reason.Error()))})
+	if code := adapter.CodeValue(reason); code != "" {
+		all = append(all, kgo.RecordHeader{Key: adapter.CodeHeader, Value: []byte(code)})
+	}
+	return [][]kgo.RecordHeader{all, origin, origin[:1], nil}
 }
 
 func withoutLabels(headers []kgo.RecordHeader) []kgo.RecordHeader {

@@ -73,6 +73,9 @@ func (d delivery) DeadLetter(ctx context.Context, reason error) error {
 			label{timestampHeader, metadata.Timestamp.UTC().Format(time.RFC3339Nano)},
 			label{sequenceHeader, strconv.FormatUint(metadata.Sequence.Stream, 10)})
 	}
+	if code := adapter.CodeValue(reason); code != "" {
+		labels = append(labels, label{adapter.CodeHeader, code})
+	}
 	err := d.publishCopy(ctx, labels)
 	for tooLarge(err) && len(labels) > 0 {
 		labels = labels[:len(labels)-1]

@@ -17,6 +17,7 @@ import (
 var (
 	labelNames = []string{
 		subjectHeader, adapter.ConsumerHeader, sourceHeader, adapter.ReasonHeader, timestampHeader, sequenceHeader,
+		adapter.CodeHeader,
 	}
 	// knownInstructions holds the beginnings of JetStream's common header names, after
 	// serverPrefix.

@@ -49,8 +49,8 @@ type Config struct {
 	// DeadLetterSubject receives the messages that cannot be processed. A stream other than the
 	// source stream must store this subject. A dead letter keeps the original body and headers,
 	// except that the header prefix "Nats-" becomes "Orig-". The headers kvonce-subject,
-	// kvonce-consumer, kvonce-source, kvonce-reason, kvonce-timestamp and kvonce-sequence are added
-	// if the size limits allow.
+	// kvonce-consumer, kvonce-source, kvonce-reason, kvonce-timestamp, kvonce-sequence and
+	// kvonce-code are added if the size limits allow.
 	DeadLetterSubject string
 }
 

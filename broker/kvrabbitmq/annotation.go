@@ -27,7 +27,7 @@ const (
 
 var annotationNames = []string{
 	adapter.ReasonHeader, adapter.ConsumerHeader, exchangeHeader, routingKeyHeader, expirationHeader,
-	userIDHeader, ccHeader, timestampHeader, replayHeader, queueHeader,
+	userIDHeader, ccHeader, timestampHeader, replayHeader, queueHeader, adapter.CodeHeader,
 }
 
 // deathHeader lists the queues from which the broker has dead-lettered a message, latest first.
@@ -61,7 +61,8 @@ func withoutAnnotations(headers amqp.Table) amqp.Table {
 // package did not publish has none yet, but the copy cannot keep all of its fields either.
 func (c Config) renewedAnnotations(letter amqp.Delivery) amqp.Table {
 	headers := displacedFields(c.restore(letter))
-	for _, name := range []string{adapter.ReasonHeader, adapter.ConsumerHeader, queueHeader, timestampHeader} {
+	kept := []string{adapter.ReasonHeader, adapter.CodeHeader, adapter.ConsumerHeader, queueHeader, timestampHeader}
+	for _, name := range kept {
 		if value, ok := letter.Headers[name]; ok {
 			headers[name] = value
 		}
@@ -154,7 +155,8 @@ func (c Config) describeCopy(letter amqp.Delivery, replay consume.SourceConfig) 
 	}
 	description := adapter.DescribeCopy(label, replay, otherSource)
 	if text(death, "queue") == c.Queue && !died.Before(stored) {
-		description.Reason = "" // The broker moved a republished letter, so it describes an earlier failure.
+		// The broker moved a republished letter, so these describe an earlier failure.
+		description.Reason, description.Code = "", ""
 	}
 	// RabbitMQ does not record when a message was published.
 	description.Time, description.ID = adapter.Earliest(stored, moved, letter.Timestamp), letter.MessageId

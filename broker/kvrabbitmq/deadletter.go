@@ -169,6 +169,9 @@ func copyMessage(m amqp.Delivery) amqp.Publishing {
 func (q *deadLetterQueue) annotations(m amqp.Delivery, reason error) amqp.Table {
 	headers := displacedFields(m)
 	headers[adapter.ReasonHeader] = adapter.HeaderValue(reason.Error())
+	if code := adapter.CodeValue(reason); code != "" {
+		headers[adapter.CodeHeader] = code
+	}
 	headers[adapter.ConsumerHeader] = adapter.HeaderValue(q.consumer)
 	headers[queueHeader] = q.source
 	headers[timestampHeader] = time.Now().UTC().Format(time.RFC3339)

@@ -32,7 +32,9 @@ const (
 )
 
 // failureLabels are the attributes that describe one failure of a message.
-var failureLabels = []string{adapter.ConsumerHeader, adapter.ReasonHeader, originalTimeAttribute, queueAttribute}
+var failureLabels = []string{
+	adapter.ConsumerHeader, adapter.ReasonHeader, originalTimeAttribute, queueAttribute, adapter.CodeHeader,
+}
 
 func (s *settler) DeadLetter(ctx context.Context, reason error) error {
 	letter := s.copyMessage()
@@ -43,6 +45,7 @@ func (s *settler) DeadLetter(ctx context.Context, reason error) error {
 	annotate(letter, limit, adapter.ReasonHeader, adapter.HeaderValue(reason.Error()))
 	annotate(letter, limit, queueAttribute, s.source.queue.name())
 	annotate(letter, limit, originalTimeAttribute, s.message.Attributes[sentAttribute])
+	annotate(letter, limit, adapter.CodeHeader, adapter.CodeValue(reason))
 	if _, err := s.source.config.Client.SendMessage(ctx, letter); err != nil {
 		return fmt.Errorf("kvsqs: send to dead-letter queue %q: %w", *letter.QueueUrl, err)
 	}

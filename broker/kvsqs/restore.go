@@ -83,7 +83,8 @@ func (s *Source) describeCopy(letter types.Message) consume.DeadLetterCopy {
 	}
 	description := adapter.DescribeCopy(func(name string) string { return label(letter, name) }, s.run, otherSource)
 	if movedFrom != "" {
-		description.Reason = "" // A redrive policy adds no label, so it describes an earlier failure.
+		// A redrive policy adds no label, so these describe an earlier failure.
+		description.Reason, description.Code = "", ""
 	}
 	description.ID = aws.ToString(letter.MessageId)
 	// SentTimestamp is the time of dead-lettering, unless a redrive policy moved the message

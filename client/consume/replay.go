@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"regexp"
+	"strings"
 	"sync"
 	"time"
 
@@ -122,16 +122,26 @@ func (x *replay) screen(p *pendingMessage) (SkipReason, error) {
 	return "", nil
 }
 
-// decidedByRecord matches the text of an [*Error] that reports the state of a message's record.
-var decidedByRecord = regexp.MustCompile(`^[a-z ]+: (CONFLICT|DEAD|UNCERTAIN)\b`)
-
 // keyAge returns how long ago the message's key may have been used. If the key already had a record
 // when the copy was made, the copy's own age sets no limit on that.
 func (c *DeadLetterCopy) keyAge() time.Duration {
-	if c.Time.IsZero() || c.Consumer != "" && c.Reason == "" || decidedByRecord.MatchString(c.Reason) {
+	if c.Time.IsZero() || c.Consumer != "" && c.Reason == "" || isRecordState(c.Code) || isRecordState(c.codeInReason()) {
 		return math.MaxInt64
 	}
 	return time.Since(c.Time)
+}
+
+func isRecordState(code Code) bool {
+	return code == "CONFLICT" || code == "DEAD" || code == "UNCERTAIN"
+}
+
+// codeInReason reads the code from the text of an [*Error], which starts with "op: CODE". Workers of
+// earlier releases write no code. If such a worker dead-letters a republished letter, it even keeps
+// the code of the earlier failure, so a code never overrules the reason.
+func (c *DeadLetterCopy) codeInReason() Code {
+	_, rest, _ := strings.Cut(c.Reason, ": ")
+	code, _, _ := strings.Cut(rest, " ")
+	return Code(strings.TrimSuffix(code, ":"))
 }
 
 // attempt retries p only while something other than the message is in the way.

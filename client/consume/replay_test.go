@@ -75,3 +75,36 @@ func TestSourceStaysClosedIfTheStoreFailsItsCheck(t *testing.T) {
 	require.ErrorIs(t, Run(t.Context(), Store{}, letters), ErrInvalid)
 	require.Empty(t, letters.Keys("open"))
 }
+
+func TestReplayNeedsARecordIfARecordCausedTheLetter(t *testing.T) {
+	const invalid = "invalid request: the message has no key"
+	for name, test := range map[string]struct {
+		code   Code
+		reason string
+		tooOld bool
+	}{
+		"invalid":                      {"INVALID_ARGUMENT", invalid, false},
+		"conflict in other words":      {"CONFLICT", "The key is taken.", true},
+		"rejection in other words":     {"DEAD", "The message was rejected.", true},
+		"uncertain in other words":     {"UNCERTAIN", "It may have been sent.", true},
+		"no code, invalid":             {"", invalid, false},
+		"no code, conflict":            {"", "process: CONFLICT: a different message has the same key", true},
+		"no code, rejected in SQL":     {"", "sql inbox: DEAD: no such account (outcome not_applied)", true},
+		"no code, uncertain":           {"", "handle: UNCERTAIN: timeout (outcome unknown)", true},
+		"no code, current error text":  {"", (&Error{Op: "handle", Code: "DEAD"}).Error(), true},
+		"code of an earlier failure":   {"INVALID_ARGUMENT", "process: CONFLICT: a different message", true},
+		"earlier code, reason dropped": {"INVALID_ARGUMENT", "", true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			description := recentCopy()
+			description.Code, description.Reason = test.code, test.reason
+			report, err := Replay(t.Context(), forgetfulStore(attemptSucceeded), oneLetter(t, description))
+			require.NoError(t, err)
+			want := ReplayReport{Applied: 1, Skipped: map[SkipReason]int{}}
+			if test.tooOld {
+				want = ReplayReport{Skipped: map[SkipReason]int{SkipTooOld: 1}}
+			}
+			require.Equal(t, want, report, name)
+		})
+	}
+}

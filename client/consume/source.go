@@ -83,6 +83,8 @@ type DeadLetterCopy struct {
 	Time time.Time
 	// Reason is the start of the text of the error that was passed to [Settler.DeadLetter], if known.
 	Reason string
+	// Code is the code of that error, if known.
+	Code Code
 	// ID helps an operator find the copy, such as a partition and an offset. It may be empty.
 	ID string
 }

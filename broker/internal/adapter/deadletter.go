@@ -8,8 +8,8 @@ import (
 
 const maxClockSkew = 5 * time.Minute
 
-// DescribeCopy returns the Consumer and the Reason of a dead letter. label returns the value of one
-// of its headers, or "".
+// DescribeCopy returns the Consumer, Reason and Code of a dead letter. label returns the value of
+// one of its headers, or "".
 //
 // otherSource is empty, unless the letter is known to come from another source than the one that is
 // being replayed, such as "queue refunds". Such a letter belongs to another consumer even if the
@@ -26,7 +26,7 @@ func DescribeCopy(label func(name string) string, replay consume.SourceConfig, o
 	default:
 		consumer += " on " + otherSource
 	}
-	return consume.DeadLetterCopy{Consumer: consumer, Reason: label(ReasonHeader)}
+	return consume.DeadLetterCopy{Consumer: consumer, Reason: label(ReasonHeader), Code: consume.Code(label(CodeHeader))}
 }
 
 // Earliest returns the earliest plausible time, or the zero time. A producer's timestamp can be

@@ -2,15 +2,31 @@ package adapter
 
 import (
 	"cmp"
+	"errors"
 	"strings"
 	"unicode"
+
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 // The headers that an adapter adds to a dead letter.
 const (
 	ReasonHeader   = "kvonce-reason"
+	CodeHeader     = "kvonce-code"
 	ConsumerHeader = "kvonce-consumer"
 )
+
+// CodeValue returns the value of [CodeHeader] for the reason of a dead letter, or "" if the reason
+// has no code.
+func CodeValue(reason error) string {
+	if e, ok := errors.AsType[*consume.Error](reason); ok {
+		return HeaderValue(string(e.Code))
+	}
+	if errors.Is(reason, consume.ErrInvalid) {
+		return "INVALID_ARGUMENT"
+	}
+	return ""
+}
 
 // MaxHeaderValue is the maximum length of the string that [HeaderValue] returns, in bytes.
 const MaxHeaderValue = 512

@@ -24,7 +24,11 @@ func replay(s *scenario) {
 
 	foreign, unlabeled := newMessage("foreign", "foreign"), newMessage("unlabeled", "unlabeled")
 	foreign.Headers[adapter.ConsumerHeader], foreign.Headers[adapter.ReasonHeader] = "another-consumer", "rejected"
-	s.ledger.strays = []Message{foreign, unlabeled}
+	// Only its code shows that this letter's key had a record, which is gone.
+	forgotten := newMessage("forgotten", "forgotten")
+	forgotten.Headers[adapter.ConsumerHeader], forgotten.Headers[adapter.ReasonHeader] = s.name, "The key is taken."
+	forgotten.Headers[adapter.CodeHeader] = "CONFLICT"
+	s.ledger.strays = []Message{foreign, unlabeled, forgotten}
 	require.NoError(s.t, s.queue.PublishDeadLetters(s.ctx, s.ledger.strays))
 	require.NoError(s.t, s.store.Readmit(s.ctx, s.name))
 
@@ -34,7 +38,8 @@ func replay(s *scenario) {
 	require.GreaterOrEqual(s.t, first.Applied+first.Duplicates, len(repairable))
 	// A stalled worker can dead-letter a message twice, so the number of failed copies may vary.
 	skipped := map[client.SkipReason]int{
-		client.SkipOtherConsumer: 1, client.SkipUnlabeled: 1, client.SkipFailed: max(1, first.Skipped[client.SkipFailed]),
+		client.SkipOtherConsumer: 1, client.SkipUnlabeled: 1, client.SkipTooOld: 1,
+		client.SkipFailed: max(1, first.Skipped[client.SkipFailed]),
 	}
 	require.Equal(s.t, skipped, first.Skipped)
 	require.Zero(s.t, worker.mostFor(eventHandled, s.ledger.strays...))

@@ -133,7 +133,8 @@ func (l *ledger) auditDeadLetters(found findings) {
 			}
 		case expected.lacks(id):
 			found.add(wronglyDead, id+": "+letter.Headers[adapter.ReasonHeader])
-		case !l.intact(labelled[expected[id]], letter, l.consumer) || letter.Headers[adapter.ReasonHeader] == "":
+		case !l.intact(labelled[expected[id]], letter, l.consumer),
+			letter.Headers[adapter.ReasonHeader] == "", letter.Headers[adapter.CodeHeader] == "":
 			found.add(alteredDeadLetter, id)
 		}
 	}

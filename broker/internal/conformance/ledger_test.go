@@ -13,6 +13,7 @@ import (
 func balancedLedger() *ledger {
 	first, second, letter := newMessage("1", "a"), newMessage("2", "a"), newMessage("3", "b")
 	letter.Headers[adapter.ReasonHeader], letter.Headers[adapter.ConsumerHeader] = "rejected", "payments"
+	letter.Headers[adapter.CodeHeader] = "DEAD"
 	return &ledger{
 		consumer: "payments", ordered: true, external: true,
 		healthy: []Message{first, second}, poison: []Message{newMessage("3", "b")},
@@ -41,6 +42,7 @@ func TestAuditDetectsEachViolation(t *testing.T) {
 		"applied and dead":    {wronglyDead, func(l *ledger) { l.deadLetters[0] = l.healthy[0] }},
 		"truncated body":      {wronglyDead, func(l *ledger) { l.deadLetters[0].Body = l.poison[0].Body[:4] }},
 		"missing header":      {alteredDeadLetter, func(l *ledger) { delete(l.deadLetters[0].Headers, "trace-id") }},
+		"missing code":        {alteredDeadLetter, func(l *ledger) { delete(l.deadLetters[0].Headers, adapter.CodeHeader) }},
 		"missing group":       {alteredDeadLetter, func(l *ledger) { l.deadLetters[0].Group = "" }},
 		"missing labels":      {alteredDeadLetter, func(l *ledger) { l.deadLetters[0] = l.poison[0] }},
 		"uncertain record":    {leftUncertain, func(l *ledger) { l.uncertain = []string{"1"} }},

@@ -81,7 +81,7 @@ func constants(t *testing.T, names ...string) (list []string) {
 		}
 	}
 	require.NotEmpty(t, list)
-	return list
+	return slices.DeleteFunc(list, func(code string) bool { return code == "" }) // the absence of a code
 }
 
 // packagesWithCodes returns the packages that may define an error code: those that can use the code

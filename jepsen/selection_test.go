@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/jepsen/scenario"
@@ -32,14 +33,14 @@ var fullOnly = map[string]string{
 }
 
 // selected reports whether this run includes a scenario. Unless the run is full, it upgrades only
-// from the latest release. The tests in internal/testkit/released cover the data and the clients of
-// all releases.
+// from the releases that have the current or the previous feature level. The tests in
+// internal/testkit/released cover the data and the clients of all releases.
 func selected(s *scenario.Scenario) bool {
 	if slow.Full() {
 		return true
 	}
 	if s.Released {
-		return s.From == released.Versions[len(released.Versions)-1]
+		return released.Levels[s.From] >= fsm.FeatureLevel-1
 	}
 	return fullOnly[s.Name] == ""
 }

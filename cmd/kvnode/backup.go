@@ -18,13 +18,13 @@ const backupHelp = `kvnode backup examines a continuous backup. It needs no runn
 
 Usage:
   kvnode backup list LOCATION [flags]     show each cluster's restorable ranges and bases
-  kvnode backup verify LOCATION [flags]   replay the backup, and check its checksums and digests
+  kvnode backup verify LOCATION [flags]   rebuild the data, and check its checksums and digests
 
 LOCATION is the directory or s3:// URL that the nodes have as --backup-to. list needs no key.
 
-verify reads every base and replays every range. With --to-time, --to-revision or --to-index, it
-replays only what a restore of that point needs. It uses about as much memory and disk space as a
-node, and deletes its files afterwards.
+verify reads every base and applies the log of every range. With --to-time, --to-revision or
+--to-index, it reads only what a restore of that point needs. It uses about as much memory and disk
+space as a node, and deletes its files afterwards.
 
 Exit codes: 0 on success, 2 for invalid arguments, 1 for other errors, such as a corrupt backup.
 `

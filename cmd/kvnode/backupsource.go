@@ -34,7 +34,7 @@ func (o *sourceOptions) define(fs *pflag.FlagSet) {
 		"`ID` of the backed-up cluster, or its first digits, if the location holds several")
 	fs.StringSliceVar(&o.identities, "identity", nil,
 		"`file` with an age private key; repeat it for each key that the backup has used")
-	fs.BoolVar(&o.ignoreDigests, "ignore-digests", false, "only warn if the replayed state differs from the recorded digests")
+	fs.BoolVar(&o.ignoreDigests, "ignore-digests", false, "only warn if the rebuilt state differs from the recorded digests")
 }
 
 func (o *sourceOptions) clusterID() string { return strings.ToLower(strings.Trim(o.cluster, " /")) }

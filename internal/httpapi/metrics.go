@@ -103,7 +103,7 @@ func replicationMetrics(s *service.Stats) []metric {
 			"Unix time when the last entry in the newest snapshot was proposed; 0 without a snapshot."),
 		gauge("snapshot_bytes", s.Snapshot.Size, "Size of the newest snapshot."),
 		counter("snapshot_failures", s.SnapshotFailures, "Failed snapshot writes. The log grows until one succeeds."),
-		gauge("replay_seconds", s.Replay.Seconds(), "Estimated time to replay the log at the next startup."),
+		gauge("replay_seconds", s.Replay.Seconds(), "Estimated time to reapply the log at the next startup."),
 		counter("proposals", s.Proposals, "Requests that this node proposed to Raft."),
 		counter("entries", s.Entries, "Log entries that this node proposed, each a batch of requests."),
 		counter("proposals_refused", s.Refusals, "Requests that Raft rejected before appending them."),
@@ -124,7 +124,7 @@ var (
 	readiness  = newDesc("ready", "1 while /readyz reports that this node is ready.")
 	build      = newDesc("build_info", "Always 1. The labels identify the build.", "version", "goversion")
 	setting    = newDesc("setting", "Value of a cluster setting. Durations are in ms and sizes in bytes.", "name")
-	expired    = newDesc("expired_total", "Items that expired. Log replay at startup counts some again.", "reason")
+	expired    = newDesc("expired_total", "Items that expired. Reapplying the log at startup counts some again.", "reason")
 	deliveries = newDesc("inbox_deliveries_total",
 		"Inbox calls and HTTP writes with an Idempotency-Key that this node handled.", "status")
 	memberLag = newDesc("member_lag_entries",

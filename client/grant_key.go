@@ -1,6 +1,6 @@
 package client
 
-import "github.com/kvonce/kvonce/inbox"
+import "github.com/kvonce/kvonce/internal/downstream"
 
 // IdempotencyKey returns the key to send with every downstream request, for example in an
 // Idempotency-Key header. It depends only on the consumer name and message key, so it is the same
@@ -10,7 +10,8 @@ func (g *Grant) IdempotencyKey() string {
 		panic("an idempotency key requires a consumer with the WithExternal or WithLease option")
 	}
 	if g.key == "" { // The cluster sends the key only for external work.
-		return inbox.Key{ConsumerKey: inbox.ConsumerKey{Name: g.consumer.name}, Message: g.message.Key}.Downstream()
+		const userScope = 0
+		return downstream.Key(userScope, g.consumer.name, g.message.Key)
 	}
 	return g.key
 }

@@ -3,10 +3,10 @@ package inbox
 import (
 	"crypto/sha256"
 	"encoding/binary"
-	"encoding/hex"
 	"errors"
 
 	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/downstream"
 	"github.com/kvonce/kvonce/internal/inboxlimits"
 )
 
@@ -117,10 +117,7 @@ func decodeKey(r *canon.Reader) Key {
 
 // Downstream returns the idempotency key to send to downstream systems. It depends only on the
 // consumer and message key, so it is the same for every attempt and worker.
-func (a Key) Downstream() string {
-	sum := sha256.Sum256(a.append([]byte("kvonce downstream 1\x00")))
-	return "kvonce-" + hex.EncodeToString(sum[:16])
-}
+func (a Key) Downstream() string { return downstream.Key(byte(a.Scope), a.Name, a.Message) }
 
 // State is the processing state of a message.
 type State uint8

@@ -24,7 +24,7 @@ const module = "github.com/kvonce/kvonce/"
 // The test fails for an unlisted package, so every new package must be added here.
 var allowedImports = map[string][]string{
 	"registry":                            {"internal/canon", "internal/cow"},
-	"inbox":                               {"internal/canon", "internal/cow", "internal/inboxlimits"},
+	"inbox":                               {"internal/canon", "internal/cow", "internal/downstream", "internal/inboxlimits"},
 	"fsm":                                 {"registry", "inbox", "internal/access", "internal/canon", "internal/cow", "internal/inboxlimits"},
 	"internal/access":                     {"internal/canon"},
 	"internal/audit":                      {"internal/nonblock", "internal/writable"},
@@ -40,6 +40,7 @@ var allowedImports = map[string][]string{
 	"internal/canon/canontest":            {},
 	"internal/backoff":                    {},
 	"internal/inboxlimits":                {},
+	"internal/downstream":                 {"internal/canon"},
 	"internal/cow":                        {},
 	"transport":                           {"internal/budget", "internal/access", "internal/multiplex", "internal/wire/protocodec", "transport/kvoncev1", "internal/logthrottle"},
 	"internal/budget":                     {"internal/access"},
@@ -47,7 +48,7 @@ var allowedImports = map[string][]string{
 	"internal/multiplex":                  {"internal/wire/protocodec", "transport/kvoncev1"},
 	"internal/wire/protocodec":            {},
 	"transport/kvoncev1":                  {},
-	"client":                              {"client/consume", "client/internal/grace", "client/internal/journal", "client/internal/label", "inbox", "internal/backoff", "internal/inboxlimits", "internal/logthrottle", "internal/access", "internal/wire/codes", "internal/wire/protocodec", "internal/secure", "internal/wire/tracecontext", "internal/typed", "transport/kvoncev1"},
+	"client":                              {"client/consume", "client/internal/grace", "client/internal/journal", "client/internal/label", "internal/downstream", "internal/backoff", "internal/inboxlimits", "internal/logthrottle", "internal/access", "internal/wire/codes", "internal/wire/protocodec", "internal/secure", "internal/wire/tracecontext", "internal/typed", "transport/kvoncev1"},
 	"client/internal/journal":             {"internal/durable", "transport/kvoncev1"},
 	"client/consume":                      {"client/internal/grace", "client/internal/label", "internal/backoff", "internal/inboxlimits", "internal/logthrottle", "internal/wire/codes"},
 	"client/internal/grace":               {},
@@ -135,7 +136,8 @@ var allowedImports = map[string][]string{
 }
 
 // pure lists the packages that must be deterministic: their results depend only on their arguments.
-var pure = []string{"registry", "inbox", "fsm", "internal/access", "internal/canon", "internal/cow", "internal/inboxlimits"}
+var pure = []string{"registry", "inbox", "fsm", "internal/access", "internal/canon", "internal/cow",
+	"internal/downstream", "internal/inboxlimits"}
 
 // impure lists the packages that a deterministic package must not import directly.
 var impure = []string{"time", "math/rand", "math/rand/v2", "crypto/rand", "os", "net", "sync", "sync/atomic", "context", "log", "log/slog"}

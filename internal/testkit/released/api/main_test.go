@@ -34,7 +34,9 @@ func moduleOf(t *testing.T, sources map[string]string) *module {
 }
 
 // packageP returns a module whose only public package has the given source code.
-func packageP(t *testing.T, source string) *module { return moduleOf(t, map[string]string{"p": source}) }
+func packageP(t *testing.T, source string) *module {
+	return moduleOf(t, map[string]string{"p": source})
+}
 
 func TestBreakingChangesAreDetected(t *testing.T) {
 	const source = "type Settings [2]uint64\n\nfunc Default() (s Settings) { return s }\n\ntype KVClient interface{ Call() }\n\nfunc F(any) {}\n\nfunc G() {}\n"

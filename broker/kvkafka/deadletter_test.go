@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 var errRejected = errors.New("rejected")
@@ -97,4 +98,10 @@ func TestDeadLetterFindsARecreatedTopic(t *testing.T) {
 	f.recreate(f.topic+deadSuffix, nil)
 	f.eventually(func() bool { return envelopes[1].Settler.DeadLetter(t.Context(), errRejected) == nil })
 	require.Equal(t, "1", string(f.firstDeadLetter().Value))
+}
+
+func TestCodeNeverDisplacesTheReason(t *testing.T) {
+	choices := labelChoices(&kgo.Record{}, "debits", &consume.Error{Code: "DEAD"})
+	require.Equal(t, append(choices[1], kgo.RecordHeader{Key: "kvonce-code", Value: []byte("DEAD")}), choices[0])
+	require.NotEmpty(t, label(&kgo.Record{Headers: choices[1]}, adapter.ReasonHeader))
 }

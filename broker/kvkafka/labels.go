@@ -36,12 +36,13 @@ func labelChoices(record *kgo.Record, consumer string, reason error) [][]kgo.Rec
 		{Key: offsetHeader, Value: strconv.AppendInt(nil, record.Offset, 10)},
 		{Key: timestampHeader, Value: record.Timestamp.UTC().AppendFormat(nil, timestampLayout)},
 	}
-	all := append(slices.Clip(origin),
-		kgo.RecordHeader{Key: adapter.ReasonHeader, Value: []byte(adapter.HeaderValue(reason.Error()))})
+	text := kgo.RecordHeader{Key: adapter.ReasonHeader, Value: []byte(adapter.HeaderValue(reason.Error()))}
+	choices := [][]kgo.RecordHeader{append(slices.Clip(origin), text), origin, origin[:1], nil}
 	if code := adapter.CodeValue(reason); code != "" {
-		all = append(all, kgo.RecordHeader{Key: adapter.CodeHeader, Value: []byte(code)})
+		all := append(slices.Clip(choices[0]), kgo.RecordHeader{Key: adapter.CodeHeader, Value: []byte(code)})
+		return slices.Insert(choices, 0, all)
 	}
-	return [][]kgo.RecordHeader{all, origin, origin[:1], nil}
+	return choices
 }
 
 func withoutLabels(headers []kgo.RecordHeader) []kgo.RecordHeader {

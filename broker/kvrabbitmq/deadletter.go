@@ -178,12 +178,16 @@ func (q *deadLetterQueue) annotations(m amqp.Delivery, reason error) amqp.Table 
 	return headers
 }
 
-// annotate replaces the earlier annotations in headers, if everything fits in a single frame. A
-// frameSize of 0 means no limit.
+// annotate replaces the earlier annotations in headers, if they fit in a single frame. Only the code
+// is optional, because the reason contains it too. A frameSize of 0 means no limit.
 func annotate(headers, annotations amqp.Table, frameSize int) {
 	annotated := withoutAnnotations(headers)
 	maps.Copy(annotated, annotations)
-	if frameSize == 0 || maxEncodedSize(annotated)+propertiesReserve <= frameSize {
+	fits := func() bool { return frameSize == 0 || maxEncodedSize(annotated)+propertiesReserve <= frameSize }
+	if !fits() {
+		delete(annotated, adapter.CodeHeader)
+	}
+	if fits() {
 		clear(headers)
 		maps.Copy(headers, annotated)
 	}

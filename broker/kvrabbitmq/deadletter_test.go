@@ -127,3 +127,10 @@ func TestAnnotationsReplaceThoseOfARepublishedLetter(t *testing.T) {
 	annotate(headers, amqp.Table{routingKeyHeader: "payments"}, 0)
 	require.Equal(t, amqp.Table{"own": "kept", routingKeyHeader: "payments"}, headers)
 }
+
+func TestCodeNeverDisplacesOtherAnnotations(t *testing.T) {
+	headers, want := amqp.Table{}, amqp.Table{"kvonce-reason": "process: CONFLICT"}
+	annotations := amqp.Table{"kvonce-reason": "process: CONFLICT", "kvonce-code": "CONFLICT"}
+	annotate(headers, annotations, maxEncodedSize(want)+propertiesReserve)
+	require.Equal(t, want, headers)
+}

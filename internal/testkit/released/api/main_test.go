@@ -99,7 +99,7 @@ func TestMovedTypesAreComparedWithTheirReleasedDeclarations(t *testing.T) {
 		"removed method": {"moved", "Retry", "Repeat", "p.(*Error).Retry: removed"},
 		"changed value":  {"p", "FULL", "EMPTY", "p.Full: value changed"},
 		"changed user":   {"r", "moved.Error", "moved.Code", "r.Report: changed"},
-		"no alias":       {"p", "type Error = moved.Error", "type Error moved.Error", "r.Report: changed"},
+		"no alias":       {"p", "type Error = moved.Error", "type Error moved.Error", "p.Error: not an alias"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sources := map[string]string{"moved": declarations, "p": aliases + users,

@@ -61,7 +61,21 @@ func (m moves) breakingChanges() (list []string) {
 				list = append(list, r.from.Path()+"."+change)
 			}
 		}
+		list = append(list, r.namesakes(names)...)
 	}
 	slices.Sort(list)
+	return list
+}
+
+// namesakes reports the released types that are declared again at the end of the route, but are not
+// aliases. The comparison of the moved types would take the two for the same type.
+func (r route) namesakes(moved []string) (list []string) {
+	for _, name := range r.to.Scope().Names() {
+		was, ok := r.from.Scope().Lookup(name).(*types.TypeName)
+		_, declared := r.to.Scope().Lookup(name).(*types.TypeName)
+		if ok && declared && was.Exported() && !was.IsAlias() && !slices.Contains(moved, name) {
+			list = append(list, r.from.Path()+"."+name+": not an alias of "+r.to.Path()+"."+name)
+		}
+	}
 	return list
 }

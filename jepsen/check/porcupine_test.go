@@ -10,6 +10,7 @@ import (
 	"github.com/anishathalye/porcupine"
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/jepsen/check"
 	"github.com/kvonce/kvonce/jepsen/history"
 )
@@ -103,7 +104,7 @@ func requireAgreesWithSearch(t *testing.T, histories int, run func(*simulator, i
 	checker func([]history.Operation) history.Verdict, step func(string, history.Operation) (bool, string)) {
 	t.Helper()
 	count := map[bool]int{}
-	for seed := range uint64(cases(histories)) {
+	for seed := range uint64(slow.Cases(t, histories)) {
 		w := newSimulator(seed)
 		w.failed, w.serial, w.attempts, w.unknown = 0, 0, false, 0.3
 		run(w, 4+w.IntN(6), 1)
@@ -117,8 +118,8 @@ func requireAgreesWithSearch(t *testing.T, histories int, run func(*simulator, i
 		require.Equal(t, want, v.Result == history.Pass, "seed %d: %+v\n%s", seed, v, describe(w.ops))
 		count[want]++
 	}
-	require.Greater(t, count[true], cases(histories/10))
-	require.Greater(t, count[false], cases(histories/10))
+	require.Greater(t, count[true], slow.Cases(t, histories/10))
+	require.Greater(t, count[false], slow.Cases(t, histories/10))
 }
 
 // describe formats a history, sorted by start time.
@@ -169,7 +170,7 @@ func registerStep(state string, op history.Operation) (bool, string) {
 // Those optimizations never change the verdict.
 func TestRegisterCheckerAgreesWithExhaustiveSearch(t *testing.T) {
 	count := map[bool]int{}
-	for seed := range uint64(cases(3000)) {
+	for seed := range uint64(slow.Cases(t, 3000)) {
 		w := newSimulator(seed)
 		w.failed, w.attempts, w.unknown = 0, false, 0.3
 		registerRun(w, 3+w.IntN(7))
@@ -181,8 +182,8 @@ func TestRegisterCheckerAgreesWithExhaustiveSearch(t *testing.T) {
 		require.Equal(t, want, v.Result != history.Fail, "seed %d: %+v\n%s", seed, v, describe(w.ops))
 		count[want]++
 	}
-	require.Greater(t, count[true], cases(300))
-	require.Greater(t, count[false], cases(300))
+	require.Greater(t, count[true], slow.Cases(t, 300))
+	require.Greater(t, count[false], slow.Cases(t, 300))
 }
 
 // perturbRegister changes a value or a time, which may or may not make the history invalid.

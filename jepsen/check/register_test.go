@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/jepsen/check"
 	"github.com/kvonce/kvonce/jepsen/history"
 )
@@ -143,7 +144,7 @@ func (w *simulator) compareAndWrite(op history.Operation, value *string, present
 // that was overwritten long before.
 func TestRegisterCheckerDetectsStaleReadInRandomHistories(t *testing.T) {
 	broken := 0
-	for seed := range uint64(cases(1000)) {
+	for seed := range uint64(slow.Cases(t, 1000)) {
 		w := newSimulator(seed)
 		w.failed = 0
 		registerRun(w, 25)
@@ -157,5 +158,5 @@ func TestRegisterCheckerDetectsStaleReadInRandomHistories(t *testing.T) {
 		w.ops = append(w.ops, put(901, "new", w.now+1000, w.now+1001), got(902, old.Argument, w.now+1002, w.now+1003))
 		require.Equal(t, []string{check.NotLinearizable}, kinds(registers(w.ops)), "seed %d\n%s", seed, describe(w.ops))
 	}
-	require.Greater(t, broken, cases(800))
+	require.Greater(t, broken, slow.Cases(t, 800))
 }

@@ -215,7 +215,7 @@ func bankRun(w *simulator, steps int, times func() int) []history.Operation {
 // A correct bank passes, no matter how many outcomes are unknown. A bank that loses, repeats or
 // wrongly rejects a single transfer always fails.
 func TestTransfersCheckerDetectsOneWrongTransferInRandomHistories(t *testing.T) {
-	for seed := range uint64(cases(1000)) {
+	for seed := range uint64(slow.Cases(t, 1000)) {
 		w := newSimulator(seed)
 		w.unknown = 0.3
 		v := check.Transfers(bankRun(w, 60, func() int { return 1 }))

@@ -5,12 +5,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/jepsen/history"
 )
-
-// cases returns how many of its n random histories a test checks: 10%, or all in a full run.
-func cases(n int) int { return slow.Size(n/10, n) }
 
 // simulator is a sequential model that generates histories. It runs random operations one at a time
 // and widens their start and end times so that they appear concurrent. Each operation takes effect

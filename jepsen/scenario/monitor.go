@@ -11,6 +11,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/kvonce/kvonce/jepsen/cluster"
@@ -193,8 +194,21 @@ func (m *harness) forbiddenLogLines(n *cluster.Node) (lines []string) {
 		line := scanner.Text()
 		expected := skewed && clockAlarm.MatchString(line) || m.scenario.Backup && gapAlarm.MatchString(line)
 		if forbiddenLogLine.MatchString(line) && !expected {
-			lines = append(lines, n.ID()+": "+line)
+			lines = append(lines, n.ID()+": "+withRaceReport(line, scanner))
 		}
 	}
 	return lines
+}
+
+// withRaceReport returns line, followed by the rest of the race detector's report if line starts
+// one. A race may not occur again, so the verdict must show its stack traces.
+func withRaceReport(line string, rest *bufio.Scanner) string {
+	if !strings.Contains(line, "DATA RACE") {
+		return line
+	}
+	report := []string{line}
+	for rest.Scan() && !strings.HasPrefix(rest.Text(), "==========") {
+		report = append(report, rest.Text())
+	}
+	return strings.Join(report, "\n")
 }

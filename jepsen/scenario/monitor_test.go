@@ -3,9 +3,11 @@
 package scenario
 
 import (
+	"bufio"
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -38,6 +40,16 @@ func TestMonitorMatchesLogMessagesOfEarlierReleases(t *testing.T) {
 	requireReported(t, "ALARM: the voters have different states and no majority agrees", false)
 	requireReported(t, "log entry can't be read; every node skips it", false)
 	requireReported(t, "after entry 7 the state of this node has digest 00000000000000ff", false)
+}
+
+func TestMonitorReportsADataRaceWithItsStackTraces(t *testing.T) {
+	const first, traces = "WARNING: DATA RACE", "Write at 0x01 by goroutine 7:\n  main.f()\n\nPrevious read:\n  main.g()"
+	require.Regexp(t, forbiddenLogLine, first)
+	rest := bufio.NewScanner(strings.NewReader(traces + "\n==================\nnext\n"))
+	require.Equal(t, "panic: x", withRaceReport("panic: x", rest))
+	require.Equal(t, first+"\n"+traces, withRaceReport(first, rest))
+	require.True(t, rest.Scan())
+	require.Equal(t, "next", rest.Text())
 }
 
 func requireReported(t *testing.T, message string, clock bool) {

@@ -228,6 +228,11 @@ func (m *harness) start(ctx context.Context) (err error) {
 		flags = append(flags, raftTimeoutFlags(d)...)
 	}
 	env := m.scenario.memoryLimit()
+	if m.scenario.Race {
+		// Reports must reach the log, whatever the caller's GORACE specifies. By default the detector
+		// also sleeps for a second before each process exits.
+		env = append(env, "GORACE=log_path=stderr atexit_sleep_ms=0")
+	}
 	if m.scenario.Backup {
 		if m.backup, err = m.newBackupSetup(); err != nil {
 			return err

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
@@ -143,6 +144,9 @@ const module = "github.com/kvonce/kvonce"
 func build(ctx context.Context, path string, flags ...string) (string, error) {
 	args := append([]string{"build", "-tags", "faults", "-ldflags=-w", "-o", path}, flags...)
 	cmd := exec.CommandContext(ctx, "go", append(args, module+"/cmd/kvnode")...)
+	if slices.Contains(flags, "-race") {
+		cmd.Env = append(os.Environ(), "CGO_ENABLED=1") // the race detector requires cgo
+	}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build: %w: %s", err, out)
 	}

@@ -25,16 +25,11 @@ func within(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
-// eachBackend runs a test with the network backend that the harness prefers on this machine. A full
-// run uses each backend that the machine supports.
+// eachBackend runs a test with each network backend that the machine supports.
 func eachBackend(t *testing.T, test func(*testing.T, cluster.Config)) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
-	backends := []cluster.Backend{cluster.Netns, cluster.Loopback}
-	if !slow.Full() && cluster.NetnsMissing() == "" {
-		backends = backends[:1]
-	}
-	for _, b := range backends {
+	for _, b := range []cluster.Backend{cluster.Netns, cluster.Loopback} {
 		t.Run(string(b), func(t *testing.T) { test(t, config(t, b)) })
 	}
 }

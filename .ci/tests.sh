@@ -37,6 +37,15 @@ none_skipped() {
 	fi
 }
 
+# can_mount_fuse and can_create_networks report whether this machine has what some tests need. They
+# do not rely on the tests' own checks, so that a test that skips by mistake fails CI.
+can_mount_fuse() { [ "$EUID" = 0 ] && unshare --mount sh -c ': <>/dev/fuse' 2>/dev/null; }
+
+can_create_networks() {
+	[ "$EUID" = 0 ] && unshare --mount --net sh -ec 'ip link add type bridge; nft add table inet probe
+		tc qdisc add dev lo root tbf rate 1mbit burst 32kb latency 1s' 2>/dev/null
+}
+
 # Runs the tests that the quick run skipped or shortened, except in packages with their own step.
 slow_tests() {
 	local tests names directories
@@ -47,6 +56,9 @@ slow_tests() {
 	full_run -p 3 -run "^($names)\$" "${directories[@]}"
 	show_skips
 	passed TestNginxExample TestAlertRulesFireWhenExpected
+	if can_mount_fuse; then
+		passed TestHungDependencyDoesNotBlockTheNode/backup_directory{,_that_is_unmounted_by_force}
+	fi
 }
 
 # These tests skip without the Git history, which CI must have.
@@ -60,6 +72,8 @@ scenarios() {
 	show_skips
 	grep -q -- '--- PASS: TestScenarios/upgrade' "$log" || { echo "an upgrade scenario must run in CI"; return 1; }
 	none_skipped TestScenarios/upgrade
+	passed TestScenarios/abuse # its nodes run with the race detector
+	if can_mount_fuse && can_create_networks; then none_skipped TestScenarios; fi
 }
 
 adapters() {
@@ -133,6 +147,7 @@ concurrent_packages() {
 }
 
 # The pebblegozstd tag keeps Pebble on the Go zstd of the releases, although the detector needs cgo.
+# jepsen/jepsen_test.go builds a node with the same flags, which reuses the compiled packages.
 race_flags=(-race -tags 'faults,pebblegozstd')
 
 compile_for_race() {

@@ -45,7 +45,9 @@ func TestScenarios(t *testing.T) {
 	for _, s := range selection() {
 		binary := binaries[s.Name]
 		t.Run(s.Name, func(t *testing.T) {
-			t.Parallel()
+			if !s.Race { // Nodes with the race detector need the whole machine, and would starve the others.
+				t.Parallel()
+			}
 			verdicts := run(t, s, binary, 1, machine.RLocker())
 			for seed := uint64(2); seed <= maxAttempts && history.Worst(verdicts) == history.Undecided; seed++ {
 				verdicts = run(t, s, binary, seed, &machine)
@@ -66,7 +68,7 @@ func compile(t *testing.T, s *scenario.Scenario) string {
 			require.NoError(t, err)
 		}
 	}
-	if s.Race {
+	if s.Race { // The flags are those of CI's race step, so the two share their compiled packages.
 		return clustertest.Build(t, "-race", "-tags", "faults,pebblegozstd")
 	}
 	return clustertest.Build(t, "-tags", "faults")

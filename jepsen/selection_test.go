@@ -4,7 +4,6 @@ package jepsen_test
 
 import (
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -15,49 +14,28 @@ import (
 	"github.com/kvonce/kvonce/jepsen/scenario"
 )
 
-// fullOnly lists the scenarios that only a full run includes. Each maps to a scenario or test that
-// injects the same kind of fault in every CI run, in the notation of BUGS.md.
-var fullOnly = map[string]string{
-	"abuse":               "internal/localcluster.TestNodesSurviveRandomBytesOnEveryPort",
-	"change-in-doubt":     "client.TestG4MembershipChangeReportsItsOutcome",
-	"damaged-files":       "internal/node.TestNodeWithCorruptLogDoesNotStart",
-	"delays":              "jepsen/cluster.TestLoopbackSupportsDelayAndResetButNotLoss",
-	"older-copy":          "internal/node.TestG2OutdatedDataDirectoryIsRejected",
-	"pause-leader":        "scenario:paused-holders",
-	"power-cut":           "scenario:archive-disks",
-	"recovery":            "scenario:archive-transfer",
-	"restart-all":         "internal/localcluster.TestG1DataSurvivesFullClusterRestart",
-	"rolling-replacement": "scenario:membership",
-	"snapshot-install":    "scenario:watch-resets",
-	"stranger":            "client.TestClientDoesNotSwitchClustersDuringAnOutage",
+// runsOnEachCommit reports whether CI runs a scenario for every commit. The number of upgrades grows
+// with each release, so it upgrades only from the oldest release and from those that have the
+// current or the previous feature level. The tests in internal/testkit/released cover the data and
+// the clients of all releases.
+func runsOnEachCommit(s *scenario.Scenario) bool {
+	return !s.Released || s.From == released.Versions[0] || released.Levels[s.From] >= fsm.FeatureLevel-1
 }
 
-// selected reports whether this run includes a scenario. Unless the run is full, it upgrades only
-// from the releases that have the current or the previous feature level. The tests in
-// internal/testkit/released cover the data and the clients of all releases.
-func selected(s *scenario.Scenario) bool {
-	if slow.Full() {
-		return true
-	}
-	if s.Released {
-		return released.Levels[s.From] >= fsm.FeatureLevel-1
-	}
-	return fullOnly[s.Name] == ""
+// scenariosOnEachCommit does not depend on the environment, so a full run checks the same list.
+func scenariosOnEachCommit() []*scenario.Scenario {
+	return slices.DeleteFunc(scenario.All(), func(s *scenario.Scenario) bool { return !runsOnEachCommit(s) })
 }
 
+// selection returns the scenarios that this run includes.
 func selection() []*scenario.Scenario {
-	return slices.DeleteFunc(scenario.All(), func(s *scenario.Scenario) bool { return !selected(s) })
+	if slow.Full() {
+		return scenario.All()
+	}
+	return scenariosOnEachCommit()
 }
 
-func TestOmittedScenariosHaveASubstitute(t *testing.T) {
-	for name, substitute := range fullOnly {
-		require.NotNil(t, scenario.Named(name), name)
-		if other, ok := strings.CutPrefix(substitute, "scenario:"); ok {
-			require.NotNil(t, scenario.Named(other), substitute)
-			require.NotContains(t, fullOnly, other)
-			continue
-		}
-		dir, test, _ := strings.Cut(substitute, ".")
-		require.True(t, testNames(t, dir)[test], substitute)
-	}
+func TestRaceDetectorRunsInAScenarioOnEachCommit(t *testing.T) {
+	require.True(t, slices.ContainsFunc(scenariosOnEachCommit(), func(s *scenario.Scenario) bool { return s.Race }),
+		"no scenario runs nodes that are built with the race detector")
 }

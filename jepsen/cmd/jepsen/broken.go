@@ -119,7 +119,8 @@ func caughtByTest(ctx context.Context, f *planted.Fault, overlay string) (string
 	}
 	test := exec.CommandContext(ctx, "go", "test", "-count=1", "-vet=off", "-timeout", testTimeout.String(),
 		"-run", "^"+f.Test+"$", overlay)
-	test.Dir, test.Env = dir, append(os.Environ(), slow.Variable+"=1")
+	// The test must catch the fault at the size at which it runs on each commit.
+	test.Dir, test.Env = dir, append(os.Environ(), slow.Variable+"=1", slow.FullVariable+"=")
 	out, err := test.CombinedOutput()
 	switch {
 	case strings.Contains(string(out), "--- FAIL: "+f.Test+" ("):

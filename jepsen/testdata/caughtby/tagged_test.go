@@ -1,0 +1,7 @@
+//go:build unused
+
+package caughtby
+
+import "testing"
+
+func TestBehindABuildTag(*testing.T) {}

@@ -3,26 +3,43 @@
 
 brokers=${KVONCE_TEST_BROKERS:-$HOME/.cache/kvonce-brokers}
 
-# install_conda NAME PACKAGES... installs programs from conda-forge, unless it is up to date.
-install_conda() {
-	local prefix=$brokers/$1
-	shift
-	grep -qsxF "$*" "$prefix/installed" && return
-	micromamba create -y -q -p "$prefix" -c conda-forge "$@"
-	echo "$*" >"$prefix/installed"
+requirements=$PWD/.ci/requirements
+
+# install_once NAME CONTENTS COMMAND... runs a command that installs $brokers/NAME, unless that
+# directory already has these contents. It first removes any other or incomplete installation.
+install_once() {
+	local prefix=$brokers/$1 contents=$2
+	[ "$(cat "$prefix/installed" 2>/dev/null)" != "$contents" ] || return 0
+	if [ -e "$prefix/conda-meta" ] || [ -e "$prefix/pyvenv.cfg" ]; then
+		rm -rf "$prefix"
+	elif [ -n "$(ls -A "$prefix" 2>/dev/null)" ]; then
+		echo "$prefix is neither a conda prefix nor a virtual environment; remove it, or set KVONCE_TEST_BROKERS" >&2
+		return 1
+	fi
+	"${@:3}" && echo "$contents" >"$prefix/installed"
+}
+
+# install_conda NAME PACKAGES... installs programs from conda-forge.
+install_conda() { install_once "$1" "${*:2}" micromamba create -y -q -p "$brokers/$1" -c conda-forge "${@:2}"; }
+
+# install_pypi NAME installs the packages in .ci/requirements/NAME.txt into a virtual environment.
+# 3.11 is the oldest version that the Python SDK supports, and not every distribution has it.
+install_pypi() {
+	local interpreter=python=3.11.17
+	install_conda cpython "$interpreter"
+	install_once "$1" "$interpreter $(grep '^[^#]' "$requirements/$1.txt")" create_venv "$1"
+}
+
+# The requirements list every dependency, so that a new release on PyPI cannot break CI.
+create_venv() {
+	local pip=("$brokers/$1/bin/python" -m pip --disable-pip-version-check)
+	"$brokers/cpython/bin/python" -m venv "$brokers/$1" &&
+		"${pip[@]}" install --quiet --no-deps --only-binary :all: --requirement "$requirements/$1.txt" &&
+		"${pip[@]}" check
 }
 
 # Debian's version has no default delivery limit.
 install_rabbitmq() { install_conda rabbitmq rabbitmq-server=4.2.5; }
-
-install_ruff() { install_conda ruff ruff=0.16.9; }
-
-# 3.11 is the oldest version that the Python SDK supports.
-install_python() {
-	install_conda python python=3.11.17 httpx=0.28.1 pytest=9.1.1 mypy=2.3.0 hatchling=1.32.4 python-build=1.6.1 \
-		pip=26.2.1 fastapi=0.136.3 uvicorn=0.48.0 \
-		django=5.2.9 psycopg=3.3.3 psycopg2=2.9.11 pymysql=1.2.0 celery=5.6.3 gunicorn=25.3.0 gevent=26.4.0
-}
 
 # failures LOG shows the output of go test -v without the tests that passed or were skipped, which
 # would bury the cause. A panic may follow any test's line.

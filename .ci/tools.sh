@@ -19,9 +19,9 @@ tools() {
 	command -v promtool >/dev/null || install_promtool
 	command -v npx >/dev/null || { apt-get update -qq && apt-get install -y -qq npm >/dev/null; }
 	install_rabbitmq
-	install_conda moto moto=5.1.22 flask flask-cors
-	install_ruff
-	install_python
+	install_pypi moto
+	install_pypi ruff
+	install_pypi python
 	go version
 }
 

@@ -29,7 +29,7 @@ jobs:
         with:
           go-version-file: go.mod
           cache-dependency-path: "**/go.sum"
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v2 # for RabbitMQ and the Python interpreter
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none

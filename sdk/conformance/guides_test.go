@@ -79,8 +79,13 @@ func testTypeScriptGuide(t *testing.T, nodeDir, page string) {
 // .ci/sdk runs the install commands of the TypeScript guide.
 func testPythonInstall(t *testing.T, python string) {
 	p := project{t: t, dir: t.TempDir()}
-	p.run(python, "-m", "venv", "--system-site-packages", "--without-pip", "env") // inherits pip
+	p.run(python, "-m", "venv", "--without-pip", "env")
 	bin := filepath.Join(p.dir, "env", "bin")
+	// Inherit pip and the build backend. --system-site-packages would miss them if python is itself in
+	// a virtual environment.
+	site := p.run(filepath.Join(bin, "python"), "-c",
+		"import os, sysconfig; print(os.path.relpath(sysconfig.get_path('purelib')), end='')")
+	p.write(filepath.Join(site, "inherited.pth"), p.run(python, "-I", "-c", `import sys; print(*sys.path, sep="\n")`))
 	p.env = []string{
 		"PATH=" + bin + ":" + os.Getenv("PATH"), "PYTHONPATH=", "PIP_REQUIRE_VIRTUALENV=1", "PIP_NO_INDEX=1", "PIP_NO_CACHE_DIR=1",
 		"PIP_NO_BUILD_ISOLATION=0", // pip inverts the meaning of this variable, so 0 disables build isolation.

@@ -15,8 +15,8 @@ import (
 )
 
 // Variable is the name of an environment variable. Its value is the directory that contains the
-// conda prefixes "rabbitmq" and "moto". If the variable is not set, tests that need a server are
-// skipped. If it is set, a missing server fails the test.
+// conda prefix "rabbitmq" and the Python virtual environment "moto". If the variable is not set,
+// tests that need a server are skipped. If it is set, a missing server fails the test.
 const Variable = "KVONCE_TEST_BROKERS"
 
 const startTimeout = 8 * time.Minute

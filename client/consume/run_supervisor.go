@@ -2,6 +2,7 @@ package consume
 
 import (
 	"context"
+	"errors"
 	"time"
 )
 
@@ -22,8 +23,21 @@ type supervisor struct {
 func (r *runner) supervise(p *pendingMessage) *supervisor {
 	s := &supervisor{pendingMessage: p, runner: r, interrupts: [...]context.Context{r.active, p.Ownership},
 		tracked: p.Redelivered && r.config.maxCrashes > 0}
-	s.task = r.store.NewTask(p.Message, s)
+	if err := p.Message.Validate(); err != nil {
+		s.task = invalidTask(err)
+	} else {
+		s.task = r.store.NewTask(p.Message, s)
+	}
 	return s
+}
+
+// invalidTask stands in for the store. It stops the loop if the program is at fault.
+func invalidTask(err error) Task {
+	result := Attempt{Action: ActionDeadLetter, Err: err}
+	if e, ok := errors.AsType[*Error](err); ok && e.Code == CodeInvalidOption {
+		result.Action = ActionStop
+	}
+	return func(context.Context) Attempt { return result }
 }
 
 func (s *supervisor) Interrupts() []context.Context { return s.interrupts[:] }

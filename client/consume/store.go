@@ -8,11 +8,12 @@ import (
 )
 
 // Store connects the loop to one consumer's records and handler. The loop owns concurrency,
-// ordering, retries, crash isolation, the breaker, dead letters and replay. A store only makes
-// single attempts.
+// ordering, the waits between attempts, crash isolation, the breaker, dead letters and replay. A
+// store makes single attempts, counts a message's failures, and chooses the delay before the next
+// attempt. It gets only messages that pass [Message.Validate].
 //
-// Unstable: Store and the other declarations in this file may change in any release. Applications
-// need them only to record keys in a database that kvonce does not support.
+// Unstable: Store, [Task], [Attempt], [Supervisor] and the names that only they need may change in
+// any release. Applications use them only to record keys in a database that kvonce does not support.
 type Store struct {
 	Consumer string
 	Logger   *slog.Logger // the default is slog.Default()
@@ -28,6 +29,10 @@ type Store struct {
 	NewTask func(Message, Supervisor) Task
 	// CanReplay reports whether the store would still recognize the message as a duplicate if it
 	// had been applied as long ago as age. An error stops the replay. Only [Replay] needs it.
+	//
+	// age is the maximum duration for a rejected or conflicting message, however recent its dead
+	// letter is. So if age exceeds the retention, look up the record, and return true if there is
+	// one that cannot expire before the attempt.
 	CanReplay func(ctx context.Context, m Message, age time.Duration) (bool, error)
 	// SuspectTurn is nil, except in tests that use testing/synctest. Only one message in a process
 	// runs alone at a time, and virtual time cannot wait for the channel that ensures this. Such a
@@ -43,7 +48,8 @@ func (s *Store) check(ctx context.Context) error {
 }
 
 // Task makes the next attempt to process a message. It runs the handler at most once. ctx is
-// cancelled when a shutdown stops waiting for handlers.
+// cancelled when a shutdown stops waiting for handlers. A task must recover from a panic of the
+// handler, and treat it as a failure.
 type Task func(ctx context.Context) Attempt
 
 // Supervisor is the loop's part in the attempts of one task. Call it only during an attempt.
@@ -100,11 +106,12 @@ const (
 // Attempt is the result of one attempt.
 type Attempt struct {
 	Action Action
-	// Delay is the time to wait before the next attempt.
+	// Delay is the time to wait before the next attempt. The loop adds no backoff of its own.
 	Delay time.Duration
 	// Err is the reason for any action but ActionAck, and for a stale message. If the message's
 	// record is the reason, Err is an [*Error] with the code CONFLICT, DEAD, UNCERTAIN or STALE.
-	// [Replay] depends on that code.
+	// [Replay] depends on that code. Wrap a handler's error in an [*Error] too, with the outcome
+	// [NotApplied] if its changes were rolled back. Any other error has an unknown outcome.
 	Err error
 	// Applied reports that this attempt completed the message.
 	Applied bool

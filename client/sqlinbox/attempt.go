@@ -41,11 +41,6 @@ type task struct {
 }
 
 func (t *task) attempt(ctx context.Context) consume.Attempt {
-	if err := t.message.Validate(); codeOf(err) == consume.CodeInvalidOption {
-		return consume.Attempt{Action: consume.ActionStop, Err: err}
-	} else if err != nil {
-		return consume.Attempt{Action: consume.ActionDeadLetter, Err: err}
-	}
 	start := time.Now()
 	result := t.trackAndApply(ctx)
 	if t.running { // If this fails, the next attempt tries again. Otherwise the attempt looks lost.

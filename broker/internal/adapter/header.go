@@ -19,8 +19,11 @@ const (
 // CodeValue returns the value of [CodeHeader] for the reason of a dead letter, or "" if the reason
 // has no code.
 func CodeValue(reason error) string {
-	if e, ok := errors.AsType[*consume.Error](reason); ok {
-		return HeaderValue(string(e.Code))
+	// errors.As would also find the error of a Key function, which the loop joins with ErrInvalid.
+	for err := reason; err != nil; err = errors.Unwrap(err) {
+		if e, ok := err.(*consume.Error); ok {
+			return HeaderValue(string(e.Code))
+		}
 	}
 	if errors.Is(reason, consume.ErrInvalid) {
 		return "INVALID_ARGUMENT"

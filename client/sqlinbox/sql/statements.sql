@@ -25,6 +25,11 @@ ON DUPLICATE KEY UPDATE token = token
 -- name: claim_read mysql
 SELECT token, state, fingerprint, result FROM kvonce_inbox_messages WHERE id = ? FOR UPDATE
 
+-- A commit waits for replication only if it is in the binary log, and the claim of a duplicate
+-- changes nothing there. This gives a row that is done or stale a new token, which nothing reads.
+-- name: confirm mysql
+UPDATE kvonce_inbox_messages SET token = ? WHERE id = ?
+
 -- name: reclaim
 UPDATE kvonce_inbox_messages SET state = 'pending', token = ?, result = NULL, expires_at = {now} + ? WHERE id = ?
 -- name: reclaim_entity

@@ -76,7 +76,7 @@ func (r *replaySource) Receive(ctx context.Context, _ int) ([]consume.Envelope, 
 	if r.next > r.last {
 		return nil, io.EOF
 	}
-	request, cancel := r.requestContext(ctx)
+	request, cancel := r.config.requestContext(ctx)
 	defer cancel()
 	letter, err := r.stream.GetMsg(request, r.next, jetstream.WithGetMsgSubject(r.config.DeadLetterSubject))
 	switch {
@@ -89,11 +89,6 @@ func (r *replaySource) Receive(ctx context.Context, _ int) ([]consume.Envelope, 
 	r.backoff.Reset()
 	r.next = letter.Sequence + 1
 	return []consume.Envelope{r.envelope(letter)}, nil
-}
-
-// requestContext applies the client's timeout, which nats.go ignores if ctx has any deadline.
-func (r *replaySource) requestContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(ctx, r.config.JetStream.Options().DefaultTimeout)
 }
 
 // afterFailedRead returns an error if the failure is permanent, and backs off if it is transient.
@@ -162,7 +157,7 @@ func (s replaySettler) Ack(ctx context.Context) error {
 	if denied := r.denied.Load(); denied != nil {
 		return *denied
 	}
-	ctx, cancel := r.requestContext(ctx)
+	ctx, cancel := r.config.requestContext(ctx)
 	defer cancel()
 	if err := r.stream.DeleteMsg(ctx, s.sequence); err != nil && !s.isGone(ctx) {
 		return cmp.Or(r.checkPermission("DELETE"),

@@ -37,7 +37,15 @@ func isMisconfigured(err error) bool {
 	}, func(target error) bool { return errors.Is(err, target) })
 }
 
+// requestContext applies the client's timeout, which nats.go ignores if ctx has any deadline. Every
+// request needs it, because a server without a quorum never responds.
+func (c Config) requestContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, c.JetStream.Options().DefaultTimeout)
+}
+
 func (s *Source) openConsumer(ctx context.Context) (err error) {
+	ctx, cancel := s.config.requestContext(ctx)
+	defer cancel()
 	if s.consumer, err = s.config.JetStream.Consumer(ctx, s.config.Stream, s.config.Consumer); err != nil {
 		return adapter.RequestError(err, isMisconfigured)
 	}
@@ -110,19 +118,27 @@ func (s *Source) feedsSource(ctx context.Context, target jetstream.StreamConfig)
 		return false, nil
 	}
 	// This lookup fails if the destination is a template, or if no stream stores that subject.
-	name, err := s.config.JetStream.StreamNameBySubject(ctx, target.RePublish.Destination)
+	name, err := s.config.streamName(ctx, target.RePublish.Destination)
 	return err == nil && name == source.Name, nil
 }
 
 func (c Config) deadLetterStream(ctx context.Context) (jetstream.Stream, error) {
-	name, err := c.JetStream.StreamNameBySubject(ctx, c.DeadLetterSubject)
+	name, err := c.streamName(ctx, c.DeadLetterSubject)
 	if err != nil {
 		return nil, fmt.Errorf("%w; a stream must store this subject", adapter.RequestError(err, isMisconfigured))
 	}
 	return c.stream(ctx, name)
 }
 
+func (c Config) streamName(ctx context.Context, subject string) (string, error) {
+	ctx, cancel := c.requestContext(ctx)
+	defer cancel()
+	return c.JetStream.StreamNameBySubject(ctx, subject)
+}
+
 func (c Config) stream(ctx context.Context, name string) (jetstream.Stream, error) {
+	ctx, cancel := c.requestContext(ctx)
+	defer cancel()
 	stream, err := c.JetStream.Stream(ctx, name)
 	if err != nil {
 		return nil, fmt.Errorf("look up stream %q: %w", name, adapter.RequestError(err, isMisconfigured))

@@ -154,7 +154,9 @@ func (s *Source) afterPull(ctx context.Context, failure error) error {
 			nats.ErrConnectionClosed)
 	case conn.IsConnected():
 		// The pull's own error does not distinguish a deleted consumer from an unavailable one.
-		_, err := s.consumer.Info(ctx)
+		request, cancel := s.config.requestContext(ctx)
+		_, err := s.consumer.Info(request)
+		cancel()
 		if errors.Is(err, jetstream.ErrConsumerNotFound) || errors.Is(err, jetstream.ErrStreamNotFound) {
 			return fmt.Errorf("kvnats: %w", s.consumerError(err))
 		}

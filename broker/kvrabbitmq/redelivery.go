@@ -2,6 +2,7 @@ package kvrabbitmq
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -13,16 +14,24 @@ import (
 // Receive: while the handlers are blocked, Run never requests the prefetched messages, but the
 // broker still counts their deliveries. The channel sends never block, because each channel can
 // buffer all prefetched messages.
-func (s *subscription) screen(deliveries <-chan amqp.Delivery, overLimit chan<- *amqp.Delivery) {
+func (s *subscription) screen(ctx context.Context, deliveries <-chan amqp.Delivery, overLimit chan<- *amqp.Delivery) {
 	defer close(overLimit)
-	for message := range deliveries {
-		target := overLimit
-		if s.config.checkRedeliveries(message) == nil {
-			target = s.ready
-		}
+	for {
 		select {
-		case target <- &message:
-		case <-s.alive.Done():
+		case message, open := <-deliveries:
+			if !open {
+				return
+			}
+			target := overLimit
+			if s.config.checkRedeliveries(message) == nil {
+				target = s.ready
+			}
+			select {
+			case target <- &message:
+			case <-s.alive.Done():
+			}
+		case <-ctx.Done():
+			return
 		}
 	}
 }

@@ -162,8 +162,8 @@ func (s *Source) envelope(message amqp.Delivery) consume.Envelope {
 	return envelope
 }
 
-// Close dead-letters the messages that exceed MaxRedeliveries, for as long as ctx allows, and
-// closes both connections. The broker then requeues every unacknowledged message.
+// Close dead-letters the received messages that exceed MaxRedeliveries, for as long as ctx allows,
+// and closes both connections. The broker then requeues every unacknowledged message, in order.
 func (s *Source) Close(ctx context.Context) error {
 	if s.subscription == nil {
 		return nil

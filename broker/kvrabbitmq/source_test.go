@@ -71,6 +71,7 @@ func TestSourceWithRealBroker(t *testing.T) {
 		"MaxRedeliveries":                 testMaxRedeliveries,
 		"RestartsKeepPrefetched":          testRestartsKeepPrefetched,
 		"ConsumerTimeout":                 testConsumerTimeout,
+		"CleanStopKeepsOrder":             testCleanStopKeepsOrder,
 		"ConsumerCancellation":            testConsumerCancellation,
 		"DeadLetterIsIntact":              testDeadLetterIsIntact,
 		"DeadLetterWithLargestHeaders":    testDeadLetterWithLargestHeaders,

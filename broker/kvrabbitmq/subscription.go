@@ -23,12 +23,13 @@ var errStream = errors.New("it is a stream, which does not redeliver unacknowled
 // subscription is a session that consumes the source queue.
 type subscription struct {
 	*session
-	config       Config
-	logger       *slog.Logger
-	deadLetters  *deadLetterQueue
-	idleInterval time.Duration       // how long to wait for a message before checking the queue
-	ready        chan *amqp.Delivery // prefetched messages that have not exceeded MaxRedeliveries
-	screened     chan struct{}       // closed when no more messages will be dead-lettered on arrival
+	config        Config
+	logger        *slog.Logger
+	deadLetters   *deadLetterQueue
+	idleInterval  time.Duration       // how long to wait for a message before checking the queue
+	ready         chan *amqp.Delivery // prefetched messages that have not exceeded MaxRedeliveries
+	stopScreening context.CancelFunc
+	screened      chan struct{} // closed when no more messages will be dead-lettered on arrival
 }
 
 func (s *Source) subscribe(ctx context.Context) (*subscription, error) {
@@ -56,7 +57,9 @@ func (s *Source) subscribe(ctx context.Context) (*subscription, error) {
 		ready: make(chan *amqp.Delivery, prefetch), screened: make(chan struct{}),
 	}
 	overLimit := make(chan *amqp.Delivery, prefetch)
-	go sub.screen(deliveries, overLimit)
+	screening, stop := context.WithCancel(session.alive)
+	sub.stopScreening = stop
+	go sub.screen(screening, deliveries, overLimit)
 	go sub.deadLetterAll(overLimit)
 	return sub, nil
 }
@@ -91,10 +94,14 @@ func (s *subscription) close(ctx context.Context) {
 	s.session.close(ctx)
 }
 
-// drain stops new deliveries, and waits until all messages that exceed MaxRedeliveries are
-// dead-lettered.
+// drain waits until the received messages that exceed MaxRedeliveries are dead-lettered, and the
+// broker has every acknowledgement. It must not cancel the consumer: the broker would then give
+// later messages to another worker, before the closing channel has returned the earlier ones.
 func (s *subscription) drain() error {
-	if err := s.channel.Cancel(consumerTag, false); err != nil {
+	// The round trip lets the deliveries that are in flight arrive.
+	err := s.flush()
+	s.stopScreening()
+	if err != nil {
 		return err
 	}
 	<-s.screened

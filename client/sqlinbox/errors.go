@@ -60,6 +60,13 @@ func (c *config) isTransient(err error) bool {
 	return errors.Is(err, errConnectionLost) || errorPatterns[c.dialect].transient.MatchString(errorText(err))
 }
 
+var readOnly = regexp.MustCompile(`SQLSTATE 25006|Error (1290|1792|1836)\b`)
+
+// isReadOnly reports whether err comes from a server that accepts no writes, such as a standby.
+func (c *config) isReadOnly(err error) bool {
+	return c.dialect != SQLite && readOnly.MatchString(errorText(err))
+}
+
 // classify returns the code for an error of one of the inbox's own statements.
 func (c *config) classify(err error) consume.Code {
 	switch patterns, text := errorPatterns[c.dialect], errorText(err); {

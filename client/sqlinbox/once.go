@@ -1,6 +1,7 @@
 package sqlinbox
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/hex"
@@ -13,7 +14,8 @@ import (
 
 // Once runs h inside the caller's transaction, unless the message was already applied. A duplicate
 // is not an error: the receipt has Duplicate set and the stored result. Nothing is recorded until
-// the caller commits tx, so acknowledge the message only after that.
+// the caller commits tx, so acknowledge the message only after that. Commit for a duplicate or a stale
+// message too, because only a commit waits until a synchronous standby has the message's key.
 //
 // The key and the changes of h share a savepoint. An error or a panic rolls back both, and leaves
 // the rest of tx intact. Once never retries: after a deadlock, a serialization failure or an error
@@ -66,12 +68,13 @@ func (s session) inSavepoint(name string, f func() error) (err error) {
 			outermost(err).Outcome = consume.Unknown
 		}
 	}()
-	if err := f(); err != nil {
+	// On PostgreSQL, even a claim that is rolled back makes the caller's commit wait for replication.
+	if err = f(); err != nil && (s.dialect != MySQL || !foundFinished(err)) {
 		return err
 	}
-	_, err = s.tx.ExecContext(s.ctx, "RELEASE SAVEPOINT "+name)
-	released = err == nil
-	return s.databaseError(err)
+	_, releaseErr := s.tx.ExecContext(s.ctx, "RELEASE SAVEPOINT "+name)
+	released = releaseErr == nil
+	return cmp.Or(s.databaseError(releaseErr), err)
 }
 
 // openSavepoint fails outside a transaction. A *sql.Tx can be outside one after a deadlock on

@@ -2,6 +2,7 @@ package sqlinbox
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"database/sql"
@@ -24,7 +25,7 @@ const (
 )
 
 var (
-	// errDuplicate rolls back an attempt that found its message done.
+	// errDuplicate ends an attempt that found its message done.
 	errDuplicate = errors.New("the message is a duplicate")
 	errEnded     = errors.New("the transaction ended or failed before the handler returned; " +
 		"a handler must not commit, roll back or ignore an error of the database")
@@ -61,7 +62,7 @@ func (x *Inbox) rowID(name string) []byte {
 }
 
 // process calls handle between the two statements that claim and finish the message's row. The
-// changes must be kept if it returns nil, and rolled back otherwise.
+// changes must be kept if it returns nil, and rolled back otherwise. See also foundFinished.
 func (s session) process(r *record, handle func() ([]byte, error)) (err error) {
 	if err := s.claim(r); err != nil {
 		return err
@@ -101,9 +102,9 @@ func (s session) claim(r *record) error {
 		return failure(codeConflict, "a different message has the same key")
 	case state == stateDone:
 		r.result = result
-		return errDuplicate
+		return cmp.Or(s.confirm(r), errDuplicate)
 	case state == stateStale:
-		return staleError()
+		return cmp.Or(s.confirm(r), staleError())
 	case state == stateDead:
 		return failure(codeDead, "the message was rejected permanently: %s", result)
 	case state == stateReleased:
@@ -113,6 +114,20 @@ func (s session) claim(r *record) error {
 	e.Outcome = consume.Unknown
 	return e
 }
+
+// confirm makes the transaction's commit wait for replication. On PostgreSQL the claim does that.
+func (s session) confirm(r *record) error {
+	if s.dialect != MySQL {
+		return nil
+	}
+	_, err := s.exec("confirm", newToken(), r.id)
+	return err
+}
+
+// foundFinished reports whether a claim found a row that lets its message be acknowledged. The
+// transaction must then be committed although it has nothing to save: that row may come from a commit
+// that no standby has received, and only a later commit waits until one has.
+func foundFinished(err error) bool { return err == errDuplicate || codeOf(err) == codeStale }
 
 // reclaim takes over a readmitted row. An uncertain attempt may have advanced the entity, which
 // must not make its own message stale.

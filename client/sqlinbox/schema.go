@@ -40,13 +40,17 @@ func Schema(dialect Dialect, options ...Option) (string, error) {
 	return c.readFile(string(dialect)), nil
 }
 
-// CreateSchema runs the statements of [Schema]. Several processes may call it at the same time.
+// CreateSchema runs the statements of [Schema]. Several processes may call it at the same time. If the
+// tables exist, it takes no lock that would delay a consumer.
 func CreateSchema(ctx context.Context, db *sql.DB, dialect Dialect, options ...Option) error {
 	c, err := newConfig(dialect, options)
 	if err != nil {
 		return err
 	}
-	x := &Inbox{config: c, db: db}
+	x := &Inbox{config: c, db: db, statements: c.loadStatements()}
+	if x.hasTables(ctx) { // CREATE INDEX would wait for every running handler, and block new ones.
+		return nil
+	}
 	problem := fmt.Sprintf("cannot create the tables with the %s dialect", dialect)
 	for statement := range strings.SplitSeq(strings.TrimSpace(c.readFile(string(dialect))), ";\n") {
 		err := x.setUp(ctx, problem, func(tx *sql.Tx) error {
@@ -63,6 +67,17 @@ func CreateSchema(ctx context.Context, db *sql.DB, dialect Dialect, options ...O
 		}
 	}
 	return nil
+}
+
+// hasTables reports whether the schema is complete. Its version is written last.
+func (x *Inbox) hasTables(ctx context.Context) bool {
+	var version int
+	if x.check(ctx, "", x.statements["check_version"], &version) != nil || version != SchemaVersion {
+		return false
+	}
+	return !slices.ContainsFunc(tables, func(suffix string) bool {
+		return x.check(ctx, "", x.forTable("check_exists", suffix), new(int)) != nil
+	})
 }
 
 func (c *config) readFile(name string) string {

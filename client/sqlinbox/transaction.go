@@ -1,6 +1,7 @@
 package sqlinbox
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -56,8 +57,9 @@ func (x *Inbox) housekeep(ctx context.Context, f func(session) error) error {
 	return x.transact(ctx, sql.LevelReadCommitted, false, f)
 }
 
-// transact commits if f returns nil, and rolls back otherwise. It holds one connection. The error
-// matches errConnectionLost if that connection broke, whatever f made of it.
+// transact commits if f returns nil or has found a finished message, and rolls back otherwise. It
+// holds one connection. The error matches errConnectionLost if that connection broke, whatever f
+// made of it.
 func (x *Inbox) transact(ctx context.Context, level sql.IsolationLevel, hasHandler bool, f func(session) error) error {
 	conn, err := x.db.Conn(ctx)
 	if err != nil {
@@ -81,16 +83,30 @@ func (x *Inbox) transact(ctx context.Context, level sql.IsolationLevel, hasHandl
 	if err == nil {
 		err = f(session{Inbox: x, ctx: ctx, tx: tx})
 	}
-	if err == nil {
-		if err = tx.Commit(); err == nil {
-			return nil
+	if err == nil || foundFinished(err) {
+		commitErr := commit(ctx, tx)
+		if commitErr == nil {
+			return err
 		}
-		err = &consume.Error{Op: op, Code: consume.CodeUnavailable, Outcome: consume.Unknown, Message: "commit failed", Cause: err}
+		err = commitErr
 	}
 	if !x.rollBack(ctx, conn, tx) {
 		return lostConnection{err}
 	}
+	if x.isReadOnly(err) { // After a switchover, only a new connection can reach the new primary.
+		discard(conn)
+	}
 	return err
+}
+
+// commit distrusts a success after ctx is done. A driver may then have cancelled the statement, and
+// PostgreSQL reports success if that happens while it waits for a standby.
+func commit(ctx context.Context, tx *sql.Tx) error {
+	if err := cmp.Or(tx.Commit(), ctx.Err()); err != nil {
+		return &consume.Error{Op: op, Code: consume.CodeUnavailable, Outcome: consume.Unknown,
+			Message: "commit failed", Cause: err}
+	}
+	return nil
 }
 
 // rollBack reports whether the connection is still usable. If not, it discards the connection.

@@ -51,6 +51,14 @@ func (q *queue) drained() bool {
 	return q.acked == q.published
 }
 
+// wait returns when every message has been acknowledged.
+func (q *queue) wait(ctx context.Context) error {
+	for !q.drained() && ctx.Err() == nil {
+		time.Sleep(2 * time.Millisecond)
+	}
+	return ctx.Err()
+}
+
 func (q *queue) deadLetters() []deadLetter {
 	q.mu.Lock()
 	defer q.mu.Unlock()

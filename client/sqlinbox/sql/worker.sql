@@ -31,6 +31,9 @@ DELETE FROM kvonce_inbox_messages WHERE id = ? AND state IN ('dead', 'released')
 -- name: resolve
 UPDATE kvonce_inbox_messages SET state = 'done', result = ?, expires_at = {now} + ? WHERE id = ? AND state = 'pending'
 
+-- name: check_exists
+SELECT COUNT(*) FROM {table} WHERE 1 = 0
+
 -- These statements need the permissions of the others, but change nothing.
 -- name: check_insert
 INSERT INTO {table} SELECT * FROM {table} WHERE 1 = 0

@@ -17,6 +17,7 @@ type task struct {
 	// unrecorded holds a result that the cluster could not accept yet, from a handler that
 	// succeeded without a grant. The next attempt commits the result without rerunning the handler.
 	unrecorded            *Work
+	stopped               bool // whether the cluster has reported that the message is stopped
 	waits, races, excused int
 	// Below feature level 3 the cluster does not count failures, so the task counts locally.
 	failures, grants, unsentGrants uint64
@@ -34,7 +35,10 @@ func (t *task) attempt(ctx context.Context, h Handler) disposition {
 	if ctx.Err() != nil {
 		return t.dispose(Receipt{}, &Error{Op: "handle", Code: CodeNotSent, Outcome: NotApplied, Cause: grace.ContextError(ctx)})
 	}
-	if t.consumer.exclusive || t.supervisor != nil && t.supervisor.Tracked() {
+	// While an operator holds the message, requesting a grant keeps its handler from starting.
+	held := t.stopped || t.consumer.paused.Load()
+	if held || t.consumer.exclusive || t.supervisor != nil && t.supervisor.Tracked() {
+		t.unrecorded = nil
 		return t.attemptWithGrant(ctx, h)
 	}
 	return t.attemptWithoutGrant(ctx, h)
@@ -60,7 +64,8 @@ func (t *task) attemptWithoutGrant(ctx context.Context, h Handler) disposition {
 	if isTxnFailure(err) {
 		return t.failWithoutGrant(ctx, commitFailure(err))
 	}
-	if err != nil && !isObsolete(err) {
+	// An operator holds a message in order to repair something, so an earlier result may be wrong.
+	if err != nil && !isObsolete(err) && !hasCodeOf(err, ErrPaused, ErrStopped) {
 		t.unrecorded = w
 	}
 	return t.dispose(r, err)

@@ -164,6 +164,8 @@ func TestTaskWaitsWhileConsumerIsPaused(t *testing.T) {
 				require.Equal(t, actionWait, d.action)
 				require.ErrorIs(t, d.err, ErrPaused)
 			}
+			require.Equal(t, map[string]int{"plain": 1}[mode], runs, "only the first attempt cannot know of the pause")
+			runs = 0
 			_, err = f.Inbox().Resume(t.Context(), mode)
 			require.NoError(t, err)
 			require.NoError(t, task.attempt(t.Context(), h).err)

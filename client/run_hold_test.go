@@ -1,0 +1,81 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client/internal/sourcetest"
+)
+
+// An operator holds messages in order to repair something that their handler reads.
+func TestHeldMessagesUseTheRepairedInput(t *testing.T) {
+	t.Parallel()
+	for name, hold := range map[string]struct {
+		begin, end func(context.Context, Inbox, string) (Meta, error)
+		// unaware is how many handlers start before the worker can know of the hold.
+		unaware int64
+	}{
+		"pause": {
+			begin:   func(ctx context.Context, x Inbox, _ string) (Meta, error) { return x.Pause(ctx, "c") },
+			end:     func(ctx context.Context, x Inbox, _ string) (Meta, error) { return x.Resume(ctx, "c") },
+			unaware: 1,
+		},
+		"stop": {
+			begin:   func(ctx context.Context, x Inbox, key string) (Meta, error) { return x.Stop(ctx, "c", key, "") },
+			end:     func(ctx context.Context, x Inbox, key string) (Meta, error) { return x.Unstop(ctx, "c", key) },
+			unaware: 5,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+				source := sourcetest.New(t)
+				source.Publish("m", 5, Envelope{})
+				forEachMessage := func(call func(context.Context, Inbox, string) (Meta, error)) {
+					for i := range 5 {
+						succeeds(t)(call(t.Context(), f.Inbox(), fmt.Sprint("m", i)))
+					}
+				}
+				forEachMessage(hold.begin)
+				var price, runs, runsWhileHeld atomic.Int64
+				price.Store(1)
+				time.AfterFunc(30*time.Second, func() {
+					runsWhileHeld.Store(runs.Load())
+					price.Store(100)
+					forEachMessage(hold.end)
+				})
+				runUntilEmpty(t, f.Consumer("c"), source, func(_ context.Context, w *Work) ([]byte, error) {
+					runs.Add(1)
+					w.Txn.Then(OpIncrement("total", price.Load()))
+					return nil, nil
+				}, WithConcurrency(1))
+				require.Equal(t, "500", f.value("total"))
+				require.Equal(t, hold.unaware, runsWhileHeld.Load())
+			})
+		})
+	}
+}
+
+func TestResultThatWaitedForTheClusterIsDiscardedByAPause(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		c := f.Consumer("c").forRun()
+		waiting, other := c.newTask(payment), c.newTask(Message{Key: "other"})
+		waiting.unrecorded = c.newWork(&waiting.message)
+		waiting.unrecorded.Txn.Then(OpIncrement("outdated", 1))
+
+		succeeds(t)(f.Inbox().Pause(t.Context(), "c"))
+		require.ErrorIs(t, other.attempt(t.Context(), countMessage).err, ErrPaused)
+		require.ErrorIs(t, waiting.attempt(t.Context(), countMessage).err, ErrPaused)
+		succeeds(t)(f.Inbox().Resume(t.Context(), "c"))
+		require.NoError(t, other.attempt(t.Context(), countMessage).err)
+
+		d := waiting.attempt(t.Context(), countMessage)
+		require.NoError(t, d.err)
+		require.Zero(t, d.receipt.Attempts, "after the pause, a message needs no grant")
+		require.Equal(t, []string{"2", ""}, []string{f.value("count"), f.value("outdated")})
+	})
+}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"iter"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -16,22 +18,38 @@ import (
 // buffer all prefetched messages.
 func (s *subscription) screen(ctx context.Context, deliveries <-chan amqp.Delivery, overLimit chan<- *amqp.Delivery) {
 	defer close(overLimit)
-	for {
+	for message := range untilQuiet(ctx, deliveries, cap(s.ready)) {
+		target := overLimit
+		if s.config.checkRedeliveries(message) == nil {
+			target = s.ready
+		}
 		select {
-		case message, open := <-deliveries:
-			if !open {
-				return
-			}
-			target := overLimit
-			if s.config.checkRedeliveries(message) == nil {
-				target = s.ready
+		case target <- &message:
+		case <-s.alive.Done():
+		}
+	}
+}
+
+// untilQuiet yields deliveries until ctx is done. The prefetched ones may still be in flight then,
+// so it continues with up to that many, until none has arrived for the quietPeriod.
+func untilQuiet(ctx context.Context, deliveries <-chan amqp.Delivery, prefetch int) iter.Seq[amqp.Delivery] {
+	return func(yield func(amqp.Delivery) bool) {
+		for remaining, done := prefetch, ctx.Done(); remaining > 0; {
+			var quiet <-chan time.Time
+			if done == nil {
+				quiet = time.After(quietPeriod)
+				remaining--
 			}
 			select {
-			case target <- &message:
-			case <-s.alive.Done():
+			case message, open := <-deliveries:
+				if !open || !yield(message) {
+					return
+				}
+			case <-done:
+				done = nil
+			case <-quiet:
+				return
 			}
-		case <-ctx.Done():
-			return
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 const (
 	consumerTag  = "kvonce" // needs to be unique only within its channel
+	quietPeriod  = 200 * time.Millisecond
 	idleInterval = 10 * time.Second
 	streamType   = "of queue type rabbit_stream_queue" // how the broker's errors identify a stream
 )
@@ -98,12 +99,7 @@ func (s *subscription) close(ctx context.Context) {
 // broker has every acknowledgement. It must not cancel the consumer: the broker would then give
 // later messages to another worker, before the closing channel has returned the earlier ones.
 func (s *subscription) drain() error {
-	// The round trip lets the deliveries that are in flight arrive.
-	err := s.flush()
 	s.stopScreening()
-	if err != nil {
-		return err
-	}
 	<-s.screened
 	return s.flush()
 }

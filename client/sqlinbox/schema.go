@@ -75,8 +75,9 @@ func (x *Inbox) hasTables(ctx context.Context) bool {
 	if x.check(ctx, "", x.statements["check_version"], &version) != nil || version != SchemaVersion {
 		return false
 	}
-	return !slices.ContainsFunc(tables, func(suffix string) bool {
-		return x.check(ctx, "", x.forTable("check_exists", suffix), new(int)) != nil
+	return !slices.ContainsFunc(append([]string{"_schema"}, tables...), func(suffix string) bool {
+		var found int
+		return x.check(ctx, "", x.forTable("check_exists", suffix), &found) != nil || found == 0
 	})
 }
 

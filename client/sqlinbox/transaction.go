@@ -71,6 +71,7 @@ func (x *Inbox) transact(ctx context.Context, level sql.IsolationLevel, hasHandl
 	}
 	tx, err := conn.BeginTx(ctx, &sql.TxOptions{Isolation: level})
 	if err != nil {
+		discard(conn) // A standby rejects even the start of a serializable transaction.
 		return x.databaseError(err)
 	}
 	if hasHandler && x.dialect == MySQL {

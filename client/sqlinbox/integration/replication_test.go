@@ -1,8 +1,8 @@
 package integration
 
 import (
-	"context"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -49,6 +49,7 @@ func (b *bank) requireCommitWaits(deliver func() error) {
 	b.t.Helper()
 	server := synchronous[b.Dialect]
 	b.exec(server.require...)
+	defer b.exec(server.ignore...) // After a failure, a commit that waits would block the cleanup.
 	if b.Dialect == sqlinbox.Postgres {
 		b.awaitSynchronousCommits()
 	}
@@ -57,6 +58,7 @@ func (b *bank) requireCommitWaits(deliver func() error) {
 	b.await("the commit", func() bool { return len(done) > 0 || b.number(server.waitingCommits) > others })
 	early := len(done) > 0
 	b.exec(server.ignore...)
+	b.await("the acknowledgement", func() bool { return len(done) > 0 })
 	require.NoError(b.t, <-done)
 	require.False(b.t, early, "the message was acknowledged before the standby had its key")
 	b.await("the other commits", func() bool { return b.number(server.waitingCommits) == 0 })
@@ -65,7 +67,8 @@ func (b *bank) requireCommitWaits(deliver func() error) {
 // awaitSynchronousCommits repeats a write until one hangs, because PostgreSQL applies a new setting
 // in the background.
 func (b *bank) awaitSynchronousCommits() {
-	for waiting := false; !waiting; {
+	for waiting, deadline := false, time.Now().Add(patience); !waiting; {
+		require.True(b.t, time.Now().Before(deadline), "commits do not wait for the standby")
 		done := make(chan error, 1)
 		go func() {
 			_, err := b.db.Exec("UPDATE probe SET n = n + 1")
@@ -129,15 +132,5 @@ func TestConnectionToADemotedServerIsDiscarded(t *testing.T) {
 		require.NoError(t, err)
 		b.consume(inbox, newQueue(payments(3)...), credit)
 		b.requireBalances(payments(3)...)
-	})
-}
-
-func TestCreateSchemaDoesNotWaitForARunningHandler(t *testing.T) {
-	onEach(t, allDialects, func(t *testing.T, b *bank) {
-		_, err := b.open().Once(t.Context(), b.begin(), payment(0), credit)
-		require.NoError(t, err)
-		ctx, cancel := context.WithTimeout(t.Context(), patience/4)
-		defer cancel()
-		require.NoError(t, sqlinbox.CreateSchema(ctx, b.db, b.Dialect))
 	})
 }

@@ -156,3 +156,25 @@ func TestOpenReportsAnUnreachableDatabase(t *testing.T) {
 		require.ErrorIs(t, err, client.ErrUnavailable)
 	})
 }
+
+func TestCreateSchemaDoesNotWaitForARunningHandler(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		_, err := b.open().Once(t.Context(), b.begin(), payment(0), credit)
+		require.NoError(t, err)
+		ctx, cancel := context.WithTimeout(t.Context(), patience/4)
+		defer cancel()
+		require.NoError(t, sqlinbox.CreateSchema(ctx, b.db, b.Dialect))
+	})
+}
+
+// Tenants that shared the tables would take each other's messages for duplicates.
+func TestCreateSchemaIgnoresTablesLaterInTheSearchPath(t *testing.T) {
+	onEach(t, []sqlinbox.Dialect{sqlinbox.Postgres}, func(t *testing.T, b *bank) {
+		db, tenant := b.connect(b.address), b.Name+"_tenant"
+		db.SetMaxOpenConns(1)
+		_, err := db.Exec("CREATE SCHEMA " + tenant + "; SET search_path = " + tenant + ", " + b.Name)
+		require.NoError(t, err)
+		require.NoError(t, sqlinbox.CreateSchema(t.Context(), db, b.Dialect))
+		require.Zero(t, b.number("SELECT COUNT(*) FROM "+tenant+".kvonce_inbox_messages"))
+	})
+}

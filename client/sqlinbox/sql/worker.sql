@@ -31,8 +31,11 @@ DELETE FROM kvonce_inbox_messages WHERE id = ? AND state IN ('dead', 'released')
 -- name: resolve
 UPDATE kvonce_inbox_messages SET state = 'done', result = ?, expires_at = {now} + ? WHERE id = ? AND state = 'pending'
 
--- name: check_exists
-SELECT COUNT(*) FROM {table} WHERE 1 = 0
+-- This returns 1 if the table is where CREATE TABLE would put it, not just on the search path.
+-- name: check_exists postgres
+SELECT COUNT(*) FROM pg_tables WHERE schemaname = current_schema() AND tablename = '{table}'
+-- name: check_exists mysql sqlite
+SELECT COUNT(*) + 1 FROM {table} WHERE 1 = 0
 
 -- These statements need the permissions of the others, but change nothing.
 -- name: check_insert

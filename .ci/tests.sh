@@ -55,7 +55,7 @@ slow_tests() {
 	mapfile -t directories < <(cut -d ' ' -f 2 <<<"$tests" | sort -u)
 	full_run -p 3 -run "^($names)\$" "${directories[@]}"
 	show_skips
-	passed TestNginxExample TestAlertRulesFireWhenExpected
+	passed TestNginxExample TestAlertRulesFireWhenExpected TestDocumentedErasure TestDocumentedSQLErasure
 	if can_mount_fuse; then
 		passed TestHungDependencyDoesNotBlockTheNode/backup_directory{,_that_is_unmounted_by_force}
 	fi

@@ -176,6 +176,7 @@ func eraseByRebuilding(t *testing.T, s *site) {
 
 // The SQL drivers are in another module, so this test uses SQLite's shell with the inbox's schema.
 func TestDocumentedSQLErasure(t *testing.T) {
+	slow.Test(t)
 	shell, err := exec.LookPath("sqlite3")
 	if err != nil {
 		t.Skip("sqlite3 is not installed")

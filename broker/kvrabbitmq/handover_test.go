@@ -1,9 +1,12 @@
 package kvrabbitmq
 
 import (
+	"context"
 	"fmt"
 	"strconv"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
@@ -46,4 +49,27 @@ func (f *fixture) replace(active *Source, standby bool) (successor *Source) {
 		successor = f.open()
 	}
 	return successor
+}
+
+func TestSteadyTrafficDoesNotDelayAStop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &subscription{session: &session{alive: t.Context()}, ready: make(chan *amqp.Delivery, 100)}
+		deliveries, overLimit := make(chan amqp.Delivery), make(chan *amqp.Delivery, 100)
+		stopped, stop := context.WithCancel(t.Context())
+		stop()
+		go s.screen(stopped, deliveries, overLimit)
+		offer := func(m amqp.Delivery) (taken int) {
+			for range 10 {
+				time.Sleep(quietPeriod * 2 / 3)
+				select {
+				case deliveries <- m:
+					taken++
+				default:
+				}
+			}
+			return taken
+		}
+		require.Equal(t, 10, offer(amqp.Delivery{Redelivered: true, Headers: amqp.Table{deliveryCountHeader: int64(16)}}))
+		require.Equal(t, 1, offer(amqp.Delivery{}))
+	})
 }

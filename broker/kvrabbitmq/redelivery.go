@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"iter"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -16,42 +15,40 @@ import (
 // Receive: while the handlers are blocked, Run never requests the prefetched messages, but the
 // broker still counts their deliveries. The channel sends never block, because each channel can
 // buffer all prefetched messages.
+//
+// When ctx is done, prefetched messages may still be in flight. Screening then continues until none
+// over the limit has arrived for the quietPeriod, but for at most one more prefetch of them.
 func (s *subscription) screen(ctx context.Context, deliveries <-chan amqp.Delivery, overLimit chan<- *amqp.Delivery) {
 	defer close(overLimit)
-	for message := range untilQuiet(ctx, deliveries, cap(s.ready)) {
-		target := overLimit
-		if s.config.checkRedeliveries(message) == nil {
-			target = s.ready
-		}
+	var quiet <-chan time.Time
+	for remaining, done := cap(s.ready), ctx.Done(); remaining > 0; {
 		select {
-		case target <- &message:
-		case <-s.alive.Done():
+		case message, open := <-deliveries:
+			if !open {
+				return
+			}
+			if s.route(&message, overLimit) && quiet != nil {
+				remaining, quiet = remaining-1, time.After(quietPeriod)
+			}
+		case <-done:
+			done, quiet = nil, time.After(quietPeriod)
+		case <-quiet:
+			return
 		}
 	}
 }
 
-// untilQuiet yields deliveries until ctx is done. The prefetched ones may still be in flight then,
-// so it continues with up to that many, until none has arrived for the quietPeriod.
-func untilQuiet(ctx context.Context, deliveries <-chan amqp.Delivery, prefetch int) iter.Seq[amqp.Delivery] {
-	return func(yield func(amqp.Delivery) bool) {
-		for remaining, done := prefetch, ctx.Done(); remaining > 0; {
-			var quiet <-chan time.Time
-			if done == nil {
-				quiet = time.After(quietPeriod)
-				remaining--
-			}
-			select {
-			case message, open := <-deliveries:
-				if !open || !yield(message) {
-					return
-				}
-			case <-done:
-				done = nil
-			case <-quiet:
-				return
-			}
-		}
+// route passes a message on, and reports whether it is over the limit.
+func (s *subscription) route(message *amqp.Delivery, overLimit chan<- *amqp.Delivery) bool {
+	target := overLimit
+	if s.config.checkRedeliveries(*message) == nil {
+		target = s.ready
 	}
+	select {
+	case target <- message:
+	case <-s.alive.Done():
+	}
+	return target == overLimit
 }
 
 func (c Config) checkRedeliveries(message amqp.Delivery) error {

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"sync/atomic"
 	"time"
 
 	"github.com/kvonce/kvonce/internal/backoff"
@@ -36,8 +35,7 @@ type Consumer struct {
 	// invalid is the first error from an invalid option, or nil. If it is set, no message can be
 	// started.
 	invalid error
-	// paused is set from a response that reports a pause until the next grant.
-	paused  *atomic.Bool
+	pause   *pauseState
 	observe func(Decision) // set by WithObserver, or nil
 	calls   *clusterCalls  // nil unless holdsMessages is set
 }
@@ -46,7 +44,7 @@ type Consumer struct {
 // processes that share a subscription must use the same name. Each consumer deduplicates
 // independently.
 func (c *Client) Consumer(name string, options ...ConsumerOption) *Consumer {
-	consumer := &Consumer{client: c, name: name, backoff: defaultBackoff, paused: new(atomic.Bool)}
+	consumer := &Consumer{client: c, name: name, backoff: defaultBackoff, pause: new(pauseState)}
 	for _, o := range options {
 		o(consumer)
 	}
@@ -115,7 +113,7 @@ func (c *Consumer) call(ctx context.Context, op string, m *Message, k *kvoncev1.
 	} else {
 		err = resp.failure(op, m)
 	}
-	c.notePause(op, &resp, err)
+	c.pause.note(op, &resp, err)
 	c.reportDecision(op, m, &resp, err, time.Since(start))
 	if resp.result().GetStatus() == kvoncev1.InboxResult_STALE {
 		c.logStale(m, resp.result().GetSameSequence())
@@ -124,15 +122,6 @@ func (c *Consumer) call(ctx context.Context, op string, m *Message, k *kvoncev1.
 		c.attach(ctx, m, resp.payloadLimit())
 	}
 	return resp, err
-}
-
-func (c *Consumer) notePause(op string, resp *inboxResponse, err error) {
-	switch {
-	case err != nil && hasCodeOf(err, ErrPaused):
-		c.paused.Store(true)
-	case op == "begin" && resp.result().GetStatus() == kvoncev1.InboxResult_GRANTED:
-		c.paused.Store(false)
-	}
 }
 
 // logStale logs that a stale message was dropped. It uses the warning level if the producer is

@@ -17,7 +17,8 @@ type task struct {
 	// unrecorded holds a result that the cluster could not accept yet, from a handler that
 	// succeeded without a grant. The next attempt commits the result without rerunning the handler.
 	unrecorded            *Work
-	stopped               bool // whether the cluster has reported that the message is stopped
+	stopped               bool   // whether the cluster has reported that the message is stopped
+	pauseReports          uint64 // the count in pauseState when the latest handler without a grant started
 	waits, races, excused int
 	// Below feature level 3 the cluster does not count failures, so the task counts locally.
 	failures, grants, unsentGrants uint64
@@ -36,7 +37,7 @@ func (t *task) attempt(ctx context.Context, h Handler) disposition {
 		return t.dispose(Receipt{}, &Error{Op: "handle", Code: CodeNotSent, Outcome: NotApplied, Cause: grace.ContextError(ctx)})
 	}
 	// While an operator holds the message, requesting a grant keeps its handler from starting.
-	held := t.stopped || t.consumer.paused.Load()
+	held := t.stopped || t.consumer.pause.active.Load()
 	if held || t.consumer.exclusive || t.supervisor != nil && t.supervisor.Tracked() {
 		t.unrecorded = nil
 		return t.attemptWithGrant(ctx, h)
@@ -52,7 +53,7 @@ func (t *task) attemptWithoutGrant(ctx context.Context, h Handler) disposition {
 	t.unrecorded = nil
 	var f *attemptFailure
 	if w == nil {
-		w = t.consumer.newWork(&t.message)
+		w, t.pauseReports = t.consumer.newWork(&t.message), t.consumer.pause.reports.Load()
 		f = t.runHandler(ctx, w, h)
 	}
 	ctx, cancel := grace.Extend(ctx)
@@ -60,11 +61,15 @@ func (t *task) attemptWithoutGrant(ctx context.Context, h Handler) disposition {
 	if f != nil {
 		return t.failWithoutGrant(ctx, f)
 	}
+	// An operator holds a message in order to repair something, so an earlier result may be wrong.
+	if t.pauseReports != t.consumer.pause.reports.Load() {
+		return disposition{action: actionWait, rerun: true, err: &Error{Op: "handle", Code: CodeNotSent,
+			Outcome: NotApplied, Message: "the result was discarded, because the consumer was paused meanwhile"}}
+	}
 	r, err := w.commit(ctx, t.process)
 	if isTxnFailure(err) {
 		return t.failWithoutGrant(ctx, commitFailure(err))
 	}
-	// An operator holds a message in order to repair something, so an earlier result may be wrong.
 	if err != nil && !isObsolete(err) && !hasCodeOf(err, ErrPaused, ErrStopped) {
 		t.unrecorded = w
 	}

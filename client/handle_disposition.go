@@ -39,7 +39,7 @@ type disposition struct {
 	delay   time.Duration // time to wait before the next attempt
 	receipt Receipt
 	err     error
-	rerun   bool // the attempt lost a race, so Handle, like Run, retries without a redelivery
+	rerun   bool // the result is outdated, as after a lost race, so even Handle retries itself
 }
 
 // result converts d for the consumer loop.

@@ -79,3 +79,21 @@ func TestResultThatWaitedForTheClusterIsDiscardedByAPause(t *testing.T) {
 		require.Equal(t, []string{"2", ""}, []string{f.value("count"), f.value("outdated")})
 	})
 }
+
+func TestResultOfAHandlerThatOutlastsAPauseIsDiscarded(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		c, price := f.Consumer("c"), int64(1)
+		_, err := c.Handle(t.Context(), payment, func(ctx context.Context, w *Work) ([]byte, error) {
+			w.Txn.Then(OpIncrement("total", price))
+			if price == 1 {
+				succeeds(t)(f.Inbox().Pause(ctx, "c"))
+				require.ErrorIs(t, handleOnce(ctx, c, Message{Key: "other"}, countMessage).err, ErrPaused)
+				price = 100
+				succeeds(t)(f.Inbox().Resume(ctx, "c"))
+			}
+			return nil, nil
+		})
+		require.NoError(t, err)
+		require.Equal(t, "100", f.value("total"))
+	})
+}

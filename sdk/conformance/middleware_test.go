@@ -422,7 +422,7 @@ func testContentCoding(o *order) {
 // failing returns a request for each way in which a handler can fail.
 func failing(o *order, variant string) []*order {
 	return []*order{o.another(variant).with("X-Status", "500"), o.another(variant).with("X-Do", "throw"),
-		o.another(variant).with("X-Do", "throw midway")}
+		o.another(variant).with("X-Do", "throw midway"), o.another(variant).with("X-Do", "throw with status")}
 }
 
 // fail sends a request that runs a failing handler. What the caller sees depends on the framework.
@@ -447,7 +447,11 @@ func testRetryableFailures(o *order) {
 	requests := append(failing(o, "rerunnable"), o.another("default").with("X-Do", "nothing done").with("X-Status", "502"),
 		o.another("default").with("X-Do", "nothing done"))
 	for _, status := range []string{"408", "425", "429"} {
-		requests = append(requests, o.another("default").with("X-Status", status))
+		request := o.another("default").with("X-Status", status)
+		if o.service == o.services["express"] { // There, the status may be that of an uncaught error.
+			request = request.with("X-Do", "nothing done")
+		}
+		requests = append(requests, request, o.another("rerunnable").with("X-Status", status))
 	}
 	for _, o := range requests {
 		o.fail()

@@ -34,7 +34,7 @@ export interface IdempotencyOptions<Req extends IncomingMessage = IncomingMessag
   required?: readonly string[] | undefined;
   /** Headers of your own that a retry must repeat. */
   deciding?: readonly string[] | undefined;
-  /** A retry may run the handler again after a 5xx status, an error or a crash. */
+  /** A retry may run the handler again after a crash, or a status of 408, 425, 429 or 5xx. */
   rerunnable?: boolean | undefined;
   /** How long a crashed instance blocks the retries of its requests. Default: 10,000. */
   leaseMs?: number | undefined;
@@ -48,7 +48,9 @@ export interface IdempotencyOptions<Req extends IncomingMessage = IncomingMessag
 
 const OPTIONS = ["client", "service", "principal", "key", "fingerprint", "required", "deciding", "rerunnable"];
 const SAFE_METHODS = ["GET", "HEAD", "OPTIONS", "TRACE"];
-const TRANSIENT_STATUSES = [408, 425, 429]; // the request had no effect, and a retry may succeed
+// These ask for a retry, so they are not stored. They do not show that the handler did nothing,
+// because Express also takes the status from an uncaught error, such as that of a downstream call.
+const TRANSIENT_STATUSES = [408, 425, 429];
 const REFERENCE = "idempotent: see "; // Go's middleware stores the response under another key by default
 const REPLAYED = "Idempotent-Replayed";
 const RAW = { encode: (stored: Buffer) => stored, decode: (stored: Uint8Array): Buffer => Buffer.from(stored) };
@@ -220,10 +222,9 @@ class Exchange<Req extends IncomingMessage> {
     this.next();
     const response = await this.#buffer.ended;
     const reason = response ? `status ${response.status}` : "the response is incomplete";
-    const notSent = run.nothingDone || TRANSIENT_STATUSES.includes(response?.status ?? 0);
-    if (notSent || !response || response.status >= 500) {
+    if (run.nothingDone || !response || response.status >= 500 || TRANSIENT_STATUSES.includes(response.status)) {
       this.#unstored = true;
-      throw notSent ? new NotSent(reason) : new Error(reason);
+      throw run.nothingDone ? new NotSent(reason) : new Error(reason);
     }
     const { key, maxResponse } = this.settings;
     // A webhook provider would take 410 for a failure.

@@ -8,7 +8,7 @@ import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 
 import { Client } from "kvonce";
-import { idempotent } from "kvonce/express";
+import { idempotent, nothingDone } from "kvonce/express";
 
 const GRANT = { status: "granted", fence: 7, attempts: 1, lease_ms: 600_000, downstream_key: "k" };
 
@@ -66,6 +66,21 @@ test("the handler sees an ordinary request and response", async (t) => {
   assert.deepEqual([response.statusText, response.headers.get("X-A"), await response.text()], ["Made", "1, 2", "-body"]);
   const head = "Content-Length: 5\r\nX-A: 1\r\nX-A: 2\r\nContent-Type: text/plain\r\nIdempotent-Without: X-Removed";
   assert.equal(calls[1].result, `HTTP/1.1 201 Created\r\n${head}\r\n\r\n-body`);
+});
+
+test("a status alone does not show that the handler did nothing", async (t) => {
+  for (const status of [408, 425, 429]) {
+    for (const declared of [false, true]) {
+      const { calls, post } = await serve(t, {
+        handler: (req, res) => {
+          if (declared) nothingDone(req);
+          res.writeHead(status).end();
+        },
+      });
+      assert.equal((await post()).status, status);
+      assert.deepEqual([calls[1].call, calls[1].not_sent ?? false], ["abandon", declared]);
+    }
+  }
 });
 
 test("a request that cannot be identified does not reach the cluster", async (t) => {

@@ -39,6 +39,7 @@ async function handle(req, res) {
     await new Promise((resolve) => parsers(req, res, resolve));
     body = `amount=${req.body?.amount ?? ""}`;
   }
+  if (action === "throw with status") throw Object.assign(new Error("a downstream call failed"), { status: 429 });
   if (action?.startsWith("throw")) throw new Error("the handler failed");
   if (action === "nothing done") nothingDone(req);
   if (action === "large") body = "x".repeat(1001);

@@ -54,7 +54,7 @@ async def handle(request: Request):
     match action:
         case "parse":
             body = f"amount={await amount(request)}"
-        case "throw":
+        case "throw" | "throw with status":
             raise RuntimeError("the handler failed")
         case "nothing done":
             nothing_done()

@@ -8,8 +8,8 @@ from kvonce.asgi import IdempotencyMiddleware
 from support import Nodes, granted, ok, problem
 
 
-async def respond(send, headers=()):
-    await send({"type": "http.response.start", "status": 201, "headers": iter(headers)})
+async def respond(send, headers=(), status=201):
+    await send({"type": "http.response.start", "status": status, "headers": iter(headers)})
     await send({"type": "http.response.body", "body": b"done"})
 
 
@@ -102,6 +102,27 @@ def test_a_missing_principal_is_not_shared():
 
     with pytest.raises(TypeError, match="principal must return a str, not NoneType; authenticate"):
         asyncio.run(Server(None, principal=nobody).post())
+
+
+@pytest.mark.parametrize("placeholder", ["None", "undefined", "null"])
+def test_a_placeholder_principal_is_not_shared(placeholder):
+    server = Server(None, principal=lambda _: placeholder)
+    with pytest.raises(ValueError, match=f"principal returned '{placeholder}', .* authenticate"):
+        asyncio.run(server.post())
+    assert server.nodes.calls() == []
+
+
+@pytest.mark.parametrize("options", [{}, {"key": lambda *_: "id"}])
+@pytest.mark.parametrize("status", [201, 500])
+def test_the_log_omits_the_principal(caplog, options, status):
+    async def app(scope, receive, send):
+        await respond(send, status=status)
+
+    denied = [problem(403, "NOT_ALLOWED", "refused")]
+    server = Server(app, Nodes(complete=denied, abandon=denied), principal=lambda _: "sk_secret", **options)
+    asyncio.run(server.post())
+    assert "3:***," in caplog.text
+    assert "sk_secret" not in caplog.text
 
 
 @pytest.mark.parametrize(("options", "status"), [({}, 410), ({"key": lambda *_: "id"}, 200)])

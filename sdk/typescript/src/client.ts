@@ -5,7 +5,7 @@ import { Entry, KeyInfo } from "./entry.js";
 import { invalid, KvonceError } from "./errors.js";
 import type { ConsistentListing, WatchBatch } from "./events.js";
 import type { Policy } from "./grant.js";
-import { type Delivery, Digest, InboxMessage } from "./inbox.js";
+import { type Delivery, Digest, InboxMessage, PrivateKey } from "./inbox.js";
 import { type JsonObject, parseObject, readInteger, readObjects, readString, stringify } from "./json.js";
 import { type Attempt, OnceCall } from "./once.js";
 import type {
@@ -291,6 +291,7 @@ function deliveryOf(consumer: Data, key: Data, options: OnceOptions): Delivery {
   return {
     consumer: toKey("consumer", consumer),
     key: toKey("key", key),
+    label: key instanceof PrivateKey ? key.label : toKey("key", key),
     body: optional("body", options.body, toBytes),
     fingerprint: fingerprint instanceof Digest ? fingerprint : optional("fingerprint", fingerprint, toBytes),
     leaseMs: optional("leaseMs", options.leaseMs, checkLease),

@@ -8,7 +8,7 @@ import { type Data, toBytes, toKey } from "./bytes.js";
 import { Client } from "./client.js";
 import { ConflictError, invalid, KvonceError, messageOf, NotSent, ResultUnavailableError } from "./errors.js";
 import { BufferedResponse, readBody } from "./expressbuffer.js";
-import { Digest } from "./inbox.js";
+import { Digest, PrivateKey } from "./inbox.js";
 import { parseObject, readString } from "./json.js";
 import type { Attempt } from "./once.js";
 import { customMessageKey, idempotencyKey, identity, messageKey, UNSET } from "./requestidentity.js";
@@ -171,14 +171,23 @@ class Exchange<Req extends IncomingMessage> {
     return new Digest(createHash("sha256").update(data).digest());
   }
 
-  async #serveOnce(key: string): Promise<void> {
+  async #messageKey(key: string): Promise<PrivateKey> {
     const principal: unknown = await this.settings.principal(this.req);
-    // A default would let callers see each other's responses.
+    // A default or a placeholder would let callers see each other's responses.
+    const remedy = "authenticate before this middleware, and reject anonymous requests there";
     if (typeof principal !== "string") {
-      const remedy = "authenticate before this middleware, and reject anonymous requests there";
       throw new TypeError(`principal must return a string, not ${typeName(principal)}; ${remedy}`);
     }
-    const name = this.settings.key ? customMessageKey(principal, key) : messageKey(this.req, principal, key);
+    if (UNSET.includes(principal) || /^\[object \w+\]$/.test(principal)) {
+      throw new TypeError(`principal returned "${principal}", which does not identify a caller; ${remedy}`);
+    }
+    const build = (name: string) => (this.settings.key ? customMessageKey(name, key) : messageKey(this.req, name, key));
+    // The principal may be a credential, such as an API key.
+    return new PrivateKey(build(principal), build(principal && "***"));
+  }
+
+  async #serveOnce(key: string): Promise<void> {
+    const name = await this.#messageKey(key);
     const digest = this.#digest();
     try {
       const stored = await this.#handle(name, digest);
@@ -197,7 +206,7 @@ class Exchange<Req extends IncomingMessage> {
     this.#buffer?.send();
   }
 
-  async #handle(name: Uint8Array, fingerprint: Digest): Promise<Buffer> {
+  async #handle(name: PrivateKey, fingerprint: Digest): Promise<Buffer> {
     const { client, service, key, rerunnable, leaseMs } = this.settings;
     const body = key && this.#body; // for the dead letter of a conflict
     const options = { body, fingerprint, rerunnable, leaseMs, waitMs: 0, serializer: RAW };
@@ -210,7 +219,7 @@ class Exchange<Req extends IncomingMessage> {
     if (stored.toString("latin1", 0, REFERENCE.length) !== REFERENCE) return stored;
     const target = parseObject(stored.toString("utf8", REFERENCE.length));
     const field = (name: string): Buffer => Buffer.from(readString(target, name), "base64");
-    return this.#handle(field("Key"), new Digest(field("Fingerprint")));
+    return this.#handle(new PrivateKey(field("Key"), name.label), new Digest(field("Fingerprint")));
   }
 
   async #execute(attempt: Attempt): Promise<Buffer> {

@@ -68,15 +68,15 @@ export class HeldGrant {
   /** Completes the message even if its result cannot be stored, so that the work never runs again. */
   async complete(value: unknown, txn: JsonObject): Promise<Receipt<unknown>> {
     const { serializer } = this.#policy;
-    const { key } = this.#message.delivery;
+    const { label } = this.#message.delivery;
     let result: Uint8Array;
     try {
       result = encodeResult(value, serializer);
     } catch (error) {
-      await this.#pending.persist(key, (signal) => this.#record(undefined, txn, signal));
+      await this.#pending.persist(label, (signal) => this.#record(undefined, txn, signal));
       throw error;
     }
-    const completed = await this.#pending.persist(key, (signal) => this.#recordOrDrop(result, txn, signal));
+    const completed = await this.#pending.persist(label, (signal) => this.#recordOrDrop(result, txn, signal));
     // This is the same value that duplicates get.
     return { result: decodeResult(result, serializer, false), replayed: false, txn: completed.txn };
   }
@@ -156,8 +156,8 @@ export class HeldGrant {
 
   /** If the report never arrives, the lease expires, which is as safe as a crash. */
   #end<T>(report: (limits: Limits) => Promise<T>): Promise<T | undefined> {
-    const { key } = this.#message.delivery;
-    return this.#pending.persist(key, (signal) => report({ ...GRACE, signal })).catch(() => undefined);
+    const { label } = this.#message.delivery;
+    return this.#pending.persist(label, (signal) => report({ ...GRACE, signal })).catch(() => undefined);
   }
 }
 

@@ -38,6 +38,8 @@ export interface Completed {
 export interface Delivery {
   consumer: Uint8Array;
   key: Uint8Array;
+  /** The key as warnings show it. */
+  label: Uint8Array;
   body: Uint8Array | undefined;
   fingerprint: Uint8Array | undefined;
   leaseMs: number | undefined;
@@ -47,6 +49,16 @@ export interface Delivery {
 
 /** A fingerprint that is already hashed. */
 export class Digest extends Uint8Array {}
+
+/** A message key that contains a secret. Warnings show its label instead. */
+export class PrivateKey extends Uint8Array {
+  constructor(
+    key: Uint8Array,
+    readonly label: Uint8Array,
+  ) {
+    super(key);
+  }
+}
 
 type Decision = Grant | Completed | { status: "other"; name: string };
 

@@ -20,12 +20,12 @@ export class PendingReports {
   readonly #closed = new AbortController();
 
   /** Runs a report. If an outage defeats it, it is also repeated in the background. */
-  async persist<T>(key: Uint8Array, report: Report<T>): Promise<T> {
+  async persist<T>(label: Uint8Array, report: Report<T>): Promise<T> {
     try {
       return await report(undefined);
     } catch (error) {
       if (isOutage(error) && this.#pending.size < MAX_PENDING) {
-        const retries = this.#keepTrying(key, report).finally(() => this.#pending.delete(retries));
+        const retries = this.#keepTrying(label, report).finally(() => this.#pending.delete(retries));
         this.#pending.add(retries);
       }
       throw error;
@@ -38,14 +38,14 @@ export class PendingReports {
     this.#closed.abort();
   }
 
-  async #keepTrying(key: Uint8Array, report: Report<unknown>): Promise<void> {
+  async #keepTrying(label: Uint8Array, report: Report<unknown>): Promise<void> {
     const { signal } = this.#closed;
     // The process may exit before the loop notices the close.
     const stopListening = onAbort(signal, () => {
-      warnUnrecorded(key, "the client was closed");
+      warnUnrecorded(label, "the client was closed");
     });
     const retryAfter = (error: unknown): boolean => {
-      if (!isOutage(error) && !signal.aborted) warnUnrecorded(key, messageOf(error));
+      if (!isOutage(error) && !signal.aborted) warnUnrecorded(label, messageOf(error));
       return isOutage(error);
     };
     for (let again = true; again && !signal.aborted; ) {
@@ -56,8 +56,8 @@ export class PendingReports {
   }
 }
 
-function warnUnrecorded(key: Uint8Array, why: string): void {
-  const name = JSON.stringify(Buffer.from(key).toString());
+function warnUnrecorded(label: Uint8Array, why: string): void {
+  const name = JSON.stringify(Buffer.from(label).toString());
   process.emitWarning(`stopped trying to record the outcome of message ${name}: ${why}`, "KvonceWarning");
 }
 

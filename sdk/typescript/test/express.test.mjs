@@ -11,15 +11,16 @@ import { Client } from "kvonce";
 import { idempotent, nothingDone } from "kvonce/express";
 
 const GRANT = { status: "granted", fence: 7, attempts: 1, lease_ms: 600_000, downstream_key: "k" };
+const processed = () => Response.json({ status: "processed", result: "" });
 
 /** Starts a server whose cluster is scripted. `outer` runs before the middleware. */
-async function serve(t, { handler, outer, begin = () => GRANT, ...options }) {
+async function serve(t, { handler, outer, begin = () => GRANT, end = processed, ...options }) {
   const calls = [];
   const cluster = async (url, { body }) => {
     const call = new URL(url).pathname.split("/")[3];
     calls.push({ call, ...JSON.parse(body) });
     server.emit(call);
-    return Response.json(call === "begin" ? await begin() : { status: "processed", result: "" });
+    return call === "begin" ? Response.json(await begin()) : end();
   };
   const client = new Client({ endpoints: "http://127.0.0.1:1", timeoutMs: 600_000, fetch: cluster });
   const middleware = idempotent({ client, service: "s", principal: () => "", ...options });
@@ -87,6 +88,8 @@ test("a request that cannot be identified does not reach the cluster", async (t)
   for (const [options, expected] of [
     [{ outer: (req) => text(req) }, /BODY_CONSUMED/],
     [{ principal: async () => undefined }, /principal must return a string, not undefined; authenticate/],
+    [{ principal: (req) => String(req.user?.id) }, /principal returned "undefined", .* authenticate/],
+    [{ principal: () => String({ id: 1 }) }, /principal returned "\[object Object\]"/],
     [{ key: () => 17 }, /key must return a string or undefined, not number/],
   ]) {
     const { calls, post } = await serve(t, options);
@@ -94,6 +97,23 @@ test("a request that cannot be identified does not reach the cluster", async (t)
     assert.equal(response.status, 500);
     assert.match(await response.text(), expected);
     assert.deepEqual(calls, []);
+  }
+});
+
+test("a warning omits the principal, which may be a credential", async (t) => {
+  for (const key of [undefined, () => "id"]) {
+    const statuses = [408, 403]; // an outage, and then a permanent error for the background retry
+    const { server, post } = await serve(t, {
+      key,
+      principal: () => "sk_secret",
+      handler: (_, res) => res.end(),
+      end: () => Response.json({ code: "INTERNAL", outcome: "unknown" }, { status: statuses.shift() }),
+    });
+    const warn = t.mock.method(process, "emitWarning", (text) => server.emit("warning", text));
+    const [[warning]] = await Promise.all([once(server, "warning"), post()]);
+    assert.match(warning, /stopped trying to record the outcome of message "(request|key) 3:\*\*\*,/);
+    assert.doesNotMatch(warning, /sk_secret/);
+    warn.mock.restore();
   }
 });
 

@@ -338,4 +338,4 @@ class AsyncClient:
 def _log_failure(message: Message, task: asyncio.Task[Any]) -> None:
     """Report the exception of a shielded function, which no caller is left to receive."""
     if not task.cancelled() and (error := task.exception()) and not isinstance(error, Declined):
-        _log.error("message %r failed after its caller was cancelled", message.key, exc_info=error)
+        _log.error("message %r failed after its caller was cancelled", message.label, exc_info=error)

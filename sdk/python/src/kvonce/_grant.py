@@ -76,7 +76,7 @@ class Grant:
             elif error.status == 409:
                 self.lease.end(error.code, error.message)
             elif self.lease.remaining() > 0:
-                _log.warning("cannot renew the lease on message %r: %s", self._message.key, error)
+                _log.warning("cannot renew the lease on message %r: %s", self._message.label, error)
             return False
         if response["status"] == "granted":
             self.lease.prolong(request.sent_at, response["lease_ms"] / 1000)
@@ -180,7 +180,7 @@ class Grant:
         try:
             return (yield from self._persist(report) if persist else report())
         except KvonceError as error:
-            _log.warning("cannot %s message %r, so its lease may expire: %s", call, self._message.key, error)
+            _log.warning("cannot %s message %r, so its lease may expire: %s", call, self._message.label, error)
             return None
 
     def _report(self, call: str, fields: Json) -> Flow[str]:
@@ -191,7 +191,7 @@ class Grant:
         except KvonceError as error:
             if error.code != "INBOX_FULL" or "give_up" not in fields:
                 raise
-            _log.warning("cannot dead-letter message %r, so it will be retried: %s", self._message.key, error)
+            _log.warning("cannot dead-letter message %r, so it will be retried: %s", self._message.label, error)
         return (yield from self._report(call, {"not_sent": True, "reason": fields["reason"]}))
 
     def _persist(self, report: Callable[[], Flow[T]]) -> Flow[T]:
@@ -220,7 +220,7 @@ class Grant:
                         return
         finally:  # the task may be cancelled
             if failure:
-                _log.warning("stopped trying to record the outcome of message %r: %s", self._message.key, failure)
+                _log.warning("stopped trying to record the outcome of message %r: %s", self._message.label, failure)
 
     def _call(self, call: str, fields: Json) -> Flow[Json]:
         request = self._message.request(call, {"fence": self.attempt.fence} | fields, protected=True)

@@ -2,7 +2,7 @@
 
 import hashlib
 from collections.abc import Callable
-from typing import TypedDict
+from typing import Self, TypedDict
 
 import httpx
 
@@ -92,12 +92,24 @@ class Digest(bytes):
     """A fingerprint that is already hashed."""
 
 
+class PrivateKey(bytes):
+    """A message key that contains a secret. Logs show its label instead."""
+
+    label: bytes
+
+    def __new__(cls, key: bytes, label: bytes) -> Self:
+        self = super().__new__(cls, key)
+        self.label = label
+        return self
+
+
 class Message:
     """One delivery of a message."""
 
     def __init__(self, policy: Policy, key: object, body: object, fingerprint: object) -> None:
         self.policy = policy
         self.key = to_key("key", key)
+        self.label = key.label if isinstance(key, PrivateKey) else self.key  # for logs
         self.content_fields = _content_fields(body, fingerprint)
         self.body_field = {name: value for name, value in self.content_fields.items() if name != "fingerprint"}
 

@@ -136,7 +136,7 @@ class _Orphan:
             try:
                 response = yield from _decide(self._message, begin, timeout)
             except KvonceError as error:
-                _log.debug("found no grant to return for message %r: %s", self._message.key, error)
+                _log.debug("found no grant to return for message %r: %s", self._message.label, error)
                 return error.status in (409, 422)
             if response["status"] != "granted":
                 return True

@@ -15,7 +15,7 @@ from ._async_client import AsyncClient
 from ._encoding import Data, Duration, dump_json, to_bytes, to_integer
 from ._errors import ConflictError, KvonceError, NotSent, ResultUnavailableError, invalid
 from ._lease import Attempt
-from ._message import Digest, Message, OnceOptions, Policy
+from ._message import Digest, Message, OnceOptions, Policy, PrivateKey
 from ._request_identity import UNSET, Request, custom_message_key
 from ._stored_response import Problem, Response, gone, record, rejection, replay
 
@@ -141,20 +141,28 @@ class IdempotencyMiddleware:
                 raise Problem(400, "INVALID_ARGUMENT", f"cannot fingerprint the request: {error}") from error
         return Digest(hashlib.sha256(data).digest())
 
-    async def _serve_once(self, run: Run, request: Request, key: str) -> Response | None:
+    async def _message_key(self, run: Run, request: Request, key: str) -> PrivateKey:
         principal = self._principal(run.scope)
         principal = await principal if inspect.isawaitable(principal) else principal
-        if not isinstance(principal, str):  # a default would let callers see each other's responses
-            remedy = "authenticate before this middleware, and reject anonymous requests there"
+        # A default or a placeholder would let callers see each other's responses.
+        remedy = "authenticate before this middleware, and reject anonymous requests there"
+        if not isinstance(principal, str):
             raise TypeError(f"principal must return a str, not {type(principal).__name__}; {remedy}")
-        name = custom_message_key(principal, key) if self._key else request.message_key(principal, key)
+        if principal in UNSET:
+            raise ValueError(f"principal returned {principal!r}, which looks like an unset variable; {remedy}")
+        build = custom_message_key if self._key else request.message_key
+        # The principal may be a credential, such as an API key.
+        return PrivateKey(build(principal, key), build(principal and "***", key))
+
+    async def _serve_once(self, run: Run, request: Request, key: str) -> Response | None:
+        name = await self._message_key(run, request, key)
         try:
             stored = await self._handle(run, name, await self._digest(run, request))
         except KvonceError as error:
             if not run.task:
                 return self._explain(error)
             if not (run.unstored or error.outcome == "applied"):
-                _log.warning("cannot store the response to %r: %s", name, error)
+                _log.warning("cannot store the response to %r: %s", name.label, error)
                 detail = "the request was executed, but its response may not have been stored"
                 raise Problem(504, "NOT_RECORDED", detail, "unknown", [("retry-after", "1")]) from error
         except (NotSent, HandlerFailedError):
@@ -165,7 +173,7 @@ class IdempotencyMiddleware:
         await run.send_response()
         return None
 
-    async def _handle(self, run: Run, name: bytes, digest: Digest) -> bytes:
+    async def _handle(self, run: Run, name: PrivateKey, digest: Digest) -> bytes:
         async def execute(_: Attempt) -> bytes:
             response = await run.execute()
             if self._key and len(response.body) > self._max_response:
@@ -184,7 +192,7 @@ class IdempotencyMiddleware:
         if not stored.startswith(_REFERENCE):
             return stored
         target = {field: base64.b64decode(text) for field, text in json.loads(stored.removeprefix(_REFERENCE)).items()}
-        return await self._handle(run, target["Key"], Digest(target["Fingerprint"]))
+        return await self._handle(run, PrivateKey(target["Key"], name.label), Digest(target["Fingerprint"]))
 
     async def _discard(self, name: bytes, digest: Digest) -> None:
         message = Message(self._policy, name, None, digest)

@@ -245,6 +245,28 @@ def test_a_caught_exception_undoes_only_the_key_and_its_effect(db, failure, expe
     assert db.effects() == [1, 3, 4]
 
 
+class Unreadable:
+    dumps = staticmethod(json.dumps)
+
+    def loads(self, data):
+        raise ValueError("unknown format")
+
+
+def test_a_result_that_cannot_be_read_back_is_not_applied(db):
+    with db.transaction() as connection, raises(kvonce.KvonceError, "RESULT_NOT_JSON", match="unknown format"):
+        db.inbox.once(connection, "k", db.effect(1), serializer=Unreadable())
+    assert (db.deliver("k", 2), db.effects()) == (2, [2])
+    with raises(kvonce.ResultUnavailableError, "RESULT_NOT_JSON", "applied", "ack"):
+        db.deliver("k", 3, serializer=Unreadable())
+
+
+@pytest.mark.parametrize("decline", [throw, lambda declined: declined], ids=["raised", "returned"])
+def test_a_function_cannot_decline(db, decline):
+    with db.transaction() as connection, raises(kvonce.HandlerError, "HANDLER_FAILED", match="return an ordinary"):
+        db.inbox.once(connection, "k", lambda c: db.effect(1)(c) and decline(kvonce.Declined("card expired")))
+    assert (db.deliver("k", 2), db.effects()) == (2, [2])
+
+
 @only("sqlite3")
 def test_a_failed_rollback_is_reported(db):
     def deny_rollback(action, operation, *_):

@@ -147,17 +147,19 @@ export class SqlInbox {
     checkFunction("fn", fn);
     const message = toMessage(this.#consumer, key, options);
     const serializer = optional("serializer", options.serializer, checkSerializer);
-    const { result, keep } = await inSavepoint(client, "kvonce_" + message.token.toString("hex", 0, 8), async () => {
+    const outcome = await inSavepoint(client, "kvonce_" + message.token.toString("hex", 0, 8), async () => {
       if (!this.#checked) await this.check(client);
       const stored = await this.#claim(client, message);
       if (stored) return { result: stored, keep: false };
       const result = (await this.#advance(client, message)) ? await run(fn, client, serializer) : null;
       await this.#finish(client, message, result ? "done" : "stale", result);
-      return { result, keep: true };
+      return { result, keep: true, value: result && readBack(result, serializer) };
     });
+    const { result, keep, value } = outcome;
     if (!result) throw stale(); // This is outside the savepoint, so that the caller can commit the record.
+    if (keep) return value;
     // A Go handler may return no result.
-    return result.length === 0 ? null : decodeResult(result, serializer, !keep);
+    return result.length === 0 ? null : decodeResult(result, serializer, true);
   }
 
   /**
@@ -274,13 +276,31 @@ async function run<C>(fn: (client: C) => unknown, client: C, serializer?: Serial
     value = await fn(client);
   } catch (error) {
     const nested = error instanceof KvonceError || (error instanceof Declined && nesting.isNested(error));
-    throw nested ? handlerError(error) : markHandled(error);
+    if (nested) throw handlerError(error);
+    if (!(error instanceof Declined)) throw markHandled(error);
+    value = error;
+  }
+  // Throwing it would roll back the caller's transaction, and the record with it.
+  if (value instanceof Declined) {
+    const text = "the SQL inbox cannot store Declined; return an ordinary result that describes the rejection";
+    throw new HandlerError(text, { code: "HANDLER_FAILED", outcome: "not_applied", cause: value });
   }
   checkFinished(value);
   const result = Buffer.from(serialize(value, serializer));
   if (result.length <= MAX_RESULT_BYTES) return result;
   const text = `the result has ${result.length} bytes, but the limit is ${MAX_RESULT_BYTES}`;
   throw new KvonceError(text, { code: "RESULT_TOO_LARGE", outcome: "not_applied" });
+}
+
+/** Decodes a new result. A failure rolls back the savepoint, so it must not advise acknowledging. */
+function readBack(result: Buffer, serializer?: Serializer<unknown>): unknown {
+  try {
+    return decodeResult(result, serializer, false);
+  } catch (error) {
+    const { cause } = error as KvonceError;
+    const text = `the result cannot be decoded after it was encoded: ${messageOf(cause)}`;
+    throw new KvonceError(text, { code: "RESULT_NOT_JSON", outcome: "not_applied", cause });
+  }
 }
 
 function toMessage(consumer: Buffer, key: unknown, options: unknown): Message {

@@ -539,7 +539,7 @@ timedTest("a function of the SQL inbox does not speak for the outer message", as
   for (const error of [new NotSent(), new GiveUp("bad", { notSent: true }), new Declined()]) {
     const { once, calls } = fakeInbox();
     const thrown = await failure(once(() => sqlOnce(throwing(error))));
-    assert.equal(error instanceof Declined ? thrown.cause : thrown, error);
+    assert.equal(error instanceof Declined ? thrown.cause.cause : thrown, error);
     assert.deepEqual([calls[1][0], !!calls[1][1].not_sent], ["abandon", false]);
   }
 });

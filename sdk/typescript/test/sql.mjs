@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import { after, beforeEach, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 
-import { KvonceError, SqlInbox } from "kvonce";
+import { Declined, KvonceError, SqlInbox } from "kvonce";
 import pg from "pg";
 
 const pool = new pg.Pool();
@@ -26,6 +26,7 @@ const failure = (name, code, rest) => ({ name, code, outcome: "not_applied", act
 const invalid = (message = /./) => failure("InvalidArgumentError", "INVALID_ARGUMENT", { message });
 const misconfigured = (message) => failure("InvalidArgumentError", "INVALID_OPTION", { message });
 const stale = failure("KvonceError", "STALE", { action: "ack" });
+const cannotDecline = failure("HandlerError", "HANDLER_FAILED", { message: /return an ordinary/ });
 
 async function transaction(work) {
   const client = await pool.connect();
@@ -56,6 +57,14 @@ test("a serializer replaces JSON", async () => {
   }
 });
 
+test("a result that cannot be read back is not applied", async () => {
+  const serializer = { encode: String, decode: () => assert.fail("unknown format") };
+  const unreadable = failure("KvonceError", "RESULT_NOT_JSON", { message: /unknown format/ });
+  await transaction((client) => assert.rejects(inbox.once(client, "k", effect(1), { serializer }), unreadable));
+  assert.deepEqual([await deliver("k", 2), await effects()], [2, [2]]);
+  await assert.rejects(deliver("k", 3, { serializer }), { code: "RESULT_NOT_JSON", outcome: "applied", action: "ack" });
+});
+
 for (const [end, winner] of Object.entries({ COMMIT: 1, ROLLBACK: 2 })) {
   test(`a copy waits for the first one's ${end}`, { timeout: 60_000 }, async () => {
     const waiting = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query ~ '^INSERT INTO ts_'";
@@ -79,6 +88,8 @@ for (const [name, fail, expected] of [
     () => Promise.reject(new KvonceError("", { code: "STALE", outcome: "not_applied", action: "ack" })),
     failure("HandlerError", "HANDLER_FAILED", { outcome: "unknown" }),
   ],
+  ["a thrown Declined", () => Promise.reject(new Declined("card expired")), cannotDecline],
+  ["a returned Declined", () => new Declined("card expired"), cannotDecline],
   ["a result that is not JSON", () => new Map(), TypeError],
   ["an unfinished result", () => [Promise.resolve()], TypeError],
   ["a large result", () => "x".repeat(1 << 20), failure("KvonceError", "RESULT_TOO_LARGE")],

@@ -18,6 +18,7 @@ from ._errors import (
     HandlerError,
     InvalidArgumentError,
     KvonceError,
+    ResultUnavailableError,
     UncertainError,
     invalid,
 )
@@ -126,7 +127,7 @@ class SqlInbox:
             raise invalid("fn is a coroutine function, but the SQL inbox supports only blocking functions")
         content = body if fingerprint is None else to_bytes("fingerprint", fingerprint) or body
         record = _Record(self._consumer, key, content, entity, sequence)
-        codec, replayed = Codec(fn, result_type, serializer), False
+        codec = Codec(fn, result_type, serializer)
         # Calls can nest, and MySQL would replace a savepoint of the same name.
         savepoint = "kvonce_" + record.token[:8].hex()
         try:
@@ -134,13 +135,15 @@ class SqlInbox:
                 if not self._checked:
                     self._check(session)
                 self._claim(session, record)
-                result = _run(fn, connection, codec) if self._advance(session, record) else None
-                self._finish(session, record, "stale" if result is None else "done", result)
+                if self._advance(session, record):
+                    result = _run(fn, connection, codec)
+                    self._finish(session, record, "done", result)
+                    return _read_back(result, codec)
+                self._finish(session, record, "stale", None)
         except _DuplicateError as duplicate:
-            result, replayed = duplicate.result, True
-        if result is None:  # This is raised outside the savepoint, so that the caller can commit the record.
-            raise _stale()
-        return codec.decode(result, replayed=replayed) if result else None  # A Go handler may return no result.
+            # A Go handler may return no result.
+            return codec.decode(duplicate.result, replayed=True) if duplicate.result else None
+        raise _stale()  # This is outside the savepoint, so that the caller can commit the record.
 
     def cleanup(self, connection: SqlConnection) -> int:
         """Delete the expired rows of all consumers, commit each batch, and return their number."""
@@ -265,17 +268,33 @@ def _run(fn: Callable[[C], object], connection: C, codec: Codec) -> bytes:
     nesting = Nesting()
     try:
         value = fn(connection)
-    except Exception as error:
-        if isinstance(error, KvonceError) or (isinstance(error, Declined) and nesting.is_nested(error)):
+    except Declined as error:
+        if nesting.is_nested(error):
             raise handler_error(error) from error
+        value = error
+    except KvonceError as error:
+        raise handler_error(error) from error
+    except Exception as error:
         mark_handled(error)
         raise
+    if isinstance(value, Declined):  # Raising it would roll back the caller's transaction, and the record with it.
+        text = "the SQL inbox cannot store Declined; return an ordinary result that describes the rejection"
+        raise HandlerError(text, "HANDLER_FAILED", "not_applied") from value
     check_finished(value)
     result = codec.encode(value)
     if len(result) > _MAX_RESULT_BYTES:
         text = f"the result has {len(result)} bytes, but the limit is {_MAX_RESULT_BYTES}"
         raise KvonceError(text, "RESULT_TOO_LARGE", "not_applied")
     return result
+
+
+def _read_back(result: bytes, codec: Codec) -> Any:
+    """Decode a new result. A failure rolls back the savepoint, so it must not advise acknowledging."""
+    try:
+        return codec.decode(result, replayed=False)
+    except ResultUnavailableError as error:
+        text = f"the result cannot be decoded after it was encoded: {error.__cause__}"
+        raise KvonceError(text, "RESULT_NOT_JSON", "not_applied") from error.__cause__
 
 
 def _stale() -> KvonceError:

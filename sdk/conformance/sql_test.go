@@ -48,6 +48,7 @@ func testPythonSQL(t *testing.T, python string, env []string) {
 	socket := startDatabase(t, sqlserver.StartMariaDB).Socket()
 	p := project{t: t, dir: t.TempDir(), env: slices.Concat(env, []string{"KVONCE_TEST_MYSQL=" + socket})}
 	p.writeRecipe(sqlGuide, "django")
+	p.writeRecipe(sqlGuide, "sqlalchemy")
 	for name, text := range map[string]string{
 		"__init__.py":            "",
 		"migrations/__init__.py": "",

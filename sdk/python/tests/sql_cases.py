@@ -1,7 +1,7 @@
 """Tests of the SQL inbox against real databases. TestSQLInbox in sdk/conformance starts them and runs this file.
 
 PGHOST and PGUSER locate PostgreSQL, and KVONCE_TEST_MYSQL is MariaDB's socket. The working directory
-holds the Django application "payments", which consists of the code in the guide.
+holds the Django application "payments" and ledger.py, which consist of the code in the guide.
 """
 
 import contextlib
@@ -21,10 +21,12 @@ import psycopg.rows
 import psycopg2
 import pymysql
 import pytest
+import sqlalchemy
 from django.conf import settings
 from django.core.management import call_command
 from django.db import connections, transaction
 from django.test import Client
+from sqlalchemy import orm
 
 MYSQL = {"unix_socket": os.environ["KVONCE_TEST_MYSQL"], "user": "root", "database": "sdk"}
 with pymysql.connect(**MYSQL | {"database": None}) as administrator:
@@ -86,6 +88,7 @@ class Database:
     """A driver, with an inbox and a table of effects."""
 
     def __init__(self, driver):
+        self.driver = driver
         self.dialect, self._open = DRIVERS[driver]
         self.is_django = isinstance(self._open, str)
         self.prefix = next(prefixes)
@@ -475,6 +478,108 @@ def test_django_discards_the_callbacks_of_a_failed_function(db):
             db.inbox.once(connection, "k", lambda _: transaction.on_commit(lambda: called.append(1)) or 1 / 0)
         db.inbox.once(connection, "k", lambda _: transaction.on_commit(lambda: called.append(2)))
     assert called == [2]
+
+
+ENGINES = {
+    "psycopg": "postgresql+psycopg://",
+    "psycopg2": "postgresql+psycopg2://",
+    "pymysql": "mysql+pymysql://",
+    "sqlite3": "sqlite://",
+}
+
+
+@pytest.fixture
+def engine(db):
+    engine = sqlalchemy.create_engine(ENGINES[db.driver], creator=lambda: DRIVERS[db.driver][1](False))
+    if db.dialect == "sqlite":
+        sqlalchemy.event.listen(engine, "begin", lambda connection: connection.exec_driver_sql("BEGIN IMMEDIATE"))
+    yield engine
+    engine.dispose()
+
+
+def add_effect(db):
+    """Return a function that adds an effect to a session, which writes it only when it flushes."""
+
+    class Effect(orm.declarative_base()):
+        __tablename__ = f"{db.prefix}_effects"
+        n = sqlalchemy.Column(sqlalchemy.Integer, primary_key=True, autoincrement=False)
+
+    return lambda n: lambda session: session.add(Effect(n=n)) or n
+
+
+@only(*ENGINES)
+@pytest.mark.parametrize("scoped", [False, True])
+def test_a_session_keeps_each_key_with_its_rows(db, engine, scoped):
+    add = add_effect(db)
+    session = orm.scoped_session(orm.sessionmaker(engine)) if scoped else orm.Session(engine)
+    with contextlib.closing(session):
+        add(1)(session)
+        assert [db.inbox.once(session, "first", add(n)) for n in (2, 9)] == [2, 2]
+        for fail in (lambda s: 1 / 0, lambda s: s.flush() or 1 / 0):
+            with pytest.raises(ZeroDivisionError):
+                db.inbox.once(session, "second", lambda s, fail=fail: add(3)(s) and fail(s))
+        with pytest.raises(sqlalchemy.exc.StatementError):  # only the flush fails
+            db.inbox.once(session, "second", lambda s: add(object())(s) and None)
+        session.commit()
+        assert db.effects() == [1, 2]
+        assert db.inbox.once(session, "second", add(3)) == 3
+        session.rollback()
+    assert (db.deliver("first", 4), db.deliver("second", 5), db.effects()) == (2, 5, [1, 2, 5])
+
+
+@only(*ENGINES)
+def test_a_sqlalchemy_connection(db, engine):
+    def insert(n):
+        return lambda connection: connection.exec_driver_sql(f"INSERT INTO {db.prefix}_effects VALUES ({n})") and n
+
+    with engine.connect() as connection:
+        inbox = db.new_inbox(table_prefix=next(prefixes))
+        with misconfigured("cannot read table"):
+            inbox.check(connection)
+        inbox.create_schema(connection)
+        assert inbox.cleanup(connection) == 0
+        assert [inbox.once(connection, "k", insert(n), entity="e", sequence=1) for n in (1, 2)] == [1, 1]
+        with pytest.raises(ZeroDivisionError):
+            inbox.once(connection, "failed", lambda c: insert(3)(c) / 0)
+        connection.commit()
+    assert (db.deliver("k", 4, inbox), db.deliver("failed", 5, inbox), db.effects()) == (1, 5, [1, 5])
+
+
+@only(*ENGINES)
+def test_a_session_outside_a_transaction(db):
+    engine = sqlalchemy.create_engine(
+        ENGINES[db.driver], creator=lambda: DRIVERS[db.driver][1](True), poolclass=sqlalchemy.NullPool
+    )
+    outside = raises(kvonce.InvalidArgumentError, "INVALID_ARGUMENT", match="not in a transaction")
+    with orm.Session(engine) as session, outside:
+        db.inbox.once(session, "k", add_effect(db)(1))
+    assert (db.deliver("k", 2), db.effects()) == (2, [2])
+
+
+@only(*ENGINES)
+def test_a_function_that_ends_its_session(db, engine):
+    add = add_effect(db)
+    for end in ("rollback", "commit"):
+        with orm.Session(engine) as session, pytest.raises(sqlalchemy.exc.InvalidRequestError):
+            db.inbox.once(session, end, lambda s, end=end: add(1)(s) and getattr(s, end)())
+    with raises(kvonce.UncertainError, "UNCERTAIN", "unknown"):
+        db.deliver("commit", 2)
+    assert (db.deliver("rollback", 3), db.effects()) == (3, [1, 3])
+
+
+def test_the_sqlalchemy_recipe(monkeypatch):
+    monkeypatch.setenv("DATABASE_URL", ENGINES["psycopg"])
+    import ledger
+
+    with contextlib.ExitStack() as cleanup:
+        cleanup.callback(ledger.engine.dispose)
+        ledger.Base.metadata.create_all(ledger.engine)
+        body = json.dumps({"id": "entry-1", "amount": 250})
+        assert concurrently(ledger.receive, [body] * 4) == [{"entry": 1}] * 4
+        with raises(kvonce.ConflictError, "CONFLICT", action="dead_letter"):
+            ledger.receive(body.replace("250", "999"))
+        with orm.Session(ledger.engine) as session:
+            assert session.scalars(sqlalchemy.select(ledger.Entry.amount)).all() == [250]
 
 
 def test_the_django_recipe():

@@ -25,11 +25,11 @@ from ._errors import (
 from ._handler import check_finished, check_function
 from ._nesting import Nesting, handler_error, mark_handled
 from ._result import Codec, Serializer
-from ._sql_session import Session, SqlConnection, describe
+from ._sql_session import Session, SqlAlchemyConnection, SqlConnection, describe
 from ._sql_text import STATEMENTS
 
 SqlDialect = Literal["postgres", "mysql", "sqlite"]
-C = TypeVar("C", bound=SqlConnection)
+C = TypeVar("C", bound=SqlConnection | SqlAlchemyConnection)
 
 _SCHEMA_VERSION = 1
 _TABLES = ("messages", "entities", "failures")
@@ -75,7 +75,7 @@ class SqlInbox:
         """Return the statements that create the tables, for a migration tool. They can be repeated."""
         return self._sql["schema"]
 
-    def create_schema(self, connection: SqlConnection) -> None:
+    def create_schema(self, connection: SqlConnection | SqlAlchemyConnection) -> None:
         """Create the tables unless they exist, and commit."""
         if self._dialect == "postgres":  # Concurrent CREATE TABLE IF NOT EXISTS statements can fail.
             statements = ["SELECT pg_advisory_xact_lock(7742362191276172133);\n" + self.schema()]
@@ -85,7 +85,7 @@ class SqlInbox:
             for statement in statements:
                 session.execute(statement)
 
-    def check(self, connection: SqlConnection) -> None:
+    def check(self, connection: SqlConnection | SqlAlchemyConnection) -> None:
         """Check the dialect, the tables and the permissions, and commit.
 
         Call it at startup to fail early. Otherwise the first `once` or `cleanup` runs the checks.
@@ -145,7 +145,7 @@ class SqlInbox:
             return codec.decode(duplicate.result, replayed=True) if duplicate.result else None
         raise _stale()  # This is outside the savepoint, so that the caller can commit the record.
 
-    def cleanup(self, connection: SqlConnection) -> int:
+    def cleanup(self, connection: SqlConnection | SqlAlchemyConnection) -> int:
         """Delete the expired rows of all consumers, commit each batch, and return their number."""
         if not self._checked:
             self.check(connection)

@@ -1,4 +1,4 @@
-"""The differences between DB-API drivers and Django's connection, as far as the SQL inbox meets them."""
+"""The differences between DB-API drivers, Django and SQLAlchemy, as far as the SQL inbox meets them."""
 
 import importlib
 import inspect
@@ -21,17 +21,55 @@ class SqlConnection(Protocol):
     def rollback(self) -> object: ...
 
 
+class SqlAlchemyConnection(Protocol):
+    """SQLAlchemy's blocking `Session` or `Connection`."""
+
+    def begin_nested(self) -> Any: ...
+    def commit(self) -> object: ...
+    def rollback(self) -> object: ...
+
+
+class _SqlAlchemyCursor:
+    """Runs statements through SQLAlchemy, so that it tracks the transaction and lost connections."""
+
+    def __init__(self, owner: Any) -> None:
+        self._owner = owner
+        self._rows: list[Any] = []
+        self.rowcount = -1
+
+    def connection(self) -> Any:
+        """The result is not cached, because a session sends a pending SAVEPOINT only in this call."""
+        if not hasattr(self._owner, "exec_driver_sql"):
+            return self._owner.connection()
+        if not self._owner.in_transaction():  # The first statement would do so, but after the check for SQLite.
+            self._owner.begin()
+        return self._owner
+
+    def execute(self, statement: str, values: tuple[object, ...] | None = None) -> None:
+        result = self.connection().exec_driver_sql(statement, values)
+        self.rowcount, self._rows = result.rowcount, result.all() if result.returns_rows else []
+
+    def fetchall(self) -> list[Any]:
+        return self._rows
+
+    def close(self) -> None:
+        pass
+
+
 class Session:
     """A cursor on the caller's connection, for the length of one call."""
 
     def __init__(self, connection: Any, dialect: str) -> None:
-        if not hasattr(connection, "cursor") or inspect.iscoroutinefunction(getattr(connection, "commit", None)):
-            raise invalid(f"connection must be a blocking DB-API connection, not {type(connection).__name__}")
+        self._is_sqlalchemy = hasattr(connection, "begin_nested")
+        is_async = inspect.iscoroutinefunction(getattr(connection, "commit", None))
+        if is_async or not (self._is_sqlalchemy or hasattr(connection, "cursor")):
+            accepted = "a blocking DB-API connection, or SQLAlchemy's Session or Connection"
+            raise invalid(f"connection must be {accepted}, not {type(connection).__name__}")
         self._connection = connection
         self._dialect = dialect
         self._is_django = hasattr(connection, "in_atomic_block")
         self._placeholder = "?" if dialect == "sqlite" and not self._is_django else "%s"
-        self._cursor = connection.cursor()
+        self._cursor = _SqlAlchemyCursor(connection) if self._is_sqlalchemy else connection.cursor()
 
     def __enter__(self) -> Self:
         return self
@@ -60,6 +98,8 @@ class Session:
 
     def savepoint(self, name: str) -> AbstractContextManager[None]:
         """Undo the block's changes if it raises. Reject a connection that is outside a transaction."""
+        if self._is_sqlalchemy:
+            return self._nested(name)
         if not self._is_django:
             return self._savepoint(name)
         if not self._connection.in_atomic_block:
@@ -73,6 +113,14 @@ class Session:
             raise invalid("a Django connection must be this thread's entry in django.db.connections")
         block: AbstractContextManager[None] = transaction.atomic(using=self._connection.alias)
         return block
+
+    @contextmanager
+    def _nested(self, name: str) -> Iterator[None]:
+        """A session must flush its buffered objects on both sides of the savepoint, or discard them."""
+        self._open_savepoint(name)  # SQLAlchemy does not check that the database is in a transaction.
+        self.execute(f"RELEASE SAVEPOINT {name}")
+        with self._connection.begin_nested():
+            yield
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
@@ -101,7 +149,8 @@ class Session:
             raise
 
     def _open_savepoint(self, name: str) -> None:
-        if getattr(self._connection, "in_transaction", True) is False and self._dialect == "sqlite":
+        driver = self._cursor.connection().connection if self._is_sqlalchemy else self._connection
+        if self._dialect == "sqlite" and getattr(driver, "in_transaction", True) is False:
             raise _outside("execute BEGIN IMMEDIATE first")  # There, a savepoint would start a transaction.
         try:
             self.execute(f"SAVEPOINT {name}")
@@ -115,7 +164,7 @@ class Session:
 
 def describe(error: BaseException) -> str:
     """Return "[CODE] text", with PostgreSQL's SQLSTATE or MySQL's error number."""
-    if type(error).__module__.startswith("django.") and error.__cause__:
+    if type(error).__module__.startswith(("django.", "sqlalchemy.")) and error.__cause__:
         error = error.__cause__
     number = next((arg for arg in error.args if isinstance(arg, int)), None)
     return f"[{number or getattr(error, 'sqlstate', None) or getattr(error, 'pgcode', None)}] {error}"

@@ -187,6 +187,11 @@ func testCelery(r *recipe) {
 	kill()
 	r.start(nil, worker...)
 	r.awaitInvoice("worker-killed")
+
+	// A worker acknowledges a task that succeeds. The second task gets the stored rejection.
+	const decline = "import tasks\nfor _ in range(2): print(tasks.invoice.apply(['declined']).state)"
+	require.Equal(r, []string{"SUCCESS", "SUCCESS"}, strings.Fields(r.run(r.python, "-c", decline)))
+	want["declined"] = 1
 	require.Equal(r, want, r.counts())
 	for order := range want {
 		r.requireOneKey(order)

@@ -5,6 +5,8 @@ import os
 import urllib.request
 from pathlib import Path
 
+import kvonce
+
 _opener = urllib.request.OpenerDirector()  # has no proxy, and does not load the system's CAs
 _opener.add_handler(urllib.request.HTTPHandler())
 
@@ -20,6 +22,8 @@ def ship(order: str, key: str) -> str:
 
 def send_invoice(order: str, key: str) -> None:
     effect(order, key)
+    if order == "declined":
+        raise kvonce.Declined("the account is closed")
     if order == "fails-once" and not Path(order).exists():
         Path(order).touch()
         raise ConnectionError("the mail server is down")

@@ -449,6 +449,19 @@ def test_concurrent_schema_creation_and_dict_rows(db):
     assert len(set(concurrently(start, range(3)))) == 1
 
 
+# On SQLite, each of Django's atomic blocks takes the write lock.
+@only(*(driver for driver in DRIVERS if driver != "django-sqlite"))
+def test_create_schema_does_not_wait_for_a_running_handler(db):
+    def start():
+        with db.connect() as connection:
+            db.new_inbox().create_schema(connection)
+        connections.close_all()
+
+    with ThreadPoolExecutor(1) as pool, db.transaction() as connection:
+        db.inbox.once(connection, "k", lambda c: db.effect(1)(c) and pool.submit(start).result(60))
+    assert db.effects() == [1]
+
+
 async def coroutine(_):
     pass
 

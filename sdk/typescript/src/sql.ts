@@ -86,6 +86,10 @@ export class SqlInbox {
   /** Creates the tables unless they exist. */
   async createSchema(db: SqlClient): Promise<void> {
     checkClient(db);
+    // Even CREATE INDEX IF NOT EXISTS waits for running handlers, and blocks new ones meanwhile.
+    // The catalog comes first, because reading a missing table would abort the caller's transaction.
+    const exists = await queryNumber(db, this.#sql("check_engine", "schema"));
+    if (exists && (await queryNumber(db, this.#sql("check_version")))) return;
     // One query is one transaction. Without the lock, concurrent CREATE TABLE statements can fail.
     await db.query("SELECT pg_advisory_xact_lock(7742362191276172133);\n" + this.schema());
   }
@@ -96,7 +100,7 @@ export class SqlInbox {
    */
   async check(db: SqlClient): Promise<void> {
     checkClient(db);
-    const read = async (statement: string) => Number((await queryRow(db, statement))[0]);
+    const read = (statement: string) => queryNumber(db, statement);
     await explained("the database does not accept the postgres dialect", db.query(this.#sql("check_dialect")));
     const unreadable = `cannot read table ${this.#prefix}_schema; create the tables, and grant SELECT`;
     const version = await explained(unreadable, read(this.#sql("check_version")));
@@ -348,6 +352,10 @@ async function queryRow(db: SqlClient, statement: string, values: unknown[] = []
   const [row] = (await db.query(statement, values)).rows;
   if (row) return Object.values(row) as unknown[];
   throw errorFor("the row disappeared while it was locked; try again", { code: "UNAVAILABLE", outcome: "not_applied" });
+}
+
+async function queryNumber(db: SqlClient, statement: string): Promise<number> {
+  return Number((await queryRow(db, statement))[0]);
 }
 
 /** Converts the driver's error if the configuration caused it, and not an outage or a lock. */

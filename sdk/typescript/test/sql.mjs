@@ -234,6 +234,21 @@ test("the first call checks the configuration", async () => {
   }
 });
 
+test("createSchema does not wait for a running handler", async () => {
+  const start = async (client) => {
+    await client.query("SET LOCAL lock_timeout = 1");
+    await newInbox().createSchema(client);
+    return 1;
+  };
+  assert.equal(await transaction((client) => inbox.once(client, "k", () => transaction(start))), 1);
+});
+
+test("createSchema can run in a migration's transaction", async () => {
+  const fresh = newInbox({ tablePrefix: "ts_fresh" });
+  await transaction((client) => fresh.createSchema(client));
+  assert.equal(await deliver("k", 1, {}, fresh), 1);
+});
+
 test("invalid arguments", async () => {
   assert.throws(() => new SqlInbox("mysql", "payments"), invalid());
   for (const options of [{ tablePrefix: "a;b" }, { retentionMs: 0 }, { retention: 1 }]) {

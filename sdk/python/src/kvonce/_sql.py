@@ -82,8 +82,10 @@ class SqlInbox:
         else:
             statements = self.schema().split(";\n")
         with Session(connection, self._dialect) as session, session.transaction():
-            for statement in statements:
-                session.execute(statement)
+            # Even CREATE INDEX IF NOT EXISTS waits for running handlers, and blocks new ones meanwhile.
+            if not self._has_schema(session):
+                for statement in statements:
+                    session.execute(statement)
 
     def check(self, connection: SqlConnection | SqlAlchemyConnection) -> None:
         """Check the dialect, the tables and the permissions, and commit.
@@ -151,6 +153,17 @@ class SqlInbox:
             self.check(connection)
         with Session(connection, self._dialect) as session:
             return sum(self._clean_table(session, table) for table in _TABLES)
+
+    def _has_schema(self, session: Session) -> bool:
+        # On PostgreSQL, reading a missing table would abort the caller's transaction.
+        if self._dialect == "postgres" and not session.query(self._for_table("check_engine", "schema"))[0]:
+            return False
+        try:
+            return bool(session.query(self._sql["check_version"])[0])
+        except Exception as error:
+            if _MISCONFIGURED.search(describe(error)) and self._dialect != "postgres":
+                return False
+            raise
 
     def _clean_table(self, session: Session, table: str) -> int:
         deleted = 0

@@ -343,6 +343,50 @@ def test_stale_messages(db):
     assert db.effects() == [1, 1, 1, 4]
 
 
+def redeliver(db, key):
+    with db.transaction() as connection:
+        try:
+            return db.inbox.once(connection, key, db.effect(2), entity="e", sequence=1)
+        except kvonce.KvonceError as error:
+            return error.code
+
+
+@only("pymysql", "django-mysql")
+def test_the_commit_of_a_duplicate_reaches_the_binary_log(db):
+    # Only a transaction that changes a row is logged, and only a logged one waits for a replica.
+    for key, expected in (("done", 2), ("stale", "STALE")):
+        assert redeliver(db, key) == expected
+        read = f"SELECT token, state, result, expires_at FROM {{}}_messages WHERE message_key = '{key}'"
+        [before] = db.execute(read)
+        assert redeliver(db, key) == expected
+        [after] = db.execute(read)
+        assert after[0] != before[0]
+        assert after[1:] == before[1:]
+
+
+@only("psycopg")
+@pytest.mark.parametrize(("key", "expected"), [("done", 2), ("stale", "STALE")])
+def test_the_commit_of_a_duplicate_waits_for_the_standby(db, key, expected):
+    def require_standby(name):
+        db.execute(f"ALTER SYSTEM SET synchronous_standby_names = '{name}'")
+        db.execute("SELECT pg_reload_conf()")
+
+    assert [redeliver(db, "done"), redeliver(db, "stale")] == [2, "STALE"]
+    waiting = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query = 'COMMIT'"
+    with ThreadPoolExecutor(1) as pool:
+        require_standby("absent")
+        try:
+            duplicate, deadline = pool.submit(redeliver, db, key), time.monotonic() + 60
+            while not db.execute(waiting):
+                assert time.monotonic() < deadline
+                if duplicate.done():  # The server applies the setting asynchronously.
+                    duplicate = pool.submit(redeliver, db, key)
+                time.sleep(0.01)
+        finally:
+            require_standby("")
+        assert duplicate.result(60) == expected
+
+
 def test_concurrent_first_messages_of_an_entity(db):
     def deliver(n):
         with db.transaction() as connection:
@@ -593,6 +637,12 @@ def test_the_sqlalchemy_recipe(monkeypatch):
             ledger.receive(body.replace("250", "999"))
         with orm.Session(ledger.engine) as session:
             assert session.scalars(sqlalchemy.select(ledger.Entry.amount)).all() == [250]
+            stale = "UPDATE kvonce_inbox_messages SET state = 'stale' WHERE consumer = 'ledger'"
+            session.execute(sqlalchemy.text(stale))
+            session.commit()
+        commits = []
+        sqlalchemy.event.listen(ledger.engine, "commit", commits.append)
+        assert (ledger.receive(body), len(commits)) == (None, 1)
 
 
 def test_the_django_recipe():

@@ -126,7 +126,8 @@ export class SqlInbox {
    * and its duplicates return the result as it was stored in JSON.
    *
    * The key and the function's changes share a savepoint, so an error rolls back both. The call never
-   * commits or retries. Acknowledge the message only after your commit succeeds.
+   * commits or retries. Acknowledge the message only after your commit succeeds, even if it is a
+   * duplicate or stale: that commit waits for any synchronous replica.
    */
   once<C extends SqlClient & { totalCount?: never }, T>(
     client: C,

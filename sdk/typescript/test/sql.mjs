@@ -277,6 +277,13 @@ test("the recipe", async (t) => {
   await pool.query("INSERT INTO accounts VALUES (2)");
   assert.deepEqual(await receive("ts-2", 2), { payment: 3 });
 
+  // An error that advises acknowledging is committed first, so that it waits for any standby.
+  await pool.query("UPDATE kvonce_inbox_messages SET state = 'stale' WHERE message_key = 'ts-2'");
+  const queries = t.mock.method(pg.Client.prototype, "query");
+  assert.equal(await receive("ts-2", 2), null);
+  assert.equal(queries.mock.calls.at(-1).arguments[0], "COMMIT");
+  queries.mock.restore();
+
   // The connection is lost while the commit waits for a lock.
   await transaction(async (client) => {
     await client.query("SELECT FROM accounts FOR UPDATE");

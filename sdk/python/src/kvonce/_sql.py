@@ -111,7 +111,8 @@ class SqlInbox:
         """Run `fn(connection)` in the connection's open transaction, unless the key is recorded.
 
         The key and the function's changes share a savepoint, so an exception rolls back both. The
-        call never commits or retries. Acknowledge the message only after your commit succeeds.
+        call never commits or retries. Acknowledge the message only after your commit succeeds, even
+        if it is a duplicate or stale: that commit waits for any synchronous replica.
 
         Args:
             body: The content. A different message with the same key raises ConflictError.
@@ -132,20 +133,24 @@ class SqlInbox:
         codec = Codec(fn, result_type, serializer)
         # Calls can nest, and MySQL would replace a savepoint of the same name.
         savepoint = "kvonce_" + record.token[:8].hex()
-        try:
-            with Session(connection, self._dialect) as session, session.savepoint(savepoint):
-                if not self._checked:
-                    self._check(session)
-                self._claim(session, record)
-                if self._advance(session, record):
-                    result = _run(fn, connection, codec)
-                    self._finish(session, record, "done", result)
-                    return _read_back(result, codec)
-                self._finish(session, record, "stale", None)
-        except _DuplicateError as duplicate:
-            # A Go handler may return no result.
-            return codec.decode(duplicate.result, replayed=True) if duplicate.result else None
-        raise _stale()  # This is outside the savepoint, so that the caller can commit the record.
+        with Session(connection, self._dialect) as session:
+            try:
+                with session.savepoint(savepoint):
+                    if not self._checked:
+                        self._check(session)
+                    self._claim(session, record)
+                    if self._advance(session, record):
+                        result = _run(fn, connection, codec)
+                        self._finish(session, record, "done", result)
+                        return _read_back(result, codec)
+                    self._finish(session, record, "stale", None)
+                stored = None
+            except _DuplicateError as duplicate:
+                stored = duplicate.result
+                self._confirm(session, record)
+        if stored is None:  # This is raised outside the savepoint, so that the caller can commit the record.
+            raise _stale()
+        return codec.decode(stored, replayed=True) if stored else None  # A Go handler may return no result.
 
     def cleanup(self, connection: SqlConnection | SqlAlchemyConnection) -> int:
         """Delete the expired rows of all consumers, commit each batch, and return their number."""
@@ -186,10 +191,8 @@ class SqlInbox:
             return
         if fingerprint != record.fingerprint:
             raise ConflictError("a different message has the same key", "CONFLICT", "not_applied", action="dead_letter")
-        if state == b"done":
-            raise _DuplicateError(result)
-        if state == b"stale":
-            raise _stale()
+        if state in (b"done", b"stale"):
+            raise _DuplicateError(result if state == b"done" else None)
         if state == b"dead":
             text = f"the message was rejected permanently: {result.decode(errors='replace')}"
             raise KvonceError(text, "DEAD", "not_applied", action="dead_letter")
@@ -199,6 +202,14 @@ class SqlInbox:
         session.execute(self._sql["reclaim"], record.token, self._retention_ms, record.id)
         if record.entity:  # An uncertain attempt may have advanced it, which must not make this one stale.
             session.execute(self._sql["reclaim_entity"], record.token, record.entity_id, token)
+
+    def _confirm(self, session: Session, record: "_Record") -> None:
+        """Make the caller's commit wait for replication, which the first delivery may have missed.
+
+        On PostgreSQL the claim has done so, although its savepoint was rolled back.
+        """
+        if self._dialect == "mysql":
+            session.execute(self._sql["confirm"], record.token, record.id)
 
     def _advance(self, session: Session, record: "_Record") -> bool:
         """Lock the message's entity and advance its sequence. Return False if the message is stale."""
@@ -259,9 +270,9 @@ class _Record:
 
 
 class _DuplicateError(Exception):
-    """Rolls back the savepoint of a call that found its message done."""
+    """Rolls back the savepoint of a call that found its message done, or stale if `result` is None."""
 
-    def __init__(self, result: bytes) -> None:
+    def __init__(self, result: bytes | None) -> None:
         self.result = result
 
 

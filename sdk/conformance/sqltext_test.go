@@ -23,7 +23,7 @@ const (
 // sdkStatements names the statements that the SDKs use.
 var sdkStatements = []string{"schema", "claim", "claim_read", "confirm", "reclaim", "reclaim_entity", "advance",
 	"advance_read", "finish", "cleanup", "check_dialect", "check_version", "check_insert", "check_update", "check_delete",
-	"check_unique", "check_engine"}
+	"check_unique", "check_engine", "check_exists"}
 
 // The SDKs have the statements as source code, because bundlers leave out data files. With the
 // -update-docs flag of package doctest, this test rewrites the files instead of checking them.

@@ -493,6 +493,15 @@ def test_concurrent_schema_creation_and_dict_rows(db):
     assert len(set(concurrently(start, range(3)))) == 1
 
 
+@only("psycopg")
+def test_create_schema_ignores_tables_later_on_the_search_path(db):
+    db.deliver("k", 1)
+    with db.connect() as connection:
+        execute(connection, "CREATE SCHEMA py_tenant; SET search_path = py_tenant, public")
+        db.inbox.create_schema(connection)
+        assert db.inbox.once(connection, "k", lambda _: 2) == 2
+
+
 # On SQLite, each of Django's atomic blocks takes the write lock.
 @only(*(driver for driver in DRIVERS if driver != "django-sqlite"))
 def test_create_schema_does_not_wait_for_a_running_handler(db):

@@ -87,9 +87,7 @@ export class SqlInbox {
   async createSchema(db: SqlClient): Promise<void> {
     checkClient(db);
     // Even CREATE INDEX IF NOT EXISTS waits for running handlers, and blocks new ones meanwhile.
-    // The catalog comes first, because reading a missing table would abort the caller's transaction.
-    const exists = await queryNumber(db, this.#sql("check_engine", "schema"));
-    if (exists && (await queryNumber(db, this.#sql("check_version")))) return;
+    if (await this.#hasSchema(db)) return;
     // One query is one transaction. Without the lock, concurrent CREATE TABLE statements can fail.
     await db.query("SELECT pg_advisory_xact_lock(7742362191276172133);\n" + this.schema());
   }
@@ -185,6 +183,14 @@ export class SqlInbox {
       }
     }
     return deleted;
+  }
+
+  /** Reads the catalog first, because reading a missing table would abort the caller's transaction. */
+  async #hasSchema(db: SqlClient): Promise<boolean> {
+    for (const table of ["schema", ...TABLES]) {
+      if (!(await queryNumber(db, this.#sql("check_exists", table)))) return false;
+    }
+    return (await queryNumber(db, this.#sql("check_version"))) > 0;
   }
 
   /**

@@ -65,4 +65,5 @@ RETURNING token, last_sequence`,
   check_unique: `SELECT COUNT(*) FROM pg_index i JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[0]
 WHERE i.indrelid = to_regclass('{table}') AND i.indisprimary AND i.indimmediate AND i.indnkeyatts = 1 AND a.attname = 'id'`,
   check_engine: `SELECT COUNT(*) FROM pg_class WHERE oid = to_regclass('{table}') AND relpersistence = 'p'`,
+  check_exists: `SELECT COUNT(*) FROM pg_tables WHERE schemaname = current_schema() AND tablename = '{table}'`,
 };

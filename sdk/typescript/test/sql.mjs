@@ -243,10 +243,13 @@ test("createSchema does not wait for a running handler", async () => {
   assert.equal(await transaction((client) => inbox.once(client, "k", () => transaction(start))), 1);
 });
 
-test("createSchema can run in a migration's transaction", async () => {
-  const fresh = newInbox({ tablePrefix: "ts_fresh" });
-  await transaction((client) => fresh.createSchema(client));
-  assert.equal(await deliver("k", 1, {}, fresh), 1);
+test("createSchema runs in a transaction, and ignores tables later on the search path", async () => {
+  await deliver("k", 1);
+  await transaction(async (client) => {
+    await client.query("CREATE SCHEMA ts_tenant; SET LOCAL search_path = ts_tenant, public");
+    await inbox.createSchema(client);
+    assert.equal(await inbox.once(client, "k", () => 2), 2);
+  });
 });
 
 test("invalid arguments", async () => {

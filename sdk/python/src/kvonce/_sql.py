@@ -160,12 +160,10 @@ class SqlInbox:
             return sum(self._clean_table(session, table) for table in _TABLES)
 
     def _has_schema(self, session: Session) -> bool:
-        # On PostgreSQL, reading a missing table would abort the caller's transaction.
-        if self._dialect == "postgres" and not session.query(self._for_table("check_engine", "schema"))[0]:
-            return False
         try:
-            return bool(session.query(self._sql["check_version"])[0])
-        except Exception as error:
+            exist = all(session.query(self._for_table("check_exists", table))[0] for table in ("schema", *_TABLES))
+            return exist and bool(session.query(self._sql["check_version"])[0])
+        except Exception as error:  # On PostgreSQL a missing table is no error, and any error ends the transaction.
             if _MISCONFIGURED.search(describe(error)) and self._dialect != "postgres":
                 return False
             raise

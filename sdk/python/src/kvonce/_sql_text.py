@@ -67,6 +67,7 @@ RETURNING token, last_sequence""",
         "check_unique": """SELECT COUNT(*) FROM pg_index i JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[0]
 WHERE i.indrelid = to_regclass('{table}') AND i.indisprimary AND i.indimmediate AND i.indnkeyatts = 1 AND a.attname = 'id'""",
         "check_engine": """SELECT COUNT(*) FROM pg_class WHERE oid = to_regclass('{table}') AND relpersistence = 'p'""",
+        "check_exists": """SELECT COUNT(*) FROM pg_tables WHERE schemaname = current_schema() AND tablename = '{table}'""",
     },
     "mysql": {
         "schema": """-- The kvonce SQL inbox for MySQL and MariaDB, schema version 1. Times are Unix times in milliseconds.
@@ -136,6 +137,7 @@ ON DUPLICATE KEY UPDATE
 WHERE table_schema = DATABASE() AND table_name = '{table}' AND index_name = 'PRIMARY'""",
         "check_engine": """SELECT COUNT(*) FROM information_schema.tables
 WHERE table_schema = DATABASE() AND table_name = '{table}' AND engine = 'InnoDB'""",
+        "check_exists": """SELECT COUNT(*) + 1 FROM {table} WHERE 1 = 0""",
     },
     "sqlite": {
         "schema": """-- The kvonce SQL inbox for SQLite, schema version 1. Times are Unix times in milliseconds.
@@ -201,5 +203,6 @@ RETURNING token, last_sequence""",
         "check_unique": """SELECT COUNT(*) = 1 AND SUM(name = 'id') = 1 FROM pragma_table_info('{table}') WHERE pk > 0""",
         "check_engine": """SELECT COUNT(*) FROM pragma_journal_mode, pragma_database_list
 WHERE name = 'main' AND journal_mode <> 'off' AND (journal_mode <> 'memory' OR file = '')""",
+        "check_exists": """SELECT COUNT(*) + 1 FROM {table} WHERE 1 = 0""",
     },
 }

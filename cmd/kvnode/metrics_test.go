@@ -33,6 +33,9 @@ func (l local) metrics(t require.TestingT, query ...string) string {
 	return string(text)
 }
 
+// sqlTable matches the tables of the SQL inbox and their prefix, which look like metrics.
+var sqlTable = regexp.MustCompile(`^kvonce_inbox(_|_messages|_entities|_failures|_schema)?$`)
+
 // requireMentionedMetricsExist checks that a node exports every metric mentioned in the alerts, the
 // dashboard and the docs.
 func requireMentionedMetricsExist(t *testing.T, exported string) {
@@ -43,13 +46,11 @@ func requireMentionedMetricsExist(t *testing.T, exported string) {
 		if filepath.Base(page) == "metrics.md" {
 			continue // This page is generated, and includes metrics that only some platforms export.
 		}
-		if filepath.Base(page) == "sql-inbox.md" {
-			continue // Its names are tables.
-		}
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		for _, name := range regexp.MustCompile(`\b(kvonce|process)_[a-z_]+\b`).FindAllString(string(text), -1) {
-			if !strings.HasPrefix(name, "kvonce_raft_") { // Raft metrics appear only after their first event
+			// Raft metrics appear only after their first event.
+			if !strings.HasPrefix(name, "kvonce_raft_") && !sqlTable.MatchString(name) {
 				require.True(t, regexp.MustCompile("(?m)^(# TYPE )?"+name+"[ {]").MatchString(exported), "%s names %s", page, name)
 				named++
 			}

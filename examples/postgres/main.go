@@ -26,8 +26,8 @@ import (
 	"github.com/kvonce/kvonce/client/sqlinbox"
 )
 
-// consume handles payments until ctx is cancelled.
-func consume(ctx context.Context, db *sql.DB, js jetstream.JetStream) error {
+// work handles payments until ctx is cancelled.
+func work(ctx context.Context, db *sql.DB, js jetstream.JetStream) error {
 	inbox, err := sqlinbox.Open(ctx, db, sqlinbox.Postgres, "debits")
 	if err != nil {
 		return err
@@ -83,5 +83,5 @@ func run(ctx context.Context, url, dsn string) error {
 	if err := sqlinbox.CreateSchema(ctx, db, sqlinbox.Postgres); err != nil {
 		return err
 	}
-	return consume(ctx, db, js)
+	return work(ctx, db, js)
 }

@@ -90,7 +90,7 @@ func (c Config) restore(letter amqp.Delivery) amqp.Delivery {
 
 type lostField = adapter.Lost[amqp.Delivery]
 
-// lostFields returns the fields that a restored message lacks. A letter without a route had no room
+// lostFields returns the fields that a restored message lacks. A letter without a route had no space
 // for annotations, so it may also have lost the other displaced fields.
 func lostFields(m amqp.Delivery) []lostField {
 	lost := []lostField{{Field: "delivery tag", Vary: func(m *amqp.Delivery) { m.DeliveryTag++ }}}

@@ -275,7 +275,8 @@ func TestRunThrottlesWarnings(t *testing.T) {
 
 func TestRunReturnsTypedSourceErrors(t *testing.T) {
 	for _, failing := range []string{"open", "receive"} {
-		for cause, want := range map[error]Code{errInjected: CodeUnavailable, &Error{Code: CodeInvalidOption, Outcome: NotApplied}: CodeInvalidOption} {
+		misconfigured := &Error{Code: CodeInvalidOption, Outcome: NotApplied}
+		for cause, want := range map[error]Code{errInjected: CodeUnavailable, misconfigured: CodeInvalidOption} {
 			withRunFixture(t, func(t *testing.T, f *runFixture) {
 				f.Fault = func(_ context.Context, call, _ string) error {
 					if call == failing {

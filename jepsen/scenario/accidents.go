@@ -109,7 +109,7 @@ func between(random *rand.Rand, least, most time.Duration) time.Duration {
 func (t *tenants) checkRunning() error {
 	for _, n := range t.Members() {
 		if exit, ended := n.Exit(); ended {
-			return &fault.Misbehaviour{Text: fmt.Sprintf("%s exited by itself: %s", n.ID(), exit.Text)}
+			return &fault.Misbehaviour{Text: fmt.Sprintf("%s exited unexpectedly: %s", n.ID(), exit.Text)}
 		}
 	}
 	return nil

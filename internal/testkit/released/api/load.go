@@ -86,6 +86,7 @@ func readPackage(
 		return nil, err
 	}
 	defer f.Close()
+	//lint:ignore SA1019 Before Go 1.28, the export data is in an archive that only NewReader opens.
 	r, err := gcexportdata.NewReader(f)
 	if err != nil {
 		return nil, err

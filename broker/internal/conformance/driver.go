@@ -32,6 +32,9 @@ type Driver struct {
 	// NewQueue creates an empty queue and its dead-letter queue. name is unique and consists of
 	// lowercase letters, digits and hyphens. Cases call NewQueue concurrently.
 	NewQueue func(t *testing.T, name string) Queue
+	// KillLeader kills the server that leads the queue or a part of it, and returns a function that
+	// starts the server again and waits until it has caught up. It is nil for a single server.
+	KillLeader func(t *testing.T, queue string) (restart func())
 	// Ordered reports whether the messages of one Group are handled in order, even across workers.
 	Ordered bool
 	// RedeliveryTimeout is how long the broker waits for a heartbeat before it redelivers a

@@ -9,10 +9,12 @@ import httpx
 import kvonce
 import pytest
 from kvonce import _lifetime, _lock_queue, _registrar, _registration
-from support import RESET, URLS, Nodes, ok, problem
+from support import BUSY, REFUSED, RESET, URLS, Nodes, ok, problem
 
 DECIDED = {"Kvonce-Index": "9"}
 KEY = "job#00000000000000000007"
+CANCELLED = problem(409, "CANCELLED", "not_applied", DECIDED)
+DENIED = problem(403, "NOT_ALLOWED", "refused")
 
 
 def applied(**fields):
@@ -105,12 +107,58 @@ def test_only_the_log_decides_that_a_lost_write_was_not_applied():
         with pytest.raises(kvonce.OutcomeUnknownError):
             session.resolve(raised.value)
         # No cancellation can succeed, so the write must not hold the window.
-        with pytest.raises(kvonce.InvalidArgumentError):
+        with pytest.raises(kvonce.KvonceError, match="INVALID_ARGUMENT"):
             session.increment("k")
     assert ("2", "2") in registry.sent("sequence", "first_outstanding")
     secret = registry.writes.requests[0].headers["Kvonce-Secret"]
     assert secret.encode() not in pickle.dumps(raised.value)
     assert pickle.loads(pickle.dumps(raised.value)).outcome == "unknown"
+
+
+def test_refused_write_returns_the_result_of_a_copy_that_a_proxy_sent():
+    registry = Registry(DENIED, applied())
+    with registry.client() as client:
+        assert client.session().increment("k") == 1
+    assert registry.sent("sequence", "cancel") == [("1", None), ("1", "")]
+
+
+def test_refused_join_leaves_no_key_without_a_holder():
+    registry = Registry(DENIED, applied(number=7, key=KEY, ahead=[]))
+    with registry.client() as client:
+        assert client.session().lock("job", ttl=60).key == KEY
+
+
+def test_refused_write_keeps_its_error_once_it_is_cancelled():
+    registry = Registry(DENIED, CANCELLED)
+    with registry.client() as client, pytest.raises(kvonce.AuthError, match="NOT_ALLOWED, outcome not_applied"):
+        client.session().increment("k")
+    assert registry.sent("cancel") == [(None,), ("",)]
+
+
+def test_oversized_write_is_cancelled_without_its_body():
+    too_large = problem(413, "REQUEST_TOO_LARGE", "refused")
+    registry = Registry(lambda request: too_large if len(request.content) > 1000 else CANCELLED)
+    with registry.client() as client, pytest.raises(kvonce.KvonceError, match="TOO_LARGE, outcome not_applied"):
+        client.session().put("k", "v" * 1000)
+    assert registry.sent("cancel") == [(None,), ("",)]
+
+
+@pytest.mark.parametrize("refusal", [BUSY, problem(401, "UNAUTHENTICATED", "refused")])
+def test_refused_write_is_unknown_until_it_is_cancelled(single_attempt, refusal):
+    registry = Registry(refusal)
+    with registry.client() as client:
+        session = client.session()
+        with pytest.raises(kvonce.OutcomeUnknownError, match=refusal.json()["code"]) as raised:
+            session.increment("k")
+        registry.writes.scripts[None] = [applied()]
+        assert session.resolve(raised.value).results[0].number == 1
+
+
+def test_write_that_reached_no_server_needs_no_cancellation(single_attempt):
+    registry = Registry(REFUSED)
+    with registry.client() as client, pytest.raises(kvonce.UnavailableError, match="outcome not_applied"):
+        client.session().increment("k")
+    assert registry.sent("cancel") == [(None,)]
 
 
 @pytest.mark.parametrize("code", ["UNKNOWN_CLIENT", "CLIENT_EXPIRED"])

@@ -1,6 +1,6 @@
 /**
- * Whether a failed call took effect. `refused` means that this call had no effect, but another call
- * with the same idempotency key may have.
+ * Whether a failed call took effect. `refused` means that no node accepted this call, but another
+ * call with the same idempotency key, or a copy that a proxy sent, may have taken effect.
  */
 export type Outcome = "applied" | "not_applied" | "refused" | "unknown";
 
@@ -56,12 +56,12 @@ export class AuthError extends KvonceError {
   override readonly name = "AuthError";
 }
 
-/** No node could serve the call, which had no effect. */
+/** No node could serve the call. If the outcome is `refused`, retry with the same key. */
 export class UnavailableError extends KvonceError {
   override readonly name = "UnavailableError";
 }
 
-/** The caller's signal aborted the call, which had no effect. */
+/** The caller's signal aborted the call before any node accepted it. */
 export class AbortError extends KvonceError {
   override readonly name = "AbortError";
 }

@@ -15,6 +15,8 @@ const IDLE_MS = 60_000;
 const RENEWALS_PER_TTL = 6;
 const MAX_RENEWAL_MS = 10_000;
 const LAPSE = "the cluster was unreachable, the token was rejected, or this process was paused for almost the TTL";
+/** Cancels a write whose own body the nodes reject. If the write has run, the two do not match. */
+const STAND_IN = '{"compare":[{"key":"-","exists":true}]}';
 
 /** What successive registrations share. */
 export interface Owner {
@@ -219,10 +221,11 @@ export function writeOf(error: unknown): Write<unknown> | undefined {
  */
 export class Write<T> {
   readonly registration: Registration;
-  readonly #body: string;
+  #body: string;
   readonly #decode: Decode<T>;
   readonly #salt = randomBytes(16).toString("hex");
   #sequence = 0;
+  #reachedServer = false;
   #final: { value: T } | KvonceError | undefined;
 
   constructor(registration: Registration, body: string, decode: Decode<T>) {
@@ -234,13 +237,13 @@ export class Write<T> {
   async send({ timeoutMs, signal }: Limits, { urgent = false } = {}): Promise<T> {
     const deadline = performance.now() + timeoutMs;
     const rejection = await this.registration.enter(this, deadline, signal);
-    const result = rejection ?? (await this.#request("", { timeoutMs: msUntil(deadline), signal }, urgent));
+    const result = rejection ?? (await this.#submit(deadline, signal, urgent));
     if (!(result instanceof KvonceError)) return this.#settle(result);
     if (result.outcome === "unknown") {
       this.registration.abandon(this.#sequence, this);
       throw this.#claim(result);
     }
-    // Settling the write rules out any other attempt.
+    // A write that is still refused has reached no server, or only a restored cluster.
     return this.#settle(withOutcome(result, result.outcome === "applied" ? "applied" : "not_applied"));
   }
 
@@ -255,6 +258,19 @@ export class Write<T> {
     throw this.#claim(unknown);
   }
 
+  /** Sends the write, and cancels it if it is refused: a proxy may have sent an earlier copy. */
+  async #submit(deadline: number, signal: Limits["signal"], urgent: boolean): Promise<{ value: T } | KvonceError> {
+    const first = await this.#request("", { timeoutMs: msUntil(deadline), signal }, urgent);
+    if (!(first instanceof KvonceError) || first.outcome !== "refused" || !this.#reachedServer) return first;
+    if (first.code === "WRONG_CLUSTER" && first.status === 410) return first; // the restored log has no such write
+    if (first.status === 400 || first.status === 413) this.#body = STAND_IN;
+    const final = await this.#request("&cancel", { timeoutMs: msUntil(deadline), signal }, urgent);
+    if (!(final instanceof KvonceError) || final.outcome === "applied") return final;
+    if (final.outcome === "not_applied") return final.code === "CANCELLED" ? withOutcome(first, "not_applied") : final;
+    const message = `the write was refused, but a proxy may have sent another copy: ${first.message}`;
+    return withOutcome(first, "unknown", message);
+  }
+
   async #request(flag: string, limits: Limits, urgent: boolean): Promise<{ value: T } | KvonceError> {
     const { registration } = this;
     const { headers, owner } = registration;
@@ -266,6 +282,10 @@ export class Write<T> {
     const decode = (reply: Reply): { value: T } => {
       if (!reply.headers.has("Kvonce-Index")) throw new TypeError("the response is not from the log");
       return { value: this.#decode(registration, parseObject(reply.body)) };
+    };
+    const review = (failure: Failure, responseHeaders: Headers): Failure => {
+      this.#reachedServer = true;
+      return keepIfDecided(failure, responseHeaders);
     };
     const request = { path, headers, body: this.#body, stamp, review, urgent, decode };
     try {
@@ -291,7 +311,7 @@ export class Write<T> {
 }
 
 /** Keeps an outcome that the log has decided. Any other rejection holds only for its attempt. */
-function review(failure: Failure, headers: Headers): Failure {
+function keepIfDecided(failure: Failure, headers: Headers): Failure {
   // A restored cluster runs nothing for the old one's clients.
   const refused = failure.code === "WRONG_CLUSTER" || (failure.outcome !== "unknown" && !headers.has("Kvonce-Index"));
   if (!refused) return failure;

@@ -26,6 +26,8 @@ const KEY = "job#00000000000000000007";
 const applied = (more) => json({ succeeded: true, revision: 7, ops: [{ number: 1, deleted: 1, ...more }] }, DECIDED);
 const joined = applied({ number: 7, key: KEY, ahead: [] });
 const queue = json({ revision: 7, keys: [{ key: KEY, version: 1, create_revision: 7, mod_revision: 7 }] });
+const cancelled = text(409, JSON.stringify({ code: "CANCELLED", outcome: "not_applied" }), DECIDED);
+const denied = problem(403, "NOT_ALLOWED", "refused");
 const parameter = (request, name) => new URLSearchParams(request.path.split("?")[1]).get(name);
 
 /** Returns a session whose requests go to the responder that is named after the end of their path. */
@@ -52,8 +54,7 @@ timedTest("a refused write is retried with the latest acknowledgement", async ()
 });
 
 timedTest("an abandoned write holds the window until it is cancelled", async () => {
-  const cancelled = after(1000, text(409, JSON.stringify({ code: "CANCELLED", outcome: "not_applied" }), DECIDED));
-  const { session, sent } = fakeSession({ txn: inTurn(frozen, cancelled, applied()) });
+  const { session, sent } = fakeSession({ txn: inTurn(frozen, after(1000, cancelled), applied()) });
   assert.equal((await failure(session.increment("k", { timeoutMs: 100 }))).outcome, "unknown");
   await session.increment("k");
   assert.equal((await failure(session.increment("k", { timeoutMs: 100 }))).code, "WINDOW_FULL");
@@ -74,8 +75,51 @@ timedTest("only the log decides that a lost write was not applied", async () => 
   assert.ok(error instanceof OutcomeUnknownError);
   assert.ok((await failure(session.resolve(new Error("wrapped", { cause: error })))) instanceof OutcomeUnknownError);
   // No cancellation can succeed, so the write must not hold the window.
-  assert.equal((await failure(session.increment("k"))).outcome, "not_applied");
+  assert.equal((await failure(session.increment("k"))).code, "INVALID_ARGUMENT");
   assert.equal(sent("sequence", "first_outstanding").at(-1), "2,2");
+});
+
+timedTest("a refused write returns the result of a copy that a proxy sent", async () => {
+  const { session, to } = fakeSession({ txn: inTurn(denied, applied()) });
+  assert.equal(await session.increment("k"), 1n);
+  assert.equal(parameter(to("txn")[1], "cancel"), "");
+});
+
+timedTest("a refused join leaves no key without a holder", async () => {
+  const { session } = fakeSession({ txn: inTurn(denied, joined) });
+  const lock = await session.lock("job");
+  assert.equal(lock.key, KEY);
+  await lock.unlock();
+});
+
+timedTest("a refused write keeps its error once it is cancelled", async () => {
+  const { session, to } = fakeSession({ txn: inTurn(denied, cancelled) });
+  await assert.rejects(session.increment("k"), { name: "AuthError", code: "NOT_ALLOWED", outcome: "not_applied" });
+  assert.equal(parameter(to("txn")[1], "cancel"), "");
+});
+
+timedTest("an oversized write is cancelled without its body", async () => {
+  const tooLarge = problem(413, "REQUEST_TOO_LARGE", "refused");
+  const { session, to } = fakeSession({ txn: ({ body }) => (body.length > 1000 ? tooLarge : cancelled)() });
+  await assert.rejects(session.put("k", "v".repeat(1000)), { code: "REQUEST_TOO_LARGE", outcome: "not_applied" });
+  assert.equal(parameter(to("txn")[1], "cancel"), "");
+});
+
+for (const [code, status] of Object.entries({ NOT_READY: 503, UNAUTHENTICATED: 401 })) {
+  timedTest(`a write that is refused with ${code} is unknown until it is cancelled`, async () => {
+    let respond = problem(status, code, "refused");
+    const { session } = fakeSession({ txn: () => respond() });
+    const error = await failure(session.increment("k"));
+    assert.deepEqual([error.name, error.code], ["OutcomeUnknownError", code]);
+    respond = applied();
+    assert.equal((await session.resolve(error)).results[0].number, 1n);
+  });
+}
+
+timedTest("a write that reached no server needs no cancellation", async () => {
+  const { session, to } = fakeSession({ txn: connectionRefused });
+  await assert.rejects(session.increment("k"), { name: "UnavailableError", outcome: "not_applied" });
+  assert.ok(to("txn").every((request) => parameter(request, "cancel") === null));
 });
 
 for (const code of ["UNKNOWN_CLIENT", "CLIENT_EXPIRED"]) {

@@ -57,7 +57,10 @@ class AuthError(KvonceError):
 
 
 class UnavailableError(KvonceError):
-    """No node accepted the request in time. This call had no effect."""
+    """No node accepted the request in time.
+
+    If the outcome is "refused", a proxy may have delivered another copy, so retry with the same key.
+    """
 
 
 class OutcomeUnknownError(KvonceError):

@@ -26,6 +26,8 @@ _log = logging.getLogger("kvonce")
 _IDLE = 60.0  # an unused registration is closed after this long, so a forgotten session leaks nothing
 _RENEWALS_PER_TTL = 6
 _WRITE = "_session_write"  # the attribute of an error that holds its write
+# Cancels a write whose own body the nodes reject. If the write has run, the two do not match.
+_STAND_IN = b'{"compare":[{"key":"-","exists":true}]}'
 
 
 def margin(ttl: float) -> float:
@@ -211,13 +213,13 @@ class Write(Generic[T]):
         return type(None), ()
 
     def send(self, timeout: float, *, protected: bool = False) -> Flow[T]:
-        request, deadline = self._request("", protected), time.monotonic() + timeout
+        deadline = time.monotonic() + timeout
         try:
             yield from self.registration.enter(self, timeout)
-            result = yield from self.registration.owner.cluster.call(request, max(deadline - time.monotonic(), 0.001))
+            result = yield from self._submit(deadline, protected)
         except KvonceError as error:
             self.registration.note(error)
-            if error.outcome == "refused":  # settling the write rules out any other attempt
+            if error.outcome == "refused":  # it reached no server, or only a restored cluster
                 error.outcome = "not_applied"
             failure = _typed(error)
             if error.outcome != "unknown":
@@ -242,10 +244,33 @@ class Write(Generic[T]):
             raise copy.copy(final)
         return final[0]
 
-    def _cancel(self, timeout: float, protected: bool) -> Flow[tuple[T] | KvonceError]:
-        request = self._request("&cancel", protected)
+    def _submit(self, deadline: float, protected: bool) -> Flow[T]:
+        """Send the write, and cancel it if it is refused: a proxy may have sent an earlier copy."""
         try:
-            return ((yield from self.registration.owner.cluster.call(request, timeout)),)
+            return (yield from self._call("", deadline - time.monotonic(), protected))
+        except KvonceError as error:
+            restored = error.code == "WRONG_CLUSTER" and error.status == 410  # its log has no such write
+            if error.outcome != "refused" or error.status is None or restored:
+                raise
+            refusal = error
+        self.registration.note(refusal)
+        if refusal.status in (400, 413):
+            self._body = _STAND_IN
+        try:
+            return (yield from self._call("&cancel", deadline - time.monotonic(), protected))
+        except KvonceError as error:
+            self.registration.note(error)
+            if error.outcome not in ("applied", "not_applied"):
+                message = f"the write was refused, but a proxy may have sent another copy: {refusal.message}"
+                raise OutcomeUnknownError(message, refusal.code, status=refusal.status) from error.__cause__
+            if error.code != "CANCELLED":
+                raise
+        refusal.outcome = "not_applied"
+        raise refusal
+
+    def _cancel(self, timeout: float, protected: bool) -> Flow[tuple[T] | KvonceError]:
+        try:
+            return ((yield from self._call("&cancel", timeout, protected)),)
         except KvonceError as error:
             self.registration.note(error)
             if error.outcome in ("applied", "not_applied"):
@@ -257,11 +282,11 @@ class Write(Generic[T]):
             vars(unknown)[_WRITE] = self
             raise unknown from error.__cause__
 
-    def _request(self, flag: str, protected: bool) -> Request[T]:
+    def _call(self, flag: str, timeout: float, protected: bool) -> Flow[T]:
         target, headers = f"/v1/txn?{self.registration.query}&salt={self._salt}{flag}", self.registration.headers
         request = Request("write", "POST", target, self._read, self._body, headers, protected, "refused")
         request.stamp, request.review = self._stamp, _review
-        return request
+        return self.registration.owner.cluster.call(request, max(timeout, 0.001))
 
     def _stamp(self) -> str:
         self.registration.check_process()

@@ -103,6 +103,18 @@ def test_twice_repeats_only_a_delivery_that_is_in_progress(twice):
         twice(lambda _: next(calls), "m")
 
 
+@pytest.mark.parametrize("twice", [testing.twice, twice_with_asyncio])
+def test_twice_accepts_receipts_that_differ_only_in_being_replayed(kvnode, twice):
+    with kvonce.Client(kvnode.url, timeout=60) as client:
+        [processed] = twice(lambda key: client.process("c", key, then=[kvonce.Op.increment("n")]), "a")
+        [handled] = twice(lambda key: client.handle("c", key, lambda _: "paid"), "b")
+    assert (processed.txn.results[0].number, processed.replayed) == (1, False)
+    assert (handled.result, handled.replayed) == ("paid", False)
+    results = itertools.count()
+    with pytest.raises(AssertionError, match="different results"):
+        twice(lambda _: kvonce.Receipt(next(results), True, None), "m")
+
+
 def test_twice_rejects_a_coroutine_function():
     with pytest.raises(TypeError, match="use async_twice"):
         testing.twice(asyncio.sleep, 0)

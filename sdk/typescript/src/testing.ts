@@ -13,6 +13,7 @@ import { inspect, isDeepStrictEqual } from "node:util";
 
 import { InProgressError } from "./errors.js";
 import { parseObject, readObjects } from "./json.js";
+import type { Receipt } from "./result.js";
 import { checkFields } from "./validate.js";
 
 const TIMEOUT_MS = 60_000;
@@ -105,7 +106,8 @@ async function freeAddress(): Promise<string> {
  * Delivers each message twice concurrently, and then twice more. Returns the messages' results.
  *
  * A delivery that throws InProgressError is repeated. Any other error propagates, and results that
- * differ throw an AssertionError. The caller must check that each side effect happened once.
+ * differ throw an AssertionError. Receipts may differ in `replayed`; the original is returned. The
+ * caller must check that each side effect happened once.
  */
 export async function twice<M, T>(handle: (message: M) => T, ...messages: M[]): Promise<Awaited<T>[]> {
   const deliver = async (message: M): Promise<Awaited<T>> => {
@@ -123,11 +125,19 @@ export async function twice<M, T>(handle: (message: M) => T, ...messages: M[]): 
   const results: Awaited<T>[] = [];
   for (const m of messages) {
     const all = [...(await deliverPair(m)), ...(await deliverPair(m))] as const;
-    if (!all.every((result) => isDeepStrictEqual(result, all[0]))) {
+    if (!all.every((result) => isDeepStrictEqual(asReplayed(result), asReplayed(all[0])))) {
       const message = `the deliveries of ${inspect(m)} returned different results: ${inspect(all)}`;
       throw new AssertionError({ message });
     }
-    results.push(all[0]);
+    results.push(all.find((result) => isReceipt(result) && !result.replayed) ?? all[0]);
   }
   return results;
+}
+
+function isReceipt(value: unknown): value is Receipt<unknown> {
+  return typeof value === "object" && value !== null && Object.keys(value).sort().join() === "replayed,result,txn";
+}
+
+function asReplayed(result: unknown): unknown {
+  return isReceipt(result) ? { ...result, replayed: true } : result;
 }

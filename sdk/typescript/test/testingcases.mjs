@@ -70,3 +70,18 @@ test("twice repeats only a delivery that is in progress", async () => {
     /the deliveries of 'm' returned different results/,
   );
 });
+
+test("twice accepts receipts that differ only in being replayed", async (t) => {
+  const node = await startLocalNode();
+  t.after(node.close);
+  const client = new Client({ endpoints: node.url, timeoutMs: 60_000 });
+  const [processed] = await twice((key) => client.process("c", key, { then: [{ increment: { key: "n" } }] }), "a");
+  const [handled] = await twice((key) => client.handle("c", key, () => "paid"), "b");
+  assert.deepEqual([processed.txn.results[0].number, processed.replayed], [1n, false]);
+  assert.deepEqual([handled.result, handled.replayed], ["paid", false]);
+  let results = 0;
+  await assert.rejects(
+    twice(() => ({ ...handled, result: results++ }), "m"),
+    /different results/,
+  );
+});

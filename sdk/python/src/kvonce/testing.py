@@ -13,6 +13,7 @@ import uuid
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Self, TypeVar
 
@@ -20,6 +21,7 @@ import httpx
 
 from ._encoding import Json
 from ._errors import InProgressError
+from ._result import Receipt
 
 __all__ = ["LocalNode", "async_twice", "twice"]
 
@@ -112,7 +114,8 @@ def twice(handle: Callable[[M], T], *messages: M) -> list[T]:
     """Deliver each message twice concurrently, and then twice more. Return the messages' results.
 
     A delivery that raises InProgressError is repeated. Any other exception propagates, and results
-    that differ raise AssertionError. The caller must check that each side effect happened once.
+    that differ raise AssertionError. Receipts may differ in `replayed`; the original is returned.
+    The caller must check that each side effect happened once.
     """
 
     def deliver(message: M) -> T:
@@ -154,6 +157,10 @@ async def async_twice(handle: Callable[[M], Awaitable[T]], *messages: M) -> list
 
 
 def _same(message: object, results: list[T]) -> T:
-    if any(result != results[0] for result in results):
+    if any(_as_replayed(result) != _as_replayed(results[0]) for result in results):
         raise AssertionError(f"the deliveries of {message!r} returned different results: {results!r}")
-    return results[0]
+    return next((result for result in results if isinstance(result, Receipt) and not result.replayed), results[0])
+
+
+def _as_replayed(result: object) -> object:
+    return replace(result, replayed=True) if isinstance(result, Receipt) else result

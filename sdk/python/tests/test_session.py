@@ -257,3 +257,21 @@ def test_invalid_arguments_send_nothing(call, message):
     with registry.client() as client, pytest.raises(kvonce.InvalidArgumentError, match=message):
         call(client.session())
     assert registry.calls == []
+
+
+def test_unlimited_wait_for_a_lock_is_logged_once(monkeypatch, caplog):
+    def queue(request):
+        if request.url.path == "/v1/watch":
+            return BUSY
+        if request.url.path == "/v1/txn":
+            return applied(number=7, key=KEY, ahead=[ahead])
+        keys = {KEY: 7} if "still waiting" in caplog.text else {ahead: 6, KEY: 7}
+        entries = [{"key": key, "version": 1, "create_revision": n, "mod_revision": n} for key, n in keys.items()]
+        return ok(revision=7, keys=entries)
+
+    ahead = "job#00000000000000000006"
+    monkeypatch.setattr(_lock_queue, "_QUIET_WAIT", 0.01)
+    monkeypatch.setattr(_lock_queue, "_READS_PER_TTL", 10**6)
+    with Registry(queue).client() as client:
+        assert client.session().lock("job", ttl=60).key == KEY
+    assert caplog.text.count("still waiting for the lock 'job'") == 1

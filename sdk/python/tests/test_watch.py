@@ -8,6 +8,7 @@ import threading
 import httpx
 import kvonce
 import pytest
+from kvonce import _watch
 from support import BUSY, REFUSED, Nodes, ok, problem
 
 GONE = problem(410, "HISTORY_GONE", "not_applied")
@@ -208,3 +209,14 @@ def test_another_task_closes_a_waiting_watch(silent_node):
         assert await asyncio.wait_for(waiting, 60) == "ended"
 
     asyncio.run(main())
+
+
+def test_an_outage_is_logged_once(monkeypatch, caplog):
+    def respond(*events):
+        return httpx.Response(200, headers={"Content-Type": "text/event-stream"}, stream=Trickle(b"".join(events)))
+
+    monkeypatch.setattr(_watch, "_QUIET_OUTAGE", 0)
+    with Nodes(respond(start(1)), *[REFUSED] * 4, respond(change(2))).client().watch("k") as watch:
+        assert next(watch).revision == 2
+    [message] = [text for text in caplog.messages if "a watch is still reconnecting" in text]
+    assert "connection refused" in message

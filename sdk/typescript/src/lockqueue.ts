@@ -16,6 +16,8 @@ import { planWatch, type WatchOptions } from "./watchoptions.js";
 
 /** A lock that is held only briefly needs no watch. */
 const MONITOR_DELAY_MS = 250;
+/** An unlimited wait causes a warning after this long. */
+const QUIET_WAIT_MS = 60_000;
 const READS_PER_TTL = 4;
 const PAGE_KEYS = 32;
 const RETRY_MS = 1000;
@@ -64,6 +66,7 @@ export class Place {
     const stopListening = onAbort(signal, () => {
       this.#decided.abort();
     });
+    if (this.#ahead !== undefined && deadline === Infinity) await this.#warnOfLongWait();
     if (this.#ahead !== undefined) await this.term.pause(deadline - performance.now(), this.#decided.signal);
     stopListening();
     this.term.check();
@@ -94,6 +97,12 @@ export class Place {
     const decode = (_: unknown, json: JsonObject): boolean =>
       readInteger(asObject(readObjects(json, "ops")[0]), "deleted") > 0;
     return new Write(this.#registration, body, decode).send({ timeoutMs: this.#registration.ttlMs }, { urgent: true });
+  }
+
+  async #warnOfLongWait(): Promise<void> {
+    if (!(await this.term.pause(QUIET_WAIT_MS, this.#decided.signal)) || this.#decided.signal.aborted) return;
+    const name = JSON.stringify(this.#prefix.slice(0, -1));
+    process.emitWarning(`still waiting for the lock ${name}, which another client holds`, "KvonceWarning");
   }
 
   async #monitor(): Promise<boolean> {

@@ -9,6 +9,8 @@ import { backOff } from "./timing.js";
 /** How long to wait for an unavailable node that may have the history which the others have lost. */
 const HISTORY_GRACE_MS = 3000;
 const MAX_FIRST_PATIENCE_MS = 3000;
+/** An outage causes a warning after this long. */
+const QUIET_OUTAGE_MS = 30_000;
 
 /** Chooses the node for each connection, from what has failed since the watch last made progress. */
 export class WatchNodes {
@@ -19,6 +21,8 @@ export class WatchNodes {
   #failures = new FailureLog("read", undefined);
   #attempts = 0;
   #graceEnds = Infinity;
+  /** Set by the first failure. */
+  #warnAt: number | undefined;
 
   constructor(origins: readonly string[], limits: Limits) {
     this.#endpoints = new Endpoints(origins);
@@ -48,6 +52,7 @@ export class WatchNodes {
     this.forgetHistory();
     this.#failures = new FailureLog("read", undefined);
     this.#attempts = 0;
+    this.#warnAt = undefined;
   }
 
   /** Moves on to the next node. Throws if no node would respond differently. */
@@ -64,6 +69,10 @@ export class WatchNodes {
     this.#failures.add(endpoint, failure);
     this.#endpoints.worked(endpoint); // it was not first if an unusable one was skipped
     this.#endpoints.failed(endpoint);
+    this.#warnAt ??= performance.now() + QUIET_OUTAGE_MS;
+    if (performance.now() < this.#warnAt) return;
+    this.#warnAt = Infinity;
+    process.emitWarning(`a watch is still reconnecting: ${failure.message}`, "KvonceWarning");
   }
 
   /** Returns the error once no node is likely to have the changes that the watch needs. */

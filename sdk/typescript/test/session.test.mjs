@@ -1,6 +1,7 @@
 // Sessions against scripted nodes. The conformance suite covers them against real ones.
 
 import assert from "node:assert/strict";
+import { mock } from "node:test";
 
 import { InvalidArgumentError, LockLostError, OutcomeUnknownError } from "kvonce";
 
@@ -221,4 +222,19 @@ timedTest("a TTL in seconds is rejected with the cluster's minimum", async () =>
   const minimum = /client_ttl_min_ms \(5000 by default\)/;
   assert.throws(() => fakeClient(frozen).client.session({ ttlMs: 10 }), minimum);
   await assert.rejects(fakeSession({}).session.lock("job", { ttlMs: 10 }), minimum);
+});
+
+timedTest("an unlimited wait for a lock causes one warning", async (clock) => {
+  const warn = mock.method(process, "emitWarning", () => {});
+  const ahead = "job#00000000000000000006";
+  const entry = (key, revision) => ({ key, version: 1, create_revision: revision, mod_revision: revision });
+  const busy = json({ revision: 7, keys: [entry(ahead, 6), entry(KEY, 7)] });
+  const { session } = fakeSession({
+    txn: applied({ number: 7, key: KEY, ahead: [ahead] }),
+    kv: () => (clock.now < 200_000 ? busy : queue)(),
+  });
+  await (await session.lock("job")).unlock();
+  warn.mock.restore();
+  const warnings = warn.mock.calls.map((call) => call.arguments[0]).filter((text) => text.includes("lock"));
+  assert.deepEqual(warnings, ['still waiting for the lock "job", which another client holds']);
 });

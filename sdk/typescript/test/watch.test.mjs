@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { mock } from "node:test";
 
 import { AbortError, InvalidArgumentError, UnavailableError } from "kvonce";
 
@@ -119,4 +120,13 @@ timedTest("invalid watch options are rejected before any request", async () => {
     assert.ok((await failure(client.watch(options).next())) instanceof InvalidArgumentError, JSON.stringify(options));
   }
   assert.equal(requests.length, 0);
+});
+
+timedTest("a long outage causes one warning", async (clock) => {
+  const warn = mock.method(process, "emitWarning", () => {});
+  const { client } = scripted(ending(start(1)), (request) => (clock.now < 100_000 ? down : open(change(2)))(request));
+  await take(1, client.watch({ key: "k" }));
+  warn.mock.restore();
+  assert.equal(warn.mock.callCount(), 1);
+  assert.match(warn.mock.calls[0].arguments[0], /a watch is still reconnecting.*connection refused/);
 });

@@ -1,5 +1,6 @@
 """A place in the queue of a lock, from joining it to leaving it."""
 
+import logging
 import math
 import time
 from collections.abc import Callable
@@ -20,6 +21,9 @@ from ._registration import Registration, Write, margin, write_of
 from ._txn import Op, encode_txn, parse_txn
 from ._watch import WatchOptions
 
+_log = logging.getLogger("kvonce")
+
+_QUIET_WAIT = 60.0  # an unlimited wait is logged after this long
 _MONITOR_DELAY = 0.25  # a lock that is held only briefly needs no watch
 _READS_PER_TTL = 4
 _PAGE_KEYS = 32
@@ -55,6 +59,8 @@ class Place:
             if not self._ahead:
                 self.granted.release()
             _own(self._registration, self._job, self._monitor())
+            if deadline == math.inf:
+                yield from self._warn_of_long_wait()
             yield from self.term.pause(deadline - time.monotonic(), self.granted)
             self.term.check()
             if not self.granted.is_set:
@@ -84,6 +90,10 @@ class Place:
             return not self._deleted
         write = Write(self._registration, encode_txn([], [Op.delete(self.key)], []), lambda _, reply: parse_txn(reply))
         return (yield from write.send(self._registration.ttl, protected=True)).results[0].deleted > 0
+
+    def _warn_of_long_wait(self) -> Flow[None]:
+        if (yield from self.term.pause(_QUIET_WAIT, self.granted)) and not self.granted.is_set:
+            _log.warning("still waiting for the lock %r, which another client holds", self._prefix[:-1].decode())
 
     def _monitor(self) -> Flow[bool]:
         try:

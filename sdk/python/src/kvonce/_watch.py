@@ -1,5 +1,6 @@
 """The position of a watch, and its failover between nodes. It performs no I/O."""
 
+import logging
 import math
 import random
 import time
@@ -16,10 +17,13 @@ from ._errors import KvonceError, UnavailableError, invalid
 from ._events import ConsistentListing, EventParser, ServerEvent, WatchBatch, parse_events
 from ._problem import parse_problem, tls_rejection
 
+_log = logging.getLogger("kvonce")
+
 _EVENT_STREAM = "text/event-stream"
 _MAX_URL_LENGTH = 60_000  # httpx parses at most 65,536 characters
 # How long to wait for an unavailable node that may have the history which the others have lost.
 _HISTORY_GRACE = 3.0
+_QUIET_OUTAGE = 30.0  # an outage is logged after this long
 
 
 class WatchOptions(TypedDict, total=False):
@@ -195,6 +199,7 @@ class _Nodes:
         self._unusable: set[str] = set()
         self._gone: dict[str, KvonceError] = {}
         self._grace_ends = math.inf
+        self._warn_at: float | None = None  # set by the first failure
 
     def choose(self) -> tuple[str, float, float]:
         """Return the next URL, the delay before trying it, and how long to wait for it."""
@@ -214,7 +219,7 @@ class _Nodes:
 
     def worked(self) -> None:
         self.forget_history()
-        self._attempts, self._code = 0, "UNAVAILABLE"
+        self._attempts, self._code, self._warn_at = 0, "UNAVAILABLE", None
         self._failures.clear()
         self._unusable.clear()
 
@@ -224,6 +229,11 @@ class _Nodes:
             self._code = code
         if permanent:
             self._unusable.add(self._urls[0])
+        if self._warn_at is None:
+            self._warn_at = time.monotonic() + _QUIET_OUTAGE
+        elif time.monotonic() >= self._warn_at:
+            self._warn_at = math.inf
+            _log.warning("a watch is still reconnecting: %s: %s", self._urls[0], reason)
 
     def note_lost_history(self, problem: KvonceError) -> None:
         self._gone[self._urls[0]] = problem

@@ -4,16 +4,17 @@
 brokers=${KVONCE_TEST_BROKERS:-$HOME/.cache/kvonce-brokers}
 
 requirements=$PWD/.ci/requirements
+kafka_pom=$PWD/.ci/kafka/pom.xml
 
 # install_once NAME CONTENTS COMMAND... runs a command that installs $brokers/NAME, unless that
 # directory already has these contents. It first removes any other or incomplete installation.
 install_once() {
 	local prefix=$brokers/$1 contents=$2
 	[ "$(cat "$prefix/installed" 2>/dev/null)" != "$contents" ] || return 0
-	if [ -e "$prefix/conda-meta" ] || [ -e "$prefix/pyvenv.cfg" ]; then
+	if [ -e "$prefix/conda-meta" ] || [ -e "$prefix/pyvenv.cfg" ] || [ -e "$prefix/kafka-jars" ]; then
 		rm -rf "$prefix"
 	elif [ -n "$(ls -A "$prefix" 2>/dev/null)" ]; then
-		echo "$prefix is neither a conda prefix nor a virtual environment; remove it, or set KVONCE_TEST_BROKERS" >&2
+		echo "$prefix was not installed by this script; remove it, or set KVONCE_TEST_BROKERS" >&2
 		return 1
 	fi
 	"${@:3}" && echo "$contents" >"$prefix/installed"
@@ -40,6 +41,13 @@ create_venv() {
 
 # Debian's version has no default delivery limit.
 install_rabbitmq() { install_conda rabbitmq rabbitmq-server=4.2.5; }
+
+# Apache publishes the whole broker on Maven Central. It needs Java 17 or later.
+install_kafka() {
+	install_once kafka "$(cat "$kafka_pom")" mvn --batch-mode --quiet --strict-checksums --file "$kafka_pom" \
+		org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies \
+		-DoutputDirectory="$brokers/kafka/kafka-jars"
+}
 
 # failures LOG shows the output of go test -v without the tests that passed or were skipped, which
 # would bury the cause. A panic may follow any test's line.

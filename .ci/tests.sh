@@ -37,6 +37,15 @@ none_skipped() {
 	fi
 }
 
+# only_full_tests_skipped fails if the last full_run skipped a test for another reason than that
+# KVONCE_FULL_TESTS is not set.
+only_full_tests_skipped() {
+	awk '$1 == "===" { test = $3 }
+		/: it runs when KVONCE_FULL_TESTS is set$/ { full_only[test] }
+		$1 == "---" && $2 == "SKIP:" && !($3 in full_only) { print $3, "must not be skipped in CI"; failed = 1 }
+		END { exit failed }' "$log"
+}
+
 # can_mount_fuse and can_create_networks report whether this machine has what some tests need. They
 # do not rely on the tests' own checks, so that a test that skips by mistake fails CI.
 can_mount_fuse() { [ "$EUID" = 0 ] && unshare --mount sh -c ': <>/dev/fuse' 2>/dev/null; }
@@ -78,7 +87,7 @@ scenarios() {
 
 adapters() {
 	full_run ./broker/...
-	none_skipped Test
+	only_full_tests_skipped
 	local all=(broker/kv*)
 	if [ "$(grep -c -- '^--- PASS: TestConformance (' "$log")" != "${#all[@]}" ]; then
 		echo "every adapter must pass TestConformance"
@@ -100,7 +109,7 @@ sql_inbox() {
 sql_inbox_with_brokers() {
 	cd "$sql_tests"
 	full_run ./brokers
-	none_skipped Test
+	only_full_tests_skipped
 	passed TestConformance/{kafka,rabbitmq}
 }
 

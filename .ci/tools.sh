@@ -18,6 +18,11 @@ tools() {
 	fi
 	command -v promtool >/dev/null || install_promtool
 	command -v npx >/dev/null || { apt-get update -qq && apt-get install -y -qq npm >/dev/null; }
+	if ! command -v java >/dev/null || ! command -v mvn >/dev/null; then
+		apt-get update -qq
+		apt-get install -y -qq --no-install-recommends default-jre-headless maven >/dev/null
+	fi
+	install_kafka
 	install_rabbitmq
 	install_pypi moto
 	install_pypi ruff

@@ -21,7 +21,7 @@ func TestMain(m *testing.M) {
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
-	conformance.Run(t, kafkadriver.Start(t))
+	conformance.Run(t, kafkadriver.StartApache(t, 1))
 }
 
 func TestConformanceDetectsACommitPastAGap(t *testing.T) {

@@ -35,6 +35,9 @@ type Driver struct {
 	// KillLeader kills the server that leads the queue or a part of it, and returns a function that
 	// starts the server again and waits until it has caught up. It is nil for a single server.
 	KillLeader func(t *testing.T, queue string) (restart func())
+	// RollingRestart stops each server cleanly and starts it again, one at a time. It calls
+	// whileDown once for each stopped server. It is nil for a single server.
+	RollingRestart func(t *testing.T, whileDown func())
 	// Ordered reports whether the messages of one Group are handled in order, even across workers.
 	Ordered bool
 	// RedeliveryTimeout is how long the broker waits for a heartbeat before it redelivers a

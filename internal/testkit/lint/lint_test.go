@@ -131,7 +131,7 @@ var allowedImports = map[string][]string{
 	"cmd/kvnode":                          {"*"},
 	"cmd/kvclient":                        {"*"},
 
-	"broker/internal/conformance/kafkadriver":  {"broker/internal/conformance"},
+	"broker/internal/conformance/kafkadriver":  {"broker/internal/conformance", "internal/testkit/brokerserver", "internal/testkit/freeport", "internal/testkit/slow"},
 	"broker/internal/conformance/rabbitdriver": {"broker/internal/conformance", "internal/testkit/brokerserver"},
 }
 

@@ -1,0 +1,91 @@
+package kafkadriver
+
+import (
+	"os"
+	"slices"
+	"syscall"
+	"testing"
+
+	"github.com/kvonce/kvonce/broker/internal/conformance"
+	"github.com/kvonce/kvonce/internal/testkit/freeport"
+)
+
+// Apache is a running cluster of Apache Kafka, in which every broker is also a controller. The
+// tests that use it must stop brokers one after another.
+type Apache struct {
+	*Admin
+	t       *testing.T // owns the processes, which may be restarted by a subtest
+	servers []*server  // by node ID
+	kills   int
+}
+
+// StartApache runs one or three real brokers until the test ends. It is a slow test, and is skipped
+// unless brokerserver.Variable is set.
+func StartApache(t *testing.T, brokers int, features ...Feature) conformance.Driver {
+	return NewApache(t, brokers).Driver(features...)
+}
+
+// NewApache is like [StartApache], for tests that need several drivers or their own topics.
+func NewApache(t *testing.T, brokers int) *Apache {
+	a := &Apache{t: t, servers: newServers(t, brokers)}
+	var seeds []string
+	for _, s := range a.servers {
+		s.start(t)
+		seeds = append(seeds, freeport.Address(s.port(plainListener)))
+	}
+	a.Admin = NewAdmin(t, seeds...)
+	for _, s := range a.servers {
+		s.waitForListener(t)
+	}
+	a.waitForReplicas(t)
+	a.coordinator(t, "any") // creates the topic for offsets
+	return a
+}
+
+// Driver returns a driver whose workers use the features.
+func (a *Apache) Driver(features ...Feature) conformance.Driver {
+	listener := plainListener
+	if slices.Contains(features, SASL) {
+		listener = saslListener
+	}
+	var ports []int
+	for _, s := range a.servers {
+		ports = append(ports, s.port(listener))
+	}
+	driver := newDriver(a.Admin)
+	driver.Addr, driver.Costly = freeport.Address(ports[0]), true
+	if len(ports) > 1 {
+		driver.Addr, features = startRouter(a.t, ports), append(features, routed)
+		driver.KillLeader, driver.RollingRestart = a.KillLeader, a.rollingRestart
+	}
+	for _, feature := range features {
+		driver.Name += string(feature)
+	}
+	return driver
+}
+
+// KillLeader implements Driver.KillLeader. It alternates between the leader of the topic's first
+// partition and the coordinator of the group with the topic's name.
+func (a *Apache) KillLeader(t *testing.T, topic string) (restart func()) {
+	find := a.leader
+	if a.kills++; a.kills%2 == 0 {
+		find = a.coordinator
+	}
+	victim := a.servers[find(t, topic)]
+	victim.stop(os.Kill)
+	return func() { a.restart(t, victim) }
+}
+
+func (a *Apache) rollingRestart(t *testing.T, whileDown func()) {
+	for _, s := range a.servers {
+		s.stop(syscall.SIGTERM)
+		whileDown()
+		a.restart(t, s)
+	}
+}
+
+func (a *Apache) restart(t *testing.T, s *server) {
+	s.start(t)
+	s.waitForListener(t)
+	a.waitForReplicas(t)
+}

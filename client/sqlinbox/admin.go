@@ -48,6 +48,7 @@ func (x *Inbox) changeOne(ctx context.Context, kind, key, statement string, args
 }
 
 func (x *Inbox) change(ctx context.Context, statement string, args ...any) (rows int64, err error) {
+	defer x.warnIfSlow("changing a message's state")()
 	err = x.housekeep(ctx, func(s session) error {
 		rows, err = s.exec(statement, args...)
 		return err

@@ -126,7 +126,7 @@ func (t *task) handle(ctx context.Context, s session) (result []byte, err error)
 				"correlation", label.Text(t.message.CorrelationID), "err", err, "stack", string(debug.Stack()))
 		}
 	}()
-	return t.handler(ctx, s.tx, t.message)
+	return t.callHandler(ctx, t.handler, s.tx, t.message)
 }
 
 // strike records a transient error, and reports whether the message is to blame. Under contention

@@ -83,7 +83,17 @@ func (c *config) databaseError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return &consume.Error{Op: op, Code: c.classify(err), Outcome: consume.NotApplied, Cause: err}
+	return &consume.Error{Op: op, Code: c.classify(err), Outcome: consume.NotApplied,
+		Message: poolerAdvice(err), Cause: err}
+}
+
+// poolerAdvice returns a remedy if a prepared statement is missing or already exists.
+func poolerAdvice(err error) string {
+	if text := errorText(err); text != "SQLSTATE 42P05" && text != "SQLSTATE 26000" {
+		return ""
+	}
+	return "behind a connection pooler such as PgBouncer, turn off the driver's prepared statements; " +
+		"for pgx, add default_query_exec_mode=exec to the connection string"
 }
 
 func failure(code consume.Code, format string, args ...any) *consume.Error {

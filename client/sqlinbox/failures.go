@@ -128,22 +128,25 @@ func (t *task) fail(ctx context.Context, err error) consume.Attempt {
 		}
 	}
 	t.waits = 0
-	switch t.supervisor.Judge(cause) {
-	case consume.RejectMessage:
+	consequence := t.supervisor.Judge(cause)
+	if consequence == consume.RejectMessage {
 		return t.reject(ctx, cause)
-	case consume.ExcuseFailure:
-		t.excused++
-		return consume.Attempt{Action: consume.ActionRetry, Err: handlerFailed(cause), Delay: t.retryDelay(t.excused)}
 	}
 	var count int
-	if err := t.updateFailures(ctx, func(f *failures) {
+	err = t.updateFailures(ctx, func(f *failures) {
 		t.endAttempt(f)
-		f.count++
+		if consequence == consume.CountFailure {
+			f.count++
+		}
 		count, f.lastError = f.count, []byte(label.Text(cause.Error()))
-	}); err != nil {
+	})
+	switch {
+	case consequence == consume.ExcuseFailure: // The row only informs an operator, so its error is ignored.
+		t.excused++
+		count = t.excused
+	case err != nil:
 		return t.resultOf(err)
-	}
-	if t.maxAttempts > 0 && count >= t.maxAttempts {
+	case t.maxAttempts > 0 && count >= t.maxAttempts:
 		return t.reject(ctx, fmt.Errorf("%w (limit %d): %w", consume.ErrAttemptsExhausted, t.maxAttempts, cause))
 	}
 	return consume.Attempt{Action: consume.ActionRetry, Err: handlerFailed(cause), Delay: t.retryDelay(count)}

@@ -50,6 +50,7 @@ type config struct {
 	prefix          string
 	retention       time.Duration
 	isolation       sql.IsolationLevel
+	handlerTimeout  time.Duration
 	maxAttempts     int
 	maxAttemptsSet  bool
 	initial, limit  time.Duration // of the backoff
@@ -69,6 +70,11 @@ func WithRetention(d time.Duration) Option { return func(c *config) { c.retentio
 // handler. The default is the database's. Deduplication is safe at every level. SQLite ignores the
 // option.
 func WithIsolation(level sql.IsolationLevel) Option { return func(c *config) { c.isolation = level } }
+
+// WithHandlerTimeout cancels a handler's context after d. The default, 0, sets no limit. The handler
+// must pass that context to its statements. If it then returns an error, that counts as a failure of
+// the message. If it still succeeds, its changes are committed, and the commit has no time limit.
+func WithHandlerTimeout(d time.Duration) Option { return func(c *config) { c.handlerTimeout = d } }
 
 // WithMaxAttempts is like client.WithMaxAttempts. Deadlocks, serialization failures, lock
 // timeouts and lost connections do not count, unless one message keeps causing them while others
@@ -104,6 +110,8 @@ func newConfig(dialect Dialect, options []Option) (config, error) {
 	case c.isolation < 0 || c.isolation > sql.LevelSerializable ||
 		c.isolation == sql.LevelWriteCommitted || c.isolation == sql.LevelSnapshot:
 		return c, misconfigured("WithIsolation(%v) must be one of the four standard levels", c.isolation)
+	case c.handlerTimeout < 0:
+		return c, misconfigured("WithHandlerTimeout(%v) must not be negative", c.handlerTimeout)
 	case c.maxAttempts < 0:
 		return c, misconfigured("WithMaxAttempts(%d) must not be negative", c.maxAttempts)
 	case c.initial <= 0 || c.limit < c.initial:

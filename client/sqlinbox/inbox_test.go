@@ -32,6 +32,7 @@ func TestOpenRejectsInvalidOptions(t *testing.T) {
 		{WithTablePrefix(strings.Repeat("a", 41)), "WithTablePrefix"},
 		{WithRetention(time.Microsecond), "WithRetention"},
 		{WithIsolation(sql.LevelLinearizable), "WithIsolation"},
+		{WithHandlerTimeout(-1), "WithHandlerTimeout"},
 		{WithMaxAttempts(-1), "WithMaxAttempts"},
 		{WithBackoff(time.Minute, time.Second), "WithBackoff"},
 		{WithLogger(nil), "WithLogger"},

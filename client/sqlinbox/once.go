@@ -10,12 +10,13 @@ import (
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/grace"
+	"github.com/kvonce/kvonce/client/internal/label"
 )
 
 // Once runs h inside the caller's transaction, unless the message was already applied. A duplicate
 // is not an error: the receipt has Duplicate set and the stored result. Nothing is recorded until
-// the caller commits tx, so acknowledge the message only after that. Commit for a duplicate or a stale
-// message too, because only a commit waits until a synchronous standby has the message's key.
+// the caller commits tx, so acknowledge the message only after that. Commit even if h did not run
+// because of the message's record: only a commit waits until a synchronous standby has that record.
 //
 // The key and the changes of h share a savepoint. An error or a panic rolls back both, and leaves
 // the rest of tx intact. Once never retries: after a deadlock, a serialization failure or an error
@@ -32,10 +33,11 @@ func (x *Inbox) Once(ctx context.Context, tx *sql.Tx, m consume.Message, h Handl
 	if err := m.Validate(); err != nil {
 		return consume.Receipt{}, err
 	}
+	defer x.warnIfSlow("Once", label.LogArgs(m.Key, m.CorrelationID)...)()
 	start, r, s := time.Now(), x.newRecord(&m), session{Inbox: x, ctx: ctx, tx: tx}
 	// Calls can nest, and MySQL would replace a savepoint of the same name.
 	err := s.inSavepoint("kvonce_"+hex.EncodeToString(r.token[:8]), func() error {
-		return s.process(r, func() ([]byte, error) { return h(ctx, tx, m) })
+		return s.process(r, func() ([]byte, error) { return x.callHandler(ctx, h, tx, m) })
 	})
 	duplicate, err := r.conclude(err)
 	x.report(&m, duplicate, err, start)

@@ -9,6 +9,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/kvonce/kvonce/client/consume"
@@ -95,39 +96,47 @@ func (s session) claim(r *record) error {
 	var token, recorded, result []byte
 	var state string
 	args := []any{r.id, []byte(s.consumer), []byte(r.message.Key), fingerprint, r.token, s.retention.Milliseconds()}
-	switch err := s.upsert("claim", args, &token, &state, &recorded, &result); {
-	case err != nil || bytes.Equal(token, r.token):
+	if err := s.upsert("claim", args, &token, &state, &recorded, &result); err != nil || bytes.Equal(token, r.token) {
 		return err
+	}
+	var found error
+	switch {
 	case !bytes.Equal(recorded, fingerprint):
-		return failure(codeConflict, "a different message has the same key")
-	case state == stateDone:
-		r.result = result
-		return cmp.Or(s.confirm(r), errDuplicate)
-	case state == stateStale:
-		return cmp.Or(s.confirm(r), staleError())
-	case state == stateDead:
-		return failure(codeDead, "the message was rejected permanently: %s", result)
+		found = failure(codeConflict, "a different message has the same key")
 	case state == stateReleased:
 		return s.reclaim(r, token)
+	case state == stateDone:
+		r.result, found = result, errDuplicate
+	case state == stateStale:
+		found = staleError()
+	case state == stateDead:
+		found = failure(codeDead, "the message was rejected permanently: %s", result)
+	default:
+		e := failure(codeUncertain, "a handler committed before it finished, so the message may be partly applied")
+		e.Outcome, found = consume.Unknown, e
 	}
-	e := failure(codeUncertain, "a handler committed before it finished, so the message may be partly applied")
-	e.Outcome = consume.Unknown
-	return e
+	return cmp.Or(s.confirm(r, token, found), found)
 }
 
 // confirm makes the transaction's commit wait for replication. On PostgreSQL the claim does that.
-func (s session) confirm(r *record) error {
+func (s session) confirm(r *record, token []byte, found error) error {
 	if s.dialect != MySQL {
 		return nil
 	}
 	_, err := s.exec("confirm", newToken(), r.id)
+	if err == nil && found != errDuplicate && codeOf(found) != codeStale {
+		_, err = s.exec("confirm", token, r.id) // reclaim needs the token if the row is readmitted.
+	}
 	return err
 }
 
-// foundFinished reports whether a claim found a row that lets its message be acknowledged. The
-// transaction must then be committed although it has nothing to save: that row may come from a commit
-// that no standby has received, and only a later commit waits until one has.
-func foundFinished(err error) bool { return err == errDuplicate || codeOf(err) == codeStale }
+// foundFinished reports whether a claim found a row that lets its message be acknowledged or
+// dead-lettered. The transaction must then be committed although it has nothing to save: that row may
+// come from a commit that no standby has received, and only a later commit waits until one has.
+func foundFinished(err error) bool {
+	return err == errDuplicate ||
+		slices.Contains([]consume.Code{codeStale, codeConflict, codeDead, codeUncertain}, codeOf(err))
+}
 
 // reclaim takes over a readmitted row. An uncertain attempt may have advanced the entity, which
 // must not make its own message stale.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/label"
 )
 
 // defaultConcurrency lets several workers share the 100 connections of a default PostgreSQL server.
@@ -20,7 +21,8 @@ const defaultConcurrency = 16
 // rows.
 //
 // Each running handler holds one connection. The default concurrency is 16, or the pool's limit if
-// that is lower, and 1 for SQLite. Let the pool keep that many idle connections.
+// that is lower, and 1 for SQLite. Let db keep that many idle connections, unless it takes them from
+// another pool, as pgx's stdlib.OpenDBFromPool does. It must then keep none.
 //
 // Run waits while the database is unavailable. It stops with an error, and leaves the messages in
 // their queue, if one of the inbox's tables or permissions is missing.
@@ -77,6 +79,7 @@ type worker struct {
 // That is optional, so an error is ignored. PostgreSQL drivers have a cache for this, which users
 // of a connection pooler must be able to turn off.
 func (x *Inbox) newWorker(ctx context.Context, h Handler) *worker {
+	defer x.warnIfSlow("preparing statements")()
 	w := &worker{Inbox: x, handler: h, prepared: map[string]*sql.Stmt{}}
 	for _, name := range []string{"claim", "claim_read", "advance", "advance_read", "finish"} {
 		if text := x.statements[name]; text != "" && x.dialect != Postgres {
@@ -109,6 +112,7 @@ func (x *Inbox) canReplay(ctx context.Context, m consume.Message, age time.Durat
 	if age < x.retention {
 		return true, nil
 	}
+	defer x.warnIfSlow("looking up a dead letter", label.LogArgs(m.Key, m.CorrelationID)...)()
 	var rows int
 	err := x.housekeep(ctx, func(s session) error {
 		return s.query("count_retained", []any{x.rowID(m.Key), x.retention.Milliseconds() / 2}, &rows)

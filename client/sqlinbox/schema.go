@@ -1,6 +1,7 @@
 package sqlinbox
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"embed"
@@ -122,6 +123,7 @@ func (x *Inbox) forTable(name, suffix string) string {
 // setUp runs f, whose error is a configuration error unless the database is unavailable. Each step
 // has its own transaction, because SQLite does not wait for the write lock after a read.
 func (x *Inbox) setUp(ctx context.Context, problem string, f func(*sql.Tx) error) error {
+	defer x.warnIfSlow("checking or creating the tables")()
 	var cause error
 	err := x.housekeep(ctx, func(s session) error {
 		cause = f(s.tx)
@@ -133,7 +135,8 @@ func (x *Inbox) setUp(ctx context.Context, problem string, f func(*sql.Tx) error
 	if x.isTransient(err) || ctx.Err() != nil {
 		return x.databaseError(cause)
 	}
-	e := &consume.Error{Op: op, Code: consume.CodeInvalidOption, Outcome: consume.NotApplied, Message: problem, Cause: cause}
+	e := &consume.Error{Op: op, Code: consume.CodeInvalidOption, Outcome: consume.NotApplied,
+		Message: cmp.Or(poolerAdvice(cause), problem), Cause: cause}
 	if x.classify(cause) == codeNotAllowed {
 		e.Code = codeNotAllowed
 	}
@@ -150,6 +153,10 @@ func (x *Inbox) checkSchema(ctx context.Context) error {
 	problem = "cannot read table " + x.prefix + "_schema; create the tables with CreateSchema, and grant SELECT"
 	if err := x.check(ctx, problem, x.statements["check_version"], &version); err != nil {
 		return err
+	}
+	if version == 0 {
+		return misconfigured("table %[1]s_schema is empty, as after restoring a dump without data; "+
+			"call CreateSchema, or run INSERT INTO %[1]s_schema (version) VALUES (%[2]d)", x.prefix, SchemaVersion)
 	}
 	if version != SchemaVersion {
 		return misconfigured("the tables have schema version %d, but this release needs %d", version, SchemaVersion)

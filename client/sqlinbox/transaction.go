@@ -95,6 +95,9 @@ func (x *Inbox) transact(ctx context.Context, level sql.IsolationLevel, hasHandl
 		return lostConnection{err}
 	}
 	if x.isReadOnly(err) { // After a switchover, only a new connection can reach the new primary.
+		if x.dialect == Postgres { // A pool below database/sql, such as pgx's, would keep an idle connection.
+			_, _ = conn.ExecContext(ctx, "BEGIN")
+		}
 		discard(conn)
 	}
 	return err

@@ -148,6 +148,11 @@ func (d *database) connect(a address) *sql.DB {
 	require.NoError(d.t, err)
 	db := sql.OpenDB(connector)
 	db.SetMaxIdleConns(32)
+	return d.closing(db)
+}
+
+// closing closes db when the test ends.
+func (d *database) closing(db *sql.DB) *sql.DB {
 	d.t.Cleanup(func() { db.Close() })
 	return db
 }
@@ -164,6 +169,31 @@ func (d *database) number(query string) (n int64) {
 	d.t.Helper()
 	require.NoError(d.t, d.db.QueryRow(query).Scan(&n), query)
 	return n
+}
+
+// table returns the rows of a query as text. NULL is "NULL".
+func (d *database) table(query string) (table [][]string) {
+	d.t.Helper()
+	rows, err := d.db.Query(query)
+	require.NoError(d.t, err, query)
+	defer rows.Close()
+	columns, err := rows.Columns()
+	require.NoError(d.t, err)
+	for rows.Next() {
+		var values []any
+		for range columns {
+			values = append(values, new(sql.NullString))
+		}
+		require.NoError(d.t, rows.Scan(values...))
+		var row []string
+		for _, value := range values {
+			text := value.(*sql.NullString)
+			row = append(row, choose(text.Valid, text.String, "NULL"))
+		}
+		table = append(table, row)
+	}
+	require.NoError(d.t, rows.Err())
+	return table
 }
 
 func (d *database) begin() *sql.Tx {

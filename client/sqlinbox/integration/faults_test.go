@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -298,6 +299,37 @@ func TestFailedCommitCountsAsAFailure(t *testing.T) {
 		requireDeadLetters(t, q, client.ErrAttemptsExhausted)
 		require.Contains(t, strings.ToLower(q.deadLetters()[0].reason.Error()), "foreign key")
 		b.requireBalances()
+	})
+}
+
+// A driver closes the connection of a cancelled statement, which must not look like an outage.
+func TestHandlerTimeoutIsAFailure(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		inbox := b.open(noFailures, sqlinbox.WithHandlerTimeout(20*time.Millisecond))
+		q := b.consume(inbox, newQueue(payment(0)), func(ctx context.Context, tx *sql.Tx, m client.Message) ([]byte, error) {
+			_, err := credit(context.WithoutCancel(ctx), tx, m)
+			for err == nil {
+				_, err = tx.ExecContext(ctx, choose(b.Dialect == sqlinbox.Postgres, "SELECT pg_sleep(1)", "SELECT 1"))
+			}
+			return nil, errors.New("the cause is hidden")
+		})
+		requireDeadLetters(t, q, client.ErrAttemptsExhausted)
+		require.ErrorContains(t, q.deadLetters()[0].reason, "timeout of 20ms: the cause is hidden")
+		b.requireBalances()
+	})
+}
+
+func TestHandlerThatSucceedsAfterItsTimeoutIsCommitted(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		inbox := b.open(noFailures, sqlinbox.WithHandlerTimeout(time.Millisecond))
+		late := func(ctx context.Context, tx *sql.Tx, m client.Message) ([]byte, error) {
+			<-ctx.Done()
+			return credit(context.WithoutCancel(ctx), tx, m)
+		}
+		requireDeadLetters(t, b.consume(inbox, newQueue(payment(0)), late))
+		_, err := b.once(inbox, payment(1), late)
+		require.NoError(t, err)
+		b.requireBalances(payments(2)...)
 	})
 }
 

@@ -4,8 +4,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
@@ -116,9 +120,49 @@ func TestRedeliveryWaitsForTheStandbyLikeAFirstDelivery(t *testing.T) {
 				}
 				return tx.Commit()
 			})
+			b.requireDeadLettersWait(inbox, applied)
 			b.requireBalances(applied)
 		})
 	}
+}
+
+// A dead letter whose row a failover has lost can be neither retried nor replayed.
+func (b *bank) requireDeadLettersWait(inbox *sqlinbox.Inbox, applied client.Message) {
+	rejected, conflicting := payment(3), client.Message{Key: applied.Key}
+	b.consume(inbox, newQueue(rejected), giveUp)
+	before := b.table("SELECT * FROM kvonce_inbox_messages ORDER BY id")
+	q := newQueue()
+	defer b.start(inbox, q, credit)()
+	for _, m := range []client.Message{rejected, conflicting} {
+		b.requireCommitWaits(func() error {
+			q.publish(m)
+			return q.wait(b.t.Context())
+		})
+	}
+	requireDeadLetters(b.t.(*testing.T), q, client.ErrDead, client.ErrConflict)
+	require.Equal(b.t, before, b.table("SELECT * FROM kvonce_inbox_messages ORDER BY id"))
+}
+
+// PostgreSQL reports success for a commit that is cancelled while it waits for the standby.
+func TestCancelledCommitIsNotAcknowledged(t *testing.T) {
+	t.Parallel()
+	b, server := ownBank(t, sqlinbox.Postgres), synchronous[sqlinbox.Postgres]
+	b.exec("CREATE TABLE probe (n integer)", "INSERT INTO probe VALUES (0)")
+	config := b.poolConfig().ConnConfig
+	config.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler {
+		return &pgconn.CancelRequestContextWatcherHandler{Conn: conn, DeadlineDelay: patience}
+	}
+	inbox, q := b.openOn(b.closing(stdlib.OpenDB(*config))), newQueue()
+	b.exec(server.require...)
+	defer b.exec(server.ignore...)
+	b.awaitSynchronousCommits()
+
+	stop := b.start(inbox, q, credit, client.WithDrainTimeout(0))
+	q.publish(payment(0))
+	b.await("the commit", func() bool { return b.number(server.waitingCommits+" AND query = 'commit'") > 0 })
+	stop()
+	b.requireBalances(payment(0)) // Only the primary has the commit.
+	require.Equal(t, []int{0, 1, 0}, []int{q.acked, q.released, len(q.dead)})
 }
 
 // After a switchover, the database's name can still lead to the old primary for a while.

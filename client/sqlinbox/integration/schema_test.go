@@ -46,6 +46,22 @@ func TestTablesAreCreatedOnlyOnRequest(t *testing.T) {
 	})
 }
 
+// A dump of only the schema has the table for the version, but not its row.
+func TestMissingVersionHasARemedy(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		const remedy = "INSERT INTO kvonce_inbox_schema (version) VALUES (1)"
+		for _, repair := range []func(){
+			func() { b.exec(remedy) },
+			func() { require.NoError(t, sqlinbox.CreateSchema(t.Context(), b.db, b.Dialect)) },
+		} {
+			b.exec("DELETE FROM kvonce_inbox_schema")
+			b.requireOpenFails(b.Dialect, remedy)
+			repair()
+			b.open()
+		}
+	})
+}
+
 func TestOpenWaitsForOtherWriters(t *testing.T) {
 	onEach(t, []sqlinbox.Dialect{sqlinbox.SQLite}, func(t *testing.T, b *bank) {
 		q := newQueue(payments(300)...)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"math"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -17,7 +16,6 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/sqlinbox"
-	"github.com/kvonce/kvonce/internal/testkit/doctest"
 )
 
 func ordered(i int, entity string, sequence uint64) client.Message {
@@ -274,17 +272,8 @@ func TestHandlerErrorIsNotTheVerdict(t *testing.T) {
 func TestDiscardFreesARejectedKey(t *testing.T) {
 	onEach(t, allDialects, func(t *testing.T, b *bank) {
 		ctx, inbox := t.Context(), b.open()
-		giveUp := creditThen(func(*sql.Tx, client.Message) error { return client.GiveUp(errors.New("bad amount")) })
 		q := b.consume(inbox, newQueue(payments(2)...), giveUp)
 		require.NoError(t, inbox.Retry(ctx, payment(1).Key))
-
-		query := doctest.Blocks(t, "docs/guides/sql-inbox.md", "sql-rejected")[0].Text
-		if b.Dialect != sqlinbox.Postgres {
-			query = regexp.MustCompile(`encode\((\w+), 'escape'\)`).ReplaceAllString(query, "CAST($1 AS CHAR)")
-		}
-		var row [3]string
-		require.NoError(t, b.db.QueryRow(query).Scan(&row[0], &row[1], &row[2]))
-		require.Equal(t, [3]string{consumer, "payment-0", "bad amount"}, row)
 
 		corrected := []client.Message{payment(2), payment(3)}
 		for i := range corrected {

@@ -27,6 +27,7 @@ SELECT token, state, fingerprint, result FROM kvonce_inbox_messages WHERE id = ?
 
 -- A commit waits for replication only if it is in the binary log, and the claim of a duplicate
 -- changes nothing there. This gives a row that is done or stale a new token, which nothing reads.
+-- Any other row needs its token back, from a second call.
 -- name: confirm mysql
 UPDATE kvonce_inbox_messages SET token = ? WHERE id = ?
 

@@ -49,6 +49,7 @@ func testPythonSQL(t *testing.T, python string, env []string) {
 	p := project{t: t, dir: t.TempDir(), env: slices.Concat(env, []string{"KVONCE_TEST_MYSQL=" + socket})}
 	p.writeRecipe(sqlGuide, "django")
 	p.writeRecipe(sqlGuide, "sqlalchemy")
+	p.writeRecipe(sqlGuide, "alembic")
 	for name, text := range map[string]string{
 		"__init__.py":            "",
 		"migrations/__init__.py": "",

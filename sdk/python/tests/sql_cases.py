@@ -1,13 +1,15 @@
 """Tests of the SQL inbox against real databases. TestSQLInbox in sdk/conformance starts them and runs this file.
 
 PGHOST and PGUSER locate PostgreSQL, and KVONCE_TEST_MYSQL is MariaDB's socket. The working directory
-holds the Django application "payments" and ledger.py, which consist of the code in the guide.
+holds the Django application "payments", ledger.py and Alembic's files, which consist of the code in the guide.
 """
 
 import contextlib
+import importlib
 import itertools
 import json
 import os
+import runpy
 import sqlite3
 import threading
 import time
@@ -22,6 +24,9 @@ import psycopg2
 import pymysql
 import pytest
 import sqlalchemy
+from alembic.autogenerate import compare_metadata
+from alembic.migration import MigrationContext
+from alembic.operations import Operations
 from django.conf import settings
 from django.core.management import call_command
 from django.db import connections, transaction
@@ -48,6 +53,7 @@ settings.configure(
     ROOT_URLCONF="payments.urls",
     ALLOWED_HOSTS=["*"],
     SECRET_KEY="test",
+    DEFAULT_AUTO_FIELD="django.db.models.AutoField",
     DEBUG=True,  # Django then formats every statement with its parameters.
 )
 pymysql.install_as_MySQLdb()
@@ -316,12 +322,36 @@ def test_a_function_that_ends_the_transaction(db):
     message = {"entity": "e", "sequence": 1}
     with db.connect() as connection:
         execute(connection, "BEGIN" if db.dialect == "sqlite" else "SELECT 1")
-        with pytest.raises(ZeroDivisionError):
+        with raises(kvonce.HandlerError, "HANDLER_FAILED", "unknown", match="division by zero"):
             db.inbox.once(connection, "committed", lambda c: c.commit() or 1 / 0, **message)
     with raises(kvonce.UncertainError, "UNCERTAIN", "unknown"):
         db.deliver("committed", 2, **message)
     db.execute("UPDATE {}_messages SET state = 'released' WHERE state = 'pending'")
     assert (db.deliver("committed", 3, **message), db.effects()) == (3, [1, 3])
+
+
+@only("psycopg", "pymysql", "sqlite3")
+@pytest.mark.parametrize("error", [ValueError(), kvonce.Declined("card expired")])
+def test_a_rollback_that_takes_earlier_messages_is_reported(db, error):
+    with db.transaction() as connection:
+        db.inbox.once(connection, "earlier", db.effect(1))
+        with raises(kvonce.HandlerError, "HANDLER_FAILED", "unknown", match="earlier"):
+            db.inbox.once(connection, "k", lambda c: c.rollback() or throw(error))
+    assert db.effects() == []
+
+
+@only("sqlite3")
+def test_a_slow_call_is_logged(db, monkeypatch, caplog):
+    def wait_for_the_warning(_):
+        deadline = time.monotonic() + 60
+        while "may be waiting for a lock" not in caplog.text:
+            assert time.monotonic() < deadline
+            time.sleep(0.01)
+        return 1
+
+    monkeypatch.setattr(kvonce._sql_session, "_SLOW_SECONDS", 0.01)
+    with db.transaction() as connection:
+        assert db.inbox.once(connection, "k", wait_for_the_warning) == 1
 
 
 def test_conflicts(db):
@@ -441,6 +471,16 @@ def test_cleanup_follows_each_rows_retention(db, monkeypatch):
     assert outlives > 13 * 86_400_000
 
 
+def test_cleanup_in_a_transaction(db):
+    brief = db.new_inbox(retention=0.001)
+    db.deliver("k", 1, brief)
+    time.sleep(0.01)
+    with db.transaction() as connection:
+        db.effect(2)(connection)
+        assert brief.cleanup(connection) == 1
+    assert db.effects() == [1, 2]
+
+
 def misconfigured(match):
     return raises(kvonce.InvalidArgumentError, "INVALID_OPTION", match=match)
 
@@ -470,6 +510,25 @@ def test_check_rejects_unsafe_tables(driver, damage, problem):
     db.execute(damage)
     with db.connect() as connection, misconfigured(problem):
         db.inbox.check(connection)
+
+
+def test_a_dump_without_data_has_a_remedy(db):
+    db.execute("DELETE FROM {}_schema")
+    with db.connect() as connection:
+        try:
+            with misconfigured(rf"create_schema, or run INSERT INTO {db.prefix}_schema \(version\) VALUES \(1\)"):
+                db.inbox.check(connection)
+        finally:
+            db.inbox.create_schema(connection)
+        db.inbox.check(connection)
+
+
+@only("psycopg")
+def test_check_explains_the_error_behind_a_connection_pooler(db):
+    with psycopg.connect(autocommit=True, prepare_threshold=0) as connection:
+        connection.execute("PREPARE _pg3_0 AS SELECT 1", prepare=False)  # as by another client of the pooler
+        with misconfigured("prepare_threshold=None"):
+            db.inbox.check(connection)
 
 
 @only("psycopg")
@@ -623,14 +682,64 @@ def test_a_session_outside_a_transaction(db):
 
 
 @only(*ENGINES)
+def test_a_sessions_connection_keeps_each_key_with_its_rows(db, engine):
+    add = add_effect(db)
+    with orm.Session(engine) as session, session.begin():
+        db.inbox.once(session.connection(), "first", lambda _: add(1)(session))
+        for fail in (lambda: session.flush() or 1 / 0, lambda: 1 / 0):
+            with pytest.raises(ZeroDivisionError):
+                db.inbox.once(session.connection(), "second", lambda _, fail=fail: add(2)(session) and fail())
+    assert (db.deliver("first", 3), db.deliver("second", 4), db.effects()) == (1, 4, [1, 4])
+
+
+@only(*ENGINES)
+@pytest.mark.parametrize("kind", ["session", "scoped", "connection", "session's connection"])
+def test_a_function_cannot_roll_back_earlier_messages(db, engine, kind):
+    def roll_back(_):
+        with contextlib.suppress(kvonce.InvalidArgumentError):
+            owner.rollback()
+
+    scoped = orm.scoped_session(orm.sessionmaker(engine))
+    owner = engine.connect() if kind == "connection" else scoped if kind == "scoped" else orm.Session(engine)
+    with contextlib.closing(owner):
+        connection = owner.connection() if kind == "session's connection" else owner
+        db.inbox.once(connection, "earlier", lambda _: 1)
+        for fn in (lambda _: owner.rollback(), roll_back, lambda c: db.inbox.once(c, "in", bool) and roll_back(c)):
+            with pytest.raises(kvonce.KvonceError, match="must not call rollback") as caught:
+                db.inbox.once(connection, "k", fn)
+            assert caught.value.action == "retry"
+        owner.commit()
+        db.inbox.once(owner, "later", lambda _: 2)
+        owner.rollback()
+    assert [db.deliver(key, 3) for key in ("earlier", "k", "later")] == [1, 3, 3]
+
+
+@only(*ENGINES)
 def test_a_function_that_ends_its_session(db, engine):
     add = add_effect(db)
-    for end in ("rollback", "commit"):
-        with orm.Session(engine) as session, pytest.raises(sqlalchemy.exc.InvalidRequestError):
+    for end in ("close", "commit"):
+        with orm.Session(engine) as session, raises(kvonce.HandlerError, "HANDLER_FAILED", "unknown", match="earlier"):
             db.inbox.once(session, end, lambda s, end=end: add(1)(s) and getattr(s, end)())
     with raises(kvonce.UncertainError, "UNCERTAIN", "unknown"):
         db.deliver("commit", 2)
-    assert (db.deliver("rollback", 3), db.effects()) == (3, [1, 3])
+    assert (db.deliver("close", 3), db.effects()) == (3, [1, 3])
+
+
+@only("psycopg", "pymysql", "sqlite3")
+def test_the_alembic_recipe(db, engine):
+    def dropped(**options):
+        changes = compare_metadata(MigrationContext.configure(connection, opts=options), sqlalchemy.MetaData())
+        return {change[1].name for change in changes if change[0] == "remove_table"}
+
+    with engine.begin() as connection:
+        with Operations.context(MigrationContext.configure(connection)), pytest.MonkeyPatch.context() as patch:
+            patch.setattr(kvonce, "SqlInbox", lambda _, name, real=kvonce.SqlInbox: real(db.dialect, name))
+            runpy.run_path("migrations/versions/add_inbox.py")["upgrade"]()
+        inbox_tables = {f"kvonce_inbox_{name}" for name in ("messages", "entities", "failures", "schema")}
+        assert dropped() - dropped(include_name=runpy.run_path("migrations/env.py")["include_name"]) == inbox_tables
+        assert kvonce.SqlInbox(db.dialect, "alembic").once(connection, "k", lambda _: 1) == 1
+        for table in inbox_tables:  # The other recipes must create them themselves.
+            connection.exec_driver_sql(f"DROP TABLE {table}")
 
 
 def test_the_sqlalchemy_recipe(monkeypatch):
@@ -662,9 +771,10 @@ def test_the_django_recipe():
         event = json.dumps({"id": key, "account": account, "amount": amount})
         return Client(raise_request_exception=False).post("/", event, content_type="application/json")
 
-    with connections["default"].schema_editor() as editor:
-        editor.create_model(Account)
-        editor.create_model(Payment)
+    os.rename("payments/migrations/0002_inbox.py", "inbox_migration")  # The project had migrations before.
+    call_command("makemigrations", "payments")
+    os.rename("inbox_migration", "payments/migrations/0002_inbox.py")
+    importlib.invalidate_caches()
     call_command("migrate")
     Account.objects.create(id=1)
     responses = concurrently(post, ["evt-1"] * 4)

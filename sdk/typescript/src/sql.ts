@@ -53,6 +53,7 @@ const DAY_MS = 86_400_000;
 const MAX_RESULT_BYTES = 1 << 20;
 /** The limit in the statement "cleanup". */
 const CLEANUP_BATCH = 500;
+const SLOW_MS = 30_000;
 
 /**
  * One consumer's message keys, in tables of your own database. It needs no cluster and holds no
@@ -87,9 +88,9 @@ export class SqlInbox {
   async createSchema(db: SqlClient): Promise<void> {
     checkClient(db);
     // Even CREATE INDEX IF NOT EXISTS waits for running handlers, and blocks new ones meanwhile.
-    if (await this.#hasSchema(db)) return;
+    if (await warnIfSlow(this.#hasSchema(db))) return;
     // One query is one transaction. Without the lock, concurrent CREATE TABLE statements can fail.
-    await db.query("SELECT pg_advisory_xact_lock(7742362191276172133);\n" + this.schema());
+    await warnIfSlow(db.query("SELECT pg_advisory_xact_lock(7742362191276172133);\n" + this.schema()));
   }
 
   /**
@@ -98,10 +99,20 @@ export class SqlInbox {
    */
   async check(db: SqlClient): Promise<void> {
     checkClient(db);
+    await warnIfSlow(this.#check(db));
+  }
+
+  async #check(db: SqlClient): Promise<void> {
     const read = (statement: string) => queryNumber(db, statement);
     await explained("the database does not accept the postgres dialect", db.query(this.#sql("check_dialect")));
     const unreadable = `cannot read table ${this.#prefix}_schema; create the tables, and grant SELECT`;
     const version = await explained(unreadable, read(this.#sql("check_version")));
+    if (version === 0) {
+      throw misconfigured(
+        `table ${this.#prefix}_schema is empty, as after restoring a dump without data; ` +
+          `call createSchema, or run INSERT INTO ${this.#prefix}_schema (version) VALUES (${SCHEMA_VERSION})`,
+      );
+    }
     if (version !== SCHEMA_VERSION) {
       throw misconfigured(`the tables have schema version ${version}, but this client needs ${SCHEMA_VERSION}`);
     }
@@ -150,15 +161,15 @@ export class SqlInbox {
     checkFunction("fn", fn);
     const message = toMessage(this.#consumer, key, options);
     const serializer = optional("serializer", options.serializer, checkSerializer);
-    const outcome = await inSavepoint(client, "kvonce_" + message.token.toString("hex", 0, 8), async () => {
-      if (!this.#checked) await this.check(client);
+    const outcome = inSavepoint(client, "kvonce_" + message.token.toString("hex", 0, 8), async () => {
+      if (!this.#checked) await this.#check(client);
       const stored = await this.#claim(client, message);
       if (stored) return { result: stored, keep: false };
       const result = (await this.#advance(client, message)) ? await run(fn, client, serializer) : null;
       await this.#finish(client, message, result ? "done" : "stale", result);
       return { result, keep: true, value: result && readBack(result, serializer) };
     });
-    const { result, keep, value } = outcome;
+    const { result, keep, value } = await warnIfSlow(outcome);
     if (!result) throw stale(); // This is outside the savepoint, so that the caller can commit the record.
     if (keep) return value;
     // A Go handler may return no result.
@@ -176,7 +187,7 @@ export class SqlInbox {
     for (const table of TABLES) {
       for (;;) {
         const start = performance.now();
-        const rows = (await db.query(this.#sql("cleanup", table))).rowCount ?? 0;
+        const rows = (await warnIfSlow(db.query(this.#sql("cleanup", table)))).rowCount ?? 0;
         deleted += rows;
         if (rows < CLEANUP_BATCH) break;
         await setTimeout(performance.now() - start); // A backlog must not starve other transactions.
@@ -231,9 +242,7 @@ export class SqlInbox {
   }
 
   async #finish(client: SqlClient, m: Message, state: string, result: Buffer | null): Promise<void> {
-    if ((await client.query(this.#sql("finish"), [state, result, m.id, m.token])).rowCount === 1) return;
-    const text = "the transaction ended before fn returned; fn must not commit, roll back or ignore a database error";
-    throw new HandlerError(text, { code: "HANDLER_FAILED", outcome: "unknown" });
+    if ((await client.query(this.#sql("finish"), [state, result, m.id, m.token])).rowCount !== 1) throw ended();
   }
 
   #sql(name: Statement, table = ""): string {
@@ -269,7 +278,12 @@ async function inSavepoint<T extends { keep: boolean }>(client: SqlClient, name:
     } catch (error) {
       await client.query(undo).catch((undoError: unknown) => {
         // The transaction has ended or is aborted, so it cannot commit any part of the work.
-        if (/^(25P01|3B001)$/.test(sqlState(undoError)) || /^40(001|P01)$/.test(sqlState(error))) return;
+        if (/^40(001|P01)$/.test(sqlState(error))) return;
+        if (/^(25P01|3B001)$/.test(sqlState(undoError))) {
+          if (error instanceof HandlerError && error.outcome === "unknown") return;
+          if (error instanceof Error && "severity" in error) return; // an error of the database
+          throw ended(error); // The error itself would suggest that only this call was undone.
+        }
         const text = `cannot undo a failed call (${messageOf(undoError)}); roll back the transaction`;
         throw errorFor(text, { code: "UNAVAILABLE", outcome: "unknown", cause: error });
       });
@@ -277,6 +291,18 @@ async function inSavepoint<T extends { keep: boolean }>(client: SqlClient, name:
     }
   } finally {
     openSavepoints.set(client, outer);
+  }
+}
+
+async function warnIfSlow<T>(call: Promise<T>): Promise<T> {
+  const text = `a call of the SQL inbox has taken ${SLOW_MS / 1000} s; it may be waiting for a lock or a replica`;
+  const timer = globalThis.setTimeout(() => {
+    process.emitWarning(text, "KvonceWarning");
+  }, SLOW_MS);
+  try {
+    return await call;
+  } finally {
+    clearTimeout(timer);
   }
 }
 
@@ -378,6 +404,13 @@ async function explained<T>(problem: string, query: Promise<T>): Promise<T> {
 
 function sqlState(error: unknown): string {
   return error instanceof Error && "code" in error ? String(error.code) : "";
+}
+
+function ended(cause?: unknown): HandlerError {
+  const text =
+    "the transaction ended before fn returned, so its earlier work may be undone too; " +
+    "fn must not commit, roll back or ignore a database error";
+  return new HandlerError(text, { code: "HANDLER_FAILED", outcome: "unknown", cause });
 }
 
 function stale(): KvonceError {

@@ -158,6 +158,25 @@ test("a function that ends the transaction", async () => {
   assert.deepEqual(await effects(), [3]);
 });
 
+test("a rollback that takes earlier messages is reported", async () => {
+  const cause = new RangeError();
+  const rollBack = (client) => client.query("ROLLBACK").then(() => Promise.reject(cause));
+  const ended = failure("HandlerError", "HANDLER_FAILED", { outcome: "unknown", message: /earlier/, cause });
+  await transaction(async (client) => {
+    await inbox.once(client, "earlier", effect(1));
+    await assert.rejects(inbox.once(client, "k", rollBack), ended);
+  });
+  assert.deepEqual(await effects(), []);
+});
+
+test("a slow call emits a warning", async (t) => {
+  const warnings = t.mock.method(process, "emitWarning", () => {});
+  const timers = t.mock.method(globalThis, "setTimeout");
+  const expire = () => timers.mock.calls.find((call) => call.arguments[1] === 30_000).arguments[0]();
+  await transaction((client) => inbox.once(client, "k", expire));
+  assert.match(warnings.mock.calls[0].arguments[0], /may be waiting for a lock/);
+});
+
 test("conflicts", async () => {
   await deliver("k", 1, { body: "a" });
   assert.equal(await deliver("k", 2, { body: "b", fingerprint: Uint8Array.of(97) }), 1);
@@ -223,6 +242,7 @@ test("cleanup follows each row's retention", async () => {
 test("the first call checks the configuration", async () => {
   for (const [damage, expected] of [
     ["DROP TABLE ts_schema", misconfigured(/cannot read table ts_schema/)],
+    ["DELETE FROM ts_schema", misconfigured(/createSchema, or run INSERT INTO ts_schema \(version\) VALUES \(1\)/)],
     ["UPDATE ts_schema SET version = 2", misconfigured(/schema version 2/)],
     ["DROP TABLE ts_entities", misconfigured(/ts_entities must exist/)],
     ["ALTER TABLE ts_messages DROP CONSTRAINT ts_messages_pkey", misconfigured(/primary key/)],

@@ -25,7 +25,7 @@ from ._errors import (
 from ._handler import check_finished, check_function
 from ._nesting import Nesting, handler_error, mark_handled
 from ._result import Codec, Serializer
-from ._sql_session import Session, SqlAlchemyConnection, SqlConnection, describe
+from ._sql_session import Session, SqlAlchemyConnection, SqlConnection, describe, ended
 from ._sql_text import STATEMENTS
 
 SqlDialect = Literal["postgres", "mysql", "sqlite"]
@@ -173,7 +173,7 @@ class SqlInbox:
         while True:
             start = time.monotonic()
             if self._dialect == "mysql":  # The default level would lock the gaps into which `once` inserts.
-                session.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+                session.use_read_committed()
             with session.transaction():
                 rows = session.execute(self._for_table("cleanup", table))
             deleted += rows
@@ -218,8 +218,7 @@ class SqlInbox:
 
     def _finish(self, session: Session, record: "_Record", state: str, result: bytes | None) -> None:
         if session.execute(self._sql["finish"], state, result, record.id, record.token) != 1:
-            text = "the transaction ended before fn returned; fn must not commit, roll back or ignore a database error"
-            raise HandlerError(text, "HANDLER_FAILED", "unknown")
+            raise ended()
 
     def _upsert(self, session: Session, name: str, row_id: bytes, *values: object) -> list[bytes]:
         if self._dialect == "mysql":  # It has no RETURNING.
@@ -238,6 +237,11 @@ class SqlInbox:
             session.query(self._sql["check_dialect"])
         with _explained(f"cannot read table {self._prefix}_schema; create the tables, and grant SELECT"):
             [version] = session.query(self._sql["check_version"])
+        if version == 0:
+            raise _misconfigured(
+                f"table {self._prefix}_schema is empty, as after restoring a dump without data; "
+                f"call create_schema, or run INSERT INTO {self._prefix}_schema (version) VALUES ({_SCHEMA_VERSION})"
+            )
         if version != _SCHEMA_VERSION:
             raise _misconfigured(f"the tables have schema version {version}, but this client needs {_SCHEMA_VERSION}")
         for table in _TABLES:
@@ -334,6 +338,9 @@ def _explained(problem: str) -> Iterator[None]:
     try:
         yield
     except Exception as error:
+        if describe(error).startswith(("[42P05]", "[26000]")):
+            remedy = "behind a connection pooler such as PgBouncer, connect with prepare_threshold=None"
+            raise _misconfigured(f"{remedy}: {error}") from error
         if _DENIED.search(describe(error)):
             raise AuthError(f"{problem}: {error}", "NOT_ALLOWED", "not_applied") from error
         if _MISCONFIGURED.search(describe(error)):

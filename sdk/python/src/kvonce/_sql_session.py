@@ -2,12 +2,20 @@
 
 import importlib
 import inspect
+import logging
 import re
+import threading
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Any, Protocol, Self
 
-from ._errors import KvonceError, OutcomeUnknownError, UnavailableError, invalid
+from ._errors import HandlerError, KvonceError, OutcomeUnknownError, UnavailableError, invalid
+from ._sql_alchemy import SqlAlchemyCursor, nested_transaction
+
+_log = logging.getLogger("kvonce")
+
+_SLOW_SECONDS = 30.0
+_SLOW = "a call of the SQL inbox has taken %g s; it may be waiting for a lock or a replica"
 
 # After a deadlock, a serialization failure or the loss of its savepoint, a call's changes can no longer be committed.
 _ENDED = re.compile(r"\[(40001|40P01|1213|25P01|3B001|1305)\]|\[None\] no such savepoint")
@@ -29,33 +37,6 @@ class SqlAlchemyConnection(Protocol):
     def rollback(self) -> object: ...
 
 
-class _SqlAlchemyCursor:
-    """Runs statements through SQLAlchemy, so that it tracks the transaction and lost connections."""
-
-    def __init__(self, owner: Any) -> None:
-        self._owner = owner
-        self._rows: list[Any] = []
-        self.rowcount = -1
-
-    def connection(self) -> Any:
-        """The result is not cached, because a session sends a pending SAVEPOINT only in this call."""
-        if not hasattr(self._owner, "exec_driver_sql"):
-            return self._owner.connection()
-        if not self._owner.in_transaction():  # The first statement would do so, but after the check for SQLite.
-            self._owner.begin()
-        return self._owner
-
-    def execute(self, statement: str, values: tuple[object, ...] | None = None) -> None:
-        result = self.connection().exec_driver_sql(statement, values)
-        self.rowcount, self._rows = result.rowcount, result.all() if result.returns_rows else []
-
-    def fetchall(self) -> list[Any]:
-        return self._rows
-
-    def close(self) -> None:
-        pass
-
-
 class Session:
     """A cursor on the caller's connection, for the length of one call."""
 
@@ -69,12 +50,17 @@ class Session:
         self._dialect = dialect
         self._is_django = hasattr(connection, "in_atomic_block")
         self._placeholder = "?" if dialect == "sqlite" and not self._is_django else "%s"
-        self._cursor = _SqlAlchemyCursor(connection) if self._is_sqlalchemy else connection.cursor()
+        self._cursor = SqlAlchemyCursor(connection) if self._is_sqlalchemy else connection.cursor()
 
     def __enter__(self) -> Self:
+        self._warning = threading.Timer(_SLOW_SECONDS, _log.warning, (_SLOW, _SLOW_SECONDS))
+        self._warning.daemon = True
+        with suppress(RuntimeError):  # No thread can start while the interpreter shuts down.
+            self._warning.start()
         return self
 
     def __exit__(self, *_: object) -> None:
+        self._warning.cancel()
         with suppress(Exception):  # A lost connection must not hide the error that reported it.
             self._cursor.close()
 
@@ -96,6 +82,14 @@ class Session:
     def transaction(self) -> AbstractContextManager[None]:
         return self._atomic() if self._is_django else self._transaction()
 
+    def use_read_committed(self) -> None:
+        """Set the level of MySQL's next transaction, which is possible only between transactions."""
+        if not self._is_django:
+            self._connection.commit()
+        elif self._connection.in_atomic_block or not self._connection.get_autocommit():
+            return  # Django's default is that level.
+        self.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+
     def savepoint(self, name: str) -> AbstractContextManager[None]:
         """Undo the block's changes if it raises. Reject a connection that is outside a transaction."""
         if self._is_sqlalchemy:
@@ -116,11 +110,17 @@ class Session:
 
     @contextmanager
     def _nested(self, name: str) -> Iterator[None]:
-        """A session must flush its buffered objects on both sides of the savepoint, or discard them."""
         self._open_savepoint(name)  # SQLAlchemy does not check that the database is in a transaction.
         self.execute(f"RELEASE SAVEPOINT {name}")
-        with self._connection.begin_nested():
-            yield
+        connection = self._cursor.connection()
+        transaction = connection.get_transaction()
+        try:
+            with nested_transaction(self._connection, connection):
+                yield
+        except Exception as error:
+            if not transaction.is_active and not connection.invalidated:
+                raise ended(error) from error
+            raise
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
@@ -143,10 +143,17 @@ class Session:
                 self.execute(f"ROLLBACK TO SAVEPOINT {name}")
                 self.execute(f"RELEASE SAVEPOINT {name}")
             except Exception as undo_error:
-                if isinstance(error, Exception) and not any(_ENDED.match(describe(e)) for e in (error, undo_error)):
-                    text = f"cannot undo a failed call ({undo_error}); roll back the transaction"
-                    raise OutcomeUnknownError(text, "UNAVAILABLE", "unknown") from error
+                if isinstance(error, Exception) and not _ENDED.match(describe(error)):
+                    self._report_failed_undo(error, undo_error)
             raise
+
+    def _report_failed_undo(self, error: Exception, undo_error: Exception) -> None:
+        if not _ENDED.match(describe(undo_error)):
+            text = f"cannot undo a failed call ({undo_error}); roll back the transaction"
+            raise OutcomeUnknownError(text, "UNAVAILABLE", "unknown") from error
+        is_unknown = isinstance(error, HandlerError) and error.outcome == "unknown"
+        if not is_unknown and not isinstance(error, getattr(self._connection, "Error", ())):
+            raise ended(error) from error  # The error itself would suggest that only this call was undone.
 
     def _open_savepoint(self, name: str) -> None:
         driver = self._cursor.connection().connection if self._is_sqlalchemy else self._connection
@@ -168,6 +175,15 @@ def describe(error: BaseException) -> str:
         error = error.__cause__
     number = next((arg for arg in error.args if isinstance(arg, int)), None)
     return f"[{number or getattr(error, 'sqlstate', None) or getattr(error, 'pgcode', None)}] {error}"
+
+
+def ended(cause: Exception | None = None) -> KvonceError:
+    """Report that the function has committed or rolled back."""
+    text = (
+        "the transaction ended before fn returned, so its earlier work may be undone too; "
+        "fn must not commit, roll back or ignore a database error"
+    )
+    return HandlerError(f"{text}: {cause}" if cause else text, "HANDLER_FAILED", "unknown")
 
 
 def _outside(remedy: str) -> KvonceError:

@@ -61,8 +61,8 @@ type flusher struct{ r *response }
 
 func (f flusher) Flush() {
 	if !f.r.hijacked {
-		f.r.begin()
-		f.r.steps = append(f.r.steps, flush)
+		f.r.flushed = true
+		f.r.addStep(flush)
 	}
 }
 

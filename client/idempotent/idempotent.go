@@ -34,10 +34,11 @@ import (
 //     Rerunnable is set. Retries get 409 until an operator runs "kvclient inbox resolve".
 //
 // The middleware affects a handler in only two ways. First, the response is buffered until it has
-// been stored, even if the handler flushes. Second, the handler keeps running when the client
-// disconnects, so that a retry finds the response. Outer handlers process a replayed response in
-// the same way as the original. Responses are retained for 14 days by default; to change the
-// retention, configure the consumer named by Service.
+// been stored, even if the handler flushes; of a body above 8 MiB, only the end is held back.
+// Second, the handler keeps running when the client disconnects or the lease expires, so that a
+// retry finds the response; see Grace. Outer handlers process a replayed response in the same way
+// as the original. Responses are retained for 14 days by default; to change the retention,
+// configure the consumer named by Service. Warnings go to the server's ErrorLog.
 //
 // To configure routes differently, copy the Middleware. Do not change fields after calling Wrap.
 type Middleware struct {
@@ -47,7 +48,7 @@ type Middleware struct {
 	Service string
 	// Principal returns the authenticated caller, such as a tenant or user. It is required. Each
 	// principal has its own keys and responses, so return "" only if all callers may see each
-	// other's responses.
+	// other's responses. A placeholder such as "<nil>" or "user:null" results in 500.
 	Principal func(*http.Request) string
 	// KeyFunc, if set, returns the key to use instead of the Idempotency-Key header, such as a
 	// webhook's delivery ID. It must not modify body. If it returns an error, the caller gets 400
@@ -85,6 +86,13 @@ type Middleware struct {
 	Rerunnable bool
 	// Lease is how long a crashed instance blocks retries of its request. The default is 10 s.
 	Lease time.Duration
+	// Grace is how long a handler may continue to stream after its caller has disconnected, or to
+	// run without a lease. Its context is then cancelled. That happens at once if another attempt
+	// has taken over. A handler that runs for longer than Grace is logged. The default is 1 minute.
+	Grace time.Duration
+	// Refusals lists statuses that the wrapped handler returns only before any side effect, such as
+	// 401 and 403 from an authentication or CSRF check. They have the effect of [NothingDone].
+	Refusals []int
 	// MaxRequest is the maximum body size of a request that has a key (default 8 MiB). Larger
 	// requests get 413.
 	MaxRequest int64
@@ -155,6 +163,9 @@ func (m *Middleware) setDefaults() {
 	if m.Lease == 0 {
 		m.Lease = 10 * time.Second
 	}
+	if m.Grace == 0 {
+		m.Grace = time.Minute
+	}
 	if m.MaxRequest == 0 {
 		m.MaxRequest = 8 << 20
 	}
@@ -215,6 +226,14 @@ func (h *handler) readBody(w http.ResponseWriter, r *http.Request) ([]byte, bool
 func (h *handler) serveOnce(w http.ResponseWriter, r *http.Request, key string, body []byte) {
 	var principal string
 	inspect(r, body, func() { principal = h.Principal(r) })
+	warn := h.warner(r, key)
+	if placeholder := placeholderIn(principal); placeholder != "" {
+		warn("Principal returned the placeholder %q, which does not identify a caller; "+
+			"authenticate before this middleware, and reject anonymous requests there", placeholder)
+		h.writeRefused(w, r, problem.Details{Status: http.StatusInternalServerError, Code: "INTERNAL",
+			Detail: "the service could not identify the caller"})
+		return
+	}
 	fingerprint, err := h.fingerprint(r, body)
 	if err != nil {
 		h.writeRefused(w, r, invalid("cannot fingerprint the request: %v", err))
@@ -226,7 +245,8 @@ func (h *handler) serveOnce(w http.ResponseWriter, r *http.Request, key string, 
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 	defer cancel()
-	run := &run{handler: h, writer: w, request: r, body: body, message: message, timeout: time.AfterFunc(clusterTimeout, cancel)}
+	run := &run{handler: h, writer: w, request: r, body: body, message: message, warn: warn,
+		timeout: time.AfterFunc(clusterTimeout, cancel)}
 	defer run.timeout.Stop()
 	receipt, err := h.handle(ctx, run, h.legacyMessage(r, principal, key, body, fingerprint))
 	run.finish(&receipt, err)
@@ -248,10 +268,22 @@ func (r *run) finish(receipt *client.Receipt, err error) {
 	case err == nil || errors.Is(err, errNotStored) || r.response.hijacked:
 		r.response.send()
 	default:
-		r.response.drop()
-		r.writeProblem(r.writer, r.request, problem.Details{Status: http.StatusGatewayTimeout, Code: string(codeNotRecorded), Outcome: problem.Unknown, RetryAfter: 1,
-			Detail: "the request was executed, but its response may not have been stored: " + err.Error()})
+		r.finishUnrecorded(err)
 	}
+}
+
+// finishUnrecorded withholds a response that a retry might not get.
+func (r *run) finishUnrecorded(err error) {
+	r.warn("cannot store the response: %v", err)
+	if r.result != nil && isOutage(err) {
+		go r.keepRecording()
+	}
+	if r.response.headSent {
+		panic(http.ErrAbortHandler)
+	}
+	r.response.drop()
+	r.writeProblem(r.writer, r.request, problem.Details{Status: http.StatusGatewayTimeout, Code: string(codeNotRecorded),
+		Outcome: problem.Unknown, RetryAfter: 1, Detail: "the request was executed, but its response may not have been stored"})
 }
 
 // clusterTimeout is how long the cluster may take to admit a request. The same timeout applies
@@ -285,6 +317,9 @@ func newBody(body []byte) io.ReadCloser {
 // complete.
 var errNotStored = errors.New("response not stored")
 
+// errCutShort means that the handler may have ended its response only because it was cancelled.
+var errCutShort = errors.New("the response is incomplete, because the handler was cancelled")
+
 // errAdmitTimeout means that the context was cancelled before the handler could start. The handler
 // is not run, because there would be no way to know which side effects it had caused before it
 // noticed the cancellation.
@@ -299,6 +334,9 @@ type run struct {
 	message  client.Message // identifies the request in the inbox
 	response *response      // nil until the handler runs
 	panicked any
+	grant    *client.Grant
+	result   []byte // the response in its stored form, or nil if it is not to be stored
+	warn     func(format string, args ...any)
 	// timeout cancels the context if the cluster is too slow. It is stopped while the handler runs.
 	timeout *time.Timer
 }
@@ -310,20 +348,29 @@ func (r *run) do(ctx context.Context, w *client.Work) ([]byte, error) {
 	}
 	defer r.timeout.Reset(clusterTimeout)
 	a := &attempt{key: downstreamKey(r.Service, w)}
-	r.response = newResponse(r.writer)
-	r.callHandler(context.WithValue(ctx, contextKey{}, a))
+	r.grant, r.response = w.Grant, newResponse(r.writer)
+	r.response.limit = max(r.MaxResponse, bufferBytes)
+	cutShort := r.supervise(context.WithValue(ctx, contextKey{}, a), w.Grant, r.callHandler)
 	status := r.response.status
+	refused := slices.Contains(transientStatuses, status) || slices.Contains(r.Refusals, status)
+	missing, declared := r.response.missingBytes()
 	switch {
-	case a.nothingDone.Load() || slices.Contains(transientStatuses, status) && r.panicked == nil:
+	case cutShort && (!declared || missing > 0 || status >= http.StatusBadRequest) && !a.nothingDone.Load():
+		return nil, errCutShort
+	case a.nothingDone.Load() || refused && r.panicked == nil:
 		return nil, client.NotSent(errNotStored)
 	case r.panicked != nil:
 		return nil, fmt.Errorf("%w: the handler panicked: %v", errNotStored, r.panicked)
 	case status >= http.StatusInternalServerError:
 		return nil, fmt.Errorf("%w: status %d", errNotStored, status)
-	case r.KeyFunc != nil && (r.response.hijacked || len(r.response.body()) > r.MaxResponse):
-		return r.response.statusOnly(), nil
+	case missing > 0:
+		return nil, fmt.Errorf("%w: the body is shorter than its Content-Length", errNotStored)
+	case r.KeyFunc != nil && (r.response.hijacked || r.response.size > r.MaxResponse):
+		r.result = r.response.statusOnly()
+	default:
+		r.result = r.response.record(r.MaxResponse)
 	}
-	return r.response.record(r.MaxResponse), nil
+	return r.result, nil
 }
 
 // callHandler calls the wrapped handler and copies the handler's changes back to the original
@@ -344,11 +391,23 @@ func (r *run) callHandler(ctx context.Context) {
 // logPanic logs a handler's panic with its stack trace, as net/http would. The server sees the
 // panic only when it is rethrown, with a different stack.
 func logPanic(r *http.Request, panicked any) {
-	log := log.Default()
-	if server, ok := r.Context().Value(http.ServerContextKey).(*http.Server); ok && server.ErrorLog != nil {
-		log = server.ErrorLog
+	errorLog(r).Printf("idempotent: panic serving %s: %v\n%s", r.RemoteAddr, panicked, debug.Stack())
+}
+
+// warner returns a function that logs a warning about a request. It omits the principal, which may
+// be a credential.
+func (h *handler) warner(r *http.Request, key string) func(string, ...any) {
+	logger, method, path := errorLog(r), r.Method, r.URL.EscapedPath()
+	return func(format string, args ...any) {
+		logger.Printf("idempotent: %s: %s %.200s with key %.255q: %s", h.Service, method, path, key, fmt.Sprintf(format, args...))
 	}
-	log.Printf("idempotent: panic serving %s: %v\n%s", r.RemoteAddr, panicked, debug.Stack())
+}
+
+func errorLog(r *http.Request) *log.Logger {
+	if server, ok := r.Context().Value(http.ServerContextKey).(*http.Server); ok && server.ErrorLog != nil {
+		return server.ErrorLog
+	}
+	return log.Default()
 }
 
 // transientStatuses are the statuses that mean the request had no effect and a retry may succeed.

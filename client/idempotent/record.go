@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"compress/gzip"
 	"compress/zlib"
-	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
 	"io"
@@ -35,14 +34,14 @@ var privateHeaders = []string{"Set-Cookie", "Connection", "Keep-Alive", "Upgrade
 // the handler changed, because outer handlers run again for a retry. If the body exceeds limit,
 // record returns a 410 response with the body's digest (RFC 9530) instead.
 func (r *response) record(limit int) []byte {
-	body := r.body()
 	switch {
 	case r.hijacked:
 		return recordGone(http.Header{})
-	case len(body) > limit:
-		sum := sha256.Sum256(body)
-		return recordGone(http.Header{digestHeader: {"sha-256=:" + base64.StdEncoding.EncodeToString(sum[:]) + ":"}})
+	case r.size > limit:
+		sum := r.bodyDigest().Sum(nil)
+		return recordGone(http.Header{digestHeader: {"sha-256=:" + base64.StdEncoding.EncodeToString(sum) + ":"}})
 	}
+	body := r.body()
 	stored := http.Response{StatusCode: cmp.Or(r.status, http.StatusOK), ProtoMajor: 1, ProtoMinor: 1, Header: r.headerToRecord(),
 		ContentLength: int64(len(body)), Body: io.NopCloser(bytes.NewReader(body))}
 	if trailer := r.trailer(); len(trailer) > 0 {

@@ -2,11 +2,14 @@ package idempotent
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"fmt"
+	"hash"
 	"io"
 	"maps"
 	"net/http"
 	"slices"
+	"strconv"
 )
 
 // response is the http.ResponseWriter passed to the wrapped handler. It buffers writes and flushes,
@@ -20,13 +23,23 @@ type response struct {
 	status          int // 0 if the handler did not call WriteHeader
 	steps           [][]byte
 	hijacked        bool
+	// started is closed at the first write or flush.
+	started chan struct{}
+	// size is the length of the body, and buffered that of the part in steps. Beyond the limit, if
+	// it is set, the body cannot be stored anyway, and the buffer is passed on to the caller.
+	size, buffered, limit int
+	headSent, flushed     bool
+	digest                hash.Hash // of the part that was passed on; nil if there is none
 }
+
+// bufferBytes is how much of a body is buffered, unless MaxResponse is larger.
+const bufferBytes = 8 << 20
 
 // flush is the nil entry in response.steps that represents a call to Flush.
 var flush []byte
 
 func newResponse(w http.ResponseWriter) *response {
-	return &response{inner: w, before: w.Header().Clone()}
+	return &response{inner: w, before: w.Header().Clone(), started: make(chan struct{})}
 }
 
 // Header implements http.ResponseWriter.
@@ -60,12 +73,62 @@ func (r *response) Write(b []byte) (int, error) {
 	if r.hijacked {
 		return 0, http.ErrHijacked
 	}
-	r.begin()
-	r.steps = append(r.steps, append([]byte{}, b...))
+	// The latest write is always held back, so the caller never has all of an unrecorded response.
+	if r.limit > 0 && r.buffered > r.limit && len(b) > 0 {
+		r.digest = r.bodyDigest()
+		r.send()
+	}
+	r.addStep(append([]byte{}, b...))
 	if r.bodiless() {
 		return 0, http.ErrBodyNotAllowed
 	}
+	r.size, r.buffered = r.size+len(b), r.buffered+len(b)
 	return len(b), nil
+}
+
+func (r *response) addStep(step []byte) {
+	r.begin()
+	if !r.hasStarted() {
+		close(r.started)
+	}
+	r.steps = append(r.steps, step)
+}
+
+// hasStarted is safe to call while the handler is running.
+func (r *response) hasStarted() bool {
+	select {
+	case <-r.started:
+		return true
+	default:
+		return false
+	}
+}
+
+// isPlainSuccess reports whether the handler wrote a response that is neither an error nor a
+// stream.
+func (r *response) isPlainSuccess() bool {
+	return r.written != nil && r.status < http.StatusBadRequest && !r.flushed
+}
+
+// missingBytes returns how much the body lacks of its Content-Length, if the handler declared one.
+func (r *response) missingBytes() (missing int, declared bool) {
+	length, err := strconv.Atoi(r.written.Get("Content-Length"))
+	if err != nil || r.bodiless() || r.hijacked {
+		return 0, false
+	}
+	return length - r.size, true
+}
+
+// bodyDigest adds the buffer to the digest. Call it only once for the same buffer.
+func (r *response) bodyDigest() hash.Hash {
+	digest := r.digest
+	if digest == nil {
+		digest = sha256.New()
+	}
+	for _, b := range r.steps {
+		digest.Write(b)
+	}
+	return digest
 }
 
 // WriteString implements io.StringWriter.
@@ -81,7 +144,7 @@ func (r *response) bodiless() bool {
 	return r.status == http.StatusNoContent || r.status == http.StatusNotModified
 }
 
-// body returns the response body that the caller will receive.
+// body returns the buffered part of the body that the caller will receive.
 func (r *response) body() []byte {
 	if r.bodiless() {
 		return nil
@@ -95,11 +158,14 @@ func (r *response) send() {
 	if r.written == nil {
 		return // the handler wrote nothing, or hijacked the connection
 	}
-	header := r.Header()
-	last := header.Clone()
-	replace(header, r.written)
-	if r.status != 0 {
-		r.inner.WriteHeader(r.status)
+	if !r.headSent {
+		r.headSent = true
+		header := r.Header()
+		defer apply(header, difference(r.written, header))
+		replace(header, r.written)
+		if r.status != 0 {
+			r.inner.WriteHeader(r.status)
+		}
 	}
 	for _, b := range r.steps {
 		if b == nil {
@@ -108,7 +174,7 @@ func (r *response) send() {
 		}
 		_, _ = r.inner.Write(b)
 	}
-	apply(header, difference(r.written, last))
+	r.steps, r.buffered = nil, 0
 }
 
 // drop discards the buffered response so that a different one can be sent.

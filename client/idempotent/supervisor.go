@@ -1,0 +1,122 @@
+package idempotent
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/kvonce/kvonce/client"
+)
+
+// errCallerGone is the cause with which the context of an abandoned stream is cancelled.
+var errCallerGone = errors.New("the caller has disconnected")
+
+// supervisor decides when a running handler must stop. A disconnect or an expired lease is not
+// reason enough: a handler that stops between two side effects leaves its request uncertain, and
+// the cluster accepts its response until another attempt takes over.
+type supervisor struct {
+	*run
+	grant    *client.Grant
+	cancel   context.CancelCauseFunc
+	watchers sync.WaitGroup
+
+	interruption sync.Once
+	interrupted  bool
+	midResponse  bool // whether the interruption came after the first write
+}
+
+// supervise calls handle with a context that ends only when the handler must stop. It reports
+// whether that may have cut the response short.
+func (r *run) supervise(lease context.Context, g *client.Grant, handle func(context.Context)) (cutShort bool) {
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(lease))
+	s := &supervisor{run: r, grant: g, cancel: cancel}
+	caller := r.request.Context()
+	s.watchers.Go(func() { s.watchCaller(ctx, caller) })
+	s.watchers.Go(func() { s.watchLease(ctx, lease) })
+	slow := time.AfterFunc(r.Grace, func() { r.warn("the handler is still running after %v", r.Grace) })
+	func() {
+		defer s.watchers.Wait()
+		defer cancel(nil)
+		defer slow.Stop()
+		handle(ctx)
+	}()
+	return s.interrupted && (s.midResponse || !r.response.isPlainSuccess())
+}
+
+// watchCaller ends a stream that nobody receives, which might otherwise block retries forever.
+func (s *supervisor) watchCaller(ctx, caller context.Context) {
+	if await(ctx, caller.Done()) && await(ctx, s.response.started) && await(ctx, time.After(s.Grace)) {
+		s.interrupt(errCallerGone)
+	}
+}
+
+// watchLease takes over the renewal once the lease has expired by the local clock. If the cluster
+// still grants it, no retry can overlap the handler.
+func (s *supervisor) watchLease(ctx, lease context.Context) {
+	if !await(ctx, lease.Done()) {
+		return
+	}
+	s.warn("the lease was lost while the handler was running")
+	err := context.Cause(lease)
+	for deadline := time.Now().Add(s.Grace); !errors.Is(err, client.ErrFenced) && !errors.Is(err, client.ErrDead); {
+		if !time.Now().Before(deadline) {
+			err = client.ErrLeaseOver
+			break
+		}
+		if err = s.extend(ctx, deadline); errors.Is(err, client.ErrLeaseOver) { // only the local clock says so
+			deadline = time.Now().Add(s.Grace + s.renewalPause())
+		}
+		if !errors.Is(err, client.ErrFenced) && !await(ctx, time.After(s.renewalPause())) {
+			return
+		}
+	}
+	s.interrupt(err)
+}
+
+func (s *supervisor) extend(ctx context.Context, deadline time.Time) error {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	return s.grant.Extend(ctx)
+}
+
+func (s *supervisor) renewalPause() time.Duration { return min(s.Lease/3, time.Second) }
+
+func (s *supervisor) interrupt(cause error) {
+	s.interruption.Do(func() {
+		s.interrupted, s.midResponse = true, s.response.hasStarted()
+		s.warn("cancelling the handler's context: %v", cause)
+		s.cancel(cause)
+	})
+}
+
+// await reports whether the event happened before ctx was done.
+func await[T any](ctx context.Context, event <-chan T) bool {
+	select {
+	case <-event:
+		return ctx.Err() == nil
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// keepRecording stores a response after an outage, unless another attempt has taken over by then.
+func (r *run) keepRecording() {
+	for {
+		ctx, cancel := context.WithTimeout(context.Background(), clusterTimeout)
+		_, err := r.grant.Complete(ctx, nil, client.RecordResult(r.result))
+		cancel()
+		if !isOutage(err) {
+			if err != nil {
+				r.warn("stopped trying to store the response: %v", err)
+			}
+			return
+		}
+		time.Sleep(time.Second)
+	}
+}
+
+func isOutage(err error) bool {
+	return err != nil && !errors.Is(err, client.ErrClosed) && (errors.Is(err, client.ErrUnavailable) ||
+		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled))
+}

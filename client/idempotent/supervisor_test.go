@@ -1,0 +1,176 @@
+package idempotent_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/idempotent"
+	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
+)
+
+// supervised is a middleware with a short grace, and its log.
+type supervised struct {
+	idempotent.Middleware
+	t   *testing.T
+	log lockedbuffer.Buffer
+}
+
+func newSupervised(t *testing.T) *supervised {
+	t.Parallel()
+	c, err := client.Open(t.Context(), cluster)
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, c.Close(context.Background())) })
+	return &supervised{t: t, Middleware: idempotent.Middleware{Client: c, Service: rand.Text(), NoOlderProcess: true,
+		Lease: time.Minute, Grace: 10 * time.Millisecond, Principal: func(*http.Request) string { return "sk_secret" }}}
+}
+
+// post sends the same request every time. The caller disconnects when ctx is done.
+func (s *supervised) post(ctx context.Context, w *httptest.ResponseRecorder, handler http.HandlerFunc) *httptest.ResponseRecorder {
+	ctx = context.WithValue(ctx, http.ServerContextKey, &http.Server{ErrorLog: log.New(&s.log, "", 0)})
+	r := httptest.NewRequestWithContext(ctx, http.MethodPost, "/", nil)
+	r.Header.Set("Idempotency-Key", "k")
+	s.Wrap(handler).ServeHTTP(w, r)
+	return w
+}
+
+func (s *supervised) retry() *httptest.ResponseRecorder {
+	return s.post(s.t.Context(), httptest.NewRecorder(), func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "rerun") })
+}
+
+func (s *supervised) awaitLog(text string) {
+	assert.Eventually(s.t, func() bool { return strings.Contains(s.log.String(), text) }, time.Minute, time.Millisecond)
+	assert.NotContains(s.t, s.log.String(), "sk_secret")
+}
+
+func disconnected() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}
+
+func TestStreamThatEndsBecauseItsCallerLeftIsNotStored(t *testing.T) {
+	s := newSupervised(t)
+	s.post(disconnected(), httptest.NewRecorder(), func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.WriteString(w, "first,")
+		s.awaitLog("the caller has disconnected")
+		assert.Eventually(t, func() bool { return r.Context().Err() != nil }, time.Minute, time.Millisecond)
+	})
+	require.Contains(t, s.retry().Body.String(), "UNCERTAIN")
+}
+
+func TestSlowHandlerIsLoggedAndFinishes(t *testing.T) {
+	for name, streams := range map[string]bool{"stream to a connected caller": true, "silent without a caller": false} {
+		t.Run(name, func(t *testing.T) {
+			s, ctx := newSupervised(t), disconnected()
+			if streams {
+				ctx = t.Context()
+			}
+			s.post(ctx, httptest.NewRecorder(), func(w http.ResponseWriter, r *http.Request) {
+				if streams {
+					w.(http.Flusher).Flush()
+				}
+				s.awaitLog("still running")
+				assert.Contains(t, s.retry().Body.String(), "IN_PROGRESS")
+				assert.NoError(t, r.Context().Err())
+				_, _ = io.WriteString(w, "done")
+			})
+			require.Equal(t, "done", s.retry().Body.String())
+		})
+	}
+}
+
+func TestHandlerOutlivesItsLease(t *testing.T) {
+	const key = "request 9:sk_secret,4:POST,1:/,1:k,"
+	for name, c := range map[string]struct {
+		grace             time.Duration
+		fenced, responds  bool
+		cause             error
+		response, retried string
+	}{
+		"finishes":             {grace: time.Hour, responds: true, response: "done", retried: "done"},
+		"is fenced":            {grace: time.Hour, fenced: true, cause: client.ErrFenced, response: "NOT_RECORDED", retried: "rerun"},
+		"stops after grace":    {grace: time.Millisecond, cause: client.ErrLeaseOver, response: "NOT_RECORDED", retried: "UNCERTAIN"},
+		"finishes after grace": {grace: time.Millisecond, cause: client.ErrLeaseOver, responds: true, response: "done", retried: "done"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSupervised(t)
+			s.Lease, s.Grace = 2*time.Second, c.grace
+			inbox := s.Client.Inbox()
+			first := s.post(t.Context(), httptest.NewRecorder(), func(w http.ResponseWriter, r *http.Request) {
+				_, err := inbox.Stop(t.Context(), s.Service, key, "to refuse renewals")
+				assert.NoError(t, err)
+				s.awaitLog("the lease was lost")
+				assert.Eventually(t, func() bool {
+					if c.fenced { // This fails until the lease has also expired in the cluster.
+						_, _ = inbox.ResolveNotApplied(t.Context(), s.Service, key)
+					}
+					return errors.Is(context.Cause(r.Context()), c.cause)
+				}, time.Minute, 20*time.Millisecond)
+				if c.responds {
+					_, _ = io.WriteString(w, "done")
+				}
+			})
+			require.Contains(t, first.Body.String(), c.response)
+			_, _ = inbox.Unstop(t.Context(), s.Service, key) // A completed message is no longer stopped.
+			require.Contains(t, s.retry().Body.String(), c.retried)
+		})
+	}
+}
+
+func TestLargeStreamIsPassedOnExceptForItsEnd(t *testing.T) {
+	s, caller := newSupervised(t), httptest.NewRecorder()
+	body := bytes.Repeat([]byte("0123456789"), 2<<20)
+	s.post(t.Context(), caller, func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusCreated)
+		_, _ = io.Copy(w, struct{ io.Reader }{bytes.NewReader(body)})
+		assert.Less(t, len(body)-caller.Body.Len(), 9<<20)
+		assert.Less(t, caller.Body.Len(), len(body))
+	})
+	require.Equal(t, http.StatusCreated, caller.Code)
+	require.True(t, bytes.Equal(body, caller.Body.Bytes()))
+	sum := sha256.Sum256(body)
+	require.Equal(t, "sha-256=:"+base64.StdEncoding.EncodeToString(sum[:])+":", s.retry().Header().Get("Repr-Digest"))
+}
+
+func TestBodyShorterThanItsContentLengthIsNotStored(t *testing.T) {
+	s := newSupervised(t)
+	s.post(t.Context(), httptest.NewRecorder(), func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", "12")
+		_, _ = io.WriteString(w, "first,")
+	})
+	require.Contains(t, s.retry().Body.String(), "UNCERTAIN")
+}
+
+func TestRefusalIsNotStored(t *testing.T) {
+	s := newSupervised(t)
+	s.Refusals = []int{http.StatusNotFound}
+	require.Equal(t, http.StatusNotFound, s.post(t.Context(), httptest.NewRecorder(), http.NotFound).Code)
+	require.Equal(t, "rerun", s.retry().Body.String())
+}
+
+func TestPlaceholderPrincipalIsRejected(t *testing.T) {
+	s := newSupervised(t)
+	for principal, status := range map[string]int{
+		"<nil>": 500, "undefined:undefined": 500, "sk_secret/null": 500, "None-None": 500,
+		"": 200, "null@example.com": 200, "nil-smith": 200, "annulled:1": 200, "nilé": 200,
+	} {
+		s.Principal = func(*http.Request) string { return principal }
+		assert.Equal(t, status, s.retry().Code, principal)
+	}
+	s.awaitLog(`placeholder "null"`)
+}

@@ -1,6 +1,9 @@
 """What is particular to ASGI. TestMiddleware in sdk/conformance has the shared cases."""
 
 import asyncio
+import base64
+import hashlib
+import time
 
 import kvonce
 import pytest
@@ -16,12 +19,18 @@ async def respond(send, headers=(), status=201):
 class Server:
     def __init__(self, app, nodes=None, **options):
         self.nodes, self.sent = nodes or Nodes(), []
+        self.disconnect = asyncio.Event()
         defaults = {"client": self.nodes.client(kvonce.AsyncClient), "service": "s", "principal": lambda _: ""}
         self.middleware = IdempotencyMiddleware(app, **defaults | options)
 
     async def post(self, *headers, event=None, **scope):
+        unread = [event or {"type": "http.request"}]
+
         async def receive():
-            return event or {"type": "http.request"}
+            if unread:
+                return unread.pop()
+            await self.disconnect.wait()
+            return {"type": "http.disconnect"}
 
         async def send(event):
             self.sent.append(event)
@@ -30,8 +39,21 @@ class Server:
         await self.middleware(scope, receive, send)
         return self.sent[0]["status"] if self.sent else None
 
+    def run(self):
+        return asyncio.run(asyncio.wait_for(self.post(), 60))
 
-def test_background_work_starts_after_the_response_and_cannot_fail_it():
+
+async def until(condition):
+    while not condition():  # noqa: ASYNC110 - the log and the scripted nodes have no event
+        await asyncio.sleep(0.001)
+
+
+async def start_stream(send, headers=()):
+    await send({"type": "http.response.start", "status": 200, "headers": headers})
+    await send({"type": "http.response.body", "body": b"first,", "more_body": True})
+
+
+def test_background_work_starts_after_the_response_and_cannot_fail_it(caplog):
     async def app(scope, receive, send):
         await respond(send)
         assert [event.get("body") for event in server.sent] == [None, b"done"]
@@ -41,6 +63,7 @@ def test_background_work_starts_after_the_response_and_cannot_fail_it():
     with pytest.raises(ZeroDivisionError):
         asyncio.run(server.post())
     assert server.nodes.calls() == ["begin", "complete"]
+    assert "failed after its response was complete, and retries get that response: ZeroDivisionError" in caplog.text
 
 
 def test_the_handler_survives_a_server_that_cancels_it():
@@ -64,18 +87,122 @@ def test_the_handler_survives_a_server_that_cancels_it():
     asyncio.run(main())
 
 
-def test_losing_the_lease_cancels_the_handler():
+UNCERTAIN, FENCED = problem(409, "UNCERTAIN", "unknown"), problem(409, "FENCED", "not_applied")
+
+
+@pytest.fixture
+def expire(monkeypatch):
+    """Return a function that moves the clock of leases past their end, as a blocked loop would."""
+
+    class Clock:
+        offset = 0
+
+        def monotonic(self):
+            return time.monotonic() + self.offset
+
+    clock = Clock()
+    monkeypatch.setattr(kvonce._lease, "time", clock)
+    monkeypatch.setattr(kvonce._lease.Lease, "until_renewal", lambda _: 0.001)
+    monkeypatch.setattr("kvonce._asgi_lease._MAX_RENEWAL_PAUSE", 0.001)
+    return lambda: setattr(clock, "offset", 1000)
+
+
+# While the cluster renews the lease, the grace does not apply.
+@pytest.mark.parametrize(("renewal", "grace"), [(granted(), 0.001), (UNCERTAIN, 600)])
+def test_a_handler_that_outlives_its_lease_is_recorded(expire, caplog, monkeypatch, renewal, grace):
     async def app(scope, receive, send):
+        expire()
+        await until(lambda: "lost the lease" in caplog.text and server.nodes.calls().count("extend") > 5)
+        await respond(send)
+
+    call = kvonce._cluster.Cluster.call  # The short grace must not time out a renewal.
+    monkeypatch.setattr(kvonce._cluster.Cluster, "call", lambda self, request, _: call(self, request, 600))
+    server = Server(app, Nodes(extend=[renewal]), grace=grace)
+    assert server.run() == 201
+    assert server.nodes.bodies("complete")[0]["result"].endswith("done")
+
+
+@pytest.mark.parametrize(
+    ("renewals", "grace", "reason"),
+    [([granted(), FENCED], 600, "another attempt has taken over"), ([UNCERTAIN], 0.01, "the lease was not regained")],
+)
+def test_a_handler_without_a_lease_is_cancelled_when_it_is_fenced_or_late(expire, caplog, renewals, grace, reason):
+    async def app(scope, receive, send):
+        expire()
         await asyncio.Event().wait()
 
-    # A renewal is due at once, and is rejected only after the handler has started.
-    nodes = Nodes(begin=[granted()], extend=[problem(409, "FENCED", "not_applied")])
-    with pytest.MonkeyPatch.context() as patch:
-        delays = [0.0, 1.0]
-        patch.setattr(kvonce._lease.Lease, "until_renewal", lambda _: delays.pop() if delays else 1.0)
-        server = Server(app, nodes)
-        assert asyncio.run(asyncio.wait_for(server.post(), 60)) == 504
+    server = Server(app, Nodes(extend=renewals), grace=grace, rerunnable=True)
+    assert server.run() == 504
     assert b"NOT_RECORDED" in server.sent[1]["body"]
+    assert reason in caplog.text
+
+
+@pytest.mark.parametrize("chunk", [None, bytes(1 << 20)], ids=["slow", "fast"])
+def test_a_stream_without_a_caller_is_ended_and_not_stored(caplog, chunk):
+    async def app(scope, receive, send):
+        await start_stream(send)
+        server.disconnect.set()
+        try:
+            while chunk:
+                await send({"type": "http.response.body", "body": chunk, "more_body": True})
+            await receive()
+            await receive()
+        finally:
+            await send({"type": "http.response.body"})
+
+    server = Server(app, grace=0.01)
+    server.run()
+    assert server.nodes.calls() == ["begin", "abandon"]
+    assert "the caller has disconnected" in caplog.text
+
+
+@pytest.mark.parametrize("streams", [True, False])
+def test_a_slow_handler_is_logged_and_finishes(caplog, streams):
+    async def app(scope, receive, send):
+        await start_stream(send) if streams else server.disconnect.set()
+        await until(lambda: "still running" in caplog.text)
+        await asyncio.sleep(0.05)
+        await (send({"type": "http.response.body", "body": b"done"}) if streams else respond(send))
+
+    server = Server(app, grace=0.01)
+    server.run()
+    assert server.nodes.bodies("complete")[0]["result"].endswith("done")
+
+
+@pytest.mark.parametrize("recorded", [True, False])
+def test_a_large_stream_is_passed_on_except_for_its_end(recorded):
+    chunks = [b"first,", *(bytes([i]) * (1 << 20) for i in range(20))]
+
+    async def app(scope, receive, send):
+        await start_stream(send)
+        for chunk in chunks[1:]:
+            await send({"type": "http.response.body", "body": chunk, "more_body": True})
+        assert 0 < len(chunks) + 1 - len(server.sent) <= 9
+        await send({"type": "http.response.body"})
+
+    server = Server(app, Nodes() if recorded else Nodes(complete=[FENCED]))
+    assert server.run() == 200
+    digest = hashlib.sha256(b"".join(chunks)).digest()
+    assert base64.b64encode(digest).decode() in server.nodes.bodies("complete")[0]["result"]
+    assert (hashlib.sha256(b"".join(event.get("body", b"") for event in server.sent)).digest() == digest) == recorded
+    assert server.sent[-1].get("more_body", False) != recorded
+
+
+def test_a_stream_that_fails_is_not_sent():
+    async def app(scope, receive, send):
+        await start_stream(send)
+        raise ZeroDivisionError
+
+    server = Server(app)
+    with pytest.raises(ZeroDivisionError):
+        server.run()
+    assert server.sent == []
+
+
+def test_a_body_shorter_than_its_content_length_is_not_stored():
+    server = Server(lambda _, __, send: respond(send, [(b"content-length", b"5")]))
+    server.run()
+    assert server.nodes.calls() == ["begin", "abandon"]
 
 
 def test_nothing_bypasses_the_buffer_or_adds_a_stored_header():
@@ -104,12 +231,22 @@ def test_a_missing_principal_is_not_shared():
         asyncio.run(Server(None, principal=nobody).post())
 
 
-@pytest.mark.parametrize("placeholder", ["None", "undefined", "null"])
-def test_a_placeholder_principal_is_not_shared(placeholder):
-    server = Server(None, principal=lambda _: placeholder)
-    with pytest.raises(ValueError, match=f"principal returned '{placeholder}', .* authenticate"):
+@pytest.mark.parametrize("principal", ["None", "None:None", "sk_secret/None", "None-null"])
+def test_a_placeholder_principal_is_not_shared(principal):
+    server = Server(None, principal=lambda _: principal)
+    with pytest.raises(ValueError, match=r"principal returned 'None', .* authenticate"):
         asyncio.run(server.post())
     assert server.nodes.calls() == []
+
+
+@pytest.mark.parametrize("principal", ["null@example.com", "nil-smith", "annulled:1", "nilé"])
+def test_a_principal_may_contain_the_word_of_a_placeholder(principal):
+    assert Server(lambda _, __, send: respond(send), principal=lambda _: principal).run() == 201
+
+
+def test_a_request_that_is_not_selected_passes_through():
+    server = Server(lambda _, __, send: respond(send), applies_to=lambda scope: scope["path"] != "/")
+    assert (server.run(), server.nodes.calls()) == (201, [])
 
 
 @pytest.mark.parametrize("options", [{}, {"key": lambda *_: "id"}])

@@ -1,21 +1,24 @@
 """One request in the ASGI middleware: its buffered body, the application's task and its response."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, MutableMapping
+import logging
+from collections.abc import Awaitable, Callable, Collection, MutableMapping
+from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any
 
+from ._asgi_buffer import Event, ResponseBuffer
 from ._errors import NotSent
-from ._request_identity import Headers, Request, first_of
+from ._request_identity import Request, first_of
 from ._stored_response import Problem, Response
 
 Scope = MutableMapping[str, Any]
-Event = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Event]]
 Send = Callable[[Event], Awaitable[None]]
 App = Callable[[Scope, Receive, Send], Awaitable[None]]
 
-_TRANSIENT_STATUSES = (408, 425, 429)  # the request had no effect, and a retry may succeed
+_log = logging.getLogger("kvonce")
+
 # With these extensions, a part of the response would bypass the buffer.
 _UNBUFFERED = ("http.response.pathsend", "http.response.zerocopysend", "http.response.trailers")
 
@@ -36,20 +39,31 @@ class HandlerFailedError(Exception):
     """The handler may have had side effects, but has no response to store."""
 
 
+class InterruptedHandlerError(Exception):
+    """The middleware cancelled the handler before its response was complete."""
+
+
 class Run:
     """Stands between the server and the application, and buffers both directions."""
 
-    def __init__(self, app: App, scope: Scope, receive: Receive, send: Send) -> None:
+    def __init__(
+        self, app: App, scope: Scope, receive: Receive, send: Send, limit: int, refusals: Collection[int]
+    ) -> None:
         self.scope = scope
+        self.label = b""  # the message key, as logs show it
         self.body = b""
         self.task: asyncio.Task[None] | None = None
         self.nothing_done = False
-        self.unstored = False  # the handler finished with a response that is not meant to be stored
+        self.buffer = ResponseBuffer(limit)
+        self.started = asyncio.Event()
         self.responded = asyncio.Event()
         self._app, self._server_receive, self._server_send = app, receive, send
         self._unread: list[Event] = []
-        self._events: list[Event] = []
-        self._complete = False
+        self._refusals = refusals
+        self._disconnected = False
+        self._interrupted = False
+        self._started_before_interruption = False
+        self._storable = False
         self._finished = asyncio.Event()
 
     async def read_body(self, request: Request, limit: int) -> bool:
@@ -80,23 +94,47 @@ class Run:
         self.task = asyncio.create_task(self._call_app())
         _running.add(self.task)
         self.task.add_done_callback(_running.discard)
+        self.task.add_done_callback(lambda _: self._finished.set())
         try:
             await self._finished.wait()
-        except asyncio.CancelledError:  # the lease is lost
+        except asyncio.CancelledError:  # the event loop is shutting down
             self.task.cancel()
             raise
-        status = self._events[0]["status"] if self._complete else 0
-        self.unstored = self.nothing_done or not 0 < status < 500 or status in _TRANSIENT_STATUSES
-        if self.nothing_done or status in _TRANSIENT_STATUSES:
+        if self._interrupted and not self.nothing_done and not self._survived_interruption():
+            raise InterruptedHandlerError("the response is incomplete, because the handler was cancelled")
+        status = self.buffer.status if self.buffer.complete and self.buffer.has_declared_length() is not False else 0
+        if self.nothing_done or status in self._refusals:
             raise NotSent(self._describe(status))
-        if self.unstored:
+        if not 0 < status < 500:
             raise HandlerFailedError(self._describe(status))
-        body = b"".join(event.get("body", b"") for event in self._events)
-        return Response(status, decode_headers(self._events[0].get("headers", ())), body)
+        self._storable = True
+        return self.buffer.response()
+
+    def interrupt(self) -> bool:
+        """Cancel the application, unless that was done before or its response is complete."""
+        if self.task is None or self._interrupted or self._finished.is_set():
+            return False
+        self._interrupted, self._started_before_interruption = True, self.started.is_set()
+        self.task.cancel()
+        return True
+
+    async def wait_for_disconnect(self) -> None:
+        """The body has been read, so the server has nothing else to report."""
+        with suppress(Exception):  # then the connection is of no use either
+            if (await self._server_receive())["type"] != "http.disconnect":
+                await self.responded.wait()
+        self._disconnected = True
 
     async def send_response(self) -> None:
-        for event in self._events:
-            await self._server_send(event)
+        if self.buffer.complete:  # Outer middleware might finish a partial one, and make it a success.
+            for event in self.buffer.take():
+                await self._server_send(event)
+
+    def _survived_interruption(self) -> bool:
+        """An application that handles its cancellation may end a stream early, or report an error."""
+        buffer = self.buffer
+        plain = not (buffer.streamed or self._started_before_interruption)
+        return buffer.complete and buffer.status < 400 and bool(plain or buffer.has_declared_length())
 
     def _describe(self, status: int) -> str:
         if status:
@@ -111,30 +149,34 @@ class Run:
         self.scope["extensions"] = {name: value for name, value in extensions.items() if name not in _UNBUFFERED}
         try:
             await self._app(self.scope, self._receive, self._send)
-        finally:
-            self._finished.set()
+        except Exception as error:
+            if self._storable:  # It may be a failed commit, but also a background task after a charge.
+                text = "the handler of %r failed after its response was complete, and retries get that response: %r"
+                _log.error(text, self.label, error)
+            raise
 
     async def _receive(self) -> Event:
         if self._unread:
             return self._unread.pop()
         await self._finished.wait()  # Frameworks cancel the handler when they see a disconnect.
         await self.responded.wait()
-        return await self._server_receive()
+        return {"type": "http.disconnect"} if self._disconnected else await self._server_receive()
 
     async def _send(self, event: Event) -> None:
         if event["type"] not in ("http.response.start", "http.response.body"):
             await self._server_send(event)
             return
-        if self._complete or (event["type"] == "http.response.start") == bool(self._events):
-            raise RuntimeError(f"unexpected ASGI message {event['type']}")
-        # The application may reuse its buffer, and its headers may be an iterator.
-        copies = {name: kind(event[name]) for name, kind in (("headers", list), ("body", bytes)) if name in event}
-        self._events.append({**event, **copies})
-        if event["type"] == "http.response.body" and not event.get("more_body", False):
-            self._complete = True
+        overflow = self.buffer.add(event)
+        self.started.set()
+        if overflow:
+            await self._pass_on(overflow)
+        if self.buffer.complete:
             self._finished.set()
             await self.responded.wait()  # Background tasks start after the response has been sent.
 
-
-def decode_headers(headers: Iterable[tuple[bytes, bytes]]) -> Headers:
-    return [(name.decode("latin-1").lower(), value.decode("latin-1")) for name, value in headers]
+    async def _pass_on(self, events: list[Event]) -> None:
+        with suppress(OSError):  # The caller has disconnected, which the application must not see.
+            for event in events:
+                if not (self._disconnected or self.responded.is_set()):
+                    await self._server_send(event)
+        await asyncio.sleep(0)  # Otherwise an endless stream might never yield.

@@ -43,6 +43,7 @@ class Grant:
     def __init__(self, message: Message, response: Json, sent_at: float) -> None:
         self.lease = Lease(sent_at, response["lease_ms"] / 1000)
         self.ended = False
+        self.fenced = False  # a renewal has shown that the cluster will not accept a result
         self._message = message
         self._policy = message.policy
         self._txn = StagedTxn()
@@ -64,8 +65,13 @@ class Grant:
 
     def extend(self, *, protected: bool) -> Flow[bool]:
         timeout = min(self.lease.remaining(), self._policy.timeout)
-        if timeout == 0:
-            return False
+        return timeout > 0 and (yield from self._extend(timeout, protected=protected))
+
+    def reclaim(self, timeout: float) -> Flow[bool]:
+        """Extend an expired lease in the cluster, to keep other workers out. It stays lost here."""
+        return self._extend(min(timeout, self._policy.timeout), protected=True)
+
+    def _extend(self, timeout: float, *, protected: bool) -> Flow[bool]:
         fields = {"fence": self.attempt.fence, "lease_ms": self._policy.lease_ms}
         request = self._message.request("extend", fields, protected=protected)
         try:
@@ -74,6 +80,7 @@ class Grant:
             if error.code == "NOT_EXTENDED":  # the lease remains valid until its deadline
                 self._renewable = False
             elif error.status == 409:
+                self.fenced = error.code != "UNCERTAIN"
                 self.lease.end(error.code, error.message)
             elif self.lease.remaining() > 0:
                 _log.warning("cannot renew the lease on message %r: %s", self._message.label, error)
@@ -82,6 +89,7 @@ class Grant:
             self.lease.prolong(request.sent_at, response["lease_ms"] / 1000)
             return True
         if response["status"] in COMPLETED:
+            self.fenced = True
             self.lease.end("FENCED", "the message was completed by another caller")
         return False
 

@@ -25,7 +25,7 @@ class Lease:
         self._lock = threading.Lock()
         self._ended = threading.Event()
         self._until = sent_at + duration
-        self._duration = duration
+        self.duration = duration
         self._code, self._cause = "LEASE_OVER", "the lease has expired"
         self._errors: WeakSet[LeaseLostError] = WeakSet()
 
@@ -35,12 +35,12 @@ class Lease:
 
     def until_renewal(self) -> float:
         """Return the time until a third of the lease has elapsed."""
-        return max(0, self.remaining() - self._duration * 2 / 3)
+        return max(0, self.remaining() - self.duration * 2 / 3)
 
     def prolong(self, sent_at: float, duration: float) -> None:
         with self._lock:
             if time.monotonic() < self._until:
-                self._until, self._duration = max(self._until, sent_at + duration), duration
+                self._until, self.duration = max(self._until, sent_at + duration), duration
 
     def end(self, code: str = "LEASE_OVER", cause: str = "the attempt has finished") -> None:
         with self._lock:

@@ -33,6 +33,17 @@ def first_of(headers: Headers, name: str) -> str:
     return next(iter(values_of(headers, name)), "")
 
 
+def placeholder_in(principal: str) -> str:
+    """Return the part of a principal that looks like an unset variable, or "".
+
+    Names and addresses may contain such a word, so it counts only as a whole field, as in
+    "user:None", or if there is nothing else, as in "None-None".
+    """
+    words = re.findall(r"[0-9A-Za-z\x80-\U0010ffff]+", principal)
+    parts = re.split("[:/|]", principal) + (words if all(word in UNSET for word in words) else [])
+    return next((part for part in parts if part in UNSET), "")
+
+
 def canonical_name(header: str) -> str:
     return "-".join(word.capitalize() for word in header.split("-"))
 

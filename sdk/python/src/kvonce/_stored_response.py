@@ -15,7 +15,7 @@ from ._request_identity import Headers, canonical_name, first_of, values_of
 _OMITTED = "idempotent-without"  # lists the headers that a replay must not have
 _PRIVATE = ("set-cookie", "connection", "keep-alive", "upgrade")
 _FRAMING = ("content-length", "transfer-encoding", "trailer")
-_BODILESS = (204, 304)
+BODILESS = (204, 304)
 # All languages recognize a response that was too large by this text, so it must not change.
 _STORED_GONE = "the request was done before, and its answer is no longer kept"
 _WINDOW_BITS = {"gzip": 31, "deflate": 15}
@@ -26,11 +26,15 @@ class Response:
     status: int
     headers: Headers = field(default_factory=list)
     body: bytes = b""
+    digest: bytes = b""  # replaces a body that was too large to buffer
+
+    def exceeds(self, limit: int) -> bool:
+        return bool(self.digest) or len(self.body) > limit
 
     def framed(self) -> "Response":
         """Return the response with the Content-Length of its body."""
         headers = [(name, value) for name, value in self.headers if name not in _FRAMING]
-        if self.status in _BODILESS:
+        if self.status in BODILESS:
             return Response(self.status, headers)
         return Response(self.status, [*headers, ("content-length", str(len(self.body)))], self.body)
 
@@ -81,8 +85,8 @@ def rejection(error: KvonceError) -> Problem:
 
 def record(response: Response, limit: int) -> bytes:
     """Return the response in HTTP/1.1 format. If its body exceeds the limit, keep only a digest."""
-    if len(response.body) > limit:
-        digest = f"sha-256=:{base64.b64encode(hashlib.sha256(response.body).digest()).decode()}:"
+    if response.exceeds(limit):
+        digest = f"sha-256=:{base64.b64encode(response.digest or hashlib.sha256(response.body).digest()).decode()}:"
         response = Problem(410, "ANSWER_GONE", _STORED_GONE, "applied", [("repr-digest", digest)]).response()
     response = response.framed()
     headers = [(name, value) for name, value in response.headers if name not in _PRIVATE]

@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import functools
 import hashlib
 import inspect
 import json
@@ -10,13 +11,16 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from urllib.parse import quote
 
-from ._asgi_run import App, HandlerFailedError, Receive, Run, Scope, Send, decode_headers, nothing_done
+from ._asgi_buffer import decode_headers
+from ._asgi_lease import Supervisor
+from ._asgi_run import App, HandlerFailedError, InterruptedHandlerError, Receive, Run, Scope, Send, nothing_done
 from ._async_client import AsyncClient
-from ._encoding import Data, Duration, dump_json, to_bytes, to_integer
+from ._encoding import Data, Duration, dump_json, to_bytes, to_integer, to_seconds
 from ._errors import ConflictError, KvonceError, NotSent, ResultUnavailableError, invalid
-from ._lease import Attempt
+from ._grant import Grant
 from ._message import Digest, Message, OnceOptions, Policy, PrivateKey
-from ._request_identity import UNSET, Request, custom_message_key
+from ._once import acquire
+from ._request_identity import UNSET, Request, custom_message_key, placeholder_in
 from ._stored_response import Problem, Response, gone, record, rejection, replay
 
 __all__ = ["IdempotencyMiddleware", "Problem", "nothing_done"]
@@ -26,6 +30,8 @@ _log = logging.getLogger("kvonce")
 _SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
 _REFERENCE = b"idempotent: see "  # Go's middleware stores the response under another key by default
 _REPLAYED = ("idempotent-replayed", "true")
+_TRANSIENT_STATUSES = (408, 425, 429)  # the request had no effect, and a retry may succeed
+_BUFFER_BYTES = 8 << 20  # of a response, unless max_response is larger
 _MAX_INLINE_BYTES = 64 << 10  # fingerprinting a larger body would stall the event loop
 
 
@@ -33,18 +39,24 @@ class IdempotencyMiddleware:
     """Runs each request once, and replays its response to retries.
 
     The response is buffered until it is stored, and the handler keeps running if the caller
-    disconnects. In the handler, `kvonce.current_attempt()` has the key for downstream systems.
+    disconnects or the lease expires. In the handler, `kvonce.current_attempt()` has the key for
+    downstream systems.
 
     Args:
         service: The inbox consumer that all instances of the service share.
         principal: Returns the authenticated caller, directly or as an awaitable. Callers with the
             same principal share keys and can receive each other's responses.
+        applies_to: Selects the requests to deduplicate, such as by `scope["path"]`. Default: all.
         key: Returns the key to use instead of the Idempotency-Key header, such as a webhook's ID.
         fingerprint: Returns the data that a retry must repeat, instead of the request's content.
         required: The methods that require a key.
         deciding: Headers of your own that a retry must repeat.
         rerunnable: A retry may run the handler again after a 5xx status, an exception or a crash.
         lease: How long a crashed instance blocks the retries of its requests.
+        grace: How long a handler may continue to stream after its caller has disconnected, or to
+            run without a lease. It is then cancelled, and at once if another attempt has taken over.
+        refusals: Statuses that the application returns only before any side effect, such as 401
+            and 403. They have the effect of `nothing_done`.
         max_request: The largest body of a request that has a key, in bytes.
         max_response: The largest body that is stored. The retries of a larger one get 410.
         format_error: Returns the JSON body for one of the middleware's own errors.
@@ -57,12 +69,15 @@ class IdempotencyMiddleware:
         client: AsyncClient,
         service: str,
         principal: Callable[[Scope], str | Awaitable[str]],
+        applies_to: Callable[[Scope], bool] | None = None,
         key: Callable[[Scope, bytes], str | None] | None = None,
         fingerprint: Callable[[Scope, bytes], Data] | None = None,
         required: Iterable[str] = ("POST", "PATCH"),
         deciding: Iterable[str] = (),
         rerunnable: bool = False,
         lease: Duration = 10,
+        grace: Duration = 60,
+        refusals: Iterable[int] = (),
         max_request: int = 8 << 20,
         max_response: int = 256 << 10,
         format_error: Callable[[Problem], object] | None = None,
@@ -71,7 +86,8 @@ class IdempotencyMiddleware:
             raise invalid(f"client must be an AsyncClient, not {type(client).__name__}")
         if not callable(principal):
             raise invalid("principal must be a function that returns the authenticated caller")
-        for name, function in (("key", key), ("fingerprint", fingerprint), ("format_error", format_error)):
+        functions = {"applies_to": applies_to, "key": key, "fingerprint": fingerprint, "format_error": format_error}
+        for name, function in functions.items():
             if function is not None and (not callable(function) or inspect.iscoroutinefunction(function)):
                 raise invalid(f"{name} must be a function that is not async")
         if isinstance(required, str) or isinstance(deciding, str):
@@ -81,19 +97,23 @@ class IdempotencyMiddleware:
         self._required, self._deciding = [method.upper() for method in required], list(deciding)
         self._max_request = to_integer("max_request", max_request, 1)
         self._max_response = to_integer("max_response", max_response, 1)
-        self._options = OnceOptions(rerunnable=rerunnable, lease=lease, wait=0, shield=True, serializer=_Raw())
-        self._policy = Policy(client._cluster, service, self._options)
+        self._applies_to, self._grace = applies_to or (lambda _: True), to_seconds("grace", grace)
+        self._refusals = [*_TRANSIENT_STATUSES, *(to_integer("refusals", status, 100) for status in refusals)]
+        options = OnceOptions(rerunnable=rerunnable, lease=lease, wait=0, serializer=_Raw())
+        self._policy = Policy(client._cluster, service, options)
+        self._codec = self._policy.codec(record)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] != "http" or scope["method"] in _SAFE_METHODS:
+        if scope["type"] != "http" or scope["method"] in _SAFE_METHODS or not self._applies_to(scope):
             await self._app(scope, receive, send)
             return
-        run = Run(self._app, scope, receive, send)
+        run = Run(self._app, scope, receive, send, max(self._max_response, _BUFFER_BYTES), self._refusals)
         try:
             if (response := await self._serve(run)) is not None:
                 await _respond(send, response)
         except Problem as problem:
-            await _respond(send, self._render(problem))
+            if not run.buffer.passed_on:  # Otherwise the server aborts the unfinished response.
+                await _respond(send, self._render(problem))
         finally:
             run.responded.set()
         if run.task:  # It may continue after its response, and its exception belongs to the server.
@@ -148,20 +168,21 @@ class IdempotencyMiddleware:
         remedy = "authenticate before this middleware, and reject anonymous requests there"
         if not isinstance(principal, str):
             raise TypeError(f"principal must return a str, not {type(principal).__name__}; {remedy}")
-        if principal in UNSET:
-            raise ValueError(f"principal returned {principal!r}, which looks like an unset variable; {remedy}")
+        if placeholder := placeholder_in(principal):
+            raise ValueError(f"principal returned {placeholder!r}, which looks like an unset variable; {remedy}")
         build = custom_message_key if self._key else request.message_key
         # The principal may be a credential, such as an API key.
         return PrivateKey(build(principal, key), build(principal and "***", key))
 
     async def _serve_once(self, run: Run, request: Request, key: str) -> Response | None:
         name = await self._message_key(run, request, key)
+        run.label = name.label
         try:
             stored = await self._handle(run, name, await self._digest(run, request))
-        except KvonceError as error:
-            if not run.task:
+        except (KvonceError, InterruptedHandlerError) as error:
+            if isinstance(error, KvonceError) and not run.task:
                 return self._explain(error)
-            if not (run.unstored or error.outcome == "applied"):
+            if not isinstance(error, ResultUnavailableError):
                 _log.warning("cannot store the response to %r: %s", name.label, error)
                 detail = "the request was executed, but its response may not have been stored"
                 raise Problem(504, "NOT_RECORDED", detail, "unknown", [("retry-after", "1")]) from error
@@ -174,25 +195,46 @@ class IdempotencyMiddleware:
         return None
 
     async def _handle(self, run: Run, name: PrivateKey, digest: Digest) -> bytes:
-        async def execute(_: Attempt) -> bytes:
-            response = await run.execute()
-            if self._key and len(response.body) > self._max_response:
-                response = Response(response.status)  # a webhook provider would take 410 for a failure
-            return record(response, self._max_response)
-
         body = run.body if self._key else None  # for the dead letter of a conflict
         try:
-            stored = await self._client.once(
-                self._service, name, execute, body=body, fingerprint=digest, **self._options
-            )
+            grant = await self._client._runner.run(acquire(Message(self._policy, name, body, digest)))
         except ConflictError:
             if not self._key:  # The caller gets the error, so no operator needs to see the dead letter.
                 await self._discard(name, digest)
             raise
+        if isinstance(grant, Grant):
+            return await self._execute_detached(run, grant)
+        stored: bytes = self._codec.replay(grant).result
         if not stored.startswith(_REFERENCE):
             return stored
         target = {field: base64.b64decode(text) for field, text in json.loads(stored.removeprefix(_REFERENCE)).items()}
         return await self._handle(run, PrivateKey(target["Key"], name.label), Digest(target["Fingerprint"]))
+
+    async def _execute_detached(self, run: Run, grant: Grant) -> bytes:
+        """Some servers cancel the request's task when its caller disconnects."""
+        task = self._client._runner.detach(self._execute(run, grant))
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError:
+            task.add_done_callback(functools.partial(_log_unattended_failure, run))
+            raise
+        return task.result()
+
+    async def _execute(self, run: Run, grant: Grant) -> bytes:
+        runner = self._client._runner
+        if grant.lease.remaining() == 0:  # other tasks may have blocked the loop before this one started
+            await runner.run(grant.give_back())
+            raise grant.lease.error()
+        try:
+            response = await Supervisor(run, runner, grant, self._grace).execute()
+            if self._key and response.exceeds(self._max_response):
+                response = Response(response.status)  # a webhook provider would take 410 for a failure
+            stored = record(response, self._max_response)
+        except (Exception, asyncio.CancelledError) as error:
+            await runner.run(grant.fail(error))
+            raise
+        await runner.run(grant.complete(stored, self._codec))
+        return stored
 
     async def _discard(self, name: bytes, digest: Digest) -> None:
         message = Message(self._policy, name, None, digest)
@@ -227,6 +269,11 @@ class _Raw:
 
     def loads(self, data: bytes, /) -> bytes:
         return data
+
+
+def _log_unattended_failure(run: Run, task: asyncio.Task[bytes]) -> None:
+    if not task.cancelled() and (error := task.exception()) and not isinstance(error, NotSent):
+        _log.error("request %r failed after the server cancelled it", run.label, exc_info=error)
 
 
 def _replayed(stored: bytes, request: Request) -> Response:

@@ -10,9 +10,20 @@ import { ConflictError, invalid, KvonceError, messageOf, NotSent, ResultUnavaila
 import { BufferedResponse, readBody } from "./expressbuffer.js";
 import { Digest, PrivateKey } from "./inbox.js";
 import { parseObject, readString } from "./json.js";
-import type { Attempt } from "./once.js";
-import { customMessageKey, idempotencyKey, identity, messageKey, UNSET } from "./requestidentity.js";
-import { empty, gone, type HttpResponse, Problem, record, rejection, render, replay } from "./storedresponse.js";
+import { type Attempt, stopRenewing } from "./once.js";
+import { customMessageKey, idempotencyKey, identity, messageKey, placeholderIn, UNSET } from "./requestidentity.js";
+import {
+  empty,
+  exceeds,
+  gone,
+  type HttpResponse,
+  Problem,
+  record,
+  rejection,
+  render,
+  replay,
+} from "./storedresponse.js";
+import { onAbort } from "./timing.js";
 import { checkBoolean, checkFields, checkFunction, checkLease, optional, typeName } from "./validate.js";
 
 export type { Problem };
@@ -38,6 +49,16 @@ export interface IdempotencyOptions<Req extends IncomingMessage = IncomingMessag
   rerunnable?: boolean | undefined;
   /** How long a crashed instance blocks the retries of its requests. Default: 10,000. */
   leaseMs?: number | undefined;
+  /**
+   * How long a handler keeps its lease after its caller has disconnected. It then sees the
+   * disconnect, and a retry can take over. Default: 60,000.
+   */
+  graceMs?: number | undefined;
+  /**
+   * Statuses that the application returns only before any side effect, and never for an uncaught
+   * error of a later call. They have the effect of `nothingDone`.
+   */
+  refusals?: readonly number[] | undefined;
   /** The largest body of a request that has a key, in bytes. Default: 8 MiB. */
   maxRequest?: number | undefined;
   /** The largest body that is stored. The retries of a larger one get 410. Default: 256 KiB. */
@@ -47,10 +68,13 @@ export interface IdempotencyOptions<Req extends IncomingMessage = IncomingMessag
 }
 
 const OPTIONS = ["client", "service", "principal", "key", "fingerprint", "required", "deciding", "rerunnable"];
+const LIMITS = ["leaseMs", "graceMs", "maxRequest", "maxResponse"];
 const SAFE_METHODS = ["GET", "HEAD", "OPTIONS", "TRACE"];
 // These ask for a retry, so they are not stored. They do not show that the handler did nothing,
 // because Express also takes the status from an uncaught error, such as that of a downstream call.
 const TRANSIENT_STATUSES = [408, 425, 429];
+const BUFFER_BYTES = 8 << 20; // of a response, unless maxResponse is larger
+const MAX_GRACE_MS = 2 ** 31 - 1; // the limit of setTimeout
 const REFERENCE = "idempotent: see "; // Go's middleware stores the response under another key by default
 const REPLAYED = "Idempotent-Replayed";
 const RAW = { encode: (stored: Buffer) => stored, decode: (stored: Uint8Array): Buffer => Buffer.from(stored) };
@@ -86,7 +110,7 @@ export function idempotent<Req extends IncomingMessage>(
 }
 
 function settingsOf<Req extends IncomingMessage>(options: IdempotencyOptions<Req>) {
-  checkFields("options", options, [...OPTIONS, "leaseMs", "maxRequest", "maxResponse", "formatError"]);
+  checkFields("options", options, [...OPTIONS, ...LIMITS, "refusals", "formatError"]);
   if (!(options.client instanceof Client)) throw invalid(`client must be a Client, not ${typeName(options.client)}`);
   checkFunction("principal", options.principal);
   for (const name of ["key", "fingerprint", "formatError"] as const) optional(name, options[name], checkFunction);
@@ -97,6 +121,8 @@ function settingsOf<Req extends IncomingMessage>(options: IdempotencyOptions<Req
     deciding: optional("deciding", options.deciding, checkNames) ?? [],
     rerunnable: optional("rerunnable", options.rerunnable, checkBoolean),
     leaseMs: optional("leaseMs", options.leaseMs, checkLease) ?? 10_000,
+    graceMs: optional("graceMs", options.graceMs, checkGrace) ?? 60_000,
+    refusals: optional("refusals", options.refusals, checkStatuses) ?? [],
     maxRequest: optional("maxRequest", options.maxRequest, checkSize) ?? 8 << 20,
     maxResponse: optional("maxResponse", options.maxResponse, checkSize) ?? 256 << 10,
   };
@@ -107,6 +133,16 @@ function checkNames(name: string, value: unknown): string[] {
   throw invalid(`${name} must be an array of strings`);
 }
 
+function checkStatuses(name: string, value: unknown): number[] {
+  if (Array.isArray(value) && value.every((element) => typeof element === "number")) return value;
+  throw invalid(`${name} must be an array of HTTP statuses`);
+}
+
+function checkGrace(name: string, value: unknown): number {
+  if (typeof value === "number" && value > 0) return Math.min(value, MAX_GRACE_MS);
+  throw invalid(`${name} must be a positive number of milliseconds`);
+}
+
 function checkSize(name: string, value: unknown): number {
   if (typeof value === "number" && value > 0) return value;
   throw invalid(`${name} must be a positive number of bytes`);
@@ -115,6 +151,7 @@ function checkSize(name: string, value: unknown): number {
 /** One request and its response. */
 class Exchange<Req extends IncomingMessage> {
   #body: Buffer = Buffer.alloc(0);
+  #label: Uint8Array = Buffer.alloc(0); // the message key, as warnings show it
   #buffer: BufferedResponse | undefined; // undefined until the handler runs
   #unstored = false; // the handler finished with a response that is not meant to be stored
 
@@ -178,8 +215,9 @@ class Exchange<Req extends IncomingMessage> {
     if (typeof principal !== "string") {
       throw new TypeError(`principal must return a string, not ${typeName(principal)}; ${remedy}`);
     }
-    if (UNSET.includes(principal) || /^\[object \w+\]$/.test(principal)) {
-      throw new TypeError(`principal returned "${principal}", which does not identify a caller; ${remedy}`);
+    const placeholder = placeholderIn(principal);
+    if (placeholder) {
+      throw new TypeError(`principal returned "${placeholder}", which does not identify a caller; ${remedy}`);
     }
     const build = (name: string) => (this.settings.key ? customMessageKey(name, key) : messageKey(this.req, name, key));
     // The principal may be a credential, such as an API key.
@@ -189,6 +227,7 @@ class Exchange<Req extends IncomingMessage> {
   async #serveOnce(key: string): Promise<void> {
     const name = await this.#messageKey(key);
     const digest = this.#digest();
+    this.#label = name.label;
     try {
       const stored = await this.#handle(name, digest);
       if (!this.#buffer) {
@@ -198,7 +237,8 @@ class Exchange<Req extends IncomingMessage> {
     } catch (error) {
       if (!this.#buffer) this.#explain(error);
       else if (!this.#unstored && !(error instanceof ResultUnavailableError)) {
-        this.#buffer.drop();
+        this.#warn(`cannot store the response: ${messageOf(error)}`);
+        if (!this.#buffer.drop()) return;
         const detail = "the request was executed, but its response may not have been stored";
         throw new Problem(504, "NOT_RECORDED", detail, "unknown", { "retry-after": "1" });
       }
@@ -227,9 +267,8 @@ class Exchange<Req extends IncomingMessage> {
     if (!this.req.socket.readable) throw new NotSent("the caller disconnected before the handler started");
     const run = { attempt, nothingDone: false };
     runs.set(this.req, run);
-    this.#buffer = new BufferedResponse(this.res);
-    this.next();
-    const response = await this.#buffer.ended;
+    const response = await this.#supervise(attempt);
+    if (response && this.settings.refusals.includes(response.status)) run.nothingDone = true;
     const reason = response ? `status ${response.status}` : "the response is incomplete";
     if (run.nothingDone || !response || response.status >= 500 || TRANSIENT_STATUSES.includes(response.status)) {
       this.#unstored = true;
@@ -237,7 +276,47 @@ class Exchange<Req extends IncomingMessage> {
     }
     const { key, maxResponse } = this.settings;
     // A webhook provider would take 410 for a failure.
-    return record(key && response.body.length > maxResponse ? empty(response.status) : response, maxResponse);
+    return record(key && exceeds(response, maxResponse) ? empty(response.status) : response, maxResponse);
+  }
+
+  /**
+   * Runs the handler. Nothing shows whether a silent one is slow or has failed, as after a rejected
+   * promise in Express 4. So only the renewal ends with the grace, and a late response still counts.
+   */
+  async #supervise(attempt: Attempt): Promise<HttpResponse | undefined> {
+    const { graceMs, maxResponse } = this.settings;
+    const over = new AbortController();
+    const afterGrace = (warning: string, action?: () => void): void => {
+      const timer = setTimeout(() => {
+        this.#warn(warning);
+        action?.();
+      }, graceMs).unref();
+      onAbort(over.signal, () => {
+        clearTimeout(timer);
+      });
+    };
+    const buffer = new BufferedResponse(this.res, Math.max(maxResponse, BUFFER_BYTES), () => {
+      afterGrace(`no response ${graceMs} ms after the caller disconnected; a retry may take over`, () => {
+        stopRenewing(attempt);
+        buffer.revealDisconnect();
+      });
+    });
+    this.#buffer = buffer;
+    afterGrace(`the handler is still running after ${graceMs} ms`);
+    const stopListening = onAbort(attempt.signal, () => {
+      this.#warn("the lease was lost while the handler was running");
+    });
+    try {
+      this.next();
+      return await buffer.ended;
+    } finally {
+      stopListening();
+      over.abort("the response has ended"); // the default reason would capture a stack trace
+    }
+  }
+
+  #warn(text: string): void {
+    process.emitWarning(`message ${JSON.stringify(Buffer.from(this.#label).toString())}: ${text}`, "KvonceWarning");
   }
 
   /** Responds to a request whose handler did not run. */

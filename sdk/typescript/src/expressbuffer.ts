@@ -1,13 +1,12 @@
 // Buffers a request's body and its response, without the handler noticing.
 
 import { Buffer } from "node:buffer";
+import { createHash, type Hash } from "node:crypto";
 import type { IncomingMessage, OutgoingHttpHeader, ServerResponse } from "node:http";
 
+import { hideDisconnect } from "./expresssocket.js";
 import { FORM_TYPE, isJsonType, mediaType } from "./requestidentity.js";
-import { type Headers, type HttpResponse, Problem } from "./storedresponse.js";
-
-/** How long a handler may take to end its response after its socket has closed. */
-const CLOSED_SOCKET_GRACE_MS = 60_000;
+import { empty, type Headers, type HttpResponse, Problem } from "./storedresponse.js";
 
 /**
  * Returns the request's body, and leaves it in the stream for a later body parser. Returns
@@ -67,64 +66,97 @@ function formFields(name: string, value: unknown): [string, string][] {
   });
 }
 
-/** Holds back everything that the handler writes, until `send` or `drop`. */
+type Descriptors = [string, PropertyDescriptor | undefined][];
+
+/** Holds back what the handler writes, until `send` or `drop`. */
 export class BufferedResponse {
   /** The response, with the headers that the handler changed. Undefined if it is incomplete. */
   readonly ended: Promise<HttpResponse | undefined>;
+  readonly #stopHiding: () => void;
   readonly #res: ServerResponse;
+  readonly #limit: number;
   readonly #before: Headers;
-  readonly #originals: [string, PropertyDescriptor | undefined][];
+  readonly #originals: Descriptors;
   readonly #chunks: Buffer[] = [];
+  #size = 0;
+  #buffered = 0;
+  #digest: Hash | undefined; // of the part of the body that was passed on
   #status: number | undefined; // undefined until the handler starts the response
+  #isStream = false;
   #isEnded = false;
+  #isCutShort = false;
+  #isUnattended = false; // nobody can receive the response
+  #isRevealed = false; // and the handler may know that
   #timedOut = false;
   #lostBody = false; // the socket closed before the handler had read the request
   readonly #onTimeout = (): void => {
     this.#timedOut = true;
   };
 
-  constructor(res: ServerResponse) {
+  /** A body above the limit cannot be stored, and is passed on to the caller except for its end. */
+  constructor(res: ServerResponse, limit: number, onUnattended: () => void) {
     this.#res = res;
+    this.#limit = limit;
     this.#before = headersOf(res);
     let resolve!: (response: HttpResponse | undefined) => void;
     this.ended = new Promise((r) => (resolve = r));
+    const onDisconnect = (): void => {
+      if (this.#isUnattended) return;
+      this.#isUnattended = true;
+      if (this.#digest) this.#drainSoon();
+      onUnattended();
+    };
     res.req.socket.on("timeout", this.#onTimeout);
-    res.once("close", () => {
-      this.#lostBody = res.req.readableLength > 0;
+    res.prependOnceListener("close", () => {
       // Express destroys the socket if a handler throws after starting its response. Any other
       // handler may still be running, and a retry must not overlap it.
       if (this.#isEnded || (this.#status !== undefined && !this.#timedOut)) resolve(undefined);
-      else setTimeout(resolve, CLOSED_SOCKET_GRACE_MS, undefined).unref();
+      else onDisconnect();
     });
+    res.req.socket.prependListener("close", this.#onClose);
     const overrides = Object.getOwnPropertyDescriptors(this.#overrides(resolve));
-    this.#originals = Object.keys(overrides).map((name) => [name, Object.getOwnPropertyDescriptor(res, name)]);
+    this.#originals = descriptorsOf(res, Object.keys(overrides));
     Object.defineProperties(res, overrides);
-    // Once Node sees a disconnect, body parsers skip the body and pipelines abort. It does not see
-    // one while the socket is paused.
-    res.req.socket.pause();
+    this.#stopHiding = hideDisconnect(res.req.socket, onDisconnect);
+  }
+
+  /** Lets the handler see that the caller has disconnected. */
+  revealDisconnect(): void {
+    this.#isRevealed = true;
+    this.#stopHiding();
   }
 
   send(): void {
     this.#restore();
     if (this.#status === undefined || !this.#isEnded) return;
     this.#res.statusCode = this.#status;
-    this.#res.end(Buffer.concat(this.#chunks));
+    if (this.#isCutShort) this.#res.destroy();
+    else this.#res.end(Buffer.concat(this.#chunks));
   }
 
-  /** Discards the response, so that another one can be sent. */
-  drop(): void {
+  /** Discards the response, and reports whether another one can be sent. */
+  drop(): boolean {
     this.#restore();
+    if (this.#res.headersSent) {
+      this.#res.destroy();
+      return false;
+    }
     this.#res.statusMessage = "";
     for (const name of this.#res.getHeaderNames()) this.#res.removeHeader(name);
     for (const [name, values] of this.#before) this.#res.setHeader(name, values);
+    return true;
   }
 
+  /** Runs before any listener of the handler, which may end the response. */
+  readonly #onClose = (): void => {
+    this.#isStream ||= this.#status !== undefined;
+    this.#lostBody = this.#res.req.readableLength > 0;
+  };
+
   #restore(): void {
-    for (const [name, descriptor] of this.#originals) {
-      if (descriptor) Object.defineProperty(this.#res, name, descriptor);
-      else Reflect.deleteProperty(this.#res, name);
-    }
-    this.#res.req.socket.off("timeout", this.#onTimeout).resume();
+    define(this.#res, this.#originals);
+    this.#res.req.socket.off("timeout", this.#onTimeout).off("close", this.#onClose);
+    this.#stopHiding();
   }
 
   #overrides(resolve: (response: HttpResponse | undefined) => void): object {
@@ -143,15 +175,22 @@ export class BufferedResponse {
         return setHeader(name, value);
       },
       writeHead: (status: number, ...rest: unknown[]) => this.#writeHead(status, rest),
-      flushHeaders: () => this.#write([]),
+      flushHeaders: () => {
+        this.#isStream = true;
+        this.#write([]);
+      },
       write: (...args: unknown[]) => {
+        this.#isStream = true;
         process.nextTick(callbackOf(args));
         return this.#write(args);
       },
       end: (...args: unknown[]) => {
-        this.#write(args);
-        this.#isEnded = true;
-        resolve(this.#lostBody ? undefined : this.#response());
+        if (!this.#isEnded) {
+          this.#write(args);
+          this.#isEnded = true;
+          this.#isCutShort = !this.#isComplete();
+          resolve(this.#lostBody || this.#isCutShort ? undefined : this.#response());
+        }
         return res.once("finish", callbackOf(args));
       },
       destroy: (error?: Error) => {
@@ -182,23 +221,73 @@ export class BufferedResponse {
   #write([chunk, encoding]: unknown[]): boolean {
     // Inner middleware may have wrapped writeHead to add its headers.
     if (this.#status === undefined) this.#res.writeHead(this.#res.statusCode);
-    if (chunk && typeof chunk !== "function" && !this.#isEnded) {
-      const coding = typeof encoding === "string" ? (encoding as BufferEncoding) : undefined;
-      this.#chunks.push(typeof chunk === "string" ? Buffer.from(chunk, coding) : Buffer.from(chunk as Uint8Array));
+    if (!chunk || typeof chunk === "function" || this.#isEnded || this.#isBodiless()) return true;
+    const coding = typeof encoding === "string" ? (encoding as BufferEncoding) : undefined;
+    const bytes = typeof chunk === "string" ? Buffer.from(chunk, coding) : Buffer.from(chunk as Uint8Array);
+    // The latest bytes are always held back, so the caller never has all of an unrecorded response.
+    const hasRoom = this.#buffered <= this.#limit || bytes.length === 0 || this.#passOn();
+    this.#chunks.push(bytes);
+    this.#size += bytes.length;
+    this.#buffered += bytes.length;
+    return hasRoom;
+  }
+
+  /** Empties the buffer. Like `write`, it returns false if the handler should wait for "drain". */
+  #passOn(): boolean {
+    const [res, bytes] = [this.#res, Buffer.concat(this.#chunks.splice(0))];
+    this.#buffered = 0;
+    (this.#digest ??= createHash("sha256")).update(bytes);
+    if (this.#isUnattended) {
+      this.#drainSoon(); // Otherwise an endless stream might never yield.
+      return false;
     }
-    return true;
+    const overrides = descriptorsOf(res, this.#originals.map(([name]) => name));
+    define(res, this.#originals);
+    try {
+      res.statusCode = this.#status ?? res.statusCode;
+      return res.write(bytes);
+    } finally {
+      define(res, overrides);
+    }
+  }
+
+  #drainSoon(): void {
+    setImmediate(() => this.#res.emit("drain"));
+  }
+
+  #isBodiless(): boolean {
+    return this.#status === 204 || this.#status === 304;
+  }
+
+  /** A handler that has seen its socket close may have ended the response for that reason. */
+  #isComplete(): boolean {
+    const length = Number(this.#res.getHeader("content-length"));
+    if (this.#isBodiless() || length >= 0) return this.#isBodiless() || this.#size >= length;
+    const isClosed = this.#isRevealed || this.#res.req.socket.destroyed;
+    return !isClosed || !(this.#isStream || (this.#status === 200 && this.#size === 0));
   }
 
   /** Outer middleware runs again for a retry, so its headers are left out. */
   #response(): HttpResponse {
-    const [status, headers] = [this.#status ?? 200, headersOf(this.#res)];
-    const body = Buffer.concat(status === 204 || status === 304 ? [] : this.#chunks);
+    const [status, headers, body] = [this.#status ?? 200, headersOf(this.#res), Buffer.concat(this.#chunks)];
+    if (this.#digest) return { ...empty(status), digest: this.#digest.copy().update(body).digest("base64") };
     if (body.length > 0 && !headers.has("content-type")) headers.set("content-type", []); // Go would guess one
     for (const [name, values] of this.#before) {
       if (!headers.has(name)) headers.set(name, []);
       else if (headers.get(name)?.join("\n") === values.join("\n")) headers.delete(name);
     }
     return { status, headers, body };
+  }
+}
+
+function descriptorsOf(res: ServerResponse, names: string[]): Descriptors {
+  return names.map((name) => [name, Object.getOwnPropertyDescriptor(res, name)]);
+}
+
+function define(res: ServerResponse, descriptors: Descriptors): void {
+  for (const [name, descriptor] of descriptors) {
+    if (descriptor) Object.defineProperty(res, name, descriptor);
+    else Reflect.deleteProperty(res, name);
   }
 }
 

@@ -47,6 +47,11 @@ export class Lease {
     this.#renewal.abort();
   }
 
+  /** Lets the lease expire. */
+  stopRenewing(): void {
+    this.#renewal.abort();
+  }
+
   async #renew(grant: Grant, extend: Extend): Promise<void> {
     const { signal } = this.#renewal;
     for (let renewAt = renewalTime(grant); ; ) {

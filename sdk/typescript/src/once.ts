@@ -56,6 +56,13 @@ export interface Attempt {
 
 type Handler = (attempt: Attempt) => unknown;
 
+const leases = new WeakMap<Attempt, Lease>();
+
+/** Lets another attempt take over. Until one does, the result of this one is still recorded. */
+export function stopRenewing(attempt: Attempt): void {
+  leases.get(attempt)?.stopRenewing();
+}
+
 export class OnceCall {
   readonly #message: InboxMessage;
   readonly #transport: Transport;
@@ -176,7 +183,7 @@ export class OnceCall {
 
   #attempt(grant: Grant, held: HeldGrant, lease: Lease, staged: StagedTxn): Attempt {
     const idempotencyKey = grant.downstreamKey || this.#message.downstreamKey();
-    return {
+    const attempt: Attempt = {
       idempotencyKey,
       fence: grant.fence,
       count: grant.attempts,
@@ -190,6 +197,8 @@ export class OnceCall {
         staged.set(encodeMessageTxn(txn));
       },
     };
+    leases.set(attempt, lease);
+    return attempt;
   }
 }
 

@@ -27,6 +27,17 @@ export const isJsonType = (type: string): boolean => type === "application/json"
 export const mediaType = (req: Request): string => cut(req.headers["content-type"] ?? "", ";")[0].trim().toLowerCase();
 export const canonicalName = (header: string): string => header.toLowerCase().replace(/(?<=^|-)./g, upper);
 
+/**
+ * Returns the part of a principal that looks like an unset variable. Names and addresses may contain
+ * such a word, so it counts only as a whole field, as in "user:null", or if there is nothing else,
+ * as in "null-null".
+ */
+export function placeholderIn(principal: string): string | undefined {
+  const words = principal.match(/[\da-zA-Z\x80-\uffff]+/g) ?? [];
+  const parts = [...principal.split(/[:/|]/), ...(words.every((word) => UNSET.includes(word)) ? words : [])];
+  return parts.find((part) => UNSET.includes(part)) ?? /\[object \w+\]/.exec(principal)?.[0];
+}
+
 /** Splits at the first separator. */
 export function cut(text: string, separator: string): Pair {
   const at = text.indexOf(separator);

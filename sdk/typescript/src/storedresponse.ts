@@ -15,7 +15,11 @@ export interface HttpResponse {
   status: number;
   headers: Headers;
   body: Buffer;
+  /** Replaces a body that was too large to buffer: its SHA-256 digest, in Base64. */
+  digest?: string;
 }
+
+export const exceeds = ({ body, digest }: HttpResponse, limit: number): boolean => !!digest || body.length > limit;
 
 const OMITTED = "idempotent-without"; // lists the headers that a replay must not have
 const PRIVATE = ["set-cookie", "connection", "keep-alive", "upgrade"];
@@ -82,9 +86,11 @@ export function rejection(error: KvonceError): Problem {
 }
 
 /** Returns the response in HTTP/1.1 format. If its body exceeds the limit, keeps only a digest. */
-export function record({ status, headers, body }: HttpResponse, limit: number): Buffer {
-  if (body.length > limit) {
-    const digest = { "repr-digest": `sha-256=:${createHash("sha256").update(body).digest("base64")}:` };
+export function record(response: HttpResponse, limit: number): Buffer {
+  const { status, headers, body } = response;
+  if (exceeds(response, limit)) {
+    const sum = response.digest ?? createHash("sha256").update(body).digest("base64");
+    const digest = { "repr-digest": `sha-256=:${sum}:` };
     return record(render(new Problem(410, "ANSWER_GONE", STORED_GONE, "applied", digest)), Infinity);
   }
   const lines = [`HTTP/1.1 ${status} ${STATUS_CODES[status] ?? ""}`, `Content-Length: ${body.length}`];

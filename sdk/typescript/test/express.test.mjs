@@ -1,11 +1,14 @@
 // What is particular to Node. TestMiddleware in sdk/conformance has the shared cases.
 
 import assert from "node:assert/strict";
+import { createHash } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
+import { connect } from "node:net";
 import { text } from "node:stream/consumers";
+import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
-import { setImmediate } from "node:timers/promises";
+import { setImmediate, setTimeout } from "node:timers/promises";
 
 import { Client } from "kvonce";
 import { idempotent, nothingDone } from "kvonce/express";
@@ -20,7 +23,7 @@ async function serve(t, { handler, outer, begin = () => GRANT, end = processed, 
     const call = new URL(url).pathname.split("/")[3];
     calls.push({ call, ...JSON.parse(body) });
     server.emit(call);
-    return call === "begin" ? Response.json(await begin()) : end();
+    return call === "begin" || call === "extend" ? Response.json(await begin()) : end();
   };
   const client = new Client({ endpoints: "http://127.0.0.1:1", timeoutMs: 600_000, fetch: cluster });
   const middleware = idempotent({ client, service: "s", principal: () => "", ...options });
@@ -32,7 +35,26 @@ async function serve(t, { handler, outer, begin = () => GRANT, end = processed, 
   t.after(() => server.close().closeAllConnections());
   const url = `http://127.0.0.1:${server.address().port}`;
   const post = (signal) => fetch(url, { method: "POST", headers: { "Idempotency-Key": "k" }, body: "body", signal });
-  return { server, calls, post };
+  const warnings = [];
+  const onWarning = ({ message }) => warnings.push(message);
+  process.on("warning", onWarning);
+  t.after(() => process.off("warning", onWarning));
+  const warned = (pattern) => until(() => warnings.some((warning) => pattern.test(warning)));
+  const ending = () => until(() => calls.find(({ call }) => call === "complete" || call === "abandon"));
+  /** Sends the request on a socket that the test can close. */
+  const open = () => {
+    const socket = connect(server.address().port, "127.0.0.1");
+    socket.write("POST / HTTP/1.1\r\nHost: a\r\nIdempotency-Key: k\r\nContent-Length: 4\r\n\r\nbody");
+    return socket;
+  };
+  return { server, calls, post, open, warnings, warned, ending };
+}
+
+async function until(condition) {
+  for (const deadline = Date.now() + 60_000; !condition(); await setTimeout(1)) {
+    assert.ok(Date.now() < deadline, `timed out waiting for ${condition}`);
+  }
+  return condition();
 }
 
 test("the handler does not start if the caller has already disconnected", async (t) => {
@@ -89,6 +111,9 @@ test("a request that cannot be identified does not reach the cluster", async (t)
     [{ outer: (req) => text(req) }, /BODY_CONSUMED/],
     [{ principal: async () => undefined }, /principal must return a string, not undefined; authenticate/],
     [{ principal: (req) => String(req.user?.id) }, /principal returned "undefined", .* authenticate/],
+    [{ principal: () => "undefined:undefined" }, /principal returned "undefined"/],
+    [{ principal: () => "sk_secret/null" }, /principal returned "null"/],
+    [{ principal: () => "NaN-null" }, /principal returned "NaN"/],
     [{ principal: () => String({ id: 1 }) }, /principal returned "\[object Object\]"/],
     [{ key: () => 17 }, /key must return a string or undefined, not number/],
   ]) {
@@ -103,17 +128,14 @@ test("a request that cannot be identified does not reach the cluster", async (t)
 test("a warning omits the principal, which may be a credential", async (t) => {
   for (const key of [undefined, () => "id"]) {
     const statuses = [408, 403]; // an outage, and then a permanent error for the background retry
-    const { server, post } = await serve(t, {
+    const { post, warned, warnings } = await serve(t, {
       key,
       principal: () => "sk_secret",
       handler: (_, res) => res.end(),
       end: () => Response.json({ code: "INTERNAL", outcome: "unknown" }, { status: statuses.shift() }),
     });
-    const warn = t.mock.method(process, "emitWarning", (text) => server.emit("warning", text));
-    const [[warning]] = await Promise.all([once(server, "warning"), post()]);
-    assert.match(warning, /stopped trying to record the outcome of message "(request|key) 3:\*\*\*,/);
-    assert.doesNotMatch(warning, /sk_secret/);
-    warn.mock.restore();
+    await Promise.all([warned(/stopped trying to record the outcome of message "(request|key) 3:\*\*\*,/), post()]);
+    assert.doesNotMatch(warnings.join(), /sk_secret/);
   }
 });
 
@@ -146,7 +168,7 @@ test("a response is stored after the server has closed its socket", async (t) =>
   const { server, calls, post } = await serve(t, {
     handler: async (req, res) => {
       const body = await text(req);
-      res.write(body);
+      res.setHeader("Content-Length", body.length).write(body);
       await timeOut(req, res);
       res.end();
     },
@@ -159,19 +181,112 @@ test("a handler without a socket keeps its lease until it is over", async (t) =>
   for (const finish of [
     (res) => res.writeHead(400).end("the body was lost with the socket"),
     (res) => res.destroy(),
-    (_, timers) => timers.find(([, ms]) => ms === 60_000)[0](),
   ]) {
-    const timers = t.mock.method(globalThis, "setTimeout");
     let callsWhileRunning;
     const { server, calls, post } = await serve(t, {
       handler: async (req, res) => {
         await timeOut(req, res);
         callsWhileRunning = calls.length;
-        finish(res, timers.mock.calls.map((call) => call.arguments));
+        finish(res);
       },
     });
     await Promise.all([assert.rejects(post()), Promise.race([once(server, "complete"), once(server, "abandon")])]);
     assert.deepEqual([callsWhileRunning, calls[1].call], [1, "abandon"]);
-    timers.mock.restore();
   }
+});
+
+test("a disconnect stays hidden during the grace", async (t) => {
+  for (const leave of ["destroy", "resetAndDestroy"]) {
+    const { open, ending } = await serve(t, {
+      handler: async (req, res) => {
+        res.write("first,");
+        await once(caller[leave](), "close");
+        await setTimeout(20);
+        await pipeline(req, res);
+      },
+    });
+    const caller = open();
+    assert.match((await ending()).result, /first,body$/);
+  }
+});
+
+test("a silent handler without a caller loses its lease, but its late response is recorded", async (t) => {
+  const { open, warned, calls } = await serve(t, {
+    graceMs: 10,
+    rerunnable: true,
+    begin: () => ({ ...GRANT, lease_ms: 1000 }),
+    handler: async (req, res) => {
+      await text(req);
+      caller.destroy();
+      await warned(/after the caller disconnected/);
+      await warned(/lease was lost/);
+      res.end("late");
+    },
+  });
+  const caller = open();
+  assert.match((await until(() => calls.find(({ call }) => call === "complete"))).result, /late$/);
+});
+
+test("a stream that ends because its socket closed is not stored", async (t) => {
+  let caller;
+  const endless = function* () {
+    for (;;) yield Buffer.alloc(1 << 20);
+  };
+  for (const stream of [
+    (req, res) => res.on("close", () => res.end()) && caller.destroy(),
+    (req, res) => req.socket.on("close", () => res.end()) && req.socket.emit("timeout"),
+    (req, res) => pipeline(endless, res).catch(() => res.end()) && caller.destroy(),
+  ]) {
+    const { open, ending } = await serve(t, {
+      graceMs: 10,
+      handler: async (req, res) => {
+        res.write(await text(req));
+        stream(req, res);
+      },
+    });
+    caller = open().on("error", () => undefined);
+    assert.equal((await ending()).call, "abandon");
+  }
+});
+
+test("a slow handler with a caller is logged and finishes", async (t) => {
+  const { post, warned, warnings } = await serve(t, {
+    graceMs: 10,
+    handler: async (_, res) => {
+      res.write("first,");
+      await warned(/still running/);
+      await setTimeout(50);
+      res.end("second");
+    },
+  });
+  assert.equal(await (await post()).text(), "first,second");
+  assert.equal(warnings.length, 1);
+});
+
+test("a large stream is passed on except for its end", async (t) => {
+  const chunks = Array.from({ length: 30 }, (_, i) => Buffer.alloc(1 << 20, i));
+  const digestOf = (body) => createHash("sha256").update(body).digest("base64");
+  const digest = digestOf(Buffer.concat(chunks));
+  for (const outcome of ["delivered", "fenced", "disconnected"]) {
+    let response;
+    const { post, ending } = await serve(t, {
+      end: outcome === "fenced" ? () => Response.json({ code: "FENCED" }, { status: 409 }) : processed,
+      handler: (_, res) =>
+        pipeline(async function* () {
+          yield* chunks;
+          await until(() => response);
+        }, res).catch(() => undefined),
+    });
+    response = await post();
+    if (outcome === "disconnected") await response.body.cancel();
+    else if (outcome === "fenced") await assert.rejects(response.arrayBuffer());
+    else assert.equal(digestOf(Buffer.from(await response.arrayBuffer())), digest);
+    assert.ok((await ending()).result.includes(digest), outcome);
+  }
+});
+
+test("a body shorter than its Content-Length is not stored", async (t) => {
+  const { post, ending } = await serve(t, { handler: (_, res) => res.setHeader("Content-Length", 5).end("done") });
+  await assert.rejects(post());
+  assert.equal((await ending()).call, "abandon");
 });

@@ -13,8 +13,11 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
@@ -35,6 +38,8 @@ var middlewareCases = map[string]func(*order){
 	"content coding":        testContentCoding,
 	"failures":              testHandlerFailures,
 	"retryable failures":    testRetryableFailures,
+	"abandoned handlers":    testAbandonedHandlers,
+	"placeholder principal": testPlaceholderPrincipal,
 	"legacy keys":           testLegacyKeys,
 	"custom key":            testCustomKey,
 	"custom fingerprint":    testCustomFingerprint,
@@ -55,13 +60,15 @@ func TestMiddleware(t *testing.T) {
 			t.Run(name, func(t *testing.T) { test(start(t, service)) })
 		}
 	})
-	t.Run("cluster down", func(t *testing.T) {
-		var orders []*order
+	startAll := func(t *testing.T) (orders []*order) {
 		for _, service := range services {
 			orders = append(orders, start(t, service))
 		}
-		testClusterDown(t, c, orders)
-	})
+		return orders
+	}
+	t.Run("cluster frozen", func(t *testing.T) { testClusterFrozen(t, c, startAll(t)) })
+	t.Run("seeded", func(t *testing.T) { testSeededRun(start(t, "")) })
+	t.Run("cluster down", func(t *testing.T) { testClusterDown(t, c, startAll(t)) })
 }
 
 // order is a request to one of the services. Methods that change it return a copy.
@@ -422,7 +429,8 @@ func testContentCoding(o *order) {
 // failing returns a request for each way in which a handler can fail.
 func failing(o *order, variant string) []*order {
 	return []*order{o.another(variant).with("X-Status", "500"), o.another(variant).with("X-Do", "throw"),
-		o.another(variant).with("X-Do", "throw midway"), o.another(variant).with("X-Do", "throw with status")}
+		o.another(variant).with("X-Do", "throw midway"), o.another(variant).with("X-Do", "throw with status"),
+		o.another(variant).with("X-Do", "commit fails")}
 }
 
 // fail sends a request that runs a failing handler. What the caller sees depends on the framework.
@@ -445,7 +453,7 @@ func testHandlerFailures(o *order) {
 
 func testRetryableFailures(o *order) {
 	requests := append(failing(o, "rerunnable"), o.another("default").with("X-Do", "nothing done").with("X-Status", "502"),
-		o.another("default").with("X-Do", "nothing done"))
+		o.another("default").with("X-Do", "nothing done"), o.another("default").with("X-Status", "401"))
 	for _, status := range []string{"408", "425", "429"} {
 		request := o.another("default").with("X-Status", status)
 		if o.service == o.services["express"] { // There, the status may be that of an uncaught error.
@@ -464,6 +472,57 @@ func testRetryableFailures(o *order) {
 		require.NotEmpty(o, effects[0].key)
 		require.Equal(o, effects[0].key, effects[1].key, "all languages send the same key downstream")
 	}
+}
+
+// The caller leaves a handler that never ends its response. Go and ASGI know whether a silent
+// handler is still running, and keep its lease, so only Express has that case.
+func testAbandonedHandlers(o *order) {
+	actions := []string{"endless"}
+	if o.service == o.services["express"] {
+		actions = append(actions, "silent")
+	}
+	var checks []func()
+	for _, action := range actions {
+		once, rerunnable := o.another("impatient"), o.another("impatient-rerunnable")
+		for _, o := range []*order{once, rerunnable} {
+			_, disconnect := o.with("X-Do", action).startHandler()
+			disconnect()
+		}
+		checks = append(checks, func() {
+			once.rejected("409 UNCERTAIN unknown")
+			once.ran(1)
+			eventually(o.T, "a retry runs the handler again", func() bool {
+				response, _ := sendTo(o.Context(), rerunnable.request()) // A stall can outlast the short grace.
+				return string(response.body) == doneBody
+			})
+		})
+	}
+	for _, check := range checks {
+		check()
+	}
+}
+
+// startHandler sends the request until its handler has had its effect.
+func (o *order) startHandler() (result func() (httpResponse, error), disconnect func()) {
+	ctx, disconnect := context.WithCancel(o.Context())
+	result = sync.OnceValues(func() (httpResponse, error) {
+		for {
+			response, err := sendTo(ctx, o.request())
+			if err != nil || len(o.downstream.received(o.id)) > 0 {
+				return response, err
+			}
+			time.Sleep(pollEvery)
+		}
+	})
+	go func() { _, _ = result() }() // the caller gets the result from its own call
+	o.downstream.await(o.T, o.id)
+	return result, disconnect
+}
+
+func testPlaceholderPrincipal(o *order) {
+	response := sendUntilDone(o.T, o.with("X-User", "acme:undefined").request())
+	require.Equal(o, http.StatusInternalServerError, response.status)
+	o.ran(0)
 }
 
 // Unless NoOlderProcess is set, Go stores a response under a second key, to which the first refers.
@@ -538,10 +597,45 @@ func testMiddlewareGuide(o *order) {
 	o = o.withPath("/charges").withBody(fmt.Sprintf(`{"id": %q}`, o.id))
 	want := fmt.Sprintf(`{"charged":%q}`, o.id)
 	o.responds(http.StatusOK, want)
+	express := o.services["express"]
 	o.services = map[string]string{"guide": o.service}
 	o.replays(http.StatusOK, want)
 	o.ran(1)
 	require.NotEmpty(o, o.downstream.received(o.id)[0].key)
+	if o.service == express {
+		for _, spelling := range []string{"/charges/", "/CHARGES"} {
+			require.Equal(o, http.StatusNotFound, sendUntilDone(o.T, o.withPath(spelling).request()).status)
+		}
+		o.ran(1)
+	}
+}
+
+// freeze suspends every node for longer than briefLease.
+func (c *cluster) freeze(t *testing.T, extra time.Duration) {
+	for _, n := range c.members {
+		assert.NoError(t, n.Pause(t.Context()))
+	}
+	time.Sleep(briefLease + extra)
+	for _, n := range c.members {
+		assert.NoError(t, n.Continue(t.Context()))
+	}
+}
+
+// Each service loses a lease between the two effects of its handler.
+func testClusterFrozen(t *testing.T, c *cluster, orders []*order) {
+	for i, o := range orders {
+		orders[i] = o.another("brief").with("X-Do", "commit")
+		o.downstream.hold(orders[i].id)
+		orders[i].startHandler()
+	}
+	c.freeze(t, 300*time.Millisecond)
+	orders[0].downstream.releaseAll()
+	for _, o := range orders {
+		eventually(t, "the response is recorded: "+o.describe(), func() bool {
+			return string(sendUntilDone(t, o.request()).body) == o.id
+		})
+		o.ran(1)
+	}
 }
 
 // The cluster stops while one handler per service is running. Other requests arrive afterwards.
@@ -578,6 +672,9 @@ func testClusterDown(t *testing.T, c *cluster, running []*order) {
 	for i, o := range late {
 		o.succeeds()
 		o.ran(1)
+		eventually(t, "the response is recorded after the outage: "+o.describe(), func() bool {
+			return string(sendUntilDone(t, running[i].request()).body) == doneBody
+		})
 		running[i].ran(1)
 	}
 }

@@ -39,6 +39,8 @@ const (
 	middlewareConsumer = "orders"
 	maxRequestBytes    = 100_000
 	maxResponseBytes   = 1000
+	// briefLease is the lease of the variants "brief" and "impatient". The latter has a short grace.
+	briefLease = 2 * time.Second
 )
 
 // startServices starts the service in each language, and returns their URLs.
@@ -78,8 +80,15 @@ func goVariants(common idempotent.Middleware) map[string]idempotent.Middleware {
 		text, err := field(body, "type")
 		return []byte(text), err
 	}
-	return map[string]idempotent.Middleware{"default": common, "parser-first": common, "legacy": legacy,
+	variants := map[string]idempotent.Middleware{"default": common, "parser-first": common, "legacy": legacy,
 		"rerunnable": rerunnable, "formatted": formatted, "custom": custom, "fingerprinted": fingerprinted}
+	for suffix, m := range map[string]idempotent.Middleware{"": common, "-rerunnable": rerunnable} {
+		m.Lease = briefLease
+		variants["brief"+suffix] = m
+		m.Grace = 200 * time.Millisecond
+		variants["impatient"+suffix] = m
+	}
+	return variants
 }
 
 func startGoService(t *testing.T, c *cluster, d *downstream) string {
@@ -95,7 +104,7 @@ func startGoService(t *testing.T, c *cluster, d *downstream) string {
 	for name, m := range goVariants(idempotent.Middleware{
 		Client: kv, Service: middlewareConsumer, Principal: func(r *http.Request) string { return r.Header.Get("X-User") },
 		Lease: time.Minute, MaxRequest: maxRequestBytes, MaxResponse: maxResponseBytes, Deciding: []string{"account"},
-		NoOlderProcess: true,
+		NoOlderProcess: true, Refusals: []int{http.StatusUnauthorized},
 	}) {
 		handlers[name] = m.Wrap(goHandler{d})
 	}
@@ -125,8 +134,7 @@ func (h goHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, "first,")
 		_ = http.NewResponseController(w).Flush() // the middleware buffers it
 	}
-	uri := fmt.Sprintf("%s/%s?key=%s", h.downstream.url, r.Header.Get("X-Effect"), url.QueryEscape(idempotent.Key(r.Context())))
-	if _, err := sendTo(r.Context(), httpRequest{uri: uri}); err != nil || strings.HasPrefix(action, "throw") {
+	if h.effect(r, ""); strings.HasPrefix(action, "throw") {
 		panic("the handler failed")
 	}
 	body := []byte("done\xff")
@@ -135,6 +143,15 @@ func (h goHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, "second")
 		w.Header().Set("X-Checksum", "1")
 		return
+	case "endless":
+		fmt.Fprint(w, "first,")
+		<-r.Context().Done()
+		return
+	case "commit":
+		h.effect(r, "-commit")
+		body = []byte(r.Header.Get("X-Effect"))
+	case "commit fails":
+		defer panic("the commit failed")
 	case "parse":
 		body = []byte("amount=" + parseAmount(r))
 	case "nothing done":
@@ -150,6 +167,14 @@ func (h goHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	status, _ := strconv.Atoi(r.Header.Get("X-Status")) // 0 if it is absent
 	w.WriteHeader(cmp.Or(status, http.StatusCreated))
 	_, _ = w.Write(body) // fails for status 204
+}
+
+func (h goHandler) effect(r *http.Request, suffix string) {
+	key := url.QueryEscape(idempotent.Key(r.Context()))
+	uri := fmt.Sprintf("%s/%s%s?key=%s", h.downstream.url, r.Header.Get("X-Effect"), suffix, key)
+	if _, err := sendTo(r.Context(), httpRequest{uri: uri}); err != nil {
+		panic(err)
+	}
 }
 
 func parseAmount(r *http.Request) string {

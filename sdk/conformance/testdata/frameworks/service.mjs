@@ -15,12 +15,16 @@ const VARIANTS = {
   "parser-first": {},
   legacy: {},
   rerunnable: { rerunnable: true },
+  brief: { leaseMs: 2000 },
+  "brief-rerunnable": { leaseMs: 2000, rerunnable: true },
+  impatient: { leaseMs: 2000, graceMs: 200 },
+  "impatient-rerunnable": { leaseMs: 2000, graceMs: 200, rerunnable: true },
   formatted: { formatError: ({ code, outcome, status }) => ({ error: { code, outcome, status } }) },
   custom: { key: (_, body) => JSON.parse(body).id },
   fingerprinted: { fingerprint: (_, body) => JSON.parse(body).type },
 };
 
-const effect = (req) => shop.effect(req.get("X-Effect"), currentAttempt(req)?.idempotencyKey);
+const effect = (req, suffix = "") => shop.effect(req.get("X-Effect") + suffix, currentAttempt(req)?.idempotencyKey);
 const parsers = express.Router().use(express.json(), express.urlencoded({ extended: true }));
 
 async function* chunks(req) {
@@ -35,6 +39,16 @@ async function handle(req, res) {
   if (action === "throw midway") res.write("first,");
   await effect(req);
   let body = Buffer.from("done\xff", "latin1");
+  if (action === "silent") return; // as after a rejected promise in Express 4
+  if (action === "endless") return res.on("close", () => res.end()).write("first,");
+  if (action === "commit") {
+    await effect(req, "-commit");
+    body = req.get("X-Effect");
+  }
+  if (action === "commit fails") {
+    res.status(201).write(body);
+    throw new Error("the commit failed");
+  }
   if (action === "parse") {
     await new Promise((resolve) => parsers(req, res, resolve));
     body = `amount=${req.body?.amount ?? ""}`;
@@ -52,7 +66,7 @@ async function handle(req, res) {
 }
 
 const client = new Client({ endpoints: process.env.KVONCE_ENDPOINTS, token: process.env.KVONCE_TOKEN });
-const common = { leaseMs: 60_000, maxRequest: 100_000, maxResponse: 1000, deciding: ["account"] };
+const common = { leaseMs: 60_000, maxRequest: 100_000, maxResponse: 1000, deciding: ["account"], refusals: [401] };
 const app = express();
 app.use((req, res, next) => {
   res.set("X-Request-Id", req.get("X-Request-Id") ?? "");

@@ -9,7 +9,7 @@ from urllib.parse import parse_qs
 import kvonce
 import main
 import shop
-from fastapi import FastAPI, Request, Response
+from fastapi import Depends, FastAPI, Request, Response
 from fastapi.responses import StreamingResponse
 from kvonce.asgi import IdempotencyMiddleware, nothing_done
 
@@ -18,17 +18,21 @@ VARIANTS = {
     "parser-first": {},
     "legacy": {},
     "rerunnable": {"rerunnable": True},
+    "brief": {"lease": 2},
+    "brief-rerunnable": {"lease": 2, "rerunnable": True},
+    "impatient": {"lease": 2, "grace": 0.2},
+    "impatient-rerunnable": {"lease": 2, "grace": 0.2, "rerunnable": True},
     "formatted": {"format_error": lambda p: {"error": {"code": p.code, "outcome": p.outcome, "status": p.status}}},
     "custom": {"key": lambda _, body: json.loads(body).get("id")},
     "fingerprinted": {"fingerprint": lambda _, body: json.loads(body)["type"]},
 }
 
 
-async def effect(request):
+async def effect(request, suffix=""):
     key = ""
     with suppress(LookupError):
         key = kvonce.current_attempt().idempotency_key
-    await asyncio.to_thread(shop.effect, request.headers["x-effect"], key)
+    await asyncio.to_thread(shop.effect, request.headers["x-effect"] + suffix, key)
 
 
 async def chunks(request, fail):
@@ -37,6 +41,20 @@ async def chunks(request, fail):
     if fail:
         raise RuntimeError("the handler failed")
     yield b"second"
+
+
+async def endless():
+    yield b"first,"
+    await asyncio.Event().wait()
+
+
+async def transaction(request: Request):
+    yield
+    match request.headers.get("x-do"):
+        case "commit":
+            await effect(request, "-commit")
+        case "commit fails":
+            raise RuntimeError("the commit failed")
 
 
 async def amount(request):
@@ -52,6 +70,10 @@ async def handle(request: Request):
     await effect(request)
     status, body, headers = int(request.headers.get("x-status", 201)), b"done\xff", {"X-Order": "17"}
     match action:
+        case "endless":
+            return StreamingResponse(endless())
+        case "commit":
+            body = request.headers["x-effect"]
         case "parse":
             body = f"amount={await amount(request)}"
         case "throw" | "throw with status":
@@ -69,9 +91,10 @@ async def handle(request: Request):
 
 
 def service(variant):
-    app = FastAPI()
+    app = FastAPI(dependencies=[Depends(transaction, scope="function")])
     app.add_api_route("/{path:path}", handle, methods=["GET", "PUT", "POST", "PATCH"])
-    options = {"lease": 60, "max_request": 100_000, "max_response": 1000, "deciding": ["account"]} | VARIANTS[variant]
+    options = {"lease": 60, "max_request": 100_000, "max_response": 1000, "deciding": ["account"]}
+    options |= {"refusals": [401]} | VARIANTS[variant]
     app.add_middleware(IdempotencyMiddleware, client=main.client, service="orders", principal=shop.user_of, **options)
 
     @app.middleware("http")

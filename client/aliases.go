@@ -42,6 +42,8 @@ type (
 	DeadLetterCopy   = consume.DeadLetterCopy
 	ReplayReport     = consume.ReplayReport
 	SkipReason       = consume.SkipReason
+	Monitor          = consume.Monitor
+	WorkerStatus     = consume.WorkerStatus
 )
 
 // Outcomes. See [consume.Outcome].
@@ -123,6 +125,9 @@ func WithMaxCrashes(n int) RunOption { return consume.WithMaxCrashes(n) }
 
 // WithBreaker sets for how long an outage excuses failures. See [consume.WithBreaker].
 func WithBreaker(maxOpen time.Duration) RunOption { return consume.WithBreaker(maxOpen) }
+
+// WithMonitor makes the loop report its state to m. See [consume.Monitor].
+func WithMonitor(m *Monitor) RunOption { return consume.WithMonitor(m) }
 
 // WithUnlabeled includes unlabeled dead letters in a replay. See [consume.WithUnlabeled].
 func WithUnlabeled() RunOption { return consume.WithUnlabeled() }

@@ -35,7 +35,7 @@ type Consumer struct {
 	// invalid is the first error from an invalid option, or nil. If it is set, no message can be
 	// started.
 	invalid error
-	pause   *pauseState
+	holds   *holds
 	observe func(Decision) // set by WithObserver, or nil
 	calls   *clusterCalls  // nil unless holdsMessages is set
 }
@@ -44,7 +44,7 @@ type Consumer struct {
 // processes that share a subscription must use the same name. Each consumer deduplicates
 // independently.
 func (c *Client) Consumer(name string, options ...ConsumerOption) *Consumer {
-	consumer := &Consumer{client: c, name: name, backoff: defaultBackoff, pause: new(pauseState)}
+	consumer := &Consumer{client: c, name: name, backoff: defaultBackoff, holds: new(holds)}
 	for _, o := range options {
 		o(consumer)
 	}
@@ -113,7 +113,7 @@ func (c *Consumer) call(ctx context.Context, op string, m *Message, k *kvoncev1.
 	} else {
 		err = resp.failure(op, m)
 	}
-	c.pause.note(op, &resp, err)
+	c.holds.note(op, m.Key, &resp, err)
 	c.reportDecision(op, m, &resp, err, time.Since(start))
 	if resp.result().GetStatus() == kvoncev1.InboxResult_STALE {
 		c.logStale(m, resp.result().GetSameSequence())

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -41,17 +42,28 @@ func (c *Consumer) replayStore(h Handler) consume.Store {
 		if age < retention {
 			return true, nil
 		}
-		// An older message is safe only if it still has a record, such as the one that Retry
-		// creates. A completed record must not be able to expire before the attempt.
+		// An older message is safe only if it still has a record or a retried dead letter. A
+		// completed record must not be able to expire before the attempt.
 		c.calls.begin()
+		defer func() { c.calls.end(ctx.Err() == nil) }()
 		r, err := c.client.Inbox().Message(ctx, c.name, m.Key)
-		c.calls.end(ctx.Err() == nil)
 		if errors.Is(err, ErrNotFound) || r.State == MessageUnrecorded {
-			return false, nil
+			return c.wasRetried(ctx, &m)
 		}
 		return r.State != MessageCompleted || r.Age < retention/2, err
 	}
 	return s
+}
+
+// wasRetried reports whether an operator has retried m. That proves that m was not applied, because
+// its dead letter does not expire and is deleted when m completes.
+func (c *Consumer) wasRetried(ctx context.Context, m *Message) (bool, error) {
+	for d, err := range c.client.Inbox().DeadLettersOf(ctx, c.name, m.Key) {
+		if err != nil || d.Retried && bytes.Equal(d.Fingerprint, fingerprintOf(m)) {
+			return err == nil, err
+		}
+	}
+	return false, nil
 }
 
 // retention returns how long the cluster retains this consumer's keys.

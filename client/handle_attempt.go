@@ -17,8 +17,7 @@ type task struct {
 	// unrecorded holds a result that the cluster could not accept yet, from a handler that
 	// succeeded without a grant. The next attempt commits the result without rerunning the handler.
 	unrecorded            *Work
-	stopped               bool   // whether the cluster has reported that the message is stopped
-	pauseReports          uint64 // the count in pauseState when the latest handler without a grant started
+	pauseReports          uint64 // holds.pauseReports when the latest handler without a grant started
 	waits, races, excused int
 	// Below feature level 3 the cluster does not count failures, so the task counts locally.
 	failures, grants, unsentGrants uint64
@@ -37,7 +36,7 @@ func (t *task) attempt(ctx context.Context, h Handler) disposition {
 		return t.dispose(Receipt{}, &Error{Op: "handle", Code: CodeNotSent, Outcome: NotApplied, Cause: grace.ContextError(ctx)})
 	}
 	// While an operator holds the message, requesting a grant keeps its handler from starting.
-	held := t.stopped || t.consumer.pause.active.Load()
+	held := t.consumer.holds.covers(t.message.Key)
 	if held || t.consumer.exclusive || t.supervisor != nil && t.supervisor.Tracked() {
 		t.unrecorded = nil
 		return t.attemptWithGrant(ctx, h)
@@ -53,7 +52,7 @@ func (t *task) attemptWithoutGrant(ctx context.Context, h Handler) disposition {
 	t.unrecorded = nil
 	var f *attemptFailure
 	if w == nil {
-		w, t.pauseReports = t.consumer.newWork(&t.message), t.consumer.pause.reports.Load()
+		w, t.pauseReports = t.consumer.newWork(&t.message), t.consumer.holds.pauseReports.Load()
 		f = t.runHandler(ctx, w, h)
 	}
 	ctx, cancel := grace.Extend(ctx)
@@ -62,7 +61,7 @@ func (t *task) attemptWithoutGrant(ctx context.Context, h Handler) disposition {
 		return t.failWithoutGrant(ctx, f)
 	}
 	// An operator holds a message in order to repair something, so an earlier result may be wrong.
-	if t.pauseReports != t.consumer.pause.reports.Load() {
+	if t.pauseReports != t.consumer.holds.pauseReports.Load() {
 		return disposition{action: actionWait, rerun: true, err: &Error{Op: "handle", Code: CodeNotSent,
 			Outcome: NotApplied, Message: "the result was discarded, because the consumer was paused meanwhile"}}
 	}

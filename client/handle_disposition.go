@@ -98,7 +98,6 @@ func isObsolete(err error) bool { return hasCodeOf(err, ErrLockLost) }
 // dispose returns the disposition for the result of a call to the cluster.
 func (t *task) dispose(r Receipt, err error) disposition {
 	d := disposition{action: actionFor(err), receipt: r, err: err}
-	t.stopped = t.stopped || err != nil && hasCodeOf(err, ErrStopped)
 	switch d.action {
 	case actionUncertain:
 		d.delay = uncertainAfter

@@ -102,7 +102,7 @@ func (t *task) fail(ctx context.Context, g *Grant, f *attemptFailure) dispositio
 		ctx, cancel = context.WithTimeout(ctx, grace.Period)
 		defer cancel()
 	}
-	f.excused = f.counts() && t.excuses(f.err)
+	f.excused = f.counts() && t.excuses(g, f.err)
 	t.count(g, f)
 	if !c.external || consume.IsNotSent(f.err) {
 		return t.failUnsent(ctx, g, f)
@@ -124,11 +124,11 @@ func (t *task) fail(ctx context.Context, g *Grant, f *attemptFailure) dispositio
 }
 
 // excuses reports whether a failure is attributed to an outage instead of the message.
-func (t *task) excuses(err error) bool {
+func (t *task) excuses(g *Grant, err error) bool {
 	if t.supervisor == nil {
 		return consume.IsRetryLater(err)
 	}
-	return t.supervisor.Judge(err) == consume.ExcuseFailure
+	return t.supervisor.Judge(err, g.failures) == consume.ExcuseFailure
 }
 
 func (f *attemptFailure) recordedText() string {

@@ -95,6 +95,27 @@ func TestReplayNeverAppliesAMessageWhoseRecordMayHaveExpired(t *testing.T) {
 	})
 }
 
+func TestReplayAppliesARetriedMessageAfterTheRetention(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		c, letters := f.Consumer("c"), sourcetest.NewTarget(t)
+		_, err := f.Inbox().DeclareConsumer(t.Context(), "c", Spans{Retention: 10 * time.Second})
+		require.NoError(t, err)
+		f.reject(c, "retried0", "applied0")
+		f.readmit(c, "retried0", "applied0")
+		handleOnce(t.Context(), c, Message{Key: "applied0"}, countMessage)
+		letters.Publish("retried", 1, copyFor("c"))
+		letters.Publish("retried", 1, Envelope{Copy: copyFor("c").Copy, Message: Message{Body: []byte("other")}})
+		letters.Publish("applied", 1, copyFor("c"))
+		time.Sleep(20 * time.Second)
+
+		report, err := c.Replay(t.Context(), letters, countMessage, WithConcurrency(1))
+		require.NoError(t, err)
+		require.Equal(t, 1, report.Applied)
+		require.Equal(t, []string{"retried0"}, letters.Keys("ack"))
+		require.Equal(t, "2", f.value("count"))
+	})
+}
+
 func TestIncompleteReplayReturnsAnError(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		c, letters := f.Consumer("c"), sourcetest.NewTarget(t)

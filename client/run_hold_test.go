@@ -97,3 +97,24 @@ func TestResultOfAHandlerThatOutlastsAPauseIsDiscarded(t *testing.T) {
 		require.Equal(t, "100", f.value("total"))
 	})
 }
+
+func TestHandleRunsNoHandlerForAMessageThatItKnowsIsStopped(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		c, runs := f.Consumer("c"), 0
+		deliver := func() error {
+			return handleOnce(t.Context(), c, payment, func(context.Context, *Work) ([]byte, error) {
+				runs++
+				return nil, nil
+			}).err
+		}
+		succeeds(t)(f.Inbox().Stop(t.Context(), "c", payment.Key, ""))
+		for range 3 {
+			require.ErrorIs(t, deliver(), ErrStopped)
+		}
+		require.Equal(t, 1, runs)
+
+		succeeds(t)(f.Inbox().Unstop(t.Context(), "c", payment.Key))
+		require.NoError(t, deliver())
+		require.Equal(t, 2, runs)
+	})
+}

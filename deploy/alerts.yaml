@@ -160,6 +160,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: A message of consumer {{ $labels.consumer }} in {{ $labels.job }} is unfinished after {{ $value | humanizeDuration }}. See docs/operations/incidents.md.
+      - alert: KvonceConsumerFailing
+        expr: |
+          sum by (job, consumer) (increase(kvonce_consumer_calls_total{status="abandoned"}[5m])) > 0
+            unless sum by (job, consumer) (increase(kvonce_consumer_calls_total{status="processed"}[5m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Consumer {{ $labels.consumer }} in {{ $labels.job }} has failures, and has applied nothing for 15 minutes. See docs/operations/incidents.md.
       - alert: KvonceConsumersPaused
         expr: max by (job) (kvonce_inbox_paused unless kvonce_ready == 0) == 1
         for: 1h

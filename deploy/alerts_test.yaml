@@ -416,6 +416,22 @@ tests:
     alert_rule_test:
       - { alertname: KvonceMessagesStuck, eval_time: 65m }
       - { alertname: KvonceConsumersPaused, eval_time: 65m }
+  - name: one consumer only fails for a while, one fails among successes, and one is idle
+    interval: 1m
+    input_series:
+      - { series: 'kvonce_consumer_calls_total{job="kvonce", instance="n1", consumer="payments", status="abandoned"}', values: "0+10x60" }
+      - { series: 'kvonce_consumer_calls_total{job="kvonce", instance="n1", consumer="payments", status="processed"}', values: "0+10x10 100x29 110+10x20" }
+      - { series: 'kvonce_consumer_calls_total{job="kvonce", instance="n1", consumer="emails", status="abandoned"}', values: "0+10x60" }
+      - { series: 'kvonce_consumer_calls_total{job="kvonce", instance="n1", consumer="emails", status="processed"}', values: "0+1x60" }
+      - { series: 'kvonce_consumer_calls_total{job="kvonce", instance="n1", consumer="idle", status="abandoned"}', values: "7x60" }
+    alert_rule_test:
+      - { alertname: KvonceConsumerFailing, eval_time: 22m }
+      - { alertname: KvonceConsumerFailing, eval_time: 43m }
+      - alertname: KvonceConsumerFailing
+        eval_time: 27m
+        exp_alerts:
+          - exp_labels: { job: kvonce, consumer: payments, severity: warning }
+            exp_annotations: { summary: "Consumer payments in kvonce has failures, and has applied nothing for 15 minutes. See docs/operations/incidents.md." }
   - name: consumers are resumed late
     interval: 1m
     input_series:

@@ -93,7 +93,7 @@ func newRunner(s Store, config runConfig) *runner {
 		store:           s,
 		config:          config,
 		log:             log,
-		breaker:         &breaker{maxOpen: config.maxOpen(s.ExplicitAttemptLimit), log: log, failed: map[string]struct{}{}},
+		breaker:         newBreaker(config.maxOpen(s.ExplicitAttemptLimit), log),
 		pending:         newPendingSet(config),
 		pool:            newGoroutinePool(config.concurrency),
 		handlers:        newHandlerSlots(config.concurrency, s.SuspectTurn),
@@ -121,6 +121,8 @@ func (r *runner) run(ctx context.Context, source Source) error {
 	r.handlerCtx, cancelHandlers = context.WithCancel(detached)
 	r.brokerCtx, cancelBrokerCalls = context.WithCancel(detached)
 
+	r.config.monitor.attach(r)
+	defer r.config.monitor.attach(nil)
 	r.receive(source)
 	settled := make(chan struct{})
 	go func() {

@@ -9,166 +9,172 @@ import (
 	"github.com/kvonce/kvonce/internal/logthrottle"
 )
 
+// A failing message is blamed for its failure once an attempt that started later has succeeded,
+// because the dependency was up then. The other failures are unexplained. The breaker is open while
+// those are the majority, so messages that fail among successes cannot open it, however many they
+// are, and a few of them cannot keep it closed during an outage.
+
 const (
-	// breakerThreshold is how many different messages must fail in a row to open the breaker.
+	// breakerThreshold is how many messages must have unexplained failures to open the breaker.
 	breakerThreshold = 5
-	// probeInterval is short, because the breaker cannot tell an outage from a run of bad messages,
-	// and healthy messages may be waiting behind that run.
-	probeInterval = 250 * time.Millisecond
-	// maxProbeInterval is reached if the probes become uncertain, each of which needs an operator.
-	maxProbeInterval = time.Minute
-	// probeTimeout is how long a probe that has not finished delays the next one.
-	probeTimeout = 30 * time.Second
+	// inheritedBlame is how many counted failures of earlier deliveries put the blame on a message.
+	// It is more than 1, because the first failures of an outage count too, after every restart.
+	inheritedBlame = 3
 )
 
 // breaker detects an outage of the handler's dependency. While it is open, failures do not count,
-// and messages are attempted one at a time, as probes.
+// and only probes are attempted.
 type breaker struct {
 	maxOpen time.Duration // 0 disables the breaker
 	log     *logthrottle.Logger
 	probing sync.WaitGroup
 
-	outage  atomic.Pointer[outage] // nil while the breaker is closed
-	failing atomic.Bool            // whether failed has entries; keeps healthy traffic off the mutex
+	outage      atomic.Pointer[outage] // nil while the breaker is closed
+	attempts    atomic.Uint64          // numbers the attempts in the order in which they start
+	lastSuccess atomic.Uint64          // the highest number of a successful attempt
+	failing     atomic.Bool            // whether a success needs the mutex; healthy traffic avoids it
 
 	mu sync.Mutex
-	// failed holds the keys that failed since the last success. It stays full when an outage
-	// reaches maxOpen, so the breaker opens again only after a success.
-	failed map[string]struct{}
+	// unexplained is indexed by message key. It includes messages that have left the worker, because
+	// an outage can make each one uncertain at its first failure.
+	unexplained map[string]*failing
+	blamed      int  // the number of unsettled messages that are blamed
+	expired     bool // whether an outage has reached maxOpen, and nothing has succeeded since
 }
 
-// outage is one period in which the breaker is open.
-type outage struct {
-	ctx context.Context // done when the breaker closes
-	end context.CancelFunc
-	// New messages and retries wait separately, so that each gets about half of the probes.
-	newMessages, retries chan probe
+// failing is the breaker's record of a delivery that has failed. breaker.mu guards it.
+type failing struct {
+	since           time.Time // the first failure
+	attempt         uint64    // the number of the latest attempt that failed
+	blamed, settled bool
 }
 
-// probe is the permission for one attempt. The attempt sends its result, without blocking.
-type probe chan probeResult
+func newBreaker(maxOpen time.Duration, log *logthrottle.Logger) *breaker {
+	return &breaker{maxOpen: maxOpen, log: log, unexplained: map[string]*failing{}}
+}
 
-type probeResult uint8
-
-const (
-	probeInconclusive probeResult = iota // the handler did not fail: for example, it was a duplicate
-	probeFailed
-	probeBecameUncertain
-)
-
-// recordFailure reports whether a failure is probably caused by an outage.
-func (b *breaker) recordFailure(s *supervisor, err error) bool {
+// recordFailure reports whether a failure is probably caused by an outage. inherited is the number
+// of failures that earlier deliveries of the message counted.
+func (b *breaker) recordFailure(s *supervisor, inherited uint64, err error) bool {
 	if b.maxOpen == 0 {
 		return false
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if len(b.failed) < breakerThreshold {
-		b.failing.Store(true)
-		b.failed[s.Message.Key] = struct{}{}
-		if len(b.failed) == breakerThreshold {
-			b.open(s.runner.active)
-			b.log.Warn("every message is failing; probing until one succeeds, without counting failures",
-				s.Message.logArgs("err", err, "max_open", b.maxOpen)...)
-		}
+	b.failing.Store(true) // before lastSuccess is read, so that no concurrent success is missed
+	if s.failing == nil {
+		s.failing = &failing{since: time.Now()}
+	}
+	f := s.failing
+	f.attempt = s.attempt
+	switch {
+	case f.blamed || inherited >= inheritedBlame || f.attempt < b.lastSuccess.Load():
+		b.blame(s.Message.Key, f)
+	case !b.expired:
+		b.unexplained[s.Message.Key] = f
+	}
+	if !b.suspectsOutage() {
+		b.close("the failing messages also failed among successes; resuming at full concurrency")
+	} else if b.outage.Load() == nil {
+		b.open(s.runner.active)
+		b.log.Unthrottled.Warn("every message is failing; probing until one succeeds, without counting failures",
+			s.Message.logArgs("err", err, "max_open", b.maxOpen)...)
 	}
 	// Occasional successes start new outages, so each message needs a limit of its own.
-	return b.outage.Load() != nil && time.Since(s.firstFailure) < b.maxOpen
+	return b.outage.Load() != nil && time.Since(f.since) < b.maxOpen
 }
 
-// recordSuccess closes the breaker.
-func (b *breaker) recordSuccess() {
+// recordSuccess blames the messages that failed in earlier attempts, unless this attempt is the
+// probe that ends an outage. In that case the outage explains their failures.
+func (b *breaker) recordSuccess(attempt uint64, p probe) {
+	endsOutage := p.outage != nil && p.outage == b.outage.Load()
+	for last := b.lastSuccess.Load(); !endsOutage && last < attempt; last = b.lastSuccess.Load() {
+		b.lastSuccess.CompareAndSwap(last, attempt)
+	}
 	if !b.failing.Load() {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.failing.Store(false)
-	clear(b.failed)
-	if o := b.outage.Swap(nil); o != nil {
-		o.end()
-		b.log.Warn("a message succeeded; resuming at full concurrency")
+	if endsOutage {
+		clear(b.unexplained)
+	}
+	for key, f := range b.unexplained {
+		if f.attempt < attempt {
+			b.blame(key, f)
+		}
+	}
+	b.expired = false
+	b.failing.Store(len(b.unexplained) > 0)
+	if !b.suspectsOutage() {
+		b.close("a message succeeded; resuming at full concurrency")
 	}
 }
 
+func (b *breaker) blame(key string, f *failing) {
+	delete(b.unexplained, key)
+	if !f.blamed && !f.settled {
+		f.blamed = true
+		b.blamed++
+	}
+}
+
+// forget is called when the loop has finished with a delivery.
+func (b *breaker) forget(s *supervisor) {
+	if s.failing == nil {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if s.failing.settled = true; s.failing.blamed {
+		b.blamed--
+	}
+}
+
+func (b *breaker) suspectsOutage() bool { return len(b.unexplained) >= max(breakerThreshold, b.blamed) }
+
 func (b *breaker) open(active context.Context) {
-	o := &outage{newMessages: make(chan probe), retries: make(chan probe)}
-	o.ctx, o.end = context.WithTimeout(active, b.maxOpen)
+	o := newOutage(active, b.maxOpen)
 	b.outage.Store(o)
 	b.probing.Go(func() {
-		defer o.end()
-		o.sendProbes()
-		if active.Err() == nil && b.outage.CompareAndSwap(o, nil) {
-			b.log.Unthrottled.Error("no message has succeeded within the limit of WithBreaker; failures count again",
-				"max_open", b.maxOpen)
+		if o.probeUntilEnd(); active.Err() == nil {
+			b.expire(o)
 		}
 	})
 }
 
-// sendProbes lets one message through at a time, until the outage ends.
-func (o *outage) sendProbes() {
-	interval, result := probeInterval, probeFailed
-	for o.ctx.Err() == nil {
-		if result == probeBecameUncertain {
-			interval = min(2*interval, maxProbeInterval)
-		}
-		if result != probeInconclusive {
-			select {
-			case <-time.After(interval):
-			case <-o.ctx.Done():
-			}
-		}
-		result = o.sendProbe()
+func (b *breaker) close(reason string) {
+	if o := b.outage.Swap(nil); o != nil {
+		o.end()
+		b.log.Unthrottled.Warn(reason)
 	}
 }
 
-func (o *outage) sendProbe() (result probeResult) {
-	next := make(probe, 1)
-	select {
-	case o.newMessages <- next:
-	case o.retries <- next:
-	case <-o.ctx.Done():
+// expire closes the breaker until the next success, unless o has already ended.
+func (b *breaker) expire(o *outage) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.outage.CompareAndSwap(o, nil) {
+		b.expired = true
+		clear(b.unexplained)
+		b.log.Unthrottled.Error("no message has succeeded within the limit of WithBreaker; failures count again",
+			"max_open", b.maxOpen)
 	}
-	select {
-	case result = <-next:
-	case <-time.After(probeTimeout):
-	case <-o.ctx.Done():
-	}
-	return result
 }
 
-// admit waits until s may be attempted or is interrupted. It returns nil unless the attempt is a
-// probe.
+// admit waits until s may be attempted or is interrupted. It returns the zero value unless the
+// attempt is a probe.
 func (b *breaker) admit(s *supervisor, isRetry bool) probe {
-	o := b.outage.Load()
-	if o == nil {
-		return nil
+	if o := b.outage.Load(); o != nil {
+		return o.awaitProbe(s.Ownership, isRetry)
 	}
-	queue := o.newMessages
-	if isRetry {
-		queue = o.retries
-	}
-	select {
-	case p := <-queue:
-		return p
-	case <-o.ctx.Done():
-	case <-s.Ownership.Done():
-	}
-	return nil
+	return probe{}
 }
 
 // finish records the result of an attempt, which may be a probe.
-func (b *breaker) finish(p probe, failed bool, result Attempt) {
+func (b *breaker) finish(s *supervisor, p probe, result Attempt) {
 	if result.Applied {
-		b.recordSuccess()
+		b.recordSuccess(s.attempt, p)
 	}
-	switch {
-	case p == nil:
-	case failed && result.Action == ActionUncertain:
-		p <- probeBecameUncertain
-	case failed && result.Action != ActionDeadLetter:
-		p <- probeFailed
-	default:
-		p <- probeInconclusive
-	}
+	p.finish(s.failed, result.Action)
 }

@@ -2,7 +2,10 @@ package consume_test
 
 import (
 	"context"
+	"fmt"
+	"log/slog"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -12,12 +15,16 @@ import (
 	. "github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/sourcetest"
 	"github.com/kvonce/kvonce/internal/backoff"
+	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
 )
 
-// countingStore dead-letters a message after 20 counted failures. Its handler takes 10 ms.
+// countingStore dead-letters a message after 20 counted failures, and remembers them across
+// deliveries. Its handler takes 10 ms.
 func countingStore(attempts *atomic.Int64, handler func(key string) error) func(Message, Supervisor) Task {
+	var counts sync.Map
 	return func(m Message, s Supervisor) Task {
-		tries, failures := 0, 0
+		stored, _ := counts.LoadOrStore(m.Key, new(atomic.Uint64))
+		tries, failures := 0, stored.(*atomic.Uint64)
 		return func(context.Context) Attempt {
 			attempts.Add(1)
 			time.Sleep(10 * time.Millisecond)
@@ -28,13 +35,13 @@ func countingStore(attempts *atomic.Int64, handler func(key string) error) func(
 			if err == nil {
 				return Attempt{Action: ActionAck, Applied: true}
 			}
-			if s.Judge(err) == CountFailure {
-				failures++
+			if s.Judge(err, failures.Load()) == CountFailure {
+				failures.Add(1)
 			}
 			switch tries++; {
 			case strings.HasPrefix(m.Key, "external"):
 				return Attempt{Action: ActionUncertain, Err: err}
-			case failures == DefaultMaxAttempts:
+			case failures.Load() == DefaultMaxAttempts:
 				return Attempt{Action: ActionDeadLetter, Err: err}
 			}
 			return Attempt{Action: ActionRetry, Err: err, Delay: backoff.New(time.Second, time.Minute).Delay(tries - 1)}
@@ -55,7 +62,7 @@ func TestBreakerOutlastsAnOutageAndShedsLoad(t *testing.T) {
 		f.Publish("m", 300, Envelope{})
 		f.startWith(countingStore(&attempts, sourcetest.DownFor(20*time.Minute, errInjected)))
 		f.advance(time.Minute)
-		require.Less(t, attempts.Load(), int64(64+4*60+10))
+		require.Less(t, attempts.Load(), int64(64+2*4*60+10))
 		for range 19 { // A duplicate proves nothing about the dependency.
 			f.Publish("duplicate", 1, Envelope{})
 			f.advance(time.Minute)
@@ -133,5 +140,111 @@ func TestHungProbeDoesNotKeepTheBreakerOpen(t *testing.T) {
 		}))
 		f.advance(2 * time.Minute)
 		require.Len(t, f.Keys("ack"), 9)
+	})
+}
+
+// publishMixed publishes n messages, of which 30% are poison.
+func (f *runFixture) publishMixed(n int) {
+	for i := range n / 10 {
+		f.Publish(fmt.Sprint("poison-", i, "-"), 3, Envelope{})
+		f.Publish(fmt.Sprint("m-", i, "-"), 7, Envelope{})
+	}
+}
+
+// The pending limit stands for a broker's prefetch limit: no success can arrive while it is full.
+func TestFailuresAmongSuccessesClearAtTheAttemptLimit(t *testing.T) {
+	for name, test := range map[string]struct {
+		success time.Duration
+		restart bool
+	}{
+		"fast handler": {},
+		"slow success": {success: 2 * time.Second},
+		"restart":      {restart: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRunFixture(t, func(t *testing.T, f *runFixture) {
+				store := countingStore(new(atomic.Int64), func(key string) error {
+					if poisonFails(key) == nil {
+						time.Sleep(test.success)
+					}
+					return poisonFails(key)
+				})
+				f.publishMixed(500)
+				f.startWith(store, WithMaxPending(100))
+				f.advance(time.Minute)
+				require.Equal(t, 100, f.Held())
+				if test.restart {
+					require.NoError(t, f.stop())
+					f.startWith(store, WithMaxPending(100))
+				}
+				f.advance(20 * time.Minute)
+				require.Len(t, f.Keys("ack"), 350+len(f.Keys("dead")))
+				require.GreaterOrEqual(t, len(f.Keys("dead")), 100)
+			})
+		})
+	}
+}
+
+func TestOutageExcusesMessagesThatFailedJustBeforeIt(t *testing.T) {
+	withRunFixture(t, func(t *testing.T, f *runFixture) {
+		var down, repaired atomic.Bool
+		f.startWith(countingStore(new(atomic.Int64), func(key string) error {
+			if !repaired.Load() && (down.Load() || poisonFails(key) != nil) {
+				return errInjected
+			}
+			return nil
+		}), WithMaxPending(100))
+		f.publishMixed(100)
+		f.advance(time.Second)
+		down.Store(true)
+		f.Publish("m", 200, Envelope{})
+		f.advance(59 * time.Minute)
+		repaired.Store(true)
+		f.advance(2 * time.Minute)
+		require.True(t, f.Empty())
+		require.Empty(t, f.Keys("dead"))
+	})
+}
+
+func TestOutageWithBriefRecoveriesDeadLettersNothingAndLogsEachChange(t *testing.T) {
+	withRunFixture(t, func(t *testing.T, f *runFixture) {
+		var log lockedbuffer.Buffer
+		var successes atomic.Int64
+		f.logger = slog.New(slog.NewTextHandler(&log, nil))
+		f.Publish("m", 200, Envelope{})
+		f.startWith(countingStore(new(atomic.Int64), func(string) error {
+			if successes.Add(-1) < 0 {
+				return errInjected
+			}
+			return nil
+		}), WithMaxPending(100))
+		for range 30 {
+			f.advance(20 * time.Second)
+			successes.Store(1)
+		}
+		f.advance(45 * time.Minute)
+		require.Empty(t, f.Keys("dead"))
+		require.Equal(t, 31, strings.Count(log.String(), "every message is failing"))
+		require.Equal(t, 30, strings.Count(log.String(), "resuming at full concurrency"))
+	})
+}
+
+func TestSlowRetriesDoNotDelayNewMessages(t *testing.T) {
+	withRunFixture(t, func(t *testing.T, f *runFixture) {
+		f.Publish("poison", 60, Envelope{})
+		f.startWith(countingStore(new(atomic.Int64), func(key string) error {
+			if poisonFails(key) != nil {
+				time.Sleep(8 * time.Second)
+			}
+			return poisonFails(key)
+		}))
+		f.advance(30 * time.Second) // The breaker is open, and a retry is its probe.
+		for i := range 60 {
+			f.Publish(fmt.Sprint("m", i), 1, Envelope{})
+			f.advance(time.Second)
+			require.Len(t, f.Keys("ack"), i+1)
+		}
+		f.advance(25 * time.Minute)
+		require.Len(t, f.Keys("dead"), 60, "the failures did not count")
 	})
 }

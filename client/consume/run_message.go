@@ -26,6 +26,7 @@ func (r *runner) admit(envelope Envelope) {
 		p.heartbeat = startHeartbeat(p.HeartbeatInterval, r.heartbeatSlots, func() { r.sendHeartbeat(p) })
 	}
 	r.messages.Add(1)
+	r.config.monitor.received()
 	if p.Message.Entity != "" {
 		p.stopWatching = context.AfterFunc(p.Ownership, func() {
 			if r.pending.claim(p) {
@@ -43,7 +44,10 @@ func (r *runner) consume(p *pendingMessage) {
 	if p.stopWatching != nil {
 		p.stopWatching()
 	}
-	if r.process(p) {
+	r.watch(p)
+	finished := r.process(p)
+	p.overdue.stop()
+	if finished {
 		// A lost acknowledgement only causes a duplicate, so the next message need not wait for the
 		// acknowledgement.
 		r.startSuccessors(p)
@@ -56,6 +60,7 @@ func (r *runner) consume(p *pendingMessage) {
 		r.startSuccessors(p)
 	}
 	r.pending.remove(p)
+	r.config.monitor.settled(finished)
 	r.messages.Done()
 }
 
@@ -72,6 +77,7 @@ func (r *runner) applyOrDeadLetter(p *pendingMessage) bool {
 		return r.deadLetter(p, fmt.Errorf("%w: %w", ErrInvalid, p.Invalid))
 	}
 	s := r.supervise(p)
+	defer r.breaker.forget(s)
 	for result, ok := r.attempt(s, false); ok; result, ok = r.retry(s, result) {
 		switch result.Action {
 		case ActionAck:
@@ -88,7 +94,7 @@ func (r *runner) applyOrDeadLetter(p *pendingMessage) bool {
 func (r *runner) attempt(s *supervisor, isRetry bool) (result Attempt, ok bool) {
 	s.failed = false
 	probe := r.breaker.admit(s, isRetry)
-	defer func() { r.breaker.finish(probe, s.failed, result) }()
+	defer func() { r.breaker.finish(s, probe, result) }()
 	if !r.handlers.acquire(s) {
 		return result, false
 	}
@@ -96,7 +102,11 @@ func (r *runner) attempt(s *supervisor, isRetry bool) (result Attempt, ok bool) 
 	if r.interrupted(s.pendingMessage) {
 		return result, false
 	}
+	s.attempt = r.breaker.attempts.Add(1)
+	s.overdue.beginAttempt()
 	result = s.task(r.handlerCtx)
+	s.overdue.endAttempt()
+	r.config.monitor.attempted(result)
 	if result.Action == ActionStop {
 		r.fail(result.Err)
 	}

@@ -23,6 +23,7 @@ type runConfig struct {
 	maxCrashes      int
 	breaker         *time.Duration // nil unless WithBreaker is given
 	unlabeled       bool
+	monitor         *Monitor
 }
 
 // WithConcurrency limits the number of handlers that run at once. The default is 64. Retries use at
@@ -54,14 +55,20 @@ func WithDrainTimeout(d time.Duration) RunOption { return func(c *runConfig) { c
 func WithMaxCrashes(n int) RunOption { return func(c *runConfig) { c.maxCrashes = n } }
 
 // WithBreaker keeps an outage of the handler's dependency from dead-lettering healthy messages.
-// When 5 different messages fail with no success in between, the breaker opens: failures stop
-// counting towards the attempt limit, and [Run] tries one message at a time, both new
-// ones and retries. The breaker closes when a message is applied.
+// When 5 different messages fail and no later attempt succeeds, the breaker opens: failures stop
+// counting towards the attempt limit, and [Run] tries one new message and one retry at a time. The
+// breaker closes when one of those is applied.
+//
+// A message that has failed among successes is no sign of an outage. If more than 5 of those are
+// pending, as many other messages must fail before the breaker opens.
 //
 // A run of bad messages looks like an outage, so failures count again after maxOpen. The default is
 // 1 hour, unless the consumer sets its own attempt limit; then it is 0, which turns the breaker
 // off.
 func WithBreaker(maxOpen time.Duration) RunOption { return func(c *runConfig) { c.breaker = &maxOpen } }
+
+// WithMonitor makes the loop report its state to m.
+func WithMonitor(m *Monitor) RunOption { return func(c *runConfig) { c.monitor = m } }
 
 // WithUnlabeled makes [Replay] also handle dead letters that name no consumer, such as
 // those that the broker moved. Use it only if no other consumer shares the dead-letter target.

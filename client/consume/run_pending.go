@@ -24,6 +24,7 @@ type pendingMessage struct {
 	Envelope
 	heartbeat    *heartbeat  // nil if the broker needs none
 	stopWatching func() bool // stops watching the Ownership context; nil if the message has no entity
+	overdue      overdueWatch
 
 	// These fields are guarded by pendingSet.mu.
 	places   [queueKinds]*list.Element // its place in each kind of queue, or nil

@@ -3,7 +3,6 @@ package consume
 import (
 	"context"
 	"errors"
-	"time"
 )
 
 // supervisor holds what the loop knows about the attempts of one delivery, and makes the decisions
@@ -16,8 +15,10 @@ type supervisor struct {
 	tracked    bool
 	suspicion  suspicion
 	// failed reports that the handler failed in the latest attempt.
-	failed       bool
-	firstFailure time.Time
+	failed  bool
+	attempt uint64   // the breaker's number for the latest attempt
+	counted uint64   // the failures of this delivery that were counted
+	failing *failing // nil until the breaker has recorded a failure
 }
 
 func (r *runner) supervise(p *pendingMessage) *supervisor {
@@ -44,17 +45,16 @@ func (s *supervisor) Interrupts() []context.Context { return s.interrupts[:] }
 
 func (s *supervisor) Tracked() bool { return s.tracked }
 
-func (s *supervisor) Judge(err error) Consequence {
+func (s *supervisor) Judge(err error, counted uint64) Consequence {
 	s.failed = true
 	s.suspicion.cleared = true
 	if IsGiveUp(err) {
 		return RejectMessage
 	}
-	if s.firstFailure.IsZero() {
-		s.firstFailure = time.Now()
-	}
-	if outage := s.runner.breaker.recordFailure(s, err); outage || IsRetryLater(err) {
+	inherited := counted - min(counted, s.counted)
+	if outage := s.runner.breaker.recordFailure(s, inherited, err); outage || IsRetryLater(err) {
 		return ExcuseFailure
 	}
+	s.counted++
 	return CountFailure
 }

@@ -268,7 +268,7 @@ func TestRunThrottlesWarnings(t *testing.T) {
 		f.start(attemptsTake(0, attemptFailed))
 		f.advance(time.Minute)
 		require.NoError(t, f.stop())
-		require.Equal(t, 2, strings.Count(output.String(), "\n"))
+		require.Equal(t, 2, strings.Count(output.String(), "message failed; retrying"))
 		require.Contains(t, output.String(), `err="injected failure" suppressed=5999`)
 	})
 }

@@ -68,7 +68,9 @@ type Supervisor interface {
 	Admit(History) error
 	// Judge decides what follows from an error of the handler, or of the handler's changes. It must
 	// not be called if the store or a shutdown caused the error, or for a known duplicate.
-	Judge(error) Consequence
+	// counted is the number of the message's earlier failures that count towards the attempt limit,
+	// including those of earlier deliveries, as far as the store knows it.
+	Judge(err error, counted uint64) Consequence
 }
 
 // ErrNotAlone postpones a message until it can run with no other handler active.

@@ -37,7 +37,8 @@ type task struct {
 	// ran.
 	running, alone          bool
 	waits, excused, strikes int
-	lastHealth              int64 // the worker's health after the task's latest transient error
+	counted                 uint64 // the failures in the failures table, when the task last wrote there
+	lastHealth              int64  // the worker's health after the task's latest transient error
 }
 
 func (t *task) attempt(ctx context.Context) consume.Attempt {

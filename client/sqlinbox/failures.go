@@ -65,6 +65,9 @@ func (t *task) updateFailures(ctx context.Context, change func(*failures)) error
 		_, err = s.exec("save_failures", f.count, f.history.Lost, f.history.Crashes, f.running, f.alone, f.lastError, id)
 		return err
 	})
+	if err == nil {
+		t.counted = uint64(f.count)
+	}
 	t.running = bytes.Equal(f.running, t.name) || t.running && err != nil
 	return err
 }
@@ -128,7 +131,7 @@ func (t *task) fail(ctx context.Context, err error) consume.Attempt {
 		}
 	}
 	t.waits = 0
-	consequence := t.supervisor.Judge(cause)
+	consequence := t.supervisor.Judge(cause, t.counted)
 	if consequence == consume.RejectMessage {
 		return t.reject(ctx, cause)
 	}

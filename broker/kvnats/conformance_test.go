@@ -18,17 +18,23 @@ import (
 
 func TestMain(m *testing.M) { conformance.Main(m, connect) }
 
-func TestConformance(t *testing.T) {
+func TestConformance(t *testing.T) { conformance.Run(t, startDriver(t)) }
+
+func TestMixedRun(t *testing.T) {
+	conformance.RunMixed(t, startDriver(t), conformance.Subject{External: true})
+}
+
+func startDriver(t *testing.T) conformance.Driver {
 	const ackWait = 4 * time.Second
 	slow.Test(t)
 	t.Parallel()
 	server := brokerserver.StartNATS(t)
-	conformance.Run(t, conformance.Driver{
+	return conformance.Driver{
 		Addr: server.Addr, RedeliveryTimeout: ackWait,
 		NewQueue: func(t *testing.T, name string) conformance.Queue {
 			return newQueue(t, server.Connect(t), name, func(s *setup) { s.consumer.AckWait = ackWait })
 		},
-	})
+	}
 }
 
 func connect(_ context.Context, endpoint conformance.Endpoint) (client.Source, func(), error) {

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"testing"
 
-	amqp "github.com/rabbitmq/amqp091-go"
-
 	"github.com/kvonce/kvonce/broker/internal/conformance"
 	"github.com/kvonce/kvonce/broker/internal/conformance/rabbitdriver"
 	"github.com/kvonce/kvonce/client"
@@ -16,11 +14,7 @@ func TestMain(m *testing.M) {
 	conformance.Main(m, func(_ context.Context, e conformance.Endpoint) (client.Source, func(), error) {
 		config := Config{
 			Dial: rabbitdriver.Dial(e.Addr), Queue: e.Queue, DeadLetterQueue: e.Queue + rabbitdriver.DeadSuffix,
-			Key: rabbitdriver.Key, MaxRedeliveries: -1,
-			OrderKey: func(m amqp.Delivery) string {
-				key, _ := m.Headers[conformance.OrderHeader].(string)
-				return key
-			},
+			Key: rabbitdriver.Key, OrderKey: rabbitdriver.OrderKey, MaxRedeliveries: -1,
 		}
 		return NewSource(config), func() {}, nil
 	})
@@ -29,6 +23,11 @@ func TestMain(m *testing.M) {
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	conformance.Run(t, rabbitdriver.Start(t))
+}
+
+func TestMixedRun(t *testing.T) {
+	t.Parallel()
+	conformance.RunMixed(t, rabbitdriver.InOrder(rabbitdriver.Start(t)), conformance.Subject{})
 }
 
 func (f *fixture) TakeDeadLetters(context.Context) (letters []conformance.Message, err error) {

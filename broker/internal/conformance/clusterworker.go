@@ -24,7 +24,7 @@ func openCluster(ctx context.Context, w Worker) (Consumer, error) {
 		return nil, err
 	}
 	options := []client.ConsumerOption{
-		client.WithMaxAttempts(MaxAttempts),
+		client.WithMaxAttempts(w.MaxAttempts),
 		client.WithBackoff(MinBackoff, MaxBackoff),
 		client.WithObserver(func(d client.Decision) { w.Observe(d.Status, d.Key) }),
 	}

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"time"
 )
 
 // response is what the downstream service does with a call. It also determines what the calling
@@ -52,29 +53,36 @@ type call struct{ id, idempotencyKey string }
 // can hold back its responses, so that a test case can inject a fault while handlers are known to
 // be running.
 type downstream struct {
-	mu      sync.Mutex
-	policy  policy
-	changed chan struct{} // closed when policy is replaced
-	calls   int
-	waiting map[*call]bool
-	effects map[call]bool
+	latency time.Duration // set before the first call
+
+	mu       sync.Mutex
+	policy   policy
+	changed  chan struct{} // closed when policy is replaced
+	calls    int
+	callsFor map[string]int // by message ID
+	waiting  map[*call]bool
+	effects  map[call]bool
 }
 
 func newDownstream() *downstream {
 	return &downstream{
 		policy: always(accept), changed: make(chan struct{}), waiting: map[*call]bool{}, effects: map[call]bool{},
+		callsFor: map[string]int{},
 	}
 }
 
 func (d *downstream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c := &call{id: r.FormValue("id"), idempotencyKey: r.FormValue("idempotency-key")}
-	_, _ = io.WriteString(w, string(d.respond(r.Context(), c))) // the worker may have been killed
+	result := d.respond(r.Context(), c)
+	time.Sleep(d.latency)
+	_, _ = io.WriteString(w, string(result)) // the worker may have been killed
 }
 
 func (d *downstream) respond(ctx context.Context, c *call) response {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.calls++
+	d.callsFor[c.id]++
 	d.waiting[c] = true
 	defer delete(d.waiting, c)
 	for {
@@ -135,6 +143,13 @@ func (d *downstream) callCount() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.calls
+}
+
+// callCounts returns the number of calls by message ID.
+func (d *downstream) callCounts() map[string]int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return maps.Clone(d.callsFor)
 }
 
 // effectCounts returns the number of side effects by message ID.

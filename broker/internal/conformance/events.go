@@ -14,13 +14,14 @@ import (
 // A worker reports events on its standard output, one per line. The status of each inbox call,
 // such as "duplicate", is also an event.
 const (
-	eventOpened       = "source-opened"
-	eventReceived     = "delivery-received"
-	eventSettled      = "delivery-settled"
-	eventHandled      = "handler-returned"
-	eventDraining     = "worker-draining"
-	eventDying        = "worker-dying"
-	eventDeadLettered = "delivery-dead-lettered"
+	eventOpened        = "source-opened"
+	eventReceived      = "delivery-received"
+	eventSettled       = "delivery-settled"
+	eventAcknowledging = "delivery-acknowledging"
+	eventHandled       = "handler-returned"
+	eventDraining      = "worker-draining"
+	eventDying         = "worker-dying"
+	eventDeadLettered  = "delivery-dead-lettered"
 )
 
 func emit(event, key string) { fmt.Printf("%s %.40s\n", event, key) }
@@ -96,6 +97,7 @@ func (s observedSettler) DeadLetter(ctx context.Context, reason error) error {
 }
 
 func (s observedSettler) Ack(ctx context.Context) error {
+	emit(eventAcknowledging, s.key)
 	defer emit(eventSettled, s.key)
 	return s.Settler.Ack(ctx)
 }

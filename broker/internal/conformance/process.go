@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -47,12 +48,9 @@ func (s *scenario) replay() (*process, client.ReplayReport) {
 }
 
 func (s *scenario) launchWorker() *process {
-	binary, err := os.Executable()
-	require.NoError(s.t, err)
 	config, err := json.Marshal(s.config)
 	require.NoError(s.t, err)
-	// If TestMain does not call Main, the child must not run the suite recursively.
-	p := &process{eventCounts: newEventCounts(), cmd: exec.Command(binary, "-test.run=^$")}
+	p := &process{eventCounts: newEventCounts(), cmd: s.workerCommand()}
 	p.cmd.Env = append(os.Environ(), workerVariable+"="+string(config))
 	p.cmd.Stderr = &p.log
 	_, err = p.cmd.StdinPipe() // The pipe closes when the test process dies, which stops the worker.
@@ -77,6 +75,21 @@ func (s *scenario) launchWorker() *process {
 	})
 	s.workers = append(s.workers, p)
 	return p
+}
+
+func (s *scenario) workerCommand() *exec.Cmd {
+	if s.command != nil {
+		return exec.Command(s.command[0], s.command[1:]...)
+	}
+	binary, err := os.Executable()
+	require.NoError(s.t, err)
+	// If TestMain does not call Main, the child must not run the suite recursively.
+	return exec.Command(binary, "-test.run=^$")
+}
+
+// signal uses the shell, because package syscall lacks SIGSTOP on some systems.
+func (s *scenario) signal(p *process, name string) {
+	require.NoError(s.t, exec.Command("sh", "-c", fmt.Sprintf("kill -%s %d", name, p.cmd.Process.Pid)).Run())
 }
 
 // terminate sends SIGTERM and waits until the worker starts to drain.

@@ -35,6 +35,7 @@ type scenario struct {
 	proxy      *Proxy
 	downstream *downstream
 	config     workerConfig // used for the next worker that is started
+	command    []string     // starts a worker; nil for the test binary
 	workers    []*process
 	ledger     ledger
 }
@@ -58,6 +59,7 @@ func newScenario(t *testing.T, store Store, driver Driver, name string, m mode) 
 	s.config = workerConfig{
 		Endpoint: Endpoint{Broker: driver.Name, Addr: s.proxy.Addr(), Queue: name}, Settings: settings,
 		Downstream: server.URL, External: m == external, Lease: lease, DrainTimeout: caseTimeout,
+		Concurrency: concurrency, MaxAttempts: MaxAttempts,
 	}
 	return s
 }

@@ -22,6 +22,17 @@ type Store interface {
 	Readmit(ctx context.Context, consumer string) error
 }
 
+// Replicated is a [Store] on a database with a synchronous standby. A mixed run calls any of the
+// first two methods, and then FailOver.
+type Replicated interface {
+	// LoseStandby stops the standby, so that commits wait.
+	LoseStandby()
+	// RestartPrimary kills the primary and starts it again.
+	RestartPrimary() error
+	// FailOver kills the primary, promotes the standby, and gives that a new standby.
+	FailOver() error
+}
+
 // OpenStore connects a worker process to its store.
 type OpenStore func(ctx context.Context, w Worker) (Consumer, error)
 
@@ -32,17 +43,20 @@ type Consumer interface {
 	Replay(ctx context.Context, source client.DeadLetterSource, options ...client.RunOption) (client.ReplayReport, error)
 }
 
-// The retry settings that every [Consumer] must use.
+// MaxAttempts is the attempt limit in the scripted cases.
+const MaxAttempts = 3
+
+// The backoff that every [Consumer] must use.
 const (
-	MaxAttempts = 3
-	MinBackoff  = 100 * time.Millisecond
-	MaxBackoff  = time.Second
+	MinBackoff = 100 * time.Millisecond
+	MaxBackoff = time.Second
 )
 
 // Worker is the part of a worker process that does not depend on the store.
 type Worker struct {
-	Consumer string // the consumer's name
-	Settings string // from [Store.NewConsumer]
+	Consumer    string // the consumer's name
+	Settings    string // from [Store.NewConsumer]
+	MaxAttempts int    // the attempt limit that the [Consumer] must use
 
 	config workerConfig
 }

@@ -81,12 +81,49 @@ func Run(t *testing.T, driver Driver) {
 // RunWithStore is like [Run], but runs only the cases that do not concern the cluster, and starts
 // none. TestMain must call [MainWithStore].
 func RunWithStore(t *testing.T, driver Driver, store Store) {
-	slow.Test(t)
-	cases := slices.Clone(portableCases)
-	for i := range cases {
-		cases[i].mode = transactional
+	RunWith(t, driver, Subject{Store: store})
+}
+
+// Subject describes the workers under test.
+type Subject struct {
+	// Store is where they record their keys. If it is nil, a cluster is started.
+	Store Store
+	// External makes their downstream call a side effect. It needs the cluster.
+	External bool
+	// Command starts a worker in any language, which must follow README.md. If it is nil, the test
+	// binary is the worker.
+	Command []string
+	// Lacks names the cases and events that need something which the workers do not offer.
+	Lacks []string
+}
+
+func (w Subject) store(t *testing.T) Store {
+	if w.Store == nil {
+		return startCluster(t)
 	}
-	runConcurrently(t, driver, store, cases)
+	return w.Store
+}
+
+func (w Subject) mode() mode {
+	if w.External {
+		return external
+	}
+	return transactional
+}
+
+// RunWith runs the cases that do not concern the cluster. It is a slow test.
+func RunWith(t *testing.T, driver Driver, subject Subject) {
+	slow.Test(t)
+	var cases []testCase
+	for _, c := range portableCases {
+		if !slices.Contains(subject.Lacks, c.name) {
+			cases = append(cases, testCase{c.name, subject.mode(), func(s *scenario) {
+				s.command = subject.Command
+				c.run(s)
+			}})
+		}
+	}
+	runConcurrently(t, driver, subject.store(t), cases)
 }
 
 // runConcurrently uses goroutines instead of t.Parallel, which would run only one case per CPU

@@ -31,7 +31,8 @@ const (
 	closeTimeout = 5 * time.Second
 )
 
-// workerConfig configures a worker process. The consumer has the same name as the queue.
+// workerConfig configures a worker process. The consumer has the same name as the queue. README.md
+// describes its JSON form for workers in other languages.
 type workerConfig struct {
 	Endpoint     Endpoint
 	Settings     string // from Store.NewConsumer
@@ -40,6 +41,9 @@ type workerConfig struct {
 	ReadFirst    bool // append by calling Work.Get and then writing the key
 	AckEarly     bool
 	Breaker      bool
+	Concurrency  int
+	MaxAttempts  int
+	MaxPending   int // 0 for the default
 	MaxCrashes   int // 0 for the default
 	Lease        time.Duration
 	DrainTimeout time.Duration
@@ -87,7 +91,7 @@ func (c workerConfig) run(connect Connect, open OpenStore) error {
 		return err
 	}
 	defer disconnect()
-	consumer, err := open(ctx, Worker{Consumer: c.Endpoint.Queue, Settings: c.Settings, config: c})
+	consumer, err := open(ctx, Worker{Consumer: c.Endpoint.Queue, Settings: c.Settings, MaxAttempts: c.MaxAttempts, config: c})
 	if err != nil {
 		return err
 	}
@@ -114,9 +118,12 @@ func (c workerConfig) replay(ctx context.Context, consumer Consumer, source clie
 }
 
 func (c workerConfig) runOptions() []client.RunOption {
-	options := []client.RunOption{client.WithConcurrency(concurrency), client.WithDrainTimeout(c.DrainTimeout)}
+	options := []client.RunOption{client.WithConcurrency(c.Concurrency), client.WithDrainTimeout(c.DrainTimeout)}
 	if c.Breaker {
 		options = append(options, client.WithBreaker(time.Hour))
+	}
+	if c.MaxPending > 0 {
+		options = append(options, client.WithMaxPending(c.MaxPending))
 	}
 	if c.MaxCrashes > 0 {
 		options = append(options, client.WithMaxCrashes(c.MaxCrashes))

@@ -39,7 +39,7 @@ func StartPostgres(settings ...string) (*Server, error) {
 	if len(found) == 0 {
 		return nil, fmt.Errorf("%w; on Debian, run apt-get install postgresql", ErrNotInstalled)
 	}
-	s := &Server{user: "postgres", ready: "ready to accept connections", crash: syscall.SIGQUIT}
+	s := &Server{user: "postgres", ready: "ready to accept", crash: syscall.SIGQUIT}
 	return s.create(func() error {
 		s.command = []string{found[0], "-D", s.data(), "-k", s.Dir}
 		for _, setting := range append([]string{"listen_addresses=", "fsync=off", "max_connections=800"}, settings...) {

@@ -26,8 +26,16 @@ func Start(t *testing.T) conformance.Driver {
 		Name:     "rabbitmq",
 		Addr:     addr,
 		Costly:   true,
-		NewQueue: func(t *testing.T, name string) conformance.Queue { return newQueue(t, addr, name) },
+		NewQueue: func(t *testing.T, name string) conformance.Queue { return newQueue(t, addr, name, false) },
 	}
+}
+
+// InOrder returns a driver for the same broker whose queues have a single active consumer. They
+// keep the order of the messages that have an order key.
+func InOrder(driver conformance.Driver) conformance.Driver {
+	driver.Ordered = true
+	driver.NewQueue = func(t *testing.T, name string) conformance.Queue { return newQueue(t, driver.Addr, name, true) }
+	return driver
 }
 
 // Dial returns a function that connects with only the permissions that a worker needs.
@@ -41,21 +49,27 @@ func Key(m amqp.Delivery) (string, error) {
 	return key, nil
 }
 
+// OrderKey returns a test message's order key.
+func OrderKey(m amqp.Delivery) string {
+	key, _ := m.Headers[conformance.OrderHeader].(string)
+	return key
+}
+
 // queue is a quorum queue and its dead-letter queue, with an administrator's channel.
 type queue struct {
 	name    string
 	channel *amqp.Channel
 }
 
-func newQueue(t *testing.T, addr, name string) *queue {
+func newQueue(t *testing.T, addr, name string, singleActive bool) *queue {
 	conn, err := amqp.Dial(brokerserver.RabbitMQURL(addr, "admin"))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close() }) // the broker is about to be deleted
 	channel, err := conn.Channel()
 	require.NoError(t, err)
 	require.NoError(t, channel.Confirm(false))
-	arguments := amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": -1}
-	for _, name := range []string{name, name + DeadSuffix} {
+	for name, singleActive := range map[string]bool{name: singleActive, name + DeadSuffix: false} {
+		arguments := amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": -1, "x-single-active-consumer": singleActive}
 		_, err = channel.QueueDeclare(name, true, false, false, false, arguments)
 		require.NoError(t, err)
 	}
@@ -100,7 +114,7 @@ func (q *queue) TakeDeadLetters(context.Context) (letters []conformance.Message,
 		if !ok {
 			return letters, err
 		}
-		letter := conformance.Message{Body: m.Body, Headers: map[string]string{}}
+		letter := conformance.Message{Group: OrderKey(m), Body: m.Body, Headers: map[string]string{}}
 		for name, value := range m.Headers {
 			letter.Headers[name] = fmt.Sprint(value)
 		}

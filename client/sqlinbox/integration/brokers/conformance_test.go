@@ -27,6 +27,7 @@ func TestMain(m *testing.M) { conformance.MainWithStore(m, connect, openConsumer
 
 func TestConformance(t *testing.T) {
 	slow.Test(t)
+	t.Parallel()
 	server, err := sqlserver.StartPostgres()
 	if errors.Is(err, sqlserver.ErrNotInstalled) {
 		t.Skip(err)
@@ -35,10 +36,18 @@ func TestConformance(t *testing.T) {
 	t.Cleanup(func() { require.NoError(t, server.Close()) })
 	var running sync.WaitGroup
 	running.Go(func() {
-		t.Run("kafka", func(t *testing.T) { conformance.RunWithStore(t, kafkadriver.Start(t), newStore(t, server, "kafka")) })
+		t.Run("kafka", func(t *testing.T) {
+			conformance.RunWithStore(t, kafkadriver.Start(t), newStore(t, server.PostgresDSN(), "kafka"))
+		})
+	})
+	rabbit := rabbitdriver.Start(t)
+	running.Go(func() {
+		t.Run("python", func(t *testing.T) {
+			conformance.RunWith(t, rabbit, pythonWorker(t, newStore(t, server.PostgresDSN(), "python")))
+		})
 	})
 	t.Run("rabbitmq", func(t *testing.T) {
-		conformance.RunWithStore(t, rabbitdriver.Start(t), newStore(t, server, "rabbitmq"))
+		conformance.RunWithStore(t, rabbit, newStore(t, server.PostgresDSN(), "rabbitmq"))
 	})
 	running.Wait()
 }
@@ -46,7 +55,8 @@ func TestConformance(t *testing.T) {
 func connect(_ context.Context, e conformance.Endpoint) (client.Source, func(), error) {
 	if e.Broker == "rabbitmq" {
 		return kvrabbitmq.NewSource(kvrabbitmq.Config{Dial: rabbitdriver.Dial(e.Addr), Queue: e.Queue,
-			DeadLetterQueue: e.Queue + rabbitdriver.DeadSuffix, Key: rabbitdriver.Key}), func() {}, nil
+			DeadLetterQueue: e.Queue + rabbitdriver.DeadSuffix, Key: rabbitdriver.Key, OrderKey: rabbitdriver.OrderKey,
+			MaxRedeliveries: -1}), func() {}, nil
 	}
 	kafka, err := kgo.NewClient(kvkafka.ClientOptions(kafkadriver.WorkerOptions(e)...)...)
 	if err != nil {
@@ -62,8 +72,8 @@ type store struct {
 	dsn string
 }
 
-func newStore(t *testing.T, server *sqlserver.Server, schema string) store {
-	dsn := server.PostgresDSN() + " search_path=" + schema
+func newStore(t *testing.T, server, schema string) store {
+	dsn := server + " options=-csearch_path=" + schema
 	db, err := sql.Open("pgx", dsn)
 	require.NoError(t, err)
 	t.Cleanup(func() { db.Close() })
@@ -121,7 +131,7 @@ func openConsumer(ctx context.Context, w conformance.Worker) (conformance.Consum
 	}
 	db.SetMaxIdleConns(8)
 	inbox, err := sqlinbox.Open(ctx, db, sqlinbox.Postgres, w.Consumer,
-		sqlinbox.WithMaxAttempts(conformance.MaxAttempts),
+		sqlinbox.WithMaxAttempts(w.MaxAttempts),
 		sqlinbox.WithBackoff(conformance.MinBackoff, conformance.MaxBackoff),
 		sqlinbox.WithObserver(func(d client.Decision) { w.Observe(d.Status, d.Key) }))
 	return consumer{w, inbox}, err

@@ -180,7 +180,7 @@ func (p *apiPage) bodyOf(e *element) string {
 			types = append(types, "raw bytes")
 		}
 	}
-	return strings.Join(types, " or ")
+	return strings.Join(slices.Compact(types), " or ")
 }
 
 func (p *apiPage) typeOf(s *element) string {

@@ -37,6 +37,7 @@ func testSeededRun(o *order) {
 	duration, err := time.ParseDuration(cmp.Or(os.Getenv(durationVariable), "0s"))
 	require.NoError(o, err)
 	o.Logf("%s=%d", seedVariable, seed)
+	o.everywhere(func(o *order) { o.another("default").succeeds() }) // The services may still be starting.
 	random, results := rand.New(rand.NewPCG(seed, 0)), map[string]int{}
 	for end := time.Now().Add(duration); len(results) == 0 || time.Now().Before(end) && !o.Failed(); {
 		var running sync.WaitGroup
@@ -47,7 +48,7 @@ func testSeededRun(o *order) {
 			ledgers = append(ledgers, l)
 			running.Go(func() { l.run(thawed) })
 		}
-		time.Sleep(500*time.Millisecond + upTo(random, 500*time.Millisecond))
+		awaitEffects(ledgers, ordersPerRound*(6+random.IntN(3))/10)
 		o.cluster.freeze(o.T, 200*time.Millisecond+upTo(random, time.Second))
 		close(thawed)
 		running.Wait()
@@ -57,6 +58,22 @@ func testSeededRun(o *order) {
 		}
 	}
 	o.Logf("final responses: %v", results)
+}
+
+// awaitEffects waits until some requests have reached a handler, so that a freeze interrupts work
+// on a slow machine too. It gives up after a while, because any request may be dropped before that.
+func awaitEffects(ledgers []*requestLedger, want int) {
+	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); time.Sleep(pollEvery) {
+		started := 0
+		for _, l := range ledgers {
+			if slices.ContainsFunc(l.deliveries, func(d *requestDelivery) bool { return l.happened(d.name) }) {
+				started++
+			}
+		}
+		if started >= want {
+			return
+		}
+	}
 }
 
 func upTo(random *rand.Rand, limit time.Duration) time.Duration {

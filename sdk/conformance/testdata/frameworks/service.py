@@ -3,6 +3,7 @@
 import asyncio
 import gzip
 import json
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from urllib.parse import parse_qs
 
@@ -27,12 +28,14 @@ VARIANTS = {
     "fingerprinted": {"fingerprint": lambda _, body: json.loads(body)["type"]},
 }
 
+threads = ThreadPoolExecutor(100)  # The tests hold many effects at once.
+
 
 async def effect(request, suffix=""):
     key = ""
     with suppress(LookupError):
         key = kvonce.current_attempt().idempotency_key
-    await asyncio.to_thread(shop.effect, request.headers["x-effect"] + suffix, key)
+    await asyncio.get_running_loop().run_in_executor(threads, shop.effect, request.headers["x-effect"] + suffix, key)
 
 
 async def chunks(request, fail):

@@ -238,3 +238,15 @@ def test_cancelling_begin_also_cancels_its_attempt():
 
     caller, attempts = None, []
     asyncio.run(main())
+
+
+def test_a_function_that_holds_its_lease_for_long_is_logged_once(monkeypatch, caplog):
+    async def fn(_):
+        while nodes.calls().count("extend") < 3:  # noqa: ASYNC110 - the scripted nodes have no event
+            await asyncio.sleep(0.001)
+
+    start_renewing(monkeypatch)
+    monkeypatch.setattr(Lease, "age", lambda _: 301, raising=False)
+    nodes = Nodes()
+    run_async(nodes, fn)
+    assert caplog.messages == ["the function for message b'k' is still running after 301 s"]

@@ -56,6 +56,9 @@ export interface Attempt {
 
 type Handler = (attempt: Attempt) => unknown;
 
+/** A function that hangs would otherwise keep its lease forever, without a trace. */
+const SLOW_FUNCTION_MS = 300_000;
+
 const leases = new WeakMap<Attempt, Lease>();
 
 /** Lets another attempt take over. Until one does, the result of this one is still recorded. */
@@ -162,6 +165,10 @@ export class OnceCall {
     const callerSignal = this.#policy.shield ? undefined : this.#limits.signal;
     const lease = new Lease(grant, (limits) => this.#message.extend(grant.fence, limits), callerSignal);
     const staged = new StagedTxn();
+    const slow = setTimeout(() => {
+      warnSlow(this.#delivery.label);
+    }, SLOW_FUNCTION_MS);
+    slow.unref();
     let value: unknown;
     try {
       value = await fn(this.#attempt(grant, held, lease, staged));
@@ -176,6 +183,8 @@ export class OnceCall {
         throw nested ? handlerError(error) : error;
       }
       value = error;
+    } finally {
+      clearTimeout(slow);
     }
     lease.stop();
     return held.complete(value, staged.seal());
@@ -217,6 +226,12 @@ class StagedTxn {
     this.#sealed = true;
     return this.#fields;
   }
+}
+
+function warnSlow(label: Uint8Array): void {
+  const name = JSON.stringify(Buffer.from(label).toString());
+  const text = `the function for message ${name} is still running after ${SLOW_FUNCTION_MS / 1000} s`;
+  process.emitWarning(text, "KvonceWarning");
 }
 
 function shellWord(name: Uint8Array): string {

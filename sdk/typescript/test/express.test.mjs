@@ -290,3 +290,18 @@ test("a body shorter than its Content-Length is not stored", async (t) => {
   await assert.rejects(post());
   assert.equal((await ending()).call, "abandon");
 });
+
+test("the socket of a caller that has left closes even if a write is stuck", async (t) => {
+  let socket;
+  const { open } = await serve(t, {
+    handler: async (req, res) => {
+      socket = req.socket;
+      await once(caller.end(), "finish");
+      await setTimeout(20);
+      res.end(Buffer.alloc(32 << 20));
+    },
+  });
+  const caller = open().on("error", () => undefined);
+  t.after(() => caller.destroy());
+  await until(() => socket?.destroyed);
+});

@@ -571,3 +571,13 @@ timedTest("an outcome that is never recorded causes one warning", async (clock) 
     assert.match(warn.mock.calls.map((call) => call.arguments[0]).join("\n"), expected);
   }
 });
+
+timedTest("a function that holds its lease for long is logged once", async () => {
+  const warn = mock.method(process, "emitWarning", () => undefined);
+  const long = grant({ lease_ms: 600_000 });
+  await fakeInbox({ begin: long, extend: long }).client.once("c", "k", () => sleep(700_000));
+  warn.mock.restore();
+  assert.deepEqual(warn.mock.calls.map((call) => call.arguments[0]), [
+    'the function for message "k" is still running after 300 s',
+  ]);
+});

@@ -29,6 +29,7 @@ T = TypeVar("T")
 _log = logging.getLogger("kvonce")
 
 _RETRY_PAUSE = 0.5
+_SLOW_FUNCTION = 300  # A function that hangs would otherwise keep its lease forever, without a trace.
 _MAX_REASON_BYTES = 1024
 _TOO_LARGE = ("RESULT_TOO_LARGE", "REQUEST_TOO_LARGE", "COMMAND_TOO_LARGE")
 _GRANT_ENDED = ("FENCED", "DEAD", "STALE", "UNCERTAIN")
@@ -50,6 +51,7 @@ class Grant:
         self._failures = response.get("failures", 0)
         self._nesting = Nesting()
         self._renewable = True
+        self._slow = False
         key, attempts = response.get("downstream_key") or message.downstream_key(), response["attempts"]
         # Below feature level 3 the cluster reports neither field, and any earlier grant may have sent.
         untracked = attempts > 1 and self._policy.window_ms > 0 and not self._failures
@@ -58,6 +60,9 @@ class Grant:
 
     def renew(self) -> Flow[float | None]:
         """Try to extend the lease. Return the delay until the next renewal, or None for no more."""
+        if not self._slow and (age := self.lease.age()) > _SLOW_FUNCTION:
+            self._slow = True
+            _log.warning("the function for message %r is still running after %.0f s", self._message.label, age)
         extended = yield from self.extend(protected=True)
         if not self._renewable or self.lease.remaining() == 0:
             return None

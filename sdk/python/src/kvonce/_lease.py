@@ -24,7 +24,7 @@ class Lease:
     def __init__(self, sent_at: float, duration: float) -> None:
         self._lock = threading.Lock()
         self._ended = threading.Event()
-        self._until = sent_at + duration
+        self._start, self._until = sent_at, sent_at + duration
         self.duration = duration
         self._code, self._cause = "LEASE_OVER", "the lease has expired"
         self._errors: WeakSet[LeaseLostError] = WeakSet()
@@ -32,6 +32,9 @@ class Lease:
     def remaining(self) -> float:
         with self._lock:
             return 0 if self._ended.is_set() else max(0, self._until - time.monotonic())
+
+    def age(self) -> float:
+        return time.monotonic() - self._start
 
     def until_renewal(self) -> float:
         """Return the time until a third of the lease has elapsed."""

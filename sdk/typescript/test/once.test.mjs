@@ -530,9 +530,9 @@ timedTest("a nested Declined fails the outer attempt", async () => {
 
 /** Runs fn in the SQL inbox, on a database in which every message is new. */
 function sqlOnce(fn) {
-  const inbox = Object.assign(new SqlInbox("postgres", "c"), { check: async () => {} });
-  const query = async (_, values = []) => ({ rowCount: 1, rows: [{ token: values[4] }] });
-  return inbox.once({ query }, "k", fn);
+  // A claim returns its own token, and every check of the schema returns 1.
+  const query = async (_, values = []) => ({ rowCount: 1, rows: [{ value: values[4] ?? 1 }] });
+  return new SqlInbox("postgres", "c").once({ query }, "k", fn);
 }
 
 timedTest("a function of the SQL inbox does not speak for the outer message", async () => {

@@ -47,8 +47,8 @@ func parseCheckpoint(stored commit) checkpoint {
 // inherit initializes p from the previous owner's checkpoint and the first records.
 func (p *partition) inherit(previous checkpoint, first batch, margin int64) {
 	p.loaded, p.next = true, previous.offset
-	if record := first.Records[0]; p.next.Offset < 0 { // the group has never committed
-		p.next = kgo.EpochOffset{Epoch: record.LeaderEpoch, Offset: record.Offset}
+	if p.next.Offset < 0 { // the group has never committed
+		p.next = first.start
 	}
 	p.mark, p.suspect = p.next, min(previous.inFlight, first.HighWatermark)
 	if previous.running {

@@ -66,7 +66,7 @@ func TestOnlyRecordsFromBeforeACrashAreRedelivered(t *testing.T) {
 
 func TestRepeatedCrashesWidenTheRedeliveredRange(t *testing.T) {
 	p := &partition{ownership: t.Context()}
-	first := batch{p, kgo.FetchPartition{HighWatermark: 350, Records: []*kgo.Record{{Offset: 7}}}}
+	first := batch{p, kgo.EpochOffset{Offset: 7}, kgo.FetchPartition{HighWatermark: 350}}
 	stored := commit{offset: kgo.EpochOffset{Offset: 7}, metadata: "kvonce running 20"}
 	for _, want := range []int64{120, 220, 320, 350, 350} {
 		p.inherit(parseCheckpoint(stored), first, 100)

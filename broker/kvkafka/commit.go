@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -32,7 +33,7 @@ func (m *member) start(ctx context.Context, b batch) error {
 		if p.started = err == nil; p.started {
 			break
 		}
-		if isFatal(err) || ctx.Err() != nil {
+		if ctx.Err() != nil || isFatal(err) && !m.grace.excuses(err, kerr.SaslAuthenticationFailed, kerr.UnknownTopicID) {
 			return cmp.Or(ctx.Err(), err)
 		}
 		m.logger.Warn("cannot record the start of a Kafka partition; retrying",
@@ -69,14 +70,17 @@ func (m *member) commitPeriodically() (stop func()) {
 	loop.Go(func() {
 		ticks := time.Tick(m.kafka.OptValue(kgo.AutoCommitInterval).(time.Duration))
 		for early := m.commitSoon; ; {
+			var err error
 			select {
 			case <-ticks:
+				err = cmp.Or(m.commitRunning(ctx), m.renew(ctx))
 			case <-early:
+				err = m.commitRunning(ctx)
 			case <-ctx.Done():
 				return
 			}
 			// After a failure, it retries only on ticks and logs only once.
-			if err := m.commitRunning(ctx); err == nil || errors.Is(err, errDisowned) {
+			if err == nil || errors.Is(err, errDisowned) {
 				early = m.commitSoon
 			} else if early != nil && ctx.Err() == nil {
 				early = nil
@@ -104,14 +108,22 @@ func (m *member) commitRunning(ctx context.Context) error {
 	return m.commit(ctx, owned, (*partition).runningCheckpoint)
 }
 
-// commit stores the checkpoints that have changed.
-func (m *member) commit(ctx context.Context, partitions []*partition, state func(*partition) (checkpoint, bool)) error {
+func (m *member) lockCommits(ctx context.Context) (unlock func(), _ error) {
 	select {
 	case m.committing <- struct{}{}:
-		defer func() { <-m.committing }()
+		return func() { <-m.committing }, nil
 	case <-ctx.Done():
-		return ctx.Err()
+		return nil, ctx.Err()
 	}
+}
+
+// commit stores the checkpoints that have changed.
+func (m *member) commit(ctx context.Context, partitions []*partition, state func(*partition) (checkpoint, bool)) error {
+	unlock, err := m.lockCommits(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	changes := map[*partition]checkpoint{}
 	m.mu.Lock()
 	for _, p := range partitions {
@@ -123,7 +135,7 @@ func (m *member) commit(ctx context.Context, partitions []*partition, state func
 	if len(changes) == 0 {
 		return nil
 	}
-	err := m.send(ctx, changes)
+	err = m.sendCheckpoints(ctx, changes)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for p, c := range changes {
@@ -135,26 +147,39 @@ func (m *member) commit(ctx context.Context, partitions []*partition, state func
 	return err
 }
 
-func (m *member) send(ctx context.Context, changes map[*partition]checkpoint) (result error) {
-	offsets := map[string]map[int32]kgo.EpochOffset{}
-	metadata := map[partitionID]string{}
+func (m *member) sendCheckpoints(ctx context.Context, changes map[*partition]checkpoint) error {
+	commits := map[partitionID]commit{}
 	for p, c := range changes {
-		if offsets[p.id.topic] == nil {
-			offsets[p.id.topic] = map[int32]kgo.EpochOffset{}
+		commits[p.id] = commit{c.offset, c.metadata()}
+	}
+	return m.send(ctx, commits, func() bool {
+		for p, c := range changes {
+			if c.running && p.ownership.Err() != nil {
+				return false
+			}
 		}
-		offsets[p.id.topic][p.id.number], metadata[p.id] = c.offset, c.metadata()
+		return true
+	})
+}
+
+// send commits offsets, unless owned reports at the last moment that a partition has moved.
+func (m *member) send(ctx context.Context, commits map[partitionID]commit, owned func() bool) (result error) {
+	offsets := map[string]map[int32]kgo.EpochOffset{}
+	for id, c := range commits {
+		if offsets[id.topic] == nil {
+			offsets[id.topic] = map[int32]kgo.EpochOffset{}
+		}
+		offsets[id.topic][id.number] = c.offset
 	}
 	ctx = kgo.PreCommitFnContext(ctx, func(request *kmsg.OffsetCommitRequest) error {
 		// The commit may have waited for a rebalance. Kafka would accept it from the new
 		// generation, even for a partition that now has another owner.
-		for p, c := range changes {
-			if c.running && p.ownership.Err() != nil {
-				return errDisowned
-			}
+		if !owned() {
+			return errDisowned
 		}
 		for _, topic := range request.Topics {
 			for i, p := range topic.Partitions {
-				topic.Partitions[i].Metadata = new(metadata[partitionID{topic.Topic, p.Partition}])
+				topic.Partitions[i].Metadata = new(commits[partitionID{topic.Topic, p.Partition}].metadata)
 			}
 		}
 		return nil

@@ -58,8 +58,8 @@ type gapSkippingDelivery struct{ *delivery }
 
 func (d gapSkippingDelivery) Ack(ctx context.Context) error {
 	d.source.member.mu.Lock()
-	if next := (kgo.EpochOffset{Epoch: d.record.LeaderEpoch, Offset: d.record.Offset + 1}); d.partition.mark.Less(next) {
-		d.partition.mark = next
+	for earlier := d.element.Prev(); earlier != nil; earlier = d.element.Prev() {
+		d.partition.unsettled.Remove(earlier)
 	}
 	d.source.member.mu.Unlock()
 	return d.delivery.Ack(ctx)

@@ -44,25 +44,59 @@ func TestRecordsDeletedAheadOfARunningWorkerAreLogged(t *testing.T) {
 	require.Regexp(t, fmt.Sprintf(`ERROR.* first_offset=%d last_offset=4`, last+1), log)
 }
 
-func TestStopOnDataLossStopsUntilItIsUnset(t *testing.T) {
-	f := newFixture(t, 1)
-	f.deleteUnread()
+// stopOnDataLoss runs a source with StopOnDataLoss, which must fail before it delivers a record.
+func (f *fixture) stopOnDataLoss() (err error) {
 	config := f.config()
 	config.StopOnDataLoss = true
 	source, _ := f.openWith(config, client.SourceConfig{})
-	var err error
 	for ctx := f.ctx(); err == nil; {
 		var envelopes []client.Envelope
 		envelopes, err = source.Receive(ctx, 1)
-		require.Empty(t, envelopes)
+		require.Empty(f.t, envelopes)
 	}
-	require.ErrorIs(t, err, ErrDataLoss)
-	require.ErrorContains(t, err, "offsets 2 to 4")
-	require.ErrorIs(t, source.fetchError(f.ctx(), kgo.NewErrFetch(&kgo.ErrDataLoss{})), ErrDataLoss)
 	f.stop(source)
+	return err
+}
+
+func TestStopOnDataLossStopsUntilItIsUnset(t *testing.T) {
+	f := newFixture(t, 1)
+	f.deleteUnread()
+	err := f.stopOnDataLoss()
+	require.ErrorIs(t, err, ErrDataLoss)
+	require.ErrorContains(t, err, "offsets 2 to 4;")
 	require.EqualValues(t, 2, f.committed(0))
 
-	source = f.open()
+	source := f.open()
 	f.ack(f.receive(source, 1)...)
 	require.Equal(t, 6, f.flush(source))
+}
+
+// commitBeforeMarker leaves a group where other Kafka clients do: after a transaction's last record.
+func (f *fixture) commitBeforeMarker() {
+	producer := f.client(kgo.TransactionalID("producer"))
+	require.NoError(f.t, producer.BeginTransaction())
+	require.NoError(f.t, producer.ProduceSync(f.ctx(), numbered(1)...).FirstErr())
+	require.NoError(f.t, producer.EndTransaction(f.ctx(), kgo.TryCommit))
+	f.commitAsOperator(kgo.EpochOffset{Epoch: -1, Offset: 1})
+}
+
+func TestMarkerThatAWorkerHasSeenIsNotReportedAsLost(t *testing.T) {
+	f := newFixture(t, 1)
+	f.commitBeforeMarker()
+	source := f.open()
+	require.Empty(t, f.receiveUntil(source, func() bool { return f.committed(0) == 2 }))
+	f.stop(source)
+	require.NoError(t, f.broker.DeleteRecords(f.topic, 0, 2))
+	f.produce(numbered(1))
+	source, log := f.openWith(f.config(), client.SourceConfig{})
+	f.receive(source, 1)
+	require.NotContains(t, log.String(), "ERROR")
+}
+
+func TestSingleDeletedOffsetIsReportedAsAPossibleMarker(t *testing.T) {
+	f := newFixture(t, 1)
+	f.commitBeforeMarker()
+	require.NoError(t, f.broker.DeleteRecords(f.topic, 0, 2))
+	f.produce(numbered(1))
+	require.ErrorContains(t, f.stopOnDataLoss(), "offset 1, which may have held only a transaction marker")
 }

@@ -97,7 +97,7 @@ func (f *fixture) tryOpen(config Config) (*Source, error) {
 // openWith opens a source with Run's limits, and captures its log.
 func (f *fixture) openWith(config Config, run client.SourceConfig) (*Source, *logBuffer) {
 	source, log := NewSource(config), new(logBuffer)
-	run.Consumer, run.Logger = "debits", slog.New(slog.NewTextHandler(log, nil))
+	run.Consumer, run.Logger = "debits", log.logger()
 	require.NoError(f.t, source.Open(f.ctx(), run))
 	return source, log
 }
@@ -106,6 +106,8 @@ type logBuffer struct {
 	mu   sync.Mutex
 	text strings.Builder
 }
+
+func (b *logBuffer) logger() *slog.Logger { return slog.New(slog.NewTextHandler(b, nil)) }
 
 func (b *logBuffer) Write(line []byte) (int, error) {
 	b.mu.Lock()
@@ -139,6 +141,14 @@ func (f *fixture) receive(source *Source, count int) (all []client.Envelope) {
 	}
 	require.Len(f.t, all, count)
 	return all
+}
+
+// receiveError returns the error that would stop Run.
+func (f *fixture) receiveError(source *Source) (err error) {
+	for ctx := f.ctx(); err == nil; {
+		_, err = source.Receive(ctx, 1)
+	}
+	return err
 }
 
 func (f *fixture) ack(envelopes ...client.Envelope) {

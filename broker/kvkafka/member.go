@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/internal/logthrottle"
 )
 
 // revokeTimeout limits the final commit of a revoked partition, because the whole consumer group
@@ -25,14 +26,19 @@ type member struct {
 	source atomic.Pointer[Source] // nil until Open
 
 	// These fields are set before the client joins the group.
-	kafka       *kgo.Client
-	logger      *slog.Logger
-	limit       usage // Run's limits for unsettled records
-	concurrency int
-	margin      int64 // see minMargin
+	kafka         *kgo.Client
+	logger        *slog.Logger
+	limit         usage // Run's limits for unsettled records
+	concurrency   int
+	margin        int64 // see minMargin
+	renewInterval time.Duration
 
-	committing chan struct{} // a semaphore that keeps commits in order
-	commitSoon chan struct{} // requests a commit before the next periodic one
+	grace       grace                // used only by Receive
+	unreachable logthrottle.Throttle // by broker address
+
+	committing chan struct{}             // a semaphore that keeps commits in order
+	renewed    map[partitionID]time.Time // guarded by committing
+	commitSoon chan struct{}             // requests a commit before the next periodic one
 
 	mu         sync.Mutex
 	partitions map[partitionID]*partition
@@ -45,10 +51,13 @@ func newMember() *member {
 	return &member{
 		partitions: map[partitionID]*partition{}, wake: func() {},
 		committing: make(chan struct{}, 1), commitSoon: make(chan struct{}, 1),
+		renewed: map[partitionID]time.Time{}, renewInterval: renewInterval, grace: grace{period: gracePeriod},
 	}
 }
 
 func (m *member) configure(kafka *kgo.Client, run consume.SourceConfig, logger *slog.Logger) {
+	m.mu.Lock() // the client may be connecting to a broker
+	defer m.mu.Unlock()
 	m.kafka, m.logger, m.concurrency = kafka, logger, run.Concurrency
 	m.limit = usage{cmp.Or(run.MaxPending, math.MaxInt), cmp.Or(run.MaxPendingBytes, math.MaxInt)}
 	m.margin = int64(max(run.MaxPending, minMargin))
@@ -134,16 +143,30 @@ func (m *member) finish(d *delivery, acknowledged bool) {
 	}
 }
 
-// advanceMark moves the mark to the oldest unsettled record. The mark never moves back, because
-// franz-go would then commit the higher offset again.
+// advanceMark moves the mark to the oldest unsettled record.
 func (p *partition) advanceMark() {
-	mark := p.next
+	p.mark = p.next
 	if oldest := p.unsettled.Front(); oldest != nil {
-		mark = oldest.Value.(*delivery).before
+		p.mark = oldest.Value.(*delivery).before
 	}
-	if p.mark.Less(mark) {
-		p.mark = mark
+}
+
+// rewind moves the mark back if franz-go now reads from an earlier position. Kafka may store new
+// records at the offsets in between, which the next owner must not skip.
+func (m *member) rewind(p *partition, to kgo.EpochOffset) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if to.Offset >= p.next.Offset {
+		return
 	}
+	p.next = to
+	for element := p.unsettled.Front(); element != nil; element = element.Next() {
+		if d := element.Value.(*delivery); d.before.Offset > to.Offset {
+			d.before = to
+		}
+	}
+	p.advanceMark()
+	m.requestCommit()
 }
 
 // revoked makes the final commit before partitions move to another member. It does not wait for

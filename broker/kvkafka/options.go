@@ -2,6 +2,7 @@ package kvkafka
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -27,8 +28,8 @@ const (
 func ClientOptions(opts ...kgo.Opt) []kgo.Opt {
 	m := newMember()
 	return append([]kgo.Opt{
-		kgo.WithHooks(m),      // lets Source.Open find the member
-		kgo.AutoCommitMarks(), // nothing is ever marked, so only the member commits
+		kgo.WithHooks(m),        // lets Source.Open find the member
+		kgo.DisableAutoCommit(), // only the member commits
 		kgo.BlockRebalanceOnPoll(),
 		kgo.OnPartitionsRevoked(m.revoked),
 		kgo.OnPartitionsLost(m.lost),
@@ -38,7 +39,15 @@ func ClientOptions(opts ...kgo.Opt) []kgo.Opt {
 		kgo.AutoCommitInterval(time.Second),
 		kgo.FetchMaxBytes(4 << 20),
 		kgo.FetchMaxWait(stallTime / 2), // a resumed partition has to wait for the fetch in flight
-	}, opts...)
+	}, slices.DeleteFunc(slices.Clone(opts), isAutoCommitMarks)...)
+}
+
+// isAutoCommitMarks recognizes [kgo.AutoCommitMarks], which franz-go rejects next to
+// [kgo.DisableAutoCommit]. With marks, it would undo every commit that moves back. Options are
+// opaque, so only their effect identifies them.
+func isAutoCommitMarks(opt kgo.Opt) bool {
+	acceptedWith := func(other kgo.Opt) bool { return kgo.ValidateOpts(kgo.ConsumerGroup("any"), other, opt) == nil }
+	return !acceptedWith(kgo.DisableAutoCommit()) && acceptedWith(kgo.AutoCommitMarks())
 }
 
 // maxBatchBytes returns the batch size limit for a topic. For the dead-letter topic it lifts the
@@ -50,9 +59,6 @@ func (m *member) maxBatchBytes(topic string) int32 {
 	}
 	return defaultBatchBytes
 }
-
-// OnNewClient makes the member a valid [kgo.Hook].
-func (*member) OnNewClient(*kgo.Client) {}
 
 // memberOf returns the member whose callbacks ClientOptions installed last, or nil.
 func memberOf(kafka *kgo.Client) (last *member) {

@@ -55,9 +55,10 @@ type Source struct {
 	polled []batch
 }
 
-// batch is a run of records from one partition.
+// batch is a run of records from one partition. A batch without records only moves the position.
 type batch struct {
 	partition *partition
+	start     kgo.EpochOffset
 	kgo.FetchPartition
 }
 
@@ -128,9 +129,10 @@ func (s *Source) fetch(ctx, wait context.Context, limit int) error {
 		if b.partition.ownership.Err() != nil {
 			continue
 		}
-		if err := s.checkDeleted(b); err != nil {
+		if err := s.checkPosition(b); err != nil {
 			return err
 		}
+		s.member.rewind(b.partition, b.start)
 		s.member.track(b.partition, s.deliveries(b))
 	}
 	return nil
@@ -138,15 +140,21 @@ func (s *Source) fetch(ctx, wait context.Context, limit int) error {
 
 func (s *Source) poll(ctx context.Context, limit int) error {
 	fetches := s.config.Client.PollRecords(ctx, limit)
-	fetches.EachPartition(func(fetched kgo.FetchTopicPartition) {
-		if len(fetched.Records) > 0 {
-			p := s.member.partition(partitionID{fetched.Topic, fetched.Partition})
-			s.polled = append(s.polled, batch{p, fetched.FetchPartition})
-		}
-	})
+	s.polled = append(s.resets(fetches), s.batches(fetches)...)
 	// Rebalances were blocked until here, so each record is tied to the assignment that fetched it.
 	s.config.Client.AllowRebalance()
 	return s.fetchError(ctx, fetches)
+}
+
+func (s *Source) batches(fetches kgo.Fetches) (batches []batch) {
+	fetches.EachPartition(func(fetched kgo.FetchTopicPartition) {
+		if len(fetched.Records) > 0 {
+			p := s.member.partition(partitionID{fetched.Topic, fetched.Partition})
+			start := kgo.EpochOffset{Epoch: fetched.Records[0].LeaderEpoch, Offset: fetched.Records[0].Offset}
+			batches = append(batches, batch{p, start, fetched.FetchPartition})
+		}
+	})
+	return batches
 }
 
 // Close commits the settled offsets and leaves the group. It does not close the client.
@@ -171,7 +179,8 @@ func (s *Source) fetchError(ctx context.Context, fetches kgo.Fetches) error {
 			err = fmt.Errorf("topic %q, partition %d: %w", failure.Topic, failure.Partition, err)
 		}
 		switch loss, truncated := errors.AsType[*kgo.ErrDataLoss](err); {
-		case isFatal(err):
+		// franz-go has already retried an unknown topic ID, and may have given up on the partition.
+		case isFatal(err) && !s.member.grace.excuses(err, kerr.SaslAuthenticationFailed):
 			return err
 		case truncated:
 			if err := s.reportTruncation(loss); err != nil {
@@ -182,20 +191,4 @@ func (s *Source) fetchError(ctx context.Context, fetches kgo.Fetches) error {
 		}
 	}
 	return nil
-}
-
-// fatalErrors lists the errors that persist until an operator changes the configuration or restarts
-// the worker.
-var fatalErrors = []error{
-	kgo.ErrClientClosed,
-	kerr.SaslAuthenticationFailed, kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed,
-	kerr.InvalidGroupID, kerr.InvalidSessionTimeout, kerr.InconsistentGroupProtocol, kerr.UnsupportedAssignor,
-	kerr.FencedInstanceID,
-	kerr.OffsetOutOfRange, // reported only with kgo.NoResetOffset
-	kerr.UnknownTopicID,   // the topic was deleted, and franz-go does not switch to a recreated topic
-}
-
-func isFatal(err error) bool {
-	_, tooLarge := errors.AsType[*kgo.ErrDecompressTooLarge](err)
-	return tooLarge || slices.ContainsFunc(fatalErrors, func(fatal error) bool { return errors.Is(err, fatal) })
 }

@@ -104,11 +104,7 @@ func TestReceiveReportsPermanentErrors(t *testing.T) {
 			source := f.open()
 			f.receive(source, 1)
 			test.cause(f, source)
-			var err error
-			for ctx := f.ctx(); err == nil; {
-				_, err = source.Receive(ctx, 1)
-			}
-			require.ErrorIs(t, err, test.want)
+			require.ErrorIs(t, f.receiveError(source), test.want)
 		})
 	}
 }

@@ -104,7 +104,7 @@ var allowedImports = map[string][]string{
 	"internal/localcluster/clustertest":   {"internal/testkit/freeport", "internal/localcluster", "internal/testkit/testcache"},
 	"broker/internal/adapter":             {"client/consume", "internal/backoff"},
 	"broker/internal/conformance":         {"broker/internal/adapter", "client", "internal/localcluster", "internal/localcluster/clustertest", "internal/testkit/doctest", "internal/testkit/lockedbuffer", "internal/testkit/slow", "jepsen/proxy", "transport/kvoncev1"},
-	"broker/kvkafka":                      {"broker/internal/adapter", "client/consume"},
+	"broker/kvkafka":                      {"broker/internal/adapter", "client/consume", "internal/logthrottle"},
 	"broker/kvnats":                       {"broker/internal/adapter", "client/consume"},
 	"broker/kvrabbitmq":                   {"broker/internal/adapter", "client/consume"},
 	"broker/kvsqs":                        {"broker/internal/adapter", "client/consume", "internal/backoff"},

@@ -73,10 +73,7 @@ func TestStopOnDataLossStopsUntilItIsUnset(t *testing.T) {
 
 // commitBeforeMarker leaves a group where other Kafka clients do: after a transaction's last record.
 func (f *fixture) commitBeforeMarker() {
-	producer := f.client(kgo.TransactionalID("producer"))
-	require.NoError(f.t, producer.BeginTransaction())
-	require.NoError(f.t, producer.ProduceSync(f.ctx(), numbered(1)...).FirstErr())
-	require.NoError(f.t, producer.EndTransaction(f.ctx(), kgo.TryCommit))
+	f.transact("producer", numbered(1), kgo.TryCommit)
 	f.commitAsOperator(kgo.EpochOffset{Epoch: -1, Offset: 1})
 }
 

@@ -49,7 +49,8 @@ func numbered(count int) []*kgo.Record {
 // fixture is a topic, its dead-letter topic, and a consumer group with the topic's name.
 type fixture struct {
 	t      testing.TB
-	broker *kfake.Cluster
+	broker *kfake.Cluster // nil for Apache Kafka
+	seeds  []string
 	topic  string
 }
 
@@ -61,7 +62,7 @@ func newFixture(t *testing.T, partitions int32) *fixture {
 func createTopics(t testing.TB, broker *kfake.Cluster, topic string, partitions int32) *fixture {
 	require.NoError(t, broker.CreateTopic(topic, partitions, nil))
 	require.NoError(t, broker.CreateTopic(topic+deadSuffix, 1, nil))
-	return &fixture{t, broker, topic}
+	return &fixture{t, broker, broker.ListenAddrs(), topic}
 }
 
 func (f *fixture) recreate(topic string, settings map[string]string) {
@@ -76,7 +77,7 @@ func (f *fixture) ctx() context.Context {
 }
 
 func (f *fixture) client(opts ...kgo.Opt) *kgo.Client {
-	common := []kgo.Opt{kgo.SeedBrokers(f.broker.ListenAddrs()...), kgo.DefaultProduceTopic(f.topic),
+	common := []kgo.Opt{kgo.SeedBrokers(f.seeds...), kgo.DefaultProduceTopic(f.topic),
 		kgo.ProducerLinger(0)}
 	kafka, err := kgo.NewClient(slices.Concat(common, fastOptions(), opts)...)
 	require.NoError(f.t, err)
@@ -131,6 +132,13 @@ func (f *fixture) open(opts ...kgo.Opt) *Source {
 func (f *fixture) produce(records []*kgo.Record, opts ...kgo.Opt) {
 	producer := f.client(append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
 	require.NoError(f.t, producer.ProduceSync(f.ctx(), records...).FirstErr())
+}
+
+func (f *fixture) transact(id string, records []*kgo.Record, end kgo.TransactionEndTry) {
+	producer := f.client(kgo.TransactionalID(id))
+	require.NoError(f.t, producer.BeginTransaction())
+	require.NoError(f.t, producer.ProduceSync(f.ctx(), records...).FirstErr())
+	require.NoError(f.t, producer.EndTransaction(f.ctx(), end))
 }
 
 func (f *fixture) receive(source *Source, count int) (all []client.Envelope) {

@@ -71,7 +71,9 @@ func (q transactionalQueue) Publish(ctx context.Context, messages []conformance.
 	}
 }
 
-func (q transactionalQueue) transact(ctx context.Context, messages []conformance.Message, end kgo.TransactionEndTry) error {
+func (q transactionalQueue) transact(
+	ctx context.Context, messages []conformance.Message, end kgo.TransactionEndTry,
+) error {
 	producer, err := q.begin(ctx, messages)
 	if err != nil {
 		return err
@@ -81,7 +83,9 @@ func (q transactionalQueue) transact(ctx context.Context, messages []conformance
 }
 
 // begin returns a producer with an open transaction that contains the messages.
-func (q transactionalQueue) begin(ctx context.Context, messages []conformance.Message, opts ...kgo.Opt) (*kgo.Client, error) {
+func (q transactionalQueue) begin(
+	ctx context.Context, messages []conformance.Message, opts ...kgo.Opt,
+) (*kgo.Client, error) {
 	producer, err := kgo.NewClient(slices.Concat(fastOptions(), opts,
 		[]kgo.Opt{kgo.SeedBrokers(q.seeds...), kgo.TransactionalID(rand.Text())})...)
 	if err != nil {

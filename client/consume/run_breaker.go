@@ -9,17 +9,20 @@ import (
 	"github.com/kvonce/kvonce/internal/logthrottle"
 )
 
-// A failing message is blamed for its failure once an attempt that started later has succeeded,
-// because the dependency was up then. The other failures are unexplained. The breaker is open while
-// those are the majority, so messages that fail among successes cannot open it, however many they
-// are, and a few of them cannot keep it closed during an outage.
+// A failed message is blamed when a message that started later succeeds at once, because the
+// dependency was up then. The other failures are unexplained. The breaker is open while those are
+// the majority, so messages that fail among successes cannot open it, however many they are, and a
+// few of them cannot keep it closed during an outage.
 
 const (
 	// breakerThreshold is how many messages must have unexplained failures to open the breaker.
 	breakerThreshold = 5
-	// inheritedBlame is how many counted failures of earlier deliveries put the blame on a message.
-	// It is more than 1, because the first failures of an outage count too, after every restart.
-	inheritedBlame = 3
+	// pardons is how many messages lose their blame when a failed one succeeds after all. That keeps
+	// a dependency that degrades before it fails from filling the worker with blamed messages.
+	pardons = 10
+	// veteranFailures is how many counted failures of earlier deliveries make a message a veteran.
+	// An outage leaves fewer than breakerThreshold veterans, so any further ones are blamed.
+	veteranFailures = 3
 )
 
 // breaker detects an outage of the handler's dependency. While it is open, failures do not count,
@@ -29,28 +32,30 @@ type breaker struct {
 	log     *logthrottle.Logger
 	probing sync.WaitGroup
 
-	outage      atomic.Pointer[outage] // nil while the breaker is closed
-	attempts    atomic.Uint64          // numbers the attempts in the order in which they start
-	lastSuccess atomic.Uint64          // the highest number of a successful attempt
-	failing     atomic.Bool            // whether a success needs the mutex; healthy traffic avoids it
+	outage   atomic.Pointer[outage] // nil while the breaker is closed
+	attempts atomic.Uint64          // numbers the attempts in the order in which they start
+	failing  atomic.Bool            // whether a success needs the mutex; healthy traffic avoids it
 
 	mu sync.Mutex
 	// unexplained is indexed by message key. It includes messages that have left the worker, because
 	// an outage can make each one uncertain at its first failure.
 	unexplained map[string]*failing
-	blamed      int  // the number of unsettled messages that are blamed
+	blamed      map[*failing]bool // only unsettled messages
+	veterans    int
 	expired     bool // whether an outage has reached maxOpen, and nothing has succeeded since
 }
 
 // failing is the breaker's record of a delivery that has failed. breaker.mu guards it.
 type failing struct {
-	since           time.Time // the first failure
-	attempt         uint64    // the number of the latest attempt that failed
-	blamed, settled bool
+	since   time.Time // the first failure
+	attempt uint64    // the number of the latest attempt that failed
+	veteran bool
+	// blameless reports that the message has left the worker, or that its error is RetryLater.
+	blameless bool
 }
 
 func newBreaker(maxOpen time.Duration, log *logthrottle.Logger) *breaker {
-	return &breaker{maxOpen: maxOpen, log: log, unexplained: map[string]*failing{}}
+	return &breaker{maxOpen: maxOpen, log: log, unexplained: map[string]*failing{}, blamed: map[*failing]bool{}}
 }
 
 // recordFailure reports whether a failure is probably caused by an outage. inherited is the number
@@ -61,17 +66,20 @@ func (b *breaker) recordFailure(s *supervisor, inherited uint64, err error) bool
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.failing.Store(true) // before lastSuccess is read, so that no concurrent success is missed
+	b.failing.Store(true)
 	if s.failing == nil {
 		s.failing = &failing{since: time.Now()}
 	}
 	f := s.failing
-	f.attempt = s.attempt
-	switch {
-	case f.blamed || inherited >= inheritedBlame || f.attempt < b.lastSuccess.Load():
-		b.blame(s.Message.Key, f)
-	case !b.expired:
+	f.attempt, f.blameless = s.attempt, IsRetryLater(err)
+	if !b.blamed[f] && !b.expired {
 		b.unexplained[s.Message.Key] = f
+	}
+	if inherited >= veteranFailures && !f.veteran {
+		f.veteran = true
+		if b.veterans++; b.veterans >= breakerThreshold {
+			b.blame(s.Message.Key, f)
+		}
 	}
 	if !b.suspectsOutage() {
 		b.close("the failing messages also failed among successes; resuming at full concurrency")
@@ -84,25 +92,25 @@ func (b *breaker) recordFailure(s *supervisor, inherited uint64, err error) bool
 	return b.outage.Load() != nil && time.Since(f.since) < b.maxOpen
 }
 
-// recordSuccess blames the messages that failed in earlier attempts, unless this attempt is the
-// probe that ends an outage. In that case the outage explains their failures.
-func (b *breaker) recordSuccess(attempt uint64, p probe) {
-	endsOutage := p.outage != nil && p.outage == b.outage.Load()
-	for last := b.lastSuccess.Load(); !endsOutage && last < attempt; last = b.lastSuccess.Load() {
-		b.lastSuccess.CompareAndSwap(last, attempt)
-	}
-	if !b.failing.Load() {
+// recordSuccess blames the messages that failed in earlier attempts, unless it shows that the
+// dependency has recovered, which explains their failures. A successful probe shows that, and so
+// does a message that has failed before.
+func (b *breaker) recordSuccess(s *supervisor, p probe) {
+	if !b.failing.Load() && s.failing == nil {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if endsOutage {
+	if s.failing != nil || p.outage != nil && p.outage == b.outage.Load() {
 		clear(b.unexplained)
 	}
 	for key, f := range b.unexplained {
-		if f.attempt < attempt {
+		if f.attempt < s.attempt {
 			b.blame(key, f)
 		}
+	}
+	if s.failing != nil {
+		b.pardon()
 	}
 	b.expired = false
 	b.failing.Store(len(b.unexplained) > 0)
@@ -113,9 +121,17 @@ func (b *breaker) recordSuccess(attempt uint64, p probe) {
 
 func (b *breaker) blame(key string, f *failing) {
 	delete(b.unexplained, key)
-	if !f.blamed && !f.settled {
-		f.blamed = true
-		b.blamed++
+	if !f.blameless {
+		b.blamed[f] = true
+	}
+}
+
+func (b *breaker) pardon() {
+	remaining := len(b.blamed) - pardons
+	for f := range b.blamed {
+		if delete(b.blamed, f); len(b.blamed) <= remaining {
+			return
+		}
 	}
 }
 
@@ -126,12 +142,16 @@ func (b *breaker) forget(s *supervisor) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if s.failing.settled = true; s.failing.blamed {
-		b.blamed--
+	s.failing.blameless = true
+	delete(b.blamed, s.failing)
+	if s.failing.veteran {
+		b.veterans--
 	}
 }
 
-func (b *breaker) suspectsOutage() bool { return len(b.unexplained) >= max(breakerThreshold, b.blamed) }
+func (b *breaker) suspectsOutage() bool {
+	return len(b.unexplained) >= max(breakerThreshold, len(b.blamed))
+}
 
 func (b *breaker) open(active context.Context) {
 	o := newOutage(active, b.maxOpen)
@@ -174,7 +194,7 @@ func (b *breaker) admit(s *supervisor, isRetry bool) probe {
 // finish records the result of an attempt, which may be a probe.
 func (b *breaker) finish(s *supervisor, p probe, result Attempt) {
 	if result.Applied {
-		b.recordSuccess(s.attempt, p)
+		b.recordSuccess(s, p)
 	}
 	p.finish(s.failed, result.Action)
 }

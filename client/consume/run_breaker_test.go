@@ -156,16 +156,22 @@ func TestFailuresAmongSuccessesClearAtTheAttemptLimit(t *testing.T) {
 	for name, test := range map[string]struct {
 		success time.Duration
 		restart bool
+		flaky   bool // whether 1% of the healthy attempts fail too
 	}{
-		"fast handler": {},
-		"slow success": {success: 2 * time.Second},
-		"restart":      {restart: true},
+		"fast handler":   {},
+		"slow success":   {success: 2 * time.Second},
+		"restart":        {restart: true},
+		"other failures": {flaky: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withRunFixture(t, func(t *testing.T, f *runFixture) {
+				var healthy atomic.Int64
 				store := countingStore(new(atomic.Int64), func(key string) error {
 					if poisonFails(key) == nil {
 						time.Sleep(test.success)
+						if test.flaky && healthy.Add(1)%100 == 0 {
+							return errInjected
+						}
 					}
 					return poisonFails(key)
 				})
@@ -246,5 +252,88 @@ func TestSlowRetriesDoNotDelayNewMessages(t *testing.T) {
 		}
 		f.advance(25 * time.Minute)
 		require.Len(t, f.Keys("dead"), 60, "the failures did not count")
+	})
+}
+
+// outlastOutage repairs the dependency after 55 minutes, and requires that all messages are applied.
+func (f *runFixture) outlastOutage(repaired *atomic.Bool) {
+	f.advance(55 * time.Minute)
+	repaired.Store(true)
+	f.advance(3 * time.Minute)
+	require.Empty(f.t, f.Keys("dead"))
+	require.True(f.t, f.Empty())
+}
+
+func TestOutageAfterABrownoutDeadLettersNothing(t *testing.T) {
+	for _, oneIn := range []int64{3, 10, 50} {
+		withRunFixture(t, func(t *testing.T, f *runFixture) {
+			var calls atomic.Int64
+			var repaired atomic.Bool
+			end := time.Now().Add(time.Minute)
+			f.Publish("m", 1000, Envelope{})
+			f.startWith(countingStore(new(atomic.Int64), func(string) error {
+				if repaired.Load() || time.Now().Before(end) && calls.Add(1)%oneIn == 0 {
+					return nil
+				}
+				return errInjected
+			}), WithMaxPending(100))
+			f.outlastOutage(&repaired)
+		})
+	}
+}
+
+func TestHandlersThatHangAtTheStartOfAnOutageAreNotBlamed(t *testing.T) {
+	withRunFixture(t, func(t *testing.T, f *runFixture) {
+		var repaired atomic.Bool
+		f.Publish("slow", 40, Envelope{})
+		f.startWith(countingStore(new(atomic.Int64), func(key string) error {
+			if repaired.Load() || key == "quick0" {
+				return nil
+			}
+			time.Sleep(5 * time.Second)
+			return errInjected
+		}))
+		f.advance(time.Second)
+		f.Publish("quick", 1, Envelope{})
+		f.outlastOutage(&repaired)
+	})
+}
+
+func TestMessagesThatWaitWithRetryLaterDoNotHideAnOutage(t *testing.T) {
+	withRunFixture(t, func(t *testing.T, f *runFixture) {
+		var repaired atomic.Bool
+		f.startWith(countingStore(new(atomic.Int64), func(key string) error {
+			switch {
+			case repaired.Load() || strings.HasPrefix(key, "early"):
+				return nil
+			case strings.HasPrefix(key, "later"):
+				return RetryLater(errInjected)
+			}
+			return errInjected
+		}))
+		for i := range 50 {
+			f.Publish(fmt.Sprint("later-", i, "-"), 1, Envelope{})
+			f.Publish(fmt.Sprint("early-", i, "-"), 1, Envelope{})
+			f.advance(time.Second)
+		}
+		f.Publish("m", 10, Envelope{})
+		f.outlastOutage(&repaired)
+	})
+}
+
+func TestRestartInAnOutageWithLittleTrafficDeadLettersNothing(t *testing.T) {
+	withRunFixture(t, func(t *testing.T, f *runFixture) {
+		var repaired atomic.Bool
+		store := countingStore(new(atomic.Int64), func(string) error {
+			return map[bool]error{false: errInjected}[repaired.Load()]
+		})
+		f.startWith(store)
+		for i := range 6 {
+			f.Publish(fmt.Sprint("m", i), 1, Envelope{})
+			f.advance(20 * time.Second)
+		}
+		require.NoError(t, f.stop())
+		f.startWith(store)
+		f.outlastOutage(&repaired)
 	})
 }

@@ -96,12 +96,14 @@ func freezeCluster(m *mixedRun) {
 func failOverDatabase(m *mixedRun) {
 	database := m.store.(Replicated)
 	if m.random.IntN(4) > 0 {
+		m.t.Log("the standby is lost")
 		database.LoseStandby()
 		m.pass(time.Second/2, 2*time.Second)
 	}
-	if m.random.IntN(4) > 0 {
+	for range m.random.IntN(5) {
+		m.t.Log("the primary restarts")
 		require.NoError(m.t, database.RestartPrimary())
-		m.pass(time.Second, 4*time.Second)
+		m.pass(time.Second, 3*time.Second)
 	}
 	require.NoError(m.t, database.FailOver())
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/kvonce/kvonce/broker/internal/conformance"
 	"github.com/kvonce/kvonce/broker/internal/conformance/kafkadriver"
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 const commitPastGap = "commit-past-gap"
@@ -22,6 +23,11 @@ func TestMain(m *testing.M) {
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	conformance.Run(t, kafkadriver.StartApache(t, 1))
+}
+
+func TestMixedRun(t *testing.T) {
+	slow.FullOnly(t)
+	conformance.RunMixed(t, kafkadriver.StartApache(t, 3), conformance.Subject{})
 }
 
 func TestConformanceDetectsACommitPastAGap(t *testing.T) {

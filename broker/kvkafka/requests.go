@@ -11,9 +11,11 @@ import (
 
 // Arguments of Kafka requests.
 const (
-	logStart      = -2 // a timestamp for ListOffsets
-	logEnd        = -1
-	readCommitted = 1 // an isolation level
+	logStart = -2 // a timestamp for ListOffsets
+	logEnd   = -1
+
+	readUncommitted = 0 // an isolation level
+	readCommitted   = 1
 )
 
 func groupOf(kafka *kgo.Client) string {
@@ -93,6 +95,12 @@ func commitError(response *kmsg.OffsetCommitResponse, err error) error {
 func listOffsets(
 	ctx context.Context, kafka *kgo.Client, topic string, partitions []int32, at int64,
 ) (map[int32]int64, error) {
+	return listOffsetsAt(ctx, kafka, topic, partitions, at, readCommitted)
+}
+
+func listOffsetsAt(
+	ctx context.Context, kafka *kgo.Client, topic string, partitions []int32, at int64, isolation int8,
+) (map[int32]int64, error) {
 	query := kmsg.ListOffsetsRequestTopic{Topic: topic}
 	for _, number := range partitions {
 		p := kmsg.NewListOffsetsRequestTopicPartition()
@@ -100,7 +108,7 @@ func listOffsets(
 		query.Partitions = append(query.Partitions, p)
 	}
 	request := kmsg.NewPtrListOffsetsRequest()
-	request.IsolationLevel, request.Topics = readCommitted, []kmsg.ListOffsetsRequestTopic{query}
+	request.IsolationLevel, request.Topics = isolation, []kmsg.ListOffsetsRequestTopic{query}
 	response, err := request.RequestWith(ctx, kafka)
 	if err != nil {
 		return nil, err

@@ -11,12 +11,15 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
 	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/internal/logthrottle"
 )
 
 // Config configures a [Source]. Client, Topics, Key and DeadLetterTopic are required.
@@ -45,11 +48,13 @@ type Config struct {
 
 // Source is a [consume.Source] for a Kafka consumer group.
 type Source struct {
-	config      Config
-	logger      *slog.Logger
-	member      *member
-	deadLetters *deadLetters
-	stopCommits func()
+	config          Config
+	logger          *slog.Logger
+	member          *member
+	deadLetters     *deadLetters
+	stopCommits     func()
+	stopWatching    func()
+	blockedInterval time.Duration
 	// polled holds the records that franz-go has returned and that are not yet tracked. It outlives
 	// a failed call of Receive, because franz-go does not return those records again.
 	polled []batch
@@ -66,7 +71,9 @@ var _ consume.DeadLetterSource = (*Source)(nil)
 
 // NewSource returns a source for [consume.Run] or [consume.Replay]. The config is
 // not validated until the source is opened.
-func NewSource(config Config) *Source { return &Source{config: config} }
+func NewSource(config Config) *Source {
+	return &Source{config: config, blockedInterval: blockedInterval}
+}
 
 // Open validates the client and the topics, and starts joining the group.
 func (s *Source) Open(ctx context.Context, run consume.SourceConfig) error {
@@ -87,8 +94,23 @@ func (s *Source) open(ctx context.Context, run consume.SourceConfig) error {
 	member.configure(kafka, run, logger)
 	s.deadLetters = newDeadLetters(kafka, s.config.DeadLetterTopic, run.Consumer)
 	s.stopCommits = member.commitPeriodically()
+	s.stopWatching = s.watchTopics()
 	kafka.AddConsumeTopics(s.config.Topics...)
 	return nil
+}
+
+// watchTopics logs blocked partitions until the client is closed or stop is called.
+func (s *Source) watchTopics() (stop func()) {
+	ctx, cancel := context.WithCancel(s.config.Client.Context())
+	var watches sync.WaitGroup
+	for _, topic := range s.config.Topics {
+		w := blockedWatch{kafka: s.config.Client, topic: topic, log: &logthrottle.Logger{Unthrottled: s.logger}}
+		watches.Go(func() { w.run(ctx, s.blockedInterval) })
+	}
+	return func() {
+		cancel()
+		watches.Wait()
+	}
 }
 
 // Receive waits for records and returns at most limit of them.
@@ -163,6 +185,7 @@ func (s *Source) Close(ctx context.Context) error {
 		return nil
 	}
 	defer s.stopCommits()
+	defer s.stopWatching()
 	// Leaving the group revokes every partition, and the member.revoked callback then commits the
 	// offsets.
 	if err := s.config.Client.LeaveGroupContext(ctx); err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/broker/internal/conformance"
+	"github.com/kvonce/kvonce/broker/internal/conformance/kafkadriver"
 	"github.com/kvonce/kvonce/broker/internal/conformance/rabbitdriver"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
@@ -48,6 +49,12 @@ func pythonWorker(t *testing.T, s conformance.Store) conformance.Subject {
 		Lacks: []string{"poison", "sigterm-drain-timeout", "broker-disconnect", "crash-loop", "outage-breaker",
 			"outage-retry-later", "replay", "detects-early-ack", "failing-share", "hung-handler"},
 	}
+}
+
+func TestMixedRunWithKafka(t *testing.T) {
+	slow.FullOnly(t)
+	driver := kafkadriver.StartApache(t, 3, kafkadriver.ServerSideGroups)
+	conformance.RunMixed(t, driver, conformance.Subject{Store: startReplicated(t)})
 }
 
 func TestMixedRun(t *testing.T) {

@@ -1,10 +1,12 @@
 package kvrabbitmq
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -19,6 +21,8 @@ const (
 	// propertiesReserve is the space reserved in a header frame for its fixed part and for all
 	// message properties other than the headers.
 	propertiesReserve = 2048
+	// maxBatch is the maximum number of publishes that wait for their confirmations together.
+	maxBatch = 500
 )
 
 var errRejected = errors.New("the broker rejected the message; check the queue's length limit")
@@ -40,8 +44,7 @@ type deadLetterQueue struct {
 	closed bool
 
 	// turn is a semaphore that guards the fields below. A message that the broker returns has no
-	// sequence number, so it can be matched to its publish call only if a single publish is in
-	// flight.
+	// sequence number, so it can be matched to its batch only if a single batch is in flight.
 	turn    *semaphore.Weighted
 	session *session
 	returns <-chan amqp.Return
@@ -71,15 +74,35 @@ func (q *deadLetterQueue) connect(ctx context.Context) error {
 		session.abort(amqp.ErrClosed)
 		return amqp.ErrClosed
 	}
-	q.session, q.returns = session, session.channel.NotifyReturn(make(chan amqp.Return, 1))
+	q.session, q.returns = session, session.channel.NotifyReturn(make(chan amqp.Return, maxBatch))
 	return nil
 }
 
-// store publishes a copy of the message. It returns nil only if the queue contains that copy.
-func (q *deadLetterQueue) store(ctx context.Context, message amqp.Delivery, reason error) error {
-	// A republished dead letter must not keep its old annotations, even if the new ones do not fit.
-	message.Headers = withoutAnnotations(message.Headers)
-	return q.withSession(ctx, func() error { return q.publishCopy(message, q.annotations(message, reason)) })
+// failedMessage is a message, and the reason to dead-letter it.
+type failedMessage struct {
+	message amqp.Delivery
+	reason  error
+}
+
+// store publishes copies of at most maxBatch messages, in order. The result for a message is nil
+// only if the queue contains its copy.
+func (q *deadLetterQueue) store(ctx context.Context, batch ...failedMessage) []error {
+	var results []error
+	err := q.withSession(ctx, func() error {
+		letters := make([]amqp.Publishing, len(batch))
+		for i, f := range batch {
+			// A republished dead letter must not keep its old annotations, even if the new ones do
+			// not fit.
+			f.message.Headers = withoutAnnotations(f.message.Headers)
+			letters[i] = q.annotatedCopy(f.message, q.annotations(f.message, f.reason))
+		}
+		results = q.publish(q.name, letters...)
+		return nil
+	})
+	if err != nil {
+		return slices.Repeat([]error{err}, len(batch))
+	}
+	return results
 }
 
 // withSession connects if necessary, and runs publish with exclusive use of the session.
@@ -101,41 +124,57 @@ func (q *deadLetterQueue) withSession(ctx context.Context, publish func() error)
 	})
 }
 
-func (q *deadLetterQueue) publishCopy(message amqp.Delivery, annotations amqp.Table) error {
+func (q *deadLetterQueue) annotatedCopy(message amqp.Delivery, annotations amqp.Table) amqp.Publishing {
 	letter := copyMessage(message)
 	annotate(letter.Headers, annotations, q.session.frameSize)
-	return q.publish(q.name, letter)
+	return letter
 }
 
-// publish waits for the broker's confirmation. If queue is empty, the broker discards the message.
-func (q *deadLetterQueue) publish(queue string, letter amqp.Publishing) error {
+// publish sends all letters, then waits for their confirmations, and returns a result for each. If
+// queue is empty, the broker discards them.
+func (q *deadLetterQueue) publish(queue string, letters ...amqp.Publishing) []error {
+	s, limit := q.session, q.confirmTimeout
+	// The limit includes the writes, which block when the broker stops reading.
+	timer := time.AfterFunc(limit, func() {
+		s.abort(fmt.Errorf("no confirmation within %v; check the queue and the broker's alarms", limit))
+	})
+	defer timer.Stop()
 	mandatory := queue != ""
-	confirmation, err := q.session.channel.PublishWithDeferredConfirm("", queue, mandatory, false, letter)
-	if err != nil {
-		return err
+	confirmations, results := make([]*amqp.DeferredConfirmation, len(letters)), make([]error, len(letters))
+	for i, letter := range letters {
+		confirmations[i], results[i] = s.channel.PublishWithDeferredConfirm("", queue, mandatory, false, letter)
 	}
+	for i, confirmation := range confirmations {
+		if results[i] == nil {
+			results[i] = q.awaitConfirmation(confirmation)
+		} else {
+			results[i] = cmp.Or(context.Cause(s.alive), results[i])
+		}
+	}
+	// The broker also confirms an unroutable message, but only after returning it.
+	for len(q.returns) > 0 {
+		err := fmt.Errorf("the broker returned the message (%s); declare the queue", (<-q.returns).ReplyText)
+		for i := range results {
+			results[i] = err
+		}
+	}
+	return results
+}
+
+func (q *deadLetterQueue) awaitConfirmation(confirmation *amqp.DeferredConfirmation) error {
+	s := q.session
 	select {
 	case <-confirmation.Done():
-	case <-time.After(q.confirmTimeout):
-		err := fmt.Errorf("no confirmation within %v; check the queue and the broker's alarms", q.confirmTimeout)
-		q.session.abort(err)
-		return err
-	}
-	// The broker also confirms an unroutable message, but only after returning it, so check for a
-	// returned message.
-	select {
-	case returned, ok := <-q.returns:
-		if ok {
-			return fmt.Errorf("the broker returned the message (%s); declare the queue", returned.ReplyText)
-		}
-	default:
+	case <-s.alive.Done():
 	}
 	switch {
+	case s.alive.Err() != nil:
+		return context.Cause(s.alive)
 	case confirmation.Acked():
 		return nil
-	case q.session.channel.IsClosed():
-		<-q.session.alive.Done()
-		return context.Cause(q.session.alive)
+	case s.channel.IsClosed():
+		<-s.alive.Done()
+		return context.Cause(s.alive)
 	default:
 		return errRejected
 	}

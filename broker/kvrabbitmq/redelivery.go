@@ -69,36 +69,53 @@ func deliveryCount(message amqp.Delivery) int64 {
 }
 
 // deadLetterAll dead-letters the messages from overLimit. It returns when that channel is closed
-// and empty, or when the subscription is lost.
+// and empty, or when the subscription is lost. It works in batches, because a stop does not last
+// long enough for one round trip per prefetched message.
 func (s *subscription) deadLetterAll(overLimit <-chan *amqp.Delivery) {
 	defer close(s.screened)
 	warned := false
-	for message := range overLimit {
+	for first := range overLimit {
 		if !warned {
 			s.logger.Warn("moving messages that exceed MaxRedeliveries to the dead-letter queue")
 			warned = true
 		}
-		if err := s.deadLetter(*message); err != nil {
+		batch := []failedMessage{{*first, s.config.checkRedeliveries(*first)}}
+		for len(batch) < maxBatch && len(overLimit) > 0 {
+			message := *<-overLimit
+			batch = append(batch, failedMessage{message, s.config.checkRedeliveries(message)})
+		}
+		if err := s.deadLetter(batch); err != nil {
 			s.abort(err)
 			return
 		}
 	}
 }
 
-// deadLetter retries until the broker confirms the copy, and then acknowledges the original.
-func (s *subscription) deadLetter(message amqp.Delivery) error {
-	settler, reason := s.settler(message), s.config.checkRedeliveries(message)
+// deadLetter retries until the broker has confirmed every copy. After a failure it tries a single
+// message, because each unconfirmed copy may still be stored, as a duplicate.
+func (s *subscription) deadLetter(batch []failedMessage) error {
 	var backoff adapter.Backoff
-	for {
-		err := settler.DeadLetter(s.alive, reason)
-		if err == nil {
-			return settler.Ack(s.alive)
+	for size := len(batch); len(batch) > 0; {
+		var unstored []failedMessage
+		var cause error
+		for i, err := range s.deadLetters.store(s.alive, batch[:size]...) {
+			if err != nil {
+				unstored, cause = append(unstored, batch[i]), err
+			} else if err := s.channel.Ack(batch[i].message.DeliveryTag, false); err != nil {
+				return err
+			}
+		}
+		batch = append(unstored, batch[size:]...)
+		if size = len(batch); cause == nil {
+			continue
 		}
 		if s.alive.Err() == nil {
-			s.logger.Warn("failed to publish a dead letter; keeping the message", "error", err)
+			s.logger.Warn("failed to publish a dead letter; keeping the message", "error", cause)
 		}
 		if err := backoff.Wait(s.alive); err != nil {
 			return err
 		}
+		size = 1
 	}
+	return nil
 }

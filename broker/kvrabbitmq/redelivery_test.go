@@ -1,6 +1,7 @@
 package kvrabbitmq
 
 import (
+	"context"
 	"strconv"
 	"testing"
 	"time"
@@ -10,7 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
+	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/testkit/brokerserver"
+	"github.com/kvonce/kvonce/jepsen/proxy"
 )
 
 // restartUntilDeadLettered publishes count messages and repeatedly restarts a source that
@@ -43,6 +46,65 @@ func (f *fixture) restartUntilDeadLettered(count int) {
 }
 
 func testRestartsKeepPrefetched(_ *testing.T, f *fixture) { f.restartUntilDeadLettered(100) }
+
+// publishOverLimit publishes messages whose next delivery exceeds MaxRedeliveries.
+func (f *fixture) publishOverLimit(count int) {
+	batch := make([]amqp.Publishing, count)
+	for i := range batch {
+		batch[i] = keyed(strconv.Itoa(i))
+	}
+	f.publish(batch...)
+	f.config.Prefetch, f.config.MaxRedeliveries = count, 1
+	for range 2 {
+		source := f.open()
+		f.awaitReady(f.config.Queue, 0)
+		require.NoError(f.t, source.Close(f.context()))
+		f.awaitReady(f.config.Queue, count)
+	}
+}
+
+// With a round trip for each message, the stop would take longer than waitTimeout.
+func testStopDeadLettersAWholePrefetch(t *testing.T, f *fixture) {
+	const count, roundTrip = 1500, 100 * time.Millisecond
+	f.publishOverLimit(count)
+	require.NoError(t, f.useProxy().Set(proxy.ToTarget, proxy.Flow{Delay: roundTrip}))
+	source := f.open()
+	require.Eventually(t, func() bool {
+		stored, err := f.ready(f.config.DeadLetterQueue)
+		return err == nil && stored > 0
+	}, waitTimeout, 10*time.Millisecond)
+	require.NoError(t, source.Close(f.context()))
+	f.open() // for any messages that a slow broker delivered after the quiet period
+	f.awaitReady(f.config.DeadLetterQueue, count)
+}
+
+// A batch in which only some copies are stored must lose none of the other messages.
+func testOverLimitWaitsForTheDeadLetterQueue(t *testing.T, f *fixture) {
+	const count, capacity = 20, 15
+	target := f.config.DeadLetterQueue
+	f.recreate(target, amqp.Table{"x-queue-type": "classic", "x-max-length": capacity, "x-overflow": "reject-publish"})
+	f.publishOverLimit(count)
+	f.open()
+	f.awaitReady(target, capacity)
+	var want, got []string
+	for i := range count {
+		f.awaitReady(target, min(capacity, count-i))
+		want, got = append(want, string(keyed(strconv.Itoa(i)).Body)), append(got, string(f.take(target).Body))
+	}
+	require.Equal(t, want[:capacity], got[:capacity])
+	require.ElementsMatch(t, want, got)
+}
+
+func testOpenCancelledWhileSubscribing(t *testing.T, f *fixture) {
+	f.publishOverLimit(1)
+	ctx, cancel := context.WithCancel(f.context())
+	defer cancel()
+	f.beforeWriting("x-priority", cancel)
+	source := NewSource(f.config)
+	require.NoError(t, source.Open(ctx, client.SourceConfig{}), "the broker counts the delivery, so it must be screened")
+	f.awaitReady(f.config.DeadLetterQueue, 1)
+	require.NoError(t, source.Close(f.context()))
+}
 
 // With the documented settings, neither queue loses or moves a message that is redelivered more
 // often than the default delivery limit allows.

@@ -61,7 +61,8 @@ func (r *replaySource) open(ctx context.Context) error {
 	}
 	r.publisher = publisher
 	// Take no letter unless it can be renewed.
-	if err := publisher.withSession(ctx, func() error { return publisher.publish("", amqp.Publishing{}) }); err != nil {
+	probe := func() error { return publisher.publish("", amqp.Publishing{})[0] }
+	if err := publisher.withSession(ctx, probe); err != nil {
 		return fmt.Errorf("check that publishing works: %w", adapter.RequestError(err, isPermanent))
 	}
 	if r.session, err = openSession(ctx, r.config.Dial, func(*amqp.Channel) error { return nil }); err != nil {
@@ -105,7 +106,7 @@ func (r *replaySource) get(ctx context.Context) (*amqp.Delivery, error) {
 }
 
 func (r *replaySource) request(ctx context.Context, call func() error) error {
-	return await(ctx, func() error {
+	return r.call(ctx, func() error {
 		r.requests.Lock()
 		defer r.requests.Unlock()
 		err := call()
@@ -166,7 +167,7 @@ func (r *replaySource) renew(ctx context.Context, letter amqp.Delivery, annotati
 		if err := context.Cause(r.alive); err != nil {
 			return err // The broker has requeued the letter, so a copy would duplicate it.
 		}
-		err := q.publishCopy(letter, annotations)
+		err := q.publish(q.name, q.annotatedCopy(letter, annotations))[0]
 		if errors.Is(err, errRejected) {
 			q.session.abort(err)
 		}

@@ -12,7 +12,12 @@ import (
 	"github.com/kvonce/kvonce/broker/internal/adapter"
 )
 
-const closeTimeout = 5 * time.Second
+const (
+	closeTimeout = 5 * time.Second
+	// requestTimeout is needed because the AMQP library has none, and a broker that cannot serve a
+	// request may still send heartbeats.
+	requestTimeout = time.Minute
+)
 
 var (
 	// The AMQP library's automatic recovery reuses a Channel, but the broker restarts the delivery
@@ -27,6 +32,7 @@ var (
 type session struct {
 	channel   *amqp.Channel
 	frameSize int
+	timeout   time.Duration // for each request
 	alive     context.Context
 	abort     context.CancelCauseFunc // cancels the alive context, which closes the connection
 	closed    chan struct{}
@@ -36,9 +42,9 @@ type session struct {
 func openSession(
 	ctx context.Context, dial func() (*amqp.Connection, error), setUp func(*amqp.Channel) error,
 ) (*session, error) {
-	s := &session{closed: make(chan struct{})}
+	s := &session{timeout: requestTimeout, closed: make(chan struct{})}
 	s.alive, s.abort = context.WithCancelCause(context.Background())
-	err := await(ctx, func() error {
+	err := s.call(ctx, func() error {
 		if err := s.connect(dial); err != nil {
 			return fmt.Errorf("connect: %w", err)
 		}
@@ -84,6 +90,19 @@ func (s *session) watch(failures <-chan *amqp.Error, cancellations <-chan string
 	} else {
 		s.abort(amqp.ErrClosed)
 	}
+}
+
+// call is like await, but also limits the time. A timeout aborts the session, because the late
+// response could be mistaken for the response to another request.
+func (s *session) call(ctx context.Context, request func() error) error {
+	limited, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	err := await(limited, request)
+	if err != nil && limited.Err() != nil && ctx.Err() == nil {
+		err = fmt.Errorf("no response from the broker within %v", s.timeout)
+		s.abort(err)
+	}
+	return err
 }
 
 // flush makes one round trip, because the broker does not respond to acknowledgements.

@@ -96,7 +96,8 @@ var _ consume.DeadLetterSource = (*Source)(nil)
 // NewSource returns a source to pass to [consume.Run], which validates config and connects.
 func NewSource(config Config) *Source { return &Source{config: config} }
 
-// Open checks that both queues exist, and subscribes.
+// Open checks that both queues exist, and subscribes. If ctx is cancelled when the subscription has
+// already been requested, Open still succeeds, so that Close can deal with the delivered messages.
 func (s *Source) Open(ctx context.Context, run consume.SourceConfig) error {
 	return adapter.OpenError("kvrabbitmq", s.open(ctx, run))
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/kvonce/kvonce/broker/internal/adapter"
 )
 
 const (
@@ -36,20 +38,10 @@ type subscription struct {
 func (s *Source) subscribe(ctx context.Context) (*subscription, error) {
 	config, prefetch := s.config, s.prefetch
 	var deliveries <-chan amqp.Delivery
-	session, err := openSession(ctx, config.Dial, func(channel *amqp.Channel) (err error) {
-		if err := channel.Qos(prefetch, 0, false); err != nil {
-			return err
-		}
-		const autoAck = false
-		// AMQP does not report a queue's type, but a stream rejects a consumer priority. For other
-		// queues, 0 is the default.
-		arguments := amqp.Table{"x-priority": int32(0)}
-		deliveries, err = channel.Consume(config.Queue, consumerTag, autoAck, false, false, false, arguments)
-		if failure, ok := errors.AsType[*amqp.Error](err); ok && strings.Contains(failure.Reason, streamType) {
-			return errStream
-		}
-		return err
-	})
+	session, err := openSession(ctx, config.Dial, func(channel *amqp.Channel) error { return channel.Qos(prefetch, 0, false) })
+	if err == nil {
+		deliveries, err = startConsumer(ctx, session, config.Queue)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("consume queue %q: %w", config.Queue, err)
 	}
@@ -63,6 +55,33 @@ func (s *Source) subscribe(ctx context.Context) (*subscription, error) {
 	go sub.screen(screening, deliveries, overLimit)
 	go sub.deadLetterAll(overLimit)
 	return sub, nil
+}
+
+// startConsumer waits for the broker's response for up to closeTimeout after ctx is done. The
+// broker counts deliveries as soon as it has the request, so the messages must be screened even if
+// the worker is already stopping.
+func startConsumer(ctx context.Context, s *session, queue string) (<-chan amqp.Delivery, error) {
+	lingering, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(closeTimeout, cancel) })
+	defer stop()
+	var deliveries <-chan amqp.Delivery
+	err := s.call(lingering, func() (err error) {
+		const autoAck = false
+		// AMQP does not report a queue's type, but a stream rejects a consumer priority. For other
+		// queues, 0 is the default.
+		arguments := amqp.Table{"x-priority": int32(0)}
+		deliveries, err = s.channel.Consume(queue, consumerTag, autoAck, false, false, false, arguments)
+		if failure, ok := errors.AsType[*amqp.Error](err); ok && strings.Contains(failure.Reason, streamType) {
+			return errStream
+		}
+		return err
+	})
+	if err != nil {
+		s.abort(err)
+		return nil, adapter.RequestError(err, isPermanent)
+	}
+	return deliveries, nil
 }
 
 // next waits for a message. It returns false if ctx is done, or the subscription is idle or lost.
@@ -120,7 +139,7 @@ type settler struct {
 func (*settler) Heartbeat(context.Context) error { return nil }
 
 func (s *settler) DeadLetter(ctx context.Context, reason error) error {
-	if err := s.deadLetters.store(ctx, s.message, reason); err != nil {
+	if err := s.deadLetters.store(ctx, failedMessage{s.message, reason})[0]; err != nil {
 		return fmt.Errorf("kvrabbitmq: publish to dead-letter queue %q: %w", s.deadLetters.name, err)
 	}
 	return nil

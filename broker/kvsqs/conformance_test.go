@@ -45,15 +45,24 @@ func TestMain(m *testing.M) {
 func TestConformance(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	for kind, suffix := range suffixes {
+	for kind := range suffixes {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			addr := brokerserver.StartMoto(t)
-			conformance.Run(t, conformance.Driver{
-				Name: kind, Addr: addr, Ordered: suffix != "", RedeliveryTimeout: testVisibility, Costly: true,
-				NewQueue: func(t *testing.T, name string) conformance.Queue { return newMotoQueue(t, addr, name+suffix) },
-			})
+			conformance.Run(t, newDriver(t, kind))
 		})
+	}
+}
+
+func TestMixedRun(t *testing.T) {
+	slow.FullOnly(t)
+	conformance.RunMixed(t, newDriver(t, "FIFO"), conformance.Subject{})
+}
+
+func newDriver(t *testing.T, kind string) conformance.Driver {
+	addr, suffix := brokerserver.SQS(t), suffixes[kind]
+	return conformance.Driver{
+		Name: kind, Addr: addr, Ordered: suffix != "", RedeliveryTimeout: testVisibility, Costly: true,
+		NewQueue: func(t *testing.T, name string) conformance.Queue { return newMotoQueue(t, addr, name+suffix) },
 	}
 }
 

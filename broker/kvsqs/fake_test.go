@@ -36,6 +36,7 @@ type fakeSQS struct {
 	messages   []types.Message
 	failures   []string // the error types of the next responses
 	entryError string   // the code with which the first entry of a batch fails
+	sentID     string   // the message ID that confirms a SendMessage request
 	latency    time.Duration
 	requests   []request
 	log        strings.Builder
@@ -43,7 +44,7 @@ type fakeSQS struct {
 
 func withFake(t *testing.T, test func(*testing.T, *fakeSQS)) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeSQS{t: t, attributes: map[string]map[string]string{}}
+		f := &fakeSQS{t: t, sentID: "copy", attributes: map[string]map[string]string{}}
 		for _, url := range []string{"source", "dead"} {
 			f.attributes[url] = map[string]string{"QueueArn": "arn:" + url, "VisibilityTimeout": "30", "MaximumMessageSize": "1024"}
 		}
@@ -80,6 +81,8 @@ func (f *fakeSQS) Do(r *http.Request) (*http.Response, error) {
 		body["Attributes"] = f.attributes[*decoded.QueueUrl]
 	case decoded.Operation == "ReceiveMessage":
 		body["Messages"] = f.messages
+	case decoded.Operation == "SendMessage":
+		body["MessageId"] = f.sentID
 	case f.entryError != "":
 		body["Failed"] = []types.BatchResultErrorEntry{{Id: new("0"), Code: &f.entryError, SenderFault: true}}
 	}

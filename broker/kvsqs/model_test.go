@@ -169,6 +169,7 @@ func (m *model) serve(action string, input modelRequest) (output map[string]any,
 		output["Attributes"] = q.attributes()
 	case "SendMessage":
 		m.send(q, input.SendMessageInput)
+		output["MessageId"] = "copy"
 	case "ReceiveMessage":
 		output["Messages"] = m.longPoll(q, input)
 	case "DeleteMessage", "ChangeMessageVisibility":

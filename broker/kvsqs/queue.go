@@ -1,6 +1,7 @@
 package kvsqs
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,6 +16,9 @@ import (
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
 )
+
+// fallbackMessageBytes is assumed for a server that reports no MaximumMessageSize, such as ElasticMQ.
+const fallbackMessageBytes = "262144"
 
 // queue contains the attributes of a queue that affect the source.
 type queue struct {
@@ -33,7 +37,7 @@ type queue struct {
 func (q queue) name() string { return q.arn[strings.LastIndexByte(q.arn, ':')+1:] }
 
 func describeQueue(ctx context.Context, api *sqs.Client, url string) (queue, error) {
-	output, err := api.GetQueueAttributes(ctx, &sqs.GetQueueAttributesInput{
+	output, err := call(ctx, api.GetQueueAttributes, &sqs.GetQueueAttributesInput{
 		QueueUrl: &url, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameAll},
 	})
 	if err != nil {
@@ -44,7 +48,7 @@ func describeQueue(ctx context.Context, api *sqs.Client, url string) (queue, err
 	if q.visibility, err = time.ParseDuration(attributes["VisibilityTimeout"] + "s"); err != nil {
 		return queue{}, fmt.Errorf("parse VisibilityTimeout: %w", err)
 	}
-	if q.maxMessageBytes, err = strconv.Atoi(attributes["MaximumMessageSize"]); err != nil {
+	if q.maxMessageBytes, err = strconv.Atoi(cmp.Or(attributes["MaximumMessageSize"], fallbackMessageBytes)); err != nil {
 		return queue{}, fmt.Errorf("parse MaximumMessageSize: %w", err)
 	}
 	if policy := attributes["RedrivePolicy"]; policy != "" {

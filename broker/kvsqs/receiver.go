@@ -18,9 +18,8 @@ const (
 	maxBatchSize = 10
 	// pollWait is the duration of a long poll. It is short because a shutdown waits up to pollGrace
 	// for the last poll to finish.
-	pollWait    = 2 * time.Second
-	pollGrace   = 2 * pollWait
-	pollTimeout = 30 * time.Second
+	pollWait  = 2 * time.Second
+	pollGrace = 2 * pollWait
 	// congestionPause is how often a paused receiver checks whether it can continue.
 	congestionPause = 10 * time.Millisecond
 )
@@ -77,11 +76,11 @@ func (r *receiver) poll(ctx context.Context, limit int) ([]types.Message, error)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	request, cancel := context.WithTimeout(context.WithoutCancel(ctx), pollTimeout)
+	request, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(pollGrace, cancel) })
 	defer stop()
-	output, err := r.api.ReceiveMessage(request, &sqs.ReceiveMessageInput{
+	output, err := call(request, r.api.ReceiveMessage, &sqs.ReceiveMessageInput{
 		QueueUrl:                    &r.url,
 		MaxNumberOfMessages:         int32(min(limit, maxBatchSize)),
 		WaitTimeSeconds:             seconds(pollWait),
@@ -102,7 +101,7 @@ func (r *receiver) deleteBatch(ctx context.Context, batch []*entry) ([]types.Bat
 			Id: new(strconv.Itoa(i)), ReceiptHandle: e.receipt,
 		})
 	}
-	output, err := r.api.DeleteMessageBatch(ctx, input, withoutRetries)
+	output, err := call(ctx, r.api.DeleteMessageBatch, input, withoutRetries)
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +115,7 @@ func (r *receiver) changeVisibilityBatch(ctx context.Context, batch []*entry) ([
 			Id: new(strconv.Itoa(i)), ReceiptHandle: e.receipt, VisibilityTimeout: seconds(e.timeout),
 		})
 	}
-	output, err := r.api.ChangeMessageVisibilityBatch(ctx, input, withoutRetries)
+	output, err := call(ctx, r.api.ChangeMessageVisibilityBatch, input, withoutRetries)
 	if err != nil {
 		return nil, err
 	}

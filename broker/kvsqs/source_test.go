@@ -32,6 +32,15 @@ func TestOpenRejectsInvalidConfig(t *testing.T) {
 	}
 }
 
+func TestOpenAcceptsAServerWithoutMaximumMessageSize(t *testing.T) {
+	withFake(t, func(t *testing.T, f *fakeSQS) {
+		for _, attributes := range f.attributes {
+			delete(attributes, "MaximumMessageSize")
+		}
+		require.Contains(t, f.deadLetter(f.deliver(inGroup(""))[0]).MessageAttributes, "kvonce-consumer")
+	})
+}
+
 func TestOpenWarnsAboutLowMaxReceiveCount(t *testing.T) {
 	for count, warns := range map[string]bool{`1`: true, `"99"`: true, `100`: false} {
 		withFake(t, func(t *testing.T, f *fakeSQS) {

@@ -1,0 +1,44 @@
+package kvsqs
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
+)
+
+const (
+	// requestTimeout limits every request, because the SDK has no timeout by default.
+	requestTimeout = 30 * time.Second
+	// abandonAfter is how long a cancelled request has to return its own, more specific error.
+	abandonAfter = time.Second
+)
+
+// call sends one request. It returns soon after ctx is done or requestTimeout has passed, even if a
+// part of the client, such as its credentials provider, ignores the context.
+func call[In, Out any](
+	ctx context.Context, action func(context.Context, *In, ...func(*sqs.Options)) (*Out, error),
+	input *In, options ...func(*sqs.Options),
+) (*Out, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	var output *Out
+	finished := make(chan error, 1)
+	go func() {
+		var err error
+		output, err = action(ctx, input, options...)
+		finished <- err
+	}()
+	select {
+	case err := <-finished:
+		return output, err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-finished:
+		return output, err
+	case <-time.After(abandonAfter):
+		return nil, fmt.Errorf("%w, and the SQS client did not return; check its credentials provider", ctx.Err())
+	}
+}

@@ -8,26 +8,19 @@ package kvnats
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
 	"github.com/kvonce/kvonce/client/consume"
 )
 
-const (
-	// pullTimeout limits how long receiving can stall after a reconnect, because a reconnect
-	// silently drops the open pull request.
-	pullTimeout  = 5 * time.Second
-	flushTimeout = 5 * time.Second
-)
+const flushTimeout = 5 * time.Second
 
 // Config configures a [Source]. All fields except Prepare and OrderKey are required.
 type Config struct {
@@ -61,13 +54,15 @@ type Source struct {
 	consumer jetstream.Consumer
 	settings jetstream.ConsumerConfig
 	backoff  adapter.Backoff
+	pullWait time.Duration // how long the server keeps a pull request open
 
 	// A pull request can outlive a Receive call, because Receive returns as soon as it has one
 	// message.
-	mu         sync.Mutex
-	pull       jetstream.MessageBatch // nil between requests
-	cancelPull context.CancelFunc
-	buffered   []jetstream.Msg // what a cancelled request had received, until it is released
+	mu       sync.Mutex
+	pull     jetstream.MessageBatch // nil between requests
+	last     jetstream.Msg          // the latest message that was received, if any
+	stopped  bool                   // whether the shutdown has collected the messages to release
+	buffered []jetstream.Msg        // what the shutdown has collected, until it is released
 }
 
 var _ consume.DeadLetterSource = (*Source)(nil)
@@ -81,7 +76,7 @@ func (s *Source) Open(ctx context.Context, run consume.SourceConfig) error {
 }
 
 func (s *Source) open(ctx context.Context, run consume.SourceConfig) error {
-	s.run = run
+	s.run, s.last = run, nil
 	s.run.Logger = cmp.Or(run.Logger, slog.Default())
 	if err := s.config.validate(); err != nil {
 		return err
@@ -89,6 +84,7 @@ func (s *Source) open(ctx context.Context, run consume.SourceConfig) error {
 	if err := s.openConsumer(ctx); err != nil {
 		return s.consumerError(err)
 	}
+	s.pullWait = min(maxPullWait, cmp.Or(s.settings.MaxRequestExpires, maxPullWait))
 	if err := s.checkDeadLetterSubject(ctx); err != nil {
 		return fmt.Errorf("dead-letter subject %q: %w", s.config.DeadLetterSubject, err)
 	}
@@ -99,115 +95,17 @@ func (s *Source) consumerError(err error) error {
 	return fmt.Errorf("consumer %q of stream %q: %w", s.config.Consumer, s.config.Stream, err)
 }
 
-// Receive implements [consume.Source]. It requests no more than limit messages, because a prefetched
-// message would get no heartbeats.
-func (s *Source) Receive(ctx context.Context, limit int) ([]consume.Envelope, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.pull == nil {
-		if err := s.startPull(limit); err != nil {
-			return nil, s.afterPull(ctx, err)
-		}
-	}
-	messages := s.pull.Messages()
-	select {
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	case first, open := <-messages:
-		if !open {
-			return nil, s.afterPull(ctx, s.pull.Error())
-		}
-		envelopes := []consume.Envelope{s.envelope(first)}
-		for len(envelopes) < limit && len(messages) > 0 {
-			envelopes = append(envelopes, s.envelope(<-messages))
-		}
-		return envelopes, nil
-	}
-}
-
-func (s *Source) startPull(limit int) (err error) {
-	timeout := pullTimeout
-	if s.settings.MaxRequestExpires > 0 {
-		timeout = min(timeout, s.settings.MaxRequestExpires)
-	}
-	if s.settings.MaxRequestBatch > 0 {
-		limit = min(limit, s.settings.MaxRequestBatch)
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	s.cancelPull = cancel
-	s.pull, err = s.consumer.Fetch(limit, jetstream.FetchContext(ctx))
-	return err
-}
-
-// afterPull cleans up after a pull request. It returns an error if the failure is permanent, and
-// backs off if it is transient.
-func (s *Source) afterPull(ctx context.Context, failure error) error {
-	s.cancelPull()
-	s.pull = nil
-	if failure == nil {
-		s.backoff.Reset()
-		return nil
-	}
-	switch conn := s.config.JetStream.Conn(); {
-	case conn.IsClosed():
-		return fmt.Errorf("kvnats: %w; use nats.MaxReconnects(-1), and close the connection only after Run returns",
-			nats.ErrConnectionClosed)
-	case conn.IsConnected():
-		// The pull's own error does not distinguish a deleted consumer from an unavailable one.
-		request, cancel := s.config.requestContext(ctx)
-		_, err := s.consumer.Info(request)
-		cancel()
-		if errors.Is(err, jetstream.ErrConsumerNotFound) || errors.Is(err, jetstream.ErrStreamNotFound) {
-			return fmt.Errorf("kvnats: %w", s.consumerError(err))
-		}
-	}
-	s.run.Logger.Warn("JetStream pull request failed; retrying", "stream", s.config.Stream, "err", failure)
-	return s.backoff.Wait(ctx)
-}
-
-// stopPull cancels the open pull request. If release is set, it also releases the messages that the
-// request had buffered.
-func (s *Source) stopPull(ctx context.Context, release bool) (err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.pull != nil {
-		s.cancelPull()
-		// The channel closes only after the subscription has closed. Until then, a released message
-		// could be redelivered to this worker.
-		for msg := range s.pull.Messages() {
-			s.buffered = append(s.buffered, msg)
-		}
-		s.pull = nil
-		s.discardCancelledPull(ctx)
-	}
-	if release {
-		for _, msg := range s.buffered {
-			err = cmp.Or(err, msg.Nak())
-		}
-		s.buffered = nil
-	}
-	return err
-}
-
-// discardCancelledPull makes the server forget a cancelled request, which it does when it counts
-// the waiting requests. It would otherwise pick the first released message for that request, and
-// then redeliver it after the others, or only after AckWait.
-func (s *Source) discardCancelledPull(ctx context.Context) {
-	if !s.config.JetStream.Conn().IsConnected() {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
-	defer cancel()
-	_, _ = s.consumer.Info(ctx) // A failure only delays a redelivery.
-}
-
 func (s *Source) envelope(msg jetstream.Msg) consume.Envelope {
 	envelope := s.config.envelope(msg)
-	metadata, err := msg.Metadata()
-	envelope.Redelivered = err != nil || metadata.NumDelivered > 1
+	envelope.Redelivered = redelivered(msg)
 	envelope.HeartbeatInterval = heartbeatInterval(s.settings)
 	envelope.Settler = delivery{source: s, msg: msg}
 	return envelope
+}
+
+func redelivered(msg jetstream.Msg) bool {
+	metadata, err := msg.Metadata()
+	return err != nil || metadata.NumDelivered > 1
 }
 
 // envelope calls the user's functions for a message. The caller adds the means to settle it.
@@ -225,8 +123,19 @@ func (c Config) envelope(msg jetstream.Msg) consume.Envelope {
 func (s *Source) Close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
-	if err := cmp.Or(s.stopPull(ctx, true), s.config.JetStream.Conn().FlushWithContext(ctx)); err != nil {
+	if err := cmp.Or(s.stopPull(ctx, true), s.flush(ctx)); err != nil {
 		return fmt.Errorf("kvnats: flush acknowledgements: %w; JetStream will redeliver the messages", err)
 	}
 	return nil
+}
+
+// flush waits until the consumer has processed every acknowledgement and release. Flushing the
+// connection would not show that, because the server queues them, or drops them if the consumer has
+// no leader. A heartbeat passes through the same queue, and the server responds to it on request.
+func (s *Source) flush(ctx context.Context) error {
+	if s.last == nil {
+		return nil
+	}
+	_, err := s.config.JetStream.Conn().RequestWithContext(ctx, s.last.Reply(), []byte("+WPI"))
+	return err
 }

@@ -112,7 +112,7 @@ func TestShutdownReleasesOrderedMessagesOldestFirst(t *testing.T) {
 func (f fixture) publishAndBuffer(source *Source, body string) {
 	f.publish(body, nil)
 	// On a slow machine, the pull request can expire before the message is buffered.
-	expired := time.Now().Add(pullTimeout)
+	expired := time.Now().Add(maxPullWait)
 	require.Eventually(f.t, func() bool {
 		return len(source.pull.Messages()) == 1 || time.Now().After(expired)
 	}, waitTimeout, time.Millisecond)

@@ -2,6 +2,8 @@ package kvnats
 
 import (
 	"context"
+	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -9,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/jepsen/proxy"
 )
 
 // Without a quorum, a server accepts requests and never responds. nats.go then waits for as long as
@@ -30,6 +33,24 @@ func TestRequestsTimeOutAlthoughTheContextHasADeadline(t *testing.T) {
 		require.ErrorIs(t, unopened.Open(ctx, consume.SourceConfig{Consumer: "debits"}), consume.ErrUnavailable)
 	}
 	require.NoError(t, ctx.Err())
+}
+
+func TestReceiveLogsASilentServer(t *testing.T) {
+	f := newFixture(t, defaults)
+	source, network := f.openThroughProxy()
+	var log strings.Builder
+	source.run.Logger, source.pullWait = slog.New(slog.NewTextHandler(&log, nil)), time.Millisecond
+	source.consumer = unavailable{source.consumer}
+	require.NoError(t, network.Set(proxy.ToTarget, proxy.Flow{Stall: true}))
+	_, err := source.Receive(t.Context(), 1)
+	require.NoError(t, err)
+	require.Contains(t, log.String(), errNoResponse.Error())
+}
+
+type unavailable struct{ jetstream.Consumer }
+
+func (unavailable) Info(context.Context) (*jetstream.ConsumerInfo, error) {
+	return nil, context.DeadlineExceeded
 }
 
 type leaderless struct{ jetstream.Consumer }

@@ -38,7 +38,9 @@ type subscription struct {
 func (s *Source) subscribe(ctx context.Context) (*subscription, error) {
 	config, prefetch := s.config, s.prefetch
 	var deliveries <-chan amqp.Delivery
-	session, err := openSession(ctx, config.Dial, func(channel *amqp.Channel) error { return channel.Qos(prefetch, 0, false) })
+	session, err := openSession(ctx, config.Dial, func(channel *amqp.Channel) error {
+		return channel.Qos(prefetch, 0, false)
+	})
 	if err == nil {
 		deliveries, err = startConsumer(ctx, session, config.Queue)
 	}

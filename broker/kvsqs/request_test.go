@@ -19,7 +19,8 @@ func TestOpenGivesUpOnASilentServer(t *testing.T) {
 	withFake(t, func(t *testing.T, f *fakeSQS) {
 		f.latency = time.Hour
 		for _, source := range []client.Source{NewSource(f.config), NewSource(f.config).DeadLetters()} {
-			conformance.RequireOpenError(t, source.Open(t.Context(), client.SourceConfig{}), client.CodeUnavailable, "deadline")
+			err := source.Open(t.Context(), client.SourceConfig{})
+			conformance.RequireOpenError(t, err, client.CodeUnavailable, "deadline")
 		}
 	})
 }

@@ -15,6 +15,7 @@ DECIDED = {"Kvonce-Index": "9"}
 KEY = "job#00000000000000000007"
 CANCELLED = problem(409, "CANCELLED", "not_applied", DECIDED)
 DENIED = problem(403, "NOT_ALLOWED", "refused")
+REVOKED = problem(401, "UNAUTHENTICATED", "refused")
 
 
 def applied(**fields):
@@ -143,15 +144,63 @@ def test_oversized_write_is_cancelled_without_its_body():
     assert registry.sent("cancel") == [(None,), ("",)]
 
 
-@pytest.mark.parametrize("refusal", [BUSY, problem(401, "UNAUTHENTICATED", "refused")])
-def test_refused_write_is_unknown_until_it_is_cancelled(single_attempt, refusal):
+@pytest.mark.parametrize(("refusal", "raises"), [(BUSY, kvonce.OutcomeUnknownError), (REVOKED, kvonce.AuthError)])
+def test_refused_write_is_unknown_until_it_is_cancelled(single_attempt, refusal, raises):
     registry = Registry(refusal)
     with registry.client() as client:
         session = client.session()
-        with pytest.raises(kvonce.OutcomeUnknownError, match=refusal.json()["code"]) as raised:
+        with pytest.raises(raises, match=refusal.json()["code"] + ", outcome unknown") as raised:
             session.increment("k")
         registry.writes.scripts[None] = [applied()]
         assert session.resolve(raised.value).results[0].number == 1
+
+
+def test_full_window_reports_a_rejected_token_until_it_works_again():
+    registry = Registry(REVOKED)
+    with registry.client() as client:
+        session = client.session()
+        for outcome in ("unknown", "unknown", "not_applied", "not_applied"):
+            with pytest.raises(kvonce.KvonceError, match=f"UNAUTHENTICATED, outcome {outcome}") as raised:
+                session.increment("k", timeout=30)
+            assert isinstance(raised.value, kvonce.AuthError)
+        registry.writes.scripts[None] = [lambda request: CANCELLED if "cancel" in request.url.params else applied()]
+        assert session.increment("k") == 1
+    assert registry.sent("sequence", "cancel").count(("3", None)) == 1
+
+
+@pytest.mark.parametrize(("refusal", "raises"), [(BUSY, kvonce.UnavailableError), (REVOKED, kvonce.AuthError)])
+def test_briefly_refused_join_is_undone_and_keeps_the_other_locks(monkeypatch, single_attempt, refusal, raises):
+    def respond(request):
+        if b"join_lock" in request.content:
+            return joined
+        deleted.set()
+        return applied()
+
+    monkeypatch.setattr(_lock_queue, "_MONITOR_DELAY", 600)
+    deleted, joined = threading.Event(), applied(number=7, key=KEY, ahead=[])
+    registry = Registry(joined, *[refusal] * 4, respond)
+    with registry.client() as client:
+        session = client.session()
+        held = session.lock("job", ttl=60)
+        with pytest.raises(kvonce.KvonceError, match=refusal.json()["code"] + ", outcome not_applied") as raised:
+            session.lock("other", ttl=60)
+        while not deleted.wait(0.01):
+            held.check()
+        held.check()
+        assert isinstance(raised.value, raises)
+
+
+def test_join_that_cannot_be_cancelled_ends_its_registration(monkeypatch):
+    for module in (_lifetime, _lock_queue, _registrar, _registration):
+        monkeypatch.setattr(module, "now", lambda: (0, 0))  # no term lapses
+    monkeypatch.setattr(_lock_queue, "_MONITOR_DELAY", 600)
+    registry = Registry(applied(number=7, key=KEY, ahead=[]), REVOKED, ttl_ms=500)
+    with registry.client() as client:
+        session = client.session()
+        held = session.lock("job", ttl=60)
+        with pytest.raises(kvonce.AuthError):
+            session.lock("other", ttl=60)
+        assert held.lost.wait(60)
 
 
 def test_write_that_reached_no_server_needs_no_cancellation(single_attempt):

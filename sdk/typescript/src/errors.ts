@@ -51,7 +51,10 @@ export class InvalidArgumentError extends KvonceError {
   override readonly name = "InvalidArgumentError";
 }
 
-/** The credentials are missing or invalid, or the user lacks a permission. */
+/**
+ * The credentials are missing or invalid, or the user lacks a permission. For a session's write,
+ * the outcome is `unknown` if the cancellation was rejected too.
+ */
 export class AuthError extends KvonceError {
   override readonly name = "AuthError";
 }

@@ -4,13 +4,13 @@ import { Buffer } from "node:buffer";
 
 import { bytesField, percentEncode } from "./bytes.js";
 import { KeyInfo } from "./entry.js";
-import { KvonceError, UnavailableError } from "./errors.js";
+import { AuthError, KvonceError, UnavailableError } from "./errors.js";
 import { asObject, type JsonObject, parseObject, readInteger, readObjects, readString, stringify } from "./json.js";
 import { now, Term } from "./lifetime.js";
 import { aborted, notApplied, type Registrar } from "./registrar.js";
 import { asKvonceError, marginMs, type Registration, Write, writeOf } from "./registration.js";
 import type { Limits, Reply } from "./request.js";
-import { onAbort, settleBy, sleepUntil } from "./timing.js";
+import { msUntil, onAbort, settleBy, sleepUntil } from "./timing.js";
 import { type Access, Watch } from "./watch.js";
 import { planWatch, type WatchOptions } from "./watchoptions.js";
 
@@ -207,16 +207,23 @@ function undoJoin(thrown: unknown): KvonceError {
   const error = asKvonceError(thrown);
   const write = writeOf(error) as Write<Place> | undefined;
   if (!write || error.outcome === "not_applied") return error;
-  const leave = async (): Promise<boolean> => {
-    const place = await write.resolve({ timeoutMs: write.registration.ttlMs }).catch(asKvonceError);
-    if (place instanceof Place) return place.leave();
-    if (place.outcome !== "not_applied") throw place;
-    return false;
-  };
-  void own(write.registration, leave());
+  void own(write.registration, cancelOrLeave(write));
   const { code, status, cause, message } = error;
   if (code === "CANCELLED") return notApplied(code, message, cause);
-  return new UnavailableError(`could not join the lock's queue: ${message}`, { code, status, outcome: "not_applied" });
+  const Kind = error instanceof AuthError ? AuthError : UnavailableError;
+  return new Kind(`could not join the lock's queue: ${message}`, { code, status, outcome: "not_applied" });
+}
+
+/** Keeps trying for one TTL, because giving up loses the registration's other locks. */
+async function cancelOrLeave(join: Write<Place>): Promise<boolean> {
+  const { term, ttlMs, retryDelayMs } = join.registration;
+  const deadline = performance.now() + ttlMs;
+  for (;;) {
+    const place = await join.resolve({ timeoutMs: msUntil(deadline) }).catch(asKvonceError);
+    if (place instanceof Place) return place.leave();
+    if (place.outcome === "not_applied") return false;
+    if (performance.now() >= deadline || !(await term.pause(retryDelayMs))) throw place;
+  }
 }
 
 /**

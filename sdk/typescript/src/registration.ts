@@ -2,7 +2,7 @@
 
 import { randomBytes } from "node:crypto";
 
-import { errorFor, KvonceError, type Outcome, ResultUnavailableError } from "./errors.js";
+import { AuthError, errorFor, KvonceError, type Outcome, ResultUnavailableError } from "./errors.js";
 import type { Failure } from "./failure.js";
 import { type JsonObject, parseObject, readInteger, readString } from "./json.js";
 import { type Instant, instantAt, type Lost, now, Term } from "./lifetime.js";
@@ -100,10 +100,15 @@ export class Registration {
     const wake = new AbortController();
     this.#waiting.set(write, wake);
     const stopListening = [signal, this.term.signal].map((source) => onAbort(source, wake.abort.bind(wake)));
-    await sleepUntil(deadline, wake.signal);
+    let denial: KvonceError | undefined;
+    while (!denial && !wake.signal.aborted && performance.now() < deadline) {
+      denial = await this.#checkCredentials({ timeoutMs: msUntil(deadline), signal: wake.signal });
+      if (!denial) await sleepUntil(Math.min(performance.now() + this.retryDelayMs, deadline), wake.signal);
+    }
     for (const stop of stopListening) stop();
     if (this.#admitted.has(write) || signal?.aborted) return undefined; // the transport reports an abort
     if (this.term.remainingMs() === 0) return ended();
+    if (denial) return denial;
     return errorFor("timed out behind the session's unresolved writes", { code: "WINDOW_FULL", outcome: "refused" });
   }
 
@@ -167,6 +172,15 @@ export class Registration {
     }
   }
 
+  /** If rejected credentials keep the window full, tries them again, and returns their error. */
+  async #checkCredentials(limits: Limits): Promise<KvonceError | undefined> {
+    const oldest = this.#abandoned.get(this.firstOutstanding);
+    if (!oldest?.denied) return undefined;
+    const error = await oldest.resolve(limits).catch(asKvonceError);
+    if (!(error instanceof KvonceError) || error.outcome !== "unknown" || !isDenial(error)) return undefined;
+    return withOutcome(error, "refused", `the session is blocked by an earlier write: ${error.message}`);
+  }
+
   #hasSpace(): boolean {
     return this.#next + this.#admitted.size - this.firstOutstanding < this.#window;
   }
@@ -197,6 +211,10 @@ export class Registration {
   }
 }
 
+function isDenial({ status }: KvonceError): boolean {
+  return status === 401 || status === 403;
+}
+
 function ended(): KvonceError {
   return errorFor("the registration has ended", { code: "CLIENT_EXPIRED", outcome: "refused", status: 410 });
 }
@@ -221,6 +239,8 @@ export function writeOf(error: unknown): Write<unknown> | undefined {
  */
 export class Write<T> {
   readonly registration: Registration;
+  /** Whether the credentials were rejected for its last request. */
+  denied = false;
   #body: string;
   readonly #decode: Decode<T>;
   readonly #salt = randomBytes(16).toString("hex");
@@ -268,7 +288,8 @@ export class Write<T> {
     if (!(final instanceof KvonceError) || final.outcome === "applied") return final;
     if (final.outcome === "not_applied") return final.code === "CANCELLED" ? withOutcome(first, "not_applied") : final;
     const message = `the write was refused, but a proxy may have sent another copy: ${first.message}`;
-    return withOutcome(first, "unknown", message);
+    if (!(first instanceof AuthError)) return withOutcome(first, "unknown", message);
+    return new AuthError(message, { code: first.code, status: first.status, outcome: "unknown" });
   }
 
   async #request(flag: string, limits: Limits, urgent: boolean): Promise<{ value: T } | KvonceError> {
@@ -292,6 +313,7 @@ export class Write<T> {
       return await owner.transport.send({ kind: "write", method: "POST", ...request }, limits);
     } catch (error) {
       registration.note(asKvonceError(error));
+      this.denied = isDenial(asKvonceError(error));
       return asKvonceError(error);
     }
   }

@@ -29,6 +29,7 @@ const joined = applied({ number: 7, key: KEY, ahead: [] });
 const queue = json({ revision: 7, keys: [{ key: KEY, version: 1, create_revision: 7, mod_revision: 7 }] });
 const cancelled = text(409, JSON.stringify({ code: "CANCELLED", outcome: "not_applied" }), DECIDED);
 const denied = problem(403, "NOT_ALLOWED", "refused");
+const revoked = problem(401, "UNAUTHENTICATED", "refused");
 const parameter = (request, name) => new URLSearchParams(request.path.split("?")[1]).get(name);
 
 /** Returns a session whose requests go to the responder that is named after the end of their path. */
@@ -111,11 +112,51 @@ for (const [code, status] of Object.entries({ NOT_READY: 503, UNAUTHENTICATED: 4
     let respond = problem(status, code, "refused");
     const { session } = fakeSession({ txn: () => respond() });
     const error = await failure(session.increment("k"));
-    assert.deepEqual([error.name, error.code], ["OutcomeUnknownError", code]);
+    const name = status === 401 ? "AuthError" : "OutcomeUnknownError";
+    assert.deepEqual([error.name, error.code, error.outcome], [name, code, "unknown"]);
     respond = applied();
     assert.equal((await session.resolve(error)).results[0].number, 1n);
   });
+
+  timedTest(`a join that is briefly refused with ${code} is undone, and keeps the other locks`, async () => {
+    let respond = joined;
+    const { session, to } = fakeSession({ txn: () => respond() });
+    const held = await session.lock("job");
+    respond = problem(status, code, "refused");
+    const error = await failure(session.lock("other", { timeoutMs: 100 }));
+    await sleep(5000);
+    respond = joined;
+    await sleep(20_000);
+    held.check();
+    assert.ok(to("txn").some(({ body }) => body.includes("delete")));
+    const name = status === 401 ? "AuthError" : "UnavailableError";
+    assert.deepEqual([error.name, error.code, error.outcome], [name, code, "not_applied"]);
+    await held.unlock();
+  });
 }
+
+timedTest("a join that cannot be cancelled ends its registration after one TTL", async (clock) => {
+  const { session } = fakeSession({ txn: inTurn(joined, revoked) });
+  const held = await session.lock("job");
+  await failure(session.lock("other"));
+  await aborted(held.signal);
+  assert.equal(Math.round(clock.now / 1000), 10);
+});
+
+timedTest("a full window reports a rejected token until it works again", async (clock) => {
+  let txn = revoked;
+  const { session } = fakeSession({ txn: (request) => txn(request) });
+  const errors = await Promise.all([1, 2, 3].map(() => failure(session.increment("k"))));
+  const since = clock.now;
+  errors.push(await failure(session.increment("k")));
+  assert.deepEqual(
+    errors.map(({ name, code, outcome }) => [name, code, outcome]),
+    ["unknown", "unknown", "not_applied", "not_applied"].map((outcome) => ["AuthError", "UNAUTHENTICATED", outcome]),
+  );
+  txn = (request) => (parameter(request, "cancel") === null ? applied() : cancelled)();
+  assert.equal(await session.increment("k"), 1n);
+  assert.equal(clock.now, since);
+});
 
 timedTest("a write that reached no server needs no cancellation", async () => {
   const { session, to } = fakeSession({ txn: connectionRefused });

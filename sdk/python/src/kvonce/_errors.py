@@ -53,7 +53,10 @@ class InvalidArgumentError(KvonceError, ValueError):
 
 
 class AuthError(KvonceError):
-    """The credentials are invalid, or lack a permission."""
+    """The credentials are invalid, or lack a permission.
+
+    For a session's write, the outcome is "unknown" if the cancellation was rejected too.
+    """
 
 
 class UnavailableError(KvonceError):

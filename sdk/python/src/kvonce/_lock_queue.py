@@ -12,7 +12,7 @@ from ._background import Job
 from ._cluster import Request
 from ._encoding import bytes_field, dump_json, escape, read
 from ._entry import Entry, parse_entry
-from ._errors import KvonceError, LockHeldError, LockLostError, UnavailableError
+from ._errors import AuthError, KvonceError, LockHeldError, LockLostError, UnavailableError
 from ._flow import Flow, Sleep
 from ._latch import Latch, Wait
 from ._lifetime import Term, now
@@ -184,17 +184,25 @@ def _join(
             _own(write.registration, Job(), _undo_join(write))
             if isinstance(error, KvonceError):  # the key may exist, but the caller has no lock
                 message = f"could not join the lock's queue: {error.message}"
-                raise UnavailableError(message, error.code, "not_applied", status=error.status) from None
+                kind = AuthError if isinstance(error, AuthError) else UnavailableError
+                raise kind(message, error.code, "not_applied", status=error.status) from None
         raise
 
 
 def _undo_join(write: Write[Place]) -> Flow[bool]:
-    try:
-        place = yield from write.resolve(write.registration.ttl)
-    except KvonceError as error:
-        if error.outcome != "not_applied":
-            raise
-        return False
+    """Keep trying for one TTL, because giving up loses the registration's other locks."""
+    registration = write.registration
+    deadline = time.monotonic() + registration.ttl
+    while True:
+        try:
+            place = yield from write.resolve(deadline - time.monotonic())
+            break
+        except KvonceError as error:
+            if error.outcome == "not_applied":
+                return False
+            if time.monotonic() >= deadline or not registration.term.remaining():
+                raise
+        yield from registration.term.pause(registration.retry_delay)
     return (yield from place.leave())
 
 

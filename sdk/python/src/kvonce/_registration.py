@@ -14,7 +14,14 @@ import httpx
 from ._background import Background, SingleJob
 from ._cluster import Cluster, Request
 from ._encoding import escape, read
-from ._errors import KvonceError, OutcomeUnknownError, ResultUnavailableError, UnavailableError, find_attribute
+from ._errors import (
+    AuthError,
+    KvonceError,
+    OutcomeUnknownError,
+    ResultUnavailableError,
+    UnavailableError,
+    find_attribute,
+)
 from ._flow import Flow
 from ._latch import Latch
 from ._lifetime import FORKED, Instant, Term, now
@@ -25,6 +32,7 @@ _log = logging.getLogger("kvonce")
 
 _IDLE = 60.0  # an unused registration is closed after this long, so a forgotten session leaks nothing
 _RENEWALS_PER_TTL = 6
+_DENIED = (401, 403)
 _WRITE = "_session_write"  # the attribute of an error that holds its write
 # Cancels a write whose own body the nodes reject. If the write has run, the two do not match.
 _STAND_IN = b'{"compare":[{"key":"-","exists":true}]}'
@@ -69,7 +77,7 @@ class Registration:
         self._waiting: OrderedDict[object, Latch] = OrderedDict()  # for space in the window
         self._admitted: set[object] = set()  # they have space, but no number yet
         self._outstanding: dict[int, None] = {}  # in ascending order
-        self._abandoned: dict[int, Callable[[float], Flow[object]]] = {}
+        self._abandoned: dict[int, Write[Any]] = {}
         self._more_abandoned = Latch()
         self._used_at = time.monotonic()
         self._closed = False
@@ -86,7 +94,11 @@ class Registration:
         with self._mutex:
             admitted = self._waiting[write] = Latch()
         self._admit()
-        if not (yield from self.term.pause(timeout, admitted)):
+        deadline = time.monotonic() + timeout
+        while not admitted.is_set and self.term.remaining() and time.monotonic() < deadline:
+            yield from self._check_credentials(deadline - time.monotonic())
+            yield from self.term.pause(min(self.retry_delay, deadline - time.monotonic()), admitted)
+        if not self.term.remaining():
             raise KvonceError("the registration has ended", "CLIENT_EXPIRED", "refused", status=410)
         if not admitted.is_set:
             raise UnavailableError("timed out behind the session's unresolved writes", "WINDOW_FULL", "refused")
@@ -103,10 +115,10 @@ class Registration:
         with self._mutex:
             return next(iter(self._outstanding), self._next)
 
-    def abandon(self, sequence: int, resolve: Callable[[float], Flow[object]]) -> None:
+    def abandon(self, sequence: int, write: "Write[Any]") -> None:
         """Keep a write outstanding until it is cancelled, or its response is known."""
         if self.term.remaining():
-            self._abandoned[sequence] = resolve
+            self._abandoned[sequence] = write
             self._more_abandoned.release()
             self._resolver.ensure(self._resolve_abandoned)
 
@@ -140,6 +152,18 @@ class Registration:
         """Stop a call that a forked child has inherited, as it does under gevent."""
         if self.term.inherited:
             raise OutcomeUnknownError(f"the call cannot continue: {FORKED}", "CLIENT_CLOSED")
+
+    def _check_credentials(self, timeout: float) -> Flow[None]:
+        """If rejected credentials keep the window full, try them again, and raise if they fail."""
+        oldest = self._abandoned.get(self.first_outstanding())
+        if not oldest or not oldest.denied:
+            return
+        try:
+            yield from oldest.resolve(timeout, protected=False)
+        except KvonceError as error:
+            if error.status in _DENIED and error.outcome == "unknown":
+                message = f"the session is blocked by an earlier write: {error.message}"
+                raise AuthError(message, error.code, "refused", status=error.status) from None
 
     def _admit(self) -> None:
         with self._mutex:
@@ -188,7 +212,7 @@ class Registration:
                 continue
             sequence = min(abandoned)
             try:
-                yield from abandoned[sequence](min(self.owner.cluster.timeout, self.ttl))
+                yield from abandoned[sequence].resolve(min(self.owner.cluster.timeout, self.ttl))
             except KvonceError:
                 if sequence in self._abandoned:
                     yield from self.term.pause(self.retry_delay)
@@ -203,6 +227,7 @@ class Write(Generic[T]):
 
     def __init__(self, registration: Registration, body: bytes, parse: Callable[[Registration, httpx.Response], T]):
         self.registration = registration
+        self.denied = False  # whether the credentials were rejected for its last cancellation
         self._body, self._parse = body, parse
         self._sequence = 0
         self._salt = secrets.token_hex(16)
@@ -260,9 +285,11 @@ class Write(Generic[T]):
             return (yield from self._call("&cancel", deadline - time.monotonic(), protected))
         except KvonceError as error:
             self.registration.note(error)
+            self.denied = error.status in _DENIED
             if error.outcome not in ("applied", "not_applied"):
                 message = f"the write was refused, but a proxy may have sent another copy: {refusal.message}"
-                raise OutcomeUnknownError(message, refusal.code, status=refusal.status) from error.__cause__
+                kind = AuthError if isinstance(refusal, AuthError) else OutcomeUnknownError
+                raise kind(message, refusal.code, "unknown", status=refusal.status) from error.__cause__
             if error.code != "CANCELLED":
                 raise
         refusal.outcome = "not_applied"
@@ -273,6 +300,7 @@ class Write(Generic[T]):
             return ((yield from self._call("&cancel", timeout, protected)),)
         except KvonceError as error:
             self.registration.note(error)
+            self.denied = error.status in _DENIED
             if error.outcome in ("applied", "not_applied"):
                 return _typed(error)
             message = f"the write may have been applied, and cancelling it failed: {error.message}"
@@ -303,7 +331,7 @@ class Write(Generic[T]):
         """Leave the write to the background, and to a caller that resolves the error."""
         vars(error)[_WRITE] = self
         if self._final is None:
-            self.registration.abandon(self._sequence, self.resolve)
+            self.registration.abandon(self._sequence, self)
 
     def _settle(self, final: tuple[T] | KvonceError) -> tuple[T] | KvonceError:
         # The first result stands: a concurrent cancellation may only find the write acknowledged.

@@ -5,6 +5,7 @@ usage: payments.py NODE... < messages
 
 NODE is a node's HTTP address, as host:port. Each input line is one delivery from a queue:
 KEY AMOUNT ACCOUNT. A redelivered message has no effect, whichever process receives it.
+If a message must be redelivered, its output line starts with "retry" and the exit code is 1.
 """
 
 import http.client
@@ -13,9 +14,12 @@ import sys
 import time
 from urllib.parse import quote
 
+RETRY_SECONDS = 60
+
 
 def call(nodes, path, body):
-    """Tries each node in turn until the outcome is known. The message key makes retries safe."""
+    """Tries each node in turn until one decides or time runs out. The message key makes retries safe."""
+    deadline = time.monotonic() + RETRY_SECONDS
     while True:
         for node in nodes:
             connection = http.client.HTTPConnection(node, timeout=15)
@@ -24,26 +28,42 @@ def call(nodes, path, body):
                 response = connection.getresponse()
                 reply = json.load(response)
                 if response.status not in (503, 504):
-                    return response.status, reply
-            except (OSError, http.client.HTTPException):
-                pass  # the node is down, or crashed while responding
+                    return reply
+                print(f"{node}: {reply.get('code', response.status)}", file=sys.stderr)
+            except (OSError, ValueError, http.client.HTTPException) as error:
+                reply = {"code": "UNANSWERED"}  # the node is down or has crashed, or a proxy responded
+                print(f"{node}: {error!r}", file=sys.stderr)
             finally:
                 connection.close()
-        time.sleep(0.1)
+        if time.monotonic() >= deadline:
+            return reply
+        time.sleep(0.5)
 
 
 def pay(nodes, key, amount, account):
-    """Atomically debits the account and completes the message. Returns the result or error code."""
-    status, reply = call(nodes, "/v1/inbox/process/payments/" + quote(key), {
+    """Atomically debits the account and completes the message. Returns the action and a summary."""
+    reply = call(nodes, "/v1/inbox/process/payments/" + quote(key), {
         "body": f"{amount} {account}",
         "txn": {"then": [{"increment": {"key": f"accounts/{account}", "by": -int(amount)}}]},
         "result": f"receipt of {key}",
     })
-    if status != 200:
-        return reply["code"]
-    return ("duplicate, " if reply["duplicate"] else "") + reply["result"]
+    action = reply.get("action", "retry")  # a response without an action may come from a proxy
+    if "code" in reply or action == "retry":
+        return action, reply.get("code", "UNEXPECTED_RESPONSE")
+    return action, ("duplicate, " if reply.get("duplicate") else "") + reply.get("result", "no stored result")
+
+
+def main():
+    exit_code = 0
+    for line in sys.stdin:
+        action, summary = pay(sys.argv[1:], *line.split())
+        # With a real queue, acknowledge the delivery for "ack", reject it for "dead_letter", and
+        # return it to the queue for "retry".
+        if action == "retry":
+            summary, exit_code = f"retry, {summary}", 1
+        print(summary, flush=True)
+    return exit_code
 
 
 if __name__ == "__main__":
-    for line in sys.stdin:
-        print(pay(sys.argv[1:], *line.split()), flush=True)
+    sys.exit(main())

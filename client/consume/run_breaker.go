@@ -17,8 +17,9 @@ import (
 const (
 	// breakerThreshold is how many messages must have unexplained failures to open the breaker.
 	breakerThreshold = 5
-	// pardons is how many messages lose their blame when a failed one succeeds after all. That keeps
-	// a dependency that degrades before it fails from filling the worker with blamed messages.
+	// pardons is how many messages lose their blame when one succeeds after repeated failures. That
+	// keeps a dependency that degrades before it fails from filling the worker with blamed messages.
+	// A single failure is too common for that: it would also excuse a bad deploy.
 	pardons = 10
 	// veteranFailures is how many counted failures of earlier deliveries make a message a veteran.
 	// An outage leaves fewer than breakerThreshold veterans, so any further ones are blamed.
@@ -47,9 +48,10 @@ type breaker struct {
 
 // failing is the breaker's record of a delivery that has failed. breaker.mu guards it.
 type failing struct {
-	since   time.Time // the first failure
-	attempt uint64    // the number of the latest attempt that failed
-	veteran bool
+	since    time.Time // the first failure
+	attempt  uint64    // the number of the latest attempt that failed
+	repeated bool      // whether it has failed more than once
+	veteran  bool
 	// blameless reports that the message has left the worker, or that its error is RetryLater.
 	blameless bool
 }
@@ -69,6 +71,8 @@ func (b *breaker) recordFailure(s *supervisor, inherited uint64, err error) bool
 	b.failing.Store(true)
 	if s.failing == nil {
 		s.failing = &failing{since: time.Now()}
+	} else {
+		s.failing.repeated = true
 	}
 	f := s.failing
 	f.attempt, f.blameless = s.attempt, IsRetryLater(err)
@@ -109,7 +113,7 @@ func (b *breaker) recordSuccess(s *supervisor, p probe) {
 			b.blame(key, f)
 		}
 	}
-	if s.failing != nil {
+	if s.failing != nil && s.failing.repeated {
 		b.pardon()
 	}
 	b.expired = false

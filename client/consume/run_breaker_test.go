@@ -156,7 +156,7 @@ func TestFailuresAmongSuccessesClearAtTheAttemptLimit(t *testing.T) {
 	for name, test := range map[string]struct {
 		success time.Duration
 		restart bool
-		flaky   bool // whether 1% of the healthy attempts fail too
+		flaky   bool // whether one in 7 healthy messages fails once
 	}{
 		"fast handler":   {},
 		"slow success":   {success: 2 * time.Second},
@@ -165,11 +165,11 @@ func TestFailuresAmongSuccessesClearAtTheAttemptLimit(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withRunFixture(t, func(t *testing.T, f *runFixture) {
-				var healthy atomic.Int64
+				var failedOnce sync.Map
 				store := countingStore(new(atomic.Int64), func(key string) error {
 					if poisonFails(key) == nil {
 						time.Sleep(test.success)
-						if test.flaky && healthy.Add(1)%100 == 0 {
+						if _, again := failedOnce.LoadOrStore(key, true); test.flaky && !again && strings.HasSuffix(key, "-0") {
 							return errInjected
 						}
 					}

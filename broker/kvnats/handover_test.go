@@ -79,6 +79,17 @@ func TestRepeatedStopsKeepOrder(t *testing.T) {
 	}
 }
 
+// JetStream keeps a pull request that it may not serve, even one that asked not to wait.
+func TestStopAtMaxAckPendingKeepsOrder(t *testing.T) {
+	f := newFixture(t, func(s *setup) { s.config.OrderKey, s.consumer.MaxAckPending = jetstream.Msg.Subject, 5 })
+	for i := range 8 {
+		f.publish(strconv.Itoa(i), nil)
+	}
+	for range 3 {
+		f.receiveAndStop(5)
+	}
+}
+
 // A consumer without a leader drops acknowledgements, although the connection works.
 func TestCloseReportsUnconfirmedAcknowledgements(t *testing.T) {
 	f := newOrderedFixture(t, 1)

@@ -14,8 +14,9 @@ import (
 )
 
 const (
-	// maxPullWait is short because a shutdown waits for the last pull request to end.
-	maxPullWait = time.Second
+	// maxPullWait is short because a shutdown waits for the last pull request to end. However, a whole
+	// batch must arrive within this time and the pullGrace.
+	maxPullWait = 2 * time.Second
 	// pullGrace is how long nats.go waits for the server to end an expired pull request. It then
 	// ends the request itself, and reports no error.
 	pullGrace = time.Second
@@ -99,6 +100,7 @@ func (s *Source) stopPull(ctx context.Context, release bool) (err error) {
 		s.stopped = true
 		s.collect(ctx)
 		err = s.collectRedeliveries(ctx)
+		s.discardAbandonedPulls(ctx)
 	}
 	if release {
 		for _, msg := range s.buffered {
@@ -107,6 +109,17 @@ func (s *Source) stopPull(ctx context.Context, release bool) (err error) {
 		s.buffered = nil
 	}
 	return err
+}
+
+// discardAbandonedPulls makes the server forget the requests that nats.go has given up, which it does
+// when it counts the waiting requests. It would otherwise pick the first released message for such a
+// request, and redeliver that message only after AckWait.
+func (s *Source) discardAbandonedPulls(ctx context.Context) {
+	if s.last != nil && s.config.JetStream.Conn().IsConnected() {
+		request, cancel := s.config.requestContext(ctx)
+		defer cancel()
+		_, _ = s.consumer.Info(request) // A failure only delays a redelivery.
+	}
 }
 
 // collect buffers the remaining messages of the open pull request, and reports whether it had any.

@@ -168,10 +168,10 @@ func (q *deadLetterQueue) awaitConfirmation(confirmation *amqp.DeferredConfirmat
 	case <-s.alive.Done():
 	}
 	switch {
+	case confirmation.Acked(): // The session may have ended while later letters were written.
+		return nil
 	case s.alive.Err() != nil:
 		return context.Cause(s.alive)
-	case confirmation.Acked():
-		return nil
 	case s.channel.IsClosed():
 		<-s.alive.Done()
 		return context.Cause(s.alive)

@@ -91,8 +91,8 @@ func (s *subscription) deadLetterAll(overLimit <-chan *amqp.Delivery) {
 	}
 }
 
-// deadLetter retries until the broker has confirmed every copy. After a failure it tries a single
-// message, because each unconfirmed copy may still be stored, as a duplicate.
+// deadLetter retries until the broker has confirmed every copy. After a failure it starts again with
+// a single message, because each unconfirmed copy may still be stored, as a duplicate.
 func (s *subscription) deadLetter(batch []failedMessage) error {
 	var backoff adapter.Backoff
 	for size := len(batch); len(batch) > 0; {
@@ -106,7 +106,7 @@ func (s *subscription) deadLetter(batch []failedMessage) error {
 			}
 		}
 		batch = append(unstored, batch[size:]...)
-		if size = len(batch); cause == nil {
+		if size = min(2*size, len(batch)); cause == nil {
 			continue
 		}
 		if s.alive.Err() == nil {

@@ -9,10 +9,10 @@ import (
 	"github.com/kvonce/kvonce/internal/logthrottle"
 )
 
-// A failed message is blamed when a message that started later succeeds at once, because the
-// dependency was up then. The other failures are unexplained. The breaker is open while those are
-// the majority, so messages that fail among successes cannot open it, however many they are, and a
-// few of them cannot keep it closed during an outage.
+// A failed message is blamed when an attempt that started later succeeds, because the dependency was
+// up then. The other failures are unexplained. The breaker is open while those are the majority, so
+// messages that fail among successes cannot open it, however many they are, and a few of them cannot
+// keep it closed during an outage.
 
 const (
 	// breakerThreshold is how many messages must have unexplained failures to open the breaker.
@@ -98,14 +98,15 @@ func (b *breaker) recordFailure(s *supervisor, inherited uint64, err error) bool
 
 // recordSuccess blames the messages that failed in earlier attempts, unless it shows that the
 // dependency has recovered, which explains their failures. A successful probe shows that, and so
-// does a message that has failed before.
+// does a message that has failed repeatedly.
 func (b *breaker) recordSuccess(s *supervisor, p probe) {
 	if !b.failing.Load() && s.failing == nil {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if s.failing != nil || p.outage != nil && p.outage == b.outage.Load() {
+	recovered := s.failing != nil && s.failing.repeated
+	if recovered || p.outage != nil && p.outage == b.outage.Load() {
 		clear(b.unexplained)
 	}
 	for key, f := range b.unexplained {
@@ -113,7 +114,7 @@ func (b *breaker) recordSuccess(s *supervisor, p probe) {
 			b.blame(key, f)
 		}
 	}
-	if s.failing != nil && s.failing.repeated {
+	if recovered {
 		b.pardon()
 	}
 	b.expired = false

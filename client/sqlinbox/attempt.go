@@ -39,6 +39,8 @@ type task struct {
 	waits, excused, strikes int
 	counted                 uint64 // the failures in the failures table, when the task last wrote there
 	lastHealth              int64  // the worker's health after the task's latest transient error
+	// resume, if set, records a failure that the database could not take. It replaces the next attempt.
+	resume func(context.Context) consume.Attempt
 }
 
 func (t *task) attempt(ctx context.Context) consume.Attempt {
@@ -62,6 +64,10 @@ func (t *task) attempt(ctx context.Context) consume.Attempt {
 }
 
 func (t *task) trackAndApply(ctx context.Context) consume.Attempt {
+	if resume := t.resume; resume != nil {
+		t.resume = nil
+		return resume(ctx)
+	}
 	if t.supervisor.Tracked() {
 		switch rejection, err := t.track(ctx); {
 		case err != nil:

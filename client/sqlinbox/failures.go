@@ -120,8 +120,8 @@ func (t *task) endAttempt(f *failures) {
 func (t *task) fail(ctx context.Context, err error) consume.Attempt {
 	// The handler may have committed the row, or another copy may have succeeded since the
 	// rollback.
-	if err := t.checkUndecided(ctx); err != nil {
-		return t.resultOf(err)
+	if checkErr := t.checkUndecided(ctx); checkErr != nil {
+		return t.postpone(checkErr, func(ctx context.Context) consume.Attempt { return t.fail(ctx, err) })
 	}
 	cause := err
 	if e := outermost(err); e.Code == consume.CodeHandlerFailed {
@@ -135,8 +135,24 @@ func (t *task) fail(ctx context.Context, err error) consume.Attempt {
 	if consequence == consume.RejectMessage {
 		return t.reject(ctx, cause)
 	}
+	return t.recordFailure(ctx, cause, consequence)
+}
+
+// postpone handles an error that interrupted the recording of a failure. If that means a wait, the
+// task continues with step afterwards. Calling the handler again could cause the same error forever,
+// as when MySQL keeps the locks of a cancelled statement.
+func (t *task) postpone(err error, step func(context.Context) consume.Attempt) consume.Attempt {
+	result := t.resultOf(err)
+	if result.Action == consume.ActionWait {
+		t.resume = step
+	}
+	return result
+}
+
+// recordFailure counts or excuses a failure, and rejects the message at its attempt limit.
+func (t *task) recordFailure(ctx context.Context, cause error, consequence consume.Consequence) consume.Attempt {
 	var count int
-	err = t.updateFailures(ctx, func(f *failures) {
+	err := t.updateFailures(ctx, func(f *failures) {
 		t.endAttempt(f)
 		if consequence == consume.CountFailure {
 			f.count++
@@ -147,8 +163,10 @@ func (t *task) fail(ctx context.Context, err error) consume.Attempt {
 	case consequence == consume.ExcuseFailure: // The row only informs an operator, so its error is ignored.
 		t.excused++
 		count = t.excused
-	case err != nil:
+	case err != nil && outermost(err).Outcome == consume.Unknown: // Repeating it could count the failure twice.
 		return t.resultOf(err)
+	case err != nil:
+		return t.postpone(err, func(ctx context.Context) consume.Attempt { return t.recordFailure(ctx, cause, consequence) })
 	case t.maxAttempts > 0 && count >= t.maxAttempts:
 		return t.reject(ctx, fmt.Errorf("%w (limit %d): %w", consume.ErrAttemptsExhausted, t.maxAttempts, cause))
 	}
@@ -176,5 +194,5 @@ func (t *task) reject(ctx context.Context, reason error) consume.Attempt {
 		t.running = false
 		err = &consume.Error{Op: op, Code: codeDead, Outcome: consume.NotApplied, Cause: mask(reason)}
 	}
-	return t.resultOf(err)
+	return t.postpone(err, func(ctx context.Context) consume.Attempt { return t.reject(ctx, reason) })
 }

@@ -319,6 +319,26 @@ func TestHandlerTimeoutIsAFailure(t *testing.T) {
 	})
 }
 
+// MariaDB finishes the statement of a closed connection, and holds the message's lock until then.
+func TestFailureIsCountedAlthoughItsStatementKeepsRunning(t *testing.T) {
+	onEach(t, []sqlinbox.Dialect{sqlinbox.MySQL}, func(t *testing.T, b *bank) {
+		b.Impatient = true
+		b.db = b.connect(b.address)
+		var calls atomic.Int64
+		inbox := b.open(sqlinbox.WithMaxAttempts(2), sqlinbox.WithHandlerTimeout(50*time.Millisecond))
+		q := b.consume(inbox, newQueue(payment(0)), func(ctx context.Context, tx *sql.Tx, _ client.Message) ([]byte, error) {
+			if calls.Add(1) > 2 {
+				return nil, nil
+			}
+			_, err := tx.ExecContext(ctx, "DO SLEEP(0.3)") // notices a disconnect only after 5 seconds
+			<-ctx.Done()
+			return nil, errors.Join(err, ctx.Err())
+		})
+		requireDeadLetters(t, q, client.ErrAttemptsExhausted)
+		require.EqualValues(t, 2, calls.Load())
+	})
+}
+
 func TestHandlerThatSucceedsAfterItsTimeoutIsCommitted(t *testing.T) {
 	onEach(t, allDialects, func(t *testing.T, b *bank) {
 		inbox := b.open(noFailures, sqlinbox.WithHandlerTimeout(time.Millisecond))

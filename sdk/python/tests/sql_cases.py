@@ -11,6 +11,8 @@ import json
 import os
 import runpy
 import sqlite3
+import subprocess
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -349,9 +351,46 @@ def test_a_slow_call_is_logged(db, monkeypatch, caplog):
             time.sleep(0.01)
         return 1
 
-    monkeypatch.setattr(kvonce._sql_session, "_SLOW_SECONDS", 0.01)
+    monkeypatch.setattr(kvonce._sql_watcher, "_SLOW_SECONDS", 0.01)
     with db.transaction() as connection:
         assert db.inbox.once(connection, "k", wait_for_the_warning) == 1
+
+
+# While a greenlet that holds locks is suspended, another one would block the process in the driver.
+GEVENT_PROGRAM = """
+from gevent import monkey; monkey.patch_all()
+import logging, os, sqlite3, sys, gevent, kvonce
+
+def deliver(fn):
+    connection = sqlite3.connect(":memory:", isolation_level=None)
+    others = []
+    gevent.spawn(others.append, "ran")
+    inbox = kvonce.SqlInbox("sqlite", "payments")
+    inbox.create_schema(connection)
+    connection.execute("BEGIN IMMEDIATE")
+    inbox.once(connection, "k", fn)
+    assert not others, "a call yielded"
+
+def block_until_warned(_):
+    for _ in range(6000):
+        if warnings:
+            return
+        monkey.get_original("time", "sleep")(0.01)
+    raise TimeoutError("no warning")
+
+deliver(lambda _: 1)
+gevent.wait()
+if os.fork():
+    sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
+warnings = []
+logging.getLogger("kvonce").addFilter(warnings.append)
+kvonce._sql_watcher._SLOW_SECONDS = 0.01
+deliver(block_until_warned)
+"""
+
+
+def test_a_call_does_not_yield_under_gevent_and_is_watched_after_a_fork():
+    subprocess.run([sys.executable, "-c", GEVENT_PROGRAM], check=True, timeout=120)
 
 
 def test_conflicts(db):
@@ -690,6 +729,29 @@ def test_a_sessions_connection_keeps_each_key_with_its_rows(db, engine):
             with pytest.raises(ZeroDivisionError):
                 db.inbox.once(session.connection(), "second", lambda _, fail=fail: add(2)(session) and fail())
     assert (db.deliver("first", 3), db.deliver("second", 4), db.effects()) == (1, 4, [1, 4])
+
+
+@only(*ENGINES)
+@pytest.mark.parametrize("flush", [False, True])
+def test_a_bound_session_keeps_each_key_with_its_rows(db, engine, flush):
+    def fail(_):
+        add(2)(session)
+        if flush:
+            session.flush()
+        raise ZeroDivisionError
+
+    add = add_effect(db)
+    with engine.connect() as connection, orm.Session(connection) as idle, orm.Session(connection) as session:
+        db.inbox.once(connection, "first", lambda _: add(1)(session))
+        connection.commit()
+        assert db.effects() == [1]
+        with pytest.raises(ZeroDivisionError):
+            db.inbox.once(connection, "second", fail)
+        session.commit()
+        connection.commit()
+        add(5)(idle)
+        idle.commit()  # must not belong to a transaction that has ended
+    assert (db.deliver("first", 3), db.deliver("second", 4), db.effects()) == (1, 4, [1, 4, 5])
 
 
 @only(*ENGINES)

@@ -27,6 +27,7 @@ from ._nesting import Nesting, handler_error, mark_handled
 from ._result import Codec, Serializer
 from ._sql_session import Session, SqlAlchemyConnection, SqlConnection, describe, ended
 from ._sql_text import STATEMENTS
+from ._sql_watcher import start_watcher
 
 SqlDialect = Literal["postgres", "mysql", "sqlite"]
 C = TypeVar("C", bound=SqlConnection | SqlAlchemyConnection)
@@ -70,6 +71,7 @@ class SqlInbox:
         self._retention_ms = to_milliseconds("retention", retention)
         self._sql = {name: text.replace("kvonce_inbox", table_prefix) for name, text in STATEMENTS[dialect].items()}
         self._checked = False
+        start_watcher()
 
     def schema(self) -> str:
         """Return the statements that create the tables, for a migration tool. They can be repeated."""

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import Any
 
 from ._errors import invalid
@@ -40,32 +40,66 @@ class SqlAlchemyCursor:
 @contextmanager
 def nested_transaction(owner: Any, connection: Any) -> Iterator[None]:
     """A session must flush its buffered objects on both sides of the savepoint, or discard them."""
-    session = _find_session(owner)
-    with (session or connection).begin_nested(), _without_rollback(connection), _without_rollback(session):
-        if session:
+    sessions = _find_sessions(owner)
+    with ExitStack() as stack:
+        for session in sessions:  # One that joined inside the savepoint would open another, and not release it.
+            stack.enter_context(_joined(session, connection))
+        for session in sessions:  # Their earlier objects must not be rolled back with the savepoint.
+            session.flush()
+        if not sessions:
+            stack.enter_context(connection.begin_nested())
+        for session in sessions:
+            stack.enter_context(session.begin_nested())
             session.connection(bind_arguments={"bind": connection})  # sends the SAVEPOINT
+        for guarded in (connection, *sessions):
+            stack.enter_context(_without_rollback(guarded))
         yield
+        for session in sessions:  # An error must reach every session before any releases its savepoint.
+            session.flush()
 
 
-def _find_session(owner: Any) -> Any:
-    """Return the Session that is the owner, or whose transaction uses it. Otherwise return None."""
+def _find_sessions(owner: Any) -> list[Any]:
+    """Return the Session that is the owner, or those that use it or are bound to it."""
     if not hasattr(owner, "exec_driver_sql"):
-        return owner() if callable(owner) else owner  # A scoped_session is a factory.
+        return [owner() if callable(owner) else owner]  # A scoped_session is a factory.
     # SQLAlchemy has no public way from a Connection to its Session. valuerefs() is safe among threads.
-    sessions = getattr(sys.modules.get("sqlalchemy.orm.session"), "_sessions", None)
-    for reference in sessions.valuerefs() if sessions else ():
-        session = reference()
-        if session is not None and owner in getattr(session.get_transaction(), "_connections", ()):
-            return session
-    return None
+    registry = getattr(sys.modules.get("sqlalchemy.orm.session"), "_sessions", None)
+    sessions = (reference() for reference in (registry.valuerefs() if registry else ()))
+    found = [session for session in sessions if session is not None and _may_use(session, owner)]
+    # A failed flush rolls back at once, so the session that is likely in use gets the innermost savepoint.
+    return sorted(found, key=lambda session: session.in_transaction())
+
+
+def _may_use(session: Any, connection: Any) -> bool:
+    transaction = session.get_transaction()
+    if connection in getattr(transaction, "_connections", ()):
+        return True
+    is_closed = getattr(getattr(session, "_close_state", None), "name", "") == "CLOSED"
+    can_begin = getattr(session, "autobegin", True) and not is_closed
+    return getattr(session, "bind", None) is connection and (transaction is not None or can_begin)
+
+
+@contextmanager
+def _joined(session: Any, connection: Any) -> Iterator[None]:
+    """Make a session take part in the connection's transaction.
+
+    An idle session becomes idle again. Otherwise it would outlast that transaction, and its next
+    commit() would commit nothing.
+    """
+    was_idle = not session.in_transaction()
+    session.connection(bind_arguments={"bind": connection})
+    transaction = session.get_transaction()
+    _, _, controls_connection, _ = transaction._connections[connection]
+    try:
+        yield
+    finally:
+        if was_idle and not controls_connection and transaction.is_active:
+            transaction.close()
 
 
 @contextmanager
 def _without_rollback(owner: Any) -> Iterator[None]:
     """Refuse rollback(), after which a commit would succeed without the transaction's earlier messages."""
-    if owner is None:
-        yield
-        return
     refused = False
 
     def refuse() -> None:

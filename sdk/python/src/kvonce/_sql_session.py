@@ -2,20 +2,15 @@
 
 import importlib
 import inspect
-import logging
 import re
-import threading
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Any, Protocol, Self
 
 from ._errors import HandlerError, KvonceError, OutcomeUnknownError, UnavailableError, invalid
 from ._sql_alchemy import SqlAlchemyCursor, nested_transaction
-
-_log = logging.getLogger("kvonce")
-
-_SLOW_SECONDS = 30.0
-_SLOW = "a call of the SQL inbox has taken %g s; it may be waiting for a lock or a replica"
+from ._sql_watcher import calls
 
 # After a deadlock, a serialization failure or the loss of its savepoint, a call's changes can no longer be committed.
 _ENDED = re.compile(r"\[(40001|40P01|1213|25P01|3B001|1305)\]|\[None\] no such savepoint")
@@ -53,14 +48,11 @@ class Session:
         self._cursor = SqlAlchemyCursor(connection) if self._is_sqlalchemy else connection.cursor()
 
     def __enter__(self) -> Self:
-        self._warning = threading.Timer(_SLOW_SECONDS, _log.warning, (_SLOW, _SLOW_SECONDS))
-        self._warning.daemon = True
-        with suppress(RuntimeError):  # No thread can start while the interpreter shuts down.
-            self._warning.start()
+        calls[self] = time.monotonic()
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._warning.cancel()
+        calls.pop(self, None)
         with suppress(Exception):  # A lost connection must not hide the error that reported it.
             self._cursor.close()
 

@@ -38,6 +38,8 @@ type Consumer struct {
 	holds   *holds
 	observe func(Decision) // set by WithObserver, or nil
 	calls   *clusterCalls  // nil unless holdsMessages is set
+
+	privateKeys bool // set by WithPrivateKeys
 }
 
 // Consumer returns the consumer with the given name, which can be at most 1,024 bytes long. All
@@ -127,7 +129,7 @@ func (c *Consumer) call(ctx context.Context, op string, m *Message, k *kvoncev1.
 // logStale logs that a stale message was dropped. It uses the warning level if the producer is
 // probably at fault.
 func (c *Consumer) logStale(m *Message, sameSequence bool) {
-	log := c.logger().With(logArgs(m, "entity", m.Entity, "sequence", m.Sequence)...)
+	log := c.logger().With(c.logArgs(m, "entity", m.Entity, "sequence", m.Sequence)...)
 	switch {
 	case m.Sequence == 0:
 		log.Warn("stale message has sequence 0; set Message.Sequence whenever Entity is set")
@@ -144,7 +146,7 @@ func (c *Consumer) attach(ctx context.Context, m *Message, limit int) {
 	_, err := c.call(ctx, "attach", m, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Attach{Attach: &kvoncev1.Attach{
 		Fingerprint: fingerprintOf(m), Payload: payloadOf(m, limit), PayloadBytes: uint64(len(m.Body))}}})
 	if err != nil {
-		c.logger().Warn("failed to attach the payload to a dead letter", logArgs(m, "err", err)...)
+		c.logger().Warn("failed to attach the payload to a dead letter", c.logArgs(m, "err", err)...)
 	}
 }
 

@@ -94,3 +94,7 @@ func (c *Consumer) milliseconds(what string, d time.Duration) (uint64, error) {
 // WithObserver calls f after each inbox call, for example to record metrics. f runs on the calling
 // goroutine and must not block.
 func WithObserver(f func(Decision)) ConsumerOption { return func(c *Consumer) { c.observe = f } }
+
+// WithPrivateKeys makes the client's log show each message key as "***". It does not affect the
+// observer, or the log messages that only [Consumer.Run] and [Consumer.Replay] write.
+func WithPrivateKeys() ConsumerOption { return func(c *Consumer) { c.privateKeys = true } }

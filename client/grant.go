@@ -77,7 +77,7 @@ func (c *Consumer) acquire(ctx context.Context, m Message, alone bool) (*Grant, 
 		if time.Now().Before(end) {
 			return g, nil, nil
 		}
-		c.logger().Warn("lease expired before the grant arrived; retrying", logArgs(&m, "lease", resp.leaseRemaining())...)
+		c.logger().Warn("lease expired before the grant arrived; retrying", c.logArgs(&m, "lease", resp.leaseRemaining())...)
 		// If this call fails, the next Begin call reports the message's state.
 		_, _ = g.abandon(ctx, &kvoncev1.Abandon{NotSent: true})
 	}

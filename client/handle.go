@@ -40,12 +40,12 @@ func (c *Consumer) Handle(ctx context.Context, m Message, h Handler) (Receipt, e
 	d := c.newTask(m).handle(ctx, h)
 	if d.action == actionStop && !errors.Is(d.err, ErrClosed) {
 		c.client.config.log.Error("consumer is misconfigured; the message was not consumed",
-			logArgs(&m, "consumer", c.name, "err", d.err)...)
+			c.logArgs(&m, "consumer", c.name, "err", d.err)...)
 	}
 	if m.Delivery != nil {
 		if err := d.reportTo(m.Delivery); err != nil {
 			c.client.config.log.Warn("failed to report the delivery result to the queue",
-				logArgs(&m, "consumer", c.name, "err", err)...)
+				c.logArgs(&m, "consumer", c.name, "err", err)...)
 		}
 	}
 	return d.receipt, d.err

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/label"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -30,9 +31,23 @@ func (c *Consumer) reportDecision(op string, m *Message, resp *inboxResponse, er
 	}
 	d.Status = strings.ToLower(d.Status)
 	if logged {
-		log.Log(context.Background(), level, "inbox decision", "decision", d)
+		shown := d
+		shown.Key = c.loggedKey(m)
+		log.Log(context.Background(), level, "inbox decision", "decision", shown)
 	}
 	if c.observe != nil {
 		c.observe(d)
 	}
+}
+
+// logArgs returns the attributes that identify a message in the log, followed by args.
+func (c *Consumer) logArgs(m *Message, args ...any) []any {
+	return label.LogArgs(c.loggedKey(m), m.CorrelationID, args...)
+}
+
+func (c *Consumer) loggedKey(m *Message) string {
+	if c.privateKeys {
+		return "***"
+	}
+	return m.Key
 }

@@ -116,7 +116,7 @@ func (w *Work) run(ctx context.Context, c *Consumer, h Handler) (err error) {
 		if v := recover(); v != nil {
 			err = fmt.Errorf("handler panicked: %v", v)
 			c.client.config.log.Error("handler panicked",
-				logArgs(&w.Message, "consumer", c.name, "err", err, "stack", string(debug.Stack()))...)
+				c.logArgs(&w.Message, "consumer", c.name, "err", err, "stack", string(debug.Stack()))...)
 		}
 	}()
 	w.result, err = h(ctx, w)

@@ -48,7 +48,8 @@ type Middleware struct {
 	Service string
 	// Principal returns the authenticated caller, such as a tenant or user. It is required. Each
 	// principal has its own keys and responses, so return "" only if all callers may see each
-	// other's responses. A placeholder such as "<nil>" or "user:null" results in 500.
+	// other's responses. A principal that consists only of placeholders, such as "<nil>" or
+	// "null:null", results in 500. One such as "null:42" causes a single warning.
 	Principal func(*http.Request) string
 	// KeyFunc, if set, returns the key to use instead of the Idempotency-Key header, such as a
 	// webhook's delivery ID. It must not modify body. If it returns an error, the caller gets 400
@@ -145,11 +146,12 @@ func (m Middleware) Wrap(next http.Handler) http.Handler {
 		panic("idempotent: Middleware.Service exceeds 1,024 bytes")
 	}
 	m.setDefaults()
-	options := []client.ConsumerOption{client.WithLease(m.Lease), client.WithExtension()}
+	// The message keys contain the principal, which may be a credential.
+	options := []client.ConsumerOption{client.WithLease(m.Lease), client.WithExtension(), client.WithPrivateKeys()}
 	if !m.Rerunnable {
 		options = append(options, client.WithExternal(0))
 	}
-	h := &handler{m, next, m.Client.Consumer(m.Service, options...)}
+	h := &handler{Middleware: m, next: next, consumer: m.Client.Consumer(m.Service, options...)}
 	return http.HandlerFunc(h.serve)
 }
 
@@ -179,6 +181,8 @@ type handler struct {
 	Middleware
 	next     http.Handler
 	consumer *client.Consumer
+
+	warnedOfPlaceholder atomic.Bool
 }
 
 var safeMethods = []string{http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace}
@@ -227,12 +231,14 @@ func (h *handler) serveOnce(w http.ResponseWriter, r *http.Request, key string, 
 	var principal string
 	inspect(r, body, func() { principal = h.Principal(r) })
 	warn := h.warner(r, key)
-	if placeholder := placeholderIn(principal); placeholder != "" {
+	if placeholder, only := placeholderIn(principal); only {
 		warn("Principal returned the placeholder %q, which does not identify a caller; "+
 			"authenticate before this middleware, and reject anonymous requests there", placeholder)
 		h.writeRefused(w, r, problem.Details{Status: http.StatusInternalServerError, Code: "INTERNAL",
 			Detail: "the service could not identify the caller"})
 		return
+	} else if placeholder != "" && !h.warnedOfPlaceholder.Swap(true) {
+		warn("a principal contains the placeholder %q; check that the rest identifies the caller", placeholder)
 	}
 	fingerprint, err := h.fingerprint(r, body)
 	if err != nil {

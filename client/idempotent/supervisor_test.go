@@ -9,6 +9,7 @@ import (
 	"errors"
 	"io"
 	"log"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -41,10 +42,14 @@ func newSupervised(t *testing.T) *supervised {
 
 // post sends the same request every time. The caller disconnects when ctx is done.
 func (s *supervised) post(ctx context.Context, w *httptest.ResponseRecorder, handler http.HandlerFunc) *httptest.ResponseRecorder {
+	return s.send(ctx, w, s.Wrap(handler))
+}
+
+func (s *supervised) send(ctx context.Context, w *httptest.ResponseRecorder, wrapped http.Handler) *httptest.ResponseRecorder {
 	ctx = context.WithValue(ctx, http.ServerContextKey, &http.Server{ErrorLog: log.New(&s.log, "", 0)})
 	r := httptest.NewRequestWithContext(ctx, http.MethodPost, "/", nil)
 	r.Header.Set("Idempotency-Key", "k")
-	s.Wrap(handler).ServeHTTP(w, r)
+	wrapped.ServeHTTP(w, r)
 	return w
 }
 
@@ -166,11 +171,38 @@ func TestRefusalIsNotStored(t *testing.T) {
 func TestPlaceholderPrincipalIsRejected(t *testing.T) {
 	s := newSupervised(t)
 	for principal, status := range map[string]int{
-		"<nil>": 500, "undefined:undefined": 500, "sk_secret/null": 500, "None-None": 500,
-		"": 200, "null@example.com": 200, "nil-smith": 200, "annulled:1": 200, "nilé": 200,
+		"<nil>": 500, "undefined:undefined": 500, "null/null": 500, "None-None": 500,
+		"": 200, "null@example.com": 200, "nil-smith": 200, "annulled:1": 200, "nilé": 200, "null:42": 200,
 	} {
 		s.Principal = func(*http.Request) string { return principal }
 		assert.Equal(t, status, s.retry().Code, principal)
 	}
 	s.awaitLog(`placeholder "null"`)
+}
+
+func TestPrincipalWithAPlaceholderFieldCausesOneWarning(t *testing.T) {
+	s := newSupervised(t)
+	s.Principal = func(*http.Request) string { return "null:sk_secret" }
+	handler := s.Wrap(http.NotFoundHandler())
+	for range 2 {
+		require.Equal(t, http.StatusNotFound, s.send(t.Context(), httptest.NewRecorder(), handler).Code)
+	}
+	s.awaitLog(`placeholder "null"`)
+	require.Equal(t, 1, strings.Count(s.log.String(), "placeholder"))
+}
+
+func TestClientDoesNotLogThePrincipal(t *testing.T) {
+	s := newSupervised(t)
+	logger := slog.New(slog.NewTextHandler(&s.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	c, err := client.Open(t.Context(), cluster, client.WithLogger(logger))
+	require.NoError(t, err)
+	defer func() { assert.NoError(t, c.Close(context.Background())) }()
+	s.Client, s.NoOlderProcess = c, false
+	s.post(t.Context(), httptest.NewRecorder(), func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(500) })
+	require.Contains(t, s.retry().Body.String(), "UNCERTAIN")
+	s.awaitLog("inbox decision")
+
+	s.Lease = -1
+	s.retry()
+	s.awaitLog("consumer is misconfigured")
 }

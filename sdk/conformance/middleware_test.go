@@ -520,9 +520,10 @@ func (o *order) startHandler() (result func() (httpResponse, error), disconnect 
 }
 
 func testPlaceholderPrincipal(o *order) {
-	response := sendUntilDone(o.T, o.with("X-User", "acme:undefined").request())
+	response := sendUntilDone(o.T, o.with("X-User", "null:undefined").request())
 	require.Equal(o, http.StatusInternalServerError, response.status)
 	o.ran(0)
+	o.with("X-User", "null:42").succeeds() // a user without a tenant
 }
 
 // Unless NoOlderProcess is set, Go stores a response under a second key, to which the first refers.

@@ -231,7 +231,7 @@ def test_a_missing_principal_is_not_shared():
         asyncio.run(Server(None, principal=nobody).post())
 
 
-@pytest.mark.parametrize("principal", ["None", "None:None", "sk_secret/None", "None-null"])
+@pytest.mark.parametrize("principal", ["None", "None:None", "None-null"])
 def test_a_placeholder_principal_is_not_shared(principal):
     server = Server(None, principal=lambda _: principal)
     with pytest.raises(ValueError, match=r"principal returned 'None', .* authenticate"):
@@ -242,6 +242,13 @@ def test_a_placeholder_principal_is_not_shared(principal):
 @pytest.mark.parametrize("principal", ["null@example.com", "nil-smith", "annulled:1", "nilé"])
 def test_a_principal_may_contain_the_word_of_a_placeholder(principal):
     assert Server(lambda _, __, send: respond(send), principal=lambda _: principal).run() == 201
+
+
+def test_a_principal_with_a_placeholder_field_causes_one_warning(caplog):
+    server = Server(lambda _, __, send: respond(send), principal=lambda _: "None:sk_secret")
+    assert (server.run(), server.run()) == (201, 201)
+    assert caplog.text.count("the placeholder 'None'") == 1
+    assert "sk_secret" not in caplog.text
 
 
 def test_a_request_that_is_not_selected_passes_through():

@@ -125,6 +125,7 @@ function settingsOf<Req extends IncomingMessage>(options: IdempotencyOptions<Req
     refusals: optional("refusals", options.refusals, checkStatuses) ?? [],
     maxRequest: optional("maxRequest", options.maxRequest, checkSize) ?? 8 << 20,
     maxResponse: optional("maxResponse", options.maxResponse, checkSize) ?? 256 << 10,
+    warnedOfPlaceholder: false,
   };
 }
 
@@ -215,9 +216,14 @@ class Exchange<Req extends IncomingMessage> {
     if (typeof principal !== "string") {
       throw new TypeError(`principal must return a string, not ${typeName(principal)}; ${remedy}`);
     }
-    const placeholder = placeholderIn(principal);
-    if (placeholder) {
+    const { placeholder, only } = placeholderIn(principal);
+    if (placeholder && only) {
       throw new TypeError(`principal returned "${placeholder}", which does not identify a caller; ${remedy}`);
+    }
+    if (placeholder && !this.settings.warnedOfPlaceholder) {
+      this.settings.warnedOfPlaceholder = true;
+      const text = `a principal contains the placeholder "${placeholder}"; check that the rest identifies the caller`;
+      process.emitWarning(text, "KvonceWarning");
     }
     const build = (name: string) => (this.settings.key ? customMessageKey(name, key) : messageKey(this.req, name, key));
     // The principal may be a credential, such as an API key.

@@ -28,14 +28,16 @@ export const mediaType = (req: Request): string => cut(req.headers["content-type
 export const canonicalName = (header: string): string => header.toLowerCase().replace(/(?<=^|-)./g, upper);
 
 /**
- * Returns the part of a principal that looks like an unset variable. Names and addresses may contain
- * such a word, so it counts only as a whole field, as in "user:null", or if there is nothing else,
- * as in "null-null".
+ * Returns the part of a principal that looks like an unset variable, and whether there is nothing
+ * else. Names and addresses may contain such a word, so beside other text it counts only as a whole
+ * field, as in "user:null".
  */
-export function placeholderIn(principal: string): string | undefined {
-  const words = principal.match(/[\da-zA-Z\x80-\uffff]+/g) ?? [];
-  const parts = [...principal.split(/[:/|]/), ...(words.every((word) => UNSET.includes(word)) ? words : [])];
-  return parts.find((part) => UNSET.includes(part)) ?? /\[object \w+\]/.exec(principal)?.[0];
+export function placeholderIn(principal: string): { placeholder: string | undefined; only: boolean } {
+  const words = principal.match(/\[object \w+\]|[\da-zA-Z\x80-\uffff]+/g) ?? [];
+  const isObject = (word: string): boolean => word.startsWith("[");
+  const only = words.length > 0 && words.every((word) => UNSET.includes(word) || isObject(word));
+  const parts = [...principal.split(/[:/|]/), ...(only ? words : [])];
+  return { placeholder: parts.find((part) => UNSET.includes(part)) ?? words.find(isObject), only };
 }
 
 /** Splits at the first separator. */

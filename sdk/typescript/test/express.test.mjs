@@ -106,13 +106,23 @@ test("a status alone does not show that the handler did nothing", async (t) => {
   }
 });
 
+test("a principal with a placeholder field causes one warning", async (t) => {
+  for (const placeholder of ["null", "[object Object]"]) {
+    const principal = () => `${placeholder}:sk_secret`;
+    const { post, warnings } = await serve(t, { principal, handler: (_, res) => res.end() });
+    assert.deepEqual([(await post()).status, (await post()).status], [200, 200]);
+    assert.equal(warnings.filter((warning) => warning.includes(`placeholder "${placeholder}"`)).length, 1);
+    assert.doesNotMatch(warnings.join(), /sk_secret/);
+  }
+});
+
 test("a request that cannot be identified does not reach the cluster", async (t) => {
   for (const [options, expected] of [
     [{ outer: (req) => text(req) }, /BODY_CONSUMED/],
     [{ principal: async () => undefined }, /principal must return a string, not undefined; authenticate/],
     [{ principal: (req) => String(req.user?.id) }, /principal returned "undefined", .* authenticate/],
     [{ principal: () => "undefined:undefined" }, /principal returned "undefined"/],
-    [{ principal: () => "sk_secret/null" }, /principal returned "null"/],
+    [{ principal: () => "null/[object Object]" }, /principal returned "null"/],
     [{ principal: () => "NaN-null" }, /principal returned "NaN"/],
     [{ principal: () => String({ id: 1 }) }, /principal returned "\[object Object\]"/],
     [{ key: () => 17 }, /key must return a string or undefined, not number/],

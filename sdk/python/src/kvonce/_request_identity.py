@@ -33,15 +33,16 @@ def first_of(headers: Headers, name: str) -> str:
     return next(iter(values_of(headers, name)), "")
 
 
-def placeholder_in(principal: str) -> str:
-    """Return the part of a principal that looks like an unset variable, or "".
+def placeholder_in(principal: str) -> tuple[str, bool]:
+    """Return the part of a principal that looks like an unset variable, or "", and whether there is nothing else.
 
-    Names and addresses may contain such a word, so it counts only as a whole field, as in
-    "user:None", or if there is nothing else, as in "None-None".
+    Names and addresses may contain such a word, so beside other text it counts only as a whole
+    field, as in "user:None".
     """
     words = re.findall(r"[0-9A-Za-z\x80-\U0010ffff]+", principal)
-    parts = re.split("[:/|]", principal) + (words if all(word in UNSET for word in words) else [])
-    return next((part for part in parts if part in UNSET), "")
+    only = bool(words) and all(word in UNSET for word in words)
+    parts = re.split("[:/|]", principal) + (words if only else [])
+    return next((part for part in parts if part in UNSET), ""), only
 
 
 def canonical_name(header: str) -> str:

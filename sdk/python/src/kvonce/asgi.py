@@ -102,6 +102,7 @@ class IdempotencyMiddleware:
         options = OnceOptions(rerunnable=rerunnable, lease=lease, wait=0, serializer=_Raw())
         self._policy = Policy(client._cluster, service, options)
         self._codec = self._policy.codec(record)
+        self._warned_of_placeholder = False
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http" or scope["method"] in _SAFE_METHODS or not self._applies_to(scope):
@@ -168,8 +169,13 @@ class IdempotencyMiddleware:
         remedy = "authenticate before this middleware, and reject anonymous requests there"
         if not isinstance(principal, str):
             raise TypeError(f"principal must return a str, not {type(principal).__name__}; {remedy}")
-        if placeholder := placeholder_in(principal):
+        placeholder, only = placeholder_in(principal)
+        if only:
             raise ValueError(f"principal returned {placeholder!r}, which looks like an unset variable; {remedy}")
+        if placeholder and not self._warned_of_placeholder:
+            self._warned_of_placeholder = True
+            text = "a principal of %r contains the placeholder %r; check that the rest identifies the caller"
+            _log.warning(text, self._service, placeholder)
         build = custom_message_key if self._key else request.message_key
         # The principal may be a credential, such as an API key.
         return PrivateKey(build(principal, key), build(principal and "***", key))

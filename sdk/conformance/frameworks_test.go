@@ -114,6 +114,18 @@ func testGunicorn(r *recipe) {
 	}
 	require.Equal(r, map[string]int{"first": 1, "concurrent": 1, "killed": 2}, r.counts())
 	r.requireOneKey("killed")
+	r.requireFinalResponses(url)
+}
+
+// requireFinalResponses checks that a recipe does not make a sender retry a finished message.
+func (r *recipe) requireFinalResponses(url string) {
+	for order, status := range map[string]int{"declined": 200, "unstorable": 200, "hopeless": 422} {
+		eventually(r.T, order+" gets its final status", func() bool {
+			response, err := sendTo(r.Context(), orderRequest(url, order))
+			return err == nil && response.status == status
+		})
+		require.Len(r, r.received(order), 1)
+	}
 }
 
 // requireOneKey checks that all attempts sent the same idempotency key downstream.
@@ -153,6 +165,7 @@ func testDjangoASGI(r *recipe) {
 		require.JSONEq(r, fmt.Sprintf(`{"captured": %q}`, order), string(sendUntilDone(r.T, request).body))
 	}
 	require.Equal(r, map[string]int{"shielded": 1, "middleware": 1, "view-cancelled": 1}, r.counts())
+	r.requireFinalResponses(url + "/shielded")
 }
 
 // Both kills cause a redelivery while the dead worker still holds the lease.

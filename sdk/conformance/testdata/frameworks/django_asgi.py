@@ -17,8 +17,6 @@ async def shielded(request):
     except asyncio.CancelledError:
         shop.effect("view-cancelled")
         raise
-    except (views.kvonce.InProgressError, views.kvonce.OutcomeUnknownError, views.kvonce.UnavailableError):
-        return JsonResponse({}, status=503)
 
 
 async def plain(request):

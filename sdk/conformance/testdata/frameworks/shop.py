@@ -15,22 +15,34 @@ def effect(name: str, key: str = "") -> None:
     _opener.open(f"{os.environ['DOWNSTREAM']}/{name}?pid={os.getpid()}&key={key}").close()
 
 
-def ship(order: str, key: str) -> str:
+def _refuse(order: str) -> None:
+    if order == "declined":
+        raise kvonce.Declined("the account is closed")
+    if order == "hopeless":
+        raise kvonce.GiveUp("no such order", not_sent=True)
+
+
+def ship(order: str, key: str) -> object:
     effect(order, key)
+    _refuse(order)
+    if order == "unstorable":
+        return object()
     return f"shipped {order}"
 
 
 def send_invoice(order: str, key: str) -> None:
     effect(order, key)
-    if order == "declined":
-        raise kvonce.Declined("the account is closed")
+    _refuse(order)
     if order == "fails-once" and not Path(order).exists():
         Path(order).touch()
         raise ConnectionError("the mail server is down")
 
 
-async def capture(order: str) -> dict[str, str]:
+async def capture(order: str) -> object:
     await asyncio.to_thread(effect, order)
+    _refuse(order)
+    if order == "unstorable":
+        return object()
     return {"captured": order}
 
 

@@ -24,6 +24,9 @@ const (
 	// veteranFailures is how many counted failures of earlier deliveries make a message a veteran.
 	// An outage leaves fewer than breakerThreshold veterans, so any further ones are blamed.
 	veteranFailures = 3
+	// handoverAfter is how long the failing messages must have been gone before the breaker assumes
+	// that another worker has them. A broker returns them to the same worker sooner.
+	handoverAfter = 30 * time.Second
 )
 
 // breaker detects an outage of the handler's dependency. While it is open, failures do not count,
@@ -42,8 +45,10 @@ type breaker struct {
 	// an outage can make each one uncertain at its first failure.
 	unexplained map[string]*failing
 	blamed      map[*failing]bool // only unsettled messages
+	pending     int               // the number of unsettled messages that have failed
 	veterans    int
-	expired     bool // whether an outage has reached maxOpen, and nothing has succeeded since
+	releasedAt  time.Time // when the last pending one was released; zero after another failure
+	expired     bool      // whether an outage has reached maxOpen, and nothing has succeeded since
 }
 
 // failing is the breaker's record of a delivery that has failed. breaker.mu guards it.
@@ -69,8 +74,13 @@ func (b *breaker) recordFailure(s *supervisor, inherited uint64, err error) bool
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.failing.Store(true)
+	if !b.releasedAt.IsZero() && time.Since(b.releasedAt) >= handoverAfter {
+		b.reset()
+	}
+	b.releasedAt = time.Time{}
 	if s.failing == nil {
 		s.failing = &failing{since: time.Now()}
+		b.pending++
 	} else {
 		s.failing.repeated = true
 	}
@@ -141,7 +151,7 @@ func (b *breaker) pardon() {
 }
 
 // forget is called when the loop has finished with a delivery.
-func (b *breaker) forget(s *supervisor) {
+func (b *breaker) forget(s *supervisor, released bool) {
 	if s.failing == nil {
 		return
 	}
@@ -152,6 +162,16 @@ func (b *breaker) forget(s *supervisor) {
 	if s.failing.veteran {
 		b.veterans--
 	}
+	if b.pending--; b.pending == 0 && released {
+		b.releasedAt = time.Now()
+	}
+}
+
+// reset forgets an outage whose end this worker cannot have seen.
+func (b *breaker) reset() {
+	b.expired = false
+	clear(b.unexplained)
+	b.close("the failing messages have moved to another worker; resuming at full concurrency")
 }
 
 func (b *breaker) suspectsOutage() bool {
@@ -179,7 +199,12 @@ func (b *breaker) close(reason string) {
 func (b *breaker) expire(o *outage) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.outage.CompareAndSwap(o, nil) {
+	switch {
+	case b.outage.Load() != o:
+	case !b.releasedAt.IsZero():
+		b.reset()
+	default:
+		b.outage.Store(nil)
 		b.expired = true
 		clear(b.unexplained)
 		b.log.Unthrottled.Error("no message has succeeded within the limit of WithBreaker; failures count again",

@@ -337,3 +337,40 @@ func TestRestartInAnOutageWithLittleTrafficDeadLettersNothing(t *testing.T) {
 		f.outlastOutage(&repaired)
 	})
 }
+
+// A standby worker has no success that could reset its breaker.
+func TestBreakerStartsAfreshAfterItsMessagesMovedToAnotherWorker(t *testing.T) {
+	for _, idle := range []time.Duration{40 * time.Minute, 2 * time.Hour} {
+		withRunFixture(t, func(t *testing.T, f *runFixture) {
+			var moved, repaired atomic.Bool
+			store := countingStore(new(atomic.Int64), func(string) error {
+				return map[bool]error{false: errInjected}[repaired.Load()]
+			})
+			f.Publish("first", 10, Envelope{})
+			f.startWith(func(m Message, s Supervisor) Task {
+				if moved.Load() && strings.HasPrefix(m.Key, "first") { // The other worker has applied it.
+					return func(context.Context) Attempt { return Attempt{Action: ActionAck} }
+				}
+				return store(m, s)
+			})
+			f.advance(10 * time.Minute)
+			moved.Store(true)
+			f.Rebalance()
+			f.advance(idle)
+			f.Publish("second", 10, Envelope{})
+			f.outlastOutage(&repaired)
+		})
+	}
+}
+
+func TestRedeliveriesToTheSameWorkerDoNotExtendTheBreaker(t *testing.T) {
+	withRunFixture(t, func(t *testing.T, f *runFixture) {
+		f.Publish("poison", 20, Envelope{})
+		f.startWith(countingStore(new(atomic.Int64), poisonFails))
+		for range 3 {
+			f.advance(28 * time.Minute)
+			f.Rebalance()
+		}
+		require.Len(t, f.Keys("dead"), 20)
+	})
+}

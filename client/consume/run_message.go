@@ -72,12 +72,12 @@ func (r *runner) startSuccessors(p *pendingMessage) {
 
 // applyOrDeadLetter retries p until it is safe to acknowledge. It returns false if p is interrupted
 // first.
-func (r *runner) applyOrDeadLetter(p *pendingMessage) bool {
+func (r *runner) applyOrDeadLetter(p *pendingMessage) (finished bool) {
 	if p.Invalid != nil {
 		return r.deadLetter(p, fmt.Errorf("%w: %w", ErrInvalid, p.Invalid))
 	}
 	s := r.supervise(p)
-	defer r.breaker.forget(s)
+	defer func() { r.breaker.forget(s, !finished) }()
 	for result, ok := r.attempt(s, false); ok; result, ok = r.retry(s, result) {
 		switch result.Action {
 		case ActionAck:

@@ -278,14 +278,19 @@ func (r *run) finish(receipt *client.Receipt, err error) {
 	}
 }
 
-// finishUnrecorded withholds a response that a retry might not get.
+// finishUnrecorded withholds a response that a retry might not get. If it has already begun, it is
+// finished instead, because a truncated one can look complete.
 func (r *run) finishUnrecorded(err error) {
 	r.warn("cannot store the response: %v", err)
 	if r.result != nil && isOutage(err) {
 		go r.keepRecording()
 	}
 	if r.response.headSent {
-		panic(http.ErrAbortHandler)
+		if r.result == nil { // The handler was cancelled.
+			panic(http.ErrAbortHandler)
+		}
+		r.response.send()
+		return
 	}
 	r.response.drop()
 	r.writeProblem(r.writer, r.request, problem.Details{Status: http.StatusGatewayTimeout, Code: string(codeNotRecorded),
@@ -355,7 +360,7 @@ func (r *run) do(ctx context.Context, w *client.Work) ([]byte, error) {
 	defer r.timeout.Reset(clusterTimeout)
 	a := &attempt{key: downstreamKey(r.Service, w)}
 	r.grant, r.response = w.Grant, newResponse(r.writer)
-	r.response.limit = max(r.MaxResponse, bufferBytes)
+	r.response.limit, r.response.watchWrite = max(r.MaxResponse, bufferBytes), r.watchWrite
 	cutShort := r.supervise(context.WithValue(ctx, contextKey{}, a), w.Grant, r.callHandler)
 	status := r.response.status
 	refused := slices.Contains(transientStatuses, status) || slices.Contains(r.Refusals, status)

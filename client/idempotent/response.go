@@ -23,17 +23,22 @@ type response struct {
 	status          int // 0 if the handler did not call WriteHeader
 	steps           [][]byte
 	hijacked        bool
-	// started is closed at the first write or flush.
+	// started is closed at the first byte of the body.
 	started chan struct{}
 	// size is the length of the body, and buffered that of the part in steps. Beyond the limit, if
 	// it is set, the body cannot be stored anyway, and the buffer is passed on to the caller.
 	size, buffered, limit int
 	headSent, flushed     bool
 	digest                hash.Hash // of the part that was passed on; nil if there is none
+	// watchWrite runs a write to the caller while the handler waits. It is set along with limit.
+	watchWrite func(write func())
 }
 
 // bufferBytes is how much of a body is buffered, unless MaxResponse is larger.
 const bufferBytes = 8 << 20
+
+// pieceBytes limits a watched write, so that a slow caller is not taken for one that has stopped.
+const pieceBytes = 64 << 10
 
 // flush is the nil entry in response.steps that represents a call to Flush.
 var flush []byte
@@ -73,10 +78,10 @@ func (r *response) Write(b []byte) (int, error) {
 	if r.hijacked {
 		return 0, http.ErrHijacked
 	}
-	// The latest write is always held back, so the caller never has all of an unrecorded response.
+	// The latest write is always held back, so that the response is recorded before it ends.
 	if r.limit > 0 && r.buffered > r.limit && len(b) > 0 {
 		r.digest = r.bodyDigest()
-		r.send()
+		r.passOn()
 	}
 	r.addStep(append([]byte{}, b...))
 	if r.bodiless() {
@@ -86,9 +91,21 @@ func (r *response) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
+// passOn sends the buffer while the handler is still running.
+func (r *response) passOn() {
+	r.sendWith(func(step []byte) {
+		if len(step) == 0 {
+			r.watchWrite(func() { r.sendStep(step) })
+		}
+		for piece := range slices.Chunk(step, pieceBytes) {
+			r.watchWrite(func() { r.sendStep(piece) })
+		}
+	})
+}
+
 func (r *response) addStep(step []byte) {
 	r.begin()
-	if !r.hasStarted() {
+	if len(step) > 0 && !r.hasStarted() {
 		close(r.started)
 	}
 	r.steps = append(r.steps, step)
@@ -154,7 +171,9 @@ func (r *response) body() []byte {
 
 // send writes the buffered response to the underlying writer. It ignores write errors, which mean
 // that the caller has disconnected.
-func (r *response) send() {
+func (r *response) send() { r.sendWith(r.sendStep) }
+
+func (r *response) sendWith(sendStep func([]byte)) {
 	if r.written == nil {
 		return // the handler wrote nothing, or hijacked the connection
 	}
@@ -168,13 +187,17 @@ func (r *response) send() {
 		}
 	}
 	for _, b := range r.steps {
-		if b == nil {
-			_ = http.NewResponseController(r.inner).Flush()
-			continue
-		}
-		_, _ = r.inner.Write(b)
+		sendStep(b)
 	}
 	r.steps, r.buffered = nil, 0
+}
+
+func (r *response) sendStep(b []byte) {
+	if b == nil {
+		_ = http.NewResponseController(r.inner).Flush()
+		return
+	}
+	_, _ = r.inner.Write(b)
 }
 
 // drop discards the buffered response so that a different one can be sent.

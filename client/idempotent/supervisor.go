@@ -3,6 +3,7 @@ package idempotent
 import (
 	"context"
 	"errors"
+	"net/http"
 	"sync"
 	"time"
 
@@ -49,6 +50,25 @@ func (s *supervisor) watchCaller(ctx, caller context.Context) {
 	if await(ctx, caller.Done()) && await(ctx, s.response.started) && await(ctx, time.After(s.Grace)) {
 		s.interrupt(errCallerGone)
 	}
+}
+
+// watchWrite fails a write that is blocked for the grace. The server then treats the caller as
+// disconnected, and fails all later writes.
+func (r *run) watchWrite(write func()) {
+	expired := make(chan struct{})
+	timer := time.AfterFunc(r.Grace, func() {
+		defer close(expired)
+		r.warn("the caller has stopped reading for %v; closing its connection", r.Grace)
+		if err := http.NewResponseController(r.writer).SetWriteDeadline(time.Unix(1, 0)); err != nil {
+			r.warn("cannot interrupt the write: %v", err)
+		}
+	})
+	defer func() {
+		if !timer.Stop() {
+			<-expired
+		}
+	}()
+	write()
 }
 
 // watchLease takes over the renewal once the lease has expired by the local clock. If the cluster

@@ -10,8 +10,10 @@ import (
 	"io"
 	"log"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -86,15 +88,17 @@ func TestSlowHandlerIsLoggedAndFinishes(t *testing.T) {
 				ctx = t.Context()
 			}
 			s.post(ctx, httptest.NewRecorder(), func(w http.ResponseWriter, r *http.Request) {
+				w.(http.Flusher).Flush() // The headers alone do not make it a stream.
 				if streams {
-					w.(http.Flusher).Flush()
+					_, _ = io.WriteString(w, "first,")
 				}
 				s.awaitLog("still running")
+				time.Sleep(5 * s.Grace)
 				assert.Contains(t, s.retry().Body.String(), "IN_PROGRESS")
 				assert.NoError(t, r.Context().Err())
 				_, _ = io.WriteString(w, "done")
 			})
-			require.Equal(t, "done", s.retry().Body.String())
+			require.Equal(t, "done", strings.TrimPrefix(s.retry().Body.String(), "first,"))
 		})
 	}
 }
@@ -150,6 +154,45 @@ func TestLargeStreamIsPassedOnExceptForItsEnd(t *testing.T) {
 	require.True(t, bytes.Equal(body, caller.Body.Bytes()))
 	sum := sha256.Sum256(body)
 	require.Equal(t, "sha-256=:"+base64.StdEncoding.EncodeToString(sum[:])+":", s.retry().Header().Get("Repr-Digest"))
+}
+
+// An outer handler that recovers from panics would make an aborted response look complete.
+func TestLargeStreamIsFinishedIfItCannotBeRecorded(t *testing.T) {
+	s, caller := newSupervised(t), httptest.NewRecorder()
+	c, err := client.Open(t.Context(), cluster)
+	require.NoError(t, err)
+	s.Client = c
+	require.NotPanics(t, func() {
+		s.post(t.Context(), caller, func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = w.Write(make([]byte, 9<<20))
+			_, _ = io.WriteString(w, "last")
+			_ = c.Close(disconnected()) // With a cancelled context, it does not wait for this handler.
+		})
+	})
+	s.awaitLog("cannot store the response")
+	require.Equal(t, 9<<20+len("last"), caller.Body.Len())
+}
+
+func TestCallerThatStopsReadingDoesNotBlockTheHandler(t *testing.T) {
+	s := newSupervised(t)
+	const size = 32 << 20
+	server := httptest.NewUnstartedServer(s.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", strconv.Itoa(size+1)) // shows that it is complete, even after the grace
+		_, _ = w.Write(make([]byte, size))
+		_, _ = io.WriteString(w, ".")
+	})))
+	server.Config.ErrorLog = log.New(&s.log, "", 0)
+	server.Start()
+	defer server.Close()
+	caller, err := net.Dial("tcp", server.Listener.Addr().String())
+	require.NoError(t, err)
+	defer caller.Close()
+	_, err = io.WriteString(caller, "POST / HTTP/1.1\r\nHost: a\r\nIdempotency-Key: k\r\n\r\n")
+	require.NoError(t, err)
+	s.awaitLog("stopped reading")
+	require.Eventually(t, func() bool { return s.retry().Code == http.StatusGone }, time.Minute, 10*time.Millisecond)
+	received, _ := io.Copy(io.Discard, caller) // The connection may have been reset.
+	require.Less(t, received, int64(size))
 }
 
 func TestBodyShorterThanItsContentLengthIsNotStored(t *testing.T) {

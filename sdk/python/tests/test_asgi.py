@@ -32,12 +32,15 @@ class Server:
             await self.disconnect.wait()
             return {"type": "http.disconnect"}
 
-        async def send(event):
-            self.sent.append(event)
-
         scope |= {"type": "http", "method": "POST", "path": "/", "headers": [(b"idempotency-key", b"k"), *headers]}
-        await self.middleware(scope, receive, send)
+        await self.middleware(scope, receive, self.send)
         return self.sent[0]["status"] if self.sent else None
+
+    async def send(self, event):
+        self.sent.append(event)
+
+    def body(self):
+        return b"".join(event.get("body", b"") for event in self.sent)
 
     def run(self):
         return asyncio.run(asyncio.wait_for(self.post(), 60))
@@ -169,23 +172,62 @@ def test_a_slow_handler_is_logged_and_finishes(caplog, streams):
     assert server.nodes.bodies("complete")[0]["result"].endswith("done")
 
 
-@pytest.mark.parametrize("recorded", [True, False])
-def test_a_large_stream_is_passed_on_except_for_its_end(recorded):
+def test_a_handler_that_has_sent_only_its_headers_is_not_cancelled(caplog):
+    async def app(scope, receive, send):
+        await send({"type": "http.response.start", "status": 201})
+        server.disconnect.set()
+        await until(lambda: "still running" in caplog.text)
+        await asyncio.sleep(0.05)
+        await send({"type": "http.response.body", "body": b"done"})
+
+    server = Server(app, grace=0.01)
+    server.run()
+    assert server.nodes.calls() == ["begin", "complete"]
+
+
+@pytest.mark.parametrize("outcome", ["recorded", "fenced", "half-closed"])
+def test_a_large_stream_is_passed_on_except_for_its_end(caplog, outcome):
     chunks = [b"first,", *(bytes([i]) * (1 << 20) for i in range(20))]
 
     async def app(scope, receive, send):
         await start_stream(send)
+        if outcome == "half-closed":
+            server.disconnect.set()
         for chunk in chunks[1:]:
             await send({"type": "http.response.body", "body": chunk, "more_body": True})
-        assert 0 < len(chunks) + 1 - len(server.sent) <= 9
+        assert 11 << 20 < len(server.body()) < 20 << 20
         await send({"type": "http.response.body"})
 
-    server = Server(app, Nodes() if recorded else Nodes(complete=[FENCED]))
+    server = Server(app, Nodes(complete=[FENCED]) if outcome == "fenced" else Nodes())
     assert server.run() == 200
     digest = hashlib.sha256(b"".join(chunks)).digest()
     assert base64.b64encode(digest).decode() in server.nodes.bodies("complete")[0]["result"]
-    assert (hashlib.sha256(b"".join(event.get("body", b"") for event in server.sent)).digest() == digest) == recorded
-    assert server.sent[-1].get("more_body", False) != recorded
+    assert hashlib.sha256(server.body()).digest() == digest
+    assert not server.sent[-1].get("more_body", False)
+    assert ("cannot store the response" in caplog.text) == (outcome == "fenced")
+
+
+@pytest.mark.parametrize(("fault", "endless"), [("error", False), ("stall", False), ("stall", True)])
+def test_a_large_stream_outlasts_a_failed_write_and_is_left_unfinished(caplog, fault, endless):
+    class Faulty(Server):
+        async def send(self, event):
+            self.sent.append(event)
+            if len(self.sent) == 2:
+                if fault == "error":
+                    raise ConnectionResetError
+                await asyncio.Event().wait()
+
+    async def app(scope, receive, send):
+        await start_stream(send)
+        for _ in range(2):
+            await send({"type": "http.response.body", "body": bytes(9 << 20), "more_body": True})
+        await (asyncio.Event().wait() if endless else send({"type": "http.response.body"}))
+
+    server = Faulty(app, grace=0.01)
+    server.run()
+    assert server.nodes.calls() == ["begin", "abandon" if endless else "complete"]
+    assert len(server.sent) == 2
+    assert ("stopped reading" in caplog.text) == (fault == "stall")
 
 
 def test_a_stream_that_fails_is_not_sent():

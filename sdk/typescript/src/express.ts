@@ -50,8 +50,8 @@ export interface IdempotencyOptions<Req extends IncomingMessage = IncomingMessag
   /** How long a crashed instance blocks the retries of its requests. Default: 10,000. */
   leaseMs?: number | undefined;
   /**
-   * How long a handler keeps its lease after its caller has disconnected. It then sees the
-   * disconnect, and a retry can take over. Default: 60,000.
+   * How long a handler keeps its lease after its caller has disconnected. A retry can then take
+   * over. A handler that streams for this long without a caller sees the disconnect. Default: 60,000.
    */
   graceMs?: number | undefined;
   /**
@@ -244,9 +244,9 @@ class Exchange<Req extends IncomingMessage> {
       if (!this.#buffer) this.#explain(error);
       else if (!this.#unstored && !(error instanceof ResultUnavailableError)) {
         this.#warn(`cannot store the response: ${messageOf(error)}`);
-        if (!this.#buffer.drop()) return;
         const detail = "the request was executed, but its response may not have been stored";
-        throw new Problem(504, "NOT_RECORDED", detail, "unknown", { "retry-after": "1" });
+        // A response that has begun is finished, because a truncated one can look complete.
+        if (this.#buffer.drop()) throw new Problem(504, "NOT_RECORDED", detail, "unknown", { "retry-after": "1" });
       }
     }
     this.#buffer?.send();
@@ -301,11 +301,22 @@ class Exchange<Req extends IncomingMessage> {
         clearTimeout(timer);
       });
     };
-    const buffer = new BufferedResponse(this.res, Math.max(maxResponse, BUFFER_BYTES), () => {
-      afterGrace(`no response ${graceMs} ms after the caller disconnected; a retry may take over`, () => {
-        stopRenewing(attempt);
-        buffer.revealDisconnect();
-      });
+    const buffer = new BufferedResponse(this.res, Math.max(maxResponse, BUFFER_BYTES), {
+      stallMs: graceMs,
+      onStall: () => {
+        this.#warn(`the caller has stopped reading for ${graceMs} ms; closing its connection`);
+      },
+      onUnattended: () => {
+        afterGrace(`no response ${graceMs} ms after the caller disconnected; a retry may take over`, () => {
+          stopRenewing(attempt);
+          buffer.releaseSocket();
+        });
+      },
+      onUnattendedStream: () => {
+        afterGrace(`the handler has streamed for ${graceMs} ms without a caller; closing the response`, () => {
+          buffer.revealDisconnect();
+        });
+      },
     });
     this.#buffer = buffer;
     afterGrace(`the handler is still running after ${graceMs} ms`);

@@ -4,7 +4,7 @@ import { Buffer } from "node:buffer";
 import { createHash, type Hash } from "node:crypto";
 import type { IncomingMessage, OutgoingHttpHeader, ServerResponse } from "node:http";
 
-import { hideDisconnect } from "./expresssocket.js";
+import { type Connection, connectionOf } from "./expresssocket.js";
 import { FORM_TYPE, isJsonType, mediaType } from "./requestidentity.js";
 import { empty, type Headers, type HttpResponse, Problem } from "./storedresponse.js";
 
@@ -68,12 +68,24 @@ function formFields(name: string, value: unknown): [string, string][] {
 
 type Descriptors = [string, PropertyDescriptor | undefined][];
 
+/** The owner of a response decides what these events mean for the handler. Each is reported once. */
+export interface Supervision {
+  /** How long the caller may read nothing before its connection is closed. */
+  stallMs: number;
+  onStall: () => void;
+  onUnattended: () => void;
+  /** The caller has disconnected, and the handler has written a part of the body. */
+  onUnattendedStream: () => void;
+}
+
 /** Holds back what the handler writes, until `send` or `drop`. */
 export class BufferedResponse {
   /** The response, with the headers that the handler changed. Undefined if it is incomplete. */
   readonly ended: Promise<HttpResponse | undefined>;
   readonly #stopHiding: () => void;
   readonly #res: ServerResponse;
+  readonly #connection: Connection;
+  readonly #supervision: Supervision;
   readonly #limit: number;
   readonly #before: Headers;
   readonly #originals: Descriptors;
@@ -82,10 +94,12 @@ export class BufferedResponse {
   #buffered = 0;
   #digest: Hash | undefined; // of the part of the body that was passed on
   #status: number | undefined; // undefined until the handler starts the response
-  #isStream = false;
+  #stallTimer: NodeJS.Timeout | undefined;
+  #isStream = false; // the handler has written a part of the body before ending it
+  #hasGap = false; // a part of the body could not be passed on
   #isEnded = false;
   #isCutShort = false;
-  #isUnattended = false; // nobody can receive the response
+  #isUnattended = false; // the caller has closed at least its own direction
   #isRevealed = false; // and the handler may know that
   #timedOut = false;
   #lostBody = false; // the socket closed before the handler had read the request
@@ -94,17 +108,20 @@ export class BufferedResponse {
   };
 
   /** A body above the limit cannot be stored, and is passed on to the caller except for its end. */
-  constructor(res: ServerResponse, limit: number, onUnattended: () => void) {
+  constructor(res: ServerResponse, limit: number, supervision: Supervision) {
     this.#res = res;
+    this.#connection = connectionOf(res.req.socket);
+    this.#supervision = supervision;
     this.#limit = limit;
     this.#before = headersOf(res);
     let resolve!: (response: HttpResponse | undefined) => void;
     this.ended = new Promise((r) => (resolve = r));
     const onDisconnect = (): void => {
+      if (this.#digest && !this.#connection.isWritable) this.#drainSoon();
       if (this.#isUnattended) return;
       this.#isUnattended = true;
-      if (this.#digest) this.#drainSoon();
-      onUnattended();
+      supervision.onUnattended();
+      if (this.#isStream) supervision.onUnattendedStream();
     };
     res.req.socket.on("timeout", this.#onTimeout);
     res.prependOnceListener("close", () => {
@@ -117,7 +134,12 @@ export class BufferedResponse {
     const overrides = Object.getOwnPropertyDescriptors(this.#overrides(resolve));
     this.#originals = descriptorsOf(res, Object.keys(overrides));
     Object.defineProperties(res, overrides);
-    this.#stopHiding = hideDisconnect(res.req.socket, onDisconnect);
+    this.#stopHiding = this.#connection.watch(onDisconnect);
+  }
+
+  /** Frees the socket of a handler that may never respond, without letting it see that. */
+  releaseSocket(): void {
+    if (!this.#isStream) this.#connection.release();
   }
 
   /** Lets the handler see that the caller has disconnected. */
@@ -130,17 +152,14 @@ export class BufferedResponse {
     this.#restore();
     if (this.#status === undefined || !this.#isEnded) return;
     this.#res.statusCode = this.#status;
-    if (this.#isCutShort) this.#res.destroy();
+    if (this.#isCutShort || this.#hasGap) this.#res.destroy();
     else this.#res.end(Buffer.concat(this.#chunks));
   }
 
-  /** Discards the response, and reports whether another one can be sent. */
+  /** Discards the response, unless a part of it has been passed on. Reports whether it did. */
   drop(): boolean {
+    if (this.#digest) return false;
     this.#restore();
-    if (this.#res.headersSent) {
-      this.#res.destroy();
-      return false;
-    }
     this.#res.statusMessage = "";
     for (const name of this.#res.getHeaderNames()) this.#res.removeHeader(name);
     for (const [name, values] of this.#before) this.#res.setHeader(name, values);
@@ -149,11 +168,11 @@ export class BufferedResponse {
 
   /** Runs before any listener of the handler, which may end the response. */
   readonly #onClose = (): void => {
-    this.#isStream ||= this.#status !== undefined;
     this.#lostBody = this.#res.req.readableLength > 0;
   };
 
   #restore(): void {
+    clearInterval(this.#stallTimer);
     define(this.#res, this.#originals);
     this.#res.req.socket.off("timeout", this.#onTimeout).off("close", this.#onClose);
     this.#stopHiding();
@@ -176,13 +195,16 @@ export class BufferedResponse {
       },
       writeHead: (status: number, ...rest: unknown[]) => this.#writeHead(status, rest),
       flushHeaders: () => {
-        this.#isStream = true;
         this.#write([]);
       },
       write: (...args: unknown[]) => {
-        this.#isStream = true;
         process.nextTick(callbackOf(args));
-        return this.#write(args);
+        const hasRoom = this.#write(args);
+        if (!this.#isStream && !this.#isEnded && this.#size > 0) {
+          this.#isStream = true;
+          if (this.#isUnattended) this.#supervision.onUnattendedStream();
+        }
+        return hasRoom;
       },
       end: (...args: unknown[]) => {
         if (!this.#isEnded) {
@@ -224,7 +246,7 @@ export class BufferedResponse {
     if (!chunk || typeof chunk === "function" || this.#isEnded || this.#isBodiless()) return true;
     const coding = typeof encoding === "string" ? (encoding as BufferEncoding) : undefined;
     const bytes = typeof chunk === "string" ? Buffer.from(chunk, coding) : Buffer.from(chunk as Uint8Array);
-    // The latest bytes are always held back, so the caller never has all of an unrecorded response.
+    // The latest bytes are always held back, so that the response is recorded before it ends.
     const hasRoom = this.#buffered <= this.#limit || bytes.length === 0 || this.#passOn();
     this.#chunks.push(bytes);
     this.#size += bytes.length;
@@ -237,10 +259,15 @@ export class BufferedResponse {
     const [res, bytes] = [this.#res, Buffer.concat(this.#chunks.splice(0))];
     this.#buffered = 0;
     (this.#digest ??= createHash("sha256")).update(bytes);
-    if (this.#isUnattended) {
+    if (!this.#connection.isWritable) {
+      this.#hasGap = true;
       this.#drainSoon(); // Otherwise an endless stream might never yield.
       return false;
     }
+    this.#stallTimer ??= this.#connection.watchOutput(this.#supervision.stallMs, () => {
+      this.#supervision.onStall();
+      this.#connection.release();
+    });
     const overrides = descriptorsOf(res, this.#originals.map(([name]) => name));
     define(res, this.#originals);
     try {

@@ -5,7 +5,7 @@ import { createHash } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { connect } from "node:net";
-import { text } from "node:stream/consumers";
+import { buffer, text } from "node:stream/consumers";
 import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
 import { setImmediate, setTimeout } from "node:timers/promises";
@@ -289,7 +289,6 @@ test("a large stream is passed on except for its end", async (t) => {
     });
     response = await post();
     if (outcome === "disconnected") await response.body.cancel();
-    else if (outcome === "fenced") await assert.rejects(response.arrayBuffer());
     else assert.equal(digestOf(Buffer.from(await response.arrayBuffer())), digest);
     assert.ok((await ending()).result.includes(digest), outcome);
   }
@@ -314,4 +313,76 @@ test("the socket of a caller that has left closes even if a write is stuck", asy
   const caller = open().on("error", () => undefined);
   t.after(() => caller.destroy());
   await until(() => socket?.destroyed);
+});
+
+const mebibytes = (count) => Array.from({ length: count }, () => Buffer.alloc(1 << 20, "x"));
+
+test("a caller that has closed only its own direction gets all of a large stream", async (t) => {
+  const { open } = await serve(t, {
+    handler: async (_, res) => {
+      await once(caller.end(), "finish");
+      await setTimeout(20);
+      await pipeline([...mebibytes(9), "last"], res);
+    },
+  });
+  const caller = open();
+  assert.ok((await buffer(caller)).length > 9 << 20);
+});
+
+test("a handler that has not streamed is recorded after the grace, and does not see its socket close", async (t) => {
+  for (const [name, before, after, expected] of [
+    ["unread body", () => undefined, (_, res) => res.end("late"), /late$/],
+    ["empty 200", (req) => req.resume(), (_, res) => res.end(), /^HTTP\/1.1 200/],
+    ["early head", (req, res) => req.resume() && res.writeHead(201).flushHeaders(), (_, res) => res.end("late"), /late$/],
+    ["late stream", () => undefined, (req, res) => res.write("late,") && res.end(req.read()), /late,body$/],
+  ]) {
+    await t.test(name, async (t) => {
+      let isVisible;
+      const { server, open, ending } = await serve(t, {
+        graceMs: 10,
+        handler: async (req, res) => {
+          before(req, res);
+          caller.destroy();
+          while (await new Promise((resolve) => server.getConnections((_, count) => resolve(count)))) await setTimeout(1);
+          await setTimeout(20);
+          isVisible = res.destroyed || req.socket.destroyed || !req.socket.readable;
+          after(req, res);
+        },
+      });
+      const caller = open();
+      assert.match((await ending()).result ?? "abandoned", expected);
+      assert.equal(isVisible, false);
+    });
+  }
+});
+
+test("a stream that starts after the grace sees its socket close", async (t) => {
+  const { open, warned, ending } = await serve(t, {
+    graceMs: 10,
+    handler: async (_, res) => {
+      caller.destroy();
+      await warned(/after the caller disconnected/);
+      res.on("close", () => res.end()).write("first,");
+    },
+  });
+  const caller = open();
+  assert.equal((await ending()).call, "abandon");
+});
+
+test("a caller that stops reading does not block the handler", async (t) => {
+  const size = 32 << 20;
+  const { open, ending, warned } = await serve(t, {
+    graceMs: 10,
+    handler: async (_, res) => {
+      res.setHeader("Content-Length", size + 1); // shows that it is complete, even after the grace
+      res.write(Buffer.alloc(size));
+      if (!res.write(".")) await once(res, "drain");
+      res.end();
+    },
+  });
+  const caller = open().on("error", () => undefined);
+  t.after(() => caller.destroy());
+  await warned(/stopped reading/);
+  assert.equal((await ending()).call, "complete");
+  assert.ok((await buffer(caller)).length < size);
 });

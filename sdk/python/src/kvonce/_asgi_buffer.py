@@ -27,7 +27,7 @@ class ResponseBuffer:
     def add(self, event: Event) -> list[Event]:
         """Return the events to pass on now, because the body is too large to store anyway.
 
-        The latest bytes are always held back, so the caller never has all of an unrecorded response.
+        The latest bytes are always held back, so that the response is recorded before it ends.
         """
         is_start = event["type"] == "http.response.start"
         if self.complete or is_start == bool(self.status):

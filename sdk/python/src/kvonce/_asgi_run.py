@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, MutableMapping
+from collections.abc import Awaitable, Callable, Collection, Iterator, MutableMapping
 from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any
@@ -21,6 +21,7 @@ _log = logging.getLogger("kvonce")
 
 # With these extensions, a part of the response would bypass the buffer.
 _UNBUFFERED = ("http.response.pathsend", "http.response.zerocopysend", "http.response.trailers")
+_PIECE_BYTES = 64 << 10  # of one write, so that a slow caller is not taken for one that has stopped
 
 _current_run: ContextVar["Run"] = ContextVar("kvonce.asgi")
 _running: set[asyncio.Task[None]] = set()  # the event loop keeps only weak references
@@ -47,7 +48,7 @@ class Run:
     """Stands between the server and the application, and buffers both directions."""
 
     def __init__(
-        self, app: App, scope: Scope, receive: Receive, send: Send, limit: int, refusals: Collection[int]
+        self, app: App, scope: Scope, receive: Receive, send: Send, *, limit: int, refusals: Collection[int], grace: float
     ) -> None:
         self.scope = scope
         self.label = b""  # the message key, as logs show it
@@ -55,12 +56,14 @@ class Run:
         self.task: asyncio.Task[None] | None = None
         self.nothing_done = False
         self.buffer = ResponseBuffer(limit)
-        self.started = asyncio.Event()
+        self.started = asyncio.Event()  # the application has sent a part of the body
         self.responded = asyncio.Event()
         self._app, self._server_receive, self._server_send = app, receive, send
         self._unread: list[Event] = []
-        self._refusals = refusals
-        self._disconnected = False
+        self._refusals, self._grace = refusals, grace
+        self._disconnected = asyncio.Event()
+        self._writes = 0
+        self._has_gap = False  # a part of the body could not be passed on
         self._interrupted = False
         self._started_before_interruption = False
         self._storable = False
@@ -114,21 +117,30 @@ class Run:
         """Cancel the application, unless that was done before or its response is complete."""
         if self.task is None or self._interrupted or self._finished.is_set():
             return False
-        self._interrupted, self._started_before_interruption = True, self.started.is_set()
+        self._interrupted, self._started_before_interruption = True, bool(self.buffer.status)
         self.task.cancel()
         return True
 
     async def wait_for_disconnect(self) -> None:
+        """Return when the caller has disconnected or stopped reading."""
+        listener = asyncio.create_task(self._listen())
+        try:
+            await self._disconnected.wait()
+        finally:
+            listener.cancel()
+
+    async def send_response(self) -> None:
+        # Outer middleware might finish a partial response, and make it a success.
+        if self.buffer.complete and not self._has_gap:
+            for event in self.buffer.take():
+                await self._server_send(event)
+
+    async def _listen(self) -> None:
         """The body has been read, so the server has nothing else to report."""
         with suppress(Exception):  # then the connection is of no use either
             if (await self._server_receive())["type"] != "http.disconnect":
                 await self.responded.wait()
-        self._disconnected = True
-
-    async def send_response(self) -> None:
-        if self.buffer.complete:  # Outer middleware might finish a partial one, and make it a success.
-            for event in self.buffer.take():
-                await self._server_send(event)
+        self._disconnected.set()
 
     def _survived_interruption(self) -> bool:
         """An application that handles its cancellation may end a stream early, or report an error."""
@@ -160,14 +172,15 @@ class Run:
             return self._unread.pop()
         await self._finished.wait()  # Frameworks cancel the handler when they see a disconnect.
         await self.responded.wait()
-        return {"type": "http.disconnect"} if self._disconnected else await self._server_receive()
+        return {"type": "http.disconnect"} if self._disconnected.is_set() else await self._server_receive()
 
     async def _send(self, event: Event) -> None:
         if event["type"] not in ("http.response.start", "http.response.body"):
             await self._server_send(event)
             return
         overflow = self.buffer.add(event)
-        self.started.set()
+        if event.get("body"):
+            self.started.set()
         if overflow:
             await self._pass_on(overflow)
         if self.buffer.complete:
@@ -175,8 +188,41 @@ class Run:
             await self.responded.wait()  # Background tasks start after the response has been sent.
 
     async def _pass_on(self, events: list[Event]) -> None:
-        with suppress(OSError):  # The caller has disconnected, which the application must not see.
-            for event in events:
-                if not (self._disconnected or self.responded.is_set()):
-                    await self._server_send(event)
-        await asyncio.sleep(0)  # Otherwise an endless stream might never yield.
+        if self._has_gap or self.responded.is_set():
+            await asyncio.sleep(0)  # Otherwise an endless stream might never yield.
+            return
+        writer, delivered = asyncio.create_task(self._write(events)), False
+        try:
+            with suppress(OSError):  # The caller has disconnected, which the application must not see.
+                delivered = await self._wait_for_writer(writer)
+        finally:
+            writer.cancel()
+            if not delivered:
+                self._has_gap = True
+                self._disconnected.set()
+
+    async def _write(self, events: list[Event]) -> None:
+        for piece in _pieces(events):
+            await self._server_send(piece)
+            self._writes += 1
+
+    async def _wait_for_writer(self, writer: asyncio.Task[None]) -> bool:
+        """Return False if it makes no progress for the grace."""
+        while not writer.done():
+            writes = self._writes
+            await asyncio.wait([writer], timeout=self._grace)
+            if self._writes == writes and not writer.done():
+                _log.warning("the caller of %r has stopped reading for %g s", self.label, self._grace)
+                return False
+        writer.result()
+        return True
+
+
+def _pieces(events: list[Event]) -> Iterator[Event]:
+    """Split large events. None of them may be the last of its response."""
+    for event in events:
+        body = event.get("body", b"")
+        if not body:
+            yield event
+        for start in range(0, len(body), _PIECE_BYTES):
+            yield {**event, "body": body[start : start + _PIECE_BYTES]}

@@ -108,7 +108,8 @@ class IdempotencyMiddleware:
         if scope["type"] != "http" or scope["method"] in _SAFE_METHODS or not self._applies_to(scope):
             await self._app(scope, receive, send)
             return
-        run = Run(self._app, scope, receive, send, max(self._max_response, _BUFFER_BYTES), self._refusals)
+        limit = max(self._max_response, _BUFFER_BYTES)
+        run = Run(self._app, scope, receive, send, limit=limit, refusals=self._refusals, grace=self._grace)
         try:
             if (response := await self._serve(run)) is not None:
                 await _respond(send, response)
@@ -190,8 +191,10 @@ class IdempotencyMiddleware:
                 return self._explain(error)
             if not isinstance(error, ResultUnavailableError):
                 _log.warning("cannot store the response to %r: %s", name.label, error)
-                detail = "the request was executed, but its response may not have been stored"
-                raise Problem(504, "NOT_RECORDED", detail, "unknown", [("retry-after", "1")]) from error
+                # A response that has begun is finished, because a truncated one can look complete.
+                if isinstance(error, InterruptedHandlerError) or not run.buffer.passed_on:
+                    detail = "the request was executed, but its response may not have been stored"
+                    raise Problem(504, "NOT_RECORDED", detail, "unknown", [("retry-after", "1")]) from error
         except (NotSent, HandlerFailedError):
             pass
         else:

@@ -9,6 +9,7 @@ import { buffer, text } from "node:stream/consumers";
 import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
 import { setImmediate, setTimeout } from "node:timers/promises";
+import { promisify } from "node:util";
 
 import { Client } from "kvonce";
 import { idempotent, nothingDone } from "kvonce/express";
@@ -333,7 +334,7 @@ test("a handler that has not streamed is recorded after the grace, and does not 
   for (const [name, before, after, expected] of [
     ["unread body", () => undefined, (_, res) => res.end("late"), /late$/],
     ["empty 200", (req) => req.resume(), (_, res) => res.end(), /^HTTP\/1.1 200/],
-    ["early head", (req, res) => req.resume() && res.writeHead(201).flushHeaders(), (_, res) => res.end("late"), /late$/],
+    ["head", (req, res) => req.resume() && res.writeHead(201).flushHeaders(), (_, res) => res.end("late"), /late$/],
     ["late stream", () => undefined, (req, res) => res.write("late,") && res.end(req.read()), /late,body$/],
   ]) {
     await t.test(name, async (t) => {
@@ -343,7 +344,7 @@ test("a handler that has not streamed is recorded after the grace, and does not 
         handler: async (req, res) => {
           before(req, res);
           caller.destroy();
-          while (await new Promise((resolve) => server.getConnections((_, count) => resolve(count)))) await setTimeout(1);
+          while (await promisify(server.getConnections).call(server)) await setTimeout(1);
           await setTimeout(20);
           isVisible = res.destroyed || req.socket.destroyed || !req.socket.readable;
           after(req, res);

@@ -48,7 +48,7 @@ class Run:
     """Stands between the server and the application, and buffers both directions."""
 
     def __init__(
-        self, app: App, scope: Scope, receive: Receive, send: Send, *, limit: int, refusals: Collection[int], grace: float
+        self, app: App, scope: Scope, receive: Receive, send: Send, limit: int, refusals: Collection[int], grace: float
     ) -> None:
         self.scope = scope
         self.label = b""  # the message key, as logs show it

@@ -109,7 +109,7 @@ class IdempotencyMiddleware:
             await self._app(scope, receive, send)
             return
         limit = max(self._max_response, _BUFFER_BYTES)
-        run = Run(self._app, scope, receive, send, limit=limit, refusals=self._refusals, grace=self._grace)
+        run = Run(self._app, scope, receive, send, limit, self._refusals, self._grace)
         try:
             if (response := await self._serve(run)) is not None:
                 await _respond(send, response)

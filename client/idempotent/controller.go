@@ -61,7 +61,6 @@ type flusher struct{ r *response }
 
 func (f flusher) Flush() {
 	if !f.r.hijacked {
-		f.r.flushed = true
 		f.r.addStep(flush)
 	}
 }

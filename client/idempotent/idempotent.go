@@ -87,9 +87,9 @@ type Middleware struct {
 	Rerunnable bool
 	// Lease is how long a crashed instance blocks retries of its request. The default is 10 s.
 	Lease time.Duration
-	// Grace is how long a handler may continue to stream after its caller has disconnected, or to
-	// run without a lease. Its context is then cancelled. That happens at once if another attempt
-	// has taken over. A handler that runs for longer than Grace is logged. The default is 1 minute.
+	// Grace is how long a handler may continue to stream after its caller has disconnected. Its
+	// context is then cancelled, as it is when another attempt takes over. A handler that runs for
+	// longer than Grace is logged. The default is 1 minute.
 	Grace time.Duration
 	// Refusals lists statuses that the wrapped handler returns only before any side effect, such as
 	// 401 and 403 from an authentication or CSRF check. They have the effect of [NothingDone].
@@ -361,27 +361,34 @@ func (r *run) do(ctx context.Context, w *client.Work) ([]byte, error) {
 	a := &attempt{key: downstreamKey(r.Service, w)}
 	r.grant, r.response = w.Grant, newResponse(r.writer)
 	r.response.limit, r.response.watchWrite = max(r.MaxResponse, bufferBytes), r.watchWrite
-	cutShort := r.supervise(context.WithValue(ctx, contextKey{}, a), w.Grant, r.callHandler)
+	interrupted := r.supervise(context.WithValue(ctx, contextKey{}, a), w.Grant, r.callHandler)
 	status := r.response.status
 	refused := slices.Contains(transientStatuses, status) || slices.Contains(r.Refusals, status)
 	missing, declared := r.response.missingBytes()
 	switch {
-	case cutShort && (!declared || missing > 0 || status >= http.StatusBadRequest) && !a.nothingDone.Load():
+	case interrupted && (!declared || missing > 0 || status >= http.StatusBadRequest) && !a.nothingDone.Load():
 		return nil, errCutShort
 	case a.nothingDone.Load() || refused && r.panicked == nil:
 		return nil, client.NotSent(errNotStored)
 	case r.panicked != nil:
-		return nil, fmt.Errorf("%w: the handler panicked: %v", errNotStored, r.panicked)
+		return nil, r.notStored(fmt.Sprint("the handler panicked: ", r.panicked))
 	case status >= http.StatusInternalServerError:
-		return nil, fmt.Errorf("%w: status %d", errNotStored, status)
+		return nil, r.notStored(fmt.Sprint("status ", status))
 	case missing > 0:
-		return nil, fmt.Errorf("%w: the body is shorter than its Content-Length", errNotStored)
+		return nil, r.notStored("the body is shorter than its Content-Length")
 	case r.KeyFunc != nil && (r.response.hijacked || r.response.size > r.MaxResponse):
 		r.result = r.response.statusOnly()
 	default:
 		r.result = r.response.record(r.MaxResponse)
 	}
 	return r.result, nil
+}
+
+// notStored logs and returns the error for a failed handler that may have had side effects.
+func (r *run) notStored(reason string) error {
+	err := fmt.Errorf("%w: %s", errNotStored, reason)
+	r.warn("%v", err)
+	return err
 }
 
 // callHandler calls the wrapped handler and copies the handler's changes back to the original

@@ -156,7 +156,9 @@ func (h *handler) replay(w http.ResponseWriter, r *http.Request, receipt *client
 	for name := range stored.Trailer {
 		w.Header().Add("Trailer", name)
 	}
-	if stored.StatusCode != http.StatusOK {
+	// An outer compressor may remove the Content-Length only in WriteHeader. An empty 200 leaves the
+	// header open to outer handlers, like a handler that wrote nothing.
+	if stored.StatusCode != http.StatusOK || stored.ContentLength != 0 {
 		w.WriteHeader(stored.StatusCode)
 	}
 	_, _ = io.Copy(w, stored.Body)

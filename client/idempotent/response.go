@@ -28,7 +28,7 @@ type response struct {
 	// size is the length of the body, and buffered that of the part in steps. Beyond the limit, if
 	// it is set, the body cannot be stored anyway, and the buffer is passed on to the caller.
 	size, buffered, limit int
-	headSent, flushed     bool
+	headSent              bool
 	digest                hash.Hash // of the part that was passed on; nil if there is none
 	// watchWrite runs a write to the caller while the handler waits. It is set along with limit.
 	watchWrite func(write func())
@@ -111,7 +111,6 @@ func (r *response) addStep(step []byte) {
 	r.steps = append(r.steps, step)
 }
 
-// hasStarted is safe to call while the handler is running.
 func (r *response) hasStarted() bool {
 	select {
 	case <-r.started:
@@ -119,12 +118,6 @@ func (r *response) hasStarted() bool {
 	default:
 		return false
 	}
-}
-
-// isPlainSuccess reports whether the handler wrote a response that is neither an error nor a
-// stream.
-func (r *response) isPlainSuccess() bool {
-	return r.written != nil && r.status < http.StatusBadRequest && !r.flushed
 }
 
 // missingBytes returns how much the body lacks of its Content-Length, if the handler declared one.

@@ -24,12 +24,12 @@ type supervisor struct {
 
 	interruption sync.Once
 	interrupted  bool
-	midResponse  bool // whether the interruption came after the first write
 }
 
 // supervise calls handle with a context that ends only when the handler must stop. It reports
-// whether that may have cut the response short.
-func (r *run) supervise(lease context.Context, g *client.Grant, handle func(context.Context)) (cutShort bool) {
+// whether that happened. Whatever is written afterwards may come from an inner middleware, such as
+// a compressor, and does not show that the handler finished.
+func (r *run) supervise(lease context.Context, g *client.Grant, handle func(context.Context)) (interrupted bool) {
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(lease))
 	s := &supervisor{run: r, grant: g, cancel: cancel}
 	caller := r.request.Context()
@@ -42,7 +42,7 @@ func (r *run) supervise(lease context.Context, g *client.Grant, handle func(cont
 		defer slow.Stop()
 		handle(ctx)
 	}()
-	return s.interrupted && (s.midResponse || !r.response.isPlainSuccess())
+	return s.interrupted
 }
 
 // watchCaller ends a stream that nobody receives, which might otherwise block retries forever.
@@ -79,32 +79,27 @@ func (s *supervisor) watchLease(ctx, lease context.Context) {
 	}
 	s.warn("the lease was lost while the handler was running")
 	err := context.Cause(lease)
-	for deadline := time.Now().Add(s.Grace); !errors.Is(err, client.ErrFenced) && !errors.Is(err, client.ErrDead); {
-		if !time.Now().Before(deadline) {
-			err = client.ErrLeaseOver
-			break
-		}
-		if err = s.extend(ctx, deadline); errors.Is(err, client.ErrLeaseOver) { // only the local clock says so
-			deadline = time.Now().Add(s.Grace + s.renewalPause())
-		}
-		if !errors.Is(err, client.ErrFenced) && !await(ctx, time.After(s.renewalPause())) {
+	for !isFenced(err) {
+		if err = s.extend(ctx); !isFenced(err) && !await(ctx, time.After(min(s.Lease/3, time.Second))) {
 			return
 		}
 	}
 	s.interrupt(err)
 }
 
-func (s *supervisor) extend(ctx context.Context, deadline time.Time) error {
-	ctx, cancel := context.WithDeadline(ctx, deadline)
+func isFenced(err error) bool {
+	return errors.Is(err, client.ErrFenced) || errors.Is(err, client.ErrDead)
+}
+
+func (s *supervisor) extend(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, clusterTimeout)
 	defer cancel()
 	return s.grant.Extend(ctx)
 }
 
-func (s *supervisor) renewalPause() time.Duration { return min(s.Lease/3, time.Second) }
-
 func (s *supervisor) interrupt(cause error) {
 	s.interruption.Do(func() {
-		s.interrupted, s.midResponse = true, s.response.hasStarted()
+		s.interrupted = true
 		s.warn("cancelling the handler's context: %v", cause)
 		s.cancel(cause)
 	})

@@ -106,23 +106,23 @@ func TestSlowHandlerIsLoggedAndFinishes(t *testing.T) {
 func TestHandlerOutlivesItsLease(t *testing.T) {
 	const key = "request 9:sk_secret,4:POST,1:/,1:k,"
 	for name, c := range map[string]struct {
-		grace             time.Duration
-		fenced, responds  bool
+		fenced            bool
 		cause             error
 		response, retried string
 	}{
-		"finishes":             {grace: time.Hour, responds: true, response: "done", retried: "done"},
-		"is fenced":            {grace: time.Hour, fenced: true, cause: client.ErrFenced, response: "NOT_RECORDED", retried: "rerun"},
-		"stops after grace":    {grace: time.Millisecond, cause: client.ErrLeaseOver, response: "NOT_RECORDED", retried: "UNCERTAIN"},
-		"finishes after grace": {grace: time.Millisecond, cause: client.ErrLeaseOver, responds: true, response: "done", retried: "done"},
+		"finishes":  {response: "done,end", retried: "done,end"},
+		"is fenced": {fenced: true, cause: client.ErrFenced, response: "NOT_RECORDED", retried: "rerun"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSupervised(t)
-			s.Lease, s.Grace = 2*time.Second, c.grace
+			s.Lease = 2 * time.Second
 			inbox := s.Client.Inbox()
 			first := s.post(t.Context(), httptest.NewRecorder(), func(w http.ResponseWriter, r *http.Request) {
-				_, err := inbox.Stop(t.Context(), s.Service, key, "to refuse renewals")
-				assert.NoError(t, err)
+				defer func() { _, _ = io.WriteString(w, "end") }() // as an inner compressor does
+				assert.Eventually(t, func() bool {                 // A new cluster has yet to raise its feature level.
+					_, err := inbox.Stop(t.Context(), s.Service, key, "to refuse renewals")
+					return err == nil
+				}, time.Minute, 20*time.Millisecond)
 				s.awaitLog("the lease was lost")
 				assert.Eventually(t, func() bool {
 					if c.fenced { // This fails until the lease has also expired in the cluster.
@@ -130,8 +130,10 @@ func TestHandlerOutlivesItsLease(t *testing.T) {
 					}
 					return errors.Is(context.Cause(r.Context()), c.cause)
 				}, time.Minute, 20*time.Millisecond)
-				if c.responds {
-					_, _ = io.WriteString(w, "done")
+				select {
+				case <-r.Context().Done():
+				case <-time.After(s.Lease / 2): // longer than the grace, and than the pause between renewals
+					_, _ = io.WriteString(w, "done,")
 				}
 			})
 			require.Contains(t, first.Body.String(), c.response)
@@ -202,6 +204,28 @@ func TestBodyShorterThanItsContentLengthIsNotStored(t *testing.T) {
 		_, _ = io.WriteString(w, "first,")
 	})
 	require.Contains(t, s.retry().Body.String(), "UNCERTAIN")
+	require.Contains(t, s.log.String(), "shorter than its Content-Length")
+}
+
+// lengthChanger removes the Content-Length in the same methods as gorilla's CompressHandler.
+type lengthChanger struct{ *httptest.ResponseRecorder }
+
+func (w lengthChanger) WriteHeader(status int) {
+	w.Header().Del("Content-Length")
+	w.ResponseRecorder.WriteHeader(status)
+}
+
+func (w lengthChanger) ReadFrom(r io.Reader) (int64, error) { return io.Copy(w.ResponseRecorder, r) }
+
+func TestOuterHandlerCanChangeTheLengthOfAReplay(t *testing.T) {
+	s := newSupervised(t)
+	s.retry()
+	wrapped, caller := s.Wrap(http.NotFoundHandler()), httptest.NewRecorder()
+	s.send(t.Context(), caller, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		wrapped.ServeHTTP(lengthChanger{caller}, r)
+	}))
+	require.Equal(t, "rerun", caller.Body.String())
+	require.Empty(t, caller.Result().Header.Get("Content-Length"))
 }
 
 func TestRefusalIsNotStored(t *testing.T) {

@@ -32,8 +32,8 @@ class Server:
             await self.disconnect.wait()
             return {"type": "http.disconnect"}
 
-        scope |= {"type": "http", "method": "POST", "path": "/", "headers": [(b"idempotency-key", b"k"), *headers]}
-        await self.middleware(scope, receive, self.send)
+        scope |= {"type": "http", "method": "POST", "headers": [(b"idempotency-key", b"k"), *headers]}
+        await self.middleware({"path": "/"} | scope, receive, self.send)
         return self.sent[0]["status"] if self.sent else None
 
     async def send(self, event):
@@ -110,34 +110,27 @@ def expire(monkeypatch):
     return lambda: setattr(clock, "offset", 1000)
 
 
-# While the cluster renews the lease, the grace does not apply.
-@pytest.mark.parametrize(("renewal", "grace"), [(granted(), 0.001), (UNCERTAIN, 600)])
-def test_a_handler_that_outlives_its_lease_is_recorded(expire, caplog, monkeypatch, renewal, grace):
+@pytest.mark.parametrize("renewal", [granted(), UNCERTAIN])
+def test_a_handler_that_outlives_its_lease_is_recorded(expire, caplog, renewal):
     async def app(scope, receive, send):
         expire()
         await until(lambda: "lost the lease" in caplog.text and server.nodes.calls().count("extend") > 5)
         await respond(send)
 
-    call = kvonce._cluster.Cluster.call  # The short grace must not time out a renewal.
-    monkeypatch.setattr(kvonce._cluster.Cluster, "call", lambda self, request, _: call(self, request, 600))
-    server = Server(app, Nodes(extend=[renewal]), grace=grace)
+    server = Server(app, Nodes(extend=[renewal]), grace=0.001)
     assert server.run() == 201
     assert server.nodes.bodies("complete")[0]["result"].endswith("done")
 
 
-@pytest.mark.parametrize(
-    ("renewals", "grace", "reason"),
-    [([granted(), FENCED], 600, "another attempt has taken over"), ([UNCERTAIN], 0.01, "the lease was not regained")],
-)
-def test_a_handler_without_a_lease_is_cancelled_when_it_is_fenced_or_late(expire, caplog, renewals, grace, reason):
+def test_a_handler_without_a_lease_is_cancelled_when_it_is_fenced(expire, caplog):
     async def app(scope, receive, send):
         expire()
         await asyncio.Event().wait()
 
-    server = Server(app, Nodes(extend=renewals), grace=grace, rerunnable=True)
+    server = Server(app, Nodes(extend=[granted(), FENCED]), rerunnable=True)
     assert server.run() == 504
     assert b"NOT_RECORDED" in server.sent[1]["body"]
-    assert reason in caplog.text
+    assert "another attempt has taken over" in caplog.text
 
 
 @pytest.mark.parametrize("chunk", [None, bytes(1 << 20)], ids=["slow", "fast"])
@@ -241,9 +234,10 @@ def test_a_stream_that_fails_is_not_sent():
     assert server.sent == []
 
 
-def test_a_body_shorter_than_its_content_length_is_not_stored():
+def test_a_body_shorter_than_its_content_length_is_not_stored(caplog):
     server = Server(lambda _, __, send: respond(send, [(b"content-length", b"5")]))
     server.run()
+    assert "was not stored: the response is incomplete" in caplog.text
     assert server.nodes.calls() == ["begin", "abandon"]
 
 
@@ -294,8 +288,18 @@ def test_a_principal_with_a_placeholder_field_causes_one_warning(caplog):
 
 
 def test_a_request_that_is_not_selected_passes_through():
-    server = Server(lambda _, __, send: respond(send), applies_to=lambda scope: scope["path"] != "/")
+    server = Server(lambda _, __, send: respond(send), applies_to=lambda path: path != "/")
     assert (server.run(), server.nodes.calls()) == (201, [])
+
+
+# Servers differ in whether the path includes the root path.
+@pytest.mark.parametrize(
+    ("root", "path"), [("", "/charges"), ("/api", "/api/charges"), ("/api", "/charges"), ("/c", "/charges")]
+)
+def test_requests_are_selected_by_the_path_of_their_route(root, path):
+    server = Server(lambda _, __, send: respond(send), applies_to=lambda path: path == "/charges")
+    asyncio.run(server.post(root_path=root, path=path))
+    assert server.nodes.calls() == ["begin", "complete"]
 
 
 @pytest.mark.parametrize("options", [{}, {"key": lambda *_: "id"}])

@@ -278,6 +278,7 @@ class Exchange<Req extends IncomingMessage> {
     const reason = response ? `status ${response.status}` : "the response is incomplete";
     if (run.nothingDone || !response || response.status >= 500 || TRANSIENT_STATUSES.includes(response.status)) {
       this.#unstored = true;
+      if (!run.nothingDone) this.#warn(`the response was not stored: ${reason}`);
       throw run.nothingDone ? new NotSent(reason) : new Error(reason);
     }
     const { key, maxResponse } = this.settings;
@@ -347,7 +348,10 @@ class Exchange<Req extends IncomingMessage> {
       const detail = "this key was used for a different request; send this one with a new key";
       throw new Problem(422, custom ? error.code : "IDEMPOTENCY_KEY_REUSED", detail);
     } else if (!(error instanceof NotSent)) {
-      throw error instanceof KvonceError ? rejection(error) : error;
+      if (!(error instanceof KvonceError)) throw error;
+      const problem = rejection(error);
+      if (problem.status >= 500) this.#warn(`cannot admit the request: ${error.message}`);
+      throw problem;
     }
   }
 

@@ -90,6 +90,8 @@ export class BufferedResponse {
   readonly #before: Headers;
   readonly #originals: Descriptors;
   readonly #chunks: Buffer[] = [];
+  /** Listeners for "drain" that outer middleware has moved elsewhere, as compression does. */
+  readonly #diverted = new Set<() => void>();
   #size = 0;
   #buffered = 0;
   #digest: Hash | undefined; // of the part of the body that was passed on
@@ -180,7 +182,7 @@ export class BufferedResponse {
 
   #overrides(resolve: (response: HttpResponse | undefined) => void): object {
     const res = this.#res;
-    const [setHeader, destroy] = [res.setHeader.bind(res), res.destroy.bind(res)];
+    const [setHeader, destroy, on] = [res.setHeader.bind(res), res.destroy.bind(res), res.on.bind(res)];
     const [isStarted, isEnded] = [() => this.#status !== undefined, () => this.#isEnded];
     return {
       get headersSent() {
@@ -192,6 +194,11 @@ export class BufferedResponse {
       setHeader: (name: string, value: OutgoingHttpHeader) => {
         if (isStarted()) throw new Error("Cannot set headers after they are sent to the client");
         return setHeader(name, value);
+      },
+      on: (event: string, listener: () => void) => {
+        on(event, listener);
+        if (event === "drain" && !res.rawListeners(event).includes(listener)) this.#diverted.add(listener);
+        return res;
       },
       writeHead: (status: number, ...rest: unknown[]) => this.#writeHead(status, rest),
       flushHeaders: () => {
@@ -279,7 +286,10 @@ export class BufferedResponse {
   }
 
   #drainSoon(): void {
-    setImmediate(() => this.#res.emit("drain"));
+    setImmediate(() => {
+      this.#res.emit("drain");
+      for (const listener of [...this.#diverted]) listener.call(this.#res);
+    });
   }
 
   #isBodiless(): boolean {

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
-import { once } from "node:events";
+import { EventEmitter, once } from "node:events";
 import { createServer } from "node:http";
 import { connect } from "node:net";
 import { buffer, text } from "node:stream/consumers";
@@ -24,7 +24,8 @@ async function serve(t, { handler, outer, begin = () => GRANT, end = processed, 
     const call = new URL(url).pathname.split("/")[3];
     calls.push({ call, ...JSON.parse(body) });
     server.emit(call);
-    return call === "begin" || call === "extend" ? Response.json(await begin()) : end();
+    const response = call === "begin" || call === "extend" ? await begin() : end();
+    return response instanceof Response ? response : Response.json(response);
   };
   const client = new Client({ endpoints: "http://127.0.0.1:1", timeoutMs: 600_000, fetch: cluster });
   const middleware = idempotent({ client, service: "s", principal: () => "", ...options });
@@ -296,9 +297,20 @@ test("a large stream is passed on except for its end", async (t) => {
 });
 
 test("a body shorter than its Content-Length is not stored", async (t) => {
-  const { post, ending } = await serve(t, { handler: (_, res) => res.setHeader("Content-Length", 5).end("done") });
+  const handler = (_, res) => res.setHeader("Content-Length", 5).end("done");
+  const { post, ending, warnings } = await serve(t, { handler });
   await assert.rejects(post());
   assert.equal((await ending()).call, "abandon");
+  assert.match(warnings.join(), /was not stored: the response is incomplete/);
+});
+
+test("a request that the cluster does not admit is logged", async (t) => {
+  for (const [status, code] of [[401, "UNAUTHENTICATED"], [403, "NOT_ALLOWED"]]) {
+    const begin = () => Response.json({ code, outcome: "refused", detail: `detail of ${code}` }, { status });
+    const { post, warnings } = await serve(t, { begin });
+    assert.equal((await post()).status, 503);
+    assert.match(warnings.join(), new RegExp(`cannot admit the request: .*detail of ${code}`));
+  }
 });
 
 test("the socket of a caller that has left closes even if a write is stuck", async (t) => {
@@ -355,6 +367,38 @@ test("a handler that has not streamed is recorded after the grace, and does not 
       assert.equal(isVisible, false);
     });
   }
+});
+
+test("a handler that aborts on close is not interrupted after the grace", async (t) => {
+  const { open, warned, ending } = await serve(t, {
+    graceMs: 10,
+    handler: async (req, res) => {
+      await text(req);
+      res.on("close", () => res.headersSent || res.writeHead(499).end());
+      caller.destroy();
+      await warned(/after the caller disconnected/);
+      await setTimeout(50);
+      res.end("late");
+    },
+  });
+  const caller = open();
+  assert.match((await ending()).result, /^HTTP\/1.1 200.*late$/s);
+});
+
+test("a large stream without a caller finishes behind middleware that diverts drain listeners", async (t) => {
+  const { open, ending } = await serve(t, {
+    graceMs: 30_000,
+    outer: (_, res) => {
+      const [on, compressor] = [res.on.bind(res), new EventEmitter()]; // as in the compression package
+      res.on = (event, listener) => (event === "drain" ? compressor.on(event, listener) : on(event, listener));
+    },
+    handler: async (_, res) => {
+      await once(caller.resetAndDestroy(), "close");
+      await pipeline(mebibytes(30), res).catch(() => undefined);
+    },
+  });
+  const caller = open();
+  assert.equal((await ending()).call, "complete");
 });
 
 test("a stream that starts after the grace sees its socket close", async (t) => {

@@ -17,7 +17,6 @@ class ResponseBuffer:
         self.status = 0
         self.headers: Headers = []
         self.complete = False
-        self.streamed = False
         self.passed_on = False
         self._limit = limit
         self._events: list[Event] = []
@@ -41,9 +40,7 @@ class ResponseBuffer:
         self._size, self._buffered = self._size + size, self._buffered + size
         if is_start:
             self.status, self.headers = event["status"], decode_headers(event.get("headers", ()))
-        elif event.get("more_body", False):
-            self.streamed = True
-        else:
+        elif not event.get("more_body", False):
             self.complete = True
         return overflow
 

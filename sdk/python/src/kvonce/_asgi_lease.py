@@ -7,7 +7,6 @@ attempt takes over.
 
 import asyncio
 import logging
-import time
 
 from ._asgi_run import Run
 from ._async_runner import AsyncRunner
@@ -52,18 +51,15 @@ class Supervisor:
             delay = await self._runner.run(self._grant.renew(), shield=False)
         await asyncio.sleep(self._grant.lease.remaining())
         _log.warning("lost the lease on %r while its handler was running", self._run.label)
-        await self._renew_expired_lease()
-        self._interrupt("another attempt has taken over" if self._grant.fenced else "the lease was not regained")
+        await self._renew_until_fenced()
+        self._interrupt("another attempt has taken over")
 
-    async def _renew_expired_lease(self) -> None:
+    async def _renew_until_fenced(self) -> None:
         """While the cluster still grants the lease, no retry can overlap the handler."""
-        deadline = time.monotonic() + self._grace
         while not self._grant.fenced:
-            if await self._runner.run(self._grant.reclaim(self._grace), shield=False):
-                deadline = time.monotonic() + self._grace
-            elif self._grant.fenced or time.monotonic() >= deadline:
-                return
-            await asyncio.sleep(min(self._grant.lease.duration / 3, _MAX_RENEWAL_PAUSE))
+            await self._runner.run(self._grant.reclaim(), shield=False)
+            if not self._grant.fenced:
+                await asyncio.sleep(min(self._grant.lease.duration / 3, _MAX_RENEWAL_PAUSE))
 
     def _interrupt(self, reason: str) -> None:
         if self._run.interrupt():

@@ -65,7 +65,6 @@ class Run:
         self._writes = 0
         self._has_gap = False  # a part of the body could not be passed on
         self._interrupted = False
-        self._started_before_interruption = False
         self._storable = False
         self._finished = asyncio.Event()
 
@@ -117,7 +116,7 @@ class Run:
         """Cancel the application, unless that was done before or its response is complete."""
         if self.task is None or self._interrupted or self._finished.is_set():
             return False
-        self._interrupted, self._started_before_interruption = True, bool(self.buffer.status)
+        self._interrupted = True
         self.task.cancel()
         return True
 
@@ -145,8 +144,7 @@ class Run:
     def _survived_interruption(self) -> bool:
         """An application that handles its cancellation may end a stream early, or report an error."""
         buffer = self.buffer
-        plain = not (buffer.streamed or self._started_before_interruption)
-        return buffer.complete and buffer.status < 400 and bool(plain or buffer.has_declared_length())
+        return buffer.complete and buffer.status < 400 and bool(buffer.has_declared_length())
 
     def _describe(self, status: int) -> str:
         if status:

@@ -72,9 +72,9 @@ class Grant:
         timeout = min(self.lease.remaining(), self._policy.timeout)
         return timeout > 0 and (yield from self._extend(timeout, protected=protected))
 
-    def reclaim(self, timeout: float) -> Flow[bool]:
+    def reclaim(self) -> Flow[bool]:
         """Extend an expired lease in the cluster, to keep other workers out. It stays lost here."""
-        return self._extend(min(timeout, self._policy.timeout), protected=True)
+        return self._extend(self._policy.timeout, protected=True)
 
     def _extend(self, timeout: float, *, protected: bool) -> Flow[bool]:
         fields = {"fence": self.attempt.fence, "lease_ms": self._policy.lease_ms}

@@ -46,15 +46,16 @@ class IdempotencyMiddleware:
         service: The inbox consumer that all instances of the service share.
         principal: Returns the authenticated caller, directly or as an awaitable. Callers with the
             same principal share keys and can receive each other's responses.
-        applies_to: Selects the requests to deduplicate, such as by `scope["path"]`. Default: all.
+        applies_to: Selects the paths to deduplicate. It gets the path as the application's routes
+            see it, without the root path. Default: all.
         key: Returns the key to use instead of the Idempotency-Key header, such as a webhook's ID.
         fingerprint: Returns the data that a retry must repeat, instead of the request's content.
         required: The methods that require a key.
         deciding: Headers of your own that a retry must repeat.
         rerunnable: A retry may run the handler again after a 5xx status, an exception or a crash.
         lease: How long a crashed instance blocks the retries of its requests.
-        grace: How long a handler may continue to stream after its caller has disconnected, or to
-            run without a lease. It is then cancelled, and at once if another attempt has taken over.
+        grace: How long a handler may continue to stream after its caller has disconnected. It is
+            then cancelled, as it is when another attempt takes over.
         refusals: Statuses that the application returns only before any side effect, such as 401
             and 403. They have the effect of `nothing_done`.
         max_request: The largest body of a request that has a key, in bytes.
@@ -69,7 +70,7 @@ class IdempotencyMiddleware:
         client: AsyncClient,
         service: str,
         principal: Callable[[Scope], str | Awaitable[str]],
-        applies_to: Callable[[Scope], bool] | None = None,
+        applies_to: Callable[[str], bool] | None = None,
         key: Callable[[Scope, bytes], str | None] | None = None,
         fingerprint: Callable[[Scope, bytes], Data] | None = None,
         required: Iterable[str] = ("POST", "PATCH"),
@@ -105,7 +106,7 @@ class IdempotencyMiddleware:
         self._warned_of_placeholder = False
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] != "http" or scope["method"] in _SAFE_METHODS or not self._applies_to(scope):
+        if scope["type"] != "http" or scope["method"] in _SAFE_METHODS or not self._applies_to(_route_path(scope)):
             await self._app(scope, receive, send)
             return
         limit = max(self._max_response, _BUFFER_BYTES)
@@ -195,7 +196,9 @@ class IdempotencyMiddleware:
                 if isinstance(error, InterruptedHandlerError) or not run.buffer.passed_on:
                     detail = "the request was executed, but its response may not have been stored"
                     raise Problem(504, "NOT_RECORDED", detail, "unknown", [("retry-after", "1")]) from error
-        except (NotSent, HandlerFailedError):
+        except HandlerFailedError as error:
+            _log.warning("the response to %r was not stored: %s", name.label, error)
+        except NotSent:
             pass
         else:
             if not run.task:
@@ -292,6 +295,13 @@ def _replayed(stored: bytes, request: Request) -> Response:
         problem.headers.append(_REPLAYED)
         raise
     return Response(response.status, [*response.headers, _REPLAYED], response.body)
+
+
+def _route_path(scope: Scope) -> str:
+    """Remove the prefix of a proxy or a mount, which only some servers include in the path."""
+    path: str = scope["path"]
+    rest = path.removeprefix(scope.get("root_path", ""))
+    return (rest or "/") if rest[:1] in ("", "/") else path
 
 
 def _parse(scope: Scope) -> Request:

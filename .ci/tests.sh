@@ -93,6 +93,7 @@ adapters() {
 		echo "every adapter must pass TestConformance"
 		return 1
 	fi
+	passed TestMixedRun
 }
 
 sql_tests=client/sqlinbox/integration

@@ -52,7 +52,7 @@ const states = {
 /** These need metrics that /v1/cluster lacks. MemberUnreachable is NodeDown after 10 minutes. */
 const onlyInPrometheus = [
   "NoTargets", "MemberUnreachable", "DiskSlow", "SnapshotFails", "Busy", "ArchivePinned", "MessagesAlmostForgotten",
-  "DigestComparisonStale",
+  "DigestComparisonStale", "ConsumerFailing",
 ];
 
 /** The level of a cluster that is just short of every threshold, after a change. */

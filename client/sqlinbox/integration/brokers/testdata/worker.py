@@ -19,10 +19,10 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 
 import amqp
+import kvonce
 import psycopg
 
-import kvonce
-
+log = logging.getLogger(__name__)
 config = json.loads(os.environ["KVONCE_CONFORMANCE_WORKER"])
 consumer = config["Endpoint"]["Queue"]
 inbox = kvonce.SqlInbox("postgres", consumer)
@@ -86,8 +86,8 @@ class Subscription:
             try:
                 emit("duplicate" if apply(key, bytes(message.body)) else "processed", key)
                 done = True
-            except Exception as error:
-                logging.warning("%s failed: %s", key, error)
+            except Exception as error:  # noqa: BLE001 - every failure is retried
+                log.warning("%s failed: %s", key, error)
                 time.sleep(0.3)
         self.results.put((key, message.delivery_tag if done else None))
 
@@ -131,7 +131,7 @@ with ThreadPoolExecutor(config["Concurrency"]) as handlers:
         try:
             subscription.run()
         except (OSError, amqp.AMQPError) as error:
-            logging.warning("reconnecting: %s", error)
+            log.warning("reconnecting: %s", error)
             subscription.lost.set()
             while subscription.unsettled:
                 subscription.settle(None)

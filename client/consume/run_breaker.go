@@ -12,15 +12,11 @@ import (
 // A failed message is blamed when an attempt that started later succeeds, because the dependency was
 // up then. The other failures are unexplained. The breaker is open while those are the majority, so
 // messages that fail among successes cannot open it, however many they are, and a few of them cannot
-// keep it closed during an outage.
+// keep it closed during an outage. Blame is ignored while the failures are transient (see [odds]).
 
 const (
 	// breakerThreshold is how many messages must have unexplained failures to open the breaker.
 	breakerThreshold = 5
-	// pardons is how many messages lose their blame when one succeeds after repeated failures. That
-	// keeps a dependency that degrades before it fails from filling the worker with blamed messages.
-	// A single failure is too common for that: it would also excuse a bad deploy.
-	pardons = 10
 	// veteranFailures is how many counted failures of earlier deliveries make a message a veteran.
 	// An outage leaves fewer than breakerThreshold veterans, so any further ones are blamed.
 	veteranFailures = 3
@@ -46,6 +42,7 @@ type breaker struct {
 	unexplained map[string]*failing
 	blamed      map[*failing]bool // only unsettled messages
 	pending     int               // the number of unsettled messages that have failed
+	odds        odds              // since the last time that none was pending
 	veterans    int
 	releasedAt  time.Time // when the last pending one was released; zero after another failure
 	expired     bool      // whether an outage has reached maxOpen, and nothing has succeeded since
@@ -53,10 +50,9 @@ type breaker struct {
 
 // failing is the breaker's record of a delivery that has failed. breaker.mu guards it.
 type failing struct {
-	since    time.Time // the first failure
-	attempt  uint64    // the number of the latest attempt that failed
-	repeated bool      // whether it has failed more than once
-	veteran  bool
+	since   time.Time // the first failure
+	attempt uint64    // the number of the latest attempt that failed
+	veteran bool
 	// blameless reports that the message has left the worker, or that its error is RetryLater.
 	blameless bool
 }
@@ -78,15 +74,16 @@ func (b *breaker) recordFailure(s *supervisor, inherited uint64, err error) bool
 		b.reset()
 	}
 	b.releasedAt = time.Time{}
+	if !IsRetryLater(err) {
+		b.odds.record(s.failing != nil || inherited > 0, false)
+	}
 	if s.failing == nil {
 		s.failing = &failing{since: time.Now()}
 		b.pending++
-	} else {
-		s.failing.repeated = true
 	}
 	f := s.failing
 	f.attempt, f.blameless = s.attempt, IsRetryLater(err)
-	if !b.blamed[f] && !b.expired {
+	if (!b.blamed[f] || b.odds.transient) && !b.expired {
 		b.unexplained[s.Message.Key] = f
 	}
 	if inherited >= veteranFailures && !f.veteran {
@@ -106,17 +103,18 @@ func (b *breaker) recordFailure(s *supervisor, inherited uint64, err error) bool
 	return b.outage.Load() != nil && time.Since(f.since) < b.maxOpen
 }
 
-// recordSuccess blames the messages that failed in earlier attempts, unless it shows that the
-// dependency has recovered, which explains their failures. A successful probe shows that, and so
-// does a message that has failed repeatedly.
+// recordSuccess blames the messages that failed in earlier attempts, unless the attempt was a probe.
+// The dependency has recovered then, which explains their failures.
 func (b *breaker) recordSuccess(s *supervisor, p probe) {
-	if !b.failing.Load() && s.failing == nil {
+	if !b.failing.Load() {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	recovered := s.failing != nil && s.failing.repeated
-	if recovered || p.outage != nil && p.outage == b.outage.Load() {
+	if s.failing == nil || !s.failing.blameless {
+		b.odds.record(s.failing != nil, true)
+	}
+	if p.outage != nil && p.outage == b.outage.Load() {
 		clear(b.unexplained)
 	}
 	for key, f := range b.unexplained {
@@ -124,11 +122,8 @@ func (b *breaker) recordSuccess(s *supervisor, p probe) {
 			b.blame(key, f)
 		}
 	}
-	if recovered {
-		b.pardon()
-	}
 	b.expired = false
-	b.failing.Store(len(b.unexplained) > 0)
+	b.failing.Store(b.pending > 0 || len(b.unexplained) > 0)
 	if !b.suspectsOutage() {
 		b.close("a message succeeded; resuming at full concurrency")
 	}
@@ -138,15 +133,6 @@ func (b *breaker) blame(key string, f *failing) {
 	delete(b.unexplained, key)
 	if !f.blameless {
 		b.blamed[f] = true
-	}
-}
-
-func (b *breaker) pardon() {
-	remaining := len(b.blamed) - pardons
-	for f := range b.blamed {
-		if delete(b.blamed, f); len(b.blamed) <= remaining {
-			return
-		}
 	}
 }
 
@@ -162,8 +148,11 @@ func (b *breaker) forget(s *supervisor, released bool) {
 	if s.failing.veteran {
 		b.veterans--
 	}
-	if b.pending--; b.pending == 0 && released {
-		b.releasedAt = time.Now()
+	if b.pending--; b.pending == 0 {
+		b.odds = odds{}
+		if released {
+			b.releasedAt = time.Now()
+		}
 	}
 }
 
@@ -175,7 +164,7 @@ func (b *breaker) reset() {
 }
 
 func (b *breaker) suspectsOutage() bool {
-	return len(b.unexplained) >= max(breakerThreshold, len(b.blamed))
+	return len(b.unexplained) >= breakerThreshold && (b.odds.transient || len(b.unexplained) >= len(b.blamed))
 }
 
 func (b *breaker) open(active context.Context) {

@@ -282,6 +282,26 @@ func TestOutageAfterABrownoutDeadLettersNothing(t *testing.T) {
 	}
 }
 
+// The early failures block every order key, so no new message can reveal the outage.
+func TestOutageAfterBriefTransientFailuresDeadLettersNothing(t *testing.T) {
+	withRunFixture(t, func(t *testing.T, f *runFixture) {
+		var failedOnce sync.Map
+		var repaired atomic.Bool
+		for key := range 20 {
+			f.Publish(fmt.Sprint("m", key, "-"), 100, Envelope{OrderKey: fmt.Sprint(key)})
+		}
+		end := time.Now().Add(3 * time.Second)
+		f.startWith(countingStore(new(atomic.Int64), func(key string) error {
+			_, again := failedOnce.LoadOrStore(key, true)
+			if repaired.Load() || time.Now().Before(end) && (again || !strings.HasSuffix(key, "5")) {
+				return nil
+			}
+			return errInjected
+		}))
+		f.outlastOutage(&repaired)
+	})
+}
+
 func TestHandlersThatHangAtTheStartOfAnOutageAreNotBlamed(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
 		var repaired atomic.Bool

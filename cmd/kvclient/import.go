@@ -2,18 +2,15 @@ package main
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"math"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/wire/kvjson"
 )
 
 // importConcurrency is the number of keys in flight, which the client sends in batches.
@@ -27,39 +24,6 @@ A key that exists is left unchanged, so you can repeat an interrupted import.`,
 	prepare:  noFlags(func(ctx context.Context, a *app, _ []string) error { return a.importKeys(ctx) }),
 }
 
-// listedKey is a key in the JSON output of the list command.
-type listedKey struct {
-	Key         *string `json:"key"`
-	KeyBase64   *[]byte `json:"key_base64"`
-	Value       *string `json:"value"`
-	ValueBase64 *[]byte `json:"value_base64"`
-	TTLMs       uint64  `json:"ttl_ms"`
-}
-
-func (k *listedKey) keyValue() (client.KeyValue, error) {
-	key, hasKey := textOrBinary(k.Key, k.KeyBase64)
-	value, hasValue := textOrBinary(k.Value, k.ValueBase64)
-	switch {
-	case !hasKey || len(key) == 0:
-		return client.KeyValue{}, errors.New("has no key")
-	case !hasValue:
-		return client.KeyValue{}, errors.New("has no value; list the keys with --values")
-	case k.TTLMs > math.MaxInt64/uint64(time.Millisecond):
-		return client.KeyValue{}, errors.New("has a ttl_ms that is too large")
-	}
-	return client.KeyValue{Key: string(key), Value: value, TTL: time.Duration(k.TTLMs) * time.Millisecond}, nil
-}
-
-func textOrBinary(text *string, raw *[]byte) (b []byte, found bool) {
-	switch {
-	case text != nil:
-		return []byte(*text), true
-	case raw != nil:
-		return *raw, true
-	}
-	return nil, false
-}
-
 // readListing reads and checks the whole input, so that no part of a bad listing is imported.
 func (a *app) readListing() ([]client.KeyValue, error) {
 	const expected = "expected the output of 'kvclient list --values -o json'"
@@ -70,17 +34,13 @@ func (a *app) readListing() ([]client.KeyValue, error) {
 	if err != nil {
 		return nil, fmt.Errorf("standard input: %w", err)
 	}
-	var listing struct{ Keys *[]listedKey }
-	if err := json.Unmarshal([]byte(strings.TrimPrefix(decodeText(text), "\ufeff")), &listing); err != nil {
+	listed, err := kvjson.ReadListing([]byte(decodeText(text)))
+	if err != nil {
 		return nil, usagef("standard input: %w; %s", err, expected)
-	} else if listing.Keys == nil {
-		return nil, usagef("standard input has no list of keys; %s", expected)
 	}
-	keys := make([]client.KeyValue, len(*listing.Keys))
-	for i := range keys {
-		if keys[i], err = (*listing.Keys)[i].keyValue(); err != nil {
-			return nil, usagef("standard input: element %d %w", i+1, err)
-		}
+	keys := make([]client.KeyValue, len(listed))
+	for i, kv := range listed {
+		keys[i] = client.KeyValue{Key: string(kv.Key), Value: kv.Value, TTL: time.Duration(kv.TtlMs) * time.Millisecond}
 	}
 	return keys, nil
 }

@@ -94,10 +94,11 @@ var inboxConsumerCommand = &command{
 			switch {
 			case err != nil:
 				return err
-			case s.reset:
-				return a.updateInbox(ctx, args, func(ctx context.Context, x client.Inbox) (client.Meta, error) { return x.ResetConsumer(ctx, args[0]) })
-			case declares:
-				return a.updateInbox(ctx, args, func(ctx context.Context, x client.Inbox) (client.Meta, error) { return s.declare(ctx, x, args[0]) })
+			case s.reset || declares:
+				if err := requireNames(args); err != nil {
+					return err
+				}
+				return a.withClient(ctx, func(ctx context.Context, c *client.Client) error { return s.change(ctx, a, c, args[0]) })
 			}
 			return a.consumer(ctx, args)
 		}
@@ -119,6 +120,7 @@ func (a *app) consumer(ctx context.Context, args []string) error {
 type retentionFlags struct {
 	given client.Spans
 	reset bool
+	yes   bool
 	set   func(flag string) bool
 }
 
@@ -141,6 +143,7 @@ func (s *retentionFlags) define(fs *pflag.FlagSet) {
 		fs.DurationVar(f.of(&s.given), f.name, 0, f.usage)
 	}
 	fs.BoolVar(&s.reset, "default", false, "reset the consumer to the cluster defaults")
+	fs.BoolVar(&s.yes, "yes", false, yesToCutUsage)
 }
 
 // check validates the flags and reports whether any retention flag was given.
@@ -157,12 +160,37 @@ func (s *retentionFlags) check() (declares bool, err error) {
 	return declares, nil
 }
 
-func (s *retentionFlags) declare(ctx context.Context, x client.Inbox, name string) (client.Meta, error) {
-	current, err := x.Consumer(ctx, name)
-	if err != nil && !errors.Is(err, client.ErrNotFound) {
-		return client.Meta{}, err
+// change describes the new periods, and then declares or resets the consumer.
+func (s *retentionFlags) change(ctx context.Context, a *app, c *client.Client, name string) error {
+	current, err := c.Inbox().Consumer(ctx, name)
+	if errors.Is(err, client.ErrNotFound) {
+		a.hint("consumer %s is new; if you meant an existing one, see 'kvclient inbox consumers'", quoted(name))
+	} else if err != nil {
+		return err
 	}
-	meta, err := x.DeclareConsumer(ctx, name, s.applyTo(current))
+	var next client.Spans
+	if !s.reset {
+		next = s.applyTo(current)
+	}
+	effective := next
+	if effective.Retention == 0 {
+		effective.Retention = durationSetting(ctx, c, defaultRetentionSetting)
+	}
+	if err := a.announce(ctx, consumerChanges(name, current, effective), s.yes); err != nil {
+		return err
+	}
+	meta, err := s.send(ctx, c.Inbox(), name, next)
+	if err != nil {
+		return err
+	}
+	return a.printResult("OK\n", fields{}, meta)
+}
+
+func (s *retentionFlags) send(ctx context.Context, x client.Inbox, name string, next client.Spans) (client.Meta, error) {
+	if s.reset {
+		return x.ResetConsumer(ctx, name)
+	}
+	meta, err := x.DeclareConsumer(ctx, name, next)
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == "RETENTION_TOO_SHORT" {
 		e.Message = "--retention and --entity-retention must exceed the redelivery horizon of " + ms(e.Limit)
 	}

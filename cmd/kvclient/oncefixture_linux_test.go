@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,7 +13,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"golang.org/x/sys/unix"
 
 	"github.com/kvonce/kvonce/internal/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
@@ -151,16 +149,7 @@ func (f *jobFixture) admin(args ...string) string {
 
 // attachTerminal gives the process a controlling terminal as its standard input.
 func (p *jobProcess) attachTerminal() (keyboard *os.File) {
-	open := func(path string) *os.File {
-		file, err := os.OpenFile(path, os.O_RDWR|syscall.O_NOCTTY, 0)
-		require.NoError(p.t, err)
-		p.t.Cleanup(func() { _ = file.Close() })
-		return file
-	}
-	keyboard = open("/dev/ptmx")
-	require.NoError(p.t, unix.IoctlSetPointerInt(int(keyboard.Fd()), unix.TIOCSPTLCK, 0))
-	number, err := unix.IoctlGetUint32(int(keyboard.Fd()), unix.TIOCGPTN)
-	require.NoError(p.t, err)
-	p.Stdin, p.SysProcAttr.Setctty = open(fmt.Sprint("/dev/pts/", number)), true
+	keyboard, p.Stdin = openTerminal(p.t)
+	p.SysProcAttr.Setctty = true
 	return keyboard
 }

@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/spf13/pflag"
+
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/cli"
@@ -17,17 +19,20 @@ var settingsCommand = &command{
 		"'list' prints plain numbers in the UNIT shown, with 1 for true and 0 for false.",
 	examples: "kvclient settings\nkvclient settings set max_value_bytes=2MiB inbox_retention_ms=30d\n", minArgs: 0, maxArgs: -1,
 	words: []string{"list", "set"},
-	prepare: noFlags(func(ctx context.Context, a *app, args []string) error {
-		switch {
-		case len(args) == 0 || len(args) == 1 && args[0] == "list":
-			return a.settings(ctx)
-		case args[0] == "set" && len(args) > 1:
-			return a.setSettings(ctx, args[1:])
-		case args[0] != "list" && args[0] != "set":
-			return unknownCommand("settings", args[0], []string{"list", "set"})
+	prepare: func(fs *pflag.FlagSet) runner {
+		yes := fs.Bool("yes", false, yesToCutUsage)
+		return func(ctx context.Context, a *app, args []string) error {
+			switch {
+			case len(args) == 0 || len(args) == 1 && args[0] == "list":
+				return a.settings(ctx)
+			case args[0] == "set" && len(args) > 1:
+				return a.setSettings(ctx, args[1:], *yes)
+			case args[0] != "list" && args[0] != "set":
+				return unknownCommand("settings", args[0], []string{"list", "set"})
+			}
+			return usagef("settings takes 'list' or 'set NAME=VALUE ...'")
 		}
-		return usagef("settings takes 'list' or 'set NAME=VALUE ...'")
-	}),
+	},
 }
 
 func (a *app) settings(ctx context.Context) error {
@@ -61,7 +66,7 @@ func settingUnit(name string) (unit, suggestion string) {
 
 // setSettings changes cluster settings. It also sends settings that this version does not know,
 // provided that their value is an integer, because the cluster may run a newer version.
-func (a *app) setSettings(ctx context.Context, args []string) error {
+func (a *app) setSettings(ctx context.Context, args []string, confirmed bool) error {
 	changes, hint := map[string]uint64{}, ""
 	for _, arg := range args {
 		name, text, ok := typed.Pair(arg)
@@ -83,6 +88,9 @@ func (a *app) setSettings(ctx context.Context, args []string) error {
 		changes[name] = value
 	}
 	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
+		if err := a.announce(ctx, settingChanges(ctx, c, changes), confirmed); err != nil {
+			return err
+		}
 		m, err := c.SetSettings(ctx, changes)
 		if exitCode(err) == exitUsage {
 			return fmt.Errorf("%w%s", err, hint)

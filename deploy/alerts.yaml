@@ -54,6 +54,18 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} keeps rejecting messages, because an inbox quota is full."
+      - alert: KvonceFullSoon
+        expr: min by (job, name) (kvonce_full_in_seconds) < 6 * 3600
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "In {{ $labels.job }}, {{ $labels.name }} will be full in {{ $value | humanizeDuration }}."
+      - alert: KvonceCertificateUrgent
+        expr: max by (job, instance) (kvonce_warning{name="certificate_urgent"}) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The certificate of {{ $labels.instance }} is about to expire, or has expired.
       - alert: KvonceNodeDown
         expr: up{job=~"kvonce(-.+)?"} == 0
         for: 5m
@@ -129,6 +141,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "At the current rate and retention, {{ $labels.job }} will need {{ $value | humanizePercentage }} of its {{ $labels.name }} quota."
+      - alert: KvonceFilling
+        expr: min by (job, name) (kvonce_full_in_seconds) < 72 * 3600
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "In {{ $labels.job }}, {{ $labels.name }} will be full in {{ $value | humanizeDuration }}."
       - alert: KvonceDiskSpaceLow
         expr: kvonce_disk_free_bytes < kvonce_disk_reserve_bytes and kvonce_disk_total_bytes > 0
         for: 5m
@@ -270,6 +288,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
+      - alert: KvonceCertificateFiles
+        expr: max by (job, instance) (kvonce_warning{name="certificate_files"}) == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The TLS files of {{ $labels.instance }} are unusable. Repair them before it restarts.
       - alert: KvoncePlainText
         expr: kvonce_plain_text_exposed == 1 and kvonce_certificate_end_timestamp_seconds > 0
         for: 1h

@@ -206,6 +206,43 @@ tests:
         exp_alerts:
           - exp_labels: { job: kvonce, instance: n1, severity: warning }
             exp_annotations: { summary: "The certificate of n1 expires in 13d 23h 59m 0s." }
+  - name: a renewal has failed
+    interval: 1m
+    input_series:
+      - { series: 'kvonce_warning{job="kvonce", instance="n1", name="certificate_urgent"}', values: "_x5 1x20" }
+      - { series: 'kvonce_warning{job="kvonce", instance="n1", name="certificate_files"}', values: "1x25" }
+      - { series: 'kvonce_warning{job="kvonce", instance="n2", name="certificate"}', values: "1x25" }
+    alert_rule_test:
+      - { alertname: KvonceCertificateUrgent, eval_time: 4m }
+      - alertname: KvonceCertificateUrgent
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { job: kvonce, instance: n1, severity: critical }
+            exp_annotations: { summary: "The certificate of n1 is about to expire, or has expired." }
+      - { alertname: KvonceCertificateFiles, eval_time: 9m }
+      - alertname: KvonceCertificateFiles
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: kvonce, instance: n1, severity: warning }
+            exp_annotations: { summary: "The TLS files of n1 are unusable. Repair them before it restarts." }
+  - name: a quota is filling
+    interval: 1m
+    input_series:
+      - { series: 'kvonce_full_in_seconds{job="kvonce", instance="n1", name="inbox_records"}', values: "28800-60x130" }
+      - { series: 'kvonce_full_in_seconds{job="kvonce", instance="n1", name="disk"}', values: "300000x130" }
+    alert_rule_test:
+      - { alertname: KvonceFilling, eval_time: 59m }
+      - alertname: KvonceFilling
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: { job: kvonce, name: inbox_records, severity: warning }
+            exp_annotations: { summary: "In kvonce, inbox_records will be full in 6h 59m 0s." }
+      - { alertname: KvonceFullSoon, eval_time: 124m }
+      - alertname: KvonceFullSoon
+        eval_time: 127m
+        exp_alerts:
+          - exp_labels: { job: kvonce, name: inbox_records, severity: critical }
+            exp_annotations: { summary: "In kvonce, inbox_records will be full in 5h 53m 0s." }
   - name: plain text is still open
     interval: 15s
     input_series:

@@ -44,12 +44,14 @@ func (s *site) trustCA() *tls.Config {
 }
 
 // expire replaces the node's certificate with a copy that has expired.
-func (h *host) expire() {
+func (h *host) expire() { h.expireIn(-time.Minute) }
+
+func (h *host) expireIn(remaining time.Duration) {
 	ca, err := tls.LoadX509KeyPair(h.path("ca.crt"), h.path("ca.key"))
 	require.NoError(h.t, err)
 	own, err := tls.LoadX509KeyPair(h.path(h.id+".crt"), h.path(h.id+".key"))
 	require.NoError(h.t, err)
-	own.Leaf.NotAfter = time.Now().Add(-time.Minute)
+	own.Leaf.NotBefore, own.Leaf.NotAfter = time.Now().AddDate(-1, 0, 0), time.Now().Add(remaining)
 	der, err := x509.CreateCertificate(rand.Reader, own.Leaf, ca.Leaf, own.Leaf.PublicKey, ca.PrivateKey)
 	require.NoError(h.t, err)
 	require.NoError(h.t, os.WriteFile(h.path(h.id+".crt"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600))
@@ -63,6 +65,7 @@ func TestTLSRemedies(t *testing.T) {
 		"wrong CA":                   remedyWrongCA,
 		"wrong name":                 remedyWrongName,
 		"expired certificate":        remedyExpiredCertificate,
+		"expiring certificate":       remedyExpiringCertificate,
 		"rejected peer":              remedyRejectedPeer,
 		"node without a certificate": remedyNodeWithoutCertificate,
 		"peer that is not listed":    remedyUnlistedPeer,
@@ -107,6 +110,30 @@ func remedyExpiredCertificate(_ *testing.T, s *site) {
 	s.fails(exitUnavailable, "certificate has expired or is not yet valid", readOverTLS)
 	h.certify()
 	s.works(readOverTLS)
+}
+
+func remedyExpiringCertificate(t *testing.T, s *site) {
+	h := s.secured()
+	h.expireIn(20*24*time.Hour + time.Hour)
+	h.logs("the certificate expires in")
+	require.Contains(t, s.works("status --tls-ca @ca.crt"), "the certificate expires in 20 days")
+	const check = "config check --id n1 --join --data-dir @unused --tls-ca=@ca.crt --tls-cert=@n1.crt --tls-key=@n1.key"
+	require.Contains(t, s.kvnode(check), "warning: the certificate expires in 20 days")
+	h.expireIn(time.Hour)
+	https := &http.Client{Transport: &http.Transport{TLSClientConfig: s.trustCA()}}
+	metrics := func() string {
+		_, text := send(https, http.MethodGet, "https://"+h.http+"/metrics", "")
+		return text
+	}
+	s.eventually(func(t *assert.CollectT) {
+		require.Contains(t, metrics(), `kvonce_warning{name="certificate_urgent"} 1`)
+	})
+	h.certify()
+	s.eventually(func(t *assert.CollectT) {
+		text := metrics()
+		require.Contains(t, text, "kvonce_ready 1")
+		require.NotContains(t, text, `kvonce_warning{name="certificate`)
+	})
 }
 
 func remedyRejectedPeer(_ *testing.T, s *site) {
@@ -157,6 +184,7 @@ func remedyFailedReload(t *testing.T, s *site) {
 		})
 	}
 	logsAfterConnecting(s.documented("certificate reload failed; keeping the previous certificate"))
+	require.Contains(t, s.works("status --tls-ca @ca.crt"), "[certificate_files]")
 	h.certify()
 	logsAfterConnecting("certificate reloaded")
 }

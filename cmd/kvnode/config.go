@@ -57,6 +57,9 @@ func (m *Main) runConfig(ctx context.Context, args []string) error {
 	if err := n.Check(); err != nil {
 		return &usageError{err}
 	}
+	for _, w := range n.CertificateWarnings() {
+		m.eprintf("warning: %s\n", w.Message)
+	}
 	if c := &o.config.ContinuousBackup; c.Location == "" && len(c.Recipients) > 0 {
 		m.eprintf("warning: --backup-recipient has no effect without --backup-to\n")
 	}

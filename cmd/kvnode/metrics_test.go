@@ -36,6 +36,9 @@ func (l local) metrics(t require.TestingT, query ...string) string {
 // sqlTable matches the tables of the SQL inbox and their prefix, which look like metrics.
 var sqlTable = regexp.MustCompile(`^kvonce_inbox(_|_messages|_entities|_failures|_schema)?$`)
 
+// occasionalMetric matches the metrics that appear only after an event, or while a condition holds.
+var occasionalMetric = regexp.MustCompile(`^kvonce_(raft_.*|warning|full_in_seconds)$`)
+
 // requireMentionedMetricsExist checks that a node exports every metric mentioned in the alerts, the
 // dashboard and the docs.
 func requireMentionedMetricsExist(t *testing.T, exported string) {
@@ -49,8 +52,7 @@ func requireMentionedMetricsExist(t *testing.T, exported string) {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		for _, name := range regexp.MustCompile(`\b(kvonce|process)_[a-z_]+\b`).FindAllString(string(text), -1) {
-			// Raft metrics appear only after their first event.
-			if !strings.HasPrefix(name, "kvonce_raft_") && !sqlTable.MatchString(name) {
+			if !occasionalMetric.MatchString(name) && !sqlTable.MatchString(name) {
 				require.True(t, regexp.MustCompile("(?m)^(# TYPE )?"+name+"[ {]").MatchString(exported), "%s names %s", page, name)
 				named++
 			}

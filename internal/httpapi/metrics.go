@@ -141,7 +141,8 @@ func (collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, m := range metricsOf(&service.Stats{}) {
 		ch <- m.desc
 	}
-	for _, d := range []*prometheus.Desc{readiness, build, deliveries, expired, setting, ages, quotaUsed, quotaProjected, backupState, memberLag} {
+	for _, d := range []*prometheus.Desc{readiness, build, deliveries, expired, setting, ages, quotaUsed, quotaProjected,
+		backupState, memberLag, activeWarning, fullIn} {
 		ch <- d
 	}
 }
@@ -173,6 +174,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	collectBackupState(ch, s.ContinuousBackup)
 	collectQuotas(ch, quotaUsed, s.Quotas)
 	collectQuotas(ch, quotaProjected, s.Projected)
+	collectWarnings(ch, &s)
 	buckets := map[float64]uint64{}
 	for i, bound := range service.DuplicateAges {
 		buckets[bound] = d.Ages[i]

@@ -14,6 +14,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/service"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
 )
@@ -45,10 +46,19 @@ func TestReferenceMetrics(t *testing.T) {
 	doctest.Generated(t, metricsPage, page.String())
 }
 
+// troubledNode adds the metrics that a healthy node omits.
+type troubledNode struct{ Node }
+
+func (n troubledNode) Stats() service.Stats {
+	s := n.Node.Stats()
+	s.Warnings, s.Forecasts = []service.Warning{{Name: "memory"}, {Name: "memory"}}, []service.Forecast{{Name: "disk"}}
+	return s
+}
+
 func gatherOwnMetrics(t *testing.T) (families []*dto.MetricFamily) {
 	memcluster.Replay(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
 		node, registry := c.Leader().Service, prometheus.NewRegistry()
-		registry.MustRegister(collector{node}, consumerCollector{}, node.Times(), budgetCollector{node.Budgets(), newErrorCounter()})
+		registry.MustRegister(collector{troubledNode{node}}, consumerCollector{}, node.Times(), budgetCollector{node.Budgets(), newErrorCounter()})
 		var err error
 		families, err = registry.Gather()
 		require.NoError(t, err)

@@ -48,6 +48,7 @@ func (n *Node) outputWarnings() (list []service.Warning) {
 				"the log is unwritable (%v); check the program or disk that receives standard error", err)})
 		}
 	}
+	list = append(list, n.CertificateWarnings()...)
 	if err := n.backupIO.Err(); err != nil {
 		list = append(list, service.Warning{Name: "backup_dir", Message: fmt.Sprintf(
 			"the backup directory %s is stalled (%v); repair its mount", n.config.Backups.Dir, err)})

@@ -16,8 +16,7 @@ import (
 	"time"
 )
 
-// reloadInterval is the minimum time between checks for changed files. New connections trigger the
-// checks.
+// reloadInterval is the minimum time between checks for changed files.
 const reloadInterval = time.Second
 
 // Files holds the paths of a node's certificate, its private key and its trusted CAs, all in PEM
@@ -55,6 +54,8 @@ type Keys struct {
 	lastCheck time.Time
 	host      string        // host that the certificate must match, if set
 	rejected  *[4]time.Time // modification times of the files at the last logged rejection
+	// reloadError is why the latest check rejected the files.
+	reloadError error
 }
 
 // Load reads the files named in f. If f is empty, the node has no certificate. The required
@@ -149,7 +150,7 @@ func (k *Keys) current() *keyMaterial {
 	if time.Since(k.lastCheck) < reloadInterval {
 		return k.active
 	}
-	k.lastCheck = time.Now()
+	k.lastCheck, k.reloadError = time.Now(), nil
 	times, err := k.files.modTimes()
 	if err == nil && times == k.active.modTimes {
 		return k.active
@@ -159,6 +160,7 @@ func (k *Keys) current() *keyMaterial {
 		err = cmp.Or(k.verifyHost(next), next.canReplace(k.active))
 	}
 	if err != nil {
+		k.reloadError = err
 		if k.rejected == nil || *k.rejected != times {
 			k.rejected = &times
 			k.log.Error("certificate reload failed; keeping the previous certificate", "error", err)

@@ -130,6 +130,8 @@ type Stats struct {
 	// Quotas holds the quotas that are enforced at the current feature level. Projected holds the
 	// usage that the quotas will reach if traffic continues at the current rate.
 	Quotas, Projected []Quota
+	Forecasts         []Forecast
+	Warnings          []Warning
 	replica.Stats
 	Revision, Keys, KeySpaceBytes             uint64
 	Clients, Tombstones, Answers, AnswerBytes uint64
@@ -156,7 +158,7 @@ type Stats struct {
 func (s *Service) Stats() Stats {
 	out := Stats{Version: s.self.Version, PlainTextExposed: s.plaintextExposed(), OpenToAll: s.OpenToAll(), CertificateEnd: s.certificateExpiry(),
 		SplitCluster: s.conflictingCluster() != "", Memory: s.memory(), ContinuousBackup: s.continuousBackup(),
-		AuditLogFailing: s.audit.Err() != nil, AuditEventsLost: s.audit.Lost()}
+		AuditLogFailing: s.audit.Err() != nil, AuditEventsLost: s.audit.Lost(), Warnings: s.Warnings()}
 	if s.self.DroppedLogLines != nil {
 		out.LogLinesDropped = s.self.DroppedLogLines()
 	}
@@ -181,6 +183,7 @@ func (q *requestHandler) fillStats(out *Stats, sample usageSample) {
 	out.ConsumersPaused = len(pauseWarnings(view)) > 0
 	out.Disk, out.Quotas, out.Projected = q.diskSpace(), usedQuotas(view, sample.largest), projectedQuotas(view, sample.projected)
 	out.ClusterDiskFull = q.diskFull.Load() != nil
+	out.Forecasts = sample.forecasts
 	out.Expired, out.Settings = view.Expired(), settingsOf(view)
 }
 

@@ -14,6 +14,7 @@ const sampleInterval = 5 * time.Second
 type usageSample struct {
 	largest   largestConsumers
 	projected projection
+	forecasts []Forecast
 }
 
 // WatchUsage samples disk space, memory and the inbox's growth until ctx is cancelled. Call it
@@ -29,10 +30,10 @@ func (s *Service) WatchUsage(ctx context.Context) {
 	loops.Go(func() { q.repeatWhileFilling(ctx, func() { s.sampleDisk(q); s.adaptToMemory() }) })
 	loops.Go(func() { q.repeatWhileFilling(ctx, func() { survey.check(ctx, q) }) })
 	var rates projector
+	trends := forecaster{}
 	for {
-		var sample usageSample
 		start := time.Now()
-		sample.largest, sample.projected = sampleInbox(q.replica, &rates)
+		sample := sampleUsage(q.replica, q.diskSpace(), &rates, trends)
 		s.usage.Store(&sample)
 		select {
 		case <-time.After(max(sampleInterval, min(scanRestFactor*time.Since(start), minRateWindow))):
@@ -49,11 +50,14 @@ func (s *Service) lastSample() usageSample {
 	return usageSample{}
 }
 
-func sampleInbox(r *replica.Replica, rates *projector) (largestConsumers, projection) {
+func sampleUsage(r *replica.Replica, disk DiskSpace, rates *projector, trends forecaster) (s usageSample) {
 	if !r.Arrived() { // Rates measured while the log is replayed at startup would reflect past traffic.
-		return largestConsumers{}, projection{}
+		return s
 	}
 	view := r.View()
 	now := sampleTime{wall: time.Now(), clusterMs: view.Time(), restores: r.Stats().Restores}
-	return findLargestConsumers(view.Inbox()), rates.update(view.Inbox(), now)
+	s.largest, s.projected = findLargestConsumers(view.Inbox()), rates.update(view.Inbox(), now)
+	s.forecasts = trends.update(now, capacitySample{used: usedQuotas(view, s.largest),
+		projected: projectedQuotas(view, s.projected), entityRetention: longestEntityRetention(view.Inbox()), disk: disk})
+	return s
 }

@@ -45,7 +45,7 @@ func (s *Service) Warnings() (list []Warning) {
 		list = slices.Concat(quotaWarnings(usedQuotas(view, sample.largest)),
 			projectionWarnings(projectedQuotas(view, sample.projected)), pauseWarnings(view), stopWarnings(view),
 			clockMarkWarnings(view, q.replica.ClockMarkAhead()), lockWarnings(view),
-			holdWarnings(view, q.replica.Members(), s.self.Version))
+			holdWarnings(view, q.replica.Members(), s.self.Version), forecastWarnings(sample.forecasts))
 	}
 	if q := s.started.Load(); q != nil {
 		list = append(list, q.diskWarnings()...)

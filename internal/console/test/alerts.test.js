@@ -45,6 +45,10 @@ const states = {
   ClockMarkAlarm: warning("clock_mark"),
   ClockAlarm: node({ clock_alarm: true }),
   CertificateEnds: node({ certificate_expiry_unix_ms: Date.now() + 13 * day }),
+  CertificateUrgent: warning("certificate_urgent"),
+  CertificateFiles: warning("certificate_files"),
+  FullSoon: warning("inbox_entities_full_soon"),
+  Filling: warning("disk_filling"),
   PlainText: node({ plain_text_exposed: true }),
   OpenToAll: node({ open_to_all: true }),
 };

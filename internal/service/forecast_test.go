@@ -1,0 +1,76 @@
+package service
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// forecastAfter samples a simulated node, and returns its last warnings and whether it ever had any.
+func forecastAfter(d time.Duration, at func(second uint64) capacitySample) (last string, ever bool) {
+	f, start := forecaster{}, time.Now()
+	for elapsed := time.Duration(0); elapsed <= d; elapsed += sampleInterval {
+		warnings := forecastWarnings(f.update(sampleTime{wall: start.Add(elapsed)}, at(uint64(elapsed.Seconds()))))
+		last, ever = fmt.Sprint(warnings), ever || len(warnings) > 0
+	}
+	return last, ever
+}
+
+func oneQuota(name string, used, limit uint64) []Quota {
+	return []Quota{{Name: name, Usage: Usage{used, limit}}}
+}
+
+// steadyInbox finishes 200 messages per second.
+func steadyInbox(limit uint64, retention time.Duration, diskFree uint64) func(uint64) capacitySample {
+	sized := func(records uint64) []Quota {
+		return append(oneQuota("inbox_records", records, limit), oneQuota("inbox_bytes", 332*records, 1000*limit)...)
+	}
+	return func(second uint64) capacitySample {
+		level := 200 * uint64(retention.Seconds())
+		return capacitySample{used: sized(min(200*second, level)), projected: sized(level),
+			disk: DiskSpace{Free: diskFree, Total: 2 * diskFree}}
+	}
+}
+
+func TestForecastSaysWhenAResourceIsFull(t *testing.T) {
+	const twoWeeks = 14 * 24 * time.Hour
+	for _, c := range []struct {
+		after time.Duration
+		at    func(uint64) capacitySample
+		want  string
+	}{
+		{2 * time.Minute, steadyInbox(12e6, twoWeeks, 10e9), `^\[{inbox_records_filling .* full in 16 hours`},
+		{11 * time.Hour, steadyInbox(12e6, twoWeeks, 10e9), `^\[{inbox_records_full_soon .* full in 5 hours`},
+		{2 * time.Minute, steadyInbox(1e9, twoWeeks, 20e9), `^\[{disk_filling .* full in 5 days`},
+		{66 * time.Minute, func(s uint64) capacitySample { // The traffic starts after an idle hour.
+			return capacitySample{used: oneQuota("inbox_entities", 200*(max(s, 3600)-3600), 250_000), entityRetention: twoWeeks}
+		}, `^\[{inbox_entities_full_soon .* full in 14 minutes`},
+		{40 * time.Minute, func(s uint64) capacitySample {
+			return capacitySample{disk: DiskSpace{Free: 20e9 - s*1e6, Total: 30e9, Minimum: 1e9}}
+		}, `^\[{disk_full_soon .* full in 4 hours`},
+	} {
+		last, _ := forecastAfter(c.after, c.at)
+		require.Regexp(t, c.want, last)
+	}
+}
+
+func TestForecastIgnoresGrowthThatDoesNotLast(t *testing.T) {
+	for name, at := range map[string]func(uint64) capacitySample{
+		"records expire in time": steadyInbox(1e6, time.Hour, 10e9),
+		"entities expire in time": func(s uint64) capacitySample {
+			return capacitySample{used: oneQuota("inbox_entities", 200*min(s, 600), 250_000), entityRetention: 10 * time.Minute}
+		},
+		"one import": func(s uint64) capacitySample {
+			return capacitySample{used: oneQuota("key_space_bytes", 1e6*(min(max(s, 600), 660)-600), 100e6)}
+		},
+		"no limit": func(s uint64) capacitySample { return capacitySample{used: oneQuota("inbox_consumer_bytes", s, 0)} },
+		"the log is compacted": func(s uint64) capacitySample {
+			return capacitySample{disk: DiskSpace{Free: 2e9 - s%600*500_000, Total: 10e9}}
+		},
+	} {
+		_, ever := forecastAfter(3*time.Hour, at)
+		require.False(t, ever, name)
+	}
+}

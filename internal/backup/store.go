@@ -86,15 +86,20 @@ func (s *Store) rank(name string, now time.Time) int {
 }
 
 // Newest returns the time of the newest backup, or the zero time if there is none. It ignores
-// backups that are dated in the future.
+// empty files, and backups that are dated in the future.
 func (s *Store) Newest(now time.Time) (time.Time, error) {
 	names, err := s.list(s.complete)
 	for _, name := range slices.Backward(names) {
-		if t, _ := s.timeOf(name); !t.After(now) {
+		if t, _ := s.timeOf(name); !t.After(now) && !s.isEmpty(name) {
 			return t, err
 		}
 	}
 	return time.Time{}, err
+}
+
+func (s *Store) isEmpty(name string) bool {
+	info, err := os.Stat(filepath.Join(s.Dir, name))
+	return err == nil && info.Size() == 0
 }
 
 // Add stores the output of the write function as a new backup, and then removes the oldest backups

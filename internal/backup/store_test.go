@@ -95,3 +95,15 @@ func TestKeepingFewerBackupsFreesSpaceOnAFullDisk(t *testing.T) {
 		require.Equal(t, step.left, left)
 	}
 }
+
+func TestEmptiedFileIsNotTheNewestBackup(t *testing.T) {
+	s := &Store{Dir: t.TempDir(), Keep: 2}
+	text := func(w io.Writer) error { _, err := io.WriteString(w, "x"); return err }
+	first := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	require.NoError(t, s.Add(first, text))
+	require.NoError(t, s.Add(first.Add(time.Hour), text))
+	require.NoError(t, os.Truncate(filepath.Join(s.Dir, "kvonce-00000000-20260102T040405Z.backup"), 0))
+	newest, err := s.Newest(first.Add(2 * time.Hour))
+	require.NoError(t, err)
+	require.Equal(t, first, newest)
+}

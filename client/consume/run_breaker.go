@@ -168,6 +168,9 @@ func (b *breaker) suspectsOutage() bool {
 }
 
 func (b *breaker) open(active context.Context) {
+	if b.odds.transient { // The outage will distort the odds, so they cannot excuse these messages later.
+		clear(b.blamed)
+	}
 	o := newOutage(active, b.maxOpen)
 	b.outage.Store(o)
 	b.probing.Go(func() {

@@ -286,18 +286,20 @@ func TestOutageAfterABrownoutDeadLettersNothing(t *testing.T) {
 func TestOutageAfterBriefTransientFailuresDeadLettersNothing(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
 		var failedOnce sync.Map
-		var repaired atomic.Bool
+		var repaired, lucky atomic.Bool
 		for key := range 20 {
 			f.Publish(fmt.Sprint("m", key, "-"), 100, Envelope{OrderKey: fmt.Sprint(key)})
 		}
 		end := time.Now().Add(3 * time.Second)
 		f.startWith(countingStore(new(atomic.Int64), func(key string) error {
 			_, again := failedOnce.LoadOrStore(key, true)
-			if repaired.Load() || time.Now().Before(end) && (again || !strings.HasSuffix(key, "5")) {
+			if repaired.Load() || lucky.Swap(false) || time.Now().Before(end) && (again || !strings.HasSuffix(key, "5")) {
 				return nil
 			}
 			return errInjected
 		}))
+		f.advance(2 * time.Minute)
+		lucky.Store(true) // One success does not bring the early blame back.
 		f.outlastOutage(&repaired)
 	})
 }

@@ -55,11 +55,12 @@ groups:
         annotations:
           summary: "{{ $labels.job }} keeps rejecting messages, because an inbox quota is full."
       - alert: KvonceFullSoon
-        expr: min by (job, name) (kvonce_full_in_seconds) < 6 * 3600
+        expr: |
+          (min by (job, name) (kvonce_full_in_seconds{name!="disk"}) or kvonce_full_in_seconds{name="disk"}) < 6 * 3600
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "In {{ $labels.job }}, {{ $labels.name }} will be full in {{ $value | humanizeDuration }}."
+          summary: "In {{ or $labels.instance $labels.job }}, {{ $labels.name }} will be full in {{ $value | humanizeDuration }}."
       - alert: KvonceCertificateUrgent
         expr: max by (job, instance) (kvonce_warning{name="certificate_urgent"}) == 1
         for: 1m
@@ -142,11 +143,12 @@ groups:
         annotations:
           summary: "At the current rate and retention, {{ $labels.job }} will need {{ $value | humanizePercentage }} of its {{ $labels.name }} quota."
       - alert: KvonceFilling
-        expr: min by (job, name) (kvonce_full_in_seconds) < 72 * 3600
+        expr: |
+          (min by (job, name) (kvonce_full_in_seconds{name!="disk"}) or kvonce_full_in_seconds{name="disk"}) < 72 * 3600
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "In {{ $labels.job }}, {{ $labels.name }} will be full in {{ $value | humanizeDuration }}."
+          summary: "In {{ or $labels.instance $labels.job }}, {{ $labels.name }} will be full in {{ $value | humanizeDuration }}."
       - alert: KvonceDiskSpaceLow
         expr: kvonce_disk_free_bytes < kvonce_disk_reserve_bytes and kvonce_disk_total_bytes > 0
         for: 5m

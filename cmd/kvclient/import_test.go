@@ -16,7 +16,7 @@ func TestImportRejectsABadListingBeforeItConnects(t *testing.T) {
 		"a\t1\n":                  "expected the output of 'kvclient list --values -o json'",
 		`{"keys":[{"key":"a","va`: "JSON",
 		`{"key":"a","value":"1"}`: "must have keys",
-		`{"keys":[{"key":"a","value":""},{"key":"b"}]}`:                    "keys[1] has no value; list the keys with --values",
+		`{"keys":[{"key":"a","value":"","ttl_ms":null},{"key":"b"}]}`:      "keys[1] has no value; list the keys with --values",
 		"\ufeff" + `{"keys":[{"value":"1"}]}`:                              "keys[0] must have exactly one of key, key_base64",
 		`{"keys":[{"key":"","value":"1"}]}`:                                "keys[0] has an empty key",
 		`{"keys":[{"key":"a","value_base64":"?"}]}`:                        "base64",

@@ -184,7 +184,9 @@ func remedyFailedReload(t *testing.T, s *site) {
 		})
 	}
 	logsAfterConnecting(s.documented("certificate reload failed; keeping the previous certificate"))
-	require.Contains(t, s.works("status --tls-ca @ca.crt"), "[certificate_files]")
+	s.eventually(func(t *assert.CollectT) {
+		require.Contains(t, s.try("status --tls-ca @ca.crt").stdout, "[certificate_files]")
+	})
 	h.certify()
 	logsAfterConnecting("certificate reloaded")
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"time"
@@ -8,6 +9,13 @@ import (
 	"github.com/kvonce/kvonce/internal/service"
 	"github.com/kvonce/kvonce/internal/typed"
 )
+
+// watchCertificate checks the TLS files until ctx is cancelled.
+func (n *Node) watchCertificate(ctx context.Context) {
+	for tick := time.Tick(securityCheckInterval); nextTick(ctx, tick); {
+		n.certificateWarnings.Store(new(n.CertificateWarnings()))
+	}
+}
 
 // CertificateWarnings reports an approaching expiry, and TLS files that the node could not use after
 // a restart. An expiry does not make the node unready: the certificates of a cluster tend to expire

@@ -11,6 +11,7 @@ import (
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 
+	"github.com/kvonce/kvonce/internal/nonblock"
 	"github.com/kvonce/kvonce/internal/service"
 )
 
@@ -27,6 +28,7 @@ func (n *Node) watchHealth(ctx context.Context, setServing func(bool)) {
 	// readiness updates.
 	var sampler sync.WaitGroup
 	sampler.Go(func() { n.service.WatchUsage(ctx) })
+	sampler.Go(func() { _ = nonblock.Run(ctx, n.watchCertificate) }) // a hung check is abandoned
 	defer sampler.Wait()
 	defer setServing(false)
 	tick := time.Tick(healthInterval)
@@ -48,7 +50,9 @@ func (n *Node) outputWarnings() (list []service.Warning) {
 				"the log is unwritable (%v); check the program or disk that receives standard error", err)})
 		}
 	}
-	list = append(list, n.CertificateWarnings()...)
+	if certificate := n.certificateWarnings.Load(); certificate != nil {
+		list = append(list, *certificate...)
+	}
 	if err := n.backupIO.Err(); err != nil {
 		list = append(list, service.Warning{Name: "backup_dir", Message: fmt.Sprintf(
 			"the backup directory %s is stalled (%v); repair its mount", n.config.Backups.Dir, err)})

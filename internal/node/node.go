@@ -45,6 +45,8 @@ type Node struct {
 	// continuousBackup returns the shipper's status without blocking. It is nil without a shipper.
 	continuousBackup func() shipping.Status
 	backupWatch      backupWatch
+
+	certificateWarnings atomic.Pointer[[]service.Warning]
 }
 
 // New validates the configuration, loads the certificate and prepares the audit log.

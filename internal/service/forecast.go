@@ -116,13 +116,19 @@ func (f forecaster) update(now sampleTime, s capacitySample) (list []Forecast) {
 
 func (s capacitySample) growthOf(q Quota, perSecond float64) growth {
 	g := growth{perSecond, float64(q.Limit - min(q.Limit, q.Used)), math.Inf(1)}
-	if q.Name == settingInfos[fsm.InboxEntities].Name {
-		g.expected = perSecond * s.entityRetention.Seconds()
+	if q.percent() >= 90 { // Data from an earlier burst may expire too late to make room.
+		return g
 	}
-	// Growth well beyond the projection comes from something that retention does not explain.
-	i := slices.IndexFunc(s.projected, func(p Quota) bool { return p.Name == q.Name })
-	if i >= 0 && s.projected[i].Used > q.Used-q.Used/4 {
-		g.expected = float64(max(s.projected[i].Used, q.Used) - q.Used)
+	var level float64
+	if q.Name == settingInfos[fsm.InboxEntities].Name {
+		level = perSecond * s.entityRetention.Seconds()
+		g.expected = level
+	} else if i := slices.IndexFunc(s.projected, func(p Quota) bool { return p.Name == q.Name }); i >= 0 {
+		level = float64(s.projected[i].Used)
+	}
+	// Usage far above the level comes from something that the recent rate does not explain.
+	if used := float64(q.Used); level > used/3 {
+		g.expected = max(0, level-used)
 	}
 	return g
 }

@@ -47,6 +47,10 @@ func TestForecastSaysWhenAResourceIsFull(t *testing.T) {
 		{66 * time.Minute, func(s uint64) capacitySample { // The traffic starts after an idle hour.
 			return capacitySample{used: oneQuota("inbox_entities", 200*(max(s, 3600)-3600), 250_000), entityRetention: twoWeeks}
 		}, `^\[{inbox_entities_full_soon .* full in 14 minutes`},
+		{2 * time.Minute, func(s uint64) capacitySample { // An earlier backfill has not expired yet.
+			return capacitySample{used: oneQuota("inbox_records", 11.9e6+9*s, 12e6),
+				projected: oneQuota("inbox_records", 10.9e6, 12e6)}
+		}, `^\[{inbox_records_full_soon .* full in 3 hours`},
 		{40 * time.Minute, func(s uint64) capacitySample {
 			return capacitySample{disk: DiskSpace{Free: 20e9 - s*1e6, Total: 30e9, Minimum: 1e9}}
 		}, `^\[{disk_full_soon .* full in 4 hours`},
@@ -60,7 +64,7 @@ func TestForecastIgnoresGrowthThatDoesNotLast(t *testing.T) {
 	for name, at := range map[string]func(uint64) capacitySample{
 		"records expire in time": steadyInbox(1e6, time.Hour, 10e9),
 		"entities expire in time": func(s uint64) capacitySample {
-			return capacitySample{used: oneQuota("inbox_entities", 200*min(s, 600), 250_000), entityRetention: 10 * time.Minute}
+			return capacitySample{used: oneQuota("inbox_entities", 50*min(s, 3600), 250_000), entityRetention: time.Hour}
 		},
 		"one import": func(s uint64) capacitySample {
 			return capacitySample{used: oneQuota("key_space_bytes", 1e6*(min(max(s, 600), 660)-600), 100e6)}

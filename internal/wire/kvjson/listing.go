@@ -2,8 +2,11 @@ package kvjson
 
 import (
 	"bytes"
+	"maps"
 	"math"
 	"time"
+
+	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -28,6 +31,8 @@ func ReadListing(b []byte) ([]*kvoncev1.KeyValue, error) {
 }
 
 func listedKey(f *fields) *kvoncev1.KeyValue {
+	// Tools such as jq write null for a field that is missing.
+	maps.DeleteFunc(f.present, func(_ string, v jsontext.Value) bool { return v.Kind() == jsontext.KindNull })
 	kv := &kvoncev1.KeyValue{Key: requiredBytes(f, "key"), Value: optionalBytes(f, "value"),
 		TtlMs: optional(f, "ttl_ms", 0, unsigned)}
 	for _, ignored := range []string{"create_revision", "mod_revision", "version"} {

@@ -17,6 +17,9 @@ import (
 const (
 	// breakerThreshold is how many messages must have unexplained failures to open the breaker.
 	breakerThreshold = 5
+	// lastingOutage is when an outage that followed transient failures ends all blame. Its failed
+	// probes distort the odds, so a single success would otherwise make that blame count again.
+	lastingOutage = 15 * time.Second
 	// veteranFailures is how many counted failures of earlier deliveries make a message a veteran.
 	// An outage leaves fewer than breakerThreshold veterans, so any further ones are blamed.
 	veteranFailures = 3
@@ -83,6 +86,9 @@ func (b *breaker) recordFailure(s *supervisor, inherited uint64, err error) bool
 	}
 	f := s.failing
 	f.attempt, f.blameless = s.attempt, IsRetryLater(err)
+	if o := b.outage.Load(); o != nil && b.odds.transient && time.Since(o.start) >= lastingOutage {
+		clear(b.blamed)
+	}
 	if (!b.blamed[f] || b.odds.transient) && !b.expired {
 		b.unexplained[s.Message.Key] = f
 	}
@@ -168,9 +174,6 @@ func (b *breaker) suspectsOutage() bool {
 }
 
 func (b *breaker) open(active context.Context) {
-	if b.odds.transient { // The outage will distort the odds, so they cannot excuse these messages later.
-		clear(b.blamed)
-	}
 	o := newOutage(active, b.maxOpen)
 	b.outage.Store(o)
 	b.probing.Go(func() {

@@ -18,8 +18,9 @@ const (
 
 // outage is one period in which the breaker is open.
 type outage struct {
-	ctx context.Context // done when the breaker closes
-	end context.CancelFunc
+	start time.Time
+	ctx   context.Context // done when the breaker closes
+	end   context.CancelFunc
 	// New messages and retries are probed independently, so that a slow retry delays no new message.
 	newMessages, retries chan probe
 }
@@ -39,7 +40,7 @@ const (
 )
 
 func newOutage(active context.Context, limit time.Duration) *outage {
-	o := &outage{newMessages: make(chan probe), retries: make(chan probe)}
+	o := &outage{start: time.Now(), newMessages: make(chan probe), retries: make(chan probe)}
 	o.ctx, o.end = context.WithTimeout(active, limit)
 	return o
 }

@@ -237,7 +237,7 @@ class Exchange<Req extends IncomingMessage> {
     try {
       const stored = await this.#handle(name, digest);
       if (!this.#buffer) {
-        this.res.setHeader(REPLAYED, "true");
+        this.#markReplayed();
         this.#respond(replay(stored, this.req.headers["accept-encoding"] ?? ""));
       }
     } catch (error) {
@@ -271,6 +271,11 @@ class Exchange<Req extends IncomingMessage> {
   async #execute(attempt: Attempt): Promise<Buffer> {
     // Node has discarded the body of such a request, so the handler would see a different one.
     if (!this.req.socket.readable) throw new NotSent("the caller disconnected before the handler started");
+    if (this.#isPreempted()) {
+      const reason = "the handler was not started, because outer middleware has timed out or responded";
+      this.#warn(reason);
+      throw new NotSent(reason);
+    }
     const run = { attempt, nothingDone: false };
     runs.set(this.req, run);
     const response = await this.#supervise(attempt);
@@ -341,7 +346,7 @@ class Exchange<Req extends IncomingMessage> {
   #explain(error: unknown): void {
     const custom = this.settings.key !== undefined;
     if (error instanceof ResultUnavailableError) {
-      this.res.setHeader(REPLAYED, "true");
+      this.#markReplayed();
       if (!custom) throw gone();
       this.#respond(empty(200));
     } else if (error instanceof ConflictError) {
@@ -355,7 +360,20 @@ class Exchange<Req extends IncomingMessage> {
     }
   }
 
+  /**
+   * Whether outer middleware took over the response while the request waited for admission. After
+   * connect-timeout has set `timedout`, the router is past the handler, and `next` would cause 404.
+   */
+  #isPreempted(): boolean {
+    return !this.#buffer && (this.res.headersSent || Reflect.get(this.req, "timedout") === true);
+  }
+
+  #markReplayed(): void {
+    if (!this.#isPreempted()) this.res.setHeader(REPLAYED, "true");
+  }
+
   #respond({ status, headers, body }: HttpResponse): void {
+    if (this.#isPreempted()) return; // An error would close a socket that may serve another request.
     for (const [name, values] of headers) {
       if (values.length === 0) this.res.removeHeader(name);
       else this.res.setHeader(name, values.length === 1 ? values.join() : values);

@@ -192,6 +192,8 @@ export class BufferedResponse {
         return isEnded();
       },
       setHeader: (name: string, value: OutgoingHttpHeader) => {
+        // An outer timer may fire while the response is being stored, and nothing catches its error.
+        if (isEnded()) return res;
         if (isStarted()) throw new Error("Cannot set headers after they are sent to the client");
         return setHeader(name, value);
       },
@@ -200,7 +202,7 @@ export class BufferedResponse {
         if (event === "drain" && !res.rawListeners(event).includes(listener)) this.#diverted.add(listener);
         return res;
       },
-      writeHead: (status: number, ...rest: unknown[]) => this.#writeHead(status, rest),
+      writeHead: (status: number, ...rest: unknown[]) => (isEnded() ? res : this.#writeHead(status, rest)),
       flushHeaders: () => {
         this.#write([]);
       },

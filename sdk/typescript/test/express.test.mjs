@@ -74,6 +74,58 @@ test("the handler does not start if the caller has already disconnected", async 
   assert.equal(calls[1].not_sent, true);
 });
 
+for (const [name, timeOut] of Object.entries({
+  "has responded": (res) => res.writeHead(503).end(),
+  "has called the error handlers": (res) => (res.req.timedout = true),
+})) {
+  test(`the handler does not start if an outer timeout ${name}`, async (t) => {
+    let response;
+    const handler = t.mock.fn((_, res) => res.end());
+    const { open, ending, warned } = await serve(t, {
+      outer: (_, res) => (response = res),
+      begin: () => timeOut(response) && GRANT,
+      handler,
+    });
+    open();
+    const { call, not_sent } = await ending();
+    assert.deepEqual([call, not_sent, handler.mock.callCount()], ["abandon", true, 0]);
+    await warned(/the handler was not started/);
+  });
+}
+
+for (const [name, decision] of Object.entries({
+  "a replay": () => Response.json({ status: "duplicate", result: "done" }),
+  "a rejection": () => Response.json({ code: "IN_PROGRESS", outcome: "not_applied" }, { status: 409 }),
+})) {
+  test(`${name} is dropped if an outer timeout has responded`, async (t) => {
+    let response;
+    const { post } = await serve(t, {
+      outer: (_, res) => (response = res),
+      begin: () => response.writeHead(503).end() && decision(),
+    });
+    // If the middleware passes an error on, this server responds again, which throws.
+    assert.deepEqual([(await post()).status, (await post()).status], [503, 503]);
+  });
+}
+
+test("an outer timeout has no effect while the response is being stored", async (t) => {
+  let response, failure;
+  const { post } = await serve(t, {
+    handler: (_, res) => (response = res).setHeader("Content-Length", 4).end("done"),
+    end: () => {
+      try {
+        response.setHeader("Content-Length", 7).writeHead(503, "Late").end("timeout");
+      } catch (error) {
+        failure = error;
+      }
+      return processed();
+    },
+  });
+  const received = await post();
+  assert.ifError(failure);
+  assert.deepEqual([received.status, received.statusText, await received.text()], [200, "OK", "done"]);
+});
+
 test("the handler sees an ordinary request and response", async (t) => {
   const { calls, post } = await serve(t, {
     outer: (_, res) => res.setHeader("X-Outer", "1").setHeader("X-Removed", "1"),

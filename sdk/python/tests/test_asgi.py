@@ -90,6 +90,30 @@ def test_the_handler_survives_a_server_that_cancels_it():
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("hangs", [False, True])
+def test_closing_the_client_waits_for_the_background_work_of_a_cancelled_request(caplog, hangs):
+    async def main():
+        responded, finished = asyncio.Event(), asyncio.Event()
+
+        async def app(scope, receive, send):
+            await respond(send)
+            responded.set()
+            await asyncio.sleep(3600 if hangs else 0.1)
+            finished.set()
+
+        client = Nodes().client(kvonce.AsyncClient, timeout=60)
+        request = asyncio.create_task(Server(app, client=client).post())
+        await responded.wait()
+        request.cancel()
+        if hangs:
+            client._cluster.timeout = 0.01
+        await client.aclose()
+        assert finished.is_set() != hangs
+        assert ("closing the client while" in caplog.text) == hangs
+
+    asyncio.run(main())
+
+
 UNCERTAIN, FENCED = problem(409, "UNCERTAIN", "unknown"), problem(409, "FENCED", "not_applied")
 
 

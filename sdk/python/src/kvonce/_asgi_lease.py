@@ -28,7 +28,7 @@ class Supervisor:
         watchers = [asyncio.create_task(watch()) for watch in (self._watch_lease, self._watch_caller, self._watch_time)]
         try:
             with running(self._grant.attempt):
-                return await self._run.execute()
+                return await self._run.execute(self._runner)
         finally:
             for watcher in watchers:
                 watcher.cancel()

@@ -8,6 +8,7 @@ from contextvars import ContextVar
 from typing import Any
 
 from ._asgi_buffer import Event, ResponseBuffer
+from ._async_runner import AsyncRunner
 from ._errors import NotSent
 from ._request_identity import Request, first_of
 from ._stored_response import Problem, Response
@@ -24,7 +25,6 @@ _UNBUFFERED = ("http.response.pathsend", "http.response.zerocopysend", "http.res
 _PIECE_BYTES = 64 << 10  # of one write, so that a slow caller is not taken for one that has stopped
 
 _current_run: ContextVar["Run"] = ContextVar("kvonce.asgi")
-_running: set[asyncio.Task[None]] = set()  # the event loop keeps only weak references
 
 
 def nothing_done() -> None:
@@ -91,11 +91,10 @@ class Run:
         self.responded.set()
         await self._app(self.scope, self._receive, self._server_send)
 
-    async def execute(self) -> Response:
+    async def execute(self, runner: AsyncRunner) -> Response:
         """Run the application until its response is complete, and return it if it is to be stored."""
-        self.task = asyncio.create_task(self._call_app())
-        _running.add(self.task)
-        self.task.add_done_callback(_running.discard)
+        # If the request is cancelled, only the client can make a shutdown wait for background tasks.
+        self.task = runner.detach(self._call_app())
         self.task.add_done_callback(lambda _: self._finished.set())
         try:
             await self._finished.wait()

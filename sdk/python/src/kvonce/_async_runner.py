@@ -1,6 +1,7 @@
 """Runs flows with asyncio."""
 
 import asyncio
+import logging
 import ssl
 from collections.abc import Callable, Coroutine
 from contextlib import aclosing, suppress
@@ -14,6 +15,8 @@ from ._latch import Wait
 from ._pool import NETWORK_ERRORS, Exchange, Pool, transport_options
 
 T = TypeVar("T")
+
+_log = logging.getLogger("kvonce")
 _Pool = Pool[httpx.AsyncBaseTransport, asyncio.Semaphore]
 
 
@@ -60,6 +63,8 @@ class AsyncRunner:
 
     async def wait_for_detached(self, timeout: float) -> None:
         await _wait(self._detached, timeout)
+        if _awaitable(self._detached):
+            _log.warning("closing the client while handlers are unfinished; an exit may leave their messages uncertain")
 
     async def close(self, timeout: float) -> None:
         await _wait(self._awaited, timeout)

@@ -16,6 +16,11 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} rejects new data, because too few voters have free disk space."
+      - alert: KvonceFilesLost
+        expr: kvonce_files_lost == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has lost data files. Save a backup before you restart any node."
       # A leader whose Raft loop has stalled still reports that it leads.
       - alert: KvonceNoReadyNode
         expr: max by (job) (kvonce_ready) == 0 and max by (job) (kvonce_leader) == 1

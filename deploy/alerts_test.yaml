@@ -491,6 +491,17 @@ tests:
         exp_alerts:
           - exp_labels: { job: kvonce, instance: n1, severity: warning }
             exp_annotations: { summary: "n1 has 100MiB of free disk space, and exits when the disk is full." }
+  - name: a node loses its files
+    interval: 1m
+    input_series:
+      - { series: 'kvonce_files_lost{job="kvonce", instance="n1"}', values: "0x5 1x5" }
+    alert_rule_test:
+      - { alertname: KvonceFilesLost, eval_time: 5m }
+      - alertname: KvonceFilesLost
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: kvonce, instance: n1, severity: critical }
+            exp_annotations: { summary: "n1 has lost data files. Save a backup before you restart any node." }
   - name: the cluster rejects new data
     interval: 1m
     input_series:

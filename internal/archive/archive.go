@@ -18,6 +18,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/inventory"
 )
 
 // File and directory names within the parent directory.
@@ -52,6 +53,12 @@ type Options struct {
 	MaxOpenFiles int
 	Log          *slog.Logger
 	FS           vfs.FS
+	// Files is kept up to date with the archive's files. Tables are held open while it has fewer
+	// than MaxHeldFiles.
+	Files        *inventory.Files
+	MaxHeldFiles int
+	// Salvaging reports whether to attempt reads although the store has failed.
+	Salvaging func() bool
 }
 
 // pebbleStore implements [Store].
@@ -99,6 +106,9 @@ func openStore(parent string, o Options) (*pebbleStore, error) {
 	s := &pebbleStore{parent: parent, options: o, fs: o.FS, failed: make(chan struct{}), stripped: markers{}}
 	if s.fs == nil {
 		s.fs = vfs.Default
+	}
+	if o.Files != nil {
+		s.trackFiles()
 	}
 	if o.StallTimeout > 0 {
 		s.fs = &watchedFS{s.fs, o.StallTimeout, func(err error) { _ = s.fail(err) }}
@@ -214,6 +224,9 @@ func (s *pebbleStore) Check(state State) error {
 }
 
 func (s *pebbleStore) Maintain(records uint64) {
+	if s.Err() != nil { // Pebble may be blocked
+		return
+	}
 	_ = s.read(func(db *database) error { // a failure is reported through Options.Failed
 		s.lookups.invalidate()
 		s.latency.update()
@@ -249,7 +262,7 @@ func (s *pebbleStore) Close() error {
 func (s *pebbleStore) read(f func(*database) error) error {
 	s.open.RLock()
 	defer s.open.RUnlock()
-	if err := s.usable(); err != nil {
+	if err := s.usable(); err != nil && !s.salvaging() {
 		return err
 	}
 	if db := s.db.Load(); db != nil {
@@ -275,6 +288,10 @@ func (s *pebbleStore) write(f func(*writer) error) error {
 		}
 		return f(&writer{store: s, db: db, metadata: *s.metadata.Load()})
 	}))
+}
+
+func (s *pebbleStore) salvaging() bool {
+	return !s.closed && s.options.Salvaging != nil && s.options.Salvaging()
 }
 
 func (s *pebbleStore) usable() error {

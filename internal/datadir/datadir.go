@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/kvonce/kvonce/internal/durable"
+	"github.com/kvonce/kvonce/internal/inventory"
 	"github.com/kvonce/kvonce/internal/raftguard"
 	"github.com/kvonce/kvonce/internal/replica"
 )
@@ -39,6 +40,7 @@ type Dir struct {
 	path   string
 	lock   *flock.Flock
 	stores []io.Closer // in the order in which they were opened
+	files  inventory.Files
 
 	mu sync.Mutex // guards id once Raft is running
 	id Identity

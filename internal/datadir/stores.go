@@ -75,13 +75,17 @@ func (d *Dir) OpenStores(logStore string, log *slog.Logger, fatal func(error)) (
 	if err != nil {
 		return s, fmt.Errorf("open snapshot store: %w", err)
 	}
-	s = replica.Stores{Logs: faultpoint.Log{LogStore: logs}, Stable: stable, Snapshots: raftguard.NewCheckedSnapshots(snapshots, dir)}
+	checked := raftguard.NewCheckedSnapshots(snapshots, dir)
+	checked.Track(&d.files)
+	d.trackFiles()
+	s = replica.Stores{Logs: faultpoint.Log{LogStore: logs}, Stable: stable, Snapshots: checked}
 	return s, d.requireData(s)
 }
 
 // OpenArchive opens the message archive. Call CloseStores even after an error.
 func (d *Dir) OpenArchive(o archive.Options) (archive.Store, error) {
 	o.Owner, o.LogReserveBytes = d.Identity().Directory, raftguard.LogReserveBytes
+	o.Files = &d.files
 	store, err := archive.Open(d.raft(), o)
 	if err != nil {
 		return nil, ExplainCorruption(err)
@@ -96,6 +100,7 @@ func (d *Dir) CloseStores() (err error) {
 		err = errors.Join(err, store.Close())
 	}
 	d.stores = nil
+	d.files.Clear()
 	return err
 }
 
@@ -116,7 +121,7 @@ func (d *Dir) openLog(logStore string, log *slog.Logger, fatal func(error)) (*ra
 	d.stores = append(d.stores, bolt)
 	var store raft.LogStore = bolt
 	if d.id.inWAL() {
-		files, err := raftguard.OpenWAL(filepath.Join(d.raft(), walDir))
+		files, err := raftguard.OpenTrackedWAL(filepath.Join(d.raft(), walDir), &d.files)
 		if err != nil {
 			return nil, nil, err
 		}

@@ -50,7 +50,7 @@ func (r *running) listen(stop func()) (err error) {
 	r.peers, err = cluster.Listen(c.ListenRaft, r.dir, &cluster.Config{
 		ID: c.ID, ClusterName: c.ClusterName, Version: c.Version, InitialCluster: c.InitialCluster, Join: c.Join, HoldLevel: c.HoldLevel,
 		AdvertiseClient: c.AdvertiseClient, AdvertiseRaft: c.AdvertiseRaft, AdvertiseHTTP: c.AdvertiseHTTP,
-		HasCertificate: c.hasTLS(), Keys: r.keys, DialMap: r.dial, Log: r.log, Fatal: r.guardFailed, Stop: stop})
+		HasCertificate: c.hasTLS(), Keys: r.keys, DialMap: r.dial, Log: r.log, Fatal: r.haltOrExit, Stop: stop})
 	if err != nil {
 		return err
 	}
@@ -101,6 +101,7 @@ func (r *running) run(ctx context.Context) error {
 	r.wg.Go(func() { r.peers.WatchSplit(ctx, k, func(alarm string) { r.conflict.Store(&alarm) }) })
 	r.wg.Go(func() { r.watchHealth(ctx, r.server.SetServing) })
 	r.wg.Go(func() { r.runBackups(ctx) })
+	go r.watchFiles(alive, k) // It is not awaited, because a check may hang.
 	shippingCtx, stopShipping := context.WithCancel(alive)
 	defer stopShipping()
 	r.stopShipping, r.awaitShipping = stopShipping, r.startShipping(shippingCtx, k)
@@ -138,12 +139,13 @@ func (r *running) start(ctx context.Context) (*replica.Replica, error) {
 		return nil, err
 	}
 	r.trimBackups(fsm.Incarnation(r.dir.Identity().Cluster))
-	stores, err := r.dir.OpenStores(r.config.LogStore, r.log, r.guardFailed)
+	stores, err := r.dir.OpenStores(r.config.LogStore, r.log, r.haltOrExit)
 	if err != nil {
 		return nil, err
 	}
-	stores.Archive, err = r.dir.OpenArchive(archive.Options{Log: r.log, Failed: r.guardFailed,
-		StallTimeout: r.config.Tuning.DiskStallTimeout, MaxOpenFiles: archiveFiles(openFiles())})
+	stores.Archive, err = r.dir.OpenArchive(archive.Options{Log: r.log, Failed: r.haltOrExit,
+		StallTimeout: r.config.Tuning.DiskStallTimeout, MaxOpenFiles: archiveFiles(openFiles()),
+		MaxHeldFiles: heldFiles(openFiles()), Salvaging: r.halted})
 	if err != nil {
 		return nil, err
 	}
@@ -151,7 +153,7 @@ func (r *running) start(ctx context.Context) (*replica.Replica, error) {
 	k, err := r.peers.StartReplica(ctx, replica.Config{
 		ID: raft.ServerID(r.config.ID), Tuning: r.config.Tuning, Stores: stores, Transport: r.network,
 		BeforePublish: r.saveProtection, Joins: r.config.Join, ShipsLog: r.shipper != nil,
-		Now: faultpoint.Clock(), Log: r.log, Fatal: r.guardFailed, Tracer: r.config.Tracer,
+		Now: faultpoint.Clock(), Log: r.log, Fatal: r.haltOrExit, Tracer: r.config.Tracer,
 		Genesis: fsm.Genesis{ClusterName: r.config.ClusterName, Settings: r.config.Settings},
 	})
 	if err != nil {

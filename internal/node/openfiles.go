@@ -32,3 +32,10 @@ func archiveFiles(files uint64) int {
 	const maxFiles = 10_000
 	return int(min((files-min(files, 2*uint64(maxConnections(files))))/2, maxFiles))
 }
+
+// heldFiles returns how many files the node holds open so that it can read them after a deletion.
+// They use the half of the spare file descriptors that archiveFiles leaves.
+func heldFiles(files uint64) int {
+	const minFiles = 64
+	return max(minFiles, archiveFiles(files)-reservedFiles/2)
+}

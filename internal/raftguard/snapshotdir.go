@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/kvonce/kvonce/internal/durable"
+	"github.com/kvonce/kvonce/internal/inventory"
 )
 
 // File and directory names in the snapshot store. The snapshotSum file holds the checksum of the
@@ -153,11 +154,16 @@ type CheckedSnapshots struct {
 	raft.SnapshotStore
 	dir  string
 	free func(dir string) (bytes uint64, err error)
+
+	// removing serializes the steps that remove snapshots, so that none removes the tracked one.
+	removing sync.Mutex
+	files    *inventory.Files // see Track
+	tracked  raft.SnapshotMeta
 }
 
 // NewCheckedSnapshots wraps the store that raft.NewFileSnapshotStore returned for dir.
 func NewCheckedSnapshots(inner raft.SnapshotStore, dir string) *CheckedSnapshots {
-	return &CheckedSnapshots{inner, filepath.Join(dir, snapshotsDir), freeSpace}
+	return &CheckedSnapshots{SnapshotStore: inner, dir: filepath.Join(dir, snapshotsDir), free: freeSpace}
 }
 
 // Create implements raft.SnapshotStore.
@@ -187,6 +193,9 @@ func (c *CheckedSnapshots) freeSpace() error {
 
 // RemoveOlder removes all snapshots but the newest.
 func (c *CheckedSnapshots) RemoveOlder() error {
+	c.removing.Lock()
+	defer c.removing.Unlock()
+	c.trackNewest()
 	list, err := c.List()
 	if err != nil || len(list) < 2 {
 		return err
@@ -263,6 +272,9 @@ func (s *checkedSink) Cancel() error {
 // close closes the inner sink, which writes the metadata as its last step, and then writes the
 // metadata's checksum.
 func (s *checkedSink) close() error {
+	s.store.removing.Lock()
+	defer s.store.removing.Unlock()
+	defer s.store.trackNewest()
 	if err := s.SnapshotSink.Close(); err != nil {
 		return errors.Join(err, s.store.removeUnfinished(s.ID()))
 	}

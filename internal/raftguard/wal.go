@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 
 	"github.com/kvonce/kvonce/internal/durable"
+	"github.com/kvonce/kvonce/internal/inventory"
 )
 
 // segmentSize is the size of a log segment file in bytes. The space is preallocated when the
@@ -53,7 +54,10 @@ func CreateWAL(dir string) (*WAL, error) {
 
 // OpenWAL opens the log in dir. It returns a *DamagedError if any of its files is missing or
 // corrupt.
-func OpenWAL(dir string) (*WAL, error) {
+func OpenWAL(dir string) (*WAL, error) { return OpenTrackedWAL(dir, nil) }
+
+// OpenTrackedWAL is like OpenWAL, and keeps the log's files in an inventory.
+func OpenTrackedWAL(dir string, files *inventory.Files) (*WAL, error) {
 	end, err := openEndMark(dir)
 	if err != nil {
 		return nil, classifyOpenError(err)
@@ -61,7 +65,8 @@ func OpenWAL(dir string) (*WAL, error) {
 	if err := (segments{dir}).recoverTail(end.indexAtOpen); err != nil {
 		return nil, errors.Join(classifyOpenError(err), end.Close())
 	}
-	w, err := wal.Open(dir, wal.WithMetaStore(segments{dir}), wal.WithSegmentSize(segmentSize), wal.WithLogger(hclog.NewNullLogger()))
+	w, err := wal.Open(dir, wal.WithMetaStore(segments{dir}), wal.WithSegmentSize(segmentSize), wal.WithLogger(hclog.NewNullLogger()),
+		wal.WithSegmentFiler(segmentFiler(dir, files)))
 	if err != nil {
 		return nil, errors.Join(classifyOpenError(err), end.Close())
 	}

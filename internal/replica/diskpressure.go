@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"sync/atomic"
 	"time"
 )
@@ -103,12 +102,3 @@ func (r *Replica) SetDiskPressure(p DiskPressure) {
 
 // WritesSnapshot reports whether the node is taking a snapshot.
 func (r *Replica) WritesSnapshot() bool { return r.reclaimer.snapshots.Load() > 0 }
-
-// ResignForDiskSpace transfers leadership to the given voter and logs the result.
-func (r *Replica) ResignForDiskSpace(ctx context.Context, id string) {
-	if err := r.TransferTo(ctx, id); err != nil {
-		r.config.Log.Warn("the disk is full, and leadership could not be transferred", "to", id, "error", err)
-		return
-	}
-	r.config.Log.Warn("transferred leadership because the disk is full", "to", id)
-}

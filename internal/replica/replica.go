@@ -55,6 +55,8 @@ type Replica struct {
 	pulse           pulse
 	failedSnapshots atomic.Uint64
 	reclaimer       diskReclaimer
+	lostFiles       atomic.Pointer[error]
+	halted          atomic.Pointer[error]
 	// logAtStart is the last log index at startup. The replayed channel is closed once the state
 	// has caught up with that index.
 	logAtStart uint64

@@ -82,6 +82,8 @@ func (r *Replica) snapshotDue(written uint64) bool {
 	at, took, last := r.machine.replay.newest()
 	catchingUp := r.laggards.catchingUp()
 	switch {
+	case r.LostFiles() != nil: // Compacting the log would probably fail, and halt the replica.
+		return written >= r.config.Tuning.SnapshotBytes && !r.Halted()
 	case written >= r.config.Tuning.SnapshotBytes, r.reclaimer.due(written, time.Since(at), took, catchingUp):
 		return true
 	case catchingUp:

@@ -123,7 +123,7 @@ func (r *Replica) guardTransport() {
 // written atomically.
 func (r *Replica) guardVotes() raft.StableStore {
 	watched := raftguard.NewWatchedStable(r.config.Stores.Stable, r.config.Tuning.DiskStallTimeout, r.config.Fatal)
-	return raftguard.NewVoteStore(r.ahead.Terms(watched))
+	return raftguard.NewVoteStore(haltingStore{r.ahead.Terms(watched), &r.halted})
 }
 
 func raftConfig(c Config, notify *raftguard.Notify) (*raft.Config, error) {

@@ -82,6 +82,17 @@ func (r *Replica) TransferTo(ctx context.Context, id string) error {
 	return r.transfer.To(ctx, s.ID, s.Address)
 }
 
+// Resign transfers leadership to the given voter, logs the result with the reason, and reports
+// whether it succeeded.
+func (r *Replica) Resign(ctx context.Context, id, reason string) bool {
+	if err := r.TransferTo(ctx, id); err != nil {
+		r.config.Log.Warn(reason+", and leadership could not be transferred", "to", id, "error", err)
+		return false
+	}
+	r.config.Log.Warn("transferred leadership because "+reason, "to", id)
+	return true
+}
+
 // NextLeader waits for this node to learn of the new leader after a transfer, and returns that
 // leader. It returns nil if no new leader is known within the election timeout.
 func (r *Replica) NextLeader(ctx context.Context) *kvoncev1.Leader {

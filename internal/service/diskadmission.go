@@ -14,11 +14,13 @@ import (
 // full disk. Locks continue, because they may guard work that stores nothing here.
 const maxLockValueOnFullDisk = 1 << 10
 
-// proposeIfSpace proposes a command unless it adds data while the disks are full. In that case
-// the response goes to the reply function instead of the proposal's Reply.
+// proposeIfSpace proposes a command unless it adds data while the disks are full, or too few
+// voters have their files. A rejection goes to the reply function instead of the proposal's Reply.
 func (q *requestHandler) proposeIfSpace(c *fsm.Command, p replica.Proposal, reply func(*kvoncev1.Response)) {
-	full := q.diskFull.Load()
+	full, lost := q.diskFull.Load(), q.filesLost.Load()
 	switch {
+	case lost != nil && c.Access == nil: // An operator may need a new token to save the data.
+		reply(q.rejection(lost))
 	case full == nil || !addsData(c):
 		q.replica.Propose(p)
 	case c.Inbox == nil:

@@ -24,8 +24,8 @@ const (
 	admissionLevel = 4
 )
 
-// diskSurvey tracks which voters have free space. Every node runs one, so that a new leader knows
-// the result at once.
+// diskSurvey tracks which voters have their files and free space. Every node runs one, so that a
+// new leader knows the result at once.
 type diskSurvey struct {
 	service      *Service
 	reports      map[string]diskReport
@@ -50,11 +50,14 @@ type diskReport struct {
 	at     time.Time
 }
 
+func warns(s *kvoncev1.StatusResponse, name string) bool {
+	return slices.ContainsFunc(s.GetWarnings(), func(w *kvoncev1.Warning) bool { return w.GetName() == name })
+}
+
 // reportsFullDisk reports whether a member's disk is full. Release 0.3.0 reports only its free
 // space. Older releases report nothing, and are assumed to have space.
 func reportsFullDisk(s *kvoncev1.StatusResponse) bool {
-	full := func(w *kvoncev1.Warning) bool { return w.GetName() == diskFullWarning }
-	return slices.ContainsFunc(s.GetWarnings(), full) ||
+	return warns(s, diskFullWarning) ||
 		s.GetStorage().GetDiskFreeBytes() < workingSpaceOn(s.GetStorage().GetDiskTotalBytes())
 }
 
@@ -67,23 +70,32 @@ func (d *diskSurvey) check(ctx context.Context, q *requestHandler) {
 	d.ask(ctx, q, self)
 	d.collect(ctx)
 	maps.DeleteFunc(d.reports, func(_ string, r diskReport) bool { return time.Since(r.at) >= diskReportAge })
-	var full []string
-	var spacious []*kvoncev1.Member
-	for _, m := range self.GetMembers() {
-		if r, ok := d.reports[m.GetId()]; ok && reportsFullDisk(r.status) {
-			full = append(full, m.GetId())
-		} else if ok {
-			spacious = append(spacious, m)
-		}
-	}
+	d.checkFiles(q, self.GetMembers())
+	full, spacious := d.partition(self.GetMembers(), reportsFullDisk)
 	if len(full) == 0 || len(spacious) > len(self.GetMembers())/2 {
 		q.diskFull.Store(nil)
 	} else {
 		q.diskFull.Store(&diskFullError{nodes: full})
 	}
-	if slices.Contains(full, self.GetNodeId()) && q.replica.Leads() == nil && time.Now().After(d.nextTransfer) {
-		d.resign(ctx, q, spacious)
+	switch {
+	case q.replica.Leads() != nil || !time.Now().After(d.nextTransfer):
+	case warns(self, filesLostWarning):
+		d.resign(ctx, q, spacious, "data files are lost")
+	case reportsFullDisk(self):
+		d.resign(ctx, q, spacious, "the disk is full")
 	}
+}
+
+// partition divides the voters with a recent report into those that have a problem and the others.
+func (d *diskSurvey) partition(voters []*kvoncev1.Member, problem func(*kvoncev1.StatusResponse) bool) (ids []string, others []*kvoncev1.Member) {
+	for _, m := range voters {
+		if r, ok := d.reports[m.GetId()]; ok && problem(r.status) {
+			ids = append(ids, m.GetId())
+		} else if ok {
+			others = append(others, m)
+		}
+	}
+	return ids, others
 }
 
 // ask requests the status of each other member separately, so that one that does not respond does
@@ -123,11 +135,14 @@ func (d *diskSurvey) collect(ctx context.Context) {
 
 // resign transfers leadership to the voter with the most free space. It skips a voter that would
 // hand leadership back because of its clock, or that would admit the writes that this node rejects.
-func (d *diskSurvey) resign(ctx context.Context, q *requestHandler, voters []*kvoncev1.Member) {
+func (d *diskSurvey) resign(ctx context.Context, q *requestHandler, voters []*kvoncev1.Member, reason string) bool {
 	var best *kvoncev1.StatusResponse
 	for _, m := range voters {
 		s := d.reports[m.GetId()].status
 		if !s.GetReady() || s.GetClockAlarm() || q.diskFull.Load() != nil && m.GetFeatureLevel() < admissionLevel {
+			continue
+		}
+		if warns(s, filesLostWarning) || q.filesLost.Load() != nil && !warns(s, clusterFilesLostWarning) {
 			continue
 		}
 		if best == nil || s.GetStorage().GetDiskFreeBytes() > best.GetStorage().GetDiskFreeBytes() {
@@ -135,12 +150,13 @@ func (d *diskSurvey) resign(ctx context.Context, q *requestHandler, voters []*kv
 		}
 	}
 	if best == nil {
-		return
+		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, diskTransferInterval)
 	defer cancel()
-	q.replica.ResignForDiskSpace(ctx, best.GetNodeId())
+	resigned := q.replica.Resign(ctx, best.GetNodeId(), reason)
 	d.nextTransfer = time.Now().Add(diskTransferInterval)
+	return resigned
 }
 
 // diskFullError means that the cluster rejects growth, because too few voters have free space.
@@ -152,7 +168,7 @@ func (e *diskFullError) Error() string {
 }
 
 func (q *requestHandler) diskWarnings() []Warning {
-	list := q.diskSpace().warnings()
+	list := slices.Concat(q.fileWarnings(), q.diskSpace().warnings())
 	if full := q.diskFull.Load(); full != nil {
 		list = append(list, Warning{Name: "cluster_disk_full", Exhausted: true, Message: full.Error()})
 	}

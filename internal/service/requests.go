@@ -49,6 +49,8 @@ type requestHandler struct {
 	disk          atomic.Pointer[DiskSpace] // see sampleDisk
 	// diskFull is set while the cluster must reject commands that add data.
 	diskFull atomic.Pointer[diskFullError]
+	// filesLost is set while the cluster must reject writes.
+	filesLost atomic.Pointer[filesLostError]
 }
 
 // Do starts handling one request. It calls the reply function exactly once.

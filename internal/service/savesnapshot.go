@@ -69,6 +69,9 @@ func stateToSave(ctx context.Context, k *replica.Replica, c kvoncev1.Consistency
 		return nil, errAlarm
 	}
 	view, err := k.Newest(ctx)
+	if err != nil && k.LostFiles() != nil {
+		return nil, status.Errorf(codes.Unavailable, "%v; to save this node's own copy, use serializable consistency", err)
+	}
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}

@@ -127,6 +127,9 @@ type Stats struct {
 	Disk   DiskSpace
 	// ClusterDiskFull reports that the cluster rejects new data, because too few voters have space.
 	ClusterDiskFull bool
+	// FilesLost reports that this node has lost data files. ClusterFilesLost reports that the
+	// cluster rejects writes for that reason.
+	FilesLost, ClusterFilesLost bool
 	// Quotas holds the quotas that are enforced at the current feature level. Projected holds the
 	// usage that the quotas will reach if traffic continues at the current rate.
 	Quotas, Projected []Quota
@@ -181,6 +184,7 @@ func (q *requestHandler) fillStats(out *Stats, sample usageSample) {
 	out.ConsumersPaused = len(pauseWarnings(view)) > 0
 	out.Disk, out.Quotas, out.Projected = q.diskSpace(), usedQuotas(view, sample.largest), projectedQuotas(view, sample.projected)
 	out.ClusterDiskFull = q.diskFull.Load() != nil
+	out.FilesLost, out.ClusterFilesLost = q.replica.LostFiles() != nil, q.filesLost.Load() != nil
 	out.Expired, out.Settings = view.Expired(), settingsOf(view)
 }
 

@@ -17,6 +17,7 @@ const messages = (changes) => (cluster) => Object.assign(cluster.messages, chang
 const states = {
   NoLeader: (cluster) => (cluster.leader = ""),
   ClusterDiskFull: warning("cluster_disk_full"),
+  FilesLost: warning("files_lost"),
   NoReadyNode: (cluster) => cluster.nodes.forEach((n) => (n.ready = false)),
   DigestAlarm: node({ digest_alarm: true }),
   SplitCluster: node({ conflicting_cluster: "n9 leads another" }),

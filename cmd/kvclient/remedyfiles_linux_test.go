@@ -1,0 +1,73 @@
+package main
+
+import (
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestLostFileRemedies(t *testing.T) {
+	testRemedies(t, map[string]func(*testing.T, *site){
+		"moved": func(t *testing.T, s *site) {
+			h := s.cluster(1, "--log-store=boltdb")[0]
+			s.shell("mv n1 moved")
+			h.logs("the node has lost data files")
+			s.shell("mv moved n1")
+			s.works("status")
+			s.works("put a 1")
+		},
+		"minority": func(t *testing.T, s *site) {
+			h := s.cluster(3, "")[0]
+			s.works("member transfer-leader --to n1")
+			require.NoError(t, os.RemoveAll(s.path("n1/raft/wal")))
+			h.responds(http.StatusServiceUnavailable, "[-] files", "GET", "/readyz", "")
+			h.responds(http.StatusOK, "kvonce_leader 0", "GET", "/metrics", "")
+			s.works("put a 1")
+			require.NotEqual(t, exitOK, s.try("status").code)
+			h.replace("n4")
+			s.works("status")
+		},
+		"all": func(t *testing.T, s *site) {
+			hosts := s.cluster(3, "")
+			s.works("put a saved")
+			s.shell("rm -r n1 n2 n3")
+			s.fails(exitUnavailable, "the cluster accepts no writes", "put b 1")
+			require.NotEqual(t, exitOK, s.try("status").code)
+			s.runPage(troubleshooting, "files-lost")
+			s.restoreRescued(hosts)
+		},
+		"moved during a segment rotation": func(t *testing.T, s *site) {
+			hosts := s.cluster(3, "")
+			h := hosts[0]
+			s.works("put a saved")
+			s.shell("mv n1 moved")
+			s.eventually(func(t *assert.CollectT) {
+				send(http.DefaultClient, "PUT", "http://"+hosts[1].http+"/v1/kv/large", strings.Repeat("x", 900<<10))
+				require.Contains(t, h.log.String(), "stopped replicating")
+			})
+			s.works("member transfer-leader --to n2")
+			s.works("member transfer-leader --to n3")
+			h.responds(http.StatusOK, "ok", "GET", "/livez", "")
+			s.works("snapshot save @rescue.backup --consistency serializable --endpoints " + h.client)
+			s.shell("mv moved n1")
+			h.start("")
+			s.works("status")
+			s.restoreRescued(hosts)
+		},
+	})
+}
+
+// restoreRescued replaces a cluster with one that is restored from rescue.backup.
+func (s *site) restoreRescued(old []*host) {
+	for _, h := range old {
+		h.wipe()
+	}
+	h := s.founders(1)[0]
+	s.kvnode("restore @rescue.backup --id=n1 --data-dir=@n1 " + h.flags)
+	h.start("")
+	require.Contains(s.t, s.works("get a"), "saved")
+}

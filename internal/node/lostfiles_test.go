@@ -1,0 +1,78 @@
+package node
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/datadir"
+	"github.com/kvonce/kvonce/internal/service"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+func awaitFilesCheck(t *testing.T, m *netNode, ok bool, what string) {
+	t.Helper()
+	failed := func(c service.Check) bool { return c.Name == "files" && !c.OK }
+	require.Eventually(t, func() bool { return slices.ContainsFunc(m.node.Service().Checks(), failed) != ok },
+		testTimeout, poll, what)
+}
+
+// startWithAllFiles starts a single node that has a snapshot and an archive.
+func startWithAllFiles(t *testing.T, logStore string) (*netCluster, *netNode) {
+	t.Parallel()
+	c := archivingCluster(t, 1)
+	m := c.nodes[0]
+	m.config.LogStore = logStore
+	c.start(m)
+	c.ready(m)
+	k := c.open()
+	c.finish(k, 0, 3, m)
+	require.NoError(t, k.Close(t.Context()))
+	c.snapshot(m)
+	return c, m
+}
+
+func TestNodeWithLostFilesIsUnreadyAndCanBeSaved(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	replace := func(path string) error {
+		if err := os.RemoveAll(path); err != nil {
+			return err
+		}
+		return os.WriteFile(path, nil, 0o600)
+	}
+	for store, patterns := range map[string][]string{
+		datadir.LogInBolt: {".", "raft/raft.db"},
+		datadir.LogInWAL: {".", "node.json", "raft/raft.db", "raft/wal", "raft/wal/*.wal", "raft/snapshots/*/state.bin",
+			"raft/archive", "raft/archive/*.sst"},
+	} {
+		for _, pattern := range patterns {
+			for name, damage := range map[string]func(string) error{"deleted": os.RemoveAll, "replaced": replace} {
+				t.Run(store+" "+filepath.Base(pattern)+" "+name, func(t *testing.T) {
+					_, m := startWithAllFiles(t, store)
+					paths, err := filepath.Glob(filepath.Join(m.config.DataDir, pattern))
+					require.NoError(t, err)
+					for _, path := range paths { // A compaction may add a file during a removal.
+						require.Eventually(t, func() bool { return damage(path) == nil }, testTimeout, poll)
+					}
+					awaitFilesCheck(t, m, false, pattern)
+					_ = m.node.replica.Load().Snapshot(testContext(t)) // may fail, but must not end the node
+					requireSalvageable(t, m)
+				})
+			}
+		}
+	}
+}
+
+func requireSalvageable(t *testing.T, m *netNode) {
+	t.Helper()
+	local := &kvoncev1.SaveSnapshotRequest{Consistency: kvoncev1.Consistency_SERIALIZABLE}
+	require.NoError(t, m.node.Service().SaveSnapshot(testContext(t), local, io.Discard))
+	require.NoError(t, m.node.Service().Live())
+	require.Empty(t, m.ended)
+}

@@ -1,0 +1,58 @@
+package service
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+const (
+	filesLostWarning        = "files_lost"
+	clusterFilesLostWarning = "cluster_files_lost"
+)
+
+// filesLostError means that the cluster rejects writes, because too few voters have their files.
+type filesLostError struct{ nodes []string }
+
+func (e *filesLostError) Error() string {
+	return "the cluster accepts no writes, because data files are lost on " + strings.Join(e.nodes, ", ") +
+		"; do not restart any node before you have run 'kvclient snapshot save'"
+}
+
+// Unwrap makes clients treat the rejection as an outage, and retry.
+func (e *filesLostError) Unwrap() error { return replica.ErrNotReady }
+
+// checkFiles makes the node reject writes if commits depend on a voter that has lost files.
+func (d *diskSurvey) checkFiles(q *requestHandler, voters []*kvoncev1.Member) {
+	lost, intact := d.partition(voters, func(s *kvoncev1.StatusResponse) bool { return warns(s, filesLostWarning) })
+	if len(lost) == 0 || len(intact) > len(voters)/2 {
+		q.filesLost.Store(nil)
+	} else {
+		q.filesLost.Store(&filesLostError{lost})
+	}
+}
+
+func (q *requestHandler) filesCheck() Check {
+	switch loss := q.replica.LostFiles(); {
+	case loss == nil:
+		return Check{"files", true, "the data files are in place"}
+	case q.replica.Halted():
+		return Check{"files", false, loss.Error() + ", and the node has stopped replicating"}
+	default:
+		return Check{"files", false, loss.Error()}
+	}
+}
+
+func (q *requestHandler) fileWarnings() (list []Warning) {
+	if c := q.filesCheck(); !c.OK {
+		list = append(list, Warning{Name: filesLostWarning, Exhausted: true, Message: fmt.Sprintf(
+			"the node has lost data files (%s); do not restart it, because its memory may be the last copy: "+
+				"run 'kvclient snapshot save', and see docs/operations/troubleshooting.md", c.Detail)})
+	}
+	if lost := q.filesLost.Load(); lost != nil {
+		list = append(list, Warning{Name: clusterFilesLostWarning, Exhausted: true, Message: lost.Error()})
+	}
+	return list
+}

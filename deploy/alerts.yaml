@@ -97,6 +97,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The p99 disk sync latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+      - alert: KvonceConnectionsHigh
+        expr: kvonce_budget_used{resource=~".+_connections"} / kvonce_budget_limit >= 0.8
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its {{ $labels.resource }}."
       - alert: KvonceSnapshotFails
         expr: increase(kvonce_snapshot_failures_total[30m]) > 0
         labels: { severity: warning }

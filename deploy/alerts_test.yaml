@@ -491,6 +491,18 @@ tests:
         exp_alerts:
           - exp_labels: { job: kvonce, instance: n1, severity: warning }
             exp_annotations: { summary: "n1 has 100MiB of free disk space, and exits when the disk is full." }
+  - name: an application leaks connections
+    interval: 1m
+    input_series:
+      - { series: 'kvonce_budget_used{job="kvonce", instance="n1", resource="client_connections"}', values: "79x5 90x5" }
+      - { series: 'kvonce_budget_limit{job="kvonce", instance="n1", resource="client_connections"}', values: "100x11" }
+    alert_rule_test:
+      - { alertname: KvonceConnectionsHigh, eval_time: 5m }
+      - alertname: KvonceConnectionsHigh
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: { job: kvonce, instance: n1, resource: client_connections, severity: warning }
+            exp_annotations: { summary: "n1 uses 90% of its client_connections." }
   - name: a node loses its files
     interval: 1m
     input_series:

@@ -1,47 +1,28 @@
 package transport
 
 import (
-	"log/slog"
 	"net"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/kvonce/kvonce/internal/budget"
-	"github.com/kvonce/kvonce/internal/logthrottle"
 )
 
-// clientConns tracks and limits the open connections of a Server. gRPC does not track a connection
+// clientConns tracks the open connections of a Server. gRPC does not track a connection
 // until its HTTP/2 handshake completes, and both Stop and GracefulStop wait for pending handshakes
 // to time out. clientConns therefore closes the connections itself.
 type clientConns struct {
-	// slots holds a token for each connection.
-	slots chan struct{}
-	log   *slog.Logger
-
 	mu       sync.Mutex
 	conns    map[*clientConn]struct{}
 	draining bool
 }
 
-func newClientConns(limit int, log *slog.Logger) *clientConns {
-	return &clientConns{
-		slots: make(chan struct{}, limit),
-		log:   log,
-		conns: make(map[*clientConn]struct{}),
-	}
-}
-
-// limit wraps lis so that it accepts connections only while their number is below the limit.
-func (p *clientConns) limit(lis net.Listener) net.Listener {
-	return &clientListener{Listener: lis, conns: p, closed: make(chan struct{})}
-}
+func newClientConns() *clientConns { return &clientConns{conns: make(map[*clientConn]struct{})} }
 
 // add starts tracking a connection. If the server is draining, the connection is closed
 // immediately, because the client cannot have sent a request yet.
-func (p *clientConns) add(c net.Conn) *clientConn {
-	_ = BoundSilence(c, StallTimeout) // If this call fails, a dead client is still detected, only later.
-	budget.LimitUnsent(c)
+func (p *clientConns) add(c *budget.Conn) *clientConn {
+	_ = BoundSilence(c.Conn, StallTimeout) // If this call fails, a dead client is still detected, only later.
 	cc := &clientConn{Conn: c, conns: p, budget: newMemoryBudget()}
 	p.mu.Lock()
 	p.conns[cc] = struct{}{}
@@ -57,7 +38,6 @@ func (p *clientConns) remove(c *clientConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.conns, c)
-	<-p.slots // never blocks: each connection holds a token
 }
 
 // drain closes the connections that have not sent any data. Connections that are accepted later are
@@ -82,44 +62,24 @@ func (p *clientConns) closeIf(match func(*clientConn) bool) {
 	}
 }
 
-// clientListener acquires a connection slot before each accept.
+// clientListener tracks the connections from a listener of budget.Connections.
 type clientListener struct {
 	net.Listener
-	conns    *clientConns
-	once     sync.Once
-	closed   chan struct{}
-	throttle logthrottle.Throttle
+	conns *clientConns
 }
 
-// Accept waits for a free slot and then for a connection.
-func (l *clientListener) Accept() (net.Conn, error) {
-	if limit := cap(l.conns.slots); len(l.conns.slots) == limit {
-		if ok, _ := l.throttle.Allow("", time.Now()); ok {
-			l.conns.log.Warn("client connection limit reached; new connections wait until one closes", "connections", limit)
-		}
-	}
-	select {
-	case l.conns.slots <- struct{}{}:
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
+// Accept implements net.Listener.
+func (l clientListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
-		<-l.conns.slots
 		return nil, err
 	}
-	return l.conns.add(c), nil
-}
-
-// Close closes the listener and unblocks Accept.
-func (l *clientListener) Close() error {
-	l.once.Do(func() { close(l.closed) })
-	return l.Listener.Close()
+	return l.conns.add(c.(*budget.Conn)), nil
 }
 
 // clientConn is a client connection with its memory budget and traffic counters.
 type clientConn struct {
-	net.Conn
+	*budget.Conn
 	conns  *clientConns
 	budget *memoryBudget
 	// received and sent are the total bytes transferred in each direction.

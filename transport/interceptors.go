@@ -5,8 +5,11 @@ import (
 	"slices"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/internal/wire/protocodec"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -24,15 +27,18 @@ func (b budgetedRegistrar) RegisterService(d *grpc.ServiceDesc, implementation a
 	service.Methods = slices.Clone(d.Methods)
 	for i := range service.Methods {
 		m := &service.Methods[i]
-		m.Handler = b.server.boundCall(m.Handler)
+		m.Handler = b.server.boundCall(m.Handler, d.ServiceName != kvoncev1.KV_ServiceDesc.ServiceName)
 	}
 	b.Server.RegisterService(&service, implementation)
 }
 
-func (s *Server) boundCall(h grpc.MethodHandler) grpc.MethodHandler {
+// boundCall wraps a handler. The operation argument reports that it serves operators or probes.
+func (s *Server) boundCall(h grpc.MethodHandler, operation bool) grpc.MethodHandler {
 	return func(service any, ctx context.Context, receive func(any) error, i grpc.UnaryServerInterceptor) (any, error) {
 		in := s.newStreamReader(ctx, receive)
 		defer in.close()
+		in.conn.Begin(operation)
+		defer in.conn.End(operation)
 		out, err := h(service, context.WithValue(ctx, readerKey{}, in), in.receiveUnary, i)
 		if err == nil {
 			err = in.chargeLarge(out.(proto.Message))
@@ -60,6 +66,13 @@ func (in *streamReader) chargeLarge(response proto.Message) error {
 }
 
 func (s *Server) boundStream(service any, stream grpc.ServerStream, info *grpc.StreamServerInfo, h grpc.StreamHandler) error {
+	conn, operation := connOf(stream.Context()), info.FullMethod == kvoncev1.Cluster_SaveSnapshot_FullMethodName
+	if info.FullMethod == kvoncev1.KV_Watch_FullMethodName && conn.Spare() {
+		conn.Reject()
+		return status.Error(codes.Unavailable, budget.ConnectionsFull)
+	}
+	conn.Begin(operation)
+	defer conn.End(operation)
 	b := &boundedStream{ServerStream: stream, in: s.newStreamReader(stream.Context(), stream.RecvMsg)}
 	b.out.streamReader, b.ctx = b.in, context.WithValue(stream.Context(), readerKey{}, b.in)
 	// A session's receiver goroutine outlives this call and closes the reader itself.

@@ -47,8 +47,8 @@ type Backend interface {
 
 // ServerOptions configures a Server. The zero value selects the defaults.
 type ServerOptions struct {
-	// MaxConnections limits concurrent client connections. Additional connections wait in the
-	// listen backlog. 0 means DefaultMaxConnections.
+	// MaxConnections limits concurrent client connections. A few more are accepted for operators
+	// and probes. 0 means DefaultMaxConnections.
 	MaxConnections int
 	// Credentials secures connections; nil means plaintext.
 	Credentials credentials.TransportCredentials
@@ -58,13 +58,14 @@ type ServerOptions struct {
 
 // Server serves the KV and Cluster gRPC services of a Backend, with health checks and reflection.
 type Server struct {
-	backend Backend
-	limits  limits
-	pools   *budget.Node
-	conns   *clientConns
-	log     *slog.Logger
-	grpc    *grpc.Server
-	health  *health.Server
+	backend  Backend
+	limits   limits
+	pools    *budget.Node
+	conns    *clientConns
+	maxConns int
+	log      *slog.Logger
+	grpc     *grpc.Server
+	health   *health.Server
 
 	// streamOf returns the underlying gRPC stream of a call. Tests replace this function to
 	// simulate other versions of grpc-go.
@@ -89,12 +90,13 @@ func NewServer(b Backend, o ServerOptions) *Server {
 		o.Logger = slog.Default()
 	}
 	s := &Server{
-		backend: b,
-		limits:  defaultLimits(),
-		pools:   budget.Of(b),
-		conns:   newClientConns(o.MaxConnections, o.Logger),
-		log:     o.Logger,
-		health:  health.NewServer(),
+		backend:  b,
+		limits:   defaultLimits(),
+		pools:    budget.Of(b),
+		conns:    newClientConns(),
+		maxConns: o.MaxConnections,
+		log:      o.Logger,
+		health:   health.NewServer(),
 
 		streamOf: grpc.ServerTransportStreamFromContext,
 	}
@@ -140,7 +142,7 @@ func grpcOptions(creds credentials.TransportCredentials) []grpc.ServerOption {
 // Serve accepts connections on lis until the server is stopped, and then returns nil. It closes
 // lis.
 func (s *Server) Serve(lis net.Listener) error {
-	err := s.grpc.Serve(s.conns.limit(lis))
+	err := s.grpc.Serve(clientListener{s.pools.ClientConnections.Listen(lis, s.maxConns), s.conns})
 	if errors.Is(err, grpc.ErrServerStopped) {
 		return nil
 	}

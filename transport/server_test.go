@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	reflectionv1 "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/grpc/status"
@@ -200,27 +202,35 @@ func TestIdleConnectionDoesNotDelayStop(t *testing.T) {
 	require.False(t, accepted())
 }
 
-// At the connection limit, a new connection waits until another one closes.
-func TestNewConnectionWaitsAtConnectionLimit(t *testing.T) {
+func TestFullServerServesOperatorsAndRejectsApplications(t *testing.T) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	silent, err := net.Dial("tcp", lis.Addr().String())
+	backend := newFakeBackend()
+	backend.do = func(w backendCall) { w.ok(16) }
+	server := NewServer(backend, ServerOptions{Logger: discardLogger(), MaxConnections: 1})
+	first := startServer(t, server, lis, lis.Addr().String())
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	defer cancel()
+	session, err := kvoncev1.NewKVClient(first).Session(ctx)
 	require.NoError(t, err)
-	server := NewServer(newFakeBackend(), ServerOptions{Logger: discardLogger(), MaxConnections: 1})
-	conn := startServer(t, server, lis, lis.Addr().String())
+	require.NoError(t, session.Send(&kvoncev1.SessionRequest{Hello: &kvoncev1.Hello{}}))
+	_, err = session.Recv()
+	require.NoError(t, err)
 
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	_, err = kvoncev1.NewClusterClient(conn).Status(ctx, &kvoncev1.StatusRequest{})
-	require.Equal(t, codes.DeadlineExceeded, status.Code(err))
+	second, err := grpc.NewClient(lis.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	require.NoError(t, err)
+	defer second.Close()
+	_, err = kvoncev1.NewClusterClient(second).Status(ctx, &kvoncev1.StatusRequest{})
+	require.NoError(t, err)
+	register := func() kvoncev1.Code {
+		request := &kvoncev1.Request{Kind: &kvoncev1.Request_Register{Register: &kvoncev1.Register{}}}
+		out, _ := kvoncev1.NewKVClient(second).Call(ctx, &kvoncev1.CallRequest{Request: request})
+		return out.GetResponse().GetCode()
+	}
+	require.Equal(t, kvoncev1.Code_BUSY, register())
 
-	require.NoError(t, silent.Close())
-	ctx, cancel = context.WithTimeout(t.Context(), testTimeout)
-	defer cancel()
-	require.Eventually(t, func() bool {
-		_, err := kvoncev1.NewClusterClient(conn).Status(ctx, &kvoncev1.StatusRequest{})
-		return err == nil
-	}, testTimeout, time.Millisecond)
+	server.pools.ClientConnections.Listen(lis, 2) // frees a slot
+	require.Equal(t, kvoncev1.Code_OK, register())
 }
 
 // BenchmarkSession measures the throughput of small requests on one session, with different numbers

@@ -37,7 +37,7 @@ func (k kvService) Call(ctx context.Context, c *kvoncev1.CallRequest) (*kvoncev1
 		err      error
 	)
 	reserved, done := readerOf(ctx).takeReservation(), make(chan struct{})
-	k.server.start(caller, c.GetRequest(), func(r *kvoncev1.Response) {
+	k.server.startOn(connOf(ctx).Conn, caller, c.GetRequest(), func(r *kvoncev1.Response) {
 		once.Do(func() {
 			reserved.release()
 			response, err = k.server.chargeResponse(ctx, c.GetRequest(), r)

@@ -134,6 +134,9 @@ func (ss *session) receive() {
 	if w.GetCode() != kvoncev1.Code_OK {
 		return
 	}
+	if conn := ss.in.conn; conn.Spare() && !ss.server.fromOperator(caller, nil) {
+		conn.Reject()
+	}
 	if err := ss.serve(caller, first); errors.Is(err, io.EOF) {
 		ss.finish()
 	} else {
@@ -184,7 +187,7 @@ func (ss *session) startRequest(caller Caller, encoded []byte) error {
 	// would resend the request.
 	switch status.Code(err) {
 	case codes.OK:
-		ss.server.start(caller, r, reply)
+		ss.server.startOn(ss.in.conn.Conn, caller, r, reply)
 	case codes.ResourceExhausted:
 		ss.server.pools.InvalidRequests.Add(1)
 		reply(reject(kvoncev1.Code_REQUEST_TOO_LARGE, status.Convert(err).Message()))

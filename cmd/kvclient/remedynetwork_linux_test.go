@@ -97,8 +97,9 @@ func testConnectionLimit(t *testing.T, s *site) {
 	}
 	startAndConnect(256)
 	h.logs("the open file limit caps client connections")
-	s.fails(exitUnavailable, "UNAVAILABLE", "put k v")
+	h.logs("client_connections")
 	startAndConnect(1024)
+	require.NotContains(t, s.works("status"), "client_connections")
 	s.works("put k v")
 }
 

@@ -36,6 +36,7 @@ type Node struct {
 	RequestBytes, ResponseBytes, WatchBytes *Pool
 	Reads, WriteBytes, HTTPRequests         *Pool
 	Watches, HTTPWatches, Listings          *Pool
+	ClientConnections, HTTPConnections      Connections
 	// These count the requests that were rejected by a limit that is not a pool.
 	Backups, Registrations, Disk, InvalidRequests atomic.Uint64
 	RegistrationRate                              RegistrationLimiter
@@ -78,12 +79,18 @@ func (n *Node) UserOf(c access.Claim) User {
 	return User{Name: c.Address[:max(0, strings.LastIndexByte(c.Address, ':'))], Anonymous: true}
 }
 
+// ConnectionStats returns the statistics of the client port and the HTTP port.
+func (n *Node) ConnectionStats() []Stats {
+	return []Stats{n.ClientConnections.stats("client_connections"), n.HTTPConnections.stats("http_connections")}
+}
+
 // Stats returns the statistics of all pools, followed by the other counters, which have no limit.
 func (n *Node) Stats() (all []Stats) {
 	for _, p := range []*Pool{n.RequestBytes, n.ResponseBytes, n.WatchBytes, n.Reads, n.WriteBytes, n.HTTPRequests,
 		n.Watches, n.HTTPWatches, n.Listings} {
 		all = append(all, p.Stats())
 	}
+	all = append(all, n.ConnectionStats()...)
 	return append(all, Stats{Name: "backups", Rejected: n.Backups.Load()},
 		Stats{Name: "registrations", Rejected: n.Registrations.Load()},
 		Stats{Name: "disk", Rejected: n.Disk.Load()},

@@ -11,7 +11,7 @@ var (
 	budgetUsed  = newDesc("budget_used", "Use of a resource that all clients of this node share.", "resource")
 	budgetLimit = newDesc("budget_limit", "Amount of a shared resource that one user can take.", "resource")
 	rejections  = newDesc("rejections_total", "Requests that this node rejected at one of its limits.", "resource")
-	evictions   = newDesc("evictions_total", "Stalled clients that this node disconnected to free memory.", "resource")
+	evictions   = newDesc("evictions_total", "Stalled or idle clients that this node disconnected to free memory or a connection slot.", "resource")
 )
 
 // budgetCollector publishes the state of a node's pools, and the errors of its HTTP API.

@@ -107,7 +107,8 @@ func NewServer(n Node, metrics *prometheus.Registry, options ...Option) *http.Se
 		option(a)
 	}
 	server := &http.Server{
-		Handler:           checkOrigin(route(n, serveMetrics(n, metrics), a)),
+		Handler:           a.guardSpareConnections(checkOrigin(route(n, serveMetrics(n, metrics), a))),
+		ConnContext:       withConn,
 		BaseContext:       listenerContext,
 		ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: time.Minute,
 		MaxHeaderBytes: maxHeaderBytes,

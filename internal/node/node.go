@@ -13,10 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/net/netutil"
-
 	"github.com/kvonce/kvonce/internal/audit"
-	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/internal/datadir"
 	"github.com/kvonce/kvonce/internal/faultpoint"
 	"github.com/kvonce/kvonce/internal/nonblock"
@@ -87,10 +84,9 @@ func New(c Config) (*Node, error) {
 	return n, nil
 }
 
-// ServeHTTP serves the HTTP port, with TLS if configured. Once the connection limit is reached, new
-// connections wait.
+// ServeHTTP serves the HTTP port within its connection limit, with TLS if configured.
 func (n *Node) ServeHTTP(s *http.Server, l net.Listener) error {
-	return n.keys.ServeHTTP(s, netutil.LimitListener(budget.Listener{Listener: l}, MaxConnections()))
+	return n.keys.ServeHTTP(s, n.service.Budgets().HTTPConnections.Listen(l, MaxConnections()))
 }
 
 // MaxConnections returns how many connections the HTTP port accepts.

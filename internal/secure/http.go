@@ -16,7 +16,13 @@ func (k *Keys) ServeHTTP(s *http.Server, l net.Listener) error {
 	if k.noCertificate() {
 		message += noCertificateHint
 	}
-	s.ConnContext = func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) }
+	connContext := s.ConnContext
+	s.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
+		if connContext != nil {
+			ctx = connContext(ctx, c.(*lazyTLSConn).Conn)
+		}
+		return context.WithValue(ctx, connKey{}, c)
+	}
 	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if c, ok := r.Context().Value(connKey{}).(*lazyTLSConn); ok && !k.Good(c.current()) {
 			http.Error(w, message+".", http.StatusBadRequest)

@@ -50,6 +50,7 @@ func (s *Service) Warnings() (list []Warning) {
 	if q := s.started.Load(); q != nil {
 		list = append(list, q.diskWarnings()...)
 	}
+	list = append(list, s.connectionWarnings()...)
 	if m := s.memory(); m.percent() >= memoryWarningPercent {
 		list = append(list, Warning{Name: "memory", Exhausted: m.Used >= m.Limit, Message: fmt.Sprintf(
 			"live data uses %d%% of the memory limit (%d of %d MiB); add memory, or delete data and lower the quotas",

@@ -31,6 +31,7 @@ const states = {
   RateExceedsQuota: warning("inbox_records_projected"),
   DiskSpaceLow: warning("disk_space"),
   MemoryHigh: warning("memory"),
+  ConnectionsHigh: warning("client_connections"),
   UncertainMessages: messages({ uncertain: 1 }),
   MessagesStuck: (cluster) => cluster.backlogs[0].longest_pending_ms++,
   ConsumersPaused: warning("consumers_paused"),

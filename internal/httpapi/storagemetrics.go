@@ -17,6 +17,7 @@ func storageMetrics(s *service.Stats) []metric {
 		gauge("disk_minimum_bytes", s.Disk.Minimum, "Free space below which this node's disk counts as full."),
 		gauge("disk_full", flag(s.Disk.Full), "1 while this node's disk counts as full."),
 		gauge("cluster_disk_full", flag(s.ClusterDiskFull), "1 while the cluster rejects new data, because too few voters have free space."),
+		gauge("disk_slow", flag(s.DiskSlow), "1 while this node's disk counts as slow."),
 		gauge("files_lost", flag(s.FilesLost), "1 while a data file of this node is missing or replaced."),
 		gauge("cluster_files_lost", flag(s.ClusterFilesLost), "1 while the cluster rejects writes, because too few voters have their data files."),
 	}

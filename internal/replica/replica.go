@@ -55,6 +55,7 @@ type Replica struct {
 	pulse           pulse
 	failedSnapshots atomic.Uint64
 	reclaimer       diskReclaimer
+	diskSpeed       diskSpeed
 	lostFiles       atomic.Pointer[error]
 	halted          atomic.Pointer[error]
 	// logAtStart is the last log index at startup. The replayed channel is closed once the state
@@ -115,6 +116,7 @@ func (r *Replica) Run(ctx context.Context) {
 	wg.Go(func() { r.watchMembership(ctx) })
 	wg.Go(func() { r.watchClock(ctx) })
 	wg.Go(func() { r.watchPulse(ctx) })
+	wg.Go(func() { r.watchDiskSpeed(ctx) })
 	wg.Go(func() { r.watchStartupReplay(ctx) })
 	wg.Go(func() { r.Watches().Run(ctx) })
 	wg.Go(func() { r.guardWatchers(ctx) })

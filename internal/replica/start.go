@@ -76,7 +76,10 @@ func (r *Replica) startRaft() (raft.LogStore, error) {
 // the guarded transport.
 func (r *Replica) guardStores() (raft.LogStore, raft.SnapshotStore, error) {
 	r.watched = raftguard.NewWatchedLog(r.config.Stores.Logs, r.config.Tuning.DiskStallTimeout, r.config.Fatal)
-	r.watched.Took = func(d time.Duration) { r.syncLatency.Observe(d.Seconds()) }
+	r.watched.Took = func(d time.Duration) {
+		r.syncLatency.Observe(d.Seconds())
+		r.diskSpeed.observe(r.config.ID, d)
+	}
 	var err error
 	if r.ahead, err = raftguard.NewAhead(r.watched); err != nil {
 		return nil, nil, fmt.Errorf("log: %w", err)
@@ -105,7 +108,7 @@ func (r *Replica) guardTransport() {
 	if a != nil {
 		inner = r.sender
 	}
-	r.laggards = newLaggards(inner, r.machine)
+	r.laggards = newLaggards(timedAppends{inner, &r.diskSpeed}, r.machine)
 	r.reconnect = newReconnectTransport(r.laggards)
 	r.transport = raftguard.NewTransport(&campaignGate{r.reconnect, r.mayCampaign}, r.config.ID)
 	r.transport.SetStored(r.ahead.Stored)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/kvonce/kvonce/internal/raftguard"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -29,7 +30,7 @@ func (r *Replica) HandOver(ctx context.Context) error {
 	if !ok {
 		return errors.New("no other voter is responding")
 	}
-	return r.transfer.To(ctx, target.ID, target.Address)
+	return r.transferTo(ctx, target)
 }
 
 // bestVoter returns the voter, other than this node, whose clock agrees with the largest number of
@@ -58,7 +59,8 @@ func (r *Replica) probeServer(ctx context.Context, s raft.Server) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, caughtUpTimeout)
 	defer cancel()
-	for want := r.raft.CommitIndex(); r.config.Confirmed.Of(string(s.ID)) < want; {
+	// A follower cannot confirm an entry as committed before it is on this node's disk.
+	for want := min(r.raft.CommitIndex(), r.ahead.Stored()); r.config.Confirmed.Of(string(s.ID)) < want; {
 		select {
 		case <-time.After(caughtUpPollInterval):
 		case <-ctx.Done():
@@ -79,7 +81,23 @@ func (r *Replica) TransferTo(ctx context.Context, id string) error {
 	if !ok || s.Suffrage != raft.Voter {
 		return fmt.Errorf("node %q is not a voter", id)
 	}
-	return r.transfer.To(ctx, s.ID, s.Address)
+	return r.transferTo(ctx, s)
+}
+
+// transferTo runs a transfer. Raft counts it as complete once this node has stepped down and stored
+// the new term, so on a slow disk it reports a timeout although leadership has moved.
+func (r *Replica) transferTo(ctx context.Context, s raft.Server) error {
+	err := r.transfer.To(ctx, s.ID, s.Address)
+	if errors.Is(err, raftguard.ErrTransferOpen) && r.raft.State() == raft.Follower {
+		if n, ok := r.View().Node(string(s.ID)); ok {
+			ctx, cancel := context.WithTimeout(ctx, caughtUpTimeout)
+			defer cancel()
+			if status, _ := r.config.Remotes.Status(ctx, n.ClientAddress); status.GetRole() == "leader" {
+				return nil
+			}
+		}
+	}
+	return err
 }
 
 // Resign transfers leadership to the given voter, logs the result with the reason, and reports

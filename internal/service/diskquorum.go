@@ -27,9 +27,10 @@ const (
 // diskSurvey tracks which voters have their files and free space. Every node runs one, so that a
 // new leader knows the result at once.
 type diskSurvey struct {
-	service      *Service
-	reports      map[string]diskReport
-	nextTransfer time.Time
+	service *Service
+	reports map[string]diskReport
+
+	nextTransfer, nextSlowTransfer time.Time
 
 	polls   sync.WaitGroup
 	asked   map[string]bool // the members whose response is outstanding
@@ -83,6 +84,8 @@ func (d *diskSurvey) check(ctx context.Context, q *requestHandler) {
 		d.resign(ctx, q, spacious, "data files are lost")
 	case reportsFullDisk(self):
 		d.resign(ctx, q, spacious, "the disk is full")
+	default:
+		d.resignIfSlow(ctx, q, spacious, len(self.GetMembers()))
 	}
 }
 
@@ -168,7 +171,7 @@ func (e *diskFullError) Error() string {
 }
 
 func (q *requestHandler) diskWarnings() []Warning {
-	list := slices.Concat(q.fileWarnings(), q.diskSpace().warnings())
+	list := slices.Concat(q.fileWarnings(), q.diskSpace().warnings(), q.slowDiskWarnings())
 	if full := q.diskFull.Load(); full != nil {
 		list = append(list, Warning{Name: "cluster_disk_full", Exhausted: true, Message: full.Error()})
 	}

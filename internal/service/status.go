@@ -130,6 +130,7 @@ type Stats struct {
 	// FilesLost reports that this node has lost data files. ClusterFilesLost reports that the
 	// cluster rejects writes for that reason.
 	FilesLost, ClusterFilesLost bool
+	DiskSlow                    bool
 	// Quotas holds the quotas that are enforced at the current feature level. Projected holds the
 	// usage that the quotas will reach if traffic continues at the current rate.
 	Quotas, Projected []Quota
@@ -184,6 +185,7 @@ func (q *requestHandler) fillStats(out *Stats, sample usageSample) {
 	out.ConsumersPaused = len(pauseWarnings(view)) > 0
 	out.Disk, out.Quotas, out.Projected = q.diskSpace(), usedQuotas(view, sample.largest), projectedQuotas(view, sample.projected)
 	out.ClusterDiskFull = q.diskFull.Load() != nil
+	out.DiskSlow = q.replica.SlowDisk().Write > 0
 	out.FilesLost, out.ClusterFilesLost = q.replica.LostFiles() != nil, q.filesLost.Load() != nil
 	out.Expired, out.Settings = view.Expired(), settingsOf(view)
 }

@@ -27,6 +27,7 @@ type Node struct {
 	Tuning    replica.Tuning
 	Ahead     atomic.Int64  // clock skew in nanoseconds
 	Slow      time.Duration // latency of each log write
+	Stall     atomic.Int64  // like Slow, in nanoseconds, but may change while the node runs
 	Lookups   atomic.Int64  // number of log entries read
 	Reading   atomic.Bool   // Makes this node behave as if it still had unread messages from peers that have exited.
 	Audit     *audit.Log    // nil disables auditing
@@ -141,8 +142,8 @@ func (d *disk) GetLog(index uint64, l *raft.Log) error {
 
 // StoreLogs implements raft.LogStore.
 func (d *disk) StoreLogs(logs []*raft.Log) error {
-	if d.node.Slow > 0 {
-		<-time.After(d.node.Slow)
+	if delay := d.node.Slow + time.Duration(d.node.Stall.Load()); delay > 0 {
+		<-time.After(delay)
 	}
 	return d.InmemStore.StoreLogs(logs)
 }

@@ -31,9 +31,10 @@ func (h *host) leakClients(options ...client.Option) {
 	var wg sync.WaitGroup
 	h.t.Cleanup(wg.Wait)
 	ctx := h.t.Context()
+	options = append(options, client.WithEndpoints(h.client), client.WithName("leak"))
 	for range leakedConnections {
 		wg.Go(func() {
-			if c, err := client.Open(ctx, h.endpoints, append(options, client.WithName("leak"))...); err == nil {
+			if c, err := client.Open(ctx, options...); err == nil {
 				_, _ = c.Put(ctx, "k", nil) // most are rejected
 				context.AfterFunc(ctx, func() { _ = c.Close(ctx) })
 			}

@@ -87,19 +87,31 @@ func (d *diskSpeed) sample(self raft.ServerID, starved time.Duration) bool {
 		d.result.Store(nil)
 		return true
 	}
-	result, faster := SlowDisk{Write: write}, map[raft.ServerID]int{}
-	for id, t := range d.timed {
-		if slowFactor*t.mean() > write {
-			continue
-		}
-		if faster[id] = d.faster[id] + 1; faster[id] >= slowSamples {
-			result.Faster = append(result.Faster, string(id))
-		}
-	}
-	if d.slow, d.faster = d.slow+1, faster; d.slow >= slowSamples {
-		d.result.Store(&result)
+	faster := d.fasterThan(write)
+	if d.slow++; d.slow >= slowSamples {
+		d.result.Store(&SlowDisk{write, faster})
 	}
 	return true
+}
+
+// fasterThan adds a sample to the followers' counts, and returns those that are consistently
+// faster. A follower without an append keeps its count, because its append of an entry often falls
+// into an earlier sample than this node's write.
+func (d *diskSpeed) fasterThan(write time.Duration) (ids []string) {
+	if d.faster == nil {
+		d.faster = map[raft.ServerID]int{}
+	}
+	for id, t := range d.timed {
+		if d.faster[id]++; slowFactor*t.mean() > write {
+			delete(d.faster, id)
+		}
+	}
+	for id, samples := range d.faster {
+		if samples >= slowSamples {
+			ids = append(ids, string(id))
+		}
+	}
+	return ids
 }
 
 // watchDiskSpeed takes samples until ctx is cancelled. A lack of CPU time also makes writes look

@@ -33,7 +33,11 @@ type diskNode struct {
 }
 
 func withDisks(t *testing.T, nodes int, test func(*testing.T, *Cluster, *disks)) {
-	Replay(t, nodes, nil, func(t *testing.T, c *Cluster) {
+	withTunedDisks(t, nodes, nil, test)
+}
+
+func withTunedDisks(t *testing.T, nodes int, tune func(*Node), test func(*testing.T, *Cluster, *disks)) {
+	Replay(t, nodes, tune, func(t *testing.T, c *Cluster) {
 		c.Leader()
 		c.WaitRecords()
 		c.Rise()

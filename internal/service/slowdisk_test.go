@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/replica"
 	. "github.com/kvonce/kvonce/internal/testkit/memcluster"
 	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -46,7 +47,7 @@ func TestLeaderWithSlowDiskWarnsAndHandsOver(t *testing.T) {
 			term := l.Stats().Term
 			defer stallDisks(t, c, writers, 2*time.Second, l)()
 			time.Sleep(20 * time.Second)
-			require.NotEqual(t, l.ID, c.Leader().ID)
+			require.NotEqual(t, l.ID, c.Leader().ID, "%+v %+v", l.SlowDisk(), c.Others(l)[0].Service.Checks())
 			require.Equal(t, term+1, c.Leader().Stats().Term)
 			require.Contains(t, warningsByName(d.nodes[l.ID].Service), "disk_slow")
 			l.Stall.Store(0)
@@ -57,7 +58,8 @@ func TestLeaderWithSlowDiskWarnsAndHandsOver(t *testing.T) {
 }
 
 func TestLeaderStaysWhenAllDisksAreSlow(t *testing.T) {
-	withDisks(t, 3, func(t *testing.T, c *Cluster, d *disks) {
+	tune := func(m *Node) { m.Tuning = replica.DefaultTuning() }
+	withTunedDisks(t, 3, tune, func(t *testing.T, c *Cluster, d *disks) {
 		l := c.Leader()
 		term := l.Stats().Term
 		defer stallDisks(t, c, 1, 250*time.Millisecond, c.Nodes...)()

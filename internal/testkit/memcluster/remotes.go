@@ -83,7 +83,7 @@ func (r *remotes) Status(_ context.Context, address string) (*kvoncev1.StatusRes
 	if err != nil {
 		return nil, err
 	}
-	return &kvoncev1.StatusResponse{AppliedIndex: k.View().Index()}, nil
+	return &kvoncev1.StatusResponse{AppliedIndex: k.View().Index(), Role: k.Role()}, nil
 }
 
 // PeerStatus implements service.Remotes.

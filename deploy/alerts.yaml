@@ -103,6 +103,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its {{ $labels.resource }}."
+      - alert: KvonceInodesLow
+        expr: kvonce_disk_free_inodes < 1000 and kvonce_disk_total_inodes > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} free inodes, and exits when it cannot create a file."
       - alert: KvonceSnapshotFails
         expr: increase(kvonce_snapshot_failures_total[30m]) > 0
         labels: { severity: warning }

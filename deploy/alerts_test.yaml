@@ -503,6 +503,20 @@ tests:
         exp_alerts:
           - exp_labels: { job: kvonce, instance: n1, resource: client_connections, severity: warning }
             exp_annotations: { summary: "n1 uses 90% of its client_connections." }
+  - name: one disk runs out of inodes, and another has no fixed number
+    interval: 1m
+    input_series:
+      - { series: 'kvonce_disk_free_inodes{job="kvonce", instance="n1"}', values: "1000x5 10x5" }
+      - { series: 'kvonce_disk_total_inodes{job="kvonce", instance="n1"}', values: "9000x11" }
+      - { series: 'kvonce_disk_free_inodes{job="kvonce", instance="n2"}', values: "0x11" }
+      - { series: 'kvonce_disk_total_inodes{job="kvonce", instance="n2"}', values: "0x11" }
+    alert_rule_test:
+      - { alertname: KvonceInodesLow, eval_time: 5m }
+      - alertname: KvonceInodesLow
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { job: kvonce, instance: n1, severity: warning }
+            exp_annotations: { summary: "n1 has 10 free inodes, and exits when it cannot create a file." }
   - name: a node loses its files
     interval: 1m
     input_series:

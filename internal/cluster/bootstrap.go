@@ -221,7 +221,7 @@ func (b *bootstrapper) join(p datadir.Peer, h *kvoncev1.PeerHello, decider bool)
 	}
 	if len(h.GetFolders()) == 0 {
 		return nil, replica.Unrecoverable("%s has an empty data directory, but the cluster of %s has already started: %s",
-			b.own.ID, p.ID, replica.Replace)
+			b.own.ID, p.ID, replica.MountOrReplace)
 	}
 	if !slices.ContainsFunc(h.GetFolders(), func(f *kvoncev1.PeerFolder) bool { return f.GetNodeId() == b.own.ID }) {
 		return nil, replica.Unrecoverable("%s is not a member of the cluster that %s has started: start it with --join and run "+
@@ -230,7 +230,7 @@ func (b *bootstrapper) join(p datadir.Peer, h *kvoncev1.PeerHello, decider bool)
 	m := membersOf(h.GetFolders())
 	if decider || m[b.own.ID] != b.own.Directory {
 		return nil, replica.Unrecoverable("node %s has an empty data directory, but %s has already started the cluster with its "+
-			"original one, so it must not vote again: %s", b.own.ID, p.ID, replica.Replace)
+			"original one, so it must not vote again: %s", b.own.ID, p.ID, replica.MountOrReplace)
 	}
 	return m, nil
 }

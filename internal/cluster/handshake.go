@@ -199,7 +199,7 @@ func (hs *handshake) checkDirectory(h *kvoncev1.PeerHello) error {
 		wiped = slices.ContainsFunc(hs.membershipLocked(), func(s raft.Server) bool { return string(s.ID) == id && s.Suffrage == raft.Voter })
 	}
 	if wiped {
-		return fmt.Errorf("node %s no longer has its original data directory, so it must not vote; %s", id, replica.Replace)
+		return fmt.Errorf("node %s no longer has its original data directory, so it must not vote; %s", id, replica.MountOrReplace)
 	}
 	return nil
 }
@@ -211,8 +211,8 @@ func (hs *handshake) checkOwnDirectory(h *kvoncev1.PeerHello) {
 		return
 	}
 	if want, voter := membersOf(h.GetVoters())[hs.config.ID]; voter && want != hs.identity.Directory {
-		hs.exitErr = replica.Unrecoverable("node %s knows %s as a voter with another data directory; if that directory is lost, %s",
-			h.GetNodeId(), hs.config.ID, replica.Replace)
+		hs.exitErr = replica.Unrecoverable("node %s knows %s as a voter with another data directory; %s",
+			h.GetNodeId(), hs.config.ID, replica.MountOrReplace)
 		hs.config.Stop()
 	}
 }

@@ -133,7 +133,7 @@ func (d *Dir) checkRaftDir() error {
 		return d.save()
 	case errors.Is(err, os.ErrNotExist) && d.id.Bootstrapped:
 		return replica.Unrecoverable("data directory %s has lost its raft subdirectory, which held the votes of node %s, so the "+
-			"node must not vote again; remove it and add it under a new id", d.path, d.id.ID)
+			"node must not vote again; check that its volume is mounted, or else remove it and add it under a new id", d.path, d.id.ID)
 	case err != nil && !errors.Is(err, os.ErrNotExist):
 		return fmt.Errorf("data directory: %w", err)
 	}

@@ -13,6 +13,8 @@ func storageMetrics(s *service.Stats) []metric {
 			"Unix time when this process last verified its whole archive; 0 if never."),
 		gauge("disk_free_bytes", s.Disk.Free, "Free space on the data directory's file system."),
 		gauge("disk_total_bytes", s.Disk.Total, "Size of the data directory's file system; 0 if unknown."),
+		gauge("disk_free_inodes", s.Disk.FreeInodes, "Files that can still be created on the data directory's file system."),
+		gauge("disk_total_inodes", s.Disk.TotalInodes, "Inodes of the data directory's file system; 0 if unlimited or unknown."),
 		gauge("disk_reserve_bytes", s.Disk.Reserve, "Free space that this node needs for its log, snapshots and archive compaction."),
 		gauge("disk_minimum_bytes", s.Disk.Minimum, "Free space below which this node's disk counts as full."),
 		gauge("disk_full", flag(s.Disk.Full), "1 while this node's disk counts as full."),

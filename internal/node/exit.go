@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"strings"
 	"syscall"
 
 	"github.com/kvonce/kvonce/internal/archive"
@@ -30,10 +31,11 @@ func (e *FatalError) Error() string { return e.Err.Error() }
 func (e *FatalError) Unwrap() error { return e.Err }
 
 // restartAfterDiskError gives ExitRestart to an error from a full or failing disk, so that the exit
-// code is the same at startup as in a running node.
+// code is the same at startup as in a running node. It also compares the text, because Raft's
+// stores do not wrap the errors of the operating system.
 func restartAfterDiskError(err error) error {
 	for _, cause := range []error{archive.ErrFailed, syscall.ENOSPC, syscall.EDQUOT, syscall.EIO} {
-		if errors.Is(err, cause) && ExitCode(err) == ExitOther {
+		if ExitCode(err) == ExitOther && (errors.Is(err, cause) || strings.Contains(err.Error(), cause.Error())) {
 			return &FatalError{ExitRestart, err}
 		}
 	}

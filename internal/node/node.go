@@ -72,7 +72,7 @@ func New(c Config) (*Node, error) {
 	_ = n.protection.Load()
 	n.service = service.New(service.Identity{ID: c.ID, ClusterName: c.ClusterName, Version: c.Version, Networked: c.networked(), Exposed: n.exposed,
 		Protection: n.protection, KeepsTLS: c.RequireTLS, BackupEvery: c.Backups.interval(),
-		ConflictingCluster: n.conflictingCluster, Memory: memoryUsage, Disk: n.diskSpace,
+		ConflictingCluster: n.conflictingCluster, Memory: memoryUsage, Disk: n.diskSpace, Inodes: n.inodes,
 		OutputWarnings: n.outputWarnings, DroppedLogLines: n.droppedLogLines, ContinuousBackup: n.backupStatus,
 		CertificateEnd: func() time.Time { return n.keys.End() }, Tracer: c.Tracer}, n.audit)
 	if n.keys, err = secure.Load(c.TLS, n.requiresTLS, n.log); err != nil {

@@ -104,7 +104,7 @@ func (w *WAL) StoreLogs(logs []*raft.Log) error {
 	}
 	// The library does not report why it could not create the next segment.
 	if err := w.WAL.StoreLogs(logs); errors.Is(err, types.ErrSealed) {
-		return fmt.Errorf("cannot create a log segment; check whether the disk is full: %w", err)
+		return fmt.Errorf("cannot create a log segment; check whether the disk is full or out of inodes: %w", err)
 	} else if err != nil {
 		return err
 	}

@@ -19,6 +19,11 @@ func Unrecoverable(format string, args ...any) error {
 // Replace is the advice shown to an operator when a member has lost its data.
 const Replace = "replace the node under a new id (kvnode --join with a new data directory, then kvclient member add)"
 
+// MountOrReplace is the advice for a member whose data directory is empty, as a mount point is
+// without its volume.
+const MountOrReplace = "check that its volume is mounted and that --data-dir is correct, and start it again; " +
+	"only if the data is lost, " + Replace
+
 // CorruptionAdvice is the advice shown to an operator when a node's data is corrupt. The directory
 // must be kept because it may still hold the newest copy of the data.
 const CorruptionAdvice = "keep this data directory until the cluster is healthy, and " + Replace

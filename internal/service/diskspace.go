@@ -23,6 +23,8 @@ const (
 	keyMemoryOverhead = 80
 	// fastestFill is the rate, in bytes per second, for which measurements are frequent enough.
 	fastestFill = 512 << 20
+	// inodeReserve is the number of free inodes below which the node warns.
+	inodeReserve = 1000
 
 	diskFullWarning = "disk_full"
 )
@@ -35,6 +37,8 @@ type DiskSpace struct {
 	// Minimum is the free space that the node needs to reclaim space. Full is set below it.
 	Minimum uint64
 	Full    bool
+	// TotalInodes is 0 if the number of files is unlimited or unknown.
+	FreeInodes, TotalInodes uint64
 }
 
 // diskReserve returns minDiskReserve plus space for the next snapshot and for compacting the
@@ -63,6 +67,9 @@ func (s *Service) sampleDisk(q *requestHandler) {
 	writing := q.replica.WritesSnapshot()
 	if s.self.Disk != nil {
 		d.Free, d.Total = s.self.Disk()
+	}
+	if s.self.Inodes != nil {
+		d.FreeInodes, d.TotalInodes = s.self.Inodes()
 	}
 	snapshot := snapshotBytes(q.replica.View()) + stats.Archive.BufferBytes
 	working := workingSpaceOn(d.Total)
@@ -124,6 +131,11 @@ func (d DiskSpace) warnings() (list []Warning) {
 		list = append(list, Warning{Name: "disk_space", Message: fmt.Sprintf(
 			"the data directory's disk has %d MiB free, but the node needs %d MiB; add space, because below %d MiB it counts as full",
 			d.Free>>20, d.Reserve>>20, d.Minimum>>20)})
+	}
+	if d.TotalInodes > 0 && d.FreeInodes < inodeReserve {
+		list = append(list, Warning{Name: "disk_inodes", Exhausted: d.FreeInodes == 0, Message: fmt.Sprintf(
+			"the data directory's disk has %d free inodes; delete unrelated files, because the node exits when it cannot create one",
+			d.FreeInodes)})
 	}
 	if d.Full {
 		list = append(list, Warning{Name: diskFullWarning, Exhausted: true, Message: fmt.Sprintf(

@@ -45,6 +45,8 @@ type Identity struct {
 	// Disk returns the free and total bytes of the data directory's file system. The function is
 	// nil if these values are unknown.
 	Disk func() (free, total uint64)
+	// Inodes is like Disk, for the number of files.
+	Inodes func() (free, total uint64)
 	// OutputWarnings reports failures of the log and the backups. DroppedLogLines counts
 	// the log lines lost since startup. Both functions may be nil.
 	OutputWarnings  func() []Warning

@@ -30,6 +30,8 @@ const states = {
   NearLimit: warning("inbox_records"),
   RateExceedsQuota: warning("inbox_records_projected"),
   DiskSpaceLow: warning("disk_space"),
+  InodesLow: warning("disk_inodes"),
+  DiskSlow: warning("disk_slow"),
   MemoryHigh: warning("memory"),
   ConnectionsHigh: warning("client_connections"),
   UncertainMessages: messages({ uncertain: 1 }),
@@ -53,7 +55,7 @@ const states = {
 
 /** These need metrics that /v1/cluster lacks. MemberUnreachable is NodeDown after 10 minutes. */
 const onlyInPrometheus = [
-  "NoTargets", "MemberUnreachable", "DiskSlow", "SnapshotFails", "Busy", "ArchivePinned", "MessagesAlmostForgotten",
+  "NoTargets", "MemberUnreachable", "SnapshotFails", "Busy", "ArchivePinned", "MessagesAlmostForgotten",
   "DigestComparisonStale", "ConsumerFailing",
 ];
 

@@ -5,11 +5,8 @@ import (
 	"slices"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/internal/wire/protocodec"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -69,7 +66,7 @@ func (s *Server) boundStream(service any, stream grpc.ServerStream, info *grpc.S
 	conn, operation := connOf(stream.Context()), info.FullMethod == kvoncev1.Cluster_SaveSnapshot_FullMethodName
 	if info.FullMethod == kvoncev1.KV_Watch_FullMethodName && conn.Spare() {
 		conn.Reject()
-		return status.Error(codes.Unavailable, budget.ConnectionsFull)
+		return errConnectionsFull
 	}
 	conn.Begin(operation)
 	defer conn.End(operation)

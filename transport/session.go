@@ -130,12 +130,14 @@ func (ss *session) receive() {
 		return
 	}
 	caller, w := ss.greetFirst(first)
+	if conn := ss.in.conn; conn.Spare() && !ss.server.fromOperator(caller, nil) {
+		conn.Reject()
+		ss.end(errConnectionsFull) // After a Welcome message, the client would reconnect without backing off.
+		return
+	}
 	ss.greeting <- w
 	if w.GetCode() != kvoncev1.Code_OK {
 		return
-	}
-	if conn := ss.in.conn; conn.Spare() && !ss.server.fromOperator(caller, nil) {
-		conn.Reject()
 	}
 	if err := ss.serve(caller, first); errors.Is(err, io.EOF) {
 		ss.finish()

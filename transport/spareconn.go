@@ -1,9 +1,14 @@
 package transport
 
 import (
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
+
+var errConnectionsFull = status.Error(codes.Unavailable, budget.ConnectionsFull)
 
 // operatorRecognizer is an optional Backend interface. Without it, a server at its connection limit
 // serves only the Cluster and health services on new connections.

@@ -40,16 +40,16 @@ func (h *host) leakClients(options ...client.Option) {
 			}
 		})
 	}
-	h.responds(http.StatusOK, "\nkvonce_clients 6", "GET", "/metrics", "")
+	h.responds(http.StatusOK, `kvonce_budget_used{resource="client_connections"} 64`, "GET", "/metrics", "")
 }
 
 func TestFullPortsAdmitOperatorsAndProbes(t *testing.T) {
 	testRemedies(t, map[string]func(*testing.T, *site){
-		"without authentication": func(t *testing.T, s *site) {
+		"without authentication": func(_ *testing.T, s *site) {
 			h := s.smallNode()
 			h.leakClients()
-			require.Contains(t, s.works("status"), s.documented("client_connections"))
-			h.responds(http.StatusOK, `kvonce_budget_used{resource="client_connections"} 64`, "GET", "/metrics", "")
+			h.logs("client_connections")
+			s.works("status")
 			s.works("settings set max_clients=1000")
 			s.works("snapshot save @backup")
 			s.works("clients expire --name leak")
@@ -72,7 +72,7 @@ func TestFullPortsAdmitOperatorsAndProbes(t *testing.T) {
 			}
 			h.responds(http.StatusOK, "ok", "GET", "/livez", "")
 			h.responds(http.StatusOK, s.documented("http_connections"), "GET", "/v1/status", "")
-			h.responds(http.StatusOK, "", "PUT", "/v1/kv/k", "an idle connection makes way")
+			h.responds(http.StatusNoContent, "", "PUT", "/v1/kv/k", "an idle connection makes way")
 		},
 	})
 }

@@ -15,15 +15,14 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-func awaitFilesCheck(t *testing.T, m *netNode, ok bool, what string) {
+func awaitLoss(t *testing.T, m *netNode) {
 	t.Helper()
 	failed := func(c service.Check) bool { return c.Name == "files" && !c.OK }
-	require.Eventually(t, func() bool { return slices.ContainsFunc(m.node.Service().Checks(), failed) != ok },
-		testTimeout, poll, what)
+	require.Eventually(t, func() bool { return slices.ContainsFunc(m.node.Service().Checks(), failed) }, testTimeout, poll)
 }
 
 // startWithAllFiles starts a single node that has a snapshot and an archive.
-func startWithAllFiles(t *testing.T, logStore string) (*netCluster, *netNode) {
+func startWithAllFiles(t *testing.T, logStore string) *netNode {
 	t.Parallel()
 	c := archivingCluster(t, 1)
 	m := c.nodes[0]
@@ -34,7 +33,7 @@ func startWithAllFiles(t *testing.T, logStore string) (*netCluster, *netNode) {
 	c.finish(k, 0, 3, m)
 	require.NoError(t, k.Close(t.Context()))
 	c.snapshot(m)
-	return c, m
+	return m
 }
 
 func TestNodeWithLostFilesIsUnreadyAndCanBeSaved(t *testing.T) {
@@ -54,19 +53,40 @@ func TestNodeWithLostFilesIsUnreadyAndCanBeSaved(t *testing.T) {
 		for _, pattern := range patterns {
 			for name, damage := range map[string]func(string) error{"deleted": os.RemoveAll, "replaced": replace} {
 				t.Run(store+" "+filepath.Base(pattern)+" "+name, func(t *testing.T) {
-					_, m := startWithAllFiles(t, store)
+					m := startWithAllFiles(t, store)
 					paths, err := filepath.Glob(filepath.Join(m.config.DataDir, pattern))
 					require.NoError(t, err)
 					for _, path := range paths { // A compaction may add a file during a removal.
 						require.Eventually(t, func() bool { return damage(path) == nil }, testTimeout, poll)
 					}
-					awaitFilesCheck(t, m, false, pattern)
+					awaitLoss(t, m)
 					_ = m.node.replica.Load().Snapshot(testContext(t)) // may fail, but must not end the node
 					requireSalvageable(t, m)
 				})
 			}
 		}
 	}
+}
+
+func TestFailedArchiveWriteAfterALossHaltsOnlyThatNode(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	c := archivingCluster(t, 3)
+	m := c.nodes[0]
+	c.start(c.nodes...)
+	c.ready(c.nodes...)
+	k := c.open()
+	for i := range 5 { // The node's own compactions are not a loss.
+		c.finish(k, 10*i, 10*i+10, m)
+		c.snapshot(m)
+		require.NoError(t, m.node.replica.Load().LostFiles())
+	}
+	archive := filepath.Join(datadir.RaftPath(m.config.DataDir), "archive")
+	require.Eventually(t, func() bool { return os.RemoveAll(archive) == nil }, testTimeout, poll)
+	c.finish(k, 50, 60)
+	require.Eventually(t, m.node.halted, testTimeout, poll)
+	c.finish(k, 60, 70)
+	requireSalvageable(t, m)
 }
 
 func requireSalvageable(t *testing.T, m *netNode) {

@@ -47,7 +47,7 @@ func TestLeaderWithSlowDiskWarnsAndHandsOver(t *testing.T) {
 			term := l.Stats().Term
 			defer stallDisks(t, c, writers, 2*time.Second, l)()
 			time.Sleep(20 * time.Second)
-			require.NotEqual(t, l.ID, c.Leader().ID, "%+v %+v", l.SlowDisk(), c.Others(l)[0].Service.Checks())
+			require.NotEqual(t, l.ID, c.Leader().ID)
 			require.Equal(t, term+1, c.Leader().Stats().Term)
 			require.Contains(t, warningsByName(d.nodes[l.ID].Service), "disk_slow")
 			l.Stall.Store(0)
@@ -70,7 +70,7 @@ func TestLeaderStaysWhenAllDisksAreSlow(t *testing.T) {
 }
 
 func TestTransferFromSlowDiskDoesNotBlameFollowers(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	withDisks(t, 3, func(t *testing.T, c *Cluster, _ *disks) {
 		l := c.Leader()
 		defer stallDisks(t, c, 1, 2*time.Second, l)()
 		time.Sleep(200 * time.Millisecond)

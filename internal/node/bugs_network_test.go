@@ -175,11 +175,8 @@ func TestBugS11ClusterStaysAvailableWhenLeaderLosesItsSnapshot(t *testing.T) {
 		require.NoError(t, os.RemoveAll(dir))
 	}
 	c.start(lagging)
+	c.ready(lagging) // The leader has noticed the loss, and handed over to the node that has the entries.
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "on")).Code, "writes still succeed")
-	_, err := c.open().TransferLeader(testContext(t), others[1].config.ID)
-	require.NoError(t, err)
-	require.Eventually(t, func() bool { return c.leaderIs(others[1]) }, testTimeout, 20*time.Millisecond)
-	c.ready(lagging)
 	require.Equal(t, "on", string(c.call(memcluster.Get("k")).GetRead().Kvs[0].Value))
 }
 

@@ -17,7 +17,7 @@ func TestKernelBuffersLittleForAStalledClient(t *testing.T) {
 	require.NoError(t, err)
 	defer client.Close()
 	require.NoError(t, client.(*net.TCPConn).SetReadBuffer(64<<10))
-	server, err := Listener{l}.Accept()
+	server, err := new(Connections).Listen(l, 1).Accept()
 	require.NoError(t, err)
 	defer server.Close()
 	require.NoError(t, server.SetWriteDeadline(time.Now().Add(30*time.Millisecond)))

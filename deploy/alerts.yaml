@@ -16,6 +16,11 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} rejects new data, because too few voters have free disk space."
+      - alert: KvonceFilesLost
+        expr: kvonce_files_lost == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has lost data files. Save a backup before you restart any node."
       # A leader whose Raft loop has stalled still reports that it leads.
       - alert: KvonceNoReadyNode
         expr: max by (job) (kvonce_ready) == 0 and max by (job) (kvonce_leader) == 1
@@ -105,6 +110,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The p99 disk sync latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+      - alert: KvonceConnectionsHigh
+        expr: kvonce_budget_used{resource=~".+_connections"} / kvonce_budget_limit >= 0.8
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its {{ $labels.resource }}."
+      - alert: KvonceInodesLow
+        expr: kvonce_disk_free_inodes < 1000 and kvonce_disk_total_inodes > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} free inodes, and exits when it cannot create a file."
       - alert: KvonceSnapshotFails
         expr: increase(kvonce_snapshot_failures_total[30m]) > 0
         labels: { severity: warning }

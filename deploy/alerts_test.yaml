@@ -528,6 +528,43 @@ tests:
         exp_alerts:
           - exp_labels: { job: kvonce, instance: n1, severity: warning }
             exp_annotations: { summary: "n1 has 100MiB of free disk space, and exits when the disk is full." }
+  - name: an application leaks connections
+    interval: 1m
+    input_series:
+      - { series: 'kvonce_budget_used{job="kvonce", instance="n1", resource="client_connections"}', values: "79x5 90x5" }
+      - { series: 'kvonce_budget_limit{job="kvonce", instance="n1", resource="client_connections"}', values: "100x11" }
+    alert_rule_test:
+      - { alertname: KvonceConnectionsHigh, eval_time: 5m }
+      - alertname: KvonceConnectionsHigh
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: { job: kvonce, instance: n1, resource: client_connections, severity: warning }
+            exp_annotations: { summary: "n1 uses 90% of its client_connections." }
+  - name: one disk runs out of inodes, and another has no fixed number
+    interval: 1m
+    input_series:
+      - { series: 'kvonce_disk_free_inodes{job="kvonce", instance="n1"}', values: "1000x5 10x5" }
+      - { series: 'kvonce_disk_total_inodes{job="kvonce", instance="n1"}', values: "9000x11" }
+      - { series: 'kvonce_disk_free_inodes{job="kvonce", instance="n2"}', values: "0x11" }
+      - { series: 'kvonce_disk_total_inodes{job="kvonce", instance="n2"}', values: "0x11" }
+    alert_rule_test:
+      - { alertname: KvonceInodesLow, eval_time: 5m }
+      - alertname: KvonceInodesLow
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { job: kvonce, instance: n1, severity: warning }
+            exp_annotations: { summary: "n1 has 10 free inodes, and exits when it cannot create a file." }
+  - name: a node loses its files
+    interval: 1m
+    input_series:
+      - { series: 'kvonce_files_lost{job="kvonce", instance="n1"}', values: "0x5 1x5" }
+    alert_rule_test:
+      - { alertname: KvonceFilesLost, eval_time: 5m }
+      - alertname: KvonceFilesLost
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: kvonce, instance: n1, severity: critical }
+            exp_annotations: { summary: "n1 has lost data files. Save a backup before you restart any node." }
   - name: the cluster rejects new data
     interval: 1m
     input_series:

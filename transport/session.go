@@ -130,6 +130,11 @@ func (ss *session) receive() {
 		return
 	}
 	caller, w := ss.greetFirst(first)
+	if conn := ss.in.conn; conn.Spare() && !ss.server.fromOperator(caller, nil) {
+		conn.Reject()
+		ss.end(errConnectionsFull) // After a Welcome message, the client would reconnect without backing off.
+		return
+	}
 	ss.greeting <- w
 	if w.GetCode() != kvoncev1.Code_OK {
 		return
@@ -184,7 +189,7 @@ func (ss *session) startRequest(caller Caller, encoded []byte) error {
 	// would resend the request.
 	switch status.Code(err) {
 	case codes.OK:
-		ss.server.start(caller, r, reply)
+		ss.server.startOn(ss.in.conn.Conn, caller, r, reply)
 	case codes.ResourceExhausted:
 		ss.server.pools.InvalidRequests.Add(1)
 		reply(reject(kvoncev1.Code_REQUEST_TOO_LARGE, status.Convert(err).Message()))

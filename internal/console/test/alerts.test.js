@@ -17,6 +17,7 @@ const messages = (changes) => (cluster) => Object.assign(cluster.messages, chang
 const states = {
   NoLeader: (cluster) => (cluster.leader = ""),
   ClusterDiskFull: warning("cluster_disk_full"),
+  FilesLost: warning("files_lost"),
   NoReadyNode: (cluster) => cluster.nodes.forEach((n) => (n.ready = false)),
   DigestAlarm: node({ digest_alarm: true }),
   SplitCluster: node({ conflicting_cluster: "n9 leads another" }),
@@ -29,7 +30,10 @@ const states = {
   NearLimit: warning("inbox_records"),
   RateExceedsQuota: warning("inbox_records_projected"),
   DiskSpaceLow: warning("disk_space"),
+  InodesLow: warning("disk_inodes"),
+  DiskSlow: warning("disk_slow"),
   MemoryHigh: warning("memory"),
+  ConnectionsHigh: warning("client_connections"),
   UncertainMessages: messages({ uncertain: 1 }),
   MessagesStuck: (cluster) => cluster.backlogs[0].longest_pending_ms++,
   ConsumersPaused: warning("consumers_paused"),
@@ -55,7 +59,7 @@ const states = {
 
 /** These need metrics that /v1/cluster lacks. MemberUnreachable is NodeDown after 10 minutes. */
 const onlyInPrometheus = [
-  "NoTargets", "MemberUnreachable", "DiskSlow", "SnapshotFails", "Busy", "ArchivePinned", "MessagesAlmostForgotten",
+  "NoTargets", "MemberUnreachable", "SnapshotFails", "Busy", "ArchivePinned", "MessagesAlmostForgotten",
   "DigestComparisonStale", "ConsumerFailing",
 ];
 

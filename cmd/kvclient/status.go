@@ -143,7 +143,10 @@ func checkHealth(all []nodeStatus) error {
 			down = append(down, s.id)
 		}
 	}
+	leading := nodesWhere(all, func(s *kvoncev1.StatusResponse) bool { return s.GetRole() == "leader" })
 	switch split := nodesWhere(all, splitCluster); {
+	case leaders == 0 && leading != "" && len(foreign) == 0:
+		return failure("status", client.CodeUnavailable, client.NotApplied, "the leader is not ready: %s", leading)
 	case leaders == 0:
 		return failure("status", client.CodeUnavailable, client.NotApplied, "no leader is reachable")
 	case len(foreign) > 0:

@@ -8,12 +8,13 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"sync"
 	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/kvonce/kvonce/internal/typed"
 )
 
 const (
@@ -137,7 +138,7 @@ func (c *connector) newClient(previous *client) (_ *client, err error) {
 func newTransport(caBundle string) (*http.Transport, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if caBundle != "" {
-		pem, err := os.ReadFile(caBundle)
+		pem, err := typed.ReadTextFile(caBundle)
 		if err != nil {
 			return nil, fmt.Errorf("AWS_CA_BUNDLE: %w", err)
 		}

@@ -5,10 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"filippo.io/age"
+
+	"github.com/kvonce/kvonce/internal/typed"
 )
 
 // ParseRecipients parses age public keys. Its errors never quote a key, which might be a private
@@ -58,7 +59,7 @@ func ReadKeys(files []string) (Keys, error) {
 		if strings.Contains(strings.ToUpper(file), "AGE-SECRET-KEY-") {
 			return nil, errors.New("expected the name of a file, not the private key itself")
 		}
-		text, err := os.ReadFile(file)
+		text, err := typed.ReadTextFile(file)
 		if err != nil {
 			return nil, err
 		}

@@ -3,7 +3,6 @@ package objectstore
 import (
 	"context"
 	"errors"
-	"io"
 	"iter"
 	"slices"
 	"strings"
@@ -40,26 +39,6 @@ func (b *bucket) request(ctx context.Context, f func(context.Context, *client, *
 		return err
 	}
 	return causeOr(ctx, c.explain(f(ctx, c, timer)))
-}
-
-func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
-	if err := checkNames(name); err != nil {
-		return nil, err
-	}
-	ctx, timer := withStallTimer(ctx)
-	defer timer.Pause()
-	c, err := b.connector.connect(ctx)
-	if err != nil {
-		timer.Close()
-		return nil, b.failure("read", name, err)
-	}
-	explain := func(err error) error { return b.failure("read", name, causeOr(ctx, c.explain(err))) }
-	content, _, _, err := c.GetObject(ctx, b.name, b.prefix+name, minio.GetObjectOptions{})
-	if err != nil {
-		defer timer.Close()
-		return nil, explain(err)
-	}
-	return &download{ctx, timer, content, explain}, nil
 }
 
 func (b *bucket) List(ctx context.Context, prefix, after string) iter.Seq2[Object, error] {

@@ -113,19 +113,11 @@ type download struct {
 	err    error // set when the download has failed permanently
 }
 
-// open requests the object, and skips the bytes that were already read.
-func (d *download) open() error {
+// open requests the part of the object that was not read yet.
+func (d *download) open() (err error) {
 	for {
-		body, err := d.store.Get(d.ctx, d.name)
-		if err == nil {
-			if _, err = io.CopyN(io.Discard, body, d.offset); err == nil {
-				d.body = body
-				return nil
-			}
-			_ = body.Close() // the read has already failed
-			if errors.Is(err, io.EOF) {
-				return fmt.Errorf("%s was replaced during its download", d.name)
-			}
+		if d.body, err = objectstore.GetFrom(d.ctx, d.store, d.name, d.offset); errors.Is(err, io.EOF) {
+			return fmt.Errorf("%s was replaced during its download", d.name)
 		}
 		if !d.retry.again(d.ctx, err) {
 			return err

@@ -5,11 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
+	"time"
 
 	"github.com/spf13/pflag"
 
-	"github.com/kvonce/kvonce/internal/archive"
 	"github.com/kvonce/kvonce/internal/backup/replay"
 	"github.com/kvonce/kvonce/internal/cli"
 )
@@ -26,23 +25,47 @@ verify reads every base and applies the log of every range. With --to-time, --to
 --to-index, it reads only what a restore of that point needs. It uses about as much memory and disk
 space as a node, and deletes its files afterwards.
 
+With --max-age, verify also requires that the latest point restores with the given keys, and is at
+most that old. It then skips older objects that need another key.
+
 Exit codes: 0 on success, 2 for invalid arguments, 1 for other errors, such as a corrupt backup.
+With --max-age, 3 means that the latest point passed, but older objects are corrupt or missing.
 `
 
 // backupOptions are the flags of kvnode backup.
 type backupOptions struct {
 	source          sourceOptions
 	output, tempDir string
+	maxAge          time.Duration
 }
 
 func (o *backupOptions) flags() *pflag.FlagSet {
 	fs := newFlagSet("kvnode backup")
 	o.source.define(fs)
+	fs.DurationVar(&o.maxAge, "max-age", 0, "make verify fail unless the latest point restores and is at most this old")
 	fs.StringVar(&o.tempDir, "temp-dir", "",
 		"`directory` for the messages that verify archives; defaults to the system's, which may be in memory")
 	fs.StringVarP(&o.output, "output", "o", "plain", "output `format`: plain or json")
 	cli.Enum(fs, "output", "plain", "json")
 	return fs
+}
+
+// checkCombination rejects flags that the subcommand would ignore, or that would weaken --max-age.
+func (o *backupOptions) checkCombination(fs *pflag.FlagSet, target replay.Target) error {
+	selects := target != (replay.Target{}) || len(o.source.history) > 0
+	switch {
+	case fs.Arg(0) == "list" && selects:
+		return usagef("list shows all points; use 'kvnode backup verify' to resolve one")
+	case !fs.Changed("max-age"):
+		return nil
+	case fs.Arg(0) == "list":
+		return usagef("list checks nothing; use %s with 'kvnode backup verify'", cli.Where(fs, "max-age"))
+	case o.maxAge <= 0:
+		return usagef("%s must be positive", cli.Where(fs, "max-age"))
+	case selects || o.source.ignoreDigests:
+		return usagef("--max-age checks the latest point, and cannot be combined with --to-*, --history or --ignore-digests")
+	}
+	return nil
 }
 
 // runBackup lists or verifies a continuous backup.
@@ -61,8 +84,8 @@ func (m *Main) runBackup(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	if fs.Arg(0) == "list" && target != (replay.Target{}) {
-		return usagef("list shows all points; use 'kvnode backup verify' to resolve one")
+	if err := o.checkCombination(fs, target); err != nil {
+		return err
 	}
 	reader, err := m.openBackup(fs.Arg(1), &o.source)
 	if err != nil {
@@ -90,78 +113,27 @@ func (m *Main) listBackup(o *backupOptions, catalogs []*replay.Catalog) error {
 		for _, b := range c.Bases {
 			m.out.Printf("  base:       %v, %s\n", b.Point(), megabytes(b.Size))
 		}
-		encryption := "not encrypted"
-		if c.Encrypted {
-			encryption = "encrypted"
-		}
-		m.out.Printf("  stored:     %s in bases and %d log segments, %s\n", megabytes(c.Bytes), c.Segments(), encryption)
+		m.printStored(c)
 	}
 	return nil
+}
+
+func (m *Main) printStored(c *replay.Catalog) {
+	m.out.Printf("  stored:     %s in bases and %d log segments, %s\n", megabytes(c.Bytes), c.Segments(), encryptionOf(c))
+}
+
+func encryptionOf(c *replay.Catalog) string {
+	switch {
+	case c.Encrypted == 0:
+		return "not encrypted"
+	case c.Plaintext == 0:
+		return "encrypted"
+	}
+	return fmt.Sprintf("only partly encrypted (%d of %d objects are plaintext)", c.Plaintext, c.Plaintext+c.Encrypted)
 }
 
 func megabytes(n int64) string { return fmt.Sprintf("%.1f MB", float64(n)/1e6) }
 
 func printClusters[T any](m *Main, clusters []T) error {
 	return json.NewEncoder(m.out).Encode(map[string][]T{"clusters": clusters})
-}
-
-func (m *Main) verifyBackup(ctx context.Context, o *backupOptions, catalogs []*replay.Catalog, target replay.Target) (err error) {
-	if target != (replay.Target{}) {
-		if _, err := onlyCluster(catalogs); err != nil {
-			return err
-		}
-	}
-	dir, err := os.MkdirTemp(o.tempDir, "kvonce-verify-")
-	if err != nil {
-		return fmt.Errorf("%w; choose another directory with --temp-dir", err)
-	}
-	draft := archive.NewDraft(dir, archive.Options{})
-	defer func() { err = errors.Join(err, draft.Close(), os.RemoveAll(dir)) }()
-	m.tuneForReplay()
-	var reports []verificationJSON
-	problems := 0
-	for _, c := range catalogs {
-		v, err := verifyCluster(ctx, c, target, draft.Start)
-		if err != nil {
-			return err
-		}
-		reports, problems = append(reports, verificationOf(c, v)), problems+len(v.Problems)
-		if o.output != "json" {
-			m.printVerification(c, v)
-		}
-	}
-	if o.output == "json" {
-		err = printClusters(m, reports)
-	}
-	if problems > 0 {
-		return fmt.Errorf("the backup is corrupt or incomplete; problems found: %d", problems)
-	}
-	return err
-}
-
-func verifyCluster(ctx context.Context, c *replay.Catalog, target replay.Target,
-	newArchive replay.NewArchive) (*replay.Verification, error) {
-	if target == (replay.Target{}) {
-		return c.Verify(ctx, newArchive)
-	}
-	plan, err := c.Plan(ctx, target)
-	if err != nil {
-		return nil, err
-	}
-	s, reached, err := plan.Restore(ctx, newArchive)
-	if err != nil {
-		return nil, err
-	}
-	return &replay.Verification{Ends: []replay.Verified{replay.Describe(s, reached)}}, nil
-}
-
-func (m *Main) printVerification(c *replay.Catalog, v *replay.Verification) {
-	m.out.Printf("%v\n", c)
-	for _, end := range v.Ends {
-		m.out.Printf("  verified:   up to %v: digest %016x, %d keys, %d messages\n",
-			end.Point, end.Digest, end.Keys, end.Messages)
-	}
-	for _, problem := range v.Problems {
-		m.out.Printf("  problem:    %v\n", problem)
-	}
 }

@@ -37,6 +37,14 @@ type listingJSON struct {
 	Ranges      []rangeJSON `json:"ranges"`
 	// UnreachableIndex is the last stored index, if it is not restorable.
 	UnreachableIndex uint64 `json:"unreachable_index,omitempty"`
+	// PlaintextObjects is set if only some of the bases and segments are encrypted.
+	PlaintextObjects int       `json:"plaintext_objects,omitempty"`
+	Fork             *forkJSON `json:"fork,omitempty"`
+}
+
+type forkJSON struct {
+	Index   uint64    `json:"index"`
+	Objects [2]string `json:"objects"`
 }
 
 type verifiedJSON struct {
@@ -71,9 +79,12 @@ func pointOf(p replay.Point) pointJSON {
 
 func listingOf(c *replay.Catalog) listingJSON {
 	out := listingJSON{ID: hex.EncodeToString(c.Cluster[:]), Name: c.Name, Predecessor: c.Predecessor,
-		Encrypted: c.Encrypted, Bytes: c.Bytes, Segments: c.Segments(),
+		Encrypted: c.Plaintext == 0, Bytes: c.Bytes, Segments: c.Segments(),
 		Bases:  mapped(c.Bases, func(b replay.Base) baseJSON { return baseJSON{b.Name, pointOf(b.Point()), b.Size} }),
 		Ranges: mapped(c.Ranges, func(r replay.Range) rangeJSON { return rangeJSON{pointOf(r.From), pointOf(r.To)} })}
+	if out.Fork = (*forkJSON)(c.Fork); c.Encrypted > 0 {
+		out.PlaintextObjects = c.Plaintext
+	}
 	if c.Broken() != nil {
 		out.UnreachableIndex = c.Stored
 	}

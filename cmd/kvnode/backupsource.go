@@ -17,10 +17,10 @@ import (
 
 // sourceOptions are the flags that select and open a point of a continuous backup.
 type sourceOptions struct {
-	cluster, time   string
-	index, revision uint64
-	identities      []string
-	ignoreDigests   bool
+	cluster, time       string
+	index, revision     uint64
+	identities, history []string
+	ignoreDigests       bool
 }
 
 var pointFlags = []string{"to-time", "to-revision", "to-index"}
@@ -32,6 +32,8 @@ func (o *sourceOptions) define(fs *pflag.FlagSet) {
 	fs.Uint64Var(&o.index, "to-index", 0, "stop at this log `index`")
 	fs.StringVar(&o.cluster, "from-cluster", "",
 		"`ID` of the backed-up cluster, or its first digits, if the location holds several")
+	fs.StringSliceVar(&o.history, "history", nil,
+		"if copies of a cluster wrote to one backup, use the history that contains the object with this `name`; repeatable")
 	fs.StringSliceVar(&o.identities, "identity", nil,
 		"`file` with an age private key; repeat it for each key that the backup has used")
 	fs.BoolVar(&o.ignoreDigests, "ignore-digests", false, "only warn if the rebuilt state differs from the recorded digests")

@@ -63,6 +63,7 @@ func (m *Main) runRecover(args []string) error {
 		m.out.Printf("\nThis node is the only voter of its cluster: there is nothing to recover. Start it:\n  kvnode --id %s --data-dir %s\n", s.ID, o.dir)
 	case o.confirm:
 		m.out.Printf(recoveredText, s.Successor, s.ID, o.dir, o.dir, s.Successor)
+		m.reportForgotten(time.UnixMilli(int64(s.State.EntryWall())))
 		m.reportPause(o.pauseConsumers || s.State.Inbox().AllPaused())
 	default:
 		m.out.Printf(unconfirmedText, o.dir)
@@ -100,6 +101,7 @@ func (m *Main) describe(s *datadir.Survivor) {
 const unconfirmedText = `
 Nothing was changed. Run this command on every surviving node. Choose the node whose last entry has
 the highest term, then the highest index. Writes acknowledged after that entry will be lost.
+Their message keys will be forgotten, so those messages can run again.
 Stop the other nodes, then run this on the chosen node only:
   kvnode recover --data-dir %s --confirm --pause-consumers
 `

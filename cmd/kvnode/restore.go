@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,11 +9,13 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/backup"
+	"github.com/kvonce/kvonce/internal/backup/replay"
 	"github.com/kvonce/kvonce/internal/cli"
 	"github.com/kvonce/kvonce/internal/datadir"
 	"github.com/kvonce/kvonce/internal/node"
@@ -25,6 +28,7 @@ type restoreOptions struct {
 	datadir.RestoreOptions
 	source    sourceOptions
 	samePoint string      // the flags that select the restored point of a continuous backup
+	pointTime time.Time   // the time of that point
 	saved     nodeOptions // the flags that are only saved for the node
 }
 
@@ -157,9 +161,9 @@ func (m *Main) printRestoreSummary(s *fsm.State, o *restoreOptions, configFile s
 	_ = parse(start.flags(), []string{"--config=" + configFile}, m.Env)
 	m.out.Printf("cluster  %x (%s)\ndigest   %016x, must be the same on all nodes\nkeys     %d\nmessages %d, including HTTP idempotency keys\n",
 		s.Incarnation(), s.ClusterName(), s.Digest(), s.Keys(), s.Inbox().Stats().Records)
+	m.reportForgotten(cmp.Or(o.pointTime, time.UnixMilli(int64(s.EntryWall()))))
 	if o.samePoint != "" {
-		m.out.Printf("\nLater writes are lost, and their messages can run again. "+
-			"To restore this point on the other hosts, use\n  %s\n", o.samePoint)
+		m.out.Printf("To restore this point on the other hosts, use\n  %s\n", o.samePoint)
 	}
 	m.out.Printf("\nRestore and start every member; the cluster serves requests once all have connected:\n"+
 		"  kvnode --id %s --data-dir %s --cluster-name %s --initial-cluster %s %s\n",
@@ -177,6 +181,13 @@ func (m *Main) printRestoreSummary(s *fsm.State, o *restoreOptions, configFile s
 	} else {
 		m.out.Printf("Authentication is disabled in this backup: every client has full access until 'kvclient auth enable'.\n")
 	}
+}
+
+// reportForgotten states what a cluster lacks that starts from the state at the given time.
+func (m *Main) reportForgotten(after time.Time) {
+	m.out.Printf("\nThe new cluster lacks all writes after %s. It forgets the message keys and\n"+
+		"idempotency keys that were recorded since then, so those messages and requests can run again.\n",
+		after.UTC().Format(replay.TimeLayout))
 }
 
 const pauseConsumersUsage = "start with all inbox consumers paused, so that workers do not repeat lost work"

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/spf13/pflag"
 
@@ -16,9 +15,6 @@ import (
 	"github.com/kvonce/kvonce/internal/node"
 	"github.com/kvonce/kvonce/internal/objectstore"
 )
-
-// destinationTimeout limits the check of a location that the restore itself does not need.
-const destinationTimeout = 10 * time.Second
 
 // isLocation reports whether a restore's argument names a continuous backup instead of a file.
 func isLocation(name string) bool {
@@ -40,7 +36,7 @@ func (m *Main) restoreLocation(ctx context.Context, fs *pflag.FlagSet, o *restor
 	r := &pointRestore{options: o, reader: reader, target: target}
 	s, err := node.RestoreFrom(datadir.Source{
 		Load:   func(newArchive func() (archive.Store, error)) (*fsm.State, error) { return r.load(ctx, newArchive) },
-		Accept: func(s *fsm.State) error { return m.requireUnusedID(ctx, reader, o, s) },
+		Accept: func(s *fsm.State) error { return m.checkSuccessors(ctx, r, s) },
 	}, o.config, o.RestoreOptions)
 	if err != nil {
 		return nil, err
@@ -48,11 +44,15 @@ func (m *Main) restoreLocation(ctx context.Context, fs *pflag.FlagSet, o *restor
 	p := r.reached
 	m.out.Printf("source   %x\nindex    %d\ntime     %s\nrevision %d\n",
 		r.catalog.Cluster, p.Index, p.Time.Format(replay.TimeLayout), p.Revision)
-	if c := &o.saved.config.ContinuousBackup; r.catalog.Encrypted && c.Location != "" && len(c.Recipients) == 0 {
-		m.eprintf("warning: this backup is encrypted, but the new cluster's will not be; " +
-			"start every node with --backup-recipient\n")
+	if c := &o.saved.config.ContinuousBackup; r.catalog.Encrypted > 0 && c.Location != "" && len(c.Recipients) == 0 {
+		m.eprintf("warning: this backup is %s, but the new cluster's will not be encrypted; "+
+			"start every node with --backup-recipient\n", encryptionOf(r.catalog))
 	}
 	o.samePoint = fmt.Sprintf("--from-cluster %x --to-index %d", r.catalog.Cluster, p.Index)
+	for _, name := range o.source.history {
+		o.samePoint += " --history " + name
+	}
+	o.pointTime = p.Time
 	return s, nil
 }
 
@@ -72,6 +72,12 @@ func (r *pointRestore) load(ctx context.Context, newArchive replay.NewArchive) (
 		return nil, err
 	}
 	if r.catalog, err = onlyCluster(catalogs); err != nil {
+		return nil, err
+	}
+	if len(r.options.source.history) > 0 && !r.options.PauseConsumers {
+		return nil, usagef("--history forgets the message keys of the other history; add --pause-consumers on every node")
+	}
+	if r.catalog, err = r.catalog.Follow(ctx, r.options.source.history, newArchive); err != nil {
 		return nil, err
 	}
 	plan, err := r.catalog.Plan(ctx, r.target)
@@ -104,34 +110,4 @@ func onlyCluster(catalogs []*replay.Catalog) (*replay.Catalog, error) {
 		fmt.Fprintf(&list, "\n%v", c)
 	}
 	return nil, usagef("the location holds %d clusters; choose one with --from-cluster ID:%s", len(catalogs), &list)
-}
-
-// requireUnusedID looks for an earlier cluster with the new ID in the source, and in the location
-// that the new cluster will write to. That location may be down, which must not prevent a restore.
-func (m *Main) requireUnusedID(ctx context.Context, source *replay.Reader, o *restoreOptions, s *fsm.State) error {
-	used, err := source.HoldsSuccessor(ctx, s)
-	if err != nil {
-		return err
-	}
-	if location := o.saved.config.ContinuousBackup.Location; !used && location != "" {
-		if used, err = m.holdsSuccessor(ctx, location, s); err != nil {
-			m.eprintf("warning: cannot check --backup-to for an earlier restore of this point: %v\n", err)
-		}
-	}
-	if used {
-		return fmt.Errorf("this point was already restored with these flags, and cluster %x has written a backup since; "+
-			"restore every node with a new --cluster-token. To replace one member of that cluster, use --join instead",
-			s.Incarnation())
-	}
-	return ctx.Err()
-}
-
-func (m *Main) holdsSuccessor(ctx context.Context, location string, s *fsm.State) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, destinationTimeout)
-	defer cancel()
-	destination, err := m.openBackup(location, new(sourceOptions))
-	if err != nil {
-		return false, err
-	}
-	return destination.HoldsSuccessor(ctx, s)
 }

@@ -62,20 +62,26 @@ type Catalog struct {
 	Ranges            []Range
 	// Stored is the highest index of any object. It exceeds the last range if a hole follows that
 	// range.
-	Stored    uint64
-	Bytes     int64
-	Encrypted bool // true if any object is
+	Stored uint64
+	Bytes  int64
+	// Encrypted and Plaintext count the bases and segments.
+	Encrypted, Plaintext int
+	// Fork is set if the objects belong to more than one history. The ranges then end before it.
+	Fork *Fork
 
 	reader  *Reader
 	history *history.History
-	// segments is sorted by First. The names are left out, because they would double its size.
-	segments []history.Segment
+	listed  time.Time // when the listing began
+	end     time.Time // the time of the last stored entry
+	// segments is sorted by First. The names are left out, because they would double its size. all
+	// also includes the segments that reach the fork.
+	segments, all []history.Segment
 	// unreadable holds the errors of the bases whose manifests are unusable.
 	unreadable []error
 }
 
 func (r *Reader) readCatalog(ctx context.Context, id fsm.Incarnation) (*Catalog, error) {
-	c := &Catalog{Cluster: id, reader: r, history: history.New(r.store, id, nil)}
+	c := &Catalog{Cluster: id, reader: r, history: history.New(r.store, id, nil), listed: time.Now()}
 	if err := c.readBases(ctx); err != nil {
 		return nil, err
 	}
@@ -86,16 +92,22 @@ func (r *Reader) readCatalog(ctx context.Context, id fsm.Incarnation) (*Catalog,
 		}
 		s.Name = ""
 		c.segments = append(c.segments, s)
-		c.count(s.Last, s.Size, s.Encrypted)
+		if c.count(s.Last, s.Size, s.Encrypted); s.Last == c.Stored {
+			c.end = s.Time
+		}
 		listed.Add(1)
 	}
 	slices.SortStableFunc(c.segments, func(a, b history.Segment) int { return cmp.Compare(a.First, b.First) })
-	c.Ranges = rangesOf(c.Bases, c.segments)
-	return c, nil
+	return c, c.findRanges(ctx)
 }
 
 func (c *Catalog) count(index uint64, size int64, encrypted bool) {
-	c.Stored, c.Bytes, c.Encrypted = max(c.Stored, index), c.Bytes+size, c.Encrypted || encrypted
+	c.Stored, c.Bytes = max(c.Stored, index), c.Bytes+size
+	if encrypted {
+		c.Encrypted++
+	} else {
+		c.Plaintext++
+	}
 }
 
 func (c *Catalog) readBases(ctx context.Context) error {
@@ -108,6 +120,7 @@ func (c *Catalog) readBases(ctx context.Context) error {
 		switch m, err := c.history.Manifest(ctx, b); {
 		case err == nil:
 			c.Bases, c.Name, c.Predecessor = append(c.Bases, Base{b, m}), m.ClusterName, m.Predecessor
+			c.end = m.Time
 		case errors.Is(err, objectstore.ErrNotFound): // a node has just pruned it
 		case unusable(err):
 			c.unreadable = append(c.unreadable, err)
@@ -149,11 +162,16 @@ func rangesOf(bases []Base, segments []history.Segment) (ranges []Range) {
 }
 
 // Segments returns the number of stored segments.
-func (c *Catalog) Segments() int { return len(c.segments) }
+func (c *Catalog) Segments() int { return len(c.all) }
 
 // Broken returns an error if the latest stored entry is not restorable.
 func (c *Catalog) Broken() error {
-	if len(c.Ranges) == 0 {
+	switch {
+	case c.Fork != nil && len(c.Ranges) == 0:
+		return c.Fork
+	case c.Fork != nil:
+		return unreachable(c.Fork, c.Ranges[len(c.Ranges)-1].To)
+	case len(c.Ranges) == 0:
 		return fmt.Errorf("cluster %x has no usable base, so none of its points is restorable; "+
 			"if the cluster still runs, wait until it has completed one", c.Cluster)
 	}
@@ -178,7 +196,7 @@ func unreachable(cause error, last Point) error {
 func (c *Catalog) String() string {
 	title := fmt.Sprintf("cluster %x (%s)", c.Cluster, cmp.Or(c.Name, "name unknown"))
 	if c.Predecessor != "" {
-		title += ", which replaced " + c.Predecessor
+		title += ", restored or recovered from " + c.Predecessor
 	}
 	lines := []string{title}
 	for _, r := range c.Ranges {

@@ -54,6 +54,9 @@ func (p *Plan) Partial() bool {
 }
 
 func (c *Catalog) outside(target string) error {
+	if c.Fork != nil {
+		return fmt.Errorf("%s is outside every restorable range: %w", target, c.Broken())
+	}
 	return fmt.Errorf("%s is outside every restorable range of %v", target, c)
 }
 

@@ -4,7 +4,6 @@ package replay
 
 import (
 	"context"
-	"encoding/hex"
 	"fmt"
 	"io"
 	"slices"
@@ -52,15 +51,15 @@ func (r *Reader) Catalogs(ctx context.Context, idPrefix string) ([]*Catalog, err
 	var catalogs []*Catalog
 	var others []string
 	for _, dir := range dirs {
-		id, err := hex.DecodeString(dir)
-		if err != nil || len(id) != len(fsm.Incarnation{}) {
+		id, ok := parseClusterID(dir)
+		if !ok {
 			continue
 		}
 		if !strings.HasPrefix(dir, idPrefix) {
 			others = append(others, dir)
 			continue
 		}
-		c, err := r.readCatalog(ctx, fsm.Incarnation(id))
+		c, err := r.readCatalog(ctx, id)
 		if err != nil {
 			return nil, err
 		}

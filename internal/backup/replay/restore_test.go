@@ -272,9 +272,10 @@ func TestVerifyContinuesAtTheNextBase(t *testing.T) {
 	w.ship(16, 16)
 	v := w.verify()
 	require.Equal(t, []uint64{9, 14}, []uint64{v.Ends[0].Index, v.Ends[1].Index})
-	require.Len(t, v.Problems, 2)
+	require.Len(t, v.Problems, 3)
 	require.ErrorContains(t, v.Problems[0], "cannot read entry 4")
-	require.ErrorContains(t, v.Problems[1], "entry 15 is missing")
+	require.ErrorContains(t, v.Problems[1], "entry 10 is missing")
+	require.ErrorContains(t, v.Problems[2], "entry 15 is missing")
 }
 
 func TestTransientStoreErrorsAreRetried(t *testing.T) {

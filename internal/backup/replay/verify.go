@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/backup"
@@ -30,10 +31,17 @@ type Verification struct {
 	// Problems lists the corrupt objects, even those that others replace, and the unreachable
 	// entries.
 	Problems []error
+	// Latest is the problem, if any, that VerifyLatest found with the latest point.
+	Latest error
+
+	skipsOtherKeys bool
+	skipped        error // about the last object that needs another key
 }
 
 func (v *Verification) add(problem error) {
-	if !slices.ContainsFunc(v.Problems, func(known error) bool { return known.Error() == problem.Error() }) {
+	if v.skipsOtherKeys && lacksKey(problem) {
+		v.skipped = problem
+	} else if !slices.ContainsFunc(v.Problems, func(known error) bool { return known.Error() == problem.Error() }) {
 		v.Problems = append(v.Problems, problem)
 	}
 }
@@ -41,16 +49,78 @@ func (v *Verification) add(problem error) {
 // Verify replays every range from its oldest base, and reads each later base and compares it with
 // the replayed state. It returns an error only if it cannot continue.
 func (c *Catalog) Verify(ctx context.Context, newArchive NewArchive) (*Verification, error) {
-	v := &Verification{Problems: slices.Clone(c.unreadable)}
-	for _, span := range c.Ranges {
-		if err := v.verifyRange(ctx, &Plan{c, span, span.To.Index, noRevision}, newArchive); err != nil {
+	return c.despitePruning(ctx, func(c *Catalog) (*Verification, error) {
+		v := new(Verification)
+		return v, v.verify(ctx, c, newArchive)
+	})
+}
+
+// pruningRetries limits how often a verification starts again. Nodes normally prune once a day.
+const pruningRetries = 2
+
+// despitePruning repeats a verification that found problems while a node deleted expired objects.
+// Pruning starts with the oldest base, so nothing was pruned if that base still exists.
+func (c *Catalog) despitePruning(ctx context.Context, verify func(*Catalog) (*Verification, error)) (*Verification, error) {
+	for retries := 0; ; retries++ {
+		v, err := verify(c)
+		if err != nil || len(v.Problems) == 0 || len(c.Bases) == 0 || retries == pruningRetries {
+			return v, err
+		}
+		bases, err := c.history.Bases(ctx)
+		if err != nil || len(bases) == 0 || bases[0].Name <= c.Bases[0].Name {
+			return v, err
+		}
+		c.reader.report("a node has deleted expired objects; starting again")
+		fresh, err := c.reader.readCatalog(ctx, c.Cluster)
+		if err != nil {
 			return nil, err
+		}
+		*c = *fresh
+	}
+}
+
+func (v *Verification) verify(ctx context.Context, c *Catalog, newArchive NewArchive) error {
+	v.Problems = slices.Clone(c.unreadable)
+	for i, span := range c.Ranges {
+		if i > 0 {
+			v.checkHole(c, c.Ranges[i-1].To, span.From)
+		}
+		if err := v.verifyRange(ctx, &Plan{c, span, span.To.Index, noRevision}, newArchive); err != nil {
+			return err
 		}
 	}
 	if err := c.Broken(); err != nil {
 		v.add(err)
 	}
-	return v, nil
+	if key, ok := errors.AsType[*history.KeyError](v.skipped); ok {
+		c.reader.warn(fmt.Errorf("some older points were not verified: %w", key))
+	}
+	return v.checkBaseFiles(ctx, c)
+}
+
+// checkHole reports the points between two ranges, unless the log has simply not caught up with
+// the newest base yet.
+func (v *Verification) checkHole(c *Catalog, end, next Point) {
+	passed := next.Index < c.Stored || len(c.segments) > 0 && c.segments[len(c.segments)-1].First > end.Index
+	if passed && next.Index > end.Index+1 {
+		v.add(fmt.Errorf("entry %d is missing, so no point between %v and %v is restorable", end.Index+1, end, next))
+	}
+}
+
+// checkBaseFiles reports the manifests whose backup files are gone. Nodes write a manifest last and
+// delete it first, so they never leave one behind.
+func (v *Verification) checkBaseFiles(ctx context.Context, c *Catalog) error {
+	previous := ""
+	for o, err := range c.reader.store.List(ctx, c.history.Prefix()+"base/", "") {
+		if err != nil {
+			return err
+		}
+		if stem, ok := strings.CutSuffix(o.Name, ".manifest"); ok && !strings.HasPrefix(previous, stem+".backup") {
+			v.add(fmt.Errorf("the backup file of %s is missing; put back a copy, or delete the manifest", o.Name))
+		}
+		previous = o.Name
+	}
+	return nil
 }
 
 // verifyRange continues from the next base when a replay fails.
@@ -72,7 +142,7 @@ func (v *Verification) verifyRange(ctx context.Context, p *Plan, newArchive NewA
 		}
 		switch {
 		case err == nil:
-		case ctx.Err() != nil || errors.As(err, new(*history.KeyError)):
+		case ctx.Err() != nil || lacksKey(err) && !v.skipsOtherKeys:
 			return err
 		case unusable(err) || errors.As(err, new(*logError)) || errors.As(err, new(*digestError)):
 			v.add(err)

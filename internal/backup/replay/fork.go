@@ -1,0 +1,177 @@
+package replay
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path"
+	"slices"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/kvonce/kvonce/internal/backup/history"
+)
+
+// Fork reports two objects that cannot belong to one history. Copies of a cluster's data
+// directories share its ID, and often its terms, so only what they stored tells them apart.
+type Fork struct {
+	// Index is the first entry that the objects are not known to share.
+	Index uint64
+	// Objects holds the two names, without their directories.
+	Objects [2]string
+}
+
+func (f *Fork) Error() string {
+	return fmt.Sprintf("the backup holds two histories of this cluster, probably because a copy of its data directories "+
+		"was started: %s and %s disagree about entry %d or a later one. To choose a history, pass its object's name as "+
+		"--history; 'kvnode backup verify --history NAME' shows where each ends", f.Objects[0], f.Objects[1], f.Index)
+}
+
+// witness is an object as evidence of which history wrote it. A base testifies to its last entry.
+type witness struct {
+	history.Segment
+	base *Base // nil for a segment
+
+	loaded  bool
+	content history.Content // empty for a base, and for a segment that is corrupt or needs another key
+}
+
+func witnessOf(b Base) *witness {
+	m := b.Manifest
+	return &witness{base: &b, loaded: true, Segment: history.Segment{First: b.Index, Last: b.Index, Term: m.Term,
+		Time: m.Time, Revision: m.Revision, HasRevision: true}}
+}
+
+// witnesses yields all objects, ascending by First.
+func (c *Catalog) witnesses(yield func(*witness) bool) {
+	for bases, segments := c.Bases, c.segments; len(bases)+len(segments) > 0; {
+		var w *witness
+		if len(segments) == 0 || len(bases) > 0 && bases[0].Index < segments[0].First {
+			w, bases = witnessOf(bases[0]), bases[1:]
+		} else {
+			w, segments = &witness{Segment: segments[0]}, segments[1:]
+		}
+		if !yield(w) {
+			return
+		}
+	}
+}
+
+func (c *Catalog) nameOf(w *witness) string {
+	if w.base != nil {
+		return path.Base(w.base.Name)
+	}
+	return path.Base(c.history.SegmentName(w.Segment))
+}
+
+// load reads a segment if it is usable.
+func (c *Catalog) load(ctx context.Context, w *witness) error {
+	if w.loaded || w.Encrypted && len(c.reader.keys) == 0 {
+		return nil
+	}
+	object, err := c.history.FetchSegment(ctx, w.Segment, c.reader.keys)
+	if err == nil {
+		w.content, err = c.history.DecodeSegment(w.Segment, object)
+	}
+	if w.loaded = true; unusable(err) {
+		return nil
+	}
+	return err
+}
+
+// findFork returns the earliest contradiction between two objects, or nil. It covers the whole
+// store, because the newest base may be a copy's, but downloads only segments that overlap another
+// object.
+func (c *Catalog) findFork(ctx context.Context) (fork *Fork, err error) {
+	var open []*witness // the objects that reach the start of the previous one
+	for w := range c.witnesses {
+		if fork != nil && w.First >= fork.Index {
+			break
+		}
+		for _, earlier := range open {
+			index, err := c.contradiction(ctx, earlier, w)
+			if err != nil {
+				return nil, err
+			}
+			if index != 0 && (fork == nil || index < fork.Index) {
+				fork = &Fork{index, [2]string{c.nameOf(earlier), c.nameOf(w)}}
+			}
+		}
+		open = append(slices.DeleteFunc(open, func(o *witness) bool { return o.Last < w.First }), w)
+	}
+	return fork, nil
+}
+
+// contradiction returns the index from which two objects may differ, or 0 if they are compatible.
+func (c *Catalog) contradiction(ctx context.Context, a, b *witness) (uint64, error) {
+	if a.Last > b.Last || a.Last == b.Last && b.base != nil {
+		a, b = b, a
+	}
+	if a.Last >= b.First {
+		if err := cmp.Or(c.load(ctx, a), c.load(ctx, b)); err != nil {
+			return 0, err
+		}
+	}
+	switch {
+	case a.Last >= b.First && a.content.Entries != nil && b.content.Entries != nil:
+		return firstDifference(a.content.Entries, b.content.Entries), nil
+	case endFits(a, b):
+		return 0, nil
+	}
+	return max(a.First, b.First), nil
+}
+
+// firstDifference returns the first index at which two runs of entries differ, or 0.
+func firstDifference(a, b []raft.Log) uint64 {
+	if len(a) == 0 || len(b) == 0 {
+		return 0
+	}
+	for i := max(a[0].Index, b[0].Index); i <= min(a[len(a)-1].Index, b[len(b)-1].Index); i++ {
+		if fingerprintOf(&a[i-a[0].Index], nil) != fingerprintOf(&b[i-b[0].Index], nil) {
+			return i
+		}
+	}
+	return 0
+}
+
+// endFits reports whether the last entry of a can belong to the history of b, which ends no sooner.
+// A different digest alone proves nothing, because one node's memory may have been corrupt.
+func endFits(a, b *witness) bool {
+	ascending := !a.HasRevision || !b.HasRevision || a.Revision <= b.Revision
+	switch {
+	case a.Last < b.First:
+		return ascending
+	case a.Last == b.Last:
+		return a.Term == b.Term && (a.Time.Equal(b.Time) || a.base != nil && mayHoldState(b, a.base.Manifest))
+	case b.content.Entries == nil:
+		return ascending && a.Term <= b.Term && !a.Time.Before(b.Earliest)
+	}
+	e := &b.content.Entries[a.Last-b.First]
+	return e.Term == a.Term && history.EntryTime(e).Equal(a.Time)
+}
+
+// mayHoldState reports whether w may end in a base's state although their times differ. A node that
+// has just loaded a snapshot dates a base with the highest time of any entry.
+func mayHoldState(w *witness, m history.Manifest) bool {
+	switch {
+	case w.base != nil:
+		return w.base.Manifest.Digest == m.Digest
+	case w.content.End != nil:
+		return w.content.End.Digest == m.Digest
+	}
+	return m.Time.After(w.Time) && (!w.HasRevision || w.Revision == m.Revision)
+}
+
+// findRanges sets Fork and Ranges. It sets aside the segments that reach a fork.
+func (c *Catalog) findRanges(ctx context.Context) (err error) {
+	if c.Fork, err = c.findFork(ctx); err != nil {
+		return err
+	}
+	bases := c.Bases
+	if c.all = c.segments; c.Fork != nil {
+		c.segments = slices.DeleteFunc(slices.Clone(c.all), func(s history.Segment) bool { return s.Last >= c.Fork.Index })
+		bases = slices.DeleteFunc(slices.Clone(bases), func(b Base) bool { return b.Index >= c.Fork.Index })
+	}
+	c.Ranges = rangesOf(bases, c.segments)
+	return nil
+}

@@ -1,0 +1,116 @@
+package replay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/backup/history"
+	"github.com/kvonce/kvonce/internal/objectstore/storetest"
+)
+
+// forked returns a cluster and its copy, which share a store, their terms, and the entries up to 5.
+func forked(t *testing.T) (production, staging *world) {
+	production = newWorld(t, 5)
+	production.base(1)
+	production.ship(2, 5)
+	staging = &world{t: t, store: production.store, log: slices.Clone(production.log),
+		states: slices.Clone(production.states), skew: time.Millisecond}
+	production.putUpTo(30)
+	for staging.last() < 30 {
+		staging.run(put(fmt.Sprint("test", staging.last())))
+	}
+	return production, staging
+}
+
+func TestTwoHistoriesAreNeverRestoredSilently(t *testing.T) {
+	for name, write := range map[string]func(production, staging *world){
+		"the copy has the newest base": func(p, s *world) { p.ship(6, 9); s.ship(6, 8, 14); s.base(12) },
+		"the copy stored only a base":  func(p, s *world) { p.ship(6, 9); s.base(9) },
+		"its base is inside a segment": func(p, s *world) { p.ship(6, 9); s.base(8); s.ship(10, 14); s.base(14) },
+		"both stored only bases":       func(p, s *world) { p.base(9); s.base(9) },
+		"the segments interleave":      func(p, s *world) { p.ship(6, 8, 12); s.ship(6, 10, 14) },
+		"the fork needs an older key": func(p, s *world) {
+			key, _ := age.GenerateX25519Identity()
+			p.recipients = []age.Recipient{key.Recipient()}
+			p.ship(6, 9)
+			s.ship(6, 14)
+			s.base(14)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			production, staging := forked(t)
+			write(production, staging)
+			for _, target := range []Target{latest, toIndex(9), toRevision(8), toTime(at(9))} {
+				production.requireFails(target, "two histories", "--history")
+			}
+			production.requireStopsAt(latest, 5)
+			require.ErrorContains(t, errors.Join(production.verify().Problems...), "two histories")
+		})
+	}
+}
+
+// A state that was loaded from a snapshot has the highest time of any entry, not that of the last.
+func TestBaseDatedByAnEarlierEntryIsNoFork(t *testing.T) {
+	w := newWorld(t, 2)
+	w.skew = time.Hour
+	w.putUpTo(3)
+	w.skew = 0
+	w.putUpTo(5)
+	w.base(5)
+	w.ship(2, 5)
+	loaded, _, err := w.restore(t.Context(), latest)
+	require.NoError(t, err)
+	require.NotEqual(t, w.states[5].EntryWall(), loaded.EntryWall())
+	w.baseOf(loaded)
+	require.Empty(t, w.verify().Problems)
+}
+
+func TestVerifyFindsDamageThatALaterBaseHides(t *testing.T) {
+	for i, problem := range []string{"entry 5 is missing", "the backup file of"} {
+		w := newWorld(t, 12)
+		objects := []string{w.ship(2, 4, 6), w.base(1)}
+		w.base(9)
+		require.Empty(t, w.verify().Problems, "the log has not reached the base yet")
+		w.ship(7, 12)
+		require.NoError(t, w.store.Delete(t.Context(), objects[i]))
+		require.ErrorContains(t, errors.Join(w.verify().Problems...), problem)
+	}
+}
+
+func TestVerifyStartsAgainAfterPruning(t *testing.T) {
+	w := newWorld(t, 9)
+	old, segment := w.base(1), w.ship(2, 5)
+	w.base(5)
+	w.ship(6, 9)
+	var once sync.Once
+	w.store.SetHook(func(ctx context.Context, call storetest.Call) (err error) {
+		if call.Op == storetest.Get && call.Name == old {
+			once.Do(func() { err = w.store.Delete(ctx, manifestOf(old), old, segment) })
+		}
+		return err
+	})
+	require.Empty(t, w.verify().Problems)
+	require.Contains(t, w.messages.String(), "starting again")
+}
+
+func TestNewKeyAloneRestoresTheLatestPoint(t *testing.T) {
+	old, _ := age.GenerateX25519Identity()
+	current, _ := age.GenerateX25519Identity()
+	w := newWorld(t, 9)
+	w.recipients = []age.Recipient{old.Recipient()}
+	w.base(1)
+	w.base(5)
+	w.ship(2, 6)
+	w.recipients, w.keys = []age.Recipient{current.Recipient()}, history.Keys{current}
+	w.base(5)
+	w.ship(6, 9)
+	w.requireRestores(latest, 9)
+}

@@ -4,6 +4,7 @@ id: n1
 data-dir: /var/lib/kvonce
 
 # Raft addresses of the initial members. Use the same list on every node.
+# Without a continuous backup, remove it once the cluster runs; see docs/operations/install.md.
 initial-cluster:
   n1: 10.0.0.1:4201
   n2: 10.0.0.2:4201

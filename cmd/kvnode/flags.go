@@ -59,6 +59,8 @@ func (o *nodeOptions) flags() *pflag.FlagSet {
 	fs.BoolVar(&o.config.Join, "join", false, "on first start, wait to be added to a cluster with 'kvclient member add'")
 	fs.StringSliceVar(&o.cluster, "initial-cluster", nil,
 		"Raft addresses of all nodes of a new cluster, including this one, as a comma-separated `list` of id=host:port")
+	fs.BoolVar(&c.AllowNewCluster, "allow-new-cluster", false, "on first start, found an empty cluster even if --backup-to "+
+		"holds one of the same name, whose message keys are then forgotten; never saved")
 	fs.StringSliceVar(&o.settings, "setting", nil, "cluster setting as `name=value`; repeatable; ignored once the cluster has that setting")
 	fs.Uint64Var(&c.HoldLevel, holdFlag, 0, "keep the cluster's feature level from rising above this `level`, "+
 		"so that a downgrade stays possible; 0 releases the hold")

@@ -45,7 +45,13 @@ func (p *Peers) Bootstrap(ctx context.Context) (err error) {
 // cluster, and writes the cluster's initial configuration.
 func (p *Peers) bootstrapNew(ctx context.Context, own datadir.Identity) error {
 	b := &bootstrapper{own: own, founders: p.config.InitialCluster, probe: p.Layer.Probe, log: p.config.Log}
-	m, err := b.agree(ctx, b.decide)
+	m, err := b.agree(ctx, func(hellos map[string]*kvoncev1.PeerHello) (datadir.Members, error) {
+		m, err := b.decide(hellos)
+		if p.config.MayFound != nil && !founded(hellos) && !p.config.MayFound() {
+			return nil, err
+		}
+		return m, err
+	})
 	if err != nil {
 		return err
 	}
@@ -53,7 +59,20 @@ func (p *Peers) bootstrapNew(ctx context.Context, own datadir.Identity) error {
 		return fmt.Errorf("bootstrap: %w", err)
 	}
 	b.log.Info("cluster configuration written", "nodes", len(m))
+	b.log.Info("this is a new cluster: it has no users and no message keys, " +
+		"so messages that an earlier cluster processed can run again")
 	return nil
+}
+
+// founded reports whether the other founders have already formed the cluster. A late founder then
+// has nothing left to prevent, and the backup that it sees may be that cluster's own.
+func founded(hellos map[string]*kvoncev1.PeerHello) bool {
+	for _, h := range hellos {
+		if h.GetBootstrapped() && len(h.GetClusterIncarnation()) > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // bootstrapRestored stores the directory ids of all restored members. Without them, a member that

@@ -38,6 +38,8 @@ type Config struct {
 	Log     *slog.Logger
 	Fatal   func(error) // makes the node exit immediately
 	Stop    func()      // stops the node gracefully; see Peers.Retired
+	// MayFound, if set, is polled before the node founds a new cluster, and must not block.
+	MayFound func() bool
 }
 
 // Peers is the local node's view of the other nodes. It implements replica.Peers.

@@ -41,6 +41,9 @@ type Config struct {
 	// Join makes a node that has no data wait until it is added to an existing cluster, instead of
 	// bootstrapping a new one.
 	Join bool
+	// AllowNewCluster lets the node found a cluster although the continuous backup's location holds
+	// one of the same name.
+	AllowNewCluster bool
 	// LogStore is datadir.LogInWAL or datadir.LogInBolt. An existing log is migrated to this store
 	// at startup. If LogStore is empty, a new data directory uses the WAL and an existing directory
 	// keeps its current store.
@@ -215,7 +218,8 @@ func (c *Config) validateCluster() error {
 	case found, c.Join, len(c.InitialCluster) == 0 && datadir.HasData(c.DataDir):
 		return nil
 	case len(c.InitialCluster) == 0:
-		return errors.New("--initial-cluster is missing; to join an existing cluster, use --join instead")
+		return errors.New("--initial-cluster is missing; to join an existing cluster, use --join instead. " +
+			"If this node had data, mount its volume: a new cluster would forget every message key")
 	}
 	return fmt.Errorf("--initial-cluster does not include this node (%s)", c.ID)
 }

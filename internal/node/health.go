@@ -52,6 +52,7 @@ func (n *Node) outputWarnings() (list []service.Warning) {
 		list = append(list, service.Warning{Name: "backup_dir", Message: fmt.Sprintf(
 			"the backup directory %s is stalled (%v); repair its mount", n.config.Backups.Dir, err)})
 	}
+	list = append(list, n.foundingWarnings()...)
 	return append(list, n.backupWatch.warnings(n.backupStatus(), time.Now())...)
 }
 

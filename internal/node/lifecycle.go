@@ -50,7 +50,8 @@ func (r *running) listen(stop func()) (err error) {
 	r.peers, err = cluster.Listen(c.ListenRaft, r.dir, &cluster.Config{
 		ID: c.ID, ClusterName: c.ClusterName, Version: c.Version, InitialCluster: c.InitialCluster, Join: c.Join, HoldLevel: c.HoldLevel,
 		AdvertiseClient: c.AdvertiseClient, AdvertiseRaft: c.AdvertiseRaft, AdvertiseHTTP: c.AdvertiseHTTP,
-		HasCertificate: c.hasTLS(), Keys: r.keys, DialMap: r.dial, Log: r.log, Fatal: r.guardFailed, Stop: stop})
+		HasCertificate: c.hasTLS(), Keys: r.keys, DialMap: r.dial, Log: r.log, Fatal: r.guardFailed, Stop: stop,
+		MayFound: r.founding.permits})
 	if err != nil {
 		return err
 	}
@@ -87,6 +88,7 @@ func (r *running) run(ctx context.Context) error {
 	r.wg.Go(func() { r.serveAdmin(alive) })
 	r.wg.Go(func() { r.audit.Run(alive) })
 	r.wg.Go(func() { r.watchExposure(alive) })
+	r.guardFounding(alive)
 	k, err := r.start(ctx)
 	if err != nil {
 		kill()

@@ -45,6 +45,7 @@ type Node struct {
 	// continuousBackup returns the shipper's status without blocking. It is nil without a shipper.
 	continuousBackup func() shipping.Status
 	backupWatch      backupWatch
+	founding         foundingGuard
 }
 
 // New validates the configuration, loads the certificate and prepares the audit log.

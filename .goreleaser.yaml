@@ -29,7 +29,8 @@ snapshot:
   version_template: "0.5.0-dev.{{ .CommitTimestamp }}.g{{ .ShortCommit }}"
 
 archives:
-  - files: [LICENSE, README.md, CHANGELOG.md, deploy/kvonce.service, deploy/kvnode.yaml, deploy/kvnode.env]
+  - files: [LICENSE, README.md, CHANGELOG.md, deploy/kvonce.service, deploy/kvnode.yaml, deploy/kvnode.env,
+      deploy/kvonce-verify.service, deploy/kvonce-verify.timer, deploy/verify.env]
 
 nfpms:
   - formats: [deb, rpm]
@@ -42,7 +43,7 @@ nfpms:
       Raft key-value store with exactly-once writes
       kvonce deduplicates retries from registered clients and HTTP requests with an
       Idempotency-Key, across nodes and leader changes. This package contains the
-      server (kvnode), the command-line client (kvclient) and a systemd unit.
+      server (kvnode), the command-line client (kvclient) and systemd units.
     dependencies: [systemd]
     recommends: [ca-certificates] # to verify an S3 endpoint
     contents:
@@ -50,10 +51,13 @@ nfpms:
       - {src: LICENSE, dst: /usr/share/licenses/kvonce/LICENSE, type: license, packager: rpm}
       - {src: deploy/package/tmpfiles.conf, dst: /usr/lib/tmpfiles.d/kvonce.conf}
       - {src: deploy/kvonce.service, dst: /usr/lib/systemd/system/kvonce.service}
+      - {src: deploy/kvonce-verify.service, dst: /usr/lib/systemd/system/kvonce-verify.service}
+      - {src: deploy/kvonce-verify.timer, dst: /usr/lib/systemd/system/kvonce-verify.timer}
       - {src: deploy/package/sysusers.conf, dst: /usr/lib/sysusers.d/kvonce.conf}
       - {src: deploy/package/completion.bash, dst: /usr/share/bash-completion/completions/kvclient}
       - {src: deploy/kvnode.yaml, dst: /etc/kvonce/kvnode.yaml, type: config|noreplace}
       - {src: deploy/kvnode.env, dst: /etc/kvonce/kvnode.env, type: config|noreplace, file_info: {mode: 0600}}
+      - {src: deploy/verify.env, dst: /etc/kvonce/verify.env, type: config|noreplace, file_info: {mode: 0600}}
     scripts:
       postinstall: deploy/package/postinstall.sh
       preremove: deploy/package/preremove.sh

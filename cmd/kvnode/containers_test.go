@@ -293,6 +293,9 @@ func TestKubernetesManifestsMatchSchemas(t *testing.T) {
 	var offline any
 	readYAML(t, "kubernetes-offline.json", &offline)
 	known, whole = append(known, object{APIVersion: "v1", Kind: "Pod"}), append(whole, offline)
+	var verify any
+	readYAML(t, "kubernetes-verify.yaml", &verify)
+	known, whole = append(known, object{APIVersion: "batch/v1", Kind: "CronJob"}), append(whole, verify)
 	for i, o := range known {
 		group, version := path.Split(o.APIVersion)
 		file := path.Join("pkg/openapiclient/builtins/1.30/apis", o.APIVersion+".json")

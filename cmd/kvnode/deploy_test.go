@@ -30,16 +30,22 @@ func TestSystemdUnitIsValid(t *testing.T) {
 	verifyUnit(t, string(unit), "/bin/true")
 }
 
-// verifyUnit checks that systemd accepts the unit without warnings. It substitutes binary for the
-// path of kvnode, which must exist.
-func verifyUnit(t *testing.T, unit, binary string) {
+// verifyUnit checks that systemd accepts the unit and its timers without warnings. It substitutes
+// binary for the path of kvnode, which must exist.
+func verifyUnit(t *testing.T, unit, binary string, timers ...string) {
 	t.Helper()
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
 		t.Skip("systemd-analyze isn't installed")
 	}
 	path := filepath.Join(t.TempDir(), "kvonce.service")
 	require.NoError(t, os.WriteFile(path, []byte(strings.ReplaceAll(unit, "/usr/bin/kvnode", binary)), 0o600))
-	out, err := exec.Command("systemd-analyze", "verify", "--man=no", path).CombinedOutput()
+	args := []string{"verify", "--man=no", path}
+	for _, timer := range timers {
+		file := filepath.Join(t.TempDir(), "kvonce.timer")
+		require.NoError(t, os.WriteFile(file, []byte(timer), 0o600))
+		args = append(args, file)
+	}
+	out, err := exec.Command("systemd-analyze", args...).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	require.Empty(t, string(out))
 }

@@ -86,9 +86,13 @@ func TestDebianPackage(t *testing.T) {
 	require.DirExists(t, filepath.Join(root, "var/lib/kvonce"))
 	require.Contains(t, read("var/lib/dpkg/status"), "Recommends: ca-certificates")
 	require.Contains(t, read("usr/lib/systemd/system/kvonce.service"), "EnvironmentFile=-/etc/kvonce/kvnode.env")
-	credentials, err := os.Stat(filepath.Join(root, "etc/kvonce/kvnode.env"))
-	require.NoError(t, err)
-	require.EqualValues(t, 0o600, credentials.Mode().Perm())
+	for _, name := range []string{"kvnode.env", "verify.env"} {
+		credentials, err := os.Stat(filepath.Join(root, "etc/kvonce", name))
+		require.NoError(t, err)
+		require.EqualValues(t, 0o600, credentials.Mode().Perm())
+	}
+	verifyUnit(t, read("usr/lib/systemd/system/kvonce-verify.service"), filepath.Join(root, "usr/bin/kvnode"),
+		read("usr/lib/systemd/system/kvonce-verify.timer"))
 	verifyUnit(t, read("usr/lib/systemd/system/kvonce.service"), filepath.Join(root, "usr/bin/kvnode"))
 	out, err := exec.Command(filepath.Join(root, "usr/bin/kvclient"), "version").CombinedOutput()
 	require.NoError(t, err, "%s", out)

@@ -43,8 +43,8 @@ type listingJSON struct {
 }
 
 type forkJSON struct {
-	Index   uint64    `json:"index"`
-	Objects [2]string `json:"objects"`
+	Index   uint64   `json:"index"`
+	Objects []string `json:"objects"`
 }
 
 type verifiedJSON struct {

@@ -78,6 +78,7 @@ type Catalog struct {
 	segments, all []history.Segment
 	// unreadable holds the errors of the bases whose manifests are unusable.
 	unreadable []error
+	disputed   []string // see readDisputes
 }
 
 func (r *Reader) readCatalog(ctx context.Context, id fsm.Incarnation) (*Catalog, error) {
@@ -98,6 +99,9 @@ func (r *Reader) readCatalog(ctx context.Context, id fsm.Incarnation) (*Catalog,
 		listed.Add(1)
 	}
 	slices.SortStableFunc(c.segments, func(a, b history.Segment) int { return cmp.Compare(a.First, b.First) })
+	if err := c.readDisputes(ctx); err != nil {
+		return nil, err
+	}
 	return c, c.findRanges(ctx)
 }
 

@@ -23,7 +23,7 @@ func (c *Catalog) Follow(ctx context.Context, names []string, newArchive NewArch
 		return c, nil
 	}
 	own := *c
-	own.segments = c.all
+	own.segments, own.disputed = c.all, nil
 	f := &follower{catalog: &own}
 	if err := f.choose(names); err != nil {
 		return nil, err

@@ -2,6 +2,7 @@ package replay
 
 import (
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -90,4 +91,18 @@ func TestAgeOfTheLatestPoint(t *testing.T) {
 	require.NoError(t, verifyAfter(time.Hour))
 	require.ErrorContains(t, verifyAfter(time.Hour+time.Second), "is 1h0m1s old")
 	require.ErrorContains(t, verifyAfter(-time.Hour), "in the future")
+}
+
+// If the copy uploads first, production stores only a note.
+func TestDisputedHistoryMustBeChosen(t *testing.T) {
+	production, staging := forked(t)
+	name := staging.ship(6, 9)
+	note := strings.Replace(name, "/", "/notes/disputed/", 1)
+	require.NoError(t, production.store.Put(t.Context(), note, strings.NewReader("")))
+	production.requireStopsAt(latest, 5, "two histories", "did not write")
+	staging.requireFollows(9, name)
+
+	require.NoError(t, production.store.Delete(t.Context(), name))
+	production.ship(6, 9)
+	production.requireRestores(latest, 9)
 }

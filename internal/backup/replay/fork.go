@@ -17,11 +17,17 @@ import (
 type Fork struct {
 	// Index is the first entry that the objects are not known to share.
 	Index uint64
-	// Objects holds the two names, without their directories.
-	Objects [2]string
+	// Objects holds the two names, without their directories. It holds one if the other cluster
+	// only left a note that disputes that object.
+	Objects []string
 }
 
 func (f *Fork) Error() string {
+	if len(f.Objects) == 1 {
+		return fmt.Sprintf("this cluster has two histories, and the backup may hold a copy's: a node reported that its "+
+			"cluster did not write %s. To use the stored history, pass that name as --history. Check the data of "+
+			"any point that you restore, because the fork may be earlier", f.Objects[0])
+	}
 	return fmt.Sprintf("the backup holds two histories of this cluster, probably because a copy of its data directories "+
 		"was started: %s and %s disagree about entry %d or a later one. To choose a history, pass its object's name as "+
 		"--history; 'kvnode backup verify --history NAME' shows where each ends", f.Objects[0], f.Objects[1], f.Index)
@@ -94,7 +100,7 @@ func (c *Catalog) findFork(ctx context.Context) (fork *Fork, err error) {
 				return nil, err
 			}
 			if index != 0 && (fork == nil || index < fork.Index) {
-				fork = &Fork{index, [2]string{c.nameOf(earlier), c.nameOf(w)}}
+				fork = &Fork{index, []string{c.nameOf(earlier), c.nameOf(w)}}
 			}
 		}
 		open = append(slices.DeleteFunc(open, func(o *witness) bool { return o.Last < w.First }), w)
@@ -162,11 +168,37 @@ func mayHoldState(w *witness, m history.Manifest) bool {
 	return m.Time.After(w.Time) && (!w.HasRevision || w.Revision == m.Revision)
 }
 
+// readDisputes lists the notes in which nodes disown objects. They are the only trace of a cluster
+// that noticed its copy before it had uploaded anything.
+func (c *Catalog) readDisputes(ctx context.Context) error {
+	for o, err := range c.reader.store.List(ctx, c.history.Prefix()+"notes/disputed/", "") {
+		if err != nil {
+			return err
+		}
+		c.disputed = append(c.disputed, path.Base(o.Name))
+	}
+	return nil
+}
+
+// applyDisputes makes the first disputed object that still exists a fork, if there is no other.
+func (c *Catalog) applyDisputes() {
+	if c.Fork != nil || len(c.disputed) == 0 {
+		return
+	}
+	for w := range c.witnesses {
+		if name := c.nameOf(w); slices.Contains(c.disputed, name) {
+			c.Fork = &Fork{w.First, []string{name}}
+			return
+		}
+	}
+}
+
 // findRanges sets Fork and Ranges. It sets aside the segments that reach a fork.
 func (c *Catalog) findRanges(ctx context.Context) (err error) {
 	if c.Fork, err = c.findFork(ctx); err != nil {
 		return err
 	}
+	c.applyDisputes()
 	bases := c.Bases
 	if c.all = c.segments; c.Fork != nil {
 		c.segments = slices.DeleteFunc(slices.Clone(c.all), func(s history.Segment) bool { return s.Last >= c.Fork.Index })

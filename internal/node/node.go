@@ -44,6 +44,7 @@ type Node struct {
 	backupWatch      backupWatch
 
 	certificateWarnings atomic.Pointer[[]service.Warning]
+	founding            foundingGuard
 }
 
 // New validates the configuration, loads the certificate and prepares the audit log.

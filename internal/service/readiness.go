@@ -21,7 +21,7 @@ type Check struct {
 func (s *Service) Checks() []Check {
 	q := s.started.Load()
 	if q == nil {
-		return []Check{{"started", false, "waiting for the other nodes of the cluster"}}
+		return []Check{{"started", false, s.WhyNotStarted()}}
 	}
 	return q.checks(q.replica.CaughtUp(), q.replica.Leader())
 }

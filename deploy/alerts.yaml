@@ -72,6 +72,11 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The certificate of {{ $labels.instance }} is about to expire, or has expired.
+      - alert: KvonceEarlierCluster
+        expr: max by (job) (kvonce_warning{name="earlier_cluster"}) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} was founded empty, although its backup holds a cluster of the same name."
       - alert: KvonceNodeDown
         expr: up{job=~"kvonce(-.+)?"} == 0
         for: 5m

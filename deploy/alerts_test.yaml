@@ -225,6 +225,17 @@ tests:
         exp_alerts:
           - exp_labels: { job: kvonce, instance: n1, severity: warning }
             exp_annotations: { summary: "The TLS files of n1 are unusable. Repair them before it restarts." }
+  - name: an empty cluster has replaced the real one
+    interval: 1m
+    input_series:
+      - { series: 'kvonce_warning{job="kvonce", instance="n1", name="earlier_cluster"}', values: "_x5 1x5" }
+    alert_rule_test:
+      - { alertname: KvonceEarlierCluster, eval_time: 4m }
+      - alertname: KvonceEarlierCluster
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: kvonce, severity: critical }
+            exp_annotations: { summary: "kvonce was founded empty, although its backup holds a cluster of the same name." }
   - name: a quota is filling
     interval: 1m
     input_series:

@@ -18,7 +18,7 @@ func rereadCertificate(config *tls.Config, files secure.Files) {
 	current.Store(&config.Certificates[0])
 	config.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		// The files do not match while a renewal has replaced only one of them.
-		if pair, err := tls.LoadX509KeyPair(files.Certificate, files.Key); err == nil {
+		if pair, err := files.KeyPair(); err == nil {
 			current.Store(&pair)
 		}
 		if pair := current.Load(); request.SupportsCertificate(pair) == nil {

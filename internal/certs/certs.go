@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/internal/durable"
+	"github.com/kvonce/kvonce/internal/typed"
 )
 
 const authorityName = "ca"
@@ -174,7 +175,7 @@ func load(dir string) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 }
 
 func read(path string) ([]byte, error) {
-	b, err := os.ReadFile(path)
+	b, err := typed.ReadTextFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s is missing; create a CA with 'kvnode certs init'", path)
 	} else if err != nil {

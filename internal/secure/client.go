@@ -16,7 +16,7 @@ func Caller(f Files) (*tls.Config, error) {
 	if f.Certificate == "" && f.Key == "" {
 		return config, nil
 	}
-	pair, err := tls.LoadX509KeyPair(f.Certificate, f.Key)
+	pair, err := f.KeyPair()
 	if err != nil {
 		return nil, fmt.Errorf("certificate %s with key %s: %w", f.Certificate, f.Key, err)
 	}

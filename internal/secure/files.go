@@ -14,6 +14,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"github.com/kvonce/kvonce/internal/typed"
 )
 
 // reloadInterval is the minimum time between checks for changed files.
@@ -87,7 +89,7 @@ func (f Files) load() (*keyMaterial, error) {
 	if l.modTimes, err = f.modTimes(); err != nil {
 		return nil, err
 	}
-	if l.certificate, err = tls.LoadX509KeyPair(f.Certificate, f.Key); err != nil {
+	if l.certificate, err = f.KeyPair(); err != nil {
 		return nil, fmt.Errorf("certificate %s with key %s: %w", f.Certificate, f.Key, err)
 	}
 	if l.authority, err = Authority(f.Authority); err != nil {
@@ -115,9 +117,19 @@ func (f Files) load() (*keyMaterial, error) {
 	return &l, nil
 }
 
+// KeyPair reads the certificate and its private key.
+func (f Files) KeyPair() (tls.Certificate, error) {
+	certificate, certificateErr := typed.ReadTextFile(f.Certificate)
+	key, keyErr := typed.ReadTextFile(f.Key)
+	if err := cmp.Or(certificateErr, keyErr); err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(certificate, key)
+}
+
 // Authority reads CA certificates from a PEM file.
 func Authority(path string) (*x509.CertPool, error) {
-	b, err := os.ReadFile(path)
+	b, err := typed.ReadTextFile(path)
 	if err != nil {
 		return nil, err
 	}

@@ -36,3 +36,13 @@ func TestMissingFileIsReportedUntilItIsBack(t *testing.T) {
 	require.ErrorIs(t, afterRenaming(f.Key, f.Key+".moved"), os.ErrNotExist)
 	require.NoError(t, afterRenaming(f.Key+".moved", f.Key))
 }
+
+func TestFilesMayHaveAByteOrderMark(t *testing.T) {
+	f := testCA{}.sub(t, "root", time.Hour).issue(t, "n1", time.Hour)
+	for _, path := range []string{f.Certificate, f.Key, f.Authority} {
+		text, err := os.ReadFile(path)
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(path, append([]byte("\ufeff"), text...), 0o600))
+	}
+	require.NoError(t, keys(t, f, true).Check())
+}

@@ -51,6 +51,7 @@ const states = {
   CertificateEnds: node({ certificate_expiry_unix_ms: Date.now() + 13 * day }),
   CertificateUrgent: warning("certificate_urgent"),
   CertificateFiles: warning("certificate_files"),
+  EarlierCluster: warning("earlier_cluster"),
   FullSoon: warning("inbox_entities_full_soon"),
   Filling: warning("disk_filling"),
   PlainText: node({ plain_text_exposed: true }),

@@ -9,7 +9,9 @@ const certificateWarningMs = 14 * 86_400_000;
 const stuckMs = 1_800_000;
 const maxLeaderChanges = 5;
 const maxBackupLagMs = 60_000;
-const criticalWarnings = ["clock_mark", "cluster_disk_full", "files_lost", "cluster_files_lost", "backup_broken", "backup_conflict"];
+const criticalWarnings = [
+  "earlier_cluster", "clock_mark", "cluster_disk_full", "files_lost", "cluster_files_lost", "backup_broken", "backup_conflict",
+];
 
 /** @type {(name: string) => boolean} */
 const isCritical = (name) => criticalWarnings.includes(name) || /_(full_soon|urgent)$/.test(name);

@@ -43,6 +43,9 @@ func backupSummaryOf(r *kvoncev1.StatusResponse) string {
 	if b.GetBaseUnixMs() > 0 {
 		parts = append(parts, "base from "+time.UnixMilli(b.GetBaseUnixMs()).UTC().Format(time.RFC3339))
 	}
+	if b.GetContested() {
+		parts = append(parts, "contested by another history")
+	}
 	if b.GetWritingBase() {
 		parts = append(parts, "writing a base")
 	}

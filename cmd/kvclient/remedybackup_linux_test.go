@@ -69,10 +69,11 @@ func (s *site) obstruct(dir string) (repair func()) {
 	}
 }
 
-// preventBases obstructs the directory in which nodes announce their bases.
+// preventBases puts a dangling link in place of the bases' directory, which then lists as empty.
 func (s *site) preventBases(clusterID string) (repair func()) {
-	dir := s.path("store/" + clusterID + "/running")
-	s.obstruct(dir)
+	dir := s.path("store/" + clusterID + "/base")
+	require.NoError(s.t, os.MkdirAll(filepath.Dir(dir), 0o700))
+	require.NoError(s.t, os.Symlink(s.path("nowhere"), dir))
 	return func() { require.NoError(s.t, os.Remove(dir)) }
 }
 
@@ -111,27 +112,62 @@ func TestContinuousBackupRemedies(t *testing.T) {
 			require.NoError(t, err)
 			require.Len(t, segments, 1)
 			require.NoError(t, os.Remove(segments[0]))
-			allowBases := s.preventBases(lost.ClusterID)
 			h.start("")
-			s.warnsOfBackup("backup_broken")
-			allowBases()
+			s.documented("backup_broken")
 			repaired := s.ship()
 			require.Greater(t, repaired.Backup.Base, lost.Backup.Shipped)
 			require.Empty(t, repaired.Warnings)
 		},
-		"conflict": func(t *testing.T, s *site) {
-			h := s.cluster(1, "--backup-to=@store")[0]
-			h.kill()
-			require.NoError(t, os.Remove(s.path("n1/admin.sock")))
-			require.NoError(t, os.CopyFS(s.path("copy"), os.DirFS(s.path("n1"))))
-			h.start("")
-			s.ship()
-			h.wipe()
-			require.NoError(t, os.Rename(s.path("copy"), s.path("n1")))
-			h.start("")
-			s.warnsOfBackup("backup_conflict")
-			h.start("--backup-to=@other")
+		"conflict and another location": func(t *testing.T, s *site) {
+			s.rollBack()("--backup-to=@other")
 			require.Empty(t, s.ship().Warnings)
 		},
+		"conflict and resume": func(t *testing.T, s *site) {
+			s.rollBack()
+			s.kvnode(s.documented("admin backup-resume") + " --data-dir @n1")
+			resumed := s.ship()
+			require.Empty(t, resumed.Warnings)
+			s.kvnode("admin backup-base --data-dir @n1")
+			require.Greater(t, s.ship().Backup.Base, resumed.Backup.Base)
+			s.kvnode("backup verify @store")
+			s.awaitFile("audit", `(?s)admin backup-resume.*/aside/.*admin backup-base`)
+		},
+		"ended": func(t *testing.T, s *site) {
+			h := s.cluster(1, "--audit-log=@audit")[0]
+			h.start("--backup-to=@store")
+			s.awaitFile("n1/backup-expected.json", "/store")
+			h.kill()
+			require.NoError(t, os.Remove(s.path("n1/backup.yaml")))
+			h.start("")
+			s.awaitBackup(func(v backupView) bool { return v.Backup.State == "" })
+			s.awaitFile("n1/backup-expected.json", "/store")
+			s.kvnode(s.documented("admin backup-off") + " --data-dir @n1")
+			s.awaitFile("n1/backup-expected.json", `"location":""`)
+			s.awaitFile("audit", "admin backup-off")
+		},
+	})
+}
+
+// rollBack starts a node from an older copy of its data directory, and waits for the conflict.
+func (s *site) rollBack() (restart func(flags string)) {
+	h := s.cluster(1, "--backup-to=@store --backup-retention=1m --audit-log=@audit")[0]
+	h.kill()
+	require.NoError(s.t, os.Remove(s.path("n1/admin.sock")))
+	require.NoError(s.t, os.CopyFS(s.path("copy"), os.DirFS(s.path("n1"))))
+	h.start("")
+	s.ship()
+	h.wipe()
+	require.NoError(s.t, os.Rename(s.path("copy"), s.path("n1")))
+	h.start("")
+	s.warnsOfBackup("backup_conflict")
+	return func(flags string) { h.start(flags) }
+}
+
+func (s *site) awaitFile(name, pattern string) {
+	s.t.Helper()
+	s.eventually(func(t *assert.CollectT) {
+		text, err := os.ReadFile(s.path(name))
+		require.NoError(t, err)
+		require.Regexp(t, pattern, string(text))
 	})
 }

@@ -47,6 +47,7 @@ type adminClient struct {
 // the order in which they are printed.
 var adminCalls = map[string]func(context.Context, adminClient) ([]field, error){
 	"ready": adminReady, "state": adminState, "snapshot": adminSnapshot, "clear-alarm": adminClearAlarm, "token": adminToken,
+	"backup-base": adminBackupBase, "backup-resume": adminBackupResume, "backup-off": adminBackupOff,
 }
 
 // field is one name-value pair of a command's output.
@@ -131,6 +132,29 @@ func adminSnapshot(ctx context.Context, c adminClient) ([]field, error) {
 func adminClearAlarm(ctx context.Context, c adminClient) ([]field, error) {
 	s, err := c.ClearAlarm(ctx, &kvoncev1.ClearAlarmRequest{})
 	return []field{{"alarm_stood", s.GetStood()}}, err
+}
+
+func adminBackupBase(ctx context.Context, c adminClient) ([]field, error) {
+	s, err := c.TakeBase(ctx, &kvoncev1.TakeBaseRequest{})
+	return []field{{"base_index", s.GetBaseIndex()}}, explainTimeout(err)
+}
+
+func adminBackupResume(ctx context.Context, c adminClient) ([]field, error) {
+	s, err := c.ResumeBackup(ctx, &kvoncev1.ResumeBackupRequest{})
+	return []field{{"set_aside", s.GetSetAside()}, {"directory", s.GetDirectory()}, {"base_index", s.GetBaseIndex()}},
+		explainTimeout(err)
+}
+
+func explainTimeout(err error) error {
+	if status.Code(err) == codes.DeadlineExceeded {
+		return errors.New("not finished within --timeout; work that has started continues, so check 'kvclient status'")
+	}
+	return err
+}
+
+func adminBackupOff(ctx context.Context, c adminClient) ([]field, error) {
+	_, err := c.TurnOffBackup(ctx, &kvoncev1.TurnOffBackupRequest{})
+	return []field{{"backup_expected", false}}, err
 }
 
 // adminToken creates a new administrator token without requiring an existing one.

@@ -102,6 +102,11 @@ Usage:
   kvnode admin token [flags]        issue a new token for root, to recover administrator access
   kvnode admin profile NAME [flags] print a Go profile: cpu (10 s), heap, allocs or goroutines
 
+For the continuous backup:
+  kvnode admin backup-base [flags]    write a base now
+  kvnode admin backup-resume [flags]  end a conflict: keep this cluster's history, set others aside
+  kvnode admin backup-off [flags]     confirm that the backup was meant to end
+
 Exit codes: 0 on success, 2 for invalid arguments, 1 for other errors, such as no running node.
 `
 

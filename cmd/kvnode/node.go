@@ -49,6 +49,7 @@ func (m *Main) runNode(ctx context.Context, args []string) error {
 	if err := o.loadSavedFlags(fs); err != nil {
 		return err
 	}
+	o.config.ContinuousBackup.TurnedOff = fs.Changed("backup-to") && o.config.ContinuousBackup.Location == ""
 	o.config.Opened = func() {
 		if err := o.saveFlags(fs); err != nil {
 			o.config.Logger.Warn("cannot save flags in the data directory; pass them again at the next start", "error", err)

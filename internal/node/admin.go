@@ -38,7 +38,7 @@ func (n *Node) serveAdmin(ctx context.Context) {
 // the process's internals and cost CPU time.
 func (n *Node) adminHandler() http.Handler {
 	s := grpc.NewServer()
-	kvoncev1.RegisterAdminServer(s, n.service.Admin(n.log))
+	kvoncev1.RegisterAdminServer(s, backupAdmin{n.service.Admin(n.log), n})
 	healthpb.RegisterHealthServer(s, readiness{service: n.service})
 	mux := http.NewServeMux()
 	mux.Handle("/", s)

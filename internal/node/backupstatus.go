@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/kvonce/kvonce/internal/service"
@@ -31,7 +32,8 @@ func (n *Node) backupStatus() *kvoncev1.ContinuousBackup {
 	out := &kvoncev1.ContinuousBackup{Location: strings.ToValidUTF8(s.Location, "?"), Encrypted: s.Encrypted,
 		State: string(s.State), LagMs: uint64(max(s.Lag.Milliseconds(), 0)), ShippedIndex: s.Shipped,
 		BaseIndex: s.BaseIndex, BaseUnixMs: max(s.BaseTime.UnixMilli(), 0), WritingBase: s.WritingBase,
-		UploadedBytes: s.UploadedBytes, Failures: s.Failures}
+		UploadedBytes: s.UploadedBytes, Failures: s.Failures, RetentionMs: uint64(s.Retention.Milliseconds()),
+		RecipientsHash: s.RecipientsHash, OldestUnixMs: max(s.Oldest.UnixMilli(), 0), Contested: s.Contested}
 	if s.Err != nil {
 		out.Error = strings.ToValidUTF8(s.Err.Error(), "?")
 	}
@@ -41,8 +43,18 @@ func (n *Node) backupStatus() *kvoncev1.ContinuousBackup {
 // backupWatch turns the status of the continuous backup into warnings. It relies on watchHealth to
 // sample the status several times per second.
 type backupWatch struct {
-	mu                sync.Mutex
-	failing, starting onset
+	agreement atomic.Pointer[shipping.Agreement] // nil while the node is starting
+
+	mu                                            sync.Mutex
+	failing, starting, rekeying, ended, differing onset
+}
+
+// comparison returns the last comparison of the members' settings, or nil.
+func (w *backupWatch) comparison() *kvoncev1.BackupAgreement {
+	if a := w.agreement.Load(); a != nil {
+		return a.Result()
+	}
+	return nil
 }
 
 // onset records when a condition began.
@@ -59,12 +71,28 @@ func (o *onset) persists(holds bool, now time.Time) bool {
 }
 
 // warnings returns the warnings for b, which may be nil.
-func (w *backupWatch) warnings(b *kvoncev1.ContinuousBackup, now time.Time) (list []service.Warning) {
+func (w *backupWatch) warnings(b *kvoncev1.ContinuousBackup, now time.Time) []service.Warning {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return append(w.storeWarnings(b, now), w.memberWarnings(w.comparison(), now)...)
+}
+
+func (w *backupWatch) memberWarnings(a *kvoncev1.BackupAgreement, now time.Time) (list []service.Warning) {
+	if w.ended.persists(a.GetEnded(), now) {
+		list = append(list, service.Warning{Name: "backup_ended", Message: "the continuous backup in " + a.GetExpectedLocation() +
+			" has ended, because no reachable member has --backup-to; set it on every node, or run 'kvnode admin backup-off'"})
+	}
+	if w.differing.persists(a.GetDifference() != "", now) {
+		list = append(list, service.Warning{Name: "backup_settings",
+			Message: "the members' backup settings differ (" + a.GetDifference() + "); give every node the same ones"})
+	}
+	return list
+}
+
+func (w *backupWatch) storeWarnings(b *kvoncev1.ContinuousBackup, now time.Time) (list []service.Warning) {
 	if b == nil {
 		return nil
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
 	warn := func(name, format string, args ...any) {
 		list = append(list, service.Warning{Name: name,
 			Message: "the continuous backup in " + b.Location + " " + fmt.Sprintf(format, args...)})
@@ -72,18 +100,27 @@ func (w *backupWatch) warnings(b *kvoncev1.ContinuousBackup, now time.Time) (lis
 	state := shipping.State(b.State)
 	failing := w.failing.persists(b.Error != "", now)
 	starting := w.starting.persists(state == shipping.Starting, now)
+	rekeying := w.rekeying.persists(state == shipping.Rekeying, now)
 	switch {
 	case state == shipping.Conflict:
 		warn("backup_conflict", "holds a different history of this cluster, so this node writes nothing to it; "+
-			"set --backup-to to another location")
+			"if this cluster is a copy, change its --backup-to; otherwise stop the copy and run 'kvnode admin backup-resume'")
 		return list // The other conditions follow from this one.
 	case state == shipping.Broken:
-		warn("backup_broken", "lacks log entries, so later writes cannot be restored until the next base is complete")
+		warn("backup_broken", "lacks a base or log entries, so later writes may not be restorable until the next base is complete")
 	case starting && !failing: // A node that cannot read the store does not know whether it has a base.
 		warn("backup_no_base", "has no base yet, so nothing can be restored from it")
 	case b.BaseUnixMs > 0 && now.Sub(time.UnixMilli(b.BaseUnixMs)) > maxBaseAge:
 		warn("backup_base_overdue", "has had no new base since %s, so it grows and takes longer to restore; "+
 			"the nodes' logs give the reason", time.UnixMilli(b.BaseUnixMs).UTC().Format(time.RFC3339))
+	}
+	if rekeying {
+		warn("backup_rekeying", "does not match this node's --backup-recipient yet, so keep the previous key; "+
+			"a new base starts once all members have the same recipients")
+	}
+	if b.Contested {
+		warn("backup_contested", "is also claimed by a cluster with the same ID and a different history, so nothing is pruned; "+
+			"change the copy's --backup-to, then run 'kvnode admin backup-resume' on the original")
 	}
 	if failing {
 		warn("backup_store", "fails on this node (%s); check the store, its free space and this node's access to it", b.Error)

@@ -45,6 +45,8 @@ func TestBackupWarnings(t *testing.T) {
 		"no base":    {shipping.Status{State: shipping.Starting}, nil, []string{"backup_no_base"}},
 		"unreadable": {shipping.Status{State: shipping.Starting, Err: denied}, nil, []string{"backup_store"}},
 		"broken":     {shipping.Status{State: shipping.Broken, Err: denied}, []string{"backup_broken"}, []string{"backup_store"}},
+		"rekeying":   {shipping.Status{State: shipping.Rekeying}, nil, []string{"backup_rekeying"}},
+		"contested":  {shipping.Status{State: shipping.Current, Contested: true}, []string{"backup_contested"}, nil},
 		"overdue":    {shipping.Status{State: shipping.Current, BaseTime: old}, []string{"backup_base_overdue"}, nil},
 		"conflict":   {shipping.Status{State: shipping.Conflict, Lag: time.Hour, Err: denied}, []string{"backup_conflict"}, nil},
 	} {
@@ -68,4 +70,14 @@ func TestBriefStoreErrorsRaiseNoWarning(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestBackupSettingsCauseWarningsOnlyAfterTheGrace(t *testing.T) {
+	for name, a := range map[string]*kvoncev1.BackupAgreement{"backup_ended": {Ended: true}, "backup_settings": {Difference: "n2"}} {
+		var w backupWatch
+		require.Empty(t, w.memberWarnings(a, time.Now()))
+		later := w.memberWarnings(a, time.Now().Add(backupGrace))
+		require.Len(t, later, 1)
+		require.Equal(t, name, later[0].Name)
+	}
 }

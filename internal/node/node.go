@@ -77,7 +77,8 @@ func New(c Config) (*Node, error) {
 		Protection: n.protection, KeepsTLS: c.RequireTLS, BackupEvery: c.Backups.interval(),
 		ConflictingCluster: n.conflictingCluster, Memory: memoryUsage, Disk: n.diskSpace,
 		OutputWarnings: n.outputWarnings, DroppedLogLines: n.droppedLogLines, ContinuousBackup: n.backupStatus,
-		CertificateEnd: func() time.Time { return n.keys.End() }, Tracer: c.Tracer}, n.audit)
+		BackupAgreement: n.backupWatch.comparison,
+		CertificateEnd:  func() time.Time { return n.keys.End() }, Tracer: c.Tracer}, n.audit)
 	if n.keys, err = secure.Load(c.TLS, n.requiresTLS, n.log); err != nil {
 		return nil, &FatalError{ExitUsage, err}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -14,11 +15,15 @@ import (
 	"github.com/kvonce/kvonce/internal/shipping"
 )
 
+// expectedBackupFile records, in the data directory, that the cluster has had a continuous backup.
+const expectedBackupFile = "backup-expected.json"
+
 // ContinuousBackup configures the shipping of bases and the log.
 type ContinuousBackup struct {
 	Location   string        // see objectstore.Open; empty disables the continuous backup
 	Recipients []string      // age public keys; none disables encryption
 	Retention  time.Duration // at least 1 s
+	TurnedOff  bool          // the location was set to nothing, rather than omitted
 }
 
 // Validate checks the settings without contacting the store.
@@ -70,10 +75,15 @@ func (n *Node) prepareShipper() error {
 
 // startShipping runs the continuous backup until ctx is cancelled. The wait function returns once
 // the end of the log is shipped, or that has timed out.
-func (n *Node) startShipping(ctx context.Context, k *replica.Replica) (wait func()) {
+func (r *running) startShipping(ctx context.Context, k *replica.Replica) (wait func()) {
+	members := shipping.NewMembers(r.config.ID, k, r.peers.Remotes.PeerStatus)
+	agreement := &shipping.Agreement{Members: members, Own: r.backupStatus, TurnedOff: r.config.ContinuousBackup.TurnedOff,
+		File: filepath.Join(r.config.DataDir, expectedBackupFile), Log: r.log}
+	r.backupWatch.agreement.Store(agreement)
 	var wg sync.WaitGroup
-	if n.shipper != nil {
-		wg.Go(func() { n.shipper.Run(ctx, k) })
+	wg.Go(func() { agreement.Run(ctx) })
+	if r.shipper != nil {
+		wg.Go(func() { r.shipper.Run(ctx, k, members) })
 	}
 	return wg.Wait
 }

@@ -85,7 +85,7 @@ func (a *admin) ClearAlarm(ctx context.Context, _ *kvoncev1.ClearAlarmRequest) (
 	}
 	wasActive := k.ClearAlarm()
 	if wasActive {
-		a.service.recordAudit(transport.WithClaim(ctx, access.Claim{Local: true}), nil, "admin clear-alarm")
+		a.service.AuditAdmin(ctx, nil, "admin clear-alarm")
 		a.log.Warn("digest alarm cleared by an operator; resuming snapshot transfers")
 	}
 	return &kvoncev1.ClearAlarmResponse{Stood: wasActive}, nil
@@ -100,6 +100,11 @@ func (a *admin) AddAdministrator(ctx context.Context, r *kvoncev1.AddAdministrat
 	}
 	a.log.Warn("administrator created through the local admin socket", "user", r.GetUser())
 	return &kvoncev1.AddAdministratorResponse{}, nil
+}
+
+// AuditAdmin records a command that came through the local admin socket.
+func (s *Service) AuditAdmin(ctx context.Context, err error, action string, about ...string) {
+	s.recordAudit(transport.WithClaim(ctx, access.Claim{Local: true}), err, action, about...)
 }
 
 // callLocally runs a command on behalf of the local operator, who has all permissions.

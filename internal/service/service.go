@@ -54,6 +54,8 @@ type Identity struct {
 	// ContinuousBackup returns the status of the continuous backup. The node has none if the
 	// function is nil or returns nil.
 	ContinuousBackup func() *kvoncev1.ContinuousBackup
+	// BackupAgreement returns the last comparison of the members' backup settings. It may be nil.
+	BackupAgreement func() *kvoncev1.BackupAgreement
 	// Tracer creates spans for requests that carry a trace context. Nil disables tracing.
 	Tracer trace.Tracer
 }

@@ -17,7 +17,8 @@ func (s *Service) Describe() *kvoncev1.StatusResponse {
 	out := &kvoncev1.StatusResponse{NodeId: s.self.ID, ClusterName: s.self.ClusterName, Version: s.self.Version, Role: "starting",
 		PlainTextExposed: s.plaintextExposed(), OpenToAll: s.OpenToAll(), ConflictingCluster: s.conflictingCluster(),
 		CertificateExpiryUnixMs: unixMs(s.certificateExpiry()), LastBackupUnixMs: unixMs(s.lastBackup()),
-		BackupEveryMs: uint64(s.self.BackupEvery.Milliseconds()), ContinuousBackup: s.continuousBackup()}
+		BackupEveryMs: uint64(s.self.BackupEvery.Milliseconds()), ContinuousBackup: s.continuousBackup(),
+		BackupAgreement: s.backupAgreement()}
 	if q := s.started.Load(); q != nil {
 		q.describe(out, q.diskSpace())
 	}
@@ -33,6 +34,13 @@ func (s *Service) continuousBackup() *kvoncev1.ContinuousBackup {
 		return nil
 	}
 	return s.self.ContinuousBackup()
+}
+
+func (s *Service) backupAgreement() *kvoncev1.BackupAgreement {
+	if s.self.BackupAgreement == nil {
+		return nil
+	}
+	return s.self.BackupAgreement()
 }
 
 // unixMs returns t in Unix milliseconds, or 0 for the zero time.
@@ -143,6 +151,7 @@ type Stats struct {
 	BackupEvery time.Duration
 	// ContinuousBackup is nil if this node has no continuous backup.
 	ContinuousBackup *kvoncev1.ContinuousBackup
+	BackupAgreement  *kvoncev1.BackupAgreement
 	Inbox            inbox.Stats
 	Deliveries       Deliveries
 	Expired          []fsm.Expiry
@@ -156,7 +165,7 @@ type Stats struct {
 func (s *Service) Stats() Stats {
 	out := Stats{Version: s.self.Version, PlainTextExposed: s.plaintextExposed(), OpenToAll: s.OpenToAll(), CertificateEnd: s.certificateExpiry(),
 		SplitCluster: s.conflictingCluster() != "", Memory: s.memory(), ContinuousBackup: s.continuousBackup(),
-		AuditLogFailing: s.audit.Err() != nil, AuditEventsLost: s.audit.Lost()}
+		AuditLogFailing: s.audit.Err() != nil, AuditEventsLost: s.audit.Lost(), BackupAgreement: s.backupAgreement()}
 	if s.self.DroppedLogLines != nil {
 		out.LogLinesDropped = s.self.DroppedLogLines()
 	}

@@ -40,30 +40,33 @@ func (b *baseKeeper) takeBase(ctx context.Context, reason string) error {
 	if b.replica.Stats().DigestAlarm {
 		return errDigestAlarm
 	}
+	// The members are asked first, so that the base covers all that they wrote with earlier keys.
+	recipients := ""
+	if b.keysAgree(b.members.poll(ctx)) {
+		recipients = b.recipients
+	}
 	view, err := b.replica.Newest(ctx)
 	if err != nil {
 		return errCannotRead
 	}
-	withdraw, err := b.markers.announce(ctx)
-	if err != nil {
-		return err
-	}
+	withdraw := b.markers.announce(ctx)
 	defer withdraw()
 	b.update(func(k *knowledge) { k.writingBase = true })
 	defer b.update(func(k *knowledge) { k.writingBase = false })
 	began := time.Now()
 	b.config.Log.Info("writing a base for the continuous backup", "reason", reason)
-	base, err := b.uploadBase(ctx, view)
+	base, err := b.uploadBase(ctx, view, recipients)
 	if err != nil {
 		return err
 	}
 	b.update(func(k *knowledge) { k.uploaded += uint64(base.Size) })
+	b.prunesLeft, b.baseStored = pruneAttempts, time.Now()
 	b.config.Log.Info("base stored", "index", base.Index, "bytes", base.Size, "took", time.Since(began))
 	return nil
 }
 
 // uploadBase streams a state to the store. The archive is pinned only while the state is read.
-func (b *baseKeeper) uploadBase(ctx context.Context, view *fsm.State) (base history.Base, err error) {
+func (b *baseKeeper) uploadBase(ctx context.Context, view *fsm.State, recipients string) (base history.Base, err error) {
 	ctx, stall := withStallTimer(ctx, baseStallTimeout)
 	defer stall.Close()
 	content, pipe := io.Pipe()
@@ -71,10 +74,10 @@ func (b *baseKeeper) uploadBase(ctx context.Context, view *fsm.State) (base hist
 	written := progress.NewCounter(func(bytes uint64) { b.config.Log.Info("writing a base", "MiB", bytes>>20) })
 	stored, now := make(chan error, 1), b.config.Now()
 	// CopyArchive may substitute a newer state, so the upload starts only in its callback.
-	err = b.replica.CopyArchive(view, io.MultiWriter(pipe, written, stall), func(view *fsm.State, w io.Writer) error {
+	err = b.replica.CopyArchive(view, io.MultiWriter(conflictGuard{b.Shipper}, pipe, written, stall), func(view *fsm.State, w io.Writer) error {
 		go func() {
 			var err error
-			base, err = b.history.PutBase(ctx, view, now, content)
+			base, err = b.history.PutBaseFor(ctx, recipients, view, now, content)
 			content.CloseWithError(err)
 			stored <- err
 		}()
@@ -87,8 +90,8 @@ func (b *baseKeeper) uploadBase(ctx context.Context, view *fsm.State) (base hist
 }
 
 // prune deletes what the retention window no longer needs. It reads a base to verify it first.
-func (b *baseKeeper) prune(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, pruneTimeout+restoreTime(b.chain.base))
+func (b *baseKeeper) prune(ctx context.Context, retention time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, pruneTimeout+restoreTime(b.chain.base.Base))
 	defer cancel()
 	// A directory may take its timestamps from this node's clock, so the store is not enough of a
 	// witness.
@@ -101,7 +104,7 @@ func (b *baseKeeper) prune(ctx context.Context) error {
 	if stored := b.chain.base.Stored; time.Since(b.baseStored) > time.Minute && stored.Before(now) {
 		now = stored
 	}
-	pruned, err := b.history.Prune(ctx, now, b.config.Retention)
+	pruned, err := b.history.Prune(ctx, now, retention)
 	if len(pruned.Corrupt) > 0 {
 		b.config.Log.Error("the continuous backup has corrupt bases; keeping an older one", "bases", pruned.Corrupt)
 	}

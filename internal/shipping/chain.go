@@ -1,14 +1,11 @@
 package shipping
 
 import (
-	"context"
+	"cmp"
 	"time"
 
 	"github.com/kvonce/kvonce/internal/backup/history"
 )
-
-// listTimeout is how long the store may take for one page of a listing.
-const listTimeout = 20 * time.Second
 
 // span summarizes segments, which must be added in the order of their last index.
 type span struct {
@@ -27,37 +24,50 @@ func (s *span) add(segment history.Segment) {
 	s.last = segment
 }
 
-// chain is the newest base and the log that follows it.
+// chain is the newest intact base and the log that follows it.
 type chain struct {
-	base history.Base
-	log  span
+	base   storedBase
+	oldest time.Time // the time of the oldest intact base
+	log    span
 	// required is an index that the chain must reach, although no segment may show that.
-	required uint64
+	// requiredBase is the index of the newest base that is known to have existed.
+	required, requiredBase uint64
+	proven                 uint64 // the last index of the last object that matches this node's log
+	// plaintext and ciphertext report whether any object is unencrypted, and whether any is encrypted.
+	plaintext, ciphertext bool
+	mixedKeys, contested  bool // what the notes say
+}
+
+// chainFrom returns a chain without segments.
+func chainFrom(bases []storedBase) (c chain) {
+	for _, b := range bases {
+		if c.requiredBase = b.Index; !b.damaged {
+			c.base, c.oldest = b, cmp.Or(c.oldest, b.manifest.Time, b.Time)
+		}
+	}
+	c.log.reach, c.plaintext, c.ciphertext = c.base.Index, !c.base.Encrypted, c.base.Encrypted
+	return c
+}
+
+// add takes objects in the order of their last index.
+func (c *chain) add(o object) {
+	if o.origin == own {
+		c.proven = o.Last
+	}
+	switch {
+	case o.base != nil || o.Last <= c.base.Index:
+	case o.Size == 0:
+		c.required = max(c.required, o.Last)
+	default:
+		c.log.add(o.Segment)
+		c.plaintext, c.ciphertext = c.plaintext || !o.Encrypted, c.ciphertext || o.Encrypted
+	}
 }
 
 func (c *chain) hasBase() bool { return c.base.Index > 0 }
 
-func (c *chain) broken() bool { return max(c.log.last.Last, c.required) > c.log.reach }
-
-// survey returns the chain as it is now. While the base is the same, it lists only the segments
-// that c does not cover.
-func (c chain) survey(ctx context.Context, h *history.History) (chain, error) {
-	ctx, stall := withStallTimer(ctx, listTimeout)
-	defer stall.Close()
-	bases, err := h.Bases(ctx)
-	if err != nil || len(bases) == 0 {
-		return chain{}, err
-	}
-	if newest := bases[len(bases)-1]; newest.Name != c.base.Name {
-		c.base, c.log.reach = newest, newest.Index
-	}
-	c.log.last = history.Segment{}
-	for segment, err := range h.Segments(ctx, c.log.reach) {
-		if err != nil {
-			return chain{}, err
-		}
-		c.log.add(segment)
-		stall.Restart()
-	}
-	return c, nil
+func (c *chain) broken() bool {
+	return max(c.log.last.Last, c.required) > c.log.reach || c.requiredBase > c.base.Index
 }
+
+func (c *chain) complete() bool { return c.hasBase() && !c.broken() }

@@ -54,11 +54,11 @@ type logShipper struct {
 	ledTerm          uint64
 	listed, uploaded time.Time // when the last listing and the last upload began
 	// resumed is false if backlog.shipped may be outdated, such as after an upload that timed out.
-	resumed     bool
-	retries     int    // failed attempts since the last progress
-	failedAt    uint64 // backlog.shipped at the last failure
-	retryAt     time.Time
-	conflicting history.Segment // the segment that was found to conflict with the log, or zero
+	resumed   bool
+	retries   int    // failed attempts since the last progress
+	failedAt  uint64 // backlog.shipped at the last failure
+	retryAt   time.Time
+	suspended bool // by a conflict
 }
 
 func newLogShipper(s *Shipper, r *replica.Replica, h *history.History) *logShipper {
@@ -69,7 +69,7 @@ func (l *logShipper) run(ctx context.Context) {
 	for ok := true; ok; ok = sleep(ctx, pollInterval) {
 		l.backlog.scan()
 		l.publish()
-		if time.Now().Before(l.retryAt) {
+		if !l.mayShip() || time.Now().Before(l.retryAt) {
 			continue
 		}
 		if err := l.step(ctx); ctx.Err() == nil {
@@ -77,6 +77,24 @@ func (l *logShipper) run(ctx context.Context) {
 		}
 	}
 	l.flush(context.WithoutCancel(ctx))
+}
+
+// mayShip reports whether the store holds only this history. After a conflict, the shipper starts
+// over, because it may have counted the other history's segments as shipped.
+func (l *logShipper) mayShip() bool {
+	k := l.knowledge()
+	if l.suspended && k.verified {
+		l.backlog.setShipped(0)
+		l.resumed, l.retryAt = false, time.Time{}
+	}
+	l.suspended = k.conflict != nil
+	return k.verified
+}
+
+// leaderShips reports whether the leader last said that it writes to this node's location.
+func (l *logShipper) leaderShips() bool {
+	m := l.members.find(l.replica.Leader().GetNodeId())
+	return !m.known || m.ships() && m.backup.GetLocation() == l.config.Store.String() && m.backup.GetError() == ""
 }
 
 // leads reports whether this node is the leader, or just was.
@@ -134,6 +152,9 @@ func (l *logShipper) flush(ctx context.Context) {
 	if l.backlog.shipped >= l.replica.View().Index() {
 		return
 	}
+	if !l.mayShip() {
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	err := l.resume(ctx)
@@ -156,7 +177,7 @@ func (l *logShipper) record(err error) {
 	default:
 		l.retries = 0
 	}
-	if errors.Is(err, errBehindStore) {
+	if errors.Is(err, errBehindStore) || errors.As(err, new(*conflictError)) {
 		err = nil
 	} else if err != nil {
 		l.failed("cannot ship the log to the continuous backup; will retry", err)
@@ -165,11 +186,13 @@ func (l *logShipper) record(err error) {
 }
 
 func (l *logShipper) publish() {
-	l.replica.HoldLogFrom(l.backlog.shipped) // the last shipped entry too, for verifyHistory
-	leads := l.leads()
+	// Shipped entries stay until a survey has compared them with the store.
+	c := l.knowledge().chain
+	l.replica.HoldLogFrom(min(l.backlog.shipped, max(c.base.Index, c.log.last.Last)))
+	follows := !l.leads() && l.leaderShips()
 	l.update(func(k *knowledge) {
 		k.shipped, k.unshippedSince, k.lagAsOf = l.backlog.shipped, l.backlog.firstWrite, time.Time{}
-		if !leads && k.logErr == nil {
+		if follows && k.verified && k.logErr == nil {
 			k.lagAsOf = l.listed
 		}
 	})
@@ -236,6 +259,12 @@ func (l *logShipper) readSegment(first, last uint64) (entries []raft.Log, bytes 
 func (l *logShipper) upload(ctx context.Context, entries []raft.Log, bytes int, end *history.Checkpoint) error {
 	ctx, stall := withStallTimer(ctx, l.timeout(bytes))
 	defer stall.Close()
+	if c := l.knowledge().conflict; c != nil {
+		return c
+	}
+	if err := l.noteMixedKeys(ctx, l.history, entries[len(entries)-1].Index); err != nil {
+		return err
+	}
 	segment, err := l.history.PutSegment(ctx, entries, end)
 	if err != nil {
 		return err
@@ -244,7 +273,7 @@ func (l *logShipper) upload(ctx context.Context, entries []raft.Log, bytes int, 
 		l.requestSurvey()
 	}
 	l.backlog.setShipped(segment.Last)
-	l.update(func(k *knowledge) { k.uploaded += uint64(segment.Size) })
+	l.update(func(k *knowledge) { k.uploaded, k.lastUploaded = k.uploaded+uint64(segment.Size), segment.Last })
 	l.publish()
 	return nil
 }

@@ -221,7 +221,7 @@ func TestAnotherHistoryUnderTheSameIDIsLeftAlone(t *testing.T) {
 				r.writeFor(15 * time.Second) // the cluster passes the store
 				r.SnapshotAll(leader)
 				r.awaitState(Conflict, r.Nodes...)
-				require.Len(t, r.store.Objects(), 1)
+				require.Len(t, r.names("base/", "log/"), 1)
 
 				require.NoError(t, r.store.Delete(t.Context(), foreign.Name))
 				r.awaitState(Current, r.Nodes...)
@@ -312,7 +312,7 @@ func TestConflictOutlastsTheLogThatShowedIt(t *testing.T) {
 		r.awaitState(Conflict, r.Nodes...)
 		r.dropLog()
 		r.writeFor(15 * time.Second)
-		require.Len(t, r.store.Objects(), 1)
+		require.Len(t, r.names("base/", "log/"), 1)
 		r.awaitState(Conflict, r.Nodes...)
 
 		require.NoError(t, r.store.Delete(t.Context(), foreign.Name))

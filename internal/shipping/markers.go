@@ -32,13 +32,13 @@ type sighting struct{ modified, at time.Time }
 func (m *markers) own() string { return m.prefix + url.PathEscape(m.node) }
 
 // othersWriting reports whether another node is writing a base.
-func (m *markers) othersWriting(ctx context.Context) (busy bool, err error) {
+func (m *markers) othersWriting(ctx context.Context) (busy bool) {
 	ctx, stall := withStallTimer(ctx, markerExpiry)
 	defer stall.Close()
 	seen := map[string]sighting{}
 	for o, err := range m.store.List(ctx, m.prefix, "") {
 		if err != nil {
-			return false, err
+			return false
 		}
 		s, known := m.seen[o.Name]
 		if !known || !s.modified.Equal(o.Modified) {
@@ -48,15 +48,13 @@ func (m *markers) othersWriting(ctx context.Context) (busy bool, err error) {
 		busy = busy || o.Name != m.own() && time.Since(s.at) < markerExpiry
 	}
 	m.seen = seen
-	return busy, nil
+	return busy
 }
 
 // announce keeps this node's marker fresh until withdraw is called. That also deletes the expired
 // markers of other nodes.
-func (m *markers) announce(ctx context.Context) (withdraw func(), err error) {
-	if err := m.put(ctx); err != nil {
-		return nil, err
-	}
+func (m *markers) announce(ctx context.Context) (withdraw func()) {
+	m.put(ctx)
 	names := []string{m.own()}
 	for name := range m.seen {
 		names = append(names, name)
@@ -66,7 +64,7 @@ func (m *markers) announce(ctx context.Context) (withdraw func(), err error) {
 	go func() {
 		defer close(stopped)
 		for sleep(refreshing, markerInterval) {
-			_ = m.put(refreshing) // at worst, another node writes a base too
+			m.put(refreshing)
 		}
 	}()
 	return func() {
@@ -75,11 +73,11 @@ func (m *markers) announce(ctx context.Context) (withdraw func(), err error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
 		defer cancel()
 		_ = m.store.Delete(ctx, names...) // a marker that remains expires
-	}, nil
+	}
 }
 
-func (m *markers) put(ctx context.Context) error {
+func (m *markers) put(ctx context.Context) {
 	ctx, stall := withStallTimer(ctx, markerExpiry)
 	defer stall.Close()
-	return m.store.Put(ctx, m.own(), bytes.NewReader(nil))
+	_ = m.store.Put(ctx, m.own(), bytes.NewReader(nil)) // at worst, another node writes a base too
 }

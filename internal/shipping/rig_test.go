@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"filippo.io/age"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/backup/history"
@@ -23,11 +24,13 @@ import (
 // rig is an in-memory cluster whose shippers share a store. All its times are simulated.
 type rig struct {
 	*memcluster.Cluster
-	t         *testing.T
-	store     *storetest.Memory
-	retention time.Duration
-	shippers  map[*memcluster.Node]*Shipper
-	stops     map[*memcluster.Node]func()
+	t          *testing.T
+	store      *storetest.Memory
+	retention  time.Duration
+	recipients []age.Recipient
+	reports    sync.Map // by node ID, a function that returns its status
+	shippers   map[*memcluster.Node]*Shipper
+	stops      map[*memcluster.Node]func()
 }
 
 // withCluster runs a test against three nodes whose shippers have not started.
@@ -68,12 +71,13 @@ func caller(ctx context.Context) string {
 
 func (r *rig) ship(nodes ...*memcluster.Node) {
 	for _, m := range nodes {
-		s := New(Config{Store: r.store, Retention: r.retention, Node: m.ID, Log: slog.New(slog.DiscardHandler),
+		s := New(Config{Store: r.store, Retention: r.retention, Recipients: r.recipients, Node: m.ID,
+			Log: slog.New(slog.DiscardHandler),
 			Now: func() time.Time { return time.Now().Add(time.Duration(m.Ahead.Load())) }})
 		ctx, cancel := context.WithCancel(context.WithValue(context.Background(), nodeKey{}, m.ID))
 		var wg sync.WaitGroup
 		replica := m.Replica
-		wg.Go(func() { s.Run(ctx, replica) })
+		r.run(ctx, &wg, s, replica)
 		r.shippers[m], r.stops[m] = s, func() { cancel(); wg.Wait() }
 	}
 }
@@ -103,8 +107,17 @@ func (r *rig) history() *history.History {
 
 // stored returns the store's chain, as a restore would find it.
 func (r *rig) stored() chain {
-	c, err := chain{}.survey(context.Background(), r.history())
-	require.NoError(r.t, err)
+	var c chain
+	for _, b := range r.bases() {
+		c.log.reach = b.Index
+	}
+	if c.log.reach == 0 {
+		return c
+	}
+	for segment, err := range r.history().Segments(context.Background(), c.log.reach) {
+		require.NoError(r.t, err)
+		c.log.add(segment)
+	}
 	return c
 }
 

@@ -22,10 +22,6 @@ const (
 	maxReplay = 30 * time.Minute
 	// restoreRate estimates how many bytes of a base are restored per second.
 	restoreRate = 10 << 20
-	// surveyInterval is how often a node lists what is new in the store. It lists the whole chain
-	// every fullSurveyInterval, to notice deleted segments.
-	surveyInterval     = time.Minute
-	fullSurveyInterval = time.Hour
 	// turnDelay is how long each node leaves an urgent base to the node before it.
 	turnDelay = 2 * time.Second
 	// pruneAttempts outlasts a brief outage of the store. Each attempt may read a whole base.
@@ -38,12 +34,12 @@ var baseRetryDelay = backoff.New(2*time.Second, 30*time.Second)
 // so a base does not depend on who leads. If two nodes start at once, both bases are valid.
 type baseKeeper struct {
 	*Shipper
-	replica *replica.Replica
-	history *history.History
-	markers markers
+	replica  *replica.Replica
+	history  *history.History
+	surveyor *surveyor
+	markers  markers
 
 	chain       chain
-	fullSurvey  time.Time     // when the whole chain was last listed
 	baseSeen    time.Time     // when this node first saw chain.base
 	appliedThen time.Duration // the replica's total apply time at that moment
 	baseStored  time.Time     // when this node last completed a base
@@ -51,24 +47,28 @@ type baseKeeper struct {
 	// failure is why this node's last base or pruning failed. A newer base makes it irrelevant.
 	failure    error
 	prunesLeft int
+	pruneAt    time.Time // when to reconsider a pruning that was postponed
+	// rekeyPause doubles with each base for new keys, in case writers with different keys do not know
+	// that they share a store.
+	rekeyPause time.Duration
 }
 
-func newBaseKeeper(s *Shipper, r *replica.Replica, h *history.History) *baseKeeper {
-	return &baseKeeper{Shipper: s, replica: r, history: h, prunesLeft: pruneAttempts,
+func newBaseKeeper(s *Shipper, r *replica.Replica, h *history.History, surveyor *surveyor) *baseKeeper {
+	return &baseKeeper{Shipper: s, replica: r, history: h, surveyor: surveyor, prunesLeft: pruneAttempts,
 		markers: markers{store: s.config.Store, prefix: h.Prefix() + "running/", node: s.config.Node}}
 }
 
 func (b *baseKeeper) run(ctx context.Context) {
 	for failures := 0; ; {
 		began := time.Now()
-		pause, err := b.step(ctx)
+		pause, err := pollInterval, b.step(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		b.update(func(k *knowledge) { k.baseErr = cmp.Or(err, b.failure) })
-		if err == nil {
+		b.update(func(k *knowledge) { k.baseErr = b.failure })
+		if b.failure == nil {
 			failures = 0
-		} else {
+		} else if err != nil {
 			b.failed("cannot maintain the bases of the continuous backup; will retry", err)
 			// The pause gives another node its turn, and limits the work that long attempts waste.
 			pause = max(baseRetryDelay.Delay(failures), time.Since(began)/2)
@@ -83,92 +83,84 @@ func (b *baseKeeper) run(ctx context.Context) {
 func (b *baseKeeper) pause(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
-	case <-b.chainChanged:
-		b.fullSurvey = time.Time{}
+	case command := <-b.commands:
+		command(ctx, b)
 	case <-ctx.Done():
 	}
 	return ctx.Err() == nil
 }
 
-// step surveys the store and takes a base if one is due and it is this node's turn. It returns the
-// time until the next step.
-func (b *baseKeeper) step(ctx context.Context) (time.Duration, error) {
+// step takes a base if one is due and it is this node's turn.
+func (b *baseKeeper) step(ctx context.Context) error {
 	// The markers are listed first. A base whose marker is gone then appears in the survey.
-	turn, err := b.hasTurn(ctx)
-	if err == nil {
-		err = b.survey(ctx)
+	turn := b.hasTurn(ctx)
+	if turn {
+		b.members.poll(ctx)
+		if turn = b.surveyor.survey(ctx, false) == nil; !turn {
+			sleep(ctx, turnDelay)
+		}
 	}
-	if err != nil {
-		return 0, err
+	if !b.adoptSurvey() {
+		b.dueSince = time.Time{}
+		return nil
 	}
 	// Pruning comes first, because a full store has no space for a base. Its error is in b.failure.
 	pruneErr, reason := b.pruneIfOwed(ctx), b.due()
 	if reason == "" {
 		b.dueSince = time.Time{}
-		return b.surveyEvery(), pruneErr
+		return pruneErr
 	}
 	if !turn {
 		b.dueSince = cmp.Or(b.dueSince, time.Now())
-		return min(max(pollInterval, b.turnAfter()-time.Since(b.dueSince)), b.turnLength()), nil
+		return nil
 	}
 	b.dueSince = time.Time{}
-	err = b.takeBase(ctx, reason)
-	if errors.Is(err, errCannotRead) {
-		return turnDelay, nil
-	}
-	if err != nil {
+	if err := b.takeBase(ctx, reason); errors.Is(err, errCannotRead) {
+		sleep(ctx, turnDelay)
+		return nil
+	} else if err != nil {
 		b.failure = fmt.Errorf("write a base: %w", err)
-		return 0, b.failure
+		return b.failure
 	}
-	b.prunesLeft, b.baseStored = pruneAttempts, time.Now()
-	if err = b.survey(ctx); err == nil {
-		err = b.pruneIfOwed(ctx)
+	if reason == otherKeys {
+		b.rekeyPause = min(maxBaseAge, max(b.surveyEvery(), 2*b.rekeyPause))
 	}
-	return b.surveyEvery(), err
+	_ = b.surveyor.survey(ctx, false) // the surveyor reports its errors
+	return nil
+}
+
+// adoptSurvey reports whether the last survey succeeded and found only this cluster's history.
+func (b *baseKeeper) adoptSurvey() bool {
+	k := b.knowledge()
+	if k.chain.base.Name != b.chain.base.Name {
+		b.baseSeen, b.appliedThen, b.failure = time.Now(), b.replica.ApplyTime(), nil
+	}
+	b.chain = k.chain
+	return k.verified && k.surveyErr == nil && time.Since(k.surveyed) <= maxSurveyAge
 }
 
 // pruneIfOwed prunes unless that has succeeded, or failed too often, since this node started or
 // last took a base.
 func (b *baseKeeper) pruneIfOwed(ctx context.Context) error {
-	if b.prunesLeft == 0 || !b.chain.hasBase() || !b.knowledge().verified {
+	if b.prunesLeft == 0 || !b.chain.hasBase() || b.chain.contested || time.Now().Before(b.pruneAt) {
+		return nil
+	}
+	b.pruneAt = time.Now().Add(turnDelay)
+	retention, unknown := longestRetention(b.config.Retention, b.members.poll(ctx))
+	if unknown != "" {
+		if ok, _ := b.throttle.Allow("retention", time.Now()); ok {
+			b.config.Log.Info("expired backups stay until every member has reported its --backup-retention", "member", unknown)
+		}
 		return nil
 	}
 	b.prunesLeft--
-	if b.failure = b.prune(ctx); b.failure == nil {
+	if b.failure = b.prune(ctx, retention); b.failure == nil {
 		b.prunesLeft = 0
 	}
 	return b.failure
 }
 
-func (b *baseKeeper) survey(ctx context.Context) error {
-	from, full := b.chain, time.Since(b.fullSurvey) >= fullSurveyInterval
-	if full {
-		from = chain{}
-	}
-	found, err := from.survey(ctx, b.history)
-	if err != nil {
-		return err
-	}
-	if found.hasBase() {
-		found.required = b.knowledge().unshippable
-	}
-	if found.base.Name != b.chain.base.Name {
-		b.baseSeen, b.appliedThen, b.failure = time.Now(), b.replica.ApplyTime(), nil
-		if found.base.Encrypted && len(b.config.Recipients) == 0 {
-			b.config.Log.Warn("the newest base is encrypted, but this node uploads unencrypted data; set --backup-recipient",
-				"location", b.config.Store.String())
-		}
-	}
-	if found.broken() && !b.chain.broken() {
-		b.config.Log.Error("ALARM: the continuous backup has a gap; later writes cannot be restored until a new base completes",
-			"location", b.config.Store.String(), "last_restorable_index", found.log.reach)
-	}
-	if b.chain = found; full {
-		b.fullSurvey = time.Now()
-	}
-	b.update(func(k *knowledge) { k.chain = found })
-	return nil
-}
+const otherKeys = "the recipients have changed"
 
 // due returns why a base is needed, or "" if none is.
 func (b *baseKeeper) due() string {
@@ -181,10 +173,13 @@ func (b *baseKeeper) due() string {
 	case !b.chain.hasBase():
 		return "the store has no base"
 	case b.chain.broken():
-		return "the log has a gap"
+		return "the log has a gap, or a base is damaged"
+	case !b.chain.writtenFor(b.recipients) && base.unread == nil && time.Since(b.baseStored) >= b.rekeyPause &&
+		b.keysAgree(b.members.last()):
+		return otherKeys
 	case age >= b.baseEvery():
 		return "the newest base is old"
-	case b.replica.ApplyTime()-b.appliedThen > max(maxReplay, restoreTime(base)):
+	case b.replica.ApplyTime()-b.appliedThen > max(maxReplay, restoreTime(base.Base)):
 		return "replaying the log would take long"
 	}
 	return ""
@@ -194,16 +189,15 @@ func restoreTime(base history.Base) time.Duration {
 	return time.Duration(base.Size/restoreRate) * time.Second
 }
 
-func (b *baseKeeper) baseEvery() time.Duration { return min(maxBaseAge, b.config.Retention) }
-
-func (b *baseKeeper) surveyEvery() time.Duration {
-	return min(surveyInterval, max(time.Second, b.baseEvery()/10))
+func (b *baseKeeper) baseEvery() time.Duration {
+	retention, _ := longestRetention(b.config.Retention, b.members.last())
+	return min(maxBaseAge, retention)
 }
 
 // turnLength is how long a node leaves a base to the node before it. Unless the base is urgent,
 // that node gets the time to notice that it is due.
 func (b *baseKeeper) turnLength() time.Duration {
-	if !b.chain.hasBase() || b.chain.broken() {
+	if !b.chain.complete() || !b.chain.writtenFor(b.recipients) {
 		return turnDelay
 	}
 	return max(turnDelay, 2*b.surveyEvery())
@@ -230,14 +224,14 @@ func (b *baseKeeper) turnAfter() time.Duration {
 }
 
 // hasTurn reports whether this node has waited its turn and no other is writing a base.
-func (b *baseKeeper) hasTurn(ctx context.Context) (bool, error) {
+func (b *baseKeeper) hasTurn(ctx context.Context) bool {
 	if b.dueSince.IsZero() || time.Since(b.dueSince) < b.turnAfter() {
-		return false, nil
+		return false
 	}
-	busy, err := b.markers.othersWriting(ctx)
+	busy := b.markers.othersWriting(ctx)
 	if busy {
 		sleep(ctx, turnDelay)
 		b.dueSince = time.Time{}
 	}
-	return err == nil && !busy, err
+	return !busy
 }

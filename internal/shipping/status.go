@@ -11,27 +11,41 @@ const (
 	Starting State = "starting"
 	// Current means that the newest base and the log after it are complete, up to Status.Lag.
 	Current State = "current"
-	// Broken means that log entries after the newest base are missing. The next base repairs that.
+	// Broken means that the newest base, or log entries after it, are missing or empty. The next
+	// base repairs that.
 	Broken State = "broken"
 	// Conflict means that the store holds a different history under this cluster's ID. The node
 	// neither writes to it nor prunes it.
 	Conflict State = "conflict"
+	// Rekeying means that the chain is complete, but is not known to be encrypted for exactly this
+	// node's recipients. A base follows once all writers have the same ones.
+	Rekeying State = "rekeying"
+	// Unknown means that the chain was complete, but that the node cannot check that any more.
+	Unknown State = "unknown"
 )
 
 // Status is what one node knows about the continuous backup.
 type Status struct {
-	Location  string // without credentials
+	Location string // without credentials
+	// Retention and RecipientsHash are this node's settings, which the members compare.
+	Retention      time.Duration
+	RecipientsHash string
+	// Encrypted reports whether the newest base and all segments after it are encrypted.
 	Encrypted bool
+	// Contested reports that another cluster with this ID has found this cluster's objects.
+	Contested bool
 	State     State
 	// Lag is the age of the oldest write that is not in the store, or 0 if there is none. Ticks,
-	// keepalives and digest claims are not writes. A follower that can read the store reports the
-	// lag at its last listing.
+	// keepalives and digest claims are not writes. While the leader ships, a follower that can
+	// read the store reports the lag at its last listing.
 	Lag time.Duration
 	// Shipped is the last log index that is known to be in the store.
 	Shipped uint64
 	// BaseIndex and BaseTime describe the newest base. Both are zero if there is none.
 	BaseIndex uint64
 	BaseTime  time.Time
+	// Oldest is the time of the oldest restorable point, or zero.
+	Oldest time.Time
 	// WritingBase reports whether this node is uploading a base.
 	WritingBase bool
 	// Err is why this node's last attempt to ship, to take a base or to prune failed, or nil.

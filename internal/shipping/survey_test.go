@@ -33,9 +33,9 @@ func TestNodeWithoutARecipientWarnsOfAnEncryptedBase(t *testing.T) {
 		warnings := func(recipients []age.Recipient) int {
 			var log strings.Builder
 			s := New(Config{Store: r.store, Recipients: recipients, Now: time.Now, Log: slog.New(slog.NewTextHandler(&log, nil))})
-			b := newBaseKeeper(s, m.Replica, encrypted)
-			require.NoError(t, b.survey(t.Context()))
-			require.NoError(t, b.survey(t.Context()))
+			b := newSurveyor(s, m.Replica, encrypted)
+			require.NoError(t, b.survey(t.Context(), true))
+			require.NoError(t, b.survey(t.Context(), true))
 			return strings.Count(log.String(), "--backup-recipient")
 		}
 		require.Zero(t, warnings(nil))

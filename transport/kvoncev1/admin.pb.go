@@ -494,6 +494,262 @@ func (x *ClearAlarmResponse) GetStood() bool {
 	return false
 }
 
+// TakeBaseRequest is the request of the TakeBase RPC.
+type TakeBaseRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TakeBaseRequest) Reset() {
+	*x = TakeBaseRequest{}
+	mi := &file_kvonce_v1_admin_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TakeBaseRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TakeBaseRequest) ProtoMessage() {}
+
+func (x *TakeBaseRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_admin_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TakeBaseRequest.ProtoReflect.Descriptor instead.
+func (*TakeBaseRequest) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_admin_proto_rawDescGZIP(), []int{8}
+}
+
+// TakeBaseResponse is the response of the TakeBase RPC.
+type TakeBaseResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	BaseIndex     uint64                 `protobuf:"varint,1,opt,name=base_index,json=baseIndex,proto3" json:"base_index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TakeBaseResponse) Reset() {
+	*x = TakeBaseResponse{}
+	mi := &file_kvonce_v1_admin_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TakeBaseResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TakeBaseResponse) ProtoMessage() {}
+
+func (x *TakeBaseResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_admin_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TakeBaseResponse.ProtoReflect.Descriptor instead.
+func (*TakeBaseResponse) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_admin_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *TakeBaseResponse) GetBaseIndex() uint64 {
+	if x != nil {
+		return x.BaseIndex
+	}
+	return 0
+}
+
+// ResumeBackupRequest is the request of the ResumeBackup RPC.
+type ResumeBackupRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResumeBackupRequest) Reset() {
+	*x = ResumeBackupRequest{}
+	mi := &file_kvonce_v1_admin_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResumeBackupRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResumeBackupRequest) ProtoMessage() {}
+
+func (x *ResumeBackupRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_admin_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResumeBackupRequest.ProtoReflect.Descriptor instead.
+func (*ResumeBackupRequest) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_admin_proto_rawDescGZIP(), []int{10}
+}
+
+// ResumeBackupResponse is the response of the ResumeBackup RPC.
+type ResumeBackupResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of objects that were set aside, and their directory within the location.
+	SetAside  uint64 `protobuf:"varint,1,opt,name=set_aside,json=setAside,proto3" json:"set_aside,omitempty"`
+	Directory string `protobuf:"bytes,2,opt,name=directory,proto3" json:"directory,omitempty"`
+	// The index of the newest base.
+	BaseIndex     uint64 `protobuf:"varint,3,opt,name=base_index,json=baseIndex,proto3" json:"base_index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResumeBackupResponse) Reset() {
+	*x = ResumeBackupResponse{}
+	mi := &file_kvonce_v1_admin_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResumeBackupResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResumeBackupResponse) ProtoMessage() {}
+
+func (x *ResumeBackupResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_admin_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResumeBackupResponse.ProtoReflect.Descriptor instead.
+func (*ResumeBackupResponse) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_admin_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ResumeBackupResponse) GetSetAside() uint64 {
+	if x != nil {
+		return x.SetAside
+	}
+	return 0
+}
+
+func (x *ResumeBackupResponse) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
+func (x *ResumeBackupResponse) GetBaseIndex() uint64 {
+	if x != nil {
+		return x.BaseIndex
+	}
+	return 0
+}
+
+// TurnOffBackupRequest is the request of the TurnOffBackup RPC.
+type TurnOffBackupRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TurnOffBackupRequest) Reset() {
+	*x = TurnOffBackupRequest{}
+	mi := &file_kvonce_v1_admin_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TurnOffBackupRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TurnOffBackupRequest) ProtoMessage() {}
+
+func (x *TurnOffBackupRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_admin_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TurnOffBackupRequest.ProtoReflect.Descriptor instead.
+func (*TurnOffBackupRequest) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_admin_proto_rawDescGZIP(), []int{12}
+}
+
+// TurnOffBackupResponse is the response of the TurnOffBackup RPC.
+type TurnOffBackupResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TurnOffBackupResponse) Reset() {
+	*x = TurnOffBackupResponse{}
+	mi := &file_kvonce_v1_admin_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TurnOffBackupResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TurnOffBackupResponse) ProtoMessage() {}
+
+func (x *TurnOffBackupResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_admin_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TurnOffBackupResponse.ProtoReflect.Descriptor instead.
+func (*TurnOffBackupResponse) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_admin_proto_rawDescGZIP(), []int{13}
+}
+
 var File_kvonce_v1_admin_proto protoreflect.FileDescriptor
 
 const file_kvonce_v1_admin_proto_rawDesc = "" +
@@ -531,13 +787,28 @@ const file_kvonce_v1_admin_proto_rawDesc = "" +
 	"token_hash\x18\x02 \x01(\fR\ttokenHash\"\x1a\n" +
 	"\x18AddAdministratorResponse\"*\n" +
 	"\x12ClearAlarmResponse\x12\x14\n" +
-	"\x05stood\x18\x01 \x01(\bR\x05stood2\xb0\x02\n" +
+	"\x05stood\x18\x01 \x01(\bR\x05stood\"\x11\n" +
+	"\x0fTakeBaseRequest\"1\n" +
+	"\x10TakeBaseResponse\x12\x1d\n" +
+	"\n" +
+	"base_index\x18\x01 \x01(\x04R\tbaseIndex\"\x15\n" +
+	"\x13ResumeBackupRequest\"p\n" +
+	"\x14ResumeBackupResponse\x12\x1b\n" +
+	"\tset_aside\x18\x01 \x01(\x04R\bsetAside\x12\x1c\n" +
+	"\tdirectory\x18\x02 \x01(\tR\tdirectory\x12\x1d\n" +
+	"\n" +
+	"base_index\x18\x03 \x01(\x04R\tbaseIndex\"\x16\n" +
+	"\x14TurnOffBackupRequest\"\x17\n" +
+	"\x15TurnOffBackupResponse2\x9a\x04\n" +
 	"\x05Admin\x12:\n" +
 	"\x05State\x12\x17.kvonce.v1.StateRequest\x1a\x18.kvonce.v1.StateResponse\x12C\n" +
 	"\bSnapshot\x12\x1a.kvonce.v1.SnapshotRequest\x1a\x1b.kvonce.v1.SnapshotResponse\x12I\n" +
 	"\n" +
 	"ClearAlarm\x12\x1c.kvonce.v1.ClearAlarmRequest\x1a\x1d.kvonce.v1.ClearAlarmResponse\x12[\n" +
-	"\x10AddAdministrator\x12\".kvonce.v1.AddAdministratorRequest\x1a#.kvonce.v1.AddAdministratorResponseB6Z4github.com/kvonce/kvonce/transport/kvoncev1;kvoncev1b\x06proto3"
+	"\x10AddAdministrator\x12\".kvonce.v1.AddAdministratorRequest\x1a#.kvonce.v1.AddAdministratorResponse\x12C\n" +
+	"\bTakeBase\x12\x1a.kvonce.v1.TakeBaseRequest\x1a\x1b.kvonce.v1.TakeBaseResponse\x12O\n" +
+	"\fResumeBackup\x12\x1e.kvonce.v1.ResumeBackupRequest\x1a\x1f.kvonce.v1.ResumeBackupResponse\x12R\n" +
+	"\rTurnOffBackup\x12\x1f.kvonce.v1.TurnOffBackupRequest\x1a .kvonce.v1.TurnOffBackupResponseB6Z4github.com/kvonce/kvonce/transport/kvoncev1;kvoncev1b\x06proto3"
 
 var (
 	file_kvonce_v1_admin_proto_rawDescOnce sync.Once
@@ -551,7 +822,7 @@ func file_kvonce_v1_admin_proto_rawDescGZIP() []byte {
 	return file_kvonce_v1_admin_proto_rawDescData
 }
 
-var file_kvonce_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_kvonce_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_kvonce_v1_admin_proto_goTypes = []any{
 	(*StateRequest)(nil),             // 0: kvonce.v1.StateRequest
 	(*StateResponse)(nil),            // 1: kvonce.v1.StateResponse
@@ -561,21 +832,33 @@ var file_kvonce_v1_admin_proto_goTypes = []any{
 	(*AddAdministratorRequest)(nil),  // 5: kvonce.v1.AddAdministratorRequest
 	(*AddAdministratorResponse)(nil), // 6: kvonce.v1.AddAdministratorResponse
 	(*ClearAlarmResponse)(nil),       // 7: kvonce.v1.ClearAlarmResponse
+	(*TakeBaseRequest)(nil),          // 8: kvonce.v1.TakeBaseRequest
+	(*TakeBaseResponse)(nil),         // 9: kvonce.v1.TakeBaseResponse
+	(*ResumeBackupRequest)(nil),      // 10: kvonce.v1.ResumeBackupRequest
+	(*ResumeBackupResponse)(nil),     // 11: kvonce.v1.ResumeBackupResponse
+	(*TurnOffBackupRequest)(nil),     // 12: kvonce.v1.TurnOffBackupRequest
+	(*TurnOffBackupResponse)(nil),    // 13: kvonce.v1.TurnOffBackupResponse
 }
 var file_kvonce_v1_admin_proto_depIdxs = []int32{
-	0, // 0: kvonce.v1.Admin.State:input_type -> kvonce.v1.StateRequest
-	2, // 1: kvonce.v1.Admin.Snapshot:input_type -> kvonce.v1.SnapshotRequest
-	4, // 2: kvonce.v1.Admin.ClearAlarm:input_type -> kvonce.v1.ClearAlarmRequest
-	5, // 3: kvonce.v1.Admin.AddAdministrator:input_type -> kvonce.v1.AddAdministratorRequest
-	1, // 4: kvonce.v1.Admin.State:output_type -> kvonce.v1.StateResponse
-	3, // 5: kvonce.v1.Admin.Snapshot:output_type -> kvonce.v1.SnapshotResponse
-	7, // 6: kvonce.v1.Admin.ClearAlarm:output_type -> kvonce.v1.ClearAlarmResponse
-	6, // 7: kvonce.v1.Admin.AddAdministrator:output_type -> kvonce.v1.AddAdministratorResponse
-	4, // [4:8] is the sub-list for method output_type
-	0, // [0:4] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	0,  // 0: kvonce.v1.Admin.State:input_type -> kvonce.v1.StateRequest
+	2,  // 1: kvonce.v1.Admin.Snapshot:input_type -> kvonce.v1.SnapshotRequest
+	4,  // 2: kvonce.v1.Admin.ClearAlarm:input_type -> kvonce.v1.ClearAlarmRequest
+	5,  // 3: kvonce.v1.Admin.AddAdministrator:input_type -> kvonce.v1.AddAdministratorRequest
+	8,  // 4: kvonce.v1.Admin.TakeBase:input_type -> kvonce.v1.TakeBaseRequest
+	10, // 5: kvonce.v1.Admin.ResumeBackup:input_type -> kvonce.v1.ResumeBackupRequest
+	12, // 6: kvonce.v1.Admin.TurnOffBackup:input_type -> kvonce.v1.TurnOffBackupRequest
+	1,  // 7: kvonce.v1.Admin.State:output_type -> kvonce.v1.StateResponse
+	3,  // 8: kvonce.v1.Admin.Snapshot:output_type -> kvonce.v1.SnapshotResponse
+	7,  // 9: kvonce.v1.Admin.ClearAlarm:output_type -> kvonce.v1.ClearAlarmResponse
+	6,  // 10: kvonce.v1.Admin.AddAdministrator:output_type -> kvonce.v1.AddAdministratorResponse
+	9,  // 11: kvonce.v1.Admin.TakeBase:output_type -> kvonce.v1.TakeBaseResponse
+	11, // 12: kvonce.v1.Admin.ResumeBackup:output_type -> kvonce.v1.ResumeBackupResponse
+	13, // 13: kvonce.v1.Admin.TurnOffBackup:output_type -> kvonce.v1.TurnOffBackupResponse
+	7,  // [7:14] is the sub-list for method output_type
+	0,  // [0:7] is the sub-list for method input_type
+	0,  // [0:0] is the sub-list for extension type_name
+	0,  // [0:0] is the sub-list for extension extendee
+	0,  // [0:0] is the sub-list for field type_name
 }
 
 func init() { file_kvonce_v1_admin_proto_init() }
@@ -589,7 +872,7 @@ func file_kvonce_v1_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvonce_v1_admin_proto_rawDesc), len(file_kvonce_v1_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -25,6 +25,9 @@ const (
 	Admin_Snapshot_FullMethodName         = "/kvonce.v1.Admin/Snapshot"
 	Admin_ClearAlarm_FullMethodName       = "/kvonce.v1.Admin/ClearAlarm"
 	Admin_AddAdministrator_FullMethodName = "/kvonce.v1.Admin/AddAdministrator"
+	Admin_TakeBase_FullMethodName         = "/kvonce.v1.Admin/TakeBase"
+	Admin_ResumeBackup_FullMethodName     = "/kvonce.v1.Admin/ResumeBackup"
+	Admin_TurnOffBackup_FullMethodName    = "/kvonce.v1.Admin/TurnOffBackup"
 )
 
 // AdminClient is the client API for Admin service.
@@ -45,6 +48,13 @@ type AdminClient interface {
 	// AddAdministrator creates a cluster-wide administrator with a token. Use it to regain access
 	// after losing all tokens.
 	AddAdministrator(ctx context.Context, in *AddAdministratorRequest, opts ...grpc.CallOption) (*AddAdministratorResponse, error)
+	// TakeBase writes a base to the continuous backup. The work continues if the caller gives up.
+	TakeBase(ctx context.Context, in *TakeBaseRequest, opts ...grpc.CallOption) (*TakeBaseResponse, error)
+	// ResumeBackup ends a conflict in favor of this cluster, by setting aside the objects of other
+	// histories. The work continues if the caller gives up.
+	ResumeBackup(ctx context.Context, in *ResumeBackupRequest, opts ...grpc.CallOption) (*ResumeBackupResponse, error)
+	// TurnOffBackup confirms that the cluster is meant to run without a continuous backup.
+	TurnOffBackup(ctx context.Context, in *TurnOffBackupRequest, opts ...grpc.CallOption) (*TurnOffBackupResponse, error)
 }
 
 type adminClient struct {
@@ -95,6 +105,36 @@ func (c *adminClient) AddAdministrator(ctx context.Context, in *AddAdministrator
 	return out, nil
 }
 
+func (c *adminClient) TakeBase(ctx context.Context, in *TakeBaseRequest, opts ...grpc.CallOption) (*TakeBaseResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TakeBaseResponse)
+	err := c.cc.Invoke(ctx, Admin_TakeBase_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) ResumeBackup(ctx context.Context, in *ResumeBackupRequest, opts ...grpc.CallOption) (*ResumeBackupResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ResumeBackupResponse)
+	err := c.cc.Invoke(ctx, Admin_ResumeBackup_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) TurnOffBackup(ctx context.Context, in *TurnOffBackupRequest, opts ...grpc.CallOption) (*TurnOffBackupResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TurnOffBackupResponse)
+	err := c.cc.Invoke(ctx, Admin_TurnOffBackup_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AdminServer is the server API for Admin service.
 // All implementations must embed UnimplementedAdminServer
 // for forward compatibility.
@@ -113,6 +153,13 @@ type AdminServer interface {
 	// AddAdministrator creates a cluster-wide administrator with a token. Use it to regain access
 	// after losing all tokens.
 	AddAdministrator(context.Context, *AddAdministratorRequest) (*AddAdministratorResponse, error)
+	// TakeBase writes a base to the continuous backup. The work continues if the caller gives up.
+	TakeBase(context.Context, *TakeBaseRequest) (*TakeBaseResponse, error)
+	// ResumeBackup ends a conflict in favor of this cluster, by setting aside the objects of other
+	// histories. The work continues if the caller gives up.
+	ResumeBackup(context.Context, *ResumeBackupRequest) (*ResumeBackupResponse, error)
+	// TurnOffBackup confirms that the cluster is meant to run without a continuous backup.
+	TurnOffBackup(context.Context, *TurnOffBackupRequest) (*TurnOffBackupResponse, error)
 	mustEmbedUnimplementedAdminServer()
 }
 
@@ -134,6 +181,15 @@ func (UnimplementedAdminServer) ClearAlarm(context.Context, *ClearAlarmRequest) 
 }
 func (UnimplementedAdminServer) AddAdministrator(context.Context, *AddAdministratorRequest) (*AddAdministratorResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AddAdministrator not implemented")
+}
+func (UnimplementedAdminServer) TakeBase(context.Context, *TakeBaseRequest) (*TakeBaseResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method TakeBase not implemented")
+}
+func (UnimplementedAdminServer) ResumeBackup(context.Context, *ResumeBackupRequest) (*ResumeBackupResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ResumeBackup not implemented")
+}
+func (UnimplementedAdminServer) TurnOffBackup(context.Context, *TurnOffBackupRequest) (*TurnOffBackupResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method TurnOffBackup not implemented")
 }
 func (UnimplementedAdminServer) mustEmbedUnimplementedAdminServer() {}
 func (UnimplementedAdminServer) testEmbeddedByValue()               {}
@@ -228,6 +284,60 @@ func _Admin_AddAdministrator_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_TakeBase_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TakeBaseRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).TakeBase(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_TakeBase_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).TakeBase(ctx, req.(*TakeBaseRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_ResumeBackup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ResumeBackupRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ResumeBackup(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ResumeBackup_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ResumeBackup(ctx, req.(*ResumeBackupRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_TurnOffBackup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TurnOffBackupRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).TurnOffBackup(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_TurnOffBackup_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).TurnOffBackup(ctx, req.(*TurnOffBackupRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Admin_ServiceDesc is the grpc.ServiceDesc for Admin service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -250,6 +360,18 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "AddAdministrator",
 			Handler:    _Admin_AddAdministrator_Handler,
+		},
+		{
+			MethodName: "TakeBase",
+			Handler:    _Admin_TakeBase_Handler,
+		},
+		{
+			MethodName: "ResumeBackup",
+			Handler:    _Admin_ResumeBackup_Handler,
+		},
+		{
+			MethodName: "TurnOffBackup",
+			Handler:    _Admin_TurnOffBackup_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -8782,8 +8782,10 @@ type StatusResponse struct {
 	BackupEveryMs uint64 `protobuf:"varint,40,opt,name=backup_every_ms,json=backupEveryMs,proto3" json:"backup_every_ms,omitempty"`
 	// Not set if this node runs without --backup-to.
 	ContinuousBackup *ContinuousBackup `protobuf:"bytes,41,opt,name=continuous_backup,json=continuousBackup,proto3" json:"continuous_backup,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Not set by nodes running 0.4.0 or older.
+	BackupAgreement *BackupAgreement `protobuf:"bytes,42,opt,name=backup_agreement,json=backupAgreement,proto3" json:"backup_agreement,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -9103,17 +9105,100 @@ func (x *StatusResponse) GetContinuousBackup() *ContinuousBackup {
 	return nil
 }
 
+func (x *StatusResponse) GetBackupAgreement() *BackupAgreement {
+	if x != nil {
+		return x.BackupAgreement
+	}
+	return nil
+}
+
+// BackupAgreement is the result of comparing the members' settings for the continuous backup.
+type BackupAgreement struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Where a member last kept a continuous backup. Empty if none did, or if it was turned off.
+	ExpectedLocation string `protobuf:"bytes,1,opt,name=expected_location,json=expectedLocation,proto3" json:"expected_location,omitempty"`
+	// Counts the changes of expected_location. Members adopt the value with the highest generation.
+	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	// A backup is expected, but no member that responds has --backup-to.
+	Ended bool `protobuf:"varint,3,opt,name=ended,proto3" json:"ended,omitempty"`
+	// How another member's settings differ from this node's. Empty if they do not.
+	Difference    string `protobuf:"bytes,4,opt,name=difference,proto3" json:"difference,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupAgreement) Reset() {
+	*x = BackupAgreement{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupAgreement) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupAgreement) ProtoMessage() {}
+
+func (x *BackupAgreement) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupAgreement.ProtoReflect.Descriptor instead.
+func (*BackupAgreement) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{91}
+}
+
+func (x *BackupAgreement) GetExpectedLocation() string {
+	if x != nil {
+		return x.ExpectedLocation
+	}
+	return ""
+}
+
+func (x *BackupAgreement) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *BackupAgreement) GetEnded() bool {
+	if x != nil {
+		return x.Ended
+	}
+	return false
+}
+
+func (x *BackupAgreement) GetDifference() string {
+	if x != nil {
+		return x.Difference
+	}
+	return ""
+}
+
 // ContinuousBackup is what one node knows about the continuous backup.
 type ContinuousBackup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The directory or S3 URL, without credentials.
-	Location  string `protobuf:"bytes,1,opt,name=location,proto3" json:"location,omitempty"`
-	Encrypted bool   `protobuf:"varint,2,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
+	Location string `protobuf:"bytes,1,opt,name=location,proto3" json:"location,omitempty"`
+	// The newest base and all segments after it are encrypted.
+	Encrypted bool `protobuf:"varint,2,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
 	// One of the following. Later versions may add more.
 	//   - starting: the node has not read the store yet, or the store has no base.
 	//   - current: every write can be restored, except for those within lag_ms.
-	//   - broken: log entries after the newest base are missing, until the next base is complete.
+	//   - broken: the newest base or later log entries are missing, until the next base is complete.
 	//   - conflict: the store holds a different history of this cluster, and the node leaves it alone.
+	//   - rekeying: the latest point is not known to be encrypted for exactly this node's recipients.
+	//   - unknown: the node has not been able to check the store for a minute.
 	State string `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
 	// The age of the oldest write that the node does not know to be in the store; 0 if there is none.
 	LagMs uint64 `protobuf:"varint,4,opt,name=lag_ms,json=lagMs,proto3" json:"lag_ms,omitempty"`
@@ -9129,13 +9214,21 @@ type ContinuousBackup struct {
 	// This node's uploads and failed attempts since it started.
 	UploadedBytes uint64 `protobuf:"varint,10,opt,name=uploaded_bytes,json=uploadedBytes,proto3" json:"uploaded_bytes,omitempty"`
 	Failures      uint64 `protobuf:"varint,11,opt,name=failures,proto3" json:"failures,omitempty"`
+	// This node's --backup-retention. Release 0.4.0 sends neither this field nor those below.
+	RetentionMs uint64 `protobuf:"varint,12,opt,name=retention_ms,json=retentionMs,proto3" json:"retention_ms,omitempty"`
+	// A hash of this node's --backup-recipient keys. Empty if it has none.
+	RecipientsHash string `protobuf:"bytes,13,opt,name=recipients_hash,json=recipientsHash,proto3" json:"recipients_hash,omitempty"`
+	// The time of the oldest base, which is the oldest restorable point; 0 if there is none.
+	OldestUnixMs int64 `protobuf:"varint,14,opt,name=oldest_unix_ms,json=oldestUnixMs,proto3" json:"oldest_unix_ms,omitempty"`
+	// Another cluster with the same ID has tried to use the location, so nothing is pruned.
+	Contested     bool `protobuf:"varint,15,opt,name=contested,proto3" json:"contested,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ContinuousBackup) Reset() {
 	*x = ContinuousBackup{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9147,7 +9240,7 @@ func (x *ContinuousBackup) String() string {
 func (*ContinuousBackup) ProtoMessage() {}
 
 func (x *ContinuousBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9160,7 +9253,7 @@ func (x *ContinuousBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinuousBackup.ProtoReflect.Descriptor instead.
 func (*ContinuousBackup) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{91}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ContinuousBackup) GetLocation() string {
@@ -9240,6 +9333,34 @@ func (x *ContinuousBackup) GetFailures() uint64 {
 	return 0
 }
 
+func (x *ContinuousBackup) GetRetentionMs() uint64 {
+	if x != nil {
+		return x.RetentionMs
+	}
+	return 0
+}
+
+func (x *ContinuousBackup) GetRecipientsHash() string {
+	if x != nil {
+		return x.RecipientsHash
+	}
+	return ""
+}
+
+func (x *ContinuousBackup) GetOldestUnixMs() int64 {
+	if x != nil {
+		return x.OldestUnixMs
+	}
+	return 0
+}
+
+func (x *ContinuousBackup) GetContested() bool {
+	if x != nil {
+		return x.Contested
+	}
+	return false
+}
+
 // Storage describes a node's disk use.
 type Storage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -9256,7 +9377,7 @@ type Storage struct {
 
 func (x *Storage) Reset() {
 	*x = Storage{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9268,7 +9389,7 @@ func (x *Storage) String() string {
 func (*Storage) ProtoMessage() {}
 
 func (x *Storage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9281,7 +9402,7 @@ func (x *Storage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storage.ProtoReflect.Descriptor instead.
 func (*Storage) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{92}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Storage) GetDiskFreeBytes() uint64 {
@@ -9326,7 +9447,7 @@ type Warning struct {
 
 func (x *Warning) Reset() {
 	*x = Warning{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9338,7 +9459,7 @@ func (x *Warning) String() string {
 func (*Warning) ProtoMessage() {}
 
 func (x *Warning) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9351,7 +9472,7 @@ func (x *Warning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Warning.ProtoReflect.Descriptor instead.
 func (*Warning) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{93}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Warning) GetName() string {
@@ -9379,7 +9500,7 @@ type Times struct {
 
 func (x *Times) Reset() {
 	*x = Times{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9391,7 +9512,7 @@ func (x *Times) String() string {
 func (*Times) ProtoMessage() {}
 
 func (x *Times) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9404,7 +9525,7 @@ func (x *Times) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Times.ProtoReflect.Descriptor instead.
 func (*Times) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{94}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Times) GetCount() uint64 {
@@ -9432,7 +9553,7 @@ type TimeBound struct {
 
 func (x *TimeBound) Reset() {
 	*x = TimeBound{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9444,7 +9565,7 @@ func (x *TimeBound) String() string {
 func (*TimeBound) ProtoMessage() {}
 
 func (x *TimeBound) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9457,7 +9578,7 @@ func (x *TimeBound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeBound.ProtoReflect.Descriptor instead.
 func (*TimeBound) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{95}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *TimeBound) GetSeconds() float64 {
@@ -9488,7 +9609,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9500,7 +9621,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9513,7 +9634,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{96}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *AddMemberRequest) GetNodeId() string {
@@ -9546,7 +9667,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9558,7 +9679,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9571,7 +9692,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{97}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{98}
 }
 
 // PromoteMemberRequest is the request of the PromoteMember RPC.
@@ -9584,7 +9705,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9596,7 +9717,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9609,7 +9730,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{98}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *PromoteMemberRequest) GetNodeId() string {
@@ -9628,7 +9749,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9640,7 +9761,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9653,7 +9774,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{99}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{100}
 }
 
 // RemoveMemberRequest is the request of the RemoveMember RPC.
@@ -9666,7 +9787,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9678,7 +9799,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9691,7 +9812,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{100}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *RemoveMemberRequest) GetNodeId() string {
@@ -9710,7 +9831,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9722,7 +9843,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9735,7 +9856,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{101}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{102}
 }
 
 // SaveSnapshotRequest is the request of the SaveSnapshot RPC.
@@ -9750,7 +9871,7 @@ type SaveSnapshotRequest struct {
 
 func (x *SaveSnapshotRequest) Reset() {
 	*x = SaveSnapshotRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9762,7 +9883,7 @@ func (x *SaveSnapshotRequest) String() string {
 func (*SaveSnapshotRequest) ProtoMessage() {}
 
 func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9775,7 +9896,7 @@ func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{102}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SaveSnapshotRequest) GetConsistency() Consistency {
@@ -9795,7 +9916,7 @@ type SaveSnapshotResponse struct {
 
 func (x *SaveSnapshotResponse) Reset() {
 	*x = SaveSnapshotResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9807,7 +9928,7 @@ func (x *SaveSnapshotResponse) String() string {
 func (*SaveSnapshotResponse) ProtoMessage() {}
 
 func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9820,7 +9941,7 @@ func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{103}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *SaveSnapshotResponse) GetData() []byte {
@@ -9843,7 +9964,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9855,7 +9976,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9868,7 +9989,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{104}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ListClientsRequest) GetAfterId() uint64 {
@@ -9908,7 +10029,7 @@ type ClientInfo struct {
 
 func (x *ClientInfo) Reset() {
 	*x = ClientInfo{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9920,7 +10041,7 @@ func (x *ClientInfo) String() string {
 func (*ClientInfo) ProtoMessage() {}
 
 func (x *ClientInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9933,7 +10054,7 @@ func (x *ClientInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientInfo.ProtoReflect.Descriptor instead.
 func (*ClientInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{105}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ClientInfo) GetId() uint64 {
@@ -10017,7 +10138,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10029,7 +10150,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10042,7 +10163,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{106}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ListClientsResponse) GetClients() []*ClientInfo {
@@ -10068,7 +10189,7 @@ type GetSettingsRequest struct {
 
 func (x *GetSettingsRequest) Reset() {
 	*x = GetSettingsRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10080,7 +10201,7 @@ func (x *GetSettingsRequest) String() string {
 func (*GetSettingsRequest) ProtoMessage() {}
 
 func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10093,7 +10214,7 @@ func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{107}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{108}
 }
 
 // SettingInfo describes a replicated setting and its current value.
@@ -10113,7 +10234,7 @@ type SettingInfo struct {
 
 func (x *SettingInfo) Reset() {
 	*x = SettingInfo{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10125,7 +10246,7 @@ func (x *SettingInfo) String() string {
 func (*SettingInfo) ProtoMessage() {}
 
 func (x *SettingInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10138,7 +10259,7 @@ func (x *SettingInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingInfo.ProtoReflect.Descriptor instead.
 func (*SettingInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{108}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SettingInfo) GetName() string {
@@ -10200,7 +10321,7 @@ type GetSettingsResponse struct {
 
 func (x *GetSettingsResponse) Reset() {
 	*x = GetSettingsResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10212,7 +10333,7 @@ func (x *GetSettingsResponse) String() string {
 func (*GetSettingsResponse) ProtoMessage() {}
 
 func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10225,7 +10346,7 @@ func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsResponse.ProtoReflect.Descriptor instead.
 func (*GetSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{109}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *GetSettingsResponse) GetSettings() []*SettingInfo {
@@ -10246,7 +10367,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10258,7 +10379,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10271,7 +10392,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{110}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *TransferLeaderRequest) GetNodeId() string {
@@ -10291,7 +10412,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10303,7 +10424,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10316,7 +10437,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{111}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *TransferLeaderResponse) GetLeader() *Leader {
@@ -10336,7 +10457,7 @@ type SetSettings_Setting struct {
 
 func (x *SetSettings_Setting) Reset() {
 	*x = SetSettings_Setting{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[112]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10348,7 +10469,7 @@ func (x *SetSettings_Setting) String() string {
 func (*SetSettings_Setting) ProtoMessage() {}
 
 func (x *SetSettings_Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[112]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11025,7 +11146,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\fhttp_address\x18\x04 \x01(\tR\vhttpAddress\x12\x14\n" +
 	"\x05voter\x18\x05 \x01(\bR\x05voter\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x12#\n" +
-	"\rfeature_level\x18\a \x01(\rR\ffeatureLevel\"\xe6\v\n" +
+	"\rfeature_level\x18\a \x01(\rR\ffeatureLevel\"\xad\f\n" +
 	"\x0eStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fcluster_name\x18\x02 \x01(\tR\vclusterName\x12 \n" +
@@ -11077,7 +11198,17 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x1acertificate_expiry_unix_ms\x18& \x01(\x03R\x17certificateExpiryUnixMs\x12-\n" +
 	"\x13last_backup_unix_ms\x18' \x01(\x03R\x10lastBackupUnixMs\x12&\n" +
 	"\x0fbackup_every_ms\x18( \x01(\x04R\rbackupEveryMs\x12H\n" +
-	"\x11continuous_backup\x18) \x01(\v2\x1b.kvonce.v1.ContinuousBackupR\x10continuousBackup\"\xdb\x02\n" +
+	"\x11continuous_backup\x18) \x01(\v2\x1b.kvonce.v1.ContinuousBackupR\x10continuousBackup\x12E\n" +
+	"\x10backup_agreement\x18* \x01(\v2\x1a.kvonce.v1.BackupAgreementR\x0fbackupAgreement\"\x94\x01\n" +
+	"\x0fBackupAgreement\x12+\n" +
+	"\x11expected_location\x18\x01 \x01(\tR\x10expectedLocation\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\x04R\n" +
+	"generation\x12\x14\n" +
+	"\x05ended\x18\x03 \x01(\bR\x05ended\x12\x1e\n" +
+	"\n" +
+	"difference\x18\x04 \x01(\tR\n" +
+	"difference\"\xeb\x03\n" +
 	"\x10ContinuousBackup\x12\x1a\n" +
 	"\blocation\x18\x01 \x01(\tR\blocation\x12\x1c\n" +
 	"\tencrypted\x18\x02 \x01(\bR\tencrypted\x12\x14\n" +
@@ -11092,7 +11223,11 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05error\x18\t \x01(\tR\x05error\x12%\n" +
 	"\x0euploaded_bytes\x18\n" +
 	" \x01(\x04R\ruploadedBytes\x12\x1a\n" +
-	"\bfailures\x18\v \x01(\x04R\bfailures\"\xb2\x01\n" +
+	"\bfailures\x18\v \x01(\x04R\bfailures\x12!\n" +
+	"\fretention_ms\x18\f \x01(\x04R\vretentionMs\x12'\n" +
+	"\x0frecipients_hash\x18\r \x01(\tR\x0erecipientsHash\x12$\n" +
+	"\x0eoldest_unix_ms\x18\x0e \x01(\x03R\foldestUnixMs\x12\x1c\n" +
+	"\tcontested\x18\x0f \x01(\bR\tcontested\"\xb2\x01\n" +
 	"\aStorage\x12&\n" +
 	"\x0fdisk_free_bytes\x18\x01 \x01(\x04R\rdiskFreeBytes\x12(\n" +
 	"\x10disk_total_bytes\x18\x02 \x01(\x04R\x0ediskTotalBytes\x12,\n" +
@@ -11254,7 +11389,7 @@ func file_kvonce_v1_kvonce_proto_rawDescGZIP() []byte {
 }
 
 var file_kvonce_v1_kvonce_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 113)
+var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 114)
 var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(Consistency)(0),               // 0: kvonce.v1.Consistency
 	(Outcome)(0),                   // 1: kvonce.v1.Outcome
@@ -11359,28 +11494,29 @@ var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(*StatusRequest)(nil),          // 100: kvonce.v1.StatusRequest
 	(*Member)(nil),                 // 101: kvonce.v1.Member
 	(*StatusResponse)(nil),         // 102: kvonce.v1.StatusResponse
-	(*ContinuousBackup)(nil),       // 103: kvonce.v1.ContinuousBackup
-	(*Storage)(nil),                // 104: kvonce.v1.Storage
-	(*Warning)(nil),                // 105: kvonce.v1.Warning
-	(*Times)(nil),                  // 106: kvonce.v1.Times
-	(*TimeBound)(nil),              // 107: kvonce.v1.TimeBound
-	(*AddMemberRequest)(nil),       // 108: kvonce.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),      // 109: kvonce.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),   // 110: kvonce.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),  // 111: kvonce.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),    // 112: kvonce.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),   // 113: kvonce.v1.RemoveMemberResponse
-	(*SaveSnapshotRequest)(nil),    // 114: kvonce.v1.SaveSnapshotRequest
-	(*SaveSnapshotResponse)(nil),   // 115: kvonce.v1.SaveSnapshotResponse
-	(*ListClientsRequest)(nil),     // 116: kvonce.v1.ListClientsRequest
-	(*ClientInfo)(nil),             // 117: kvonce.v1.ClientInfo
-	(*ListClientsResponse)(nil),    // 118: kvonce.v1.ListClientsResponse
-	(*GetSettingsRequest)(nil),     // 119: kvonce.v1.GetSettingsRequest
-	(*SettingInfo)(nil),            // 120: kvonce.v1.SettingInfo
-	(*GetSettingsResponse)(nil),    // 121: kvonce.v1.GetSettingsResponse
-	(*TransferLeaderRequest)(nil),  // 122: kvonce.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil), // 123: kvonce.v1.TransferLeaderResponse
-	(*SetSettings_Setting)(nil),    // 124: kvonce.v1.SetSettings.Setting
+	(*BackupAgreement)(nil),        // 103: kvonce.v1.BackupAgreement
+	(*ContinuousBackup)(nil),       // 104: kvonce.v1.ContinuousBackup
+	(*Storage)(nil),                // 105: kvonce.v1.Storage
+	(*Warning)(nil),                // 106: kvonce.v1.Warning
+	(*Times)(nil),                  // 107: kvonce.v1.Times
+	(*TimeBound)(nil),              // 108: kvonce.v1.TimeBound
+	(*AddMemberRequest)(nil),       // 109: kvonce.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),      // 110: kvonce.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),   // 111: kvonce.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),  // 112: kvonce.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),    // 113: kvonce.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),   // 114: kvonce.v1.RemoveMemberResponse
+	(*SaveSnapshotRequest)(nil),    // 115: kvonce.v1.SaveSnapshotRequest
+	(*SaveSnapshotResponse)(nil),   // 116: kvonce.v1.SaveSnapshotResponse
+	(*ListClientsRequest)(nil),     // 117: kvonce.v1.ListClientsRequest
+	(*ClientInfo)(nil),             // 118: kvonce.v1.ClientInfo
+	(*ListClientsResponse)(nil),    // 119: kvonce.v1.ListClientsResponse
+	(*GetSettingsRequest)(nil),     // 120: kvonce.v1.GetSettingsRequest
+	(*SettingInfo)(nil),            // 121: kvonce.v1.SettingInfo
+	(*GetSettingsResponse)(nil),    // 122: kvonce.v1.GetSettingsResponse
+	(*TransferLeaderRequest)(nil),  // 123: kvonce.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil), // 124: kvonce.v1.TransferLeaderResponse
+	(*SetSettings_Setting)(nil),    // 125: kvonce.v1.SetSettings.Setting
 }
 var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	14,  // 0: kvonce.v1.SessionRequest.hello:type_name -> kvonce.v1.Hello
@@ -11449,7 +11585,7 @@ var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	44,  // 63: kvonce.v1.Op.join_lock:type_name -> kvonce.v1.JoinLock
 	45,  // 64: kvonce.v1.Op.check_lock:type_name -> kvonce.v1.CheckLock
 	7,   // 65: kvonce.v1.Compare.relation:type_name -> kvonce.v1.Compare.Relation
-	124, // 66: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
+	125, // 66: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
 	0,   // 67: kvonce.v1.Read.consistency:type_name -> kvonce.v1.Consistency
 	43,  // 68: kvonce.v1.Read.get:type_name -> kvonce.v1.Get
 	56,  // 69: kvonce.v1.Read.range:type_name -> kvonce.v1.Range
@@ -11525,42 +11661,43 @@ var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	98,  // 139: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
 	19,  // 140: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
 	101, // 141: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
-	106, // 142: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
-	105, // 143: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
-	104, // 144: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
-	103, // 145: kvonce.v1.StatusResponse.continuous_backup:type_name -> kvonce.v1.ContinuousBackup
-	107, // 146: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
-	0,   // 147: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
-	117, // 148: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
-	120, // 149: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
-	19,  // 150: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
-	12,  // 151: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
-	17,  // 152: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
-	46,  // 153: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
-	100, // 154: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
-	116, // 155: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
-	119, // 156: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
-	122, // 157: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
-	108, // 158: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
-	110, // 159: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
-	112, // 160: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
-	114, // 161: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
-	13,  // 162: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
-	18,  // 163: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
-	47,  // 164: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
-	102, // 165: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
-	118, // 166: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
-	121, // 167: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
-	123, // 168: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
-	109, // 169: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
-	111, // 170: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
-	113, // 171: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
-	115, // 172: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
-	162, // [162:173] is the sub-list for method output_type
-	151, // [151:162] is the sub-list for method input_type
-	151, // [151:151] is the sub-list for extension type_name
-	151, // [151:151] is the sub-list for extension extendee
-	0,   // [0:151] is the sub-list for field type_name
+	107, // 142: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
+	106, // 143: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
+	105, // 144: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
+	104, // 145: kvonce.v1.StatusResponse.continuous_backup:type_name -> kvonce.v1.ContinuousBackup
+	103, // 146: kvonce.v1.StatusResponse.backup_agreement:type_name -> kvonce.v1.BackupAgreement
+	108, // 147: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
+	0,   // 148: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
+	118, // 149: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
+	121, // 150: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
+	19,  // 151: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
+	12,  // 152: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
+	17,  // 153: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
+	46,  // 154: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
+	100, // 155: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
+	117, // 156: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
+	120, // 157: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
+	123, // 158: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
+	109, // 159: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
+	111, // 160: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
+	113, // 161: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
+	115, // 162: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
+	13,  // 163: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
+	18,  // 164: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
+	47,  // 165: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
+	102, // 166: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
+	119, // 167: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
+	122, // 168: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
+	124, // 169: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
+	110, // 170: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
+	112, // 171: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
+	114, // 172: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
+	116, // 173: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
+	163, // [163:174] is the sub-list for method output_type
+	152, // [152:163] is the sub-list for method input_type
+	152, // [152:152] is the sub-list for extension type_name
+	152, // [152:152] is the sub-list for extension extendee
+	0,   // [0:152] is the sub-list for field type_name
 }
 
 func init() { file_kvonce_v1_kvonce_proto_init() }
@@ -11678,7 +11815,7 @@ func file_kvonce_v1_kvonce_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvonce_v1_kvonce_proto_rawDesc), len(file_kvonce_v1_kvonce_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   113,
+			NumMessages:   114,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

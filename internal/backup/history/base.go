@@ -30,13 +30,18 @@ type Base struct {
 	Size         int64
 	Encrypted    bool
 
-	stem        string
-	hasManifest bool
+	stem         string
+	hasManifest  bool
+	manifestSize int64 // makes two listings of a base differ if its manifest was cut
 }
 
 func (b Base) complete() bool { return b.Name != "" && b.hasManifest }
 
-func (b Base) manifestName() string { return b.stem + manifestSuffix }
+// HasManifest reports whether the base was completed.
+func (b Base) HasManifest() bool { return b.hasManifest }
+
+// ManifestName returns the name of the base's manifest.
+func (b Base) ManifestName() string { return b.stem + manifestSuffix }
 
 // Manifest describes a base. It is never encrypted, so that nodes can check a base before they
 // prune.
@@ -54,16 +59,19 @@ type Manifest struct {
 	FeatureLevel uint64    `json:"feature_level"`
 	// SHA256 is the checksum of the stored bytes.
 	SHA256 string `json:"sha256"`
+	// Recipients is a hash of the public keys, if all writers used the same ones when the base was
+	// started. A restore does not need it.
+	Recipients string `json:"recipients,omitempty"`
 }
 
 // Bases returns the complete bases, ascending by Index, from one listing.
 func (h *History) Bases(ctx context.Context) ([]Base, error) {
-	all, err := h.listBases(ctx)
+	all, err := h.AllBases(ctx)
 	return slices.DeleteFunc(all, func(b Base) bool { return !b.complete() }), err
 }
 
-// listBases also returns the bases that lack one of their two objects.
-func (h *History) listBases(ctx context.Context) ([]Base, error) {
+// AllBases also returns the bases that lack one of their two objects.
+func (h *History) AllBases(ctx context.Context) ([]Base, error) {
 	var bases []Base
 	for o, err := range h.store.List(ctx, h.prefix+baseDir, "") {
 		if err != nil {
@@ -77,7 +85,7 @@ func (h *History) listBases(ctx context.Context) ([]Base, error) {
 			bases = append(bases, parsed)
 		}
 		if b := &bases[len(bases)-1]; suffix == manifestSuffix {
-			b.hasManifest, b.Stored = true, o.Modified
+			b.hasManifest, b.Stored, b.manifestSize = true, o.Modified, o.Size
 		} else { // if an operator left a decrypted copy here, the original sorts last and replaces it
 			b.Name, b.Size, b.Encrypted = o.Name, o.Size, suffix != baseSuffix
 		}
@@ -87,7 +95,12 @@ func (h *History) listBases(ctx context.Context) ([]Base, error) {
 
 // PutBase streams content, the backup file of state, into the store, and completes it with a
 // manifest.
-func (h *History) PutBase(ctx context.Context, state *fsm.State, now time.Time, content io.Reader) (_ Base, err error) {
+func (h *History) PutBase(ctx context.Context, state *fsm.State, now time.Time, content io.Reader) (Base, error) {
+	return h.PutBaseFor(ctx, "", state, now, content)
+}
+
+// PutBaseFor is like PutBase, and sets Manifest.Recipients.
+func (h *History) PutBaseFor(ctx context.Context, recipients string, state *fsm.State, now time.Time, content io.Reader) (_ Base, err error) {
 	b := Base{Index: state.Index(), Time: wallTime(uint64(max(0, now.UnixMilli()))),
 		Encrypted: len(h.recipients) > 0, hasManifest: true}
 	b.stem = h.baseStem(b.Index, b.Time, rand.Uint32())
@@ -104,7 +117,7 @@ func (h *History) PutBase(ctx context.Context, state *fsm.State, now time.Time, 
 	b.Size = stored.size
 	m := Manifest{Cluster: hex.EncodeToString(h.cluster[:]), ClusterName: state.ClusterName(), Index: b.Index, Term: state.Term(),
 		Time: wallTime(state.EntryWall()), Revision: state.Revision(), Digest: state.Digest(),
-		FeatureLevel: state.Level(), SHA256: stored.sum()}
+		FeatureLevel: state.Level(), SHA256: stored.sum(), Recipients: recipients}
 	if old := state.Replaced(); len(old) > 0 {
 		m.Predecessor = hex.EncodeToString(old[len(old)-1].Cluster[:])
 	}
@@ -113,12 +126,13 @@ func (h *History) PutBase(ctx context.Context, state *fsm.State, now time.Time, 
 		return Base{}, err
 	}
 	object := append(header(manifestKind), text...)
-	return b, h.store.Put(ctx, b.manifestName(), bytes.NewReader(append(object, trailer(object)...)))
+	b.manifestSize = int64(len(object) + trailerBytes)
+	return b, h.store.Put(ctx, b.ManifestName(), bytes.NewReader(append(object, trailer(object)...)))
 }
 
 // Manifest reads the manifest of a base.
 func (h *History) Manifest(ctx context.Context, b Base) (m Manifest, err error) {
-	name := b.manifestName()
+	name := b.ManifestName()
 	object, err := h.readAll(ctx, name, maxManifestBytes)
 	if err != nil {
 		return m, err

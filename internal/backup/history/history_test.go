@@ -149,7 +149,7 @@ func TestBaseIsCompleteOnlyWithContentAndManifest(t *testing.T) {
 	_, err := h.PutBase(t.Context(), fsm.New(), epoch, iotest.ErrReader(io.ErrClosedPipe))
 	require.ErrorIs(t, err, io.ErrClosedPipe)
 	whole := putBase(t, h, 5, epoch)
-	require.NoError(t, store.Delete(t.Context(), putBase(t, h, 6, epoch).Name, putBase(t, h, 7, epoch).manifestName()))
+	require.NoError(t, store.Delete(t.Context(), putBase(t, h, 6, epoch).Name, putBase(t, h, 7, epoch).ManifestName()))
 	bases, err := h.Bases(t.Context())
 	require.NoError(t, err)
 	require.Len(t, bases, 1)

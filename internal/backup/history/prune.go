@@ -38,7 +38,7 @@ type Pruned struct {
 // Concurrent calls are safe: each deletes only what sorts before a base that it has verified, so
 // the last of those bases survives, with everything after it.
 func (h *History) Prune(ctx context.Context, now time.Time, window time.Duration) (p Pruned, err error) {
-	bases, err := h.listBases(ctx)
+	bases, err := h.AllBases(ctx)
 	if err != nil || !slices.ContainsFunc(bases, Base.complete) {
 		return p, err
 	}
@@ -117,7 +117,7 @@ func (h *History) coversSegment(ctx context.Context, b Base) (bool, error) {
 }
 
 func (h *History) deleteBase(ctx context.Context, b Base) error {
-	if err := h.store.Delete(ctx, b.manifestName()); err != nil || b.Name == "" {
+	if err := h.store.Delete(ctx, b.ManifestName()); err != nil || b.Name == "" {
 		return err
 	}
 	return h.store.Delete(ctx, b.Name)

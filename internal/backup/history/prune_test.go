@@ -36,7 +36,7 @@ func daily(t *testing.T) (store *storetest.Memory, h *History, bases []Base) {
 
 func requireStored(t *testing.T, h *History, wantBases, wantSegments []uint64) {
 	t.Helper()
-	all, err := h.listBases(t.Context())
+	all, err := h.AllBases(t.Context())
 	require.NoError(t, err)
 	var bases, lasts []uint64
 	for _, b := range all {
@@ -51,7 +51,7 @@ func requireStored(t *testing.T, h *History, wantBases, wantSegments []uint64) {
 func TestPruneKeepsOnlyWhatTheWindowNeeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store, h, bases := daily(t)
-		require.NoError(t, store.Delete(t.Context(), bases[0].manifestName()))
+		require.NoError(t, store.Delete(t.Context(), bases[0].ManifestName()))
 		p, err := h.Prune(t.Context(), time.Now(), day+time.Hour)
 		require.NoError(t, err)
 		require.Equal(t, []int{2, 3}, []int{p.Bases, p.Segments})
@@ -173,7 +173,7 @@ func (m *pruneModel) maybeAddForeign(ours string) {
 func (m *pruneModel) addBase(index uint64) {
 	b := putBase(m.t, m.history, index, m.now())
 	m.maybeAddForeign(b.Name)
-	part := []string{b.Name, b.manifestName()}[m.random.IntN(2)]
+	part := []string{b.Name, b.ManifestName()}[m.random.IntN(2)]
 	switch {
 	case m.chance(6):
 		m.corrupt[b.Name] = true

@@ -69,7 +69,7 @@ func (o Object) ContinuousBackup(b *kvoncev1.ContinuousBackup) {
 	o["continuous_backup"] = Object{"location": b.GetLocation(), "encrypted": b.GetEncrypted(), "state": b.GetState(),
 		"lag_ms": b.GetLagMs(), "shipped_index": b.GetShippedIndex(), "base_index": b.GetBaseIndex(),
 		"base_unix_ms": b.GetBaseUnixMs(), "writing_base": b.GetWritingBase(), "error": b.GetError(),
-		"uploaded_bytes": b.GetUploadedBytes(), "failures": b.GetFailures()}
+		"uploaded_bytes": b.GetUploadedBytes(), "failures": b.GetFailures(), "oldest_unix_ms": b.GetOldestUnixMs()}
 }
 
 // Storage renders a node's disk usage. Values that the node does not report are 0.

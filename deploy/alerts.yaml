@@ -213,6 +213,30 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The continuous backup of {{ $labels.job }} is in the state {{ $labels.state }}, so recent writes cannot be restored.
+      - alert: KvonceBackupEnded
+        expr: min by (job) (kvonce_continuous_backup_ended) == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: The continuous backup of {{ $labels.job }} has ended without being turned off.
+      - alert: KvonceBackupContested
+        expr: max by (job) (kvonce_continuous_backup_contested) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A cluster with the same ID as {{ $labels.job }} claims its continuous backup, so nothing is pruned.
+      - alert: KvonceBackupSettingsDiffer
+        expr: max by (job) (kvonce_continuous_backup_settings_differ) == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: The members of {{ $labels.job }} have different settings for the continuous backup.
+      - alert: KvonceBackupRekeying
+        expr: max by (job) (kvonce_continuous_backup_state{state="rekeying"}) == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: The continuous backup of {{ $labels.job }} may still need a previous key.
       - alert: KvonceBackupNoBase
         expr: |
           max by (job) (kvonce_continuous_backup_state{state="starting"}) == 1

@@ -9,7 +9,9 @@ const certificateWarningMs = 14 * 86_400_000;
 const stuckMs = 1_800_000;
 const maxLeaderChanges = 5;
 const maxBackupLagMs = 60_000;
-const criticalWarnings = ["clock_mark", "cluster_disk_full", "backup_broken", "backup_conflict"];
+const criticalWarnings = ["clock_mark", "cluster_disk_full", "backup_broken", "backup_conflict", "backup_ended"];
+/** The states of the continuous backup in which its lag is meaningful. */
+const laggingStates = ["current", "rekeying", "unknown"];
 
 /** @type {(level: Level, text: string | false) => Reason[]} */
 const reason = (level, text) => (text ? [{ level, text }] : []);
@@ -32,7 +34,8 @@ export function healthReasons(cluster, trends) {
       "election needs a quorum: start or reconnect a majority of the voters."),
     ...reason("warning", !cluster.loaded && "This node has not caught up since it started, so its counts are unknown."),
     ...reason("critical", cluster.leader !== "" && !cluster.nodes.some((node) => node.ready) && "No node is ready."),
-    ...reason("critical", continuous?.state === "current" && continuous.lag_ms >= maxBackupLagMs &&
+    ...reason("critical", continuous !== undefined && laggingStates.includes(continuous.state) &&
+      continuous.lag_ms >= maxBackupLagMs &&
       `The continuous backup is ${duration(continuous.lag_ms)} behind.`),
     ...mergeNodeReasons(cluster.nodes, trends),
     ...reason("warning", trends.leaderChanges > maxLeaderChanges && `The leader has changed ${trends.leaderChanges} times within minutes.`),
@@ -112,7 +115,7 @@ export function backups({ nodes }) {
 }
 
 /** A node's bad news takes precedence, except that a node that is still starting may just not know. */
-const backupStates = ["conflict", "broken", "current", "starting"];
+const backupStates = ["conflict", "broken", "current", "rekeying", "unknown", "starting"];
 
 /**
  * Picks the view of the continuous backup that describes the cluster. One node that keeps the store

@@ -31,7 +31,9 @@ function health(cluster) {
     reasons.length > 0 && h("ul", {}, ...reasons.map((reason) => h("li", {}, reason.text))));
 }
 
-const backupProblems = new Map(Object.entries({ starting: "No base yet", broken: "Broken", conflict: "Conflict" }));
+const backupProblems = new Map(Object.entries({
+  starting: "No base yet", rekeying: "Changing keys", unknown: "Unknown", broken: "Broken", conflict: "Conflict",
+}));
 
 /** @type {(backup: ContinuousBackup) => string} */
 const backupLag = ({ state, lag_ms: lag }) =>

@@ -10,11 +10,14 @@ const stuckMs = 1_800_000;
 const maxLeaderChanges = 5;
 const maxBackupLagMs = 60_000;
 const criticalWarnings = [
-  "earlier_cluster", "clock_mark", "cluster_disk_full", "files_lost", "cluster_files_lost", "backup_broken", "backup_conflict",
+  "earlier_cluster", "clock_mark", "cluster_disk_full", "files_lost", "cluster_files_lost",
+  "backup_broken", "backup_conflict", "backup_ended",
 ];
 
 /** @type {(name: string) => boolean} */
 const isCritical = (name) => criticalWarnings.includes(name) || /_(full_soon|urgent)$/.test(name);
+/** The states of the continuous backup in which its lag is meaningful. */
+const laggingStates = ["current", "rekeying", "unknown"];
 
 /** @type {(level: Level, text: string | false) => Reason[]} */
 const reason = (level, text) => (text ? [{ level, text }] : []);
@@ -37,7 +40,8 @@ export function healthReasons(cluster, trends) {
       "election needs a quorum: start or reconnect a majority of the voters."),
     ...reason("warning", !cluster.loaded && "This node has not caught up since it started, so its counts are unknown."),
     ...reason("critical", cluster.leader !== "" && !cluster.nodes.some((node) => node.ready) && "No node is ready."),
-    ...reason("critical", continuous?.state === "current" && continuous.lag_ms >= maxBackupLagMs &&
+    ...reason("critical", continuous !== undefined && laggingStates.includes(continuous.state) &&
+      continuous.lag_ms >= maxBackupLagMs &&
       `The continuous backup is ${duration(continuous.lag_ms)} behind.`),
     ...mergeNodeReasons(cluster.nodes, trends),
     ...reason("warning", trends.leaderChanges > maxLeaderChanges && `The leader has changed ${trends.leaderChanges} times within minutes.`),
@@ -120,7 +124,7 @@ export function backups({ nodes }) {
 }
 
 /** A node's bad news takes precedence, except that a node that is still starting may just not know. */
-const backupStates = ["conflict", "broken", "current", "starting"];
+const backupStates = ["conflict", "broken", "current", "rekeying", "unknown", "starting"];
 
 /**
  * Picks the view of the continuous backup that describes the cluster. One node that keeps the store

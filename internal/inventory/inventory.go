@@ -6,6 +6,7 @@
 package inventory
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,13 +14,14 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 )
 
 // LostError reports that a file is no longer at its path.
 type LostError struct {
 	Path string
-	// Replaced reports that another file is there instead.
+	// Replaced reports that another file, or other content, is there instead.
 	Replaced bool
 }
 
@@ -40,6 +42,8 @@ type entry struct {
 	// held is nil if any file at the path will do. A remembered inode number would not be enough:
 	// only while a file is open can its number be neither reused nor, on FUSE, reassigned.
 	held *os.File
+	// newest is the last mark that was written, and checked is the one that the next check reads.
+	newest, checked atomic.Pointer[mark]
 }
 
 // Expect adds a path at which some file must exist.
@@ -49,7 +53,7 @@ func (f *Files) Expect(path string) { f.set(path, &entry{}) }
 // Expect if the file cannot be opened, or if the file system has no stable inode numbers.
 func (f *Files) Hold(path string) {
 	file, _ := os.Open(path)
-	e := &entry{file}
+	e := &entry{held: file}
 	if e.check(path) != nil {
 		e.close()
 		e = &entry{}
@@ -81,7 +85,7 @@ func (f *Files) Check() error {
 	slices.Sort(paths)
 	for _, path := range paths {
 		if e := f.get(path); e != nil {
-			if err := e.check(path); err != nil && f.get(path) == e {
+			if err := cmp.Or(e.check(path), e.checkMark(path)); err != nil && f.get(path) == e {
 				return err
 			}
 		}

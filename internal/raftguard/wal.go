@@ -65,7 +65,7 @@ func OpenTrackedWAL(dir string, files *inventory.Files) (*WAL, error) {
 	if err := (segments{dir}).recoverTail(end.indexAtOpen); err != nil {
 		return nil, errors.Join(classifyOpenError(err), end.Close())
 	}
-	w, err := wal.Open(dir, wal.WithMetaStore(segments{dir}), wal.WithSegmentSize(segmentSize), wal.WithLogger(hclog.NewNullLogger()),
+	w, err := wal.Open(dir, wal.WithMetaStore(segmentList(dir, files)), wal.WithSegmentSize(segmentSize), wal.WithLogger(hclog.NewNullLogger()),
 		wal.WithSegmentFiler(segmentFiler(dir, files)))
 	if err != nil {
 		return nil, errors.Join(classifyOpenError(err), end.Close())

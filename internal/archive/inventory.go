@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"os"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -56,6 +57,15 @@ func (t *trackedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fil
 	t.files.Drop(name) // Create replaces an existing file.
 	f, err := t.FS.Create(name, category)
 	return f, t.created(name, err)
+}
+
+// MkdirAll never recreates the parent directory after it was moved or unmounted. That would keep an
+// operator from putting it back.
+func (t *trackedFS) MkdirAll(dir string, mode os.FileMode) error {
+	if _, err := t.Stat(t.PathDir(t.dir)); err != nil {
+		return err
+	}
+	return t.FS.MkdirAll(dir, mode)
 }
 
 func (t *trackedFS) Link(from, to string) error { return t.created(to, t.FS.Link(from, to)) }

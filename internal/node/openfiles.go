@@ -18,12 +18,13 @@ const (
 )
 
 // maxConnections returns the connection limit for a given open file limit. The result applies
-// separately to the client port and to the HTTP port.
+// separately to the client port and to the HTTP port. The ports leave at least a quarter of the
+// descriptors, which archiveFiles and heldFiles share.
 func maxConnections(files uint64) int {
 	if files <= reservedFiles+2*minConnections {
 		return minConnections
 	}
-	return int(min((files-reservedFiles)/2, transport.DefaultMaxConnections))
+	return int(min((files-max(reservedFiles, files/4))/2, transport.DefaultMaxConnections))
 }
 
 // archiveFiles returns how many table files the message archive keeps open: half of the file

@@ -38,9 +38,11 @@ func (r *running) watchFiles(ctx context.Context, k *replica.Replica) {
 }
 
 // haltOrExit handles a fatal error. A node that has lost files must not exit, because its memory
-// may be the last copy of the data.
+// may be the last copy of the data. A verdict is the exception: other nodes then have better data,
+// and this node must stop serving reads and backups.
 func (r *running) haltOrExit(err error) {
-	if k := r.replica.Load(); k != nil {
+	_, verdict := errors.AsType[*replica.Verdict](err)
+	if k := r.replica.Load(); k != nil && !verdict {
 		if loss := cmp.Or(k.LostFiles(), r.lossBehind(err)); loss != nil {
 			k.Halt(loss)
 			r.log.Error("the node has stopped replicating, but keeps running so that its data can be saved",

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/datadir"
+	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/service"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -87,6 +88,19 @@ func TestFailedArchiveWriteAfterALossHaltsOnlyThatNode(t *testing.T) {
 	require.Eventually(t, m.node.halted, testTimeout, poll)
 	c.finish(k, 60, 70)
 	requireSalvageable(t, m)
+}
+
+func TestVerdictEndsANodeWithLostFiles(t *testing.T) {
+	slow.Test(t)
+	m := startWithAllFiles(t, datadir.LogInWAL)
+	require.NoError(t, os.Remove(filepath.Join(m.config.DataDir, "node.json")))
+	awaitLoss(t, m)
+	var reported Node // A real fatal error would leave the node's goroutines running.
+	reported.log, reported.fatal = m.node.log, make(chan error, 1)
+	reported.replica.Store(m.node.replica.Load())
+	r := running{Node: &reported, dir: &datadir.Dir{}}
+	r.haltOrExit(replica.NewVerdict(replica.Diverged, "the state differs"))
+	require.Len(t, reported.fatal, 1)
 }
 
 func requireSalvageable(t *testing.T, m *netNode) {

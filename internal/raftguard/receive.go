@@ -31,6 +31,10 @@ func (t *Transport) Close() error {
 	return t.Inner.Close()
 }
 
+// Refuse makes incoming RPCs fail. Call it once, if the process outlives Raft. Each RPC would
+// otherwise hold its connection forever.
+func (t *Transport) Refuse() { close(t.refusing) }
+
 // forward passes incoming RPCs to Raft until Close is called. The inner transport never closes its
 // channel.
 func (t *Transport) forward() {
@@ -67,6 +71,8 @@ func (t *Transport) receive(rpc raft.RPC) {
 func (t *Transport) deliver(rpc raft.RPC) {
 	select {
 	case t.consumer <- rpc:
+	case <-t.refusing:
+		rpc.Respond(nil, raft.ErrRaftShutdown)
 	case <-t.closed:
 		rpc.Respond(nil, raft.ErrTransportShutdown) // never blocks: the response channel is buffered
 	}

@@ -3,6 +3,8 @@ package raftguard
 import (
 	"errors"
 	"io"
+	"os"
+	"strings"
 	"syscall"
 
 	"github.com/hashicorp/raft"
@@ -15,9 +17,19 @@ import (
 // maxVoteAttempts exceeds the number of pooled connections per peer (MaxPool).
 const maxVoteAttempts = 5
 
+// maxVoteTimeouts is how many RPC timeouts a vote may take. A voter syncs four times before it
+// responds, so with only one, slow disks could elect no leader at any election timeout.
+const maxVoteTimeouts = 3
+
 // RequestVote implements raft.Transport.
 func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return retryOnClosedConn(func() error { return t.Inner.RequestVote(id, target, req, resp) })
+	for timeouts := 1; ; timeouts++ {
+		err := retryOnClosedConn(func() error { return t.Inner.RequestVote(id, target, req, resp) })
+		// Compare the text, which survives Raft's decoder whether or not it wraps the error.
+		if err == nil || timeouts == maxVoteTimeouts || !strings.Contains(err.Error(), os.ErrDeadlineExceeded.Error()) {
+			return err
+		}
+	}
 }
 
 // RequestPreVote implements raft.WithPreVote.

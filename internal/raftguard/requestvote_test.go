@@ -1,7 +1,10 @@
 package raftguard
 
 import (
+	"cmp"
+	"fmt"
 	"io"
+	"os"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -13,11 +16,12 @@ import (
 type staleConnTransport struct {
 	*raft.InmemTransport
 	staleConns, attempts int
+	err                  error // replaces io.EOF
 }
 
 func (r *staleConnTransport) RequestVote(_ raft.ServerID, _ raft.ServerAddress, _ *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	if r.attempts++; r.attempts <= r.staleConns {
-		return io.EOF
+		return cmp.Or(r.err, io.EOF)
 	}
 	resp.Granted = true
 	return nil
@@ -32,5 +36,14 @@ func TestVoteRequestIsRetriedOnStaleConnections(t *testing.T) {
 		require.Equal(t, granted, resp.Granted)
 		require.Equal(t, granted, err == nil)
 		require.LessOrEqual(t, r.attempts, maxVoteAttempts)
+	}
+}
+
+func TestVoteRequestIsRetriedWhileAVoterWaitsForItsDisk(t *testing.T) {
+	_, inner := raft.NewInmemTransport("n1")
+	for timeouts, granted := range map[int]bool{2: true, 99: false} {
+		r := &staleConnTransport{InmemTransport: inner, staleConns: timeouts, err: fmt.Errorf("decode: %v", os.ErrDeadlineExceeded)}
+		err := NewTransport(r, "n1").RequestVote("n2", "n2", &raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
+		require.Equal(t, granted, err == nil)
 	}
 }

@@ -166,6 +166,15 @@ func NewCheckedSnapshots(inner raft.SnapshotStore, dir string) *CheckedSnapshots
 	return &CheckedSnapshots{SnapshotStore: inner, dir: filepath.Join(dir, snapshotsDir), free: freeSpace}
 }
 
+// List implements raft.SnapshotStore. It looks for the directory first, because Raft's store would
+// log its loss at every call.
+func (c *CheckedSnapshots) List() ([]*raft.SnapshotMeta, error) {
+	if _, err := os.Stat(c.dir); errors.Is(err, os.ErrNotExist) {
+		return nil, err
+	}
+	return c.SnapshotStore.List()
+}
+
 // Create implements raft.SnapshotStore.
 func (c *CheckedSnapshots) Create(v raft.SnapshotVersion, index, term uint64, members raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
 	if err := c.freeSpace(); err != nil {

@@ -43,12 +43,14 @@ type Transport struct {
 	consumer  chan raft.RPC
 	closeOnce sync.Once
 	closed    chan struct{}
+	refusing  chan struct{}
 }
 
 // NewTransport wraps a node's transport. The self argument is that node's ID.
 func NewTransport(inner Inner, self raft.ServerID) *Transport {
 	return &Transport{Inner: inner, acks: newAcks(self), onConfirmed: func(raft.ServerID, uint64) {},
-		stored: func() uint64 { return math.MaxUint64 }, campaigns: make(chan campaign), consumer: make(chan raft.RPC), closed: make(chan struct{})}
+		stored: func() uint64 { return math.MaxUint64 }, campaigns: make(chan campaign), consumer: make(chan raft.RPC),
+		closed: make(chan struct{}), refusing: make(chan struct{})}
 }
 
 // SetInstallGate sets a function that is called before a snapshot is sent to another node. If it

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"runtime"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
@@ -27,6 +28,7 @@ func (r *Replica) Halt(loss error) {
 		r.machine.abandoned.Store(true)
 		r.gate.close()
 		r.raft.Shutdown()
+		r.transport.Refuse()
 	}
 }
 
@@ -34,7 +36,7 @@ func (r *Replica) Halt(loss error) {
 func (r *Replica) Halted() bool { return r.halted.Load() != nil }
 
 // haltingStore never reports a failed write of the term once the replica has halted, because Raft
-// would panic.
+// would panic. It ends Raft's goroutine instead.
 type haltingStore struct {
 	raft.StableStore
 	halted *atomic.Pointer[error]
@@ -44,7 +46,28 @@ type haltingStore struct {
 func (s haltingStore) SetUint64(key []byte, v uint64) error {
 	err := s.StableStore.SetUint64(key, v)
 	if err != nil && s.halted.Load() != nil {
-		select {}
+		runtime.Goexit()
 	}
 	return err
+}
+
+// haltingLog is like haltingStore, for a failed read of the log. Only Raft may use it.
+type haltingLog struct {
+	raft.LogStore
+	halted *atomic.Pointer[error]
+}
+
+// GetLog implements raft.LogStore.
+func (l haltingLog) GetLog(index uint64, out *raft.Log) error {
+	err := l.LogStore.GetLog(index, out)
+	if err != nil && l.halted.Load() != nil {
+		runtime.Goexit()
+	}
+	return err
+}
+
+// IsMonotonic implements raft.MonotonicLogStore.
+func (l haltingLog) IsMonotonic() bool {
+	m, ok := l.LogStore.(raft.MonotonicLogStore)
+	return ok && m.IsMonotonic()
 }

@@ -146,6 +146,9 @@ func (r *Replica) Shutdown(ctx context.Context) error {
 	if a := r.machine.archiver; a != nil {
 		a.stop()
 	}
+	if r.Halted() { // Raft has been shut down, and may never finish.
+		return r.transport.Close()
+	}
 	if err := raftguard.Await(ctx, r.raft.Shutdown()); err != nil {
 		return fmt.Errorf("raft did not shut down: %w", err)
 	}

@@ -87,8 +87,10 @@ func (d *diskSpeed) sample(self raft.ServerID, starved time.Duration) bool {
 		d.result.Store(nil)
 		return true
 	}
-	faster := d.fasterThan(write)
-	if d.slow++; d.slow >= slowSamples {
+	// A long write counts for each sample that it spans, but a single one is never enough.
+	weight := min(max(1, int(write/(sampleSteps*sampleStep))), (slowSamples+1)/2)
+	faster := d.fasterThan(write, weight)
+	if d.slow += weight; d.slow >= slowSamples {
 		d.result.Store(&SlowDisk{write, faster})
 	}
 	return true
@@ -97,12 +99,12 @@ func (d *diskSpeed) sample(self raft.ServerID, starved time.Duration) bool {
 // fasterThan adds a sample to the followers' counts, and returns those that are consistently
 // faster. A follower without an append keeps its count, because its append of an entry often falls
 // into an earlier sample than this node's write.
-func (d *diskSpeed) fasterThan(write time.Duration) (ids []string) {
+func (d *diskSpeed) fasterThan(write time.Duration, weight int) (ids []string) {
 	if d.faster == nil {
 		d.faster = map[raft.ServerID]int{}
 	}
 	for id, t := range d.timed {
-		if d.faster[id]++; slowFactor*t.mean() > write {
+		if d.faster[id] += weight; slowFactor*t.mean() > write {
 			delete(d.faster, id)
 		}
 	}
@@ -147,3 +149,25 @@ func (t timedAppends) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	}
 	return err
 }
+
+// timedVotes measures the disk during elections, when no entries are written.
+type timedVotes struct {
+	raft.StableStore
+	self  raft.ServerID
+	speed *diskSpeed
+}
+
+// Set implements raft.StableStore.
+func (t timedVotes) Set(key, v []byte) error {
+	defer t.observe(time.Now())
+	return t.StableStore.Set(key, v)
+}
+
+// SetUint64 implements raft.StableStore.
+func (t timedVotes) SetUint64(key []byte, v uint64) error {
+	defer t.observe(time.Now())
+	return t.StableStore.SetUint64(key, v)
+}
+
+// observe halves the duration, because the store syncs twice per write.
+func (t timedVotes) observe(start time.Time) { t.speed.observe(t.self, time.Since(start)/2) }

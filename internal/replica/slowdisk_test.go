@@ -22,3 +22,13 @@ func TestStarvedProcessDoesNotBlameItsDisk(t *testing.T) {
 	require.Zero(t, after(slowSamples-1, time.Millisecond))
 	require.Zero(t, after(100, 300*time.Millisecond))
 }
+
+func TestVerySlowDiskIsNoticedAtItsSecondWrite(t *testing.T) {
+	var r Replica
+	for _, want := range []SlowDisk{{}, {6 * time.Second, []string{"fast"}}} {
+		r.diskSpeed.observe("self", 6*time.Second)
+		r.diskSpeed.observe("fast", time.Millisecond)
+		r.diskSpeed.sample("self", 0)
+		require.Equal(t, want, r.SlowDisk())
+	}
+}

@@ -66,7 +66,7 @@ func (r *Replica) startRaft() (raft.LogStore, error) {
 		return nil, err
 	}
 	machine := pinningMachine{r.machine, r.config.Directories}
-	if r.raft, err = raft.NewRaft(conf, machine, logs, r.guardVotes(), snapshots, r.transport); err != nil {
+	if r.raft, err = raft.NewRaft(conf, machine, haltingLog{logs, &r.halted}, r.guardVotes(), snapshots, r.transport); err != nil {
 		return nil, fmt.Errorf("raft: %w", err)
 	}
 	return logs, nil
@@ -125,7 +125,8 @@ func (r *Replica) guardTransport() {
 // guardVotes wraps the stable store so that stalled or failed writes are fatal and votes are
 // written atomically.
 func (r *Replica) guardVotes() raft.StableStore {
-	watched := raftguard.NewWatchedStable(r.config.Stores.Stable, r.config.Tuning.DiskStallTimeout, r.config.Fatal)
+	timed := timedVotes{r.config.Stores.Stable, r.config.ID, &r.diskSpeed}
+	watched := raftguard.NewWatchedStable(timed, r.config.Tuning.DiskStallTimeout, r.config.Fatal)
 	return raftguard.NewVoteStore(haltingStore{r.ahead.Terms(watched), &r.halted})
 }
 

@@ -58,15 +58,19 @@ func TestLeaderWithSlowDiskWarnsAndHandsOver(t *testing.T) {
 }
 
 func TestLeaderStaysWhenAllDisksAreSlow(t *testing.T) {
-	tune := func(m *Node) { m.Tuning = replica.DefaultTuning() }
-	withTunedDisks(t, 3, tune, func(t *testing.T, c *Cluster, d *disks) {
-		l := c.Leader()
-		term := l.Stats().Term
-		defer stallDisks(t, c, 1, 250*time.Millisecond, c.Nodes...)()
-		time.Sleep(time.Minute)
-		require.Equal(t, term, c.Leader().Stats().Term)
-		require.Contains(t, warningsByName(d.nodes[l.ID].Service), "disk_slow")
-	})
+	const verySlow = 800 * time.Millisecond
+	raised := replica.DefaultTuning() // as the manual advises
+	raised.LeaderLeaseTimeout, raised.HeartbeatTimeout, raised.ElectionTimeout = 10*verySlow, 10*verySlow, 10*verySlow
+	for stall, tuning := range map[time.Duration]replica.Tuning{250 * time.Millisecond: replica.DefaultTuning(), verySlow: raised} {
+		withTunedDisks(t, 3, func(m *Node) { m.Tuning = tuning }, func(t *testing.T, c *Cluster, d *disks) {
+			l := c.Leader()
+			term := l.Stats().Term
+			defer stallDisks(t, c, 1, stall, c.Nodes...)()
+			time.Sleep(time.Minute)
+			require.Equal(t, term, c.Leader().Stats().Term)
+			require.Contains(t, warningsByName(d.nodes[l.ID].Service), "disk_slow")
+		})
+	}
 }
 
 func TestTransferFromSlowDiskDoesNotBlameFollowers(t *testing.T) {

@@ -34,6 +34,8 @@ type Node struct {
 	Joins     bool          // see replica.Config
 	ShipsLog  bool          // see replica.Config
 	Unheard   atomic.Bool   // Simulates that no leader has received this node's record yet.
+	// BeforeRead, if set, is called before a log entry is read. Its error fails the read.
+	BeforeRead atomic.Pointer[func(index uint64) error]
 	// Replica is nil while the node is down.
 	*replica.Replica
 	Service *service.Service
@@ -137,6 +139,11 @@ type disk struct {
 // GetLog implements raft.LogStore.
 func (d *disk) GetLog(index uint64, l *raft.Log) error {
 	d.node.Lookups.Add(1)
+	if hook := d.node.BeforeRead.Load(); hook != nil {
+		if err := (*hook)(index); err != nil {
+			return err
+		}
+	}
 	return d.InmemStore.GetLog(index, l)
 }
 

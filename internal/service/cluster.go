@@ -225,7 +225,12 @@ func (s *Service) PromoteMember(ctx context.Context, r *kvoncev1.PromoteMemberRe
 
 // RemoveMember implements transport.Backend.
 func (s *Service) RemoveMember(ctx context.Context, r *kvoncev1.RemoveMemberRequest) (*kvoncev1.RemoveMemberResponse, error) {
-	err := s.onLeader(ctx, func(k *replica.Replica) error { return k.RemoveMember(ctx, r.GetNodeId()) })
+	err := s.onLeader(ctx, func(k *replica.Replica) error {
+		if err := s.started.Load().files.Load().checkRemoval(r.GetNodeId()); err != nil {
+			return err
+		}
+		return k.RemoveMember(ctx, r.GetNodeId())
+	})
 	s.recordAudit(ctx, err, "member remove", r.GetNodeId())
 	return &kvoncev1.RemoveMemberResponse{}, err
 }

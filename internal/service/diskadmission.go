@@ -19,7 +19,7 @@ const maxLockValueOnFullDisk = 1 << 10
 func (q *requestHandler) proposeIfSpace(c *fsm.Command, p replica.Proposal, reply func(*kvoncev1.Response)) {
 	full, lost := q.diskFull.Load(), q.filesLost.Load()
 	switch {
-	case lost != nil && c.Access == nil: // An operator may need a new token to save the data.
+	case lost != nil && !continuesWithoutFiles(c):
 		reply(q.rejection(lost))
 	case full == nil || !addsData(c):
 		q.replica.Propose(p)

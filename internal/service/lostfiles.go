@@ -2,8 +2,11 @@ package service
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -24,9 +27,34 @@ func (e *filesLostError) Error() string {
 // Unwrap makes clients treat the rejection as an outage, and retry.
 func (e *filesLostError) Unwrap() error { return replica.ErrNotReady }
 
+// continuesWithoutFiles reports whether a command is accepted although it may not be durable. An
+// operator may need a new token to save the data. Cluster time keeps running, so a worker that
+// could not extend its lease would lose its message to a second worker.
+func continuesWithoutFiles(c *fsm.Command) bool {
+	return c.Access != nil || c.Inbox != nil && c.Inbox.Kind == inbox.Extend
+}
+
+// fileSurvey lists the voters that have reported a loss, and those that have reported none.
+type fileSurvey struct {
+	lost   []string
+	intact []*kvoncev1.Member
+	voters int
+}
+
+// checkRemoval rejects the removal of a voter without which no quorum would have its files.
+func (s *fileSurvey) checkRemoval(id string) error {
+	if s == nil || len(s.lost) == 0 || len(s.intact)-1 > (s.voters-1)/2 ||
+		!slices.ContainsFunc(s.intact, func(m *kvoncev1.Member) bool { return m.GetId() == id }) {
+		return nil
+	}
+	return fmt.Errorf("cannot remove node %s: the quorum needs it, because data files are lost on %s; "+
+		"first replace the nodes that have lost files", id, strings.Join(s.lost, ", "))
+}
+
 // checkFiles makes the node reject writes if commits depend on a voter that has lost files.
 func (d *diskSurvey) checkFiles(q *requestHandler, voters []*kvoncev1.Member) {
 	lost, intact := d.partition(voters, func(s *kvoncev1.StatusResponse) bool { return warns(s, filesLostWarning) })
+	q.files.Store(&fileSurvey{lost, intact, len(voters)})
 	if len(lost) == 0 || len(intact) > len(voters)/2 {
 		q.filesLost.Store(nil)
 	} else {

@@ -51,6 +51,7 @@ type requestHandler struct {
 	diskFull atomic.Pointer[diskFullError]
 	// filesLost is set while the cluster must reject writes.
 	filesLost atomic.Pointer[filesLostError]
+	files     atomic.Pointer[fileSurvey]
 }
 
 // Do starts handling one request. It calls the reply function exactly once.

@@ -70,7 +70,8 @@ func stateToSave(ctx context.Context, k *replica.Replica, c kvoncev1.Consistency
 	}
 	view, err := k.Newest(ctx)
 	if err != nil && k.LostFiles() != nil {
-		return nil, status.Errorf(codes.Unavailable, "%v; to save this node's own copy, use serializable consistency", err)
+		return nil, status.Errorf(codes.Unavailable, "%v; save with serializable consistency from the node with the "+
+			"highest APPLIED in 'kvclient status', because the others may lack acknowledged writes", err)
 	}
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())

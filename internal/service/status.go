@@ -100,6 +100,9 @@ func memberOf(view *fsm.State, s raft.Server) *kvoncev1.Member {
 }
 
 func (q *requestHandler) whyLeaderless() string {
+	if q.replica.Halted() {
+		return "it has lost data files and stopped replicating"
+	}
 	if reason := q.leaderless.Load(); reason != nil {
 		return *reason
 	}

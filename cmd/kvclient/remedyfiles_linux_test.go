@@ -20,6 +20,16 @@ func TestLostFileRemedies(t *testing.T) {
 			s.works("status")
 			s.works("put a 1")
 		},
+		"snapshots": func(_ *testing.T, s *site) {
+			h := s.cluster(1, "")[0]
+			s.kvnode("admin snapshot --data-dir @n1")
+			s.works("put a saved")
+			s.shell("rm -r n1/raft/snapshots/*")
+			h.logs("the node has lost data files")
+			s.kvnode("admin snapshot --data-dir @n1")
+			s.works("status")
+			s.works("put b 1")
+		},
 		"minority": func(t *testing.T, s *site) {
 			h := s.cluster(3, "")[0]
 			s.works("member transfer-leader --to n1")

@@ -59,6 +59,11 @@ func TestLostFileRemedies(t *testing.T) {
 				send(http.DefaultClient, "PUT", "http://"+hosts[1].http+"/v1/kv/large", strings.Repeat("x", 900<<10))
 				require.Contains(t, h.log.String(), "stopped replicating")
 			})
+			s.works("put later 1 --endpoints " + hosts[1].client)
+			s.eventually(func(t *assert.CollectT) {
+				r := s.try("snapshot save @stale --consistency serializable --endpoints " + h.client)
+				require.Contains(t, r.stderr, "this backup may lack acknowledged writes")
+			})
 			s.works("member transfer-leader --to n2")
 			s.works("member transfer-leader --to n3")
 			h.responds(http.StatusOK, "ok", "GET", "/livez", "")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -38,6 +39,9 @@ var snapshotSaveCommand = &command{
 				return err
 			}
 			return a.withReadClient(ctx, func(ctx context.Context, c *client.Client) error {
+				if r.consistency == "serializable" {
+					a.hintIfBehind(ctx, c)
+				}
 				from, err := c.Snapshot(ctx, options...)
 				if err != nil {
 					return err
@@ -47,6 +51,30 @@ var snapshotSaveCommand = &command{
 			})
 		}
 	},
+}
+
+// hintIfBehind warns before a rescue from a node that lacks writes which another node has applied.
+func (a *app) hintIfBehind(ctx context.Context, c *client.Client) {
+	defer a.watchdog.Pause()()                   // The status requests have a limit of their own.
+	all, _ := collectStatus(ctx, c, a.endpoints) // Saving reports a denial too.
+	if newest, behind := newerSource(all, a.endpoints); behind {
+		a.hint("this backup may lack acknowledged writes; %s has applied the most (index %d), so save with --endpoints %s",
+			newest.id, newest.response.GetAppliedIndex(), newest.endpoint)
+	}
+}
+
+// newerSource returns the node with the most data, and whether one of the endpoints has less and is
+// not ready, so that it may never catch up.
+func newerSource(all []nodeStatus, endpoints []string) (newest nodeStatus, behind bool) {
+	for _, s := range all {
+		if s.response.GetAppliedIndex() > newest.response.GetAppliedIndex() {
+			newest = s
+		}
+	}
+	return newest, slices.ContainsFunc(all, func(s nodeStatus) bool {
+		return s.err == nil && slices.Contains(endpoints, s.endpoint) && !s.response.GetReady() &&
+			s.response.GetAppliedIndex() < newest.response.GetAppliedIndex()
+	})
 }
 
 // timedReader applies the timeout to each read, but not to the time between reads.

@@ -261,12 +261,6 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The continuous backup of {{ $labels.job }} has ended without being turned off.
-      - alert: KvonceBackupContested
-        expr: max by (job) (kvonce_continuous_backup_contested) == 1
-        for: 5m
-        labels: { severity: warning }
-        annotations:
-          summary: A cluster with the same ID as {{ $labels.job }} claims its continuous backup, so nothing is pruned.
       - alert: KvonceBackupSettingsDiffer
         expr: max by (job) (kvonce_continuous_backup_settings_differ) == 1
         for: 30m

@@ -743,11 +743,10 @@ tests:
         exp_alerts:
           - exp_labels: { job: kvonce, severity: warning }
             exp_annotations: { summary: "No node of kvonce finds a base in the continuous backup, so there may be nothing to restore." }
-  - name: a backup that has ended, is contested or has mixed settings
+  - name: a backup that has ended or has mixed settings
     interval: 1m
     input_series:
       - { series: 'kvonce_continuous_backup_ended{job="kvonce", instance="n1"}', values: "1x40" }
-      - { series: 'kvonce_continuous_backup_contested{job="kvonce", instance="n1"}', values: "1x40" }
       - { series: 'kvonce_continuous_backup_settings_differ{job="kvonce", instance="n1"}', values: "1x40" }
       - { series: 'kvonce_continuous_backup_state{state="rekeying", job="kvonce", instance="n1"}', values: "1x40" }
     alert_rule_test:
@@ -757,12 +756,6 @@ tests:
         exp_alerts:
           - exp_labels: { job: kvonce, severity: critical }
             exp_annotations: { summary: "The continuous backup of kvonce has ended without being turned off." }
-      - { alertname: KvonceBackupContested, eval_time: 4m }
-      - alertname: KvonceBackupContested
-        eval_time: 6m
-        exp_alerts:
-          - exp_labels: { job: kvonce, severity: warning }
-            exp_annotations: { summary: "A cluster with the same ID as kvonce claims its continuous backup, so nothing is pruned." }
       - { alertname: KvonceBackupSettingsDiffer, eval_time: 29m }
       - alertname: KvonceBackupSettingsDiffer
         eval_time: 31m

@@ -44,7 +44,7 @@ func backupSummaryOf(r *kvoncev1.StatusResponse) string {
 		parts = append(parts, "base from "+time.UnixMilli(b.GetBaseUnixMs()).UTC().Format(time.RFC3339))
 	}
 	if b.GetContested() {
-		parts = append(parts, "contested by another history")
+		parts = append(parts, "still shipping")
 	}
 	if b.GetWritingBase() {
 		parts = append(parts, "writing a base")

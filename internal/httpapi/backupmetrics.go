@@ -31,7 +31,6 @@ func backupMetrics(b *kvoncev1.ContinuousBackup, a *kvoncev1.BackupAgreement) []
 		gauge("continuous_backup_base_timestamp_seconds", b.GetBaseUnixMs()/1000, "Unix time of the newest base; 0 if there is none."),
 		gauge("continuous_backup_oldest_timestamp_seconds", b.GetOldestUnixMs()/1000,
 			"Unix time of the oldest restorable point; 0 if there is none."),
-		gauge("continuous_backup_contested", flag(b.GetContested()), "1 while another cluster with the same ID claims the location."),
 		gauge("continuous_backup_ended", flag(a.GetEnded()), "1 while no reachable member keeps a backup that was never turned off."),
 		gauge("continuous_backup_settings_differ", flag(a.GetDifference() != ""),
 			"1 while another member's location, recipients or retention differ from this node's."),

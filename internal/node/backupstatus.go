@@ -102,6 +102,9 @@ func (w *backupWatch) storeWarnings(b *kvoncev1.ContinuousBackup, now time.Time)
 	starting := w.starting.persists(state == shipping.Starting, now)
 	rekeying := w.rekeying.persists(state == shipping.Rekeying, now)
 	switch {
+	case b.Contested:
+		warn("backup_conflict", "is also claimed by a cluster with the same ID and a different history, so nothing is pruned; "+
+			"change the copy's --backup-to, then run 'kvnode admin backup-resume' on the original")
 	case state == shipping.Conflict:
 		warn("backup_conflict", "holds a different history of this cluster, so this node writes nothing to it; "+
 			"if this cluster is a copy, change its --backup-to; otherwise stop the copy and run 'kvnode admin backup-resume'")
@@ -117,10 +120,6 @@ func (w *backupWatch) storeWarnings(b *kvoncev1.ContinuousBackup, now time.Time)
 	if rekeying {
 		warn("backup_rekeying", "does not match this node's --backup-recipient yet, so keep the previous key; "+
 			"a new base starts once all members have the same recipients")
-	}
-	if b.Contested {
-		warn("backup_contested", "is also claimed by a cluster with the same ID and a different history, so nothing is pruned; "+
-			"change the copy's --backup-to, then run 'kvnode admin backup-resume' on the original")
 	}
 	if failing {
 		warn("backup_store", "fails on this node (%s); check the store, its free space and this node's access to it", b.Error)

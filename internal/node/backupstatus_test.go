@@ -46,7 +46,7 @@ func TestBackupWarnings(t *testing.T) {
 		"unreadable": {shipping.Status{State: shipping.Starting, Err: denied}, nil, []string{"backup_store"}},
 		"broken":     {shipping.Status{State: shipping.Broken, Err: denied}, []string{"backup_broken"}, []string{"backup_store"}},
 		"rekeying":   {shipping.Status{State: shipping.Rekeying}, nil, []string{"backup_rekeying"}},
-		"contested":  {shipping.Status{State: shipping.Current, Contested: true}, []string{"backup_contested"}, nil},
+		"contested":  {shipping.Status{State: shipping.Conflict, Contested: true}, []string{"backup_conflict"}, nil},
 		"overdue":    {shipping.Status{State: shipping.Current, BaseTime: old}, []string{"backup_base_overdue"}, nil},
 		"conflict":   {shipping.Status{State: shipping.Conflict, Lag: time.Hour, Err: denied}, []string{"backup_conflict"}, nil},
 	} {

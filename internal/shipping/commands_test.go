@@ -20,6 +20,9 @@ func TestResumeSetsACopyAside(t *testing.T) {
 				r.awaitState(Conflict, r.Nodes...)
 				_, err := s.TakeBase(t.Context())
 				require.ErrorContains(t, err, "backup-resume")
+				if name != "in the compacted log" { // where either of two objects may be the copy's
+					require.Contains(t, r.names("notes/"), r.history().NoteName(history.Note{Kind: history.Disputed, Object: object}))
+				}
 				index := r.write("during the conflict")
 
 				out, err := s.Resume(t.Context())
@@ -57,12 +60,13 @@ func TestConflictOutlastsTheLogAndARestart(t *testing.T) {
 func TestDisputeStopsPruningButNotShipping(t *testing.T) {
 	withBackup(t, func(t *testing.T, r *rig) {
 		first := r.bases()[0]
-		require.NoError(t, r.history().PutNote(t.Context(), history.Note{Kind: history.Disputed, Object: first.ManifestName()}))
+		require.NoError(t, r.history().PutNote(t.Context(), history.Note{Kind: history.Disputed, Object: first.Name}))
 		r.retention = 5 * time.Second
 		r.reship(r.Nodes...)
 		r.awaitRestorable(r.writeFor(30*time.Second), 2*time.Second)
 		s := r.shippers[r.Leader()]
 		require.True(t, s.Status().Contested)
+		require.Equal(t, 3, r.count(Conflict), "a restore asks which history is meant")
 		require.Equal(t, first, r.bases()[0])
 		out, err := s.Resume(t.Context())
 		require.NoError(t, err)

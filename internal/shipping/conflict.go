@@ -11,8 +11,8 @@ import (
 // conflictError is the evidence that the store holds another history. It stands for as long as
 // all of its objects exist, even if the log that revealed it is compacted.
 type conflictError struct {
-	objects []string
-	first   uint64 // the lowest index in the objects
+	objects []string // the first is the one to dispute
+	first   uint64   // the lowest index in the objects
 	reason  string
 }
 
@@ -26,6 +26,9 @@ func conflictIn(previous, o object) *conflictError {
 	case o.origin == foreign:
 		return &conflictError{[]string{o.Name}, o.First, "this cluster did not write " + path.Base(o.Name)}
 	case previous.contradicts(o):
+		if previous.origin == own {
+			previous, o = o, previous
+		}
 		return &conflictError{[]string{previous.Name, o.Name}, min(previous.First, o.First),
 			fmt.Sprintf("%s contradicts %s", path.Base(o.Name), path.Base(previous.Name))}
 	}

@@ -1,6 +1,7 @@
 package shipping
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -25,8 +26,8 @@ type storedBase struct {
 
 func (b *storedBase) object() object {
 	m := &b.manifest
-	return object{base: b, Segment: history.Segment{Name: b.ManifestName(), First: b.Index, Last: b.Index,
-		Term: m.Term, Time: m.Time, Revision: m.Revision, HasRevision: true}}
+	return object{base: b, Segment: history.Segment{Name: cmp.Or(b.Name, b.ManifestName()), First: b.Index,
+		Last: b.Index, Term: m.Term, Time: m.Time, Revision: m.Revision, HasRevision: true}}
 }
 
 // lister lists a history, and determines the origin of its objects.

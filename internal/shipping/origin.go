@@ -28,7 +28,7 @@ const (
 	foreign
 )
 
-// object is a segment, or a base described as a segment of one entry and named by its manifest.
+// object is a segment, or a base described as a segment of one entry.
 type object struct {
 	history.Segment
 	base   *storedBase // nil for a segment

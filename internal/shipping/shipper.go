@@ -104,7 +104,7 @@ func (s *Shipper) Status() Status {
 
 func (k *knowledge) state(recipients string) State {
 	switch {
-	case k.conflict != nil:
+	case k.conflict != nil || k.chain.contested:
 		return Conflict
 	case k.chain.requiredBase == 0:
 		return Starting

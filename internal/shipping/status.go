@@ -15,7 +15,8 @@ const (
 	// base repairs that.
 	Broken State = "broken"
 	// Conflict means that the store holds a different history under this cluster's ID. The node
-	// neither writes to it nor prunes it.
+	// neither writes to it nor prunes it. If Status.Contested is set, the other history was only
+	// announced, and the node keeps writing.
 	Conflict State = "conflict"
 	// Rekeying means that the chain is complete, but is not known to be encrypted for exactly this
 	// node's recipients. A base follows once all writers have the same ones.

@@ -42,7 +42,6 @@ const states = {
   BackupBehind: (cluster) => cluster.nodes[0].continuous_backup.lag_ms++,
   BackupBroken: warning("backup_broken"),
   BackupEnded: warning("backup_ended"),
-  BackupContested: warning("backup_contested"),
   BackupSettingsDiffer: warning("backup_settings"),
   BackupRekeying: warning("backup_rekeying"),
   BackupNoBase: warning("backup_no_base"),

@@ -39,7 +39,7 @@ func backups() *Scenario {
 	return &Scenario{
 		Name: BackupName,
 		About: "all nodes are destroyed twice, amid kills, partitions, snapshots and a failing store; every point " +
-			"restored from the continuous backup equals the history",
+			"restored from the continuous backup equals the history, and a current backup restores despite mistakes",
 		Backend: cluster.Loopback, Backup: true, NoBackground: true,
 		// A node that catches up from a snapshot lacks entries, and may leave a gap if it leads
 		// before they are shipped. The scenario forbids gaps that it did not make, so it takes all
@@ -52,11 +52,11 @@ func backups() *Scenario {
 			return inOrder(ctx,
 				b.identify, b.protect, b.raiseLevel, b.awaitPruning, b.failStoreAndNodes, b.destroyAndRestore,
 				b.identify, b.breakChain, b.protect, b.awaitPruning, b.destroyAndRestore,
-				b.identify, b.protect, b.finish)
+				b.identify, b.protect, b.makeMistakes, b.finish)
 		},
 		Expect: check.Expect{
 			Applied: atLeast(200, history.Post), LeaderChanges: 4, Archived: 3,
-			Notes: []string{levelReplayed, gapListed, backupPruned, restoredTwice},
+			Notes: []string{levelReplayed, gapListed, backupPruned, restoredTwice, claimsHeld},
 			Faults: []string{string(bucket.Slow), string(bucket.Busy), string(bucket.Hung), string(bucket.LostResponses),
 				"kill", "isolate", "snapshot", "compact-leader", "stop-isolated-leader"},
 		},

@@ -163,6 +163,7 @@ func TestLowDiskGivesUpTheLogAndABaseRepairsTheChain(t *testing.T) {
 		require.Less(t, r.stored().log.reach, index)
 		r.store.SetHook(nil)
 		r.awaitState(Current, leader)
+		r.within(time.Minute, "the hung upload is retried", func() bool { return r.shippers[leader].Status().Shipped >= index })
 		r.awaitRestorable(r.write("after the base"), 2*time.Second)
 	})
 }

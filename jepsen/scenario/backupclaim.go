@@ -59,7 +59,7 @@ func (s *claimSite) prepare(ctx context.Context, nodes int, flags ...string) (*c
 		return nil, err
 	}
 	c, err := cluster.New(cluster.Config{Nodes: nodes, Dir: dir, Binary: s.binary, Backend: cluster.Loopback,
-		Flags: append(flags, longStallTimeout), Env: s.bucket.Env()})
+		Flags: slices.Concat(flags, raftTimeoutFlags(time.Second), []string{longStallTimeout}), Env: s.bucket.Env()})
 	if err != nil {
 		return nil, err
 	}

@@ -99,7 +99,7 @@ func (r *Reader) readCatalog(ctx context.Context, id fsm.Incarnation) (*Catalog,
 		listed.Add(1)
 	}
 	slices.SortStableFunc(c.segments, func(a, b history.Segment) int { return cmp.Compare(a.First, b.First) })
-	if err := c.readDisputes(ctx); err != nil {
+	if err := cmp.Or(c.readDisputes(ctx), c.warnOfAside(ctx)); err != nil {
 		return nil, err
 	}
 	return c, c.findRanges(ctx)
@@ -119,14 +119,14 @@ func (c *Catalog) readBases(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, b := range bases {
+	for i, b := range bases {
 		c.count(b.Index, b.Size, b.Encrypted)
 		switch m, err := c.history.Manifest(ctx, b); {
 		case err == nil:
 			c.Bases, c.Name, c.Predecessor = append(c.Bases, Base{b, m}), m.ClusterName, m.Predecessor
 			c.end = m.Time
 		case errors.Is(err, objectstore.ErrNotFound): // a node has just pruned it
-		case unusable(err):
+		case unusable(err), errors.Is(err, objectstore.ErrDenied) && i < len(bases)-1: // perhaps in cold storage
 			c.unreadable = append(c.unreadable, err)
 			c.reader.warn(err)
 		default:

@@ -76,14 +76,16 @@ func (r Relative) String() string {
 }
 
 // Relatives returns the clusters in the reader's store that descend from c or from its ancestors. A
-// restore of c leaves out their writes. The catalog may come from another store.
-func (r *Reader) Relatives(ctx context.Context, c *Catalog) (relatives []Relative, err error) {
+// restore of c leaves out their writes. The catalog may come from another store. With an error,
+// Relatives also returns what it has found, because a long log may outlast the caller's deadline.
+func (r *Reader) Relatives(ctx context.Context, c *Catalog) (relatives []Relative, failure error) {
 	own := hex.EncodeToString(c.Cluster[:])
 	predecessors := map[string]string{own: c.Predecessor}
 	var others []*StoredCluster
 	for other, err := range Clusters(ctx, r.store) {
 		if err != nil && ctx.Err() != nil {
-			return nil, err
+			failure = err
+			break
 		} else if err != nil { // credentials may be limited to one cluster
 			r.warn(fmt.Errorf("cannot check for a successor of this cluster: %w", err))
 			continue
@@ -99,7 +101,8 @@ func (r *Reader) Relatives(ctx context.Context, c *Catalog) (relatives []Relativ
 		end := other.Time
 		for s, err := range other.history.Segments(ctx, other.Index) {
 			if err != nil {
-				return nil, err
+				failure = err
+				break
 			}
 			end = s.Time
 		}
@@ -107,7 +110,7 @@ func (r *Reader) Relatives(ctx context.Context, c *Catalog) (relatives []Relativ
 		successor := end.After(c.end) || slices.Contains(line, own) && other.oldestBase >= c.Stored
 		relatives = append(relatives, Relative{other.Cluster, other.Predecessor, end, successor})
 	}
-	return relatives, nil
+	return relatives, failure
 }
 
 // lineage returns a cluster and its known ancestors, the oldest last.

@@ -50,6 +50,9 @@ func (c *Catalog) Follow(ctx context.Context, names []string, newArchive NewArch
 	if newest := c.Bases[len(c.Bases)-1]; newest.Index > own.Stored {
 		c.reader.warn(fmt.Errorf("this history ends at entry %d; the base %s belongs to another or follows a hole, "+
 			"and you can pass it as --history instead", own.Stored, path.Base(newest.Name)))
+	} else if c.Stored > own.Stored {
+		c.reader.warn(fmt.Errorf("this history ends at entry %d; the stored entries up to %d belong to another, "+
+			"follow a hole or have no digest that confirms them", own.Stored, c.Stored))
 	}
 	return &own, nil
 }

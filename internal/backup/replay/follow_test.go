@@ -2,11 +2,12 @@ package replay
 
 import (
 	"math/rand/v2"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/backup/history"
 )
 
 func (w *world) follow(names ...string) (*Catalog, error) {
@@ -97,12 +98,33 @@ func TestAgeOfTheLatestPoint(t *testing.T) {
 func TestDisputedHistoryMustBeChosen(t *testing.T) {
 	production, staging := forked(t)
 	name := staging.ship(6, 9)
-	note := strings.Replace(name, "/", "/notes/disputed/", 1)
-	require.NoError(t, production.store.Put(t.Context(), note, strings.NewReader("")))
+	production.dispute(name)
 	production.requireStopsAt(latest, 5, "two histories", "did not write")
 	staging.requireFollows(9, name)
 
 	require.NoError(t, production.store.Delete(t.Context(), name))
 	production.ship(6, 9)
 	production.requireRestores(latest, 9)
+}
+
+func (w *world) dispute(name string) {
+	require.NoError(w.t, w.history().PutNote(w.t.Context(), history.Note{Kind: history.Disputed, Object: name}))
+}
+
+// An interrupted backup-resume leaves one entry of production among the copy's segments.
+func TestLaterForkDoesNotHideADispute(t *testing.T) {
+	production, staging := forked(t)
+	production.dispute(staging.ship(6, 9))
+	staging.ship(10, 14)
+	production.ship(12, 12)
+	production.requireStopsAt(latest, 5, "two histories")
+}
+
+func TestChosenHistoryThatEndsEarlyWarns(t *testing.T) {
+	w, _ := forked(t)
+	name := w.ship(6, 9)
+	w.dispute(name)
+	w.ship(12, 14)
+	w.requireFollows(9, name)
+	require.Contains(t, w.messages.String(), "this history ends at entry 9")
 }

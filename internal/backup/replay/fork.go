@@ -3,13 +3,16 @@ package replay
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/kvonce/kvonce/internal/backup/history"
+	"github.com/kvonce/kvonce/internal/objectstore"
 )
 
 // Fork reports two objects that cannot belong to one history. Copies of a cluster's data
@@ -70,7 +73,8 @@ func (c *Catalog) nameOf(w *witness) string {
 	return path.Base(c.history.SegmentName(w.Segment))
 }
 
-// load reads a segment if it is usable.
+// load reads a segment if it can. One that cannot be read must not prevent the restore of points
+// that do not need it.
 func (c *Catalog) load(ctx context.Context, w *witness) error {
 	if w.loaded || w.Encrypted && len(c.reader.keys) == 0 {
 		return nil
@@ -79,10 +83,14 @@ func (c *Catalog) load(ctx context.Context, w *witness) error {
 	if err == nil {
 		w.content, err = c.history.DecodeSegment(w.Segment, object)
 	}
-	if w.loaded = true; unusable(err) {
-		return nil
+	switch w.loaded = true; {
+	case err == nil || unusable(err):
+	case ctx.Err() != nil || errors.Is(err, objectstore.ErrUnreachable):
+		return err
+	default:
+		c.reader.warn(fmt.Errorf("%w; only its name is checked for a second history", err))
 	}
-	return err
+	return nil
 }
 
 // findFork returns the earliest contradiction between two objects, or nil. It covers the whole
@@ -121,7 +129,7 @@ func (c *Catalog) contradiction(ctx context.Context, a, b *witness) (uint64, err
 	switch {
 	case a.Last >= b.First && a.content.Entries != nil && b.content.Entries != nil:
 		return firstDifference(a.content.Entries, b.content.Entries), nil
-	case endFits(a, b):
+	case c.endFits(a, b):
 		return 0, nil
 	}
 	return max(a.First, b.First), nil
@@ -141,19 +149,29 @@ func firstDifference(a, b []raft.Log) uint64 {
 }
 
 // endFits reports whether the last entry of a can belong to the history of b, which ends no sooner.
-// A different digest alone proves nothing, because one node's memory may have been corrupt.
-func endFits(a, b *witness) bool {
-	ascending := !a.HasRevision || !b.HasRevision || a.Revision <= b.Revision
+// A digest or revision alone proves nothing, because one node's memory may have been corrupt.
+func (c *Catalog) endFits(a, b *witness) bool {
+	ascending := a.Term <= b.Term && !(a.HasRevision && b.HasRevision && a.Revision > b.Revision && a.Time.After(b.Time))
 	switch {
 	case a.Last < b.First:
 		return ascending
 	case a.Last == b.Last:
 		return a.Term == b.Term && (a.Time.Equal(b.Time) || a.base != nil && mayHoldState(b, a.base.Manifest))
 	case b.content.Entries == nil:
-		return ascending && a.Term <= b.Term && !a.Time.Before(b.Earliest)
+		return ascending && !a.Time.Before(b.Earliest)
 	}
 	e := &b.content.Entries[a.Last-b.First]
-	return e.Term == a.Term && history.EntryTime(e).Equal(a.Time)
+	return e.Term == a.Term && (history.EntryTime(e).Equal(a.Time) || a.base != nil && c.clockWentBack(a.Time, b, e))
+}
+
+// clockWentBack reports whether mark may be the highest time before e, an entry of w. That requires
+// an earlier entry with a later time than e's. See mayHoldState.
+func (c *Catalog) clockWentBack(mark time.Time, w *witness, e *raft.Log) bool {
+	now := history.EntryTime(e)
+	ahead := func(t time.Time) bool { return t.After(now) && !t.After(mark) }
+	return slices.ContainsFunc(w.content.Entries[:e.Index-w.First], func(earlier raft.Log) bool {
+		return earlier.Type == raft.LogCommand && ahead(history.EntryTime(&earlier))
+	}) || slices.ContainsFunc(c.segments, func(s history.Segment) bool { return s.Last < w.First && ahead(s.Time) })
 }
 
 // mayHoldState reports whether w may end in a base's state although their times differ. A node that
@@ -180,13 +198,26 @@ func (c *Catalog) readDisputes(ctx context.Context) error {
 	return nil
 }
 
-// applyDisputes makes the first disputed object that still exists a fork, if there is no other.
+// warnOfAside mentions the objects that backup-resume has moved, because it may have run on the copy.
+func (c *Catalog) warnOfAside(ctx context.Context) error {
+	directory := c.history.Prefix() + "aside/"
+	for _, err := range c.reader.store.List(ctx, directory, "") {
+		if err == nil {
+			c.reader.warn(fmt.Errorf("'kvnode admin backup-resume' moved another history of this cluster to %s, "+
+				"which is ignored; delete that directory if the history is a copy's", directory))
+		}
+		return err
+	}
+	return nil
+}
+
+// applyDisputes makes the first disputed object that still exists a fork, unless it reaches one.
 func (c *Catalog) applyDisputes() {
-	if c.Fork != nil || len(c.disputed) == 0 {
+	if len(c.disputed) == 0 {
 		return
 	}
 	for w := range c.witnesses {
-		if name := c.nameOf(w); slices.Contains(c.disputed, name) {
+		if name := c.nameOf(w); slices.Contains(c.disputed, name) && (c.Fork == nil || w.Last < c.Fork.Index) {
 			c.Fork = &Fork{w.First, []string{name}}
 			return
 		}

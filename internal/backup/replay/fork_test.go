@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -12,7 +13,9 @@ import (
 	"filippo.io/age"
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/backup/history"
+	"github.com/kvonce/kvonce/internal/objectstore"
 	"github.com/kvonce/kvonce/internal/objectstore/storetest"
 )
 
@@ -71,6 +74,85 @@ func TestBaseDatedByAnEarlierEntryIsNoFork(t *testing.T) {
 	require.NotEqual(t, w.states[5].EntryWall(), loaded.EntryWall())
 	w.baseOf(loaded)
 	require.Empty(t, w.verify().Problems)
+}
+
+func TestBaseDatedByAnEarlierEntryIsNoForkInsideASegment(t *testing.T) {
+	for _, ends := range [][]uint64{{9}, {3, 9}, {4, 9}} {
+		w := newWorld(t, 2)
+		w.skew = time.Hour
+		w.putUpTo(4)
+		w.skew = 0
+		w.putUpTo(9)
+		w.base(6)
+		loaded, _, err := w.restore(t.Context(), latest)
+		require.NoError(t, err)
+		w.baseOf(loaded)
+		w.ship(2, ends...)
+		w.requireRestores(latest, 9)
+	}
+}
+
+func TestWrongRevisionOfADivergedNodeIsNoFork(t *testing.T) {
+	w := newWorld(t, 9)
+	w.base(1)
+	w.shipAs(2, 5, &history.Checkpoint{Revision: 1000, Digest: 1})
+	w.ship(6, 9)
+	w.requireRestores(latest, 9)
+}
+
+func TestFallingTermIsAFork(t *testing.T) {
+	production, staging := forked(t)
+	production.log[6].Term = 2
+	production.ship(6, 6)
+	staging.base(9)
+	production.requireFails(latest, "two histories")
+}
+
+// A bucket denies access to the objects that it has moved to cold storage.
+func TestUnreadableOldObjectsDoNotPreventARestore(t *testing.T) {
+	w := newWorld(t, 9)
+	w.base(3)
+	old := []string{manifestOf(w.base(1)), w.ship(2, 5)}
+	w.base(7)
+	w.ship(6, 9)
+	w.store.SetHook(func(_ context.Context, call storetest.Call) error {
+		if call.Op == storetest.Get && slices.Contains(old, call.Name) {
+			return objectstore.ErrDenied
+		}
+		return nil
+	})
+	w.requireRestores(latest, 9)
+	require.Contains(t, w.messages.String(), "access denied")
+}
+
+func TestHistoryThatWasSetAsideIsMentioned(t *testing.T) {
+	production, staging := forked(t)
+	directory := staging.history().AsideDirectory(at(9))
+	require.NoError(t, staging.history().SetAside(t.Context(), directory, []string{production.ship(6, 9)}))
+	staging.ship(6, 8)
+	staging.requireRestores(latest, 8)
+	require.Contains(t, staging.messages.String(), "aside/")
+}
+
+func TestSuccessorIsReportedIfItsListingFails(t *testing.T) {
+	w := newWorld(t, 5)
+	w.base(5)
+	c, err := w.catalog(t.Context())
+	require.NoError(t, err)
+	next := w.states[5].Copy()
+	next.Restore("shop", fsm.Incarnation{0xc2})
+	_, err = history.New(w.store, next.Incarnation(), nil).PutBase(t.Context(), next, at(6), strings.NewReader("state"))
+	require.NoError(t, err)
+	w.store.SetHook(func(_ context.Context, call storetest.Call) error {
+		if strings.Contains(call.Name, "/log/") {
+			return objectstore.ErrDenied
+		}
+		return nil
+	})
+	relatives, err := c.reader.Relatives(t.Context(), c)
+	require.ErrorIs(t, err, objectstore.ErrDenied)
+	require.Len(t, relatives, 1)
+	require.True(t, relatives[0].Successor)
 }
 
 func TestVerifyFindsDamageThatALaterBaseHides(t *testing.T) {

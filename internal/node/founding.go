@@ -128,7 +128,8 @@ func (n *Node) foundingWarnings() []service.Warning {
 	if k == nil {
 		return []service.Warning{{Name: service.FoundingBlocked, Message: "this node has no data, but " + evidence +
 			". A new cluster would forget its message keys and users. Mount the data volume and restart, or run " +
-			"'kvnode restore' with an empty directory. To start empty anyway, restart every node with --allow-new-cluster"}}
+			"'kvnode restore' with an empty directory; this one now holds an identity file. " +
+			"To start empty anyway, restart every node with --allow-new-cluster"}}
 	}
 	return []service.Warning{{Name: "earlier_cluster", Message: "this cluster was founded empty, but " + evidence +
 		", whose messages can run again. Stop the workers and restore that cluster. " +

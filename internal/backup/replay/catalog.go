@@ -91,6 +91,9 @@ func (r *Reader) readCatalog(ctx context.Context, id fsm.Incarnation) (*Catalog,
 		if err != nil {
 			return nil, err
 		}
+		if s.Size == 0 {
+			r.warn(fmt.Errorf("%s is empty, so the points from there to the next base may not be restorable", s.Name))
+		}
 		s.Name = ""
 		c.segments = append(c.segments, s)
 		if c.count(s.Last, s.Size, s.Encrypted); s.Last == c.Stored {
@@ -187,13 +190,22 @@ func (c *Catalog) Broken() error {
 }
 
 // unreachable adds the last reachable point, and the flags that restore it, to an error.
-func unreachable(cause error, last Point) error {
+func unreachable(cause error, last Point) error { return &unreachableError{cause, last} }
+
+type unreachableError struct {
+	cause error
+	last  Point
+}
+
+func (e *unreachableError) Unwrap() error { return e.cause }
+
+func (e *unreachableError) Error() string {
 	the := "The"
-	if lacksKey(cause) {
+	if lacksKey(e.cause) {
 		the = "Only if that key is lost, the"
 	}
-	return fmt.Errorf("%w. %s last reachable point is %v; restore it with --to-index %d --pause-consumers",
-		cause, the, last, last.Index)
+	return fmt.Sprintf("%v. %s last reachable point is %v; restore it with --to-index %d --pause-consumers",
+		e.cause, the, e.last, e.last.Index)
 }
 
 // String returns a line that names the cluster and its predecessor, and a line for each range.

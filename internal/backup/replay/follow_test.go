@@ -2,6 +2,7 @@ package replay
 
 import (
 	"math/rand/v2"
+	"path"
 	"testing"
 	"time"
 
@@ -99,7 +100,7 @@ func TestDisputedHistoryMustBeChosen(t *testing.T) {
 	production, staging := forked(t)
 	name := staging.ship(6, 9)
 	production.dispute(name)
-	production.requireStopsAt(latest, 5, "two histories", "did not write")
+	production.requireStopsAt(latest, 5, "two histories", "did not write", "--history "+path.Base(name)+" --pause-consumers")
 	staging.requireFollows(9, name)
 
 	require.NoError(t, production.store.Delete(t.Context(), name))

@@ -28,8 +28,9 @@ type Fork struct {
 func (f *Fork) Error() string {
 	if len(f.Objects) == 1 {
 		return fmt.Sprintf("this cluster has two histories, and the backup may hold a copy's: a node reported that its "+
-			"cluster did not write %s. To use the stored history, pass that name as --history. Check the data of "+
-			"any point that you restore, because the fork may be earlier", f.Objects[0])
+			"cluster did not write %[1]s. If that node was the copy, the stored history is the original's; restore all of "+
+			"it with --history %[1]s --pause-consumers. Otherwise, restore a point before the fork, and check its data, "+
+			"because the fork may precede that object", f.Objects[0])
 	}
 	return fmt.Sprintf("the backup holds two histories of this cluster, probably because a copy of its data directories "+
 		"was started: %s and %s disagree about entry %d or a later one. To choose a history, pass its object's name as "+

@@ -167,6 +167,28 @@ func TestVerifyFindsDamageThatALaterBaseHides(t *testing.T) {
 	}
 }
 
+func TestVerifyOffersNoEarlierPointIfTheLatestRestores(t *testing.T) {
+	w := newWorld(t, 9)
+	w.base(1)
+	emptied := w.ship(2, 4, 6)
+	require.NoError(t, w.store.Put(t.Context(), emptied, strings.NewReader("")))
+	require.ErrorContains(t, errors.Join(w.verify().Problems...), "--to-index 4")
+	w.ship(7, 9)
+	w.base(9)
+	problems := errors.Join(w.verify().Problems...)
+	require.ErrorContains(t, problems, emptied)
+	require.NotContains(t, problems.Error(), "--to-index")
+}
+
+func TestListingWarnsOfAnEmptySegment(t *testing.T) {
+	w := newWorld(t, 4)
+	emptied := w.ship(2, 4)
+	require.NoError(t, w.store.Put(t.Context(), emptied, strings.NewReader("")))
+	_, err := w.catalog(t.Context())
+	require.NoError(t, err)
+	require.Contains(t, w.messages.String(), emptied)
+}
+
 func TestVerifyStartsAgainAfterPruning(t *testing.T) {
 	w := newWorld(t, 9)
 	old, segment := w.base(1), w.ship(2, 5)

@@ -92,10 +92,22 @@ func (v *Verification) verify(ctx context.Context, c *Catalog, newArchive NewArc
 	if err := c.Broken(); err != nil {
 		v.add(err)
 	}
+	if slices.ContainsFunc(v.Ends, func(end Verified) bool { return end.Index == c.Stored }) {
+		v.dropEarlierPoints()
+	}
 	if key, ok := errors.AsType[*history.KeyError](v.skipped); ok {
 		c.reader.warn(fmt.Errorf("some older points were not verified: %w", key))
 	}
 	return v.checkBaseFiles(ctx, c)
+}
+
+// dropEarlierPoints removes the advice to restore an earlier point, which would lose writes needlessly.
+func (v *Verification) dropEarlierPoints() {
+	for i, problem := range v.Problems {
+		if e, ok := errors.AsType[*unreachableError](problem); ok {
+			v.Problems[i] = e.cause
+		}
+	}
 }
 
 // checkHole reports the points between two ranges, unless the log has simply not caught up with

@@ -129,3 +129,14 @@ func TestChosenHistoryThatEndsEarlyWarns(t *testing.T) {
 	w.requireFollows(9, name)
 	require.Contains(t, w.messages.String(), "this history ends at entry 9")
 }
+
+func TestBasesMayPrecedeTheirLogBriefly(t *testing.T) {
+	w := newWorld(t, 400)
+	w.base(1)
+	w.ship(2, 3)
+	w.base(6)
+	w.base(9)
+	require.Empty(t, w.verify().Problems)
+	w.base(400)
+	require.NotEmpty(t, w.verify().Problems)
+}

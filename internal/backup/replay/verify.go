@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/backup"
@@ -110,10 +111,14 @@ func (v *Verification) dropEarlierPoints() {
 	}
 }
 
+// logPatience is well above the time for which nodes hold back entries that contain no write.
+const logPatience = 5 * time.Minute
+
 // checkHole reports the points between two ranges, unless the log has simply not caught up with
-// the newest base yet.
+// the newest bases yet.
 func (v *Verification) checkHole(c *Catalog, end, next Point) {
-	passed := next.Index < c.Stored || len(c.segments) > 0 && c.segments[len(c.segments)-1].First > end.Index
+	passed := next.Index < c.Stored && c.end.Sub(next.Time) > logPatience ||
+		len(c.segments) > 0 && c.segments[len(c.segments)-1].First > end.Index
 	if passed && next.Index > end.Index+1 {
 		v.add(fmt.Errorf("entry %d is missing, so no point between %v and %v is restorable", end.Index+1, end, next))
 	}

@@ -20,6 +20,16 @@ func TestLostFileRemedies(t *testing.T) {
 			s.works("status")
 			s.works("put a 1")
 		},
+		"snapshots": func(_ *testing.T, s *site) {
+			h := s.cluster(1, "")[0]
+			s.kvnode("admin snapshot --data-dir @n1")
+			s.works("put a saved")
+			s.shell("rm -r n1/raft/snapshots/*")
+			h.logs("the node has lost data files")
+			s.kvnode("admin snapshot --data-dir @n1")
+			s.works("status")
+			s.works("put b 1")
+		},
 		"minority": func(t *testing.T, s *site) {
 			h := s.cluster(3, "")[0]
 			s.works("member transfer-leader --to n1")
@@ -48,6 +58,11 @@ func TestLostFileRemedies(t *testing.T) {
 			s.eventually(func(t *assert.CollectT) {
 				send(http.DefaultClient, "PUT", "http://"+hosts[1].http+"/v1/kv/large", strings.Repeat("x", 900<<10))
 				require.Contains(t, h.log.String(), "stopped replicating")
+			})
+			s.works("put later 1 --endpoints " + hosts[1].client)
+			s.eventually(func(t *assert.CollectT) {
+				r := s.try("snapshot save @stale --consistency serializable --endpoints " + h.client)
+				require.Contains(t, r.stderr, "this backup may lack acknowledged writes")
 			})
 			s.works("member transfer-leader --to n2")
 			s.works("member transfer-leader --to n3")

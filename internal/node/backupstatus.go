@@ -118,8 +118,8 @@ func (w *backupWatch) storeWarnings(b *kvoncev1.ContinuousBackup, now time.Time)
 			"the nodes' logs give the reason", time.UnixMilli(b.BaseUnixMs).UTC().Format(time.RFC3339))
 	}
 	if rekeying {
-		warn("backup_rekeying", "does not match this node's --backup-recipient yet, so keep the previous key; "+
-			"a new base starts once all members have the same recipients")
+		warn("backup_rekeying", "is not known to match this node's --backup-recipient yet, so keep the previous key; "+
+			"a new base starts once all members are upgraded and have the same recipients")
 	}
 	if failing {
 		warn("backup_store", "fails on this node (%s); check the store, its free space and this node's access to it", b.Error)

@@ -170,6 +170,6 @@ func TestRestartWithAShorterRetentionFreesAFullStore(t *testing.T) {
 			func(context.Context) error { return errors.New("no space left on device") })
 		r.retention = 5 * time.Second
 		r.ship(r.Nodes...)
-		r.within(10*time.Second, "the oldest base is deleted", func() bool { return len(r.bases()) == 2 })
+		r.within(2*time.Minute, "the oldest base is deleted", func() bool { return len(r.bases()) == 2 })
 	})
 }

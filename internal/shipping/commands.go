@@ -182,7 +182,9 @@ func findFork(ctx context.Context, l *lister, known *conflictError) (f fork, err
 		} else if known != nil && slices.Contains(known.objects, o.Name) {
 			f.include(o.First, o.Last)
 		}
-		if previous = o; o.origin == own {
+		// The lone entry from stopCopies says nothing about the objects before it.
+		lone := o.base == nil && o.First == o.Last && o.First != previous.Last+1
+		if previous = o; o.origin == own && !lone {
 			f.proven = o.Last
 		}
 	}

@@ -64,6 +64,7 @@ func TestDisputeStopsPruningButNotShipping(t *testing.T) {
 		r.retention = 5 * time.Second
 		r.reship(r.Nodes...)
 		r.awaitRestorable(r.writeFor(30*time.Second), 2*time.Second)
+		time.Sleep(disputeDelay)
 		s := r.shippers[r.Leader()]
 		require.True(t, s.Status().Contested)
 		require.Equal(t, 3, r.count(Conflict), "a restore asks which history is meant")

@@ -20,7 +20,7 @@ const listTimeout = 20 * time.Second
 type storedBase struct {
 	history.Base
 	manifest history.Manifest
-	damaged  bool  // one of its objects is missing or empty, or the manifest is corrupt
+	damaged  bool  // one of its objects is missing or was cut, or the manifest is corrupt
 	unread   error // why this node may not read the manifest, or nil
 }
 
@@ -55,7 +55,8 @@ func (l *lister) listBases(ctx context.Context) error {
 			bases = append(bases, l.bases[i])
 			continue
 		}
-		s := storedBase{Base: b, damaged: b.Size == 0}
+		shrunk := slices.ContainsFunc(l.bases, func(s storedBase) bool { return s.Name == b.Name && s.Size > b.Size })
+		s := storedBase{Base: b, damaged: b.Size == 0 || shrunk}
 		switch m, err := l.history.Manifest(ctx, b); {
 		case err == nil:
 			s.manifest = m

@@ -59,10 +59,12 @@ type logShipper struct {
 	failedAt  uint64 // backlog.shipped at the last failure
 	retryAt   time.Time
 	suspended bool // by a conflict
+	refill    bool // a conflict has ended, so even entries without a write are due
+	started   time.Time
 }
 
 func newLogShipper(s *Shipper, r *replica.Replica, h *history.History) *logShipper {
-	return &logShipper{Shipper: s, replica: r, history: h, backlog: backlog{replica: r, now: s.config.Now}}
+	return &logShipper{Shipper: s, replica: r, history: h, started: time.Now(), backlog: backlog{replica: r, now: s.config.Now}}
 }
 
 func (l *logShipper) run(ctx context.Context) {
@@ -85,7 +87,7 @@ func (l *logShipper) mayShip() bool {
 	k := l.knowledge()
 	if l.suspended && k.verified {
 		l.backlog.setShipped(0)
-		l.resumed, l.retryAt = false, time.Time{}
+		l.resumed, l.retryAt, l.refill = false, time.Time{}, true
 	}
 	l.suspended = k.conflict != nil
 	return k.verified
@@ -118,7 +120,7 @@ func (l *logShipper) step(ctx context.Context) error {
 			return err
 		}
 	}
-	if !l.backlog.dueFor(0) || time.Since(l.uploaded) < uploadInterval {
+	if !l.backlog.dueFor(0) && !l.refill || time.Since(l.uploaded) < uploadInterval {
 		return nil
 	}
 	if l.leavesGap() && time.Since(l.ledSince) < gapPatience {
@@ -192,6 +194,10 @@ func (l *logShipper) publish() {
 	follows := !l.leads() && l.leaderShips()
 	l.update(func(k *knowledge) {
 		k.shipped, k.unshippedSince, k.lagAsOf = l.backlog.shipped, l.backlog.firstWrite, time.Time{}
+		// Until the first listing ends, the whole log only seems to be unshipped.
+		if l.listed.IsZero() && k.failures == 0 && !k.unshippedSince.IsZero() && k.unshippedSince.Before(l.started) {
+			k.unshippedSince = l.started
+		}
 		if follows && k.verified && k.logErr == nil {
 			k.lagAsOf = l.listed
 		}
@@ -211,6 +217,7 @@ func (l *logShipper) uploadBacklog(ctx context.Context) error {
 	for {
 		first := max(l.backlog.shipped+1, firstOnDisk(l.replica))
 		if first > last {
+			l.refill = false
 			l.leaveToBase(last)
 			return nil
 		}

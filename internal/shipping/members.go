@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -19,6 +21,8 @@ type member struct {
 	known, responds bool                       // whether it answered any poll, and the last one
 	backup          *kvoncev1.ContinuousBackup // nil if it has none
 	agreement       *kvoncev1.BackupAgreement
+	// remote means that it or this node is a non-voter, which may have a location in another region.
+	remote bool
 }
 
 func (m member) ships() bool { return m.responds && m.backup != nil }
@@ -63,9 +67,13 @@ func (m *Members) find(id string) member {
 func (m *Members) poll(ctx context.Context) (list []member) {
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
-	for _, s := range m.replica.Members().Servers {
+	servers := m.replica.Members().Servers
+	votes := slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == m.self && s.Suffrage == raft.Voter })
+	for _, s := range servers {
 		if string(s.ID) != m.self {
-			list = append(list, m.find(string(s.ID)))
+			other := m.find(string(s.ID))
+			other.remote = !votes || s.Suffrage != raft.Voter
+			list = append(list, other)
 		}
 	}
 	var wg sync.WaitGroup
@@ -73,7 +81,7 @@ func (m *Members) poll(ctx context.Context) (list []member) {
 		wg.Go(func() {
 			list[i].responds = false
 			if r, err := m.status(ctx, list[i].id); err == nil {
-				list[i] = member{list[i].id, true, true, r.GetContinuousBackup(), r.GetBackupAgreement()}
+				list[i] = member{list[i].id, true, true, r.GetContinuousBackup(), r.GetBackupAgreement(), list[i].remote}
 			}
 		})
 	}
@@ -111,7 +119,7 @@ func (m member) difference(own *kvoncev1.ContinuousBackup) string {
 		return m.id + " has no --backup-to"
 	case own == nil:
 		return m.id + " has --backup-to, but this node does not"
-	case m.backup.GetLocation() != own.GetLocation():
+	case m.backup.GetLocation() != own.GetLocation() && !m.remote:
 		return fmt.Sprintf("%s has --backup-to %s", m.id, m.backup.GetLocation())
 	case m.retention() == 0:
 	case m.backup.GetRecipientsHash() != own.GetRecipientsHash():

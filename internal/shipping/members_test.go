@@ -71,6 +71,14 @@ func TestDifferencesBetweenMembersAreNamed(t *testing.T) {
 	}
 }
 
+func TestNonVoterMayHaveItsOwnLocation(t *testing.T) {
+	own := &kvoncev1.ContinuousBackup{Location: "/a", RetentionMs: 1000}
+	m := member{responds: true, remote: true, backup: &kvoncev1.ContinuousBackup{Location: "/b", RetentionMs: 1000}}
+	require.Empty(t, m.difference(own))
+	own.RecipientsHash = "k"
+	require.Contains(t, m.difference(own), "--backup-recipient")
+}
+
 func TestBackupThatEndsIsReportedUntilItIsTurnedOff(t *testing.T) {
 	withCluster(t, func(t *testing.T, r *rig) {
 		dir, backup := t.TempDir(), &kvoncev1.ContinuousBackup{Location: "/b"}

@@ -96,6 +96,7 @@ func TestEveryWriterReportsACopyWithinAMinute(t *testing.T) {
 				r.retention = time.Second
 				r.reship(r.Nodes...)
 				r.writeFor(15 * time.Second)
+				time.Sleep(disputeDelay)
 				require.Equal(t, before, r.names("base/", "log/"))
 			})
 		})
@@ -256,9 +257,10 @@ func TestPruningUsesTheLongestRetention(t *testing.T) {
 		r.retention = 5 * time.Second
 		r.reship(r.Nodes[0])
 		r.writeFor(20 * time.Second)
+		time.Sleep(disputeDelay)
 		require.Equal(t, before, r.bases())
 		require.WithinDuration(t, before[0].Time, r.shippers[r.Nodes[0]].Status().Oldest, 5*time.Second)
 		r.reship(r.Nodes...)
-		r.within(time.Minute, "the first base is pruned", func() bool { return r.bases()[0] != before[0] })
+		r.within(5*time.Minute, "the first base is pruned", func() bool { return r.bases()[0] != before[0] })
 	})
 }

@@ -39,16 +39,16 @@ type object struct {
 func (o object) described() bool { return o.Term > 0 }
 
 // contradicts reports whether o and next, which ends no sooner, cannot be of one history. It needs
-// no log, and assumes nothing about clocks.
+// no log. A revision alone proves nothing, because its writer's memory may have been corrupt.
 func (o object) contradicts(next object) bool {
 	switch {
 	case !o.described() || !next.described() || o.origin == own && next.origin == own:
 		return false
-	case o.Term > next.Term, o.HasRevision && next.HasRevision && o.Revision > next.Revision:
+	case o.Term > next.Term, o.HasRevision && next.HasRevision && o.Revision > next.Revision && o.Time.After(next.Time):
 		return true
 	case o.Last == next.Last:
-		return o.Term != next.Term || o.HasRevision && next.HasRevision && o.Revision != next.Revision ||
-			o.base == nil && next.base == nil && !o.Time.Equal(next.Time)
+		return o.Term != next.Term || !o.Time.Equal(next.Time) &&
+			(o.base == nil && next.base == nil || o.HasRevision && next.HasRevision && o.Revision != next.Revision)
 	}
 	return o.Last >= next.First && o.Time.Before(next.Earliest)
 }
@@ -91,7 +91,8 @@ func (j *judge) originOf(ctx context.Context, o object) (origin, error) {
 	case history.EntryTime(&e).Equal(o.Time):
 		j.matched[o.Name] = o.Last
 		return own, nil
-	case o.base != nil && o.Time.After(history.EntryTime(&e)) && j.mayBeClockMark(o.Time, o.Last):
+	case o.base != nil && o.Time.After(history.EntryTime(&e)) &&
+		(o.base.PrecedesItsState(o.base.manifest) || j.mayBeClockMark(o.Time, o.Last)):
 		return unproven, nil
 	}
 	return foreign, nil

@@ -26,6 +26,8 @@ const (
 	turnDelay = 2 * time.Second
 	// pruneAttempts outlasts a brief outage of the store. Each attempt may read a whole base.
 	pruneAttempts = 6
+	// disputeDelay is how long a running cluster may take to dispute an object of its copy.
+	disputeDelay = 2 * surveyInterval
 )
 
 var baseRetryDelay = backoff.New(2*time.Second, 30*time.Second)
@@ -48,6 +50,10 @@ type baseKeeper struct {
 	failure    error
 	prunesLeft int
 	pruneAt    time.Time // when to reconsider a pruning that was postponed
+	// startIndex is the cluster's index at the time started, so a copy's later entries are its own.
+	// A survey after undisputedAt shows whether they are disputed.
+	startIndex            uint64
+	started, undisputedAt time.Time
 	// rekeyPause doubles with each base for new keys, in case writers with different keys do not know
 	// that they share a store.
 	rekeyPause time.Duration
@@ -142,7 +148,7 @@ func (b *baseKeeper) adoptSurvey() bool {
 // pruneIfOwed prunes unless that has succeeded, or failed too often, since this node started or
 // last took a base.
 func (b *baseKeeper) pruneIfOwed(ctx context.Context) error {
-	if b.prunesLeft == 0 || !b.chain.hasBase() || b.chain.contested || time.Now().Before(b.pruneAt) {
+	if b.prunesLeft == 0 || b.mayBeACopy(ctx) || !b.chain.hasBase() || time.Now().Before(b.pruneAt) {
 		return nil
 	}
 	b.pruneAt = time.Now().Add(turnDelay)
@@ -158,6 +164,26 @@ func (b *baseKeeper) pruneIfOwed(ctx context.Context) error {
 		b.prunesLeft = 0
 	}
 	return b.failure
+}
+
+// mayBeACopy reports whether the original of this cluster, if there is one, has disputed its objects
+// or has not had the time to. A copy with a shorter retention would delete the original's history.
+func (b *baseKeeper) mayBeACopy(ctx context.Context) bool {
+	if b.startIndex == 0 {
+		b.startIndex, _ = newJudge(b.replica).catchUp(ctx) // the next step tries again
+		b.started = time.Now()
+	}
+	k := b.knowledge()
+	// An idle cluster may never log another entry, and must still prune.
+	stored := b.startIndex > 0 && k.chain.log.reach > b.startIndex || time.Since(b.started) > 2*quietDelay
+	switch {
+	case !b.undisputedAt.IsZero():
+	case b.chain.requiredBase == 0: // there is no history to lose
+		b.undisputedAt = k.surveyed
+	case stored, k.logErr != nil, k.baseErr != nil: // a full store accepts nothing until it is pruned
+		b.undisputedAt = time.Now().Add(disputeDelay)
+	}
+	return b.undisputedAt.IsZero() || k.surveyed.Before(b.undisputedAt) || k.chain.contested
 }
 
 const otherKeys = "the recipients have changed"

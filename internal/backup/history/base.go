@@ -40,6 +40,10 @@ func (b Base) complete() bool { return b.Name != "" && b.hasManifest }
 // HasManifest reports whether the base was completed.
 func (b Base) HasManifest() bool { return b.hasManifest }
 
+// PrecedesItsState reports whether the base was started clearly before the time in its manifest. A
+// clock then went backwards, so that time may be an earlier entry's; see fsm.State.EntryWall.
+func (b Base) PrecedesItsState(m Manifest) bool { return m.Time.Sub(b.Time) > time.Second }
+
 // ManifestName returns the name of the base's manifest.
 func (b Base) ManifestName() string { return b.stem + manifestSuffix }
 

@@ -162,13 +162,16 @@ func (c *Catalog) endFits(a, b *witness) bool {
 		return ascending && !a.Time.Before(b.Earliest)
 	}
 	e := &b.content.Entries[a.Last-b.First]
-	return e.Term == a.Term && (history.EntryTime(e).Equal(a.Time) || a.base != nil && c.clockWentBack(a.Time, b, e))
+	return e.Term == a.Term && (history.EntryTime(e).Equal(a.Time) || a.base != nil && c.clockWentBack(a.base, b, e))
 }
 
-// clockWentBack reports whether mark may be the highest time before e, an entry of w. That requires
-// an earlier entry with a later time than e's. See mayHoldState.
-func (c *Catalog) clockWentBack(mark time.Time, w *witness, e *raft.Log) bool {
-	now := history.EntryTime(e)
+// clockWentBack reports whether a base may carry the highest time before e, an entry of w. That
+// requires a sign that a clock went backwards. See mayHoldState.
+func (c *Catalog) clockWentBack(b *Base, w *witness, e *raft.Log) bool {
+	mark, now := b.Manifest.Time, history.EntryTime(e)
+	if mark.After(now) && b.PrecedesItsState(b.Manifest) {
+		return true
+	}
 	ahead := func(t time.Time) bool { return t.After(now) && !t.After(mark) }
 	return slices.ContainsFunc(w.content.Entries[:e.Index-w.First], func(earlier raft.Log) bool {
 		return earlier.Type == raft.LogCommand && ahead(history.EntryTime(&earlier))

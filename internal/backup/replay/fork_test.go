@@ -77,7 +77,7 @@ func TestBaseDatedByAnEarlierEntryIsNoFork(t *testing.T) {
 }
 
 func TestBaseDatedByAnEarlierEntryIsNoForkInsideASegment(t *testing.T) {
-	for _, ends := range [][]uint64{{9}, {3, 9}, {4, 9}} {
+	for _, ends := range [][]uint64{{9}, {3, 9}, {4, 9}, {5, 9}} {
 		w := newWorld(t, 2)
 		w.skew = time.Hour
 		w.putUpTo(4)

@@ -97,10 +97,11 @@ func TestLogSurvivesAHungStoreSnapshotsAndARestart(t *testing.T) {
 		index := r.write("after the restart")
 		r.SnapshotAll(r.Leader())
 		r.store.SetHook(nil)
-		r.awaitRestorable(index, 20*time.Second)
+		r.awaitRestorable(index, time.Minute) // A survey may still hang for listTimeout.
 		require.Len(t, r.bases(), 1)
+		r.write("beyond the snapshot") // The last shipped entry stays, and postpones a compaction that covers it.
 		for _, m := range r.Nodes {
-			r.within(20*time.Second, "the shipped log is compacted", func() bool {
+			r.within(2*time.Minute, "the shipped log is compacted", func() bool {
 				first, _, err := m.LogOnDisk()
 				return err == nil && (first == 0 || first >= index)
 			})

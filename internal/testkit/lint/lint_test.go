@@ -31,7 +31,7 @@ var allowedImports = map[string][]string{
 	"internal/nonblock":                   {},
 	"internal/objectstore":                {"internal/durable", "internal/nonblock", "internal/typed"},
 	"internal/objectstore/storetest":      {"internal/objectstore"},
-	"internal/shipping":                   {"fsm", "internal/backoff", "internal/backup", "internal/backup/history", "internal/logthrottle", "internal/nonblock", "internal/objectstore", "internal/progress", "internal/replica"},
+	"internal/shipping":                   {"fsm", "internal/backoff", "internal/backup", "internal/backup/history", "internal/durable", "internal/logthrottle", "internal/nonblock", "internal/objectstore", "internal/progress", "internal/replica", "transport/kvoncev1"},
 	"internal/writable":                   {},
 	"internal/backup":                     {"fsm", "internal/durable", "inbox"},
 	"internal/backup/history":             {"fsm", "internal/canon", "internal/objectstore", "internal/typed"},

@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/backup"
@@ -92,16 +93,32 @@ func (v *Verification) verify(ctx context.Context, c *Catalog, newArchive NewArc
 	if err := c.Broken(); err != nil {
 		v.add(err)
 	}
+	if slices.ContainsFunc(v.Ends, func(end Verified) bool { return end.Index == c.Stored }) {
+		v.dropEarlierPoints()
+	}
 	if key, ok := errors.AsType[*history.KeyError](v.skipped); ok {
 		c.reader.warn(fmt.Errorf("some older points were not verified: %w", key))
 	}
 	return v.checkBaseFiles(ctx, c)
 }
 
+// dropEarlierPoints removes the advice to restore an earlier point, which would lose writes needlessly.
+func (v *Verification) dropEarlierPoints() {
+	for i, problem := range v.Problems {
+		if e, ok := errors.AsType[*unreachableError](problem); ok {
+			v.Problems[i] = e.cause
+		}
+	}
+}
+
+// logPatience is well above the time for which nodes hold back entries that contain no write.
+const logPatience = 5 * time.Minute
+
 // checkHole reports the points between two ranges, unless the log has simply not caught up with
-// the newest base yet.
+// the newest bases yet.
 func (v *Verification) checkHole(c *Catalog, end, next Point) {
-	passed := next.Index < c.Stored || len(c.segments) > 0 && c.segments[len(c.segments)-1].First > end.Index
+	passed := next.Index < c.Stored && c.end.Sub(next.Time) > logPatience ||
+		len(c.segments) > 0 && c.segments[len(c.segments)-1].First > end.Index
 	if passed && next.Index > end.Index+1 {
 		v.add(fmt.Errorf("entry %d is missing, so no point between %v and %v is restorable", end.Index+1, end, next))
 	}

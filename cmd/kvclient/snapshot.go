@@ -58,8 +58,8 @@ func (a *app) hintIfBehind(ctx context.Context, c *client.Client) {
 	defer a.watchdog.Pause()()                   // The status requests have a limit of their own.
 	all, _ := collectStatus(ctx, c, a.endpoints) // Saving reports a denial too.
 	if newest, behind := newerSource(all, a.endpoints); behind {
-		a.hint("this backup may lack acknowledged writes; %s has applied the most (index %d), so save with --endpoints %s",
-			newest.id, newest.response.GetAppliedIndex(), newest.endpoint)
+		a.hint("an endpoint is behind, so this backup may lack acknowledged writes; if its index is below %d, "+
+			"save again with --endpoints %s", newest.response.GetAppliedIndex(), newest.endpoint)
 	}
 }
 

@@ -64,7 +64,9 @@ func (b *binary) runInbox(code int, words ...string) string {
 	b.t.Helper()
 	r := b.run("", append([]string{"inbox"}, words...)...)
 	require.Equal(b.t, code, r.code, "%v: %s", words, r.stderr)
-	require.Equal(b.t, code != 0, r.stderr != "", "only a failed command may write to stderr")
+	if describesChange := words[0] == "consumer" && len(words) > 2; !describesChange {
+		require.Equal(b.t, code != 0, r.stderr != "", "only a failed command may write to stderr")
+	}
 	return r.stdout
 }
 

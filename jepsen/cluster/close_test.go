@@ -132,9 +132,8 @@ func TestStartCleansUpAfterKilledRun(t *testing.T) {
 		require.NoError(t, cmd.Process.Kill())
 		require.Error(t, cmd.Wait())
 		waitForExit(t, report.PIDs)
-		require.NotEmpty(t, leftovers(t, dead))
 
-		prepare(t, config)
+		prepare(t, config) // A run in another process may have cleaned up already.
 		require.Empty(t, leftovers(t, dead))
 		require.NotEmpty(t, leftovers(t, other.RunID()))
 	})

@@ -5,6 +5,7 @@ package scenario
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"time"
@@ -133,8 +134,26 @@ func failedWith(code string) func(history.Operation) bool {
 	}
 }
 
+// expireSenders returns once all nodes have applied the expiry. Until then, a follower would answer
+// a retry with the stored response.
 func (b *batchRun) expireSenders(ctx context.Context) error {
-	return b.expireClients(ctx, workerUser, workload.PlainSender, workload.JournalSender, workload.RunSender)
+	err := b.expireClients(ctx, workerUser, workload.PlainSender, workload.JournalSender, workload.RunSender)
+	if err != nil {
+		return err
+	}
+	ctx = cluster.Authorized(ctx)
+	var expiredBy uint64
+	for _, s := range b.Cluster.Survey(ctx) {
+		expiredBy = max(expiredBy, s.GetAppliedIndex())
+	}
+	return fault.Until(ctx, 5*time.Second, func(ctx context.Context) error {
+		for id, s := range b.Cluster.Survey(ctx) {
+			if s.GetAppliedIndex() < expiredBy {
+				return fmt.Errorf("%s has not applied the expiry", id)
+			}
+		}
+		return nil
+	})
 }
 
 // narrowRole lets the worker write the keys of only one lane, so that a part of each batch is denied.

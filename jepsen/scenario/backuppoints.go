@@ -195,10 +195,11 @@ func (b *backupRun) probeRise(ctx context.Context, states []bucket.State) ([]pro
 	return []probe{{c, history.Point{Promised: true}}}, err
 }
 
-// probeGap selects a point between a gap and the next base, which no restore can reach.
+// probeGap selects a point between a gap and the next base, which no restore can reach. It takes
+// the latest copy that spans the gap, because the earliest has no segment after the gap to skip to.
 func (b *backupRun) probeGap(all []storeCopy) []probe {
 	gap := b.current.gap
-	for _, c := range all {
+	for _, c := range slices.Backward(all) {
 		if gap > 0 && c.Last() > gap && c.Ranges[0].First < gap {
 			if !c.Has(gap) {
 				b.note(gapListed)

@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/sqlinbox"
+	"github.com/kvonce/kvonce/client/sqloutbox"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
@@ -38,6 +40,9 @@ var (
 	recordedFingerprinted = client.Message{Key: "binary \x00\xff", Body: payment(7).Body, Fingerprint: []byte{0, 1, 0xff}}
 )
 
+var recordedEvent = sqloutbox.Event{Key: "alice/new", Topic: "payments", OrderKey: "alice",
+	Headers: map[string]string{"Trace-Id": `"é"`}, Body: []byte{0, 1, 0xff}}
+
 // The current version works on the tables and rows that each release wrote.
 func TestDumpsOfEarlierReleasesCanBeUsed(t *testing.T) {
 	t.Parallel()
@@ -48,11 +53,11 @@ func TestDumpsOfEarlierReleasesCanBeUsed(t *testing.T) {
 		for _, dialect := range allDialects {
 			t.Run(released.Numbers[version]+"/"+string(dialect), func(t *testing.T) {
 				t.Parallel()
-				schema, err := os.ReadFile(filepath.Join(dir, string(dialect)+".schema.sql"))
-				require.NoError(t, err)
-				rows, err := os.ReadFile(filepath.Join(dir, string(dialect)+".rows.sql"))
-				require.NoError(t, err)
-				loadDump(t, dialect, string(schema)+string(rows)).requireRecordedStates()
+				name := filepath.Join(dir, string(dialect))
+				loadDump(t, dialect, readDump(t, name)).requireRecordedStates()
+				if released.Levels[version] >= 5 { // The outbox came with this level.
+					loadDump(t, dialect, readDump(t, name+".outbox")).requireRecordedEvents()
+				}
 			})
 		}
 	}
@@ -61,17 +66,58 @@ func TestDumpsOfEarlierReleasesCanBeUsed(t *testing.T) {
 // This test keeps the recording of the next release working. With -record, it saves that recording.
 func TestDumpOfCurrentVersionCanBeUsed(t *testing.T) {
 	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		name := filepath.Join(cmp.Or(*recordTo, t.TempDir()), string(b.Dialect))
 		b.writeRecordedStates()
 		schema, err := sqlinbox.Schema(b.Dialect)
 		require.NoError(t, err)
-		rows := b.dumpTable("messages") + b.dumpTable("entities") + b.dumpTable("failures")
-		loadDump(t, b.Dialect, schema+rows).requireRecordedStates()
-		if *recordTo != "" {
-			name := filepath.Join(*recordTo, string(b.Dialect))
-			require.NoError(t, errors.Join(os.MkdirAll(*recordTo, 0o755),
-				os.WriteFile(name+".schema.sql", []byte(schema), 0o644), os.WriteFile(name+".rows.sql", []byte(rows), 0o644)))
-		}
+		saveDump(t, name, schema, b.dumpTable("kvonce_inbox_messages", "*")+
+			b.dumpTable("kvonce_inbox_entities", "*")+b.dumpTable("kvonce_inbox_failures", "*"))
+		loadDump(t, b.Dialect, readDump(t, name)).requireRecordedStates()
+
+		b.writeRecordedEvents()
+		schema, err = sqloutbox.Schema(b.Dialect)
+		require.NoError(t, err)
+		saveDump(t, name+".outbox", schema, b.dumpTable("kvonce_outbox_events", // without generated columns
+			"outbox, event_key, topic, order_key, headers, body, created_at, failures, retry_at, last_error"))
+		loadDump(t, b.Dialect, readDump(t, name+".outbox")).requireRecordedEvents()
 	})
+}
+
+func saveDump(t *testing.T, name, schema, rows string) {
+	require.NoError(t, errors.Join(os.MkdirAll(filepath.Dir(name), 0o755),
+		os.WriteFile(name+".schema.sql", []byte(schema), 0o644), os.WriteFile(name+".rows.sql", []byte(rows), 0o644)))
+}
+
+func readDump(t *testing.T, name string) string {
+	schema, err := os.ReadFile(name + ".schema.sql")
+	require.NoError(t, err)
+	rows, err := os.ReadFile(name + ".rows.sql")
+	require.NoError(t, err)
+	return string(schema) + string(rows)
+}
+
+// writeRecordedEvents leaves a failing event, one that it blocks, and one that no relay has seen.
+func (b *bank) writeRecordedEvents() {
+	outbox := b.openOutbox()
+	b.add(outbox, "alice/failing", "alice/blocked")
+	stop := b.relay(outbox, func(context.Context, sqloutbox.Event) error { return errors.New("no such topic") })
+	b.awaitStatus(outbox, 2, 1)
+	stop()
+	tx := b.begin()
+	require.NoError(b.t, outbox.Add(b.t.Context(), tx, recordedEvent))
+	require.NoError(b.t, tx.Commit())
+}
+
+// requireRecordedEvents checks that the events of writeRecordedEvents are published intact and in order.
+func (b *bank) requireRecordedEvents() {
+	outbox := b.openOutbox()
+	b.awaitStatus(outbox, 3, 1)
+	var d destination
+	stop := b.relay(outbox, d.publish)
+	b.awaitStatus(outbox, 0, 0)
+	stop()
+	require.Equal(b.t, []string{"alice/failing", "alice/blocked", recordedEvent.Key}, d.keys())
+	require.Equal(b.t, recordedEvent, d.events[2])
 }
 
 // writeRecordedStates leaves a message in each state that the tables can hold.
@@ -146,7 +192,7 @@ func (b *bank) requireRecordedDecisions(inbox *sqlinbox.Inbox) {
 	}
 }
 
-// loadDump returns a new bank whose inbox tables are created and filled by the dump's statements.
+// loadDump returns a new bank whose tables are created and filled by the dump's statements.
 func loadDump(t *testing.T, dialect sqlinbox.Dialect, dump string) *bank {
 	b := &bank{database: newDatabase(t, dialect, sharedServers[dialect]), decisions: map[string]int{}}
 	b.exec(strings.Split(strings.TrimSpace(strings.ReplaceAll(dump, "\r\n", "\n")), ";\n")...)
@@ -154,10 +200,9 @@ func loadDump(t *testing.T, dialect sqlinbox.Dialect, dump string) *bank {
 	return b
 }
 
-// dumpTable returns an INSERT statement for each row of one of the inbox's tables.
-func (b *bank) dumpTable(suffix string) string {
-	table := "kvonce_inbox_" + suffix
-	rows, err := b.db.Query("SELECT * FROM " + table + " ORDER BY id")
+// dumpTable returns an INSERT statement for the selected columns of each row.
+func (b *bank) dumpTable(table, selected string) string {
+	rows, err := b.db.Query("SELECT " + selected + " FROM " + table + " ORDER BY id")
 	require.NoError(b.t, err)
 	defer rows.Close()
 	columns, err := rows.Columns()

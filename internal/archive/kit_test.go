@@ -22,13 +22,6 @@ func stateOf(s *fsm.State) State {
 	return State{Cluster: s.Incarnation(), Index: s.Index(), Extent: s.Inbox().Extent()}
 }
 
-func newFS(t require.TestingT) *vfs.MemFS {
-	fs := vfs.NewCrashableMem()
-	require.NoError(t, fs.MkdirAll(parent, 0o700))
-	syncDir(t, fs, "")
-	return fs
-}
-
 func syncDir(t require.TestingT, fs vfs.FS, name string) {
 	dir, err := fs.OpenDir(name)
 	require.NoError(t, err)

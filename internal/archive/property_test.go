@@ -63,7 +63,7 @@ type simulation struct {
 }
 
 type simulatedNode struct {
-	fs        *vfs.MemFS
+	fs        *memFS
 	dir       string
 	store     *pebbleStore
 	state     *fsm.State

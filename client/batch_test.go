@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -259,4 +260,25 @@ func TestProcessBatchAttachesPayloadsConcurrently(t *testing.T) {
 		require.Zero(t, strings.Count(f.log.String(), "failed to attach"))
 		time.Sleep(time.Second) // lets delayed writes finish, in virtual time
 	})
+}
+
+func TestBatchesFinishOnASlowLink(t *testing.T) {
+	for _, callers := range []int{1, 8} { // one large batch, and small ones that could share a frame
+		withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+			items := f.counting(240)
+			for i := range items {
+				items[i].Message.Entity, items[i].Message.Sequence = "", 0
+				items[i].Txn.Then(OpPut("large", make([]byte, 8000)))
+			}
+			f.byteTime.Store(int64(8 * time.Microsecond)) // 1 Mbit/s, so the items take 16 s
+			var senders sync.WaitGroup
+			for part := range slices.Chunk(items, len(items)/callers) {
+				senders.Go(func() { f.Consumer("c").ProcessBatch(within(t, time.Minute), part) })
+			}
+			senders.Wait()
+			f.byteTime.Store(0)
+			time.Sleep(time.Second) // lets delayed writes finish, in virtual time
+			require.Equal(t, "240", f.value("count"))
+		})
+	}
 }

@@ -28,15 +28,16 @@ type inboxFixture struct {
 	server   *transport.Server
 	listener atomic.Pointer[bufconn.Listener]
 	latency  atomic.Int64 // a time.Duration by which each write to the node is delayed
+	byteTime atomic.Int64 // a further time.Duration for each byte written
 }
 
 type delayedConn struct {
 	net.Conn
-	latency *atomic.Int64
+	latency, byteTime *atomic.Int64
 }
 
 func (c delayedConn) Write(b []byte) (int, error) {
-	time.Sleep(time.Duration(c.latency.Load()))
+	time.Sleep(time.Duration(c.latency.Load() + int64(len(b))*c.byteTime.Load()))
 	return c.Conn.Write(b)
 }
 
@@ -66,7 +67,7 @@ func (f *inboxFixture) connect(options ...Option) *Client {
 		if err != nil {
 			return nil, err
 		}
-		return delayedConn{conn, &f.latency}, nil
+		return delayedConn{conn, &f.latency, &f.byteTime}, nil
 	}
 	c, err := Open(f.t.Context(), append(options, WithPinnedEndpoints("127.0.0.1:1"),
 		WithDialOptions(grpc.WithContextDialer(dial)), WithLogger(slog.New(slog.NewTextHandler(&f.log, nil))))...)

@@ -282,3 +282,20 @@ func TestBatchesFinishOnASlowLink(t *testing.T) {
 		})
 	}
 }
+
+func TestLargeResponsesArriveOnASlowLink(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		f.store("large", strings.Repeat("x", 900<<10))
+		items := f.counting(3)
+		for _, item := range items {
+			item.Txn.Then(OpGet("large"))
+		}
+		f.readTime.Store(int64(25 * time.Microsecond)) // each value takes longer than timing.response
+		_, err := f.Get(within(t, time.Minute), "large")
+		results := f.Consumer("c").ProcessBatch(within(t, 2*time.Minute), items)
+		f.readTime.Store(0)
+		time.Sleep(time.Second) // lets delayed reads finish, in virtual time
+		require.NoError(t, err)
+		requireErrors(t, results, nil, nil, nil)
+	})
+}

@@ -29,16 +29,23 @@ type inboxFixture struct {
 	listener atomic.Pointer[bufconn.Listener]
 	latency  atomic.Int64 // a time.Duration by which each write to the node is delayed
 	byteTime atomic.Int64 // a further time.Duration for each byte written
+	readTime atomic.Int64 // a time.Duration for each byte read
 }
 
 type delayedConn struct {
 	net.Conn
-	latency, byteTime *atomic.Int64
+	latency, byteTime, readTime *atomic.Int64
 }
 
 func (c delayedConn) Write(b []byte) (int, error) {
 	time.Sleep(time.Duration(c.latency.Load() + int64(len(b))*c.byteTime.Load()))
 	return c.Conn.Write(b)
+}
+
+func (c delayedConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	time.Sleep(time.Duration(int64(n) * c.readTime.Load()))
+	return n, err
 }
 
 func atBothLevels(t *testing.T, test func(*testing.T, *inboxFixture)) {
@@ -67,7 +74,7 @@ func (f *inboxFixture) connect(options ...Option) *Client {
 		if err != nil {
 			return nil, err
 		}
-		return delayedConn{conn, &f.latency, &f.byteTime}, nil
+		return delayedConn{conn, &f.latency, &f.byteTime, &f.readTime}, nil
 	}
 	c, err := Open(f.t.Context(), append(options, WithPinnedEndpoints("127.0.0.1:1"),
 		WithDialOptions(grpc.WithContextDialer(dial)), WithLogger(slog.New(slog.NewTextHandler(&f.log, nil))))...)

@@ -356,11 +356,26 @@ func TestOneStalledRequestMarksStreamUnresponsive(t *testing.T) {
 		tag := l.send(attempt{at: now})
 		_, ok := l.take(tag, now)
 		require.True(t, ok)
+		l.noteReceived(1<<20, now)
 		require.Equal(t, now.Sub(time.Unix(0, 0)) > timing.response, l.unresponsive(&timing, now))
 	}
 	_, ok := l.take(stalled, now)
 	require.True(t, ok)
 	require.False(t, l.unresponsive(&timing, now.Add(time.Hour)), "no request is in flight")
+}
+
+func TestStreamIsUnresponsiveOnceADownloadStops(t *testing.T) {
+	l := newStream("a", "n", nil)
+	timing := defaultTiming()
+	l.send(attempt{at: time.Unix(0, 0)})
+	for second := range int64(40) {
+		now, received := time.Unix(second, 0), uint64(10_000)
+		if second > 30 {
+			received = 40 // a ping
+		}
+		l.noteReceived(received, now)
+		require.Equal(t, second > 32, l.unresponsive(&timing, now), "after %d s", second)
+	}
 }
 
 // The response timeout grows with the number of bytes in flight, to allow for slow connections.

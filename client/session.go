@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -39,6 +40,8 @@ type session struct {
 	conn    *grpc.ClientConn
 	rpc     kvoncev1.KV_SessionClient
 	cancel  context.CancelFunc
+	// received counts the bytes that have arrived since the last check for an unresponsive node.
+	received *atomic.Uint64
 	// wake signals the sender goroutine to check for requests to send.
 	wake chan struct{}
 	done chan struct{}
@@ -79,12 +82,14 @@ func (c *Client) dial(addr string, extra ...grpc.DialOption) (*grpc.ClientConn, 
 func (c *Client) openSession(ctx context.Context, addr string, id *identity, hello *kvoncev1.Hello) (*session, error) {
 	ctx, release := context.WithTimeout(ctx, c.config.timing.welcome)
 	defer release()
-	conn, err := c.dial(addr)
+	received := new(atomic.Uint64)
+	conn, err := c.dial(addr, grpc.WithTransportCredentials(countingCredentials{c.encryption(), received}))
 	if err != nil {
 		return nil, err
 	}
 	streamCtx, cancel := context.WithCancel(c.ctx)
-	s := &session{c: c, conn: conn, cancel: cancel, wake: make(chan struct{}, 1), done: make(chan struct{})}
+	s := &session{c: c, conn: conn, cancel: cancel, received: received,
+		wake: make(chan struct{}, 1), done: make(chan struct{})}
 	stop := context.AfterFunc(ctx, cancel)
 	s.welcome, err = s.handshake(streamCtx, hello)
 	if err == nil && !stop() {
@@ -274,6 +279,7 @@ func (s *session) drain(limit time.Duration) {
 func (s *session) unresponsive(now time.Time) bool {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
+	s.stream.noteReceived(s.received.Swap(0), now)
 	return s.stream.unresponsive(&s.c.config.timing, now)
 }
 

@@ -20,6 +20,8 @@ const (
 	// minBandwidth is the lowest expected connection speed in bytes per second. The more data is in
 	// flight, the longer a node may take to respond.
 	minBandwidth = 256 << 10
+	// minDownloadBytes is more than pings and flow control account for between two checks.
+	minDownloadBytes = 512
 )
 
 // stream is the engine's state for one gRPC stream, including the attempts in flight on it.
@@ -43,9 +45,12 @@ type stream struct {
 	// arrive. retiredCh is closed when retired is set.
 	retired   bool
 	retiredCh chan struct{}
-	// waitingSince is the later of two times: when the last response arrived, and when a request
-	// was last sent while no other request was in flight.
+	// waitingSince is the later of two times: when a response or a part of one last arrived, and when
+	// a request was last sent while no other request was in flight.
 	waitingSince time.Time
+	// checkedAt is the time of the last call to noteReceived, and downloadingAt that of the last one
+	// that found a frame arriving slowly.
+	checkedAt, downloadingAt time.Time
 	// leaderlessSince is the time at which the node first reported that it has no usable leader. It
 	// is zero if the node has a leader.
 	leaderlessSince time.Time
@@ -104,6 +109,15 @@ func (s *stream) hasCapacity(size int) bool {
 	return len(s.pending) == 0 || len(s.pending) < maxInFlight && s.bytes+size <= maxInFlightBytes
 }
 
+// noteReceived takes the number of bytes that have arrived since its last call. If they completed no
+// response, they belong to a large frame, which a new connection would only have to download again.
+func (s *stream) noteReceived(bytes uint64, now time.Time) {
+	if bytes >= minDownloadBytes && !s.waitingSince.After(s.checkedAt) {
+		s.waitingSince, s.downloadingAt = now, now
+	}
+	s.checkedAt = now
+}
+
 // unresponsive reports whether responses are so overdue that the node must be assumed to be paused
 // or partitioned.
 func (s *stream) unresponsive(t *timing, now time.Time) bool {
@@ -115,7 +129,7 @@ func (s *stream) unresponsive(t *timing, now time.Time) bool {
 		return true
 	}
 	for _, f := range s.pending {
-		if now.Sub(f.at) > max(t.response, allowed) {
+		if min(now.Sub(f.at), now.Sub(s.downloadingAt)) > max(t.response, allowed) {
 			return true
 		}
 	}

@@ -2,10 +2,7 @@ package client
 
 import (
 	"context"
-	"net"
-	"sync/atomic"
 
-	"google.golang.org/grpc/credentials"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 )
 
@@ -43,34 +40,4 @@ func (p *watchPool) abandon(conn *watchConn) {
 	defer p.mu.Unlock()
 	conn.retired = true
 	conn.markUnusable()
-}
-
-// countingCredentials counts the reads that return data on the connections that it secures.
-type countingCredentials struct {
-	credentials.TransportCredentials
-	reads *atomic.Uint64
-}
-
-// ClientHandshake implements credentials.TransportCredentials.
-func (c countingCredentials) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	return c.TransportCredentials.ClientHandshake(ctx, authority, countingConn{raw, c.reads})
-}
-
-// Clone implements credentials.TransportCredentials.
-func (c countingCredentials) Clone() credentials.TransportCredentials {
-	return countingCredentials{c.TransportCredentials.Clone(), c.reads}
-}
-
-type countingConn struct {
-	net.Conn
-	reads *atomic.Uint64
-}
-
-// Read implements net.Conn.
-func (c countingConn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	if n > 0 {
-		c.reads.Add(1)
-	}
-	return n, err
 }

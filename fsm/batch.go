@@ -12,6 +12,8 @@ const (
 	BatchLevel = 5
 	// batchMarker is the first byte of the response to a batch. No Failure has this value.
 	batchMarker = 0xfe
+	// maxBatchResponse bounds what a client must download before it can acknowledge any message.
+	maxBatchResponse = mib
 )
 
 func isBatch(command []byte) bool { return len(command) > 0 && Kind(command[0]) == ProcessBatch }
@@ -52,7 +54,7 @@ func (e *evaluation) evaluateBatch() (registry.Outcome, []byte) {
 	case err != nil:
 		return registry.NotApplied, failed(InvalidCommand, 0, "command").Encode()
 	}
-	return registry.Applied, clone(e.runCalls(c.Calls, e.responseSpace()))
+	return registry.Applied, clone(e.runCalls(c.Calls, min(e.responseSpace(), maxBatchResponse)))
 }
 
 // runCalls runs calls in order, and returns the encoded response of their batch. Each call is kept

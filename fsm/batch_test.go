@@ -127,7 +127,7 @@ func TestBatchesStayWithinTheEntrysResponseBudget(t *testing.T) {
 	w := worldAt(t, BatchLevel)
 	w.run(opCommand(put("large", strings.Repeat("x", 900*kib))))
 	e, reported, size := &Entry{}, 0, 0
-	for i := range 4 {
+	for i := range 20 {
 		e.Items = append(e.Items, unregisteredItem(countingBatch(i, 20, Op{Kind: Get, Key: []byte("large")})))
 	}
 	for _, r := range w.apply(e) {
@@ -135,6 +135,15 @@ func TestBatchesStayWithinTheEntrysResponseBudget(t *testing.T) {
 	}
 	require.InDelta(t, responseBudget-mib/2, size, mib/2)
 	require.Equal(t, fmt.Sprint(reported), w.value("count"))
+}
+
+func TestBatchStopsBeforeItsResponseExceedsOneMiB(t *testing.T) {
+	w := worldAt(t, BatchLevel)
+	w.run(opCommand(put("large", strings.Repeat("x", 100*kib))))
+	read := Op{Kind: Get, Key: []byte("large")}
+	require.Equal(t, 10, countRun(w.run(countingBatch("unregistered", 20, read))))
+	require.Equal(t, 10, countRun(responseOf(t, w.request(0, w.register(0), 1, 1, countingBatch("registered", 20, read)))))
+	require.Equal(t, "20", w.value("count"))
 }
 
 func TestInvalidBatchHasNoEffect(t *testing.T) {

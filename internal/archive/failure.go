@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/nonblock"
 )
 
 func corrupt(format string, args ...any) error {
@@ -93,8 +94,8 @@ type watchedFS struct {
 	stalled func(error)
 }
 
-func (w *watchedFS) watch() *time.Timer {
-	return time.AfterFunc(w.limit, func() { w.stalled(&stallError{w.limit}) })
+func (w *watchedFS) watch() (stop func()) {
+	return nonblock.AfterStall(w.limit, func() { w.stalled(&stallError{w.limit}) })
 }
 
 func (w *watchedFS) wrap(f vfs.File, err error) (vfs.File, error) {
@@ -105,12 +106,12 @@ func (w *watchedFS) wrap(f vfs.File, err error) (vfs.File, error) {
 }
 
 func (w *watchedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	defer w.watch().Stop()
+	defer w.watch()()
 	return w.wrap(w.FS.Create(name, category))
 }
 
 func (w *watchedFS) Open(name string, options ...vfs.OpenOption) (vfs.File, error) {
-	defer w.watch().Stop()
+	defer w.watch()()
 	return w.wrap(w.FS.Open(name, options...))
 }
 
@@ -124,26 +125,26 @@ type watchedFile struct {
 }
 
 func (f *watchedFile) ReadAt(b []byte, offset int64) (int, error) {
-	defer f.fs.watch().Stop()
+	defer f.fs.watch()()
 	return f.File.ReadAt(b, offset)
 }
 
 func (f *watchedFile) Write(b []byte) (int, error) {
-	defer f.fs.watch().Stop()
+	defer f.fs.watch()()
 	return f.File.Write(b)
 }
 
 func (f *watchedFile) Sync() error {
-	defer f.fs.watch().Stop()
+	defer f.fs.watch()()
 	return f.File.Sync()
 }
 
 func (f *watchedFile) SyncData() error {
-	defer f.fs.watch().Stop()
+	defer f.fs.watch()()
 	return f.File.SyncData()
 }
 
 func (f *watchedFile) SyncTo(length int64) (fullSync bool, err error) {
-	defer f.fs.watch().Stop()
+	defer f.fs.watch()()
 	return f.File.SyncTo(length)
 }

@@ -1,5 +1,5 @@
 // Package nonblock keeps a node running while something outside its data directory hangs, such as a
-// log pipe, a network mount or DNS.
+// log pipe, a network mount or DNS. [AfterStall] detects a hang that a node cannot survive.
 //
 // A blocked system call cannot be cancelled. Each function therefore makes the call in a goroutine
 // that nothing else depends on, and abandons that goroutine if necessary.

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/kvonce/kvonce/internal/nonblock"
 )
 
 // deleteChunk is the maximum number of entries deleted in one transaction, for stores that are not
@@ -102,7 +104,7 @@ func (w *WatchedLog) watch(write func() error) error {
 	if failed := w.failed.Load(); failed != nil {
 		return failed
 	}
-	defer time.AfterFunc(w.limit, func() { w.die(&DiskStallError{w.limit}) }).Stop()
+	defer nonblock.AfterStall(w.limit, func() { w.die(&DiskStallError{w.limit}) })()
 	err := write()
 	if err == nil {
 		return nil

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/kvonce/kvonce/internal/nonblock"
 )
 
 // panicGrace is how long a storage error is withheld from Raft, because the error would make Raft
@@ -50,9 +52,9 @@ func (w *WatchedStable) SetUint64(key []byte, v uint64) error {
 }
 
 func (w *WatchedStable) watch(key []byte, write func() error) error {
-	stall := time.AfterFunc(w.limit, func() { w.fatal(&DiskStallError{w.limit}) })
+	stopWatching := nonblock.AfterStall(w.limit, func() { w.fatal(&DiskStallError{w.limit}) })
 	err := write()
-	stall.Stop()
+	stopWatching()
 	if err == nil {
 		return nil
 	}

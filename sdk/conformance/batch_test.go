@@ -248,3 +248,31 @@ func testBatchEntityOrder(e *env) {
 		e.processBatch(c, items).settles("ack 4", "ack 5", "ack 6", "ack 1", "ack", "ack 2", "ack 3", "ack 7", "ack 8")
 	})
 }
+
+func testBatchLargeResponses(e *env) {
+	large := e.key("large")
+	e.process(e.client, object{"then": []object{{"put": object{"key": large, "value": strings.Repeat("x", 60<<10)}}}},
+		object{"key": "setup"}).succeeds()
+	c, p := e.proxied()
+	e.processBatch(c, e.items(30, object{"txn": e.counting(object{"get": object{"key": large}})})).settles(counted(30)...)
+	require.Equal(e, "30", e.counter())
+	require.Zero(e, p.distinct(processRoute))
+}
+
+func testBatchLostThenPartlyRun(e *env) {
+	done := object{"status": "duplicate_result_gone", "action": "ack"}
+	full := messageError(http.StatusServiceUnavailable, "INBOX_FULL", "refused")
+	c, p := e.proxied()
+	p.next(batchRoute, dropResponse)
+	p.always(batchRoute, func(x *transit) {
+		switch body := string(x.request.body); {
+		case strings.Contains(body, `"m0"`):
+			batchReply(done, notRun, notRun, notRun, notRun)(x)
+		case strings.Contains(body, `"m1"`):
+			batchReply(full, full)(x)
+		default:
+			problem(http.StatusUnauthorized, "UNAUTHENTICATED", "refused")(x)
+		}
+	})
+	e.processBatch(c, e.items(5)).settles("ack", maybeApplied, maybeApplied, maybeApplied, maybeApplied)
+}

@@ -97,6 +97,8 @@ var cases = []testCase{
 	{name: "batch fallback", run: testBatchFallback},
 	{name: "batch malformed responses", run: testBatchMalformedResponses},
 	{name: "batch lost then rejected", run: testBatchLostThenRejected},
+	{name: "batch lost then partly run", run: testBatchLostThenPartlyRun},
+	{name: "batch large responses", run: testBatchLargeResponses},
 	{name: "batch outage", run: testBatchOutage},
 	{name: "batch cancelled", run: testCancelledBatch, cancels: true},
 	{name: "batch entity order", run: testBatchEntityOrder, entities: true},

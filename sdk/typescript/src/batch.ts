@@ -65,16 +65,22 @@ export class Batch {
         this.#results[index] = failed(error);
       }
     }
-    for (const part of split(entries)) await this.#send(part);
+    for (const part of split(entries)) await this.#send(part, new FailureLog("process", undefined));
     return this.#results;
   }
 
-  /** Sends the entries together, and then singly those that the cluster did not run. */
-  async #send(entries: Entry[]): Promise<void> {
-    const failures = new FailureLog("process", undefined);
+  /** Sends the entries together, and then resends those that the cluster did not run. */
+  async #send(entries: Entry[], failures: FailureLog): Promise<void> {
     const batched = entries.length > 1 && !this.#haltedBy ? await this.#sendTogether(entries, failures) : [];
-    for (const [i, entry] of entries.entries()) {
+    // If the response was full, the rest goes in two smaller batches. If nothing ran, all go singly.
+    const end = batched.map(Boolean).lastIndexOf(true) + 1 || entries.length;
+    for (const [i, entry] of entries.slice(0, end).entries()) {
       this.#results[entry.index] = batched[i] ?? (await this.#sendSingly(entry, failures.fork()));
+    }
+    if (end < entries.length) {
+      const middle = Math.floor((end + entries.length) / 2);
+      await this.#send(entries.slice(end, middle), failures.fork());
+      await this.#send(entries.slice(middle), failures.fork());
     }
   }
 

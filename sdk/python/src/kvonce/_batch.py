@@ -94,12 +94,13 @@ class Batch:
             size += len(call.encoded)
         yield calls
 
-    def _send(self, calls: list[_Call]) -> Flow[None]:
-        """Send the calls together, and then singly those that the cluster did not run."""
+    def _send(self, calls: list[_Call], maybe_applied: bool = False) -> Flow[None]:
+        """Send the calls together, and then resend those that the cluster did not run."""
         target = f"/v1/inbox/process-batch/{escape(self._policy.consumer)}"
         body = b'{"messages":[' + b",".join(call.encoded for call in calls) + b"]}"
         request = Request("process", "POST", target, partial(_parse, len(calls)), body, unsent_outcome="refused")
         history = History(request)
+        history.maybe_applied = maybe_applied
         results: Sequence[_Result | None] = [None] * len(calls)
         if len(calls) > 1 and not self._halted_by:
             try:
@@ -109,9 +110,15 @@ class Batch:
                     self._results.update((call.index, error) for call in calls)
                     return
                 history.maybe_applied |= error.outcome == "unknown"
-        for call, batched in zip(calls, results, strict=True):
+        # If the response was full, the rest goes in two smaller batches. If nothing ran, all go singly.
+        end = max((i + 1 for i, batched in enumerate(results) if batched), default=len(calls))
+        for call, batched in zip(calls[:end], results[:end], strict=True):
             result = batched or (yield from self._send_singly(call))
             self._results[call.index] = result if isinstance(result, Receipt) else history.qualify(result)
+        if end < len(calls):
+            middle = (end + len(calls)) // 2
+            yield from self._send(calls[end:middle], history.maybe_applied)
+            yield from self._send(calls[middle:], history.maybe_applied)
 
     def _send_singly(self, call: _Call) -> Flow[_Result]:
         if cause := self._halted_by:

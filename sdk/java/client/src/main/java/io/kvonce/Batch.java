@@ -61,45 +61,60 @@ final class Batch {
         if (queued.size() == MAX_MESSAGES || queuedBytes + bytes > MAX_BYTES) {
             flush();
         }
-        if (blocked.contains(entity(index))) {
-            settle(index, notRun());
-        } else {
-            queued.add(new Call(index, delivery, fields));
-            queuedBytes += bytes;
-        }
+        queued.add(new Call(index, delivery, fields));
+        queuedBytes += bytes;
     }
 
-    /** Sends the queued calls together, and then singly those that the cluster did not run. */
     private void flush() {
-        byte[] body = Json.write(Json.of("messages", queued.stream().map(Call::fields).toList()));
-        Request<List<BatchResult>> request =
-                new Request<>(Request.Kind.PROCESS, "POST", target, body, reply -> read(Json.parse(reply.body())));
-        request.unsentOutcome = Outcome.REFUSED;
-        History<List<BatchResult>> history = new History<>(request);
-        List<BatchResult> batched = sendTogether(request, history);
-        for (int i = 0; i < queued.size(); i++) {
-            BatchResult result = batched.isEmpty() || !ran(batched.get(i)) ? sendSingly(queued.get(i)) : batched.get(i);
-            KvonceException error = result.error();
-            boolean qualified = error == null || error.outcome() == Outcome.UNKNOWN;
-            settle(queued.get(i).index, qualified ? result : failed(history.qualify(error)));
-        }
+        send(queued, false);
         queued.clear();
         queuedBytes = 0;
     }
 
+    /** Sends the calls together, and then resends those that the cluster did not run. */
+    private void send(List<Call> candidates, boolean maybeApplied) {
+        List<Call> calls = candidates.stream().filter(call -> !isBlocked(call)).toList();
+        Request<List<BatchResult>> request = requestFor(calls);
+        History<List<BatchResult>> history = new History<>(request);
+        history.maybeApplied = maybeApplied;
+        candidates.stream().filter(this::isBlocked).forEach(call -> settle(call.index, qualify(notRun(), history)));
+        List<BatchResult> batched = sendTogether(calls.size(), request, history);
+        // If the response was full, the rest goes in two smaller batches. If nothing ran, all go singly.
+        int lastRun = batched.stream().map(Batch::ran).toList().lastIndexOf(true);
+        int end = lastRun < 0 ? calls.size() : lastRun + 1;
+        for (int i = 0; i < end; i++) {
+            BatchResult result = batched.isEmpty() || !ran(batched.get(i)) ? sendSingly(calls.get(i)) : batched.get(i);
+            settle(calls.get(i).index, qualify(result, history));
+        }
+        if (end < calls.size()) {
+            int middle = (end + calls.size()) / 2;
+            send(calls.subList(end, middle), history.maybeApplied);
+            send(calls.subList(middle, calls.size()), history.maybeApplied);
+        }
+    }
+
+    private Request<List<BatchResult>> requestFor(List<Call> calls) {
+        byte[] body = Json.write(Json.of("messages", calls.stream().map(Call::fields).toList()));
+        Request<List<BatchResult>> request = new Request<>(
+                Request.Kind.PROCESS, "POST", target, body, reply -> read(Json.parse(reply.body()), calls.size()));
+        request.unsentOutcome = Outcome.REFUSED;
+        return request;
+    }
+
     /** Returns no results if the calls are to be sent singly. */
-    private List<BatchResult> sendTogether(Request<List<BatchResult>> request, History<List<BatchResult>> history) {
+    private List<BatchResult> sendTogether(
+            int count, Request<List<BatchResult>> request, History<List<BatchResult>> history) {
         try {
-            return queued.size() > 1 && haltedBy == null ? request.call(cluster, timeoutMillis, history) : List.of();
+            return count > 1 && haltedBy == null ? request.call(cluster, timeoutMillis, history) : List.of();
         } catch (KvonceException e) {
             history.maybeApplied |= e.outcome() == Outcome.UNKNOWN;
             BatchResult result = noteFailure(e, history);
-            return haltedBy == null ? List.of() : Collections.nCopies(queued.size(), result);
+            return haltedBy == null ? List.of() : Collections.nCopies(count, result);
         }
     }
 
     private BatchResult sendSingly(Call call) {
-        if (blocked.contains(entity(call.index))) {
+        if (isBlocked(call)) {
             return notRun();
         } else if (haltedBy != null) {
             return refused("NOT_SENT", "not sent after an earlier failure: " + haltedBy.detail(), haltedBy);
@@ -128,13 +143,22 @@ final class Batch {
         }
     }
 
+    private boolean isBlocked(Call call) {
+        return blocked.contains(entity(call.index));
+    }
+
     private ByteBuffer entity(int index) {
         return ByteBuffer.wrap(items.get(index).message().entity);
     }
 
-    private List<BatchResult> read(Json response) {
+    private static BatchResult qualify(BatchResult result, History<?> history) {
+        KvonceException error = result.error();
+        return error == null || error.outcome() == Outcome.UNKNOWN ? result : failed(history.qualify(error));
+    }
+
+    private static List<BatchResult> read(Json response, int count) {
         List<BatchResult> batched = response.objects("results").map(Batch::readResult).toList();
-        if (batched.size() != queued.size()) {
+        if (batched.size() != count) {
             throw new IllegalArgumentException("expected one result for each message");
         }
         return batched;

@@ -263,17 +263,22 @@ func TestProcessBatchAttachesPayloadsConcurrently(t *testing.T) {
 }
 
 func TestBatchesFinishOnASlowLink(t *testing.T) {
-	for _, callers := range []int{1, 8} { // one large batch, and small ones that could share a frame
+	for _, test := range []struct {
+		callers            int // several send small batches, which could share a frame
+		byteTime, deadline time.Duration
+	}{
+		{1, 8 * time.Microsecond, 20 * time.Second}, {8, 8 * time.Microsecond, time.Minute}, {1, 25 * time.Microsecond, 2 * time.Minute},
+	} {
 		withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 			items := f.counting(240)
 			for i := range items {
 				items[i].Message.Entity, items[i].Message.Sequence = "", 0
 				items[i].Txn.Then(OpPut("large", make([]byte, 8000)))
 			}
-			f.byteTime.Store(int64(8 * time.Microsecond)) // 1 Mbit/s, so the items take 16 s
+			f.byteTime.Store(int64(test.byteTime)) // at 8 µs, or 1 Mbit/s, the items take 16 s
 			var senders sync.WaitGroup
-			for part := range slices.Chunk(items, len(items)/callers) {
-				senders.Go(func() { f.Consumer("c").ProcessBatch(within(t, time.Minute), part) })
+			for part := range slices.Chunk(items, len(items)/test.callers) {
+				senders.Go(func() { f.Consumer("c").ProcessBatch(within(t, test.deadline), part) })
 			}
 			senders.Wait()
 			f.byteTime.Store(0)

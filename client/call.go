@@ -41,6 +41,8 @@ type call struct {
 	fences int
 	// size is the approximate size of one attempt in a frame, in bytes.
 	size int
+	// timeouts counts the streams that became unresponsive while the call was in flight.
+	timeouts int
 	// trace is the call's trace context, or nil if it is not traced.
 	trace []byte
 

@@ -116,7 +116,7 @@ func (c *Client) monitorSession(s *session) {
 		case <-s.stream.retiredCh:
 			return
 		case now := <-ticker.C:
-			if s.unresponsive(now) {
+			if s.checkUnresponsive(now) {
 				c.config.log.Debug("node is unresponsive; reconnecting", "endpoint", s.stream.addr, "node", s.stream.node)
 				s.cancel()
 				<-s.done

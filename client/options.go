@@ -140,7 +140,8 @@ func WithTLS(tlsConfig *tls.Config) Option {
 }
 
 // WithDialOptions adds gRPC options, such as a dialer, to every connection. Transport credentials
-// given here take precedence over [WithTLS].
+// given here take precedence over [WithTLS], but the client then cannot tell a slow download from a
+// silent node.
 func WithDialOptions(o ...grpc.DialOption) Option {
 	return func(c *config) { c.dial = append(c.dial, o...) }
 }

@@ -378,6 +378,14 @@ func TestStreamIsUnresponsiveOnceADownloadStops(t *testing.T) {
 	}
 }
 
+func TestDownloadDoesNotPostponeTheRescueOfALifetime(t *testing.T) {
+	l := newStream("a", "n", &identity{lifetime: &lifetime{}})
+	l.send(attempt{at: time.Unix(0, 0)})
+	l.noteReceived(10_000, time.Unix(1, 0))
+	l.noteReceived(10_000, time.Unix(2, 0))
+	require.True(t, l.endangersLifetime(time.Unix(2, 0)))
+}
+
 // The response timeout grows with the number of bytes in flight, to allow for slow connections.
 func TestResponseTimeoutGrowsWithBytesInFlight(t *testing.T) {
 	l := newStream("a", "n", nil)

@@ -275,12 +275,16 @@ func (s *session) drain(limit time.Duration) {
 	})
 }
 
-// unresponsive reports whether the session's node has stopped responding.
-func (s *session) unresponsive(now time.Time) bool {
+// checkUnresponsive records the session's progress, and reports whether its node has stopped responding.
+func (s *session) checkUnresponsive(now time.Time) bool {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
 	s.stream.noteReceived(s.received.Swap(0), now)
-	return s.stream.unresponsive(&s.c.config.timing, now)
+	if !s.stream.unresponsive(&s.c.config.timing, now) {
+		return false
+	}
+	s.stream.countTimeout()
+	return true
 }
 
 // retireIfTooSlow moves a client with a short TTL to another node early. The stream is not closed,

@@ -22,6 +22,8 @@ const (
 	minBandwidth = 256 << 10
 	// minDownloadBytes is more than pings and flow control account for between two checks.
 	minDownloadBytes = 512
+	// maxSlowdowns limits how often a stream halves minBandwidth.
+	maxSlowdowns = 3
 )
 
 // stream is the engine's state for one gRPC stream, including the attempts in flight on it.
@@ -45,12 +47,15 @@ type stream struct {
 	// arrive. retiredCh is closed when retired is set.
 	retired   bool
 	retiredCh chan struct{}
-	// waitingSince is the later of two times: when a response or a part of one last arrived, and when
-	// a request was last sent while no other request was in flight.
+	// waitingSince is the later of two times: when the last response arrived, and when a request
+	// was last sent while no other request was in flight.
 	waitingSince time.Time
 	// checkedAt is the time of the last call to noteReceived, and downloadingAt that of the last one
 	// that found a frame arriving slowly.
 	checkedAt, downloadingAt time.Time
+	// slowdowns is the most timeouts that any call had before it was sent on this stream. Each doubles
+	// the time allowed for uploads, in case the link was slow rather than the node silent.
+	slowdowns int
 	// leaderlessSince is the time at which the node first reported that it has no usable leader. It
 	// is zero if the node has a leader.
 	leaderlessSince time.Time
@@ -86,6 +91,7 @@ func (s *stream) send(f attempt) uint64 {
 	s.bytes += f.size
 	if f.call != nil {
 		f.call.attempts.send()
+		s.slowdowns = max(s.slowdowns, min(f.call.timeouts, maxSlowdowns))
 		if f.call.sent.IsZero() {
 			f.call.sent = f.at
 		}
@@ -113,7 +119,7 @@ func (s *stream) hasCapacity(size int) bool {
 // response, they belong to a large frame, which a new connection would only have to download again.
 func (s *stream) noteReceived(bytes uint64, now time.Time) {
 	if bytes >= minDownloadBytes && !s.waitingSince.After(s.checkedAt) {
-		s.waitingSince, s.downloadingAt = now, now
+		s.downloadingAt = now
 	}
 	s.checkedAt = now
 }
@@ -124,16 +130,26 @@ func (s *stream) unresponsive(t *timing, now time.Time) bool {
 	if len(s.pending) == 0 {
 		return false
 	}
-	allowed := t.silence + s.transferTime()
-	if now.Sub(s.waitingSince) > allowed {
+	allowed := t.silence + s.transferTime()<<s.slowdowns
+	sinceDownload := now.Sub(s.downloadingAt)
+	if min(now.Sub(s.waitingSince), sinceDownload) > allowed {
 		return true
 	}
 	for _, f := range s.pending {
-		if min(now.Sub(f.at), now.Sub(s.downloadingAt)) > max(t.response, allowed) {
+		if min(now.Sub(f.at), sinceDownload) > max(t.response, allowed) {
 			return true
 		}
 	}
 	return false
+}
+
+// countTimeout records in each call in flight that its node was unresponsive.
+func (s *stream) countTimeout() {
+	for _, f := range s.pending {
+		if f.call != nil {
+			f.call.timeouts++
+		}
+	}
 }
 
 func (s *stream) transferTime() time.Duration {
@@ -144,7 +160,8 @@ func (s *stream) transferTime() time.Duration {
 const minPatience = time.Second
 
 // endangersLifetime reports whether the node has been silent for so long that the client's locks or
-// ephemeral keys could lapse before the node counts as unresponsive.
+// ephemeral keys could lapse before the node counts as unresponsive. A download does not extend this
+// limit, because the response to a keepalive waits behind it.
 func (s *stream) endangersLifetime(now time.Time) bool {
 	return len(s.pending) > 0 && s.identity != nil && s.identity.lifetime != nil &&
 		now.Sub(s.waitingSince) > max(s.identity.ttl()/5, minPatience)+s.transferTime()

@@ -56,8 +56,8 @@ type watchConn struct {
 	addr   string
 	dialed time.Time
 	linger *time.Timer
-	// reads increases whenever data arrives.
-	reads atomic.Uint64
+	// received counts the bytes that have arrived.
+	received atomic.Uint64
 	// usable is cancelled when the connection is closed or its node stops responding.
 	usable       context.Context
 	markUnusable context.CancelFunc
@@ -88,7 +88,7 @@ func (p *watchPool) acquire(addr string) (*watchConn, error) {
 	conn := &watchConn{addr: addr, dialed: time.Now(), streams: 1}
 	var err error
 	conn.ClientConn, err = p.c.dial(addr, grpc.WithStaticStreamWindowSize(watchWindow), // does no I/O
-		grpc.WithTransportCredentials(countingCredentials{p.c.encryption(), &conn.reads}))
+		grpc.WithTransportCredentials(countingCredentials{p.c.encryption(), &conn.received}))
 	if err != nil {
 		return nil, err
 	}

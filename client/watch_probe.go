@@ -12,16 +12,16 @@ import (
 func (p *watchPool) probe(conn *watchConn) {
 	timing := &p.c.config.timing
 	for seen := uint64(0); conn.usable.Err() == nil && p.c.ctx.Err() == nil; p.c.sleep(conn.usable, timing.check) {
-		// No reads are counted if the caller's dial options have replaced the credentials.
-		if reads := conn.reads.Load(); reads != seen || reads == 0 || !p.inUse(conn) {
-			seen = reads
+		// No bytes are counted if the caller's dial options have replaced the credentials.
+		if received := conn.received.Load(); received != seen || received == 0 || !p.inUse(conn) {
+			seen = received
 			continue
 		}
 		ctx, cancel := context.WithTimeout(conn.usable, timing.probe)
 		// Any data proves that the node is running. On a slow link, the response itself may be
 		// queued behind a large frame.
 		_, _ = healthv1.NewHealthClient(conn).Check(ctx, &healthv1.HealthCheckRequest{})
-		if ctx.Err() != nil && conn.reads.Load() == seen {
+		if ctx.Err() != nil && conn.received.Load() == seen {
 			p.abandon(conn)
 		}
 		cancel()

@@ -13,7 +13,10 @@ const (
 	// batchMarker is the first byte of the response to a batch. No Failure has this value.
 	batchMarker = 0xfe
 	// maxBatchResponse bounds what a client must download before it can acknowledge any message.
-	maxBatchResponse = mib
+	maxBatchResponse = 256 * kib
+	// maxBatchValueBytes ends a batch whose small calls read or rewrite large values, as appends do.
+	// It could otherwise delay all other writes and keepalives for seconds.
+	maxBatchValueBytes = 8 * mib
 )
 
 func isBatch(command []byte) bool { return len(command) > 0 && Kind(command[0]) == ProcessBatch }
@@ -63,8 +66,9 @@ func (e *evaluation) evaluateBatch() (registry.Outcome, []byte) {
 func (e *evaluation) runCalls(calls [][]byte, space uint64) []byte {
 	s, unsettled := e.s, map[entity]bool{}
 	out := canon.AppendUint(append(make([]byte, 0, 32*len(calls)), batchMarker), uint64(len(calls)))
+	s.valueBytes = 0
 	for i, call := range calls {
-		if len(unsettled) > 0 && unsettled[entityOf(call)] {
+		if s.valueBytes >= maxBatchValueBytes || len(unsettled) > 0 && unsettled[entityOf(call)] {
 			out = append(out, 0)
 			continue
 		}

@@ -125,9 +125,9 @@ func TestBatchReportsEveryCommittedMessageAtTheResponseQuotas(t *testing.T) {
 
 func TestBatchesStayWithinTheEntrysResponseBudget(t *testing.T) {
 	w := worldAt(t, BatchLevel)
-	w.run(opCommand(put("large", strings.Repeat("x", 900*kib))))
+	w.run(opCommand(put("large", strings.Repeat("x", 200*kib))))
 	e, reported, size := &Entry{}, 0, 0
-	for i := range 20 {
+	for i := range 100 {
 		e.Items = append(e.Items, unregisteredItem(countingBatch(i, 20, Op{Kind: Get, Key: []byte("large")})))
 	}
 	for _, r := range w.apply(e) {
@@ -137,13 +137,28 @@ func TestBatchesStayWithinTheEntrysResponseBudget(t *testing.T) {
 	require.Equal(t, fmt.Sprint(reported), w.value("count"))
 }
 
-func TestBatchStopsBeforeItsResponseExceedsOneMiB(t *testing.T) {
+func TestBatchStopsBeforeItsResponseExceeds256KiB(t *testing.T) {
 	w := worldAt(t, BatchLevel)
-	w.run(opCommand(put("large", strings.Repeat("x", 100*kib))))
+	w.run(opCommand(put("large", strings.Repeat("x", 25*kib))))
 	read := Op{Kind: Get, Key: []byte("large")}
 	require.Equal(t, 10, countRun(w.run(countingBatch("unregistered", 20, read))))
 	require.Equal(t, 10, countRun(responseOf(t, w.request(0, w.register(0), 1, 1, countingBatch("registered", 20, read)))))
 	require.Equal(t, "20", w.value("count"))
+}
+
+func TestBatchStopsOnceItHasHandledManyLargeValues(t *testing.T) {
+	key := []byte("large")
+	// The reads fail, because their results are too large, so all the responses are small.
+	for _, op := range []Op{{Kind: Append, Key: key, Value: []byte("x")}, {Kind: Get, Key: key}} {
+		w := worldAt(t, BatchLevel, Change{InboxResultBytes, 64 * kib})
+		w.run(opCommand(put("large", strings.Repeat("x", mib/2))))
+		for round := range 2 {
+			a := w.run(countingBatch(round, 50, op))
+			require.Len(t, a.Batch, 50)
+			require.Equal(t, 16, countRun(a))
+		}
+		require.Equal(t, map[Kind]string{Append: "32", Get: "-"}[op.Kind], w.value("count"))
+	}
 }
 
 func TestInvalidBatchHasNoEffect(t *testing.T) {

@@ -159,7 +159,7 @@ func TestG6DigestCoversEveryField(t *testing.T) {
 func TestG6DigestCoversTheState(t *testing.T) {
 	tables := map[string]bool{"nodes": true, "keys": true, "clients": true, "inbox": true, "access": true, "anchors": true}
 	excluded := map[string]bool{"index": true, "term": true, "entryWall": true, "oldSettings": true, "oldAccess": true, "call": true, "message": true, "reader": true, "scratch": true,
-		"expired": true, "caller": true}
+		"expired": true, "caller": true, "valueBytes": true}
 	s := stateWithAllRecordKinds(t)
 	typ := reflect.TypeFor[State]()
 	for i := range typ.NumField() {

@@ -209,6 +209,7 @@ func (s *State) ops(ops []Op, a *Answer) *Answer {
 			readBytes += uint64(len(kv.Key) + len(kv.Value))
 		}
 	}
+	s.valueBytes += readBytes
 	return a
 }
 
@@ -375,6 +376,7 @@ func (s *State) append(o *Op, key string, old *record, out *OpResult) *Answer {
 
 // write stores a new record for key, replacing the old record.
 func (s *State) write(key string, old *record, value []byte, deadline uint64) *Answer {
+	s.valueBytes += uint64(len(value))
 	if limit := s.settings[MaxValueBytes]; uint64(len(value)) > limit {
 		return failed(ValueTooLarge, limit, "value")
 	}

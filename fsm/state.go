@@ -38,6 +38,7 @@ type State struct {
 	message     inbox.Decision // pending decision for that inbox call
 	reader      canon.Reader   // reused to decode commands
 	scratch     []byte         // buffer for encoding responses
+	valueBytes  uint64         // stored data that transactions have read or written; each batch resets it
 
 	expired [kindAccess + 1]uint64 // expiry counts by record kind; see Expired
 }

@@ -5588,7 +5588,8 @@ func (*InboxCall_IfVersion) isInboxCall_Kind() {}
 // fails on its own, so the outcome APPLIED means only that Response.batch has their responses.
 //
 // A message is NOT_RUN if an earlier one of its entity needs a retry. If a message's response does
-// not fit the response quotas or 1 MiB in all, that message and all later ones are NOT_RUN.
+// not fit the response quotas or 256 KiB in all, that message and all later ones are NOT_RUN. So is
+// the rest of a batch that has read and written 8 MiB of values.
 //
 // An invalid or denied message, a full disk or excess size rejects the whole batch. Send its messages
 // singly then. Requires feature level 5; a cluster at a lower level rejects it with UNKNOWN_COMMAND,

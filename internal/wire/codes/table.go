@@ -91,7 +91,7 @@ var Table = []Group{
 			{"STALE", "a message with the same or a higher sequence was already applied for this entity", 409, 4, "ErrStale", "", ""},
 			{"UNCERTAIN", "an external side effect may have occurred; an operator must resolve the message", 409, 0, "ErrUncertain", "", "UncertainError"},
 			{"DEAD", "the message was permanently rejected", 409, 4, "ErrDead", "", ""},
-			{"NOT_RUN", "the message of a batch was skipped, because an earlier one of its entity needs a retry or the response had no space left", 409, 0, "ErrNotRun", "", ""},
+			{"NOT_RUN", "the message of a batch was skipped, because an earlier one of its entity needs a retry or the batch was full", 409, 0, "ErrNotRun", "", ""},
 			{"FENCED", "the fencing token is stale, for example because another worker took over", 409, 0, "ErrFenced", "", "LeaseLostError"},
 			{"NOT_EXTENDED", "the extended lease would outlast the downstream idempotency window, the message is stopped, or another message of its entity has started", 409, 0, "ErrNotExtended", "", ""},
 			{"EPHEMERAL_LOST", "the client's registration ended or could not be renewed, so its ephemeral keys are deleted", 0, 5, "ErrEphemeralLost", "", ""},

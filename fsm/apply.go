@@ -50,8 +50,7 @@ func (e *PoisonError) Unwrap() error { return e.Err }
 // which case the entry has no effect and no results.
 func (s *State) Apply(index, term uint64, data []byte) ([]Result, error) {
 	s.index, s.term = index, term
-	clear(s.keys.mutations)
-	s.keys.mutations = s.keys.mutations[:0]
+	s.keys.clearMutations()
 	e, err := DecodeEntry(data)
 	if err != nil {
 		return nil, &PoisonError{index, err}

@@ -95,14 +95,28 @@ func (m *Mutation) Events(yield func(Event) bool) {
 	}
 }
 
+// MaxMutationBytes is the size above which unpublished mutations are dropped, which resets watches.
+// Each holds a whole value, so small appends to a large one could otherwise exhaust a node's memory.
+const MaxMutationBytes = 128 * mib
+
 // Mutations returns the key space changes made by the last call of [State.Apply], in order. The
-// slice is valid until the next call.
+// slice is valid until the next call. It lacks the earliest revisions if they exceeded
+// [MaxMutationBytes].
 func (s *State) Mutations() []Mutation { return s.keys.mutations }
+
+func (k *keyspace) clearMutations() {
+	clear(k.mutations)
+	k.mutations, k.mutationBytes = k.mutations[:0], 0
+}
 
 // recordMutations derives the mutations of a revision from its undo list.
 func (k *keyspace) recordMutations(now uint64, removal EventType) {
+	if k.mutationBytes > MaxMutationBytes {
+		k.clearMutations()
+	}
 	add := func(t EventType, data string, deleted *deletedRange) {
 		k.mutations = append(k.mutations, Mutation{Event{t, k.revision, data}, deleted})
+		k.mutationBytes += eventOverhead + len(data)
 	}
 	for i := range k.undo {
 		u := &k.undo[i]

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -176,4 +177,19 @@ func requireListing(t require.TestingT, s *State, want map[string]string) {
 	require.True(t, maps.Equal(want, listed), "events gave %v, but the state is %v", want, listed)
 	page, _ := s.ReadRange(nil, nil, 0, false)
 	require.Equal(t, page, slices.Collect(s.Listing("", "", false)))
+}
+
+func TestEntryRetainsOnlyItsLatestMutations(t *testing.T) {
+	slow.Test(t)
+	w := newLevel3World(t)
+	var grow []Op
+	for _, key := range []string{"a", "b", "c"} {
+		w.run(opCommand(put(key, strings.Repeat("x", 900*kib))))
+		grow = append(grow, Op{Kind: Append, Key: []byte(key), Value: []byte("x")})
+	}
+	item := unregisteredItem(&Command{Kind: Transaction, Txn: Txn{Then: grow}})
+	w.apply(&Entry{Items: slices.Repeat([]Item{item}, 55)})
+	events := eventsOf(w.s)
+	require.Equal(t, 6*3, len(events), "the first 49 revisions exceed the limit, and are dropped whole")
+	require.Equal(t, w.s.Revision()-5, events[0].Revision)
 }

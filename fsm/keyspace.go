@@ -28,7 +28,9 @@ type keyspace struct {
 	owners     cow.Index[ownedKey]
 	maybeStale []ownedKey // see pruneOwners
 	queues     queueIndex
-	mutations  []Mutation // changes made by the entry being applied
+
+	mutations     []Mutation // changes made by the entry being applied
+	mutationBytes int
 }
 
 // undo records how to roll back one change: the previous record of a key, or the whole map before a

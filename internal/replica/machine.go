@@ -33,9 +33,10 @@ type machine struct {
 	stateMu       sync.Mutex               // guards the state field
 	state         *fsm.State
 	// mutations holds the key changes that have not been published yet; guarded by stateMu.
-	mutations []fsm.Mutation
-	watches   *watch.Hub // nil when the log is replayed offline
-	view      atomic.Pointer[fsm.State]
+	mutations     []fsm.Mutation
+	mutationBytes int
+	watches       *watch.Hub // nil when the log is replayed offline
+	view          atomic.Pointer[fsm.State]
 	// digests holds the state digest after each recent entry.
 	digests digests
 	// restores counts the snapshots that have replaced the state.
@@ -97,7 +98,7 @@ func (m *machine) wakeWaiters() {
 // that events are never checked against permissions from an older state.
 func (m *machine) notifyWatchers(old, view *fsm.State) {
 	mutations := m.mutations
-	m.mutations = nil
+	m.mutations, m.mutationBytes = nil, 0
 	if m.watches == nil {
 		return
 	}
@@ -211,10 +212,22 @@ func (m *machine) applyEntry(l *raft.Log) applied {
 		m.log.Error("cannot decode log entry; every node skips it", "index", l.Index, "term", l.Term, "error", err)
 	}
 	m.appliedBytes.Add(int64(len(l.Data)))
-	m.mutations = append(m.mutations, m.state.Mutations()...)
+	m.collectMutations()
 	m.digests.add(l.Index, m.state.Digest(), onlyClaims(results))
 	m.verifyClaims(results)
 	return applied{results, err}
+}
+
+// collectMutations keeps the last entry's key changes until they are published.
+func (m *machine) collectMutations() {
+	if m.mutationBytes > fsm.MaxMutationBytes {
+		m.mutations, m.mutationBytes = nil, 0
+	}
+	added := m.state.Mutations()
+	m.mutations = append(m.mutations, added...)
+	for i := range added {
+		m.mutationBytes += added[i].Size()
+	}
 }
 
 // verifyClaims stops the node if its state digest differs from a digest that a quorum has reported.

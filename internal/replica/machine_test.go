@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/registry"
 )
 
@@ -42,6 +43,20 @@ func TestApplyBatchKeepsResponsesOnlyForInFlightEntries(t *testing.T) {
 	}
 	require.Equal(t, []uint64{61, 63}, kept)
 	require.EqualValues(t, 32, m.View().Revision())
+}
+
+func TestMachineRetainsOnlyItsLatestMutations(t *testing.T) {
+	slow.Test(t)
+	m := quietMachine(func(err error) { t.Error(err) })
+	for i, size := range append([]int{900 << 10}, make([]int, 149)...) {
+		grow := fsm.Command{Kind: fsm.Append, Op: fsm.Op{Kind: fsm.Append, Key: []byte("k"), Value: make([]byte, size+1)}}
+		entry := fsm.Entry{Items: []fsm.Item{
+			{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{Settings: fsm.DefaultSettings()}},
+			{Kind: fsm.ItemUnregistered, Command: grow.Encode()},
+		}}
+		m.applyEntry(&raft.Log{Index: uint64(i + 1), Data: entry.Encode(nil)})
+	}
+	require.EqualValues(t, 147, m.mutations[0].Revision())
 }
 
 func TestG6CorruptSnapshotFromTheLeaderStopsTheNode(t *testing.T) {

@@ -386,6 +386,16 @@ func TestDownloadDoesNotPostponeTheRescueOfALifetime(t *testing.T) {
 	require.True(t, l.endangersLifetime(time.Unix(2, 0)))
 }
 
+func TestFastUploadRestoresTheResponseTimeout(t *testing.T) {
+	timing := defaultTiming()
+	for took, restored := range map[time.Duration]bool{time.Millisecond: true, 4 * time.Second: false} {
+		l := newStream("a", "n", nil)
+		l.take(l.send(attempt{call: &call{timeouts: 3}, size: frameBytes, at: time.Unix(0, 0)}), time.Unix(0, 0).Add(took))
+		l.send(attempt{size: frameBytes, at: time.Unix(10, 0)})
+		require.Equal(t, restored, l.unresponsive(&timing, time.Unix(14, 0)))
+	}
+}
+
 // The response timeout grows with the number of bytes in flight, to allow for slow connections.
 func TestResponseTimeoutGrowsWithBytesInFlight(t *testing.T) {
 	l := newStream("a", "n", nil)

@@ -24,6 +24,8 @@ const (
 	minDownloadBytes = 512
 	// maxSlowdowns limits how often a stream halves minBandwidth.
 	maxSlowdowns = 3
+	// minSpeedSample is the shortest expected transfer that, by ending early, shows a link to be fast.
+	minSpeedSample = 250 * time.Millisecond
 )
 
 // stream is the engine's state for one gRPC stream, including the attempts in flight on it.
@@ -67,6 +69,8 @@ type attempt struct {
 	call *call // nil for a keepalive
 	size int
 	at   time.Time
+	// transfer is the time that the attempt and those ahead of it would take at minBandwidth.
+	transfer time.Duration
 }
 
 func newStream(addr, node string, id *identity) *stream {
@@ -87,8 +91,9 @@ func (s *stream) send(f attempt) uint64 {
 		s.waitingSince = f.at
 	}
 	s.lastTag++
-	s.pending[s.lastTag] = f
 	s.bytes += f.size
+	f.transfer = s.transferTime()
+	s.pending[s.lastTag] = f
 	if f.call != nil {
 		f.call.attempts.send()
 		s.slowdowns = max(s.slowdowns, min(f.call.timeouts, maxSlowdowns))
@@ -106,6 +111,9 @@ func (s *stream) take(tag uint64, now time.Time) (attempt, bool) {
 		delete(s.pending, tag)
 		s.bytes -= f.size
 		s.waitingSince = now
+		if f.transfer >= minSpeedSample && now.Sub(f.at) < f.transfer {
+			s.slowdowns = 0
+		}
 	}
 	return f, ok
 }

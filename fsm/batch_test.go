@@ -148,16 +148,17 @@ func TestBatchStopsBeforeItsResponseExceeds256KiB(t *testing.T) {
 
 func TestBatchStopsOnceItHasHandledManyLargeValues(t *testing.T) {
 	key := []byte("large")
-	// The reads fail, because their results are too large, so all the responses are small.
-	for _, op := range []Op{{Kind: Append, Key: key, Value: []byte("x")}, {Kind: Get, Key: key}} {
+	read := Op{Kind: Get, Key: key}
+	// The messages that read all fail, so every response is small.
+	for _, ops := range [][]Op{{{Kind: Append, Key: key, Value: []byte("x")}}, {read}, {read, increment("large", 1)}} {
 		w := worldAt(t, BatchLevel, Change{InboxResultBytes, 64 * kib})
 		w.run(opCommand(put("large", strings.Repeat("x", mib/2))))
 		for round := range 2 {
-			a := w.run(countingBatch(round, 50, op))
+			a := w.run(countingBatch(round, 50, ops...))
 			require.Len(t, a.Batch, 50)
 			require.Equal(t, 16, countRun(a))
 		}
-		require.Equal(t, map[Kind]string{Append: "32", Get: "-"}[op.Kind], w.value("count"))
+		require.Equal(t, map[Kind]string{Append: "32", Get: "-"}[ops[0].Kind], w.value("count"))
 	}
 }
 

@@ -202,14 +202,15 @@ func (s *State) ops(ops []Op, a *Answer) *Answer {
 		if f := s.op(&ops[i], &a.Ops[i]); f != nil {
 			return f
 		}
+		read := a.Ops[i].Keys
 		if readBytes > maxBytes {
 			a.Ops[i].Keys = nil
 		}
-		for _, kv := range a.Ops[i].Keys {
-			readBytes += uint64(len(kv.Key) + len(kv.Value))
+		for _, kv := range read {
+			size := uint64(len(kv.Key) + len(kv.Value))
+			readBytes, s.valueBytes = readBytes+size, s.valueBytes+size
 		}
 	}
-	s.valueBytes += readBytes
 	return a
 }
 

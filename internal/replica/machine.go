@@ -220,10 +220,10 @@ func (m *machine) applyEntry(l *raft.Log) applied {
 
 // collectMutations keeps the last entry's key changes until they are published.
 func (m *machine) collectMutations() {
-	if m.mutationBytes > fsm.MaxMutationBytes {
+	added := m.state.Mutations()
+	if len(added) > 0 && m.mutationBytes > fsm.MaxMutationBytes {
 		m.mutations, m.mutationBytes = nil, 0
 	}
-	added := m.state.Mutations()
 	m.mutations = append(m.mutations, added...)
 	for i := range added {
 		m.mutationBytes += added[i].Size()

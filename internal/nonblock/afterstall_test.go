@@ -50,6 +50,10 @@ func TestSuspensionIsNotAStall(t *testing.T) {
 	_, err = started.Read(make([]byte, 1))
 	require.NoError(t, err)
 	time.Sleep(limit + time.Second)
-	require.NoError(t, child.Process.Signal(syscall.SIGCONT))
+	go func() { // On a busy machine, the child may not have stopped yet.
+		for child.Process.Signal(syscall.SIGCONT) == nil {
+			time.Sleep(100 * time.Millisecond)
+		}
+	}()
 	require.NoError(t, child.Wait())
 }

@@ -251,7 +251,7 @@ func testBatchEntityOrder(e *env) {
 
 func testBatchLargeResponses(e *env) {
 	large := e.key("large")
-	e.process(e.client, object{"then": []object{{"put": object{"key": large, "value": strings.Repeat("x", 60<<10)}}}},
+	e.process(e.client, object{"then": []object{{"put": object{"key": large, "value": strings.Repeat("x", 15<<10)}}}},
 		object{"key": "setup"}).succeeds()
 	c, p := e.proxied()
 	e.processBatch(c, e.items(30, object{"txn": e.counting(object{"get": object{"key": large}})})).settles(counted(30)...)

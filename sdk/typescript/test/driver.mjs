@@ -60,7 +60,7 @@ function txnJson({ succeeded, results }) {
   return { succeeded, results: results.map(({ entry, number }) => ({ entry: entryJson(entry), number })) };
 }
 
-const receiptJson = (receipt) => ({ ...receipt, txn: txnJson(receipt.txn) });
+const receiptJson = (receipt) => ({ ...receipt, txn: receipt.txn && txnJson(receipt.txn) });
 
 function deliver(method, client, r, options, call) {
   const names = ["leaseMs", "idempotencyWindowMs", "rerunnable", "body", "fingerprint", "waitMs", "maxAttempts"];

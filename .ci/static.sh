@@ -35,7 +35,7 @@ lint_sql_tests() {
 }
 
 # The cache is temporary, so that npx leaves nothing behind.
-openapi() { REDOCLY_TELEMETRY=off npx --yes --cache "$logs/npm" @redocly/cli@2.83.0 lint internal/httpapi/openapi.json; }
+openapi() { REDOCLY_TELEMETRY=off npx --yes --cache "$logs/npm" @redocly/cli@2.83.0 lint internal/server/httpapi/openapi.json; }
 
 dockerfile() { npx --yes --cache "$logs/npm" dockerfile-utils@0.16.3 lint deploy/Dockerfile; }
 

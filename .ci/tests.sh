@@ -177,6 +177,6 @@ race() {
 	local all
 	mapfile -t all < <(concurrent_packages)
 	# The node's tests take longest and wait much of the time, so they start first.
-	CGO_ENABLED=1 full_run -exec "$PWD/.ci/race-test" "${race_flags[@]}" ./internal/node "${all[@]}"
+	CGO_ENABLED=1 full_run -exec "$PWD/.ci/race-test" "${race_flags[@]}" ./internal/server/node "${all[@]}"
 	passed TestCertificatesAreRenewedUnderLoad # shows that the slow tests of whole nodes ran
 }

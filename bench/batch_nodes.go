@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/kvonce/kvonce/internal/localadmin"
+	"github.com/kvonce/kvonce/internal/server/localadmin"
 )
 
 // awaitLevel waits until every kvonce node is ready and has reached a feature level.

@@ -4,8 +4,8 @@ import (
 	"crypto/tls"
 	"path/filepath"
 
-	"github.com/kvonce/kvonce/internal/certs"
-	"github.com/kvonce/kvonce/internal/secure"
+	"github.com/kvonce/kvonce/internal/wire/certs"
+	"github.com/kvonce/kvonce/internal/wire/secure"
 )
 
 // encryption holds the TLS configuration for both systems: TLS for clients, and mutual TLS between

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvonce/kvonce/internal/access"
+	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

@@ -3,7 +3,7 @@ package client
 import (
 	"context"
 
-	"github.com/kvonce/kvonce/internal/inboxlimits"
+	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/kvonce/kvonce/internal/secure"
+	"github.com/kvonce/kvonce/internal/wire/secure"
 )
 
 const caHint = ": specify the cluster's CA certificate (--tls-ca, client.WithTLS)"

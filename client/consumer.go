@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/kvonce/kvonce/internal/backoff"
+	"github.com/kvonce/kvonce/internal/sys/backoff"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
-	"github.com/kvonce/kvonce/internal/backoff"
+	"github.com/kvonce/kvonce/internal/sys/backoff"
 )
 
 // DefaultMaxAttempts is the attempt limit of [Consumer.Run]. With the default backoff, a message

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/internal/journal"
-	"github.com/kvonce/kvonce/internal/logthrottle"
+	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

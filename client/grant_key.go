@@ -1,6 +1,6 @@
 package client
 
-import "github.com/kvonce/kvonce/internal/downstream"
+import "github.com/kvonce/kvonce/internal/state/downstream"
 
 // IdempotencyKey returns the key to send with every downstream request, for example in an
 // Idempotency-Key header. It depends only on the consumer name and message key, so it is the same

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
-	"github.com/kvonce/kvonce/internal/backoff"
+	"github.com/kvonce/kvonce/internal/sys/backoff"
 	"github.com/kvonce/kvonce/internal/wire/codes"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )

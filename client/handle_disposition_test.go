@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/httpapi"
+	"github.com/kvonce/kvonce/internal/server/httpapi"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvonce/kvonce/client/internal/journal"
-	"github.com/kvonce/kvonce/internal/backoff"
-	"github.com/kvonce/kvonce/internal/typed"
+	"github.com/kvonce/kvonce/internal/sys/backoff"
+	"github.com/kvonce/kvonce/internal/sys/typed"
 )
 
 // Client-side limits. The cluster also enforces limits of its own, which are configured through

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/kvonce/kvonce/internal/typed"
+	"github.com/kvonce/kvonce/internal/sys/typed"
 	"github.com/kvonce/kvonce/internal/wire/protocodec"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )

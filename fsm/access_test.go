@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/access"
+	"github.com/kvonce/kvonce/internal/state/access"
 )
 
 // enableAuthChanges returns changes that make user anna an administrator, give her a token with the

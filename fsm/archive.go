@@ -2,7 +2,7 @@ package fsm
 
 import (
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/state/canon"
 )
 
 const (

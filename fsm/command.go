@@ -5,8 +5,8 @@ import (
 	"errors"
 
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/access"
-	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/state/access"
+	"github.com/kvonce/kvonce/internal/state/canon"
 	"github.com/kvonce/kvonce/registry"
 )
 

@@ -3,7 +3,7 @@ package fsm
 import (
 	"encoding/binary"
 
-	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/state/canon"
 )
 
 // The revisions, fencing tokens and client IDs of a restored cluster must exceed those of every

@@ -3,7 +3,7 @@ package fsm
 import (
 	"cmp"
 
-	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/state/canon"
 )
 
 // EntryWall returns the Wall field of an encoded entry, or 0 if its header is invalid. It does not

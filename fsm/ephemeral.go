@@ -3,7 +3,7 @@ package fsm
 import (
 	"strings"
 
-	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/state/cow"
 )
 
 // ephemeralLevel is the feature level that adds ephemeral keys and locks.

@@ -6,7 +6,7 @@ import (
 	"strconv"
 
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/state/canon"
 	"github.com/kvonce/kvonce/registry"
 )
 

@@ -4,7 +4,7 @@ import (
 	"iter"
 	"strings"
 
-	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/state/cow"
 )
 
 // EventType specifies how a key changed.

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/state/canon"
 )
 
 // FeatureLevel is the highest feature level that this version supports. The effect of an entry and

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/state/canon"
 )
 
 func TestFeatureLevelNeverDecreases(t *testing.T) {

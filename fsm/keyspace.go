@@ -3,7 +3,7 @@ package fsm
 import (
 	"fmt"
 
-	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/state/cow"
 )
 
 // Record kinds used in snapshots and digests, in addition to those of the registry; see

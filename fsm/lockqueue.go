@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/state/cow"
 )
 
 // protectedQueueLevel is the feature level from which only joining a lock's queue creates a queue

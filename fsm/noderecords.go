@@ -1,6 +1,6 @@
 package fsm
 
-import "github.com/kvonce/kvonce/internal/canon"
+import "github.com/kvonce/kvonce/internal/state/canon"
 
 // NodeRecords returns the node records in a log entry, or nil if the entry cannot be decoded. The
 // call is cheap if the entry has no node records, so it can be made for every entry that is stored.

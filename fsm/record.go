@@ -1,6 +1,6 @@
 package fsm
 
-import "github.com/kvonce/kvonce/internal/canon"
+import "github.com/kvonce/kvonce/internal/state/canon"
 
 // record is a key with its value and metadata. The zero record represents an absent key.
 type record struct {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/state/canon"
 )
 
 // Failure is the reason a command had no effect. Its values are part of the storage format.

@@ -3,7 +3,7 @@ package fsm
 import (
 	"slices"
 
-	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/state/canon"
 )
 
 // Restore turns s into the initial state of a new cluster. Keys, messages and settings are kept,

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/state/canon"
 	"github.com/kvonce/kvonce/registry"
 )
 

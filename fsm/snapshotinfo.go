@@ -4,7 +4,7 @@ import (
 	"io"
 
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/state/cow"
 	"github.com/kvonce/kvonce/registry"
 )
 

@@ -2,7 +2,7 @@ package fsm
 
 import (
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/state/canon"
 )
 
 // sourcesLevel is the feature level from which the stored response of a message lists its sources.

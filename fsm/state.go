@@ -2,9 +2,9 @@ package fsm
 
 import (
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/access"
-	"github.com/kvonce/kvonce/internal/canon"
-	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/state/access"
+	"github.com/kvonce/kvonce/internal/state/canon"
+	"github.com/kvonce/kvonce/internal/state/cow"
 	"github.com/kvonce/kvonce/registry"
 )
 

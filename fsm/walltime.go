@@ -5,8 +5,8 @@ import (
 	"sort"
 
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/canon"
-	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/state/canon"
+	"github.com/kvonce/kvonce/internal/state/cow"
 )
 
 // Inbox records hold cluster times, and cluster time pauses during an outage, so their ages do not

@@ -1,6 +1,6 @@
 package inbox
 
-import "github.com/kvonce/kvonce/internal/cow"
+import "github.com/kvonce/kvonce/internal/state/cow"
 
 // A lane is one of a consumer's expiry queues. For an item in memory, the lane number is the item's
 // expiry kind. Archived records use the additional lanes below. In those lanes, only the first

@@ -3,7 +3,7 @@ package inbox
 import (
 	"errors"
 
-	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/state/canon"
 )
 
 // Kind is the type of a call. In the log format, call kinds share one numbering with the kinds of

@@ -1,6 +1,6 @@
 package inbox
 
-import "github.com/kvonce/kvonce/internal/inboxlimits"
+import "github.com/kvonce/kvonce/internal/state/inboxlimits"
 
 // Decision holds the response to a call and the pending state change, which [Inbox.Commit] applies.
 type Decision struct {

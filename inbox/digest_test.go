@@ -5,9 +5,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/canon"
-	"github.com/kvonce/kvonce/internal/canon/canontest"
-	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/state/canon"
+	"github.com/kvonce/kvonce/internal/state/canon/canontest"
+	"github.com/kvonce/kvonce/internal/state/cow"
 )
 
 var sampleConsumer = ConsumerKey{ScopeUser, "payments"}

@@ -1,6 +1,6 @@
 package inbox
 
-import "github.com/kvonce/kvonce/internal/cow"
+import "github.com/kvonce/kvonce/internal/state/cow"
 
 // lanes lists the valid values of expiryItem.kind.
 var lanes = [...]byte{KindRecord, KindResult, KindExternal, KindEntity, KindDeadLetter,

@@ -1,6 +1,6 @@
 package inbox
 
-import "github.com/kvonce/kvonce/internal/cow"
+import "github.com/kvonce/kvonce/internal/state/cow"
 
 // Inbox holds message records, entities, dead letters and consumers. Create one with [New].
 type Inbox struct {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/state/cow"
 )
 
 // testLimits returns limits that are small enough for hand-written tests to reach.

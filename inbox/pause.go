@@ -3,8 +3,8 @@ package inbox
 import (
 	"cmp"
 
-	"github.com/kvonce/kvonce/internal/canon"
-	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/state/canon"
+	"github.com/kvonce/kvonce/internal/state/cow"
 )
 
 // pauseMark is a row of the pause table. The row allConsumers pauses every consumer. Any other row

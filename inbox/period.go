@@ -3,8 +3,8 @@ package inbox
 import (
 	"fmt"
 
-	"github.com/kvonce/kvonce/internal/canon"
-	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/state/canon"
+	"github.com/kvonce/kvonce/internal/state/cow"
 )
 
 // This file lets a backup copy the archived records by periods of cluster time, and put them

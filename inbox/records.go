@@ -5,9 +5,9 @@ import (
 	"encoding/binary"
 	"errors"
 
-	"github.com/kvonce/kvonce/internal/canon"
-	"github.com/kvonce/kvonce/internal/downstream"
-	"github.com/kvonce/kvonce/internal/inboxlimits"
+	"github.com/kvonce/kvonce/internal/state/canon"
+	"github.com/kvonce/kvonce/internal/state/downstream"
+	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 )
 
 // These limits are fixed by the log and snapshot formats. Settings may impose lower limits.

@@ -3,7 +3,7 @@ package inbox
 import (
 	"errors"
 
-	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/state/canon"
 )
 
 // Status is the result of a call. The constants are named as in the protocol, with the suffix

@@ -3,7 +3,7 @@ package inbox
 import (
 	"fmt"
 
-	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/state/canon"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/state/cow"
 )
 
 // maxReusedTail is the largest tail whose index is reused. Clearing a map takes time in proportion

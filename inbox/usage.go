@@ -1,6 +1,6 @@
 package inbox
 
-import "github.com/kvonce/kvonce/internal/cow"
+import "github.com/kvonce/kvonce/internal/state/cow"
 
 // Usage is the quota usage of a consumer or scope, in memory and in the archive.
 type Usage struct {

@@ -6,9 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/canon"
-	"github.com/kvonce/kvonce/internal/canon/canontest"
-	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/state/canon"
+	"github.com/kvonce/kvonce/internal/state/canon/canontest"
+	"github.com/kvonce/kvonce/internal/state/cow"
 )
 
 // derived lists the fields that are not encoded, because they are recomputed when a snapshot is

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/state/cow"
 )
 
 // FuzzLoad checks that Load never panics, that an accepted record re-encodes to the same bytes, and

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/state/cow"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/state/canon"
 )
 
 // Command is the operation that a request executes.

@@ -1,6 +1,6 @@
 package registry
 
-import "github.com/kvonce/kvonce/internal/cow"
+import "github.com/kvonce/kvonce/internal/state/cow"
 
 // A client occupies either an ordinary slot, which counts against Limits.MaxClients and
 // Limits.MaxUserClients, or a reserved slot, which counts against neither. Reserved slots are

@@ -3,8 +3,8 @@ package registry
 import (
 	"fmt"
 
-	"github.com/kvonce/kvonce/internal/canon"
-	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/state/canon"
+	"github.com/kvonce/kvonce/internal/state/cow"
 )
 
 // Records calls f for every record, in the order that Load expects, until f returns false.

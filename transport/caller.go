@@ -5,7 +5,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 
-	"github.com/kvonce/kvonce/internal/access"
+	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/kvonce/kvonce/internal/budget"
+	"github.com/kvonce/kvonce/internal/wire/budget"
 )
 
 // clientConns tracks the open connections of a Server. gRPC does not track a connection

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
-	"github.com/kvonce/kvonce/internal/access"
+	"github.com/kvonce/kvonce/internal/state/access"
 )
 
 type claimKey struct{}

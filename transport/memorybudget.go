@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"github.com/kvonce/kvonce/internal/budget"
+	"github.com/kvonce/kvonce/internal/wire/budget"
 )
 
 // memoryBudget limits a connection's memory to MaxConnectionBytes, excluding per-stream memory.

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/kvonce/kvonce/internal/budget"
+	"github.com/kvonce/kvonce/internal/wire/budget"
 )
 
 const (

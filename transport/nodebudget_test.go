@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/kvonce/kvonce/internal/budget"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/internal/wire/budget"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

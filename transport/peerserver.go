@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/kvonce/kvonce/internal/multiplex"
+	"github.com/kvonce/kvonce/internal/wire/multiplex"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/peer"
 
-	"github.com/kvonce/kvonce/internal/access"
-	"github.com/kvonce/kvonce/internal/budget"
+	"github.com/kvonce/kvonce/internal/state/access"
+	"github.com/kvonce/kvonce/internal/wire/budget"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

@@ -16,7 +16,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/kvonce/kvonce/internal/logthrottle"
+	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/backup"
-	"github.com/kvonce/kvonce/internal/canon"
-	"github.com/kvonce/kvonce/internal/cow"
+	"github.com/kvonce/kvonce/internal/state/canon"
+	"github.com/kvonce/kvonce/internal/state/cow"
 )
 
 // The snapshot format is defined in package fsm.

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvonce/kvonce/bench/internal/harness"
-	"github.com/kvonce/kvonce/internal/localcluster"
+	"github.com/kvonce/kvonce/internal/cli/localcluster"
 )
 
 // frequentSnapshots makes the leader compact its log every 10 s. With the default settings, a

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/localcluster"
+	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"log"
 
-	"github.com/kvonce/kvonce/internal/localcluster"
+	"github.com/kvonce/kvonce/internal/cli/localcluster"
 )
 
 // measureFootprint reports memory and disk use directly after a full load, when caches are warm and

@@ -13,7 +13,7 @@ import (
 
 	"github.com/kvonce/kvonce/bench/internal/harness"
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/localcluster"
+	"github.com/kvonce/kvonce/internal/cli/localcluster"
 )
 
 // samples is how many old keys each verification checks.

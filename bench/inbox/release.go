@@ -8,7 +8,7 @@ import (
 
 	"github.com/kvonce/kvonce/bench/internal/harness"
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/localcluster"
+	"github.com/kvonce/kvonce/internal/cli/localcluster"
 )
 
 // version is a kvnode binary whose throughput is compared.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/kvonce/kvonce/internal/localcluster"
+	"github.com/kvonce/kvonce/internal/cli/localcluster"
 )
 
 const megabyte = 1e6

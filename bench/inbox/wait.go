@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/bench/internal/harness"
-	"github.com/kvonce/kvonce/internal/localcluster"
+	"github.com/kvonce/kvonce/internal/cli/localcluster"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/logthrottle"
+	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 )
 
 func TestOpenTransactionIsLogged(t *testing.T) {

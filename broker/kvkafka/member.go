@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/kvonce/kvonce/client/consume"
-	"github.com/kvonce/kvonce/internal/logthrottle"
+	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 )
 
 // revokeTimeout limits the final commit of a revoked partition, because the whole consumer group

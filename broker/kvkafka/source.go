@@ -19,7 +19,7 @@ import (
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
 	"github.com/kvonce/kvonce/client/consume"
-	"github.com/kvonce/kvonce/internal/logthrottle"
+	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 )
 
 // Config configures a [Source]. Client, Topics, Key and DeadLetterTopic are required.

@@ -19,8 +19,8 @@ import (
 	"github.com/kvonce/kvonce/broker/kvservicebus"
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/consume"
-	"github.com/kvonce/kvonce/internal/localcluster"
-	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/cli/localcluster"
+	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/internal/label"
-	"github.com/kvonce/kvonce/internal/inboxlimits"
+	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 )
 
 // Message is a message delivered by a queue.

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvonce/kvonce/internal/logthrottle"
+	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 )
 
 const (

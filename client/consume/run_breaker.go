@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvonce/kvonce/internal/logthrottle"
+	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 )
 
 // A failed message is blamed when an attempt that started later succeeds, because the dependency was

@@ -14,7 +14,7 @@ import (
 
 	. "github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/sourcetest"
-	"github.com/kvonce/kvonce/internal/backoff"
+	"github.com/kvonce/kvonce/internal/sys/backoff"
 	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
 )
 

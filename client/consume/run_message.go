@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/kvonce/kvonce/internal/backoff"
+	"github.com/kvonce/kvonce/internal/sys/backoff"
 )
 
 // brokerCallTimeout bounds one Ack, Release or DeadLetter call.

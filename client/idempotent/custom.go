@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/kvonce/kvonce/internal/inboxlimits"
+	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
 	"github.com/kvonce/kvonce/internal/wire/problem"
 )

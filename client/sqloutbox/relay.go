@@ -16,7 +16,7 @@ import (
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/client/internal/label"
 	"github.com/kvonce/kvonce/client/internal/sqldb"
-	"github.com/kvonce/kvonce/internal/backoff"
+	"github.com/kvonce/kvonce/internal/sys/backoff"
 )
 
 const (

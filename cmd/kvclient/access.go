@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/access"
+	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

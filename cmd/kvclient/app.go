@@ -14,9 +14,9 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/cli"
-	"github.com/kvonce/kvonce/internal/secure"
-	"github.com/kvonce/kvonce/internal/supervise"
-	"github.com/kvonce/kvonce/internal/watchdog"
+	"github.com/kvonce/kvonce/internal/cli/supervise"
+	"github.com/kvonce/kvonce/internal/cli/watchdog"
+	"github.com/kvonce/kvonce/internal/wire/secure"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/bench"
 	"github.com/kvonce/kvonce/internal/cli"
+	"github.com/kvonce/kvonce/internal/cli/bench"
 )
 
 // maxBenchKey is the largest key size in bytes that a cluster can be configured to accept.

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/bench"
 	"github.com/kvonce/kvonce/internal/cli"
+	"github.com/kvonce/kvonce/internal/cli/bench"
 )
 
 func TestBenchUsageErrorsSendNothing(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvonce/kvonce/internal/bench"
+	"github.com/kvonce/kvonce/internal/cli/bench"
 )
 
 // percentiles lists the latency percentiles to report, in thousandths.

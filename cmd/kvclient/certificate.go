@@ -5,7 +5,7 @@ import (
 	"os"
 	"sync/atomic"
 
-	"github.com/kvonce/kvonce/internal/secure"
+	"github.com/kvonce/kvonce/internal/wire/secure"
 )
 
 // rereadCertificate makes each connection present the certificate that is in the files now, because

@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/certs"
-	"github.com/kvonce/kvonce/internal/secure"
+	"github.com/kvonce/kvonce/internal/wire/certs"
+	"github.com/kvonce/kvonce/internal/wire/secure"
 )
 
 func TestConnectionsUseARenewedCertificate(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/drill"
+	"github.com/kvonce/kvonce/internal/cli/drill"
 )
 
 var drillCommand = &command{

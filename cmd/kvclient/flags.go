@@ -9,9 +9,9 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/cli"
-	"github.com/kvonce/kvonce/internal/localcluster"
-	"github.com/kvonce/kvonce/internal/secure"
-	"github.com/kvonce/kvonce/internal/typed"
+	"github.com/kvonce/kvonce/internal/cli/localcluster"
+	"github.com/kvonce/kvonce/internal/sys/typed"
+	"github.com/kvonce/kvonce/internal/wire/secure"
 )
 
 // flags returns a command's flag set, and the function to run after the flags are parsed.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/cli"
-	"github.com/kvonce/kvonce/internal/watchdog"
+	"github.com/kvonce/kvonce/internal/cli/watchdog"
 )
 
 // withEnv runs the program in this process. Unless env specifies otherwise, no node is reachable.

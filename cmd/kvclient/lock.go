@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/supervise"
+	"github.com/kvonce/kvonce/internal/cli/supervise"
 )
 
 // defaultCommandLockTTL is longer than the library's default, because losing the lock kills the

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/localcluster"
-	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/cli/localcluster"
+	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
 	"github.com/kvonce/kvonce/internal/testkit/slow"

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/supervise"
-	"github.com/kvonce/kvonce/internal/watchdog"
+	"github.com/kvonce/kvonce/internal/cli/supervise"
+	"github.com/kvonce/kvonce/internal/cli/watchdog"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

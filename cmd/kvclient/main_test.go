@@ -6,7 +6,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/parallel"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )

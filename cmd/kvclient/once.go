@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/kvonce/kvonce/internal/supervise"
+	"github.com/kvonce/kvonce/internal/cli/supervise"
 )
 
 const minJobLease = time.Second

@@ -7,7 +7,7 @@ import (
 	"unicode"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/supervise"
+	"github.com/kvonce/kvonce/internal/cli/supervise"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

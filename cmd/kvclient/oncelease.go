@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/supervise"
+	"github.com/kvonce/kvonce/internal/cli/supervise"
 )
 
 // jobLease ties a command's deadline to a grant. The lease is renewed after a sixth of its

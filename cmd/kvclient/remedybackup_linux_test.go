@@ -77,7 +77,7 @@ func (s *site) preventBases(clusterID string) (repair func()) {
 	return func() { require.NoError(s.t, os.Remove(dir)) }
 }
 
-// The warnings that take a minute to appear are checked in internal/node.
+// The warnings that take a minute to appear are checked in internal/server/node.
 func TestContinuousBackupRemedies(t *testing.T) {
 	testRemedies(t, map[string]func(*testing.T, *site){
 		"unusable store": func(t *testing.T, s *site) {

@@ -18,8 +18,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/datadir"
-	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/server/datadir"
+	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 )
 
 func TestExitRemedies(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/secure"
+	"github.com/kvonce/kvonce/internal/wire/secure"
 )
 
 // certify issues a certificate for the node, creating the site's CA if necessary, and returns the

@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
-	"github.com/kvonce/kvonce/internal/secure"
+	"github.com/kvonce/kvonce/internal/testkit/clustertest"
+	"github.com/kvonce/kvonce/internal/wire/secure"
 )
 
 const networkPage = "docs/operations/network.md"

@@ -10,7 +10,7 @@ import (
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/cli"
-	"github.com/kvonce/kvonce/internal/typed"
+	"github.com/kvonce/kvonce/internal/sys/typed"
 )
 
 var settingsCommand = &command{

@@ -14,9 +14,9 @@ import (
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/backup"
-	"github.com/kvonce/kvonce/internal/durable"
-	report "github.com/kvonce/kvonce/internal/progress"
-	"github.com/kvonce/kvonce/internal/watchdog"
+	"github.com/kvonce/kvonce/internal/cli/watchdog"
+	"github.com/kvonce/kvonce/internal/sys/durable"
+	report "github.com/kvonce/kvonce/internal/sys/progress"
 )
 
 // codeDamaged is the error code for a corrupt or otherwise unusable backup.

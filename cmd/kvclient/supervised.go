@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/supervise"
+	"github.com/kvonce/kvonce/internal/cli/supervise"
 )
 
 // maxGrace is the longest time between SIGTERM and SIGKILL.

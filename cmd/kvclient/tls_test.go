@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/certs"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
+	"github.com/kvonce/kvonce/internal/wire/certs"
 )
 
 // kvclient uses the CA of the local cluster in the working directory, unless --tls-ca specifies

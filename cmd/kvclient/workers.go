@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/clientpool"
+	"github.com/kvonce/kvonce/internal/cli/clientpool"
 )
 
 // defaultIdleTimeout is the default for --timeout while a command is generating load. It is longer

@@ -18,7 +18,7 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/cli"
-	"github.com/kvonce/kvonce/internal/localadmin"
+	"github.com/kvonce/kvonce/internal/server/localadmin"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

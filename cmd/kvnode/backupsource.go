@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/kvonce/kvonce/internal/backup/history"
+	"github.com/kvonce/kvonce/internal/backup/objectstore"
 	"github.com/kvonce/kvonce/internal/backup/replay"
 	"github.com/kvonce/kvonce/internal/cli"
-	"github.com/kvonce/kvonce/internal/objectstore"
-	"github.com/kvonce/kvonce/internal/typed"
+	"github.com/kvonce/kvonce/internal/sys/typed"
 )
 
 // sourceOptions are the flags that select and open a point of a continuous backup.

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/kvonce/kvonce/internal/archive"
 	"github.com/kvonce/kvonce/internal/backup/replay"
-	"github.com/kvonce/kvonce/internal/node"
+	"github.com/kvonce/kvonce/internal/replica/archive"
+	"github.com/kvonce/kvonce/internal/server/node"
 )
 
 // exitOlderDamage keeps old damage, which stays until it expires, from hiding the loss of the

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/kvonce/kvonce/internal/certs"
-	"github.com/kvonce/kvonce/internal/typed"
+	"github.com/kvonce/kvonce/internal/sys/typed"
+	"github.com/kvonce/kvonce/internal/wire/certs"
 )
 
 // certsOptions holds the flags of kvnode certs.

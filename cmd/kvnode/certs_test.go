@@ -10,10 +10,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/certs"
-	"github.com/kvonce/kvonce/internal/node"
-	"github.com/kvonce/kvonce/internal/secure"
+	"github.com/kvonce/kvonce/internal/server/node"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
+	"github.com/kvonce/kvonce/internal/wire/certs"
+	"github.com/kvonce/kvonce/internal/wire/secure"
 )
 
 func TestDocumentedCertificateCommands(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/node"
+	"github.com/kvonce/kvonce/internal/server/node"
 )
 
 // runConfigIn runs kvnode config for a single node whose data directory is below dir.

@@ -12,7 +12,7 @@ import (
 	"filippo.io/age"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/node"
+	"github.com/kvonce/kvonce/internal/server/node"
 	"github.com/kvonce/kvonce/internal/testkit/s3server"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/kvonce/kvonce/internal/backup/objectstore"
 	"github.com/kvonce/kvonce/internal/cli"
-	"github.com/kvonce/kvonce/internal/objectstore"
 )
 
 const testStoreFlag = "test-backup-store"

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/node"
+	"github.com/kvonce/kvonce/internal/server/node"
 )
 
 func TestErrorOnWindowsRecommendsWSL(t *testing.T) {

@@ -14,9 +14,9 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/cli"
-	"github.com/kvonce/kvonce/internal/node"
 	"github.com/kvonce/kvonce/internal/replica"
-	"github.com/kvonce/kvonce/internal/typed"
+	"github.com/kvonce/kvonce/internal/server/node"
+	"github.com/kvonce/kvonce/internal/sys/typed"
 )
 
 // envPrefix is the prefix of the environment variables that set flags.

@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/node"
-	"github.com/kvonce/kvonce/internal/typed"
+	"github.com/kvonce/kvonce/internal/server/node"
+	"github.com/kvonce/kvonce/internal/sys/typed"
 )
 
 func TestNodeFlagValuesAreNormalized(t *testing.T) {

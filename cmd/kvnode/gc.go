@@ -9,7 +9,7 @@ import (
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 
-	"github.com/kvonce/kvonce/internal/archive"
+	"github.com/kvonce/kvonce/internal/replica/archive"
 )
 
 const (

@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/kvonce/kvonce/internal/cli"
-	"github.com/kvonce/kvonce/internal/localcluster"
-	"github.com/kvonce/kvonce/internal/nonblock"
+	"github.com/kvonce/kvonce/internal/cli/localcluster"
+	"github.com/kvonce/kvonce/internal/sys/nonblock"
 )
 
 // Minimum values for the flags of kvnode local.

@@ -11,7 +11,7 @@ import (
 	"go.opentelemetry.io/otel"
 	"google.golang.org/grpc/grpclog"
 
-	"github.com/kvonce/kvonce/internal/nonblock"
+	"github.com/kvonce/kvonce/internal/sys/nonblock"
 )
 
 // queueStderr makes all further writes to standard error nonblocking. Run flushes them.

@@ -19,8 +19,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/spf13/pflag"
 
-	"github.com/kvonce/kvonce/internal/httpapi"
-	"github.com/kvonce/kvonce/internal/node"
+	"github.com/kvonce/kvonce/internal/server/httpapi"
+	"github.com/kvonce/kvonce/internal/server/node"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/kvonce/kvonce/internal/localadmin"
+	"github.com/kvonce/kvonce/internal/server/localadmin"
 )
 
 // profiles maps the argument of "kvnode admin profile" to its path below /debug/pprof/.

@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/kvonce/kvonce/internal/cluster"
-	"github.com/kvonce/kvonce/internal/datadir"
-	"github.com/kvonce/kvonce/internal/node"
 	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/internal/server/cluster"
+	"github.com/kvonce/kvonce/internal/server/datadir"
+	"github.com/kvonce/kvonce/internal/server/node"
 )
 
 // recoverOptions are the flags of kvnode recover.

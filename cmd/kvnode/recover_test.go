@@ -17,16 +17,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/certs"
 	"github.com/kvonce/kvonce/internal/cli"
-	"github.com/kvonce/kvonce/internal/datadir"
-	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
-	"github.com/kvonce/kvonce/internal/node"
 	"github.com/kvonce/kvonce/internal/replica"
-	"github.com/kvonce/kvonce/internal/secure"
+	"github.com/kvonce/kvonce/internal/server/datadir"
+	"github.com/kvonce/kvonce/internal/server/node"
+	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/internal/wire/certs"
+	"github.com/kvonce/kvonce/internal/wire/secure"
 )
 
 // Two of three nodes are lost along with their disks. Following the recovery guide brings back the

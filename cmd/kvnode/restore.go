@@ -17,9 +17,9 @@ import (
 	"github.com/kvonce/kvonce/internal/backup"
 	"github.com/kvonce/kvonce/internal/backup/replay"
 	"github.com/kvonce/kvonce/internal/cli"
-	"github.com/kvonce/kvonce/internal/datadir"
-	"github.com/kvonce/kvonce/internal/node"
-	"github.com/kvonce/kvonce/internal/progress"
+	"github.com/kvonce/kvonce/internal/server/datadir"
+	"github.com/kvonce/kvonce/internal/server/node"
+	"github.com/kvonce/kvonce/internal/sys/progress"
 )
 
 // restoreOptions are the flags of kvnode restore.

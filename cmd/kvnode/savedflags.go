@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/kvonce/kvonce/internal/backup/objectstore"
 	"github.com/kvonce/kvonce/internal/cli"
-	"github.com/kvonce/kvonce/internal/durable"
-	"github.com/kvonce/kvonce/internal/objectstore"
+	"github.com/kvonce/kvonce/internal/sys/durable"
 )
 
 // flagsFile is the file in the data directory that holds the saved flags.

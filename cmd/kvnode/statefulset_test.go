@@ -14,10 +14,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/certs"
-	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
+	"github.com/kvonce/kvonce/internal/wire/certs"
 )
 
 // statefulSet runs the Kubernetes manifest without Kubernetes. It simulates each pod with a process

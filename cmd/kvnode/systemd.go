@@ -6,7 +6,7 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 
-	"github.com/kvonce/kvonce/internal/service"
+	"github.com/kvonce/kvonce/internal/server/service"
 )
 
 // readyPollInterval is how often notifySystemd checks whether the node has become ready.

@@ -13,8 +13,8 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	semconv "go.opentelemetry.io/otel/semconv/v1.45.0"
 
-	"github.com/kvonce/kvonce/internal/logthrottle"
-	"github.com/kvonce/kvonce/internal/node"
+	"github.com/kvonce/kvonce/internal/server/node"
+	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 )
 
 // traceTimeout is how long a node may take to export its remaining spans at shutdown.

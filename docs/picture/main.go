@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/localcluster"
+	"github.com/kvonce/kvonce/internal/cli/localcluster"
 )
 
 const (

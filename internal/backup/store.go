@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/durable"
+	"github.com/kvonce/kvonce/internal/sys/durable"
 )
 
 // Store is a directory of one cluster's scheduled backups. It ignores all other files.

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/archive"
+	"github.com/kvonce/kvonce/internal/replica/archive"
 )
 
 // maxCandidates limits how many snapshot states are kept in memory while cleanup is blocked by a

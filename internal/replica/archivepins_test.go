@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/raftguard"
+	"github.com/kvonce/kvonce/internal/replica/raftguard"
 )
 
 const largeResultBytes = 512 << 10

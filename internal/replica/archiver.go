@@ -12,8 +12,8 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/archive"
-	"github.com/kvonce/kvonce/internal/progress"
+	"github.com/kvonce/kvonce/internal/replica/archive"
+	"github.com/kvonce/kvonce/internal/sys/progress"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/archive"
+	"github.com/kvonce/kvonce/internal/replica/archive"
 )
 
 // archivingMachine is a state machine with an archive and snapshots. The test drives it directly,

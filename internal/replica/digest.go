@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/faultpoint"
+	"github.com/kvonce/kvonce/internal/sys/faultpoint"
 )
 
 const (

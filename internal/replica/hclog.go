@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
-	"github.com/kvonce/kvonce/internal/logthrottle"
+	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 )
 
 // RaftLogger returns an hclog.Logger that writes to l. It is used by Raft and by Raft's stores and

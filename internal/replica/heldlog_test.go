@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/raftguard"
+	"github.com/kvonce/kvonce/internal/replica/raftguard"
 )
 
 // newHeldLog returns a log of 100 entries with a snapshot at 80. The backup needs entry 10.

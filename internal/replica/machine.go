@@ -16,9 +16,9 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/faultpoint"
-	"github.com/kvonce/kvonce/internal/progress"
-	"github.com/kvonce/kvonce/internal/watch"
+	"github.com/kvonce/kvonce/internal/replica/watch"
+	"github.com/kvonce/kvonce/internal/sys/faultpoint"
+	"github.com/kvonce/kvonce/internal/sys/progress"
 )
 
 // machine adapts the state machine to Raft. Only Raft's apply goroutine and the archiver modify the

@@ -14,8 +14,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/faultpoint"
-	"github.com/kvonce/kvonce/internal/raftguard"
+	"github.com/kvonce/kvonce/internal/replica/raftguard"
+	"github.com/kvonce/kvonce/internal/sys/faultpoint"
 	"github.com/kvonce/kvonce/registry"
 )
 

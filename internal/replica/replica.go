@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/raftguard"
-	"github.com/kvonce/kvonce/internal/watch"
+	"github.com/kvonce/kvonce/internal/replica/raftguard"
+	"github.com/kvonce/kvonce/internal/replica/watch"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

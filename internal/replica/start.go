@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/kvonce/kvonce/internal/raftguard"
+	"github.com/kvonce/kvonce/internal/replica/raftguard"
 )
 
 // logCacheSize is the number of recent entries cached in memory for replication and reads. Each

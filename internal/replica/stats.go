@@ -5,8 +5,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/kvonce/kvonce/internal/raftguard"
-	"github.com/kvonce/kvonce/internal/watch"
+	"github.com/kvonce/kvonce/internal/replica/raftguard"
+	"github.com/kvonce/kvonce/internal/replica/watch"
 )
 
 // Stats is a point-in-time copy of a replica's counters and gauges.

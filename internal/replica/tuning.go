@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/kvonce/kvonce/internal/archive"
+	"github.com/kvonce/kvonce/internal/replica/archive"
 )
 
 // Tuning holds the per-node settings that an operator may adjust. They do not affect replicated

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/kvonce/kvonce/internal/watch"
+	"github.com/kvonce/kvonce/internal/replica/watch"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/kvonce/kvonce/internal/localadmin"
+	"github.com/kvonce/kvonce/internal/server/localadmin"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

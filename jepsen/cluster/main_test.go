@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/jepsen/cluster"
 )
 

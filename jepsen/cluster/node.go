@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/localcluster"
+	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/jepsen/proxy"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )

@@ -19,7 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/kvonce/kvonce/internal/localcluster"
+	"github.com/kvonce/kvonce/internal/cli/localcluster"
 )
 
 // throttlePeriod is the period over which a throttled node gets its share of CPU time. It matches

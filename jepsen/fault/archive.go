@@ -15,7 +15,7 @@ import (
 	"github.com/kvonce/kvonce/jepsen/proxy"
 )
 
-// The archive's fault points. The names match those in internal/faultpoint.
+// The archive's fault points. The names match those in internal/sys/faultpoint.
 const (
 	beforeArchive  = "archive.before"
 	afterArchive   = "archive.after"

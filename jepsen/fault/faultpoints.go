@@ -17,7 +17,7 @@ import (
 const controlFileDelay = 100 * time.Millisecond
 
 // Points returns the fault points at which a node can be made to crash, as named in
-// internal/faultpoint.
+// internal/sys/faultpoint.
 func Points() []string {
 	return []string{"store.before", "store.after", "apply.before", "apply.after", "answer.before", "snapshot.before", "snapshot.after",
 		"restore.before", "restore.after", "leader.gained", "leader.lost", "install.before"}

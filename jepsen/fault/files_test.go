@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/bbolt"
 
-	"github.com/kvonce/kvonce/internal/raftguard"
+	"github.com/kvonce/kvonce/internal/replica/raftguard"
 	"github.com/kvonce/kvonce/jepsen/fault"
 )
 

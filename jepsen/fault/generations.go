@@ -24,7 +24,7 @@ const (
 	Received  GenerationEvent = "archive generation received"
 )
 
-// These fault points need tiny generations. The names match those in internal/faultpoint.
+// These fault points need tiny generations. The names match those in internal/sys/faultpoint.
 const (
 	DuringSeal   = "archive.seal"
 	AfterCatalog = "archive.catalog"

@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/durable"
-	"github.com/kvonce/kvonce/internal/raftguard"
+	"github.com/kvonce/kvonce/internal/replica/raftguard"
+	"github.com/kvonce/kvonce/internal/sys/durable"
 )
 
 // Pages remain readable after their sync has failed, so a restarted node appends to the WAL after

@@ -6,9 +6,9 @@
 // diff format without line numbers:
 //
 //	breaks: Raft blocks while a leadership change is delivered
-//	caught by: TestNotifyCoalescesLeadershipChanges in internal/raftguard
+//	caught by: TestNotifyCoalescesLeadershipChanges in internal/replica/raftguard
 //
-//	-- internal/raftguard/notify.go --
+//	-- internal/replica/raftguard/notify.go --
 //	 		case leader := <-n.ch:
 //	-			latest.put(leader)
 //	+			changed(leader)

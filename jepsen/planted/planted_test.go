@@ -34,7 +34,7 @@ func TestFaultsAreLookedUpByName(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "no-fsync", faults[0].Name)
 	require.Equal(t, "power-cut", faults[0].Scenario)
-	require.Equal(t, []string{"internal/raftguard"}, faults[0].Packages())
+	require.Equal(t, []string{"internal/replica/raftguard"}, faults[0].Packages())
 	require.Equal(t, "deadline", faults[1].Name)
 	require.Equal(t, "transport", faults[1].Package)
 	require.Equal(t, "TestReadDeadlineAppliesOnlyDuringRPC", faults[1].Test)

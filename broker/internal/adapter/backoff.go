@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/kvonce/kvonce/internal/backoff"
+	"github.com/kvonce/kvonce/internal/sys/backoff"
 )
 
 const (

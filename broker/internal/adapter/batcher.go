@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvonce/kvonce/internal/backoff"
+	"github.com/kvonce/kvonce/internal/sys/backoff"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/localcluster/clustertest"
+	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 )
 
 // workerVariable names the environment variable that holds a workerConfig in JSON. Setting it turns

@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 
-	"github.com/kvonce/kvonce/internal/durable"
+	"github.com/kvonce/kvonce/internal/sys/durable"
 )
 
 // lockWait is how long Open waits for another process to release the file lock, in case that

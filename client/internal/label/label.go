@@ -4,7 +4,7 @@ package label
 import (
 	"strings"
 
-	"github.com/kvonce/kvonce/internal/inboxlimits"
+	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 )
 
 // Text truncates text to fit a label and removes invalid UTF-8, so that protobuf, the cluster and

@@ -9,7 +9,7 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/kvonce/kvonce/internal/typed"
+	"github.com/kvonce/kvonce/internal/sys/typed"
 )
 
 // ParseRecipients parses age public keys. Its errors never quote a key, which might be a private

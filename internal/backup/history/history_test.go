@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/objectstore/storetest"
+	"github.com/kvonce/kvonce/internal/backup/objectstore/storetest"
 )
 
 func TestSegmentsAreListedByLastIndexAcrossDirectories(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvonce/kvonce/internal/objectstore"
+	"github.com/kvonce/kvonce/internal/backup/objectstore"
 )
 
 // Totals summarize a set of archived messages.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvonce/kvonce/internal/objectstore"
+	"github.com/kvonce/kvonce/internal/backup/objectstore"
 )
 
 const (

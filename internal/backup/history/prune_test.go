@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/objectstore"
-	"github.com/kvonce/kvonce/internal/objectstore/storetest"
+	"github.com/kvonce/kvonce/internal/backup/objectstore"
+	"github.com/kvonce/kvonce/internal/backup/objectstore/storetest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/canon"
+	"github.com/kvonce/kvonce/internal/state/canon"
 )
 
 // maxSegmentBytes limits what a reader allocates for one segment. Real segments are far smaller.

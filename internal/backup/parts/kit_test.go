@@ -19,12 +19,12 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/archive"
 	"github.com/kvonce/kvonce/internal/backup"
 	"github.com/kvonce/kvonce/internal/backup/history"
+	"github.com/kvonce/kvonce/internal/backup/objectstore/storetest"
 	"github.com/kvonce/kvonce/internal/backup/parts"
 	"github.com/kvonce/kvonce/internal/backup/replay"
-	"github.com/kvonce/kvonce/internal/objectstore/storetest"
+	"github.com/kvonce/kvonce/internal/replica/archive"
 )
 
 const day = 24 * time.Hour

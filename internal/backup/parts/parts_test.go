@@ -15,7 +15,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/backup/history"
-	"github.com/kvonce/kvonce/internal/objectstore/storetest"
+	"github.com/kvonce/kvonce/internal/backup/objectstore/storetest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/backup/history"
-	"github.com/kvonce/kvonce/internal/cow"
-	"github.com/kvonce/kvonce/internal/progress"
+	"github.com/kvonce/kvonce/internal/state/cow"
+	"github.com/kvonce/kvonce/internal/sys/progress"
 )
 
 // maxBytes keeps a part far below the size limit of an upload.

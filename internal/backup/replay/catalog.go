@@ -11,8 +11,8 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/backup/history"
-	"github.com/kvonce/kvonce/internal/objectstore"
-	"github.com/kvonce/kvonce/internal/progress"
+	"github.com/kvonce/kvonce/internal/backup/objectstore"
+	"github.com/kvonce/kvonce/internal/sys/progress"
 )
 
 // TimeLayout is RFC 3339 with the precision of an entry's time.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/backup/history"
-	"github.com/kvonce/kvonce/internal/objectstore"
+	"github.com/kvonce/kvonce/internal/backup/objectstore"
 )
 
 // StoredCluster describes a cluster by its newest readable manifest.

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/kvonce/kvonce/internal/backup/history"
-	"github.com/kvonce/kvonce/internal/objectstore"
+	"github.com/kvonce/kvonce/internal/backup/objectstore"
 )
 
 // Fork reports two objects that cannot belong to one history. Copies of a cluster's data

@@ -15,8 +15,8 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/backup/history"
-	"github.com/kvonce/kvonce/internal/objectstore"
-	"github.com/kvonce/kvonce/internal/objectstore/storetest"
+	"github.com/kvonce/kvonce/internal/backup/objectstore"
+	"github.com/kvonce/kvonce/internal/backup/objectstore/storetest"
 )
 
 // forked returns a cluster and its copy, which share a store, their terms, and the entries up to 5.

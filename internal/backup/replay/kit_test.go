@@ -16,10 +16,10 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/archive"
 	"github.com/kvonce/kvonce/internal/backup"
 	"github.com/kvonce/kvonce/internal/backup/history"
-	"github.com/kvonce/kvonce/internal/objectstore/storetest"
+	"github.com/kvonce/kvonce/internal/backup/objectstore/storetest"
+	"github.com/kvonce/kvonce/internal/replica/archive"
 )
 
 var clusterID = fsm.Incarnation{0xc1}

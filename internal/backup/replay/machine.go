@@ -11,10 +11,10 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/archive"
 	"github.com/kvonce/kvonce/internal/backup"
 	"github.com/kvonce/kvonce/internal/backup/history"
-	"github.com/kvonce/kvonce/internal/progress"
+	"github.com/kvonce/kvonce/internal/replica/archive"
+	"github.com/kvonce/kvonce/internal/sys/progress"
 )
 
 // batchRecords is the number of finished messages in memory at which they move to the archive.

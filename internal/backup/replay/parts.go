@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/archive"
 	"github.com/kvonce/kvonce/internal/backup/history"
 	"github.com/kvonce/kvonce/internal/backup/parts"
-	"github.com/kvonce/kvonce/internal/progress"
+	"github.com/kvonce/kvonce/internal/replica/archive"
+	"github.com/kvonce/kvonce/internal/sys/progress"
 )
 
 const (

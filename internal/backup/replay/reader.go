@@ -12,7 +12,7 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/backup/history"
-	"github.com/kvonce/kvonce/internal/objectstore"
+	"github.com/kvonce/kvonce/internal/backup/objectstore"
 )
 
 // Reader reads the histories in one store. It never writes to the store.

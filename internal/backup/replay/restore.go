@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/archive"
+	"github.com/kvonce/kvonce/internal/replica/archive"
 )
 
 // NewArchive returns an empty archive. Each call closes and deletes the archive of the previous

@@ -17,9 +17,9 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/backup/history"
-	"github.com/kvonce/kvonce/internal/objectstore"
-	"github.com/kvonce/kvonce/internal/objectstore/storetest"
-	"github.com/kvonce/kvonce/internal/progress"
+	"github.com/kvonce/kvonce/internal/backup/objectstore"
+	"github.com/kvonce/kvonce/internal/backup/objectstore/storetest"
+	"github.com/kvonce/kvonce/internal/sys/progress"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 

@@ -8,8 +8,8 @@ import (
 	"iter"
 	"time"
 
-	"github.com/kvonce/kvonce/internal/backoff"
-	"github.com/kvonce/kvonce/internal/objectstore"
+	"github.com/kvonce/kvonce/internal/backup/objectstore"
+	"github.com/kvonce/kvonce/internal/sys/backoff"
 )
 
 const (

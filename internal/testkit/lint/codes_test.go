@@ -35,7 +35,7 @@ func TestEveryErrorCodeHasOneTableRow(t *testing.T) {
 		}
 	}
 	seen = append(seen, constants(t, module+"client.Code", module+"client/consume.Code",
-		module+"client/idempotent.ownCode", module+"internal/httpapi.httpOnlyCode")...)
+		module+"client/idempotent.ownCode", module+"internal/server/httpapi.httpOnlyCode")...)
 	python, typescript := sdkCodes(t, "python/src/kvonce/*.py"), sdkCodes(t, "typescript/src/*.ts")
 	for _, code := range slices.Concat(python, typescript) {
 		if !slices.Contains(seen, code) {
@@ -91,7 +91,7 @@ func packagesWithCodes(t *testing.T) (names []string) {
 	for _, p := range load(t) {
 		name := strings.TrimPrefix(p.PkgPath, module)
 		usesCodes := p.Imports[module+"client"] != nil || p.Imports[module+"client/consume"] != nil
-		if name != "client/consume" && name != "internal/httpapi" && !usesCodes {
+		if name != "client/consume" && name != "internal/server/httpapi" && !usesCodes {
 			continue
 		}
 		found := false

@@ -11,9 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/audit"
 	"github.com/kvonce/kvonce/internal/replica"
-	"github.com/kvonce/kvonce/internal/service"
+	"github.com/kvonce/kvonce/internal/server/audit"
+	"github.com/kvonce/kvonce/internal/server/service"
 	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )

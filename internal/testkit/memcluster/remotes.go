@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/internal/replica"
-	"github.com/kvonce/kvonce/internal/service"
+	"github.com/kvonce/kvonce/internal/server/service"
 	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )

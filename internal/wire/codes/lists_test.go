@@ -23,7 +23,7 @@ type generatedList struct {
 }
 
 var generatedLists = []generatedList{{
-	file:  "internal/httpapi/openapi.json",
+	file:  "internal/server/httpapi/openapi.json",
 	start: `"pattern": "^[A-Z_]+$", "examples": [` + "\n", end: "\n          ]", separator: ",\n",
 	item: func(r Row) string { return formatIf(r.HTTP != 0, "            %q", r.Name) },
 }, {

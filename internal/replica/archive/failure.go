@@ -1,0 +1,150 @@
+package archive
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"syscall"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/sys/nonblock"
+)
+
+func corrupt(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", inbox.ErrArchiveCorrupt, fmt.Sprintf(format, args...))
+}
+
+// classify separates corruption, which a restart cannot fix, from other storage errors.
+func classify(err error) error {
+	switch {
+	case errors.Is(err, inbox.ErrArchiveCorrupt), errors.Is(err, ErrFailed):
+		return err
+	case pebble.IsCorruptionError(err) && !isSystemError(err), errors.Is(err, fs.ErrNotExist):
+		return corrupt("%v", err)
+	}
+	return fmt.Errorf("%w (%w); check the disk and its free space, then restart the node", ErrFailed, err)
+}
+
+// classifyValidation treats an error from opening the database read-only as corruption, unless the
+// operating system caused it. Pebble does not label all the content that it cannot decode.
+func classifyValidation(err error) error {
+	if err == nil || isSystemError(err) || errors.Is(err, inbox.ErrArchiveCorrupt) {
+		return err
+	}
+	return corrupt("%v", err)
+}
+
+func isSystemError(err error) bool {
+	_, ok := errors.AsType[syscall.Errno](err)
+	return ok && !errors.Is(err, fs.ErrNotExist)
+}
+
+func (s *pebbleStore) Err() error {
+	select {
+	case <-s.failed:
+		return s.failure
+	default:
+		return nil
+	}
+}
+
+// fail marks the store as unusable, and returns the first error that caused it to fail. It does
+// nothing if err is nil.
+func (s *pebbleStore) fail(err error) error {
+	if err == nil {
+		return nil
+	}
+	s.failOnce.Do(func() {
+		s.failure = classify(err)
+		close(s.failed)
+		if s.options.Failed != nil {
+			s.options.Failed(s.failure)
+		}
+	})
+	return s.failure
+}
+
+// supervise runs f and returns its result. If the store fails first, supervise returns that failure
+// instead. After a stall or a fatal error in Pebble, f may never return.
+func (s *pebbleStore) supervise(f func() error) error {
+	done := make(chan error, 1)
+	go func() { done <- f() }()
+	select {
+	case err := <-done:
+		return err
+	case <-s.failed:
+		return s.failure
+	}
+}
+
+type stallError struct{ limit time.Duration }
+
+func (e *stallError) Error() string {
+	return fmt.Sprintf("disk stall: a read or write has taken more than %v", e.limit)
+}
+
+// watchedFS reports reads, writes and syncs that hang. Pebble's own health checks omit reads.
+type watchedFS struct {
+	vfs.FS
+	limit   time.Duration
+	stalled func(error)
+}
+
+func (w *watchedFS) watch() (stop func()) {
+	return nonblock.AfterStall(w.limit, func() { w.stalled(&stallError{w.limit}) })
+}
+
+func (w *watchedFS) wrap(f vfs.File, err error) (vfs.File, error) {
+	if err != nil {
+		return nil, err
+	}
+	return &watchedFile{f, w}, nil
+}
+
+func (w *watchedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	defer w.watch()()
+	return w.wrap(w.FS.Create(name, category))
+}
+
+func (w *watchedFS) Open(name string, options ...vfs.OpenOption) (vfs.File, error) {
+	defer w.watch()()
+	return w.wrap(w.FS.Open(name, options...))
+}
+
+func (w *watchedFS) OpenDir(name string) (vfs.File, error) { return w.wrap(w.FS.OpenDir(name)) }
+
+func (w *watchedFS) Unwrap() vfs.FS { return w.FS }
+
+type watchedFile struct {
+	vfs.File
+	fs *watchedFS
+}
+
+func (f *watchedFile) ReadAt(b []byte, offset int64) (int, error) {
+	defer f.fs.watch()()
+	return f.File.ReadAt(b, offset)
+}
+
+func (f *watchedFile) Write(b []byte) (int, error) {
+	defer f.fs.watch()()
+	return f.File.Write(b)
+}
+
+func (f *watchedFile) Sync() error {
+	defer f.fs.watch()()
+	return f.File.Sync()
+}
+
+func (f *watchedFile) SyncData() error {
+	defer f.fs.watch()()
+	return f.File.SyncData()
+}
+
+func (f *watchedFile) SyncTo(length int64) (fullSync bool, err error) {
+	defer f.fs.watch()()
+	return f.File.SyncTo(length)
+}

@@ -1,0 +1,276 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/server/protection"
+	"github.com/kvonce/kvonce/internal/state/access"
+	"github.com/kvonce/kvonce/internal/state/canon"
+	"github.com/kvonce/kvonce/registry"
+	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// errUnauthenticated means that authentication is enabled and the credentials match no user.
+var errUnauthenticated = errors.New("authentication failed")
+
+// permissionError names a missing permission. Version 0.3.0 of kvclient parses the prefix of the
+// error message, "user NAME needs".
+type permissionError struct {
+	user string
+	need access.Need
+}
+
+func (e *permissionError) Error() string { return "user " + e.user + " needs " + e.need.String() }
+
+func callerTo(c access.Claim) *kvoncev1.Caller {
+	return &kvoncev1.Caller{TokenHash: []byte(c.Token), Name: c.Name, Local: c.Local, Address: c.Address}
+}
+
+func claimFrom(m *kvoncev1.Caller) access.Claim {
+	return access.Claim{Token: access.Hash(m.GetTokenHash()), Name: m.GetName(), Local: m.GetLocal(), Address: m.GetAddress()}
+}
+
+// authorize checks the caller's credentials and permissions against the access rules in the given
+// state.
+func authorize(view *fsm.State, claim access.Claim, needs ...access.Need) error {
+	return authorizeAt(view.Access(), view.Time(), claim, needs...)
+}
+
+func authorizeAt(rules *access.Rules, now uint64, claim access.Claim, needs ...access.Need) error {
+	if !rules.Enabled || claim.Local {
+		return nil
+	}
+	u, ok := rules.Who(claim, now)
+	if !ok {
+		return fmt.Errorf("%w: %s", errUnauthenticated, rules.Diagnose(claim))
+	}
+	for _, n := range needs {
+		if !rules.May(u, n) {
+			return &permissionError{u.Name, n}
+		}
+	}
+	return nil
+}
+
+var _ transport.UserNamer = (*Service)(nil)
+
+// UserOf implements transport.UserNamer.
+func (s *Service) UserOf(c transport.Caller) string {
+	q := s.started.Load()
+	if q == nil || !q.replica.View().Access().Enabled {
+		return ""
+	}
+	return q.callerEvent(c.Claim).User
+}
+
+// CheckPermission returns nil if the caller has the cluster-wide permission that an HTTP path
+// requires. Otherwise it records the denial in the audit log and returns an error response.
+func (s *Service) CheckPermission(ctx context.Context, permission access.Right, path string) *kvoncev1.Response {
+	err := s.authorizeCluster(ctx, permission)
+	if err == nil {
+		return nil
+	}
+	s.recordAudit(ctx, statusOf(err), "read", path)
+	return responseToError(err)
+}
+
+// authorizeCluster checks a cluster-wide permission.
+func (s *Service) authorizeCluster(ctx context.Context, permission access.Right) error {
+	return s.authorizeCaller(ctx, access.Need{Right: permission})
+}
+
+// authorizeCaller is like authorize, but works on any node and before its state is loaded.
+func (s *Service) authorizeCaller(ctx context.Context, needs ...access.Need) error {
+	claim := transport.ClaimOf(ctx)
+	check := func() error {
+		p := s.policy()
+		return authorizeAt(p.Rules, p.Time, claim, needs...)
+	}
+	err := check()
+	if q := s.started.Load(); q != nil && unknownToken(claim, err) {
+		q.catchUp(ctx)
+		return check()
+	}
+	return err
+}
+
+// policy returns the access policy of the current state, or the persisted policy if it is newer.
+// The persisted policy can be newer after a restart.
+func (s *Service) policy() protection.Policy {
+	persisted := s.self.Protection.Policy()
+	if q := s.started.Load(); q != nil && q.replica.View().Index() >= persisted.Index {
+		return protection.Of(q.replica.View())
+	}
+	return persisted
+}
+
+// requirePermission returns a gRPC status error if the caller lacks a cluster-wide permission.
+func (s *Service) requirePermission(ctx context.Context, permission access.Right) error {
+	return statusOf(s.authorizeCluster(ctx, permission))
+}
+
+func statusOf(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, errUnauthenticated):
+		return status.Error(codes.Unauthenticated, err.Error())
+	}
+	return status.Error(codes.PermissionDenied, err.Error())
+}
+
+// admit validates a command before it is proposed. It rejects a command that needs a higher feature
+// level, so that older versions never see that command in the log. It also rejects a command that
+// the caller is not authorized to run, or that would disconnect nodes. Only the leader has the
+// current state that these checks need, so other nodes report that they are not the leader.
+func (q *requestHandler) admit(claim access.Claim, c *fsm.Command) error {
+	if err := q.replica.Leads(); err != nil {
+		return err
+	}
+	view := q.replica.View()
+	if needs, has := c.Level(), view.Level(); needs > has {
+		return &levelError{needs, has}
+	}
+	if view.Access().Enabled {
+		if err := authorize(view, claim, needsOf(c)...); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(checkLockout(view, claim, c.Access), q.checkMemberCertificates(c), q.checkTLSFlag(c), checkRetention(view, c))
+}
+
+// admitClient authenticates the caller of a request that needs no specific permission.
+func (q *requestHandler) admitClient(claim access.Claim) error {
+	if err := q.replica.Leads(); err != nil {
+		return err
+	}
+	return authorize(q.replica.View(), claim)
+}
+
+// needsOf returns the permissions that a command requires.
+func needsOf(c *fsm.Command) (needs []access.Need) {
+	switch {
+	case c.Kind == fsm.SetSettings || c.Kind == fsm.SetAccess || c.Kind == fsm.ResetClockMark:
+		return []access.Need{{Right: access.Administer}}
+	case c.Kind == fsm.ExpireClients:
+		return []access.Need{{Right: access.Operate}}
+	case c.Kind == fsm.ProcessBatch:
+		for i := range c.Calls {
+			needs = append(needs, needsOf(callAt(c, i))...)
+		}
+	case c.Inbox != nil:
+		needs = append(needs, needOfCall(c.Inbox)...)
+	case c.Kind != fsm.Transaction:
+		return []access.Need{needOf(&c.Op)}
+	}
+	for i := range c.Txn.Compares {
+		needs = append(needs, access.Need{Right: access.Read, Space: access.Keys, Name: string(c.Txn.Compares[i].Key)})
+	}
+	for _, ops := range [...][]fsm.Op{c.Txn.Then, c.Txn.Else} {
+		for i := range ops {
+			needs = append(needs, needOf(&ops[i]))
+		}
+	}
+	return needs
+}
+
+func needOf(o *fsm.Op) access.Need {
+	permission := access.Write
+	if o.Kind == fsm.Get || o.Kind == fsm.ReadRange || o.Kind == fsm.CheckLock {
+		permission = access.Read
+	}
+	if o.Kind == fsm.JoinLock || o.Kind == fsm.TryLock {
+		start, end := fsm.LockRange(o.Key)
+		return needOfRange(permission, []byte(start), []byte(end))
+	}
+	if o.Kind == fsm.DeleteRange || o.Kind == fsm.ReadRange {
+		return needOfRange(permission, o.Key, o.End)
+	}
+	return access.Need{Right: permission, Space: access.Keys, Name: string(o.Key)}
+}
+
+// needOfRange returns the permission required for a key range. A range that can contain only one
+// key is treated as that key.
+func needOfRange(permission access.Right, start, end []byte) access.Need {
+	n := access.Need{Right: permission, Space: access.Keys, Name: string(start)}
+	if string(end) != n.Name+"\x00" {
+		n.Range, n.End = true, string(end)
+	}
+	return n
+}
+
+// operatorCalls are the inbox calls that require the operate permission.
+var operatorCalls = []inbox.Kind{
+	inbox.Resolve, inbox.Redrive, inbox.Retry, inbox.Pause, inbox.Resume, inbox.PauseAll, inbox.ResumeAll,
+	inbox.Stop, inbox.Unstop, inbox.RetryCorrected,
+}
+
+// needOfCall returns the permissions that an inbox call requires, excluding the permissions for the
+// call's transaction. Recording an HTTP Idempotency-Key requires no permission.
+func needOfCall(c *inbox.Call) []access.Need {
+	switch {
+	case c.Scope == inbox.ScopeHTTP:
+		return nil
+	case slices.Contains(operatorCalls, c.Kind):
+		return []access.Need{{Right: access.Operate}}
+	}
+	// Both operators and workers may make these calls. A worker discards a dead letter after
+	// notifying its sender, and declares the retention of its own consumer.
+	operators := c.Kind == inbox.Discard || c.Kind == inbox.SetConsumer
+	return []access.Need{{Right: access.Write, Space: access.Messages, Name: c.Name, Operators: operators}}
+}
+
+// needOfRead returns the permission that a read requires.
+func needOfRead(m *kvoncev1.Read) access.Need {
+	n := access.Need{Right: access.Read, Space: access.Keys}
+	switch k := m.GetKind().(type) {
+	case *kvoncev1.Read_Get:
+		n.Name = string(k.Get.GetKey())
+	case *kvoncev1.Read_Range:
+		return needOfRange(access.Read, k.Range.GetStart(), k.Range.GetEnd())
+	case *kvoncev1.Read_Inbox:
+		n.Space, n.Name = access.Messages, string(k.Inbox.GetConsumer())
+		switch query := k.Inbox.GetKind().(type) {
+		case *kvoncev1.InboxRead_Consumers:
+			n.Range = !query.Consumers.GetOnly()
+		// Statistics cover all consumers, regardless of which consumer the request names.
+		case *kvoncev1.InboxRead_Stats:
+			n.Name, n.Range = "", true
+		}
+	default:
+		return access.Need{Right: access.Administer}
+	}
+	return n
+}
+
+// verifier returns the value that authenticates a registered client's requests. A client that a
+// user registered is bound to that user, so the client's secret does not match when it is sent with
+// another user's token. A client that was registered before authentication was enabled needs only
+// its secret.
+func (q *requestHandler) verifier(c transport.Caller) registry.Verifier {
+	view := q.replica.View()
+	u, ok := view.Access().Who(c.Claim, view.Time())
+	if !ok {
+		return c.Verifier
+	}
+	if v, known := view.Registry().Verifier(c.ClientID); known && v == c.Verifier {
+		return v
+	}
+	return ownedBy(u.Name, c.Verifier)
+}
+
+// ownedBy derives the verifier that binds a client to a user.
+func ownedBy(user string, v registry.Verifier) registry.Verifier {
+	return sha256.Sum256(append(canon.AppendBytes([]byte("kvonce registration\x00"), user), v[:]...))
+}

@@ -1,0 +1,77 @@
+package service
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/state/access"
+	"github.com/kvonce/kvonce/internal/state/canon"
+	"github.com/kvonce/kvonce/internal/state/inboxlimits"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// batchOf converts a batch from its wire form. The leader never edits a batch, because a retry must
+// have the same fingerprint on every leader. One invalid message therefore rejects all of them.
+func batchOf(m *kvoncev1.ProcessBatch) (fsm.Command, error) {
+	n := len(m.GetMessages())
+	if n == 0 || n > inboxlimits.BatchMessages {
+		return fsm.Command{}, invalid("batch", "has %d messages, must have 1 to %d", n, inboxlimits.BatchMessages)
+	}
+	batch := fsm.Command{Kind: fsm.ProcessBatch, Calls: make([][]byte, n)}
+	for i, message := range m.GetMessages() {
+		call, err := inboxCallOf(message.Call(m.GetConsumer()))
+		if message.GetProcess() == nil {
+			err = invalid("process", "is missing")
+		}
+		if err != nil {
+			return fsm.Command{}, fmt.Errorf("messages[%d]: %w", i, err)
+		}
+		batch.Calls[i] = call.Encode()
+	}
+	return batch, nil
+}
+
+// callAt returns a call of a batch that batchOf has built.
+func callAt(batch *fsm.Command, i int) *fsm.Command {
+	call, err := fsm.DecodeCommand(batch.Calls[i])
+	if err != nil { // The call exceeds a limit of the encoding, so its transaction will not run.
+		call.Inbox = new(inbox.DecodeCall(canon.NewReader(batch.Calls[i])))
+	}
+	return &call
+}
+
+// isDeniedBatch reports whether a batch lacks a permission. Such a batch must be cancelled. After a
+// lost attempt, its client would otherwise wait for the permission with all of the other messages.
+func isDeniedBatch(c *fsm.Command, err error) bool {
+	_, denied := errors.AsType[*permissionError](err)
+	return denied && c.Kind == fsm.ProcessBatch
+}
+
+// respondToBatch gives each message the response that it would have had as a single call.
+func (q *requestHandler) respondToBatch(claim access.Claim, r *fsm.Result) *kvoncev1.Response {
+	a, err := r.Answer()
+	if err != nil {
+		return responseTo(r)
+	}
+	responses := make([]*kvoncev1.BatchResponse, len(a.Batch))
+	for i, encoded := range a.Batch {
+		if len(encoded) == 0 {
+			responses[i] = &kvoncev1.BatchResponse{Code: kvoncev1.Code_NOT_RUN, Outcome: kvoncev1.Outcome_REFUSED,
+				Message: messages[kvoncev1.Code_NOT_RUN]}
+			continue
+		}
+		one := fsm.Result{Decision: r.Decision, Time: r.Time}
+		one.Bytes = encoded
+		out := q.respond(claim, &one)
+		if out.Code != kvoncev1.Code_OK && out.Code != kvoncev1.Code_ANSWER_GONE {
+			out.Outcome = kvoncev1.Outcome_NOT_APPLIED
+		}
+		responses[i] = &kvoncev1.BatchResponse{Code: out.Code, Outcome: out.Outcome, Message: out.Message,
+			Limit: out.Limit, Paused: out.Paused, Command: out.GetCommand()}
+	}
+	return &kvoncev1.Response{Code: kvoncev1.Code_OK, Outcome: kvoncev1.Outcome_APPLIED, Replayed: r.Replayed,
+		Index: r.Index, Term: r.Term, ClusterTimeMs: r.Time, Batch: responses,
+		Result: &kvoncev1.Response_Command{Command: &kvoncev1.CommandResult{}}}
+}

@@ -1,0 +1,42 @@
+package service
+
+import (
+	"fmt"
+
+	"github.com/kvonce/kvonce/internal/state/access"
+	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// FromOperator reports whether a request may use a spare connection. The operate permission is not
+// enough, because applications have it too if they run as root or without authentication.
+func (s *Service) FromOperator(c transport.Caller, r *kvoncev1.Request) bool {
+	q := s.started.Load()
+	if q == nil {
+		return false
+	}
+	view := q.replica.View()
+	if authorize(view, c.Claim, access.Need{Right: access.Operate}) != nil {
+		return false
+	}
+	if m := r.GetRegister(); m != nil {
+		return kvoncev1.IsOneShot(m.GetName(), m.GetTtlMs())
+	}
+	if m := r.GetUnregistered(); m != nil {
+		command, err := commandOf(m)
+		return err != nil || !addsData(&command)
+	}
+	client, registered := view.Registry().Client(c.ClientID)
+	return !registered || kvoncev1.IsOneShot(client.Name, client.TTL)
+}
+
+func (s *Service) connectionWarnings() (list []Warning) {
+	for _, port := range s.budgets.ConnectionStats() {
+		if u := (Usage{uint64(port.Used), uint64(port.Limit)}); u.percent() >= quotaWarningPercent {
+			list = append(list, Warning{Name: port.Name, Exhausted: u.Used >= u.Limit, Message: fmt.Sprintf(
+				"%d of %d %s are in use; look for an application that does not reuse or close its clients",
+				u.Used, u.Limit, port.Name)})
+		}
+	}
+	return list
+}

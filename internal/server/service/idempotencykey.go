@@ -1,0 +1,158 @@
+package service
+
+import (
+	"bytes"
+	"context"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/state/canon"
+	"github.com/kvonce/kvonce/internal/wire/tracecontext"
+	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// Process executes the transaction of an inbox "process" call exactly once per consumer and message
+// key, and forwards the call to the leader if necessary. A retry gets the first response. The
+// consumers of these calls are in a separate namespace from the consumers that users create.
+// Because duplicates are never executed, Process retries across leader changes until it has a
+// result or ctx is cancelled.
+//
+// The cluster records the result, even if it is a failure. A failure that is not recorded, such as
+// a full inbox, has the outcome REFUSED, because a later attempt may still take effect.
+func (s *Service) Process(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
+	r.Caller, r.Trace = callerTo(transport.ClaimOf(ctx)), tracecontext.Of(ctx)
+	return s.retry(ctx, func(ctx context.Context, q *requestHandler) *kvoncev1.Response {
+		return q.processOrForward(ctx, r)
+	})
+}
+
+func (q *requestHandler) processOrForward(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
+	if q.replica.Leads() == nil {
+		return q.process(ctx, r)
+	}
+	// Stop waiting when the leader changes, because a frozen leader would never respond.
+	ctx, cancel := q.replica.UntilNextLeader(ctx)
+	defer cancel()
+	leader, _ := q.replica.OtherLeader()
+	out := forward(ctx, leader, q.remotes.Process, r)
+	return q.clarifyLevelError(out, &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: r.GetCall()}})
+}
+
+// process executes a write with an Idempotency-Key on this node. It rejects the write if this node
+// is not the leader.
+func (q *requestHandler) process(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
+	// Audit only the transaction; the consumer name is internal.
+	command := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: r.GetCall().GetProcess().GetTxn()}}
+	auditRequest := &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: command}}
+	return await(ctx, func(reply func(*kvoncev1.Response)) {
+		claim := claimFrom(r.GetCaller())
+		reply, err := q.takeShare(claim, auditRequest, q.traced("write", &r.Trace, q.timed("write", q.audited(claim, auditRequest, reply))))
+		if err != nil {
+			reply(q.rejection(err))
+			return
+		}
+		q.startIdempotent(r, reply)
+	})
+}
+
+func (q *requestHandler) startIdempotent(r *kvoncev1.ProcessKeyedRequest, reply func(*kvoncev1.Response)) {
+	command, err := q.idempotentCommand(r)
+	if err == nil {
+		err = q.proposeIdempotent(r, &command, reply)
+	}
+	if err != nil {
+		reply(q.rejection(err))
+	}
+}
+
+// proposeIdempotent proposes the command built for a write with an Idempotency-Key.
+func (q *requestHandler) proposeIdempotent(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command, reply func(*kvoncev1.Response)) error {
+	return q.proposeUnregistered(claimFrom(r.GetCaller()), command, r.GetTrace(), func(out *kvoncev1.Response) {
+		if out.Outcome == kvoncev1.Outcome_NOT_APPLIED && out.GetCommand().GetInbox() == nil {
+			out.Outcome = kvoncev1.Outcome_REFUSED // the failure was not recorded, so a retry may succeed
+		}
+		if out.GetCode() != accessChanged && out.GetCommand().GetInbox().GetStatus() != kvoncev1.InboxResult_CONFLICT {
+			reply(out)
+			return
+		}
+		go func() { // Use a goroutine, so that other replies do not wait for the archive read.
+			if q.commandIsOutdated(r, command) {
+				q.startIdempotent(r, reply)
+			} else {
+				reply(out)
+			}
+		}()
+	})
+}
+
+// commandIsOutdated reports whether a write with an Idempotency-Key would now produce a different
+// command. The command changes if the feature level rose while an earlier attempt was in flight,
+// because the two attempts then use different fingerprint formats. It also changes if
+// authentication was enabled or disabled, which moves the key to a different namespace.
+func (q *requestHandler) commandIsOutdated(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command) bool {
+	current, err := q.idempotentCommand(r)
+	return err == nil && !bytes.Equal(current.Encode(), command.Encode())
+}
+
+// idempotentCommand builds the command for a write with an Idempotency-Key from the current state.
+// It may read the archive.
+func (q *requestHandler) idempotentCommand(r *kvoncev1.ProcessKeyedRequest) (c fsm.Command, err error) {
+	err = q.replica.ReadArchive(q.replica.View(), func(view *fsm.State) (err error) {
+		c, err = idempotentCommand(r, view)
+		return err
+	})
+	return c, err
+}
+
+func idempotentCommand(r *kvoncev1.ProcessKeyedRequest, view *fsm.State) (c fsm.Command, err error) {
+	if c, err = inboxCallOf(r.GetCall()); err != nil {
+		return c, err
+	}
+	if c.Kind != fsm.Kind(inbox.Process) {
+		return c, invalid("inbox", "must be a process call")
+	}
+	c.Inbox.Scope = inbox.ScopeHTTP
+	if u, ok := view.Access().Who(claimFrom(r.GetCaller()), view.Time()); ok {
+		scopeToUser(c.Inbox, u.Name, view)
+	}
+	if len(r.GetIdentity()) > 0 && !usesLegacyFingerprint(c.Inbox, view) {
+		c.Inbox.Fingerprint = identityPrefix + string(r.GetIdentity())
+	}
+	return c, nil
+}
+
+// accessChanged is the code that the state machine returns if authentication was enabled or
+// disabled after a call's namespace was chosen.
+const accessChanged = kvoncev1.Code_NOT_READY
+
+// scopeToUser moves a call into the user's own namespace, so that no user gets another user's
+// response. The consumer name starts with the user name, which is empty in the shared namespace. A
+// key that is already recorded stays in its namespace, even if authentication has been enabled or
+// disabled since.
+func scopeToUser(x *inbox.Call, user string, view *fsm.State) {
+	userKey := x.Key
+	userKey.Name = string(canon.AppendBytes(nil, user)) + x.Name[1:]
+	_, inShared := view.Inbox().Get(x.Key)
+	_, inUser := view.Inbox().Get(userKey)
+	if inUser || view.Access().Enabled && !inShared {
+		x.Key = userKey
+	}
+}
+
+// identityLevel is the first feature level at which requests with the same Idempotency-Key are
+// distinguished by their identity hash, instead of by the fingerprint that release 0.1.0 uses.
+const identityLevel = 2
+
+// identityPrefix marks a stored fingerprint as an identity hash. Without the prefix, an identity
+// hash would be indistinguishable from a 0.1.0 fingerprint: they have the same length, and are
+// equal for a typical request.
+const identityPrefix = "identity "
+
+// usesLegacyFingerprint reports whether a request must still use the 0.1.0 fingerprint. That
+// fingerprint is required if the feature level is below identityLevel, or if an earlier attempt was
+// recorded with it, perhaps while the level was rising.
+func usesLegacyFingerprint(x *inbox.Call, view *fsm.State) bool {
+	r, known := view.Inbox().Get(x.Key)
+	return view.Level() < identityLevel || known && r.Fingerprint == x.Fingerprint
+}

@@ -1,0 +1,115 @@
+package service
+
+import (
+	"fmt"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/server/capacity"
+)
+
+// Quota describes one cluster-wide limit and how much of it is in use. A Limit of 0 means that the
+// quota is disabled.
+type Quota struct {
+	// Name is the name of the setting.
+	Name string
+	Usage
+	// Consumer is the name of the consumer with the highest usage. It is set only for per-consumer
+	// quotas.
+	Consumer string
+	// User is the user with the highest usage. It is set only for per-user quotas.
+	User string
+}
+
+func (q Quota) subject() string {
+	if q.User != "" {
+		return fmt.Sprintf("quota %s of user %q", q.Name, q.User)
+	}
+	if q.Consumer == "" {
+		return "quota " + q.Name
+	}
+	return fmt.Sprintf("quota %s of consumer %.128q", q.Name, q.Consumer)
+}
+
+// quotaList builds a list of quotas, taking their limits from the settings of one state.
+type quotaList struct {
+	limits fsm.Settings
+	quotas []Quota
+}
+
+var settingInfos = fsm.SettingInfos()
+
+func (l *quotaList) add(setting fsm.Setting, used uint64, consumer string) {
+	l.quotas = append(l.quotas, Quota{Name: settingInfos[setting].Name, Usage: Usage{used, l.limits[setting]}, Consumer: consumer})
+}
+
+// addShares adds the quotas that keep one caller from filling the inbox.
+func (l *quotaList) addShares(http inboxSize, largest largestConsumers) {
+	l.add(fsm.HTTPKeyRecords, http.records, "")
+	l.add(fsm.HTTPKeyBytes, http.bytes, "")
+	l.add(fsm.InboxConsumerRecords, largest.records, largest.byRecords)
+	l.add(fsm.InboxConsumerBytes, largest.bytes, largest.byBytes)
+}
+
+// usedQuotas returns the current usage of every cluster-wide limit that can cause requests to be
+// rejected.
+func usedQuotas(view *fsm.State, largest largestConsumers) []Quota {
+	registry, box, l := view.Registry(), view.Inbox(), quotaList{limits: view.Settings()}
+	stats := box.Stats()
+	l.add(fsm.KeySpaceBytes, view.KeySpaceBytes(), "")
+	l.add(fsm.MaxClients, uint64(registry.Clients()), "")
+	l.add(fsm.TotalAnswerBytes, registry.AnswerBytes(), "")
+	l.add(fsm.InboxRecords, stats.Records, "")
+	l.add(fsm.InboxBytes, stats.Bytes, "")
+	l.add(fsm.InboxConsumers, stats.Consumers, "")
+	l.add(fsm.InboxEntities, stats.Entities, "")
+	l.add(fsm.InboxDeadLetters, stats.Letters, "")
+	if view.Archives() {
+		l.add(fsm.InboxMemoryBytes, box.MemoryBytes(), "")
+		l.addShares(sizeOf(box.ScopeUsage(inbox.ScopeHTTP)), largest)
+	}
+	if limit := l.limits[fsm.MaxClientsPerUser]; limit > 0 {
+		user, clients := registry.LargestUser()
+		l.quotas = append(l.quotas, Quota{Name: settingInfos[fsm.MaxClientsPerUser].Name, Usage: Usage{clients, limit}, User: user})
+	}
+	return l.quotas
+}
+
+// projectedQuotas returns the quotas that depend on retention, with their projected usage instead
+// of their current usage.
+func projectedQuotas(view *fsm.State, p projection) []Quota {
+	l := quotaList{limits: view.Settings()}
+	l.add(fsm.InboxRecords, p.total.records, "")
+	l.add(fsm.InboxBytes, p.total.bytes, "")
+	if view.Archives() {
+		l.addShares(p.http, p.largest)
+	}
+	return l.quotas
+}
+
+func quotaWarnings(used []Quota) (list []Warning) {
+	for _, q := range used {
+		if q.percent() >= quotaWarningPercent {
+			list = append(list, Warning{Name: q.Name, Exhausted: q.Used >= q.Limit, Message: fmt.Sprintf(
+				"%s is %d%% used (%d of %d); at the limit, requests are rejected; "+
+					"free space or raise it with 'kvclient settings set'", q.subject(), q.percent(), q.Used, q.Limit)})
+		}
+	}
+	return list
+}
+
+func projectionWarnings(projected []Quota) (list []Warning) {
+	for _, q := range projected {
+		if q.Limit > 0 && q.Used > q.Limit {
+			list = append(list, Warning{Name: q.Name + "_projected", Message: fmt.Sprintf(
+				"if the rate of the last minutes continues, it will exceed %s (about %.0f of %d); raise it with "+
+					"'kvclient settings set', or shorten the retention as far as the broker's redelivery horizon allows",
+				q.subject(), roundUp(q.Used), q.Limit)})
+		}
+	}
+	return list
+}
+
+// roundUp rounds n up to two significant digits. Rounding is needed because each node measures a
+// slightly different rate, and the status output merges only identical messages.
+func roundUp(n uint64) float64 { return capacity.RoundUp(float64(n)) }

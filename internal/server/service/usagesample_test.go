@@ -1,0 +1,114 @@
+package service_test
+
+import (
+	"context"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/server/service"
+	. "github.com/kvonce/kvonce/internal/testkit/memcluster"
+	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// watchedService returns a Service that samples the leader's usage until the returned stop function
+// is called.
+func watchedService(t *testing.T, c *Cluster, self service.Identity) (s *service.Service, stop func()) {
+	c.Leader()
+	c.Rise()
+	self.ID = c.Leader().ID
+	s = service.New(self, nil)
+	s.Start(c.Leader().Replica, nil)
+	ctx, stop := context.WithCancel(t.Context())
+	go s.WatchUsage(ctx)
+	synctest.Wait()
+	return s, stop
+}
+
+func setSetting(t *testing.T, c *Cluster, name string, value uint64) {
+	out := c.Leader().Do(transport.Caller{}, unregistered(&kvoncev1.Command{Kind: &kvoncev1.Command_SetSettings{
+		SetSettings: &kvoncev1.SetSettings{Settings: []*kvoncev1.SetSettings_Setting{{Name: name, Value: value}}}}}))
+	require.Equal(t, kvoncev1.Code_OK, out.Code, out.Message)
+}
+
+func processMessage(c *Cluster, consumer string, n int) *kvoncev1.Response {
+	call := keyedWrite(strconv.Itoa(n), "x").GetCall()
+	call.Consumer = []byte(consumer)
+	return c.Leader().Do(transport.Caller{}, unregistered(&kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: call}}))
+}
+
+func warningsByName(s *service.Service) map[string]string {
+	all := map[string]string{}
+	for _, w := range s.Warnings() {
+		all[w.Name] = w.Message
+	}
+	return all
+}
+
+func TestPerCallerQuotasProduceWarningsAndRejectRequests(t *testing.T) {
+	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+		s, stop := watchedService(t, c, service.Identity{})
+		defer stop()
+		require.Equal(t, kvoncev1.Code_OK, processMessage(c, "quiet", 0).Code)
+		for i := range 4 {
+			require.Equal(t, kvoncev1.Code_OK, processMessage(c, "busy", i).Code)
+			require.Equal(t, kvoncev1.Code_OK, c.Leader().Service.Process(t.Context(), keyedWrite(strconv.Itoa(i), "x")).Code)
+		}
+		time.Sleep(10 * time.Second)
+		require.Empty(t, s.Warnings())
+
+		setSetting(t, c, "inbox_consumer_records", 4)
+		setSetting(t, c, "http_key_records", 5)
+		warnings := warningsByName(s)
+		require.Len(t, warnings, 2)
+		require.Contains(t, warnings["inbox_consumer_records"], `of consumer "busy" is 100% used (4 of 4)`)
+		require.Contains(t, warnings["http_key_records"], "is 80% used (4 of 5)")
+		require.Contains(t, processMessage(c, "busy", 4).Message, "inbox quota exceeded (inbox_consumer_records=4)")
+	})
+}
+
+func TestWarningAppearsWhenCurrentRateWillExceedQuota(t *testing.T) {
+	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+		s, stop := watchedService(t, c, service.Identity{})
+		defer stop()
+		setSetting(t, c, "inbox_records", 1_000_000)
+		for i := range 90 { // 1 message/s for 14 days is 1.2 million records
+			require.Equal(t, kvoncev1.Code_OK, processMessage(c, "orders", i).Code)
+			if i < 55 {
+				require.Empty(t, s.Warnings())
+			}
+			time.Sleep(time.Second)
+		}
+		warnings := warningsByName(s)
+		require.Len(t, warnings, 1)
+		require.Regexp(t, `will exceed quota inbox_records \(about 1[23]00000 of 1000000\)`, warnings["inbox_records_projected"])
+		require.InEpsilon(t, 1_209_600, s.Stats().Projected[0].Used, 0.05)
+
+		time.Sleep(time.Minute)
+		require.Empty(t, s.Warnings(), "the average rate has dropped")
+	})
+}
+
+func TestLowDiskSpaceProducesWarning(t *testing.T) {
+	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+		var free, total atomic.Uint64
+		s, stop := watchedService(t, c, service.Identity{Disk: func() (uint64, uint64) { return free.Load(), total.Load() }})
+		defer stop()
+		require.Empty(t, s.Warnings(), "the disk's size is unknown")
+
+		free.Store(2 << 30)
+		total.Store(1 << 40)
+		time.Sleep(10 * time.Second)
+		require.Empty(t, s.Warnings(), "a nearly full large disk has enough space")
+		require.EqualValues(t, 2<<30, s.Describe().GetStorage().GetDiskFreeBytes())
+
+		free.Store(100 << 20)
+		time.Sleep(10 * time.Second)
+		require.Contains(t, warningsByName(s)["disk_space"], "100 MiB free, but the node needs 512 MiB")
+	})
+}

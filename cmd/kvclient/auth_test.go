@@ -52,7 +52,7 @@ func tokenID(t *testing.T, file string) string {
 const asRoot = "KVCLIENT_TOKEN_FILE=root.token"
 
 func TestEnablingAuthenticationTwiceKeepsTheToken(t *testing.T) {
-	for _, block := range doctest.Blocks(t, "docs/guides/cli.md", "auth-enable") {
+	for _, block := range doctest.Blocks(t, "docs/store/cli.md", "auth-enable") {
 		endpoints := startOneNode(t, localcluster.Config{})
 		script := `kvclient() { "$0" "$@"; }` + "\n" + block.Text + block.Text + "kvclient token list"
 		cmd := exec.CommandContext(t.Context(), "bash", "-ec", script, clustertest.BuildClient(t))

@@ -229,7 +229,7 @@ func testOncePaused(_ *testing.T, f *jobFixture) {
 }
 
 func testOnceCrontab(t *testing.T, f *jobFixture) {
-	_, entry, _ := strings.Cut(doctest.Read(t, "docs/guides/scheduled-jobs.md"), "* * * ")
+	_, entry, _ := strings.Cut(doctest.Read(t, "docs/messages/scheduled-jobs.md"), "* * * ")
 	entry, _, _ = strings.Cut(entry, "\n")
 	require.NotRegexp(t, `[^\\]%`, entry, "cron would truncate the command")
 	line := strings.NewReplacer(`\%`, "%", "kvclient", f.path, "/opt/jobs/report.sh", "echo sent").Replace(entry)

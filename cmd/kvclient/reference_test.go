@@ -15,7 +15,7 @@ import (
 
 const referenceIntroduction = "# kvclient reference\n\n" +
 	"Flags may appear before or after the command. Put `--` before an argument that starts with a dash.\n" +
-	"See also the [guide](../guides/cli.md), the [value syntax](../guides/cli.md#value-syntax) and the\n" +
+	"See also the [guide](../store/cli.md), the [value syntax](../store/cli.md#value-syntax) and the\n" +
 	"[exit codes](errors.md).\n\n"
 
 const environmentIntroduction = "\n## Environment variables\n\n" +

@@ -93,5 +93,5 @@ func consumeAll(t *testing.T, s service, js jetstream.JetStream, consumer jetstr
 }
 
 func TestGuideShowsTheTestedCode(t *testing.T) {
-	doctest.Excerpts(t, "docs/guides/go-drivers.md", "examples/drivers/pgx.go", "examples/drivers/gorm.go")
+	doctest.Excerpts(t, "docs/sql/go-drivers.md", "examples/drivers/pgx.go", "examples/drivers/gorm.go")
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
 
-const guide = "docs/guides/outbox.md"
+const guide = "docs/sql/outbox.md"
 
 func TestOrderIsStoredChargedAndShippedOnce(t *testing.T) {
 	broker := brokerserver.StartNATS(t)

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	guide          = "docs/guides/webhooks.md"
+	guide          = "docs/messages/webhooks.md"
 	maxKvonceLines = 10
 )
 

@@ -25,7 +25,7 @@ func TestVersionIsTheSameEverywhere(t *testing.T) {
 		{"sdk/typescript/package.json", npmPackage, Version()},
 		{"sdk/typescript/package-lock.json", npmPackage, Version()},
 		{"examples/webhooks/express/package-lock.json", npmPackage, Version()},
-		{"docs/guides/spring.md", mavenArtifact, Version()},
+		{"docs/sql/spring.md", mavenArtifact, Version()},
 		{"examples/spring/pom.xml", mavenArtifact, Version()},
 		{"sdk/java/spring-boot-starter/pom.xml", mavenArtifact, Version()},
 		{"sdk/java/spring-boot-suite/pom.xml", mavenArtifact, Version()},

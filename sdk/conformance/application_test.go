@@ -26,7 +26,7 @@ import (
 
 // This file runs applications that use a real framework, and counts their side effects.
 
-const frameworksGuide = "docs/guides/frameworks.md"
+const frameworksGuide = "docs/messages/frameworks.md"
 
 // writeRecipe writes the page's blocks that have the marker. A block's first line names its file.
 func (p project) writeRecipe(page, marker string) {

@@ -79,7 +79,7 @@ func testCompletionAfterOutage(e *env) {
 // testProviderRetries checks the webhook guide's warning about a provider that stops after a few
 // failures, and the mode that it recommends.
 func testProviderRetries(e *env) {
-	warning := doctest.Paragraph(e.T, "docs/guides/webhooks.md", "provider-retries")
+	warning := doctest.Paragraph(e.T, "docs/messages/webhooks.md", "provider-retries")
 	require.Contains(e, warning, "after 8 failures")
 	e.deliver(e.client, raising("raise", "a bug")).failsWith(failure{Kind: "handler"})
 	for range 8 {

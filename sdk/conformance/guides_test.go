@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	sharedGuide     = "docs/guides/sdks.md"
-	pythonGuide     = "docs/guides/python.md"
-	typescriptGuide = "docs/guides/typescript.md"
+	sharedGuide     = "docs/store/sdks.md"
+	pythonGuide     = "docs/store/python.md"
+	typescriptGuide = "docs/store/typescript.md"
 )
 
 func TestGuides(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
 
-const javaGuide = "docs/guides/java.md"
+const javaGuide = "docs/store/java.md"
 
 // java returns a command with the options that make a short-lived JVM cheap. Its own warnings would
 // otherwise go to standard output.

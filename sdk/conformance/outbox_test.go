@@ -18,7 +18,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
 
-const outboxGuide = "docs/guides/outbox-sdks.md"
+const outboxGuide = "docs/sql/outbox-sdks.md"
 
 // Each subtest has its own server, because it restarts it or makes its commits wait.
 func TestSQLOutbox(t *testing.T) {

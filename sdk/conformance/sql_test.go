@@ -18,7 +18,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
 
-const sqlGuide = "docs/guides/sql-inbox.md"
+const sqlGuide = "docs/sql/inbox.md"
 
 // Like TestConformance, this test is not parallel: its servers would starve the other tests' clusters.
 func TestSQLInbox(t *testing.T) {

@@ -1,4 +1,4 @@
-// A GitHub webhook receiver that handles each delivery once. See docs/guides/webhooks.md.
+// A GitHub webhook receiver that handles each delivery once. See docs/messages/webhooks.md.
 
 import { createHmac, timingSafeEqual } from "node:crypto";
 

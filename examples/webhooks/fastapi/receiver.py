@@ -1,6 +1,6 @@
 """Receives GitHub webhooks, and handles each delivery once.
 
-Run it as `WEBHOOK_SECRET=... python receiver.py`. See docs/guides/webhooks.md.
+Run it as `WEBHOOK_SECRET=... python receiver.py`. See docs/messages/webhooks.md.
 """
 
 import hashlib

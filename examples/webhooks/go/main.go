@@ -1,5 +1,5 @@
 // Command go receives GitHub webhooks on POST /webhook and handles each delivery once, however many
-// instances run. See docs/guides/webhooks.md.
+// instances run. See docs/messages/webhooks.md.
 //
 // It reads WEBHOOK_SECRET, and optionally PORT, KVONCE_ENDPOINTS (gRPC addresses) and KVONCE_TOKEN.
 package main

@@ -21,10 +21,10 @@ import (
 const apiIntroduction = `# HTTP API reference
 
 This page is generated from the OpenAPI document that every node serves at ` + "`/v1/openapi.json`" + `.
-See the [HTTP guide](../guides/http.md) for examples, [errors](errors.md) for the error codes, and
+See the [HTTP guide](../store/http.md) for examples, [errors](errors.md) for the error codes, and
 [monitoring](../operations/monitoring.md) for the health and metrics endpoints.`
 
-const sequencedIntroduction = `A [registered client](../guides/http.md#register-a-client) adds all of these fields except
+const sequencedIntroduction = `A [registered client](../store/http.md#register-a-client) adds all of these fields except
 ` + "`cancel`" + ` to a write, in place of an ` + "`Idempotency-Key`" + `. They require feature level 4.`
 
 // element combines the fields of every kind of OpenAPI object that the reference page shows.

@@ -26,7 +26,7 @@ func TestDocumentedRegisteredClient(t *testing.T) {
 	dir := clustertest.TempDir(t)
 	c := clustertest.Start(t, localcluster.Config{DataDir: filepath.Join(dir, localcluster.DefaultDataDir), Flags: clustertest.Steady()})
 	var script string
-	for _, block := range doctest.Blocks(t, "docs/guides/http.md", "registered-client") {
+	for _, block := range doctest.Blocks(t, "docs/store/http.md", "registered-client") {
 		script += block.Text
 	}
 	for i, n := range c.Nodes() {

@@ -94,7 +94,7 @@ func TestDocExamplesCompile(t *testing.T) {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		variables := ""
-		if strings.HasSuffix(page, "sql-inbox.md") {
+		if strings.Contains(page, "/docs/sql/") || strings.HasSuffix(page, "sql-inbox.md") {
 			variables = sqlVariables
 		}
 		for _, at := range goBlock.FindAllSubmatchIndex(text, -1) {

@@ -85,7 +85,7 @@ var Table = []Group{
 			{"CLIENTS_FULL", "the maximum number of clients is registered", 507, 7, "ErrClientsFull", "", ""},
 		}},
 	{"Messages",
-		"The [HTTP guide](../guides/http.md#respond-to-the-queue) explains how to handle these codes.", []Row{
+		"The [HTTP guide](../store/http.md#respond-to-the-queue) explains how to handle these codes.", []Row{
 			{"IN_PROGRESS", "another worker holds the lease on the message or its entity, or an operator has stopped the message", 409, 5, "ErrInProgress", "", "InProgressError"},
 			{"CONFLICT", "a different message has the same key; this one was dead-lettered", 422, 4, "ErrConflict", "", "ConflictError"},
 			{"STALE", "a message with the same or a higher sequence was already applied for this entity", 409, 4, "ErrStale", "", ""},
@@ -119,13 +119,13 @@ var Table = []Group{
 			{"JOURNAL_LOCKED", "another process is using the journal", 0, 0, "", "", ""},
 		}},
 	{"HTTP middleware only",
-		"The middleware for [Go](../guides/go-client.md), [ASGI and Express](../guides/frameworks.md) returns these codes, with the status shown, in addition to those above.", []Row{
+		"The middleware for [Go](../store/go-client.md), [ASGI and Express](../messages/frameworks.md) returns these codes, with the status shown, in addition to those above.", []Row{
 			{"NOT_RECORDED", "504: the handler ran, but its response may not be stored; retry with the same key", 0, 0, "", "", ""},
 			{"ANSWER_ENCODED", "406: the stored response has a content encoding that the retry does not accept", 0, 0, "", "", ""},
 			{"BODY_CONSUMED", "500: an outer handler consumed the body, so the request cannot be fingerprinted", 0, 0, "", "", ""},
 		}},
 	{"SDKs only",
-		"The [Python, TypeScript](../guides/sdks.md) and [Java](../guides/java.md) clients raise these codes in addition to those above.", []Row{
+		"The [Python, TypeScript](../store/sdks.md) and [Java](../store/java.md) clients raise these codes in addition to those above.", []Row{
 			{"TLS_FAILED", "the TLS handshake failed, for example because a certificate is not trusted", 0, 0, "", "", "UnavailableError"},
 			{"UNEXPECTED_RESPONSE", "the response is not from the HTTP API, such as a proxy's error page; check the outcome", 0, 0, "", "", "UnavailableError"},
 			{"RESULT_NOT_STORED", "the message was processed, but its result could not be stored; acknowledge it", 0, 0, "", "", ""},

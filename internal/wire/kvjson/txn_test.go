@@ -58,7 +58,7 @@ func TestMissingAndNullFieldsAreRejected(t *testing.T) {
 }
 
 func TestDocumentedTransactionsParse(t *testing.T) {
-	for _, example := range doctest.Blocks(t, "docs/guides/transactions.md", "transaction") {
+	for _, example := range doctest.Blocks(t, "docs/store/transactions.md", "transaction") {
 		_, err := ParseTxn([]byte(example.Text))
 		require.NoError(t, err, example.Text)
 	}

@@ -10,7 +10,7 @@ import org.springframework.kafka.config.TopicBuilder;
 import org.springframework.kafka.core.KafkaAdmin;
 import org.springframework.kafka.core.KafkaTemplate;
 
-/** Sends a payment twice, and then one for an unknown account. See docs/guides/spring.md. */
+/** Sends a payment twice, and then one for an unknown account. See docs/sql/spring.md. */
 @SpringBootApplication
 public class Application {
     /** Runs until it is interrupted. */

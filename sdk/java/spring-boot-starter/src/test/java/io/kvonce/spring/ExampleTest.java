@@ -19,7 +19,7 @@ class ExampleTest extends Servers {
 
     private static List<String> blocks(String languages) throws IOException {
         return Pattern.compile("(?ms)^ *```(?:" + languages + ")\n(.*?)^ *```$")
-                .matcher(Files.readString(ROOT.resolve("docs/guides/spring.md"))).results()
+                .matcher(Files.readString(ROOT.resolve("docs/sql/spring.md"))).results()
                 .map(block -> block.group(1)).toList();
     }
 

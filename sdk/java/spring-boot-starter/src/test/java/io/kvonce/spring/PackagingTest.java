@@ -35,7 +35,7 @@ class PackagingTest {
     @Test
     void describesEachPropertyInTheMetadataAndTheGuide() throws IOException {
         String metadata = Files.readString(Path.of("target/classes/META-INF/spring-configuration-metadata.json"));
-        String guide = Files.readString(Path.of("../../../docs/guides/spring.md"));
+        String guide = Files.readString(Path.of("../../../docs/sql/spring.md"));
         Pattern property = Pattern.compile("\"name\": \"(.*)\",\\s+\"type\": \"java[^}]*");
         assertThat(property.matcher(metadata).results()).isNotEmpty().allSatisfy(found -> {
             assertThat(found.group()).contains("\"description\"");

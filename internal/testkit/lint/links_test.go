@@ -46,9 +46,10 @@ func TestMarkdownLinksResolve(t *testing.T) {
 }
 
 func TestReadmeListsEveryPage(t *testing.T) {
-	readme := doctest.Read(t, "README.md")
+	readme := doctest.Read(t, "docs/README.md")
 	for _, page := range doctest.Pages(t) {
-		assert.True(t, strings.Contains(readme, "]("+page+")"), "the README does not link to %s", page)
+		target := strings.TrimPrefix(page, "docs/")
+		assert.True(t, strings.Contains(readme, "]("+target+")"), "docs/README.md does not link to %s", page)
 	}
 }
 

@@ -16,12 +16,12 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// checkRetryAfterLeaderKill kills the leader with SIGKILL and resends an increment that it applied.
+// This test kills the leader with SIGKILL and resends an increment that it applied.
 // The new leader must return the stored response and not apply the increment again (G1, G3). The
 // test uses the protocol directly, because a client would not resend a request that has a response.
-func (b *binary) checkRetryAfterLeaderKill(c *localcluster.Cluster) {
-	t := b.t
-	t.Helper()
+func TestRetryAfterLeaderKillGetsTheStoredResponse(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, localcluster.Config{RestartDelay: 200 * time.Millisecond})
 	secret := []byte("sixteen bytes...")
 	verifier := sha256.Sum256(secret)
 	registered := callLeader(t, c, &kvoncev1.Hello{}, &kvoncev1.Request{Kind: &kvoncev1.Request_Register{
@@ -43,7 +43,7 @@ func (b *binary) checkRetryAfterLeaderKill(c *localcluster.Cluster) {
 	require.True(t, retried.GetReplayed())
 	require.True(t, proto.Equal(first.GetCommand(), retried.GetCommand()), "first %v, then %v", first, retried)
 	require.Equal(t, first.GetIndex(), retried.GetIndex())
-	require.Equal(t, result{exitOK, "7", ""}, b.run("", "get", "failover", "--timeout", "1m"))
+	require.Equal(t, result{exitOK, "7", ""}, newBinary(t, c).run("", "get", "failover", "--timeout", "1m"))
 }
 
 // callLeader sends a request to the current leader until it succeeds, and returns the response.

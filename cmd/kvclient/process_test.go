@@ -154,7 +154,6 @@ func TestCommandsOnACluster(t *testing.T) {
 		r := b.run("", "clients")
 		return r.code == exitOK && !strings.Contains(r.stdout, "kvclient")
 	}, oneShotTTL/2, 10*time.Millisecond, "one-shot clients close themselves")
-	b.checkRetryAfterLeaderKill(c)
 }
 
 // checkIncrementWithMinimum checks that a counter cannot drop below --min. It first waits for the

@@ -121,12 +121,14 @@ func (l *load) counter(tb testing.TB, k *client.Client, key string) int64 {
 	return n
 }
 
+// A kill tests deduplication only if it falls between a write's replication and its response, so
+// the kills continue until a response has been replayed.
 func TestG1G2CounterIsExactAfterTenLeaderKills(t *testing.T) {
 	slow.Test(t)
 	c := start(t)
 	k := open(t, c)
 	l := startLoad(k, "n", 32)
-	for range 10 {
+	for kills := 0; kills < 10 || l.replayed.Load() == 0 && kills < 30; kills++ {
 		l.progress(t, 200)
 		f, err := c.KillLeader(within(t, clustertest.ReadyTimeout))
 		require.NoError(t, err)
@@ -135,6 +137,7 @@ func TestG1G2CounterIsExactAfterTenLeaderKills(t *testing.T) {
 	l.finish(t, k, "n")
 	t.Logf("%d acknowledged, %d of them replayed", l.acknowledged.Load(), l.replayed.Load())
 	require.Greater(t, l.acknowledged.Load(), int64(1000))
+	require.Positive(t, l.replayed.Load(), "no retry got a stored response")
 }
 
 // This test validates the testing approach: with deduplication disabled in the server, the counter

@@ -3,6 +3,7 @@ package replica
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -26,12 +27,27 @@ const (
 	resignTimeout = 3 * time.Second
 )
 
-// skew holds the latest measurement of this node's wall clock skew.
-type skew struct {
+// ClockMonitor compares this node's wall clock with the voters' clocks.
+type ClockMonitor struct {
+	self             raft.ServerID
+	now              func() time.Time
+	remotes          Remotes
+	genesisMaxSkew   uint64 // in milliseconds
+	heartbeatTimeout time.Duration
+	log              *slog.Logger
+	raft             *raft.Raft
+	view             func() *fsm.State
+	members          func() raft.Configuration
+	bestVoter        func(clocks) (raft.Server, bool)
+	handOver         func(context.Context) error
+
 	ahead   atomic.Int64                 // nanoseconds ahead of the reference clock, normally the leader's
 	alarm   atomic.Bool                  // the skew exceeds max_clock_skew_ms
 	reading atomic.Pointer[clockReading] // nil until the first comparison
 }
+
+// Clocks returns the monitor of the voters' wall clocks.
+func (r *Replica) Clocks() *ClockMonitor { return r.clocks }
 
 // clocks holds the wall clock offsets of the voters that responded.
 type clocks struct {
@@ -53,24 +69,24 @@ func (c clocks) agreeing(id raft.ServerID) (n int) {
 }
 
 // compareClocks queries the wall clocks of all voters.
-func (r *Replica) compareClocks(ctx context.Context) clocks {
+func (m *ClockMonitor) compareClocks(ctx context.Context) clocks {
 	ctx, cancel := context.WithTimeout(ctx, skewTimeout)
 	defer cancel()
-	ahead, voters := AskVoters(r.Members(), func(s raft.Server) (time.Duration, bool) {
-		if s.ID == r.config.ID {
+	ahead, voters := AskVoters(m.members(), func(s raft.Server) (time.Duration, bool) {
+		if s.ID == m.self {
 			return 0, true
 		}
-		sent := r.config.Now()
-		wall, err := r.config.Remotes.Clock(ctx, string(s.ID))
-		return minClockOffset(wall, sent, r.config.Now()), err == nil
+		sent := m.now()
+		wall, err := m.remotes.Clock(ctx, string(s.ID))
+		return minClockOffset(wall, sent, m.now()), err == nil
 	})
-	return clocks{ahead, voters, r.maxSkew()}
+	return clocks{ahead, voters, m.maxSkew()}
 }
 
-// ClockDisputed queries the voters' clocks, and reports whether at least half of those that respond
+// Disputed queries the voters' clocks, and reports whether at least half of those that respond
 // differ from this node's by more than max_clock_skew_ms. The alarm would lag behind a jump.
-func (r *Replica) ClockDisputed(ctx context.Context) bool {
-	c, differing := r.compareClocks(ctx), 0
+func (m *ClockMonitor) Disputed(ctx context.Context) bool {
+	c, differing := m.compareClocks(ctx), 0
 	for _, ahead := range c.ahead {
 		if ahead.Abs() > c.maxSkew {
 			differing++
@@ -81,8 +97,8 @@ func (r *Replica) ClockDisputed(ctx context.Context) bool {
 
 // maxSkew returns the max_clock_skew_ms setting. Before the genesis entry, it returns the value
 // that this node would propose.
-func (r *Replica) maxSkew() time.Duration {
-	ms := cmp.Or(r.View().Settings()[fsm.MaxClockSkew], r.config.Genesis.Settings[fsm.MaxClockSkew])
+func (m *ClockMonitor) maxSkew() time.Duration {
+	ms := cmp.Or(m.view().Settings()[fsm.MaxClockSkew], m.genesisMaxSkew)
 	return time.Duration(ms) * time.Millisecond
 }
 
@@ -93,58 +109,58 @@ func minClockOffset(wall, sent, received time.Time) time.Duration {
 	return max(wall.Sub(received), min(wall.Sub(sent), 0))
 }
 
-// watchClock periodically compares this node's clock with the leader's until ctx is done.
-func (r *Replica) watchClock(ctx context.Context) { every(ctx, skewCheckInterval, r.checkClock) }
+// run periodically compares this node's clock with the leader's until ctx is done.
+func (m *ClockMonitor) run(ctx context.Context) { every(ctx, skewCheckInterval, m.checkClock) }
 
 // checkClock raises or clears the clock skew alarm. A leader whose clock is skewed transfers
 // leadership.
-func (r *Replica) checkClock(ctx context.Context) {
-	c, _ := r.readClocks(ctx)
-	_, leader := r.raft.LeaderWithID()
-	reference := r.reference(c, leader)
+func (m *ClockMonitor) checkClock(ctx context.Context) {
+	c, _ := m.readClocks(ctx)
+	_, leader := m.raft.LeaderWithID()
+	reference := m.reference(c, leader)
 	behind, known := c.ahead[reference]
 	if !known {
 		return // keep the previous result
 	}
 	skewed := behind.Abs() > c.maxSkew
-	r.skew.ahead.Store(int64(-behind))
-	if was := r.skew.alarm.Swap(skewed); skewed && !was {
-		r.config.Log.Error("ALARM: clock skew exceeds max_clock_skew_ms", "ahead", -behind, "of", reference, "allowed", c.maxSkew)
+	m.ahead.Store(int64(-behind))
+	if was := m.alarm.Swap(skewed); skewed && !was {
+		m.log.Error("ALARM: clock skew exceeds max_clock_skew_ms", "ahead", -behind, "of", reference, "allowed", c.maxSkew)
 	} else if was && !skewed {
-		r.config.Log.Info("clock skew is back within the limit", "ahead", -behind, "of", reference)
+		m.log.Info("clock skew is back within the limit", "ahead", -behind, "of", reference)
 	}
-	if skewed && leader == r.config.ID {
-		r.resign(ctx)
+	if skewed && leader == m.self {
+		m.resign(ctx)
 	}
 }
 
 // resign transfers leadership because of clock skew. If the transfer fails, the next clock check
 // retries it.
-func (r *Replica) resign(ctx context.Context) {
+func (m *ClockMonitor) resign(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, resignTimeout)
 	defer cancel()
-	if err := r.HandOver(ctx); err != nil {
-		r.config.Log.Warn("could not transfer leadership after detecting clock skew", "error", err)
+	if err := m.handOver(ctx); err != nil {
+		m.log.Warn("could not transfer leadership after detecting clock skew", "error", err)
 	}
 }
 
 // reference returns the voter whose clock this node compares its own clock with. That voter is
 // normally the leader. The leader uses another voter as its reference if a majority of the clocks
 // agree with that voter's clock and not with the leader's.
-func (r *Replica) reference(c clocks, leader raft.ServerID) raft.ServerID {
-	if leader != r.config.ID || c.agreeing(leader) > c.voters/2 {
+func (m *ClockMonitor) reference(c clocks, leader raft.ServerID) raft.ServerID {
+	if leader != m.self || c.agreeing(leader) > c.voters/2 {
 		return leader
 	}
-	if best, ok := r.bestVoter(c); ok && c.agreeing(best.ID) > c.voters/2 {
+	if best, ok := m.bestVoter(c); ok && c.agreeing(best.ID) > c.voters/2 {
 		return best.ID
 	}
 	return leader
 }
 
-// mayCampaign reports whether this node may run for election. It is safe to call while r.raft is
+// mayCampaign reports whether this node may run for election. It is safe to call while m.raft is
 // nil, because the alarm is never set before Raft starts.
-func (r *Replica) mayCampaign() bool {
-	return !r.skew.alarm.Load() || time.Since(r.raft.LastContact()) > skewElectionDelay*r.config.Tuning.HeartbeatTimeout
+func (m *ClockMonitor) mayCampaign() bool {
+	return !m.alarm.Load() || time.Since(m.raft.LastContact()) > skewElectionDelay*m.heartbeatTimeout
 }
 
 // campaignGate is a transport that sends pre-vote requests only when the node may run for election.

@@ -50,15 +50,15 @@ func (c clocks) quorumOffset() (nearest time.Duration, ok bool) {
 
 // readClocks compares the voters' clocks and stores the reading. It keeps an earlier confirmed
 // reading instead of an unconfirmed one, so that a node remembers its error while a voter is down.
-func (r *Replica) readClocks(ctx context.Context) (clocks, *clockReading) {
-	next := &clockReading{own: r.config.Now().Round(0), at: time.Now()}
-	if r.raft.State() == raft.Leader {
-		next.ledTerm = r.raft.CurrentTerm()
+func (m *ClockMonitor) readClocks(ctx context.Context) (clocks, *clockReading) {
+	next := &clockReading{own: m.now().Round(0), at: time.Now()}
+	if m.raft.State() == raft.Leader {
+		next.ledTerm = m.raft.CurrentTerm()
 	}
-	c := r.compareClocks(ctx)
+	c := m.compareClocks(ctx)
 	next.correction, next.confirmed = c.quorumOffset()
-	if last := r.skew.reading.Load(); next.confirmed || !last.current(r.config.Now()) || !last.confirmed {
-		r.skew.reading.Store(next)
+	if last := m.reading.Load(); next.confirmed || !last.current(m.now()) || !last.confirmed {
+		m.reading.Store(next)
 	}
 	return c, next
 }
@@ -66,11 +66,11 @@ func (r *Replica) readClocks(ctx context.Context) (clocks, *clockReading) {
 // entryWall returns the wall time for a log entry, in Unix milliseconds. It queries the voters
 // first, for at most skewTimeout, if the clock has stepped or if a new leader's clock is
 // unconfirmed. If no quorum agrees, it has only this node's clock to go by.
-func (r *Replica) entryWall(ctx context.Context) uint64 {
-	own, reading := r.config.Now(), r.skew.reading.Load()
-	if !reading.current(own) || !reading.confirmed && reading.ledTerm != r.raft.CurrentTerm() {
-		if _, reading = r.readClocks(ctx); !reading.current(r.config.Now()) { // it has stepped again
-			_, reading = r.readClocks(ctx)
+func (m *ClockMonitor) entryWall(ctx context.Context) uint64 {
+	own, reading := m.now(), m.reading.Load()
+	if !reading.current(own) || !reading.confirmed && reading.ledTerm != m.raft.CurrentTerm() {
+		if _, reading = m.readClocks(ctx); !reading.current(m.now()) { // it has stepped again
+			_, reading = m.readClocks(ctx)
 		}
 		own = reading.own
 	}
@@ -79,22 +79,22 @@ func (r *Replica) entryWall(ctx context.Context) uint64 {
 
 // ConfirmedTime queries the voters and returns a recent time on which a quorum's clocks agree. It
 // returns ErrClocksDisagree if there is none.
-func (r *Replica) ConfirmedTime(ctx context.Context) (time.Time, error) {
-	_, fresh := r.readClocks(ctx)
-	if !fresh.confirmed || !fresh.current(r.config.Now()) {
+func (m *ClockMonitor) ConfirmedTime(ctx context.Context) (time.Time, error) {
+	_, fresh := m.readClocks(ctx)
+	if !fresh.confirmed || !fresh.current(m.now()) {
 		return time.Time{}, ErrClocksDisagree
 	}
 	return fresh.own.Add(fresh.correction), nil
 }
 
-// ClockMarkAhead returns how far the clock mark is ahead of a quorum's clocks, if that exceeds
+// MarkAhead returns how far the clock mark is ahead of a quorum's clocks, if that exceeds
 // max_clock_skew_ms. Otherwise, or if no quorum has confirmed a time, it returns 0.
-func (r *Replica) ClockMarkAhead() time.Duration {
-	mark, own, last := time.UnixMilli(int64(r.View().Wall())), r.config.Now(), r.skew.reading.Load()
+func (m *ClockMonitor) MarkAhead() time.Duration {
+	mark, own, last := time.UnixMilli(int64(m.view().Wall())), m.now(), m.reading.Load()
 	if !last.current(own) || !last.confirmed {
 		return 0
 	}
-	if ahead := mark.Sub(own.Add(last.correction)); ahead > r.maxSkew() {
+	if ahead := mark.Sub(own.Add(last.correction)); ahead > m.maxSkew() {
 		return ahead
 	}
 	return 0

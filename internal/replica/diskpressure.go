@@ -86,19 +86,19 @@ func (d *diskReclaimer) delays(catchingUp bool) bool {
 }
 
 // SetDiskPressure reports the state of the data directory's disk.
-func (r *Replica) SetDiskPressure(p DiskPressure) {
-	if was := DiskPressure(r.reclaimer.pressure.Swap(int32(p))); (was >= DiskFull) == (p >= DiskFull) {
+func (s *Snapshotter) SetDiskPressure(p DiskPressure) {
+	if was := DiskPressure(s.reclaimer.pressure.Swap(int32(p))); (was >= DiskFull) == (p >= DiskFull) {
 		return
 	}
-	r.reclaimer.owed.Store(retainedSnapshots) // a deletion may be what has ended the pressure
-	c := r.raft.ReloadableConfig()
-	if c.TrailingLogs = r.config.Tuning.TrailingEntries; p >= DiskFull {
+	s.reclaimer.owed.Store(retainedSnapshots) // a deletion may be what has ended the pressure
+	c := s.raft.ReloadableConfig()
+	if c.TrailingLogs = s.tuning.TrailingEntries; p >= DiskFull {
 		c.TrailingLogs = min(c.TrailingLogs, fullDiskTrailingEntries)
 	}
-	if err := r.raft.ReloadConfig(c); err != nil {
-		r.config.Log.Warn("could not change the number of trailing log entries", "error", err)
+	if err := s.raft.ReloadConfig(c); err != nil {
+		s.log.Warn("could not change the number of trailing log entries", "error", err)
 	}
 }
 
-// WritesSnapshot reports whether the node is taking a snapshot.
-func (r *Replica) WritesSnapshot() bool { return r.reclaimer.snapshots.Load() > 0 }
+// Writing reports whether the node is taking a snapshot.
+func (s *Snapshotter) Writing() bool { return s.reclaimer.snapshots.Load() > 0 }

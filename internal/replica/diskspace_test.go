@@ -135,7 +135,7 @@ func TestFollowerOfAFullLeaderCatchesUpWithOneSnapshot(t *testing.T) {
 		m := c.Others(l)[0]
 		c.Crash(m)
 		m.Snapshots = delayedStore{m.Snapshots, 7 * time.Second}
-		l.SetDiskPressure(replica.DiskFull)
+		l.Snapshotter().SetDiskPressure(replica.DiskFull)
 		load(8 * time.Second)
 		c.Start(m)
 		load(35 * time.Second)

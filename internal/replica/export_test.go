@@ -54,7 +54,7 @@ func (r *Replica) VerifyLeader() error { return r.raft.VerifyLeader().Error() }
 
 // BestVoter returns the voter that this node would transfer leadership to.
 func (r *Replica) BestVoter(ctx context.Context) (id string, ok bool) {
-	best, ok := r.bestVoter(r.compareClocks(ctx))
+	best, ok := r.bestVoter(r.clocks.compareClocks(ctx))
 	return string(best.ID), ok
 }
 

@@ -177,7 +177,7 @@ func (r *Replica) succession(ctx context.Context, id string, term uint64) (*kvon
 	out.LastLogIndex, _ = strconv.ParseUint(last["last_log_index"], 10, 64)
 	if s, ok := r.memberByID(string(r.config.ID)); ok && s.Suffrage == raft.Voter {
 		state := r.raft.State()
-		out.Stands, out.Standing = state == raft.Follower && r.mayCampaign(), state == raft.Candidate
+		out.Stands, out.Standing = state == raft.Follower && r.clocks.mayCampaign(), state == raft.Candidate
 	}
 	out.Term = r.raft.CurrentTerm()
 	return out, status

@@ -7,24 +7,35 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// SetLostFiles records which of the node's files is lost, or nil if all are in place.
-func (r *Replica) SetLostFiles(loss error) { r.lostFiles.Store(&loss) }
+// FileStatus records whether the node has lost data files, and whether that has halted Raft.
+type FileStatus struct {
+	lost, halted atomic.Pointer[error]
+}
 
-// LostFiles returns the loss that was passed to Halt, or else the one last passed to SetLostFiles.
-func (r *Replica) LostFiles() error {
-	if loss := r.halted.Load(); loss != nil {
+// Files returns the status of the node's data files.
+func (r *Replica) Files() *FileStatus { return &r.files }
+
+// SetLoss records which of the node's files is lost, or nil if all are in place.
+func (f *FileStatus) SetLoss(loss error) { f.lost.Store(&loss) }
+
+// Loss returns the loss that was passed to [Replica.Halt], or else the one last passed to SetLoss.
+func (f *FileStatus) Loss() error {
+	if loss := f.halted.Load(); loss != nil {
 		return *loss
 	}
-	if loss := r.lostFiles.Load(); loss != nil {
+	if loss := f.lost.Load(); loss != nil {
 		return *loss
 	}
 	return nil
 }
 
+// Halted reports whether [Replica.Halt] was called.
+func (f *FileStatus) Halted() bool { return f.halted.Load() != nil }
+
 // Halt stops Raft permanently, without waiting. It takes the place of an exit on a node that has
 // lost files: to its peers the node has crashed, but its last view can still be backed up.
 func (r *Replica) Halt(loss error) {
-	if r.halted.CompareAndSwap(nil, &loss) {
+	if r.files.halted.CompareAndSwap(nil, &loss) {
 		r.machine.abandoned.Store(true)
 		r.gate.close()
 		r.raft.Shutdown()
@@ -32,20 +43,17 @@ func (r *Replica) Halt(loss error) {
 	}
 }
 
-// Halted reports whether Halt was called.
-func (r *Replica) Halted() bool { return r.halted.Load() != nil }
-
 // haltingStore never reports a failed write of the term once the replica has halted, because Raft
 // would panic. It ends Raft's goroutine instead.
 type haltingStore struct {
 	raft.StableStore
-	halted *atomic.Pointer[error]
+	files *FileStatus
 }
 
 // SetUint64 implements raft.StableStore.
 func (s haltingStore) SetUint64(key []byte, v uint64) error {
 	err := s.StableStore.SetUint64(key, v)
-	if err != nil && s.halted.Load() != nil {
+	if err != nil && s.files.Halted() {
 		runtime.Goexit()
 	}
 	return err
@@ -54,13 +62,13 @@ func (s haltingStore) SetUint64(key []byte, v uint64) error {
 // haltingLog is like haltingStore, for a failed read of the log. Only Raft may use it.
 type haltingLog struct {
 	raft.LogStore
-	halted *atomic.Pointer[error]
+	files *FileStatus
 }
 
 // GetLog implements raft.LogStore.
 func (l haltingLog) GetLog(index uint64, out *raft.Log) error {
 	err := l.LogStore.GetLog(index, out)
-	if err != nil && l.halted.Load() != nil {
+	if err != nil && l.files.Halted() {
 		runtime.Goexit()
 	}
 	return err

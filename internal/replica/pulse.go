@@ -68,7 +68,7 @@ func (r *Replica) Responsive() error {
 // Live returns an error if Raft is stuck, so that only a restart can help. A lost quorum, a replay
 // and a snapshot install are not errors, however long they take.
 func (r *Replica) Live() error {
-	if r.LostFiles() != nil {
+	if r.files.Loss() != nil {
 		return nil // A restart would destroy what may be the last copy of the data.
 	}
 	if stuck := time.Duration(r.pulse.stuck.Load()); stuck >= stuckAfter+r.config.Tuning.DiskStallTimeout {

@@ -43,35 +43,30 @@ type Replica struct {
 	propose        *proposer
 	reads          *reader
 	digestCheck    *digestChecker
-	skew           *skew
+	clocks         *ClockMonitor
 	lead           *leadership
 	membershipLock *semaphore.Weighted // serializes membership changes
 	// failoverTerm is the last term for which the Lost method started a fast failover.
 	failoverTerm   atomic.Uint64
 	lastLeaderExit atomic.Pointer[leaderExit]
 	// leaderChanges counts how often this node has learned of a new leader.
-	leaderChanges   atomic.Uint64
-	nextLeader      leaderSignal
-	pulse           pulse
-	failedSnapshots atomic.Uint64
-	reclaimer       diskReclaimer
-	diskSpeed       diskSpeed
-	lostFiles       atomic.Pointer[error]
-	halted          atomic.Pointer[error]
+	leaderChanges atomic.Uint64
+	nextLeader    leaderSignal
+	pulse         pulse
+	snapshotter   *Snapshotter
+	diskSpeed     diskSpeed
+	files         FileStatus
 	// logAtStart is the last log index at startup. The replayed channel is closed once the state
 	// has caught up with that index.
 	logAtStart uint64
 	replayed   chan struct{}
-	// finalSnapshot carries the request for a snapshot before shutdown. The request is itself a
-	// channel, which is closed when the snapshot is finished or turns out to be unnecessary.
-	finalSnapshot chan chan struct{}
 }
 
 // New restores the newest snapshot and starts Raft, which begins to contact its peers. Call Run to
 // start the replica's other goroutines.
 func New(c Config) (*Replica, error) {
 	c.Directories = cmp.Or(c.Directories, &Directories{})
-	r := &Replica{config: c, gate: &gate{}, notify: raftguard.NewNotify(), skew: &skew{}, finalSnapshot: make(chan chan struct{}),
+	r := &Replica{config: c, gate: &gate{}, notify: raftguard.NewNotify(),
 		replayed: make(chan struct{}), membershipLock: semaphore.NewWeighted(1),
 		syncLatency: newLatencyHistogram("disk_sync", "Time to write and sync a batch of Raft log entries, in seconds.")}
 	r.machine = newMachine(c.Log, c.PrepareLevel, c.Fatal)
@@ -79,6 +74,9 @@ func New(c Config) (*Replica, error) {
 	r.machine.beforePublish = r.beforePublish
 	r.machine.useArchive(c.Stores, c.Tuning.ArchiveRecords)
 	r.digestCheck = &digestChecker{self: c.ID, machine: r.machine, remotes: c.Remotes, log: c.Log}
+	r.clocks = &ClockMonitor{self: c.ID, now: c.Now, remotes: c.Remotes, log: c.Log,
+		genesisMaxSkew: c.Genesis.Settings[fsm.MaxClockSkew], heartbeatTimeout: c.Tuning.HeartbeatTimeout,
+		view: r.machine.View, members: r.Members, bestVoter: r.bestVoter, handOver: r.HandOver}
 	if err := r.restoreNewest(c.Stores); err != nil {
 		return nil, err
 	}
@@ -86,6 +84,7 @@ func New(c Config) (*Replica, error) {
 	if err != nil {
 		return nil, err
 	}
+	r.clocks.raft = r.raft
 	r.raft.RegisterObserver(raft.NewObserver(nil, false, r.observeLeader))
 	r.transport.SetApplied(r.raft.AppliedIndex)
 	r.ahead.SetLeads(func() bool { return r.raft.State() == raft.Leader })
@@ -94,7 +93,7 @@ func New(c Config) (*Replica, error) {
 	r.sender.leadsMember.Store(&leads)
 	clock := &clock{}
 	r.propose = newProposer(r.raft, r.gate, clock, c.Now, c.Tuning)
-	r.propose.tracer, r.propose.wall = c.Tracer, r.entryWall
+	r.propose.tracer, r.propose.wall = c.Tracer, r.clocks.entryWall
 	r.reads = newReader(r.raft, logs, r.transport, r.gate, r.machine, r.remoteIndex)
 	r.lead = &leadership{raft: r.raft, gate: r.gate, clock: clock, machine: r.machine, propose: r.propose,
 		records: c.Peers.Records, genesis: c.Genesis, now: c.Now, log: c.Log}
@@ -102,6 +101,9 @@ func New(c Config) (*Replica, error) {
 	r.lead.correctAddresses = r.CorrectAddresses
 	r.lead.upgrader = &levelUpgrader{members: r.Members, queryLevel: c.Peers.FeatureLevel, log: c.Log}
 	r.transfer = raftguard.NewTransfer(r.raft, r.probeServer, c.Fatal)
+	r.snapshotter = &Snapshotter{tuning: c.Tuning, log: c.Log, raft: r.raft, store: c.Stores.Snapshots,
+		machine: r.machine, watched: r.watched, held: r.held, laggards: r.laggards, files: &r.files,
+		final: make(chan chan struct{})}
 	return r, nil
 }
 
@@ -112,11 +114,11 @@ func (r *Replica) Run(ctx context.Context) {
 	wg.Go(func() { r.propose.Run(ctx) })
 	wg.Go(func() { r.reads.Run(ctx) })
 	wg.Go(func() { r.transfer.Run(ctx) })
-	wg.Go(func() { r.snapshotWhenDue(ctx) })
+	wg.Go(func() { r.snapshotter.run(ctx) })
 	wg.Go(func() { r.watchMembership(ctx) })
-	wg.Go(func() { r.watchClock(ctx) })
+	wg.Go(func() { r.clocks.run(ctx) })
 	wg.Go(func() { r.watchPulse(ctx) })
-	wg.Go(func() { r.watchDiskSpeed(ctx) })
+	wg.Go(func() { r.diskSpeed.run(ctx, r.config.ID) })
 	wg.Go(func() { r.watchStartupReplay(ctx) })
 	wg.Go(func() { r.Watches().Run(ctx) })
 	wg.Go(func() { r.guardWatchers(ctx) })
@@ -146,7 +148,7 @@ func (r *Replica) Shutdown(ctx context.Context) error {
 	if a := r.machine.archiver; a != nil {
 		a.stop()
 	}
-	if r.Halted() { // Raft has been shut down, and may never finish.
+	if r.files.Halted() { // Raft has been shut down, and may never finish.
 		return r.transport.Close()
 	}
 	if err := raftguard.Await(ctx, r.raft.Shutdown()); err != nil {

@@ -116,9 +116,9 @@ func (d *diskSpeed) fasterThan(write time.Duration, weight int) (ids []string) {
 	return ids
 }
 
-// watchDiskSpeed takes samples until ctx is cancelled. A lack of CPU time also makes writes look
+// run takes samples until ctx is cancelled. A lack of CPU time also makes writes look
 // slow, but unlike a slow disk it delays timers.
-func (r *Replica) watchDiskSpeed(ctx context.Context) {
+func (d *diskSpeed) run(ctx context.Context, self raft.ServerID) {
 	var starved time.Duration
 	for step, last := 1, time.Now(); ; step++ {
 		select {
@@ -128,7 +128,7 @@ func (r *Replica) watchDiskSpeed(ctx context.Context) {
 		}
 		now := time.Now()
 		starved, last = max(starved, now.Sub(last)-sampleStep), now
-		if step%sampleSteps == 0 && r.diskSpeed.sample(r.config.ID, starved) {
+		if step%sampleSteps == 0 && d.sample(self, starved) {
 			starved = 0
 		}
 	}

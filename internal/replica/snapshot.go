@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -37,9 +38,30 @@ const (
 // errAbandoned aborts a snapshot because the node is stopping.
 var errAbandoned = errors.New("the node is stopping")
 
-// snapshotWhenDue takes snapshots as needed until ctx is done or SpareReplay requests the final
-// one.
-func (r *Replica) snapshotWhenDue(ctx context.Context) {
+// Snapshotter decides when to take snapshots, which keep restarts short and reclaim disk space.
+type Snapshotter struct {
+	tuning   Tuning
+	log      *slog.Logger
+	raft     *raft.Raft
+	store    raft.SnapshotStore
+	machine  *machine
+	watched  *raftguard.WatchedLog
+	held     *heldLog
+	laggards *laggards
+	files    *FileStatus
+
+	reclaimer diskReclaimer
+	failures  atomic.Uint64
+	// final carries the request for a snapshot before shutdown. The request is itself a channel,
+	// which is closed when the snapshot is finished or turns out to be unnecessary.
+	final chan chan struct{}
+}
+
+// Snapshotter returns the part of the replica that schedules snapshots.
+func (r *Replica) Snapshotter() *Snapshotter { return r.snapshotter }
+
+// run takes snapshots as needed until ctx is done or SpareReplay requests the final one.
+func (s *Snapshotter) run(ctx context.Context) {
 	tick := time.NewTicker(snapshotCheckInterval)
 	defer tick.Stop()
 	var writtenAtSnapshot int64 // log bytes written as of the last snapshot
@@ -48,27 +70,27 @@ func (r *Replica) snapshotWhenDue(ctx context.Context) {
 	for {
 		select {
 		case <-tick.C:
-		case done := <-r.finalSnapshot:
-			if r.machine.replay.exceeds(1, replayAtStop) {
+		case done := <-s.final:
+			if s.machine.replay.exceeds(1, replayAtStop) {
 				// trySnapshot logs any error. Without the snapshot, the node replays the log at the
 				// next startup.
-				_ = r.trySnapshot(ctx, 0)
+				_ = s.trySnapshot(ctx, 0)
 			}
 			close(done)
 			return
 		case <-ctx.Done():
 			return
 		}
-		if err := r.held.release(); err != nil {
-			r.config.Log.Warn("cannot compact the log", "error", err)
+		if err := s.held.release(); err != nil {
+			s.log.Warn("cannot compact the log", "error", err)
 		}
 		// The applied bytes include the entries from before a restart.
-		written := max(r.watched.Stats().Bytes, r.machine.appliedBytes.Load())
-		if time.Now().Before(next) || !r.snapshotDue(uint64(written-writtenAtSnapshot)) {
+		written := max(s.watched.Stats().Bytes, s.machine.appliedBytes.Load())
+		if time.Now().Before(next) || !s.snapshotDue(uint64(written-writtenAtSnapshot)) {
 			continue
 		}
 		backoff = min(max(minSnapshotBackoff, 2*backoff), maxSnapshotBackoff)
-		if r.trySnapshot(ctx, backoff) == nil {
+		if s.trySnapshot(ctx, backoff) == nil {
 			writtenAtSnapshot, backoff = written, 0
 		}
 		next = time.Now().Add(backoff)
@@ -78,59 +100,61 @@ func (r *Replica) snapshotWhenDue(ctx context.Context) {
 // snapshotDue reports whether to take a snapshot. A snapshot is due if a replay would take too
 // long, if the log has grown by too many bytes or entries, or if the old snapshots waste much
 // disk space. While a follower is catching up, only the byte limit and low disk space apply.
-func (r *Replica) snapshotDue(written uint64) bool {
-	at, took, last := r.machine.replay.newest()
-	catchingUp := r.laggards.catchingUp()
+func (s *Snapshotter) snapshotDue(written uint64) bool {
+	at, took, last := s.machine.replay.newest()
+	catchingUp := s.laggards.catchingUp()
 	switch {
-	case r.LostFiles() != nil: // Compacting the log would probably fail, and halt the replica.
-		return written >= r.config.Tuning.SnapshotBytes && !r.Halted()
-	case written >= r.config.Tuning.SnapshotBytes, r.reclaimer.due(written, time.Since(at), took, catchingUp):
+	case s.files.Loss() != nil: // Compacting the log would probably fail, and halt the replica.
+		return written >= s.tuning.SnapshotBytes && !s.files.Halted()
+	case written >= s.tuning.SnapshotBytes, s.reclaimer.due(written, time.Since(at), took, catchingUp):
 		return true
 	case catchingUp:
 		return false
-	case time.Since(at) >= max(minSnapshotInterval, cleanupSnapshots*took) && r.snapshotFreesSpace(last):
+	case time.Since(at) >= max(minSnapshotInterval, cleanupSnapshots*took) && s.snapshotFreesSpace(last):
 		return true
 	}
-	return r.machine.replay.exceeds(replaySnapshots, replayLimit) ||
-		time.Since(at) >= minSnapshotInterval && r.machine.View().Index() >= last.Index+r.config.Tuning.SnapshotEntries
+	return s.machine.replay.exceeds(replaySnapshots, replayLimit) ||
+		time.Since(at) >= minSnapshotInterval && s.machine.View().Index() >= last.Index+s.tuning.SnapshotEntries
 }
 
 // snapshotFreesSpace reports whether the retained snapshots keep many expired messages in the
 // archive, or are much larger than a new one would be.
-func (r *Replica) snapshotFreesSpace(last Snapshot) bool {
-	if a := r.machine.archiver; a != nil && a.wantsSnapshot() {
+func (s *Snapshotter) snapshotFreesSpace(last Snapshot) bool {
+	if a := s.machine.archiver; a != nil && a.wantsSnapshot() {
 		return true
 	}
-	deleted := max(0, last.resident-residentBytes(r.View()))
+	deleted := max(0, last.resident-residentBytes(s.machine.View()))
 	next, excess := max(0, last.Size-deleted), int64(0)
-	list, _ := r.config.Stores.Snapshots.List() // If the snapshot store is unreadable, Raft reports the error.
-	for _, s := range list {
-		excess += max(0, s.Size-next)
+	list, _ := s.store.List() // If the snapshot store is unreadable, Raft reports the error.
+	for _, retained := range list {
+		excess += max(0, retained.Size-next)
 	}
-	return uint64(excess) >= max(r.config.Tuning.SnapshotBytes, uint64(next))/2
+	return uint64(excess) >= max(s.tuning.SnapshotBytes, uint64(next))/2
 }
 
 // trySnapshot takes a snapshot. If that fails, it counts the failure and logs it. The log line
 // includes the backoff argument, which is the time until the next attempt.
-func (r *Replica) trySnapshot(ctx context.Context, backoff time.Duration) error {
-	err := r.Snapshot(ctx)
-	if err != nil && !r.machine.abandoned.Load() {
-		r.failedSnapshots.Add(1)
-		r.config.Log.Warn("snapshot failed; the log cannot be compacted", "error", err, "next in", backoff)
+func (s *Snapshotter) trySnapshot(ctx context.Context, backoff time.Duration) error {
+	err := s.take(ctx)
+	if err != nil && !s.machine.abandoned.Load() {
+		s.failures.Add(1)
+		s.log.Warn("snapshot failed; the log cannot be compacted", "error", err, "next in", backoff)
 	}
 	return err
 }
 
 // Snapshot takes a snapshot of the applied state. If the node has applied nothing since it
 // started, Raft takes none. Snapshot then removes the older snapshot, as a new one would have.
-func (r *Replica) Snapshot(ctx context.Context) error {
-	r.reclaimer.snapshots.Add(1)
-	defer r.reclaimer.snapshots.Add(-1)
-	err := raftguard.Await(ctx, r.raft.Snapshot())
+func (r *Replica) Snapshot(ctx context.Context) error { return r.snapshotter.take(ctx) }
+
+func (s *Snapshotter) take(ctx context.Context) error {
+	s.reclaimer.snapshots.Add(1)
+	defer s.reclaimer.snapshots.Add(-1)
+	err := raftguard.Await(ctx, s.raft.Snapshot())
 	if !errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		return err
 	}
-	if files, ok := r.config.Stores.Snapshots.(*raftguard.CheckedSnapshots); ok {
+	if files, ok := s.store.(*raftguard.CheckedSnapshots); ok {
 		return files.RemoveOlder()
 	}
 	return nil
@@ -138,18 +162,18 @@ func (r *Replica) Snapshot(ctx context.Context) error {
 
 // SpareReplay takes a final snapshot before shutdown, if writing the snapshot is faster than
 // replaying the log at the next startup. If ctx is done first, the snapshot is aborted and the node
-// replays the log at the next startup. Run must not have returned yet.
-func (r *Replica) SpareReplay(ctx context.Context) {
+// replays the log at the next startup. [Replica.Run] must not have returned yet.
+func (s *Snapshotter) SpareReplay(ctx context.Context) {
 	done := make(chan struct{})
 	select {
-	case r.finalSnapshot <- done:
+	case s.final <- done:
 	case <-ctx.Done():
 	}
 	select {
 	case <-done:
 	case <-ctx.Done():
-		r.machine.abandoned.Store(true)
-		r.config.Log.Info("shutdown snapshot timed out; the next start will replay the log", "replay", r.machine.replay.cost())
+		s.machine.abandoned.Store(true)
+		s.log.Info("shutdown snapshot timed out; the next start will replay the log", "replay", s.machine.replay.cost())
 	}
 }
 

@@ -95,7 +95,7 @@ func TestShutdownSnapshotIsTakenOnlyIfWorthwhile(t *testing.T) {
 				l.Applied(x.replay)
 				ctx, cancel := context.WithTimeout(t.Context(), x.timeout)
 				defer cancel()
-				l.SpareReplay(ctx)
+				l.Snapshotter().SpareReplay(ctx)
 				require.Equal(t, x.want, snapshotIndex(t, l) > 0)
 				c.Restart(l)
 				require.Equal(t, x.want, snapshotIndex(t, c.Leader()) > 0, "an aborted snapshot is not completed later")

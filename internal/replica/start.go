@@ -66,7 +66,7 @@ func (r *Replica) startRaft() (raft.LogStore, error) {
 		return nil, err
 	}
 	machine := pinningMachine{r.machine, r.config.Directories}
-	if r.raft, err = raft.NewRaft(conf, machine, haltingLog{logs, &r.halted}, r.guardVotes(), snapshots, r.transport); err != nil {
+	if r.raft, err = raft.NewRaft(conf, machine, haltingLog{logs, &r.files}, r.guardVotes(), snapshots, r.transport); err != nil {
 		return nil, fmt.Errorf("raft: %w", err)
 	}
 	return logs, nil
@@ -110,7 +110,7 @@ func (r *Replica) guardTransport() {
 	}
 	r.laggards = newLaggards(timedAppends{inner, &r.diskSpeed}, r.machine)
 	r.reconnect = newReconnectTransport(r.laggards)
-	r.transport = raftguard.NewTransport(&campaignGate{r.reconnect, r.mayCampaign}, r.config.ID)
+	r.transport = raftguard.NewTransport(&campaignGate{r.reconnect, r.clocks.mayCampaign}, r.config.ID)
 	r.transport.SetStored(r.ahead.Stored)
 	r.transport.SetInstallGate(r.digestCheck.mayInstall)
 	r.transport.SetConfirmed(func(id raft.ServerID, index uint64) { r.config.Confirmed.Note(string(id), index) })
@@ -127,7 +127,7 @@ func (r *Replica) guardTransport() {
 func (r *Replica) guardVotes() raft.StableStore {
 	timed := timedVotes{r.config.Stores.Stable, r.config.ID, &r.diskSpeed}
 	watched := raftguard.NewWatchedStable(timed, r.config.Tuning.DiskStallTimeout, r.config.Fatal)
-	return raftguard.NewVoteStore(haltingStore{r.ahead.Terms(watched), &r.halted})
+	return raftguard.NewVoteStore(haltingStore{r.ahead.Terms(watched), &r.files})
 }
 
 func raftConfig(c Config, notify *raftguard.Notify) (*raft.Config, error) {
@@ -137,7 +137,7 @@ func raftConfig(c Config, notify *raftguard.Notify) (*raft.Config, error) {
 	conf.LeaderLeaseTimeout = c.Tuning.LeaderLeaseTimeout
 	conf.CommitTimeout = 10 * time.Millisecond
 	conf.TrailingLogs = c.Tuning.TrailingEntries
-	// Disable Raft's automatic snapshots, because snapshotWhenDue takes them instead.
+	// Disable Raft's automatic snapshots, because the Snapshotter takes them instead.
 	conf.SnapshotInterval = math.MaxInt64 / 2
 	conf.NotifyCh = notify.Chan()
 	conf.Logger = RaftLogger(c.Log)

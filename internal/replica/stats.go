@@ -21,7 +21,7 @@ type Stats struct {
 	DigestAlarms, Restores                     uint64
 	DigestAlarm, ClockAlarm                    bool
 	ClockAhead                                 time.Duration
-	// ClockMarkAhead is the result of [Replica.ClockMarkAhead].
+	// ClockMarkAhead is the result of [ClockMonitor.MarkAhead].
 	ClockMarkAhead time.Duration
 	// DigestsCompared is the result of LastDigestComparison.
 	DigestsCompared time.Time
@@ -57,8 +57,8 @@ func (r *Replica) Stats() Stats {
 		Reads: r.reads.counts.reads.Load(), ReadRounds: r.reads.counts.rounds.Load(),
 		Queued: len(r.propose.queue), LastDiskWrite: r.watched.LastWrite(),
 		DigestAlarms: r.digestCheck.alarms.Load(), DigestAlarm: r.digestCheck.alarm(), Restores: r.machine.restores.Load(),
-		ClockAlarm: r.skew.alarm.Load(), ClockAhead: time.Duration(r.skew.ahead.Load()), ClockMarkAhead: r.ClockMarkAhead(),
-		SnapshotAt: at, SnapshotTook: took, Snapshot: snapshot, SnapshotFailures: r.failedSnapshots.Load(),
+		ClockAlarm: r.clocks.alarm.Load(), ClockAhead: time.Duration(r.clocks.ahead.Load()), ClockMarkAhead: r.clocks.MarkAhead(),
+		SnapshotAt: at, SnapshotTook: took, Snapshot: snapshot, SnapshotFailures: r.snapshotter.failures.Load(),
 		Archive: r.machine.archiveStats(), Watches: r.Watches().Stats(), UnreachableMembers: r.unreachableMembers(),
 		Replay: r.machine.replay.cost(), LeaderChanges: r.leaderChanges.Load(), DigestsCompared: r.LastDigestComparison(),
 		MemberLags: r.memberLags(),

@@ -26,7 +26,7 @@ func (r *Replica) HandOver(ctx context.Context) error {
 	if r.raft.State() != raft.Leader {
 		return nil
 	}
-	target, ok := r.bestVoter(r.compareClocks(ctx))
+	target, ok := r.bestVoter(r.clocks.compareClocks(ctx))
 	if !ok {
 		return errors.New("no other voter is responding")
 	}

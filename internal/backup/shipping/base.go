@@ -58,7 +58,7 @@ func (b *baseKeeper) prune(ctx context.Context, retention time.Duration) error {
 	// A directory may take its timestamps from this node's clock, so the store is not enough of a
 	// witness.
 	now := b.config.Now()
-	if b.replica.ClockDisputed(ctx) {
+	if b.replica.Clocks().Disputed(ctx) {
 		return fmt.Errorf("expired backups stay until the next base: %w", errWrongClock)
 	}
 	// Only a new base shows the store's clock. Otherwise the window ends when the newest was

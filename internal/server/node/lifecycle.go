@@ -195,7 +195,7 @@ func (r *running) leave(k *replica.Replica) {
 		defer cancel()
 		f(ctx)
 	}
-	bounded(snapshotTimeout, k.SpareReplay)
+	bounded(snapshotTimeout, k.Snapshotter().SpareReplay)
 	bounded(drainTimeout, k.Close)
 	if r.keepLeadership.Load() {
 		return

@@ -27,7 +27,7 @@ func (r *running) watchFiles(ctx context.Context, k *replica.Replica) {
 		start := time.Now()
 		loss := r.dir.CheckFiles()
 		if loss == nil || suspected {
-			k.SetLostFiles(loss)
+			k.Files().SetLoss(loss)
 		}
 		suspected = loss != nil
 		rest := min(max(fileCheckInterval, fileCheckRest*time.Since(start)), maxFileCheckInterval)
@@ -43,7 +43,7 @@ func (r *running) watchFiles(ctx context.Context, k *replica.Replica) {
 func (r *running) haltOrExit(err error) {
 	_, verdict := errors.AsType[*replica.Verdict](err)
 	if k := r.replica.Load(); k != nil && !verdict {
-		if loss := cmp.Or(k.LostFiles(), r.lossBehind(err)); loss != nil {
+		if loss := cmp.Or(k.Files().Loss(), r.lossBehind(err)); loss != nil {
 			k.Halt(loss)
 			r.log.Error("the node has stopped replicating, but keeps running so that its data can be saved",
 				"loss", loss, "error", err)
@@ -70,5 +70,5 @@ func (r *running) lossBehind(err error) error {
 
 func (n *Node) halted() bool {
 	k := n.replica.Load()
-	return k != nil && k.Halted()
+	return k != nil && k.Files().Halted()
 }

@@ -83,7 +83,7 @@ func TestFailedArchiveWriteAfterALossHaltsOnlyThatNode(t *testing.T) {
 		c.finish(k, 10*i, 10*i+10, m)
 		c.snapshot(m)
 		c.awaitCatalog(m)
-		require.NoError(t, m.node.replica.Load().LostFiles())
+		require.NoError(t, m.node.replica.Load().Files().Loss())
 	}
 	require.Eventually(t, func() bool { return removePaths(m.archivePaths(generations)) == nil }, testTimeout, poll)
 	c.finish(k, 50, 60)

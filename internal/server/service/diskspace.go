@@ -64,7 +64,7 @@ func snapshotBytes(view *fsm.State) uint64 {
 func (s *Service) sampleDisk(q *requestHandler) {
 	stats, wasFull := q.replica.Stats(), q.diskSpace().Full
 	d := DiskSpace{}
-	writing := q.replica.WritesSnapshot()
+	writing := q.replica.Snapshotter().Writing()
 	if s.self.Disk != nil {
 		d.Free, d.Total = s.self.Disk()
 	}
@@ -78,12 +78,12 @@ func (s *Service) sampleDisk(q *requestHandler) {
 	needed := d.Minimum
 	if wasFull {
 		needed += working / 16 // so that the state does not flap
-	} else if writing || q.replica.WritesSnapshot() {
+	} else if writing || q.replica.Snapshotter().Writing() {
 		needed -= snapshot // the snapshot is using the space that was set aside for it
 	}
 	d.Full = d.Total > 0 && d.Free < needed
 	q.disk.Store(&d)
-	q.replica.SetDiskPressure(d.pressure(snapshot))
+	q.replica.Snapshotter().SetDiskPressure(d.pressure(snapshot))
 	q.replica.SetBelowDiskReserve(d.Total > 0 && d.Free < d.Reserve)
 }
 

@@ -63,10 +63,10 @@ func (d *diskSurvey) checkFiles(q *requestHandler, voters []*kvoncev1.Member) {
 }
 
 func (q *requestHandler) filesCheck() Check {
-	switch loss := q.replica.LostFiles(); {
+	switch loss := q.replica.Files().Loss(); {
 	case loss == nil:
 		return Check{"files", true, "the data files are in place"}
-	case q.replica.Halted():
+	case q.replica.Files().Halted():
 		return Check{"files", false, loss.Error() + ", and the node has stopped replicating"}
 	default:
 		return Check{"files", false, loss.Error()}

@@ -24,13 +24,13 @@ func TestWorkerKeepsItsMessageWhileFilesAreLost(t *testing.T) {
 			return call(&kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Begin{Begin: &kvoncev1.Begin{Owner: []byte(owner), LeaseMs: 10_000}}})
 		}
 		granted := begin("the first worker")
-		l.SetLostFiles(fs.ErrNotExist)
+		l.Files().SetLoss(fs.ErrNotExist)
 		for range 10 {
 			time.Sleep(3 * time.Second)
 			call(&kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Extend{Extend: &kvoncev1.Extend{Fence: granted.GetFence(), LeaseMs: 10_000}}})
 		}
 		require.Equal(t, kvoncev1.Code_NOT_READY, d.put(c))
-		l.SetLostFiles(nil)
+		l.Files().SetLoss(nil)
 		time.Sleep(3 * time.Second)
 		require.Equal(t, kvoncev1.Code_OK, d.put(c))
 		require.NotEqual(t, granted.GetStatus().String(), begin("the other worker").GetStatus().String())
@@ -63,7 +63,7 @@ func TestHaltedNodeSurvivesAnUnreadableLog(t *testing.T) {
 			return fs.ErrNotExist
 		}))
 		c.Heal(m)
-		require.Eventually(t, m.Halted, time.Minute, time.Second)
+		require.Eventually(t, m.Files().Halted, time.Minute, time.Second)
 		require.NoError(t, m.Live())
 	})
 }
@@ -76,7 +76,7 @@ func TestRemovalKeepsAQuorumWithFiles(t *testing.T) {
 			_, err := d.nodes[l.ID].RemoveMember(t.Context(), &kvoncev1.RemoveMemberRequest{NodeId: m.ID})
 			return err
 		}
-		lost.SetLostFiles(fs.ErrNotExist)
+		lost.Files().SetLoss(fs.ErrNotExist)
 		time.Sleep(10 * time.Second)
 		require.ErrorContains(t, remove(intact), "data files are lost on "+lost.ID)
 		require.ErrorContains(t, remove(l), "data files are lost on "+lost.ID)

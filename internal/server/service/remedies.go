@@ -69,7 +69,7 @@ func (q *requestHandler) resetClockMark(claim access.Claim, c fsm.Command, trace
 		return err
 	}
 	go func() {
-		confirmed, err := q.replica.ConfirmedTime(context.Background())
+		confirmed, err := q.replica.Clocks().ConfirmedTime(context.Background())
 		if err != nil {
 			reply(&kvoncev1.Response{Code: kvoncev1.Code_CLOCK_BEHIND, Outcome: kvoncev1.Outcome_NOT_APPLIED, Message: err.Error()})
 			return

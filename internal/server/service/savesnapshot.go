@@ -69,7 +69,7 @@ func stateToSave(ctx context.Context, k *replica.Replica, c kvoncev1.Consistency
 		return nil, errAlarm
 	}
 	view, err := k.Newest(ctx)
-	if err != nil && k.LostFiles() != nil {
+	if err != nil && k.Files().Loss() != nil {
 		return nil, status.Errorf(codes.Unavailable, "%v; save with serializable consistency from the node with the "+
 			"highest APPLIED in 'kvclient status', because the others may lack acknowledged writes", err)
 	}

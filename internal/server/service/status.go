@@ -100,7 +100,7 @@ func memberOf(view *fsm.State, s raft.Server) *kvoncev1.Member {
 }
 
 func (q *requestHandler) whyLeaderless() string {
-	if q.replica.Halted() {
+	if q.replica.Files().Halted() {
 		return "it has lost data files and stopped replicating"
 	}
 	if reason := q.leaderless.Load(); reason != nil {
@@ -202,7 +202,7 @@ func (q *requestHandler) fillStats(out *Stats, sample usageSample) {
 	out.ClusterDiskFull = q.diskFull.Load() != nil
 	out.Forecasts = sample.forecasts
 	out.DiskSlow = q.replica.SlowDisk().Write > 0
-	out.FilesLost, out.ClusterFilesLost = q.replica.LostFiles() != nil, q.filesLost.Load() != nil
+	out.FilesLost, out.ClusterFilesLost = q.replica.Files().Loss() != nil, q.filesLost.Load() != nil
 	out.Expired, out.Settings = view.Expired(), settingsOf(view)
 }
 

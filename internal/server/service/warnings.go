@@ -44,7 +44,7 @@ func (s *Service) Warnings() (list []Warning) {
 		view := q.replica.View()
 		list = slices.Concat(quotaWarnings(usedQuotas(view, sample.largest)),
 			projectionWarnings(projectedQuotas(view, sample.projected)), pauseWarnings(view), stopWarnings(view),
-			clockMarkWarnings(view, q.replica.ClockMarkAhead()), lockWarnings(view),
+			clockMarkWarnings(view, q.replica.Clocks().MarkAhead()), lockWarnings(view),
 			holdWarnings(view, q.replica.Members(), s.self.Version), forecastWarnings(sample.forecasts))
 	}
 	if q := s.started.Load(); q != nil {

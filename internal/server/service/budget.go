@@ -107,7 +107,7 @@ func isControl(r *kvoncev1.Request) bool {
 // disconnects stalled listings, because a listing retains values that have since been
 // overwritten.
 func (s *Service) adaptToMemory() {
-	m := s.memory()
+	m := s.self.memory()
 	if m.Limit == 0 {
 		return
 	}

@@ -226,7 +226,7 @@ func (s *Service) PromoteMember(ctx context.Context, r *kvoncev1.PromoteMemberRe
 // RemoveMember implements transport.Backend.
 func (s *Service) RemoveMember(ctx context.Context, r *kvoncev1.RemoveMemberRequest) (*kvoncev1.RemoveMemberResponse, error) {
 	err := s.onLeader(ctx, func(k *replica.Replica) error {
-		if err := s.started.Load().files.Load().checkRemoval(r.GetNodeId()); err != nil {
+		if err := s.started.Load().disks.files.Load().checkRemoval(r.GetNodeId()); err != nil {
 			return err
 		}
 		return k.RemoveMember(ctx, r.GetNodeId())

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/kvonce/kvonce/internal/state/access"
+	"github.com/kvonce/kvonce/internal/wire/budget"
 	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -30,8 +31,8 @@ func (s *Service) FromOperator(c transport.Caller, r *kvoncev1.Request) bool {
 	return !registered || kvoncev1.IsOneShot(client.Name, client.TTL)
 }
 
-func (s *Service) connectionWarnings() (list []Warning) {
-	for _, port := range s.budgets.ConnectionStats() {
+func connectionWarnings(budgets *budget.Node) (list []Warning) {
+	for _, port := range budgets.ConnectionStats() {
 		if u := (Usage{uint64(port.Used), uint64(port.Limit)}); u.percent() >= quotaWarningPercent {
 			list = append(list, Warning{Name: port.Name, Exhausted: u.Used >= u.Limit, Message: fmt.Sprintf(
 				"%d of %d %s are in use; look for an application that does not reuse or close its clients",

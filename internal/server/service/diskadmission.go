@@ -16,7 +16,7 @@ const maxLockValueOnFullDisk = 1 << 10
 // proposeIfSpace proposes a command unless it adds data while the disks are full, or too few
 // voters have their files. A rejection goes to the reply function instead of the proposal's Reply.
 func (q *requestHandler) proposeIfSpace(c *fsm.Command, p replica.Proposal, reply func(*kvoncev1.Response)) {
-	full, lost := q.diskFull.Load(), q.filesLost.Load()
+	full, lost := q.disks.full.Load(), q.disks.filesLost.Load()
 	switch {
 	case lost != nil && !continuesWithoutFiles(c):
 		reply(q.rejection(lost))

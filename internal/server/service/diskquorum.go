@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -27,7 +28,9 @@ const (
 // diskSurvey tracks which voters have their files and free space. Every node runs one, so that a
 // new leader knows the result at once.
 type diskSurvey struct {
-	service *Service
+	replica *replica.Replica
+	remotes Remotes
+	disks   *diskMonitor // receives the results
 	reports map[string]diskReport
 
 	nextTransfer, nextSlowTransfer time.Time
@@ -37,8 +40,9 @@ type diskSurvey struct {
 	replies chan diskReply
 }
 
-func newDiskSurvey(s *Service) *diskSurvey {
-	return &diskSurvey{service: s, reports: map[string]diskReport{}, asked: map[string]bool{}, replies: make(chan diskReply)}
+func newDiskSurvey(r *replica.Replica, remotes Remotes, disks *diskMonitor) *diskSurvey {
+	return &diskSurvey{replica: r, remotes: remotes, disks: disks,
+		reports: map[string]diskReport{}, asked: map[string]bool{}, replies: make(chan diskReply)}
 }
 
 type diskReply struct {
@@ -64,28 +68,27 @@ func reportsFullDisk(s *kvoncev1.StatusResponse) bool {
 
 // check decides whether the cluster must reject growth. That is the case if the voters that respond
 // and have space are not a quorum, so that commits depend on a full disk.
-func (d *diskSurvey) check(ctx context.Context, q *requestHandler) {
-	self := d.service.Describe()
+func (d *diskSurvey) check(ctx context.Context, self *kvoncev1.StatusResponse) {
 	self.Members = slices.DeleteFunc(self.Members, func(m *kvoncev1.Member) bool { return !m.GetVoter() })
 	d.reports[self.GetNodeId()] = diskReport{self, time.Now()}
-	d.ask(ctx, q, self)
+	d.ask(ctx, self)
 	d.collect(ctx)
 	maps.DeleteFunc(d.reports, func(_ string, r diskReport) bool { return time.Since(r.at) >= diskReportAge })
-	d.checkFiles(q, self.GetMembers())
+	d.checkFiles(self.GetMembers())
 	full, spacious := d.partition(self.GetMembers(), reportsFullDisk)
 	if len(full) == 0 || len(spacious) > len(self.GetMembers())/2 {
-		q.diskFull.Store(nil)
+		d.disks.full.Store(nil)
 	} else {
-		q.diskFull.Store(&diskFullError{nodes: full})
+		d.disks.full.Store(&diskFullError{nodes: full})
 	}
 	switch {
-	case q.replica.Leads() != nil || !time.Now().After(d.nextTransfer):
+	case d.replica.Leads() != nil || !time.Now().After(d.nextTransfer):
 	case warns(self, filesLostWarning):
-		d.resign(ctx, q, spacious, "data files are lost")
+		d.resign(ctx, spacious, "data files are lost")
 	case reportsFullDisk(self):
-		d.resign(ctx, q, spacious, "the disk is full")
+		d.resign(ctx, spacious, "the disk is full")
 	default:
-		d.resignIfSlow(ctx, q, spacious, len(self.GetMembers()))
+		d.resignIfSlow(ctx, spacious, len(self.GetMembers()))
 	}
 }
 
@@ -103,7 +106,7 @@ func (d *diskSurvey) partition(voters []*kvoncev1.Member, problem func(*kvoncev1
 
 // ask requests the status of each other member separately, so that one that does not respond does
 // not delay the news of the others.
-func (d *diskSurvey) ask(ctx context.Context, q *requestHandler, self *kvoncev1.StatusResponse) {
+func (d *diskSurvey) ask(ctx context.Context, self *kvoncev1.StatusResponse) {
 	for _, m := range self.GetMembers() {
 		if m.GetId() == self.GetNodeId() || d.asked[m.GetId()] {
 			continue
@@ -113,7 +116,7 @@ func (d *diskSurvey) ask(ctx context.Context, q *requestHandler, self *kvoncev1.
 			call, cancel := context.WithTimeout(ctx, memberStatusTimeout)
 			defer cancel()
 			select {
-			case d.replies <- diskReply{m.GetId(), q.memberStatus(call, m)}:
+			case d.replies <- diskReply{m.GetId(), memberStatus(call, d.remotes, m)}:
 			case <-ctx.Done():
 			}
 		})
@@ -138,14 +141,14 @@ func (d *diskSurvey) collect(ctx context.Context) {
 
 // resign transfers leadership to the voter with the most free space. It skips a voter that would
 // hand leadership back because of its clock, or that would admit the writes that this node rejects.
-func (d *diskSurvey) resign(ctx context.Context, q *requestHandler, voters []*kvoncev1.Member, reason string) bool {
+func (d *diskSurvey) resign(ctx context.Context, voters []*kvoncev1.Member, reason string) bool {
 	var best *kvoncev1.StatusResponse
 	for _, m := range voters {
 		s := d.reports[m.GetId()].status
-		if !s.GetReady() || s.GetClockAlarm() || q.diskFull.Load() != nil && m.GetFeatureLevel() < admissionLevel {
+		if !s.GetReady() || s.GetClockAlarm() || d.disks.full.Load() != nil && m.GetFeatureLevel() < admissionLevel {
 			continue
 		}
-		if warns(s, filesLostWarning) || q.filesLost.Load() != nil && !warns(s, clusterFilesLostWarning) {
+		if warns(s, filesLostWarning) || d.disks.filesLost.Load() != nil && !warns(s, clusterFilesLostWarning) {
 			continue
 		}
 		if best == nil || s.GetStorage().GetDiskFreeBytes() > best.GetStorage().GetDiskFreeBytes() {
@@ -157,7 +160,7 @@ func (d *diskSurvey) resign(ctx context.Context, q *requestHandler, voters []*kv
 	}
 	ctx, cancel := context.WithTimeout(ctx, diskTransferInterval)
 	defer cancel()
-	resigned := q.replica.Resign(ctx, best.GetNodeId(), reason)
+	resigned := d.replica.Resign(ctx, best.GetNodeId(), reason)
 	d.nextTransfer = time.Now().Add(diskTransferInterval)
 	return resigned
 }
@@ -170,9 +173,9 @@ func (e *diskFullError) Error() string {
 		"; add space, delete keys or shorten a retention"
 }
 
-func (q *requestHandler) diskWarnings() []Warning {
-	list := slices.Concat(q.fileWarnings(), q.diskSpace().warnings(), q.slowDiskWarnings())
-	if full := q.diskFull.Load(); full != nil {
+func (m *diskMonitor) warnings() []Warning {
+	list := slices.Concat(m.fileWarnings(), m.space().warnings(), m.slowDiskWarnings())
+	if full := m.full.Load(); full != nil {
 		list = append(list, Warning{Name: "cluster_disk_full", Exhausted: true, Message: full.Error()})
 	}
 	return list

@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/kvonce/kvonce/fsm"
@@ -41,6 +42,20 @@ type DiskSpace struct {
 	FreeInodes, TotalInodes uint64
 }
 
+// diskMonitor measures this node's disk, and holds what the diskSurvey has concluded about the disks
+// of all voters.
+type diskMonitor struct {
+	replica       *replica.Replica
+	bytes, inodes func() (free, total uint64) // nil if unknown
+
+	measured atomic.Pointer[DiskSpace]
+	// full is set while the cluster must reject commands that add data.
+	full atomic.Pointer[diskFullError]
+	// filesLost is set while the cluster must reject writes.
+	filesLost atomic.Pointer[filesLostError]
+	files     atomic.Pointer[fileSurvey]
+}
+
 // diskReserve returns minDiskReserve plus space for the next snapshot and for compacting the
 // archive. A reserve defined as a percentage of the disk would trigger the warning too early on a
 // large, shared disk and too late on a small disk.
@@ -59,32 +74,32 @@ func snapshotBytes(view *fsm.State) uint64 {
 	return keys + view.Registry().AnswerBytes() + view.Inbox().MemoryBytes() + unarchived
 }
 
-// sampleDisk measures the free space, and passes the result on to the replica, which reclaims space
+// sample measures the free space, and passes the result on to the replica, which reclaims space
 // when it is low.
-func (s *Service) sampleDisk(q *requestHandler) {
-	stats, wasFull := q.replica.Stats(), q.diskSpace().Full
+func (m *diskMonitor) sample() {
+	stats, wasFull := m.replica.Stats(), m.space().Full
 	d := DiskSpace{}
-	writing := q.replica.Snapshotter().Writing()
-	if s.self.Disk != nil {
-		d.Free, d.Total = s.self.Disk()
+	writing := m.replica.Snapshotter().Writing()
+	if m.bytes != nil {
+		d.Free, d.Total = m.bytes()
 	}
-	if s.self.Inodes != nil {
-		d.FreeInodes, d.TotalInodes = s.self.Inodes()
+	if m.inodes != nil {
+		d.FreeInodes, d.TotalInodes = m.inodes()
 	}
-	snapshot := snapshotBytes(q.replica.View()) + stats.Archive.BufferBytes
+	snapshot := snapshotBytes(m.replica.View()) + stats.Archive.BufferBytes
 	working := workingSpaceOn(d.Total)
 	d.Minimum = working + snapshot + min(stats.Archive.DiskBytes/10, maxCompactionSpace)
 	d.Reserve = max(diskReserve(&stats), d.Minimum)
 	needed := d.Minimum
 	if wasFull {
 		needed += working / 16 // so that the state does not flap
-	} else if writing || q.replica.Snapshotter().Writing() {
+	} else if writing || m.replica.Snapshotter().Writing() {
 		needed -= snapshot // the snapshot is using the space that was set aside for it
 	}
 	d.Full = d.Total > 0 && d.Free < needed
-	q.disk.Store(&d)
-	q.replica.Snapshotter().SetDiskPressure(d.pressure(snapshot))
-	q.replica.SetBelowDiskReserve(d.Total > 0 && d.Free < d.Reserve)
+	m.measured.Store(&d)
+	m.replica.Snapshotter().SetDiskPressure(d.pressure(snapshot))
+	m.replica.SetBelowDiskReserve(d.Total > 0 && d.Free < d.Reserve)
 }
 
 // pressure tells the replica how urgently to take a snapshot of the given size.
@@ -100,9 +115,9 @@ func (d DiskSpace) pressure(snapshot uint64) replica.DiskPressure {
 	return replica.DiskOK
 }
 
-// diskSpace returns the latest measurement.
-func (q *requestHandler) diskSpace() DiskSpace {
-	if d := q.disk.Load(); d != nil {
+// space returns the latest measurement.
+func (m *diskMonitor) space() DiskSpace {
+	if d := m.measured.Load(); d != nil {
 		return *d
 	}
 	return DiskSpace{}
@@ -110,11 +125,11 @@ func (q *requestHandler) diskSpace() DiskSpace {
 
 // repeatWhileFilling calls check until ctx is cancelled: every second, and more often while the
 // disk is close to full. All nodes store the same data, so their disks tend to fill together.
-func (q *requestHandler) repeatWhileFilling(ctx context.Context, check func()) {
+func (m *diskMonitor) repeatWhileFilling(ctx context.Context, check func()) {
 	for {
 		check()
 		interval := time.Second
-		if d := q.diskSpace(); d.Total > 0 {
+		if d := m.space(); d.Total > 0 {
 			headroom := min(d.Free-min(d.Free, d.Minimum), fastestFill)
 			interval = max(100*time.Millisecond, time.Duration(headroom)*time.Second/fastestFill)
 		}

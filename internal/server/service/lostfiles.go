@@ -52,34 +52,34 @@ func (s *fileSurvey) checkRemoval(id string) error {
 }
 
 // checkFiles makes the node reject writes if commits depend on a voter that has lost files.
-func (d *diskSurvey) checkFiles(q *requestHandler, voters []*kvoncev1.Member) {
+func (d *diskSurvey) checkFiles(voters []*kvoncev1.Member) {
 	lost, intact := d.partition(voters, func(s *kvoncev1.StatusResponse) bool { return warns(s, filesLostWarning) })
-	q.files.Store(&fileSurvey{lost, intact, len(voters)})
+	d.disks.files.Store(&fileSurvey{lost, intact, len(voters)})
 	if len(lost) == 0 || len(intact) > len(voters)/2 {
-		q.filesLost.Store(nil)
+		d.disks.filesLost.Store(nil)
 	} else {
-		q.filesLost.Store(&filesLostError{lost})
+		d.disks.filesLost.Store(&filesLostError{lost})
 	}
 }
 
-func (q *requestHandler) filesCheck() Check {
-	switch loss := q.replica.Files().Loss(); {
+func (m *diskMonitor) filesCheck() Check {
+	switch loss := m.replica.Files().Loss(); {
 	case loss == nil:
 		return Check{"files", true, "the data files are in place"}
-	case q.replica.Files().Halted():
+	case m.replica.Files().Halted():
 		return Check{"files", false, loss.Error() + ", and the node has stopped replicating"}
 	default:
 		return Check{"files", false, loss.Error()}
 	}
 }
 
-func (q *requestHandler) fileWarnings() (list []Warning) {
-	if c := q.filesCheck(); !c.OK {
+func (m *diskMonitor) fileWarnings() (list []Warning) {
+	if c := m.filesCheck(); !c.OK {
 		list = append(list, Warning{Name: filesLostWarning, Exhausted: true, Message: fmt.Sprintf(
 			"the node has lost data files (%s); do not restart it, because its memory may be the last copy: "+
 				"run 'kvclient snapshot save', and see docs/operations/troubleshooting.md", c.Detail)})
 	}
-	if lost := q.filesLost.Load(); lost != nil {
+	if lost := m.filesLost.Load(); lost != nil {
 		list = append(list, Warning{Name: clusterFilesLostWarning, Exhausted: true, Message: lost.Error()})
 	}
 	return list

@@ -26,16 +26,16 @@ func (s *Service) Survey(ctx context.Context, self *kvoncev1.StatusResponse) []*
 			all[i] = self
 			continue
 		}
-		wg.Go(func() { all[i] = s.started.Load().memberStatus(ctx, m) })
+		wg.Go(func() { all[i] = memberStatus(ctx, s.started.Load().remotes, m) })
 	}
 	wg.Wait()
 	return all
 }
 
-func (q *requestHandler) memberStatus(ctx context.Context, m *kvoncev1.Member) *kvoncev1.StatusResponse {
-	out, err := q.remotes.PeerStatus(ctx, m.GetId())
+func memberStatus(ctx context.Context, remotes Remotes, m *kvoncev1.Member) *kvoncev1.StatusResponse {
+	out, err := remotes.PeerStatus(ctx, m.GetId())
 	if status.Code(err) == codes.Unimplemented { // the member runs release 0.1.0
-		out, err = q.remotes.Status(ctx, m.GetClientAddress())
+		out, err = remotes.Status(ctx, m.GetClientAddress())
 	}
 	if err != nil {
 		return &kvoncev1.StatusResponse{NodeId: m.GetId()}

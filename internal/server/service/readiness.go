@@ -65,6 +65,6 @@ func (q *requestHandler) checks(caughtUp bool, leader *kvoncev1.Leader) []Check 
 		{"leader", leader.GetClientAddress() != "", cmp.Or(leader.GetNodeId(), q.whyLeaderless(), "none")},
 		applied,
 		level,
-		q.filesCheck(),
+		q.disks.filesCheck(),
 	}
 }

@@ -45,13 +45,9 @@ type requestHandler struct {
 	keepsTLS      bool         // see Identity.KeepsTLS
 	budgets       *budget.Node
 	sharedFrames  sharedFrames
-	removing      atomic.Bool               // see admitExclusively
-	disk          atomic.Pointer[DiskSpace] // see sampleDisk
-	// diskFull is set while the cluster must reject commands that add data.
-	diskFull atomic.Pointer[diskFullError]
-	// filesLost is set while the cluster must reject writes.
-	filesLost atomic.Pointer[filesLostError]
-	files     atomic.Pointer[fileSurvey]
+	removing      atomic.Bool // see admitExclusively
+	disks         *diskMonitor
+	usage         *usageMonitor
 }
 
 // Do starts handling one request. It calls the reply function exactly once.

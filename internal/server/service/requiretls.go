@@ -4,20 +4,10 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
-
-func (s *Service) plaintextExposed() bool { return s.self.Exposed != nil && s.self.Exposed() }
-
-func (s *Service) certificateExpiry() time.Time {
-	if s.self.CertificateEnd == nil {
-		return time.Time{}
-	}
-	return s.self.CertificateEnd()
-}
 
 // RequiresTLS reports whether require_tls is set in this node's newest state.
 func (s *Service) RequiresTLS() bool {

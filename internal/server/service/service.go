@@ -10,57 +10,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"go.opentelemetry.io/otel/trace"
-
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/server/audit"
-	"github.com/kvonce/kvonce/internal/server/protection"
 	"github.com/kvonce/kvonce/internal/wire/budget"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
-
-// Identity describes a node and its configuration.
-type Identity struct {
-	ID, ClusterName, Version string
-	// Networked reports that the node listens on an address that other machines can reach.
-	Networked bool
-	// Protection holds the persisted access policy, which applies while the state is still catching
-	// up. If it is nil, only the state's policy is used.
-	Protection *protection.Keeper
-	// KeepsTLS reports that the node keeps the require_tls setting at 1 (--require-tls).
-	KeepsTLS bool
-	// Exposed reports whether other machines can currently reach the node without TLS. If Exposed
-	// is nil, the node is never reachable without TLS.
-	Exposed func() bool
-	// CertificateEnd returns the expiry time of the node's certificate. If it is nil or returns the
-	// zero time, the node has no certificate.
-	CertificateEnd func() time.Time
-	// ConflictingCluster describes another live cluster that competes with this node's cluster. No
-	// alarm is raised if the function is nil or returns an empty string.
-	ConflictingCluster func() string
-	// Memory returns the live heap size and the memory limit of the process, in bytes. The function
-	// is nil if these values are unknown.
-	Memory func() Usage
-	// Disk returns the free and total bytes of the data directory's file system. The function is
-	// nil if these values are unknown.
-	Disk func() (free, total uint64)
-	// Inodes is like Disk, for the number of files.
-	Inodes func() (free, total uint64)
-	// OutputWarnings reports failures of the log and the backups. DroppedLogLines counts
-	// the log lines lost since startup. Both functions may be nil.
-	OutputWarnings  func() []Warning
-	DroppedLogLines func() uint64
-	// BackupEvery is the interval between scheduled backups, or 0 if they are disabled.
-	BackupEvery time.Duration
-	// ContinuousBackup returns the status of the continuous backup. The node has none if the
-	// function is nil or returns nil.
-	ContinuousBackup func() *kvoncev1.ContinuousBackup
-	// BackupAgreement returns the last comparison of the members' backup settings. It may be nil.
-	BackupAgreement func() *kvoncev1.BackupAgreement
-	// Tracer creates spans for requests that carry a trace context. Nil disables tracing.
-	Tracer trace.Tracer
-}
 
 // Service implements transport.Backend. It can be used as soon as it is created, but rejects
 // requests until Start is called.
@@ -72,13 +27,12 @@ type Service struct {
 	saves   atomic.Int64 // backups in progress
 	// backedUp is the time of the newest scheduled backup.
 	backedUp atomic.Pointer[time.Time]
-	usage    atomic.Pointer[usageSample] // see WatchUsage
 }
 
 // New returns a Service that records events in the given audit log, which may be nil.
 func New(self Identity, log *audit.Log) *Service {
 	s := &Service{self: self, audit: log}
-	s.budgets = budget.NewNode(s.memory().Limit, s.identify)
+	s.budgets = budget.NewNode(s.self.memory().Limit, s.identify)
 	return s
 }
 
@@ -86,7 +40,9 @@ func New(self Identity, log *audit.Log) *Service {
 // through the given Remotes.
 func (s *Service) Start(r *replica.Replica, remotes Remotes) {
 	s.started.Store(&requestHandler{replica: r, remotes: remotes, audit: s.audit, budgets: s.budgets,
-		latency: newLatencyHistogram(), tracer: s.self.Tracer, keepsTLS: s.self.KeepsTLS})
+		latency: newLatencyHistogram(), tracer: s.self.Tracer, keepsTLS: s.self.KeepsTLS,
+		disks: &diskMonitor{replica: r, bytes: s.self.Disk, inodes: s.self.Inodes},
+		usage: &usageMonitor{replica: r, trends: forecaster{}}})
 }
 
 // Leaderless records why this node does not know of a leader. Pass an empty string once a leader is

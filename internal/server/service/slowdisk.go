@@ -15,16 +15,16 @@ const slowDiskTransferInterval = 5 * time.Minute
 
 // resignIfSlow transfers leadership to one of the candidates if the faster ones are a quorum.
 // Otherwise commits would wait for a slow disk under any leader.
-func (d *diskSurvey) resignIfSlow(ctx context.Context, q *requestHandler, candidates []*kvoncev1.Member, voters int) {
-	faster := q.replica.SlowDisk().Faster
+func (d *diskSurvey) resignIfSlow(ctx context.Context, candidates []*kvoncev1.Member, voters int) {
+	faster := d.replica.SlowDisk().Faster
 	candidates = slices.DeleteFunc(candidates, func(m *kvoncev1.Member) bool { return !slices.Contains(faster, m.GetId()) })
-	if len(candidates) > voters/2 && time.Now().After(d.nextSlowTransfer) && d.resign(ctx, q, candidates, "the disk is slow") {
+	if len(candidates) > voters/2 && time.Now().After(d.nextSlowTransfer) && d.resign(ctx, candidates, "the disk is slow") {
 		d.nextSlowTransfer = time.Now().Add(slowDiskTransferInterval)
 	}
 }
 
-func (q *requestHandler) slowDiskWarnings() []Warning {
-	write := q.replica.SlowDisk().Write
+func (m *diskMonitor) slowDiskWarnings() []Warning {
+	write := m.replica.SlowDisk().Write
 	if write == 0 {
 		return nil
 	}

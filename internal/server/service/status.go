@@ -15,32 +15,18 @@ import (
 // Describe returns this node's status and its view of the cluster.
 func (s *Service) Describe() *kvoncev1.StatusResponse {
 	out := &kvoncev1.StatusResponse{NodeId: s.self.ID, ClusterName: s.self.ClusterName, Version: s.self.Version, Role: "starting",
-		PlainTextExposed: s.plaintextExposed(), OpenToAll: s.OpenToAll(), ConflictingCluster: s.conflictingCluster(),
-		CertificateExpiryUnixMs: unixMs(s.certificateExpiry()), LastBackupUnixMs: unixMs(s.lastBackup()),
-		BackupEveryMs: uint64(s.self.BackupEvery.Milliseconds()), ContinuousBackup: s.continuousBackup(),
-		BackupAgreement: s.backupAgreement()}
+		PlainTextExposed: s.self.plaintextExposed(), OpenToAll: s.OpenToAll(), ConflictingCluster: s.self.conflictingCluster(),
+		CertificateExpiryUnixMs: unixMs(s.self.certificateExpiry()), LastBackupUnixMs: unixMs(s.lastBackup()),
+		BackupEveryMs: uint64(s.self.BackupEvery.Milliseconds()), ContinuousBackup: s.self.continuousBackup(),
+		BackupAgreement: s.self.backupAgreement()}
 	if q := s.started.Load(); q != nil {
-		q.describe(out, q.diskSpace())
+		q.describe(out, q.disks.space())
 	}
 	// The warnings come last, because a node that has not caught up yet omits most of them.
 	for _, w := range s.Warnings() {
 		out.Warnings = append(out.Warnings, &kvoncev1.Warning{Name: w.Name, Message: w.Message})
 	}
 	return out
-}
-
-func (s *Service) continuousBackup() *kvoncev1.ContinuousBackup {
-	if s.self.ContinuousBackup == nil {
-		return nil
-	}
-	return s.self.ContinuousBackup()
-}
-
-func (s *Service) backupAgreement() *kvoncev1.BackupAgreement {
-	if s.self.BackupAgreement == nil {
-		return nil
-	}
-	return s.self.BackupAgreement()
 }
 
 // unixMs returns t in Unix milliseconds, or 0 for the zero time.
@@ -172,25 +158,26 @@ type Stats struct {
 
 // Stats returns the node's current statistics.
 func (s *Service) Stats() Stats {
-	out := Stats{Version: s.self.Version, PlainTextExposed: s.plaintextExposed(), OpenToAll: s.OpenToAll(), CertificateEnd: s.certificateExpiry(),
-		SplitCluster: s.conflictingCluster() != "", Memory: s.memory(), ContinuousBackup: s.continuousBackup(),
-		AuditLogFailing: s.audit.Err() != nil, AuditEventsLost: s.audit.Lost(), BackupAgreement: s.backupAgreement(),
-		Warnings: s.Warnings()}
+	out := Stats{Version: s.self.Version, PlainTextExposed: s.self.plaintextExposed(), OpenToAll: s.OpenToAll(),
+		CertificateEnd: s.self.certificateExpiry(), SplitCluster: s.self.conflictingCluster() != "",
+		Memory: s.self.memory(), ContinuousBackup: s.self.continuousBackup(),
+		AuditLogFailing: s.audit.Err() != nil, AuditEventsLost: s.audit.Lost(),
+		BackupAgreement: s.self.backupAgreement(), Warnings: s.Warnings()}
 	if s.self.DroppedLogLines != nil {
 		out.LogLinesDropped = s.self.DroppedLogLines()
 	}
 	if q := s.started.Load(); q != nil {
 		// Read the Loaded flag first, so that the other values are at least as recent as the flag.
 		out.Loaded = s.loadedReplica() != nil
-		q.fillStats(&out, s.lastSample())
+		q.fillStats(&out)
 		out.BackupEvery, out.BackedUp = s.self.BackupEvery, s.lastBackup()
 	}
 	return out
 }
 
 // fillStats fills in the statistics that come from Raft and the state machine.
-func (q *requestHandler) fillStats(out *Stats, sample usageSample) {
-	view := q.replica.View()
+func (q *requestHandler) fillStats(out *Stats) {
+	sample, view := q.usage.lastSample(), q.replica.View()
 	r := view.Registry()
 	out.Started, out.Stats = true, q.replica.Stats()
 	out.Revision, out.Keys, out.KeySpaceBytes = view.Revision(), uint64(view.Keys()), view.KeySpaceBytes()
@@ -198,11 +185,11 @@ func (q *requestHandler) fillStats(out *Stats, sample usageSample) {
 	out.Replayed, out.FeatureLevel, out.ClusterTime = q.replayed.Load(), view.Level(), time.Duration(view.Time())*time.Millisecond
 	out.Inbox, out.Deliveries = view.Inbox().Stats(), q.delivered.read()
 	out.ConsumersPaused = len(pauseWarnings(view)) > 0
-	out.Disk, out.Quotas, out.Projected = q.diskSpace(), usedQuotas(view, sample.largest), projectedQuotas(view, sample.projected)
-	out.ClusterDiskFull = q.diskFull.Load() != nil
+	out.Disk, out.Quotas, out.Projected = q.disks.space(), usedQuotas(view, sample.largest), projectedQuotas(view, sample.projected)
+	out.ClusterDiskFull = q.disks.full.Load() != nil
 	out.Forecasts = sample.forecasts
 	out.DiskSlow = q.replica.SlowDisk().Write > 0
-	out.FilesLost, out.ClusterFilesLost = q.replica.Files().Loss() != nil, q.filesLost.Load() != nil
+	out.FilesLost, out.ClusterFilesLost = q.replica.Files().Loss() != nil, q.disks.filesLost.Load() != nil
 	out.Expired, out.Settings = view.Expired(), settingsOf(view)
 }
 

@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/kvonce/kvonce/internal/replica"
@@ -21,20 +22,32 @@ type usageSample struct {
 // after Start.
 func (s *Service) WatchUsage(ctx context.Context) {
 	q := s.started.Load()
-	survey := newDiskSurvey(s)
+	survey := newDiskSurvey(q.replica, q.remotes, q.disks)
 	defer survey.polls.Wait()
-	s.sampleDisk(q)
+	q.disks.sample()
 	// Separate goroutines keep an unresponsive member or a long scan from delaying a measurement.
 	var loops sync.WaitGroup
 	defer loops.Wait()
-	loops.Go(func() { q.repeatWhileFilling(ctx, func() { s.sampleDisk(q); s.adaptToMemory() }) })
-	loops.Go(func() { q.repeatWhileFilling(ctx, func() { survey.check(ctx, q) }) })
-	var rates projector
-	trends := forecaster{}
+	loops.Go(func() { q.disks.repeatWhileFilling(ctx, func() { q.disks.sample(); s.adaptToMemory() }) })
+	loops.Go(func() { q.disks.repeatWhileFilling(ctx, func() { survey.check(ctx, s.Describe()) }) })
+	q.usage.run(ctx, q.disks.space)
+}
+
+// usageMonitor samples the use of the quotas, and forecasts when they and the disk will be full.
+type usageMonitor struct {
+	replica *replica.Replica
+	latest  atomic.Pointer[usageSample]
+
+	// Only run uses these fields.
+	rates  projector
+	trends forecaster
+}
+
+func (m *usageMonitor) run(ctx context.Context, disk func() DiskSpace) {
 	for {
 		start := time.Now()
-		sample := sampleUsage(q.replica, q.diskSpace(), &rates, trends)
-		s.usage.Store(&sample)
+		sample := m.sample(disk())
+		m.latest.Store(&sample)
 		select {
 		case <-time.After(max(sampleInterval, min(scanRestFactor*time.Since(start), minRateWindow))):
 		case <-ctx.Done():
@@ -43,21 +56,21 @@ func (s *Service) WatchUsage(ctx context.Context) {
 	}
 }
 
-func (s *Service) lastSample() usageSample {
-	if sample := s.usage.Load(); sample != nil {
+func (m *usageMonitor) lastSample() usageSample {
+	if sample := m.latest.Load(); sample != nil {
 		return *sample
 	}
 	return usageSample{}
 }
 
-func sampleUsage(r *replica.Replica, disk DiskSpace, rates *projector, trends forecaster) (s usageSample) {
-	if !r.Arrived() { // Rates measured while the log is replayed at startup would reflect past traffic.
+func (m *usageMonitor) sample(disk DiskSpace) (s usageSample) {
+	if !m.replica.Arrived() { // Rates measured while the log is replayed at startup would reflect past traffic.
 		return s
 	}
-	view := r.View()
-	now := sampleTime{wall: time.Now(), clusterMs: view.Time(), restores: r.Stats().Restores}
-	s.largest, s.projected = findLargestConsumers(view.Inbox()), rates.update(view.Inbox(), now)
-	s.forecasts = trends.update(now, capacitySample{used: usedQuotas(view, s.largest), featureLevel: view.Level(),
+	view := m.replica.View()
+	now := sampleTime{wall: time.Now(), clusterMs: view.Time(), restores: m.replica.Stats().Restores}
+	s.largest, s.projected = findLargestConsumers(view.Inbox()), m.rates.update(view.Inbox(), now)
+	s.forecasts = m.trends.update(now, capacitySample{used: usedQuotas(view, s.largest), featureLevel: view.Level(),
 		projected: projectedQuotas(view, s.projected), entityRetention: longestEntityRetention(view.Inbox()), disk: disk})
 	return s
 }

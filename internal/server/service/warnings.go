@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/replica"
 )
 
 // These are the usage percentages at which a node reports a warning; deploy/alerts.yaml has the
@@ -39,19 +40,11 @@ type Warning struct {
 
 // Warnings returns the node's current warnings.
 func (s *Service) Warnings() (list []Warning) {
-	sample := s.lastSample()
-	if q := s.started.Load(); q != nil && q.replica.Arrived() {
-		view := q.replica.View()
-		list = slices.Concat(quotaWarnings(usedQuotas(view, sample.largest)),
-			projectionWarnings(projectedQuotas(view, sample.projected)), pauseWarnings(view), stopWarnings(view),
-			clockMarkWarnings(view, q.replica.Clocks().MarkAhead()), lockWarnings(view),
-			holdWarnings(view, q.replica.Members(), s.self.Version), forecastWarnings(sample.forecasts))
-	}
 	if q := s.started.Load(); q != nil {
-		list = append(list, q.diskWarnings()...)
+		list = append(stateWarnings(q.replica, q.usage.lastSample(), s.self.Version), q.disks.warnings()...)
 	}
-	list = append(list, s.connectionWarnings()...)
-	if m := s.memory(); m.percent() >= memoryWarningPercent {
+	list = append(list, connectionWarnings(s.budgets)...)
+	if m := s.self.memory(); m.percent() >= memoryWarningPercent {
 		list = append(list, Warning{Name: "memory", Exhausted: m.Used >= m.Limit, Message: fmt.Sprintf(
 			"live data uses %d%% of the memory limit (%d of %d MiB); add memory, or delete data and lower the quotas",
 			m.percent(), m.Used>>20, m.Limit>>20)})
@@ -64,6 +57,18 @@ func (s *Service) Warnings() (list []Warning) {
 		list = append(list, s.self.OutputWarnings()...)
 	}
 	return list
+}
+
+// stateWarnings returns the warnings about the replicated state, once the node has caught up.
+func stateWarnings(r *replica.Replica, sample usageSample, version string) []Warning {
+	if !r.Arrived() {
+		return nil
+	}
+	view := r.View()
+	return slices.Concat(quotaWarnings(usedQuotas(view, sample.largest)),
+		projectionWarnings(projectedQuotas(view, sample.projected)), pauseWarnings(view), stopWarnings(view),
+		clockMarkWarnings(view, r.Clocks().MarkAhead()), lockWarnings(view),
+		holdWarnings(view, r.Members(), version), forecastWarnings(sample.forecasts))
 }
 
 func pauseWarnings(view *fsm.State) []Warning {
@@ -86,18 +91,4 @@ func lockWarnings(view *fsm.State) []Warning {
 	return []Warning{{Name: "unowned_lock_keys", Message: fmt.Sprintf(
 		"keys without a client are in a lock's queue (%d in all; the name of one ends in #%020d); "+
 			"such a key holds its lock until you delete it", count, token)}}
-}
-
-func (s *Service) memory() Usage {
-	if s.self.Memory == nil {
-		return Usage{}
-	}
-	return s.self.Memory()
-}
-
-func (s *Service) conflictingCluster() string {
-	if s.self.ConflictingCluster == nil {
-		return ""
-	}
-	return s.self.ConflictingCluster()
 }

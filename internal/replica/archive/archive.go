@@ -7,10 +7,10 @@
 package archive
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -18,6 +18,7 @@ import (
 
 	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/sys/inventory"
+	counting "github.com/kvonce/kvonce/internal/sys/progress"
 )
 
 // File and directory names within the parent directory.
@@ -64,43 +65,23 @@ type Options struct {
 	Salvaging func() bool
 }
 
-// pebbleStore implements [Store].
+func (o *Options) reportProgress(work string, total uint64) *counting.Counter {
+	return counting.NewCounter(func(done uint64) { o.Log.Info(work, "done", done, "total", total) })
+}
+
+// pebbleStore implements [Store]. It keeps the write buffer, and connects the parts that
+// docs/internals/archive.md lists.
 type pebbleStore struct {
-	parent  string
-	options Options
-	fs      vfs.FS
-	tracked *trackedFS // nil without Options.Files
-	caches  caches
-
-	// Every operation holds a read lock on the open mutex, and Close holds the write lock.
-	open   sync.RWMutex
-	closed bool
-
-	writing   sync.Mutex // serializes writes, which may read the data that they replace
-	metadata  atomic.Pointer[metadata]
-	leftovers []string // guarded by the writing mutex
-
-	reading     sync.RWMutex // a read lock keeps generations from leaving the list
-	generations atomic.Pointer[[]*generation]
-	lastNumber  atomic.Uint64
-	cataloged   atomic.Bool          // whether the catalog has replaced the serial file
-	quota       atomic.Pointer[Size] // nil until the cluster is known to allow generations
-
-	// Only Clean and Compact use these fields.
-	oldest            State // the state of the last cleanup
-	compacted, warned time.Time
-
-	compactionDue atomic.Bool
-	sending       atomic.Int64 // the number of running transfers
-	incoming      incoming
+	options   *Options
+	disk      *disk
+	health    *health
+	catalog   *catalog
+	receiver  *receiver
+	compactor *compactor
 
 	buffers
-
+	sending atomic.Int64 // the number of running transfers
 	latency lookupLatency
-
-	failOnce sync.Once
-	failed   chan struct{}
-	failure  error // set before the failed channel is closed
 }
 
 // Open opens the archive in a parent directory. It creates no files until the first write. Call
@@ -117,31 +98,20 @@ func openStore(parent string, o Options) (*pebbleStore, error) {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	s := &pebbleStore{parent: parent, options: o, fs: o.FS, failed: make(chan struct{})}
-	s.oldest.Extent, s.incoming.active = inbox.NewExtent(), time.Now()
-	if s.fs == nil {
-		s.fs = vfs.Default
-	}
-	if o.Files != nil {
-		s.tracked = &trackedFS{s.fs, s.fs.PathDir(s.path(databaseDir)), o.Files, o.MaxHeldFiles}
-		s.fs = s.tracked
-	}
-	if o.StallTimeout > 0 {
-		s.fs = &watchedFS{s.fs, o.StallTimeout, func(err error) { _ = s.fail(err) }}
-	}
-	s.metadata.Store(&metadata{})
-	s.generations.Store(new([]*generation))
-	if err := s.supervise(s.openExisting); err != nil {
+	h := &health{failed: make(chan struct{}), report: o.Failed}
+	d := newDisk(parent, &o, func(err error) { _ = h.fail(err) })
+	c := newCatalog(&o, d, h)
+	s := &pebbleStore{options: &o, disk: d, health: h, catalog: c}
+	s.receiver = &receiver{options: &o, disk: d, health: h, catalog: c, flush: s.Flush,
+		incoming: incoming{active: time.Now()}}
+	s.compactor = &compactor{options: &o, disk: d, health: h, catalog: c, flush: s.Flush,
+		discardIncoming: s.receiver.discardIncoming, sending: &s.sending, oldest: State{Extent: inbox.NewExtent()}}
+	if err := h.supervise(func() error { return c.openExisting(s.receiver.discardIncoming) }); err != nil {
 		_ = s.Close() // the first error explains more
 		return nil, fmt.Errorf("open the archive in %s: %w", parent, classify(err))
 	}
 	return s, nil
 }
-
-// exists reports whether anything was ever written.
-func (s *pebbleStore) exists() bool { return s.cataloged.Load() || len(s.list()) > 0 }
-
-func (s *pebbleStore) path(name string) string { return s.fs.PathJoin(s.parent, name) }
 
 // State describes the parts of a replicated state that the archive needs to know.
 type State struct {
@@ -155,12 +125,12 @@ func (s *pebbleStore) Check(state State) error {
 	if err := s.checkState(state); err != nil {
 		return err
 	}
-	s.removeLeftovers()
+	s.catalog.removeLeftovers()
 	return nil
 }
 
 func (s *pebbleStore) checkState(state State) error {
-	m, dir := s.metadata.Load(), "the archive in "+s.parent
+	m, dir := s.catalog.metadata.Load(), "the archive in "+s.disk.parent
 	switch {
 	case m.belongsToAnother(state.Cluster):
 		return corrupt("%s belongs to cluster %x, not to %x", dir, m.cluster, state.Cluster)
@@ -168,7 +138,7 @@ func (s *pebbleStore) checkState(state State) error {
 		return nil
 	case m.serial == 0:
 		return corrupt("%s or %s is missing, but the snapshot refers to %d archived messages",
-			s.path(catalogFile), serialFile, state.Extent.Len())
+			s.disk.path(catalogFile), serialFile, state.Extent.Len())
 	case m.bound < state.Extent.Bound():
 		return corrupt("%s is older than the snapshot: it ends at cluster time %d, not at %d", dir, m.bound, state.Extent.Bound())
 	case m.cleaned > state.Index:
@@ -183,15 +153,15 @@ func (s *pebbleStore) Maintain(records uint64) {
 		return
 	}
 	s.latency.update()
-	_ = s.whileOpen(func() error { // a failure is reported through Options.Failed
+	_ = s.health.whileOpen(func() error { // a failure is reported through Options.Failed
 		var unfiltered uint64
-		for _, g := range s.list() {
-			_ = s.whileHeld(g, g.maintain)
+		for _, g := range s.catalog.list() {
+			_ = s.catalog.whileHeld(g, g.maintain)
 			if g.number == 0 {
 				unfiltered = min(records, g.diskBytes.Load()/leastUnsealedBytes)
 			}
 		}
-		s.caches.resize(unfiltered, len(s.list()))
+		s.catalog.caches.resize(unfiltered, len(s.catalog.list()))
 		return nil
 	})
 }
@@ -203,81 +173,39 @@ func (g *generation) maintain() error {
 	return nil
 }
 
-func (s *pebbleStore) DiskBytes() (n uint64) {
-	for _, g := range s.list() {
-		n += g.diskBytes.Load()
-	}
-	return n
+func (s *pebbleStore) Clean(ctx context.Context, oldest State) error {
+	return s.compactor.clean(ctx, oldest)
 }
+
+func (s *pebbleStore) Compact(ctx context.Context) error { return s.compactor.compact(ctx) }
+
+func (s *pebbleStore) DiskBytes() uint64 { return s.catalog.diskBytes() }
+
+func (s *pebbleStore) Err() error { return s.health.Err() }
 
 func (s *pebbleStore) Close() error {
 	if s.Err() != nil {
 		return nil
 	}
-	if err := s.supervise(s.close); s.Err() == nil {
+	if err := s.health.supervise(s.close); s.Err() == nil {
 		return err
 	}
 	return nil
 }
 
 func (s *pebbleStore) close() (err error) {
-	s.incoming.mu.Lock()
-	defer s.incoming.mu.Unlock()
-	s.open.Lock()
-	defer s.open.Unlock()
-	if s.closed {
+	s.receiver.incoming.mu.Lock()
+	defer s.receiver.incoming.mu.Unlock()
+	s.health.open.Lock()
+	defer s.health.open.Unlock()
+	if s.health.closed {
 		return nil
 	}
-	s.closed = true
-	s.incoming.abandonFile()
-	for _, g := range s.list() {
+	s.health.closed = true
+	s.receiver.incoming.abandonFile()
+	for _, g := range s.catalog.list() {
 		err = errors.Join(err, g.close())
 	}
-	s.caches.close()
+	s.catalog.caches.close()
 	return err
-}
-
-// whileOpen calls f if the store is usable, and keeps it open meanwhile. Calls must not be nested.
-func (s *pebbleStore) whileOpen(f func() error) error {
-	s.open.RLock()
-	defer s.open.RUnlock()
-	if err := s.usable(); err != nil {
-		return err
-	}
-	return f()
-}
-
-// read calls f with the generations, for a short read. An error from f marks the store as failed.
-func (s *pebbleStore) read(f func([]*generation) error) error {
-	s.open.RLock()
-	defer s.open.RUnlock()
-	if err := s.usable(); err != nil && !s.salvaging() {
-		return err
-	}
-	s.reading.RLock()
-	defer s.reading.RUnlock()
-	return s.fail(f(s.list()))
-}
-
-// change calls f while holding the writing mutex. An error from f marks the store as failed.
-func (s *pebbleStore) change(f func() error) error {
-	return s.whileOpen(func() error {
-		s.writing.Lock()
-		defer s.writing.Unlock()
-		if err := s.Err(); err != nil {
-			return err
-		}
-		return s.fail(s.supervise(f))
-	})
-}
-
-func (s *pebbleStore) salvaging() bool {
-	return !s.closed && s.options.Salvaging != nil && s.options.Salvaging()
-}
-
-func (s *pebbleStore) usable() error {
-	if s.closed {
-		return ErrClosed
-	}
-	return s.Err()
 }

@@ -42,7 +42,7 @@ func TestCleanupRemovesResultsAndThenRows(t *testing.T) {
 	require.LessOrEqual(t, withoutResults, withResults-50*len(messageName(0)))
 	require.Equal(t, inbox.DuplicateResultGone, f.status("c", messageName(3)))
 	require.NoError(t, f.reopen())
-	require.Equal(t, markers{{Name: "c"}: f.state.Inbox().Extent().Bound()}, f.store.list()[0].stripped, "a restart does not read the rows again")
+	require.Equal(t, markers{{Name: "c"}: f.state.Inbox().Extent().Bound()}, f.store.catalog.list()[0].stripped, "a restart does not read the rows again")
 
 	f.after(900)
 	f.clean()

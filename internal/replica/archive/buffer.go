@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/kvonce/kvonce/inbox"
 )
@@ -108,7 +109,7 @@ func (s *pebbleStore) Append(cluster [16]byte, from uint64, batch []*inbox.Recor
 // and results that the batch lacks.
 func (s *pebbleStore) canBuffer(from uint64) bool {
 	list := s.allBuffers()
-	return from >= s.metadata.Load().bound && (len(list) == 0 || list[len(list)-1].bound() == from)
+	return from >= s.catalog.metadata.Load().bound && (len(list) == 0 || list[len(list)-1].bound() == from)
 }
 
 func (s *buffers) fill(cluster [16]byte, from uint64, batch []*inbox.Record) {
@@ -178,7 +179,7 @@ func (s *pebbleStore) Flush(live inbox.Extent) error {
 	s.flushing.Lock()
 	defer s.flushing.Unlock()
 	for b := s.bufferBelow(live.Bound()); b != nil; b = s.bufferBelow(live.Bound()) {
-		if s.freeBytes() < b.spaceToFlush(s.options.LogReserveBytes) { // a failed write would be fatal
+		if s.disk.freeBytes() < b.spaceToFlush(s.options.LogReserveBytes) { // a failed write would be fatal
 			return fmt.Errorf("the disk lacks the free space to archive %d bytes of messages", b.size().Bytes)
 		}
 		if err := s.flushOldest(); err != nil {
@@ -270,27 +271,28 @@ func (s *pebbleStore) Find(k inbox.Key, live inbox.Extent) (*inbox.Record, error
 	hash, list := hashOf(k.Message), s.buffersBelow(live.Bound())
 	for _, b := range list {
 		if r, err := b.find(k, hash, live); r != nil || err != nil {
-			return r, s.fail(err)
+			return r, s.health.fail(err)
 		}
 	}
-	if len(list) > 0 && list[0].from == 0 && !s.exists() { // the first flush creates the database
+	if len(list) > 0 && list[0].from == 0 && !s.catalog.exists() { // the first flush creates the database
 		return nil, nil
 	}
-	return s.findStored(k, hash, live)
+	defer s.latency.observe(time.Now())
+	return s.catalog.findStored(k, hash, live)
 }
 
 func (s *pebbleStore) Read(q inbox.Queue, from inbox.Place, before, maxBytes uint64) ([]*inbox.Record, error) {
 	for _, b := range s.buffersBelow(before) {
-		if records, err := s.readStored(q, from, b.from, maxBytes); len(records) > 0 || err != nil {
+		if records, err := s.catalog.readStored(q, from, b.from, maxBytes); len(records) > 0 || err != nil {
 			return records, err
 		}
 		rows, bound := b.queue(q)
 		if records, err := rows.read(from, min(before, bound), maxBytes); len(records) > 0 || err != nil {
-			return records, s.fail(err)
+			return records, s.health.fail(err)
 		}
 		if from.Since < bound {
 			from = inbox.Place{Since: bound}
 		}
 	}
-	return s.readStored(q, from, before, maxBytes) // a snapshot's records may follow the buffers
+	return s.catalog.readStored(q, from, before, maxBytes) // a snapshot's records may follow the buffers
 }

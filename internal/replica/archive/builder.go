@@ -22,8 +22,8 @@ const (
 // builder writes a sealed generation in bounded memory. It derives the index and the filter from
 // the rows, so it never inherits their corruption.
 type builder struct {
-	store  *pebbleStore
-	result *generation
+	catalog *catalog
+	result  *generation
 	// pace is called regularly with the number of rows or index entries handled, and stops the
 	// build by returning an error.
 	pace func(int) error
@@ -40,21 +40,21 @@ const buildPasses = 4
 
 // build returns a verified generation with the records that fill adds, or nil if it adds none. The
 // generation is durable, but not in the catalog.
-func (s *pebbleStore) build(pace func(int) error, fill func(*builder) error) (*generation, error) {
-	g := s.newGeneration(s.lastNumber.Add(1), status{stage: stageSealed})
-	staging := s.fs.PathJoin(s.path(stagingDir), generationDir(g.number))
-	b := &builder{store: s, result: g, pace: pace, seal: seal{summary: newSummary()},
-		tables: s.newSeries(staging, "table-", sstable.ZstdCompression, sealedBlockBytes),
-		runs:   s.newSeries(staging, "run-", sstable.NoCompression, sealedBlockBytes)}
-	err := s.fs.MkdirAll(staging, 0o700)
+func (c *catalog) build(pace func(int) error, fill func(*builder) error) (*generation, error) {
+	g := c.newGeneration(c.lastNumber.Add(1), status{stage: stageSealed})
+	staging := c.disk.PathJoin(c.disk.path(stagingDir), generationDir(g.number))
+	b := &builder{catalog: c, result: g, pace: pace, seal: seal{summary: newSummary()},
+		tables: c.disk.newSeries(staging, "table-", sstable.ZstdCompression, sealedBlockBytes),
+		runs:   c.disk.newSeries(staging, "run-", sstable.NoCompression, sealedBlockBytes)}
+	err := c.disk.MkdirAll(staging, 0o700)
 	if err == nil {
 		err = fill(b)
 	}
 	if err == nil && b.seal.total.Records > 0 {
 		err = b.finish()
 	}
-	if err = errors.Join(err, b.tables.end(), b.runs.end(), s.fs.RemoveAll(staging)); err != nil || g.seal == nil {
-		s.release(g)
+	if err = errors.Join(err, b.tables.end(), b.runs.end(), c.disk.RemoveAll(staging)); err != nil || g.seal == nil {
+		c.release(g)
 		return nil, err
 	}
 	return g, nil
@@ -86,15 +86,15 @@ func (b *builder) writeRun() error {
 }
 
 func (b *builder) finish() error {
-	s := b.store
+	c := b.catalog
 	open := func() error {
-		_, err := s.openGeneration(b.result)
+		_, err := c.openGeneration(b.result)
 		return err
 	}
 	for _, step := range []func() error{
 		b.tables.end, b.writeRun, b.writeIndex,
-		func() error { return s.whileOpen(b.ingest) }, b.writeSeal,
-		func() error { return s.whileOpen(open) },
+		func() error { return c.health.whileOpen(b.ingest) }, b.writeSeal,
+		func() error { return c.health.whileOpen(open) },
 	} {
 		if err := step(); err != nil {
 			return err
@@ -103,7 +103,7 @@ func (b *builder) finish() error {
 			return err
 		}
 	}
-	return s.verifySealed(b.result, b.pace)
+	return c.verifySealed(b.result, b.pace)
 }
 
 // writeIndex merges the runs into tables, and fills the filter.
@@ -127,10 +127,10 @@ func (b *builder) writeIndex() (err error) {
 }
 
 func (b *builder) ingest() error {
-	if err := b.store.makeDir(b.result.dir); err != nil {
+	if err := b.catalog.disk.makeDir(b.result.dir); err != nil {
 		return err
 	}
-	db, err := b.store.openDatabase(b.result, openNew)
+	db, err := b.catalog.openDatabase(b.result, openNew)
 	if err != nil {
 		return err
 	}
@@ -138,11 +138,11 @@ func (b *builder) ingest() error {
 }
 
 func (b *builder) writeSeal() error {
-	s, g := b.store, b.result
-	if err := s.replaceFile(s.fs.PathJoin(g.dir, filterFile), g.filter.Load().Save); err != nil {
+	c, g := b.catalog, b.result
+	if err := c.disk.replaceFile(c.disk.PathJoin(g.dir, filterFile), g.filter.Load().Save); err != nil {
 		return err
 	}
-	names, err := s.fs.List(g.dir)
+	names, err := c.disk.List(g.dir)
 	slices.Sort(names)
 	for _, name := range names {
 		if err == nil {
@@ -154,14 +154,14 @@ func (b *builder) writeSeal() error {
 	}
 	encoded := b.seal.encode()
 	g.update(func(st *status) { st.identity = xxhash.Sum64(encoded) })
-	return s.replaceFile(s.fs.PathJoin(g.dir, sealFile), writeBytes(encoded))
+	return c.disk.replaceFile(c.disk.PathJoin(g.dir, sealFile), writeBytes(encoded))
 }
 
 func (b *builder) addFile(name string) error {
 	if name == "LOCK" || strings.HasSuffix(name, ".log") { // they hold no data, and Pebble would change them
-		return b.store.fs.Remove(b.store.fs.PathJoin(b.result.dir, name))
+		return b.catalog.disk.Remove(b.catalog.disk.PathJoin(b.result.dir, name))
 	}
-	f, err := b.store.describeFile(b.result.dir, name, b.pace)
+	f, err := b.catalog.disk.describeFile(b.result.dir, name, b.pace)
 	if name == filterFile {
 		b.seal.filter = f
 	} else {

@@ -6,66 +6,82 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
 
-	"github.com/kvonce/kvonce/internal/state/canon"
 	"github.com/kvonce/kvonce/internal/sys/faultpoint"
-	counting "github.com/kvonce/kvonce/internal/sys/progress"
 )
 
-const catalogVersion = 1
-
-// catalog lists the generations. Its file is replaced after every write, and a generation belongs
-// to the archive exactly while that file lists it. An archive that has only ever had generation 0
-// has a serial file instead.
+// catalog owns the generations. It opens and deletes them, serializes the writes to them, and keeps
+// their list durable.
 type catalog struct {
-	metadata
-	lastNumber uint64 // numbers are not reused, so an outdated catalog cannot name a newer generation
-	entries    []catalogEntry
+	options *Options
+	disk    *disk
+	health  *health
+	caches  caches
+
+	writing   sync.Mutex // serializes writes, which may read the data that they replace
+	metadata  atomic.Pointer[metadata]
+	leftovers []string // guarded by the writing mutex
+
+	reading     sync.RWMutex // a read lock keeps generations from leaving the list
+	generations atomic.Pointer[[]*generation]
+	lastNumber  atomic.Uint64
+	cataloged   atomic.Bool          // whether the catalog has replaced the serial file
+	quota       atomic.Pointer[Size] // nil until the cluster is known to allow generations
+
+	compactionDue atomic.Bool
 }
 
-type catalogEntry struct {
-	number uint64
-	status
+func newCatalog(o *Options, d *disk, h *health) *catalog {
+	c := &catalog{options: o, disk: d, health: h}
+	c.metadata.Store(&metadata{})
+	c.generations.Store(new([]*generation))
+	return c
 }
 
-func (e *catalogEntry) numbers() []*uint64 {
-	return []*uint64{&e.number, &e.identity, &e.size.Records, &e.size.Bytes, &e.capacity, &e.since}
-}
+// exists reports whether anything was ever written.
+func (c *catalog) exists() bool { return c.cataloged.Load() || len(c.list()) > 0 }
 
-func appendNumbers(b []byte, numbers ...*uint64) []byte {
-	for _, n := range numbers {
-		b = canon.AppendUint(b, *n)
+func (c *catalog) diskBytes() (n uint64) {
+	for _, g := range c.list() {
+		n += g.diskBytes.Load()
 	}
-	return b
+	return n
 }
 
-func readNumbers(in *canon.Reader, numbers ...*uint64) {
-	for _, n := range numbers {
-		*n = in.Uint()
+// read calls f with the generations, for a short read. An error from f marks the store as failed.
+func (c *catalog) read(f func([]*generation) error) error {
+	c.health.open.RLock()
+	defer c.health.open.RUnlock()
+	if err := c.health.usable(); err != nil && !c.salvaging() {
+		return err
 	}
+	c.reading.RLock()
+	defer c.reading.RUnlock()
+	return c.health.fail(f(c.list()))
 }
 
-func (c *catalog) encode() []byte {
-	b := canon.AppendUint(append([]byte{catalogVersion}, c.metadata.encode()...), c.lastNumber)
-	return appendChecksum(canon.AppendList(b, c.entries, func(e *catalogEntry, b []byte) []byte {
-		return appendNumbers(append(b, byte(e.stage)), e.numbers()...)
-	}))
+func (c *catalog) salvaging() bool {
+	return !c.health.closed && c.options.Salvaging != nil && c.options.Salvaging()
 }
 
-func decodeCatalog(b []byte) (*catalog, error) {
-	in := openChecked(b, catalogVersion)
-	c := &catalog{metadata: *decodeMetadata(in), lastNumber: in.Uint()}
-	c.entries = canon.ReadList(in, in.Len(), func(in *canon.Reader) (e catalogEntry) {
-		e.stage = stage(in.Byte())
-		readNumbers(in, e.numbers()...)
-		return e
+// change calls f while holding the writing mutex. An error from f marks the store as failed.
+func (c *catalog) change(f func() error) error {
+	return c.health.whileOpen(func() error {
+		c.writing.Lock()
+		defer c.writing.Unlock()
+		if err := c.health.Err(); err != nil {
+			return err
+		}
+		return c.health.fail(c.health.supervise(f))
 	})
-	return c, in.Done()
 }
 
 // rootFile returns the name of the file that records the last write.
-func (s *pebbleStore) rootFile() string {
-	if s.cataloged.Load() {
+func (c *catalog) rootFile() string {
+	if c.cataloged.Load() {
 		return catalogFile
 	}
 	return serialFile
@@ -73,110 +89,106 @@ func (s *pebbleStore) rootFile() string {
 
 // readCatalog returns an empty catalog if there is no archive yet. [Store.Check] then returns an
 // error if the state needs one.
-func (s *pebbleStore) readCatalog() (*catalog, error) {
-	b, err := s.readFile(s.path(catalogFile))
+func (c *catalog) readCatalog() (*storedCatalog, error) {
+	b, err := c.disk.readFile(c.disk.path(catalogFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		serial, err := s.readSerial()
+		serial, err := c.disk.readSerial()
 		if errors.Is(err, fs.ErrNotExist) {
-			return &catalog{}, nil
+			return &storedCatalog{}, nil
 		}
-		return &catalog{entries: []catalogEntry{{status: status{identity: serial}}}}, err
+		return &storedCatalog{entries: []catalogEntry{{status: status{identity: serial}}}}, err
 	} else if err != nil {
 		return nil, err
 	}
-	c, err := decodeCatalog(b)
+	stored, err := decodeCatalog(b)
 	switch {
 	case err != nil:
 		return nil, corrupt("%s: %v", catalogFile, err)
-	case c.owner != s.options.Owner:
+	case stored.owner != c.options.Owner:
 		return nil, corrupt("it belongs to another data directory")
 	}
-	s.cataloged.Store(true)
-	return c, nil
+	c.cataloged.Store(true)
+	return stored, nil
 }
 
 // openExisting opens the generations. It first removes the tables of an interrupted write, because
 // they may have filled the disk.
-func (s *pebbleStore) openExisting() error {
-	if err := s.fs.RemoveAll(s.path(stagingDir)); err != nil {
+func (c *catalog) openExisting(discardIncoming func(idle time.Duration)) error {
+	if err := c.disk.RemoveAll(c.disk.path(stagingDir)); err != nil {
 		return err
 	}
-	c, err := s.readCatalog()
+	stored, err := c.readCatalog()
 	if err != nil {
 		return err
 	}
-	if err := s.findLeftovers(c); err != nil {
+	if err := c.findLeftovers(stored); err != nil {
 		return err
 	}
-	full := s.room() < databaseBytes*uint64(len(c.entries)) // opening writes files
-	if full && s.cataloged.Load() && !slices.ContainsFunc(c.entries, s.isMissing) {
-		s.discardIncoming(0)
-		s.removeLeftovers()
+	full := c.disk.room() < databaseBytes*uint64(len(stored.entries)) // opening writes files
+	if full && c.cataloged.Load() && !slices.ContainsFunc(stored.entries, c.disk.isMissing) {
+		discardIncoming(0)
+		c.removeLeftovers()
 	}
-	opened := s.reportProgress("opening the archive's generations", uint64(len(c.entries)))
-	for _, e := range c.entries {
-		g := s.newGeneration(e.number, e.status)
-		s.generations.Store(new(append(s.list(), g)))
-		m, err := s.openGeneration(g)
+	opened := c.options.reportProgress("opening the archive's generations", uint64(len(stored.entries)))
+	for _, e := range stored.entries {
+		g := c.newGeneration(e.number, e.status)
+		c.generations.Store(new(append(c.list(), g)))
+		m, err := c.openGeneration(g)
 		if err != nil {
 			return fmt.Errorf("%w (in %s)", err, g.dir)
 		}
-		if !s.cataloged.Load() {
-			c.metadata = *m
+		if !c.cataloged.Load() {
+			stored.metadata = *m
 		}
 		// A crash may have come between a write and the catalog.
-		c.serial, c.cleaned = max(c.serial, m.serial), max(c.cleaned, m.cleaned)
+		stored.serial, stored.cleaned = max(stored.serial, m.serial), max(stored.cleaned, m.cleaned)
 		opened.Add(1)
 	}
-	s.metadata.Store(&c.metadata)
-	if s.exists() {
-		s.trackFile(s.path(s.rootFile()))
+	c.metadata.Store(&stored.metadata)
+	if c.exists() {
+		c.disk.trackFile(c.disk.path(c.rootFile()))
 	}
 	return nil
 }
 
-func (s *pebbleStore) isMissing(e catalogEntry) bool {
-	_, err := s.fs.Stat(s.path(generationDir(e.number)))
+func (d *disk) isMissing(e catalogEntry) bool {
+	_, err := d.Stat(d.path(generationDir(e.number)))
 	return err != nil
-}
-
-func (s *pebbleStore) reportProgress(work string, total uint64) *counting.Counter {
-	return counting.NewCounter(func(done uint64) { s.options.Log.Info(work, "done", done, "total", total) })
 }
 
 // findLeftovers notes what a crash has left outside the catalog. Unless the disk is full, it stays
 // until [Store.Check] has shown that the catalog is neither lost nor outdated.
-func (s *pebbleStore) findLeftovers(c *catalog) error {
-	names, err := s.fs.List(s.parent)
+func (c *catalog) findLeftovers(stored *storedCatalog) error {
+	names, err := c.disk.List(c.disk.parent)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	for _, name := range names {
 		number, ok := parseGenerationDir(name)
-		unlisted := ok && !slices.ContainsFunc(c.entries, func(e catalogEntry) bool { return e.number == number })
+		unlisted := ok && !slices.ContainsFunc(stored.entries, func(e catalogEntry) bool { return e.number == number })
 		if unlisted && number > 0 {
-			c.lastNumber, s.leftovers = max(c.lastNumber, number), append(s.leftovers, name)
-		} else if s.cataloged.Load() && (unlisted || name == serialFile) {
-			s.leftovers = append(s.leftovers, name)
+			stored.lastNumber, c.leftovers = max(stored.lastNumber, number), append(c.leftovers, name)
+		} else if c.cataloged.Load() && (unlisted || name == serialFile) {
+			c.leftovers = append(c.leftovers, name)
 		}
 	}
-	s.lastNumber.Store(c.lastNumber)
+	c.lastNumber.Store(stored.lastNumber)
 	return err
 }
 
-func (s *pebbleStore) removeLeftovers() {
-	s.writing.Lock()
-	defer s.writing.Unlock()
-	for _, name := range s.leftovers {
-		if err := s.fs.RemoveAll(s.path(name)); err != nil {
-			s.options.Log.Warn("cannot delete unused files of the archive", "error", err)
+func (c *catalog) removeLeftovers() {
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	for _, name := range c.leftovers {
+		if err := c.disk.RemoveAll(c.disk.path(name)); err != nil {
+			c.options.Log.Warn("cannot delete unused files of the archive", "error", err)
 		}
 	}
-	s.leftovers = nil
+	c.leftovers = nil
 }
 
 // list returns the generations, roughly from the oldest to the newest. The slice never changes.
-func (s *pebbleStore) list() []*generation { return slices.Clip(*s.generations.Load()) }
+func (c *catalog) list() []*generation { return slices.Clip(*c.generations.Load()) }
 
 // age orders the generations. Reads are correct in any order, but fastest in that of their rows.
 func (g *generation) age() uint64 {
@@ -189,56 +201,56 @@ func (g *generation) age() uint64 {
 	return endOfTime
 }
 
-func (s *pebbleStore) catalogOf(m metadata, list []*generation) *catalog {
-	c := &catalog{metadata: m, lastNumber: s.lastNumber.Load()}
+func (c *catalog) catalogOf(m metadata, list []*generation) *storedCatalog {
+	stored := &storedCatalog{metadata: m, lastNumber: c.lastNumber.Load()}
 	for _, g := range list {
-		c.entries = append(c.entries, catalogEntry{g.number, *g.status.Load()})
+		stored.entries = append(stored.entries, catalogEntry{g.number, *g.status.Load()})
 	}
-	return c
+	return stored
 }
 
 // saveCatalog needs the writing mutex.
-func (s *pebbleStore) saveCatalog(m metadata, list []*generation) error {
-	if err := s.replaceFile(s.path(catalogFile), writeBytes(s.catalogOf(m, list).encode())); err != nil {
+func (c *catalog) saveCatalog(m metadata, list []*generation) error {
+	if err := c.disk.replaceFile(c.disk.path(catalogFile), writeBytes(c.catalogOf(m, list).encode())); err != nil {
 		return err
 	}
-	if s.cataloged.Swap(true) {
+	if c.cataloged.Swap(true) {
 		return nil
 	}
-	return s.fs.RemoveAll(s.path(serialFile))
+	return c.disk.RemoveAll(c.disk.path(serialFile))
 }
 
 // replaceGenerations atomically removes generations, adds one unless it is nil, and changes the
 // metadata. It then deletes the removed generations.
-func (s *pebbleStore) replaceGenerations(removed []*generation, added *generation, change func(*metadata)) error {
-	err := s.change(func() error {
-		list := slices.DeleteFunc(slices.Clone(s.list()), func(g *generation) bool { return slices.Contains(removed, g) })
+func (c *catalog) replaceGenerations(removed []*generation, added *generation, change func(*metadata)) error {
+	err := c.change(func() error {
+		list := slices.DeleteFunc(slices.Clone(c.list()), func(g *generation) bool { return slices.Contains(removed, g) })
 		if added != nil {
 			list = append(list, added)
 		}
 		slices.SortStableFunc(list, func(a, b *generation) int { return cmp.Compare(a.age(), b.age()) })
-		m := *s.metadata.Load()
-		m.serial, m.owner = m.serial+1, s.options.Owner
+		m := *c.metadata.Load()
+		m.serial, m.owner = m.serial+1, c.options.Owner
 		change(&m)
-		if err := s.saveCatalog(m, list); err != nil {
+		if err := c.saveCatalog(m, list); err != nil {
 			return err
 		}
-		s.metadata.Store(&m)
-		s.reading.Lock()
-		defer s.reading.Unlock()
-		s.generations.Store(&list)
+		c.metadata.Store(&m)
+		c.reading.Lock()
+		defer c.reading.Unlock()
+		c.generations.Store(&list)
 		return nil
 	})
 	if err != nil {
 		if added != nil {
-			s.release(added)
+			c.release(added)
 		}
 		return err
 	}
 	faultpoint.Hit(faultpoint.AfterCatalog)
 	for _, g := range removed {
-		s.release(g)
+		c.release(g)
 	}
-	s.compactionDue.Store(true)
-	return s.Err()
+	c.compactionDue.Store(true)
+	return c.health.Err()
 }

@@ -22,19 +22,19 @@ const (
 	largeRangeRows = 4096
 )
 
-func (s *pebbleStore) Clean(ctx context.Context, oldest State) error {
-	s.oldest = oldest
-	s.compactionDue.Store(true)
-	if err := s.dropObsolete(); err != nil {
+func (c *compactor) clean(ctx context.Context, oldest State) error {
+	c.oldest = oldest
+	c.catalog.compactionDue.Store(true)
+	if err := c.dropObsolete(); err != nil {
 		return err
 	}
 	// A buffer from before an installed snapshot would later restore results that are removed now.
-	if s.Flush(oldest.Extent) != nil {
-		return s.Err() // on a full disk, the next cleanup tries again
+	if c.flush(oldest.Extent) != nil {
+		return c.health.Err() // on a full disk, the next cleanup tries again
 	}
-	for _, g := range s.list() {
+	for _, g := range c.catalog.list() {
 		if g.seal == nil {
-			if err := s.cleanRows(ctx, g); err != nil {
+			if err := c.cleanRows(ctx, g); err != nil {
 				return err
 			}
 		}
@@ -43,20 +43,20 @@ func (s *pebbleStore) Clean(ctx context.Context, oldest State) error {
 }
 
 // cleanRows deletes the obsolete rows and results of a generation that is not sealed.
-func (s *pebbleStore) cleanRows(ctx context.Context, g *generation) (err error) {
+func (c *compactor) cleanRows(ctx context.Context, g *generation) (err error) {
 	selection := func(q inbox.Queue) obsolete {
-		rows, results := s.oldest.Extent.Obsolete(q)
+		rows, results := c.oldest.Extent.Obsolete(q)
 		return obsolete{rowsBefore: rows, resultsBefore: results}
 	}
 	for from := []byte{rowTag}; from != nil; {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if from, err = s.sweep(g, from, s.oldest.Index, selection); err != nil {
+		if from, err = c.catalog.sweep(g, from, c.oldest.Index, selection); err != nil {
 			return err
 		}
-		if from == nil || s.room() < BatchBytes { // on a nearly full disk, the next step needs the space
-			if err := s.reclaim(ctx, g); err != nil {
+		if from == nil || c.disk.room() < BatchBytes { // on a nearly full disk, the next step needs the space
+			if err := c.reclaim(ctx, g); err != nil {
 				return err
 			}
 		}
@@ -72,11 +72,11 @@ type obsolete struct{ rowsFrom, rowsBefore, resultsBefore uint64 }
 // deleted consumers. It does a bounded amount of work, so that other writes can run in between, and
 // returns the key at which to resume, or nil at the end. The cleaned argument is the index of the
 // state that the selection is based on.
-func (s *pebbleStore) sweep(g *generation, from []byte, cleaned uint64,
+func (c *catalog) sweep(g *generation, from []byte, cleaned uint64,
 	selection func(inbox.Queue) obsolete) ([]byte, error) {
 	next := make(chan []byte, 1)
-	err := s.writeIn(g, func(w *writer) error {
-		step := &sweepStep{writer: w, selection: selection, markers: markers{}, room: max(s.room(), minStepBytes)}
+	err := c.writeIn(g, func(w *writer) error {
+		step := &sweepStep{writer: w, selection: selection, markers: markers{}, room: max(c.disk.room(), minStepBytes)}
 		resume, err := step.collect(from)
 		if err != nil {
 			return err

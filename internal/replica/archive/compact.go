@@ -3,8 +3,11 @@ package archive
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/kvonce/kvonce/inbox"
 )
 
 const (
@@ -22,90 +25,106 @@ const (
 
 var errNoSpace = errors.New("the disk lacks free space")
 
-func (s *pebbleStore) Compact(ctx context.Context) error {
-	if !s.usesGenerations() || !s.compactionDue.Swap(false) && time.Since(s.compacted) < compactionRetry {
+// compactor deletes obsolete rows, and seals, rewrites and merges generations. It is not safe for
+// concurrent use.
+type compactor struct {
+	options         *Options
+	disk            *disk
+	health          *health
+	catalog         *catalog
+	flush           func(inbox.Extent) error
+	discardIncoming func(idle time.Duration)
+	sending         *atomic.Int64 // the number of running transfers
+
+	oldest            State // the state of the last cleanup
+	compacted, warned time.Time
+}
+
+func (c *compactor) compact(ctx context.Context) error {
+	if !c.catalog.usesGenerations() || !c.catalog.compactionDue.Swap(false) && time.Since(c.compacted) < compactionRetry {
 		return nil
 	}
-	s.compacted = time.Now()
-	return s.supervise(func() error {
-		s.discardIncoming(abandonedAfter)
-		for steps := len(s.list()); steps > 0 && time.Since(s.compacted) < compactionTurn; steps-- {
-			worked, err := s.compactOnce(ctx)
+	c.compacted = time.Now()
+	return c.health.supervise(func() error {
+		c.discardIncoming(abandonedAfter)
+		for steps := len(c.catalog.list()); steps > 0 && time.Since(c.compacted) < compactionTurn; steps-- {
+			worked, err := c.compactOnce(ctx)
 			switch {
-			case s.Err() == nil && (errors.Is(err, errNoSpace) || errors.Is(err, syscall.ENOSPC)):
-				s.warnOfSpace()
+			case c.health.Err() == nil && (errors.Is(err, errNoSpace) || errors.Is(err, syscall.ENOSPC)):
+				c.warnOfSpace()
 				return nil
 			case ctx.Err() != nil, errors.Is(err, ErrClosed):
 				return err
 			case err != nil || !worked:
-				return s.fail(err)
+				return c.health.fail(err)
 			}
 		}
 		return nil
 	})
 }
 
-func (s *pebbleStore) warnOfSpace() {
-	if time.Since(s.warned) >= compactionRetry {
-		s.warned = time.Now()
-		s.options.Log.Warn("postponed compacting the archive; free some disk space", "free_bytes", s.freeBytes())
+func (c *compactor) warnOfSpace() {
+	if time.Since(c.warned) >= compactionRetry {
+		c.warned = time.Now()
+		c.options.Log.Warn("postponed compacting the archive; free some disk space", "free_bytes", c.disk.freeBytes())
 	}
 }
 
 // compactOnce performs the most urgent step that fits on the disk, if any is due.
-func (s *pebbleStore) compactOnce(ctx context.Context) (worked bool, err error) {
-	free := s.freeBytes()
-	room := (free - min(free, s.options.LogReserveBytes)) / 4
-	for _, g := range s.list() {
+func (c *compactor) compactOnce(ctx context.Context) (worked bool, err error) {
+	free := c.disk.freeBytes()
+	room := (free - min(free, c.options.LogReserveBytes)) / 4
+	for _, g := range c.catalog.list() {
 		// A large generation 0 shrinks by row cleanup first.
-		if g.awaitsSealing() || g.number == 0 && !g.size().reaches(s.sizeLimit()) {
-			if s.rebuiltBytes(g) <= room {
-				return true, s.rebuild(ctx, "archive generation sealed", g)
+		if g.awaitsSealing() || g.number == 0 && !g.size().reaches(c.catalog.sizeLimit()) {
+			if c.rebuiltBytes(g) <= room {
+				return true, c.rebuild(ctx, "archive generation sealed", g)
 			}
 			err = errNoSpace
 		}
 	}
-	if pair := s.overlapping(room); pair != nil {
-		return true, s.rebuild(ctx, "archive generations merged", pair...)
+	if pair := c.overlapping(room); pair != nil {
+		return true, c.rebuild(ctx, "archive generations merged", pair...)
 	}
-	switch g := s.mostWasteful(); {
+	switch g := c.mostWasteful(); {
 	case g == nil:
-	case s.rebuiltBytes(g) <= room:
-		return true, s.rebuild(ctx, "archive generation rewritten", g)
-	case s.canCleanInPlace(g):
-		return true, s.unseal(ctx, g)
+	case c.rebuiltBytes(g) <= room:
+		return true, c.rebuild(ctx, "archive generation rewritten", g)
+	case c.canCleanInPlace(g):
+		return true, c.unseal(ctx, g)
 	default:
 		return false, errNoSpace
 	}
-	if run := s.mergeable(room); len(run) > 1 {
-		return true, s.rebuild(ctx, "archive generations merged", run...)
+	if run := c.mergeable(room); len(run) > 1 {
+		return true, c.rebuild(ctx, "archive generations merged", run...)
 	}
 	return false, err
 }
 
 // garbageShare estimates how much of a sealed generation was obsolete at the last cleanup.
-func (s *pebbleStore) garbageShare(g *generation) float64 {
+func (c *compactor) garbageShare(g *generation) float64 {
 	if g.seal == nil {
 		return 0
 	}
-	return 1 - g.seal.shareOf(g.seal.needed(s.oldest.Extent, 0, endOfTime))
+	return 1 - g.seal.shareOf(g.seal.needed(c.oldest.Extent, 0, endOfTime))
 }
 
-func (s *pebbleStore) rebuiltBytes(g *generation) uint64 {
-	return databaseBytes + max(g.leastRebuiltBytes, uint64((1-s.garbageShare(g))*float64(g.diskBytes.Load())))
+func (c *compactor) rebuiltBytes(g *generation) uint64 {
+	return databaseBytes + max(g.leastRebuiltBytes, uint64((1-c.garbageShare(g))*float64(g.diskBytes.Load())))
 }
 
 // mostWasteful returns the generation with the highest share of garbage, if the sealed generations
 // together have too much.
-func (s *pebbleStore) mostWasteful() (worst *generation) {
+func (c *compactor) mostWasteful() (worst *generation) {
 	var garbage, highest float64
-	for _, g := range s.list() {
-		share := s.garbageShare(g)
+	for _, g := range c.catalog.list() {
+		share := c.garbageShare(g)
 		if garbage += share * float64(g.diskBytes.Load()); share > highest {
 			worst, highest = g, share
 		}
 	}
-	if uint64(garbage) < max(min(s.batchRecords(), minGarbageBytes), min(s.DiskBytes()/sealedGarbageShare, s.room())) {
+	tolerated := min(c.catalog.diskBytes()/sealedGarbageShare, c.disk.room())
+	if uint64(garbage) < max(min(c.options.batchRecords(), minGarbageBytes), tolerated) {
 		return nil
 	}
 	return worst
@@ -113,8 +132,8 @@ func (s *pebbleStore) mostWasteful() (worst *generation) {
 
 // mergeable returns the longest run of small generations that fits into one, if there are too many.
 // Nothing is merged during a transfer, because the follower would get some rows twice.
-func (s *pebbleStore) mergeable(room uint64) (longest []*generation) {
-	list, target, small := s.list(), s.targetSize(mergedShare), 0
+func (c *compactor) mergeable(room uint64) (longest []*generation) {
+	list, target, small := c.catalog.list(), c.catalog.targetSize(mergedShare), 0
 	isSmall := func(g *generation) bool { return g.seal != nil && !g.size().plus(g.size()).reaches(target) }
 	for start := range list {
 		end, size, disk := start, Size{}, uint64(databaseBytes)
@@ -127,7 +146,7 @@ func (s *pebbleStore) mergeable(room uint64) (longest []*generation) {
 			longest = list[start:end]
 		}
 	}
-	if small <= maxSmallGenerations || s.sending.Load() > 0 {
+	if small <= maxSmallGenerations || c.sending.Load() > 0 {
 		return nil
 	}
 	return longest

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -36,18 +37,18 @@ type database struct {
 	replacing sync.RWMutex
 }
 
-func (s *pebbleStore) openDatabase(g *generation, mode openMode) (*database, error) {
-	o := s.pebbleOptions(mode)
+func (c *catalog) openDatabase(g *generation, mode openMode) (*database, error) {
+	o := c.pebbleOptions(mode)
 	switch g.stage() {
 	case stageOpen: // few lookups pass its filter, so more sublevels cost little and save compactions
 		o.L0CompactionThreshold, o.L0StopWritesThreshold, o.LBaseMaxBytes = 20, 100, 64<<20
 	case stageReceived, stageSealed:
 		o.DisableAutomaticCompactions, o.DisableTableStats = true, true
 		if mode == openReadOnly {
-			o.FS = sealedFS{s.fs}
+			o.FS = sealedFS{c.disk.FS}
 		}
 	}
-	s.caches.attach(o, s.options.MaxOpenFiles)
+	c.caches.attach(o, c.options.MaxOpenFiles)
 	db, err := pebble.Open(g.dir, o)
 	if err != nil {
 		return nil, err
@@ -86,9 +87,9 @@ func (db *database) iterateRows(from, to []byte) (*pebble.Iterator, error) {
 	return db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
 }
 
-func (s *pebbleStore) pebbleOptions(mode openMode) *pebble.Options {
+func (c *catalog) pebbleOptions(mode openMode) *pebble.Options {
 	o := &pebble.Options{
-		FS: s.fs, Comparer: comparer, Logger: pebbleLogger{s},
+		FS: c.disk.FS, Comparer: comparer, Logger: pebbleLogger{c.options.Log, c.health},
 		FormatMajorVersion: databaseFormat,
 		ReadOnly:           mode == openReadOnly, ErrorIfNotExists: mode != openNew,
 		// No WAL is needed, because all data is ingested as tables.
@@ -97,8 +98,10 @@ func (s *pebbleStore) pebbleOptions(mode openMode) *pebble.Options {
 		// By default, the current and the previous manifest each grow to 128 MiB.
 		MaxManifestFileSize: 4 << 20,
 		EventListener: &pebble.EventListener{
-			BackgroundError: s.backgroundError,
-			DataCorruption:  func(info pebble.DataCorruptionInfo) { _ = s.fail(fmt.Errorf("%s: %w", info.Path, info.Details)) },
+			BackgroundError: c.health.backgroundError,
+			DataCorruption: func(info pebble.DataCorruptionInfo) {
+				_ = c.health.fail(fmt.Errorf("%s: %w", info.Path, info.Details))
+			},
 		},
 	}
 	o.Experimental.ReadSamplingMultiplier = -1
@@ -114,20 +117,23 @@ func (s *pebbleStore) pebbleOptions(mode openMode) *pebble.Options {
 
 // backgroundError marks the store as failed and then sleeps. Pebble retries immediately and
 // indefinitely, so without the delay Pebble would keep the CPUs busy until the process exits.
-func (s *pebbleStore) backgroundError(err error) {
-	_ = s.fail(err)
+func (h *health) backgroundError(err error) {
+	_ = h.fail(err)
 	time.Sleep(backgroundRetryDelay)
 }
 
 // pebbleLogger implements pebble.Logger.
-type pebbleLogger struct{ store *pebbleStore }
+type pebbleLogger struct {
+	log    *slog.Logger
+	health *health
+}
 
 func (l pebbleLogger) Infof(format string, args ...any) {
-	l.store.options.Log.Debug("message archive: " + fmt.Sprintf(format, args...))
+	l.log.Debug("message archive: " + fmt.Sprintf(format, args...))
 }
 
 func (l pebbleLogger) Errorf(format string, args ...any) {
-	l.store.options.Log.Warn("message archive: " + fmt.Sprintf(format, args...))
+	l.log.Warn("message archive: " + fmt.Sprintf(format, args...))
 }
 
 // Fatalf marks the store as failed and blocks forever. It must not return, because Pebble calls it
@@ -139,7 +145,7 @@ func (l pebbleLogger) Fatalf(format string, args ...any) {
 			fatal.cause = err
 		}
 	}
-	_ = l.store.fail(fatal)
+	_ = l.health.fail(fatal)
 	select {}
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"sync"
 	"syscall"
 	"time"
 
@@ -43,10 +44,39 @@ func isSystemError(err error) bool {
 	return ok && !errors.Is(err, fs.ErrNotExist)
 }
 
-func (s *pebbleStore) Err() error {
+// health tracks whether the store is usable, which ends when it is closed or fails.
+type health struct {
+	// Every operation holds a read lock on the open mutex, and Close holds the write lock.
+	open   sync.RWMutex
+	closed bool
+
+	failOnce sync.Once
+	failed   chan struct{}
+	failure  error       // set before the failed channel is closed
+	report   func(error) // see Options.Failed
+}
+
+// whileOpen calls f if the store is usable, and keeps it open meanwhile. Calls must not be nested.
+func (h *health) whileOpen(f func() error) error {
+	h.open.RLock()
+	defer h.open.RUnlock()
+	if err := h.usable(); err != nil {
+		return err
+	}
+	return f()
+}
+
+func (h *health) usable() error {
+	if h.closed {
+		return ErrClosed
+	}
+	return h.Err()
+}
+
+func (h *health) Err() error {
 	select {
-	case <-s.failed:
-		return s.failure
+	case <-h.failed:
+		return h.failure
 	default:
 		return nil
 	}
@@ -54,30 +84,30 @@ func (s *pebbleStore) Err() error {
 
 // fail marks the store as unusable, and returns the first error that caused it to fail. It does
 // nothing if err is nil.
-func (s *pebbleStore) fail(err error) error {
+func (h *health) fail(err error) error {
 	if err == nil {
 		return nil
 	}
-	s.failOnce.Do(func() {
-		s.failure = classify(err)
-		close(s.failed)
-		if s.options.Failed != nil {
-			s.options.Failed(s.failure)
+	h.failOnce.Do(func() {
+		h.failure = classify(err)
+		close(h.failed)
+		if h.report != nil {
+			h.report(h.failure)
 		}
 	})
-	return s.failure
+	return h.failure
 }
 
 // supervise runs f and returns its result. If the store fails first, supervise returns that failure
 // instead. After a stall or a fatal error in Pebble, f may never return.
-func (s *pebbleStore) supervise(f func() error) error {
+func (h *health) supervise(f func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- f() }()
 	select {
 	case err := <-done:
 		return err
-	case <-s.failed:
-		return s.failure
+	case <-h.failed:
+		return h.failure
 	}
 }
 

@@ -314,7 +314,7 @@ func TestScrubDetectsCorruptionDespiteValidChecksums(t *testing.T) {
 			f.fill(10, 20)
 			require.NoError(t, f.store.Scrub(f.state.Inbox().Extent(), noPause))
 			r, _ := f.state.Inbox().Get(keyOf("c", messageName(15)))
-			require.NoError(t, f.store.write(func(w *writer) error { return errors.Join(change(w, r), w.commit()) }))
+			require.NoError(t, f.store.catalog.write(func(w *writer) error { return errors.Join(change(w, r), w.commit()) }))
 			require.ErrorIs(t, f.store.Scrub(f.state.Inbox().Extent(), noPause), inbox.ErrArchiveCorrupt)
 			if name == "missing row" {
 				require.False(t, f.requireNeverNew(20))

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"math"
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -17,6 +18,53 @@ const (
 	// checksumStep is how many bytes of a file are read between calls to a pace function.
 	checksumStep = 8 << 20
 )
+
+// disk is the directory that holds the archive, and the file system that it is on.
+type disk struct {
+	vfs.FS
+	parent  string
+	tracked *trackedFS // nil without Options.Files
+}
+
+func newDisk(parent string, o *Options, stalled func(error)) *disk {
+	d := &disk{FS: o.FS, parent: parent}
+	if d.FS == nil {
+		d.FS = vfs.Default
+	}
+	if o.Files != nil {
+		d.tracked = &trackedFS{d.FS, d.PathDir(d.path(databaseDir)), o.Files, o.MaxHeldFiles}
+		d.FS = d.tracked
+	}
+	if o.StallTimeout > 0 {
+		d.FS = &watchedFS{d.FS, o.StallTimeout, stalled}
+	}
+	return d
+}
+
+func (d *disk) path(name string) string { return d.PathJoin(d.parent, name) }
+
+// room returns how many bytes one step of cleanup may write. It leaves most of the free space to
+// the Raft log and to Pebble's compactions.
+func (d *disk) room() uint64 { return d.freeBytes() / 4 }
+
+func (d *disk) freeBytes() uint64 {
+	usage, err := d.GetDiskUsage(d.parent)
+	if err != nil { // not all file systems report their free space
+		return math.MaxUint64
+	}
+	return usage.AvailBytes
+}
+
+// makeDir creates an empty directory, and removes what an interrupted creation left there.
+func (d *disk) makeDir(dir string) error {
+	if err := d.RemoveAll(dir); err != nil {
+		return err
+	}
+	if err := d.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	return d.syncDir(d.PathDir(dir))
+}
 
 func appendChecksum(b []byte) []byte { return binary.BigEndian.AppendUint64(b, xxhash.Sum64(b)) }
 
@@ -42,8 +90,8 @@ func openChecked(b []byte, version byte) *canon.Reader {
 	return in
 }
 
-func (s *pebbleStore) withFile(path string, use func(vfs.File) error) error {
-	f, err := s.fs.Open(path)
+func (d *disk) withFile(path string, use func(vfs.File) error) error {
+	f, err := d.Open(path)
 	if err != nil {
 		return err
 	}
@@ -53,8 +101,8 @@ func (s *pebbleStore) withFile(path string, use func(vfs.File) error) error {
 // fromStart reads by offset, which the stall detection covers.
 func fromStart(f vfs.File) io.Reader { return io.NewSectionReader(f, 0, 1<<62) }
 
-func (s *pebbleStore) readFile(path string) (b []byte, err error) {
-	err = s.withFile(path, func(f vfs.File) (err error) {
+func (d *disk) readFile(path string) (b []byte, err error) {
+	err = d.withFile(path, func(f vfs.File) (err error) {
 		b, err = io.ReadAll(fromStart(f))
 		return err
 	})
@@ -62,9 +110,9 @@ func (s *pebbleStore) readFile(path string) (b []byte, err error) {
 }
 
 // describeFile reads a file to compute its size and checksum.
-func (s *pebbleStore) describeFile(dir, name string, pace func(int) error) (sealedFile, error) {
+func (d *disk) describeFile(dir, name string, pace func(int) error) (sealedFile, error) {
 	found, sum := sealedFile{name: name}, xxhash.New()
-	err := s.withFile(s.fs.PathJoin(dir, name), func(f vfs.File) error {
+	err := d.withFile(d.PathJoin(dir, name), func(f vfs.File) error {
 		for r := fromStart(f); ; {
 			n, err := io.Copy(sum, io.LimitReader(r, checksumStep))
 			if found.size += uint64(n); err != nil || n < checksumStep {
@@ -79,8 +127,8 @@ func (s *pebbleStore) describeFile(dir, name string, pace func(int) error) (seal
 	return found, err
 }
 
-func (s *pebbleStore) createFile(path string) (vfs.File, error) {
-	f, err := s.fs.Create(path, vfs.WriteCategoryUnspecified)
+func (d *disk) createFile(path string) (vfs.File, error) {
+	f, err := d.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return nil, err
 	}
@@ -95,31 +143,31 @@ func writeBytes(b []byte) func(io.Writer) error {
 }
 
 // replaceFile writes a file atomically and durably.
-func (s *pebbleStore) replaceFile(path string, write func(io.Writer) error) error {
+func (d *disk) replaceFile(path string, write func(io.Writer) error) error {
 	temporary := path + ".new"
-	f, err := s.createFile(temporary)
+	f, err := d.createFile(temporary)
 	if err != nil {
 		return err
 	}
 	if err := write(f); err != nil {
-		return errors.Join(err, f.Close(), s.fs.Remove(temporary))
+		return errors.Join(err, f.Close(), d.Remove(temporary))
 	}
-	return s.finishFile(f, temporary, path)
+	return d.finishFile(f, temporary, path)
 }
 
 // finishFile closes a temporary file, and durably gives it its final name.
-func (s *pebbleStore) finishFile(f vfs.File, temporary, path string) error {
+func (d *disk) finishFile(f vfs.File, temporary, path string) error {
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	if err := s.fs.Rename(temporary, path); err != nil {
+	if err := d.Rename(temporary, path); err != nil {
 		return err
 	}
-	return s.syncDir(s.fs.PathDir(path))
+	return d.syncDir(d.PathDir(path))
 }
 
-func (s *pebbleStore) syncDir(path string) error {
-	dir, err := s.fs.OpenDir(path)
+func (d *disk) syncDir(path string) error {
+	dir, err := d.OpenDir(path)
 	if err != nil {
 		return err
 	}

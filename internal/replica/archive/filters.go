@@ -70,28 +70,28 @@ func (l *seal) matches(f *filter.Filter) bool {
 }
 
 // loadFilter reads a sealed generation's filter, or rebuilds it if its file is corrupt.
-func (s *pebbleStore) loadFilter(g *generation) error {
-	f, path := filter.New(g.seal.total.Records), s.fs.PathJoin(g.dir, filterFile)
-	err := s.withFile(path, func(file vfs.File) error { return f.Load(fromStart(file)) })
+func (c *catalog) loadFilter(g *generation) error {
+	f, path := filter.New(g.seal.total.Records), c.disk.PathJoin(g.dir, filterFile)
+	err := c.disk.withFile(path, func(file vfs.File) error { return f.Load(fromStart(file)) })
 	if err != nil || !g.seal.matches(f) {
-		return s.rebuildFilter(g)
+		return c.rebuildFilter(g)
 	}
 	g.filter.Store(f)
 	return nil
 }
 
 // checkFilter rebuilds a sealed generation's filter if it is corrupt in memory or on disk.
-func (s *pebbleStore) checkFilter(g *generation) error {
+func (c *catalog) checkFilter(g *generation) error {
 	g.repairing.Lock()
 	defer g.repairing.Unlock()
-	if g.seal.matches(g.filter.Load()) && s.checkFile(g, g.seal.filter, noPause) == nil {
+	if g.seal.matches(g.filter.Load()) && c.disk.checkFile(g, g.seal.filter, noPause) == nil {
 		return nil
 	}
-	return s.whileOpen(func() error { return s.fail(s.rebuildFilter(g)) })
+	return c.health.whileOpen(func() error { return c.health.fail(c.rebuildFilter(g)) })
 }
 
-func (s *pebbleStore) rebuildFilter(g *generation) error {
-	s.options.Log.Warn("rebuilding a corrupt filter of the archive; check this node's disk and memory", "directory", g.dir)
+func (c *catalog) rebuildFilter(g *generation) error {
+	c.options.Log.Warn("rebuilding a corrupt filter of the archive; check this node's disk and memory", "directory", g.dir)
 	f, err := g.filterOfIndex(g.seal.total.Records)
 	if err != nil {
 		return err
@@ -100,8 +100,8 @@ func (s *pebbleStore) rebuildFilter(g *generation) error {
 		return corrupt("the index in %s does not match its seal", g.dir)
 	}
 	g.filter.Store(f)
-	if err := s.replaceFile(s.fs.PathJoin(g.dir, filterFile), f.Save); err != nil {
-		s.options.Log.Warn("cannot save the rebuilt filter", "directory", g.dir, "error", err)
+	if err := c.disk.replaceFile(c.disk.PathJoin(g.dir, filterFile), f.Save); err != nil {
+		c.options.Log.Warn("cannot save the rebuilt filter", "directory", g.dir, "error", err)
 	}
 	return nil
 }

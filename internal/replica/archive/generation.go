@@ -47,7 +47,7 @@ type generation struct {
 	repairing sync.Mutex // serializes repairs of the filter
 
 	lookups   lookupCache
-	stripped  markers       // guarded by the store's writing mutex
+	stripped  markers       // guarded by the catalog's writing mutex
 	hidden    atomic.Uint64 // see metadata
 	diskBytes atomic.Uint64
 	// leastRebuiltBytes is what a failed rebuild has shown about its size. Only Compact uses it.
@@ -71,8 +71,8 @@ func parseGenerationDir(name string) (number uint64, ok bool) {
 }
 
 // newGeneration returns a generation whose database is not open yet.
-func (s *pebbleStore) newGeneration(number uint64, st status) *generation {
-	g := &generation{number: number, dir: s.path(generationDir(number)), stripped: markers{}}
+func (c *catalog) newGeneration(number uint64, st status) *generation {
+	g := &generation{number: number, dir: c.disk.path(generationDir(number)), stripped: markers{}}
 	g.status.Store(&st)
 	g.holders.Store(1)
 	return g
@@ -83,7 +83,7 @@ func (g *generation) stage() stage { return g.status.Load().stage }
 // awaitsSealing reports whether the generation is closed, and is sealed as soon as space allows.
 func (g *generation) awaitsSealing() bool { return g.stage() == stageClosed && g.number > 0 }
 
-// update changes the status. For a generation in the catalog, it needs the store's writing mutex.
+// update changes the status. For a generation in the catalog, it needs the catalog's writing mutex.
 func (g *generation) update(change func(*status)) {
 	st := *g.status.Load()
 	change(&st)
@@ -101,31 +101,20 @@ func (g *generation) size() Size {
 	return g.status.Load().size
 }
 
-// makeDir creates an empty directory, and removes what an interrupted creation left there.
-func (s *pebbleStore) makeDir(dir string) error {
-	if err := s.fs.RemoveAll(dir); err != nil {
-		return err
-	}
-	if err := s.fs.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	return s.syncDir(s.fs.PathDir(dir))
-}
-
 // openGeneration opens an existing generation, and returns the metadata of its last write.
-func (s *pebbleStore) openGeneration(g *generation) (*metadata, error) {
-	if _, err := s.fs.Stat(g.dir); errors.Is(err, fs.ErrNotExist) {
+func (c *catalog) openGeneration(g *generation) (*metadata, error) {
+	if _, err := c.disk.Stat(g.dir); errors.Is(err, fs.ErrNotExist) {
 		return nil, corrupt("its directory is missing")
 	}
-	s.trackDir(g.dir)
+	c.disk.trackDir(g.dir)
 	if g.stage() >= stageReceived {
-		return &metadata{}, classifyValidation(s.openSealed(g))
+		return &metadata{}, classifyValidation(c.openSealed(g))
 	}
-	m, err := s.validate(g)
+	m, err := c.validate(g)
 	if err != nil {
 		return nil, classifyValidation(err)
 	}
-	if g.database, err = s.openDatabase(g, openWritable); err != nil {
+	if g.database, err = c.openDatabase(g, openWritable); err != nil {
 		return nil, err
 	}
 	g.hidden.Store(m.hidden)
@@ -141,8 +130,8 @@ func (s *pebbleStore) openGeneration(g *generation) (*metadata, error) {
 // validate loads and checks the metadata in read-only mode. Pebble treats corruption at the end of
 // the manifest as an interrupted write, so opening the database for writing would delete the tables
 // that the corrupt part refers to.
-func (s *pebbleStore) validate(g *generation) (*metadata, error) {
-	db, err := s.openDatabase(g, openReadOnly)
+func (c *catalog) validate(g *generation) (*metadata, error) {
+	db, err := c.openDatabase(g, openReadOnly)
 	if err != nil {
 		return nil, err
 	}
@@ -153,12 +142,12 @@ func (s *pebbleStore) validate(g *generation) (*metadata, error) {
 	if err = errors.Join(err, db.Close()); err != nil {
 		return nil, err
 	}
-	if m.serial > 0 && m.owner != s.options.Owner {
+	if m.serial > 0 && m.owner != c.options.Owner {
 		return nil, corrupt("it belongs to another data directory")
 	}
 	if serial := g.status.Load().identity; m.serial < serial {
 		return nil, corrupt("it ends at write %d, but %s records write %d, so it is outdated or truncated",
-			m.serial, s.rootFile(), serial)
+			m.serial, c.rootFile(), serial)
 	}
 	return m, nil
 }
@@ -175,10 +164,10 @@ func (g *generation) close() (err error) {
 
 // whileHeld calls f and keeps the generation readable meanwhile. It does nothing if the generation
 // has already been deleted.
-func (s *pebbleStore) whileHeld(g *generation, f func() error) error {
+func (c *catalog) whileHeld(g *generation, f func() error) error {
 	for n := g.holders.Load(); n > 0; n = g.holders.Load() {
 		if g.holders.CompareAndSwap(n, n+1) {
-			defer s.release(g)
+			defer c.release(g)
 			return f()
 		}
 	}
@@ -187,8 +176,8 @@ func (s *pebbleStore) whileHeld(g *generation, f func() error) error {
 
 // release deletes a generation that the catalog does not list, unless it has other holders. A failed
 // store keeps it, because the stored catalog is unknown and Pebble may be blocked.
-func (s *pebbleStore) release(g *generation) {
-	if g.holders.Add(-1) == 0 && s.Err() == nil {
-		_ = s.fail(s.supervise(func() error { return errors.Join(g.close(), s.fs.RemoveAll(g.dir)) }))
+func (c *catalog) release(g *generation) {
+	if g.holders.Add(-1) == 0 && c.health.Err() == nil {
+		_ = c.health.fail(c.health.supervise(func() error { return errors.Join(g.close(), c.disk.RemoveAll(g.dir)) }))
 	}
 }

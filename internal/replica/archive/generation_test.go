@@ -26,7 +26,7 @@ func (f *fixture) divide(records uint64) *fixture {
 }
 
 func (f *fixture) compact() {
-	f.store.compactionDue.Store(true)
+	f.store.catalog.compactionDue.Store(true)
 	require.NoError(f.t, f.store.Compact(f.t.Context()))
 }
 
@@ -91,9 +91,9 @@ func TestGenerationIsDroppedWholeBehindTheOldestState(t *testing.T) {
 	f.compact()
 	require.Equal(t, before, sealed(f.store))
 
-	require.NoError(t, f.store.whileHeld(before[0], func() error {
+	require.NoError(t, f.store.catalog.whileHeld(before[0], func() error {
 		f.clean()
-		return f.store.checkFiles(before[0], noPause) // as a running scrub or transfer does
+		return f.store.catalog.checkFiles(before[0], noPause) // as a running scrub or transfer does
 	}))
 	f.compact()
 	require.Equal(t, before[1:], sealed(f.store), "the others are not rewritten")
@@ -179,9 +179,11 @@ func TestGenerationsSurvivePowerLossAtEveryWrite(t *testing.T) {
 	for _, step := range []func(){
 		func() { f.receiveFrom(leader); f.install(leader) },
 		func() { f.divide(100).fill(310, 410); f.compact() },
-		func() { require.NoError(t, f.store.rebuild(t.Context(), "merged", f.store.list()[:2]...)) },
+		func() {
+			require.NoError(t, f.store.compactor.rebuild(t.Context(), "merged", f.store.catalog.list()[:2]...))
+		},
 		func() { f.after(0, declare("c", 2500, 2500)); f.expireAfter(1) },
-		func() { f.clean(); require.NoError(t, f.store.unseal(t.Context(), sealed(f.store)[0])) },
+		func() { f.clean(); require.NoError(t, f.store.compactor.unseal(t.Context(), sealed(f.store)[0])) },
 		func() { f.expireAfter(2000) },
 		func() { f.clean(); f.compact() },
 	} {
@@ -202,7 +204,7 @@ func TestGenerationsSurvivePowerLossAtEveryWrite(t *testing.T) {
 				directories++
 			}
 		}
-		require.Len(t, after.store.list(), directories, "write %d leaves a directory behind", i)
+		require.Len(t, after.store.catalog.list(), directories, "write %d leaves a directory behind", i)
 		require.NoError(t, after.store.Close())
 	}
 }
@@ -236,7 +238,7 @@ func TestReadersSeeEveryRowWhileGenerationsAreReplaced(t *testing.T) {
 	for i := range 8 {
 		f.fill(1000+100*i, 1100+100*i)
 		f.compact()
-		require.NoError(t, f.store.rebuild(t.Context(), "merged", sealed(f.store)[:2]...))
+		require.NoError(t, f.store.compactor.rebuild(t.Context(), "merged", sealed(f.store)[:2]...))
 	}
 }
 
@@ -268,7 +270,7 @@ func FuzzDecodeGenerationFormats(f *testing.F) {
 	l := &seal{summary: newSummary(), filter: sealedFile{name: filterFile}}
 	l.add(&inbox.Record{Key: keyOf("c", "m"), Result: []byte("r")})
 	c := &fileChunk{file: sealedFile{name: sealFile, size: 1}, data: []byte{1}}
-	for _, seed := range [][]byte{l.encode(), c.append(nil), (&catalog{entries: make([]catalogEntry, 2)}).encode()} {
+	for _, seed := range [][]byte{l.encode(), c.append(nil), (&storedCatalog{entries: make([]catalogEntry, 2)}).encode()} {
 		content, _ := cutChecksum(seed)
 		f.Add(content)
 	}
@@ -317,8 +319,8 @@ func TestLeftoversDoNotPreventAStartOnAFullDisk(t *testing.T) {
 	disk := newSmallDisk(t)
 	f := withGenerations(t, disk, 1)
 	require.NoError(t, f.store.Close())
-	require.NoError(t, disk.MkdirAll(f.store.path(generationDir(99)), 0o700))
-	writeFile(t, disk, f.store.path(generationDir(99))+"/000004.sst", make([]byte, 1<<20))
+	require.NoError(t, disk.MkdirAll(f.store.disk.path(generationDir(99)), 0o700))
+	writeFile(t, disk, f.store.disk.path(generationDir(99))+"/000004.sst", make([]byte, 1<<20))
 	disk.size.Store(fileBytes(disk, parent))
 	require.NoError(t, f.reopen())
 	f.requireMessages(110)

@@ -111,17 +111,22 @@ func (m *Importer) Close() {
 	m.builders.Wait()
 }
 
+func (s *pebbleStore) usesGenerations() bool { return s.catalog.usesGenerations() }
+
+func (s *pebbleStore) sizeLimit() Size { return s.catalog.sizeLimit() }
+
 func (s *pebbleStore) importBatch(batch []*inbox.Record) error {
-	return s.write(func(w *writer) error { return w.add(encodeRows(batch)) })
+	return s.catalog.write(func(w *writer) error { return w.add(encodeRows(batch)) })
 }
 
 func (s *pebbleStore) importGeneration(ctx context.Context, batches <-chan []*inbox.Record) error {
-	return s.supervise(func() error {
-		g, err := s.build(func(int) error { return ctx.Err() }, func(b *builder) error { return b.addBatches(batches) })
+	return s.health.supervise(func() error {
+		pace := func(int) error { return ctx.Err() }
+		g, err := s.catalog.build(pace, func(b *builder) error { return b.addBatches(batches) })
 		if err != nil {
 			return classify(err)
 		}
-		return s.replaceGenerations(nil, g, func(*metadata) {})
+		return s.catalog.replaceGenerations(nil, g, func(*metadata) {})
 	})
 }
 

@@ -18,17 +18,17 @@ type trackedFS struct {
 	maxHeld int
 }
 
-func (s *pebbleStore) trackFile(path string) {
-	if s.tracked != nil {
-		s.tracked.add(path)
+func (d *disk) trackFile(path string) {
+	if d.tracked != nil {
+		d.tracked.add(path)
 	}
 }
 
 // trackDir adds the existing files of a generation to Options.Files.
-func (s *pebbleStore) trackDir(dir string) {
-	names, _ := s.fs.List(dir) // opening the database reports the error
+func (d *disk) trackDir(dir string) {
+	names, _ := d.List(dir) // opening the database reports the error
 	for _, name := range names {
-		s.trackFile(s.fs.PathJoin(dir, name))
+		d.trackFile(d.PathJoin(dir, name))
 	}
 }
 

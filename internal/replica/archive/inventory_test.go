@@ -19,11 +19,11 @@ func TestWriteDoesNotRecreateAMovedDirectory(t *testing.T) {
 		s, err := openStore(parent, Options{Files: &files})
 		require.NoError(t, err)
 		for range earlierWrites {
-			require.NoError(t, s.write((*writer).commit))
-			t.Cleanup(func() { _ = s.list()[0].close() }) // A failed store does not close it.
+			require.NoError(t, s.catalog.write((*writer).commit))
+			t.Cleanup(func() { _ = s.catalog.list()[0].close() }) // A failed store does not close it.
 		}
 		require.NoError(t, os.Rename(parent, parent+".moved"))
-		require.Error(t, s.write((*writer).commit))
+		require.Error(t, s.catalog.write((*writer).commit))
 		require.NoDirExists(t, parent)
 	}
 }

@@ -139,7 +139,7 @@ func (f *fixture) redeliver(consumer, message string) (a *inbox.Answer, err erro
 
 // stored returns the number of keys with the given tag, and the total size of their values.
 func stored(t require.TestingT, s *pebbleStore, tag byte) (keys, valueBytes int) {
-	for _, g := range s.list() {
+	for _, g := range s.catalog.list() {
 		it, err := g.NewIter(within(tag))
 		require.NoError(t, err)
 		for ok := it.First(); ok; ok = it.Next() {
@@ -151,7 +151,7 @@ func stored(t require.TestingT, s *pebbleStore, tag byte) (keys, valueBytes int)
 }
 
 func sealed(s *pebbleStore) []*generation {
-	return slices.DeleteFunc(slices.Clone(s.list()), func(g *generation) bool { return g.seal == nil })
+	return slices.DeleteFunc(slices.Clone(s.catalog.list()), func(g *generation) bool { return g.seal == nil })
 }
 
 // countEvents returns a logger that counts the messages about generations.

@@ -90,8 +90,8 @@ func readHidden(db *pebble.DB, serial uint64) (uint64, error) {
 	return hidden, errors.Join(in.Done(), closer.Close())
 }
 
-func (s *pebbleStore) readSerial() (uint64, error) {
-	b, err := s.readFile(s.path(serialFile))
+func (d *disk) readSerial() (uint64, error) {
+	b, err := d.readFile(d.path(serialFile))
 	if err != nil {
 		return 0, err
 	}
@@ -103,6 +103,6 @@ func (s *pebbleStore) readSerial() (uint64, error) {
 }
 
 // writeSerial replaces the serial file atomically and durably.
-func (s *pebbleStore) writeSerial(serial uint64) error {
-	return s.replaceFile(s.path(serialFile), writeBytes(appendChecksum(binary.BigEndian.AppendUint64(nil, serial))))
+func (d *disk) writeSerial(serial uint64) error {
+	return d.replaceFile(d.path(serialFile), writeBytes(appendChecksum(binary.BigEndian.AppendUint64(nil, serial))))
 }

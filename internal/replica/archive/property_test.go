@@ -347,9 +347,9 @@ func (s *simulation) compact(n *simulatedNode) {
 	s.allowGenerations(n.store, n.state)
 	switch list := sealed(n.store); {
 	case len(list) > 1 && s.random.IntN(4) == 0:
-		require.NoError(s.t, n.store.rebuild(s.t.Context(), "archive generations merged", list[0], pick(s.random, list[1:]...)))
+		require.NoError(s.t, n.store.compactor.rebuild(s.t.Context(), "archive generations merged", list[0], pick(s.random, list[1:]...)))
 	case len(list) > 0 && s.random.IntN(8) == 0:
-		require.NoError(s.t, n.store.unseal(s.t.Context(), pick(s.random, list...)))
+		require.NoError(s.t, n.store.compactor.unseal(s.t.Context(), pick(s.random, list...)))
 		s.seen["unsealed"]++
 	default:
 		require.NoError(s.t, n.store.Compact(s.t.Context()))

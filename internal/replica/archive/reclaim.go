@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"math"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -29,39 +28,27 @@ const (
 	minStepBytes = 64 << 10
 )
 
-// room returns how many bytes one step of cleanup may write. It leaves most of the free space to
-// the Raft log and to Pebble's compactions.
-func (s *pebbleStore) room() uint64 { return s.freeBytes() / 4 }
-
-func (s *pebbleStore) freeBytes() uint64 {
-	usage, err := s.fs.GetDiskUsage(s.parent)
-	if err != nil { // not all file systems report their free space
-		return math.MaxUint64
-	}
-	return usage.AvailBytes
-}
-
 // reclaim rewrites the tables that hold garbage, if there is enough of it. If the disk lacks the
 // space for a step, it leaves the rest to the next cleanup.
-func (s *pebbleStore) reclaim(ctx context.Context, g *generation) error {
-	room, hidden := s.room(), g.hidden.Load()
+func (c *compactor) reclaim(ctx context.Context, g *generation) error {
+	room, hidden := c.disk.room(), g.hidden.Load()
 	if room < minStepBytes {
 		return nil
 	}
 	var found garbage
-	err := s.whileOpen(func() (err error) {
-		found, err = s.findGarbage(g)
-		return s.fail(err)
+	err := c.health.whileOpen(func() (err error) {
+		found, err = c.disk.findGarbage(g)
+		return c.health.fail(err)
 	})
 	if err != nil || hidden+found.excised < max(minGarbageBytes, min(found.total/garbageShare, room)) {
 		return err
 	}
 	for _, span := range found.spans {
-		if done, err := s.rewriteSpan(ctx, g, span); !done {
+		if done, err := c.rewriteSpan(ctx, g, span); !done {
 			return err
 		}
 	}
-	return s.writeIn(g, func(w *writer) error {
+	return c.catalog.writeIn(g, func(w *writer) error {
 		w.hidden -= hidden
 		return w.commit()
 	})
@@ -74,13 +61,13 @@ type garbage struct {
 	spans []pebble.KeyRange
 }
 
-func (s *pebbleStore) findGarbage(db *generation) (g garbage, err error) {
+func (d *disk) findGarbage(db *generation) (g garbage, err error) {
 	levels, err := db.SSTables(pebble.WithKeyRangeFilter([]byte{rowTag}, []byte{rowTag + 1}))
 	if err != nil {
 		return g, err
 	}
 	tables := slices.Concat(levels...)
-	excised, err := s.excisedFiles(db.dir, tables)
+	excised, err := d.excisedFiles(db.dir, tables)
 	for _, n := range excised {
 		g.excised += n
 	}
@@ -92,7 +79,7 @@ func (s *pebbleStore) findGarbage(db *generation) (g garbage, err error) {
 func fileOf(t *pebble.SSTableInfo) string { return t.BackingSSTNum.String() + ".sst" }
 
 // excisedFiles returns the unused bytes of each partly excised file that is worth rewriting.
-func (s *pebbleStore) excisedFiles(dir string, tables []pebble.SSTableInfo) (map[string]uint64, error) {
+func (d *disk) excisedFiles(dir string, tables []pebble.SSTableInfo) (map[string]uint64, error) {
 	used, unused := map[string]uint64{}, map[string]uint64{}
 	for i := range tables {
 		if t := &tables[i]; t.Virtual {
@@ -100,7 +87,7 @@ func (s *pebbleStore) excisedFiles(dir string, tables []pebble.SSTableInfo) (map
 		}
 	}
 	for name, n := range used {
-		info, err := s.fs.Stat(s.fs.PathJoin(dir, name))
+		info, err := d.Stat(d.PathJoin(dir, name))
 		if errors.Is(err, fs.ErrNotExist) { // a compaction has just replaced it
 			continue
 		} else if err != nil {
@@ -149,14 +136,14 @@ func rowsOf(t *pebble.SSTableInfo) pebble.KeyRange {
 }
 
 // rewriteSpan rewrites a range of rows in steps, so that archiving can continue in between.
-func (s *pebbleStore) rewriteSpan(ctx context.Context, g *generation, span pebble.KeyRange) (done bool, err error) {
+func (c *compactor) rewriteSpan(ctx context.Context, g *generation, span pebble.KeyRange) (done bool, err error) {
 	for from := span.Start; !bytes.Equal(from, span.End); {
-		limit := min(s.room(), rowTableBytes)
+		limit := min(c.disk.room(), rowTableBytes)
 		if ctx.Err() != nil || limit < minStepBytes {
 			return false, ctx.Err()
 		}
 		next := make(chan []byte, 1)
-		err := s.writeIn(g, func(w *writer) error {
+		err := c.catalog.writeIn(g, func(w *writer) error {
 			end, err := w.rewrite(from, span.End, limit)
 			next <- end
 			return err

@@ -16,7 +16,7 @@ const repeatedShare = 8
 
 // withoutRepeats filters out the rows that some generation already has.
 func (w *writer) withoutRepeats(sorted []queueRows) (_ []queueRows, err error) {
-	for _, g := range w.store.list() {
+	for _, g := range w.catalog.list() {
 		mayRepeat := func(q queueRows) bool {
 			return g.seal == nil || g.seal.mayHave(q.queue, q.key(q.rows[0]).since(), endOfTime)
 		}
@@ -54,12 +54,12 @@ func advanceTo(it *pebble.Iterator, key []byte) bool {
 }
 
 // overlapping returns two sealed generations that seem to share many rows, and that can be merged.
-func (s *pebbleStore) overlapping(room uint64) []*generation {
-	list := slices.DeleteFunc(slices.Clone(s.list()), func(g *generation) bool { return g.seal == nil })
+func (c *compactor) overlapping(room uint64) []*generation {
+	list := slices.DeleteFunc(slices.Clone(c.catalog.list()), func(g *generation) bool { return g.seal == nil })
 	for i, a := range list {
 		for _, b := range list[i+1:] {
 			if a.seal.sharedBytes(&b.seal.summary)*repeatedShare >= a.size().Bytes+b.size().Bytes &&
-				s.rebuiltBytes(a)+s.rebuiltBytes(b) <= room && s.sending.Load() == 0 {
+				c.rebuiltBytes(a)+c.rebuiltBytes(b) <= room && c.sending.Load() == 0 {
 				return []*generation{a, b}
 			}
 		}

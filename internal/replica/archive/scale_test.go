@@ -43,7 +43,7 @@ func BenchmarkGeneration(b *testing.B) {
 	}
 	report("write", writing, n)
 	report("seal", sealing, n)
-	report("merge", cpuTime(b, func() error { return s.rebuild(b.Context(), "merged", s.list()...) }), n)
+	report("merge", cpuTime(b, func() error { return s.compactor.rebuild(b.Context(), "merged", s.catalog.list()...) }), n)
 	report("scrub", cpuTime(b, func() error { return s.scrubGenerations(h.state.Extent, noPause) }), n)
 	report("copy", h.transferTime(b, s), n)
 	b.ReportMetric(float64(s.DiskBytes())/float64(n), "disk-B")
@@ -152,9 +152,9 @@ func (h *history) lookupTime(b *testing.B, s *pebbleStore, from, count int) time
 }
 
 func emulateGenerations(b *testing.B, s *pebbleStore) {
-	actual, list := s.list(), s.list()
+	actual, list := s.catalog.list(), s.catalog.list()
 	for range quotaShare - 1 {
-		g, n := s.newGeneration(actual[0].number, *actual[0].status.Load()), actual[0].size().Records
+		g, n := s.catalog.newGeneration(actual[0].number, *actual[0].status.Load()), actual[0].size().Records
 		f := filter.New(n)
 		for i, hash := uint64(0), uint64(0); i < n; i++ { // sorted random hashes fill it sequentially
 			hash += uint64(rand.ExpFloat64() * (1 << 64) / float64(n))
@@ -165,6 +165,6 @@ func emulateGenerations(b *testing.B, s *pebbleStore) {
 		list = append(list, g)
 		b.Cleanup(g.lookups.invalidate)
 	}
-	s.generations.Store(new(slices.Clip(list)))
-	b.Cleanup(func() { s.generations.Store(&actual) })
+	s.catalog.generations.Store(new(slices.Clip(list)))
+	b.Cleanup(func() { s.catalog.generations.Store(&actual) })
 }

@@ -21,7 +21,7 @@ func (s *pebbleStore) Scrub(live inbox.Extent, pace func(records int) error) err
 
 func (s *pebbleStore) QuickScrub(live inbox.Extent, pace func(records int) error) error {
 	var verified uint64
-	for _, g := range s.list() {
+	for _, g := range s.catalog.list() {
 		if g.stage() == stageSealed {
 			verified += g.diskBytes.Load()
 		}
@@ -34,7 +34,7 @@ func (s *pebbleStore) QuickScrub(live inbox.Extent, pace func(records int) error
 
 func (s *pebbleStore) checkTotals(live inbox.Extent, pace func(records int) error) error {
 	var err, stopped error
-	done := s.reportProgress("verifying the archive's totals", live.Len())
+	done := s.options.reportProgress("verifying the archive's totals", live.Len())
 	visited := 0
 	live.Queues(inbox.Queue{}, func(q inbox.Queue) bool {
 		err = live.Verify(s, q, func(*inbox.Record) bool {
@@ -51,14 +51,14 @@ func (s *pebbleStore) checkTotals(live inbox.Extent, pace func(records int) erro
 
 // scrubGenerations skips generations that are replaced meanwhile, because building verifies too.
 func (s *pebbleStore) scrubGenerations(live inbox.Extent, pace func(records int) error) error {
-	list := s.list()
-	done := s.reportProgress("verifying the archive's generations", uint64(len(list)))
+	list := s.catalog.list()
+	done := s.options.reportProgress("verifying the archive's generations", uint64(len(list)))
 	step := func(int) error {
 		done.Add(0)
 		return pace(0)
 	}
 	for _, g := range list {
-		if err := s.whileHeld(g, func() error { return s.scrubGeneration(g, live, step) }); err != nil {
+		if err := s.catalog.whileHeld(g, func() error { return s.scrubGeneration(g, live, step) }); err != nil {
 			return err
 		}
 		done.Add(1)
@@ -68,15 +68,15 @@ func (s *pebbleStore) scrubGenerations(live inbox.Extent, pace func(records int)
 
 func (s *pebbleStore) scrubGeneration(g *generation, live inbox.Extent, pace func(int) error) error {
 	if g.seal == nil {
-		return (&verifier{store: s, g: g, oldest: live, before: s.storedBound(live), pace: pace}).run()
+		return (&verifier{catalog: s.catalog, g: g, oldest: live, before: s.storedBound(live), pace: pace}).run()
 	}
-	if err := s.checkFiles(g, pace); err != nil || g.stage() == stageSealed {
+	if err := s.catalog.checkFiles(g, pace); err != nil || g.stage() == stageSealed {
 		return err
 	}
-	if err := s.verifySealed(g, pace); err != nil {
+	if err := s.catalog.verifySealed(g, pace); err != nil {
 		return err
 	}
-	return s.change(func() error { // the next write of the catalog stores the stage
+	return s.catalog.change(func() error { // the next write of the catalog stores the stage
 		g.update(func(st *status) { st.stage = stageSealed })
 		return nil
 	})

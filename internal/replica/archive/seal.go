@@ -76,8 +76,8 @@ func (l *seal) files() []sealedFile { return append(slices.Clip(l.database), l.f
 func isTable(name string) bool { return strings.HasSuffix(name, ".sst") }
 
 // openSealed checks the tables only by size, because Pebble verifies each block that it reads.
-func (s *pebbleStore) openSealed(g *generation) error {
-	b, err := s.readFile(s.fs.PathJoin(g.dir, sealFile))
+func (c *catalog) openSealed(g *generation) error {
+	b, err := c.disk.readFile(c.disk.PathJoin(g.dir, sealFile))
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (s *pebbleStore) openSealed(g *generation) error {
 		return corrupt("its seal is corrupt or belongs to another generation")
 	}
 	for _, f := range g.seal.database {
-		if err := s.checkFileQuickly(g, f); err != nil {
+		if err := c.disk.checkFileQuickly(g, f); err != nil {
 			return err
 		}
 	}
@@ -93,17 +93,17 @@ func (s *pebbleStore) openSealed(g *generation) error {
 		g.diskBytes.Add(f.size)
 	}
 	g.update(func(st *status) { st.size = g.seal.total })
-	if g.database, err = s.openDatabase(g, openReadOnly); err != nil || g.filter.Load() != nil {
+	if g.database, err = c.openDatabase(g, openReadOnly); err != nil || g.filter.Load() != nil {
 		return err
 	}
-	return s.loadFilter(g)
+	return c.loadFilter(g)
 }
 
-func (s *pebbleStore) checkFileQuickly(g *generation, f sealedFile) error {
+func (d *disk) checkFileQuickly(g *generation, f sealedFile) error {
 	if !isTable(f.name) {
-		return s.checkFile(g, f, noPause)
+		return d.checkFile(g, f, noPause)
 	}
-	info, err := s.fs.Stat(s.fs.PathJoin(g.dir, f.name))
+	info, err := d.Stat(d.PathJoin(g.dir, f.name))
 	if err == nil && uint64(info.Size()) != f.size {
 		return corrupt("%s has %d bytes instead of %d", f.name, info.Size(), f.size)
 	}
@@ -111,9 +111,9 @@ func (s *pebbleStore) checkFileQuickly(g *generation, f sealedFile) error {
 }
 
 // checkFile returns either an error from the pace function, or a classified one.
-func (s *pebbleStore) checkFile(g *generation, f sealedFile, pace func(int) error) error {
+func (d *disk) checkFile(g *generation, f sealedFile, pace func(int) error) error {
 	var stopped error
-	found, err := s.describeFile(g.dir, f.name, func(n int) error {
+	found, err := d.describeFile(g.dir, f.name, func(n int) error {
 		stopped = pace(n)
 		return stopped
 	})
@@ -123,30 +123,30 @@ func (s *pebbleStore) checkFile(g *generation, f sealedFile, pace func(int) erro
 	case err != nil:
 		return classify(err)
 	case found != f:
-		return corrupt("checksum mismatch in %s", s.fs.PathJoin(g.dir, f.name))
+		return corrupt("checksum mismatch in %s", d.PathJoin(g.dir, f.name))
 	}
 	return nil
 }
 
 // checkFiles verifies the checksums of a sealed generation, and repairs its filter if necessary.
-func (s *pebbleStore) checkFiles(g *generation, pace func(int) error) error {
+func (c *catalog) checkFiles(g *generation, pace func(int) error) error {
 	for _, f := range append(slices.Clip(g.seal.database), g.seal.self) {
-		if err := errors.Join(s.checkFile(g, f, pace), pace(0)); err != nil {
+		if err := errors.Join(c.disk.checkFile(g, f, pace), pace(0)); err != nil {
 			return err
 		}
 	}
-	return s.checkFilter(g)
+	return c.checkFilter(g)
 }
 
 // linkFiles creates a directory with some of a sealed generation's files.
-func (s *pebbleStore) linkFiles(g *generation, files []sealedFile, dir string, link func(from, to string) error) error {
-	if err := s.makeDir(dir); err != nil {
+func (d *disk) linkFiles(g *generation, files []sealedFile, dir string, link func(from, to string) error) error {
+	if err := d.makeDir(dir); err != nil {
 		return err
 	}
 	for _, f := range files {
-		if err := link(s.fs.PathJoin(g.dir, f.name), s.fs.PathJoin(dir, f.name)); err != nil {
+		if err := link(d.PathJoin(g.dir, f.name), d.PathJoin(dir, f.name)); err != nil {
 			return err
 		}
 	}
-	return s.syncDir(dir)
+	return d.syncDir(dir)
 }

@@ -25,9 +25,9 @@ func flipBit(t *testing.T, fs vfs.FS, path string) {
 func TestStartupRejectsAMissingGeneration(t *testing.T) {
 	t.Parallel()
 	f := withGenerations(t, newFS(t), 2)
-	older := readFile(t, f.fs, f.store.path(catalogFile))
+	older := readFile(t, f.fs, f.store.disk.path(catalogFile))
 	f.fill(210, 220)
-	list, catalogPath := f.store.list(), f.store.path(catalogFile)
+	list, catalogPath := f.store.catalog.list(), f.store.disk.path(catalogFile)
 	require.NoError(t, f.store.Close())
 	corruptions := map[string]func(vfs.FS){
 		"outdated catalog": func(fs vfs.FS) { writeFile(t, fs, catalogPath, older) },
@@ -48,7 +48,7 @@ func TestStartupRejectsAMissingGeneration(t *testing.T) {
 	intact := f.fs
 	for name, corruption := range corruptions {
 		f.fs = copyOf(t, intact)
-		require.NoError(t, f.fs.RemoveAll(f.store.path(stagingDir)))
+		require.NoError(t, f.fs.RemoveAll(f.store.disk.path(stagingDir)))
 		corruption(f.fs)
 		before := f.names()
 		require.ErrorIs(t, f.reopen(), inbox.ErrArchiveCorrupt, name)
@@ -66,7 +66,7 @@ func TestClearedFilterBitsAreRebuilt(t *testing.T) {
 	intact := readFile(t, f.fs, path)
 	scrub := func() error { return f.store.scrubGenerations(f.state.Inbox().Extent(), noPause) }
 	for _, corruption := range []func(){
-		func() { require.NoError(t, f.store.replaceFile(path, filter.New(100).Save)) },
+		func() { require.NoError(t, f.store.disk.replaceFile(path, filter.New(100).Save)) },
 		func() { flipBit(t, f.fs, path) },
 		func() { require.NoError(t, f.fs.Remove(path)) },
 		func() { sealed(f.store)[0].filter.Store(filter.New(100)) },
@@ -83,7 +83,7 @@ func TestClearedFilterBitsAreRebuilt(t *testing.T) {
 func TestScrubChecksTheFilterOfTheOpenGeneration(t *testing.T) {
 	t.Parallel()
 	f := withGenerations(t, newFS(t), 0)
-	f.store.list()[0].filter.Store(filter.New(100))
+	f.store.catalog.list()[0].filter.Store(filter.New(100))
 	require.ErrorContains(t, f.store.QuickScrub(f.state.Inbox().Extent(), noPause), "missing from the filter")
 }
 

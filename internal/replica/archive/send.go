@@ -20,7 +20,7 @@ var errFileCorrupt = errors.New("a file was corrupted during the transfer")
 
 // sender is the leader's side of one transfer.
 type sender struct {
-	store    *pebbleStore
+	catalog  *catalog
 	snapshot State
 	call     func(request []byte, records int) ([]byte, error)
 	copied   map[*generation]bool
@@ -33,8 +33,8 @@ func (s *pebbleStore) Send(snapshot State, call func(request []byte, records int
 	if err := s.Flush(snapshot.Extent); err != nil {
 		return err
 	}
-	t := &sender{store: s, snapshot: snapshot, call: call, copied: map[*generation]bool{}}
-	if quota := s.quota.Load(); quota != nil {
+	t := &sender{catalog: s.catalog, snapshot: snapshot, call: call, copied: map[*generation]bool{}}
+	if quota := s.catalog.quota.Load(); quota != nil {
 		if _, err := call(encodeQuota(snapshot.Cluster, *quota), 0); err != nil {
 			return err
 		}
@@ -55,7 +55,7 @@ func (t *sender) sendGenerations() error {
 			break
 		}
 		if err = t.sendRows(g.seal.first); err == nil {
-			err = t.store.whileHeld(g, func() error { return t.sendGeneration(g) })
+			err = t.catalog.whileHeld(g, func() error { return t.sendGeneration(g) })
 		}
 		wanted.from = max(wanted.from, g.seal.first)
 	}
@@ -66,7 +66,7 @@ func (t *sender) sendGenerations() error {
 // records before the given cluster time.
 func (t *sender) nextGeneration(from uint64) (next *generation) {
 	live, all := t.snapshot.Extent, inbox.NewExtent()
-	for _, g := range t.store.list() {
+	for _, g := range t.catalog.list() {
 		if l := g.seal; l != nil && !t.copied[g] && (next == nil || l.first < next.seal.first) &&
 			l.shareOf(l.needed(live, from, live.Bound())) >= minNeededShare &&
 			l.shareOf(l.needed(all, from, live.Bound())) >= 1-maxRepeatedShare {
@@ -80,7 +80,7 @@ func (t *sender) chunkBefore(bound uint64) *chunk {
 	return &chunk{cluster: t.snapshot.Cluster, index: t.snapshot.Index, bound: bound}
 }
 
-func (t *sender) chunkBytes() int { return cmp.Or(t.store.options.ChunkBytes, defaultChunkBytes) }
+func (t *sender) chunkBytes() int { return cmp.Or(t.catalog.options.ChunkBytes, defaultChunkBytes) }
 
 func (t *sender) exchange(c *chunk) (progress, error) {
 	response, err := t.call(c.encode(), c.count)
@@ -94,7 +94,7 @@ func (t *sender) exchange(c *chunk) (progress, error) {
 
 // sendRows sends the missing records before a cluster time, except those of copied generations.
 func (t *sender) sendRows(before uint64) (err error) {
-	rest := subset{t.store, func(g *generation) bool { return !t.copied[g] }}
+	rest := subset{t.catalog, func(g *generation) bool { return !t.copied[g] }}
 	for c := t.chunkBefore(before); ; {
 		if c.wanted, err = t.exchange(c); err != nil || c.wanted.complete() {
 			return err
@@ -122,10 +122,10 @@ func (t *sender) sendGeneration(g *generation) error {
 
 // explainCorruption finds out whether this node's own copy is at fault.
 func (t *sender) explainCorruption(g *generation, f sealedFile) error {
-	if err := t.store.checkFiles(g, noPause); err != nil {
+	if err := t.catalog.checkFiles(g, noPause); err != nil {
 		return &inbox.ArchiveError{Err: err}
 	}
-	return fmt.Errorf("%w: %s", errFileCorrupt, t.store.fs.PathJoin(g.dir, f.name))
+	return fmt.Errorf("%w: %s", errFileCorrupt, t.catalog.disk.PathJoin(g.dir, f.name))
 }
 
 // sendFile starts with an empty chunk, to learn how much of the file the follower has.
@@ -151,7 +151,7 @@ func (t *sender) sendFile(g *generation, f sealedFile) (fileStatus, error) {
 func (t *sender) readChunk(g *generation, f sealedFile, offset uint64) ([]byte, error) {
 	size := int(min(f.size-offset, uint64(t.chunkBytes())))
 	t.data = slices.Grow(t.data[:0], size)[:size]
-	return t.data, t.store.withFile(t.store.fs.PathJoin(g.dir, f.name), func(file vfs.File) error {
+	return t.data, t.catalog.disk.withFile(t.catalog.disk.PathJoin(g.dir, f.name), func(file vfs.File) error {
 		_, err := io.ReadFull(io.NewSectionReader(file, int64(offset), int64(size)), t.data)
 		return err
 	})

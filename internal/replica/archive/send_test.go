@@ -120,7 +120,7 @@ func TestResumedCopyReplacesACorruptFile(t *testing.T) {
 	leader, follower, sent := withGenerations(t, newFS(t), 1), newFixture(t, newFS(t)), traffic{}
 	require.ErrorIs(t, sent.transfer(leader, follower, func() bool { return sent.fileBytes > 0 }), errInterrupted)
 	l := sealed(leader.store)[0].seal
-	flipBit(t, follower.fs, fmt.Sprintf("%s/%x/%s", follower.store.path(incomingDir), l.self.sum, l.database[0].name))
+	flipBit(t, follower.fs, fmt.Sprintf("%s/%x/%s", follower.store.disk.path(incomingDir), l.self.sum, l.database[0].name))
 	require.NoError(t, follower.reopen())
 	follower.receiveFrom(leader)
 	follower.install(leader)

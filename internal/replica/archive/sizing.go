@@ -26,40 +26,40 @@ func (a Size) plus(b Size) Size { return Size{a.Records + b.Records, a.Bytes + b
 
 func (a Size) reaches(limit Size) bool { return a.Records >= limit.Records || a.Bytes >= limit.Bytes }
 
-func (s *pebbleStore) UseGenerations(quota Size) { s.quota.Store(&quota) }
+func (s *pebbleStore) UseGenerations(quota Size) { s.catalog.quota.Store(&quota) }
 
-func (s *pebbleStore) usesGenerations() bool { return s.quota.Load() != nil || s.cataloged.Load() }
+func (c *catalog) usesGenerations() bool { return c.quota.Load() != nil || c.cataloged.Load() }
 
-func (s *pebbleStore) batchRecords() uint64 { return cmp.Or(s.options.BatchRecords, BatchRecords) }
+func (o *Options) batchRecords() uint64 { return cmp.Or(o.BatchRecords, BatchRecords) }
 
 // sizeLimit returns the size of a full generation.
-func (s *pebbleStore) sizeLimit() Size {
-	quota := s.quota.Load()
+func (c *catalog) sizeLimit() Size {
+	quota := c.quota.Load()
 	if quota == nil {
 		return maxOpen
 	}
-	return Size{min(max(quota.Records/quotaShare, s.batchRecords()), maxSealed.Records),
+	return Size{min(max(quota.Records/quotaShare, c.options.batchRecords()), maxSealed.Records),
 		min(max(quota.Bytes/quotaShare, rowTableBytes), maxSealed.Bytes)}
 }
 
 // targetSize returns the size for a generation that should be 1/share of the archive.
-func (s *pebbleStore) targetSize(share uint64) Size {
+func (c *catalog) targetSize(share uint64) Size {
 	var stored uint64
-	for _, g := range s.list() {
+	for _, g := range c.list() {
 		stored += g.size().Records
 	}
-	limit := s.sizeLimit()
-	limit.Records = min(limit.Records, max(stored/share, minOpenBatches*s.batchRecords()))
+	limit := c.sizeLimit()
+	limit.Records = min(limit.Records, max(stored/share, minOpenBatches*c.options.batchRecords()))
 	return limit
 }
 
-func (s *pebbleStore) openCapacity() uint64 {
-	return min(s.targetSize(openShare).Records, maxOpen.Records)
+func (c *catalog) openCapacity() uint64 {
+	return min(c.targetSize(openShare).Records, maxOpen.Records)
 }
 
 // isFull reports whether an open generation must close at the given cluster time.
-func (s *pebbleStore) isFull(st *status, now uint64) bool {
-	limit := s.sizeLimit()
+func (c *catalog) isFull(st *status, now uint64) bool {
+	limit := c.sizeLimit()
 	return st.size.reaches(Size{min(st.capacity, limit.Records), min(limit.Bytes, maxOpen.Bytes)}) ||
 		now >= st.since+maxOpenTime
 }

@@ -147,7 +147,7 @@ func TestGarbageOfAnOlderVersionLeavesTheDisk(t *testing.T) {
 	}
 	f.archive()
 	f.expireAfter(200)
-	require.NoError(t, f.store.write(func(w *writer) error {
+	require.NoError(t, f.store.catalog.write(func(w *writer) error {
 		w.serial++
 		require.NoError(t, w.writeRows(stripped))
 		require.NoError(t, w.writeTable(false, func(t *sstable.Writer) error { return t.Set([]byte{metadataTag}, w.encode()) }))
@@ -201,7 +201,7 @@ func TestCleanupFreesSpaceOnANearlyFullDisk(t *testing.T) {
 		f.archive()
 	}
 	f.expireAfter(200)
-	require.NoError(t, f.store.list()[0].Compact(t.Context(), []byte{indexTag}, []byte{indexTag + 1}, false))
+	require.NoError(t, f.store.catalog.list()[0].Compact(t.Context(), []byte{indexTag}, []byte{indexTag + 1}, false))
 	require.NoError(t, f.reopen())
 	disk.size.Store(fileBytes(disk, parent) + 4<<20)
 	// Pebble deletes files in the background, so one cleanup can run out of space and leave the rest.
@@ -220,16 +220,16 @@ func TestReclaimingWaitsForRoomOnAFullDisk(t *testing.T) {
 	disk := newSmallDisk(t)
 	f := newFixture(t, disk)
 	f.fill(0, 10)
-	require.NoError(t, f.store.write(func(w *writer) error {
+	require.NoError(t, f.store.catalog.write(func(w *writer) error {
 		w.hidden = unknownHidden
 		return w.commit()
 	}))
-	require.NoError(t, f.store.list()[0].Compact(t.Context(), []byte{0}, []byte{rowTag + 1}, false))
+	require.NoError(t, f.store.catalog.list()[0].Compact(t.Context(), []byte{0}, []byte{rowTag + 1}, false))
 	disk.size.Store(0)
 	f.clean()
 	disk.size.Store(1 << 30)
 	f.clean()
-	require.Zero(t, f.store.metadata.Load().hidden)
+	require.Zero(t, f.store.catalog.metadata.Load().hidden)
 }
 
 func TestReadersSeeEveryRowWhileSpaceIsReclaimed(t *testing.T) {
@@ -257,7 +257,7 @@ func TestReadersSeeEveryRowWhileSpaceIsReclaimed(t *testing.T) {
 		})
 	}
 	for range 100 {
-		require.NoError(t, f.store.write(func(w *writer) error {
+		require.NoError(t, f.store.catalog.write(func(w *writer) error {
 			_, err := w.rewrite([]byte{rowTag}, []byte{rowTag + 1}, rowTableBytes)
 			return err
 		}))

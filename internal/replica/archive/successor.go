@@ -25,7 +25,7 @@ func NewDraft(parent string, o Options) *Draft { return &Draft{parent: parent, o
 // Start returns an empty store. It closes and deletes the store of the previous call.
 func (d *Draft) Start() (_ Store, err error) {
 	if old := d.store; old != nil {
-		if err := errors.Join(old.Close(), old.removeFiles()); err != nil {
+		if err := errors.Join(old.Close(), old.disk.removeFiles()); err != nil {
 			return nil, err
 		}
 	}
@@ -46,25 +46,25 @@ func (d *Draft) Close() error {
 	return d.store.Close()
 }
 
-func (s *pebbleStore) removeFiles() error {
-	names, err := s.fs.List(s.parent)
+func (d *disk) removeFiles() error {
+	names, err := d.List(d.parent)
 	for _, name := range names {
 		if name == databaseDir || strings.HasPrefix(name, databaseDir+".") {
-			err = errors.Join(err, s.fs.RemoveAll(s.path(name)))
+			err = errors.Join(err, d.RemoveAll(d.path(name)))
 		}
 	}
 	return err
 }
 
 func (s *pebbleStore) assign(first State) error {
-	if first.Extent.Bound() == 0 && !s.exists() {
+	if first.Extent.Bound() == 0 && !s.catalog.exists() {
 		return nil
 	}
 	change := func(m *metadata) { m.cluster, m.bound, m.transfer = first.Cluster, first.Extent.Bound(), progress{} }
-	if s.usesGenerations() {
-		return s.replaceGenerations(nil, nil, change)
+	if s.catalog.usesGenerations() {
+		return s.catalog.replaceGenerations(nil, nil, change)
 	}
-	return s.write(func(w *writer) error {
+	return s.catalog.write(func(w *writer) error {
 		change(&w.metadata)
 		return w.commit()
 	})
@@ -78,17 +78,18 @@ func (s *pebbleStore) CloneFor(parent string, owner [16]byte, first State) error
 	if err := s.Flush(first.Extent); err != nil {
 		return err
 	}
-	if err := s.change(func() error { return s.cloneFiles(&pebbleStore{parent: parent, fs: s.fs}, bound) }); err != nil {
+	target := &disk{FS: s.disk.FS, parent: parent}
+	if err := s.catalog.change(func() error { return s.catalog.cloneFiles(target, bound) }); err != nil {
 		return err
 	}
-	clone, err := openStore(parent, s.options)
+	clone, err := openStore(parent, *s.options)
 	if err != nil {
 		return err
 	}
 	clone.options.Owner = owner
-	for _, g := range clone.list() {
+	for _, g := range clone.catalog.list() {
 		if g.seal == nil && err == nil {
-			err = clone.truncate(g, bound)
+			err = clone.catalog.truncate(g, bound)
 		}
 	}
 	if err == nil {
@@ -98,36 +99,36 @@ func (s *pebbleStore) CloneFor(parent string, owner [16]byte, first State) error
 }
 
 // cloneFiles omits the seal of each generation that has rows from the bound on.
-func (s *pebbleStore) cloneFiles(clone *pebbleStore, bound uint64) (err error) {
-	c := s.catalogOf(*s.metadata.Load(), s.list())
-	link := func(from, to string) error { return vfs.LinkOrCopy(s.fs, from, to) }
-	for i, g := range s.list() {
+func (c *catalog) cloneFiles(clone *disk, bound uint64) (err error) {
+	stored := c.catalogOf(*c.metadata.Load(), c.list())
+	link := func(from, to string) error { return vfs.LinkOrCopy(c.disk.FS, from, to) }
+	for i, g := range c.list() {
 		switch dir := clone.path(generationDir(g.number)); {
 		case g.seal == nil:
 			err = g.Checkpoint(dir)
 		case g.seal.last < bound:
-			err = s.linkFiles(g, g.seal.files(), dir, link)
+			err = c.disk.linkFiles(g, g.seal.files(), dir, link)
 		default:
-			c.entries[i].status = status{stage: stageClosed, size: g.size()}
-			err = s.linkFiles(g, g.seal.database, dir, link)
+			stored.entries[i].status = status{stage: stageClosed, size: g.size()}
+			err = c.disk.linkFiles(g, g.seal.database, dir, link)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	if !s.cataloged.Load() {
-		return clone.writeSerial(c.serial)
+	if !c.cataloged.Load() {
+		return clone.writeSerial(stored.serial)
 	}
-	return clone.replaceFile(clone.path(catalogFile), writeBytes(c.encode()))
+	return clone.replaceFile(clone.path(catalogFile), writeBytes(stored.encode()))
 }
 
 // truncate deletes a generation's rows from the bound on, and records the store's owner in it.
-func (s *pebbleStore) truncate(g *generation, bound uint64) (err error) {
+func (c *catalog) truncate(g *generation, bound uint64) (err error) {
 	selection := func(inbox.Queue) obsolete { return obsolete{rowsFrom: bound, rowsBefore: endOfTime} }
 	for from := []byte{rowTag}; from != nil; {
-		if from, err = s.sweep(g, from, 0, selection); err != nil {
+		if from, err = c.sweep(g, from, 0, selection); err != nil {
 			return err
 		}
 	}
-	return s.writeIn(g, (*writer).commit)
+	return c.writeIn(g, (*writer).commit)
 }

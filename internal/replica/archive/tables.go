@@ -15,7 +15,7 @@ const tableShare, maxTableBytes = 16, 128 << 20
 
 // tableSeries writes sorted keys to as many tables as they need.
 type tableSeries struct {
-	store   *pebbleStore
+	disk    *disk
 	prefix  string
 	options sstable.WriterOptions
 
@@ -24,14 +24,14 @@ type tableSeries struct {
 	written, limit uint64 // the current table ends when the series reaches the limit
 }
 
-func (s *pebbleStore) newSeries(dir, prefix string, compression *sstable.CompressionProfile, blockBytes int) tableSeries {
-	options := s.formatOptions().MakeWriterOptions(0, databaseFormat.MaxTableFormat())
+func (d *disk) newSeries(dir, prefix string, compression *sstable.CompressionProfile, blockBytes int) tableSeries {
+	options := d.formatOptions().MakeWriterOptions(0, databaseFormat.MaxTableFormat())
 	options.Compression, options.BlockSize = compression, blockBytes
-	return tableSeries{store: s, prefix: s.fs.PathJoin(dir, prefix), options: options}
+	return tableSeries{disk: d, prefix: d.PathJoin(dir, prefix), options: options}
 }
 
-func (s *pebbleStore) formatOptions() *pebble.Options {
-	o := &pebble.Options{Comparer: comparer, FormatMajorVersion: databaseFormat, FS: s.fs}
+func (d *disk) formatOptions() *pebble.Options {
+	o := &pebble.Options{Comparer: comparer, FormatMajorVersion: databaseFormat, FS: d.FS}
 	o.EnsureDefaults()
 	return o
 }
@@ -39,7 +39,7 @@ func (s *pebbleStore) formatOptions() *pebble.Options {
 func (t *tableSeries) set(key, value []byte) error {
 	if t.current == nil {
 		path := t.prefix + strconv.Itoa(len(t.paths))
-		f, err := t.store.createFile(path)
+		f, err := t.disk.createFile(path)
 		if err != nil {
 			return err
 		}
@@ -66,7 +66,7 @@ func (t *tableSeries) end() error {
 func (t *tableSeries) merged() (*pebble.Iterator, error) {
 	var files [][]sstable.ReadableFile
 	for _, path := range t.paths {
-		f, err := t.store.fs.Open(path)
+		f, err := t.disk.Open(path)
 		if err != nil {
 			for _, opened := range files {
 				err = errors.Join(err, opened[0].Close())
@@ -75,5 +75,5 @@ func (t *tableSeries) merged() (*pebble.Iterator, error) {
 		}
 		files = append(files, []sstable.ReadableFile{f})
 	}
-	return pebble.NewExternalIter(t.store.formatOptions(), nil, files)
+	return pebble.NewExternalIter(t.disk.formatOptions(), nil, files)
 }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/state/canon"
-	"github.com/kvonce/kvonce/internal/sys/faultpoint"
 )
 
 // A snapshot only refers to archived records, so the leader first sends the records that the
@@ -55,11 +54,11 @@ func (s *pebbleStore) Covers(own, snapshot State) bool {
 	if s.Flush(own.Extent) != nil {
 		return false
 	}
-	m := s.metadata.Load()
+	m := s.catalog.metadata.Load()
 	if m.belongsToAnother(snapshot.Cluster) || !m.transfer.plan(own, snapshot.Index, snapshot.Extent.Bound()).complete() {
 		return false
 	}
-	s.discardIncoming(0)
+	s.receiver.discardIncoming(0)
 	return true
 }
 
@@ -70,50 +69,14 @@ func badTransfer(err error) error {
 	return fmt.Errorf("%w: %w", ErrBadTransfer, err)
 }
 
-// checkRequest rejects a request that could not be decoded, or that is from another cluster.
-func (s *pebbleStore) checkRequest(own State, cluster [16]byte, err error) error {
-	if err == nil && (s.metadata.Load().belongsToAnother(cluster) || own.Cluster != [16]byte{} && own.Cluster != cluster) {
-		err = fmt.Errorf("this node has data from a cluster other than %x", cluster)
-	}
-	return badTransfer(err)
-}
-
 func (s *pebbleStore) Receive(own State, request []byte) (response []byte, stored int, err error) {
 	switch canon.NewReader(request).Byte() {
 	case quotaRequest:
-		return nil, 0, s.receiveQuota(own, request)
+		return nil, 0, s.receiver.receiveQuota(own, request)
 	case fileRequest:
-		return s.receiveFile(own, request)
+		return s.receiver.receiveFile(own, request)
 	}
-	return s.receiveRows(own, request)
-}
-
-func (s *pebbleStore) receiveRows(own State, request []byte) (response []byte, stored int, err error) {
-	// The stored progress will claim that the node has its own state's records.
-	if err := s.Flush(own.Extent); err != nil {
-		return nil, 0, err
-	}
-	c, records, err := decodeChunk(request)
-	if err = s.checkRequest(own, c.cluster, err); err != nil {
-		return nil, 0, err
-	}
-	if c.index < own.Index { // a snapshot that is older than the node's state is never installed
-		return progress{}.append(nil), 0, nil
-	}
-	p := s.metadata.Load().transfer.plan(own, c.index, c.bound)
-	if p.complete() || p != c.wanted {
-		return p.append(nil), 0, nil
-	}
-	p = p.after(records, c.last)
-	err = s.write(func(w *writer) error {
-		w.cluster, w.transfer, w.bound = c.cluster, p, max(w.bound, p.from)
-		return w.add(encodeRows(records))
-	})
-	if err != nil {
-		return nil, 0, err
-	}
-	faultpoint.Hit(faultpoint.DuringTransfer)
-	return p.plan(own, c.index, c.bound).append(nil), len(records), nil
+	return s.receiver.receiveRows(own, request)
 }
 
 func (p progress) after(records []*inbox.Record, last bool) progress {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/kvonce/kvonce/inbox"
 )
@@ -14,11 +13,10 @@ import (
 // reads: all copies of a row are equal, except that some may have lost their result. Reads prefer
 // a copy that has it, because an older state may still need it.
 
-func (s *pebbleStore) findStored(k inbox.Key, hash messageHash, live inbox.Extent) (r *inbox.Record, err error) {
-	defer s.latency.observe(time.Now())
+func (c *catalog) findStored(k inbox.Key, hash messageHash, live inbox.Extent) (r *inbox.Record, err error) {
 	var orphaned bool
 	key := filterKey(appendIndexPrefix(make([]byte, 0, 128), k.ConsumerKey, hash))
-	err = s.read(func(list []*generation) error {
+	err = c.read(func(list []*generation) error {
 		for _, g := range slices.Backward(list) {
 			if !g.mayContain(&key) {
 				continue
@@ -33,7 +31,7 @@ func (s *pebbleStore) findStored(k inbox.Key, hash messageHash, live inbox.Exten
 	switch {
 	case err != nil:
 		return nil, err
-	case !s.exists():
+	case !c.exists():
 		return nil, corrupt("it does not exist")
 	// This also happens when reading a state older than the last cleanup, so the store is not
 	// marked as failed.
@@ -43,21 +41,25 @@ func (s *pebbleStore) findStored(k inbox.Key, hash messageHash, live inbox.Exten
 	return r, nil
 }
 
-func (s *pebbleStore) readStored(q inbox.Queue, from inbox.Place, before, maxBytes uint64) ([]*inbox.Record, error) {
-	return subset{s, func(*generation) bool { return true }}.Read(q, from, before, maxBytes)
+func (c *catalog) readStored(q inbox.Queue, from inbox.Place, before, maxBytes uint64) ([]*inbox.Record, error) {
+	return subset{c, func(*generation) bool { return true }}.Read(q, from, before, maxBytes)
 }
 
-// subset is an [inbox.Archive] whose Read method sees only some generations, and not the buffer.
+// subset is an [inbox.Archive] without the buffer, whose Read method sees only some generations.
 type subset struct {
-	*pebbleStore
+	catalog  *catalog
 	includes func(*generation) bool
+}
+
+func (s subset) Find(k inbox.Key, live inbox.Extent) (*inbox.Record, error) {
+	return s.catalog.findStored(k, hashOf(k.Message), live)
 }
 
 func (s subset) Read(q inbox.Queue, from inbox.Place, before, maxBytes uint64) (records []*inbox.Record, err error) {
 	if from.Since >= before {
 		return nil, nil
 	}
-	err = s.read(func(list []*generation) error {
+	err = s.catalog.read(func(list []*generation) error {
 		for _, g := range list {
 			if !s.includes(g) || g.seal != nil && !g.seal.mayHave(q, from.Since, before) {
 				continue
@@ -105,8 +107,8 @@ func mergePrefixes(a, b []*inbox.Record, maxBytes uint64) (merged []*inbox.Recor
 }
 
 // queuesOf returns the queues that have rows in the given generations, in the order of their keys.
-func (s *pebbleStore) queuesOf(list []*generation) (queues []inbox.Queue, err error) {
-	err = s.whileOpen(func() error {
+func (c *catalog) queuesOf(list []*generation) (queues []inbox.Queue, err error) {
+	err = c.health.whileOpen(func() error {
 		for _, g := range list {
 			it, err := g.NewIter(within(rowTag))
 			if err != nil {

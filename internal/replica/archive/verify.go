@@ -13,11 +13,11 @@ import (
 // verifier checks that a generation's rows are in its index and filter. It skips the rows that may
 // change meanwhile: those that the oldest extent makes obsolete, and those from a cluster time on.
 type verifier struct {
-	store  *pebbleStore
-	g      *generation
-	oldest inbox.Extent
-	before uint64
-	pace   func(int) error
+	catalog *catalog
+	g       *generation
+	oldest  inbox.Extent
+	before  uint64
+	pace    func(int) error
 
 	rowSum uint64
 	// consumer is that of the previous key. from holds the first needed times of its two queues.
@@ -26,8 +26,8 @@ type verifier struct {
 	scratch  []byte
 }
 
-func (s *pebbleStore) verifySealed(g *generation, pace func(int) error) error {
-	v := &verifier{store: s, g: g, oldest: inbox.NewExtent(), before: endOfTime, pace: pace}
+func (c *catalog) verifySealed(g *generation, pace func(int) error) error {
+	v := &verifier{catalog: c, g: g, oldest: inbox.NewExtent(), before: endOfTime, pace: pace}
 	if err := v.run(); err != nil {
 		return err
 	}
@@ -101,9 +101,9 @@ func (v *verifier) eachRow(f func(rowKey, []byte) error) error {
 func (v *verifier) each(tag byte, f func(key, value []byte) error) (err error) {
 	for next := []byte{tag}; next != nil && err == nil; {
 		var visited int
-		err = v.store.whileOpen(func() (err error) {
+		err = v.catalog.health.whileOpen(func() (err error) {
 			next, visited, err = visitKeys(v.g.database, next, []byte{tag + 1}, f)
-			return v.store.fail(err)
+			return v.catalog.health.fail(err)
 		})
 		if err == nil && next != nil {
 			err = v.pace(visited)

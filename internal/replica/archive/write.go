@@ -43,9 +43,9 @@ func (s *pebbleStore) Add(cluster [16]byte, batch []*inbox.Record, bound uint64)
 func (s *pebbleStore) addRows(cluster [16]byte, batch rowSet, bound uint64) error {
 	faultpoint.Hit(faultpoint.BeforeArchive)
 	defer faultpoint.Hit(faultpoint.AfterArchive)
-	return s.write(func(w *writer) error {
+	return s.catalog.write(func(w *writer) error {
 		if w.belongsToAnother(cluster) {
-			return corrupt("the archive in %s belongs to cluster %x, not to %x", s.parent, w.cluster, cluster)
+			return corrupt("the archive in %s belongs to cluster %x, not to %x", s.disk.parent, w.cluster, cluster)
 		}
 		for _, q := range batch {
 			for _, r := range q.rows {
@@ -60,56 +60,56 @@ func (s *pebbleStore) addRows(cluster [16]byte, batch rowSet, bound uint64) erro
 }
 
 // write calls f with a writer for the generation that takes new rows.
-func (s *pebbleStore) write(f func(*writer) error) error {
-	return s.change(func() error {
-		g, err := s.writable()
+func (c *catalog) write(f func(*writer) error) error {
+	return c.change(func() error {
+		g, err := c.writable()
 		if err != nil {
 			return err
 		}
-		return f(s.newWriter(g))
+		return f(c.newWriter(g))
 	})
 }
 
-func (s *pebbleStore) writeIn(g *generation, f func(*writer) error) error {
-	return s.change(func() error { return f(s.newWriter(g)) })
+func (c *catalog) writeIn(g *generation, f func(*writer) error) error {
+	return c.change(func() error { return f(c.newWriter(g)) })
 }
 
-func (s *pebbleStore) newWriter(g *generation) *writer {
-	w := &writer{store: s, db: g, metadata: *s.metadata.Load()}
+func (c *catalog) newWriter(g *generation) *writer {
+	w := &writer{catalog: c, db: g, metadata: *c.metadata.Load()}
 	w.hidden = g.hidden.Load()
 	return w
 }
 
 // writable returns the generation that takes new rows, and creates it if necessary. No state can
 // refer to a new one until the first commit has recorded it.
-func (s *pebbleStore) writable() (_ *generation, err error) {
-	divided, list := s.usesGenerations(), s.list()
+func (c *catalog) writable() (_ *generation, err error) {
+	divided, list := c.usesGenerations(), c.list()
 	if i := slices.IndexFunc(list, func(g *generation) bool { return !divided || g.stage() == stageOpen }); i >= 0 {
 		return list[i], nil
 	}
-	g := s.newGeneration(0, status{})
+	g := c.newGeneration(0, status{})
 	if divided {
-		capacity := s.openCapacity()
-		g = s.newGeneration(s.lastNumber.Add(1), status{stage: stageOpen, capacity: capacity})
+		capacity := c.openCapacity()
+		g = c.newGeneration(c.lastNumber.Add(1), status{stage: stageOpen, capacity: capacity})
 		g.filter.Store(filter.New(capacity))
 	}
-	if err := s.makeDir(g.dir); err != nil {
+	if err := c.disk.makeDir(g.dir); err != nil {
 		return nil, err
 	}
-	if g.database, err = s.openDatabase(g, openNew); err != nil {
+	if g.database, err = c.openDatabase(g, openNew); err != nil {
 		return nil, err
 	}
-	if !s.exists() {
-		s.options.Log.Info("message archive created", "directory", g.dir)
+	if !c.exists() {
+		c.options.Log.Info("message archive created", "directory", g.dir)
 	}
-	s.generations.Store(new(append(list, g)))
+	c.generations.Store(new(append(list, g)))
 	return g, nil
 }
 
 // writer builds tables and ingests them atomically, together with its metadata.
 type writer struct {
 	metadata
-	store      *pebbleStore
+	catalog    *catalog
 	db         *generation
 	added      Size
 	compressed bool // whether to write tables as small as those of a sealed generation
@@ -221,12 +221,12 @@ func (w *writer) writeIndex(keys *keyList, put func(*sstable.Writer, []byte) err
 
 // writeTable adds a synced table to the next ingestion.
 func (w *writer) writeTable(filtered bool, fill func(*sstable.Writer) error) error {
-	fs, dir := w.store.fs, w.store.path(stagingDir)
+	fs, dir := w.catalog.disk.FS, w.catalog.disk.path(stagingDir)
 	if err := fs.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
 	name := fs.PathJoin(dir, strconv.Itoa(len(w.tables)))
-	f, err := w.store.createFile(name)
+	f, err := w.catalog.disk.createFile(name)
 	if err != nil {
 		return err
 	}
@@ -251,7 +251,7 @@ func (w *writer) ingest() error {
 
 // commit makes the tables and the metadata durable.
 func (w *writer) commit() error {
-	w.serial, w.owner = w.serial+1, w.store.options.Owner
+	w.serial, w.owner = w.serial+1, w.catalog.options.Owner
 	if err := w.writeTable(false, w.writeTo); err != nil {
 		return err
 	}
@@ -261,32 +261,32 @@ func (w *writer) commit() error {
 	if err := w.record(); err != nil {
 		return err
 	}
-	w.store.metadata.Store(new(w.metadata))
+	w.catalog.metadata.Store(new(w.metadata))
 	w.awaitCompactions()
 	return nil
 }
 
 // record stores the write outside the database, and closes a generation that is full.
 func (w *writer) record() error {
-	s := w.store
+	c := w.catalog
 	w.db.hidden.Store(w.hidden)
 	w.db.update(func(st *status) {
 		st.identity, st.size, st.since = w.serial, st.size.plus(w.added), cmp.Or(st.since, w.bound)
-		if st.stage == stageOpen && s.isFull(st, w.bound) {
+		if st.stage == stageOpen && c.isFull(st, w.bound) {
 			st.stage = stageClosed
 		}
 	})
 	if w.db.stage() == stageClosed {
-		defer s.compactionDue.Store(true)
+		defer c.compactionDue.Store(true)
 	}
-	if w.db.number == 0 && !s.cataloged.Load() {
-		return s.writeSerial(w.serial)
+	if w.db.number == 0 && !c.cataloged.Load() {
+		return c.disk.writeSerial(w.serial)
 	}
-	return s.saveCatalog(w.metadata, s.list())
+	return c.saveCatalog(w.metadata, c.list())
 }
 
 func (w *writer) awaitCompactions() {
-	for w.store.Err() == nil {
+	for w.catalog.health.Err() == nil {
 		m := w.db.Metrics()
 		w.db.diskBytes.Store(m.DiskSpaceUsage())
 		if m.Levels[0].Sublevels < maxSublevels || m.Compact.NumInProgress == 0 {

@@ -194,7 +194,8 @@ func TestDocumentedSQLErasure(t *testing.T) {
 	const remaining = `
 		SELECT message_key FROM kvonce_inbox_messages UNION ALL SELECT message_key FROM kvonce_inbox_failures
 		UNION ALL SELECT entity FROM kvonce_inbox_entities;`
-	script := rows + strings.ReplaceAll(rows, "42", "43") + doctest.Blocks(t, securityPage, "erase-sql")[0].Text
+	erase := doctest.Blocks(t, "docs/operations/sql-inbox.md", "erase-sql")[0].Text
+	script := rows + strings.ReplaceAll(rows, "42", "43") + erase
 	script = regexp.MustCompile(`'[^']*'`).ReplaceAllString(script, "CAST($0 AS BLOB)")
 
 	cmd := exec.Command(shell, "-bail", ":memory:")

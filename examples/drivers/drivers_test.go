@@ -18,7 +18,6 @@ import (
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/client/sqloutbox"
 	"github.com/kvonce/kvonce/internal/testkit/brokerserver"
-	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
 
@@ -90,8 +89,4 @@ func consumeAll(t *testing.T, s service, js jetstream.JetStream, consumer jetstr
 	}, 2*time.Minute, 20*time.Millisecond)
 	stop()
 	require.NoError(t, <-stopped)
-}
-
-func TestGuideShowsTheTestedCode(t *testing.T) {
-	doctest.Excerpts(t, "docs/sql/go-drivers.md", "examples/drivers/pgx.go", "examples/drivers/gorm.go")
 }

@@ -93,7 +93,7 @@ func replay(ctx context.Context, inbox *sqlinbox.Inbox, source consume.DeadLette
 func TestGuideShowsTheTestedCode(t *testing.T) {
 	words := func(text string) string { return strings.Join(strings.Fields(text), " ") }
 	source := words(doctest.Read(t, "examples/postgres/main.go") + doctest.Read(t, "examples/postgres/main_test.go"))
-	for _, block := range doctest.Blocks(t, "docs/sql/inbox.md", "sql-example") {
+	for _, block := range doctest.Blocks(t, "docs/sql/go.md", "sql-example") {
 		require.Contains(t, source, words(block.Text))
 	}
 }

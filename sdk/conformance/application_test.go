@@ -26,7 +26,10 @@ import (
 
 // This file runs applications that use a real framework, and counts their side effects.
 
-const frameworksGuide = "docs/messages/frameworks.md"
+const (
+	frameworksGuide = "docs/messages/frameworks.md"
+	middlewareGuide = "docs/messages/middleware.md"
+)
 
 // writeRecipe writes the page's blocks that have the marker. A block's first line names its file.
 func (p project) writeRecipe(page, marker string) {

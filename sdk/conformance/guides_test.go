@@ -24,6 +24,7 @@ import (
 
 const (
 	sharedGuide     = "docs/store/sdks.md"
+	messagesGuide   = "docs/messages/sdks.md"
 	pythonGuide     = "docs/store/python.md"
 	typescriptGuide = "docs/store/typescript.md"
 )
@@ -32,17 +33,29 @@ func TestGuides(t *testing.T) {
 	in := installedWithJava(t)
 	machine.take(t)
 	if in.classpath != "" {
-		t.Run("java", func(t *testing.T) { testJavaGuide(t, in) })
+		t.Run("java", func(t *testing.T) { testJavaGuide(t, in, javaGuide) })
+		t.Run("java messages", func(t *testing.T) { testJavaGuide(t, in, javaMessagesGuide) })
+		t.Run("java SQL", func(t *testing.T) { testJavaGuide(t, in, javaSQLGuide) })
 		t.Run("stored formats", func(t *testing.T) { testDocumentedHashes(t, in) })
 	}
 	if python := os.Getenv(pythonVariable); python != "" {
 		t.Run("python", func(t *testing.T) { testPythonGuide(t, python, pythonGuide) })
 		t.Run("python shared", func(t *testing.T) { testPythonGuide(t, python, sharedGuide) })
+		t.Run("python messages", func(t *testing.T) { testPythonGuide(t, python, messagesGuide) })
 		t.Run("python install", func(t *testing.T) { testPythonInstall(t, python) })
 	}
 	if dir := os.Getenv(nodeVariable); dir != "" {
 		t.Run("typescript", func(t *testing.T) { testTypeScriptGuide(t, dir, typescriptGuide) })
 		t.Run("typescript shared", func(t *testing.T) { testTypeScriptGuide(t, dir, sharedGuide) })
+		t.Run("typescript messages", func(t *testing.T) { testTypeScriptGuide(t, dir, messagesGuide) })
+	}
+}
+
+// Only the install commands of the clients' guides are run, so the SQL guides must not differ.
+func TestSQLGuidesHaveTheTestedInstallCommands(t *testing.T) {
+	guides := map[string]string{pythonSQLGuide: pythonGuide, typescriptSQLGuide: typescriptGuide, javaSQLGuide: javaGuide}
+	for page, tested := range guides {
+		require.Equal(t, doctest.Blocks(t, tested, "sdk-install"), doctest.Blocks(t, page, "sdk-install"), page)
 	}
 }
 
@@ -115,7 +128,7 @@ func loadGuide(t *testing.T, page, language string) (g guide) {
 	for _, b := range doctest.AllBlocks(t, page) {
 		text := localAddress.ReplaceAllString(b.Text, address)
 		switch {
-		case b.Marker == "prints":
+		case b.Marker == "prints", b.Marker == "prints-"+language:
 			g.prints = append(g.prints, strings.Split(strings.TrimSpace(text), "\n")...)
 		case b.Language == language && b.Marker == "compile":
 			g.compileOnly += text + "\n"

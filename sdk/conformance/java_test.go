@@ -16,7 +16,11 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
 
-const javaGuide = "docs/store/java.md"
+const (
+	javaGuide         = "docs/store/java.md"
+	javaMessagesGuide = "docs/messages/java.md"
+	javaSQLGuide      = "docs/sql/java.md"
+)
 
 // java returns a command with the options that make a short-lived JVM cheap. Its own warnings would
 // otherwise go to standard output.
@@ -71,8 +75,8 @@ func testJavaSQL(t *testing.T, in installation) {
 }
 
 // testJavaGuide runs the page's statements as the body of a main method.
-func testJavaGuide(t *testing.T, in installation) {
-	g := loadGuide(t, javaGuide, "java")
+func testJavaGuide(t *testing.T, in installation, page string) {
+	g := loadGuide(t, page, "java")
 	imports := regexp.MustCompile(`(?m)^import .*\n`)
 	p := project{t: t, dir: t.TempDir()}
 	p.write("Guide.java", strings.Join(imports.FindAllString(g.runnable, -1), "")+
@@ -92,7 +96,7 @@ func testDocumentedHashes(t *testing.T, in installation) {
 func TestJavaHasTheVersionOfTheOtherSDKs(t *testing.T) {
 	version := regexp.MustCompile(`"version": "(.*)"`).FindStringSubmatch(doctest.Read(t, "sdk/typescript/package.json"))
 	require.NotNil(t, version)
-	for _, file := range []string{"sdk/java/pom.xml", "sdk/java/client/pom.xml", javaGuide} {
+	for _, file := range []string{"sdk/java/pom.xml", "sdk/java/client/pom.xml", javaGuide, javaSQLGuide} {
 		require.Contains(t, doctest.Read(t, file), "<version>"+version[1]+"</version>", file)
 	}
 }

@@ -18,8 +18,6 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
 
-const outboxGuide = "docs/sql/outbox-sdks.md"
-
 // Each subtest has its own server, because it restarts it or makes its commits wait.
 func TestSQLOutbox(t *testing.T) {
 	in := installed(t)
@@ -63,13 +61,13 @@ func (in installation) outboxPrograms(t *testing.T) map[string]outboxProgram {
 	programs := map[string]outboxProgram{"go": {"", binary, binary}}
 	if in.python != "" {
 		p := project{t: t, dir: t.TempDir()}
-		p.writeRecipe(outboxGuide, "outbox-python")
+		p.writeRecipe(pythonSQLGuide, "outbox-python")
 		p.write("add.py", "import sys, accounts\nfor id in sys.argv[1:]: accounts.deposit(id, 'é', 5)")
 		programs["python"] = outboxProgram{p.dir, []string{in.python, "add.py"}, []string{in.python, "relay.py"}}
 	}
 	if in.nodeDir != "" {
 		p := nodeProject(t, in.nodeDir, nil)
-		p.writeRecipe(outboxGuide, "outbox-typescript")
+		p.writeRecipe(typescriptSQLGuide, "outbox-typescript")
 		p.write("add.mjs", `import { db, deposit } from "./accounts.mjs";
 			for (const id of process.argv.slice(2)) await deposit(id, "é", 5);
 			await db.destroy();`)

@@ -17,7 +17,7 @@ func TestSQLDrivers(t *testing.T) {
 		t.Run("python", func(t *testing.T) {
 			t.Parallel()
 			p := project{t: t, dir: t.TempDir(), env: env}
-			p.writeRecipe(sqlGuide, "asyncio")
+			p.writeRecipe(pythonSQLGuide, "asyncio")
 			p.write("test_async.py", doctest.Read(t, "sdk/python/tests/sql_async_cases.py"))
 			p.pytest(in.python)
 		})
@@ -26,7 +26,7 @@ func TestSQLDrivers(t *testing.T) {
 		t.Run("typescript", func(t *testing.T) {
 			t.Parallel()
 			p := nodeProject(t, in.nodeDir, env)
-			p.writeRecipe(sqlGuide, "query-builder")
+			p.writeRecipe(typescriptSQLGuide, "query-builder")
 			p.write("all.mjs", doctest.Read(t, "sdk/typescript/test/sqlbuilders.mjs"))
 			p.nodeTest("all.mjs")
 		})

@@ -18,7 +18,10 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
 
-const sqlGuide = "docs/sql/inbox.md"
+const (
+	pythonSQLGuide     = "docs/sql/python.md"
+	typescriptSQLGuide = "docs/sql/typescript.md"
+)
 
 // Like TestConformance, this test is not parallel: its servers would starve the other tests' clusters.
 func TestSQLInbox(t *testing.T) {
@@ -53,9 +56,9 @@ func startDatabase(t *testing.T, start func(...string) (*sqlserver.Server, error
 func testPythonSQL(t *testing.T, python string, env []string) {
 	socket := startDatabase(t, sqlserver.StartMariaDB).Socket()
 	p := project{t: t, dir: t.TempDir(), env: slices.Concat(env, []string{"KVONCE_TEST_MYSQL=" + socket})}
-	p.writeRecipe(sqlGuide, "django")
-	p.writeRecipe(sqlGuide, "sqlalchemy")
-	p.writeRecipe(sqlGuide, "alembic")
+	p.writeRecipe(pythonSQLGuide, "django")
+	p.writeRecipe(pythonSQLGuide, "sqlalchemy")
+	p.writeRecipe(pythonSQLGuide, "alembic")
 	for name, text := range map[string]string{
 		"__init__.py":            "",
 		"migrations/__init__.py": "",
@@ -98,7 +101,7 @@ func testKilledDjangoWorker(t *testing.T, p project, python string) {
 
 func testTypeScriptSQL(t *testing.T, nodeDir string, env []string) {
 	p := nodeProject(t, nodeDir, env)
-	p.write("recipe.mjs", doctest.Blocks(t, sqlGuide, "node-postgres")[0].Text)
+	p.write("recipe.mjs", doctest.Blocks(t, typescriptSQLGuide, "node-postgres")[0].Text)
 	p.write("sql.mjs", doctest.Read(t, "sdk/typescript/test/sql.mjs"))
 	p.nodeTest("sql.mjs")
 }

@@ -20,6 +20,8 @@ var (
 	sectionStart  = regexp.MustCompile(`(?m)^#{2,} `)
 	tableLines    = regexp.MustCompile(`(?m)(^ *\|.*\n?)+`)
 	fencedBlock   = regexp.MustCompile("(?ms)^ *```.*?^ *```")
+
+	troubleshootingSection = regexp.MustCompile(`(?ms)^## Troubleshooting$.*?(^## |\z)`)
 )
 
 // unmarkedRemedies returns the headings of the sections, and the rows of the remedy tables, that
@@ -40,13 +42,17 @@ func unmarkedRemedies(page string) (unmarked []string) {
 	return unmarked
 }
 
-// Each remedy in the troubleshooting page names the test that executes it. See CONTRIBUTING.md.
+// Each remedy in the troubleshooting page, or in another page's section of that name, names the
+// test that executes it. See CONTRIBUTING.md.
 func TestEveryRemedyNamesItsTest(t *testing.T) {
 	for _, remedy := range unmarkedRemedies(doctest.Read(t, "docs/operations/troubleshooting.md")) {
 		t.Errorf("troubleshooting.md: add <!-- tested by: TestName --> to: %s", remedy)
 	}
 	tests := testSources(t)
 	for _, page := range doctest.Pages(t) {
+		for _, remedy := range unmarkedRemedies(troubleshootingSection.FindString(doctest.Read(t, page))) {
+			t.Errorf("%s: add <!-- tested by: TestName --> to: %s", page, remedy)
+		}
 		for _, mark := range testedBy.FindAllStringSubmatch(doctest.Read(t, page), -1) {
 			for name := range strings.SplitSeq(mark[1], ",") {
 				name, _, _ = strings.Cut(strings.TrimSpace(name), "/") // Only the top-level test is checked.

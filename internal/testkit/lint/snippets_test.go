@@ -70,7 +70,7 @@ var (
 	url, queueURL, deadLetterQueueURL string
 )
 `
-	// sqlVariables replaces the handler, and adds the variables of the SQL inbox's guide.
+	// sqlVariables replaces the handler, and adds the variables of the SQL and broker guides.
 	sqlVariables = "db *sql.DB, inbox *sqlinbox.Inbox, debit sqlinbox.Handler, message client.Message"
 	function     = `
 func _(ctx context.Context, t *testing.T, c *client.Client, mux *http.ServeMux, charge http.HandlerFunc, userOf func(*http.Request) string, %s) error {
@@ -94,7 +94,7 @@ func TestDocExamplesCompile(t *testing.T) {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		variables := ""
-		if strings.Contains(page, "/docs/sql/") || strings.HasSuffix(page, "sql-inbox.md") {
+		if strings.Contains(page, "/docs/sql/") || strings.Contains(page, "/docs/brokers/") {
 			variables = sqlVariables
 		}
 		for _, at := range goBlock.FindAllSubmatchIndex(text, -1) {

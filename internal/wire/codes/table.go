@@ -85,7 +85,7 @@ var Table = []Group{
 			{"CLIENTS_FULL", "the maximum number of clients is registered", 507, 7, "ErrClientsFull", "", ""},
 		}},
 	{"Messages",
-		"The [HTTP guide](../store/http.md#respond-to-the-queue) explains how to handle these codes.", []Row{
+		"The [HTTP guide](../messages/http.md#respond-to-the-queue) explains how to handle these codes.", []Row{
 			{"IN_PROGRESS", "another worker holds the lease on the message or its entity, or an operator has stopped the message", 409, 5, "ErrInProgress", "", "InProgressError"},
 			{"CONFLICT", "a different message has the same key; this one was dead-lettered", 422, 4, "ErrConflict", "", "ConflictError"},
 			{"STALE", "a message with the same or a higher sequence was already applied for this entity", 409, 4, "ErrStale", "", ""},
@@ -119,7 +119,7 @@ var Table = []Group{
 			{"JOURNAL_LOCKED", "another process is using the journal", 0, 0, "", "", ""},
 		}},
 	{"HTTP middleware only",
-		"The middleware for [Go](../store/go-client.md), [ASGI and Express](../messages/frameworks.md) returns these codes, with the status shown, in addition to those above.", []Row{
+		"The [middleware](../messages/middleware.md) for Go, ASGI and Express returns these codes, with the status shown, in addition to those above.", []Row{
 			{"NOT_RECORDED", "504: the handler ran, but its response may not be stored; retry with the same key", 0, 0, "", "", ""},
 			{"ANSWER_ENCODED", "406: the stored response has a content encoding that the retry does not accept", 0, 0, "", "", ""},
 			{"BODY_CONSUMED", "500: an outer handler consumed the body, so the request cannot be fingerprinted", 0, 0, "", "", ""},

@@ -27,7 +27,10 @@ export class KvonceError extends Error {
   /** The HTTP status, if a response caused the error. */
   readonly status: number | undefined;
   readonly action: Action;
-  /** The key of a write. Repeat the call with it to resolve an unknown outcome. */
+  /**
+   * The key of a write. Repeat the call with it to resolve an unknown outcome. A session's write has
+   * no key and must not be repeated: pass the error to the session's `resolve` instead.
+   */
   readonly idempotencyKey: string | undefined;
   /** The delay that the cluster suggests before the next call. */
   readonly retryAfterMs: number | undefined;

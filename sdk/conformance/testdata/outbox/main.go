@@ -1,4 +1,4 @@
-// Command outbox is the Go counterpart of the programs in docs/sql/outbox-sdks.md. It adds an event
+// Command outbox is the Go counterpart of the SDKs' outbox programs in docs/sql. It adds an event
 // for each argument, or runs a relay if it has none. TestSQLOutbox builds it in the examples module.
 package main
 

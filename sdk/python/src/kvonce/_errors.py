@@ -15,7 +15,7 @@ class KvonceError(Exception):
         outcome: Whether the call took effect.
         status: The HTTP status, or None if there was no response.
         action: What to do with the delivery of a message for which `once` failed.
-        idempotency_key: The key with which to repeat a write.
+        idempotency_key: The key with which to repeat a write. A session's write has none, and must not be repeated.
         retry_after: The number of seconds that the cluster suggests waiting, if any.
         stopped: Whether an operator has stopped the message.
     """
@@ -67,7 +67,11 @@ class UnavailableError(KvonceError):
 
 
 class OutcomeUnknownError(KvonceError):
-    """The call may have taken effect. Repeat it with `idempotency_key`, or the same message key."""
+    """The call may have taken effect, or may still.
+
+    Repeat it only with `idempotency_key`, or the same message key. A session's write has neither, so
+    pass the error to the session's `resolve` instead.
+    """
 
 
 class ConflictError(KvonceError):

@@ -21,23 +21,27 @@ func (w *writer) withoutRepeats(sorted []queueRows) (_ []queueRows, err error) {
 			return g.seal == nil || g.seal.mayHave(q.queue, q.key(q.rows[0]).since(), endOfTime)
 		}
 		if err == nil && slices.ContainsFunc(sorted, mayRepeat) {
-			sorted, err = g.withoutOwnRows(sorted)
+			sorted, err = g.withoutOwnRows(sorted, func(row) bool { return true })
 		}
 	}
 	return sorted, err
 }
 
-// withoutOwnRows keeps a stored row only if it has a result that the stored copy has lost.
-func (g *generation) withoutOwnRows(sorted []queueRows) ([]queueRows, error) {
+// withoutOwnRows filters out the selected rows that the generation already has. It keeps such a row
+// only if it has a result that the stored copy has lost.
+func (g *generation) withoutOwnRows(sorted []queueRows, selected func(row) bool) ([]queueRows, error) {
 	it, err := g.NewIter(within(rowTag))
 	if err != nil {
 		return nil, err
 	}
 	for i, q := range sorted {
+		if !slices.ContainsFunc(q.rows, selected) {
+			continue
+		}
 		if it.SeekGE(q.key(q.rows[0])) && bytes.Compare(it.Key(), rowsAt(q.queue, endOfTime)) < 0 {
 			// The buffer's readers share the rows.
 			sorted[i].rows = slices.DeleteFunc(slices.Clone(q.rows), func(r row) bool {
-				return advanceTo(it, q.key(r)) && (r.resultGone || bytes.Equal(it.Value(), q.value(r)))
+				return selected(r) && advanceTo(it, q.key(r)) && (r.resultGone || bytes.Equal(it.Value(), q.value(r)))
 			})
 		}
 		err = errors.Join(err, it.Error())

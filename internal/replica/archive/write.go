@@ -1,7 +1,6 @@
 package archive
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -130,7 +129,9 @@ func (w *writer) add(batch rowSet) (err error) {
 			index.addIndexKey(q.queue, r.hash, q.key(r).since())
 		}
 	}
-	if queues, err = w.withoutStoredResults(queues); err != nil {
+	// A row whose result has expired must not overwrite its stored copy, which may still hold a
+	// result that an older state needs. Only cleanup may remove the result.
+	if queues, err = w.db.withoutOwnRows(queues, func(r row) bool { return r.resultGone }); err != nil {
 		return err
 	}
 	if err := w.writeQueues(queues); err != nil {
@@ -141,33 +142,6 @@ func (w *writer) add(batch rowSet) (err error) {
 	}
 	w.db.addToFilter(&index)
 	return w.commit()
-}
-
-// withoutStoredResults filters out the rows that have an expired result and are already stored.
-// Such a row must not be overwritten, because it may still hold a result that an older state needs.
-// Only cleanup may remove the result.
-func (w *writer) withoutStoredResults(sorted []queueRows) ([]queueRows, error) {
-	it, err := w.db.NewIter(within(rowTag))
-	if err != nil {
-		return nil, err
-	}
-	exhausted := false
-	for i, q := range sorted {
-		if !slices.ContainsFunc(q.rows, func(r row) bool { return r.resultGone }) {
-			continue
-		}
-		// The buffer's readers share the rows.
-		sorted[i].rows = slices.DeleteFunc(slices.Clone(q.rows), func(r row) bool {
-			if !r.resultGone || exhausted {
-				return false
-			}
-			if !it.Valid() || bytes.Compare(it.Key(), q.key(r)) < 0 {
-				exhausted = !it.SeekGE(q.key(r))
-			}
-			return !exhausted && bytes.Equal(it.Key(), q.key(r))
-		})
-	}
-	return slices.DeleteFunc(sorted, func(q queueRows) bool { return len(q.rows) == 0 }), it.Close()
 }
 
 func (w *writer) writeRows(records []*inbox.Record) error {

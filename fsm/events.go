@@ -115,8 +115,9 @@ func (k *keyspace) recordMutations(now uint64, removal EventType) {
 		k.clearMutations()
 	}
 	add := func(t EventType, data string, deleted *deletedRange) {
-		k.mutations = append(k.mutations, Mutation{Event{t, k.revision, data}, deleted})
-		k.mutationBytes += eventOverhead + len(data)
+		event := Event{t, k.revision, data}
+		k.mutations = append(k.mutations, Mutation{event, deleted})
+		k.mutationBytes += event.Size()
 	}
 	for i := range k.undo {
 		u := &k.undo[i]

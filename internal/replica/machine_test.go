@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/replica/watch"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/registry"
 )
@@ -45,9 +46,8 @@ func TestApplyBatchKeepsResponsesOnlyForInFlightEntries(t *testing.T) {
 	require.EqualValues(t, 32, m.View().Revision())
 }
 
-func TestMachineRetainsOnlyItsLatestMutations(t *testing.T) {
-	slow.Test(t)
-	m := quietMachine(func(err error) { t.Error(err) })
+// exceedMutationLimit applies 150 appends to one large value, without publishing them.
+func exceedMutationLimit(m *machine) {
 	for i, size := range append([]int{900 << 10}, make([]int, 149)...) {
 		grow := fsm.Command{Kind: fsm.Append, Op: fsm.Op{Kind: fsm.Append, Key: []byte("k"), Value: make([]byte, size+1)}}
 		entry := fsm.Entry{Items: []fsm.Item{
@@ -56,7 +56,33 @@ func TestMachineRetainsOnlyItsLatestMutations(t *testing.T) {
 		}}
 		m.applyEntry(&raft.Log{Index: uint64(i + 1), Data: entry.Encode(nil)})
 	}
+}
+
+func TestMachineRetainsOnlyItsLatestMutations(t *testing.T) {
+	slow.Test(t)
+	m := quietMachine(func(err error) { t.Error(err) })
+	exceedMutationLimit(m)
 	require.EqualValues(t, 147, m.mutations[0].Revision())
+}
+
+func TestDroppedMutationsResetALiveWatcher(t *testing.T) {
+	slow.Test(t)
+	synctest.Test(t, func(t *testing.T) {
+		m := quietMachine(func(err error) { t.Error(err) })
+		m.watches = watch.NewHub(1 << 30) // large enough to evict nothing
+		go m.watches.Run(t.Context())
+		w, err := m.watches.Watch(watch.Range{}, 0)
+		require.NoError(t, err)
+		<-w.Ready()
+		_, err = w.Next(nil)
+		require.NoError(t, err)
+
+		exceedMutationLimit(m)
+		m.notifyWatchers(m.View(), m.state)
+		<-w.Ready()
+		_, err = w.Next(nil)
+		require.ErrorIs(t, err, watch.ErrHistoryGone, "the watcher must not skip the dropped events")
+	})
 }
 
 func TestG6CorruptSnapshotFromTheLeaderStopsTheNode(t *testing.T) {

@@ -55,6 +55,9 @@ var snapshotSaveCommand = &command{
 
 // hintIfBehind warns before a rescue from a node that lacks writes which another node has applied.
 func (a *app) hintIfBehind(ctx context.Context, c *client.Client) {
+	if a.output == "json" { // Hints are not printed, so there is no reason to wait for the members.
+		return
+	}
 	defer a.watchdog.Pause()()                   // The status requests have a limit of their own.
 	all, _ := collectStatus(ctx, c, a.endpoints) // Saving reports a denial too.
 	if newest, behind := newerSource(all, a.endpoints); behind {

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"bytes"
-	byteorder "encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -10,9 +8,9 @@ import (
 	"os"
 	"strconv"
 	"strings"
-	"unicode/utf16"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/sys/typed"
 )
 
 // A key list has one message key per line, optionally followed by a tab and a version. A key that
@@ -80,24 +78,10 @@ func parseKeyList(b []byte) (keys []client.MessageRef, err error) {
 	return keys, nil
 }
 
-// decodeText converts UTF-16 with a byte order mark, which Windows PowerShell writes, to UTF-8.
+// decodeText converts UTF-16 to UTF-8, and leaves malformed input to the caller's parser.
 func decodeText(b []byte) string {
-	var order byteorder.ByteOrder
-	switch {
-	case len(b)%2 != 0:
-		return string(b)
-	case bytes.HasPrefix(b, []byte{0xff, 0xfe}):
-		order = byteorder.LittleEndian
-	case bytes.HasPrefix(b, []byte{0xfe, 0xff}):
-		order = byteorder.BigEndian
-	default:
-		return string(b)
-	}
-	units := make([]uint16, len(b)/2)
-	for i := range units {
-		units[i] = order.Uint16(b[2*i:])
-	}
-	return string(utf16.Decode(units))
+	text, _ := typed.DecodeText(b)
+	return string(text)
 }
 
 // parseKeyLine parses one entry. It does not trim a key, because "a " and "a" are different

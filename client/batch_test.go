@@ -304,3 +304,22 @@ func TestLargeResponsesArriveOnASlowLink(t *testing.T) {
 		requireErrors(t, results, nil, nil, nil)
 	})
 }
+
+func TestLargeBatchResponseArrivesOnASlowLink(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		c, spy := f.spiedConsumer()
+		defer c.client.shutDown()
+		f.store("large", strings.Repeat("x", 80<<10)) // three values fit into one response
+		items := f.counting(3)
+		for _, item := range items {
+			item.Txn.Then(OpGet("large"))
+		}
+		f.readTime.Store(int64(25 * time.Microsecond)) // the response takes three times timing.silence
+		results := c.ProcessBatch(within(t, 2*time.Minute), items)
+		f.readTime.Store(0)
+		time.Sleep(time.Second) // lets delayed reads finish, in virtual time
+		requireErrors(t, results, nil, nil, nil)
+		require.EqualValues(t, len(items), spy.batched.Load(), "the batch is sent once")
+		require.Zero(t, spy.singles.Load())
+	})
+}

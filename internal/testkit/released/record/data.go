@@ -67,6 +67,10 @@ func (n *node) writeRemainingData(ctx context.Context, dir string) (s *recordedS
 	if err := errors.Join(n.createTombstone(ctx), n.createCrashedMessage(ctx)); err != nil {
 		return nil, err
 	}
+	batches, err := n.createGenerations(ctx, filepath.Join(dir, "node"))
+	if err != nil {
+		return nil, err
+	}
 	if err := n.enableAuthentication(ctx); err != nil {
 		return nil, err
 	}
@@ -91,7 +95,7 @@ func (n *node) writeRemainingData(ctx context.Context, dir string) (s *recordedS
 		return nil, err
 	}
 	s.Responses, err = n.exchanges(ctx, slices.Concat(reads, userReads, levelThreeReads, ephemeralReads, levelFourReads,
-		retries(), []step{crashedMessage, sequenced}))
+		batches, retries(), []step{crashedMessage, sequenced}))
 	if err != nil {
 		return nil, err
 	}

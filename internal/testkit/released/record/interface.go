@@ -44,7 +44,8 @@ func (n *node) sessionResponses(ctx context.Context) (list []string, err error) 
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, c.Close(ctx)) }()
-	for _, s := range slices.Concat(session, reads, levelTwo, levelThree, levelThreeReads, levelFour, levelFourReads) {
+	for _, s := range slices.Concat(session, reads, levelTwo, levelThree, levelThreeReads, levelFour, levelFourReads,
+		levelFive) {
 		a, err := n.do(ctx, s)
 		if err != nil {
 			return nil, err

@@ -185,3 +185,16 @@ var levelFourReads = []step{
 	{Request: "POST /v1/inbox/process/shipping/next", Input: `{"entity":"parcel","sequence":2}`},
 	{Request: "kvclient inbox process shipping unseen --body anything"},
 }
+
+// levelFive exercises the features that release 0.5.0 added (feature level 5). The messages of its
+// batch are applied, duplicated, in conflict, rejected and skipped. See also levelfive.go.
+var levelFive = []step{
+	{Request: "kvclient settings set inbox_records=5000000000 inbox_bytes=8TiB"},
+	{Request: "kvclient capacity --rate 200/s"},
+	{Request: "POST /v1/inbox/process-batch/tickets", Input: `{"messages":[
+		{"key":"sold","body":"1","result":"seat 1","txn":{"then":[{"increment":{"key":"sold","by":1}}]}},
+		{"key":"sold","body":"1"},
+		{"key":"sold","body":"2"},
+		{"key":"refund","entity":"show","sequence":1,"txn":{"then":[{"increment":{"key":"sold","by":-2,"min":0}}]}},
+		{"key":"skipped","entity":"show","sequence":2}]}`},
+}

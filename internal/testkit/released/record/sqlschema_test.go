@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client/sqlinbox"
+	"github.com/kvonce/kvonce/client/sqloutbox"
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
@@ -17,14 +18,21 @@ import (
 // and a migration. The SDKs' statements are generated from the same files, and the tests in
 // client/sqlinbox/integration use the rows that are recorded next to them.
 func TestReleasedSQLSchemaIsUnchanged(t *testing.T) {
-	for _, version := range withLevel4 {
+	requireRecordedSchemas(t, withLevel4, ".schema.sql", sqlinbox.Schema)
+	requireRecordedSchemas(t, withLevel5, ".outbox.schema.sql", sqloutbox.Schema)
+}
+
+func requireRecordedSchemas[Option any](
+	t *testing.T, versions []string, suffix string, schema func(sqlinbox.Dialect, ...Option) (string, error),
+) {
+	for _, version := range versions {
 		for _, dialect := range []sqlinbox.Dialect{sqlinbox.Postgres, sqlinbox.MySQL, sqlinbox.SQLite} {
-			recorded, err := os.ReadFile(filepath.Join(recordDir(version), "sql", string(dialect)+".schema.sql"))
+			recorded, err := os.ReadFile(filepath.Join(recordDir(version), "sql", string(dialect)+suffix))
 			require.NoError(t, err)
-			current, err := sqlinbox.Schema(dialect)
+			current, err := schema(dialect)
 			require.NoError(t, err)
 			require.Equal(t, statements(string(recorded)), statements(current),
-				"the %s schema differs from that of release %s", dialect, released.Numbers[version])
+				"the schema differs from %s%s of release %s", dialect, suffix, released.Numbers[version])
 		}
 	}
 }

@@ -36,15 +36,16 @@ func Batches(ops []history.Operation, expect Expect) history.Verdict {
 	for _, op := range ops {
 		for _, d := range op.Deliveries {
 			f.checkBatchDelivery(&op, d, effects[batchMessage{d.Entity, d.Sequence}], expect)
-			replays += boolToInt(d.Replayed)
 		}
 		batched += boolToInt(op.Batched())
+		replays += boolToInt(op.BatchReplayed())
 		singly += boolToInt(op.Split() && !op.Batched())
 		combined += boolToInt(op.Kind == history.Consume && op.Number > 0)
 	}
 	f.needAtLeast("calls that ran as a batch", batched, 1)
 	f.needAtLeast("calls that fell back to single messages", singly, expect.BatchFallbacks)
-	return f.verdict("%d messages of %d entities, %d calls as a batch, %d singly, %d runs with batches, %d replayed responses",
+	f.needAtLeast("replayed batches", replays, expect.BatchReplays)
+	return f.verdict("%d messages of %d entities, %d calls as a batch, %d singly, %d runs with batches, %d replayed batches",
 		len(effects), len(ledger.Values), batched, singly, combined, replays)
 }
 

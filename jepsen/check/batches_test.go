@@ -74,3 +74,12 @@ func TestBatchesNeedsEvidence(t *testing.T) {
 	requireResult(t, history.Undecided, r.check(check.Expect{BatchFallbacks: 1}), "no call ran as a batch")
 	requireResult(t, history.Undecided, check.Batches(nil, check.Expect{}), "the ledger was not read")
 }
+
+func TestBatchesNeedsAReplayedBatch(t *testing.T) {
+	r, expect := newBatchRun(), check.Expect{BatchReplays: 1}
+	requireResult(t, history.Undecided, r.check(expect), "the inbox found a duplicate, but nothing was replayed")
+	r.first[0].Replayed = true
+	requireResult(t, history.Undecided, r.check(expect), "the replayed call may not have been a batch")
+	r.second[0].Replayed = true
+	requireResult(t, history.Pass, r.check(expect), "a batch was replayed")
+}

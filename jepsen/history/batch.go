@@ -45,6 +45,11 @@ func (op Operation) Batched() bool {
 	return entries < receipts
 }
 
+// BatchReplayed reports whether op ran as a batch, and got the stored response of an earlier attempt.
+func (op Operation) BatchReplayed() bool {
+	return op.Batched() && slices.ContainsFunc(op.Deliveries, func(d Delivery) bool { return d.Replayed })
+}
+
 // Split reports whether the receipts of op come from more than one log entry.
 func (op Operation) Split() bool {
 	_, entries := op.receiptsAndEntries()

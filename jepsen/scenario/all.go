@@ -79,7 +79,7 @@ func killLeader() *Scenario {
 	return &Scenario{
 		Name:      "kill-leader",
 		About:     "the leader is killed repeatedly; no acknowledged write is lost or applied twice",
-		Workloads: allWorkloads, Workers: 3, Rate: 60, Copiers: 1, Batches: true,
+		Workloads: allWorkloads, Workers: 3, Rate: 60, Copiers: 1, Batches: true, Summary: true,
 		Steps:  During(time.Second, time.Second, repeat(4, fault.Kill(fault.Leader))...),
 		Expect: check.Expect{Applied: atLeast(30, history.Append, history.List, history.Increment, history.Put, history.Balances, history.Transfer), LeaderChanges: 3, Replayed: 10, Kills: 4, FaultWindows: true},
 		Gap:    8 * time.Second,

@@ -34,7 +34,7 @@ func batchLimits() *Scenario {
 		Backend: cluster.Loopback, Flags: []string{"--setting=client_answer_bytes=65536"}, ArchiveRecords: []int{100, 200, 50},
 		Workloads: countersOnly, Workers: 1, Rate: 10, NoBackground: true,
 		Steps:  func(ctx context.Context, r *Run) error { return (&batchRun{tenants: &tenants{Run: r}}).run(ctx) },
-		Expect: check.Expect{Faults: names, Kills: 1, WithheldOps: true},
+		Expect: check.Expect{Faults: names, Kills: 1, BatchReplays: 1, WithheldOps: true},
 	}
 }
 
@@ -53,7 +53,7 @@ type batchStep struct {
 
 func (b *batchRun) steps() []batchStep {
 	return []batchStep{
-		{"drop-answers", fault.DropAnswers(0.3), wasReplayed},
+		{"drop-answers", fault.DropAnswers(0.3), history.Operation.BatchReplayed},
 		{"kill", withLostResponses(fault.Kill(fault.Leader)), history.Operation.Batched},
 		// Confirm is polled, so the clients expire repeatedly until that hits a batch that has run.
 		{"expiry", fault.Fault{Confirm: withLostResponses(fault.Fault{Inject: do(b.expireSenders)}).Inject}, wasResent},
@@ -113,10 +113,6 @@ func (b *batchRun) inject(ctx context.Context, step batchStep) error {
 		})
 	}
 	return f.For(ctx, b.Env, 300*time.Millisecond)
-}
-
-func wasReplayed(op history.Operation) bool {
-	return op.Batched() && slices.ContainsFunc(op.Deliveries, func(d history.Delivery) bool { return d.Replayed })
 }
 
 // wasResent reports whether a message was a duplicate of an earlier request of the same call.

@@ -38,6 +38,9 @@ type Scenario struct {
 	ArchiveRecords []int
 	// Steady requires that memory and disk use are flat after a warm-up.
 	Steady bool
+	// Summary makes the jepsen command report what a passing run has shown. It suits only scenarios
+	// that may lose no acknowledged write, unlike those that restore an earlier point.
+	Summary bool
 	// Accidents makes the nodes log to pipes, and adds the checkers of an accidents round.
 	Accidents bool
 	// Unpinned lets every worker use all nodes. Set it for runs in which any node may leave the

@@ -100,6 +100,8 @@ func (r *runner) runOne(ctx context.Context, s *scenario.Scenario, seed uint64) 
 		fmt.Println("to reproduce:", run.Command)
 	} else if s.Steady {
 		printVerdicts(result.Verdicts) // Print the verdicts even after a pass, because they contain the measurements.
+	} else if s.Summary {
+		fmt.Print(summaryOfPass(check.Count(result.Operations, result.Events)))
 	}
 	err = errors.Join(visualizeFailure(dir, run), report.Write(dir, run))
 	if worst == history.Pass {
@@ -206,6 +208,12 @@ func removeNodeData(dir string) error {
 	return err
 }
 
+// summaryOfPass describes a run that all checkers have passed, which is the evidence for its last line.
+func summaryOfPass(a check.Activity) string {
+	return fmt.Sprintf("  %d leader kills, %d acknowledged writes, %d replayed responses\n"+
+		"  no acknowledged write was lost or repeated\n", a.LeaderExits, a.Acknowledged, a.Replayed)
+}
+
 // printVerdicts prints each verdict and up to 10 of its violations.
 func printVerdicts(verdicts []history.Verdict) {
 	for _, v := range verdicts {
@@ -240,16 +248,12 @@ func (r *runner) finish() error {
 func (c *soakStats) add(r *scenario.Result) {
 	c.rounds++
 	c.operations += len(r.Operations)
+	activity := check.Count(r.Operations, r.Events)
+	c.replayed += activity.Replayed
+	c.exits += activity.Exits
+	c.leaderExits += activity.LeaderExits
 	var ends []int64
 	for _, op := range r.Operations {
-		if op.Replayed {
-			c.replayed++
-		}
-		for _, a := range op.Attempts {
-			if a.Replayed {
-				c.replayed++
-			}
-		}
 		if op.Kind.Writes() && op.Outcome == history.Applied {
 			ends = append(ends, op.End)
 		}
@@ -258,18 +262,9 @@ func (c *soakStats) add(r *scenario.Result) {
 	for i := 1; i < len(ends); i++ {
 		c.longestGap = max(c.longestGap, time.Duration(ends[i]-ends[i-1]))
 	}
-	leader := ""
 	for _, e := range r.Events {
-		switch e.Type {
-		case history.FaultConfirmed:
+		if e.Type == history.FaultConfirmed {
 			c.faults[e.Fault]++
-		case history.Leader:
-			leader = e.Node
-		case history.Exited:
-			if c.exits++; e.Node == leader {
-				c.leaderExits++
-				leader = ""
-			}
 		}
 	}
 }

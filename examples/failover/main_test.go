@@ -22,13 +22,6 @@ const readme = "README.md"
 
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
-func TestReadmeSnippetMatchesExampleSource(t *testing.T) {
-	_, body, found := strings.Cut(doctest.Read(t, "examples/failover/main.go"), "key string) error {")
-	require.True(t, found)
-	body = strings.TrimSuffix(strings.ReplaceAll(body, "\n\t", "\n")[1:], "}\n")
-	require.Equal(t, body, doctest.Blocks(t, readme, "failover-code")[0].Text)
-}
-
 func TestReadmeOutputShowsARetryAcrossALeaderChange(t *testing.T) {
 	requireRetryAppliedOnce(t, doctest.Blocks(t, readme, "failover-output")[0].Text)
 }

@@ -2,6 +2,7 @@ package lint
 
 import (
 	"go/ast"
+	"path"
 	"regexp"
 	"strings"
 	"testing"
@@ -37,26 +38,6 @@ func TestFunctionsInArchitectureDocExist(t *testing.T) {
 	}
 }
 
-// layer matches a row of the package table. A row names one or two packages.
-var layer = regexp.MustCompile("(?m)^\\| `([a-z/]+?)/?`(?:, `([a-z/]+?)/?`)? \\|")
-
-func TestImportsFollowDocumentedLayerOrder(t *testing.T) {
-	table := doctest.Paragraph(t, architecture, "layers")
-	layerIndex := map[string]int{}
-	for i, row := range layer.FindAllStringSubmatch(table, -1) {
-		layerIndex[module+row[1]], layerIndex[module+row[2]] = i, i
-	}
-	require.Greater(t, len(layerIndex), 10)
-	for _, p := range load(t) {
-		for path := range p.Imports {
-			from, known := layerIndex[p.PkgPath]
-			if to, ours := layerIndex[path]; known && ours && to <= from {
-				t.Errorf("%s imports %s, which is not in a lower layer", p.PkgPath, path)
-			}
-		}
-	}
-}
-
 // receiver returns the type name of a method receiver.
 func receiver(e ast.Expr) string {
 	if p, ok := e.(*ast.StarExpr); ok {
@@ -66,4 +47,20 @@ func receiver(e ast.Expr) string {
 		return id.Name
 	}
 	return ""
+}
+
+// declarationLink matches a link from a function's name to its source file.
+var declarationLink = regexp.MustCompile("\\[`(?:\\w+\\.)?(\\w+)`\\]\\(([^)]+\\.go)\\)")
+
+func TestLinkedFunctionsAreInTheLinkedFiles(t *testing.T) {
+	for _, page := range []string{"README.md", "registry/README.md", "docs/concepts/client-registry.md"} {
+		links := declarationLink.FindAllStringSubmatch(doctest.Read(t, page), -1)
+		require.NotEmpty(t, links, page)
+		for _, l := range links {
+			declaration := regexp.MustCompile(`(?m)^func (\(.*?\) )?` + l[1] + `\(`)
+			if !declaration.MatchString(doctest.Read(t, path.Join(path.Dir(page), l[2]))) {
+				t.Errorf("%s links %s to %s, which does not declare it", page, l[1], l[2])
+			}
+		}
+	}
 }

@@ -91,7 +91,7 @@ func FuzzEnvelope(f *testing.F) {
 			}
 		}
 		encoding, payload := Raw, text
-		if !isText(text) {
+		if !adapter.IsXMLText([]byte(text)) {
 			encoding, payload = Base64, base64.StdEncoding.EncodeToString([]byte(text))
 		}
 		for envelope, marshal := range map[Envelope]func(any) ([]byte, error){XML: xml.Marshal, JSON: json.Marshal} {

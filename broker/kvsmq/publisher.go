@@ -7,8 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"strings"
-	"unicode/utf8"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
 	"github.com/kvonce/kvonce/client/sqloutbox"
@@ -45,7 +43,7 @@ func eventMessage(e sqloutbox.Event, encoding Encoding) (m content, err error) {
 		m.MessageBody = base64.StdEncoding.EncodeToString(e.Body)
 	}
 	for name, value := range e.AllHeaders() {
-		if !validPropertyName.MatchString(name) || !isText(value) || len(value) > maxPropertyLength {
+		if !validPropertyName.MatchString(name) || !adapter.IsXMLText([]byte(value)) || len(value) > maxPropertyLength {
 			return m, fmt.Errorf("SMQ does not allow the name or the value of the header %s", name)
 		}
 		m.UserProperties = append(m.UserProperties, property{name, value, "STRING"})
@@ -55,7 +53,7 @@ func eventMessage(e sqloutbox.Event, encoding Encoding) (m content, err error) {
 		err = errors.New("the encoding must be Raw or Base64")
 	case !validQueueName.MatchString(e.Topic):
 		err = fmt.Errorf("the topic %q is not the name of an SMQ queue", e.Topic)
-	case !isText(m.MessageBody):
+	case !adapter.IsXMLText([]byte(m.MessageBody)):
 		err = errors.New("an SMQ body must not be empty, and binary data needs the encoding Base64")
 	case len(m.UserProperties) > maxProperties:
 		err = fmt.Errorf("the event has %d headers, including its keys, but SMQ allows %d", len(m.UserProperties), maxProperties)
@@ -63,13 +61,6 @@ func eventMessage(e sqloutbox.Event, encoding Encoding) (m content, err error) {
 		err = fmt.Errorf("the encoded event has %d bytes, but SMQ allows %d", m.size(), maxMessageBytes)
 	}
 	return m, err
-}
-
-// isText reports whether text is not empty and has no character that encoding/xml would replace.
-func isText(text string) bool {
-	return text != "" && utf8.ValidString(text) && !strings.ContainsFunc(text, func(r rune) bool {
-		return r < ' ' && r != '\t' && r != '\n' && r != '\r' || r == 0xFFFE || r == 0xFFFF
-	})
 }
 
 // EventKey is the Config.Key function for messages that an outbox has published.

@@ -1,7 +1,6 @@
 package kvsqs
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -9,7 +8,6 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
@@ -67,24 +65,17 @@ func CheckEvent(e sqloutbox.Event) error {
 	switch {
 	case !validQueueName.MatchString(e.Topic):
 		return fmt.Errorf("the topic %q is not the name of an SQS queue", e.Topic)
-	case !isText(e.Body):
+	case !adapter.IsXMLText(e.Body):
 		return errors.New("an SQS body must be non-empty UTF-8 text; encode binary data with base64")
 	case len(headers) > maxAttributes:
 		return fmt.Errorf("the event has %d headers, including its keys, but SQS allows %d", len(headers), maxAttributes)
 	}
 	for name, value := range headers {
-		if invalidAttribute.MatchString(name) || !isText([]byte(value)) {
+		if invalidAttribute.MatchString(name) || !adapter.IsXMLText([]byte(value)) {
 			return fmt.Errorf("SQS does not allow the name or the value of the header %s", name)
 		}
 	}
 	return nil
-}
-
-// isText reports whether text is not empty and has only the characters that XML allows.
-func isText(text []byte) bool {
-	return len(text) > 0 && utf8.Valid(text) && !bytes.ContainsFunc(text, func(r rune) bool {
-		return r < ' ' && r != '\t' && r != '\n' && r != '\r' || r == 0xFFFE || r == 0xFFFF
-	})
 }
 
 // EventKey is the Config.Key function for messages that an outbox has published.

@@ -1,7 +1,9 @@
 package adapter
 
 import (
+	"bytes"
 	"errors"
+	"unicode/utf8"
 
 	"github.com/kvonce/kvonce/client/sqloutbox"
 )
@@ -12,4 +14,11 @@ func EventKey(header string) (string, error) {
 		return "", errors.New("the message has no " + sqloutbox.KeyHeader + " header")
 	}
 	return header, nil
+}
+
+// IsXMLText reports whether text is not empty and has only the characters that XML allows.
+func IsXMLText(text []byte) bool {
+	return len(text) > 0 && utf8.Valid(text) && !bytes.ContainsFunc(text, func(r rune) bool {
+		return r < ' ' && r != '\t' && r != '\n' && r != '\r' || r == 0xFFFE || r == 0xFFFF
+	})
 }

@@ -2,52 +2,28 @@ package kvsqs
 
 import (
 	"context"
-	"log/slog"
-	"net"
 	"strconv"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/testkit/memcluster"
+	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
-	"github.com/kvonce/kvonce/transport"
 )
 
-// withCluster runs test on virtual time, with a client of a single-node cluster in memory.
-func withCluster(t *testing.T, test func(*testing.T, *client.Client)) {
-	memcluster.Replay(t, 1, nil, func(t *testing.T, cluster *memcluster.Cluster) {
-		cluster.Rise()
-		logger, listener := slog.New(slog.DiscardHandler), bufconn.Listen(1<<20)
-		server := transport.NewServer(cluster.Leader().Service, transport.ServerOptions{Logger: logger})
-		go func() { _ = server.Serve(listener) }()
-		stopping, cancel := context.WithCancel(t.Context())
-		cancel()
-		defer server.GracefulStop(stopping)
-		dial := func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }
-		c, err := client.Open(t.Context(), client.WithPinnedEndpoints("127.0.0.1:1"),
-			client.WithDialOptions(grpc.WithContextDialer(dial)), client.WithLogger(logger))
-		require.NoError(t, err)
-		defer func() { assert.NoError(t, c.Close(t.Context())) }()
-		test(t, c)
-	})
-}
-
 // drain runs two workers until the source queue is empty.
-func (m *model) drain(t *testing.T, consumer *client.Consumer, config Config, h client.Handler) {
+func (m *model) drain(t *testing.T, store *memoryStore, config Config) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	for range 2 {
-		workers.Go(func() { assert.NoError(t, consumer.Run(ctx, NewSource(config), h)) })
+		workers.Go(func() { assert.NoError(t, consume.Run(ctx, store.consumer(), NewSource(config))) })
 	}
 	start := time.Now()
 	require.Eventually(t, func() (empty bool) {
@@ -57,11 +33,6 @@ func (m *model) drain(t *testing.T, consumer *client.Consumer, config Config, h 
 	m.locked(func() {
 		t.Logf("drained in %v; requests: %v; throttled: %d", time.Since(start), m.requests, m.throttled)
 	})
-}
-
-func count(_ context.Context, w *client.Work) ([]byte, error) {
-	w.Txn.Then(client.OpIncrement("applied", 1))
-	return nil, nil
 }
 
 // backlog returns a model with n FIFO messages, whose redrive policy tolerates no redelivery.
@@ -77,14 +48,12 @@ func backlog(n int) *model {
 func TestBacklogWithinTheQuotaDeadLettersNothing(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	withCluster(t, func(t *testing.T, c *client.Client) {
-		m := backlog(20_000)
-		m.drain(t, c.Consumer("debits"), m.config(), count)
+	synctest.Test(t, func(t *testing.T) {
+		m, store := backlog(20_000), newMemoryStore()
+		m.drain(t, store, m.config())
 		dead, _ := m.bodies(m.dead)
 		require.Zero(t, len(dead))
-		applied, err := c.Get(t.Context(), "applied")
-		require.NoError(t, err)
-		require.Equal(t, "20000", string(applied.Value))
+		require.Equal(t, 20_000, len(store.applied))
 	})
 }
 
@@ -92,10 +61,10 @@ func TestBacklogWithinTheQuotaDeadLettersNothing(t *testing.T) {
 func TestBacklogBeyondTheQuotaSlowsTheWorkers(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	withCluster(t, func(t *testing.T, c *client.Client) {
+	synctest.Test(t, func(t *testing.T) {
 		m := backlog(2000)
 		m.quota, m.source.maxReceiveCount = 40, 3
-		m.drain(t, c.Consumer("debits"), m.config(), count)
+		m.drain(t, newMemoryStore(), m.config())
 		require.Positive(t, m.throttled)
 		m.requireVisibleDeadLetters(t)
 	})
@@ -104,12 +73,12 @@ func TestBacklogBeyondTheQuotaSlowsTheWorkers(t *testing.T) {
 func TestThrottledDeadLettersAreCopiedOnce(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	withCluster(t, func(t *testing.T, c *client.Client) {
+	synctest.Test(t, func(t *testing.T) {
 		m := backlog(1000)
 		want, _ := m.bodies(m.source)
 		config := m.config()
 		config.Key = func(types.Message) (string, error) { return "", nil }
-		m.drain(t, c.Consumer("debits"), config, count)
+		m.drain(t, newMemoryStore(), config)
 		require.Positive(t, m.throttled)
 		dead, _ := m.bodies(m.dead)
 		require.Equal(t, want, dead)

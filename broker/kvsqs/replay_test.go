@@ -1,7 +1,6 @@
 package kvsqs
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -16,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
@@ -294,24 +294,17 @@ func TestFIFODeduplicationDropsNoDeadLetter(t *testing.T) {
 func TestReplayAppliesRetriedMessagesOfASharedFIFOQueue(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	withCluster(t, func(t *testing.T, c *client.Client) {
+	synctest.Test(t, func(t *testing.T) {
 		const n = 100
-		m, consumer := newModel(true), c.Consumer("debits")
+		m, store := newModel(true), newMemoryStore()
 		m.put(m.dead, "0", "foreign", "kvonce-consumer", "mail")
 		for i := range n {
 			m.put(m.source, strconv.Itoa(i%3), strconv.Itoa(i))
 		}
-		m.drain(t, consumer, m.config(), func(context.Context, *client.Work) ([]byte, error) {
-			return nil, client.GiveUp(errors.New("bug"))
-		})
-		for letter, err := range c.Inbox().DeadLetters(t.Context(), "debits") {
-			require.NoError(t, err)
-			if letter.Key != "0" {
-				_, err = c.Inbox().Retry(t.Context(), letter)
-				require.NoError(t, err)
-			}
-		}
-		report, err := consumer.Replay(t.Context(), NewSource(m.config()), count)
+		store.rejects = func(string) bool { return true }
+		m.drain(t, store, m.config())
+		store.rejects = func(key string) bool { return key == "0" } // An operator has retried the others.
+		report, err := consume.Replay(t.Context(), store.consumer(), NewSource(m.config()))
 		require.NoError(t, err)
 		skipped := map[client.SkipReason]int{client.SkipOtherConsumer: 1, client.SkipRejected: 1}
 		require.Equal(t, client.ReplayReport{Applied: n - 1, Skipped: skipped}, report)

@@ -3,6 +3,7 @@ package kvkafka
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"regexp"
@@ -51,7 +52,8 @@ type publisher struct {
 }
 
 func (p *publisher) publish(ctx context.Context, e sqloutbox.Event) error {
-	identity := strings.Join([]string{e.Topic, e.Key, e.OrderKey, string(e.Body)}, "\n")
+	digest := sha256.Sum256(e.Body)
+	identity := strings.Join([]string{e.Topic, e.Key, e.OrderKey, string(digest[:])}, "\n")
 	result := p.pending.DoChan(identity, func() (any, error) { return nil, p.checkAndProduce(ctx, e) })
 	select {
 	case r := <-result:

@@ -20,7 +20,7 @@ var validEntityName = regexp.MustCompile(`^[[:alnum:]]([\w./-]{0,258}[[:alnum:]]
 // topic. Service Bus confirms and discards an event that matches none of a topic's subscriptions.
 // The client needs the Send right, and closing it closes the publisher's links.
 func NewPublisher(client *azservicebus.Client) sqloutbox.Publisher {
-	p := &publisher{client: client}
+	p := &publisher{client: client, senders: map[string]*sharedSender{}}
 	return func(ctx context.Context, e sqloutbox.Event) error {
 		err := CheckEvent(e)
 		if err == nil {
@@ -34,29 +34,53 @@ func NewPublisher(client *azservicebus.Client) sqloutbox.Publisher {
 }
 
 type publisher struct {
-	client  *azservicebus.Client
-	senders sync.Map // from an entity's name to its *lazySender
+	client *azservicebus.Client
+
+	mu      sync.Mutex
+	senders map[string]*sharedSender // by entity name
 }
 
-type lazySender struct {
-	get func() (*azservicebus.Sender, error)
+type sharedSender struct {
+	get   func() (*azservicebus.Sender, error)
+	users int // guarded by publisher.mu
 }
 
 func (p *publisher) send(ctx context.Context, e sqloutbox.Event) error {
-	entry, _ := p.senders.LoadOrStore(e.Topic, &lazySender{sync.OnceValues(func() (*azservicebus.Sender, error) {
-		return p.connect(ctx, e.Topic)
-	})})
-	sender, err := entry.(*lazySender).get()
-	if err != nil {
-		p.senders.CompareAndDelete(e.Topic, entry)
-		return err
+	shared := p.acquire(ctx, e.Topic)
+	sender, err := shared.get()
+	if err == nil {
+		err = sender.SendMessage(ctx, eventMessage(e), nil)
 	}
-	err = sender.SendMessage(ctx, eventMessage(e), nil)
 	// The SDK keeps a dead link if it considers the error fatal, or has no time left for a retry.
-	if err != nil && !errors.Is(err, azservicebus.ErrMessageTooLarge) && p.senders.CompareAndDelete(e.Topic, entry) {
+	retire := err != nil && !errors.Is(err, azservicebus.ErrMessageTooLarge)
+	if p.release(e.Topic, shared, retire) && sender != nil {
 		closeSender(sender)
 	}
 	return err
+}
+
+func (p *publisher) acquire(ctx context.Context, entity string) *sharedSender {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := p.senders[entity]
+	if s == nil {
+		s = &sharedSender{get: sync.OnceValues(func() (*azservicebus.Sender, error) { return p.connect(ctx, entity) })}
+		p.senders[entity] = s
+	}
+	s.users++
+	return s
+}
+
+// release reports whether the caller was the last user of a retired sender, and must close it.
+// Closing it earlier would fail the other sends in flight.
+func (p *publisher) release(entity string, s *sharedSender, retire bool) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if retire && p.senders[entity] == s {
+		delete(p.senders, entity)
+	}
+	s.users--
+	return s.users == 0 && p.senders[entity] != s
 }
 
 // connect attaches the link before the sender is shared. Concurrent first calls would each attach

@@ -1,9 +1,13 @@
 package kvservicebus_test
 
 import (
+	"context"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azservicebus"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/broker/internal/conformance"
@@ -41,6 +45,27 @@ func TestPublisherRecovers(t *testing.T) {
 	event.Body = make([]byte, 256<<10)
 	require.ErrorIs(t, publish(f.ctx, event), azservicebus.ErrMessageTooLarge)
 	f.requireCounts(1, 0)
+}
+
+func TestFailedSendDoesNotFailConcurrentSends(t *testing.T) {
+	f := newFixture(t, servicebusdriver.Entity{})
+	publish, event := kvservicebus.NewPublisher(f.config.Client), sqloutbox.Event{Key: "k", Topic: queue}
+	cancelled, cancel := context.WithCancel(f.ctx)
+	cancel()
+	for range 10 {
+		require.NoError(t, publish(f.ctx, event))
+		var sends sync.WaitGroup
+		for i := range 20 {
+			sends.Go(func() { assert.NoError(t, publish(f.ctx, event)) })
+			if i == 10 {
+				sends.Go(func() { _ = publish(cancelled, event) }) // It may still succeed.
+			}
+		}
+		sends.Wait()
+	}
+	require.NoError(t, publish(f.ctx, event))
+	require.Eventually(t, func() bool { return f.Senders(queue) == 1 }, time.Minute, time.Millisecond,
+		"the retired senders must be closed")
 }
 
 func TestCheckEvent(t *testing.T) {

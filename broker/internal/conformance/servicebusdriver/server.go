@@ -208,6 +208,22 @@ func (s *Server) Links(path string) (n int) {
 	return n
 }
 
+// Senders returns the number of links that send to an entity.
+func (s *Server) Senders(path string) (n int) {
+	s.locked(func() {
+		for c := range s.connections {
+			for _, session := range c.sessions {
+				for _, l := range session.links {
+					if l.path == pathOf(path) && !l.outgoing && !l.detached {
+						n++
+					}
+				}
+			}
+		}
+	})
+	return n
+}
+
 // Inject makes the next requests of one kind fail. The test fails unless those requests are made.
 func (s *Server) Inject(op Operation, faults ...Fault) {
 	s.locked(func() { s.faults[op] = append(s.faults[op], faults...) })

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"embed"
-	"slices"
 	"strings"
 
 	"github.com/kvonce/kvonce/client/internal/sqldb"
@@ -48,22 +47,14 @@ func CreateSchema(ctx context.Context, db *sql.DB, dialect Dialect, options ...O
 	}
 	x := newInbox(c, db, "")
 	defer x.warnIfSlow("creating the tables")()
-	if x.hasTables(ctx) { // CREATE INDEX would wait for every running handler, and block new ones.
+	if x.db.HasTables(ctx, x.schema()) { // CREATE INDEX would wait for every running handler, and block new ones.
 		return nil
 	}
 	return x.db.CreateTables(ctx, c.readFile(string(dialect)))
 }
 
-// hasTables reports whether the schema is complete. Its version is written last.
-func (x *Inbox) hasTables(ctx context.Context) bool {
-	var version int
-	if x.db.Check(ctx, "", x.statements["check_version"], &version) != nil || version != SchemaVersion {
-		return false
-	}
-	return !slices.ContainsFunc(append([]string{"_schema"}, tables...), func(suffix string) bool {
-		var found int
-		return x.db.Check(ctx, "", x.forTable("check_exists", suffix), &found) != nil || found == 0
-	})
+func (x *Inbox) schema() sqldb.Tables {
+	return sqldb.Tables{Prefix: x.prefix, Suffixes: tables, Version: SchemaVersion, Statements: x.statements}
 }
 
 func (c *config) readFile(name string) string {
@@ -87,36 +78,5 @@ func (x *Inbox) forTable(name, suffix string) string {
 
 func (x *Inbox) checkSchema(ctx context.Context) error {
 	defer x.warnIfSlow("checking the tables")()
-	if err := x.db.CheckVersion(ctx, x.statements, x.prefix, SchemaVersion); err != nil {
-		return err
-	}
-	for _, suffix := range tables {
-		if err := x.checkTable(ctx, suffix); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (x *Inbox) checkTable(ctx context.Context, suffix string) error {
-	table := "table " + x.prefix + suffix
-	for _, name := range []string{"check_insert", "check_update", "check_delete"} {
-		err := x.db.Check(ctx, table+" must exist and allow SELECT, INSERT, UPDATE and DELETE", x.forTable(name, suffix))
-		if err != nil {
-			return err
-		}
-	}
-	for _, c := range []struct{ name, problem string }{
-		{"check_unique", "must have the column id as its primary key"},
-		{"check_engine", "must be transactional and durable: use InnoDB, a logged table or a journal on disk"},
-	} {
-		var found int
-		if err := x.db.Check(ctx, "cannot check "+table, x.forTable(c.name, suffix), &found); err != nil {
-			return err
-		}
-		if found == 0 {
-			return misconfigured("%s %s", table, c.problem)
-		}
-	}
-	return nil
+	return x.db.CheckTables(ctx, x.schema())
 }

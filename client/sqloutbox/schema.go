@@ -4,10 +4,10 @@ import (
 	"context"
 	"database/sql"
 	"embed"
-	"slices"
 	"strings"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/sqldb"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 )
 
@@ -47,12 +47,7 @@ func CreateSchema(ctx context.Context, db *sql.DB, dialect Dialect, options ...O
 		return err
 	}
 	defer o.warnIfSlow().Stop()
-	isMissing := func(suffix string) bool {
-		var found int
-		return o.db.Check(ctx, "", o.forTable("check_exists", suffix), &found) != nil || found == 0
-	}
-	if o.db.CheckVersion(ctx, o.statements, o.prefix, SchemaVersion) == nil &&
-		!slices.ContainsFunc([]string{"_events", "_relays", "_schema"}, isMissing) {
+	if o.db.HasTables(ctx, o.schema()) {
 		return nil // CREATE INDEX would wait for every transaction that adds an event, and block new ones.
 	}
 	return o.db.CreateTables(ctx, o.readFile(string(dialect)))
@@ -63,8 +58,9 @@ func (c *config) readFile(name string) string {
 	return strings.NewReplacer(defaultPrefix, c.prefix, "\r\n", "\n").Replace(string(text))
 }
 
-func (o *Outbox) forTable(name, suffix string) string {
-	return strings.ReplaceAll(o.statements[name], "{table}", o.prefix+suffix)
+func (o *Outbox) schema() sqldb.Tables {
+	return sqldb.Tables{Prefix: o.prefix, Suffixes: []string{"_events", "_relays"}, Version: SchemaVersion,
+		Statements: o.statements}
 }
 
 func (o *Outbox) warnIfSlow() *time.Timer {
@@ -75,25 +71,5 @@ func (o *Outbox) warnIfSlow() *time.Timer {
 
 func (o *Outbox) checkSchema(ctx context.Context) error {
 	defer o.warnIfSlow().Stop()
-	if err := o.db.CheckVersion(ctx, o.statements, o.prefix, SchemaVersion); err != nil {
-		return err
-	}
-	for _, suffix := range []string{"_events", "_relays"} {
-		table := "table " + o.prefix + suffix
-		for _, name := range []string{"check_insert", "check_update", "check_delete"} {
-			problem := table + " must exist and allow SELECT, INSERT, UPDATE and DELETE"
-			if err := o.db.Check(ctx, problem, o.forTable(name, suffix)); err != nil {
-				return err
-			}
-		}
-		var durable int
-		if err := o.db.Check(ctx, "cannot check "+table, o.forTable("check_engine", suffix), &durable); err != nil {
-			return err
-		}
-		if durable == 0 {
-			return misconfigured(
-				"%s must be transactional and durable: use InnoDB, a logged table or a journal on disk", table)
-		}
-	}
-	return nil
+	return o.db.CheckTables(ctx, o.schema())
 }

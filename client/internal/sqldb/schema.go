@@ -61,15 +61,15 @@ func (d DB) CreateTables(ctx context.Context, schema string) error {
 	return nil
 }
 
-// CheckVersion runs the statements check_dialect and check_version.
-func (d DB) CheckVersion(ctx context.Context, statements map[string]string, prefix string, want int) error {
+// checkVersion runs the statements check_dialect and check_version.
+func (d DB) checkVersion(ctx context.Context, statements map[string]string, prefix string, want int) error {
 	problem := fmt.Sprintf("the database does not accept the %s dialect through the driver %T", d.Dialect, d.Pool.Driver())
-	if err := d.Check(ctx, problem, statements["check_dialect"], new(string)); err != nil {
+	if err := d.check(ctx, problem, statements["check_dialect"], new(string)); err != nil {
 		return err
 	}
 	var version int
 	problem = "cannot read table " + prefix + "_schema; create the tables with CreateSchema, and grant SELECT"
-	if err := d.Check(ctx, problem, statements["check_version"], &version); err != nil || version == want {
+	if err := d.check(ctx, problem, statements["check_version"], &version); err != nil || version == want {
 		return err
 	}
 	problem = fmt.Sprintf("the tables have schema version %d, but this release needs %d", version, want)
@@ -80,8 +80,8 @@ func (d DB) CheckVersion(ctx context.Context, statements map[string]string, pref
 	return &consume.Error{Op: d.Op, Code: consume.CodeInvalidOption, Outcome: consume.NotApplied, Message: problem}
 }
 
-// Check runs a statement, and scans its row if there are columns. A failure is reported as problem.
-func (d DB) Check(ctx context.Context, problem, statement string, columns ...any) error {
+// check runs a statement, and scans its row if there are columns. A failure is reported as problem.
+func (d DB) check(ctx context.Context, problem, statement string, columns ...any) error {
 	return d.setUp(ctx, problem, func(tx *sql.Tx) error {
 		if len(columns) > 0 {
 			return tx.QueryRowContext(ctx, statement).Scan(columns...)

@@ -1,0 +1,71 @@
+package sqldb
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/kvonce/kvonce/client/consume"
+)
+
+// Tables describes the tables of an inbox or an outbox.
+type Tables struct {
+	Prefix     string
+	Suffixes   []string // of all tables but "_schema", which holds the version
+	Version    int
+	Statements map[string]string
+}
+
+func (t Tables) statement(name, suffix string) string {
+	return strings.ReplaceAll(t.Statements[name], "{table}", t.Prefix+suffix)
+}
+
+// HasTables reports whether the schema is complete. Its version is written last.
+func (d DB) HasTables(ctx context.Context, t Tables) bool {
+	isMissing := func(suffix string) bool {
+		var found int
+		return d.check(ctx, "", t.statement("check_exists", suffix), &found) != nil || found == 0
+	}
+	return d.checkVersion(ctx, t.Statements, t.Prefix, t.Version) == nil &&
+		!isMissing("_schema") && !slices.ContainsFunc(t.Suffixes, isMissing)
+}
+
+// CheckTables checks the schema's version, and that each table is writable and durable.
+func (d DB) CheckTables(ctx context.Context, t Tables) error {
+	if err := d.checkVersion(ctx, t.Statements, t.Prefix, t.Version); err != nil {
+		return err
+	}
+	for _, suffix := range t.Suffixes {
+		if err := d.checkTable(ctx, t, suffix); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d DB) checkTable(ctx context.Context, t Tables, suffix string) error {
+	table := "table " + t.Prefix + suffix
+	for _, name := range []string{"check_insert", "check_update", "check_delete"} {
+		problem := table + " must exist and allow SELECT, INSERT, UPDATE and DELETE"
+		if err := d.check(ctx, problem, t.statement(name, suffix)); err != nil {
+			return err
+		}
+	}
+	for _, c := range []struct{ name, problem string }{
+		{"check_unique", "must have the column id as its primary key"},
+		{"check_engine", "must be transactional and durable: use InnoDB, a logged table or a journal on disk"},
+	} {
+		if t.Statements[c.name] == "" { // Only the inbox has check_unique.
+			continue
+		}
+		var found int
+		if err := d.check(ctx, "cannot check "+table, t.statement(c.name, suffix), &found); err != nil {
+			return err
+		}
+		if found == 0 {
+			return &consume.Error{Op: d.Op, Code: consume.CodeInvalidOption, Outcome: consume.NotApplied,
+				Message: table + " " + c.problem}
+		}
+	}
+	return nil
+}

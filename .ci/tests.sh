@@ -46,8 +46,10 @@ only_full_tests_skipped() {
 		END { exit failed }' "$log"
 }
 
-# can_mount_fuse and can_create_networks report whether this machine has what some tests need. They
-# do not rely on the tests' own checks, so that a test that skips by mistake fails CI.
+# The next three functions report whether this machine has what some tests need. They do not rely
+# on the tests' own checks, so that a test that skips by mistake fails CI.
+can_mount_tmpfs() { unshare --mount mount -t tmpfs probe "$logs" 2>/dev/null; }
+
 can_mount_fuse() { [ "$EUID" = 0 ] && unshare --mount sh -c ': <>/dev/fuse' 2>/dev/null; }
 
 can_create_networks() {
@@ -65,6 +67,8 @@ slow_tests() {
 	full_run -p 3 -run "^($names)\$" "${directories[@]}"
 	show_skips
 	passed TestNginxExample TestAlertRulesFireWhenExpected TestDocumentedErasure TestDocumentedSQLErasure
+	passed TestVolumeRemedies/not_mounted
+	if can_mount_tmpfs; then passed TestVolumeRemedies/no_inodes; fi
 	if can_mount_fuse; then
 		passed TestHungDependencyDoesNotBlockTheNode/backup_directory{,_that_is_unmounted_by_force}
 	fi

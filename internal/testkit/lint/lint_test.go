@@ -108,6 +108,7 @@ var allowedImports = map[string][]string{
 	"internal/testkit/lint":                 {},
 	"internal/testkit/released":             {},
 	"internal/testkit/released/api":         {"internal/testkit/released"},
+	"internal/testkit/released/javaapi":     {"internal/testkit/released"},
 	"internal/testkit/released/record":      {"client", "fsm", "internal/testkit/freeport", "internal/testkit/released", "transport/kvoncev1"},
 	"internal/testkit/clustertest":          {"internal/testkit/freeport", "internal/cli/localcluster", "internal/testkit/testcache"},
 	"broker/internal/adapter":               {"client/consume", "client/sqloutbox", "internal/sys/backoff"},

@@ -56,8 +56,10 @@ func missingFacts(was, now []string) []string {
 // edit is compatible.
 type edit struct{ file, from, to, lost string }
 
-// edits apply to release 0.3.0, below sdk/.
-var edits = map[string][]edit{
+// editsByRelease holds the edits of each language. Their files are below the release's sdk/.
+var editsByRelease = map[string]map[string][]edit{released.V030: editsOf030, released.V050: editsOf050}
+
+var editsOf030 = map[string][]edit{
 	"python": {
 		{"python/src/kvonce/__init__.py", `"current_attempt",`, ``, "current_attempt "},
 		{"python/src/kvonce/_client.py", `def list_consistent(`, `def listing(`, "Client.list_consistent"},
@@ -81,18 +83,37 @@ var edits = map[string][]edit{
 	},
 }
 
+var editsOf050 = map[string][]edit{
+	"python": {
+		{"python/src/kvonce/_outbox.py", `max_event_bytes: int =`, `limit: int =`, "SqlOutbox.__init__ "},
+		{"python/src/kvonce/_sql.py", `timedelta(days=14)`, `timedelta(days=1)`, "SqlInbox.__init__ defaults"},
+		{"python/src/kvonce/_sql.py", `def cleanup_async(`, `def acleanup(`, "SqlInbox.cleanup_async "},
+		{"python/src/kvonce/_client.py", `def process_batch(`, `def batch(`, "Client.process_batch "},
+		{"python/src/kvonce/asgi.py", `service: str`, `name: str`, "asgi.IdempotencyMiddleware.__init__ "},
+		{"python/src/kvonce/testing.py", `"async_twice", `, ``, "testing.async_twice "},
+		{"python/src/kvonce/pytest_plugin.py", `def kvnode(`, `def node(`, "pytest_plugin.kvnode "},
+	},
+	"typescript": {
+		{"typescript/dist/outbox.d.ts", ` relay(`, ` run(`, "SqlOutbox.relay<"},
+		{"typescript/dist/outboxevent.d.ts", `topic: string`, `id: string; topic: string`, "NewOutboxEvent requires"},
+		{"typescript/dist/batch.d.ts", `key: Data`, `id: string; key: Data`, "BatchItem requires"},
+		{"typescript/dist/express.d.ts", `function nothingDone(`, `function undo(`, "nothingDone"},
+		{"typescript/dist/testing.js", `export async function twice`, `async function twice`, "twice is a value"},
+	},
+}
+
 // testAPIStillExists checks that every fact about a release's SDKs holds for the current ones.
 func testAPIStillExists(t *testing.T, version string, old, current installation) {
 	was := old.surfaces(t)
 	for language, now := range current.surfaces(t) {
 		assert.Empty(t, missingFacts(was[language], now), "no longer true of the %s SDK", language)
 	}
-	if version == released.V030 {
-		t.Run("detects incompatible edits", func(t *testing.T) { testEditsAreDetected(t, old, was) })
+	if edits, ok := editsByRelease[version]; ok {
+		t.Run("detects incompatible edits", func(t *testing.T) { testEditsAreDetected(t, old, was, edits) })
 	}
 }
 
-func testEditsAreDetected(t *testing.T, in installation, was map[string][]string) {
+func testEditsAreDetected(t *testing.T, in installation, was map[string][]string, edits map[string][]edit) {
 	for language := range was {
 		for _, e := range edits[language] {
 			path := filepath.Join(in.source, e.file)

@@ -4,8 +4,10 @@ sdk/conformance/README.md describes the argument and the output.
 """
 
 import dataclasses
+import importlib
 import inspect
 import json
+import pkgutil
 import re
 import sys
 import types
@@ -18,6 +20,7 @@ import kvonce
 
 POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 VARIADIC = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
+CONSTRUCTED_BY_USERS = re.compile(r"\w*(Client|Middleware)|SqlInbox|SqlOutbox|LocalNode")
 PROTOCOL_METHOD = re.compile(r"__(init|call|a?(enter|exit|iter|next))__")
 
 
@@ -63,7 +66,7 @@ def spell_overload(function: Callable[..., object]) -> str:
 def is_constructed_by_users(cls: type) -> bool:
     if dataclasses.is_dataclass(cls):
         return not any(field.name.startswith("_") for field in dataclasses.fields(cls))
-    return issubclass(cls, BaseException) or cls.__name__.endswith("Client")
+    return issubclass(cls, BaseException) or bool(CONSTRUCTED_BY_USERS.fullmatch(cls.__name__))
 
 
 def describe_class(name: str, cls: type) -> Iterator[str]:
@@ -90,9 +93,21 @@ def describe_class(name: str, cls: type) -> Iterator[str]:
             yield from (f"{name}.{attribute} exists" for attribute in assigned)
 
 
+def exports() -> Iterator[tuple[str, object]]:
+    """List the exports of the package and of its public modules."""
+    yield from ((name, getattr(kvonce, name)) for name in kvonce.__all__)
+    for found in pkgutil.iter_modules(kvonce.__path__):
+        if found.name.startswith("_"):
+            continue
+        module = importlib.import_module(f"kvonce.{found.name}")
+        defined = [name for name, value in vars(module).items() if getattr(value, "__module__", "") == module.__name__]
+        for name in getattr(module, "__all__", defined):
+            if not name.startswith("_"):
+                yield f"{found.name}.{name}", inspect.unwrap(getattr(module, name))  # A fixture wraps a function.
+
+
 def describe_exports() -> Iterator[str]:
-    for name in kvonce.__all__:
-        export = getattr(kvonce, name)
+    for name, export in exports():
         yield f"{name} is exported"
         if inspect.isclass(export):
             yield from describe_class(name, export)

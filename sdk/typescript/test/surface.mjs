@@ -9,9 +9,11 @@ import * as kvonce from "kvonce";
 import ts from "typescript";
 
 const dist = dirname(fileURLToPath(import.meta.resolve("kvonce")));
-const index = join(dist, "index.d.ts");
+const manifest = JSON.parse(readFileSync(join(dist, "../package.json"), "utf8"));
+const entryPoints = Object.keys(manifest.exports);
+const typesOf = (entryPoint) => join(dist, "..", manifest.exports[entryPoint].types);
 // Types are compared by their spelling, so the standard library is not needed.
-const program = ts.createProgram([index], { module: ts.ModuleKind.NodeNext, noLib: true, types: [] });
+const program = ts.createProgram(entryPoints.map(typesOf), { module: ts.ModuleKind.NodeNext, noLib: true, types: [] });
 const checker = program.getTypeChecker();
 const printer = ts.createPrinter({ removeComments: true });
 const described = new Set();
@@ -55,7 +57,8 @@ function describeDeclaration(name, node) {
     console.log(`${name} extends ${spell(base)}`);
   }
   const members = node.members.filter(isPublic);
-  if (name.endsWith("Options")) {
+  // Users write these objects, so a new required member would break them.
+  if (/Options$|^(BatchItem|NewOutboxEvent)$/.test(name)) {
     const required = members.filter((member) => !isOptional(member)).map((member) => spell(member.name));
     console.log(`${name} requires [${required.sort()}]`);
   }
@@ -97,10 +100,16 @@ function describeCodes() {
   }
 }
 
-for (const name of Object.keys(kvonce)) console.log(`${name} is a value`);
-for (const symbol of checker.getExportsOfModule(checker.getSymbolAtLocation(program.getSourceFile(index)))) {
-  console.log(`${symbol.name} is exported`);
-  describeSymbol(symbol);
+async function describeExports(entryPoint) {
+  const specifier = entryPoint.replace(".", "kvonce");
+  for (const name of Object.keys(await import(specifier))) console.log(`${name} is a value in ${specifier}`);
+  const file = program.getSourceFile(typesOf(entryPoint));
+  for (const symbol of checker.getExportsOfModule(checker.getSymbolAtLocation(file))) {
+    console.log(`${symbol.name} is exported by ${specifier}`);
+    describeSymbol(symbol);
+  }
 }
+
+for (const entryPoint of entryPoints) await describeExports(entryPoint);
 for (const [code, status] of Object.entries(JSON.parse(process.argv.at(-1)))) await describeError(code, status);
 describeCodes();

@@ -63,6 +63,8 @@ func TestRowKeyAndEventCommitTogether(t *testing.T) {
 		if name == "pgx" {
 			s = &pgxService{pool, inbox, outbox}
 		}
+		require.NoError(t, s.Webhook(ctx, consume.Message{Key: "new", Entity: "e", Sequence: 2}))
+		require.NoError(t, s.Webhook(ctx, consume.Message{Key: "stale", Entity: "e", Sequence: 1}))
 		require.NoError(t, s.Webhook(ctx, consume.Message{Key: "a"}))
 		require.NoError(t, s.Webhook(ctx, consume.Message{Key: "a"}))
 		require.ErrorContains(t, s.Webhook(ctx, consume.Message{Key: "c", Body: oversized}), "the limit is")
@@ -71,8 +73,8 @@ func TestRowKeyAndEventCommitTogether(t *testing.T) {
 
 		var references []string
 		require.NoError(t, orm.Raw("DELETE FROM payments RETURNING reference").Scan(&references).Error)
-		require.ElementsMatch(t, []string{"a", "b"}, references, name)
-		require.EqualValues(t, 2, must(outbox.Status(ctx)).Events, name)
+		require.ElementsMatch(t, []string{"new", "a", "b"}, references, name)
+		require.EqualValues(t, 3, must(outbox.Status(ctx)).Events, name)
 	}
 }
 

@@ -3,6 +3,7 @@ package drivers
 import (
 	"context"
 	"database/sql"
+	"errors"
 
 	"gorm.io/gorm"
 
@@ -53,6 +54,9 @@ func (s *gormService) Consume(ctx context.Context, source consume.Source) error 
 func (s *gormService) Webhook(ctx context.Context, m consume.Message) error {
 	return s.orm.WithContext(ctx).Transaction(func(session *gorm.DB) error {
 		_, err := s.inbox.Once(ctx, sqlTx(session), m, s.pay)
+		if errors.Is(err, consume.ErrStale) {
+			return nil // A later message was applied, so commit and acknowledge this one.
+		}
 		return err
 	})
 }

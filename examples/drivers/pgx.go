@@ -3,6 +3,7 @@ package drivers
 
 import (
 	"context"
+	"errors"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -33,6 +34,9 @@ func (s *pgxService) Consume(ctx context.Context, source consume.Source) error {
 func (s *pgxService) Webhook(ctx context.Context, m consume.Message) error {
 	return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
 		_, err := kvpgx.Once(ctx, s.inbox, tx, m, s.pay)
+		if errors.Is(err, consume.ErrStale) {
+			return nil // A later message was applied, so commit and acknowledge this one.
+		}
 		return err
 	})
 }

@@ -74,7 +74,7 @@ func webhook(ctx context.Context, db *sql.DB, inbox *sqlinbox.Inbox, message con
 	}
 	defer tx.Rollback()
 	receipt, err := inbox.Once(ctx, tx, message, debit)
-	if err != nil {
+	if err != nil && !errors.Is(err, consume.ErrStale) { // A stale message is acknowledged too.
 		return err
 	}
 	fmt.Println("duplicate:", receipt.Duplicate)

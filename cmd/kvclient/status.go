@@ -35,7 +35,7 @@ var statusCommand = &command{
 	details: "Exits with 5 if there is no leader, and with 9 if the cluster is available but degraded.\n" +
 		"\n" +
 		"COMMIT and APPLIED are Raft log indexes. LAG is how far APPLIED trails the highest APPLIED shown.\n" +
-		"REPLAYED counts retries by Go clients and kvclient (not HTTP) that got a stored response.\n" +
+		"REPLAYED counts retries by registered clients that got a stored response.\n" +
 		"DIGEST is a checksum of the state at the index after the @. LEVEL is the feature level.\n" +
 		"ARCHIVE is the disk space used by finished messages. DISK-FREE is the space left for the node's data.",
 	prepare: noFlags(func(ctx context.Context, a *app, _ []string) error { return a.status(ctx) }),

@@ -35,7 +35,7 @@ func run(endpoints string) error {
 
 	r, err := c.Increment(ctx, "visits", 1) // registers, then retries with one sequence number
 	if err != nil {
-		return fmt.Errorf("the outcome is %v: %w", client.OutcomeOf(err), err)
+		return err // client.OutcomeOf(err) reports whether the write may have been applied
 	}
 	fmt.Printf("client %d: visits=%d\n", c.ClientID(), r.Value)
 	return nil

@@ -40,6 +40,7 @@ func run() error {
 	}
 	defer c.Close(ctx)
 
+	log.Printf("waiting up to %v for a leader to die mid-request; this needs kvnode local --kill-leader-every 3s", timeout)
 	err = count(ctx, c, "failover/"+rand.Text())
 	if err != nil && ctx.Err() != nil {
 		return fmt.Errorf("no retry crossed a leader change in %v; run kvnode local --kill-leader-every 3s: %w", timeout, err)

@@ -64,7 +64,7 @@ func metricsOf(s *service.Stats) []metric {
 			"Unix time of the newest backup in --backup-dir; 0 if there is none."),
 		gauge("backup_every_seconds", s.BackupEvery.Seconds(), "Scheduled backup interval; 0 without --backup-dir."),
 		counter("replayed", s.Replayed,
-			"Retries by Go clients and kvclient (not HTTP) that got a stored response. For HTTP and messages, see kvonce_inbox_deliveries_total."),
+			"Retries by registered clients that got a stored response. For idempotency keys and messages, see kvonce_inbox_deliveries_total."),
 		gauge("feature_level", s.FeatureLevel, "Feature level of the cluster, which all members support."),
 		gauge("inbox_records", s.Inbox.Records, "Records retained in the inbox."),
 		gauge("inbox_bytes", s.Inbox.Bytes, "Size of records, results and dead letters, as counted against inbox_bytes."),

@@ -54,7 +54,7 @@ func (p *publisher) send(ctx context.Context, e sqloutbox.Event) error {
 	// The SDK keeps a dead link if it considers the error fatal, or has no time left for a retry.
 	retire := err != nil && !errors.Is(err, azservicebus.ErrMessageTooLarge)
 	if p.release(e.Topic, shared, retire) && sender != nil {
-		closeSender(sender)
+		go closeSender(sender) // A close that hangs must not make a confirmed send time out.
 	}
 	return err
 }

@@ -5,7 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/replica/archive"
 )
@@ -48,12 +47,7 @@ func (a *archiver) maintain(context.Context) {
 	a.store.Maintain(a.machine.View().Inbox().Extent().Len())
 }
 
-func (a *archiver) allowGenerations() {
-	if view := a.machine.View(); view.Level() >= fsm.GenerationsLevel {
-		settings := view.Settings()
-		a.store.UseGenerations(archive.Size{Records: settings[fsm.InboxRecords], Bytes: settings[fsm.InboxBytes]})
-	}
-}
+func (a *archiver) allowGenerations() { archive.AllowGenerations(a.store, a.machine.View()) }
 
 func (a *archiver) cleanUpAndCompact(ctx context.Context) {
 	if a.cleanUp(ctx); a.machine.failed.Load() {

@@ -37,7 +37,7 @@ func archiveState(s *fsm.State) archive.State {
 func ImportFile(file io.Reader, into archive.Store) (*fsm.State, backup.Header, error) {
 	importer := archive.NewImporter(into)
 	defer importer.Close()
-	s, h, err := backup.Import(file, func(s *fsm.State) { allowGenerations(into, s) }, importer.Add)
+	s, h, err := backup.Import(file, func(s *fsm.State) { archive.AllowGenerations(into, s) }, importer.Add)
 	if err != nil {
 		return nil, h, err
 	}
@@ -64,18 +64,11 @@ func (m *machine) loadParted(ctx context.Context, c *Catalog, b Base) (err error
 	if m.state, err = c.readState(ctx, b, backup.ReadParted); err != nil {
 		return err
 	}
-	allowGenerations(m.archive, m.state)
+	archive.AllowGenerations(m.archive, m.state)
 	if err := c.readParts(ctx, b, m.state.Inbox().Extent(), m.archive); err != nil {
 		return err
 	}
 	return archive.NewImporter(m.archive).Finish(archiveState(m.state))
-}
-
-func allowGenerations(store archive.Store, s *fsm.State) {
-	if s.Level() >= fsm.GenerationsLevel {
-		settings := s.Settings()
-		store.UseGenerations(archive.Size{Records: settings[fsm.InboxRecords], Bytes: settings[fsm.InboxBytes]})
-	}
 }
 
 // readState returns the state in a base's backup file.
@@ -148,7 +141,7 @@ func (m *machine) archiveIfDue(ctx context.Context) error {
 	if !m.holdsBatches(1) {
 		return nil
 	}
-	allowGenerations(m.archive, m.state)
+	archive.AllowGenerations(m.archive, m.state)
 	for rest := m.state.Archivable(); len(rest) > 0 && ctx.Err() == nil; {
 		var batch []*inbox.Record
 		batch, rest = inbox.SplitBatch(rest, 2*archive.BatchRecords, 2*archive.BatchBytes)

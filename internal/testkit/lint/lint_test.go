@@ -66,7 +66,7 @@ var allowedImports = map[string][]string{
 	"client/idempotent":                     {"client", "internal/state/inboxlimits", "internal/wire/accept", "internal/wire/idempotencykey", "internal/wire/kvjson", "internal/wire/problem"},
 	"internal/sys/inventory":                {},
 	"internal/replica/raftguard":            {"internal/sys/inventory", "internal/sys/durable", "internal/sys/nonblock"},
-	"internal/replica/archive":              {"internal/replica/archive/filter", "internal/sys/nonblock", "internal/sys/inventory", "inbox", "internal/state/canon", "internal/sys/faultpoint", "internal/sys/progress"},
+	"internal/replica/archive":              {"fsm", "internal/replica/archive/filter", "internal/sys/nonblock", "internal/sys/inventory", "inbox", "internal/state/canon", "internal/sys/faultpoint", "internal/sys/progress"},
 	"internal/replica/archive/filter":       {},
 	"internal/sys/progress":                 {},
 	"internal/sys/durable":                  {},

@@ -75,11 +75,24 @@ func breakingChanges(old, current *module) (list []string) {
 
 func incompatibilities(old, current *types.Package) (messages []string) {
 	for _, c := range apidiff.Changes(old, current).Changes {
-		if !c.Compatible && !allowedGrowth(c.Message) && !replacesInternalStore(c.Message) {
+		if !c.Compatible && !allowedGrowth(c.Message) && !replacesInternalStore(c.Message) &&
+			!movesInternalPackage(c.Message) {
 			messages = append(messages, c.Message)
 		}
 	}
 	return messages
+}
+
+// internalDirectories matches the directories of an internal package in a qualified type name.
+var internalDirectories = regexp.MustCompile(`/internal/(\w+/)*`)
+
+// movesInternalPackage reports whether a type has changed only in the directory of an internal
+// package. No program could import that package by either path.
+func movesInternalPackage(message string) bool {
+	_, change, _ := strings.Cut(message, ": changed from ")
+	from, to, _ := strings.Cut(change, " to ")
+	flatten := func(s string) string { return internalDirectories.ReplaceAllString(s, "/internal/") }
+	return from != to && flatten(from) == flatten(to)
 }
 
 // internalStore matches the type of a parameter of client.RunStore and client.ReplayStore in 0.4.0.

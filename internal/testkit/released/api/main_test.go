@@ -117,3 +117,16 @@ func TestMovedTypesAreComparedWithTheirReleasedDeclarations(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyTheDirectoryOfAnInternalPackageMayChange(t *testing.T) {
+	for to, allowed := range map[string]bool{
+		"func(m/internal/state/cow.Record, m/p.T)":       true,
+		"func(m/internal/state/cow.Table, m/p.T)":        false,
+		"func(m/internal/state/canon.Record, m/p.T)":     false,
+		"func(m/internal/state/cow.Record, m/state/p.T)": false,
+		"func(m/internal/state/cow.Record)":              false,
+	} {
+		require.Equal(t, allowed, movesInternalPackage("F: changed from func(m/internal/cow.Record, m/p.T) to "+to), to)
+	}
+	require.False(t, movesInternalPackage("F: removed"))
+}

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 	"testing"
 	"time"
 
@@ -45,6 +46,7 @@ func TestGuideResetsTheLocalCluster(t *testing.T) {
 			require.Equal(t, want, r.Value)
 		})
 	}
+	t.Run("returns at once", func(t *testing.T) { startFailingCluster(t, t.TempDir(), basePort) })
 	countStart("new", 1)
 	countStart("restarted", 2)
 	reset := exec.Command("sh", "-ec", doctest.Blocks(t, localClusterGuide, "reset-local")[0].Text)
@@ -67,14 +69,20 @@ func startFailingCluster(t *testing.T, dir string, basePort int) *client.Client 
 	if err := cluster.Start(); err != nil {
 		t.Fatal(err)
 	}
+	stop := func() { _ = cluster.Process.Signal(syscall.SIGTERM) }
+	if deadline, ok := t.Deadline(); ok { // A test that times out runs no cleanup.
+		time.AfterFunc(time.Until(deadline)-time.Second, stop)
+	}
 	t.Cleanup(func() {
-		_ = cluster.Process.Signal(os.Interrupt)
+		stop()
 		if err := cluster.Wait(); err != nil {
 			t.Error("kvnode local:", err)
 		}
 	})
 	endpoints := fmt.Sprintf("127.0.0.1:%d,127.0.0.1:%d,127.0.0.1:%d", basePort+1, basePort+2, basePort+3)
-	c, err := client.Open(t.Context(), client.WithEndpoints(endpoints))
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	c, err := client.Open(ctx, client.WithEndpoints(endpoints), client.WithEagerRegistration())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,12 +18,12 @@ func TestManualStatesTheConstants(t *testing.T) {
 		fmt.Sprintf("= %v MB + %v × resident data + records × %v bytes", baseMemory/1e6, residentMemory, recordMemory),
 		fmt.Sprintf("= %v GB + %v × resident data + %v × archive", baseDisk/1e9, residentDisk, garbageAllowance),
 		fmt.Sprintf("filters take %v bytes", recordFilter),
-		fmt.Sprintf("a record takes %v bytes of disk", recordDiskUnsealed),
 		fmt.Sprintf("| measured | up to %v million", MeasuredRecords/1e6),
 		fmt.Sprintf("| emulated | up to %v billion", EmulatedRecords/1e9),
 	} {
 		require.Contains(t, page, text)
 	}
+	require.Contains(t, doctest.Read(t, "docs/operations/upgrade.md"), fmt.Sprintf("takes %v bytes of disk", recordDiskUnsealed))
 }
 
 func TestResultsAndLongKeysTakeTheirFullSize(t *testing.T) {

@@ -20,7 +20,7 @@ func TestMonitorMatchesCurrentLogMessages(t *testing.T) {
 		file, call string
 		clock      bool
 	}{
-		{"internal/replica/clockskew.go", `Log\.Error\("(.*?)"`, true},
+		{"internal/replica/clockskew.go", `log\.Error\("(.*?)"`, true},
 		{"internal/replica/digest.go", `log\.Error\("(.*?)"`, false},
 		{"internal/replica/machine.go", `log\.Error\("(.*?)"`, false},
 		{"internal/replica/machine.go", `NewVerdict\(Diverged, "(.*%016x.*?)"`, false},

@@ -229,12 +229,7 @@ func TestConformance(t *testing.T) {
 	sdks := enabledSDKs(t)
 	c := startCluster(t, currentVersion(t), clustertest.Steady()...)
 	drivers := startDrivers(t, sdks, c)
-	all := slices.Clone(cases)
-	for _, tc := range sessionCases {
-		tc.advanced = true
-		all = append(all, tc)
-	}
-	runCases(t, c, drivers, all, false)
+	runCases(t, c, drivers, slices.Concat(cases, sessionCases), false)
 	if python := os.Getenv(pythonVariable); python != "" {
 		t.Run("forked session", func(t *testing.T) { testForkedSession(t, c, python) })
 	}

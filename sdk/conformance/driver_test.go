@@ -37,7 +37,7 @@ type sdk struct {
 	// tracksSending reports whether the SDK can detect that a timed-out attempt was still
 	// connecting, and so was never sent. The HTTP clients of JavaScript and Java do not expose this.
 	tracksSending bool
-	// basic reports whether the SDK lacks watches, consistent listings, sessions and locks.
+	// basic reports whether the SDK lacks watches, consistent listings and locks.
 	basic bool
 	// entities reports whether a message can have an entity and a sequence.
 	entities bool

@@ -6,12 +6,18 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -124,6 +130,9 @@ var localAddress = regexp.MustCompile(`127\.0\.0\.1:430[123]`)
 func loadGuide(t *testing.T, page, language string) (g guide) {
 	// One node stands in for all three, because the examples inject no faults.
 	address := clustertest.Start(t, localcluster.Config{Nodes: 1}).Nodes()[0].HTTPAddress()
+	if strings.Contains(doctest.Read(t, page), "client.session(") {
+		address = hideSessionOutcomes(t, address)
+	}
 	g.env = []string{"KVONCE_ENDPOINTS=http://" + address}
 	for _, b := range doctest.AllBlocks(t, page) {
 		text := localAddress.ReplaceAllString(b.Text, address)
@@ -138,6 +147,31 @@ func loadGuide(t *testing.T, page, language string) (g guide) {
 	}
 	require.NotEmpty(t, g.runnable, "%s has no %s block", page, language)
 	return g
+}
+
+// hideSessionOutcomes returns the address of a proxy that applies a session's increments and puts,
+// but responds with an error page. The SDKs do not retry that, so the outcome is unknown at once.
+func hideSessionOutcomes(t *testing.T, address string) string {
+	node := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: address})
+	operation := regexp.MustCompile(`"(increment|put)"`)
+	var hidden atomic.Bool
+	server := newServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body) // forwarding an incomplete body fails
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		if query := r.URL.Query(); !query.Has("sequence") || query.Has("cancel") || !operation.Match(body) {
+			node.ServeHTTP(w, r)
+			return
+		}
+		node.ServeHTTP(httptest.NewRecorder(), r)
+		hidden.Store(true)
+		http.Error(w, "upstream failed", http.StatusFailedDependency)
+	}))
+	server.Start()
+	t.Cleanup(func() {
+		server.Close()
+		require.True(t, hidden.Load(), "the page's session made no write")
+	})
+	return server.Listener.Addr().String()
 }
 
 func (g guide) checkOutput(t *testing.T, output string) {

@@ -30,12 +30,12 @@ var sessionCases = []testCase{
 	{name: "session expiry in flight", run: testExpiryInFlight},
 	{name: "session ephemeral keys", run: testEphemeralKeys},
 
-	{name: "lock queue", run: testLockQueue},
-	{name: "lock forced release", run: testForcedRelease},
-	{name: "lock cancelled", run: testCancelledLock, cancels: true},
-	{name: "lock unanswered join", run: testUnansweredJoin},
-	{name: "lock holder cut off", run: testHolderCutOff, timed: true},
-	{name: "lock holder paused", run: testPausedHolder},
+	{name: "lock queue", run: testLockQueue, advanced: true},
+	{name: "lock forced release", run: testForcedRelease, advanced: true},
+	{name: "lock cancelled", run: testCancelledLock, cancels: true, advanced: true},
+	{name: "lock unanswered join", run: testUnansweredJoin, advanced: true},
+	{name: "lock holder cut off", run: testHolderCutOff, timed: true, advanced: true},
+	{name: "lock holder paused", run: testPausedHolder, advanced: true},
 }
 
 // create starts a request whose result is an object in the driver, which later requests can name as

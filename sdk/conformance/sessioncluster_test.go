@@ -21,7 +21,7 @@ import (
 
 // TestSessions has the cases that need a cluster to themselves. Each leaves it for the next.
 func TestSessions(t *testing.T) {
-	sdks := installed(t).sdks(t)
+	sdks := enabledSDKs(t)
 	machine.take(t)
 	c := startCluster(t, currentVersion(t), "--hold-feature-level=3")
 	drivers := startDrivers(t, sdks, c)
@@ -31,16 +31,26 @@ func TestSessions(t *testing.T) {
 	eventually(t, "the feature level rises", func() bool { return c.featureLevel(t) >= 4 })
 
 	t.Run("volume", func(t *testing.T) { testVolume(t, c, drivers) })
-	t.Run("contention", func(t *testing.T) { testContention(t, c, drivers) })
+	if contenders := withLocks(drivers); len(contenders) > 0 {
+		t.Run("contention", func(t *testing.T) { testContention(t, c, contenders) })
+	}
 	t.Run("leader kills", func(t *testing.T) { testSessionFailover(t, c, drivers) })
 	t.Run("restore", func(t *testing.T) { testSessionRestore(t, c, drivers) })
+}
+
+func withLocks(drivers []*driver) []*driver {
+	return slices.DeleteFunc(slices.Clone(drivers), func(d *driver) bool { return d.basic })
 }
 
 func testSessionsUnsupported(t *testing.T, c *cluster, drivers []*driver) {
 	for _, d := range drivers {
 		e := newEnv(t, c, d, false)
 		s, key := e.session(), e.key("counter")
-		for _, call := range []*call{s.increment(key), s.lock(e.key("lock")).acquisition} {
+		calls := []*call{s.increment(key)}
+		if !d.basic {
+			calls = append(calls, s.lock(e.key("lock")).acquisition)
+		}
+		for _, call := range calls {
 			require.Contains(t, call.failsWith(failure{Code: "UNKNOWN_COMMAND", Outcome: "not_applied"}).Message, "feature level 4")
 		}
 		e.awaitQueue(e.key("lock"), 0)
@@ -81,13 +91,14 @@ func (c *cluster) expireClients(t *testing.T) (remaining usage) {
 
 // testVolume checks that the cluster retains the same after every batch of concurrent writes.
 func testVolume(t *testing.T, c *cluster, drivers []*driver) {
-	batches, size := slow.Size(2, 4), 250
-	if os.Getenv("KVONCE_CONFORMANCE_FULL") != "" {
-		batches, size = 50, 2000
-	}
 	before := c.expireClients(t)
 	require.Equal(t, usage{tombstones: before.tombstones}, before)
 	for _, d := range drivers {
+		batches, size := slow.Size(2, 4), 250
+		// The other SDKs share one run of the suite, which has no time for 100,000 writes from each.
+		if os.Getenv("KVONCE_CONFORMANCE_FULL") != "" || slow.Full() && d.name == "java" {
+			batches, size = 50, 2000
+		}
 		// With this TTL, no keepalive acknowledges the last write before it is counted.
 		s, key := connect(t, d, c).session(object{"ttl_ms": (24 * time.Hour).Milliseconds()}), "volume/"+d.name
 		started := time.Now()
@@ -122,21 +133,27 @@ func requireConsecutive(t *testing.T, values []string, first, count int) {
 	require.Equal(t, slices.Sorted(slices.Values(want)), slices.Sorted(slices.Values(values)))
 }
 
-// testSessionFailover kills leaders while several workers share each session and write through a
-// lock, which must survive.
+// testSessionFailover kills leaders while several workers share each session. If the SDK has locks,
+// they write through one, which must survive.
 func testSessionFailover(t *testing.T, c *cluster, drivers []*driver) {
 	const key = "failover/counter"
 	var locks []lock
+	var writers []*client
 	for _, d := range drivers {
-		locks = append(locks, connect(t, d, c).session().lock("failover/"+d.name))
-		locks[len(locks)-1].held()
+		writer := connect(t, d, c).session()
+		if !d.basic {
+			l := writer.lock("failover/" + d.name)
+			l.held()
+			locks, writer = append(locks, l), l.client
+		}
+		writers = append(writers, writer)
 	}
 	var values []string
 	for range 2 {
 		leader := clustertest.WaitReady(t, c.Cluster)
 		var writes []*call
-		for _, l := range locks {
-			writes = append(writes, l.send("increments", object{"key": key, "workers": 8}))
+		for _, writer := range writers {
+			writes = append(writes, writer.send("increments", object{"key": key, "workers": 8}))
 		}
 		for _, w := range writes {
 			w.await("written")
@@ -162,8 +179,12 @@ func testSessionRestore(t *testing.T, c *cluster, drivers []*driver) {
 		e := newEnv(t, c, d, false)
 		proxied, p := e.proxied()
 		s, interrupted, key := e.session(), proxied.session(), e.key("counter")
-		lifetime, l := s.putEphemeral(e.key("member")), s.lock(e.key("lock"))
-		l.held()
+		lifetime := s.putEphemeral(e.key("member"))
+		if !d.basic {
+			l := s.lock(e.key("lock"))
+			l.held()
+			afterwards = append(afterwards, func() { l.send("wait_lost").succeeds() })
+		}
 		s.increment(key).returns("1")
 		p.always(txnRoute, dropRequest)
 		write := interrupted.increment(key, object{"timeout_ms": (2 * waitTimeout).Milliseconds()})
@@ -173,7 +194,6 @@ func testSessionRestore(t *testing.T, c *cluster, drivers []*driver) {
 			write.failsWith(failure{Code: "WRONG_CLUSTER", Outcome: "unknown"})
 			interrupted.resolve(write).failsWith(failure{Code: "WRONG_CLUSTER", Outcome: "unknown"})
 			interrupted.increment(key).returns("2")
-			l.send("wait_lost").succeeds()
 			// This is unknown only if it first meets a connection to the old cluster.
 			if err := s.put(e.key("probe"), "").decode(new(any)); err != nil {
 				require.ErrorContains(t, err, "Code:WRONG_CLUSTER Outcome:unknown")
@@ -183,7 +203,7 @@ func testSessionRestore(t *testing.T, c *cluster, drivers []*driver) {
 		})
 	}
 	c.backUpAndRestore(t)
-	for _, d := range drivers {
+	for _, d := range withLocks(drivers) {
 		connect(t, d, c).session().lock("restored", object{"wait_ms": 0}).acquisition.failsWith(failure{Code: "LOCKS_SUSPENDED"})
 	}
 	for _, verify := range afterwards {

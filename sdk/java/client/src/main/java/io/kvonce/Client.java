@@ -68,6 +68,27 @@ public final class Client implements AutoCloseable {
         return new Client(cluster, timeoutMillis, key);
     }
 
+    /** Returns a new session, for frequent writes and ephemeral keys. It has this client's timeout. */
+    public Session session() {
+        return session("", null);
+    }
+
+    /**
+     * Like {@link #session()}, with options.
+     *
+     * @param name a label for operators, which may be empty
+     * @param ttl how long the session outlasts a crash, or null for the cluster's default
+     */
+    public Session session(String name, @Nullable Duration ttl) {
+        cluster.checkOpen();
+        if (idempotencyKey != null) {
+            throw KvonceException.invalid("a session cannot use an idempotency key; write through the client instead");
+        }
+        byte[] label = name.isEmpty() ? Bytes.EMPTY : Bytes.sized("name", Bytes.utf8("name", name), 256);
+        String expiry = ttl == null ? "" : "&ttl=" + Durations.millis("ttl", ttl) + "ms";
+        return new Session(new Registrar(cluster, "name=" + Bytes.escape(label) + expiry), timeoutMillis);
+    }
+
     /** Reads a key. */
     public Optional<Entry> get(String key) {
         return get(Bytes.utf8("key", key));
@@ -147,9 +168,7 @@ public final class Client implements AutoCloseable {
 
     /** Like {@link #compareAndSwap(String, String, String)}, with an optional TTL. */
     public boolean compareAndSwap(byte[] key, byte @Nullable [] expected, byte[] value, @Nullable Duration ttl) {
-        Compare.Key stored = Compare.key(key);
-        Compare condition = expected == null ? stored.exists(false) : stored.value(Compare.Relation.EQUAL, expected);
-        return txn(Txn.when(condition).then(Op.put(key, value, ttl))).succeeded();
+        return txn(Txn.expecting(key, expected).then(Op.put(key, value, ttl))).succeeded();
     }
 
     /** Runs a transaction. A failed condition is not an error, so check {@code succeeded}. */
@@ -218,7 +237,7 @@ public final class Client implements AutoCloseable {
         }).orElse(false);
     }
 
-    /** Rejects new calls, and waits up to the timeout for outcomes that an outage has delayed. */
+    /** Rejects new calls, closes the sessions, and waits up to the timeout for delayed outcomes. */
     @Override
     public void close() {
         cluster.close(timeoutMillis);

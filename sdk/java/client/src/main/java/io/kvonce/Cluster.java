@@ -10,6 +10,8 @@ import java.net.http.HttpResponse;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
@@ -33,6 +35,7 @@ final class Cluster {
     private static final long RETRY_PAUSE_MILLIS = 500;
 
     final List<String> urls;
+    final Set<Registration> registrations = ConcurrentHashMap.newKeySet();
     private final HttpClient http;
     private final @Nullable String token;
     private final AtomicInteger preferred;
@@ -75,7 +78,7 @@ final class Cluster {
      * cover the body. sendAsync would finish in the common pool, which the application may exhaust.
      */
     Future<HttpResponse<byte[]>> send(String url, Request<?> request) {
-        HttpRequest.Builder builder = HttpRequest.newBuilder(URI.create(url + request.target))
+        HttpRequest.Builder builder = HttpRequest.newBuilder(URI.create(url + request.target + request.stamp.get()))
                 .method(request.method, HttpRequest.BodyPublishers.ofByteArray(request.body))
                 .headers("Accept", "application/json", "User-Agent", "kvonce-java");
         request.headers.forEach(builder::header);
@@ -126,8 +129,10 @@ final class Cluster {
 
     void close(long timeoutMillis) {
         closed = true;
+        long deadline = Durations.now() + timeoutMillis;
+        Registration.closeAll(List.copyOf(registrations), timeoutMillis);
         try {
-            if (completions.tryAcquire(MAX_COMPLETIONS, timeoutMillis, TimeUnit.MILLISECONDS)) {
+            if (completions.tryAcquire(MAX_COMPLETIONS, Durations.until(deadline), TimeUnit.MILLISECONDS)) {
                 completions.release(MAX_COMPLETIONS);
             }
         } catch (InterruptedException e) {

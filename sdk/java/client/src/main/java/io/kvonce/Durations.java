@@ -22,6 +22,11 @@ final class Durations {
         return System.nanoTime() / 1_000_000;
     }
 
+    /** Returns the timeout of a call that must end by a deadline. It is at least 1 ms. */
+    static long until(long deadline) {
+        return Math.max(1, deadline - now());
+    }
+
     static long backoff(long base, long retries, long limit) {
         long delay = Math.min(limit, base << Math.min(retries, 16));
         return (long) (ThreadLocalRandom.current().nextDouble(0.5, 1) * delay);

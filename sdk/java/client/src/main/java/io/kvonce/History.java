@@ -53,8 +53,12 @@ final class History<T> {
             noteForeign(url, response);
             return null;
         }
+        if (request.kind == Request.Kind.SEQUENCED) {
+            error = keepIfDecided(error, response);
+        }
         // INBOX_FULL with 503 means that an operator paused the consumer, which outlasts any timeout.
-        if ((status == 503 || status == 504) && !error.is("INBOX_FULL")) {
+        // ANSWERS_FULL ends when a session acknowledges its earlier responses.
+        if ((status == 503 || status == 504) && !error.is("INBOX_FULL") || error.is("ANSWERS_FULL")) {
             problem = error;
             // A failover takes tens of milliseconds, so Retry-After only sets where the backoff ends.
             delayLimit = Math.max(delayLimit, error.retryAfter.toMillis());
@@ -63,6 +67,17 @@ final class History<T> {
         }
         rejected = true;
         throw qualify(error);
+    }
+
+    /** Keeps an outcome that the log has decided. Any other rejection holds only for its attempt. */
+    private static KvonceException keepIfDecided(KvonceException error, HttpResponse<byte[]> response) {
+        // A restored cluster runs nothing for the old one's clients.
+        boolean refused = error.is("WRONG_CLUSTER") || error.outcome() != Outcome.UNKNOWN && !isFromLog(response);
+        return refused ? error.restate(Outcome.REFUSED, "") : error;
+    }
+
+    static boolean isFromLog(HttpResponse<byte[]> response) {
+        return response.headers().firstValue("Kvonce-Index").isPresent();
     }
 
     /** Makes the outcome unknown if an earlier attempt may have been applied despite the error. */
@@ -78,7 +93,8 @@ final class History<T> {
         return switch (request.kind) {
             case PROCESS -> error.is("CONFLICT", "DEAD", "STALE", "UNCERTAIN"); // A rejected txn records nothing.
             case INBOX -> status == 409 || status == 412 || status == 422;
-            case READ, WRITE -> (error.outcome() == Outcome.APPLIED || error.outcome() == Outcome.NOT_APPLIED)
+            case READ, WRITE, SEQUENCED ->
+                (error.outcome() == Outcome.APPLIED || error.outcome() == Outcome.NOT_APPLIED)
                     && status != 401 && status != 403 && status != 503;
         };
     }
@@ -118,7 +134,7 @@ final class History<T> {
     KvonceException cancelled() {
         String text = "the thread was interrupted";
         return maybeApplied ? KvonceException.unknown("UNANSWERED", text, null)
-                : new KvonceException("NOT_SENT", request.unsentOutcome, Action.RETRY, text, null);
+                : new KvonceException("NOT_SENT", request.unsentOutcome, Action.RETRY, text, null).withStatus(status);
     }
 
     KvonceException giveUp() {

@@ -3,6 +3,7 @@ package io.kvonce;
 import java.time.Duration;
 import java.util.List;
 import java.util.Locale;
+import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 
 /** A failed call. Check {@link #outcome} first: it determines whether and how to retry. */
@@ -18,6 +19,7 @@ public final class KvonceException extends RuntimeException {
     boolean stopped;
     Duration retryAfter = Duration.ZERO;
     @Nullable String idempotencyKey;
+    transient @Nullable SessionWrite write;
 
     /** Creates an exception, as an integration or a test double may need to. */
     public KvonceException(String code, Outcome outcome, Action action, String message, @Nullable Throwable cause) {
@@ -33,6 +35,12 @@ public final class KvonceException extends RuntimeException {
 
     static KvonceException unknown(String code, String message, @Nullable Throwable cause) {
         return new KvonceException(code, Outcome.UNKNOWN, Action.RETRY, message, cause);
+    }
+
+    /** Reports a wait that ended before the request was sent, and leaves the thread interrupted. */
+    static KvonceException notSent(InterruptedException cause) {
+        Thread.currentThread().interrupt();
+        return notApplied("NOT_SENT", "the thread was interrupted", cause);
     }
 
     static KvonceException invalid(String message) {
@@ -73,13 +81,24 @@ public final class KvonceException extends RuntimeException {
         return retryAfter;
     }
 
-    /** Returns the key with which to repeat a write, or null for any other call. */
+    /** Returns the key with which to repeat a write, or null for a session's write or another call. */
     public @Nullable String idempotencyKey() {
         return idempotencyKey;
     }
 
     boolean is(String... codes) {
         return List.of(codes).contains(code);
+    }
+
+    boolean hasStatus(int... statuses) {
+        return IntStream.of(statuses).anyMatch(each -> each == status);
+    }
+
+    /** Returns a copy with another outcome, and a prefix to its message. */
+    KvonceException restate(Outcome newOutcome, String prefix) {
+        KvonceException copy = new KvonceException(code, newOutcome, action, prefix + detail(), getCause());
+        copy.retryAfter = retryAfter;
+        return copy.withStatus(status);
     }
 
     KvonceException withStatus(int httpStatus) {

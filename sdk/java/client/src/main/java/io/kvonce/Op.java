@@ -47,6 +47,16 @@ public final class Op {
         return new Op("put", ttl == null ? operands : operands.put("ttl_ms", Durations.millis("ttl", ttl)));
     }
 
+    /** Sets a key that the cluster deletes when the {@link Session} that runs the transaction ends. */
+    public static Op putEphemeral(String key, String value) {
+        return putEphemeral(Bytes.utf8("key", key), Bytes.utf8("value", value));
+    }
+
+    /** Like {@link #putEphemeral(String, String)}, for a binary key. */
+    public static Op putEphemeral(byte[] key, byte[] value) {
+        return new Op("put", keyed(key).putBytes("value", value).put("ephemeral", true));
+    }
+
     /** Deletes a key if it exists. */
     public static Op delete(String key) {
         return delete(Bytes.utf8("key", key));

@@ -11,6 +11,7 @@ import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.function.Function;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /** A request that is safe to repeat, and the loop that retries it across the nodes. */
@@ -18,7 +19,7 @@ final class Request<T> {
     private static final long FIRST_ATTEMPT_MILLIS = 3000;
 
     /** Determines which errors hold for earlier attempts too. */
-    enum Kind { READ, WRITE, INBOX, PROCESS }
+    enum Kind { READ, WRITE, SEQUENCED, INBOX, PROCESS }
 
     final Kind kind;
     final String method;
@@ -33,6 +34,8 @@ final class Request<T> {
     boolean shielded;
     /** If positive, the next node is tried after at most this long, and slow attempts stay in flight. */
     long patienceMillis;
+    /** Returns text to append to the target of the next attempt. It may throw to end the call. */
+    Supplier<String> stamp = () -> "";
 
     private final List<Future<HttpResponse<byte[]>>> slow = new ArrayList<>();
     private boolean interrupted;

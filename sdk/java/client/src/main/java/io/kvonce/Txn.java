@@ -2,6 +2,7 @@ package io.kvonce;
 
 import java.util.List;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 
 /** An atomic transaction on a cluster's keys. It is immutable: each method returns a copy. */
 public final class Txn {
@@ -52,6 +53,17 @@ public final class Txn {
 
     private static List<Json> concat(List<Json> branch, Op[] operations) {
         return Stream.concat(branch.stream(), Stream.of(operations).map(op -> op.json)).toList();
+    }
+
+    /** Starts a transaction that requires a key to have a value, or to be absent for null. */
+    static Txn expecting(byte[] key, byte @Nullable [] expected) {
+        Compare.Key stored = Compare.key(key);
+        return when(expected == null ? stored.exists(false) : stored.value(Compare.Relation.EQUAL, expected));
+    }
+
+    boolean setsEphemeralKeys(boolean succeeded) {
+        List<Json> branch = succeeded ? then : otherwise;
+        return branch.stream().anyMatch(op -> op.get("put") instanceof Json put && put.flag("ephemeral"));
     }
 
     Json json() {

@@ -10,24 +10,32 @@ import java.math.BigInteger;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Base64;
-import java.util.HashMap;
+import java.util.Collections;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Queue;
+import java.util.concurrent.Callable;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Function;
 import java.util.stream.Stream;
 
 /** Runs one request of the conformance suite. sdk/conformance/README.md describes the protocol. */
 final class Driver extends Thread {
-    private static final Map<String, Client> CLIENTS = new ConcurrentHashMap<>();
+    private static final Map<String, Object> CLIENTS = new ConcurrentHashMap<>();
+    private static final Map<Long, Driver> CALLS = new ConcurrentHashMap<>();
     private static final PrintStream OUT = new PrintStream(System.out, true, UTF_8);
 
     private final Json request;
     private final CountDownLatch proceed = new CountDownLatch(1);
     private Exception raised;
+    private volatile Exception failure;
 
     private Driver(Json request) {
         this.request = request;
@@ -35,13 +43,12 @@ final class Driver extends Thread {
     }
 
     public static void main(String[] args) {
-        Map<Long, Driver> calls = new HashMap<>();
         new BufferedReader(new InputStreamReader(System.in, UTF_8)).lines().forEach(line -> {
             Json request = Json.parse(line.getBytes(UTF_8));
             switch (request.string("op")) {
-                case "proceed" -> calls.get(request.number("target")).proceed.countDown();
-                case "cancel" -> calls.get(request.number("target")).interrupt();
-                default -> calls.computeIfAbsent(request.number("id"), id -> new Driver(request)).start();
+                case "proceed" -> CALLS.get(request.number("target")).proceed.countDown();
+                case "cancel" -> CALLS.get(request.number("target")).interrupt();
+                default -> CALLS.computeIfAbsent(request.number("id"), id -> new Driver(request)).start();
             }
         });
     }
@@ -51,6 +58,7 @@ final class Driver extends Thread {
         try {
             emit(Json.of("result", request.string("op").equals("connect") ? connect() : invoke()));
         } catch (Exception e) {
+            failure = e;
             emit(Json.of("error", describe(e)));
         }
     }
@@ -90,8 +98,67 @@ final class Driver extends Thread {
     }
 
     private Object invoke() throws Exception {
+        Object target = CLIENTS.get(request.string("client"));
+        if (target instanceof Lifetime lifetime) {
+            return invoke(lifetime);
+        }
+        return target instanceof Session session ? invoke(session) : invoke((Client) target);
+    }
+
+    private Object invoke(Lifetime lifetime) throws InterruptedException {
+        if (request.string("op").equals("check")) {
+            lifetime.check();
+        } else {
+            lifetime.awaitLost(Duration.ofDays(1));
+        }
+        return null;
+    }
+
+    private Object invoke(Session session) throws Exception {
         Json r = request;
-        Client client = CLIENTS.get(r.string("client"));
+        session = r.has("timeout_ms") ? session.withTimeout(duration(r, "timeout_ms")) : session;
+        return switch (r.string("op")) {
+            case "put" -> session.put(data(r, "key"), data(r, "value"), duration(r, "ttl_ms"));
+            case "put_ephemeral" -> CLIENTS.put(r.string("as"), session.putEphemeral(data(r, "key"), data(r, "value")));
+            case "delete" -> session.delete(data(r, "key"));
+            case "increment" -> "" + session.increment(data(r, "key"), integer(r, "by", 1L), integer(r, "min", null));
+            case "increments" -> increments(session);
+            case "compare_and_swap" -> session.compareAndSwap(data(r, "key"),
+                    r.has("expected") ? data(r, "expected") : null, data(r, "value"), duration(r, "ttl_ms"));
+            case "txn" -> encode(session.txn(txn(r)));
+            case "resolve" -> encode(session.resolve(CALLS.get(r.number("target")).failure));
+            case "close" -> {
+                session.close();
+                yield null;
+            }
+            default -> throw new UnsupportedOperationException(r.string("op"));
+        };
+    }
+
+    private Queue<String> increments(Session session) throws Exception {
+        Queue<String> values = new ConcurrentLinkedQueue<>();
+        AtomicLong remaining = new AtomicLong(request.has("count") ? request.number("count") : Long.MAX_VALUE);
+        AtomicBoolean written = new AtomicBoolean();
+        Callable<Void> worker = () -> {
+            boolean last = false;
+            while (!last && remaining.getAndDecrement() > 0) {
+                last = proceed.getCount() == 0;
+                values.add("" + session.increment(request.string("key"), 1));
+                if (!written.getAndSet(true)) {
+                    emit(Json.of("event", "written"));
+                }
+            }
+            return null;
+        };
+        int workers = (int) request.number("workers");
+        for (Future<Void> finished : Cluster.THREADS.invokeAll(Collections.nCopies(workers, worker))) {
+            finished.get();
+        }
+        return values;
+    }
+
+    private Object invoke(Client client) throws Exception {
+        Json r = request;
         client = r.has("timeout_ms") ? client.withTimeout(duration(r, "timeout_ms")) : client;
         client = r.has("idempotency_key") ? client.withIdempotencyKey(r.string("idempotency_key")) : client;
         return switch (r.string("op")) {
@@ -108,6 +175,7 @@ final class Driver extends Thread {
             case "process_batch" -> client.processBatch(r.string("consumer"),
                     r.objects("items").map(item -> new BatchItem(message(item), txn(item.object("txn")))).toList())
                     .stream().map(this::encodeResult).toList();
+            case "session" -> CLIENTS.put(r.string("as"), client.session("", duration(r, "ttl_ms")));
             case "once" -> once(client).result();
             case "handle" -> encode(once(client));
             default -> throw new UnsupportedOperationException(r.string("op"));
@@ -196,7 +264,8 @@ final class Driver extends Thread {
         Json o = json.object(name);
         return switch (name) {
             case "get" -> Op.get(data(o, "key"));
-            case "put" -> Op.put(data(o, "key"), data(o, "value"), duration(o, "ttl_ms"));
+            case "put" -> o.flag("ephemeral") ? Op.putEphemeral(data(o, "key"), data(o, "value"))
+                    : Op.put(data(o, "key"), data(o, "value"), duration(o, "ttl_ms"));
             case "delete" -> Op.delete(data(o, "key"));
             case "increment" -> Op.increment(data(o, "key"), integer(o, "by", 1L), integer(o, "min", null));
             case "append" -> Op.append(data(o, "key"), data(o, "suffix"));
@@ -227,6 +296,10 @@ final class Driver extends Thread {
     private static Json encode(Receipt<?> receipt) {
         return Json.of("result", receipt.result()).put("txn", encode(receipt.txn()))
                 .put("replayed", receipt.status() == Receipt.Status.DUPLICATE);
+    }
+
+    private static Json encode(Session.Result txn) {
+        return encode(new Txn.Result(txn.succeeded(), txn.results(), txn.revision()));
     }
 
     private static Json encode(Txn.Result txn) {

@@ -1,0 +1,149 @@
+package io.kvonce;
+
+import java.lang.System.Logger.Level;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicReference;
+
+/** One registration in the cluster's client registry, and the background work that maintains it. */
+final class Registration {
+    static final String SECRET_HEADER = "Kvonce-Secret";
+
+    // An unused registration is closed after this long, so a forgotten session leaks nothing.
+    private static final long IDLE_MILLIS = 60_000;
+    private static final long BACKGROUND_CALL_MILLIS = 10_000;
+    private static final long DRAIN_POLL_MILLIS = 10;
+    private static final int RENEWALS_PER_TTL = 6;
+
+    final Cluster cluster;
+    final String secret;
+    final String query;
+    final Lifetime lifetime;
+    final Window window;
+    final long retryMillis;
+    volatile boolean hasEphemeralKeys;
+
+    private final long ttlMillis;
+    private final AtomicBoolean closed = new AtomicBoolean();
+    private final AtomicInteger pendingResolutions = new AtomicInteger();
+
+    Registration(Cluster cluster, String secret, Json json, Lifetime.Moment sent) {
+        this.cluster = cluster;
+        this.secret = secret;
+        query = parameter(json, "cluster_id") + "&" + parameter(json, "client_id");
+        ttlMillis = json.number("ttl_ms");
+        retryMillis = Math.min(1000, ttlMillis / 10);
+        lifetime = new Lifetime(sent, ttlMillis);
+        window = new Window(json.number("window"));
+    }
+
+    private static String parameter(Json json, String name) {
+        return name + "=" + Bytes.escape(Bytes.utf8(name, json.string(name)));
+    }
+
+    /** Returns whether the cluster no longer has the registration. */
+    static boolean isOver(KvonceException e) {
+        return e.status == 410 && e.is("CLIENT_EXPIRED", "UNKNOWN_CLIENT", "WRONG_CLUSTER") || e.is("WRONG_SECRET");
+    }
+
+    void note(KvonceException error) {
+        if (isOver(error)) {
+            lifetime.end(error.detail());
+        }
+    }
+
+    void start() {
+        cluster.registrations.add(this);
+        Cluster.THREADS.execute(() -> {
+            while (lifetime.pause(ttlMillis / RENEWALS_PER_TTL - lifetime.sinceRenewal())) {
+                if (!hasEphemeralKeys && window.endIfIdle(lifetime, IDLE_MILLIS)) {
+                    close(BACKGROUND_CALL_MILLIS);
+                } else {
+                    renew();
+                }
+            }
+            cluster.registrations.remove(this);
+        });
+    }
+
+    private void renew() {
+        AtomicReference<Lifetime.Moment> sent = new AtomicReference<>();
+        Request<Json> request = request("keepalive");
+        request.stamp = () -> {
+            lifetime.check(); // Renewing would keep keys alive whose loss was already reported.
+            sent.set(Lifetime.Moment.now());
+            return "&first_outstanding=" + window.firstOutstanding();
+        };
+        try {
+            request.call(cluster, Math.min(lifetime.remaining(), BACKGROUND_CALL_MILLIS));
+            lifetime.extend(sent.get());
+        } catch (KvonceException e) {
+            note(e);
+            lifetime.pause(retryMillis);
+        }
+    }
+
+    /** Cancels the writes whose callers have stopped waiting, on one thread however many there are. */
+    void resolveInBackground() {
+        if (pendingResolutions.getAndIncrement() == 0) {
+            Cluster.THREADS.execute(() -> {
+                do {
+                    resolveAbandoned();
+                } while (pendingResolutions.decrementAndGet() > 0);
+            });
+        }
+    }
+
+    private void resolveAbandoned() {
+        while (!lifetime.isLost()) {
+            Optional<SessionWrite> write = window.oldest(SessionWrite::isAbandoned);
+            if (write.isEmpty()) {
+                return;
+            }
+            try {
+                write.get().cancel(Durations.now() + Math.min(ttlMillis, BACKGROUND_CALL_MILLIS));
+            } catch (KvonceException e) {
+                lifetime.pause(retryMillis);
+            }
+        }
+    }
+
+    /** Gives writes half of the timeout to finish, then signals every loss, and then causes it. */
+    static void closeAll(List<Registration> all, long timeoutMillis) {
+        long start = Durations.now();
+        while (all.stream().anyMatch(each -> !each.window.isEmpty() && !each.lifetime.isLost())) {
+            if (Durations.now() >= start + timeoutMillis / 2 || !Durations.sleep(DRAIN_POLL_MILLIS)) {
+                break;
+            }
+        }
+        all.forEach(each -> each.lifetime.end("the session was closed"));
+        all.forEach(each -> each.close(Durations.until(start + timeoutMillis)));
+    }
+
+    private void close(long timeoutMillis) {
+        if (closed.getAndSet(true)) {
+            return;
+        }
+        Request<Json> request = request("close");
+        request.shielded = true; // An interrupt is the usual way to stop a worker that holds keys.
+        request.stamp = () ->
+                (window.isEmpty() ? "" : "&unresolved") + "&first_outstanding=" + window.firstOutstanding();
+        try {
+            request.call(cluster, timeoutMillis);
+        } catch (KvonceException e) {
+            if (!isOver(e)) {
+                String text = "could not close a session, so it expires after {0} s: {1}";
+                Cluster.LOG.log(Level.WARNING, text, ttlMillis / 1000, e.getMessage());
+            }
+        }
+    }
+
+    private Request<Json> request(String name) {
+        Request<Json> request = new Request<>(Request.Kind.READ, "POST", "/v1/clients/" + name + "?" + query,
+                Bytes.EMPTY, response -> Json.parse(response.body()));
+        request.headers.put(SECRET_HEADER, secret);
+        return request;
+    }
+}

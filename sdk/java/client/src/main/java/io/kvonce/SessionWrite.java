@@ -1,0 +1,183 @@
+package io.kvonce;
+
+import java.net.http.HttpResponse;
+import java.util.HexFormat;
+import java.util.concurrent.atomic.AtomicReference;
+import org.jspecify.annotations.Nullable;
+
+/** A transaction with a sequence number. It never moves to another registration. */
+final class SessionWrite {
+    // This cancels a write whose own body the nodes reject. If the write has run, the two do not match.
+    private static final byte[] STAND_IN = Json.write(Txn.when(Compare.key("-").exists(true)).json());
+
+    private record Settled(Session.@Nullable Result result, @Nullable KvonceException error) {}
+
+    private final Registration registration;
+    private final Txn txn;
+    private final String salt = HexFormat.of().formatHex(Bytes.token());
+    private final AtomicReference<@Nullable Settled> settled = new AtomicReference<>();
+    private volatile byte[] body;
+    private volatile long sequence;
+    private volatile boolean abandoned;
+    private volatile boolean denied; // whether the credentials were rejected for its last request
+
+    SessionWrite(Registration registration, Txn txn) {
+        this.registration = registration;
+        this.txn = txn;
+        this.body = Json.write(txn.json());
+    }
+
+    boolean isAbandoned() {
+        return abandoned;
+    }
+
+    Session.Result send(long deadline) {
+        try {
+            enter(deadline);
+            settle(submit(deadline), null);
+        } catch (KvonceException e) {
+            if (e.outcome() == Outcome.UNKNOWN) {
+                abandoned = true;
+                registration.resolveInBackground();
+                throw claim(e);
+            }
+            // A write that is still refused has reached no server, or only a restored cluster.
+            settle(null, isDecided(e) ? e : e.restate(Outcome.NOT_APPLIED, ""));
+        }
+        return result();
+    }
+
+    /** Returns the write's result if it was applied. Otherwise it makes sure that it never is. */
+    Session.Result resolve(long deadline) {
+        if (settled.get() == null) {
+            cancel(deadline);
+        }
+        return result();
+    }
+
+    /** Settles the write, or throws if a later call may still learn its outcome. */
+    void cancel(long deadline) {
+        try {
+            settle(call("&cancel", deadline), null);
+        } catch (KvonceException e) {
+            String context = "the write may have been applied, and cancelling it failed: ";
+            KvonceException error = isDecided(e) ? e : e.restate(Outcome.UNKNOWN, context);
+            boolean permanent = isDecided(e) || Registration.isOver(e) || e.hasStatus(400, 409, 413, 422);
+            if (!permanent && settled.get() == null) {
+                throw claim(error);
+            }
+            settle(null, error);
+        }
+    }
+
+    private void enter(long deadline) {
+        Window window = registration.window;
+        while (sequence == 0 && !registration.lifetime.isLost()) {
+            if (window.isFull()) {
+                window.oldest(write -> write.abandoned && write.denied).ifPresent(write -> write.unblock(deadline));
+            }
+            try {
+                sequence = window.tryEnter(this, Math.min(registration.retryMillis, Durations.until(deadline)));
+            } catch (InterruptedException e) {
+                throw KvonceException.notSent(e);
+            }
+            if (sequence == 0 && Durations.now() >= deadline) {
+                String text = "timed out behind the session's unresolved writes";
+                throw KvonceException.notApplied("WINDOW_FULL", text, null);
+            }
+        }
+        // Checking after entering ensures that a concurrent close either counts the write or stops it.
+        if (registration.lifetime.isLost()) {
+            throw KvonceException.notApplied("CLIENT_EXPIRED", "the registration has ended", null).withStatus(410);
+        }
+    }
+
+    /** Tries rejected credentials again for a write that waits behind this one, and throws its error. */
+    private void unblock(long deadline) {
+        try {
+            cancel(deadline);
+        } catch (KvonceException e) {
+            if (e.hasStatus(401, 403)) {
+                throw e.restate(Outcome.NOT_APPLIED, "the session is blocked by an earlier write: ");
+            }
+        }
+    }
+
+    private Session.Result submit(long deadline) {
+        try {
+            return call("", deadline);
+        } catch (KvonceException e) {
+            boolean restored = e.is("WRONG_CLUSTER") && e.status == 410; // Its log has no such write.
+            if (e.outcome() != Outcome.REFUSED || e.status == 0 || restored) {
+                throw e;
+            }
+            return confirm(e, deadline);
+        }
+    }
+
+    /** Cancels a refused write, because a proxy may have sent an earlier copy. */
+    private Session.Result confirm(KvonceException refusal, long deadline) {
+        if (refusal.hasStatus(400, 413)) {
+            body = STAND_IN;
+        }
+        try {
+            return call("&cancel", deadline);
+        } catch (KvonceException e) {
+            if (isDecided(e)) {
+                throw e.is("CANCELLED") ? refusal.restate(Outcome.NOT_APPLIED, "") : e;
+            }
+            throw refusal.restate(Outcome.UNKNOWN, "the write was refused, but a proxy may have sent another copy: ");
+        }
+    }
+
+    private Session.Result call(String flag, long deadline) {
+        String target = "/v1/txn?" + registration.query + "&sequence=" + sequence + "&salt=" + salt + flag;
+        Request<Session.Result> request = new Request<>(Request.Kind.SEQUENCED, "POST", target, body, this::read);
+        request.headers.put(Registration.SECRET_HEADER, registration.secret);
+        request.unsentOutcome = Outcome.REFUSED;
+        request.stamp = () -> "&first_outstanding=" + Math.min(registration.window.firstOutstanding(), sequence);
+        try {
+            return request.call(registration.cluster, Durations.until(deadline));
+        } catch (KvonceException e) {
+            registration.note(e);
+            denied = e.hasStatus(401, 403);
+            throw e;
+        }
+    }
+
+    private Session.Result read(HttpResponse<byte[]> response) {
+        if (!History.isFromLog(response)) {
+            throw new IllegalArgumentException("the response is not from the log");
+        }
+        Txn.Result result = Txn.Result.read(Json.parse(response.body()));
+        Lifetime lifetime = null;
+        if (txn.setsEphemeralKeys(result.succeeded())) {
+            registration.hasEphemeralKeys = true;
+            lifetime = registration.lifetime;
+        }
+        return new Session.Result(result.succeeded(), result.results(), result.revision(), lifetime);
+    }
+
+    private void settle(Session.@Nullable Result result, @Nullable KvonceException error) {
+        // The first result stands: a concurrent cancellation may only find the write acknowledged.
+        settled.compareAndSet(null, new Settled(result, error));
+        registration.window.leave(sequence);
+    }
+
+    private Session.Result result() {
+        Settled end = settled.get();
+        if (end.error != null) { // Each caller gets a copy with its own stack trace.
+            throw claim(end.error.restate(end.error.outcome(), ""));
+        }
+        return end.result;
+    }
+
+    private KvonceException claim(KvonceException error) {
+        error.write = this;
+        return error;
+    }
+
+    private static boolean isDecided(KvonceException error) {
+        return error.outcome() == Outcome.APPLIED || error.outcome() == Outcome.NOT_APPLIED;
+    }
+}

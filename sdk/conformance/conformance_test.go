@@ -44,6 +44,7 @@ var cases = []testCase{
 	{name: "endpoints", run: testEndpoints},
 	{name: "unreachable cluster", run: testUnreachableCluster},
 	{name: "authentication", run: testAuthentication},
+	{name: "token rotation", run: testTokenRotation},
 	{name: "untrusted CA", run: testUntrustedCA},
 	{name: "redirect", run: testRedirect},
 

@@ -3,7 +3,11 @@
 package conformance
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -85,6 +89,40 @@ func testAuthentication(e *env) {
 	require.NotContains(e, reader.put(key, "value").failsWith(denied).Message, e.cluster.tokens["reader"])
 	require.Equal(e, "retry", e.deliver(reader).failsWith(denied).Action, "a missing permission must not consume a message")
 	reader.get(key).returns(nil)
+}
+
+// A client, its session and its watch outlive the token with which they started.
+func testTokenRotation(e *env) {
+	user, file, key := strings.ToLower(e.unique), filepath.Join(e.TempDir(), "token"), e.key("counter")
+	save := func(token string) { require.NoError(e, os.WriteFile(file, []byte("\ufeff"+token+"\r\n"), 0o600)) }
+	e.cluster.kvclient(e.T, "user", "set", user, "app")
+	old, next := e.cluster.kvclient(e.T, "token", "create", user), e.cluster.kvclient(e.T, "token", "create", user)
+	e.cluster.catchUp(e.T)
+	save(old)
+	c := e.connect(object{"token": omitted{}, "token_file": file})
+	s := c.session()
+	lifetime := s.putEphemeral(e.key("member"))
+	var w *call
+	if !e.driver.basic {
+		w = c.startWatch(object{"key": key})
+	}
+
+	save(next)
+	hash := sha256.Sum256([]byte(strings.TrimSpace(old)))
+	e.cluster.kvclient(e.T, "token", "delete", hex.EncodeToString(hash[:]))
+	e.cluster.catchUp(e.T)
+	s.increment(key).returns("1")
+	save("") // A file can be empty or missing while it is being replaced.
+	c.increment(key).returns("2")
+	require.NoError(e, os.Remove(file))
+	c.increment(key).returns("3")
+	lifetime.send("check").succeeds()
+	s.send("close").succeeds()
+	if w != nil {
+		eventually(e.T, "the watch has every change", func() bool { return w.finished() || len(w.changes()) == 3 })
+		w.proceed()
+		w.succeeds()
+	}
 }
 
 func testUntrustedCA(e *env) {

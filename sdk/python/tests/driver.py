@@ -126,7 +126,7 @@ class Call:
     def invoke(self):
         request, op = self.request, self.request["op"]
         if op == "connect":
-            options = arguments(request, "token", "timeout_ms", "ca_file")
+            options = arguments(request, "token", "token_file", "timeout_ms", "ca_file")
             clients[request["client"]] = self.client_class(request.get("endpoints"), **options)
             return None
         options = arguments(request, "timeout_ms", "idempotency_key", "ttl_ms", "by", "min")

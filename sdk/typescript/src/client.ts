@@ -23,6 +23,7 @@ import { PendingReports } from "./pending.js";
 import type { Limits, Reply, Request } from "./request.js";
 import { checkSerializer, type Receipt, type Serializer, type Stored } from "./result.js";
 import { Session, type SessionOptions } from "./session.js";
+import { tokenSource } from "./token.js";
 import { Transport } from "./transport.js";
 import {
   decodeTxnResult,
@@ -44,7 +45,6 @@ import {
   checkInt64,
   checkLease,
   checkSignal,
-  checkToken,
   checkUint64,
   optional,
 } from "./validate.js";
@@ -72,13 +72,14 @@ export class Client {
   #closed = false;
 
   constructor(options: ClientOptions) {
-    checkFields("options", options, ["endpoints", "token", "timeoutMs", "fetch"]);
+    checkFields("options", options, ["endpoints", "token", "tokenFile", "timeoutMs", "fetch"]);
     const { fetch: customFetch } = options;
     if (customFetch !== undefined) checkFunction("fetch", customFetch);
     this.#timeoutMs = optional("timeoutMs", options.timeoutMs, checkDuration) ?? DEFAULT_TIMEOUT_MS;
+    const origins = checkEndpoints(options.endpoints);
     this.#access = {
-      origins: checkEndpoints(options.endpoints),
-      token: optional("token", options.token, checkToken),
+      origins,
+      token: tokenSource(origins, options),
       fetch: (url, init) => (customFetch ?? fetch)(url, init),
     };
     this.#transport = new Transport(this.#access.origins, this.#access.token, this.#access.fetch);

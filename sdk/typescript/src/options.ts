@@ -7,6 +7,8 @@ export interface ClientOptions {
   endpoints: string | readonly string[];
   /** A token from `kvclient token create`. */
   token?: string | undefined;
+  /** A file with the token. It is read for each request, so you can rotate the token. */
+  tokenFile?: string | undefined;
   /** The default limit on a call, including its retries. Default: 10,000. */
   timeoutMs?: number | undefined;
   /** Replaces the global fetch, for example to present a client certificate. */

@@ -5,6 +5,7 @@ import { Endpoints } from "./endpoints.js";
 import { FailureLog, networkFailure, responseFailure } from "./failure.js";
 import { Limiter } from "./limiter.js";
 import type { Fetch, Limits, Request } from "./request.js";
+import type { TokenSource } from "./token.js";
 
 /**
  * fetch opens a connection per concurrent request, and a node serves at most 256 requests at once.
@@ -13,12 +14,12 @@ const MAX_CALLS_IN_FLIGHT = 100;
 
 export class Transport {
   readonly #endpoints: Endpoints;
-  readonly #token: string | undefined;
+  readonly #token: TokenSource;
   readonly #fetch: Fetch;
   readonly #calls = new Limiter(MAX_CALLS_IN_FLIGHT);
   readonly #urgentCalls = new Limiter(MAX_CALLS_IN_FLIGHT);
 
-  constructor(origins: readonly string[], token: string | undefined, fetch: Fetch) {
+  constructor(origins: readonly string[], token: TokenSource, fetch: Fetch) {
     this.#endpoints = new Endpoints(origins);
     this.#token = token;
     this.#fetch = fetch;
@@ -58,7 +59,8 @@ export class Transport {
 
   #init({ method, body, idempotencyKey, headers: own }: Request<unknown>, signal: AbortSignal): RequestInit {
     const headers: Record<string, string> = { Accept: "application/json", ...own };
-    if (this.#token !== undefined) headers.Authorization = `Bearer ${this.#token}`;
+    const token = this.#token();
+    if (token !== undefined) headers.Authorization = `Bearer ${token}`;
     if (idempotencyKey !== undefined) headers["Idempotency-Key"] = quoteIfNeeded(idempotencyKey);
     if (body !== undefined) {
       headers["Content-Type"] = typeof body === "string" ? "application/json" : "application/octet-stream";

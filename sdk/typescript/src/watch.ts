@@ -6,6 +6,7 @@ import { parseObject, readBoolean, readInteger, readObjects } from "./json.js";
 import type { Fetch, Limits } from "./request.js";
 import { EventParser, type ServerEvent } from "./sse.js";
 import { atTime, onAbort } from "./timing.js";
+import type { TokenSource } from "./token.js";
 import { WatchNodes } from "./watchnodes.js";
 import type { WatchPlan } from "./watchoptions.js";
 
@@ -14,7 +15,7 @@ const EVENT_STREAM = "text/event-stream";
 /** How to reach a cluster. */
 export interface Access {
   origins: readonly string[];
-  token: string | undefined;
+  token: TokenSource;
   fetch: Fetch;
 }
 
@@ -26,6 +27,8 @@ export class Watch {
   #start: string;
   #lastId: string | undefined;
   #newListing = false;
+  /** The token of the current connection. */
+  #token: string | undefined;
 
   constructor(access: Access, plan: WatchPlan, limits: Limits) {
     this.#access = access;
@@ -41,7 +44,8 @@ export class Watch {
       const { endpoint, patienceMs } = await this.#nodes.choose();
       const failure = yield* this.#connect(endpoint, Math.min(patienceMs, this.#plan.silenceMs));
       this.#nodes.checkSignal();
-      this.#nodes.failed(endpoint, failure);
+      const rotated = failure.status === 401 && this.#token !== this.#access.token();
+      this.#nodes.failed(endpoint, rotated ? { ...failure, retry: "anywhere" } : failure);
     }
   }
 
@@ -88,7 +92,8 @@ export class Watch {
 
   #request(endpoint: string, signal: AbortSignal): Promise<Response> {
     const headers: Record<string, string> = { Accept: EVENT_STREAM };
-    if (this.#access.token !== undefined) headers.Authorization = `Bearer ${this.#access.token}`;
+    this.#token = this.#access.token();
+    if (this.#token !== undefined) headers.Authorization = `Bearer ${this.#token}`;
     if (this.#lastId !== undefined) headers["Last-Event-ID"] = this.#lastId;
     return this.#access.fetch(endpoint + this.#plan.path + this.#start, { headers, redirect: "manual", signal });
   }

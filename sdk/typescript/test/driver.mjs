@@ -69,7 +69,7 @@ function deliver(method, client, r, options, call) {
 
 const operations = {
   connect(_, r) {
-    clients.set(r.client, new Client(pick(r, "endpoints", "token", "timeoutMs")));
+    clients.set(r.client, new Client(pick(r, "endpoints", "token", "tokenFile", "timeoutMs")));
   },
   get: async (client, r, options) => entryJson(await client.get(r.key, options())),
   put: (client, r, options) => client.put(r.key, r.value, options("idempotencyKey", "ttlMs")),

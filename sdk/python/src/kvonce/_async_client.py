@@ -17,7 +17,8 @@ from ._async_watch import AsyncWatch
 from ._background import Tasks
 from ._batch import Batch, BatchItem, BatchResult
 from ._cluster import Cluster
-from ._config import Path, base_headers, parse_endpoints, tls_context
+from ._config import Path, parse_endpoints, tls_context
+from ._credentials import Credentials
 from ._encoding import Data, Duration
 from ._entry import Entry
 from ._errors import Declined
@@ -50,6 +51,7 @@ class AsyncClient:
         endpoints: str | Iterable[str],
         *,
         token: str | None = None,
+        token_file: Path | None = None,
         timeout: Duration = 10,
         ca_file: Path | None = None,
         cert_file: Path | None = None,
@@ -58,11 +60,10 @@ class AsyncClient:
         transport: httpx.AsyncBaseTransport | None = None,
     ) -> None:
         urls = parse_endpoints(endpoints)
-        headers = base_headers(token)
-        self._cluster = Cluster(urls, headers, timeout)
+        self._cluster = Cluster(urls, Credentials(urls, token, token_file), timeout)
         context = tls_context(urls, ssl_context, ca_file, cert_file, key_file)
         self._runner = AsyncRunner(context, transport)
-        self._watch_state = functools.partial(WatchState, self._cluster, headers)
+        self._watch_state = functools.partial(WatchState, self._cluster)
         self._open_watch = functools.partial(AsyncWatch, context=context, transport=transport)
         self._background = Tasks(self._runner, self._watch_state, self._open_watch)
         self._registrars = Registrars()

@@ -12,7 +12,8 @@ from . import _kv
 from ._background import Threads
 from ._batch import Batch, BatchItem, BatchResult
 from ._cluster import Cluster
-from ._config import Path, base_headers, parse_endpoints, tls_context
+from ._config import Path, parse_endpoints, tls_context
+from ._credentials import Credentials
 from ._encoding import Data, Duration
 from ._entry import Entry
 from ._events import ConsistentListing
@@ -43,6 +44,7 @@ class Client:
     Args:
         endpoints: The nodes' HTTP URLs, as a list or a comma-separated string.
         token: The bearer token, if authentication is enabled.
+        token_file: A file with the token. It is read for each request, so you can rotate the token.
         timeout: The default bound on a call, including its retries.
         ca_file: The certificate authorities to trust instead of the system's.
         cert_file: A client certificate.
@@ -56,6 +58,7 @@ class Client:
         endpoints: str | Iterable[str],
         *,
         token: str | None = None,
+        token_file: Path | None = None,
         timeout: Duration = 10,
         ca_file: Path | None = None,
         cert_file: Path | None = None,
@@ -64,11 +67,10 @@ class Client:
         transport: httpx.BaseTransport | None = None,
     ) -> None:
         urls = parse_endpoints(endpoints)
-        headers = base_headers(token)
-        self._cluster = Cluster(urls, headers, timeout)
+        self._cluster = Cluster(urls, Credentials(urls, token, token_file), timeout)
         context = tls_context(urls, ssl_context, ca_file, cert_file, key_file)
         self._runner = Runner(context, transport)
-        self._watch_state = functools.partial(WatchState, self._cluster, headers)
+        self._watch_state = functools.partial(WatchState, self._cluster)
         self._open_watch = functools.partial(Watch, context=context, transport=transport)
         self._background = Threads(self._runner, self._watch_state, self._open_watch)
         self._registrars = Registrars()

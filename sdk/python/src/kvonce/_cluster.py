@@ -10,6 +10,7 @@ from typing import Generic, Literal, TypeVar
 
 import httpx
 
+from ._credentials import Credentials
 from ._encoding import Duration, to_seconds
 from ._errors import KvonceError, Outcome, OutcomeUnknownError, UnavailableError
 from ._flow import Admit, Failure, Flow, Send, Sleep
@@ -55,12 +56,12 @@ class Request(Generic[T]):
 class Cluster:
     """The endpoints of a client. It is thread-safe: a race only changes which one is tried first."""
 
-    def __init__(self, urls: list[str], headers: httpx.Headers, timeout: Duration) -> None:
+    def __init__(self, urls: list[str], credentials: Credentials, timeout: Duration) -> None:
         self.urls = urls
+        self.credentials = credentials
         self.timeout = to_seconds("timeout", timeout)
         self.closed = False
         self._completions_end = math.inf
-        self._headers = headers
         self._preferred = _random.choice(urls)
 
     def close(self) -> None:
@@ -132,7 +133,7 @@ class Cluster:
             self._preferred = self.urls[(self.urls.index(url) + 1) % len(self.urls)]
 
     def _build(self, url: str, request: Request[T]) -> httpx.Request:
-        headers = self._headers.copy()
+        headers = self.credentials.headers()
         headers.update(request.headers)
         target = request.target + request.stamp()
         if len(target) < _MAX_URL_LENGTH:

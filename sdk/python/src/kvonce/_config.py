@@ -1,4 +1,4 @@
-"""Validation of a client's endpoints, token and TLS options."""
+"""Validation of a client's endpoints and TLS options."""
 
 import os
 import re
@@ -44,24 +44,6 @@ def _parse_endpoint(endpoint: object) -> str:
     except (httpx.InvalidURL, UnicodeError) as error:
         raise invalid(f"endpoint {endpoint!r} has an invalid host: {error}") from None
     return url
-
-
-def base_headers(token: object) -> httpx.Headers:
-    """Return the headers of every request. The repr of httpx.Headers hides the token."""
-    headers = httpx.Headers({"Accept": "application/json", "User-Agent": "kvonce-python"})
-    if token is None:
-        return headers
-    if not isinstance(token, str):
-        raise invalid(f"token must be a str, not {type(token).__name__}")
-    token = token.strip().removeprefix("\ufeff").strip()  # some editors start a file with a BOM
-    if not token:
-        raise invalid("token is empty; pass None to connect without one")
-    if not re.fullmatch(r"[!-~]+", token):
-        raise invalid("token contains whitespace, a control character or a non-ASCII character")
-    if token[0] in "\"'" and token[-1] == token[0]:
-        raise invalid("token is enclosed in quotes; remove them")
-    headers["Authorization"] = f"Bearer {token}"
-    return headers
 
 
 def tls_context(

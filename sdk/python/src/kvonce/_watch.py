@@ -68,9 +68,7 @@ class WatchState:
     `feed`. It reads for as long as `connected` is set, and reports a broken stream to `disconnect`.
     """
 
-    def __init__(
-        self, cluster: Cluster, headers: httpx.Headers, key: Data | None, options: WatchOptions, *, follow: bool = True
-    ) -> None:
+    def __init__(self, cluster: Cluster, key: Data | None, options: WatchOptions, *, follow: bool = True) -> None:
         cluster.check_open()
         if unknown := options.keys() - WatchOptions.__annotations__.keys():
             raise invalid(f"unknown option {min(unknown)}; valid options: {', '.join(WatchOptions.__annotations__)}")
@@ -81,7 +79,8 @@ class WatchState:
         self._start = _start_query(options) + ("" if follow else "&follow=false")
         self._reset = to_flag("reset", options.get("reset", True))
         self._progress = to_flag("progress", options.get("progress", False))
-        self._cluster, self._headers, self._follow = cluster, headers, follow
+        self._cluster, self._follow = cluster, follow
+        self._headers = httpx.Headers()  # the credentials of the current connection
         self._nodes = _Nodes(cluster.urls, cluster.timeout_or_default(options.get("timeout")))
         self._parser = EventParser()
         self._last_id: str | None = None
@@ -136,6 +135,7 @@ class WatchState:
             self._leave(f"{type(error).__name__}: {error}".removesuffix(": ") if error else "the stream ended")
 
     def _request(self, url: str) -> httpx.Request:
+        self._headers = self._cluster.credentials.headers()
         headers = self._headers.copy()
         headers.update({"Accept": _EVENT_STREAM} | ({"Last-Event-ID": self._last_id} if self._last_id else {}))
         target = f"/v1/watch?{self._query}{self._start}"
@@ -171,11 +171,12 @@ class WatchState:
         return batch
 
     def _handle_problem(self, problem: KvonceError) -> None:
+        rotated = problem.status == 401 and self._headers != self._cluster.credentials.headers()
         if problem.code == "HISTORY_GONE":
             self._nodes.note_lost_history(problem)
         elif problem.code == "NO_SUCH_PATH":
             self._leave("the node's version does not support watches; upgrade it", problem.code, permanent=True)
-        elif problem.status in (503, 504):
+        elif problem.status in (503, 504) or rotated:
             self._leave(problem.message, problem.code)
         else:
             self._error = problem

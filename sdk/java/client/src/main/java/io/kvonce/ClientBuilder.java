@@ -21,7 +21,7 @@ import org.jspecify.annotations.Nullable;
 /** The options of a {@link Client}. Only the endpoints are required. */
 public final class ClientBuilder {
     private List<String> urls = List.of();
-    private @Nullable String token;
+    private @Nullable Token token;
     private @Nullable SSLContext tls;
     private long timeoutMillis = 10_000;
 
@@ -55,13 +55,15 @@ public final class ClientBuilder {
         }
     }
 
-    /** Sets the token. It is also sent to {@code http://} endpoints, unencrypted. */
+    /** Sets a fixed token. It replaces any {@link #tokenFile}. */
     public ClientBuilder token(String value) {
-        String stripped = value.replace("\ufeff", "").strip(); // Some editors start a file with a BOM.
-        if (!stripped.matches("[!-~&&[^\"']][!-~]*")) {
-            throw KvonceException.invalid("token must be printable ASCII, and not be empty, quoted or contain spaces");
-        }
-        token = stripped;
+        token = Token.of(value);
+        return this;
+    }
+
+    /** Reads the token from a file for each request, so that you can rotate it. It replaces any {@link #token}. */
+    public ClientBuilder tokenFile(Path file) {
+        token = Token.inFile(file);
         return this;
     }
 
@@ -105,6 +107,9 @@ public final class ClientBuilder {
         }
         if (tls != null && urls.stream().anyMatch(url -> url.startsWith("http:"))) {
             throw KvonceException.invalid("TLS options are set, but an endpoint is not encrypted; use https://");
+        }
+        if (token != null) {
+            Token.warnIfExposed(urls);
         }
         return new Client(new Cluster(urls, token, tls), timeoutMillis, null);
     }

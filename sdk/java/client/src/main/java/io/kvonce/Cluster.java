@@ -37,14 +37,14 @@ final class Cluster {
     final List<String> urls;
     final Set<Registration> registrations = ConcurrentHashMap.newKeySet();
     private final HttpClient http;
-    private final @Nullable String token;
+    private final @Nullable Token token;
     private final AtomicInteger preferred;
     private final Semaphore completions = new Semaphore(MAX_COMPLETIONS);
     private final Semaphore orphans = new Semaphore(MAX_ORPHANS);
     private volatile boolean closed;
     private volatile boolean stopped;
 
-    Cluster(List<String> urls, @Nullable String token, @Nullable SSLContext tls) {
+    Cluster(List<String> urls, @Nullable Token token, @Nullable SSLContext tls) {
         HttpClient.Builder builder = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).executor(THREADS);
         this.http = (tls == null ? builder : builder.sslContext(tls)).build();
         this.urls = urls;
@@ -83,7 +83,7 @@ final class Cluster {
                 .headers("Accept", "application/json", "User-Agent", "kvonce-java");
         request.headers.forEach(builder::header);
         if (token != null) {
-            builder.header("Authorization", "Bearer " + token);
+            builder.header("Authorization", "Bearer " + token.current());
         }
         return THREADS.submit(() -> http.send(builder.build(), HttpResponse.BodyHandlers.ofByteArray()));
     }

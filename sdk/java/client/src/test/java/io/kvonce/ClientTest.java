@@ -13,12 +13,15 @@ import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Supplier;
+import java.util.logging.Logger;
+import java.util.logging.SimpleFormatter;
 import javax.net.ssl.SSLContext;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -135,6 +138,25 @@ class ClientTest {
     }
 
     @Test
+    void plaintextTokenCausesAWarning() {
+        String remote = "http://127.0.0.1.invalid:1, http://kv.invalid";
+        String safe = "https://kv.invalid,http://LOCALHOST:1,http://127.0.0.2:1,http://[::1]:1";
+        List<String> warnings = new ArrayList<>();
+        Thread test = Thread.currentThread();
+        Logger log = Logger.getLogger("io.kvonce");
+        log.setFilter(line ->
+                test == Thread.currentThread() && warnings.add(new SimpleFormatter().formatMessage(line)));
+        try { // These clients make no call, so they never connect.
+            Client.builder().endpoints(safe + "," + remote).token("secret").build().close();
+            Client.builder().endpoints(safe).token("secret").build().close();
+            Client.builder().endpoints(remote).build().close();
+        } finally {
+            log.setFilter(null);
+        }
+        assertEquals(List.of("the token is sent unencrypted to " + remote + "; use https://"), warnings);
+    }
+
+    @Test
     void invalidArgumentsAreRejectedWithoutRevealingSecrets() {
         for (Executable call : List.<Executable>of(
                 () -> Client.builder().build(),
@@ -144,6 +166,7 @@ class ClientTest {
                 () -> Client.builder().endpoints("http://127.0.0.1").sslContext(SSLContext.getDefault()).build(),
                 () -> Client.builder().token("secret\nline"),
                 () -> Client.builder().token("\"secret\""),
+                () -> Client.builder().tokenFile(Path.of("secret")),
                 () -> Client.builder().caFile(Path.of("missing.crt")),
                 () -> client.withTimeout(Duration.ZERO),
                 () -> client.withIdempotencyKey("é"),

@@ -92,6 +92,8 @@ final class Driver extends Thread {
         }
         if (request.has("token")) {
             builder.token(request.string("token"));
+        } else if (request.has("token_file")) {
+            builder.tokenFile(Path.of(request.string("token_file")));
         }
         CLIENTS.put(request.string("client"), builder.caFile(Path.of(request.string("ca_file"))).build());
         return null;

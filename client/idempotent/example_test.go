@@ -25,10 +25,12 @@ func Example() {
 		fmt.Println("calling the bank with an idempotency key:", idempotent.Key(r.Context()) != "")
 		fmt.Fprint(w, "charged")
 	}
-	keys := idempotent.Middleware{Client: c, Service: "orders", Principal: func(r *http.Request) string {
+	userOf := func(r *http.Request) string {
 		user, _, _ := r.BasicAuth()
 		return user
-	}}
+	}
+	keys := idempotent.Middleware{Client: c, Service: "orders", Principal: userOf,
+		StrictRefusals: true, NoOlderProcess: true}
 	mux := http.NewServeMux()
 	mux.Handle("POST /charges", keys.Wrap(http.HandlerFunc(charge)))
 
@@ -61,7 +63,7 @@ func ExampleMiddleware_errorWriter() {
 	defer c.Close(context.Background())
 
 	keys := idempotent.Middleware{Client: c, Service: "orders", Principal: func(*http.Request) string { return "" },
-		ErrorWriter: stripeError}
+		StrictRefusals: true, NoOlderProcess: true, ErrorWriter: stripeError}
 	w := httptest.NewRecorder()
 	keys.Wrap(http.NotFoundHandler()).ServeHTTP(w, httptest.NewRequest("POST", "/charges", nil))
 	fmt.Print(w.Code, " ", w.Body)

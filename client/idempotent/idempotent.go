@@ -15,6 +15,7 @@ import (
 	"net/http"
 	"runtime/debug"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -28,9 +29,9 @@ import (
 //   - A retry gets the stored response, with an Idempotent-Replayed header and without cookies.
 //   - A retry gets 409 with Retry-After while the first attempt is running.
 //   - A different request with the same key gets 422.
-//   - Responses with a status below 500 are stored, except 408, 425 and 429. After one of those
-//     three statuses, or after a call to [NothingDone], a retry runs the handler again.
-//   - If the handler returns 5xx, panics or crashes, the request becomes uncertain, unless
+//   - Responses with a status below 500 are stored, except 408, 425 and 429; see StrictRefusals.
+//   - After a status in Refusals, or a call to [NothingDone], a retry runs the handler again.
+//   - If the handler returns 408 or 5xx, panics or crashes, the request becomes uncertain, unless
 //     Rerunnable is set. Retries get 409 until an operator runs "kvclient inbox resolve".
 //
 // The middleware affects a handler in only two ways. First, the response is buffered until it has
@@ -94,6 +95,10 @@ type Middleware struct {
 	// Refusals lists statuses that the wrapped handler returns only before any side effect, such as
 	// 401 and 403 from an authentication or CSRF check. They have the effect of [NothingDone].
 	Refusals []int
+	// StrictRefusals makes 425 and 429 count like 5xx, unless they are listed in Refusals. Set it
+	// for every new service. Without it, they let a retry run the handler again, which repeats a
+	// side effect if the handler has passed on the status of a later downstream call.
+	StrictRefusals bool
 	// MaxRequest is the maximum body size of a request that has a key (default 8 MiB). Larger
 	// requests get 413.
 	MaxRequest int64
@@ -115,7 +120,9 @@ type contextKey struct{}
 // attempt is the per-request state that the middleware stores in the handler's context.
 type attempt struct {
 	key         string
+	rerunnable  bool
 	nothingDone atomic.Bool
+	finished    atomic.Bool
 }
 
 // Key returns the idempotency key to send to downstream systems. It is unique to the request and
@@ -182,7 +189,7 @@ type handler struct {
 	next     http.Handler
 	consumer *client.Consumer
 
-	warnedOfPlaceholder atomic.Bool
+	warned sync.Map // the formats that warnOnce has logged
 }
 
 var safeMethods = []string{http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace}
@@ -237,21 +244,27 @@ func (h *handler) serveOnce(w http.ResponseWriter, r *http.Request, key string, 
 		h.writeRefused(w, r, problem.Details{Status: http.StatusInternalServerError, Code: "INTERNAL",
 			Detail: "the service could not identify the caller"})
 		return
-	} else if placeholder != "" && !h.warnedOfPlaceholder.Swap(true) {
-		warn("a principal contains the placeholder %q; check that the rest identifies the caller", placeholder)
+	} else if placeholder != "" {
+		h.warnOnce(warn, "a principal contains the placeholder %q; check that the rest identifies the caller", placeholder)
+	}
+	claim := claim{h.Service, h.messageKey(r, principal, key)}
+	if outer := claim.holder(r.Context()); outer != nil {
+		r.Body = newBody(body)
+		h.serveNested(w, r, outer, warn)
+		return
 	}
 	fingerprint, err := h.fingerprint(r, body)
 	if err != nil {
 		h.writeRefused(w, r, invalid("cannot fingerprint the request: %v", err))
 		return
 	}
-	message := client.Message{Key: h.messageKey(r, principal, key), Fingerprint: fingerprint}
+	message := client.Message{Key: claim.messageKey, Fingerprint: fingerprint}
 	if h.KeyFunc != nil {
 		message.Body = body // stored in the dead letter if there is a conflict
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 	defer cancel()
-	run := &run{handler: h, writer: w, request: r, body: body, message: message, warn: warn,
+	run := &run{handler: h, writer: w, request: r, body: body, message: message, claim: claim, warn: warn,
 		timeout: time.AfterFunc(clusterTimeout, cancel)}
 	defer run.timeout.Stop()
 	receipt, err := h.handle(ctx, run, h.legacyMessage(r, principal, key, body, fingerprint))
@@ -282,7 +295,7 @@ func (r *run) finish(receipt *client.Receipt, err error) {
 // finished instead, because a truncated one can look complete.
 func (r *run) finishUnrecorded(err error) {
 	r.warn("cannot store the response: %v", err)
-	if r.result != nil && isOutage(err) {
+	if r.result != nil && mayRecordLater(err) {
 		go r.keepRecording()
 	}
 	if r.response.headSent {
@@ -344,10 +357,11 @@ type run struct {
 	body     []byte
 	message  client.Message // identifies the request in the inbox
 	response *response      // nil until the handler runs
+	claim    claim
 	panicked any
 	grant    *client.Grant
 	result   []byte // the response in its stored form, or nil if it is not to be stored
-	warn     func(format string, args ...any)
+	warn     warnFunc
 	// timeout cancels the context if the cluster is too slow. It is stopped while the handler runs.
 	timeout *time.Timer
 }
@@ -358,21 +372,22 @@ func (r *run) do(ctx context.Context, w *client.Work) ([]byte, error) {
 		return nil, client.NotSent(errAdmitTimeout)
 	}
 	defer r.timeout.Reset(clusterTimeout)
-	a := &attempt{key: downstreamKey(r.Service, w)}
+	a := &attempt{key: downstreamKey(r.Service, w), rerunnable: r.Rerunnable}
+	defer a.finished.Store(true)
+	ctx = context.WithValue(ctx, r.claim, a)
 	r.grant, r.response = w.Grant, newResponse(r.writer)
 	r.response.limit, r.response.watchWrite = max(r.MaxResponse, bufferBytes), r.watchWrite
 	interrupted := r.supervise(context.WithValue(ctx, contextKey{}, a), w.Grant, r.callHandler)
 	status := r.response.status
-	refused := slices.Contains(transientStatuses, status) || slices.Contains(r.Refusals, status)
 	missing, declared := r.response.missingBytes()
 	switch {
 	case interrupted && (!declared || missing > 0 || status >= http.StatusBadRequest) && !a.nothingDone.Load():
 		return nil, errCutShort
-	case a.nothingDone.Load() || refused && r.panicked == nil:
+	case a.nothingDone.Load() || r.panicked == nil && r.acceptRefusal(status):
 		return nil, client.NotSent(errNotStored)
 	case r.panicked != nil:
 		return nil, r.notStored(fmt.Sprint("the handler panicked: ", r.panicked))
-	case status >= http.StatusInternalServerError:
+	case status >= http.StatusInternalServerError || slices.Contains(transientStatuses, status):
 		return nil, r.notStored(fmt.Sprint("status ", status))
 	case missing > 0:
 		return nil, r.notStored("the body is shorter than its Content-Length")
@@ -381,7 +396,24 @@ func (r *run) do(ctx context.Context, w *client.Work) ([]byte, error) {
 	default:
 		r.result = r.response.record(r.MaxResponse)
 	}
+	if r.KeyFunc != nil && status >= http.StatusBadRequest {
+		r.warnOnce(r.warn, "status %d is stored, so no redelivery runs the handler; if one should, call NothingDone", status)
+	}
 	return r.result, nil
+}
+
+// acceptRefusal reports whether the status means that the handler did nothing, and warns if that is
+// only assumed. An inner rate limiter relies on the assumption, but a timeout proves nothing.
+func (r *run) acceptRefusal(status int) bool {
+	if slices.Contains(r.Refusals, status) {
+		return true
+	}
+	assumed := !r.StrictRefusals && (status == http.StatusTooEarly || status == http.StatusTooManyRequests)
+	if assumed && !r.Rerunnable {
+		r.warnOnce(r.warn, "status %d lets a retry run the handler again, even after a side effect; "+
+			"set StrictRefusals, and list the status in Refusals only if it never follows a side effect", status)
+	}
+	return assumed
 }
 
 // notStored logs and returns the error for a failed handler that may have had side effects.
@@ -412,9 +444,18 @@ func logPanic(r *http.Request, panicked any) {
 	errorLog(r).Printf("idempotent: panic serving %s: %v\n%s", r.RemoteAddr, panicked, debug.Stack())
 }
 
+type warnFunc func(format string, args ...any)
+
+// warnOnce logs a warning about the configuration, which would otherwise recur with every request.
+func (h *handler) warnOnce(warn warnFunc, format string, args ...any) {
+	if _, repeated := h.warned.LoadOrStore(format, true); !repeated {
+		warn(format, args...)
+	}
+}
+
 // warner returns a function that logs a warning about a request. It omits the principal, which may
 // be a credential.
-func (h *handler) warner(r *http.Request, key string) func(string, ...any) {
+func (h *handler) warner(r *http.Request, key string) warnFunc {
 	logger, method, path := errorLog(r), r.Method, r.URL.EscapedPath()
 	return func(format string, args ...any) {
 		logger.Printf("idempotent: %s: %s %.200s with key %.255q: %s", h.Service, method, path, key, fmt.Sprintf(format, args...))
@@ -428,7 +469,7 @@ func errorLog(r *http.Request) *log.Logger {
 	return log.Default()
 }
 
-// transientStatuses are the statuses that mean the request had no effect and a retry may succeed.
+// transientStatuses ask for a retry, so they are never stored.
 var transientStatuses = []int{http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests}
 
 // downstreamKey returns the idempotency key for downstream systems. It prefers the grant's

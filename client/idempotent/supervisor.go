@@ -115,13 +115,13 @@ func await[T any](ctx context.Context, event <-chan T) bool {
 	}
 }
 
-// keepRecording stores a response after an outage, unless another attempt has taken over by then.
+// keepRecording stores a response when it can, unless another attempt has taken over by then.
 func (r *run) keepRecording() {
 	for {
 		ctx, cancel := context.WithTimeout(context.Background(), clusterTimeout)
 		_, err := r.grant.Complete(ctx, nil, client.RecordResult(r.result))
 		cancel()
-		if !isOutage(err) {
+		if !mayRecordLater(err) {
 			if err != nil {
 				r.warn("stopped trying to store the response: %v", err)
 			}
@@ -131,7 +131,9 @@ func (r *run) keepRecording() {
 	}
 }
 
-func isOutage(err error) bool {
+// mayRecordLater reports whether err is an outage, or a denial that a new token or role can end.
+func mayRecordLater(err error) bool {
 	return err != nil && !errors.Is(err, client.ErrClosed) && (errors.Is(err, client.ErrUnavailable) ||
+		errors.Is(err, client.ErrUnauthenticated) || errors.Is(err, client.ErrNotAllowed) ||
 		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled))
 }

@@ -29,6 +29,7 @@ import (
 const (
 	frameworksGuide = "docs/messages/frameworks.md"
 	middlewareGuide = "docs/messages/middleware.md"
+	webhooksGuide   = "docs/messages/webhooks.md"
 )
 
 // writeRecipe writes the page's blocks that have the marker. A block's first line names its file.

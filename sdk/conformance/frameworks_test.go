@@ -4,6 +4,9 @@ package conformance
 
 import (
 	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
 	"fmt"
 	"net/http"
 	"os"
@@ -53,7 +56,7 @@ func (p project) nodeTest(file string) {
 	require.Regexp(p.t, `# pass [1-9]\d*\n# fail 0\n# cancelled 0\n# skipped 0\n`, p.run("node", "--test-reporter=tap", file))
 }
 
-// TestRecipes runs the recipes of the frameworks guide.
+// TestRecipes runs the recipes of the frameworks and webhooks guides.
 func TestRecipes(t *testing.T) {
 	python := installed(t).python
 	if python == "" {
@@ -61,7 +64,8 @@ func TestRecipes(t *testing.T) {
 	}
 	machine.take(t)
 	c := startCluster(t, currentVersion(t), clustertest.Steady()...)
-	recipes := map[string]func(*recipe){"gunicorn": testGunicorn, "django asgi": testDjangoASGI, "celery": testCelery}
+	recipes := map[string]func(*recipe){"gunicorn": testGunicorn, "django asgi": testDjangoASGI, "celery": testCelery,
+		"shopify": testShopify}
 	runConcurrently(t, recipes, func(t *testing.T, test func(*recipe)) {
 		d := startDownstream(t)
 		p := project{t: t, dir: t.TempDir(), env: c.applicationEnv(d)}
@@ -166,6 +170,27 @@ func testDjangoASGI(r *recipe) {
 	}
 	require.Equal(r, map[string]int{"shielded": 1, "middleware": 1, "view-cancelled": 1}, r.counts())
 	r.requireFinalResponses(url + "/shielded")
+}
+
+// Shopify ends a subscription if all retries of a delivery fail.
+func testShopify(r *recipe) {
+	r.env = append(r.env, "WEBHOOK_SECRET=secret")
+	r.writeRecipe(webhooksGuide, "shopify")
+	url := r.serve(r.python, "-m", "uvicorn", "--fd=3", "--lifespan=off", "receiver:app")
+	deliver := func(order, secret string) int {
+		request, mac := orderRequest(url+"/webhook", order), hmac.New(sha256.New, []byte(secret))
+		mac.Write(request.body)
+		request.header = http.Header{"X-Shopify-Webhook-Id": {order},
+			"X-Shopify-Hmac-Sha256": {base64.StdEncoding.EncodeToString(mac.Sum(nil))}}
+		return sendUntilDone(r.T, request).status
+	}
+	require.Equal(r, http.StatusUnauthorized, deliver("unsigned", "another secret"))
+	require.Equal(r, http.StatusInternalServerError, deliver("fails", "secret"))
+	for _, order := range []string{"fails", "fails", "paid", "paid", "declined", "hopeless"} {
+		require.Equal(r, http.StatusOK, deliver(order, "secret"), order)
+	}
+	require.Equal(r, map[string]int{"fails": 1, "paid": 1, "declined": 1, "hopeless": 1}, r.counts())
+	require.JSONEq(r, `{"id": "fails"}`, r.cluster.kvclient(r.T, "get", "shopify/unresolved/fails"))
 }
 
 // Both kills cause a redelivery while the dead worker still holds the lease.

@@ -76,17 +76,16 @@ func testCompletionAfterOutage(e *env) {
 	require.Equal(e, "1", e.counter())
 }
 
-// testProviderRetries checks the webhook guide's warning about a provider that stops after a few
-// failures, and the mode that it recommends.
+// testProviderRetries checks what the webhook guide says about the retries of a failed delivery.
 func testProviderRetries(e *env) {
-	warning := doctest.Paragraph(e.T, "docs/messages/webhooks.md", "provider-retries")
-	require.Contains(e, warning, "after 8 failures")
+	advice := doctest.Paragraph(e.T, webhooksGuide, "provider-retries")
+	require.Contains(e, advice, "after 8 failures")
 	e.deliver(e.client, raising("raise", "a bug")).failsWith(failure{Kind: "handler"})
 	for range 8 {
 		requireRejected(e, uncertain)
 	}
 
-	require.Contains(e, warning, "`rerunnable`")
+	require.Contains(e, advice, "`rerunnable`")
 	safe := modes["rerunnable"].options
 	e.releasing().once(e.unique, "safe", safe, raising("raise", "a bug")).failsWith(failure{Kind: "handler"})
 	e.once(e.unique, "safe", safe, returning("done")).returns("done")

@@ -40,6 +40,7 @@ var middlewareCases = map[string]func(*order){
 	"retryable failures":    testRetryableFailures,
 	"abandoned handlers":    testAbandonedHandlers,
 	"placeholder principal": testPlaceholderPrincipal,
+	"mounted twice":         testMountedTwice,
 	"legacy keys":           testLegacyKeys,
 	"custom key":            testCustomKey,
 	"custom fingerprint":    testCustomFingerprint,
@@ -442,7 +443,9 @@ func (o *order) fail() {
 }
 
 func testHandlerFailures(o *order) {
-	for _, o := range failing(o, "default") {
+	requests := append(failing(o, "default"), o.another("default").with("X-Status", "408"),
+		o.another("strict").with("X-Status", "425"), o.another("strict").with("X-Status", "429"))
+	for _, o := range requests {
 		o.fail()
 		for _, r := range o.with("X-Do").with("X-Status").rejected("409 UNCERTAIN unknown") {
 			require.Equal(o, "60", r.header.Get("Retry-After"))
@@ -456,7 +459,7 @@ func testRetryableFailures(o *order) {
 		o.another("default").with("X-Do", "nothing done"), o.another("default").with("X-Status", "401"))
 	for _, status := range []string{"408", "425", "429"} {
 		request := o.another("default").with("X-Status", status)
-		if o.service == o.services["express"] { // There, the status may be that of an uncaught error.
+		if status == "408" || o.service == o.services["express"] { // In Express, it may come from an uncaught error.
 			request = request.with("X-Do", "nothing done")
 		}
 		requests = append(requests, request, o.another("rerunnable").with("X-Status", status))
@@ -517,6 +520,14 @@ func (o *order) startHandler() (result func() (httpResponse, error), disconnect 
 	go func() { _, _ = result() }() // the caller gets the result from its own call
 	o.downstream.await(o.T, o.id)
 	return result, disconnect
+}
+
+func testMountedTwice(o *order) {
+	o = o.another("twice")
+	o.with("X-Do", "nothing done").succeeds()
+	o.with("X-Do", "parse").responds(http.StatusCreated, "amount=250")
+	o.replays(http.StatusCreated, "amount=250")
+	o.ran(2)
 }
 
 func testPlaceholderPrincipal(o *order) {

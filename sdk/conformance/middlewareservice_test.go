@@ -66,7 +66,8 @@ func goVariants(common idempotent.Middleware) map[string]idempotent.Middleware {
 		err := json.Unmarshal(body, &fields)
 		return fields[name], err
 	}
-	legacy, rerunnable, formatted, custom, fingerprinted := common, common, common, common, common
+	legacy, rerunnable, formatted, custom, fingerprinted, strict := common, common, common, common, common, common
+	strict.StrictRefusals = true
 	legacy.NoOlderProcess = false
 	rerunnable.Rerunnable = true
 	formatted.ErrorWriter = func(w http.ResponseWriter, _ *http.Request, p idempotent.Problem) {
@@ -79,8 +80,8 @@ func goVariants(common idempotent.Middleware) map[string]idempotent.Middleware {
 		text, err := field(body, "type")
 		return []byte(text), err
 	}
-	variants := map[string]idempotent.Middleware{"default": common, "parser-first": common, "legacy": legacy,
-		"rerunnable": rerunnable, "formatted": formatted, "custom": custom, "fingerprinted": fingerprinted}
+	variants := map[string]idempotent.Middleware{"default": common, "parser-first": common, "legacy": legacy, "strict": strict,
+		"rerunnable": rerunnable, "formatted": formatted, "custom": custom, "fingerprinted": fingerprinted, "twice": common}
 	for suffix, m := range map[string]idempotent.Middleware{"": common, "-rerunnable": rerunnable} {
 		m.Lease = briefLease
 		variants["brief"+suffix] = m
@@ -106,6 +107,9 @@ func startGoService(t *testing.T, c *cluster, d *downstream) string {
 		NoOlderProcess: true, Refusals: []int{http.StatusUnauthorized},
 	}) {
 		handlers[name] = m.Wrap(goHandler{d})
+		if name == "twice" {
+			handlers[name] = m.Wrap(handlers[name])
+		}
 	}
 	server := newServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Request-Id", r.Header.Get("X-Request-Id"))

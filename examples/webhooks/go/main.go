@@ -53,7 +53,7 @@ func run(ctx context.Context) error {
 	}
 	defer c.Close(context.Background())
 	once := idempotent.Middleware{Client: c, Service: "github", KeyFunc: deliveryID, FingerprintFunc: rawBody,
-		Principal: func(*http.Request) string { return "" }, MaxRequest: maxBodyBytes}
+		Principal: func(*http.Request) string { return "" }, MaxRequest: maxBodyBytes, StrictRefusals: true}
 	http.Handle("POST /webhook", verifySignature(secret, once.Wrap(http.HandlerFunc(handle))))
 	return serve(ctx, "127.0.0.1:"+cmp.Or(os.Getenv("PORT"), "8080"))
 }

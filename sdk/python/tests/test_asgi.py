@@ -332,7 +332,7 @@ def test_the_log_omits_the_principal(caplog, options, status):
     async def app(scope, receive, send):
         await respond(send, status=status)
 
-    denied = [problem(403, "NOT_ALLOWED", "refused")]
+    denied = [problem(400, "INVALID_ARGUMENT", "refused")]
     server = Server(app, Nodes(complete=denied, abandon=denied), principal=lambda _: "sk_secret", **options)
     asyncio.run(server.post())
     assert "3:***," in caplog.text

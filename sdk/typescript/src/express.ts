@@ -80,6 +80,8 @@ const REPLAYED = "Idempotent-Replayed";
 const RAW = { encode: (stored: Buffer) => stored, decode: (stored: Uint8Array): Buffer => Buffer.from(stored) };
 
 const runs = new WeakMap<IncomingMessage, { attempt: Attempt; nothingDone: boolean }>();
+/** The messages under which a request runs, one for each instance of the middleware that it has passed. */
+const claims = new WeakMap<IncomingMessage, { service: string; name: PrivateKey; rerunnable: boolean }[]>();
 
 /** Returns the attempt, with the key for downstream systems, if the request has a key. */
 export function currentAttempt(req: IncomingMessage): Attempt | undefined {
@@ -125,7 +127,7 @@ function settingsOf<Req extends IncomingMessage>(options: IdempotencyOptions<Req
     refusals: optional("refusals", options.refusals, checkStatuses) ?? [],
     maxRequest: optional("maxRequest", options.maxRequest, checkSize) ?? 8 << 20,
     maxResponse: optional("maxResponse", options.maxResponse, checkSize) ?? 256 << 10,
-    warnedOfPlaceholder: false,
+    warned: new Set<string>(),
   };
 }
 
@@ -220,10 +222,9 @@ class Exchange<Req extends IncomingMessage> {
     if (placeholder && only) {
       throw new TypeError(`principal returned "${placeholder}", which does not identify a caller; ${remedy}`);
     }
-    if (placeholder && !this.settings.warnedOfPlaceholder) {
-      this.settings.warnedOfPlaceholder = true;
+    if (placeholder) {
       const text = `a principal contains the placeholder "${placeholder}"; check that the rest identifies the caller`;
-      process.emitWarning(text, "KvonceWarning");
+      this.#warnOnce("placeholder", text);
     }
     const build = (name: string) => (this.settings.key ? customMessageKey(name, key) : messageKey(this.req, name, key));
     // The principal may be a credential, such as an API key.
@@ -232,6 +233,10 @@ class Exchange<Req extends IncomingMessage> {
 
   async #serveOnce(key: string): Promise<void> {
     const name = await this.#messageKey(key);
+    if (!this.#claim(name)) {
+      this.next();
+      return;
+    }
     const digest = this.#digest();
     this.#label = name.label;
     try {
@@ -250,6 +255,27 @@ class Exchange<Req extends IncomingMessage> {
       }
     }
     this.#buffer?.send();
+  }
+
+  /**
+   * Returns false if an outer instance is running the same request. The cluster would report it as in
+   * progress, and that instance would store the response.
+   */
+  #claim(name: PrivateKey): boolean {
+    const { service, rerunnable = false } = this.settings;
+    const held = claims.get(this.req) ?? [];
+    const outer = held.find((claim) => claim.service === service && Buffer.compare(claim.name, name) === 0);
+    // An outer instance that failed before it started the handler holds nothing.
+    if (!outer || !runs.has(this.req)) {
+      claims.set(this.req, [...held, { service, name, rerunnable }]);
+      return true;
+    }
+    const remedy = "mount it once for each route";
+    if (outer.rerunnable && !rerunnable) {
+      throw new TypeError(`the middleware is mounted twice, and only the outer instance is rerunnable; ${remedy}`);
+    }
+    this.#warnOnce("nested", `the middleware is mounted twice, so the inner options are ignored; ${remedy}`);
+    return false;
   }
 
   async #handle(name: PrivateKey, fingerprint: Digest): Promise<Buffer> {
@@ -287,6 +313,10 @@ class Exchange<Req extends IncomingMessage> {
       throw run.nothingDone ? new NotSent(reason) : new Error(reason);
     }
     const { key, maxResponse } = this.settings;
+    if (key && response.status >= 400) {
+      const text = `${reason} is stored, so no redelivery runs the handler; if one should, call nothingDone`;
+      this.#warnOnce("rejection", text);
+    }
     // A webhook provider would take 410 for a failure.
     return record(key && exceeds(response, maxResponse) ? empty(response.status) : response, maxResponse);
   }
@@ -336,6 +366,13 @@ class Exchange<Req extends IncomingMessage> {
       stopListening();
       over.abort("the response has ended"); // the default reason would capture a stack trace
     }
+  }
+
+  /** Warns about the configuration, which would otherwise recur with every request. */
+  #warnOnce(cause: string, text: string): void {
+    const { warned, service } = this.settings;
+    if (!warned.has(cause)) process.emitWarning(`service ${JSON.stringify(service)}: ${text}`, "KvonceWarning");
+    warned.add(cause);
   }
 
   #warn(text: string): void {

@@ -22,6 +22,9 @@ export async function readBody(req: IncomingMessage, limit: number): Promise<Buf
   throw new Problem(413, "REQUEST_TOO_LARGE", `request body exceeds ${limit} bytes, the limit with a key`);
 }
 
+/** A stream counts as read after `peek`, so a second instance of the middleware finds its body here. */
+const peeked = new WeakMap<IncomingMessage, Buffer>();
+
 /** Reads the stream until it is complete or exceeds the limit, but keeps it from emitting "end". */
 function peek(req: IncomingMessage, limit: number): Promise<Buffer | undefined> {
   return new Promise((resolve) => {
@@ -35,6 +38,7 @@ function peek(req: IncomingMessage, limit: number): Promise<Buffer | undefined> 
       if (!req.complete && !req.destroyed && size <= limit) return false;
       req.off("readable", read).off("close", read);
       const body = Buffer.concat(chunks);
+      peeked.set(req, body);
       if (!req.destroyed) req.unshift(body); // It is too late for this in the next tick.
       resolve(req.destroyed ? undefined : body);
       return true;
@@ -53,6 +57,8 @@ function parsedBody(req: IncomingMessage & { body?: unknown }): Buffer {
   if (typeof body === "string") return Buffer.from(body);
   if (mediaType(req) === FORM_TYPE && body) return Buffer.from(new URLSearchParams(formFields("", body)).toString());
   if (!req.readableDidRead) return Buffer.alloc(0);
+  const original = peeked.get(req);
+  if (original) return original;
   const detail = "an outer handler consumed the request body; restore it, or run this middleware first";
   throw new Problem(500, "BODY_CONSUMED", detail);
 }

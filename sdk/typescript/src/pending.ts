@@ -7,7 +7,8 @@ import { onAbort, sleepUntil } from "./timing.js";
 
 const PAUSE_MS = 500;
 const MAX_PENDING = 1000;
-const OUTAGE_STATUSES = [undefined, 408, 429, 500, 502, 503, 504];
+/** A denied completion counts too, because a new token or role lets it succeed. */
+const OUTAGE_STATUSES = [undefined, 401, 403, 408, 429, 500, 502, 503, 504];
 
 type Report<T> = (signal: AbortSignal | undefined) => Promise<T>;
 

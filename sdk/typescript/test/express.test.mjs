@@ -49,7 +49,7 @@ async function serve(t, { handler, outer, begin = () => GRANT, end = processed, 
     socket.write("POST / HTTP/1.1\r\nHost: a\r\nIdempotency-Key: k\r\nContent-Length: 4\r\n\r\nbody");
     return socket;
   };
-  return { server, calls, post, open, warnings, warned, ending };
+  return { server, client, calls, post, open, warnings, warned, ending };
 }
 
 async function until(condition) {
@@ -191,7 +191,7 @@ test("a request that cannot be identified does not reach the cluster", async (t)
 
 test("a warning omits the principal, which may be a credential", async (t) => {
   for (const key of [undefined, () => "id"]) {
-    const statuses = [408, 403]; // an outage, and then a permanent error for the background retry
+    const statuses = [408, 400]; // an outage, and then a permanent error for the background retry
     const { post, warned, warnings } = await serve(t, {
       key,
       principal: () => "sk_secret",
@@ -482,4 +482,49 @@ test("a caller that stops reading does not block the handler", async (t) => {
   await warned(/stopped reading/);
   assert.equal((await ending()).call, "complete");
   assert.ok((await buffer(caller)).length < size);
+});
+
+/** Puts another instance of the middleware, whose cluster always sends `reply`, before a handler. */
+function mount(service, reply, handler) {
+  const client = new Client({ endpoints: "http://127.0.0.1:1", timeoutMs: 600_000, fetch: async (url) => reply(url) });
+  const inner = idempotent({ client, service, principal: () => "" });
+  return (req, res) => inner(req, res, (error) => (error ? res.writeHead(500).end(String(error)) : handler(req, res)));
+}
+
+const inProgress = () => Response.json({ code: "IN_PROGRESS", outcome: "not_applied" }, { status: 409 });
+
+test("a middleware that is mounted twice runs the handler", async (t) => {
+  const other = t.mock.fn((url) => (String(url).includes("/begin/") ? Response.json(GRANT) : processed()));
+  const echo = async (req, res) => res.end(await text(req));
+  const { post, calls, warned } = await serve(t, { handler: mount("other", other, mount("s", inProgress, echo)) });
+  assert.equal(await (await post()).text(), "body");
+  assert.match(calls[1].result, /^HTTP\/1.1 200 .*body$/s);
+  assert.ok(other.mock.callCount() > 0, "another service keeps its own record");
+  await warned(/mounted twice/);
+});
+
+test("a middleware that is mounted twice cannot make a handler rerunnable", async (t) => {
+  const { post, calls } = await serve(t, { rerunnable: true, handler: mount("s", inProgress) });
+  assert.match(await (await post()).text(), /only the outer instance is rerunnable/);
+  assert.equal(calls[1].call, "abandon");
+});
+
+for (const [status, code] of [[401, "UNAUTHENTICATED"], [403, "NOT_ALLOWED"]]) {
+  test(`a response is stored when access is restored after ${code}`, async (t) => {
+    let end = () => Response.json({ code, outcome: "refused" }, { status });
+    const { post, client, calls } = await serve(t, { handler: (_, res) => res.end("done"), end: () => end() });
+    assert.equal((await post()).status, 504);
+    end = t.mock.fn(processed);
+    await client.close();
+    assert.equal(end.mock.callCount(), 1);
+    assert.match(calls.at(-1).result, /done$/);
+  });
+}
+
+test("a stored rejection of a webhook causes one warning", async (t) => {
+  for (const key of [undefined, () => "id"]) {
+    const { post, warnings } = await serve(t, { key, handler: (_, res) => res.writeHead(404).end() });
+    assert.deepEqual([(await post()).status, (await post()).status], [404, 404]);
+    assert.equal(warnings.filter((warning) => warning.includes("nothingDone")).length, key ? 1 : 0);
+  }
 });

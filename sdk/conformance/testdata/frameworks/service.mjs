@@ -14,6 +14,8 @@ const VARIANTS = {
   default: {},
   "parser-first": {},
   legacy: {},
+  strict: {},
+  twice: {},
   rerunnable: { rerunnable: true },
   brief: { leaseMs: 2000 },
   "brief-rerunnable": { leaseMs: 2000, rerunnable: true },
@@ -73,6 +75,7 @@ app.use((req, res, next) => {
   next();
 });
 app.use("/parser-first", parsers);
+app.use("/twice", idempotent({ client, service: "orders", principal: shop.userOf, ...common }));
 for (const [variant, options] of Object.entries(VARIANTS)) {
   app.use(`/${variant}`, idempotent({ client, service: "orders", principal: shop.userOf, ...common, ...options }), handle);
 }

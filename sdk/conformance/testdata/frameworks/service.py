@@ -18,6 +18,8 @@ VARIANTS = {
     "default": {},
     "parser-first": {},
     "legacy": {},
+    "strict": {"strict_refusals": True},
+    "twice": {},
     "rerunnable": {"rerunnable": True},
     "brief": {"lease": 2},
     "brief-rerunnable": {"lease": 2, "rerunnable": True},
@@ -97,8 +99,9 @@ def service(variant):
     app = FastAPI(dependencies=[Depends(transaction, scope="function")])
     app.add_api_route("/{path:path}", handle, methods=["GET", "PUT", "POST", "PATCH"])
     options = {"lease": 60, "max_request": 100_000, "max_response": 1000, "deciding": ["account"]}
-    options |= {"refusals": [401]} | VARIANTS[variant]
-    app.add_middleware(IdempotencyMiddleware, client=main.client, service="orders", principal=shop.user_of, **options)
+    options |= {"refusals": [401], "principal": shop.user_of} | VARIANTS[variant]
+    for _ in range(2 if variant == "twice" else 1):
+        app.add_middleware(IdempotencyMiddleware, client=main.client, service="orders", **options)
 
     @app.middleware("http")
     async def outer(request, call_next):

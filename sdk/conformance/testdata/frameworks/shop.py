@@ -46,6 +46,13 @@ async def capture(order: str) -> object:
     return {"captured": order}
 
 
+async def fulfill(order: dict, key: str) -> None:
+    await asyncio.to_thread(effect, order["id"], key)
+    _refuse(order["id"])
+    if order["id"] == "fails":
+        raise ConnectionError("the warehouse did not respond")
+
+
 def charge(order: str, key: str) -> dict[str, str]:
     effect(order, key)
     return {"charged": order}

@@ -2,10 +2,10 @@
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Iterator, MutableMapping
+from collections.abc import Awaitable, Callable, Iterator, MutableMapping
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import Any
+from typing import Any, NamedTuple
 
 from ._asgi_buffer import Event, ResponseBuffer
 from ._async_runner import AsyncRunner
@@ -17,11 +17,13 @@ Scope = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Event]]
 Send = Callable[[Event], Awaitable[None]]
 App = Callable[[Scope, Receive, Send], Awaitable[None]]
+_StatusTest = Callable[[int], bool]
 
 _log = logging.getLogger("kvonce")
 
 # With these extensions, a part of the response would bypass the buffer.
 _UNBUFFERED = ("http.response.pathsend", "http.response.zerocopysend", "http.response.trailers")
+_TRANSIENT_STATUSES = (408, 425, 429)  # they ask for a retry, so they are never stored
 _PIECE_BYTES = 64 << 10  # of one write, so that a slow caller is not taken for one that has stopped
 
 _current_run: ContextVar["Run"] = ContextVar("kvonce.asgi")
@@ -44,14 +46,23 @@ class InterruptedHandlerError(Exception):
     """The middleware cancelled the handler before its response was complete."""
 
 
+class Claim(NamedTuple):
+    """The message under which a request runs."""
+
+    service: str
+    key: bytes
+    rerunnable: bool
+
+
 class Run:
     """Stands between the server and the application, and buffers both directions."""
 
     def __init__(
-        self, app: App, scope: Scope, receive: Receive, send: Send, limit: int, refusals: Collection[int], grace: float
+        self, app: App, scope: Scope, receive: Receive, send: Send, limit: int, is_refusal: _StatusTest, grace: float
     ) -> None:
         self.scope = scope
         self.label = b""  # the message key, as logs show it
+        self.claim: Claim | None = None
         self.body = b""
         self.task: asyncio.Task[None] | None = None
         self.nothing_done = False
@@ -60,13 +71,24 @@ class Run:
         self.responded = asyncio.Event()
         self._app, self._server_receive, self._server_send = app, receive, send
         self._unread: list[Event] = []
-        self._refusals, self._grace = refusals, grace
+        self._is_refusal, self._grace = is_refusal, grace
         self._disconnected = asyncio.Event()
         self._writes = 0
         self._has_gap = False  # a part of the body could not be passed on
         self._interrupted = False
         self._storable = False
         self._finished = asyncio.Event()
+        outer = _current_run.get(None)  # A background task inherits a run that has finished.
+        self._outer: Run | None = outer if outer and not outer._finished.is_set() else None
+
+    def outer_claim(self, service: str, key: bytes) -> Claim | None:
+        """Return the claim of an outer instance of the middleware that is running the same request."""
+        if self._outer is None:
+            return None
+        claim = self._outer.claim
+        if claim and (claim.service, claim.key) == (service, key):
+            return claim
+        return self._outer.outer_claim(service, key)
 
     async def read_body(self, request: Request, limit: int) -> bool:
         """Buffer the request's body. Return False if the caller disconnects first."""
@@ -104,9 +126,9 @@ class Run:
         if self._interrupted and not self.nothing_done and not self._survived_interruption():
             raise InterruptedHandlerError("the response is incomplete, because the handler was cancelled")
         status = self.buffer.status if self.buffer.complete and self.buffer.has_declared_length() is not False else 0
-        if self.nothing_done or status in self._refusals:
+        if self.nothing_done or self._is_refusal(status):
             raise NotSent(self._describe(status))
-        if not 0 < status < 500:
+        if not 0 < status < 500 or status in _TRANSIENT_STATUSES:
             raise HandlerFailedError(self._describe(status))
         self._storable = True
         return self.buffer.response()

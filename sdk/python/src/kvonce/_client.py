@@ -17,6 +17,7 @@ from ._credentials import Credentials
 from ._encoding import Data, Duration
 from ._entry import Entry
 from ._events import ConsistentListing
+from ._frameworks import warn_if_in_transaction
 from ._grant import Grant
 from ._handler import Extractor, Extractors, check_finished, check_function, check_takes_attempt
 from ._lease import Attempt, running
@@ -275,7 +276,8 @@ class Client:
         By default, an exception or crash makes the message uncertain, so `fn` never runs twice.
         `body` or `fingerprint` detects a different message with the same key.
 
-        Never call it inside a database transaction, whose commit can still fail: use `SqlInbox`.
+        Inside a database transaction, whose commit can still fail, use `SqlInbox` instead. A call
+        inside a Django transaction logs a warning.
 
         Without `fn`, this returns a decorator. `key`, `body` and `fingerprint` are then functions
         of the decorated function's arguments, and `current_attempt()` returns the attempt.
@@ -302,6 +304,7 @@ class Client:
         return deduplicated
 
     def _handle(self, message: Message, fn: Callable[[Attempt], object], codec: Codec) -> Receipt[Any]:
+        warn_if_in_transaction(message.policy.consumer)
         grant = self._runner.run(acquire(message))
         if not isinstance(grant, Grant):
             return codec.replay(grant)

@@ -241,7 +241,8 @@ class Grant:
 
 
 def _is_outage(error: KvonceError) -> bool:
-    lasting = error.status is not None and error.status not in (408, 429, 500, 502, 503, 504)
+    """A denied completion counts too, because a new token or role lets it succeed."""
+    lasting = error.status is not None and error.status not in (401, 403, 408, 429, 500, 502, 503, 504)
     return isinstance(error, UnavailableError | OutcomeUnknownError) and not lasting
 
 

@@ -13,10 +13,11 @@ from urllib.parse import quote
 
 from ._asgi_buffer import decode_headers
 from ._asgi_lease import Supervisor
-from ._asgi_run import App, HandlerFailedError, InterruptedHandlerError, Receive, Run, Scope, Send, nothing_done
+from ._asgi_run import App, Claim, HandlerFailedError, InterruptedHandlerError, Receive, Run, Scope, Send, nothing_done
 from ._async_client import AsyncClient
-from ._encoding import Data, Duration, dump_json, to_bytes, to_integer, to_seconds
+from ._encoding import Data, Duration, dump_json, to_bytes, to_flag, to_integer, to_seconds
 from ._errors import ConflictError, KvonceError, NotSent, ResultUnavailableError, invalid
+from ._frameworks import hides_failed_streams, late_dependencies
 from ._grant import Grant
 from ._message import Digest, Message, OnceOptions, Policy, PrivateKey
 from ._once import acquire
@@ -30,7 +31,7 @@ _log = logging.getLogger("kvonce")
 _SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
 _REFERENCE = b"idempotent: see "  # Go's middleware stores the response under another key by default
 _REPLAYED = ("idempotent-replayed", "true")
-_TRANSIENT_STATUSES = (408, 425, 429)  # the request had no effect, and a retry may succeed
+_ASSUMED_REFUSALS = (425, 429)  # an inner rate limiter relies on this default
 _BUFFER_BYTES = 8 << 20  # of a response, unless max_response is larger
 _MAX_INLINE_BYTES = 64 << 10  # fingerprinting a larger body would stall the event loop
 
@@ -52,12 +53,14 @@ class IdempotencyMiddleware:
         fingerprint: Returns the data that a retry must repeat, instead of the request's content.
         required: The methods that require a key.
         deciding: Headers of your own that a retry must repeat.
-        rerunnable: A retry may run the handler again after a 5xx status, an exception or a crash.
+        rerunnable: A retry may run the handler again after status 408 or 5xx, an exception or a crash.
         lease: How long a crashed instance blocks the retries of its requests.
         grace: How long a handler may continue to stream after its caller has disconnected. It is
             then cancelled, as it is when another attempt takes over.
         refusals: Statuses that the application returns only before any side effect, such as 401
             and 403. They have the effect of `nothing_done`.
+        strict_refusals: 425 and 429 count like 5xx, unless they are in `refusals`. Set it for every
+            new service. Without it, they let a retry run the handler again, even after a side effect.
         max_request: The largest body of a request that has a key, in bytes.
         max_response: The largest body that is stored. The retries of a larger one get 410.
         format_error: Returns the JSON body for one of the middleware's own errors.
@@ -79,6 +82,7 @@ class IdempotencyMiddleware:
         lease: Duration = 10,
         grace: Duration = 60,
         refusals: Iterable[int] = (),
+        strict_refusals: bool = False,
         max_request: int = 8 << 20,
         max_response: int = 256 << 10,
         format_error: Callable[[Problem], object] | None = None,
@@ -99,18 +103,20 @@ class IdempotencyMiddleware:
         self._max_request = to_integer("max_request", max_request, 1)
         self._max_response = to_integer("max_response", max_response, 1)
         self._applies_to, self._grace = applies_to or (lambda _: True), to_seconds("grace", grace)
-        self._refusals = [*_TRANSIENT_STATUSES, *(to_integer("refusals", status, 100) for status in refusals)]
+        self._refusals = [to_integer("refusals", status, 100) for status in refusals]
+        self._strict_refusals = to_flag("strict_refusals", strict_refusals)
         options = OnceOptions(rerunnable=rerunnable, lease=lease, wait=0, serializer=_Raw())
         self._policy = Policy(client._cluster, service, options)
         self._codec = self._policy.codec(record)
-        self._warned_of_placeholder = False
+        self._warned: set[str] = set()
+        self._checked_routes: set[int] = set()  # by identity, because routes are not hashable
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http" or scope["method"] in _SAFE_METHODS or not self._applies_to(_route_path(scope)):
             await self._app(scope, receive, send)
             return
         limit = max(self._max_response, _BUFFER_BYTES)
-        run = Run(self._app, scope, receive, send, limit, self._refusals, self._grace)
+        run = Run(self._app, scope, receive, send, limit, self._accept_refusal, self._grace)
         try:
             if (response := await self._serve(run)) is not None:
                 await _respond(send, response)
@@ -174,17 +180,19 @@ class IdempotencyMiddleware:
         placeholder, only = placeholder_in(principal)
         if only:
             raise ValueError(f"principal returned {placeholder!r}, which looks like an unset variable; {remedy}")
-        if placeholder and not self._warned_of_placeholder:
-            self._warned_of_placeholder = True
+        if placeholder:
             text = "a principal of %r contains the placeholder %r; check that the rest identifies the caller"
-            _log.warning(text, self._service, placeholder)
+            self._warn_once(text, placeholder)
         build = custom_message_key if self._key else request.message_key
         # The principal may be a credential, such as an API key.
         return PrivateKey(build(principal, key), build(principal and "***", key))
 
     async def _serve_once(self, run: Run, request: Request, key: str) -> Response | None:
         name = await self._message_key(run, request, key)
-        run.label = name.label
+        if outer := run.outer_claim(self._service, name):
+            await self._serve_nested(run, outer)
+            return None
+        run.label, run.claim = name.label, Claim(self._service, name, self._policy.rerunnable)
         try:
             stored = await self._handle(run, name, await self._digest(run, request))
         except (KvonceError, InterruptedHandlerError) as error:
@@ -205,6 +213,14 @@ class IdempotencyMiddleware:
                 return _replayed(stored, request)
         await run.send_response()
         return None
+
+    async def _serve_nested(self, run: Run, outer: Claim) -> None:
+        """The cluster would report the request as in progress, and the outer instance would store that."""
+        remedy = "mount it once for each route"
+        if outer.rerunnable and not self._policy.rerunnable:
+            raise ValueError(f"the middleware is mounted twice, and only the outer instance is rerunnable; {remedy}")
+        self._warn_once("the middleware of %r is mounted twice, so the inner options are ignored; %s", remedy)
+        await run.pass_through()
 
     async def _handle(self, run: Run, name: PrivateKey, digest: Digest) -> bytes:
         body = run.body if self._key else None  # for the dead letter of a conflict
@@ -246,7 +262,50 @@ class IdempotencyMiddleware:
             await runner.run(grant.fail(error))
             raise
         await runner.run(grant.complete(stored, self._codec))
+        self._check_response(run)
+        self._check_route(run.scope.get("route"))
         return stored
+
+    def _accept_refusal(self, status: int) -> bool:
+        """Report whether the status means that the handler did nothing, and warn if that is only assumed."""
+        if status in self._refusals:
+            return True
+        assumed = status in _ASSUMED_REFUSALS and not self._strict_refusals
+        if assumed and not self._policy.rerunnable:
+            self._warn_once(
+                "in %r, status %d lets a retry run the handler again, even after a side effect; "
+                "set strict_refusals, and list the status in refusals only if it never follows a side effect",
+                status,
+            )
+        return assumed
+
+    def _check_response(self, run: Run) -> None:
+        if self._key and run.buffer.status >= 400:
+            text = "in %r, status %d is stored, so no redelivery runs the handler; if one should, call nothing_done"
+            self._warn_once(text, run.buffer.status)
+        if run.started.is_set() and run.buffer.has_declared_length() is None and hides_failed_streams(self._app):
+            self._warn_once(
+                'in %r, an inner @app.middleware("http") would end a failed stream normally, and that response '
+                "would be stored; add IdempotencyMiddleware before any other middleware"
+            )
+
+    def _check_route(self, route: object) -> None:
+        if id(route) in self._checked_routes:
+            return
+        self._checked_routes.add(id(route))
+        if names := sorted(set(late_dependencies(getattr(route, "dependant", None)))):
+            _log.warning(
+                "route %s has dependencies that end after its response is stored (%s), so retries would get a success "
+                'after a failed commit; pass scope="function" to Depends, or scope="request" if they commit nothing',
+                getattr(route, "path", route),
+                ", ".join(names),
+            )
+
+    def _warn_once(self, text: str, *args: object) -> None:
+        """Log a warning about the configuration. The first field of the text is the service."""
+        if text not in self._warned:
+            self._warned.add(text)
+            _log.warning(text, self._service, *args)
 
     async def _discard(self, name: bytes, digest: Digest) -> None:
         message = Message(self._policy, name, None, digest)

@@ -1,0 +1,32 @@
+package idempotent
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/kvonce/kvonce/internal/wire/problem"
+)
+
+// claim is the context key of the attempt that runs under a message key.
+type claim struct{ service, messageKey string }
+
+// holder returns the attempt of an outer instance that is running the same request, or nil.
+func (c claim) holder(ctx context.Context) *attempt {
+	if a, ok := ctx.Value(c).(*attempt); ok && !a.finished.Load() {
+		return a
+	}
+	return nil
+}
+
+// serveNested passes on a request that an outer instance deduplicates. The cluster would report it
+// as in progress, and the outer instance would store that response.
+func (h *handler) serveNested(w http.ResponseWriter, r *http.Request, outer *attempt, warn warnFunc) {
+	if outer.rerunnable && !h.Rerunnable {
+		warn("the middleware is mounted twice, and only the outer instance is Rerunnable; mount it once for each route")
+		h.writeRefused(w, r, problem.Details{Status: http.StatusInternalServerError, Code: "INTERNAL",
+			Detail: "the service's idempotency middleware is misconfigured"})
+		return
+	}
+	h.warnOnce(warn, "the middleware is mounted twice, so the inner options are ignored; mount it once for each route")
+	h.next.ServeHTTP(w, r)
+}

@@ -1,0 +1,62 @@
+"""Detects the uses of Django and FastAPI in which work can fail after its success is stored.
+
+It imports neither framework.
+"""
+
+import functools
+import inspect
+import logging
+import sys
+from collections.abc import Iterator
+
+_log = logging.getLogger("kvonce")
+
+_MAX_LAYERS = 100  # of middleware; an application's attributes may form a cycle
+
+
+def warn_if_in_transaction(consumer: bytes) -> None:
+    if _in_django_transaction():
+        _warn_of_transaction(consumer)
+
+
+def _in_django_transaction() -> bool:
+    if (database := sys.modules.get("django.db")) is None:
+        return False
+    try:
+        connections = database.connections.all(initialized_only=True)
+        return any(each.connection is not None and not each.autocommit for each in connections)
+    except Exception:  # Django has no settings, or is older than 4.1. A check must not fail the call.
+        return False
+
+
+@functools.lru_cache(maxsize=1024)  # once for each consumer
+def _warn_of_transaction(consumer: bytes) -> None:
+    _log.warning(
+        "once() for consumer %r was called inside a Django transaction; after a rollback, retries get the stored "
+        "result although its rows are missing. Use the SQL inbox (kvonce.SqlInbox), or call once() outside "
+        "atomic() and ATOMIC_REQUESTS",
+        consumer.decode(errors="backslashreplace"),
+    )
+
+
+def late_dependencies(dependant: object) -> Iterator[str]:
+    """Name the FastAPI dependencies that end after the response only because that is the default."""
+    for dependency in getattr(dependant, "dependencies", ()):
+        if getattr(dependency, "scope", "unsupported") is None and _yields(dependency.call):
+            yield getattr(dependency.call, "__name__", type(dependency.call).__name__)
+        yield from late_dependencies(dependency)
+
+
+def _yields(call: object) -> bool:
+    candidates = (call, inspect.unwrap(call), type(call).__call__) if callable(call) else ()
+    return any(inspect.isgeneratorfunction(each) or inspect.isasyncgenfunction(each) for each in candidates)
+
+
+def hides_failed_streams(app: object) -> bool:
+    """Report whether the application has an `@app.middleware("http")`, which ends them normally."""
+    middleware = getattr(sys.modules.get("starlette.middleware.base"), "BaseHTTPMiddleware", ())
+    for _ in range(_MAX_LAYERS):
+        if app is None or isinstance(app, middleware):
+            return app is not None
+        app = getattr(app, "middleware_stack", None) or getattr(app, "app", None)
+    return False

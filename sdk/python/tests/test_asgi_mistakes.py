@@ -1,0 +1,138 @@
+"""Uses of the ASGI middleware that could repeat or lose a side effect."""
+
+import asyncio
+import functools
+
+import pytest
+from fastapi import Depends, FastAPI
+from fastapi.responses import StreamingResponse
+from support import Nodes, ok, problem
+from test_asgi import Server, respond
+
+
+def responding(status):
+    return lambda _, __, send: respond(send, status=status)
+
+
+@pytest.mark.parametrize(
+    ("status", "options", "freed", "warnings"),
+    [
+        (408, {}, False, 0),
+        (408, {"refusals": [408]}, True, 0),
+        (425, {}, True, 1),
+        (429, {}, True, 1),
+        (429, {"refusals": [429]}, True, 0),
+        (429, {"rerunnable": True}, True, 0),
+        (425, {"strict_refusals": True}, False, 0),
+        (429, {"strict_refusals": True}, False, 0),
+        (429, {"strict_refusals": True, "refusals": [429]}, True, 0),
+    ],
+)
+def test_statuses_that_ask_for_a_retry(caplog, status, options, freed, warnings):
+    server = Server(responding(status), **options)
+    assert (server.run(), server.run()) == (status, status)
+    assert [body.get("not_sent", False) for body in server.nodes.bodies("abandon")] == [freed, freed]
+    assert caplog.text.count("strict_refusals") == warnings
+
+
+@pytest.mark.parametrize(("options", "warnings"), [({}, 0), ({"key": lambda *_: "id"}, 1)])
+def test_a_stored_rejection_of_a_webhook_is_logged(caplog, options, warnings):
+    server = Server(responding(404), **options)
+    assert (server.run(), server.run()) == (404, 404)
+    assert caplog.text.count("nothing_done") == warnings
+
+
+def second_instance(app):
+    return Server(app, Nodes(begin=[problem(409, "IN_PROGRESS", "not_applied")])).middleware
+
+
+def test_mounted_twice(caplog):
+    async def app(scope, receive, send):
+        assert (await receive())["body"] == b"order"
+        await respond(send)
+
+    other = Server(second_instance(app), service="other")
+    server = Server(other.middleware)
+    assert asyncio.run(server.post(event={"type": "http.request", "body": b"order"})) == 201
+    assert server.nodes.calls() == other.nodes.calls() == ["begin", "complete"]
+    assert "mounted twice" in caplog.text
+
+
+def test_an_outer_instance_cannot_make_a_handler_rerunnable():
+    server = Server(second_instance(None), rerunnable=True)
+    with pytest.raises(ValueError, match="only the outer instance is rerunnable"):
+        server.run()
+    assert server.nodes.calls() == ["begin", "abandon"]
+
+
+def test_a_background_task_does_not_bypass_the_middleware():
+    later = Server(None, Nodes(begin=[ok(status="duplicate", result="stored")]))
+
+    async def app(scope, receive, send):
+        await respond(send)
+        await later.post()
+
+    Server(app).run()
+    assert later.body() == b"stored"
+
+
+@pytest.mark.parametrize(("status", "code"), [(401, "UNAUTHENTICATED"), (403, "NOT_ALLOWED")])
+def test_a_response_is_stored_after_access_is_restored(status, code):
+    async def main():
+        assert await server.post() == 504
+        server.nodes.requests.clear()
+        server.nodes.scripts["complete"] = [ok(status="processed")]
+        await server.middleware._client.aclose()
+
+    server = Server(responding(201), Nodes(complete=[problem(status, code, "refused")]))
+    asyncio.run(main())
+    assert [body["result"][-4:] for body in server.nodes.bodies("complete")] == ["done"]
+
+
+def session():
+    yield
+
+
+class Sessions:
+    async def __call__(self):
+        yield
+
+
+SESSION = Depends(session)
+
+
+def repository(_=SESSION):
+    pass
+
+
+@pytest.mark.parametrize(
+    ("dependency", "warns"),
+    [
+        (SESSION, True),
+        (Depends(repository), True),
+        (Depends(Sessions()), True),
+        (Depends(functools.partial(session)), True),
+        (Depends(session, scope="function"), False),
+        (Depends(session, scope="request"), False),
+        (Depends(Sessions), False),
+    ],
+)
+def test_a_dependency_that_ends_after_the_response_causes_one_warning_per_route(caplog, dependency, warns):
+    app = FastAPI(dependencies=[dependency])
+    for route in ("/charges/{id}", "/refunds"):
+        app.post(route)(lambda: "paid")
+    server = Server(app)
+    for path in ("/charges/1", "/charges/2", "/refunds"):
+        asyncio.run(server.post(path=path, query_string=b""))
+    assert server.nodes.calls() == ["begin", "complete"] * 3
+    assert len(caplog.records) == caplog.text.count('scope="function"') == (2 if warns else 0)
+
+
+@pytest.mark.parametrize(("inner", "streams"), [(True, True), (True, False), (False, True)])
+def test_inner_middleware_that_can_hide_a_failed_stream_causes_a_warning(caplog, inner, streams):
+    app = FastAPI()
+    app.post("/")(lambda: StreamingResponse(iter(["paid"])) if streams else "paid")
+    if inner:
+        app.middleware("http")(lambda request, call_next: call_next(request))
+    assert asyncio.run(Server(app).post(query_string=b"")) == 200
+    assert ("before any other" in caplog.text) == (inner and streams)

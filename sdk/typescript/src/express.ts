@@ -8,6 +8,7 @@ import { type Data, toBytes, toKey } from "./bytes.js";
 import { Client } from "./client.js";
 import { ConflictError, invalid, KvonceError, messageOf, NotSent, ResultUnavailableError } from "./errors.js";
 import { BufferedResponse, readBody } from "./expressbuffer.js";
+import { isRespelled, isUncaughtError } from "./expressmistakes.js";
 import { Digest, PrivateKey } from "./inbox.js";
 import { parseObject, readString } from "./json.js";
 import { type Attempt, stopRenewing } from "./once.js";
@@ -305,7 +306,9 @@ class Exchange<Req extends IncomingMessage> {
     const run = { attempt, nothingDone: false };
     runs.set(this.req, run);
     const response = await this.#supervise(attempt);
-    if (response && this.settings.refusals.includes(response.status)) run.nothingDone = true;
+    const isRefusal = response !== undefined && this.settings.refusals.includes(response.status);
+    this.#warnOfMistakes(isRefusal && !run.nothingDone);
+    run.nothingDone ||= isRefusal;
     const reason = response ? `status ${response.status}` : "the response is incomplete";
     if (run.nothingDone || !response || response.status >= 500 || TRANSIENT_STATUSES.includes(response.status)) {
       this.#unstored = true;
@@ -365,6 +368,21 @@ class Exchange<Req extends IncomingMessage> {
     } finally {
       stopListening();
       over.abort("the response has ended"); // the default reason would capture a stack trace
+    }
+  }
+
+  #warnOfMistakes(reliesOnStatus: boolean): void {
+    if (!this.settings.key && isRespelled(this.req)) {
+      const remedy = 'enable "strict routing" and "case sensitive routing", or a Router\'s strict and caseSensitive';
+      this.#warnOnce("spelling", `a route accepts several spellings of its path, and runs once for each; ${remedy}`);
+    }
+    if (reliesOnStatus && isUncaughtError(this.req, this.res)) {
+      const remedy = "catch the errors of calls that can follow a side effect";
+      this.#warnOnce("uncaught", `an uncaught error's status is in refusals, so a retry runs the handler; ${remedy}`);
+    }
+    if ("timedout" in this.req) {
+      const text = "connect-timeout can end an attempt while its handler still runs; set the timeout in your proxy";
+      this.#warnOnce("timeout", text);
     }
   }
 

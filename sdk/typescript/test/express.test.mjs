@@ -528,3 +528,29 @@ test("a stored rejection of a webhook causes one warning", async (t) => {
     assert.equal(warnings.filter((warning) => warning.includes("nothingDone")).length, key ? 1 : 0);
   }
 });
+
+const routed = (path, originalUrl) => (req) => Object.assign(req, { route: { path }, originalUrl });
+const errorPage = (status) => (_, res) =>
+  res.writeHead(status, { "Content-Security-Policy": "default-src 'none'", "Content-Type": "text/html" }).end();
+
+for (const [name, { warning, ...options }] of Object.entries({
+  "a trailing slash": { outer: routed("/charges", "/charges/?a=b"), warning: /strict routing/ },
+  "a path in another case": { outer: routed("/:id/charges", "/v1/7/CHARGES"), warning: /strict routing/ },
+  "the route's own spelling": { outer: routed("/:id/charges", "/V1/ID/charges?next=/") },
+  "the root of a router": { outer: routed("/", "/charges") },
+  "a wildcard": { outer: routed("/files/*name", "/files/a/") },
+  "another spelling with a custom key": { outer: routed("/charges", "/charges/"), key: () => "k" },
+  "connect-timeout": { outer: (req) => (req.timedout = false), warning: /timeout in your proxy/ },
+  "a refusal from an uncaught error": { outer: routed("/", "/"), handler: errorPage(401), warning: /uncaught error/ },
+  "a refusal before any route": { handler: errorPage(401) },
+  "a handler's own refusal": { outer: routed("/", "/"), handler: (_, res) => res.writeHead(401).end() },
+})) {
+  test(`${name} causes ${warning ? "one" : "no"} warning about the setup`, async (t) => {
+    const { post, warnings } = await serve(t, { handler: (_, res) => res.end(), refusals: [401], ...options });
+    await post();
+    await post();
+    const found = warnings.filter((text) => text.startsWith("service"));
+    assert.equal(found.length, warning ? 1 : 0, found.join());
+    if (warning) assert.match(found[0], warning);
+  });
+}

@@ -296,7 +296,11 @@ class AsyncClient:
         if not isinstance(grant, Grant):
             return codec.replay(grant)
         if not message.policy.shield:
-            return await self._execute(grant, fn, codec)
+            try:
+                return await self._execute(grant, fn, codec)
+            except asyncio.CancelledError:
+                _warn_of_cancellation(message)
+                raise
         task = self._runner.detach(self._execute(grant, fn, codec))
         try:
             await asyncio.wait([task])
@@ -345,6 +349,13 @@ class AsyncClient:
             if expiry.expired() or grant.ended:  # `expiry` can no longer be rescheduled
                 return
             expiry.reschedule(asyncio.get_running_loop().time() + grant.lease.remaining())
+
+
+def _warn_of_cancellation(message: Message) -> None:
+    """Servers cancel a handler silently when its sender disconnects, so nothing else reports it."""
+    if not message.policy.rerunnable and not message.policy.window_ms:
+        text = "message %r was cancelled and may be uncertain; pass shield=True to let its function finish"
+        _log.warning(text, message.label)
 
 
 def _log_failure(message: Message, task: asyncio.Task[Any]) -> None:

@@ -17,7 +17,7 @@ from ._credentials import Credentials
 from ._encoding import Data, Duration
 from ._entry import Entry
 from ._events import ConsistentListing
-from ._frameworks import warn_if_in_transaction
+from ._frameworks import warn_if_in_transaction, warn_of_hard_time_limit
 from ._grant import Grant
 from ._handler import Extractor, Extractors, check_finished, check_function, check_takes_attempt
 from ._lease import Attempt, running
@@ -305,6 +305,7 @@ class Client:
 
     def _handle(self, message: Message, fn: Callable[[Attempt], object], codec: Codec) -> Receipt[Any]:
         warn_if_in_transaction(message.policy.consumer)
+        warn_of_hard_time_limit()
         grant = self._runner.run(acquire(message))
         if not isinstance(grant, Grant):
             return codec.replay(grant)

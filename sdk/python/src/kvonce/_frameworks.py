@@ -1,6 +1,6 @@
-"""Detects the uses of Django and FastAPI in which work can fail after its success is stored.
+"""Detects the uses of Django, FastAPI and Celery in which work can be lost.
 
-It imports neither framework.
+It imports none of them.
 """
 
 import functools
@@ -8,6 +8,7 @@ import inspect
 import logging
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 
 _log = logging.getLogger("kvonce")
 
@@ -37,6 +38,22 @@ def _warn_of_transaction(consumer: bytes) -> None:
         "atomic() and ATOMIC_REQUESTS",
         consumer.decode(errors="backslashreplace"),
     )
+
+
+def warn_of_hard_time_limit() -> None:
+    task = getattr(sys.modules.get("celery"), "current_task", None)
+    with suppress(Exception):  # A check must not fail the call.
+        if task and task.acks_late and task.acks_on_failure_or_timeout:
+            hard, soft = task.request.timelimit or (None, None)
+            hard = hard or task.time_limit or task.app.conf.task_time_limit
+            soft = soft or task.soft_time_limit or task.app.conf.task_soft_time_limit
+            if hard and not (soft and soft < hard):
+                _warn_of_dropped_task(task.name)
+
+
+@functools.lru_cache(maxsize=1024)  # once for each task
+def _warn_of_dropped_task(name: str) -> None:
+    _log.warning("Celery drops the task %r unfinished if it reaches its time_limit; set a lower soft_time_limit", name)
 
 
 def late_dependencies(dependant: object) -> Iterator[str]:

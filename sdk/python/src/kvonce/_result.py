@@ -1,5 +1,6 @@
 """The stored form of a function's result, and the receipt that reports it."""
 
+import functools
 import json
 import logging
 from collections.abc import Callable
@@ -52,6 +53,8 @@ class Codec:
             raise invalid("serializer must have the methods dumps and loads")
         if serializer is not None and result_type is not None:
             raise invalid("serializer and result_type exclude each other; pass one of them")
+        if serializer is not None and getattr(serializer.loads, "__module__", None) in ("pickle", "_pickle"):
+            _warn_of_pickle()
         self._serializer = serializer
         self._type = _typed.return_type(fn) if result_type is None else result_type
         self._plain = _typed.is_plain(self._type)
@@ -104,6 +107,11 @@ class Codec:
         if not stored:
             raise no_result("its result was not stored", "RESULT_NOT_STORED")
         return Receipt(self.decode(stored, replayed=True), True, txn_of(response))
+
+
+@functools.cache  # once for each process
+def _warn_of_pickle() -> None:
+    _log.warning("with pickle, anyone who can write a stored result can run code here; use JSON for new consumers")
 
 
 def txn_of(response: Json) -> TxnResult | None:

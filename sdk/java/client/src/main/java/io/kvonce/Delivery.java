@@ -55,6 +55,7 @@ final class Delivery {
     <T, E extends Throwable> Receipt<T> once(Serializer<T> serializer, Client.ResultHandler<T, E> handler) throws E {
         Objects.requireNonNull(serializer, "serializer"); // Failing later would settle the message.
         Objects.requireNonNull(handler, "handler");
+        SpringTransactions.warnIfOpen(new String(consumer, UTF_8));
         Begun begun;
         try {
             begun = acquire();

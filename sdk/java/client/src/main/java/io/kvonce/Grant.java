@@ -9,7 +9,8 @@ final class Grant {
     // The statuses with which the cluster rejects a transaction. The first group is the message's fault.
     private static final Set<Integer> TXN_FAILED = Set.of(400, 409, 412, 413);
     private static final Set<Integer> TXN_BLOCKED = Set.of(403, 501, 507);
-    private static final Set<Integer> OUTAGE = Set.of(0, 408, 429, 500, 502, 503, 504);
+    // A denied completion counts too, because a new token or role lets it succeed.
+    private static final Set<Integer> OUTAGE = Set.of(0, 401, 403, 408, 429, 500, 502, 503, 504);
 
     private final Delivery delivery;
     private final OnceOptions options;

@@ -1,6 +1,7 @@
 package io.kvonce;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -16,8 +17,10 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Supplier;
 import java.util.logging.Logger;
@@ -117,6 +120,23 @@ class ClientTest {
         });
         client.once("c", MESSAGE, DEFAULTS.withLease(Duration.ofMillis(300)), Attempt::check);
         assertEquals(7, requests.get("complete/c/m").number("fence"));
+    }
+
+    @Test
+    void deniedCompletionIsStoredOnceAccessReturns() {
+        for (String denial : List.of("401 {'code':'UNAUTHENTICATED'", "403 {'code':'PERMISSION_DENIED'")) {
+            AtomicBoolean denied = new AtomicBoolean(true);
+            CompletableFuture<Void> stored = new CompletableFuture<>();
+            replies.put("complete/c/m", () -> {
+                if (denied.getAndSet(false)) {
+                    return denial + ",'outcome':'refused'}";
+                }
+                stored.complete(null);
+                return "200 {'status':'processed'}";
+            });
+            assertThrows(KvonceException.class, () -> client.once("c", MESSAGE, DEFAULTS, Attempt::check));
+            assertDoesNotThrow(() -> stored.get(1, TimeUnit.MINUTES), denial);
+        }
     }
 
     @Test

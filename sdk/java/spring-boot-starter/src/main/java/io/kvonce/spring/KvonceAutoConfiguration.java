@@ -67,6 +67,7 @@ public final class KvonceAutoConfiguration {
         KvonceProperties.Cluster cluster = properties.cluster();
         ClientBuilder builder = Client.builder().endpoints(cluster.endpoints()).timeout(cluster.timeout());
         Optional.ofNullable(cluster.token()).ifPresent(builder::token);
+        Optional.ofNullable(cluster.tokenFile()).map(Path::of).ifPresent(builder::tokenFile);
         Optional.ofNullable(cluster.caFile()).map(Path::of).ifPresent(builder::caFile);
         return builder.build();
     }

@@ -157,3 +157,9 @@ def test_a_failing_serializer_never_reruns_the_function(dumps, loads, stored):
 
 def test_the_package_does_not_import_pydantic():
     subprocess.run([sys.executable, "-c", "import kvonce, sys; assert 'pydantic' not in sys.modules"], check=True)
+
+
+@pytest.mark.parametrize(("stored", "expected"), [("", None), ("paid", "paid"), ('{"id": 1}', {"id": 1})])
+def test_an_operators_result_need_not_be_json(kind, stored, expected):
+    client = Nodes(begin=[ok(status="duplicate", result=stored, resolved=True)]).client(kind)
+    assert client.once("c", "k", lambda _: pytest.fail("the function ran")) == expected

@@ -33,6 +33,8 @@ export interface Completed {
   /** Undefined if the result has expired. */
   result: Uint8Array | undefined;
   duplicate: boolean;
+  /** Whether an operator supplied the result. */
+  resolved?: boolean;
   txn: TxnResult | undefined;
 }
 
@@ -186,7 +188,8 @@ function readDecision(json: JsonObject, sentAt: number): Decision {
     case "processed":
     case "duplicate": {
       const txn = json.txn === undefined ? undefined : decodeTxnResult(undefined, asObject(json.txn));
-      return { status: "completed", result: readBytes(json, "result"), duplicate: status === "duplicate", txn };
+      const result = readBytes(json, "result");
+      return { status: "completed", result, duplicate: status === "duplicate", resolved: json.resolved === true, txn };
     }
     case "duplicate_result_gone":
       return { status: "completed", result: undefined, duplicate: true, txn: undefined };

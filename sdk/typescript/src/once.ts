@@ -20,7 +20,7 @@ import { handlerError } from "./nesting.js";
 import { Orphan } from "./orphan.js";
 import type { PendingReports } from "./pending.js";
 import type { Limits } from "./request.js";
-import { checkFinished, decodeResult, type Receipt } from "./result.js";
+import { checkFinished, decodeResult, type Receipt, verdictAsJson } from "./result.js";
 import { backOff } from "./timing.js";
 import type { Transport } from "./transport.js";
 import { encodeMessageTxn, type MessageTxn } from "./txn.js";
@@ -90,7 +90,9 @@ export class OnceCall {
     for (;;) {
       const decision = await this.#waitForTurn(start + waitMs);
       if (decision.status === "completed") {
-        return { result: decodeResult(decision.result, serializer, true), replayed: true, txn: decision.txn };
+        const { result, resolved, txn } = decision;
+        const stored = result && resolved && !serializer ? verdictAsJson(result) : result;
+        return { result: decodeResult(stored, serializer, true), replayed: true, txn };
       }
       const grant = await this.#renewIfLate(decision);
       const held = new HeldGrant(this.#message, grant, this.#policy, this.#pending);

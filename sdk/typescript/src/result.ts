@@ -117,6 +117,16 @@ export function decodeResult(
   return value;
 }
 
+/** An operator may have supplied plain text, or no result. */
+export function verdictAsJson(result: Uint8Array): Uint8Array {
+  try {
+    if (!isDeclined(result)) parse(toText(result));
+    return result;
+  } catch {
+    return Buffer.from(stringify(Buffer.from(result).toString() || null));
+  }
+}
+
 function isDeclined(result: Uint8Array): boolean {
   return Buffer.from(DECLINED).equals(result.subarray(0, DECLINED.length));
 }

@@ -248,6 +248,13 @@ timedTest("a duplicate without a usable result is an error to acknowledge", asyn
   }
 });
 
+timedTest("an operator's result need not be JSON", async () => {
+  for (const [result, expected] of Object.entries({ "": null, paid: "paid", '{"id": 1}': { id: 1 } })) {
+    const begin = json({ status: "duplicate", result, resolved: true });
+    assert.deepEqual(await fakeInbox({ begin }).once(mustNotRun), expected);
+  }
+});
+
 timedTest("an unconfirmed completion has an unknown outcome, and keeps the grant", async () => {
   for (const complete of [connectionRefused, frozen, fenced, json({ status: "future" }), grant()]) {
     const { client, once, names } = fakeInbox({ complete });

@@ -104,9 +104,20 @@ class Codec:
             stored = read_bytes(response, "result")
         except ValueError as error:
             raise no_result("its stored result is not JSON", "RESULT_NOT_JSON") from error
+        if response.get("resolved") and self._serializer is None:
+            stored = _verdict_as_json(stored)
         if not stored:
             raise no_result("its result was not stored", "RESULT_NOT_STORED")
         return Receipt(self.decode(stored, replayed=True), True, txn_of(response))
+
+
+def _verdict_as_json(stored: bytes) -> bytes:
+    """An operator may have supplied plain text, or no result."""
+    try:
+        json.loads(stored.removeprefix(_DECLINED))
+    except ValueError:
+        return dump_json(stored.decode(errors="replace") or None)
+    return stored
 
 
 @functools.cache  # once for each process

@@ -41,7 +41,7 @@ func (c *Consumer) ProcessBatch(ctx context.Context, items []BatchItem) []BatchR
 		item := &items[i]
 		txn, err := item.Txn.message("process")
 		e := batchEntry{&item.Message, &results[i], &kvoncev1.BatchMessage{MessageKey: []byte(item.Message.Key),
-			Process: processOf(&item.Message, txn, record{item.Result, item.RecordFailed})}}
+			Process: c.processOf(&item.Message, txn, record{result: item.Result, failed: item.RecordFailed})}}
 		if err != nil || !size.add(c.name, e.pb) {
 			b.process(ctx, pending)
 			pending, size = nil, batchSize{}

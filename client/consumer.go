@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"sync"
 	"time"
 
 	"github.com/kvonce/kvonce/internal/sys/backoff"
@@ -41,7 +42,9 @@ type Consumer struct {
 	combiner *combiner      // nil unless holdsMessages is set
 	calls    *clusterCalls  // nil unless holdsMessages is set
 
-	privateKeys bool // set by WithPrivateKeys
+	privateKeys        bool   // set by WithPrivateKeys
+	sequenceUnset      bool   // set only in a task's own copy; see task.declareUnsetSequence
+	warnOfUnorderedGet func() // logs at most once
 }
 
 // Consumer returns the consumer with the given name, which can be at most 1,024 bytes long. All
@@ -49,6 +52,10 @@ type Consumer struct {
 // independently.
 func (c *Client) Consumer(name string, options ...ConsumerOption) *Consumer {
 	consumer := &Consumer{client: c, name: name, backoff: defaultBackoff, holds: new(holds)}
+	consumer.warnOfUnorderedGet = sync.OnceFunc(func() {
+		c.config.log.Warn("Work.Get with WithExternal(0) makes a message uncertain if another handler changes the key; "+
+			"give messages that share a key the same order key, or update it without reading it", "consumer", name)
+	})
 	for _, o := range options {
 		o(consumer)
 	}
@@ -74,11 +81,12 @@ func (c *Consumer) Process(ctx context.Context, m Message, t *Txn, options ...Re
 }
 
 func (c *Consumer) process(ctx context.Context, m *Message, txn *kvoncev1.Txn, r record) (inboxResponse, error) {
-	return c.call(ctx, "process", m, processCall(processOf(m, txn, r)))
+	return c.call(ctx, "process", m, processCall(c.processOf(m, txn, r)))
 }
 
-func processOf(m *Message, txn *kvoncev1.Txn, r record) *kvoncev1.Process {
-	return &kvoncev1.Process{Delivery: deliveryOf(m), Txn: txn, Result: r.result, RecordFailed: r.failed}
+func (c *Consumer) processOf(m *Message, txn *kvoncev1.Txn, r record) *kvoncev1.Process {
+	return &kvoncev1.Process{Delivery: c.deliveryOf(m), Txn: txn, Result: r.result, RecordFailed: r.failed,
+		ElseBranch: r.elseBranch}
 }
 
 func processCall(p *kvoncev1.Process) *kvoncev1.InboxCall {
@@ -89,8 +97,9 @@ func processCall(p *kvoncev1.Process) *kvoncev1.InboxCall {
 type RecordOption func(*record)
 
 type record struct {
-	result []byte
-	failed bool
+	result     []byte
+	failed     bool
+	elseBranch bool // see Work.commitGuarded
 }
 
 func recordOf(options []RecordOption) (r record) {

@@ -13,7 +13,7 @@ import (
 // [WithMaxAttempts].
 //
 // As with [Consumer.Handle], h also runs for duplicates by default, and must have no side effects
-// unless the consumer uses [WithExternal]. It must not modify the message's body.
+// unless the consumer uses [WithExternal].
 //
 // Handlers without a lease that finish at the same time are committed in one batch. Each message
 // still succeeds or fails on its own.

@@ -12,7 +12,7 @@ import (
 // Spans holds a consumer's retention periods, in cluster time, rounded up to milliseconds.
 type Spans struct {
 	// Retention is how long a completed message is deduplicated. A later redelivery is processed
-	// again. 0 uses the cluster's default.
+	// again. 0 means the longer of the consumer's current retention and the cluster's default.
 	Retention time.Duration
 	// ResultRetention is how long the result is stored. It must not exceed Retention. 0 means the
 	// same as Retention.
@@ -22,7 +22,7 @@ type Spans struct {
 	// clear it. Below feature level 3, repeat the horizon in every declaration.
 	RedeliveryHorizon time.Duration
 	// EntityRetention is how long an entity's last sequence number is stored. 0 means the same as
-	// Retention.
+	// Retention, but keeps a longer period that was declared separately.
 	EntityRetention time.Duration
 }
 
@@ -50,8 +50,10 @@ type ConsumerCounts struct {
 	Stopped, DeadLetters            uint64
 }
 
-// DeclareConsumer replaces all retention periods of a consumer, with immediate effect on existing
+// DeclareConsumer sets the retention periods of a consumer, with immediate effect on existing
 // records. It returns [ErrInvalid] if a message could be redelivered after its record expires.
+//
+// Below feature level 6, an omitted period takes its default even if that is shorter, which is logged.
 func (x Inbox) DeclareConsumer(ctx context.Context, name string, s Spans) (Meta, error) {
 	retention, err1 := milliseconds("Retention", s.Retention)
 	result, err2 := milliseconds("ResultRetention", s.ResultRetention)
@@ -60,7 +62,28 @@ func (x Inbox) DeclareConsumer(ctx context.Context, name string, s Spans) (Meta,
 	if err := cmp.Or(err1, err2, err3, err4); err != nil {
 		return Meta{}, invalidField("set consumer", err.Error())
 	}
+	if retention == 0 || entity == 0 {
+		// The warning is best effort, because the caller may lack the permission to read.
+		if v, _ := x.consumerView(ctx, name, nil); len(v.GetConsumers()) > 0 && v.GetFeatureLevel() < keptRetentionLevel {
+			defer x.warnIfShortened(ctx, consumerSettingsOf(v.GetConsumers()[0], 0), s)
+		}
+	}
 	return x.setConsumer(ctx, name, &kvoncev1.Spans{RetentionMs: retention, ResultRetentionMs: result, RedeliveryHorizonMs: horizon, EntityRetentionMs: entity})
+}
+
+// keptRetentionLevel is the feature level from which an omitted period never shortens deduplication.
+const keptRetentionLevel = 6
+
+// warnIfShortened logs a warning if a declaration has shortened a period that it omitted.
+func (x Inbox) warnIfShortened(ctx context.Context, old ConsumerSettings, declared Spans) {
+	now, err := x.Consumer(ctx, old.Name)
+	keys := declared.Retention == 0 && now.Retention < old.Retention
+	entities := declared.EntityRetention == 0 && old.EntityRetention != old.Retention &&
+		now.EntityRetention < old.EntityRetention
+	if err == nil && (keys || entities) {
+		x.client.config.log.Warn("an omitted period shortened the retention; below feature level 6, declare every period",
+			"consumer", old.Name, "retention", now.Retention, "entity_retention", now.EntityRetention)
+	}
 }
 
 // ResetConsumer restores the cluster's default retention periods for a consumer.
@@ -76,16 +99,20 @@ func (x Inbox) setConsumer(ctx context.Context, name string, s *kvoncev1.Spans) 
 // Consumer returns a consumer's settings. It returns [ErrNotFound] if the consumer has no
 // declaration and no messages; such a consumer uses the cluster's defaults.
 func (x Inbox) Consumer(ctx context.Context, name string, options ...ReadOption) (ConsumerSettings, error) {
-	const op = "consumer"
-	r, err := x.query(ctx, op, options, consumersQuery(name, &kvoncev1.ListConsumers{Only: true}))
+	view, err := x.consumerView(ctx, name, options)
 	if err != nil {
 		return ConsumerSettings{}, err
 	}
-	found := r.GetRead().GetInbox().GetConsumers()
+	found := view.GetConsumers()
 	if len(found) == 0 {
-		return ConsumerSettings{}, notFound(op, "consumer not found")
+		return ConsumerSettings{}, notFound("consumer", "consumer not found")
 	}
 	return consumerSettingsOf(found[0], 0), nil
+}
+
+func (x Inbox) consumerView(ctx context.Context, name string, options []ReadOption) (*kvoncev1.InboxView, error) {
+	r, err := x.query(ctx, "consumer", options, consumersQuery(name, &kvoncev1.ListConsumers{Only: true}))
+	return r.GetRead().GetInbox(), err
 }
 
 // Consumers iterates over the consumers in name order. It reads in pages and stops after an error.

@@ -90,7 +90,7 @@ func (c *Consumer) begin(ctx context.Context, m *Message, alone bool) (inboxResp
 		return inboxResponse{}, invalidOption("begin", c.invalid.Error())
 	}
 	return c.call(ctx, "begin", m, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Begin{Begin: &kvoncev1.Begin{
-		Delivery: deliveryOf(m), Owner: random(ownerBytes), LeaseMs: c.lease,
+		Delivery: c.deliveryOf(m), Owner: random(ownerBytes), LeaseMs: c.lease,
 		External: c.external, SpanMs: c.idempotencyWindow, Alone: alone}}})
 }
 
@@ -283,7 +283,8 @@ func (g *Grant) Complete(ctx context.Context, t *Txn, options ...RecordOption) (
 
 func (g *Grant) complete(ctx context.Context, txn *kvoncev1.Txn, r record) (inboxResponse, error) {
 	resp, err := g.call(ctx, "complete", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Complete{Complete: &kvoncev1.Complete{
-		Fence: g.fence, Txn: txn, Result: r.result, RecordFailed: r.failed}}})
+		Fence: g.fence, Txn: txn, Result: r.result, RecordFailed: r.failed,
+		ElseBranch: r.elseBranch, SequenceUnset: g.consumer.sequenceUnset}}})
 	if err == nil {
 		g.end(context.Canceled)
 	}

@@ -27,7 +27,7 @@ type Handler func(ctx context.Context, w *Work) (result []byte, err error)
 //
 //   - Ack if the message was processed, is a duplicate or is stale;
 //   - DeadLetter if the message conflicts with another message, is permanently rejected or is
-//     invalid;
+//     invalid, which includes a missing [Message.Sequence];
 //   - Retry with exponential backoff if h or its transaction fails (see [WithMaxAttempts]);
 //   - Retry after the lease expires if another worker holds the lease;
 //   - Retry after 1 minute if the message is uncertain, until an operator resolves it;

@@ -27,13 +27,14 @@ func (c *Consumer) newTask(m Message) *task { return &task{consumer: c, message:
 
 // attempt runs h at most once and records the result. The consumer must be valid.
 func (t *task) attempt(ctx context.Context, h Handler) disposition {
-	if err := t.message.Validate(); hasCode(err, CodeInvalidOption) {
-		return t.dispose(Receipt{}, err)
-	} else if err != nil {
+	if err := t.message.Validate(); err != nil {
 		return disposition{action: actionDeadLetter, err: err}
 	}
 	if ctx.Err() != nil {
 		return t.dispose(Receipt{}, &Error{Op: "handle", Code: CodeNotSent, Outcome: NotApplied, Cause: grace.ContextError(ctx)})
+	}
+	if err := t.declareUnsetSequence(ctx); err != nil {
+		return t.dispose(Receipt{}, err)
 	}
 	// While an operator holds the message, requesting a grant keeps its handler from starting.
 	held := t.consumer.holds.covers(t.message.Key)
@@ -95,6 +96,9 @@ func (t *task) attemptWithGrant(ctx context.Context, h Handler) disposition {
 	if t.consumer.exclusive { // Otherwise the grant only records the attempt, and the handler may outlive it.
 		w.Grant = g
 	}
+	if t.consumer.external && t.consumer.idempotencyWindow == 0 && !t.ordered() {
+		w.reads.warn = t.consumer.warnOfUnorderedGet
+	}
 	stopRenewing := g.keepAlive()
 	f := t.runHandler(ctx, w, h)
 	stopRenewing()
@@ -108,6 +112,11 @@ func (t *task) attemptWithGrant(ctx context.Context, h Handler) disposition {
 		return t.fail(ctx, g, commitFailure(err))
 	}
 	return t.dispose(r, err)
+}
+
+// ordered reports whether the message is known to wait for related messages.
+func (t *task) ordered() bool {
+	return t.message.Entity != "" || consume.HasOrderKey(t.supervisor)
 }
 
 // runHandler returns nil if the handler succeeds.

@@ -93,7 +93,11 @@ func (t *task) beginContext(ctx context.Context) (context.Context, context.Cance
 // interruption returns the reason why the handler must not start with the grant g, or nil if the
 // handler may start.
 func (t *task) interruption(g *Grant) error {
-	for _, ctx := range append(slices.Clip(t.interrupts()), g.Context()) {
+	return interruptionOf(append(slices.Clip(t.interrupts()), g.Context()))
+}
+
+func interruptionOf(interrupts []context.Context) error {
+	for _, ctx := range interrupts {
 		if ctx.Err() != nil {
 			return &Error{Op: "handle", Code: CodeNotSent, Outcome: NotApplied, Cause: grace.ContextError(ctx)}
 		}

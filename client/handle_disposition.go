@@ -67,11 +67,6 @@ func actionFor(err error) nextAction {
 	return actionWait
 }
 
-func hasCode(err error, code Code) bool {
-	e, ok := errors.AsType[*Error](err)
-	return ok && e.Code == code
-}
-
 // hasCodeOf is like errors.Is for several targets, but ignores the error's cause.
 func hasCodeOf(err error, targets ...error) bool {
 	e, ok := errors.AsType[*Error](err)
@@ -97,6 +92,9 @@ func isObsolete(err error) bool { return hasCodeOf(err, ErrLockLost) }
 
 // dispose returns the disposition for the result of a call to the cluster.
 func (t *task) dispose(r Receipt, err error) disposition {
+	if reason := t.asUnsetSequence(err); reason != nil {
+		return disposition{action: actionDeadLetter, err: reason}
+	}
 	d := disposition{action: actionFor(err), receipt: r, err: err}
 	switch d.action {
 	case actionUncertain:

@@ -118,7 +118,6 @@ func TestHandleLeavesMessageInQueueOnConfigurationError(t *testing.T) {
 			err := c.preflight(t.Context())
 			require.ErrorContains(t, err, cause)
 		}
-		check("Fingerprint has 71 bytes", f.Consumer("c"), Message{Key: "k", Fingerprint: make([]byte, 71)})
 	})
 }
 
@@ -126,7 +125,8 @@ func TestHandleDeadLettersInvalidMessages(t *testing.T) {
 	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
 		longest := strings.Repeat("k", inbox.MaxMessageKeyBytes)
 		c := f.Consumer(strings.Repeat("c", inbox.MaxConsumerBytes))
-		for _, m := range []Message{{}, {Key: longest + "k"}, {Key: "k", Entity: longest + "k"}, {Key: "k", Sequence: 1}} {
+		for _, m := range []Message{{}, {Key: longest + "k"}, {Key: "k", Entity: longest + "k"}, {Key: "k", Sequence: 1},
+			{Key: "k", Fingerprint: make([]byte, 65)}} {
 			require.ErrorIs(t, handleOnce(t.Context(), c, m, returning(errBankDown)).dead, ErrInvalid)
 		}
 		m := Message{Key: longest, Entity: longest, Sequence: 1, Fingerprint: make([]byte, inbox.MaxFingerprintBytes)}

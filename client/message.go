@@ -24,9 +24,9 @@ func fingerprintOf(m *Message) []byte {
 	return sum[:]
 }
 
-func deliveryOf(m *Message) *kvoncev1.Delivery {
+func (c *Consumer) deliveryOf(m *Message) *kvoncev1.Delivery {
 	return &kvoncev1.Delivery{Fingerprint: fingerprintOf(m), Entity: []byte(m.Entity), Sequence: m.Sequence,
-		CorrelationId: label.Text(m.CorrelationID)}
+		SequenceUnset: c.sequenceUnset, CorrelationId: label.Text(m.CorrelationID)}
 }
 
 func logArgs(m *Message, args ...any) []any { return label.LogArgs(m.Key, m.CorrelationID, args...) }
@@ -67,6 +67,8 @@ type MessageError struct {
 	Since time.Time
 	// Fence and Attempts are the latest grant's fencing token and attempt number.
 	Fence, Attempts uint64
+
+	sameSequence bool
 }
 
 // Error returns the text of the underlying [*Error].
@@ -102,6 +104,7 @@ func (r *inboxResponse) failure(op string, m *Message) error {
 	}
 	e := &MessageError{Key: m.Key, Fence: i.GetFence(), Attempts: i.GetAttempts(), err: &Error{Op: op, Code: statusCode(i.GetStatus()),
 		Outcome: outcomeOf(standing.Outcome), Message: standing.Message, Meta: metaOf(r.node, r.response)}}
+	e.sameSequence = i.GetSameSequence()
 	if i.GetStopped() {
 		e.err.Message = kvoncev1.StoppedMessage
 		e.err = consume.NewHeldError(*e.err, ErrStopped)

@@ -118,12 +118,14 @@ func TestRunChecksConfigurationBeforeOpeningTheSource(t *testing.T) {
 	require.Empty(t, source.Keys("open"))
 }
 
-func TestRunErrorIdentifiesMessageWithOversizedFingerprint(t *testing.T) {
+func TestRunDeadLettersMessageWithOversizedFingerprint(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		source := sourcetest.New(t)
-		source.Publish("order\n", 1, Envelope{Message: Message{Fingerprint: make([]byte, 65)}})
-		require.ErrorContains(t, f.Consumer("c").Run(within(t, time.Minute), source, countMessage), `"order\n0"`)
-		require.Len(t, source.Keys("release"), 1)
-		require.Empty(t, source.Keys("dead"))
+		source.Publish("long", 1, Envelope{Message: Message{Fingerprint: make([]byte, 65)}})
+		source.Publish("m", 199, Envelope{})
+		runUntilEmpty(t, f.Consumer("c"), source, countMessage)
+		require.Equal(t, "199", f.value("count"))
+		require.Equal(t, []string{"long0"}, source.Keys("dead"))
+		require.Contains(t, f.log.String(), "Fingerprint has 65 bytes")
 	})
 }

@@ -20,9 +20,6 @@ type Work struct {
 	Txn *Txn
 	// RecordFailed completes the message even if a comparison fails, instead of retrying the
 	// message.
-	//
-	// If the handler also calls [Work.Get], Txn.Succeeded is true in the receipt of a duplicate,
-	// regardless of which branch ran.
 	RecordFailed bool
 	// Grant is nil without [WithLease] or [WithExternal]. Handle completes or abandons it.
 	Grant *Grant
@@ -35,6 +32,7 @@ type Work struct {
 type readSet struct {
 	client *Client
 	calls  *clusterCalls
+	warn   func() // set if concurrent handlers would make each other's messages uncertain
 	mu     sync.Mutex
 	// unchanged holds comparisons that require each key to still have the revision at which it was
 	// read. The revision is 0 for a key that did not exist.
@@ -46,8 +44,10 @@ var errLostRace = &Error{Op: "handle", Code: CodeCompareFailed, Outcome: NotAppl
 	Message: "a key changed after the handler read it"}
 
 func (c *Consumer) newWork(m *Message) *Work {
-	return &Work{Message: *m, Txn: &Txn{commands: Commands{submit: refuseCommit}},
+	w := &Work{Message: *m, Txn: &Txn{commands: Commands{submit: refuseCommit}},
 		reads: &readSet{client: c.client, calls: c.calls}}
+	w.Message.Body = bytes.Clone(m.Body) // Decoding in place must not change the fingerprint or a retry.
+	return w
 }
 
 // refuseCommit prevents a handler from committing its transaction without completing the message.
@@ -70,6 +70,9 @@ func (w *Work) Get(ctx context.Context, key string) (GetResult, error) {
 	s := w.reads
 	if s == nil {
 		return GetResult{}, invalidField("get", "Work.Get needs a Work from Consumer.Handle or Consumer.Run")
+	}
+	if s.warn != nil {
+		s.warn()
 	}
 	start := time.Now()
 	s.calls.begin()
@@ -135,7 +138,7 @@ func (w *Work) commit(ctx context.Context, send commitFunc) (Receipt, error) {
 	if unchanged, _ := w.reads.snapshot(); len(unchanged) > 0 {
 		return w.commitGuarded(ctx, send, txn, unchanged)
 	}
-	resp, err := send(ctx, txn, record{w.result, w.RecordFailed})
+	resp, err := send(ctx, txn, record{result: w.result, failed: w.RecordFailed})
 	return resp.receipt(), err
 }
 
@@ -156,10 +159,11 @@ func (w *Work) commitGuarded(ctx context.Context, send commitFunc, txn *kvoncev1
 		if !w.RecordFailed {
 			return Receipt{}, err
 		}
-		resp, err = send(ctx, &kvoncev1.Txn{Compares: current, ThenOps: txn.GetElseOps()}, r)
+		asElse := record{result: w.result, elseBranch: resp.result().GetFeatureLevel() >= intentLevel}
+		resp, err = send(ctx, &kvoncev1.Txn{Compares: current, ThenOps: txn.GetElseOps()}, asElse)
 		if !errors.Is(err, ErrCompareFailed) {
 			receipt := resp.receipt()
-			receipt.Txn.Succeeded = receipt.Duplicate && receipt.Txn.Succeeded
+			receipt.Txn.Succeeded = receipt.Duplicate && receipt.Txn.Succeeded // needed below intentLevel
 			return receipt, err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/internal/sourcetest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
@@ -126,5 +127,60 @@ func TestWorkGetCountsTheHandlersOwnDeadlineAsAFailure(t *testing.T) {
 			})
 			assert.ErrorIs(t, d.err, ErrAttemptsExhausted, name)
 		}
+	})
+}
+
+func TestDuplicateOfGuardedElseBranchGetsTheOriginalResponse(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		for mode, options := range allModes {
+			c := f.Consumer(mode, options...)
+			h := readModifyWrite("balance", func(w *Work) {
+				w.RecordFailed = true
+				w.Txn.If(Exists("funds")).Else(OpIncrement(mode, 1))
+			})
+			first, again := handleOnce(t.Context(), c, payment, h).receipt, handleOnce(t.Context(), c, payment, h).receipt
+			require.True(t, again.Duplicate, mode)
+			require.False(t, first.Txn.Succeeded, mode)
+			require.False(t, again.Txn.Succeeded, mode)
+			require.Equal(t, first.Txn.Ops, again.Txn.Ops, mode)
+			require.Equal(t, "1", f.value(mode))
+		}
+	})
+}
+
+func TestWorkGetWarnsOnceIfALostRaceWouldBeUncertain(t *testing.T) {
+	for name, x := range map[string]struct {
+		mode            string
+		envelope        Envelope
+		count, warnings int
+	}{
+		"unordered": {"no window", Envelope{}, 20, 1},
+		"order key": {"no window", Envelope{OrderKey: "k"}, 2, 0},
+		"entity":    {"no window", Envelope{Message: Message{Entity: "k", Sequence: 1}}, 1, 0},
+		"window":    {"external", Envelope{}, 2, 0},
+		"lease":     {"lease", Envelope{}, 2, 0},
+	} {
+		withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+			source := sourcetest.New(t)
+			source.Publish("m", x.count, x.envelope)
+			runUntilEmpty(t, f.Consumer("c", allModes[x.mode]...), source, readModifyWrite("k", func(*Work) {}))
+			require.Equal(t, x.warnings, strings.Count(f.log.String(), "Work.Get with WithExternal(0)"), name)
+		})
+	}
+}
+
+func TestHandlerMayModifyTheBody(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		task := f.Consumer("c", WithLease(shortLease)).forRun().newTask(Message{Key: "k", Body: []byte("a")})
+		var seen []string
+		d := f.finish(task, func(_ context.Context, w *Work) ([]byte, error) {
+			seen = append(seen, string(w.Message.Body))
+			if w.Message.Body[0]++; len(seen) == 1 {
+				return nil, errInjected
+			}
+			return nil, nil
+		})
+		require.NoError(t, d.err)
+		require.Equal(t, []string{"a", "a"}, seen)
 	})
 }

@@ -30,7 +30,9 @@ import (
 //	5  generations in the archive; bases of the continuous backup that share messages;
 //	   higher maxima for the inbox's quotas; ProcessBatch; a removal budget that grows with the
 //	   messages in an entry
-const FeatureLevel = 5
+//	6  retention periods that persist when omitted; inbox calls with an unset sequence or for an else
+//	   branch; duplicates that report an operator's verdict
+const FeatureLevel = 6
 
 // GenerationsLevel is the feature level from which the archive and the continuous backup may use
 // formats that divide the finished messages into immutable parts.
@@ -108,6 +110,9 @@ func (t Target) minLevel() atLevel {
 // cluster is at a lower level.
 func (c *Command) Level() uint64 {
 	level := max(c.Kind.minLevel(), callLevel(c.Inbox))
+	if slices.ContainsFunc(c.Calls, inbox.EncodesIntent) {
+		level = max(level, intentLevel)
+	}
 	for _, change := range c.Changes {
 		level = max(level, change.Setting.minLevel())
 	}

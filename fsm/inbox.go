@@ -13,8 +13,15 @@ const retryLevel = 3
 // versions, and the rules of [inbox.Limits.TrackLeases].
 const StopLevel = 4
 
+// intentLevel is the feature level that adds [inbox.Call.SequenceUnset], [inbox.Call.ElseBranch] and
+// [inbox.Answer.Resolved].
+const intentLevel = 6
+
 // callLevel returns the feature level that the optional fields of an inbox call require.
 func callLevel(c *inbox.Call) atLevel {
+	if c != nil && (c.SequenceUnset || c.ElseBranch) {
+		return intentLevel
+	}
 	if c != nil && (c.Alone || c.IfVersion != "") {
 		return StopLevel
 	}
@@ -31,6 +38,9 @@ func (s *State) inboxCall(c *Command, tooLarge bool) *Answer {
 	}
 	if s.KeepsHorizons() {
 		s.inbox.InheritHorizon(c.Inbox)
+	}
+	if s.KeepsRetentions() {
+		s.inbox.InheritRetention(c.Inbox, s.settings[InboxRetention])
 	}
 	limits, d := s.settings.inboxLimits(), &s.message
 	limits.TrackFailures, limits.TrackLeases = s.Level() >= retryLevel, s.Level() >= StopLevel
@@ -67,9 +77,11 @@ func (s *State) respondWithoutRunning(d *inbox.Decision) *Answer {
 			a = first
 		}
 	}
+	// A worker's completion always stores a response, even if its transaction is empty.
+	d.Answer.Resolved = d.Answer.Status == inbox.Duplicate && len(d.Stored) == 0 && s.Level() >= intentLevel
 	a.Inbox = &d.Answer
 	if d.Answer.Status == inbox.Duplicate && !s.fitsResponseLimit(a) {
-		d.Answer.Status, d.Answer.Result = inbox.DuplicateResultGone, nil
+		d.Answer.Status, d.Answer.Result, d.Answer.Resolved = inbox.DuplicateResultGone, nil, false
 		return &Answer{Revision: s.keys.revision, Succeeded: d.Succeeded, Inbox: &d.Answer}
 	}
 	return a
@@ -90,6 +102,10 @@ func (s *State) runMessageTxn(d *inbox.Decision, c *Command, limits *inbox.Limit
 		return a
 	}
 	a.Sources = s.sourcesOf(c, a.Succeeded)
+	if c.Inbox.ElseBranch && a.Succeeded {
+		a.Succeeded = false
+		d.RecordFailed()
+	}
 	p := d.Ran(limits, c.Inbox.Result, s.encodeResponse(a), a.Succeeded)
 	if p != nil && a.Sources != nil { // If the sources do not fit, record the completed work without them.
 		a.Sources = nil

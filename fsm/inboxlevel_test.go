@@ -122,3 +122,61 @@ func TestRestoredStateCanStartWithConsumersPaused(t *testing.T) {
 		require.True(t, w.s.Inbox().AllPaused(), "a pause survives a plain restore")
 	}
 }
+
+func TestUnsetSequenceAndElseBranchAreUnknownBelowLevel6(t *testing.T) {
+	unset, declined := messageCall(inbox.Process, "a", "x"), messageCall(inbox.Process, "b", "x")
+	batchLevel := func(c *Command) uint64 { return (&Command{Kind: ProcessBatch, Calls: [][]byte{c.Encode()}}).Level() }
+	require.EqualValues(t, 5, batchLevel(message(unset)))
+	unset.SequenceUnset, declined.ElseBranch = true, true
+	for _, c := range []*Command{message(unset), message(declined)} {
+		require.EqualValues(t, 6, c.Level())
+		require.EqualValues(t, 6, batchLevel(c))
+		require.Equal(t, InvalidCommand, worldAt(t, 5).run(c).Failure)
+		require.Equal(t, inbox.Processed, worldAt(t, 6).status(c))
+	}
+}
+
+func TestOnlyAnUnsetSequenceCanBeCorrected(t *testing.T) {
+	for _, x := range []struct {
+		applied uint64
+		unset   bool
+		want    inbox.Status
+	}{{0, true, inbox.Processed}, {0, false, inbox.StaleMessage}, {1, true, inbox.StaleMessage}} {
+		w := worldAt(t, 6)
+		deliver := func(key string, sequence uint64, unset bool) inbox.Status {
+			w.s = restored(t, snapshotOf(t, w.s))
+			c := messageCall(inbox.Process, key, "x")
+			c.Entity, c.Sequence, c.SequenceUnset = "e", sequence, unset
+			return w.status(message(c, put("k", key)))
+		}
+		deliver("first", x.applied, false)
+		require.Equal(t, inbox.StaleMessage, deliver("second", 0, x.unset))
+		require.Equal(t, "first", w.value("k"))
+		require.Equal(t, x.want, deliver("second", 2, false), "%+v", x)
+	}
+}
+
+func TestElseBranchIsRecordedAsFailed(t *testing.T) {
+	w, c := worldAt(t, 6), messageCall(inbox.Process, "m", "x")
+	c.ElseBranch = true
+	for _, want := range []inbox.Status{inbox.Processed, inbox.Duplicate} {
+		a := w.run(message(c, increment("declined", 1)))
+		require.Equal(t, want, a.Inbox.Status)
+		require.False(t, a.Succeeded)
+		require.Equal(t, "1", w.value("declined"))
+		w.s, c.ElseBranch = restored(t, snapshotOf(t, w.s)), false
+	}
+}
+
+func TestDuplicateReportsAVerdictFromLevel6(t *testing.T) {
+	w := worldAt(t, 5)
+	resolved, processed := messageCall(inbox.Process, "a", "x"), messageCall(inbox.Process, "b", "x")
+	w.run(message(processed))
+	w.run(message(inbox.Call{Kind: inbox.Stop, Key: resolved.Key}))
+	w.run(message(inbox.Call{Kind: inbox.Resolve, Key: resolved.Key, Verdict: inbox.WasApplied}))
+	require.False(t, w.run(message(resolved)).Inbox.Resolved)
+	w.apply(&Entry{Rise: 6})
+	w.s = restored(t, snapshotOf(t, w.s))
+	require.True(t, w.run(message(resolved)).Inbox.Resolved)
+	require.False(t, w.run(message(processed)).Inbox.Resolved)
+}

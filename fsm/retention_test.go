@@ -47,3 +47,35 @@ func TestOmittedRedeliveryHorizonIsKeptAtLevel3AndAbove(t *testing.T) {
 		require.Zero(t, declare(inbox.Spans{Retention: 720, Horizon: 100}))
 	}
 }
+
+func TestOmittedPeriodShortensNothingFromLevel6(t *testing.T) {
+	type days struct{ keys, entities uint64 }
+	for _, x := range []struct{ first, second, at5, at6 days }{
+		{days{35, 0}, days{}, days{14, 14}, days{35, 35}},
+		{days{2, 0}, days{}, days{14, 14}, days{14, 14}},
+		{days{35, 0}, days{2, 0}, days{2, 2}, days{2, 2}},
+		{days{35, 90}, days{2, 0}, days{2, 2}, days{2, 90}},
+		{days{35, 90}, days{0, 2}, days{14, 2}, days{35, 2}},
+		{days{2, 3}, days{35, 0}, days{35, 35}, days{35, 35}},
+	} {
+		for level, want := range map[uint64]days{5: x.at5, 6: x.at6} {
+			w := worldAt(t, level)
+			set := func(call inbox.Call) days {
+				call.Kind = inbox.SetConsumer
+				c := message(call)
+				require.Zero(t, w.run(c).Failure)
+				w.s = restored(t, snapshotOf(t, w.s))
+				got, _ := w.s.Inbox().Consumer(c.Inbox.ConsumerKey)
+				return days{got.Retention / day, got.EntityRetention / day}
+			}
+			declare := func(d days) days {
+				return set(inbox.Call{Declared: true,
+					Spans: inbox.Spans{Retention: d.keys * day, EntityRetention: d.entities * day, ResultRetention: hour}})
+			}
+			w.run(message(messageCall(inbox.Process, "m", "x"))) // A reset would remove an empty consumer.
+			declare(x.first)
+			require.Equal(t, want, declare(x.second), "%+v at level %d", x, level)
+			require.Equal(t, days{14, 14}, set(inbox.Call{}))
+		}
+	}
+}

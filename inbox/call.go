@@ -118,6 +118,13 @@ type Call struct {
 	// IfVersion makes an operator's call conditional on the version of its target; see
 	// [MessageVersion] and [DeadLetter.Version].
 	IfVersion string
+	// SequenceUnset declares that the message's sequence of 0 may be an omission. If another message
+	// of the entity was applied with sequence 0, the response is StaleMessage, but the message is not
+	// recorded as stale. It can therefore run once it has a sequence.
+	SequenceUnset bool
+	// ElseBranch declares that the transaction applies the else branch of one whose comparisons have
+	// failed. Its response, and that of each duplicate, reports failed comparisons.
+	ElseBranch bool
 }
 
 // Bit flags that indicate which fields of an encoded call are present. Fields with default values
@@ -147,11 +154,14 @@ const (
 	hasAlone
 	hasNewFingerprint
 	hasIfVersion
+	hasSequenceUnset
+	hasElseBranch
 )
 
 const (
 	hasMessage = hasFingerprint | hasEntity | hasSequence | hasCorrelation | hasPayload | hasPayloadBytes
-	hasEffect  = hasResult | hasRecordFailed
+	hasEffect  = hasResult | hasRecordFailed | hasIntent
+	hasIntent  = hasSequenceUnset | hasElseBranch
 )
 
 // Valid reports whether k is a known call kind.
@@ -172,7 +182,7 @@ func (k Kind) allowedFields() uint64 {
 	case Process:
 		return hasMessage | hasEffect
 	case Begin:
-		return hasMessage | hasOwner | hasLease | hasExternal | hasSpan | hasAlone
+		return hasMessage | hasOwner | hasLease | hasExternal | hasSpan | hasAlone | hasSequenceUnset
 	case Extend:
 		return hasFence | hasLease
 	case Complete:
@@ -206,7 +216,7 @@ func (c *Call) fields() (f uint64) {
 		c.Fingerprint != "", c.Fence != 0, c.Owner != [16]byte{}, c.Lease != 0, c.External, c.Span != 0, c.Entity != "",
 		c.Sequence != 0, c.Correlation != "", len(c.Result) > 0, c.RecordFailed, c.NotSent, c.GiveUp, c.Reason != "",
 		c.Verdict != 0, c.Declared, len(c.Payload) > 0, c.PayloadBytes != 0, c.NewMessage != "", c.RedriveKey != "",
-		c.Alone, c.NewFingerprint != "", c.IfVersion != "",
+		c.Alone, c.NewFingerprint != "", c.IfVersion != "", c.SequenceUnset, c.ElseBranch,
 	} {
 		if set {
 			f |= 1 << i
@@ -313,10 +323,21 @@ func DecodeCall(r *canon.Reader) (c Call) {
 	}
 	c.External, c.RecordFailed, c.Alone = f&hasExternal != 0, f&hasRecordFailed != 0, f&hasAlone != 0
 	c.NotSent, c.GiveUp, c.Declared = f&hasNotSent != 0, f&hasGiveUp != 0, f&hasDeclared != 0
+	c.SequenceUnset, c.ElseBranch = f&hasSequenceUnset != 0, f&hasElseBranch != 0
 	if c.fields() != f {
 		r.Fail(errField)
 	}
 	return c
+}
+
+// EncodesIntent reports whether an encoded call sets SequenceUnset or ElseBranch. It is much cheaper
+// than decoding the call.
+func EncodesIntent(call []byte) bool {
+	r := canon.NewReader(call)
+	r.Fixed(2) // the kind and the scope
+	r.Bytes(MaxConsumerBytes)
+	r.Bytes(MaxMessageKeyBytes)
+	return r.Uint()&hasIntent != 0
 }
 
 // Check validates the call independently of state and settings. It returns nil for a valid call.

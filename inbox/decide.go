@@ -22,6 +22,9 @@ func reject(p *Problem) Decision          { return Decision{Problem: p} }
 func respond(a Answer) Decision           { return Decision{Answer: a} }
 func (d Decision) with(c Change) Decision { d.Change = c; return d }
 
+// RecordFailed makes [Decision.Ran] complete the message even if it is given failed comparisons.
+func (d *Decision) RecordFailed() { d.recordFailed = true }
+
 // Ran records the message's result, the transaction's encoded response, and whether the
 // transaction's comparisons succeeded. It returns a problem if the result and the response together
 // exceed lim.ResultBytes. The caller must not modify the answer slice afterwards.
@@ -352,15 +355,29 @@ func (x *call) markStale(r, next *Record) Decision {
 	if r != nil && r.External {
 		return x.markUncertain(r)
 	}
+	applied, _ := x.b.Entity(next.ConsumerKey, next.Entity)
+	if x.SequenceUnset && applied.Sequence == 0 {
+		return x.declineUnsequenced(next)
+	}
 	next.State = Stale
 	c := Change{record: next}
 	if p := x.admit(r, next, &c, 0); p != nil {
 		return reject(p)
 	}
 	a := responseFor(StaleMessage, next)
-	applied, _ := x.b.Entity(next.ConsumerKey, next.Entity)
 	a.SameSequence = applied.Sequence == next.Sequence
 	return respond(a).with(c)
+}
+
+// declineUnsequenced reports a message as stale without recording that; see [Call.SequenceUnset]. It
+// releases the caller's grant, if there is one.
+func (x *call) declineUnsequenced(next *Record) Decision {
+	d := respond(Answer{Status: StaleMessage, SameSequence: true})
+	if x.Kind != Complete {
+		return d
+	}
+	next.State, next.Owner, next.Alone = Released, [16]byte{}, false
+	return d.with(Change{record: next})
 }
 
 // advanceEntity adds an update to c that records r as the last applied message of its entity. It

@@ -14,13 +14,14 @@ import (
 func calls() []Call {
 	key := Key{sampleConsumer, "order-1"}
 	message := Call{Key: key, Fingerprint: "f", Entity: "account", Sequence: 4, Correlation: "trace", Payload: []byte("pay"), PayloadBytes: 7}
+	message.SequenceUnset = true
 	process, begin := message, message
 	process.Kind, process.Result, process.RecordFailed = Process, []byte("result"), true
 	begin.Kind, begin.Owner, begin.Lease, begin.External, begin.Span = Begin, [16]byte{1}, 20, true, 100
-	begin.Alone = true
+	begin.Alone, process.ElseBranch = true, true
 	return []Call{process, begin,
 		{Kind: Extend, Key: key, Fence: 1, Lease: 20},
-		{Kind: Complete, Key: key, Fence: 1, Result: []byte("result"), RecordFailed: true},
+		{Kind: Complete, Key: key, Fence: 1, Result: []byte("result"), RecordFailed: true, SequenceUnset: true, ElseBranch: true},
 		{Kind: Abandon, Key: key, Fence: 1, NotSent: true, GiveUp: true, Reason: "why", Payload: []byte("pay"), PayloadBytes: 7},
 		{Kind: Resolve, Key: key, Verdict: WasApplied, Result: []byte("result"), Reason: "why", IfVersion: "v"},
 		{Kind: SetConsumer, Key: Key{ConsumerKey: sampleConsumer}, Declared: true, Spans: Spans{100, 50, 60, 90}},

@@ -26,7 +26,7 @@ const (
 	// expires at Answer.Until, or that the message is stopped.
 	InProgressMessage Status = 5
 	// StaleMessage means that the entity has already reached or passed the message's sequence
-	// number. The message never runs.
+	// number. The message never runs, except as described for [Call.SequenceUnset].
 	StaleMessage Status = 6
 	// UncertainMessage means that an external side effect may have occurred; see [Resolve].
 	UncertainMessage Status = 7
@@ -115,6 +115,8 @@ type Answer struct {
 	LostGrants, Crashes uint64
 	// Stopped accompanies InProgressMessage and NotExtended if an operator has stopped the message.
 	Stopped bool
+	// Resolved accompanies Duplicate if the result comes from an operator's verdict.
+	Resolved bool
 }
 
 // Append appends the canonical encoding of the response to b.
@@ -127,11 +129,14 @@ func (a *Answer) Append(b []byte) []byte {
 	b = canon.AppendBytes(b, a.Downstream)
 	b = canon.AppendBytes(canon.AppendBytes(b, a.Result), a.Payload)
 	// Each feature level's fields are omitted unless needed, to keep the encoding of lower levels.
-	if a.hasLevel3Fields() || a.hasLevel4Fields() {
+	if a.hasLevel3Fields() || a.hasLevel4Fields() || a.Resolved {
 		b = canon.AppendBool(canon.AppendBool(canon.AppendUint(b, a.Failures), a.MaybeSent), a.SameSequence)
 	}
-	if a.hasLevel4Fields() {
+	if a.hasLevel4Fields() || a.Resolved {
 		b = canon.AppendBool(canon.AppendUint(canon.AppendUint(b, a.LostGrants), a.Crashes), a.Stopped)
+	}
+	if a.Resolved {
+		b = canon.AppendBool(b, true)
 	}
 	return b
 }
@@ -159,7 +164,11 @@ func DecodeAnswer(r *canon.Reader) *Answer {
 	}
 	if r.Len() > 0 {
 		a.LostGrants, a.Crashes, a.Stopped = r.Uint(), r.Uint(), r.Bool()
-		requireCanonical(r, a.hasLevel4Fields())
+		requireCanonical(r, a.hasLevel4Fields() || r.Len() > 0)
+	}
+	if r.Len() > 0 {
+		a.Resolved = r.Bool()
+		requireCanonical(r, a.Resolved)
 	}
 	if a.Status == 0 || a.Status >= numStatus {
 		r.Fail(errors.New("inbox response has an unknown status"))

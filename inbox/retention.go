@@ -12,6 +12,28 @@ func (b *Inbox) InheritHorizon(c *Call) bool {
 	return c.Spans.Horizon != 0
 }
 
+// InheritRetention copies each of the consumer's existing periods into c that c would shorten by
+// omitting it. An entity retention that equals the retention keeps following it. InheritRetention
+// reports whether it changed c. It does not modify the inbox.
+func (b *Inbox) InheritRetention(c *Call, defaultRetention uint64) bool {
+	if c.Kind != SetConsumer || !c.Declared {
+		return false
+	}
+	old, ok := b.Consumer(c.ConsumerKey)
+	if !ok {
+		return false
+	}
+	given := c.Spans
+	if given.Retention == 0 && old.Retention > defaultRetention {
+		c.Spans.Retention = old.Retention
+	}
+	if given.EntityRetention == 0 && old.EntityRetention != old.Retention &&
+		old.EntityRetention > c.Spans.withDefaults(defaultRetention).Retention {
+		c.Spans.EntityRetention = old.EntityRetention
+	}
+	return c.Spans != given
+}
+
 // Validate checks the retention periods in s, given the cluster's default retention. It returns nil
 // if they are valid.
 func (s Spans) Validate(defaultRetention uint64) *Problem {

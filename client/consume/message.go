@@ -1,7 +1,6 @@
 package consume
 
 import (
-	"cmp"
 	"fmt"
 	"time"
 
@@ -23,9 +22,9 @@ type Message struct {
 	Fingerprint []byte
 	// Entity and Sequence put messages in order, using sequence numbers that the producer assigns.
 	// A message is stale, and is never applied, unless its Sequence is higher than the last
-	// sequence number applied for its entity. An empty Entity disables ordering. Always set
-	// Sequence together with Entity: if Sequence stays 0, every message after the first is stale,
-	// and the client logs a warning.
+	// sequence number applied for its entity. An empty Entity disables ordering. If the entity's
+	// last applied message and this one both have Sequence 0, Run and Handle assume that it was
+	// omitted, and dead-letter this one as invalid.
 	Entity   string
 	Sequence uint64
 	// CorrelationID appears in logs and dead letters. The cluster stores its first 1,024 bytes.
@@ -42,23 +41,8 @@ type Message struct {
 }
 
 // Validate returns an error that matches [ErrInvalid] if no inbox would accept the message, because
-// it has no key, has a sequence number but no entity, or exceeds a limit. The code is
-// [CodeInvalidOption] if the program is at fault, and not the message.
-func (m *Message) Validate() error { return cmp.Or(m.validateFingerprint(), m.validate()) }
-
-// validateFingerprint rejects an oversized fingerprint as a configuration error. The program
-// chooses the format of its fingerprints, so if one is too long, they all are.
-func (m *Message) validateFingerprint() error {
-	if len(m.Fingerprint) <= inboxlimits.FingerprintBytes {
-		return nil
-	}
-	return invalidOption("handle", fmt.Sprintf(
-		"message %q: Message.Fingerprint has %d bytes, but the limit is %d; use a shorter hash",
-		label.Text(m.Key), len(m.Fingerprint), inboxlimits.FingerprintBytes))
-}
-
-// validate returns an error that matches ErrInvalid if no consumer could process the message.
-func (m *Message) validate() error {
+// it has no key, has a sequence number but no entity, or exceeds a limit.
+func (m *Message) Validate() error {
 	switch {
 	case m.Key == "":
 		return invalidMessage("the message has no key")
@@ -66,6 +50,9 @@ func (m *Message) validate() error {
 		return messageFieldTooLong("key", m.Key)
 	case len(m.Entity) > inboxlimits.MessageKeyBytes:
 		return messageFieldTooLong("entity", m.Entity)
+	case len(m.Fingerprint) > inboxlimits.FingerprintBytes:
+		return invalidMessage(fmt.Sprintf("Message.Fingerprint has %d bytes, but the limit is %d; use a shorter hash",
+			len(m.Fingerprint), inboxlimits.FingerprintBytes))
 	case m.Entity == "" && m.Sequence != 0:
 		return invalidMessage("the message has a sequence number but no entity")
 	}

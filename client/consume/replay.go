@@ -109,7 +109,7 @@ func (x *replay) screen(p *pendingMessage) (SkipReason, error) {
 	case owner != "" && owner != r.store.Consumer:
 		return SkipOtherConsumer, fmt.Errorf("it belongs to consumer %q", label.Text(owner))
 	}
-	if err := cmp.Or(p.Invalid, p.Message.validate()); err != nil {
+	if err := cmp.Or(p.Invalid, p.Message.Validate()); err != nil {
 		return SkipInvalid, err
 	}
 	switch ok, err := r.store.CanReplay(r.active, p.Message, p.Copy.keyAge()); {
@@ -196,6 +196,8 @@ func skipReason(result Attempt, failed bool) SkipReason {
 		return ""
 	case errors.Is(result.Err, ErrConflict):
 		return SkipConflict
+	case errors.Is(result.Err, ErrInvalid):
+		return SkipInvalid
 	}
 	return SkipRejected
 }

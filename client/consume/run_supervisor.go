@@ -1,9 +1,6 @@
 package consume
 
-import (
-	"context"
-	"errors"
-)
+import "context"
 
 // supervisor holds what the loop knows about the attempts of one delivery, and makes the decisions
 // that a store delegates to the loop. Only the message's own goroutine uses it.
@@ -25,20 +22,11 @@ func (r *runner) supervise(p *pendingMessage) *supervisor {
 	s := &supervisor{pendingMessage: p, runner: r, interrupts: [...]context.Context{r.active, p.Ownership},
 		tracked: p.Redelivered && r.config.maxCrashes > 0}
 	if err := p.Message.Validate(); err != nil {
-		s.task = invalidTask(err)
+		s.task = func(context.Context) Attempt { return Attempt{Action: ActionDeadLetter, Err: err} }
 	} else {
 		s.task = r.store.NewTask(p.Message, s)
 	}
 	return s
-}
-
-// invalidTask stands in for the store. It stops the loop if the program is at fault.
-func invalidTask(err error) Task {
-	result := Attempt{Action: ActionDeadLetter, Err: err}
-	if e, ok := errors.AsType[*Error](err); ok && e.Code == CodeInvalidOption {
-		result.Action = ActionStop
-	}
-	return func(context.Context) Attempt { return result }
 }
 
 func (s *supervisor) Interrupts() []context.Context { return s.interrupts[:] }

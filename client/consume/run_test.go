@@ -316,12 +316,9 @@ func TestRunReleasesRevokedMessageWhileItsEntityIsBusy(t *testing.T) {
 func TestStoreNeverSeesAnInvalidMessage(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
 		f.Publish("no entity", 1, Envelope{Message: Message{Sequence: 1}})
+		f.Publish("fingerprint", 1, Envelope{Message: Message{Fingerprint: make([]byte, 65)}})
 		f.start(attemptsTake(0, attemptSucceeded))
-		require.Equal(t, []string{"no entity0"}, f.Keys("dead"))
-		f.Publish("misconfigured", 1, Envelope{Message: Message{Fingerprint: make([]byte, 65)}})
-		<-f.done
-		require.ErrorIs(t, f.err, ErrInvalid)
-		require.Equal(t, []string{"misconfigured0"}, f.Keys("release"))
+		require.ElementsMatch(t, []string{"no entity0", "fingerprint0"}, f.Keys("dead"))
 		require.Empty(t, f.Keys("attempt"))
 	})
 }

@@ -130,3 +130,17 @@ func IsRetryLater(err error) bool { return allMarked(err, errRetryLater) && !IsG
 
 // IsGiveUp reports whether any branch of a handler's error is wrapped with [GiveUp].
 func IsGiveUp(err error) bool { return givesUp(err) }
+
+// HasOrderKey reports whether the supervised message has an order key. s may be nil.
+func HasOrderKey(s Supervisor) bool {
+	own, ok := s.(*supervisor)
+	return ok && own.OrderKey != ""
+}
+
+// NewUnsetSequenceError returns the reason to dead-letter a message with sequence 0 whose entity is
+// also at 0. It matches [ErrStale] and [ErrInvalid]. The store should not record the message, so that
+// a replay can apply it.
+func NewUnsetSequenceError() *Error {
+	return &Error{Op: "handle", Code: "STALE", Outcome: NotApplied, Cause: ErrInvalid,
+		Message: "another message of the entity also had sequence 0; set Message.Sequence, and replay the dead letters"}
+}

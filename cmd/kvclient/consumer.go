@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strconv"
@@ -172,11 +173,15 @@ func (s *retentionFlags) change(ctx context.Context, a *app, c *client.Client, n
 	if !s.reset {
 		next = s.applyTo(current)
 	}
-	effective := next
-	if effective.Retention == 0 {
-		effective.Retention = durationSetting(ctx, c, defaultRetentionSetting)
+	// A flag of 0 asks for the default, but the server would treat 0 as omitted, and keep a longer period.
+	if next.Retention == 0 {
+		next.Retention = durationSetting(ctx, c, defaultRetentionSetting)
 	}
-	if err := a.announce(ctx, consumerChanges(name, current, effective), s.yes); err != nil {
+	if next.Retention == 0 && s.set("retention") {
+		a.hint("cannot read the cluster's default, so a longer retention may be kept; pass a duration or --default")
+	}
+	next.EntityRetention = cmp.Or(next.EntityRetention, next.Retention)
+	if err := a.announce(ctx, consumerChanges(name, current, next), s.yes); err != nil {
 		return err
 	}
 	meta, err := s.send(ctx, c.Inbox(), name, next)

@@ -30,7 +30,7 @@ const (
 )
 
 const (
-	heldLevel       = fsm.FeatureLevel - 1
+	heldLevel       = fsm.GenerationsLevel - 1 // so that the rise changes the backup's format
 	releaseLevel    = "--hold-feature-level=0"
 	backupFaultTime = 500 * time.Millisecond
 )

@@ -5714,8 +5714,13 @@ type Delivery struct {
 	CorrelationId string `protobuf:"bytes,4,opt,name=correlation_id,json=correlationId,proto3" json:"correlation_id,omitempty"`
 	// The payload to store in a dead letter, possibly truncated; payload_bytes is its full size. If
 	// it is omitted, the response to the first conflict sets wants_payload.
-	Payload       []byte `protobuf:"bytes,5,opt,name=payload,proto3" json:"payload,omitempty"`
-	PayloadBytes  uint64 `protobuf:"varint,6,opt,name=payload_bytes,json=payloadBytes,proto3" json:"payload_bytes,omitempty"`
+	Payload      []byte `protobuf:"bytes,5,opt,name=payload,proto3" json:"payload,omitempty"`
+	PayloadBytes uint64 `protobuf:"varint,6,opt,name=payload_bytes,json=payloadBytes,proto3" json:"payload_bytes,omitempty"`
+	// The sequence of 0 may be an omission. If another message of the entity was applied with sequence
+	// 0, the status is STALE with same_sequence, but the message can still run with a higher sequence.
+	// Set it only after the cluster has reported feature level 6: an older node ignores the field, so
+	// a newer one would not recognize the request's retry.
+	SequenceUnset bool `protobuf:"varint,7,opt,name=sequence_unset,json=sequenceUnset,proto3" json:"sequence_unset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5792,6 +5797,13 @@ func (x *Delivery) GetPayloadBytes() uint64 {
 	return 0
 }
 
+func (x *Delivery) GetSequenceUnset() bool {
+	if x != nil {
+		return x.SequenceUnset
+	}
+	return false
+}
+
 // Process atomically marks a message as processed, runs the transaction and records the result.
 type Process struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -5800,7 +5812,10 @@ type Process struct {
 	Result   []byte                 `protobuf:"bytes,3,opt,name=result,proto3" json:"result,omitempty"`
 	// If a comparison fails, apply else_ops and mark the message as processed. By default, a failed
 	// comparison changes nothing.
-	RecordFailed  bool `protobuf:"varint,4,opt,name=record_failed,json=recordFailed,proto3" json:"record_failed,omitempty"`
+	RecordFailed bool `protobuf:"varint,4,opt,name=record_failed,json=recordFailed,proto3" json:"record_failed,omitempty"`
+	// then_ops holds the else branch of a transaction whose comparisons have failed, so succeeded is
+	// false in the response and for duplicates. Requires feature level 6, like sequence_unset.
+	ElseBranch    bool `protobuf:"varint,5,opt,name=else_branch,json=elseBranch,proto3" json:"else_branch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5859,6 +5874,13 @@ func (x *Process) GetResult() []byte {
 func (x *Process) GetRecordFailed() bool {
 	if x != nil {
 		return x.RecordFailed
+	}
+	return false
+}
+
+func (x *Process) GetElseBranch() bool {
+	if x != nil {
+		return x.ElseBranch
 	}
 	return false
 }
@@ -6012,11 +6034,14 @@ func (x *Extend) GetLeaseMs() uint64 {
 // Complete finishes a grant. It atomically marks the message as processed, runs the transaction and
 // records the result.
 type Complete struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Fence         uint64                 `protobuf:"varint,1,opt,name=fence,proto3" json:"fence,omitempty"`
-	Txn           *Txn                   `protobuf:"bytes,2,opt,name=txn,proto3" json:"txn,omitempty"`
-	Result        []byte                 `protobuf:"bytes,3,opt,name=result,proto3" json:"result,omitempty"`
-	RecordFailed  bool                   `protobuf:"varint,4,opt,name=record_failed,json=recordFailed,proto3" json:"record_failed,omitempty"`
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Fence        uint64                 `protobuf:"varint,1,opt,name=fence,proto3" json:"fence,omitempty"`
+	Txn          *Txn                   `protobuf:"bytes,2,opt,name=txn,proto3" json:"txn,omitempty"`
+	Result       []byte                 `protobuf:"bytes,3,opt,name=result,proto3" json:"result,omitempty"`
+	RecordFailed bool                   `protobuf:"varint,4,opt,name=record_failed,json=recordFailed,proto3" json:"record_failed,omitempty"`
+	// See the fields of the same names in Process and Delivery.
+	ElseBranch    bool `protobuf:"varint,5,opt,name=else_branch,json=elseBranch,proto3" json:"else_branch,omitempty"`
+	SequenceUnset bool `protobuf:"varint,6,opt,name=sequence_unset,json=sequenceUnset,proto3" json:"sequence_unset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6075,6 +6100,20 @@ func (x *Complete) GetResult() []byte {
 func (x *Complete) GetRecordFailed() bool {
 	if x != nil {
 		return x.RecordFailed
+	}
+	return false
+}
+
+func (x *Complete) GetElseBranch() bool {
+	if x != nil {
+		return x.ElseBranch
+	}
+	return false
+}
+
+func (x *Complete) GetSequenceUnset() bool {
+	if x != nil {
+		return x.SequenceUnset
 	}
 	return false
 }
@@ -6361,7 +6400,8 @@ func (x *Spans) GetEntityRetentionMs() uint64 {
 	return 0
 }
 
-// SetConsumer declares a consumer's retention periods. Omit spans to restore the defaults.
+// SetConsumer declares a consumer's retention periods. Omit spans to restore the defaults. From
+// feature level 6, a period of 0 does not shorten the retention of keys or a separate one of entities.
 type SetConsumer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Spans         *Spans                 `protobuf:"bytes,1,opt,name=spans,proto3" json:"spans,omitempty"`
@@ -7062,7 +7102,7 @@ type InboxResult struct {
 	// Set from feature level 3.
 	SameSequence bool `protobuf:"varint,13,opt,name=same_sequence,json=sameSequence,proto3" json:"same_sequence,omitempty"`
 	// With GRANTED or wants_payload: the cluster's feature level and its inbox_payload_bytes setting.
-	// Nodes running 0.2.0 or older omit them.
+	// Nodes running 0.2.0 or older omit them. Nodes after 0.5.0 also set them with COMPARE_FAILED.
 	FeatureLevel uint32  `protobuf:"varint,14,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	PayloadLimit *uint64 `protobuf:"varint,15,opt,name=payload_limit,json=payloadLimit,proto3,oneof" json:"payload_limit,omitempty"`
 	// With GRANTED: see the fields of the same names in MessageRecord. They include the grant that
@@ -7072,7 +7112,9 @@ type InboxResult struct {
 	// With IN_PROGRESS or NOT_EXTENDED: an operator has stopped the message. With IN_PROGRESS,
 	// until_ms is then only a suggested time for the next attempt. A stop has no status of its own,
 	// so that older clients also wait.
-	Stopped       bool `protobuf:"varint,18,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	Stopped bool `protobuf:"varint,18,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	// With DUPLICATE: the result comes from an operator's verdict. Set from feature level 6.
+	Resolved      bool `protobuf:"varint,19,opt,name=resolved,proto3" json:"resolved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7229,6 +7271,13 @@ func (x *InboxResult) GetCrashes() uint64 {
 func (x *InboxResult) GetStopped() bool {
 	if x != nil {
 		return x.Stopped
+	}
+	return false
+}
+
+func (x *InboxResult) GetResolved() bool {
+	if x != nil {
+		return x.Resolved
 	}
 	return false
 }
@@ -7937,7 +7986,9 @@ type InboxView struct {
 	// The request had a filter, and the node applied it.
 	Filtered bool `protobuf:"varint,10,opt,name=filtered,proto3" json:"filtered,omitempty"`
 	// The cursor for the next page of a filtered listing. Not set on the last page.
-	Next          *InboxCursor `protobuf:"bytes,11,opt,name=next,proto3" json:"next,omitempty"`
+	Next *InboxCursor `protobuf:"bytes,11,opt,name=next,proto3" json:"next,omitempty"`
+	// With a query for consumers: the cluster's feature level. Nodes running 0.5.0 or older omit it.
+	FeatureLevel  uint32 `protobuf:"varint,12,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8026,6 +8077,13 @@ func (x *InboxView) GetNext() *InboxCursor {
 		return x.Next
 	}
 	return nil
+}
+
+func (x *InboxView) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
 }
 
 // MessageRecord is the inbox's record of one message.
@@ -11084,19 +11142,22 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\fBatchMessage\x12\x1f\n" +
 	"\vmessage_key\x18\x01 \x01(\fR\n" +
 	"messageKey\x12,\n" +
-	"\aprocess\x18\x02 \x01(\v2\x12.kvonce.v1.ProcessR\aprocess\"\xc6\x01\n" +
+	"\aprocess\x18\x02 \x01(\v2\x12.kvonce.v1.ProcessR\aprocess\"\xed\x01\n" +
 	"\bDelivery\x12 \n" +
 	"\vfingerprint\x18\x01 \x01(\fR\vfingerprint\x12\x16\n" +
 	"\x06entity\x18\x02 \x01(\fR\x06entity\x12\x1a\n" +
 	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12%\n" +
 	"\x0ecorrelation_id\x18\x04 \x01(\tR\rcorrelationId\x12\x18\n" +
 	"\apayload\x18\x05 \x01(\fR\apayload\x12#\n" +
-	"\rpayload_bytes\x18\x06 \x01(\x04R\fpayloadBytes\"\x99\x01\n" +
+	"\rpayload_bytes\x18\x06 \x01(\x04R\fpayloadBytes\x12%\n" +
+	"\x0esequence_unset\x18\a \x01(\bR\rsequenceUnset\"\xba\x01\n" +
 	"\aProcess\x12/\n" +
 	"\bdelivery\x18\x01 \x01(\v2\x13.kvonce.v1.DeliveryR\bdelivery\x12 \n" +
 	"\x03txn\x18\x02 \x01(\v2\x0e.kvonce.v1.TxnR\x03txn\x12\x16\n" +
 	"\x06result\x18\x03 \x01(\fR\x06result\x12#\n" +
-	"\rrecord_failed\x18\x04 \x01(\bR\frecordFailed\"\xb4\x01\n" +
+	"\rrecord_failed\x18\x04 \x01(\bR\frecordFailed\x12\x1f\n" +
+	"\velse_branch\x18\x05 \x01(\bR\n" +
+	"elseBranch\"\xb4\x01\n" +
 	"\x05Begin\x12/\n" +
 	"\bdelivery\x18\x01 \x01(\v2\x13.kvonce.v1.DeliveryR\bdelivery\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\fR\x05owner\x12\x19\n" +
@@ -11106,12 +11167,15 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05alone\x18\x06 \x01(\bR\x05alone\"9\n" +
 	"\x06Extend\x12\x14\n" +
 	"\x05fence\x18\x01 \x01(\x04R\x05fence\x12\x19\n" +
-	"\blease_ms\x18\x02 \x01(\x04R\aleaseMs\"\x7f\n" +
+	"\blease_ms\x18\x02 \x01(\x04R\aleaseMs\"\xc7\x01\n" +
 	"\bComplete\x12\x14\n" +
 	"\x05fence\x18\x01 \x01(\x04R\x05fence\x12 \n" +
 	"\x03txn\x18\x02 \x01(\v2\x0e.kvonce.v1.TxnR\x03txn\x12\x16\n" +
 	"\x06result\x18\x03 \x01(\fR\x06result\x12#\n" +
-	"\rrecord_failed\x18\x04 \x01(\bR\frecordFailed\"\xaa\x01\n" +
+	"\rrecord_failed\x18\x04 \x01(\bR\frecordFailed\x12\x1f\n" +
+	"\velse_branch\x18\x05 \x01(\bR\n" +
+	"elseBranch\x12%\n" +
+	"\x0esequence_unset\x18\x06 \x01(\bR\rsequenceUnset\"\xaa\x01\n" +
 	"\aAbandon\x12\x14\n" +
 	"\x05fence\x18\x01 \x01(\x04R\x05fence\x12\x19\n" +
 	"\bnot_sent\x18\x02 \x01(\bR\anotSent\x12\x17\n" +
@@ -11171,7 +11235,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x04stop\x18\x11 \x01(\v2\x0f.kvonce.v1.StopH\x00R\x04stop\x12+\n" +
 	"\x06unstop\x18\x12 \x01(\v2\x11.kvonce.v1.UnstopH\x00R\x06unstop\x12D\n" +
 	"\x0fretry_corrected\x18\x13 \x01(\v2\x19.kvonce.v1.RetryCorrectedH\x00R\x0eretryCorrectedB\x06\n" +
-	"\x04kind\"\xdf\x06\n" +
+	"\x04kind\"\xfb\x06\n" +
 	"\vInboxResult\x125\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x1d.kvonce.v1.InboxResult.StatusR\x06status\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x19\n" +
@@ -11193,7 +11257,8 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\vlost_grants\x18\x10 \x01(\x04R\n" +
 	"lostGrants\x12\x18\n" +
 	"\acrashes\x18\x11 \x01(\x04R\acrashes\x12\x18\n" +
-	"\astopped\x18\x12 \x01(\bR\astopped\"\xf7\x01\n" +
+	"\astopped\x18\x12 \x01(\bR\astopped\x12\x1a\n" +
+	"\bresolved\x18\x13 \x01(\bR\bresolved\"\xf7\x01\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tPROCESSED\x10\x01\x12\r\n" +
@@ -11264,7 +11329,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\rListConsumers\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\x04R\x05limit\x12\x12\n" +
 	"\x04only\x18\x02 \x01(\bR\x04only\"\x0f\n" +
-	"\rGetInboxStats\"\xf6\x02\n" +
+	"\rGetInboxStats\"\x9b\x03\n" +
 	"\tInboxView\x124\n" +
 	"\bmessages\x18\x01 \x03(\v2\x18.kvonce.v1.MessageRecordR\bmessages\x128\n" +
 	"\fdead_letters\x18\x02 \x03(\v2\x15.kvonce.v1.DeadLetterR\vdeadLetters\x121\n" +
@@ -11275,7 +11340,8 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\astopped\x18\x06 \x03(\v2\x18.kvonce.v1.MessageRecordR\astopped\x12\x1a\n" +
 	"\bfiltered\x18\n" +
 	" \x01(\bR\bfiltered\x12*\n" +
-	"\x04next\x18\v \x01(\v2\x16.kvonce.v1.InboxCursorR\x04next\"\xe0\a\n" +
+	"\x04next\x18\v \x01(\v2\x16.kvonce.v1.InboxCursorR\x04next\x12#\n" +
+	"\rfeature_level\x18\f \x01(\rR\ffeatureLevel\"\xe0\a\n" +
 	"\rMessageRecord\x12\x1f\n" +
 	"\vmessage_key\x18\x01 \x01(\fR\n" +
 	"messageKey\x124\n" +

@@ -147,6 +147,7 @@ func (q *requestHandler) admit(claim access.Claim, c *fsm.Command) error {
 			return err
 		}
 	}
+	q.warnOfOmittedRetention(view, c)
 	return cmp.Or(checkLockout(view, claim, c.Access), q.checkMemberCertificates(c), q.checkTLSFlag(c), checkRetention(view, c))
 }
 

@@ -15,6 +15,7 @@ func inboxCallOf(m *kvoncev1.InboxCall) (c fsm.Command, err error) {
 	case *kvoncev1.InboxCall_Process:
 		x.Kind, txn = inbox.Process, k.Process.GetTxn()
 		x.Result, x.RecordFailed = k.Process.GetResult(), k.Process.GetRecordFailed()
+		x.ElseBranch = k.Process.GetElseBranch()
 		setDelivery(&x, k.Process.GetDelivery())
 	case *kvoncev1.InboxCall_Begin:
 		err = beginOf(&x, k.Begin)
@@ -23,6 +24,7 @@ func inboxCallOf(m *kvoncev1.InboxCall) (c fsm.Command, err error) {
 	case *kvoncev1.InboxCall_Complete:
 		x.Kind, txn = inbox.Complete, k.Complete.GetTxn()
 		x.Fence, x.Result, x.RecordFailed = k.Complete.GetFence(), k.Complete.GetResult(), k.Complete.GetRecordFailed()
+		x.ElseBranch, x.SequenceUnset = k.Complete.GetElseBranch(), k.Complete.GetSequenceUnset()
 	case *kvoncev1.InboxCall_Abandon:
 		abandonOf(&x, k.Abandon)
 	case *kvoncev1.InboxCall_Release:
@@ -71,7 +73,7 @@ func consumerOf(name []byte) inbox.ConsumerKey {
 
 func setDelivery(x *inbox.Call, m *kvoncev1.Delivery) {
 	x.Fingerprint, x.Correlation = string(m.GetFingerprint()), m.GetCorrelationId()
-	x.Entity, x.Sequence = string(m.GetEntity()), m.GetSequence()
+	x.Entity, x.Sequence, x.SequenceUnset = string(m.GetEntity()), m.GetSequence(), m.GetSequenceUnset()
 	x.Payload, x.PayloadBytes = m.GetPayload(), max(m.GetPayloadBytes(), uint64(len(m.GetPayload())))
 }
 
@@ -144,14 +146,15 @@ func inboxResultTo(a *inbox.Answer) *kvoncev1.InboxResult {
 	return &kvoncev1.InboxResult{Status: kvoncev1.InboxResult_Status(a.Status), Fence: a.Fence, UntilMs: a.Until, Attempts: a.Attempts,
 		SinceMs: a.Since, Result: a.Result, DownstreamKey: a.Downstream, WantsPayload: a.WantsPayload, Payload: a.Payload, PayloadBytes: a.PayloadBytes,
 		Failures: a.Failures, MaybeSent: a.MaybeSent, SameSequence: a.SameSequence,
-		LostGrants: a.LostGrants, Crashes: a.Crashes, Stopped: a.Stopped}
+		LostGrants: a.LostGrants, Crashes: a.Crashes, Stopped: a.Stopped, Resolved: a.Resolved}
 }
 
 // addClusterLimits adds the feature level and the payload limit to an inbox result, because the
 // worker's next call must respect them. Workers cannot look up these values, because they may lack
 // permission to read the status or the settings.
 func (q *requestHandler) addClusterLimits(r *kvoncev1.InboxResult) {
-	if r.GetStatus() == kvoncev1.InboxResult_GRANTED || r.GetWantsPayload() {
+	status := r.GetStatus()
+	if status == kvoncev1.InboxResult_GRANTED || status == kvoncev1.InboxResult_COMPARE_FAILED || r.GetWantsPayload() {
 		view := q.replica.View()
 		r.FeatureLevel, r.PayloadLimit = uint32(view.Level()), new(view.Settings()[fsm.InboxPayloadBytes])
 	}
@@ -175,7 +178,7 @@ func inboxView(view *fsm.State, m *kvoncev1.InboxRead) (out *kvoncev1.InboxView,
 		more = newScan(view, filterOf(m)).deadLetters(consumer, k.DeadLetters, out)
 	case *kvoncev1.InboxRead_Consumers:
 		out.Consumers, more = listConsumers(box, consumer, k.Consumers)
-		out.AllPaused = box.AllPaused()
+		out.AllPaused, out.FeatureLevel = box.AllPaused(), uint32(view.Level())
 	case *kvoncev1.InboxRead_Stats:
 		out.Stats, out.AllPaused = statsTo(box.Stats()), box.AllPaused()
 	default:

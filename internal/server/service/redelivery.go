@@ -33,3 +33,15 @@ func checkRetention(view *fsm.State, c *fsm.Command) error {
 	}
 	return nil
 }
+
+// warnOfOmittedRetention logs a declaration that shortens deduplication by omitting a period, which
+// is possible only below feature level 6.
+func (q *requestHandler) warnOfOmittedRetention(view *fsm.State, c *fsm.Command) {
+	if q.log == nil || c.Kind != fsm.Kind(inbox.SetConsumer) || view.KeepsRetentions() {
+		return
+	}
+	if call := *c.Inbox; view.Inbox().InheritRetention(&call, view.Settings()[fsm.InboxRetention]) {
+		q.log.Warn("an omitted period shortens a consumer's retention; below feature level 6, declare every period",
+			"consumer", call.Name)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -27,7 +28,8 @@ var errTooOld = errors.New("this node's state is older than the requested maximu
 type requestHandler struct {
 	replica *replica.Replica
 	remotes Remotes
-	audit   *audit.Log // nil if audit logging is disabled
+	log     *slog.Logger // may be nil
+	audit   *audit.Log   // nil if audit logging is disabled
 	// replayed counts the retries that got a stored response.
 	replayed atomic.Uint64
 	// duplicates counts the responses that were replayed or that reported a duplicate message. A

@@ -40,7 +40,7 @@ func New(self Identity, log *audit.Log) *Service {
 // through the given Remotes.
 func (s *Service) Start(r *replica.Replica, remotes Remotes) {
 	s.started.Store(&requestHandler{replica: r, remotes: remotes, audit: s.audit, budgets: s.budgets,
-		latency: newLatencyHistogram(), tracer: s.self.Tracer, keepsTLS: s.self.KeepsTLS,
+		latency: newLatencyHistogram(), tracer: s.self.Tracer, keepsTLS: s.self.KeepsTLS, log: s.self.Log,
 		disks: &diskMonitor{replica: r, bytes: s.self.Disk, inodes: s.self.Inodes},
 		usage: &usageMonitor{replica: r, trends: forecaster{}}})
 }

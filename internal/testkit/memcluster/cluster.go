@@ -94,9 +94,15 @@ func (c *Cluster) records() (list []fsm.Node) {
 // Rise makes the nodes advertise the latest feature level, and waits until the cluster reaches it.
 func (c *Cluster) Rise() {
 	c.t.Helper()
-	c.level.Store(fsm.FeatureLevel)
+	c.RiseTo(fsm.FeatureLevel)
+}
+
+// RiseTo is like Rise, for a given level.
+func (c *Cluster) RiseTo(level uint64) {
+	c.t.Helper()
+	c.level.Store(level)
 	for _, m := range c.Nodes {
-		require.Eventually(c.t, func() bool { return m.View().Level() == fsm.FeatureLevel }, time.Minute, time.Millisecond)
+		require.Eventually(c.t, func() bool { return m.View().Level() == level }, time.Minute, time.Millisecond)
 	}
 }
 

@@ -1,6 +1,7 @@
 package memcluster
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/hashicorp/raft"
@@ -18,10 +19,13 @@ type peers struct {
 func (p peers) Records() []fsm.Node      { return p.others.c.records() }
 func (p peers) Cluster() fsm.Incarnation { return p.self.View().Incarnation() }
 
-func (peers) Verify(context.Context, string, string) error              { return nil }
-func (peers) FeatureLevel(context.Context, raft.Server) (uint64, error) { return fsm.FeatureLevel, nil }
-func (peers) Probe(context.Context, string) error                       { return nil }
-func (peers) NewAddress(context.Context, raft.Server) string            { return "" }
+func (peers) Verify(context.Context, string, string) error   { return nil }
+func (peers) Probe(context.Context, string) error            { return nil }
+func (peers) NewAddress(context.Context, raft.Server) string { return "" }
+
+func (p peers) FeatureLevel(context.Context, raft.Server) (uint64, error) {
+	return cmp.Or(p.others.c.level.Load(), fsm.FeatureLevel), nil
+}
 
 func (p peers) Exited(_ context.Context, id string) (exited, responds bool) {
 	if p.self.Reading.Load() {

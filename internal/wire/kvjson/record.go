@@ -48,6 +48,9 @@ func Decision(r *kvoncev1.CommandResult, now uint64) Object {
 		o["result_gone"] = i.GetStatus() == kvoncev1.InboxResult_DUPLICATE_RESULT_GONE
 		o["txn"] = Result(r)
 		o.Bytes("result", i.GetResult())
+		if i.GetResolved() {
+			o["resolved"] = true
+		}
 	case kvoncev1.InboxResult_GRANTED:
 		o["fence"], o["attempts"], o["lease_ms"] = i.GetFence(), i.GetAttempts(), between(now, i.GetUntilMs())
 		o["downstream_key"] = i.GetDownstreamKey()

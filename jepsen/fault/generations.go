@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
+	"strconv"
 	"time"
 
 	"github.com/kvonce/kvonce/jepsen/cluster"
@@ -65,6 +67,30 @@ func (e *Env) AwaitGenerations(ctx context.Context, events ...GenerationEvent) e
 		}
 	}
 	return nil
+}
+
+var sealedSize = regexp.MustCompile(string(Sealed) + `.* bytes=(\d+)`)
+
+// sealedBytes returns the total size of the generations that a node has sealed.
+func sealedBytes(n *cluster.Node) (total int) {
+	log, _ := os.ReadFile(n.LogPath()) // a node without a log has done nothing
+	for _, match := range sealedSize.FindAllSubmatch(log, -1) {
+		size, _ := strconv.Atoi(string(match[1])) // the pattern matches only digits
+		total += size
+	}
+	return total
+}
+
+// AwaitSealedBytes waits until every member has sealed at least size bytes during this run.
+func (e *Env) AwaitSealedBytes(ctx context.Context, size int) error {
+	return Eventually(ctx, "seal the generations", func(context.Context) error {
+		for _, n := range e.Members() {
+			if got := sealedBytes(n); got < size {
+				return fmt.Errorf("%s has sealed %d bytes, not %d", n.ID(), got, size)
+			}
+		}
+		return nil
+	})
 }
 
 // awaitCrash is the trigger for fault points that traffic reaches only once a generation is full.

@@ -127,7 +127,7 @@ func archiveTransfer() *Scenario {
 			if err != nil {
 				return err
 			}
-			if err := r.AwaitGenerations(ctx, fault.Rewritten); err != nil {
+			if err := r.forceRewrite(ctx); err != nil {
 				return err
 			}
 			return recoverDuringTransfer(ctx, r)

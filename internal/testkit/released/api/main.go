@@ -86,11 +86,17 @@ func incompatibilities(old, current *types.Package) (messages []string) {
 // internalDirectories matches the directories of an internal package in a qualified type name.
 var internalDirectories = regexp.MustCompile(`/internal/(\w+/)*`)
 
+// parseChange splits apidiff's report of a changed type. The types are empty for any other report.
+func parseChange(message string) (name, from, to string) {
+	name, change, _ := strings.Cut(message, ": changed from ")
+	from, to, _ = strings.Cut(change, " to ")
+	return name, from, to
+}
+
 // movesInternalPackage reports whether a type has changed only in the directory of an internal
 // package. No program could import that package by either path.
 func movesInternalPackage(message string) bool {
-	_, change, _ := strings.Cut(message, ": changed from ")
-	from, to, _ := strings.Cut(change, " to ")
+	_, from, to := parseChange(message)
 	flatten := func(s string) string { return internalDirectories.ReplaceAllString(s, "/internal/") }
 	return from != to && flatten(from) == flatten(to)
 }
@@ -100,8 +106,7 @@ var internalStore = regexp.MustCompile(`[\w./]+/client/internal/store\.Store\[[\
 
 // replacesInternalStore reports whether only that parameter has changed. No program could pass one.
 func replacesInternalStore(message string) bool {
-	name, change, _ := strings.Cut(message, ": changed from ")
-	from, to, _ := strings.Cut(change, " to ")
+	name, from, to := parseChange(message)
 	if name != "RunStore" && name != "ReplayStore" || !internalStore.MatchString(from) {
 		return false
 	}

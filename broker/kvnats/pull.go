@@ -17,7 +17,7 @@ const (
 	// maxPullWait is short because a shutdown waits for the last pull request to end. However, a whole
 	// batch must arrive within this time and the pullGrace.
 	maxPullWait = 2 * time.Second
-	// pullGrace is how long nats.go waits for the server to end an expired pull request. It then
+	// pullGrace is how long the source waits for the server to end an expired pull request. It then
 	// ends the request itself, and reports no error.
 	pullGrace = time.Second
 	// collectBatch is the size of the requests with which a shutdown collects redeliveries.
@@ -34,17 +34,17 @@ func (s *Source) Receive(ctx context.Context, limit int) (envelopes []consume.En
 	s.stopped = false
 	start := time.Now()
 	if s.pull == nil {
-		if s.pull, err = s.consumer.Fetch(s.batchSize(limit), jetstream.FetchMaxWait(s.pullWait)); err != nil {
+		if s.pull, err = s.config.startPull(s.batchSize(limit), s.pullWait); err != nil {
 			return nil, s.afterPull(ctx, err)
 		}
 	}
-	messages := s.pull.Messages()
+	messages := s.pull.messages
 	select {
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	case first, open := <-messages:
 		if !open {
-			if err = s.pull.Error(); err == nil && time.Since(start) >= s.pullWait+pullGrace {
+			if err = s.pull.err; err == nil && time.Since(start) >= s.pullWait+pullGrace {
 				err = errNoResponse
 			}
 			return nil, s.afterPull(ctx, err)
@@ -111,7 +111,7 @@ func (s *Source) stopPull(ctx context.Context, release bool) (err error) {
 	return err
 }
 
-// discardAbandonedPulls makes the server forget the requests that nats.go has given up, which it does
+// discardAbandonedPulls makes the server forget the requests that the source gave up, which it does
 // when it counts the waiting requests. It would otherwise pick the first released message for such a
 // request, and redeliver that message only after AckWait.
 func (s *Source) discardAbandonedPulls(ctx context.Context) {
@@ -126,7 +126,7 @@ func (s *Source) discardAbandonedPulls(ctx context.Context) {
 func (s *Source) collect(ctx context.Context) (found bool) {
 	for s.pull != nil {
 		select {
-		case msg, open := <-s.pull.Messages():
+		case msg, open := <-s.pull.messages:
 			if open {
 				s.last, s.buffered, found = msg, append(s.buffered, msg), true
 			} else {
@@ -146,7 +146,7 @@ func (s *Source) collectRedeliveries(ctx context.Context) (err error) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if s.pull, err = s.consumer.FetchNoWait(s.batchSize(collectBatch)); err != nil {
+		if s.pull, err = s.config.startPull(s.batchSize(collectBatch), 0); err != nil {
 			return err
 		}
 	}

@@ -59,10 +59,10 @@ type Source struct {
 	// A pull request can outlive a Receive call, because Receive returns as soon as it has one
 	// message.
 	mu       sync.Mutex
-	pull     jetstream.MessageBatch // nil between requests
-	last     jetstream.Msg          // the latest message that was received, if any
-	stopped  bool                   // whether the shutdown has collected the messages to release
-	buffered []jetstream.Msg        // what the shutdown has collected, until it is released
+	pull     *pullRequest    // nil between requests
+	last     jetstream.Msg   // the latest message that was received, if any
+	stopped  bool            // whether the shutdown has collected the messages to release
+	buffered []jetstream.Msg // what the shutdown has collected, until it is released
 }
 
 var _ consume.DeadLetterSource = (*Source)(nil)

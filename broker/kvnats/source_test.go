@@ -114,7 +114,7 @@ func (f fixture) publishAndBuffer(source *Source, body string) {
 	// On a slow machine, the pull request can expire before the message is buffered.
 	expired := time.Now().Add(maxPullWait)
 	require.Eventually(f.t, func() bool {
-		return len(source.pull.Messages()) == 1 || time.Now().After(expired)
+		return len(source.pull.messages) == 1 || time.Now().After(expired)
 	}, waitTimeout, time.Millisecond)
 }
 
@@ -162,4 +162,38 @@ func TestReceiveReportsPermanentFailures(t *testing.T) {
 	f.JetStream.Conn().Close()
 	_, err = f.poll(source, 1)
 	require.ErrorIs(t, err, nats.ErrConnectionClosed)
+}
+
+func TestEmptyMessageWithAStatusHeaderIsDelivered(t *testing.T) {
+	f := newFixture(t, defaults)
+	statuses := []string{"paid", "100", "404", "408", "409", "503"}
+	for _, status := range statuses {
+		f.publish("", nats.Header{"Status": {status}})
+	}
+	f.publish("neighbor", nil)
+	source := f.open()
+	for _, status := range statuses {
+		e := f.receiveOne(source, 1)
+		require.Equal(t, status, e.Message.Headers.Get("Status"))
+		require.NoError(t, e.Settler.DeadLetter(t.Context(), errRejected))
+		require.NoError(t, e.Settler.Ack(t.Context()))
+	}
+	require.Equal(t, "neighbor", string(f.receiveOne(source, 1).Message.Body))
+
+	replay := source.DeadLetters()
+	require.NoError(t, replay.Open(t.Context(), source.run))
+	for _, status := range statuses {
+		require.Equal(t, status, f.receiveOne(replay, 1).Message.Headers.Get("Status"))
+	}
+}
+
+func TestPullRequestsUseTheClientsDomainOrPrefix(t *testing.T) {
+	subject := func(js jetstream.JetStream, err error) string {
+		require.NoError(t, err)
+		return Config{JetStream: js, Stream: "S", Consumer: "c"}.pullSubject()
+	}
+	require.Equal(t, "$JS.hub.API.CONSUMER.MSG.NEXT.S.c", subject(jetstream.NewWithDomain(&nats.Conn{}, "hub")))
+	for _, prefix := range []string{"other", "other."} {
+		require.Equal(t, "other.CONSUMER.MSG.NEXT.S.c", subject(jetstream.NewWithAPIPrefix(&nats.Conn{}, prefix)))
+	}
 }

@@ -24,6 +24,7 @@ func TestRequestsTimeOutAlthoughTheContextHasADeadline(t *testing.T) {
 	silent, err := jetstream.NewWithAPIPrefix(conn, "silent", jetstream.WithDefaultTimeout(50*time.Millisecond))
 	require.NoError(t, err)
 	source.config.JetStream, source.consumer = silent, leaderless{source.consumer}
+	source.pullWait = time.Millisecond
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 
@@ -54,10 +55,6 @@ func (unavailable) Info(context.Context) (*jetstream.ConsumerInfo, error) {
 }
 
 type leaderless struct{ jetstream.Consumer }
-
-func (leaderless) Fetch(int, ...jetstream.FetchOpt) (jetstream.MessageBatch, error) {
-	return nil, jetstream.ErrConsumerLeadershipChanged
-}
 
 func (leaderless) Info(ctx context.Context) (*jetstream.ConsumerInfo, error) {
 	<-ctx.Done()

@@ -96,6 +96,9 @@ func eventRecord(e sqloutbox.Event) *kgo.Record {
 
 // CheckEvent rejects an event that Kafka can never accept. Pass it to [sqloutbox.WithCheck].
 func CheckEvent(e sqloutbox.Event) error {
+	if e.Topic == "." || e.Topic == ".." {
+		return fmt.Errorf("the topic %q is a name that Kafka does not allow", e.Topic)
+	}
 	if !validTopic.MatchString(e.Topic) {
 		return fmt.Errorf(`the Kafka topic %q must have 1 to 249 letters, digits or "._-"`, e.Topic)
 	}

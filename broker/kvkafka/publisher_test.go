@@ -78,3 +78,9 @@ func TestPublisherDoesNotWaitForAMissingTopic(t *testing.T) {
 	require.NoError(t, err)
 	require.ErrorIs(t, publish(f.ctx(), sqloutbox.Event{Key: "k", Topic: "mistyped"}), kerr.UnknownTopicOrPartition)
 }
+
+func TestCheckEventRejectsReservedTopics(t *testing.T) {
+	for _, topic := range []string{".", ".."} {
+		require.ErrorContains(t, CheckEvent(sqloutbox.Event{Topic: topic}), "does not allow")
+	}
+}

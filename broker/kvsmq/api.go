@@ -18,6 +18,7 @@ const (
 	maxRetention      = 7 * 24 * time.Hour
 )
 
+// validQueueName accepts any name that is safe in a request, and leaves the rest to SMQ.
 var validQueueName = regexp.MustCompile(`^[A-Za-z0-9][\w.-]{0,254}$`)
 
 type queue struct {

@@ -127,3 +127,38 @@ func TestDeletionWithALostResponseSucceeds(t *testing.T) {
 		f.Zero(f.count("dead"))
 	})
 }
+
+func TestLastingDenialStopsTheSourceWhateverItsCode(t *testing.T) {
+	for _, code := range []string{"AccessDeniedByRamPolicy", "Undocumented"} {
+		for _, method := range []string{http.MethodDelete, http.MethodGet} {
+			simulate(t, func(f *fixture) {
+				f.rewrite = strings.NewReplacer("AccessDenied", code).Replace
+				f.fill("payments", 1)
+				source := f.source()
+				f.deny.Store(method)
+				envelopes, err := source.Receive(f.ctx, 1)
+				for ; err == nil; envelopes, err = source.Receive(f.ctx, 1) {
+					for _, e := range envelopes {
+						f.Error(e.Settler.Ack(f.ctx))
+					}
+				}
+				f.ErrorContains(err, code)
+				f.ErrorContains(err, "RAM policy")
+			})
+		}
+	}
+}
+
+func TestBriefDenialsWithAnUnknownCodeAreRetried(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.rewrite = strings.NewReplacer("AccessDenied", "Undocumented").Replace
+		f.fill("payments", 5)
+		source := f.source()
+		for range 5 {
+			f.deny.Store(http.MethodDelete)
+			time.AfterFunc(time.Second, func() { f.deny.Store("") })
+			f.NoError(f.next(source).Settler.Ack(f.ctx))
+			time.Sleep(30 * time.Second)
+		}
+	})
+}

@@ -12,7 +12,10 @@ import (
 	"github.com/kvonce/kvonce/client/sqloutbox"
 )
 
-var validPropertyName = regexp.MustCompile(`^[\w-]+(\.[\w-]+)*$`)
+var (
+	validPropertyName = regexp.MustCompile(`^[\w-]+(\.[\w-]+)*$`)
+	standardQueueName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9-]{0,119}$`)
+)
 
 // NewPublisher returns a publisher for an outbox relay. An event's topic is the name of a standard
 // queue, which keeps no order.
@@ -33,6 +36,10 @@ func NewPublisher(client Client, encoding Encoding) sqloutbox.Publisher {
 // with this encoding can never send.
 func CheckEvent(encoding Encoding) func(sqloutbox.Event) error {
 	return func(e sqloutbox.Event) error {
+		if !standardQueueName.MatchString(e.Topic) {
+			return fmt.Errorf("the topic %q is not the name of an SMQ queue, which has 1 to 120 letters, "+
+				"digits or hyphens, and does not start with a hyphen", e.Topic)
+		}
 		_, err := eventMessage(e, encoding)
 		return err
 	}

@@ -40,3 +40,13 @@ func TestCheckEvent(t *testing.T) {
 	require.ErrorContains(t, kvsmq.CheckEvent(kvsmq.Base64)(large), "SMQ allows 65536")
 	require.ErrorContains(t, kvsmq.CheckEvent(0)(large), "Raw or Base64")
 }
+
+func TestCheckEventAppliesTheRulesForQueueNames(t *testing.T) {
+	for name, valid := range map[string]bool{
+		"9-Orders": true, strings.Repeat("q", 120): true,
+		"orders.paid": false, "orders_paid": false, "-orders": false, strings.Repeat("q", 121): false,
+	} {
+		err := kvsmq.CheckEvent(kvsmq.Raw)(sqloutbox.Event{Key: "k", Topic: name, Body: []byte("{}")})
+		require.Equal(t, valid, err == nil, "%s: %v", name, err)
+	}
+}

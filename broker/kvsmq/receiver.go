@@ -40,8 +40,8 @@ type receiver struct {
 func newReceiver(config Config, q queue, logger *slog.Logger) *receiver {
 	r := &receiver{client: config.Client, queue: q, logger: logger.With("queue", q.name),
 		maxHeld: cmp.Or(config.MaxHeld, defaultMaxHeld)}
-	r.deletes = adapter.NewBatcher(r.delete, maxBatchSize, permanentAfterGrace())
-	r.changes = adapter.NewBatcher(r.changeVisibility, 1, permanentAfterGrace())
+	r.deletes = newBatcher(r.delete, maxBatchSize)
+	r.changes = newBatcher(r.changeVisibility, 1)
 	return r
 }
 
@@ -53,7 +53,7 @@ func (r *receiver) receive(ctx context.Context, limit int) (messages []stored, p
 	if limit = min(limit, maxBatchSize, r.capacity()); limit <= 0 || ctx.Err() != nil {
 		return nil, 0, sleep(ctx, pause)
 	}
-	messages, err = adapter.Receive(ctx, r.logger, "SMQ", permanentAfterGrace(), func() ([]stored, error) {
+	messages, err = adapter.Receive(ctx, r.logger, "SMQ", new(denials).isPermanent, func() ([]stored, error) {
 		defer func(start time.Time) { polled = min(time.Since(start), pollWait) }(time.Now())
 		return r.poll(ctx, limit)
 	})

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
@@ -24,7 +23,7 @@ type Error struct {
 
 func (e *Error) Error() string {
 	text := adapter.HeaderValue(fmt.Sprintf("%s (status %d, request %q): %s", e.Code, e.Status, e.RequestID, e.Message))
-	if remedy := remedies[e.Code]; remedy != "" {
+	if remedy := e.remedy(); remedy != "" {
 		text += "; " + remedy
 	}
 	if e.tokenRejected {
@@ -35,9 +34,20 @@ func (e *Error) Error() string {
 	return text
 }
 
-// remedies lists the failures that only an operator can fix. All others are retried.
+// remedy returns what an operator must do, or "" for a failure that is retried indefinitely.
+func (e *Error) remedy() string {
+	if remedies[e.Code] == "" && e.Status == http.StatusForbidden {
+		return checkAccess
+	}
+	return remedies[e.Code]
+}
+
+const checkAccess = "check the credentials and their RAM policy"
+
+// remedies lists the known failures that only an operator can fix.
 var remedies = map[string]string{
-	"AccessDenied":               "check the credentials and their RAM policy",
+	"AccessDenied":               checkAccess,
+	"AccessDeniedByRamPolicy":    checkAccess,
 	"InvalidAccessKeyId":         "check the AccessKey ID",
 	"InvalidAuthorizationHeader": "check the AccessKey ID",
 	"SignatureDoesNotMatch":      "check the AccessKey secret",
@@ -51,28 +61,9 @@ func codeOf(err error) string {
 	return ""
 }
 
-func isPermanent(err error) bool { return remedies[codeOf(err)] != "" }
-
-// tokenGrace is how long an open source waits for rejected temporary credentials to be renewed.
-const tokenGrace = time.Minute
-
-// permanentAfterGrace returns an isPermanent function for one action. Only time can distinguish a
-// token that is renewed late from a missing permission, because their codes may be the same.
-func permanentAfterGrace() func(error) bool {
-	var mu sync.Mutex
-	var first, last time.Time
-	return func(err error) bool {
-		if e, ok := errors.AsType[*Error](err); !ok || !e.tokenRejected {
-			return isPermanent(err)
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		if time.Since(last) > tokenGrace {
-			first = time.Now()
-		}
-		last = time.Now()
-		return last.Sub(first) > tokenGrace && isPermanent(err)
-	}
+func isPermanent(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.remedy() != ""
 }
 
 // markNotHeld marks the errors with which SMQ rejects a receipt handle.

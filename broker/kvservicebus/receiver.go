@@ -35,11 +35,12 @@ type receiver struct {
 	logger   *slog.Logger
 	backlog  atomic.Int64 // unfinished settlements and renewals
 	retrying atomic.Int64 // settlements whose first attempt failed
-	timeouts atomic.Int64 // settlements that timed out on their link
+	timeouts atomic.Int64 // settlements that timed out on their link, and links that stalled
 
-	// Only poll uses these fields.
+	// Only the receiving goroutine uses these fields.
 	losses      int       // consecutive polls that found the link dead
 	singleUntil time.Time // when batches may have several messages again
+	searchFrom  int64     // the sequence number at which findAvailable continues
 }
 
 // openReceiver returns a receiver whose first request has succeeded. The SDK connects only then.
@@ -114,9 +115,6 @@ func (r *receiver) poll(ctx context.Context, limit int, wait time.Duration) ([]*
 		r.singleUntil = time.Now().Add(maxStall)
 	case err != nil && ctx.Err() == nil:
 		r.link.detached.Store(true)
-		if codeOf(err) == azservicebus.CodeUnauthorizedAccess { // A new link gets a new token.
-			err = cmp.Or(r.probe(ctx), errLinkLost)
-		}
 	}
 	return messages, err
 }

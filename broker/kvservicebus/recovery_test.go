@@ -15,6 +15,7 @@ import (
 	"github.com/kvonce/kvonce/broker/kvservicebus"
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/sqloutbox"
+	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
@@ -22,6 +23,7 @@ func TestSourceSurvivesADetachedLink(t *testing.T) {
 	subtests(t, map[string]amqp.Symbol{
 		"idle": "amqp:link:detach-forced", "unauthorized": "amqp:unauthorized-access",
 		"disabled": "com.microsoft:entity-disabled", "busy": "com.microsoft:server-busy",
+		"not allowed": "amqp:not-allowed", "not found": "amqp:not-found",
 	}, func(t *testing.T, condition amqp.Symbol) {
 		f := newFixture(t, servicebusdriver.Entity{})
 		source := f.open(f.source())
@@ -29,6 +31,62 @@ func TestSourceSurvivesADetachedLink(t *testing.T) {
 		f.send(payment("a"))
 		require.NoError(t, f.next(source).Settler.Ack(f.ctx))
 	})
+}
+
+func TestConnectionThatIsClosedAsNotAllowedIsReplaced(t *testing.T) {
+	subtests(t, map[string]func(*fixture){
+		"source": func(f *fixture) {
+			f.send(payment("a"))
+			source := f.open(f.source())
+			f.CloseConnections("amqp:not-allowed")
+			require.NoError(f.t, f.next(source).Settler.Ack(f.ctx))
+		},
+		"replay": func(f *fixture) {
+			f.deadLetter(payment("a"))
+			replay := f.open(f.source().DeadLetters())
+			f.CloseConnections("amqp:not-allowed")
+			require.NoError(f.t, f.next(replay).Settler.Ack(f.ctx))
+		},
+		"publisher": func(f *fixture) {
+			publish, e := kvservicebus.NewPublisher(f.config.Client), sqloutbox.Event{Key: "a", Topic: queue}
+			require.NoError(f.t, publish(f.ctx, e))
+			f.CloseConnections("amqp:not-allowed")
+			err := publish(f.ctx, e)
+			for retries := 5; err != nil && retries > 0; retries-- {
+				err = publish(f.ctx, e)
+			}
+			require.NoError(f.t, err)
+		},
+	}, func(t *testing.T, check func(*fixture)) { check(newFixture(t, servicebusdriver.Entity{})) })
+}
+
+func TestIdleLinkIsReplacedOnlyIfAMessageIsAvailable(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	f := newFixture(t, servicebusdriver.Entity{LockDuration: 5 * time.Minute})
+	var log lockedbuffer.Buffer
+	source := f.source()
+	require.NoError(t, source.Open(f.ctx, consume.SourceConfig{Logger: slog.New(slog.NewTextHandler(&log, nil))}))
+	var held consume.Envelope
+	for range 15 { // more than one page of a peek
+		f.send(payment("locked"))
+		held = f.next(source)
+	}
+	envelopes, err := source.WithIdleWait(time.Second).Receive(f.ctx, 1)
+	require.NoError(t, err)
+	require.Empty(t, envelopes)
+	require.Empty(t, log.String())
+
+	f.DetachSilently(queue)
+	f.send(payment("available"))
+	for polls := 10; len(envelopes) == 0 && polls > 0; polls-- {
+		envelopes, err = source.Receive(f.ctx, 1)
+		require.NoError(t, err)
+	}
+	require.Len(t, envelopes, 1)
+	require.Contains(t, log.String(), "although a message is available")
+	require.NoError(t, held.Settler.Ack(f.ctx))
+	f.requireCounts(15, 0)
 }
 
 func TestUnreadableMessageDoesNotBlockItsBatch(t *testing.T) {

@@ -71,7 +71,8 @@ func (s *replaySource) Receive(ctx context.Context, limit int) ([]consume.Envelo
 	defer cancel()
 	for len(s.remaining) > 0 {
 		envelopes, err := adapter.Receive(attempt, r.logger, "Service Bus", isPermanent, func() ([]consume.Envelope, error) {
-			return s.poll(attempt, limit)
+			envelopes, err := s.poll(attempt, limit)
+			return envelopes, r.confirm(attempt, err)
 		})
 		if err != nil && attempt.Err() != nil && ctx.Err() == nil {
 			err = fmt.Errorf("the replay is incomplete: %d dead letters were not reached; "+
@@ -88,7 +89,7 @@ func (s *replaySource) poll(ctx context.Context, limit int) (envelopes []consume
 	// A letter whose renewal fails is received and held again.
 	_ = s.forHeld(ctx, (*settler).Heartbeat, func(h *settler) bool { return time.Until(h.hold.Until()) < h.duration/2 })
 	// Spare credit would lock the letters again when Close abandons them.
-	letters, err := s.receiver.poll(ctx, min(limit, len(s.remaining)+s.lapsed), replayWait)
+	letters, err := s.receiver.receive(ctx, min(limit, len(s.remaining)+s.lapsed), replayWait)
 	for _, letter := range letters {
 		h, number := newSettler(s.receiver, letter), valueOf(letter.SequenceNumber)
 		if !s.remaining[number] {

@@ -19,7 +19,7 @@ import (
 	"github.com/kvonce/kvonce/client/consume"
 )
 
-// idleWait is how long the source waits for a message before it checks that the service responds.
+// idleWait is how long the source waits for a message before it checks its link.
 const idleWait = time.Minute
 
 // Config configures a [Source]. It needs Client, Key, and either Queue or Topic and Subscription.
@@ -57,13 +57,14 @@ func (c Config) validate() error {
 // Source is a [consume.Source] for one queue or subscription. It serves one Run call at a time.
 type Source struct {
 	config   Config
+	idleWait time.Duration
 	receiver *receiver // nil until the source is open
 }
 
 var _ consume.DeadLetterSource = (*Source)(nil)
 
 // NewSource returns a source to pass to [consume.Run] or [consume.Replay], which validate config.
-func NewSource(config Config) *Source { return &Source{config: config} }
+func NewSource(config Config) *Source { return &Source{config: config, idleWait: idleWait} }
 
 // Open checks that the entity exists, that the client may read it, and that it has no sessions.
 func (s *Source) Open(ctx context.Context, run consume.SourceConfig) (err error) {
@@ -77,11 +78,8 @@ func (s *Source) Open(ctx context.Context, run consume.SourceConfig) (err error)
 func (s *Source) Receive(ctx context.Context, limit int) ([]consume.Envelope, error) {
 	r := s.receiver
 	messages, err := adapter.Receive(ctx, r.logger, "Service Bus", isPermanent, func() ([]*message, error) {
-		messages, err := r.poll(ctx, limit, idleWait)
-		if err == nil && len(messages) == 0 {
-			err = r.probe(ctx)
-		}
-		return messages, err
+		messages, err := r.receive(ctx, limit, s.idleWait)
+		return messages, r.confirm(ctx, err)
 	})
 	envelopes := make([]consume.Envelope, len(messages))
 	for i, m := range messages {

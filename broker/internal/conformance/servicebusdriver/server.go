@@ -177,6 +177,23 @@ func (s *Server) Detach(path string, condition amqp.Symbol) {
 	s.locked(func() { s.detach(pathOf(path), &refusal{condition: condition, description: "The link was detached."}) })
 }
 
+// DetachSilently ends the links that receive from a path, as if their detach frames were lost.
+func (s *Server) DetachSilently(path string) {
+	s.locked(func() { s.queues[pathOf(path)].consumers = nil })
+}
+
+// CloseConnections closes every connection with an AMQP error condition.
+func (s *Server) CloseConnections(condition amqp.Symbol) {
+	s.locked(func() {
+		for c := range s.connections {
+			for _, session := range c.sessions {
+				session.end()
+			}
+			c.send(0, compose(codeClose, &refusal{condition: condition, description: "The connection was closed."}))
+		}
+	})
+}
+
 func (s *Server) detach(path string, cause *refusal) {
 	for c := range s.connections {
 		for _, session := range c.sessions {

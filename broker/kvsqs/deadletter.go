@@ -64,11 +64,7 @@ func (s *settler) copyMessage() *sqs.SendMessageInput {
 			letter.MessageAttributes[name] = value
 		}
 	}
-	if trace := s.message.Attributes[traceAttribute]; trace != "" {
-		letter.MessageSystemAttributes = map[string]types.MessageSystemAttributeValue{
-			traceAttribute: {DataType: aws.String("String"), StringValue: &trace},
-		}
-	}
+	letter.MessageSystemAttributes = traceOf(s.message)
 	if group := s.message.Attributes[groupAttribute]; group != "" {
 		letter.MessageGroupId = &group
 	}
@@ -77,6 +73,15 @@ func (s *settler) copyMessage() *sqs.SendMessageInput {
 		letter.MessageDeduplicationId = &s.copyID
 	}
 	return letter
+}
+
+// traceOf returns the system attributes with which a copy keeps the message's trace header.
+func traceOf(m types.Message) map[string]types.MessageSystemAttributeValue {
+	trace := m.Attributes[traceAttribute]
+	if trace == "" {
+		return nil
+	}
+	return map[string]types.MessageSystemAttributeValue{traceAttribute: {DataType: new("String"), StringValue: &trace}}
 }
 
 // annotate adds a new attribute, unless SQS would then reject the message.

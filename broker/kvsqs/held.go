@@ -57,6 +57,19 @@ func (h *heldSet) size() int {
 	return len(h.copies)
 }
 
+// sizeWith counts the copies that are held or have one of the given message IDs.
+func (h *heldSet) sizeWith(ids map[string]bool) int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	n := len(ids)
+	for id := range h.copies {
+		if !ids[id] {
+			n++
+		}
+	}
+	return n
+}
+
 // take removes and returns the copies that reappear within d.
 func (h *heldSet) take(d time.Duration) (taken []heldCopy) {
 	h.mu.Lock()

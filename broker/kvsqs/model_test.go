@@ -35,7 +35,7 @@ type model struct {
 	skew      time.Duration // how far the server's clock is ahead
 	requests  map[string]int
 	throttled int
-	// reject returns the error code for one entry of a batch, or "".
+	// reject returns the error code for a send or for one entry of a batch, or "".
 	reject func(action string) string
 }
 
@@ -168,8 +168,13 @@ func (m *model) serve(action string, input modelRequest) (output map[string]any,
 	case "GetQueueAttributes":
 		output["Attributes"] = q.attributes()
 	case "SendMessage":
-		m.send(q, input.SendMessageInput)
-		output["MessageId"] = "copy"
+		if m.reject != nil && m.reject(action) != "" {
+			return nil, m.reject(action)
+		}
+		output["MessageId"] = "deduplicated"
+		if sent := m.send(q, input.SendMessageInput); sent != nil {
+			output["MessageId"] = sent.MessageId
+		}
 	case "ReceiveMessage":
 		output["Messages"] = m.longPoll(q, input)
 	case "DeleteMessage", "ChangeMessageVisibility":

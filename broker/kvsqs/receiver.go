@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -32,6 +33,9 @@ type receiver struct {
 	url        string
 	visibility time.Duration
 	logger     *slog.Logger
+	// denied is a deletion's permanent failure. It ends receiving, because every message would return
+	// indefinitely and block its group.
+	denied atomic.Pointer[error]
 
 	deletes           *adapter.Batcher[*string] // by receipt handle
 	visibilityChanges *adapter.Batcher[visibilityChange]
@@ -51,6 +55,9 @@ func newReceiver(api *sqs.Client, url string, visibility time.Duration, logger *
 
 // receive runs one successful long poll, unless a failure is permanent.
 func (r *receiver) receive(ctx context.Context, limit int) ([]types.Message, error) {
+	if denied := r.denied.Load(); denied != nil {
+		return nil, *denied
+	}
 	messages, err := adapter.Receive(ctx, r.logger, "SQS", isPermanent, func() ([]types.Message, error) {
 		r.waitForCapacity(ctx)
 		return r.poll(ctx, limit)
@@ -87,6 +94,15 @@ func (r *receiver) poll(ctx context.Context, limit int) ([]types.Message, error)
 		return nil, err
 	}
 	return output.Messages, nil
+}
+
+func (r *receiver) delete(ctx context.Context, receipt *string) error {
+	err := r.deletes.Do(ctx, receipt)
+	if isPermanent(err) {
+		err = fmt.Errorf("kvsqs: delete from queue %q, which needs the permission sqs:DeleteMessage: %w", r.url, err)
+		r.denied.Store(&err)
+	}
+	return err
 }
 
 func (r *receiver) deleteBatch(ctx context.Context, batch []*string) ([]error, error) {

@@ -3,9 +3,7 @@ package kvsqs
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -32,9 +30,9 @@ type replay struct {
 	cutoff time.Time // by SQS's clock; copies that were sent later are not replayed
 	held   *heldSet
 	end    endDetector
-	// denied is set when a deletion fails permanently. It ends the replay, because copies that
-	// cannot be deleted would block their message groups.
-	denied atomic.Pointer[error]
+	// requeuing holds the FIFO groups in which a skipped copy has moved to the back. The group's other
+	// skipped copies follow it, so that they keep their order.
+	requeuing map[string]bool
 
 	mu        sync.Mutex
 	delivered map[string]bool // the message IDs of the copies that were delivered and not deleted
@@ -58,14 +56,12 @@ func (r *replay) Open(ctx context.Context, run consume.SourceConfig) error {
 	s.receiver = newReceiver(s.config.Client, s.config.DeadLetterQueueURL, replayVisibility, s.run.Logger)
 	r.fifo, r.delivered, r.progress = s.deadLetters.fifo, map[string]bool{}, time.Now()
 	r.held = &heldSet{receiver: s.receiver, copies: map[string]heldCopy{}}
-	r.end = endDetector{receiver: s.receiver, held: r.held, canRecheck: r.fifo}
+	r.end = endDetector{receiver: s.receiver, held: r.held, canRecheck: r.fifo, requeued: map[string]bool{}}
+	r.requeuing = map[string]bool{}
 	return nil
 }
 
 func (r *replay) Receive(ctx context.Context, limit int) ([]consume.Envelope, error) {
-	if denied := r.denied.Load(); denied != nil {
-		return nil, *denied
-	}
 	if err := r.held.renew(ctx); err != nil {
 		return nil, err
 	}
@@ -111,17 +107,21 @@ func (r *replay) idleTime() time.Duration {
 //
 // SQS returns nothing more of a FIFO group while a copy is hidden. So when a turn is over, the
 // replay makes its remaining copies visible, and receives them again together with the next ones.
-// Only a full response of skipped copies stops that.
+// A full response of skipped copies would stop that, so those are requeued.
 type turn struct {
 	more      bool // whether the group may have more copies
 	unsettled int
 	remaining []heldCopy
+	blocking  []types.Message // the remaining copies that must be requeued
 }
 
 // deliver returns the envelopes for at most limit new copies of a response.
 func (r *replay) deliver(ctx context.Context, letters []types.Message, limit int) []consume.Envelope {
 	chosen, turns, finished := r.choose(letters, limit)
 	for _, t := range finished {
+		if len(t.blocking) > 0 {
+			r.requeue(ctx, t)
+		}
 		r.finish(ctx, t)
 	}
 	envelopes := r.source.envelopes(chosen, r.source.restoredEnvelope)
@@ -154,9 +154,11 @@ func (r *replay) choose(letters []types.Message, limit int) (chosen []types.Mess
 		// Only the last group of a full response can have been cut short.
 		last := group[len(group)-1]
 		cut := r.fifo && last == maxBatchSize-1
-		if t.more = r.fifo && fresh || cut && len(group) < maxBatchSize; !t.more && cut && r.inScope(letters[last]) {
-			r.end.block(letters[last].Attributes[groupAttribute])
+		full := cut && len(group) == maxBatchSize && r.inScope(letters[last])
+		if !fresh && (full || r.requeuing[letters[last].Attributes[groupAttribute]]) {
+			t.blocking = r.allInScope(letters, group)
 		}
+		t.more = len(t.blocking) == 0 && (r.fifo && fresh || cut && len(group) < maxBatchSize)
 		if fresh || r.fifo && r.inScope(letters[group[0]]) {
 			r.progress = time.Now()
 		}
@@ -169,7 +171,17 @@ func (r *replay) choose(letters []types.Message, limit int) (chosen []types.Mess
 }
 
 func (r *replay) inScope(letter types.Message) bool {
-	return parseTimestamp(letter.Attributes[sentAttribute]).Before(r.cutoff)
+	sent := parseTimestamp(letter.Attributes[sentAttribute])
+	return sent.Before(r.cutoff) && !r.end.requeued[aws.ToString(letter.MessageId)]
+}
+
+func (r *replay) allInScope(letters []types.Message, group []int) (selected []types.Message) {
+	for _, i := range group {
+		if r.inScope(letters[i]) {
+			selected = append(selected, letters[i])
+		}
+	}
+	return selected
 }
 
 func (r *replay) finish(ctx context.Context, t *turn) {
@@ -190,11 +202,6 @@ type replaySettler struct {
 
 func (s *replaySettler) Ack(ctx context.Context) error {
 	err := s.settler.Ack(ctx)
-	if isPermanent(err) {
-		err = fmt.Errorf("kvsqs: delete a dead letter from queue %q, which needs the permission sqs:DeleteMessage: %w",
-			s.source.receiver.url, err)
-		s.replay.denied.Store(&err)
-	}
 	s.settle(ctx, err == nil)
 	return err
 }

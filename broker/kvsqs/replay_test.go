@@ -103,6 +103,59 @@ func TestReplayEndsAtItsStartWhateverTheLocalClockShows(t *testing.T) {
 	}
 }
 
+// fillGroup adds labeled dead letters to one group: some to skip, and then one to apply.
+func (m *model) fillGroup(group string, skipped int) {
+	labels := []string{"kvonce-consumer", "debits", originalTimeAttribute, m.timestamp()}
+	for i := range skipped {
+		m.put(m.dead, group, fmt.Sprint("skip", i), labels...)
+	}
+	m.put(m.dead, group, "behind", labels...)
+}
+
+func TestReplayPassesSkippedCopiesAndKeepsTheirOrderAndAge(t *testing.T) {
+	byGroup := func(envelopes []client.Envelope) map[string][]any {
+		groups := map[string][]any{}
+		for _, e := range envelopes {
+			if e.Copy.ID = ""; e.Message.Key != "behind" {
+				groups[e.OrderKey] = append(groups[e.OrderKey], e.Message, e.Copy)
+			}
+		}
+		return groups
+	}
+	synctest.Test(t, func(t *testing.T) {
+		m := newModel(true)
+		m.fillGroup("alice", 10)
+		m.fillGroup("bob", 23)
+		time.Sleep(time.Hour)
+		first, err := readToEnd(t, m.openReplay(t), 10)
+		require.Equal(t, io.EOF, err)
+		require.Len(t, first, 35)
+		second, err := readToEnd(t, m.openReplay(t), 3)
+		require.Equal(t, io.EOF, err)
+		require.Len(t, second, 33)
+		require.Equal(t, byGroup(first), byGroup(second))
+		m.requireVisibleDeadLetters(t, sortedKeys(second)...)
+	})
+}
+
+func TestReplayKeepsTheCopiesThatItCannotRequeue(t *testing.T) {
+	for _, denied := range []string{"SendMessage", "DeleteMessage"} {
+		synctest.Test(t, func(t *testing.T) {
+			m := newModel(true)
+			m.fillGroup("alice", 10)
+			all, _ := m.bodies(m.dead)
+			m.reject = func(action string) string { return map[string]string{denied: "AccessDenied"}[action] }
+			source := m.openReplay(t)
+			_, err := readToEnd(t, source, 10)
+			require.ErrorContains(t, err, "sqs:"+denied)
+			require.NoError(t, source.Close(t.Context()))
+			left, hidden := m.bodies(m.dead)
+			require.Equal(t, all, slices.Compact(left))
+			require.Zero(t, hidden)
+		})
+	}
+}
+
 func TestReplayReportsABlockedGroupUntilItIsCleared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newModel(true)
@@ -269,6 +322,17 @@ func TestReplayStopsIfDeletingIsDenied(t *testing.T) {
 		_, err = readToEnd(t, m.openReplay(t), 10)
 		require.Equal(t, io.EOF, err)
 		m.requireVisibleDeadLetters(t)
+	})
+}
+
+func TestSourceStopsIfDeletingIsDenied(t *testing.T) {
+	onBothQueueTypes(t, func(t *testing.T, m *model) {
+		m.put(m.source, "a", "body")
+		m.reject = func(action string) string { return map[string]string{"DeleteMessage": "AccessDenied"}[action] }
+		source := open(t, NewSource(m.config()))
+		require.Error(t, receiveAtLeast(t, source, 1)[0].Settler.Ack(t.Context()))
+		_, err := source.Receive(t.Context(), 1)
+		require.ErrorContains(t, err, "sqs:DeleteMessage")
 	})
 }
 

@@ -24,10 +24,13 @@ type endDetector struct {
 	receiver   *receiver
 	held       *heldSet
 	canRecheck bool
-	blocked    []string // the first FIFO message groups whose later copies cannot be reached
+	blocked    []string        // the first FIFO message groups whose later copies cannot be reached
+	cause      error           // why the latest blocked group could not be requeued
+	requeued   map[string]bool // the message IDs of the copies that the replay has sent
 }
 
-func (d *endDetector) block(group string) {
+func (d *endDetector) block(group string, cause error) {
+	d.cause = cause
 	if len(d.blocked) < maxNamedGroups && !slices.Contains(d.blocked, group) {
 		d.blocked = append(d.blocked, group)
 	}
@@ -46,13 +49,13 @@ func (d *endDetector) check(ctx context.Context, idle time.Duration) error {
 		}
 		return nil
 	}
-	unreached := max(0, q.messages-d.held.size())
+	unreached := max(0, q.messages-d.held.sizeWith(d.requeued))
 	switch {
 	case len(d.blocked) > 0:
 		return fmt.Errorf("kvsqs: the replay is incomplete: about %d dead letters in queue %q were not reached, "+
-			"because SQS hides the rest of a message group behind %d skipped ones; "+
+			"because SQS hides the rest of a message group behind %d skipped ones, and requeuing failed (%w); "+
 			"replay or delete the skipped dead letters of groups such as %q, and replay again",
-			unreached, url, maxBatchSize, d.blocked)
+			unreached, url, maxBatchSize, d.cause, d.blocked)
 	case unreached == 0:
 		return io.EOF
 	case d.canRecheck:

@@ -47,9 +47,18 @@ func call[In, Out any](
 
 // send returns nil only if SQS has stored the message.
 func send(ctx context.Context, client *sqs.Client, message *sqs.SendMessageInput) error {
-	output, err := call(ctx, client.SendMessage, message)
-	if err == nil && aws.ToString(output.MessageId) == "" {
-		return errors.New("the response has no message ID") // The SDK accepts even an empty response.
-	}
+	_, err := sendForID(ctx, client, message)
 	return err
+}
+
+// sendForID is send, but also returns the new message's ID.
+func sendForID(ctx context.Context, client *sqs.Client, message *sqs.SendMessageInput) (string, error) {
+	output, err := call(ctx, client.SendMessage, message)
+	if err != nil {
+		return "", err
+	}
+	if aws.ToString(output.MessageId) == "" {
+		return "", errors.New("the response has no message ID") // The SDK accepts even an empty response.
+	}
+	return *output.MessageId, nil
 }

@@ -43,7 +43,7 @@ func (s *settler) Heartbeat(ctx context.Context) error {
 
 func (s *settler) Ack(ctx context.Context) error {
 	s.hold.Stop()
-	return s.source.receiver.deletes.Do(ctx, s.message.ReceiptHandle)
+	return s.source.receiver.delete(ctx, s.message.ReceiptHandle)
 }
 
 func (s *settler) Release(ctx context.Context) error {

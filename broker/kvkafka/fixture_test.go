@@ -61,7 +61,7 @@ func newFixture(t *testing.T, partitions int32) *fixture {
 
 func createTopics(t testing.TB, broker *kfake.Cluster, topic string, partitions int32) *fixture {
 	require.NoError(t, broker.CreateTopic(topic, partitions, nil))
-	require.NoError(t, broker.CreateTopic(topic+deadSuffix, 1, nil))
+	require.NoError(t, broker.CreateTopic(topic+deadSuffix, 1, map[string]string{"retention.ms": "-1"}))
 	return &fixture{t, broker, broker.ListenAddrs(), topic}
 }
 

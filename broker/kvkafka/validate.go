@@ -49,13 +49,35 @@ func (c *Config) validate(ctx context.Context, logger *slog.Logger) error {
 			return fmt.Errorf("look up topic %q, which must exist: %w", topic, adapter.RequestError(err, isMisconfigured))
 		}
 	}
-	switch policy, err := cleanupPolicy(ctx, c.Client, c.DeadLetterTopic); {
-	case err != nil: // consumers often lack the DescribeConfigs permission
-		logger.Warn("cannot verify that the dead-letter topic is not compacted", "topic", c.DeadLetterTopic, "error", err)
-	case strings.Contains(policy, "compact"):
+	return c.checkDeadLetterTopic(ctx, logger.With("topic", c.DeadLetterTopic))
+}
+
+func (c *Config) checkDeadLetterTopic(ctx context.Context, logger *slog.Logger) error {
+	const policy, retention, minInSync = "cleanup.policy", "retention.ms", "min.insync.replicas"
+	settings, err := topicSettings(ctx, c.Client, c.DeadLetterTopic, policy, retention, minInSync)
+	if err == nil && settings[policy].value == "" {
+		err = errors.New("the broker did not report " + policy)
+	}
+	if err != nil { // consumers often lack the DescribeConfigs permission
+		logger.Warn("cannot verify that the dead-letter topic is not compacted", "error", err)
+		return nil
+	}
+	if strings.Contains(settings[policy].value, "compact") {
 		return fmt.Errorf("dead-letter topic %q keeps only one record per key; set cleanup.policy=delete", c.DeadLetterTopic)
 	}
+	if s := settings[retention]; s.inherited && s.value != "-1" {
+		logger.Warn("Kafka deletes dead letters after the broker's default retention; set the topic's retention.ms",
+			"retention_ms", s.value)
+	}
+	if settings[minInSync].value == "1" && isReplicated(ctx, c.Client, c.DeadLetterTopic) {
+		logger.Warn("one broker's failure can lose a dead letter; set the topic's min.insync.replicas to at least 2")
+	}
 	return nil
+}
+
+func isReplicated(ctx context.Context, kafka *kgo.Client, name string) bool {
+	topic, err := describeTopic(ctx, kafka, name)
+	return err == nil && len(topic.Partitions) > 0 && len(topic.Partitions[0].Replicas) > 1
 }
 
 func checkConsumerOptions(ctx context.Context, kafka *kgo.Client) error {
@@ -103,25 +125,30 @@ func isMisconfigured(err error) bool {
 	return isFatal(err) || errors.Is(err, kerr.UnknownTopicOrPartition) || errors.Is(err, kerr.InvalidTopicException)
 }
 
-func cleanupPolicy(ctx context.Context, kafka *kgo.Client, topic string) (string, error) {
-	const name = "cleanup.policy"
+type topicSetting struct {
+	value     string
+	inherited bool // from the broker
+}
+
+func topicSettings(ctx context.Context, kafka *kgo.Client, topic string, names ...string) (map[string]topicSetting, error) {
 	request := kmsg.NewPtrDescribeConfigsRequest()
 	request.Resources = []kmsg.DescribeConfigsRequestResource{
-		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: []string{name}},
+		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: names},
 	}
 	response, err := request.RequestWith(ctx, kafka)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
+	settings := map[string]topicSetting{}
 	for _, resource := range response.Resources {
 		if err := kerr.ErrorForCode(resource.ErrorCode); err != nil {
-			return "", err
+			return nil, err
 		}
 		for _, setting := range resource.Configs {
-			if setting.Name == name && setting.Value != nil {
-				return *setting.Value, nil
+			if setting.Value != nil {
+				settings[setting.Name] = topicSetting{*setting.Value, setting.Source != kmsg.ConfigSourceDynamicTopicConfig}
 			}
 		}
 	}
-	return "", errors.New("the broker did not report " + name)
+	return settings, nil
 }

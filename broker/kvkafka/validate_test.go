@@ -3,6 +3,8 @@ package kvkafka
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -37,6 +39,23 @@ func TestOpenRejectsInvalidConfig(t *testing.T) {
 		conformance.RequireOpenError(t, err, client.CodeInvalidOption, want)
 	}
 	require.Nil(t, f.broker.GroupInfo(f.topic), "a rejected source joined the group")
+}
+
+func TestOpenWarnsAboutSettingsThatLoseDeadLetters(t *testing.T) {
+	broker, err := kfake.NewCluster(kfake.NumBrokers(3))
+	require.NoError(t, err)
+	t.Cleanup(broker.Close)
+	f := createTopics(t, broker, "payments", 1)
+	warnings := func(topic string, settings map[string]string) string {
+		require.NoError(t, f.broker.CreateTopic(topic, 1, settings))
+		var log strings.Builder
+		config := f.config()
+		config.DeadLetterTopic = topic
+		require.NoError(t, config.validate(f.ctx(), slog.New(slog.NewTextHandler(&log, nil))))
+		return log.String()
+	}
+	require.Regexp(t, `(?s)retention\.ms.*min\.insync\.replicas`, warnings("defaults", nil))
+	require.Empty(t, warnings("chosen", map[string]string{"retention.ms": "86400000", "min.insync.replicas": "2"}))
 }
 
 func TestOpenRejectsUnsafeClientOptions(t *testing.T) {

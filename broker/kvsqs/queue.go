@@ -20,11 +20,14 @@ import (
 // fallbackMessageBytes is assumed for a server that reports no MaximumMessageSize, such as ElasticMQ.
 const fallbackMessageBytes = "262144"
 
+const maxRetention = 14 * 24 * time.Hour
+
 // queue contains the attributes of a queue that affect the source.
 type queue struct {
 	arn             string
 	fifo            bool
 	visibility      time.Duration
+	retention       time.Duration // 0 if the server does not report it
 	maxMessageBytes int
 	messages        int       // approximate; includes hidden and delayed messages
 	describedAt     time.Time // by SQS's clock, rounded down to a second
@@ -51,6 +54,7 @@ func describeQueue(ctx context.Context, api *sqs.Client, url string) (queue, err
 	if q.maxMessageBytes, err = strconv.Atoi(cmp.Or(attributes["MaximumMessageSize"], fallbackMessageBytes)); err != nil {
 		return queue{}, fmt.Errorf("parse MaximumMessageSize: %w", err)
 	}
+	q.retention, _ = time.ParseDuration(attributes["MessageRetentionPeriod"] + "s")
 	if policy := attributes["RedrivePolicy"]; policy != "" {
 		if err := json.Unmarshal([]byte(policy), &q.redrive); err != nil {
 			return queue{}, fmt.Errorf("parse RedrivePolicy: %w", err)

@@ -107,7 +107,21 @@ func (s *Source) describe(ctx context.Context, run consume.SourceConfig) (err er
 	}
 	s.run = run
 	s.run.Logger = cmp.Or(run.Logger, slog.Default())
+	s.warnOfMessageLoss()
 	return nil
+}
+
+func (s *Source) warnOfMessageLoss() {
+	for _, q := range []queue{s.queue, s.deadLetters} {
+		if q.retention > 0 && q.retention < maxRetention {
+			s.run.Logger.Warn("SQS deletes old messages even if they were not handled; raise the queue's MessageRetentionPeriod",
+				"queue", q.name(), "retention", q.retention, "maximum", maxRetention)
+		}
+	}
+	if s.deadLetters.redrive.DeadLetterTargetARN != "" {
+		s.run.Logger.Warn("replays can make SQS move dead letters away; remove the dead-letter queue's RedrivePolicy",
+			"queue", s.deadLetters.name())
+	}
 }
 
 // Receive returns up to 10 messages. It retries network failures, throttling and server errors, and

@@ -51,6 +51,23 @@ func TestOpenWarnsAboutLowMaxReceiveCount(t *testing.T) {
 	}
 }
 
+func TestOpenWarnsAboutSettingsThatLoseMessages(t *testing.T) {
+	for _, c := range []struct{ queue, attribute, safe, unsafe string }{
+		{"source", "MessageRetentionPeriod", "1209600", "345600"},
+		{"dead", "MessageRetentionPeriod", "1209600", "345600"},
+		{"dead", "RedrivePolicy", "", `{"deadLetterTargetArn": "arn:other", "maxReceiveCount": 5}`},
+	} {
+		withFake(t, func(t *testing.T, f *fakeSQS) {
+			f.attributes[c.queue][c.attribute] = c.safe
+			f.open()
+			require.Empty(t, f.log.String())
+			f.attributes[c.queue][c.attribute] = c.unsafe
+			f.open()
+			require.Contains(t, f.log.String(), c.attribute)
+		})
+	}
+}
+
 func TestReceiveRetriesOnlyTransientErrors(t *testing.T) {
 	withFake(t, func(t *testing.T, f *fakeSQS) {
 		source := f.open()

@@ -1,6 +1,7 @@
 package kvservicebus_test
 
 import (
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -34,9 +35,10 @@ func TestExampleDebitsOnce(t *testing.T) {
 	require.NoError(t, err, "%s", output)
 	endpoints := clustertest.Start(t, localcluster.Config{Nodes: 1}).Endpoints()
 	f := newFixture(t, servicebusdriver.Entity{})
+	var log strings.Builder
 	example := func(flags ...string) *exec.Cmd {
 		command := exec.CommandContext(f.ctx, program, append(flags, "-endpoints", strings.Join(endpoints, ","))...)
-		command.Env, command.Stderr = append(os.Environ(), "SERVICEBUS_CONNECTION="+f.ConnectionString()), t.Output()
+		command.Env, command.Stderr = append(os.Environ(), "SERVICEBUS_CONNECTION="+f.ConnectionString()), io.MultiWriter(&log, t.Output())
 		return command
 	}
 	order := func(id, cents string) *azservicebus.AMQPAnnotatedMessage {
@@ -59,6 +61,11 @@ func TestExampleDebitsOnce(t *testing.T) {
 	require.NoError(t, worker.Wait())
 	require.NoError(t, example("-replay").Run())
 	f.requireCounts(0, 1)
+	for line := range strings.Lines(log.String()) {
+		if !strings.Contains(line, "key=order-3") { // the malformed payment
+			require.NotRegexp(t, "WARN|ERROR", line)
+		}
+	}
 
 	c, err := client.Open(f.ctx, client.WithEndpoints(endpoints...))
 	require.NoError(t, err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/examples/internal/logtest"
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
@@ -21,7 +22,7 @@ func TestReadmeShowsTheSourceAndOutput(t *testing.T) {
 	doctest.Excerpts(t, readme, "examples/counter/main.go")
 	cluster := clustertest.Start(t, localcluster.Config{})
 	cmd := exec.Command("sh", "-c", doctest.Commands(t, readme, "counter-command")[0])
-	cmd.Dir, cmd.Stderr = doctest.Path(t, "."), t.Output()
+	cmd.Dir, cmd.Stderr = doctest.Path(t, "."), logtest.Writer(t)
 	cmd.Env = append(os.Environ(), "KVONCE_ENDPOINTS="+strings.Join(cluster.Endpoints(), ","))
 	out, err := cmd.Output()
 	require.NoError(t, err)

@@ -17,6 +17,7 @@ import (
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/client/sqloutbox"
+	"github.com/kvonce/kvonce/examples/internal/logtest"
 	"github.com/kvonce/kvonce/internal/testkit/brokerserver"
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
@@ -35,8 +36,9 @@ func must[T any](value T, err error) T {
 
 // The outbox rejects the oversized event after the row was written, so that row must be rolled back.
 func TestRowKeyAndEventCommitTogether(t *testing.T) {
+	logtest.Watch(t, logtest.DeadLetters)
 	ctx, js := t.Context(), brokerserver.StartNATS(t).Connect(t)
-	server, err := sqlserver.StartPostgres()
+	server, err := sqlserver.StartPostgres("fsync=on")
 	if errors.Is(err, sqlserver.ErrNotInstalled) {
 		t.Skip(err)
 	}

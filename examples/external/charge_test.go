@@ -16,6 +16,7 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/clienttest"
+	"github.com/kvonce/kvonce/examples/internal/logtest"
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 )
@@ -66,6 +67,7 @@ func dropRoot(t testing.TB, dir string) *syscall.SysProcAttr {
 }
 
 func TestCustomersAreChargedOnce(t *testing.T) {
+	logtest.Watch(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	db := startDatabase(t)

@@ -1,8 +1,9 @@
 // Command kafka debits accounts for the payments in a Kafka topic. Each payment is applied exactly
 // once or copied to a dead-letter topic. Any number of instances can run.
 //
-// Create the topics "payments" and "payments-dead" first. A record's key is the account, and its
-// value is JSON such as {"id": "order-9527", "account": "alice", "cents": 125}.
+// Create the topics "payments" and "payments-dead" first. Give the latter retention.ms=-1, and
+// min.insync.replicas=2 if it is replicated. A record's key is the account, and its value is JSON
+// such as {"id": "order-9527", "account": "alice", "cents": 125}.
 //
 // With -replay, it handles the dead letters instead, prints a summary and exits.
 package main

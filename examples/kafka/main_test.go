@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/examples/internal/logtest"
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 )
@@ -19,13 +20,15 @@ import (
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
 func TestPaymentsAreDebitedOnce(t *testing.T) {
+	logtest.Watch(t, logtest.DeadLetters)
 	const payments, cents = 50, 125
 	endpoints := clustertest.Start(t, localcluster.Config{Nodes: 1}).Endpoints()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	broker, err := kfake.NewCluster(kfake.SeedTopics(1, "payments", "payments-dead"))
+	broker, err := kfake.NewCluster(kfake.SeedTopics(1, "payments"))
 	require.NoError(t, err)
 	defer broker.Close()
+	require.NoError(t, broker.CreateTopic("payments-dead", 1, map[string]string{"retention.ms": "-1", "min.insync.replicas": "2"}))
 	kafka, err := kgo.NewClient(kgo.SeedBrokers(broker.ListenAddrs()...),
 		kgo.DefaultProduceTopic("payments"), kgo.ConsumeTopics("payments-dead"))
 	require.NoError(t, err)

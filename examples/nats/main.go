@@ -2,8 +2,8 @@
 // exactly once or copied to a dead-letter stream. Any number of instances can run.
 //
 // First create the stream "PAYMENTS" with the pull consumer "debits", and another stream for the
-// subject "payments-dead". A message has a Payment-Id header and a JSON body such as
-// {"account": "alice", "cents": 125}.
+// subject "payments-dead". Set the consumer's MaxAckPending to -1. A message has a Payment-Id
+// header and a JSON body such as {"account": "alice", "cents": 125}.
 //
 // To recover rejected payments, run "kvclient inbox retry debits --all", and then this command with
 // -replay.

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/examples/internal/logtest"
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/brokerserver"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
@@ -21,6 +22,7 @@ import (
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
 func TestPaymentsAreDebitedOnceOrDeadLettered(t *testing.T) {
+	logtest.Watch(t, logtest.DeadLetters)
 	const valid, malformed = `{"account": "alice", "cents": 125}`, `{"account": `
 	server := brokerserver.StartNATS(t)
 	endpoints := clustertest.Start(t, localcluster.Config{Nodes: 1}).Endpoints()

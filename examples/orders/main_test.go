@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/examples/internal/logtest"
 	"github.com/kvonce/kvonce/internal/testkit/brokerserver"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
@@ -18,7 +19,7 @@ const guide = "docs/sql/outbox.md"
 
 func TestOrderIsStoredChargedAndShippedOnce(t *testing.T) {
 	broker := brokerserver.StartNATS(t)
-	server, err := sqlserver.StartPostgres()
+	server, err := sqlserver.StartPostgres("fsync=on")
 	if errors.Is(err, sqlserver.ErrNotInstalled) {
 		t.Skip(err)
 	}
@@ -26,7 +27,7 @@ func TestOrderIsStoredChargedAndShippedOnce(t *testing.T) {
 	t.Cleanup(func() { require.NoError(t, server.Close()) })
 	for range 2 {
 		cmd := exec.Command("sh", "-c", doctest.Blocks(t, guide, "orders-command")[0].Text)
-		cmd.Dir, cmd.Stderr = "../..", t.Output()
+		cmd.Dir, cmd.Stderr = "../..", logtest.Writer(t, "504") // The provider loses a response.
 		cmd.Env = append(os.Environ(), "DATABASE_URL="+server.PostgresDSN(), "NATS_URL="+broker.Addr)
 		output, err := cmd.Output()
 		require.NoError(t, err)

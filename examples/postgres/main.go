@@ -3,8 +3,9 @@
 // and any number of instances can run.
 //
 // First create the stream "PAYMENTS" with the pull consumer "debits", another stream for the
-// subject "payments-dead", and the table accounts (name text PRIMARY KEY, cents bigint NOT NULL). A
-// message has a Payment-Id header and a JSON body such as {"account": "alice", "cents": 125}.
+// subject "payments-dead", and the table accounts (name text PRIMARY KEY, cents bigint NOT NULL).
+// Set the consumer's MaxAckPending to -1. A message has a Payment-Id header and a JSON body such as
+// {"account": "alice", "cents": 125}.
 package main
 
 import (

@@ -16,6 +16,7 @@ import (
 	"github.com/kvonce/kvonce/broker/kvnats"
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/sqlinbox"
+	"github.com/kvonce/kvonce/examples/internal/logtest"
 	"github.com/kvonce/kvonce/internal/testkit/brokerserver"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
@@ -24,6 +25,7 @@ import (
 const valid, malformed = `{"account": "alice", "cents": 125}`, `{"account": `
 
 func TestPaymentsAreDebitedOnceOrDeadLettered(t *testing.T) {
+	logtest.Watch(t, logtest.DeadLetters)
 	ctx, stop := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer stop()
 	broker := brokerserver.StartNATS(t)
@@ -99,7 +101,7 @@ func TestGuideShowsTheTestedCode(t *testing.T) {
 }
 
 func startDatabase(t *testing.T) (db *sql.DB, dsn string) {
-	server, err := sqlserver.StartPostgres()
+	server, err := sqlserver.StartPostgres("fsync=on")
 	if errors.Is(err, sqlserver.ErrNotInstalled) {
 		t.Skip(err)
 	}

@@ -7,6 +7,8 @@
 //	rabbitmqctl set_policy payments '^payments(-dead)?$' --apply-to quorum_queues \
 //	  '{"delivery-limit": -1}'
 //
+// In case the policy is missing, the source dead-letters a payment before it reaches that limit.
+//
 // The producer sets the message-id property to the payment ID, and the body to JSON such as
 // {"account": "alice", "cents": 125}.
 //
@@ -54,7 +56,6 @@ func run(ctx context.Context, url string, endpoints []string, replay bool) error
 		Queue:           "payments",
 		DeadLetterQueue: "payments-dead",
 		Key:             func(m amqp.Delivery) (string, error) { return m.MessageId, nil },
-		MaxRedeliveries: -1, // the policy removes the delivery limit
 	})
 	debits := c.Consumer("debits")
 	if replay {

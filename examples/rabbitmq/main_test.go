@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/examples/internal/logtest"
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/brokerserver"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
@@ -21,6 +22,7 @@ import (
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
 func TestPaymentsAreDebitedOnce(t *testing.T) {
+	logtest.Watch(t, logtest.DeadLetters, "exceed MaxRedeliveries")
 	url := brokerserver.RabbitMQURL(brokerserver.StartRabbitMQ(t).Addr, "admin")
 	conn, err := amqp.Dial(url)
 	require.NoError(t, err)
@@ -39,6 +41,9 @@ func TestPaymentsAreDebitedOnce(t *testing.T) {
 	require.NoError(t, err)
 	defer closeClient(c)
 	const valid = `{"account": "alice", "cents": 125}`
+	// The queues have no policy, so the example must move this payment before RabbitMQ drops it.
+	publish("redelivered", valid)
+	redeliver(t, conn, 16)
 	for i := range 40 {
 		publish(fmt.Sprint("order-", i/2), valid)
 	}
@@ -56,7 +61,7 @@ func TestPaymentsAreDebitedOnce(t *testing.T) {
 	running, stop := context.WithCancel(t.Context())
 	result := make(chan error, 1)
 	go func() { result <- run(running, url, endpoints, false) }()
-	assert.Eventually(t, hasState("-2500", 2), time.Minute, 20*time.Millisecond)
+	assert.Eventually(t, hasState("-2500", 3), time.Minute, 20*time.Millisecond)
 	stop()
 	require.NoError(t, <-result)
 
@@ -66,10 +71,23 @@ func TestPaymentsAreDebitedOnce(t *testing.T) {
 		require.NoError(t, err)
 	}
 	require.NoError(t, run(t.Context(), url, endpoints, true))
-	require.Eventually(t, hasState("-2625", 1), time.Minute, 20*time.Millisecond)
+	require.Eventually(t, hasState("-2750", 1), time.Minute, 20*time.Millisecond)
 	dead, _, err := channel.Get("payments-dead", true)
 	require.NoError(t, err)
 	require.Equal(t, "not JSON", string(dead.Body))
+}
+
+// redeliver takes the first payment and closes the channel, as a worker that restarts would.
+func redeliver(t *testing.T, conn *amqp.Connection, times int) {
+	for range times {
+		channel, err := conn.Channel()
+		require.NoError(t, err)
+		require.Eventually(t, func() bool {
+			_, found, _ := channel.Get("payments", false)
+			return found
+		}, time.Minute, 5*time.Millisecond)
+		require.NoError(t, channel.Close())
+	}
 }
 
 // reject makes the inbox reject a valid payment, as a faulty version of the handler would.

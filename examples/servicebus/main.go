@@ -1,8 +1,9 @@
 // Command servicebus debits accounts for the payments in an Azure Service Bus queue. Each payment is
 // applied exactly once or moved to the dead-letter queue. Any number of instances can run.
 //
-// Create the queue first, and put a connection string in SERVICEBUS_CONNECTION. The producer sets
-// the application property Payment-Id, and a JSON body such as {"account": "alice", "cents": 125}.
+// Create the queue first, with a MaxDeliveryCount of 1,000 and DeadLetteringOnMessageExpiration.
+// Put a connection string in SERVICEBUS_CONNECTION. The producer sets the application property
+// Payment-Id, and a JSON body such as {"account": "alice", "cents": 125}.
 //
 // With -replay, the command handles the payments in the dead-letter queue instead, and exits.
 package main

@@ -1,7 +1,9 @@
 // Command smq debits accounts for the payments in an Alibaba Cloud SMQ queue. Each order is charged
 // once, even if its producer sends it again. Any number of instances can run.
 //
-// Create the queues payments and payments-dead first. The producer sends base64-encoded JSON such as
+// Create the queues payments and payments-dead first, with a MessageRetentionPeriod of 7 days.
+//
+// The producer sends base64-encoded JSON such as
 // {"order": "order-9527", "account": "alice", "cents": 125}. The credentials come from
 // ALIBABA_CLOUD_ACCESS_KEY_ID, ALIBABA_CLOUD_ACCESS_KEY_SECRET and ALIBABA_CLOUD_SECURITY_TOKEN.
 //

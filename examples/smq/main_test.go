@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/examples/internal/logtest"
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
@@ -27,12 +28,13 @@ func TestGuideQuotesTheExample(t *testing.T) {
 
 func TestOrdersAreChargedOnce(t *testing.T) {
 	slow.Test(t)
+	logtest.Watch(t, logtest.DeadLetters)
 	account, ctx := smqserver.Start(t), t.Context()
 	t.Setenv("ALIBABA_CLOUD_ACCESS_KEY_ID", smqserver.TemporaryKeyID)
 	t.Setenv("ALIBABA_CLOUD_ACCESS_KEY_SECRET", smqserver.Secret)
 	t.Setenv("ALIBABA_CLOUD_SECURITY_TOKEN", smqserver.Token)
 	fill := func(queue string, properties map[string]string, orders ...string) {
-		require.NoError(t, account.Create(ctx, queue, smqserver.Settings{}))
+		require.NoError(t, account.Create(ctx, queue, smqserver.Settings{MessageRetentionPeriod: 7 * 24 * 3600}))
 		for _, order := range orders {
 			body := base64.StdEncoding.EncodeToString(fmt.Appendf(nil, `{"order": %q, "account": "alice", "cents": 125}`, order))
 			require.NoError(t, account.Send(ctx, queue, smqserver.NewMessage(body, properties)))

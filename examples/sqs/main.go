@@ -1,7 +1,9 @@
 // Command sqs debits accounts for the payments in an Amazon SQS queue. Each payment is applied
 // exactly once or copied to a dead-letter queue. Any number of instances can run.
 //
-// Create both queues first. The producer sets the message attribute Payment-Id, and a JSON body
+// Create both queues first, with a MessageRetentionPeriod of 14 days and no redrive policy.
+//
+// The producer sets the message attribute Payment-Id, and a JSON body
 // such as {"account": "alice", "cents": 125}. The region and credentials come from the AWS SDK's
 // defaults.
 //

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/examples/internal/logtest"
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/brokerserver"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
@@ -22,12 +23,15 @@ import (
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
 func TestPaymentsAreDebitedOnce(t *testing.T) {
+	logtest.Watch(t, logtest.DeadLetters)
 	api := sqs.New(sqs.Options{
 		Region: "us-east-1", BaseEndpoint: new("http://" + brokerserver.StartMoto(t)),
 		Credentials: credentials.NewStaticCredentialsProvider("test", "test", ""),
 	})
 	create := func(name string) string {
-		created, err := api.CreateQueue(t.Context(), &sqs.CreateQueueInput{QueueName: &name})
+		created, err := api.CreateQueue(t.Context(), &sqs.CreateQueueInput{
+			QueueName: &name, Attributes: map[string]string{"MessageRetentionPeriod": "1209600"},
+		})
 		require.NoError(t, err)
 		return *created.QueueUrl
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/examples/internal/logtest"
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
@@ -62,7 +63,7 @@ func TestGuideCommands(t *testing.T) {
 	script := doctest.Blocks(t, guide, "send-webhook")[0].Text
 	for _, r := range installedReceivers(t) {
 		t.Run(r.name, func(t *testing.T) {
-			s, id := r.start(t, cluster, "", 1), r.name+"-1"
+			s, id := r.start(t, cluster, "", 1, logtest.Writer(t)), r.name+"-1"
 			script := strings.NewReplacer("127.0.0.1:8080", s.addresses[0], "delivery-1", id).Replace(script)
 			out, err := exec.Command("bash", "-e", "-o", "pipefail", "-c", script).CombinedOutput()
 			require.NoError(t, err, "%s", out)

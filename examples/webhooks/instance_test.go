@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -88,7 +89,7 @@ type service struct {
 	stdout    string // the file to which all instances append
 }
 
-func (r receiver) start(t *testing.T, c *localcluster.Cluster, token string, instances int) *service {
+func (r receiver) start(t *testing.T, c *localcluster.Cluster, token string, instances int, stderr io.Writer) *service {
 	s := &service{name: r.name, stdout: filepath.Join(t.TempDir(), "stdout")}
 	stdout, err := os.OpenFile(s.stdout, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	require.NoError(t, err)
@@ -107,7 +108,7 @@ func (r receiver) start(t *testing.T, c *localcluster.Cluster, token string, ins
 		}
 		// Unbuffered, Python writes a line in pieces, which interleave with another instance's.
 		cmd.Env = append(cmd.Env, "PYTHONUNBUFFERED=")
-		cmd.Stdout, cmd.Stderr = stdout, t.Output()
+		cmd.Stdout, cmd.Stderr = stdout, stderr
 		require.NoError(t, cmd.Start())
 		t.Cleanup(func() { _ = cmd.Wait() }) // Cancelling the context has already killed the process.
 		s.processes = append(s.processes, cmd.Process)

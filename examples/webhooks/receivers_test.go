@@ -45,14 +45,14 @@ func TestReceivers(t *testing.T) {
 	admin, token := enableAuthentication(t, cluster)
 	var services []*service
 	for _, r := range installedReceivers(t) {
-		s := r.start(t, cluster, token, 2)
+		s := r.start(t, cluster, token, 2, t.Output())
 		services = append(services, s)
 		for i, c := range scenarios {
 			t.Run(r.name+"/"+c.name, func(t *testing.T) {
 				c.run(&scenario{s, cluster, admin.Inbox(), fmt.Sprintf("%s-%d-", r.name, i)}, t)
 			})
 		}
-		t.Run(r.name+"/shutdown", func(t *testing.T) { shutdown(t, r.start(t, cluster, token, 1)) })
+		t.Run(r.name+"/shutdown", func(t *testing.T) { shutdown(t, r.start(t, cluster, token, 1, t.Output())) })
 	}
 	t.Run("cluster down", func(t *testing.T) { clusterDown(t, cluster, services) })
 }

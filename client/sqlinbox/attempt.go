@@ -1,6 +1,7 @@
 package sqlinbox
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -50,7 +51,7 @@ func (t *task) attempt(ctx context.Context) consume.Attempt {
 	if t.running { // If this fails, the next attempt tries again. Otherwise the attempt looks lost.
 		_ = t.updateFailures(ctx, t.endAttempt)
 	}
-	if result.Action == consume.ActionUncertain && t.message.Entity != "" {
+	if result.Action == consume.ActionUncertain && t.message.Entity != "" || isUnsetSequence(result.Err) {
 		if err := t.housekeep(ctx, func(s session) error { return s.pinEntity(&t.message) }); err != nil {
 			result = t.resultOf(err)
 		}
@@ -97,6 +98,7 @@ func (t *task) trackAndApply(ctx context.Context) consume.Attempt {
 // apply runs the message's transaction, and reports whether the handler was called.
 func (t *task) apply(ctx context.Context) (handled bool, err error) {
 	r := t.newRecord(&t.message)
+	r.canDeadLetter = true
 	lasting, cancel := grace.Extend(ctx)
 	defer cancel()
 	err = t.transact(lasting, sqldb.TxOptions{Isolation: t.isolation, HasHandler: true}, func(s session) error {
@@ -135,7 +137,9 @@ func (t *task) handle(ctx context.Context, s session) (result []byte, err error)
 		}
 	}()
 	return t.callHandler(sqldb.WithConn(ctx, s.tx, s.conn), func(ctx context.Context) ([]byte, error) {
-		return t.handler(ctx, s.tx, t.message)
+		m := t.message
+		m.Body = bytes.Clone(m.Body) // A retry needs the original, even if the handler changes it.
+		return t.handler(ctx, s.tx, m)
 	})
 }
 
@@ -159,10 +163,10 @@ func (t *task) resultOf(err error) consume.Attempt {
 	switch code := codeOf(err); {
 	case errors.Is(err, errDuplicate):
 		return consume.Attempt{Action: consume.ActionAck}
+	case code == codeConflict || code == codeDead || isUnsetSequence(err):
+		return consume.Attempt{Action: consume.ActionDeadLetter, Err: err}
 	case code == codeStale:
 		return consume.Attempt{Action: consume.ActionAck, Err: err}
-	case code == codeConflict || code == codeDead:
-		return consume.Attempt{Action: consume.ActionDeadLetter, Err: err}
 	case code == codeUncertain:
 		return consume.Attempt{Action: consume.ActionUncertain, Err: err}
 	case stops(err):

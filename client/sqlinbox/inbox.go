@@ -128,7 +128,7 @@ func (c *config) retryDelay(failures int) time.Duration {
 //
 // Open checks the dialect, the tables and the permissions, and fails with [consume.ErrInvalid] or
 // [consume.ErrNotAllowed] if they are wrong, or with [consume.ErrUnavailable] if it cannot check
-// them. It creates nothing; see [CreateSchema].
+// them. It warns if the database does not sync each commit. It creates nothing; see [CreateSchema].
 func Open(ctx context.Context, db *sql.DB, dialect Dialect, consumer string, options ...Option) (*Inbox, error) {
 	c, err := newConfig(dialect, options)
 	switch {

@@ -30,7 +30,7 @@ var (
 	// errDuplicate ends an attempt that found its message done.
 	errDuplicate = errors.New("the message is a duplicate")
 	errEnded     = errors.New("the transaction ended or failed before the handler returned; " +
-		"a handler must not commit, roll back or ignore an error of the database")
+		"a handler must not commit, roll back, switch the schema or ignore an error of the database")
 )
 
 // record is one attempt's view of a message's row.
@@ -40,6 +40,8 @@ type record struct {
 	result    []byte
 	// stale is set if the attempt marked the message as stale, which must be committed.
 	stale error
+	// canDeadLetter reports that a worker delivers the message.
+	canDeadLetter bool
 }
 
 func (x *Inbox) newRecord(m *consume.Message) *record {
@@ -138,7 +140,7 @@ func (s session) confirm(r *record, token []byte, found error) error {
 // dead-lettered. The transaction must then be committed although it has nothing to save: that row may
 // come from a commit that no standby has received, and only a later commit waits until one has.
 func foundFinished(err error) bool {
-	return err == errDuplicate ||
+	return err == errDuplicate || !isUnsetSequence(err) &&
 		slices.Contains([]consume.Code{codeStale, codeConflict, codeDead, codeUncertain}, codeOf(err))
 }
 
@@ -165,10 +167,14 @@ func (s session) advanceEntity(r *record) error {
 	if err := s.upsert("advance", args, &token, &text); err != nil || bytes.Equal(token, r.token) {
 		return err
 	}
+	last, _ := strconv.ParseUint(text, 10, 64)
+	if last == 0 && r.canDeadLetter { // It gets no row, so that a replay can apply it.
+		return consume.NewUnsetSequenceError()
+	}
 	r.stale = staleError()
 	log := s.logger.With("consumer", s.consumer, "key", label.Text(m.Key), "correlation", label.Text(m.CorrelationID),
 		"entity", m.Entity, "sequence", m.Sequence)
-	if last, _ := strconv.ParseUint(text, 10, 64); last == m.Sequence || m.Sequence == 0 {
+	if last == m.Sequence || m.Sequence == 0 {
 		log.Warn("dropped a stale message: its sequence is 0 or was already applied; increase it for every message")
 	} else {
 		log.Info("dropped a stale message: its sequence is not above the last one applied for its entity")
@@ -185,6 +191,10 @@ func (s session) pinEntity(m *consume.Message) error {
 	}
 	args := []any{s.rowID(m.Entity), []byte(s.consumer), []byte(m.Entity), "", newToken(), int64(1) << 62}
 	return s.upsert("advance", args, new([]byte), new(string))
+}
+
+func isUnsetSequence(err error) bool {
+	return codeOf(err) == codeStale && errors.Is(err, consume.ErrInvalid)
 }
 
 func staleError() error {

@@ -22,7 +22,7 @@ const defaultConcurrency = 16
 //
 // Each running handler holds one connection. The default concurrency is 16, or the pool's limit if
 // that is lower, and 1 for SQLite. Let db keep that many idle connections, unless it takes them from
-// another pool, as pgx's stdlib.OpenDBFromPool does. It must then keep none.
+// another pool, as pgx's stdlib.OpenDBFromPool does.
 //
 // Run waits while the database is unavailable. It stops with an error, and leaves the messages in
 // their queue, if one of the inbox's tables or permissions is missing.

@@ -78,5 +78,5 @@ func (x *Inbox) forTable(name, suffix string) string {
 
 func (x *Inbox) checkSchema(ctx context.Context) error {
 	defer x.warnIfSlow("checking the tables")()
-	return x.db.CheckTables(ctx, x.schema())
+	return x.db.CheckTables(ctx, x.schema(), x.logger)
 }

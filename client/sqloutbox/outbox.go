@@ -33,7 +33,7 @@ type Outbox struct {
 //
 // Open checks the dialect, the tables and the permissions, and fails with [consume.ErrInvalid] or
 // [consume.ErrNotAllowed] if they are wrong, or with [consume.ErrUnavailable] if it cannot check
-// them. It creates nothing; see [CreateSchema].
+// them. It warns if the database does not sync each commit. It creates nothing; see [CreateSchema].
 func Open(ctx context.Context, db *sql.DB, dialect Dialect, name string, options ...Option) (*Outbox, error) {
 	if err := checkText("the outbox's name", name, maxNameBytes); err != nil {
 		return nil, misconfigured("%v", err)
@@ -108,8 +108,13 @@ type Status struct {
 
 // Status reads the outbox's state from the database, so it also works if no relay is running.
 func (o *Outbox) Status(ctx context.Context) (s Status, err error) {
+	conn, err := o.db.Conn(ctx)
+	if err != nil {
+		return s, o.db.Wrap(err)
+	}
+	defer conn.Close()
 	var ageMs int64
-	err = o.db.Pool.QueryRowContext(ctx, o.statements["status"], o.name, o.name, o.name).
+	err = conn.QueryRowContext(ctx, o.statements["status"], o.name, o.name, o.name).
 		Scan(&s.Events, &s.Failing, &ageMs)
 	s.OldestAge = time.Duration(max(ageMs, 0)) * time.Millisecond
 	return s, o.db.Wrap(err)

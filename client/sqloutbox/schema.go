@@ -71,5 +71,5 @@ func (o *Outbox) warnIfSlow() *time.Timer {
 
 func (o *Outbox) checkSchema(ctx context.Context) error {
 	defer o.warnIfSlow().Stop()
-	return o.db.CheckTables(ctx, o.schema())
+	return o.db.CheckTables(ctx, o.schema(), o.logger)
 }

@@ -35,11 +35,16 @@ func testJavaSQL(t *testing.T, in installation) {
 	goDeliver, source := filepath.Join(t.TempDir(), "deliver"), filepath.Join(in.source, "conformance/testdata/deliver")
 	project{t, doctest.Path(t, "client/sqlinbox/integration"), []string{"CGO_ENABLED=1"}}.
 		run("go", "build", "-tags", "libsqlite3", "-o", goDeliver, source+"/main.go", source+"/dialects.go")
-	share := func(t *testing.T, dialect, dsn, url string) {
+	deliverers := func(dialect, dsn, url string) map[string]deliverer {
 		p := project{env: []string{"KVONCE_TEST_DIALECT=" + dialect, "KVONCE_TEST_DSN=" + dsn,
 			"KVONCE_TEST_JDBC_URL=" + url, "LC_ALL=C.UTF-8"}} // The JVM decodes its arguments by the locale.
-		both := map[string]deliverer{"go": {p, []string{goDeliver}}, "java": {p, in.java("io.kvonce.Deliver")}}
+		return map[string]deliverer{"go": {p, []string{goDeliver}}, "java": {p, in.java("io.kvonce.Deliver")}}
+	}
+	share := func(t *testing.T, dialect, dsn, url string) {
+		both := deliverers(dialect, dsn, url)
 		testSharedKeys(t, both, both)
+		t.Run("raw fingerprints", func(t *testing.T) { testRawFingerprints(t, both) })
+		t.Run("durability warning", func(t *testing.T) { testDurabilityWarning(t, both, 1) })
 	}
 	junit := func(t *testing.T, url string, more ...string) {
 		command := in.java("org.junit.platform.console.ConsoleLauncher", "execute", "--fail-if-no-tests",
@@ -70,6 +75,8 @@ func testJavaSQL(t *testing.T, in installation) {
 		"sqlite": func(t *testing.T, _ int) {
 			file := filepath.Join(t.TempDir(), "inbox.db")
 			share(t, "sqlite", file, "jdbc:sqlite:"+file)
+			settings := regexp.MustCompile(`shop\.db([^"]*)`).FindStringSubmatch(doctest.Read(t, javaSQLGuide))[1]
+			testDurabilityWarning(t, deliverers("sqlite", file+"?_sync=EXTRA", "jdbc:sqlite:"+file+settings), 0)
 		},
 	}, func(t *testing.T, test func(*testing.T, int)) { test(t, freeport.Block(t)+1) })
 }

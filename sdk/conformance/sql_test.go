@@ -40,6 +40,14 @@ func TestSQLInbox(t *testing.T) {
 		t.Run("typescript", func(t *testing.T) { testTypeScriptSQL(t, in.nodeDir, env) })
 	}
 	t.Run("shared keys", func(t *testing.T) { testSharedKeys(t, in.deliverers(t, env), in.deliverers(t, env)) })
+	t.Run("raw fingerprints", func(t *testing.T) { testRawFingerprints(t, in.deliverers(t, env)) })
+	t.Run("durability warning", func(t *testing.T) {
+		durable := postgresEnv(startDatabase(t, func(...string) (*sqlserver.Server, error) {
+			return sqlserver.StartPostgres("fsync=on")
+		}))
+		t.Run("safe", func(t *testing.T) { testDurabilityWarning(t, in.deliverers(t, durable), 0) })
+		testDurabilityWarning(t, in.deliverers(t, env), 1)
+	})
 }
 
 func postgresEnv(server *sqlserver.Server) []string {
@@ -113,6 +121,14 @@ type deliverer struct {
 	command []string
 }
 
+// deliver returns the lines of the program's output.
+func (d deliverer) deliver(t *testing.T, messages ...object) []string {
+	argument, err := json.Marshal(messages)
+	require.NoError(t, err)
+	d.t = t
+	return strings.Split(strings.TrimSpace(d.run(d.command[0], append(d.command[1:], string(argument))...)), "\n")
+}
+
 // deliverers returns the deliverer of Go and of each installed SDK, by language.
 func (in installation) deliverers(t *testing.T, env []string) map[string]deliverer {
 	languages := map[string]deliverer{"go": {project{dir: filepath.Join(in.source, "../examples"), env: env},
@@ -140,14 +156,8 @@ func testSharedKeys(t *testing.T, writers, readers map[string]deliverer) {
 		return object{"key": writer + " \x00é🔑", "body": "é", "entity": writer, "sequence": 10}
 	}
 	result := func(writer string) string { return fmt.Sprintf(`{"by":"%s é"}`, writer) }
-	deliver := func(d deliverer, messages ...object) []string {
-		argument, err := json.Marshal(messages)
-		require.NoError(t, err)
-		d.t = t
-		return strings.Split(strings.TrimSpace(d.run(d.command[0], append(d.command[1:], string(argument))...)), "\n")
-	}
 	for _, name := range names {
-		require.Equal(t, []string{result(name)}, deliver(writers[name], message(name)))
+		require.Equal(t, []string{result(name)}, writers[name].deliver(t, message(name)))
 	}
 	for _, name := range names {
 		var messages []object
@@ -158,6 +168,30 @@ func testSharedKeys(t *testing.T, writers, readers map[string]deliverer) {
 			messages = append(messages, m.with(object{"key": name + writer, "sequence": 9}), m.with(object{"body": "e"}), m)
 			want = append(want, "STALE", "CONFLICT", result(writer))
 		}
-		require.Equal(t, want, deliver(readers[name], messages...), name)
+		require.Equal(t, want, readers[name].deliver(t, messages...), name)
+	}
+}
+
+// testRawFingerprints checks that every language recognizes Go's custom fingerprint.
+func testRawFingerprints(t *testing.T, languages map[string]deliverer) {
+	for _, name := range slices.Sorted(maps.Keys(languages)) { // Go is first.
+		t.Run(name, func(t *testing.T) {
+			m := object{"key": "raw", "body": name, "entity": "raw", "sequence": 1, "raw": strings.Repeat("é", 32)}
+			got := languages[name].deliver(t, m, m.with(object{"raw": "other"}))
+			require.Equal(t, []string{`{"by":"go é"}`, "CONFLICT"}, got)
+		})
+	}
+}
+
+// testDurabilityWarning counts the warnings of one inbox that gets two deliveries.
+func testDurabilityWarning(t *testing.T, languages map[string]deliverer, want int) {
+	for _, name := range slices.Sorted(maps.Keys(languages)) { // Go is first, and creates the tables.
+		t.Run(name, func(t *testing.T) {
+			d, m := languages[name], object{"key": "durable", "body": "", "entity": "durable", "sequence": 1}
+			d.command = append([]string{"sh", "-c", `exec "$@" 2>&1`, "sh"}, d.command...)
+			output := strings.Join(d.deliver(t, m, m), "\n")
+			require.Equal(t, want, strings.Count(output, "a crash can lose"), output)
+			require.Equal(t, 2, strings.Count(output, `{"by":"go é"}`), output)
+		})
 	}
 }

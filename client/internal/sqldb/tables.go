@@ -2,6 +2,7 @@ package sqldb
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"strings"
 
@@ -30,8 +31,9 @@ func (d DB) HasTables(ctx context.Context, t Tables) bool {
 		!isMissing("_schema") && !slices.ContainsFunc(t.Suffixes, isMissing)
 }
 
-// CheckTables checks the schema's version, and that each table is writable and durable.
-func (d DB) CheckTables(ctx context.Context, t Tables) error {
+// CheckTables checks the schema's version, and that each table is writable and durable. Unsafe
+// settings cause only a warning, because they are a reasonable choice for tests.
+func (d DB) CheckTables(ctx context.Context, t Tables, logger *slog.Logger) error {
 	if err := d.checkVersion(ctx, t.Statements, t.Prefix, t.Version); err != nil {
 		return err
 	}
@@ -39,6 +41,10 @@ func (d DB) CheckTables(ctx context.Context, t Tables) error {
 		if err := d.checkTable(ctx, t, suffix); err != nil {
 			return err
 		}
+	}
+	var remedy string
+	if d.check(ctx, "", t.Statements["check_durability"], &remedy) == nil && remedy != "" {
+		logger.Warn("a crash can lose committed messages, because the database does not sync each commit; set " + remedy)
 	}
 	return nil
 }

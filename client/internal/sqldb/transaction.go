@@ -42,7 +42,7 @@ var Housekeeping = TxOptions{Isolation: sql.LevelReadCommitted}
 // Transact commits if f returns nil, and rolls back otherwise. It holds one connection. The error is
 // transient if that connection broke, whatever f made of it.
 func (d DB) Transact(ctx context.Context, options TxOptions, f func(*sql.Conn, *sql.Tx) error) error {
-	conn, err := d.Pool.Conn(ctx)
+	conn, err := d.Conn(ctx)
 	if err != nil {
 		return d.Wrap(err)
 	}
@@ -58,7 +58,7 @@ func (d DB) Transact(ctx context.Context, options TxOptions, f func(*sql.Conn, *
 	if options.HasHandler && d.Dialect == MySQL {
 		// A deadlock ends the transaction. With autocommit, each further statement of a handler
 		// that ignores the error would be committed without the key.
-		_, err = tx.ExecContext(ctx, "SET @kvonce_autocommit = @@autocommit, autocommit = 0")
+		_, err = tx.ExecContext(ctx, "SET @kvonce_autocommit = @@autocommit, @kvonce_database = DATABASE(), autocommit = 0")
 		err = d.Wrap(err)
 		defer restoreAutocommit(ctx, conn)
 	}
@@ -81,7 +81,7 @@ func (d DB) Transact(ctx context.Context, options TxOptions, f func(*sql.Conn, *
 
 // Exec runs a statement outside a transaction, and returns the number of affected rows.
 func (d DB) Exec(ctx context.Context, statement string, args ...any) (int64, error) {
-	conn, err := d.Pool.Conn(ctx)
+	conn, err := d.Conn(ctx)
 	if err != nil {
 		return 0, d.Wrap(err)
 	}
@@ -130,8 +130,12 @@ func (d DB) rollBack(ctx context.Context, conn *sql.Conn, tx *sql.Tx) bool {
 
 // restoreAutocommit would commit an open transaction. It does not, because rollBack has either
 // ended the transaction or discarded the connection.
+//
+// The statement fails on purpose if the handler has run USE. A rollback does not undo that, so the
+// connection would look for later keys in another database.
 func restoreAutocommit(ctx context.Context, conn *sql.Conn) {
-	if _, err := conn.ExecContext(ctx, "SET autocommit = @kvonce_autocommit"); err != nil {
+	const restore = "SET autocommit = IF(DATABASE() <=> @kvonce_database, @kvonce_autocommit, -1)"
+	if _, err := conn.ExecContext(ctx, restore); err != nil {
 		discard(conn)
 	}
 }

@@ -41,6 +41,23 @@ func TestPgxPoolWithFewerConnectionsThanHandlers(t *testing.T) {
 	})
 }
 
+// A delivery waits for pgx's pool, whose only connection then becomes idle in database/sql.
+func TestPgxPoolWithIdleConnectionsDoesNotHang(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		db, q := b.openFromPool("pool_max_conns=1"), newQueue(payments(2)...)
+		db.SetMaxIdleConns(16)
+		inbox := b.openOn(db)
+		held, err := db.Conn(t.Context())
+		require.NoError(t, err)
+		defer held.Close()
+		b.start(inbox, q, credit)
+		b.await("a waiting delivery", func() bool { return db.Stats().OpenConnections >= 3 })
+		require.NoError(t, held.Close())
+		b.await("the acknowledgements", q.drained)
+		b.requireBalances(payments(2)...)
+	})
+}
+
 func TestPgxPoolDiscardsAConnectionToADemotedServer(t *testing.T) {
 	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
 		db := b.openFromPool("pool_max_conns=1")

@@ -2,6 +2,7 @@ package integration
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"slices"
 	"sync"
@@ -18,6 +19,8 @@ type queue struct {
 	redelivered bool
 	// age is the age of the dead letters.
 	age time.Duration
+	// reason is why the messages that are published from now on were dead-lettered.
+	reason string
 
 	mu                         sync.Mutex
 	published, acked, released int
@@ -41,7 +44,7 @@ func (q *queue) publish(messages ...client.Message) {
 	for _, m := range messages {
 		q.published++
 		q.waiting <- client.Envelope{Message: m, Settler: delivery{q, m}, Redelivered: q.redelivered,
-			Copy: client.DeadLetterCopy{Consumer: consumer, Time: time.Now().Add(-q.age)}}
+			Copy: client.DeadLetterCopy{Consumer: consumer, Reason: q.reason, Time: time.Now().Add(-q.age)}}
 	}
 }
 
@@ -84,6 +87,7 @@ func (q *queue) DeadLetters() client.Source {
 	letters := newQueue()
 	letters.finite, letters.age = true, q.age
 	for _, d := range q.deadLetters() {
+		letters.reason = fmt.Sprint(d.reason)
 		letters.publish(d.Message)
 	}
 	return letters

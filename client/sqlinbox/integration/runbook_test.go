@@ -122,6 +122,26 @@ func TestRunbookRepairsMatchTheGoMethods(t *testing.T) {
 	})
 }
 
+func TestRunbookMarksADeadLetterAsApplied(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		ctx, inbox := t.Context(), b.open()
+		q := b.createStates(inbox)
+		for _, row := range b.table(b.runbook("wait for an operator")) {
+			b.exec(strings.NewReplacer("ROW_ID", row[0], "RESULT", "null").Replace(b.runbook("applied by hand")))
+		}
+		_, err := inbox.RetryAll(ctx)
+		require.NoError(t, err)
+		report, err := inbox.Replay(ctx, q, credit)
+		require.NoError(t, err)
+		require.Contains(t, report.String(), "applied 0, duplicates 2, skipped 1", "the uncertain message is left alone")
+		receipt, err := b.once(inbox, payment(2), credit)
+		require.NoError(t, err)
+		require.Equal(t, client.Receipt{Duplicate: true, Result: []byte("null")}, receipt)
+		require.Zero(t, b.number("SELECT COUNT(*) FROM kvonce_inbox_messages WHERE expires_at IS NULL"))
+		b.requireBalances(payment(1), payment(3))
+	})
+}
+
 // takeMessages returns the messages table, with each expiry in hours from now, and then restores it
 // from the table "original".
 func (b *bank) takeMessages() [][]string {

@@ -74,11 +74,11 @@ func TestConflictsAreDeadLettered(t *testing.T) {
 func TestStaleMessagesAreDropped(t *testing.T) {
 	onEach(t, allDialects, func(t *testing.T, b *bank) {
 		var messages []client.Message
-		for i, sequence := range []uint64{0, 0, 9, 10, 10, 2, math.MaxUint64 - 1, 11, math.MaxUint64} {
+		for i, sequence := range []uint64{0, 9, 0, 10, 10, 2, math.MaxUint64 - 1, 11, math.MaxUint64} {
 			messages = append(messages, ordered(i, "account", sequence))
 		}
 		requireDeadLetters(t, b.consume(b.open(), newQueue(slices.Concat(messages, messages)...), credit))
-		b.requireBalances(messages[0], messages[2], messages[3], messages[6], messages[8])
+		b.requireBalances(messages[0], messages[1], messages[3], messages[6], messages[8])
 		require.Equal(t, map[string]int{"processed": 5, "duplicate": 5, "stale": 8}, b.decisions)
 	})
 }

@@ -142,3 +142,17 @@ INSERT IGNORE INTO {table} (outbox) SELECT outbox FROM {table} WHERE 1 = 0
 UPDATE {table} SET outbox = outbox WHERE 1 = 0
 -- name: check_delete
 DELETE FROM {table} WHERE 1 = 0
+
+-- This returns the settings that would make commits durable, or '' if they are. On PostgreSQL, where
+-- an error would abort the caller's transaction, it needs no permission and allows a missing setting.
+-- name: check_durability postgres
+SELECT concat_ws(' and ', CASE current_setting('fsync', true) WHEN 'off' THEN 'fsync = on' END,
+  CASE current_setting('synchronous_commit', true) WHEN 'off' THEN 'synchronous_commit = on' END) AS remedy
+-- name: check_durability mysql
+SELECT CONCAT_WS(' and ', IF(@@innodb_flush_log_at_trx_commit IN (0, 2), 'innodb_flush_log_at_trx_commit = 1', NULL),
+  IF(@@log_bin AND @@sync_binlog <> 1, 'sync_binlog = 1', NULL))
+-- name: check_durability sqlite
+SELECT CASE WHEN file = '' THEN ''
+  WHEN journal_mode = 'delete' AND synchronous < 3 THEN 'PRAGMA synchronous = EXTRA'
+  WHEN synchronous < 2 THEN 'PRAGMA synchronous = FULL' ELSE '' END
+FROM pragma_synchronous, pragma_journal_mode, pragma_database_list WHERE name = 'main'

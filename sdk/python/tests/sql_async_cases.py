@@ -238,13 +238,23 @@ async def test_unsupported_drivers_are_named():
                 await inbox.check_async(connection)
 
 
-async def test_the_recipe(monkeypatch):
+async def test_the_recipe(monkeypatch, caplog):
     monkeypatch.setenv("DATABASE_URL", "postgresql+asyncpg://")
     import credits
 
     column("CREATE TABLE credits (amount integer)")
     await credits.start()
     await asyncio.gather(*(credits.receive(b'{"id": "1", "amount": 5}') for _ in range(3)))
+    commits = []
+    sqlalchemy.event.listen(credits.engine.sync_engine, "commit", commits.append)
+    with pytest.raises(kvonce.ConflictError):
+        await credits.receive(b'{"id": "1", "amount": 6}')
+    assert len(commits) == 1
+    assert "open transaction" not in caplog.text
+    async with credits.engine.connect() as connection:
+        await connection.exec_driver_sql("UPDATE credits SET amount = 5")
+        await credits.inbox.check_async(connection)
+    assert "check commits the open transaction" in caplog.text
     scoped = async_scoped_session(async_sessionmaker(credits.engine), asyncio.current_task)
     assert await credits.inbox.once_async(scoped, "2", lambda session: session is scoped)
     await scoped.remove()

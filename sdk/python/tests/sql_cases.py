@@ -457,6 +457,72 @@ def test_the_commit_of_a_duplicate_waits_for_the_standby(db, key, expected):
         assert duplicate.result(60) == expected
 
 
+@only("pymysql", "django-mysql")
+@pytest.mark.parametrize(("state", "body"), [("done", "other"), ("released", "other"), ("dead", ""), ("pending", "")])
+def test_the_commit_before_a_dead_letter_reaches_the_binary_log(db, state, body):
+    db.deliver("k", 1)
+    db.execute(f"UPDATE {{}}_messages SET state = '{state}'")
+    before = db.execute("SELECT * FROM {}_messages")
+    db.execute(
+        "CREATE TRIGGER {0}_changes AFTER UPDATE ON {0}_messages FOR EACH ROW "
+        "INSERT INTO {0}_effects SELECT 0 FROM DUAL WHERE OLD.token <> NEW.token"
+    )
+    try:
+        with db.transaction() as connection, pytest.raises(kvonce.KvonceError, match=r"same key|rejected|partly"):
+            db.inbox.once(connection, "k", db.effect(2), body=body)
+    finally:
+        db.execute("DROP TRIGGER {}_changes")
+    assert (db.effects(), db.execute("SELECT * FROM {}_messages")) == ([0, 0, 1], before)
+
+
+def new_outbox(db):
+    outbox = kvonce.SqlOutbox(db.dialect, "events", table_prefix=db.prefix + "_out")
+    with db.connect() as connection:
+        outbox.create_schema(connection)
+    return outbox
+
+
+def test_unsafe_durability_is_logged_once_and_commits_nothing(db, caplog):
+    inbox, outbox = db.new_inbox(), new_outbox(db)
+    with contextlib.suppress(ZeroDivisionError), db.transaction() as connection:
+        for key in "ab":
+            inbox.once(connection, key, db.effect(1))
+            outbox.add(connection, key=key, topic="t")
+        raise ZeroDivisionError
+    assert (caplog.text.count("a crash can lose"), db.effects()) == (2, [])
+
+
+@only("sqlite3")
+def test_unreadable_durability_settings_are_ignored(db, caplog):
+    with db.transaction() as connection:
+        connection.set_authorizer(lambda _, name, *__: sqlite3.SQLITE_DENY if name == "synchronous" else 0)
+        db.new_inbox().once(connection, "k", db.effect(1))
+    assert (caplog.text.count("a crash can lose"), db.effects()) == (0, [1])
+
+
+def test_committing_the_callers_work_is_logged(db, caplog):
+    inbox = db.new_inbox()
+    for call in (inbox.cleanup, inbox.check, inbox.create_schema, new_outbox(db).status):
+        caplog.clear()
+        with db.connect() as connection:
+            call(connection)
+            call(connection)
+        assert "open transaction" not in caplog.text
+        for _ in range(2):
+            with contextlib.suppress(ZeroDivisionError), db.transaction() as connection:
+                db.effect(1)(connection)
+                call(connection)
+                raise ZeroDivisionError
+        assert caplog.text.count(f"{call.__name__} commits the open transaction") == (0 if db.is_django else 1)
+    assert len(db.effects()) == (0 if db.is_django else 8)
+
+
+def test_a_raw_fingerprint_has_a_limit():
+    for data in (b"", b"x" * 65, 7):
+        with pytest.raises(kvonce.InvalidArgumentError):
+            kvonce.RawFingerprint(data)
+
+
 def test_concurrent_first_messages_of_an_entity(db):
     def deliver(n):
         with db.transaction() as connection:
@@ -711,6 +777,20 @@ def test_a_sqlalchemy_connection(db, engine):
 
 
 @only(*ENGINES)
+@pytest.mark.parametrize("flush", [False, True])
+def test_committing_a_sessions_work_is_logged(db, engine, caplog, flush):
+    inbox = db.new_inbox()
+    with contextlib.closing(orm.scoped_session(orm.sessionmaker(engine))) as session:
+        inbox.check(session)
+        assert "open transaction" not in caplog.text
+        add_effect(db)(1)(session)
+        if flush:
+            session.flush()
+        inbox.check(session)
+    assert (caplog.text.count("check commits the open transaction"), db.effects()) == (1, [1])
+
+
+@only(*ENGINES)
 def test_a_session_outside_a_transaction(db):
     engine = sqlalchemy.create_engine(
         ENGINES[db.driver], creator=lambda: DRIVERS[db.driver][1](True), poolclass=sqlalchemy.NullPool
@@ -824,6 +904,9 @@ def test_the_sqlalchemy_recipe(monkeypatch):
         commits = []
         sqlalchemy.event.listen(ledger.engine, "commit", commits.append)
         assert (ledger.receive(body), len(commits)) == (None, 1)
+        with pytest.raises(kvonce.ConflictError):
+            ledger.receive(body.replace("250", "999"))
+        assert len(commits) == 2
 
 
 def test_the_django_recipe():

@@ -31,6 +31,8 @@ inbox.create_schema(connection)
 for message in json.loads(sys.argv[1]):
     if dialect == "sqlite":
         connection.execute("BEGIN IMMEDIATE")
+    if "raw" in message:
+        message["fingerprint"] = kvonce.RawFingerprint(message.pop("raw"))
     try:
         result = inbox.once(connection, fn=lambda _: {"by": "python é"}, **message)
         print(json.dumps(result, ensure_ascii=False, separators=(",", ":")))

@@ -43,6 +43,12 @@ def test_the_decorator_derives_the_message_from_the_arguments():
         kvonce.current_attempt()
 
 
+def test_a_raw_fingerprint_is_not_hashed():
+    nodes = Nodes()
+    nodes.client().once("c", "k", lambda _: None, fingerprint=kvonce.RawFingerprint("f"))
+    assert nodes.bodies("begin")[0]["fingerprint"] == "66"
+
+
 def test_a_body_too_large_to_send_is_still_fingerprinted():
     nodes, body = Nodes(), b"x" * (2 << 20)
     nodes.client().once("c", "k", lambda _: None, body=body)

@@ -24,6 +24,7 @@ export {
   UncertainError,
 } from "./errors.js";
 export type { ConsistentListing, WatchBatch, WatchEvent } from "./events.js";
+export { RawFingerprint } from "./fingerprint.js";
 export type { Lifetime } from "./lifetime.js";
 export type { Attempt } from "./once.js";
 export type * from "./options.js";

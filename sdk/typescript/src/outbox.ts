@@ -74,7 +74,10 @@ export class SqlOutbox {
     // The savepoint fails outside a transaction. Everything is one query, which cannot have parameters,
     // so that no COMMIT or ROLLBACK can overtake the insert.
     const send = async () => {
-      await client.query(`SAVEPOINT kvonce_probe; RELEASE kvonce_probe; ${insert}`).catch(explainNoTransaction);
+      const { durability, sql } = this.#rows;
+      const statements = ["SAVEPOINT kvonce_probe", "RELEASE kvonce_probe", insert];
+      if (!durability.checked) statements.push(sql("check_durability"));
+      durability.report(await client.query(statements.join("; ")).catch(explainNoTransaction));
     };
     return warnIfSlow(unlessBusy(client, send));
   }

@@ -5,6 +5,7 @@ import { randomUUID } from "node:crypto";
 import { isStringRecord, type OutboxEvent, type OutboxStatus } from "./outboxevent.js";
 import { STATEMENTS } from "./outboxtext.js";
 import { queryRow, type SqlClient } from "./sqlclient.js";
+import { Durability } from "./sqldurability.js";
 import { checkTable, checkVersion } from "./sqltables.js";
 
 /** The application can choose how node-postgres parses a bigint. */
@@ -26,6 +27,8 @@ export interface Row {
 export type Statement = keyof typeof STATEMENTS;
 
 export class Rows {
+  readonly durability = new Durability();
+
   constructor(
     readonly name: string,
     private readonly prefix: string,
@@ -36,6 +39,7 @@ export class Rows {
   async check(db: SqlClient): Promise<void> {
     await checkVersion(db, this.sql, this.prefix);
     for (const table of ["events", "relays"]) await checkTable(db, this.sql, `${this.prefix}_${table}`);
+    this.durability.report(await db.query(this.sql("check_durability")));
   }
 
   async status(db: SqlClient): Promise<OutboxStatus> {

@@ -76,4 +76,6 @@ FROM (
   check_delete: `DELETE FROM {table} WHERE 1 = 0`,
   check_engine: `SELECT COUNT(*) FROM pg_class WHERE oid = to_regclass('{table}') AND relpersistence = 'p'`,
   check_exists: `SELECT COUNT(*) FROM pg_tables WHERE schemaname = current_schema() AND tablename = '{table}'`,
+  check_durability: `SELECT concat_ws(' and ', CASE current_setting('fsync', true) WHEN 'off' THEN 'fsync = on' END,
+  CASE current_setting('synchronous_commit', true) WHEN 'off' THEN 'synchronous_commit = on' END) AS remedy`,
 };

@@ -6,10 +6,12 @@ import { setTimeout } from "node:timers/promises";
 
 import { type Data, toBytes } from "./bytes.js";
 import { Declined, errorFor, HandlerError, invalid, KvonceError, messageOf } from "./errors.js";
+import { RawFingerprint } from "./fingerprint.js";
 import { handlerError, markHandled, Nesting } from "./nesting.js";
 import { checkFinished, checkSerializer, decodeResult, serialize, type Serializer, type Stored } from "./result.js";
 import type { SqlBuilder, SqlBuilderTransaction, SqlClient } from "./sqlclient.js";
 import { explainNoTransaction, queryNumber, queryRow, sqlState, toClient, toTransaction } from "./sqlclient.js";
+import { Durability } from "./sqldurability.js";
 import { exclusively } from "./sqloverlap.js";
 import { checkPrefix, checkTable, checkVersion, createTables, misconfigured, warnIfSlow } from "./sqltables.js";
 import { STATEMENTS } from "./sqltext.js";
@@ -26,7 +28,7 @@ export interface SqlInboxOptions {
 export interface SqlOnceOptions {
   /** The message's content. A different body with the same key throws ConflictError. */
   body?: Data | undefined;
-  /** Detects conflicts in place of `body`. */
+  /** Detects conflicts in place of `body`. It is hashed, unless it is a RawFingerprint. */
   fingerprint?: Data | undefined;
   /** What the message changes. It requires `sequence`. */
   entity?: Data | undefined;
@@ -59,6 +61,7 @@ export class SqlInbox {
   readonly #consumer: Buffer;
   readonly #prefix: string;
   readonly #retentionMs: number;
+  readonly #durability = new Durability();
   #checked = false;
 
   /** All processes that handle the same messages must use the same `consumer`. */
@@ -97,6 +100,7 @@ export class SqlInbox {
         throw misconfigured(`table ${this.#prefix}_${table} must have the column id as its primary key`);
       }
     }
+    this.#durability.report(await db.query(this.#sql("check_durability")));
     this.#checked = true;
   }
 
@@ -105,8 +109,8 @@ export class SqlInbox {
    * and its duplicates return the result as it was stored in JSON.
    *
    * The key and the function's changes share a savepoint, so an error rolls back both. The call never
-   * commits or retries. Acknowledge the message only after your commit succeeds, even if it is a
-   * duplicate or stale: that commit waits for any synchronous replica.
+   * commits or retries. Acknowledge or dead-letter the message only after your commit succeeds, even
+   * if `fn` did not run: that commit waits for any synchronous replica.
    */
   once<C extends SqlClient & { totalCount?: never }, T>(
     client: C,
@@ -292,6 +296,7 @@ function toMessage(consumer: Buffer, key: unknown, options: unknown): Message {
   const body = optional("body", fields.body, toBytes);
   const fingerprint = optional("fingerprint", fields.fingerprint, toBytes);
   const content = fingerprint?.length ? fingerprint : (body ?? "");
+  const isRaw = fields.fingerprint instanceof RawFingerprint;
   const entity = optional("entity", fields.entity, toName);
   const sequence = optional("sequence", fields.sequence, checkUint64)?.toString().padStart(20, "0");
   if (!entity !== !sequence) throw invalid("set both entity and sequence, or neither");
@@ -299,7 +304,7 @@ function toMessage(consumer: Buffer, key: unknown, options: unknown): Message {
   return {
     id: rowId(consumer, name),
     key: name,
-    fingerprint: createHash("sha256").update(content).digest(),
+    fingerprint: isRaw ? Buffer.from(content) : createHash("sha256").update(content).digest(),
     token: randomBytes(16),
     entity: entity && sequence ? { id: rowId(consumer, entity), name: entity, sequence } : undefined,
   };

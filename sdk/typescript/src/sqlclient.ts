@@ -1,6 +1,7 @@
 // Finds the node-postgres client behind what the caller passes to the SQL inbox or outbox.
 
 import { errorFor, invalid } from "./errors.js";
+import { type Drizzle, DrizzleClient } from "./sqldrizzle.js";
 import { typeName } from "./validate.js";
 
 /** The part of a node-postgres client or pool that the inbox and outbox use. */
@@ -57,7 +58,7 @@ const knexClients = new WeakMap<Knex, SqlClient>();
 export function toClient(db: unknown): SqlClient {
   if (isKnex(db)) return fromKnex(db);
   const drizzle = drizzleDriver(db);
-  if (drizzle === "NodePg") return property(property(db, "session"), "client") as SqlClient;
+  if (drizzle === "NodePg") return new DrizzleClient(db as Drizzle);
   if (drizzle) throw unsupported(`Drizzle's ${drizzle} driver`);
   for (const [name, library] of UNSUPPORTED) if (property(db, name)) throw unsupported(library);
   if (typeof property(db, "query") === "function") return db as SqlClient;
@@ -71,8 +72,15 @@ export function toTransaction(db: unknown): SqlClient {
     const kind = isKnex(db) ? "Knex instance" : "Drizzle database";
     throw invalid(`a ${kind} is not a transaction; pass the object that its transaction method provides`);
   }
-  if ("totalCount" in client) throw invalid("a Pool is not a transaction; use pool.connect(), and query BEGIN");
+  if ("totalCount" in connectionOf(client)) {
+    throw invalid("a Pool is not a transaction; use pool.connect(), and query BEGIN");
+  }
   return client;
+}
+
+/** Returns an object that is the same for all calls in one transaction. */
+export function connectionOf(client: SqlClient): SqlClient {
+  return client instanceof DrizzleClient ? client.connection : client;
 }
 
 export function explainNoTransaction(error: unknown): never {

@@ -5,7 +5,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { setTimeout } from "node:timers/promises";
 
 import { invalid } from "./errors.js";
-import type { SqlClient } from "./sqlclient.js";
+import { connectionOf, type SqlClient } from "./sqlclient.js";
 
 const OVERLAP_MS = 30_000;
 
@@ -19,7 +19,8 @@ const enclosingCalls = new AsyncLocalStorage<Call[]>();
 
 /** Runs `work` at once, unless the client is in use by a call that does not enclose this one. */
 export async function unlessBusy<T>(client: SqlClient, work: () => Promise<T>): Promise<T> {
-  const other = [...(runningCalls.get(client) ?? [])].find((call) => !enclosingCalls.getStore()?.includes(call));
+  const running = runningCalls.get(connectionOf(client)) ?? [];
+  const other = [...running].find((call) => !enclosingCalls.getStore()?.includes(call));
   if (!other) return work();
   // The error makes the caller roll back, after which the other call would run outside the transaction.
   // The wait has a limit, because the other call may be waiting for this one.
@@ -31,8 +32,8 @@ export async function unlessBusy<T>(client: SqlClient, work: () => Promise<T>): 
 export function exclusively<T>(client: SqlClient, work: () => Promise<T>): Promise<T> {
   return unlessBusy(client, () => {
     const call: Call = {};
-    const running = runningCalls.get(client) ?? new Set();
-    runningCalls.set(client, running.add(call));
+    const running = runningCalls.get(connectionOf(client)) ?? new Set();
+    runningCalls.set(connectionOf(client), running.add(call));
     const enclosing = [...(enclosingCalls.getStore() ?? []), call];
     return (call.result = enclosingCalls.run(enclosing, work).finally(() => running.delete(call)));
   });

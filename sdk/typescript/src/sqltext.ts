@@ -66,4 +66,6 @@ RETURNING token, last_sequence`,
 WHERE i.indrelid = to_regclass('{table}') AND i.indisprimary AND i.indimmediate AND i.indnkeyatts = 1 AND a.attname = 'id'`,
   check_engine: `SELECT COUNT(*) FROM pg_class WHERE oid = to_regclass('{table}') AND relpersistence = 'p'`,
   check_exists: `SELECT COUNT(*) FROM pg_tables WHERE schemaname = current_schema() AND tablename = '{table}'`,
+  check_durability: `SELECT concat_ws(' and ', CASE current_setting('fsync', true) WHEN 'off' THEN 'fsync = on' END,
+  CASE current_setting('synchronous_commit', true) WHEN 'off' THEN 'synchronous_commit = on' END) AS remedy`,
 };

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { mock } from "node:test";
 
-import { Declined, GiveUp, InProgressError, LeaseLostError, NotSent, SqlInbox } from "kvonce";
+import { Declined, GiveUp, InProgressError, LeaseLostError, NotSent, RawFingerprint, SqlInbox } from "kvonce";
 
 import {
   aborted,
@@ -186,6 +186,7 @@ timedTest("a fingerprint, or a body too large to send, is hashed", async () => {
   for (const [options, body, fingerprint] of [
     [{ body: "b" }, "b", undefined],
     [{ body: "b", fingerprint: "f" }, "b", sha256("f")],
+    [{ body: "b", fingerprint: new RawFingerprint("f") }, "b", "66"],
     [{ body: large }, undefined, sha256(large)],
     [{ body: large, fingerprint: "f" }, undefined, sha256("f")],
   ]) {

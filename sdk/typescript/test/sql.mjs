@@ -305,6 +305,8 @@ test("the recipe", async (t) => {
   const queries = t.mock.method(pg.Client.prototype, "query");
   assert.equal(await receive("ts-2", 2), null);
   assert.equal(queries.mock.calls.at(-1).arguments[0], "COMMIT");
+  await assert.rejects(receive("ts-1", 1, 999), { code: "CONFLICT" });
+  assert.equal(queries.mock.calls.at(-1).arguments[0], "COMMIT");
   queries.mock.restore();
 
   // The connection is lost while the commit waits for a lock.

@@ -32,6 +32,48 @@ for (const [name, db] of Object.entries({ knex, drizzle: drizzle(pool) })) {
     t.after(() => recipe.db.destroy?.() ?? recipe.db.$client.end());
     await Promise.all([1, 2, 3].map(() => recipe.receive(JSON.stringify({ id: name, amount: 5 }))));
     assert.deepEqual(await effects(), [5]);
+
+    // Only a commit waits for a standby, so one must precede a dead letter.
+    const queries = t.mock.method(pg.Client.prototype, "query");
+    await assert.rejects(recipe.receive(JSON.stringify({ id: name, amount: 6 })), { code: "CONFLICT" });
+    assert.match(queries.mock.calls.at(-1).arguments[0].text, /^commit/i);
+  });
+
+  test(`${name}: a late call does not join the connection's next transaction`, async () => {
+    const late = await db.transaction(async (tx) => [tx, ...(await tx.transaction(async (nested) => [nested]))]);
+    await assert.rejects(db.transaction(async (tx) => late.push(tx) && assert.fail("undone")), /undone/);
+    await db.transaction(async (next) => {
+      for (const tx of late) {
+        await assert.rejects(outbox.add(tx, { key: "late", topic: "t" }), invalid(/not in a transaction/));
+        await assert.rejects(inbox.once(tx, "late", effect(1)), invalid(/not in a transaction/));
+      }
+      await outbox.add(next, { key: "next", topic: "t" });
+    });
+    assert.deepEqual(await column("SELECT event_key FROM builders_out_events"), ["next"]);
+  });
+
+  test(`${name}: a function that outlives its transaction does not abort the next one`, async () => {
+    let call;
+    const finish = await db.transaction(
+      (tx) => new Promise((started) => (call = inbox.once(tx, "k", () => new Promise(started)))),
+    );
+    await db.transaction(async (next) => {
+      finish();
+      await assert.rejects(call, { code: "HANDLER_FAILED", outcome: "unknown" });
+      await effect(1)(next);
+    });
+    assert.deepEqual(await effects(), [1]);
+  });
+
+  test(`${name}: an outbox warns once of unsafe durability settings`, async (t) => {
+    const warnings = t.mock.method(process, "emitWarning", () => {});
+    const count = () => warnings.mock.calls.filter((call) => /set fsync = on$/.test(call.arguments[0])).length;
+    const uses = [(box) => box.check(db), (box) => db.transaction((tx) => box.add(tx, { key: "k", topic: "t" }))];
+    for (const [i, use] of uses.entries()) {
+      const box = new SqlOutbox("postgres", "events", { tablePrefix: "builders_out" });
+      await Promise.all([use(box), use(box)]);
+      assert.equal(count(), i + 1);
+    }
   });
 
   test(`${name}: a key is undone with its effect`, async () => {

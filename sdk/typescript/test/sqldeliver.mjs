@@ -1,12 +1,13 @@
 // Passes the messages in its argument to the SQL inbox, and prints each result or error code.
 
-import { SqlInbox } from "kvonce";
+import * as kvonce from "kvonce"; // Older releases lack RawFingerprint.
 import pg from "pg";
 
-const inbox = new SqlInbox("postgres", "payments", { tablePrefix: "shared" });
+const inbox = new kvonce.SqlInbox("postgres", "payments", { tablePrefix: "shared" });
 const client = new pg.Client();
 await client.connect();
-for (const { key, ...options } of JSON.parse(process.argv.at(-1))) {
+for (const { key, raw, ...options } of JSON.parse(process.argv.at(-1))) {
+  if (raw) options.fingerprint = new kvonce.RawFingerprint(raw);
   await client.query("BEGIN");
   const delivery = inbox.once(client, key, () => ({ by: "typescript é" }), options);
   console.log(await delivery.then(JSON.stringify, (error) => error.code));

@@ -21,8 +21,8 @@ var dialect, driver, dsn = sqlinbox.Postgres, "pgx", ""
 
 func main() {
 	var messages []struct {
-		Key, Body, Entity string
-		Sequence          uint64
+		Key, Body, Entity, Raw string
+		Sequence               uint64
 	}
 	check(json.Unmarshal([]byte(os.Args[1]), &messages))
 	ctx, prefix := context.Background(), sqlinbox.WithTablePrefix("shared")
@@ -34,7 +34,8 @@ func main() {
 	for _, m := range messages {
 		tx, err := db.Begin()
 		check(err)
-		message := consume.Message{Key: m.Key, Body: []byte(m.Body), Entity: m.Entity, Sequence: m.Sequence}
+		message := consume.Message{Key: m.Key, Body: []byte(m.Body), Entity: m.Entity, Sequence: m.Sequence,
+			Fingerprint: []byte(m.Raw)}
 		receipt, err := inbox.Once(ctx, tx, message, func(context.Context, *sql.Tx, consume.Message) ([]byte, error) {
 			return []byte(`{"by":"go é"}`), nil
 		})

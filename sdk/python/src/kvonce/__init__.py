@@ -28,6 +28,7 @@ from ._errors import (
     idempotency_key_of,
 )
 from ._events import ConsistentListing, Event, EventType, WatchBatch
+from ._fingerprint import RawFingerprint
 from ._lease import Attempt, current_attempt
 from ._lifetime import Lifetime
 from ._message import OnceOptions
@@ -80,6 +81,7 @@ __all__ = [
     "OutboxStatus",
     "Outcome",
     "OutcomeUnknownError",
+    "RawFingerprint",
     "Receipt",
     "ResultUnavailableError",
     "Serializer",

@@ -139,10 +139,12 @@ class SqlOutbox(SqlTables):
             await session.require_transaction()
             session.flush()  # IDs follow commit order only if the caller's row lock precedes the insert.
             await self._rows.execute(session, "add", *values, event.body)
+            await self._check_durability(session)  # After a read, SQLite would not wait for the write lock.
 
         return insert
 
     async def _status(self, session: Session) -> OutboxStatus:
+        self._warn_of_commit(session, "status")
         async with session.transaction():
             return await self._rows.status(session)
 

@@ -19,6 +19,7 @@ from ._errors import (
     UncertainError,
     invalid,
 )
+from ._fingerprint import RawFingerprint
 from ._handler import check_finished, check_function
 from ._nesting import Nesting, handler_error, mark_handled
 from ._result import Codec, Serializer
@@ -75,12 +76,12 @@ class SqlInbox(SqlTables):
         """Run `fn(connection)` in the connection's open transaction, unless the key is recorded.
 
         The key and the function's changes share a savepoint, so an exception rolls back both. The
-        call never commits or retries. Acknowledge the message only after your commit succeeds, even
-        if it is a duplicate or stale: that commit waits for any synchronous replica.
+        call never commits or retries. Acknowledge or dead-letter the message only after your commit
+        succeeds, even if `fn` did not run: that commit waits for any synchronous replica.
 
         Args:
             body: The content. A different message with the same key raises ConflictError.
-            fingerprint: Data to compare instead of the body.
+            fingerprint: Data to compare instead of the body. It is hashed, unless it is a RawFingerprint.
             entity: What the message changes. It requires `sequence`.
             sequence: The message is STALE unless this exceeds the entity's last applied sequence.
             result_type: The type of the result, in place of the function's return annotation.
@@ -139,13 +140,18 @@ class SqlInbox(SqlTables):
         except _DuplicateError as duplicate:
             stored = duplicate.result
             await self._confirm(session, record)
+        except _RejectedError as rejected:
+            await self._confirm_rejection(session, record)
+            raise rejected.error from None
         if stored is None:  # This is raised outside the savepoint, so that the caller can commit the record.
             raise _stale()
         return codec.decode(stored, replayed=True) if stored else None  # A Go handler may return no result.
 
     async def _cleanup(self, session: Session) -> int:
+        self._warn_of_commit(session, "cleanup")
         if not self._checked:
-            await self._check_and_commit(session)
+            async with session.transaction():
+                await self._check(session)
         return sum([await self._clean_table(session, table) for table in _TABLES])
 
     async def _clean_table(self, session: Session, table: str) -> int:
@@ -168,15 +174,16 @@ class SqlInbox(SqlTables):
         if token == record.token:
             return
         if fingerprint != record.fingerprint:
-            raise ConflictError("a different message has the same key", "CONFLICT", "not_applied", action="dead_letter")
+            text = "a different message has the same key"
+            raise _RejectedError(ConflictError(text, "CONFLICT", "not_applied", action="dead_letter"))
         if state in (b"done", b"stale"):
             raise _DuplicateError(result if state == b"done" else None)
         if state == b"dead":
             text = f"the message was rejected permanently: {result.decode(errors='replace')}"
-            raise KvonceError(text, "DEAD", "not_applied", action="dead_letter")
+            raise _RejectedError(KvonceError(text, "DEAD", "not_applied", action="dead_letter"))
         if state != b"released":
             text = "a function committed before it finished, so the message may be partly applied"
-            raise UncertainError(text, "UNCERTAIN", "unknown")
+            raise _RejectedError(UncertainError(text, "UNCERTAIN", "unknown"))
         await session.execute(self._sql["reclaim"], record.token, self._retention_ms, record.id)
         if record.entity:  # An uncertain attempt may have advanced it, which must not make this one stale.
             await session.execute(self._sql["reclaim_entity"], record.token, record.entity_id, token)
@@ -188,6 +195,13 @@ class SqlInbox(SqlTables):
         """
         if self._dialect == "mysql":
             await session.execute(self._sql["confirm"], record.token, record.id)
+
+    async def _confirm_rejection(self, session: Session, record: "_Record") -> None:
+        """Like `_confirm`, but restore the row's token, which it needs if it is readmitted."""
+        if self._dialect == "mysql":  # The rollback may have unlocked the row, so it is read again.
+            for token, *_ in await session.rows(self._sql["claim_read"], record.id):
+                await self._confirm(session, record)
+                await session.execute(self._sql["confirm"], token, record.id)
 
     async def _advance(self, session: Session, record: "_Record") -> bool:
         """Lock the message's entity and advance its sequence. Return False if the message is stale."""
@@ -225,12 +239,11 @@ class _Record:
     def __init__(
         self, consumer: bytes, key: object, body: object, fingerprint: object, entity: object, sequence: object
     ) -> None:
-        content = body if fingerprint is None else to_bytes("fingerprint", fingerprint) or body
         if (entity is None) != (sequence is None):
             raise invalid("pass both entity and sequence, or neither")
         self.key = _to_name("key", key, 4096)
         self.id = _row_id(consumer, self.key)
-        self.fingerprint = hashlib.sha256(b"" if content is None else to_bytes("body or fingerprint", content)).digest()
+        self.fingerprint = _to_fingerprint(body, fingerprint)
         self.entity = b"" if entity is None else _to_name("entity", entity, 4096)
         self.entity_id = _row_id(consumer, self.entity)
         self.sequence = "" if sequence is None else f"{to_integer('sequence', sequence, 0, 2**64 - 1):020d}"
@@ -242,6 +255,20 @@ class _DuplicateError(Exception):
 
     def __init__(self, result: bytes | None) -> None:
         self.result = result
+
+
+class _RejectedError(Exception):
+    """Rolls back the savepoint of a call whose message's row prevents it from running."""
+
+    def __init__(self, error: KvonceError) -> None:
+        self.error = error
+
+
+def _to_fingerprint(body: object, fingerprint: object) -> bytes:
+    if isinstance(fingerprint, RawFingerprint):
+        return bytes(fingerprint)
+    content = body if fingerprint is None else to_bytes("fingerprint", fingerprint) or body
+    return hashlib.sha256(b"" if content is None else to_bytes("body or fingerprint", content)).digest()
 
 
 def _to_name(name: str, data: object, limit: int) -> bytes:

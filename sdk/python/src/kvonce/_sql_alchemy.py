@@ -67,6 +67,14 @@ def flush(owner: Any) -> None:
             session.flush()
 
 
+def has_begun(owner: Any) -> bool:
+    return bool((owner() if callable(owner) else owner).in_transaction())
+
+
+def has_unflushed_objects(owner: Any) -> bool:
+    return any(getattr(owner, name, None) for name in ("new", "dirty", "deleted"))
+
+
 def _find_sessions(owner: Any) -> list[Any]:
     """Return the Session that is the owner, or those that use it or are bound to it."""
     if not hasattr(owner, "exec_driver_sql"):

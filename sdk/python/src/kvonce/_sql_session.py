@@ -13,7 +13,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppres
 from typing import Any, Protocol, TypeVar
 
 from ._errors import HandlerError, KvonceError, OutcomeUnknownError, UnavailableError, invalid
-from ._sql_alchemy import SqlAlchemyCursor, flush, nested_transaction
+from ._sql_alchemy import SqlAlchemyCursor, flush, has_begun, has_unflushed_objects, nested_transaction
 from ._sql_watcher import calls
 
 T = TypeVar("T")
@@ -21,6 +21,8 @@ Work = Callable[["Session"], Coroutine[Any, Any, T]]
 
 # After a deadlock, a serialization failure or the loss of its savepoint, a call's changes can no longer be committed.
 _ENDED = re.compile(r"\[(40001|40P01|1213|25P01|3B001|1305)\]|\[None\] no such savepoint")
+_MYSQL_IN_TRANSACTION = 1
+_LIBPQ_IN_TRANSACTION = 2
 
 
 class SqlConnection(Protocol):
@@ -90,6 +92,14 @@ class Session:
 
     def transaction(self) -> AbstractAsyncContextManager[None]:
         return self._atomic() if self._is_django else self._transaction()
+
+    def would_commit_callers_work(self) -> bool:
+        """Report whether `transaction` would commit a transaction that the caller has begun."""
+        if not self._is_sqlalchemy:
+            return not self._is_django and _in_transaction(self._connection)
+        if has_unflushed_objects(self._connection):
+            return True
+        return has_begun(self._connection) and _in_transaction(self._cursor.connection().connection.driver_connection)
 
     async def use_read_committed(self) -> None:
         """Set the level of MySQL's next transaction, which is possible only between transactions."""
@@ -191,6 +201,17 @@ class Session:
             if describe(error).startswith(("[25P01]", "[1305]")):
                 raise _outside("begin one, or turn autocommit off") from error
             raise
+
+
+def _in_transaction(driver: Any) -> bool:
+    """DB-API has no such call, so the result is False for an unknown driver."""
+    if hasattr(driver, "is_in_transaction"):  # asyncpg
+        return bool(driver.is_in_transaction())
+    if hasattr(driver, "server_status"):  # PyMySQL
+        return bool(driver.server_status & _MYSQL_IN_TRANSACTION)
+    if hasattr(driver, "total_changes"):  # With autocommit=False, sqlite3 always has a transaction.
+        return bool(getattr(driver, "in_transaction", False)) and getattr(driver, "autocommit", None) is not False
+    return getattr(getattr(driver, "info", None), "transaction_status", None) == _LIBPQ_IN_TRANSACTION
 
 
 def run_blocking(connection: Any, dialect: str, work: Work[T]) -> T:

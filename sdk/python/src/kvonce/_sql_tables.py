@@ -1,11 +1,13 @@
 """Creates and checks the tables of the SQL inbox and outbox."""
 
+import logging
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Literal
 
+from ._encoding import to_bytes
 from ._errors import AuthError, InvalidArgumentError, invalid
 from ._sql_async import AsyncSqlConnection, run_async
 from ._sql_session import Session, SqlAlchemyConnection, SqlConnection, describe, run_blocking
@@ -13,6 +15,10 @@ from ._sql_watcher import start_watcher
 
 SqlDialect = Literal["postgres", "mysql", "sqlite"]
 
+_log = logging.getLogger("kvonce")
+
+_NOT_DURABLE = "a crash can lose committed messages, because the database does not sync each commit; set %s"
+_COMMITS = "%s commits the open transaction, including your own changes; commit first, or pass another connection"
 _SCHEMA_VERSION = 1
 _DENIED = re.compile(r"\[(42501|1044|1142|1143|1370)\]|readonly database|not authorized")
 _MISCONFIGURED = re.compile(r"\[(42...|3F000|1046|1054|1064|1146|1305)\]|no such |syntax error|unrecognized token")
@@ -30,6 +36,8 @@ class SqlTables(ABC):
         self._prefix = table_prefix
         self._sql = {name: text.replace(default_prefix, table_prefix) for name, text in statements[dialect].items()}
         self._checked = False
+        self._durability_checked = False
+        self._warned_calls: set[str] = set()
         start_watcher()
 
     def schema(self) -> str:
@@ -53,6 +61,7 @@ class SqlTables(ABC):
         await run_async(connection, self._dialect, self._check_and_commit)
 
     async def _create_schema(self, session: Session) -> None:
+        self._warn_of_commit(session, "create_schema")
         if self._dialect == "postgres":
             # Concurrent CREATE TABLE IF NOT EXISTS statements can fail, and asyncpg takes one statement at a time.
             statements = [f"DO $$ BEGIN PERFORM pg_advisory_xact_lock(7742362191276172133);\n{self.schema()}\nEND $$"]
@@ -75,7 +84,13 @@ class SqlTables(ABC):
                 return False
             raise
 
+    def _warn_of_commit(self, session: Session, call: str) -> None:
+        if call not in self._warned_calls and session.would_commit_callers_work():
+            self._warned_calls.add(call)
+            _log.warning(_COMMITS, call)
+
     async def _check_and_commit(self, session: Session) -> None:
+        self._warn_of_commit(session, "check")
         async with session.transaction():
             await self._check(session)
 
@@ -92,7 +107,22 @@ class SqlTables(ABC):
         if version != _SCHEMA_VERSION:
             raise misconfigured(f"the tables have schema version {version}, but this client needs {_SCHEMA_VERSION}")
         await self._check_tables(session)
+        await self._check_durability(session)
         self._checked = True
+
+    async def _check_durability(self, session: Session) -> None:
+        if self._durability_checked:
+            return
+        self._durability_checked = True
+        try:
+            [remedy] = await session.query(self._sql["check_durability"])
+        except Exception:
+            if self._dialect != "postgres":  # A proxy or an authorizer may hide the settings.
+                return
+            self._durability_checked = False
+            raise  # An outage or a cancellation has aborted the transaction, which the caller must know.
+        if remedy:
+            _log.warning(_NOT_DURABLE, to_bytes("a column", remedy).decode())
 
     async def _check_table(self, session: Session, table: str) -> None:
         with explained(f"table {table} must exist and allow SELECT, INSERT, UPDATE and DELETE"):

@@ -68,6 +68,8 @@ RETURNING token, last_sequence""",
 WHERE i.indrelid = to_regclass('{table}') AND i.indisprimary AND i.indimmediate AND i.indnkeyatts = 1 AND a.attname = 'id'""",
         "check_engine": """SELECT COUNT(*) FROM pg_class WHERE oid = to_regclass('{table}') AND relpersistence = 'p'""",
         "check_exists": """SELECT COUNT(*) FROM pg_tables WHERE schemaname = current_schema() AND tablename = '{table}'""",
+        "check_durability": """SELECT concat_ws(' and ', CASE current_setting('fsync', true) WHEN 'off' THEN 'fsync = on' END,
+  CASE current_setting('synchronous_commit', true) WHEN 'off' THEN 'synchronous_commit = on' END) AS remedy""",
     },
     "mysql": {
         "schema": """-- The kvonce SQL inbox for MySQL and MariaDB, schema version 1. Times are Unix times in milliseconds.
@@ -138,6 +140,8 @@ WHERE table_schema = DATABASE() AND table_name = '{table}' AND index_name = 'PRI
         "check_engine": """SELECT COUNT(*) FROM information_schema.tables
 WHERE table_schema = DATABASE() AND table_name = '{table}' AND engine = 'InnoDB'""",
         "check_exists": """SELECT COUNT(*) + 1 FROM {table} WHERE 1 = 0""",
+        "check_durability": """SELECT CONCAT_WS(' and ', IF(@@innodb_flush_log_at_trx_commit IN (0, 2), 'innodb_flush_log_at_trx_commit = 1', NULL),
+  IF(@@log_bin AND @@sync_binlog <> 1, 'sync_binlog = 1', NULL))""",
     },
     "sqlite": {
         "schema": """-- The kvonce SQL inbox for SQLite, schema version 1. Times are Unix times in milliseconds.
@@ -204,5 +208,9 @@ RETURNING token, last_sequence""",
         "check_engine": """SELECT COUNT(*) FROM pragma_journal_mode, pragma_database_list
 WHERE name = 'main' AND journal_mode <> 'off' AND (journal_mode <> 'memory' OR file = '')""",
         "check_exists": """SELECT COUNT(*) + 1 FROM {table} WHERE 1 = 0""",
+        "check_durability": """SELECT CASE WHEN file = '' THEN ''
+  WHEN journal_mode = 'delete' AND synchronous < 3 THEN 'PRAGMA synchronous = EXTRA'
+  WHEN synchronous < 2 THEN 'PRAGMA synchronous = FULL' ELSE '' END
+FROM pragma_synchronous, pragma_journal_mode, pragma_database_list WHERE name = 'main'""",
     },
 }

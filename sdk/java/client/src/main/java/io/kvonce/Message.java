@@ -5,6 +5,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 /** The identity and content of a message. It is immutable: each {@code with} method returns a copy. */
 public final class Message {
     private static final int MAX_KEY_BYTES = 4096;
+    private static final int MAX_FINGERPRINT_BYTES = 64;
 
     final byte[] key;
     final byte[] body;
@@ -52,6 +53,12 @@ public final class Message {
     /** Sets text to compare instead of the body. */
     public Message withFingerprint(String data) {
         return withFingerprint(Bytes.utf8("fingerprint", data));
+    }
+
+    /** Sets a fingerprint of 1 to 64 bytes that is not hashed, so it matches Go's {@code Message.Fingerprint}. */
+    public Message withRawFingerprint(byte[] fingerprint) {
+        Bytes.sized("a raw fingerprint", fingerprint, MAX_FINGERPRINT_BYTES);
+        return new Message(key, body, fingerprint.clone(), entity, sequence, correlationId);
     }
 
     /** Makes the message stale unless its sequence exceeds the last one applied for the entity. */

@@ -1,7 +1,9 @@
 package io.kvonce;
 
+import java.lang.System.Logger.Level;
 import java.sql.SQLException;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
 import javax.sql.DataSource;
 
 /** Creates and checks the tables of an inbox or an outbox. */
@@ -10,6 +12,7 @@ final class Schema {
 
     private final Statements sql;
     private final List<String> tables;
+    private final AtomicBoolean warned = new AtomicBoolean();
     private volatile boolean checked;
 
     Schema(Statements sql, List<String> tables) {
@@ -66,6 +69,7 @@ final class Schema {
                 checkTable(jdbc, table);
             }
             checkVersion(jdbc);
+            checkDurability(jdbc);
             checked = true;
         }
     }
@@ -85,6 +89,20 @@ final class Schema {
         if (jdbc.number(sql.forTable("check_engine", table)) == 0) {
             throw KvonceException.misconfigured(
                     name + " must be transactional and durable: use InnoDB, a logged table or a journal on disk");
+        }
+    }
+
+    private void checkDurability(Jdbc jdbc) throws SQLException {
+        try {
+            String remedy = jdbc.row(sql.get("check_durability"), row -> row.getString(1));
+            if (!remedy.isEmpty() && !warned.getAndSet(true)) {
+                System.getLogger("io.kvonce").log(Level.WARNING, "a crash can lose committed messages, "
+                        + "because the database does not sync each commit; set " + remedy);
+            }
+        } catch (SQLException e) { // A proxy may hide the settings. Only a lost transaction matters.
+            if (sql.dialect == Dialect.POSTGRES || sql.dialect.isTransient(e)) {
+                throw e;
+            }
         }
     }
 

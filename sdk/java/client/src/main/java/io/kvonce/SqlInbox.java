@@ -93,8 +93,8 @@ public final class SqlInbox {
      * Runs the handler in the connection's open transaction, unless the message's key is recorded.
      *
      * <p>The key and the handler's changes share a savepoint, so an exception rolls back both. The
-     * call never commits or retries. Acknowledge the message only after your commit succeeds, even
-     * if it is a duplicate or stale: that commit waits for any synchronous replica.
+     * call never commits or retries. Acknowledge or dead-letter the message only after your commit
+     * succeeds, even if the handler did not run: that commit waits for any synchronous replica.
      *
      * @throws E what the handler throws. A {@code KvonceException} concerns another call, so it
      *     becomes the cause of {@code HANDLER_FAILED}.

@@ -18,6 +18,9 @@ final class Deliver {
             for (Json m : Json.of("all", JsonParser.parse(args[0].getBytes(UTF_8))).objects("all").toList()) {
                 Message message = Message.of(m.string("key")).withBody(m.string("body"))
                         .withEntity(m.string("entity"), m.number("sequence"));
+                if (m.has("raw")) {
+                    message = message.withRawFingerprint(m.string("raw").getBytes(UTF_8));
+                }
                 try {
                     var receipt = inbox.once(connection, message, Serializer.json(), c -> Map.of("by", "java é"));
                     Object result = receipt.result();

@@ -42,9 +42,10 @@ type Consumer struct {
 	combiner *combiner      // nil unless holdsMessages is set
 	calls    *clusterCalls  // nil unless holdsMessages is set
 
-	privateKeys        bool   // set by WithPrivateKeys
-	sequenceUnset      bool   // set only in a task's own copy; see task.declareUnsetSequence
-	warnOfUnorderedGet func() // logs at most once
+	privateKeys   bool // set by WithPrivateKeys
+	sequenceUnset bool // set only in a task's own copy; see task.declareUnsetSequence
+
+	warnOfUnorderedGet, warnOfUnguardedPut func() // each logs at most once
 }
 
 // Consumer returns the consumer with the given name, which can be at most 1,024 bytes long. All
@@ -52,10 +53,10 @@ type Consumer struct {
 // independently.
 func (c *Client) Consumer(name string, options ...ConsumerOption) *Consumer {
 	consumer := &Consumer{client: c, name: name, backoff: defaultBackoff, holds: new(holds)}
-	consumer.warnOfUnorderedGet = sync.OnceFunc(func() {
-		c.config.log.Warn("Work.Get with WithExternal(0) makes a message uncertain if another handler changes the key; "+
-			"give messages that share a key the same order key, or update it without reading it", "consumer", name)
-	})
+	consumer.warnOfUnorderedGet = consumer.warningOnce("Work.Get with WithExternal(0) makes a message uncertain if " +
+		"another handler changes the key; give such messages one order key, or update the key without reading it")
+	consumer.warnOfUnguardedPut = consumer.warningOnce(
+		"a handler puts a key that it read with Client.Get, so concurrent updates can be lost; use Work.Get")
 	for _, o := range options {
 		o(consumer)
 	}
@@ -63,6 +64,10 @@ func (c *Client) Consumer(name string, options ...ConsumerOption) *Consumer {
 		c.config.log.Warn("WithExtension has no lease to renew; add WithLease or WithExternal", "consumer", name)
 	}
 	return consumer
+}
+
+func (c *Consumer) warningOnce(text string) func() {
+	return sync.OnceFunc(func() { c.logger().Warn(text) })
 }
 
 // Process atomically runs t, which may be nil, and marks the message as completed. A duplicate is

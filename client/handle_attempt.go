@@ -128,6 +128,9 @@ func (t *task) runHandler(ctx context.Context, w *Work, h Handler) *attemptFailu
 	if err := w.run(handlerCtx, t.consumer, h); err != nil {
 		return t.handlerFailure(ctx, handlerCtx, w, err)
 	}
+	if !t.ordered() && w.mayLoseUpdate() {
+		t.consumer.warnOfUnguardedPut()
+	}
 	return nil
 }
 

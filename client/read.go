@@ -74,6 +74,7 @@ func (c *Client) Get(ctx context.Context, key string, options ...ReadOption) (Ge
 	if key == "" {
 		return GetResult{}, keyEmpty("get")
 	}
+	noteRead(ctx, key)
 	o := readOptionsOf(options)
 	o.read.Kind = &kvoncev1.Read_Get{Get: &kvoncev1.Get{Key: []byte(key)}}
 	p, err := c.readPage(ctx, "get", o)

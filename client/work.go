@@ -37,7 +37,8 @@ type readSet struct {
 	// unchanged holds comparisons that require each key to still have the revision at which it was
 	// read. The revision is 0 for a key that did not exist.
 	unchanged []*kvoncev1.Compare
-	err       error // the latest read error, unless the handler's own deadline caused it
+	noted     []string // see noteRead
+	err       error    // the latest read error, unless the handler's own deadline caused it
 }
 
 var errLostRace = &Error{Op: "handle", Code: CodeCompareFailed, Outcome: NotApplied,
@@ -122,7 +123,7 @@ func (w *Work) run(ctx context.Context, c *Consumer, h Handler) (err error) {
 				c.logArgs(&w.Message, "consumer", c.name, "err", err, "stack", string(debug.Stack()))...)
 		}
 	}()
-	w.result, err = h(ctx, w)
+	w.result, err = h(context.WithValue(ctx, readSetKey{}, w.reads), w)
 	return err
 }
 

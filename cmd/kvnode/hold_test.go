@@ -5,6 +5,8 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -156,4 +158,61 @@ func TestHeldFeatureLevelKeepsTheArchivesFormat(t *testing.T) {
 	require.FileExists(t, catalog)
 	r.run(old.Node).requireExit(node.ExitDoNotRestart)
 	r.use(r.run(current), fsm.FeatureLevel)
+}
+
+func TestLevel6ChangesNothingUntilTheHoldIsReleased(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	old, err := released.Build(t.Context(), released.V050, clustertest.TempDir(t))
+	if errors.Is(err, released.ErrNoHistory) {
+		t.Skip(err)
+	}
+	require.NoError(t, err)
+	r, current := &trial{hosts: newHosts(t, 1), old: old}, clustertest.Build(t)
+	const days14, days35 = `"retention_ms":1209600000`, `"retention_ms":3024000000`
+	redeclare := func() string {
+		r.inbox("PUT", "consumer/c", "{"+days35+"}")
+		r.inbox("PUT", "consumer/c", `{"result_retention_ms":60000}`)
+		return r.inbox("GET", "consumer/c", "")
+	}
+	for _, binary := range []string{current, old.Node} {
+		p := r.run(binary, append(r.args(1), "--hold-feature-level=5")...)
+		r.use(p, 5)
+		require.Contains(t, redeclare(), days14)
+		if binary == current {
+			p.awaitOutput("an omitted period shortens")
+		}
+		p.kill()
+	}
+
+	r.use(r.run(current, "--hold-feature-level=0"), fsm.FeatureLevel)
+	require.Contains(t, redeclare(), days35)
+	r.kvclient(1, "inbox", "consumer", "c", "--entity-retention=90d")
+	r.kvclient(1, "inbox", "consumer", "c", "--retention=0", "--entity-retention=0")
+	require.Contains(t, r.inbox("GET", "consumer/c", ""), days14)
+	require.Contains(t, r.inbox("GET", "consumer/c", ""), `"entity_`+days14[1:])
+
+	r.inbox("POST", "process/c/first", `{"entity":"e","sequence":0}`)
+	for sequence := range 2 { // An explicit 0 is final.
+		require.Contains(t, r.inbox("POST", "process/c/next", fmt.Sprintf(`{"entity":"e","sequence":%d}`, sequence)), "STALE")
+	}
+
+	r.kvclient(1, "inbox", "stop", "c", "manual")
+	r.kvclient(1, "inbox", "resolve", "c", "manual", "--applied")
+	require.Contains(t, r.inbox("POST", "process/c/manual", "{}"), `"resolved":true`)
+}
+
+// inbox sends a request to the HTTP inbox, and returns the response's body.
+func (r *trial) inbox(method, path, body string) string {
+	url := "http://" + r.address(1, 0) + "/v1/inbox/" + path
+	request, err := http.NewRequestWithContext(r.t.Context(), method, url, strings.NewReader(body))
+	require.NoError(r.t, err)
+	request.Close = true // The node restarts between requests.
+	request.Header.Set("Content-Type", "application/json")
+	response, err := http.DefaultClient.Do(request)
+	require.NoError(r.t, err)
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	require.NoError(r.t, err)
+	return string(text)
 }

@@ -204,14 +204,14 @@ func TestLevel6ChangesNothingUntilTheHoldIsReleased(t *testing.T) {
 
 // inbox sends a request to the HTTP inbox, and returns the response's body.
 func (r *trial) inbox(method, path, body string) string {
-	url := "http://" + r.address(1, 0) + "/v1/inbox/" + path
+	url := "http://" + r.address(1, 200) + "/v1/inbox/" + path
 	request, err := http.NewRequestWithContext(r.t.Context(), method, url, strings.NewReader(body))
 	require.NoError(r.t, err)
 	request.Close = true // The node restarts between requests.
 	request.Header.Set("Content-Type", "application/json")
 	response, err := http.DefaultClient.Do(request)
 	require.NoError(r.t, err)
-	defer response.Body.Close()
+	defer func() { _ = response.Body.Close() }()
 	text, err := io.ReadAll(response.Body)
 	require.NoError(r.t, err)
 	return string(text)

@@ -93,7 +93,8 @@ func rollingUpgrade(ctx context.Context, r upgrading) error {
 	if err := r.awaitLevelIncrease(ctx); err != nil {
 		return err
 	}
-	if r.oldLevel >= archiveAndLocksLevel { // The release's archive becomes the first generation.
+	// An archive without generations becomes the first one.
+	if r.oldLevel >= archiveAndLocksLevel && r.oldLevel < fsm.GenerationsLevel {
 		if err := r.AwaitGenerations(ctx, fault.Sealed); err != nil {
 			return err
 		}

@@ -80,7 +80,7 @@ export function resolutions(consumer, key, message, warning) {
       label: "Result", value: "null",
       hint: "Later deliveries get this result.",
       warn: (result) => !isJSON(result) &&
-        "This is not JSON, so every later delivery to a Python or TypeScript consumer will fail. Put text in double quotes.",
+        "This is not JSON, so a consumer that expects JSON may fail on later deliveries. Put text in double quotes.",
     },
     run: (result) => resolve({ verdict: "applied", result }),
     done: `${toLine(key)} is resolved as applied.`,

@@ -6,7 +6,7 @@ import org.jspecify.annotations.Nullable;
 
 /** A cluster's response to an inbox call. The numbers are 0 unless it is a grant. */
 record Decision(String status, long fence, long attempts, long failures, long leaseMillis, boolean maybeSent,
-        byte[] result, Txn.@Nullable Result txn) {
+        byte[] result, boolean resolved, Txn.@Nullable Result txn) {
     static Decision read(HttpResponse<byte[]> response) {
         return of(Json.parse(response.body()));
     }
@@ -16,11 +16,11 @@ record Decision(String status, long fence, long attempts, long failures, long le
         if (status.equals("granted")) {
             return new Decision(status, json.number("fence"), json.number("attempts"),
                     json.has("failures") ? json.number("failures") : 0, json.number("lease_ms"),
-                    json.flag("maybe_sent"), Bytes.EMPTY, null);
+                    json.flag("maybe_sent"), Bytes.EMPTY, false, null);
         }
         boolean hasTxn = json.has("txn") && !status.equals("duplicate_result_gone");
         Txn.Result txn = hasTxn ? Txn.Result.read(json.object("txn")) : null;
-        return new Decision(status, 0, 0, 0, 0, false, json.bytes("result"), txn);
+        return new Decision(status, 0, 0, 0, 0, false, json.bytes("result"), json.flag("resolved"), txn);
     }
 
     boolean isGranted() {
@@ -47,6 +47,9 @@ record Decision(String status, long fence, long attempts, long failures, long le
 
     /** Returns the receipt for a message that was already complete. */
     <T> Receipt<T> replay(Serializer<T> serializer) {
+        if (resolved) {
+            return new Receipt<>(Receipt.Status.DUPLICATE, Results.decodeVerdict(serializer, result), txn);
+        }
         if (result.length == 0 && serializer != Results.NONE) {
             throw status.equals("duplicate_result_gone")
                     ? Results.unavailable("ANSWER_GONE", "its result has expired", null)

@@ -28,17 +28,19 @@ final class Results {
     private Results() {}
 
     static <T> Serializer<T> json(Class<T> type) {
-        return new Serializer<>() {
-            @Override
-            public byte[] encode(@Nullable T value) {
-                return Json.write(value);
-            }
+        return new JsonSerializer<>(type);
+    }
 
-            @Override
-            public @Nullable T decode(byte[] stored) {
-                return type.cast(JsonParser.parse(stored));
-            }
-        };
+    private record JsonSerializer<T>(Class<T> type) implements Serializer<T> {
+        @Override
+        public byte[] encode(@Nullable T value) {
+            return Json.write(value);
+        }
+
+        @Override
+        public @Nullable T decode(byte[] stored) {
+            return type.cast(JsonParser.parse(stored));
+        }
     }
 
     static <T> byte[] encode(Serializer<T> serializer, @Nullable T value) throws IOException {
@@ -72,6 +74,18 @@ final class Results {
         Declined declined = new Declined(rejection, replayed);
         declined.markHandled();
         throw declined;
+    }
+
+    /** Like {@link #decode}, for an operator's result, which may be plain text. */
+    static <T> @Nullable T decodeVerdict(Serializer<T> serializer, byte[] stored) {
+        try {
+            return decode(serializer, stored, true);
+        } catch (KvonceException e) {
+            if (serializer instanceof JsonSerializer<T> json && !isDeclined(stored)) {
+                return json.type.cast(new String(stored, UTF_8));
+            }
+            throw e;
+        }
     }
 
     static KvonceException unavailable(String code, String why, @Nullable Throwable cause) {

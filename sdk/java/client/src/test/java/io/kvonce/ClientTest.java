@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assertions.fail;
@@ -137,6 +138,20 @@ class ClientTest {
             assertThrows(KvonceException.class, () -> client.once("c", MESSAGE, DEFAULTS, Attempt::check));
             assertDoesNotThrow(() -> stored.get(1, TimeUnit.MINUTES), denial);
         }
+    }
+
+    @Test
+    void operatorsResultNeedNotBeJson() {
+        Supplier<String> deliver = () ->
+                client.once("c", MESSAGE, DEFAULTS, Serializer.string(), attempt -> fail()).result();
+        Map.of("paid", "paid", "42", "42", "\\'paid\\'", "paid").forEach((stored, result) -> {
+            replies.put("begin/c/m", () -> "200 {'status':'duplicate','resolved':true,'result':'" + stored + "'}");
+            assertEquals(result, deliver.get());
+        });
+        replies.put("begin/c/m", () -> "200 {'status':'duplicate','resolved':true,'result':''}");
+        assertNull(deliver.get());
+        replies.put("begin/c/m", () -> "200 {'status':'duplicate','result':'paid'}");
+        Checks.failsWith("RESULT_NOT_JSON", deliver::get);
     }
 
     @Test

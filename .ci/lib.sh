@@ -61,5 +61,14 @@ failures() {
 	grep -E -m 3 -A 2 '^\s+Error:\s' "$1" | cut -c 1-400 || true
 }
 
+# keep_results FILES... copies the reports of a successful test run to $KVONCE_TEST_RESULTS, if that
+# is set. The table of rules is checked against them.
+keep_results() {
+	[ -n "${KVONCE_TEST_RESULTS:-}" ] || return 0
+	mkdir -p "$KVONCE_TEST_RESULTS"
+	cat "$@" >"$(mktemp -p "$KVONCE_TEST_RESULTS" "${0##*/}-XXXXXX.log")"
+}
+[ -z "${KVONCE_TEST_RESULTS:-}" ] || KVONCE_TEST_RESULTS=$(realpath -m "$KVONCE_TEST_RESULTS") # steps change directory
+
 # packages PATTERN FILES... lists the packages that have a matching line.
 packages() { git grep -lE "$1" -- "${@:2}" | xargs -n1 dirname | sed 's,^,./,' | sort -u; }

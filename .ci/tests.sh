@@ -15,6 +15,7 @@ full_run() {
 		failures "$log"
 		return 1
 	fi
+	keep_results "$log"
 	grep -E '^ok' "$log"
 }
 

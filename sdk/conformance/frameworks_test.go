@@ -48,12 +48,16 @@ func TestTestingHelpers(t *testing.T) {
 
 // pytest runs the project's tests, none of which may be skipped.
 func (p project) pytest(python string) {
-	require.Regexp(p.t, `\n\d+ passed in `, p.run(python, "-m", "pytest", "--quiet", "--tb=short", "-W", "error"))
+	output := p.run(python, "-m", "pytest", "--verbose", "--tb=short", "-W", "error")
+	p.t.Log("\n" + output) // for the table of rules
+	require.Regexp(p.t, `= \d+ passed in `, output)
 }
 
 // nodeTest runs the tests in a file, none of which may be skipped.
 func (p project) nodeTest(file string) {
-	require.Regexp(p.t, `# pass [1-9]\d*\n# fail 0\n# cancelled 0\n# skipped 0\n`, p.run("node", "--test-reporter=tap", file))
+	output := p.run("node", "--test-reporter=tap", file)
+	p.t.Log("\n" + output) // for the table of rules
+	require.Regexp(p.t, `# pass [1-9]\d*\n# fail 0\n# cancelled 0\n# skipped 0\n`, output)
 }
 
 // TestRecipes runs the recipes of the frameworks and webhooks guides.

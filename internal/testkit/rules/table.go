@@ -1,0 +1,189 @@
+package main
+
+var table = []section{store, clusterInbox, sqlInbox, outbox, consumers, middleware}
+
+var (
+	languages          = []string{"Go", "Python", "TypeScript", "Java"}
+	languagesAndSpring = []string{"Go", "Python", "TypeScript", "Java", "Spring"}
+)
+
+// These cells apply to several rules.
+var (
+	javaHasNoWatches = no("The Java client has no watches, locks or consistent listings.")
+	noImport         = times(5, no("There is no import or export. Keep the old deduplicator until its keys expire."))
+	noLoop           = no("These SDKs have no consumer loop. Your own loop decides when to retry, acknowledge " +
+		"or dead-letter a message, so turn off your library's automatic commits.")
+	springUsesJava       = untested("The starter leaves this to the Java client, and no test checks it through a listener.")
+	noAmbientTransaction = no("The client cannot see your database transactions. " +
+		"Use the [SQL inbox](../sql/inbox.md) for work that must commit with one.")
+	onlyMariaDB          = untested("The tests of the MySQL dialect run on MariaDB.")
+	onlyPostgres         = no("The TypeScript SDK has only PostgreSQL's statements.")
+	springCountsInMemory = no("The starter counts failures in memory.")
+
+	springSideEffect  = junit("neverRepeatsAFailedSideEffectUntilAnOperatorAllowsIt")
+	springDeadLetters = junit("skipsDuplicatesAndDeadLettersPoisonUntilAReplay")
+)
+
+var store = section{
+	"The store",
+	"Outside Go, the first three rules describe a session. Spring applications use the Java client.",
+	languages,
+	[]rule{
+		row("A write is applied once, even if its response is lost.",
+			goClient("TestRetryAfterLostResponseIsDeduplicated"), allSDKs("session lost responses")),
+		row("After a timeout, you can find out whether a write was applied.",
+			goClient("TestWaitReturnsResultOfTimedOutWrite"), allSDKs("session timeout")),
+		row("After a registration expires, only writes that did not run are sent again.",
+			goClient("TestExpiredClientResendsOnlyWritesThatDidNotRun"), allSDKs("session expiry in flight")),
+		row("A write with your own idempotency key, or a journal label in Go, is applied once across restarts.",
+			goClient("TestLabeledCallRunsOnce"), allSDKs("idempotency key")),
+		row("A watch resumes after a disconnect without missing a change.",
+			goClient("TestWatchYieldsOnlyWholeRevisions"), pythonAndTypeScript("watch cut connections"), javaHasNoWatches),
+		row("Locks are granted in order, with increasing fencing tokens.",
+			goClient("TestLockIsGrantedInArrivalOrder"), pythonAndTypeScript("lock queue"), javaHasNoWatches),
+		row("You can replace the token in a file without a restart.",
+			goClient("TestTokenFileIsReadAgain", "TestWritesSurviveTokenExpiryAndRenewal"), allSDKs("token rotation")),
+		row("A token for a remote host without TLS causes a warning, or an error in Go.",
+			goClient("TestTokenWithoutTLSFailsBeforeTheDeadline"), pytest("test_plaintext_token_causes_a_warning"),
+			node("a token for a remote http:// endpoint causes a warning"), junit("plaintextTokenCausesAWarning")),
+	},
+}
+
+var clusterInbox = section{
+	"The cluster's inbox",
+	"Spring means the starter in [cluster mode](../sql/spring.md#call-other-systems).",
+	languagesAndSpring,
+	[]rule{
+		row("A duplicate does not repeat a side effect.",
+			goConsumer("duplicates-external"), allSDKs("once duplicates"), springSideEffect),
+		row("A transaction whose condition fails can be recorded, so that its duplicate changes nothing.",
+			goClient("TestDuplicateOfGuardedElseBranchGetsTheOriginalResponse"), allSDKs("process rejected"), springUsesJava),
+		row("A known key with different content is a conflict.",
+			goConsumer("poison"), allSDKs("once conflict"), springSideEffect),
+		row("A failed side effect becomes uncertain, unless you declare that it is safe to repeat.",
+			goClient("TestHandleMarksMessageUncertainWhenExternalWorkFails"), allSDKs("once exception"), springSideEffect),
+		row("Retries within an idempotency window send the same key downstream.",
+			goClient("TestHandleRetriesInterruptedExternalWork"), allSDKs("once exception"),
+			junit("retriesWithinTheWindowWithOneIdempotencyKey")),
+		row("An outdated message of an entity is skipped as stale.",
+			goClient("TestHandleLogsIgnoredOptionsAndStaleMessages"),
+			times(2, no("These SDKs accept an entity only in the SQL inbox.")),
+			shared("batch entity order", "java"), springUsesJava),
+		row("Each message of a batch succeeds or fails separately.",
+			goClient("TestProcessBatchFailsMessagesSeparatelyAndKeepsEntityOrder"), allSDKs("batch"),
+			no("`@Once` rejects batch listeners at startup.")),
+		row("Calling the client inside a database transaction, as in Django or Spring, causes a warning.",
+			noAmbientTransaction, pytest("test_once_inside_a_transaction_causes_one_warning_per_consumer"),
+			noAmbientTransaction, times(2, junit("warnsOnceInsideATransactionThatCanRollBack"))),
+		row("You can declare a consumer's retention, and from feature level 6, omitting it later does not shorten it.",
+			goClient("TestOmittedRetentionIsKeptOrItsLossIsLogged"),
+			times(4, no("The SDKs have no administrative calls. Use `kvclient` or the HTTP API."))),
+		row("If an operator resolves a message with a plain-text result, its duplicates succeed.",
+			passes("client/idempotent", "TestCrashAfterSideEffectLeavesRequestUncertain"),
+			pytest("test_an_operators_result_need_not_be_json"), node("an operator's result need not be JSON"),
+			no("A JSON serializer cannot read it, so the call throws `RESULT_NOT_JSON`, whose action is `ACK`."),
+			springUsesJava),
+		row("You can import and export processed keys.", noImport),
+	},
+}
+
+var sqlInbox = section{
+	"The SQL inbox",
+	"Spring means `@Once` in its default [SQL mode](../sql/spring.md).",
+	languagesAndSpring,
+	[]rule{
+		row("A duplicate is skipped, and a known key with different content is a conflict.",
+			goSQL("TestOnceReturnsTheStoredResult"), pytest("test_conflicts"), node("conflicts"),
+			junit("duplicatesGetTheStoredResultAndOtherContentConflicts"), springDeadLetters),
+		row("A failed handler's changes are undone together with its key.",
+			goSQL("TestOnceUndoesOnlyItsOwnChanges"), pytest("test_a_caught_exception_undoes_only_the_key_and_its_effect"),
+			node("${name} undoes only the key and its effect"), junit("anyThrowableUndoesOnlyItsOwnCall"),
+			junit("rollsBackTheKeyWithTheChanges")),
+		row("An outdated message of an entity is skipped as stale.",
+			goSQL("TestStaleMessagesAreDropped"), pytest("test_stale_messages"), node("stale messages"),
+			junit("sequencesMustIncrease"), junit("evaluatesExpressionsAndNeedsNoTransactional")),
+		row("It works on MariaDB and SQLite as well as on PostgreSQL.",
+			goSQL("TestOnceReturnsTheStoredResult/mysql", "TestOnceReturnsTheStoredResult/sqlite"),
+			pytest("test_duplicates_get_the_stored_result"), onlyPostgres,
+			passes(sharedSuite, "TestSQLInbox/java/mysql", "TestSQLInbox/java/sqlite"), springUsesJava),
+		row("It works on MySQL.",
+			times(2, onlyMariaDB), onlyPostgres, times(2, onlyMariaDB)),
+		row("It shares a transaction with an ORM, such as GORM, SQLAlchemy or JPA.",
+			passes("examples/drivers", "TestRowKeyAndEventCommitTogether"),
+			pytest("test_a_session_keeps_each_key_with_its_rows"),
+			no("The SDK accepts Knex and Drizzle, but has no adapter for TypeORM, Sequelize, Kysely or Prisma."),
+			untested("The inbox takes a JDBC connection, which you must get from your ORM."),
+			junit("sharesTheConnectionWithJpaAndNoticesFlushErrors")),
+		row("You can import and export processed keys.", noImport),
+	},
+}
+
+var outbox = section{
+	"The outbox",
+	"Spring applications use Java's [outbox](../sql/outbox.md). The starter does not configure it or run a relay.",
+	languages,
+	[]rule{
+		row("An event is published only if its transaction commits.",
+			goSQL("TestOutboxEventSharesTheFateOfItsMessage"),
+			pytest("test_exactly_the_valid_committed_events_arrive_unchanged"),
+			node("exactly the valid, committed events arrive unchanged"), junit("publishesOnlyItsOwnCommittedEvents")),
+		row("Events wait in order behind a failing one, while other order keys continue.",
+			goSQL("TestOutboxFailureBlocksOnlyItsOrderKey"), pytest("test_a_failing_or_hanging_event_blocks_only_its_key"),
+			node("a failing or hanging event blocks only its key"),
+			junit("failingHungAndDamagedEventsBlockOnlyTheirOrderKeys")),
+		row("Large backlogs of a few order keys do not delay the others.",
+			times(4, no("The relay reads the oldest events first, so a few busy keys can fill every batch."))),
+		row("Waiting for a broker causes almost no database writes.",
+			times(4, no("The relay updates an event's row after every failed attempt."))),
+		row("Publishers that wait for the broker's confirmation are included.",
+			passes("broker/kvrabbitmq", "TestPublisher"),
+			times(3, no("You supply the function that publishes. It must fail unless the broker confirms the event."))),
+	},
+}
+
+var consumers = section{
+	"Consumers",
+	"These rules describe [Go's consumer loop](../brokers/consume.md), and Spring's listeners in SQL mode.",
+	[]string{"Go with the cluster", "Go with SQL", "Spring", "Python, TypeScript and Java"},
+	[]rule{
+		row("Killing a worker neither loses a message nor applies one twice.",
+			goConsumers("random-kills"), springConsumer("random-kills"), noLoop),
+		row("A rebalance neither loses a message nor applies one twice.",
+			goConsumers("rebalance"),
+			no("With Kafka's cooperative assignor, a rebalance during a retry can skip records."),
+			noLoop),
+		row("A message that cannot be applied is dead-lettered, and the others continue.",
+			goConsumers("poison"), springConsumer("poison"), noLoop),
+		row("You can replay dead letters after a repair.", goConsumers("replay"), springDeadLetters, noLoop),
+		row("`RetryLater` waits for a dependency without using up a message's attempts.",
+			goConsumers("outage-retry-later"), springConsumer("outage-retry-later"), noLoop),
+		row("When every message fails, a breaker treats that as an outage.",
+			goConsumers("outage-breaker"),
+			no("The starter recognizes an outage only by its [exception](../sql/spring.md#failures)."), noLoop),
+		row("Failure counts survive a restart.",
+			goClient("TestTaskFailureCountSurvivesARestart"), goSQL("TestFailuresAreCountedAcrossWorkers"),
+			springCountsInMemory, no("These SDKs store failure counts only in the cluster's inbox.")),
+		row("A message that crashes its worker is isolated.", goConsumers("crash-loop"), springCountsInMemory, noLoop),
+	},
+}
+
+var middleware = section{
+	"The middleware",
+	"The [`Idempotency-Key` middleware](../messages/middleware.md) needs a cluster. There is none for Java or Spring.",
+	[]string{"Go", "ASGI", "Express"},
+	[]rule{
+		row("A retry gets the stored response, even from a service in another language.", allMiddlewares("replay")),
+		row("A response is stored even if the caller disconnects.", allMiddlewares("disconnect")),
+		row("After an uncaught error or status 408 or 500, a retry does not run the handler by default.",
+			allMiddlewares("failures")),
+		row("The same applies to statuses 425 and 429.",
+			times(2, no("These statuses free the key and cause a warning, so that an inner rate limiter works. "+
+				"Set `StrictRefusals` or `strict_refusals` for the rule of Express.")),
+			passes(sharedSuite, "TestMiddleware/express/failures")),
+		row("A middleware that is mounted twice acts as one.", allMiddlewares("mounted twice")),
+		row("If the cluster rejects the service's token, the response is stored once access is restored.",
+			passes("client/idempotent", "TestResponseIsStoredAfterAccessIsRestored"),
+			pytest("test_a_response_is_stored_after_access_is_restored"),
+			node("a response is stored when access is restored after ${code}")),
+	},
+}

@@ -38,8 +38,9 @@ func row(text string, cells ...[]cell) rule { return rule{text, slices.Concat(ce
 
 // The following functions return one cell, unless their comments name several.
 
-func no(reason string) []cell       { return []cell{{answer: "No", reason: reason}} }
-func untested(reason string) []cell { return []cell{{answer: "Untested", reason: reason}} }
+func no(reason string) []cell            { return []cell{{answer: "No", reason: reason}} }
+func notApplicable(reason string) []cell { return []cell{{answer: "N/A", reason: reason}} }
+func untested(reason string) []cell      { return []cell{{answer: "Untested", reason: reason}} }
 
 // times repeats a cell in n columns.
 func times(n int, c []cell) []cell { return slices.Repeat(c, n) }
@@ -79,6 +80,14 @@ func pythonAndTypeScript(name string) []cell {
 // allSDKs returns the cells of Python, TypeScript and Java for a shared case.
 func allSDKs(name string) []cell {
 	return slices.Concat(pythonAndTypeScript(name), shared(name, "java"))
+}
+
+// allSQLInboxes returns the cells of Go, Python, TypeScript and Java for a shared case.
+func allSQLInboxes(name string) (cells []cell) {
+	for _, language := range []string{"go", "python", "typescript"} {
+		cells = append(cells, passes(sharedSuite, subtest("TestSQLInbox", name, language))...)
+	}
+	return append(cells, passes(sharedSuite, subtest("TestSQLInbox/java/sqlite", name, "java"))...)
 }
 
 // allMiddlewares returns the cells of Go, ASGI and Express for a shared case.

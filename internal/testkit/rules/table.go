@@ -83,7 +83,7 @@ var clusterInbox = section{
 		row("If an operator resolves a message with a plain-text result, its duplicates succeed.",
 			passes("client/idempotent", "TestCrashAfterSideEffectLeavesRequestUncertain"),
 			pytest("test_an_operators_result_need_not_be_json"), node("an operator's result need not be JSON"),
-			no("A JSON serializer cannot read it, so the call throws `RESULT_NOT_JSON`, whose action is `ACK`."),
+			junit("operatorsResultNeedNotBeJson"),
 			springUsesJava),
 		row("You can import and export processed keys.", noImport),
 	},

@@ -13,9 +13,7 @@ import (
 func testResolve(e *env) {
 	command := doctest.Blocks(e.T, "docs/operations/inbox.md", "resolve-json")[0].Text
 	args := strings.Fields(strings.NewReplacer("billing", e.unique, "'", "").Replace(command))[1:]
-	if e.driver.name != "java" { // Java always reads the result with the handler's serializer.
-		args = append(args, "--result", "charged") // Plain text replaces the documented JSON.
-	}
+	args = append(args, "--result", "charged") // Plain text replaces the documented JSON.
 	e.once(e.unique, "invoice-1", shortLived, raising("raise", "the bank timed out")).failsWith(failure{Kind: "handler"})
 	eventually(e.T, "the lease ends", func() bool { return e.cluster.message(e.T, e.unique, "invoice-1").LeaseMs == 0 })
 	eventually(e.T, "the leader accepts the verdict", func() bool {

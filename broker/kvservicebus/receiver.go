@@ -35,12 +35,13 @@ type receiver struct {
 	logger   *slog.Logger
 	backlog  atomic.Int64 // unfinished settlements and renewals
 	retrying atomic.Int64 // settlements whose first attempt failed
-	timeouts atomic.Int64 // settlements that timed out on their link, and links that stalled
+	timeouts atomic.Int64 // settlements that timed out on their link
+	// lockedUntil is when the latest lock expires, even if its message has been settled.
+	lockedUntil atomic.Pointer[time.Time]
 
-	// Only the receiving goroutine uses these fields.
+	// Only poll uses these fields.
 	losses      int       // consecutive polls that found the link dead
 	singleUntil time.Time // when batches may have several messages again
-	searchFrom  int64     // the sequence number at which findAvailable continues
 }
 
 // openReceiver returns a receiver whose first request has succeeded. The SDK connects only then.

@@ -5,20 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
-
-	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azservicebus"
 )
 
-const (
-	// stallWait is how long an idle link has to deliver a message that is known to be available.
-	stallWait = 5 * time.Second
-	// maxSearchPages limits one search, because an entity can hold many scheduled messages.
-	maxSearchPages = 10
-)
-
-var errLinkStalled = errors.New("the link delivered nothing although a message is available, so it was replaced")
+// stallWait is how soon a new link must deliver for the old one to be reported as stalled.
+const stallWait = 5 * time.Second
 
 // confirm returns a permanent error only if a new link is rejected too. The service uses the same
 // conditions when it closes a single link or connection, and a new link also gets a new token.
@@ -29,50 +20,31 @@ func (r *receiver) confirm(ctx context.Context, err error) error {
 	return cmp.Or(r.probe(ctx), fmt.Errorf("%w: %v", errLinkLost, err))
 }
 
-// receive is poll, but it also replaces a link that the service has dropped without notice. A
-// successful peek does not rule that out, because it uses the management link.
+// receive is poll, but it also replaces a link that the service may have dropped without notice. A
+// peek cannot confirm that: it uses the management link, and does not show which messages are locked.
+// So the link is replaced only if it holds no lock, which makes a needless replacement harmless.
 func (r *receiver) receive(ctx context.Context, limit int, wait time.Duration) ([]*message, error) {
 	if messages, err := r.poll(ctx, limit, wait); err != nil || len(messages) > 0 {
 		return messages, err
 	}
-	waiting, err := r.findAvailable(ctx)
-	if waiting == nil {
+	waiting, err := r.peek(ctx, 1, 1)
+	if !errors.Is(err, errUnreadable) && len(waiting) == 0 {
 		return nil, err
 	}
-	// The message may have only just arrived, and another worker may take it.
-	if messages, err := r.poll(ctx, limit, min(wait, stallWait)); err != nil || len(messages) > 0 {
-		return messages, err
+	if time.Now().Before(valueOf(r.lockedUntil.Load())) {
+		return nil, nil
 	}
-	number := valueOf(waiting.SequenceNumber)
-	next, err := r.peek(ctx, number, 1)
-	if len(next) == 0 || valueOf(next[0].SequenceNumber) != number || !isAvailable(next[0]) {
+	if err := r.link.replace(ctx); err != nil {
 		return nil, err
 	}
-	r.timeouts.Add(1) // Earlier messages can no longer be settled on their link.
-	return nil, cmp.Or(r.link.replace(ctx), errLinkStalled)
-}
-
-// findAvailable returns a message that the service should deliver, or nil. If it stops at
-// maxSearchPages, the next call continues from there.
-func (r *receiver) findAvailable(ctx context.Context) (*message, error) {
-	for range maxSearchPages {
-		page, err := r.peek(ctx, max(r.searchFrom, 1), maxBatchSize)
-		if err != nil && !errors.Is(err, errUnreadable) {
-			return nil, err
-		}
-		if r.searchFrom = 0; len(page) == 0 {
-			break
-		}
-		if i := slices.IndexFunc(page, isAvailable); i >= 0 {
-			return page[i], nil
-		}
-		r.searchFrom = valueOf(page[len(page)-1].SequenceNumber) + 1
+	messages, err := r.poll(ctx, limit, min(wait, stallWait))
+	if len(messages) > 0 {
+		r.logger.Info("replaced an idle link, and the new one delivered messages")
 	}
-	return nil, nil
+	return messages, err
 }
 
-func isAvailable(m *message) bool {
-	now := time.Now()
-	expired := valueOf(m.TimeToLive) > 0 && valueOf(m.ExpiresAt).Before(now)
-	return m.State == azservicebus.MessageStateActive && valueOf(m.LockedUntil).Before(now) && !expired
+// noteLock records a new or renewed lock.
+func (r *receiver) noteLock(duration time.Duration) {
+	r.lockedUntil.Store(new(time.Now().Add(duration)))
 }

@@ -60,33 +60,35 @@ func TestConnectionThatIsClosedAsNotAllowedIsReplaced(t *testing.T) {
 	}, func(t *testing.T, check func(*fixture)) { check(newFixture(t, servicebusdriver.Entity{})) })
 }
 
-func TestIdleLinkIsReplacedOnlyIfAMessageIsAvailable(t *testing.T) {
+func TestIdleLinkIsReplacedUnlessItHoldsALock(t *testing.T) {
 	slow.Test(t)
-	t.Parallel()
-	f := newFixture(t, servicebusdriver.Entity{LockDuration: 5 * time.Minute})
-	var log lockedbuffer.Buffer
-	source := f.source()
-	require.NoError(t, source.Open(f.ctx, consume.SourceConfig{Logger: slog.New(slog.NewTextHandler(&log, nil))}))
-	var held consume.Envelope
-	for range 15 { // more than one page of a peek
-		f.send(payment("locked"))
-		held = f.next(source)
-	}
-	envelopes, err := source.WithIdleWait(time.Second).Receive(f.ctx, 1)
-	require.NoError(t, err)
-	require.Empty(t, envelopes)
-	require.Empty(t, log.String())
+	subtests(t, map[string]bool{"holding": true, "empty": false}, func(t *testing.T, holding bool) {
+		f := newFixture(t, servicebusdriver.Entity{LockDuration: 5 * time.Minute})
+		var log lockedbuffer.Buffer
+		source := f.source().WithIdleWait(time.Second)
+		require.NoError(t, source.Open(f.ctx, consume.SourceConfig{Logger: slog.New(slog.NewTextHandler(&log, nil))}))
+		receive := func(polls int) (envelopes []consume.Envelope) {
+			for err := error(nil); len(envelopes) == 0 && polls > 0; polls-- {
+				envelopes, err = source.Receive(f.ctx, 1)
+				require.NoError(t, err)
+			}
+			return envelopes
+		}
+		if holding {
+			f.send(payment("locked"))
+			require.Len(t, receive(60), 1)
+		}
+		require.Empty(t, receive(1))
+		require.NotContains(t, log.String(), "WARN")
 
-	f.DetachSilently(queue)
-	f.send(payment("available"))
-	for polls := 10; len(envelopes) == 0 && polls > 0; polls-- {
-		envelopes, err = source.Receive(f.ctx, 1)
-		require.NoError(t, err)
-	}
-	require.Len(t, envelopes, 1)
-	require.Contains(t, log.String(), "although a message is available")
-	require.NoError(t, held.Settler.Ack(f.ctx))
-	f.requireCounts(15, 0)
+		f.DetachSilently(queue)
+		f.send(payment("available"))
+		if holding {
+			require.Empty(t, receive(2), "closing the link could lose the lock")
+			return
+		}
+		require.Len(t, receive(60), 1)
+	})
 }
 
 func TestUnreadableMessageDoesNotBlockItsBatch(t *testing.T) {

@@ -89,7 +89,7 @@ func (s *replaySource) poll(ctx context.Context, limit int) (envelopes []consume
 	// A letter whose renewal fails is received and held again.
 	_ = s.forHeld(ctx, (*settler).Heartbeat, func(h *settler) bool { return time.Until(h.hold.Until()) < h.duration/2 })
 	// Spare credit would lock the letters again when Close abandons them.
-	letters, err := s.receiver.receive(ctx, min(limit, len(s.remaining)+s.lapsed), replayWait)
+	letters, err := s.receiver.poll(ctx, min(limit, len(s.remaining)+s.lapsed), replayWait)
 	for _, letter := range letters {
 		h, number := newSettler(s.receiver, letter), valueOf(letter.SequenceNumber)
 		if !s.remaining[number] {

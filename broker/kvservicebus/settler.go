@@ -40,6 +40,7 @@ func newSettler(r *receiver, m *message) *settler {
 	// a wrong local clock.
 	duration := min(max(time.Until(valueOf(m.LockedUntil)), minLock), maxLock)
 	hold := adapter.NewOwnership().Hold(duration)
+	r.noteLock(duration)
 	return &settler{receiver: r, message: new(*m), duration: duration, hold: hold, timeouts: r.timeouts.Load()}
 }
 
@@ -54,6 +55,7 @@ func (s *settler) Heartbeat(ctx context.Context) error {
 	}
 	s.receiver.backlog.Add(1)
 	defer s.receiver.backlog.Add(-1)
+	s.receiver.noteLock(s.duration)
 	renew := func(ctx context.Context, r *sdkReceiver, m *message) error { return r.RenewMessageLock(ctx, m, nil) }
 	err := s.hold.Renew(s.duration, func() error {
 		return s.whileHeld(ctx, renew, new(*s.message)) // The SDK writes to the message.

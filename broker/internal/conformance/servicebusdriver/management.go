@@ -143,7 +143,9 @@ func (q *queue) peek(from int64, limit int32) (int32, map[string]any, *refusal) 
 	var page []any
 	size := 0
 	for _, m := range q.messages[q.position(from):] {
-		encoded := m.encode()
+		peeked := *m
+		peeked.holder = nil // As in the service, a peek does not show a lock.
+		encoded := peeked.encode()
 		if size += len(encoded); len(page) == int(min(limit, maxPeek)) || len(page) > 0 && size > maxMessageBytes/2 {
 			break
 		}

@@ -112,6 +112,12 @@ func (m *model) fillGroup(group string, skipped int) {
 	m.put(m.dead, group, "behind", labels...)
 }
 
+func (m *model) openRequeuingReplay(t *testing.T) client.Source {
+	config := m.config()
+	config.RequeueSkipped = true
+	return open(t, NewSource(config).DeadLetters())
+}
+
 func TestReplayPassesSkippedCopiesAndKeepsTheirOrderAndAge(t *testing.T) {
 	byGroup := func(envelopes []client.Envelope) map[string][]any {
 		groups := map[string][]any{}
@@ -127,14 +133,25 @@ func TestReplayPassesSkippedCopiesAndKeepsTheirOrderAndAge(t *testing.T) {
 		m.fillGroup("alice", 10)
 		m.fillGroup("bob", 23)
 		time.Sleep(time.Hour)
-		first, err := readToEnd(t, m.openReplay(t), 10)
+		first, err := readToEnd(t, m.openRequeuingReplay(t), 10)
 		require.Equal(t, io.EOF, err)
 		require.Len(t, first, 35)
-		second, err := readToEnd(t, m.openReplay(t), 3)
+		second, err := readToEnd(t, m.openRequeuingReplay(t), 3)
 		require.Equal(t, io.EOF, err)
 		require.Len(t, second, 33)
 		require.Equal(t, byGroup(first), byGroup(second))
 		m.requireVisibleDeadLetters(t, sortedKeys(second)...)
+	})
+}
+
+func TestReplayDoesNotRequeueByDefault(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newModel(true)
+		m.fillGroup("alice", 10)
+		before, _ := m.bodies(m.dead)
+		_, err := readToEnd(t, m.openReplay(t), 10)
+		require.ErrorContains(t, err, "Config.RequeueSkipped")
+		m.requireVisibleDeadLetters(t, before...)
 	})
 }
 
@@ -145,7 +162,7 @@ func TestReplayKeepsTheCopiesThatItCannotRequeue(t *testing.T) {
 			m.fillGroup("alice", 10)
 			all, _ := m.bodies(m.dead)
 			m.reject = func(action string) string { return map[string]string{denied: "AccessDenied"}[action] }
-			source := m.openReplay(t)
+			source := m.openRequeuingReplay(t)
 			_, err := readToEnd(t, source, 10)
 			require.ErrorContains(t, err, "sqs:"+denied)
 			require.NoError(t, source.Close(t.Context()))
@@ -167,7 +184,7 @@ func TestReplayReportsABlockedGroupUntilItIsCleared(t *testing.T) {
 		m.put(m.dead, "bob", "reachable")
 		for _, count := range []*int{nil, new(0)} {
 			m.dead.staleCount = count
-			_, err := readToEnd(t, m.openReplay(t), 10)
+			_, err := readToEnd(t, m.openRequeuingReplay(t), 10)
 			require.ErrorContains(t, err, "the replay is incomplete")
 			require.ErrorContains(t, err, `["alice"]`)
 			m.requireVisibleDeadLetters(t, append(slices.Repeat([]string{"skip"}, 10), "behind")...)

@@ -53,7 +53,7 @@ func (d *endDetector) check(ctx context.Context, idle time.Duration) error {
 	switch {
 	case len(d.blocked) > 0:
 		return fmt.Errorf("kvsqs: the replay is incomplete: about %d dead letters in queue %q were not reached, "+
-			"because SQS hides the rest of a message group behind %d skipped ones, and requeuing failed (%w); "+
+			"because SQS hides the rest of a message group behind %d skipped ones, which were not requeued (%w); "+
 			"replay or delete the skipped dead letters of groups such as %q, and replay again",
 			unreached, url, maxBatchSize, d.cause, d.blocked)
 	case unreached == 0:

@@ -11,7 +11,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
 
-var errOriginUnlabeled = errors.New("a copy would lose its age or origin, which its labels do not record")
+var (
+	errRequeueDisabled = errors.New("set Config.RequeueSkipped if their order may change")
+	errOriginUnlabeled = errors.New("a copy would lose its age or origin, which its labels do not record")
+)
 
 // requeue moves a turn's skipped copies to the back of their FIFO message group, which is the only
 // way to reach the copies behind them. If that fails, the group stays blocked.
@@ -19,6 +22,10 @@ func (r *replay) requeue(ctx context.Context, t *turn) {
 	group := t.blocking[0].Attributes[groupAttribute]
 	if slices.ContainsFunc(t.blocking, wouldLoseOrigin) {
 		r.end.block(group, errOriginUnlabeled)
+		return
+	}
+	if !r.source.config.RequeueSkipped {
+		r.end.block(group, errRequeueDisabled)
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, replayVisibility)

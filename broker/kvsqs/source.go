@@ -31,7 +31,7 @@ const (
 	minReceiveCount = 100
 )
 
-// Config configures a [Source]. All fields except Prepare and OrderKey are required.
+// Config configures a [Source]. All fields except Prepare, OrderKey and RequeueSkipped are required.
 type Config struct {
 	// Client accesses both queues.
 	Client *sqs.Client
@@ -48,6 +48,9 @@ type Config struct {
 	// in the order in which it received them. An empty key imposes no order. On a FIFO queue the
 	// message group takes precedence: the key applies only if a group's messages all share it.
 	OrderKey func(types.Message) string
+	// RequeueSkipped lets a replay move skipped dead letters to the back of their FIFO message group,
+	// if 10 of them hide the rest. An incomplete replay can then change their order.
+	RequeueSkipped bool
 }
 
 func (c Config) validate() error {

@@ -3,6 +3,7 @@ package kvsmq
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -15,8 +16,8 @@ const denialGrace = time.Minute
 // denials tracks how long SMQ has been denying one action. Only time can distinguish a missing
 // permission from a token that is renewed late, or from a brief denial with an unknown code.
 type denials struct {
-	mu          sync.Mutex
-	first, last time.Time
+	mu    sync.Mutex
+	first time.Time // of the denials since the last success
 }
 
 func (d *denials) isPermanent(err error) bool {
@@ -29,17 +30,16 @@ func (d *denials) isPermanent(err error) bool {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if time.Since(d.last) > denialGrace {
+	if d.first.IsZero() {
 		d.first = time.Now()
 	}
-	d.last = time.Now()
-	return d.last.Sub(d.first) > denialGrace
+	return time.Since(d.first) > denialGrace
 }
 
 func (d *denials) reset() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.last = time.Time{}
+	d.first = time.Time{}
 }
 
 // newBatcher returns a batcher that gives up on a lasting denial.
@@ -47,7 +47,7 @@ func newBatcher[T any](request func(context.Context, []T) ([]error, error), size
 	var denied denials
 	return adapter.NewBatcher(func(ctx context.Context, items []T) ([]error, error) {
 		results, err := request(ctx, items)
-		if err == nil && errors.Join(results...) == nil {
+		if err == nil && !slices.ContainsFunc(results, isPermanent) {
 			denied.reset()
 		}
 		return results, err

@@ -162,3 +162,20 @@ func TestBriefDenialsWithAnUnknownCodeAreRetried(t *testing.T) {
 		}
 	})
 }
+
+func TestDenialIsLastingAcrossRareAttempts(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.rewrite = strings.NewReplacer("AccessDenied", "Undocumented").Replace
+		f.fill("payments", 1)
+		source := f.source()
+		f.deny.Store(http.MethodDelete)
+		for range 2 {
+			ctx, cancel := context.WithTimeout(f.ctx, 30*time.Second) // as in Run
+			f.Error(f.next(source).Settler.Ack(ctx))
+			cancel()
+			time.Sleep(90 * time.Second)
+		}
+		_, err := source.Receive(f.ctx, 1)
+		f.ErrorContains(err, "RAM policy")
+	})
+}

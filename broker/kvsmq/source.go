@@ -109,7 +109,7 @@ func (s *Source) inspectQueue(ctx context.Context, name string, minBytes int) (q
 	q, err := s.config.Client.describe(ctx, name)
 	switch retention := time.Duration(q.MessageRetentionPeriod) * time.Second; {
 	case err != nil:
-		return q, adapter.RequestError(err, isPermanent)
+		return q, adapter.RequestError(err, func(err error) bool { return remedies[codeOf(err)] != "" })
 	case q.visibility() < minVisibility:
 		return q, fmt.Errorf("its VisibilityTimeout is %v; raise it to at least %v", q.visibility(), minVisibility)
 	case q.MaximumMessageSize < minBytes:

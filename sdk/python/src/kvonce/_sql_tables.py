@@ -22,6 +22,7 @@ _COMMITS = "%s commits the open transaction, including your own changes; commit 
 _SCHEMA_VERSION = 1
 _DENIED = re.compile(r"\[(42501|1044|1142|1143|1370)\]|readonly database|not authorized")
 _MISCONFIGURED = re.compile(r"\[(42...|3F000|1046|1054|1064|1146|1305)\]|no such |syntax error|unrecognized token")
+_HIDDEN_SETTING = re.compile(r"\[(1105|1193|1227|1235)\]|prohibited|authorization denied")
 
 
 class SqlTables(ABC):
@@ -116,11 +117,12 @@ class SqlTables(ABC):
         self._durability_checked = True
         try:
             [remedy] = await session.query(self._sql["check_durability"])
-        except Exception:
-            if self._dialect != "postgres":  # A proxy or an authorizer may hide the settings.
-                return
-            self._durability_checked = False
-            raise  # An outage or a cancellation has aborted the transaction, which the caller must know.
+        except Exception as error:
+            if self._dialect == "postgres":
+                self._durability_checked = False
+            elif any(hidden.search(describe(error)) for hidden in (_DENIED, _MISCONFIGURED, _HIDDEN_SETTING)):
+                return  # A proxy or an authorizer may hide the settings.
+            raise  # An outage or a cancellation may have aborted the transaction, which the caller must know.
         if remedy:
             _log.warning(_NOT_DURABLE, to_bytes("a column", remedy).decode())
 

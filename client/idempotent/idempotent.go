@@ -120,7 +120,7 @@ type contextKey struct{}
 // attempt is the per-request state that the middleware stores in the handler's context.
 type attempt struct {
 	key         string
-	rerunnable  bool
+	owner       *handler
 	nothingDone atomic.Bool
 	finished    atomic.Bool
 }
@@ -372,7 +372,7 @@ func (r *run) do(ctx context.Context, w *client.Work) ([]byte, error) {
 		return nil, client.NotSent(errAdmitTimeout)
 	}
 	defer r.timeout.Reset(clusterTimeout)
-	a := &attempt{key: downstreamKey(r.Service, w), rerunnable: r.Rerunnable}
+	a := &attempt{key: downstreamKey(r.Service, w), owner: r.handler}
 	defer a.finished.Store(true)
 	ctx = context.WithValue(ctx, r.claim, a)
 	r.grant, r.response = w.Grant, newResponse(r.writer)
@@ -408,12 +408,19 @@ func (r *run) acceptRefusal(status int) bool {
 	if slices.Contains(r.Refusals, status) {
 		return true
 	}
-	assumed := !r.StrictRefusals && (status == http.StatusTooEarly || status == http.StatusTooManyRequests)
+	assumed := slices.Contains(r.assumedRefusals(), status)
 	if assumed && !r.Rerunnable {
 		r.warnOnce(r.warn, "status %d lets a retry run the handler again, even after a side effect; "+
 			"set StrictRefusals, and list the status in Refusals only if it never follows a side effect", status)
 	}
 	return assumed
+}
+
+func (h *handler) assumedRefusals() []int {
+	if h.StrictRefusals {
+		return nil
+	}
+	return []int{http.StatusTooEarly, http.StatusTooManyRequests}
 }
 
 // notStored logs and returns the error for a failed handler that may have had side effects.

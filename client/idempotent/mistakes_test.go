@@ -2,6 +2,7 @@ package idempotent_test
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -92,6 +93,19 @@ func TestOuterInstanceCannotMakeAHandlerRerunnable(t *testing.T) {
 	require.Equal(t, http.StatusInternalServerError, s.thrice(s.Wrap(inner)))
 	require.Zero(t, handler.runs)
 	require.Equal(t, "rerun", s.retry().Body.String())
+}
+
+func TestOuterInstanceCannotAddARefusal(t *testing.T) {
+	for _, refusals := range [][]int{nil, {http.StatusTooManyRequests}} {
+		t.Run(fmt.Sprint(refusals), func(t *testing.T) {
+			s, handler := newSupervised(t), &counting{status: http.StatusTooManyRequests}
+			strict := s.Middleware
+			strict.StrictRefusals, s.Refusals = true, refusals
+			s.thrice(s.Wrap(strict.Wrap(handler)))
+			require.Contains(t, s.log.String(), "more refusals")
+			require.Zero(t, handler.runs)
+		})
+	}
 }
 
 func TestContextOfAFinishedRequestDoesNotBypassTheMiddleware(t *testing.T) {

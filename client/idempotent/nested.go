@@ -3,6 +3,7 @@ package idempotent
 import (
 	"context"
 	"net/http"
+	"slices"
 
 	"github.com/kvonce/kvonce/internal/wire/problem"
 )
@@ -18,11 +19,21 @@ func (c claim) holder(ctx context.Context) *attempt {
 	return nil
 }
 
+// rerunsMoreThan reports whether h would repeat a handler that inner would not repeat.
+func (h *handler) rerunsMoreThan(inner *handler) bool {
+	allowed := slices.Concat(inner.Refusals, inner.assumedRefusals())
+	addsRefusal := slices.ContainsFunc(slices.Concat(h.Refusals, h.assumedRefusals()), func(status int) bool {
+		return !slices.Contains(allowed, status)
+	})
+	return !inner.Rerunnable && (h.Rerunnable || addsRefusal)
+}
+
 // serveNested passes on a request that an outer instance deduplicates. The cluster would report it
 // as in progress, and the outer instance would store that response.
 func (h *handler) serveNested(w http.ResponseWriter, r *http.Request, outer *attempt, warn warnFunc) {
-	if outer.rerunnable && !h.Rerunnable {
-		warn("the middleware is mounted twice, and only the outer instance is Rerunnable; mount it once for each route")
+	if outer.owner.rerunsMoreThan(h) {
+		warn("the middleware is mounted twice, and only the outer instance is Rerunnable, or it has more refusals; " +
+			"mount it once for each route")
 		h.writeRefused(w, r, problem.Details{Status: http.StatusInternalServerError, Code: "INTERNAL",
 			Detail: "the service's idempotency middleware is misconfigured"})
 		return

@@ -65,6 +65,13 @@ def test_an_outer_instance_cannot_make_a_handler_rerunnable():
     assert server.nodes.calls() == ["begin", "abandon"]
 
 
+@pytest.mark.parametrize("outer", [{}, {"strict_refusals": True, "refusals": [429]}])
+def test_an_outer_instance_cannot_add_a_refusal(outer):
+    server = Server(Server(responding(429), strict_refusals=True).middleware, **outer)
+    with pytest.raises(ValueError, match="more refusals"):
+        server.run()
+
+
 def test_a_background_task_does_not_bypass_the_middleware():
     later = Server(None, Nodes(begin=[ok(status="duplicate", result="stored")]))
 

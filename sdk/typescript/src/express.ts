@@ -80,9 +80,16 @@ const REFERENCE = "idempotent: see "; // Go's middleware stores the response und
 const REPLAYED = "Idempotent-Replayed";
 const RAW = { encode: (stored: Buffer) => stored, decode: (stored: Uint8Array): Buffer => Buffer.from(stored) };
 
+interface Claim {
+  service: string;
+  name: PrivateKey;
+  rerunnable: boolean;
+  refusals: readonly number[];
+}
+
 const runs = new WeakMap<IncomingMessage, { attempt: Attempt; nothingDone: boolean }>();
 /** The messages under which a request runs, one for each instance of the middleware that it has passed. */
-const claims = new WeakMap<IncomingMessage, { service: string; name: PrivateKey; rerunnable: boolean }[]>();
+const claims = new WeakMap<IncomingMessage, Claim[]>();
 
 /** Returns the attempt, with the key for downstream systems, if the request has a key. */
 export function currentAttempt(req: IncomingMessage): Attempt | undefined {
@@ -263,17 +270,20 @@ class Exchange<Req extends IncomingMessage> {
    * progress, and that instance would store the response.
    */
   #claim(name: PrivateKey): boolean {
-    const { service, rerunnable = false } = this.settings;
+    const { service, refusals, rerunnable = false } = this.settings;
     const held = claims.get(this.req) ?? [];
     const outer = held.find((claim) => claim.service === service && Buffer.compare(claim.name, name) === 0);
     // An outer instance that failed before it started the handler holds nothing.
     if (!outer || !runs.has(this.req)) {
-      claims.set(this.req, [...held, { service, name, rerunnable }]);
+      claims.set(this.req, [...held, { service, name, rerunnable, refusals }]);
       return true;
     }
     const remedy = "mount it once for each route";
     if (outer.rerunnable && !rerunnable) {
       throw new TypeError(`the middleware is mounted twice, and only the outer instance is rerunnable; ${remedy}`);
+    }
+    if (!rerunnable && outer.refusals.some((status) => !refusals.includes(status))) {
+      throw new TypeError(`the middleware is mounted twice, and the outer instance has more refusals; ${remedy}`);
     }
     this.#warnOnce("nested", `the middleware is mounted twice, so the inner options are ignored; ${remedy}`);
     return false;

@@ -509,6 +509,12 @@ test("a middleware that is mounted twice cannot make a handler rerunnable", asyn
   assert.equal(calls[1].call, "abandon");
 });
 
+test("a middleware that is mounted twice cannot add a refusal", async (t) => {
+  const handler = mount("s", inProgress, (_, res) => res.writeHead(429).end());
+  const { post } = await serve(t, { refusals: [429], handler });
+  assert.match(await (await post()).text(), /more refusals/);
+});
+
 for (const [status, code] of [[401, "UNAUTHENTICATED"], [403, "NOT_ALLOWED"]]) {
   test(`a response is stored when access is restored after ${code}`, async (t) => {
     let end = () => Response.json({ code, outcome: "refused" }, { status });

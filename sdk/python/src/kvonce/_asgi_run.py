@@ -52,6 +52,7 @@ class Claim(NamedTuple):
     service: str
     key: bytes
     rerunnable: bool
+    refusals: frozenset[int]
 
 
 class Run:

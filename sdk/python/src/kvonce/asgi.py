@@ -104,7 +104,8 @@ class IdempotencyMiddleware:
         self._max_response = to_integer("max_response", max_response, 1)
         self._applies_to, self._grace = applies_to or (lambda _: True), to_seconds("grace", grace)
         self._refusals = [to_integer("refusals", status, 100) for status in refusals]
-        self._strict_refusals = to_flag("strict_refusals", strict_refusals)
+        assumed = () if to_flag("strict_refusals", strict_refusals) else _ASSUMED_REFUSALS
+        self._all_refusals = frozenset([*self._refusals, *assumed])
         options = OnceOptions(rerunnable=rerunnable, lease=lease, wait=0, serializer=_Raw())
         self._policy = Policy(client._cluster, service, options)
         self._codec = self._policy.codec(record)
@@ -192,7 +193,7 @@ class IdempotencyMiddleware:
         if outer := run.outer_claim(self._service, name):
             await self._serve_nested(run, outer)
             return None
-        run.label, run.claim = name.label, Claim(self._service, name, self._policy.rerunnable)
+        run.label, run.claim = name.label, Claim(self._service, name, self._policy.rerunnable, self._all_refusals)
         try:
             stored = await self._handle(run, name, await self._digest(run, request))
         except (KvonceError, InterruptedHandlerError) as error:
@@ -219,6 +220,8 @@ class IdempotencyMiddleware:
         remedy = "mount it once for each route"
         if outer.rerunnable and not self._policy.rerunnable:
             raise ValueError(f"the middleware is mounted twice, and only the outer instance is rerunnable; {remedy}")
+        if outer.refusals - self._all_refusals and not self._policy.rerunnable:
+            raise ValueError(f"the middleware is mounted twice, and the outer instance has more refusals; {remedy}")
         self._warn_once("the middleware of %r is mounted twice, so the inner options are ignored; %s", remedy)
         await run.pass_through()
 
@@ -270,7 +273,7 @@ class IdempotencyMiddleware:
         """Report whether the status means that the handler did nothing, and warn if that is only assumed."""
         if status in self._refusals:
             return True
-        assumed = status in _ASSUMED_REFUSALS and not self._strict_refusals
+        assumed = status in self._all_refusals
         if assumed and not self._policy.rerunnable:
             self._warn_once(
                 "in %r, status %d lets a retry run the handler again, even after a side effect; "

@@ -142,5 +142,6 @@ func HasOrderKey(s Supervisor) bool {
 // a replay can apply it.
 func NewUnsetSequenceError() *Error {
 	return &Error{Op: "handle", Code: "STALE", Outcome: NotApplied, Cause: ErrInvalid,
-		Message: "another message of the entity also had sequence 0; set Message.Sequence, and replay the dead letters"}
+		Message: "another message of the entity also had sequence 0; set Message.Sequence, " +
+			"and replay the dead letters before the corrected workers start"}
 }

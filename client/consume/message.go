@@ -24,7 +24,8 @@ type Message struct {
 	// A message is stale, and is never applied, unless its Sequence is higher than the last
 	// sequence number applied for its entity. An empty Entity disables ordering. If the entity's
 	// last applied message and this one both have Sequence 0, Run and Handle assume that it was
-	// omitted, and dead-letter this one as invalid.
+	// omitted, and dead-letter this one as invalid. After a higher sequence, a 0 may simply be late,
+	// so it is stale and causes a warning.
 	Entity   string
 	Sequence uint64
 	// CorrelationID appears in logs and dead letters. The cluster stores its first 1,024 bytes.

@@ -413,6 +413,9 @@ func (r *run) acceptRefusal(status int) bool {
 		r.warnOnce(r.warn, "status %d lets a retry run the handler again, even after a side effect; "+
 			"set StrictRefusals, and list the status in Refusals only if it never follows a side effect", status)
 	}
+	if status == http.StatusTooManyRequests && !assumed && !r.Rerunnable {
+		r.warnOnce(r.warn, "status 429 makes a request uncertain; if only a rate limiter returns it, list it in Refusals")
+	}
 	return assumed
 }
 

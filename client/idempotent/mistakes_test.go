@@ -58,6 +58,7 @@ func TestStatusesThatAskForARetry(t *testing.T) {
 			require.Equal(t, c.runs, handler.runs)
 			require.Equal(t, c.runs == 1, last == http.StatusConflict)
 			require.Equal(t, c.warnings, strings.Count(s.log.String(), "StrictRefusals"))
+			require.Equal(t, name == "strict 429", strings.Contains(s.log.String(), "rate limiter"))
 		})
 	}
 }

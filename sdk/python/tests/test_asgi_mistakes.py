@@ -4,7 +4,7 @@ import asyncio
 import functools
 
 import pytest
-from fastapi import Depends, FastAPI
+from fastapi import APIRouter, Depends, FastAPI
 from fastapi.responses import StreamingResponse
 from support import Nodes, ok, problem
 from test_asgi import Server, respond
@@ -33,6 +33,7 @@ def test_statuses_that_ask_for_a_retry(caplog, status, options, freed, warnings)
     assert (server.run(), server.run()) == (status, status)
     assert [body.get("not_sent", False) for body in server.nodes.bodies("abandon")] == [freed, freed]
     assert caplog.text.count("strict_refusals") == warnings
+    assert ("rate limiter" in caplog.text) == (status == 429 and not freed)
 
 
 @pytest.mark.parametrize(("options", "warnings"), [({}, 0), ({"key": lambda *_: "id"}, 1)])
@@ -126,8 +127,10 @@ def repository(_=SESSION):
 )
 def test_a_dependency_that_ends_after_the_response_causes_one_warning_per_route(caplog, dependency, warns):
     app = FastAPI(dependencies=[dependency])
-    for route in ("/charges/{id}", "/refunds"):
-        app.post(route)(lambda: "paid")
+    app.post("/charges/{id}")(lambda: "paid")
+    router = APIRouter()
+    router.post("/refunds")(lambda: "paid")
+    app.include_router(router)
     server = Server(app)
     for path in ("/charges/1", "/charges/2", "/refunds"):
         asyncio.run(server.post(path=path, query_string=b""))

@@ -323,6 +323,10 @@ class Exchange<Req extends IncomingMessage> {
     if (run.nothingDone || !response || response.status >= 500 || TRANSIENT_STATUSES.includes(response.status)) {
       this.#unstored = true;
       if (!run.nothingDone) this.#warn(`the response was not stored: ${reason}`);
+      if (!run.nothingDone && response?.status === 429 && !this.settings.rerunnable) {
+        const remedy = "if only a rate limiter returns it, list it in refusals";
+        this.#warnOnce("limiter", `status 429 makes a request uncertain; ${remedy}`);
+      }
       throw run.nothingDone ? new NotSent(reason) : new Error(reason);
     }
     const { key, maxResponse } = this.settings;

@@ -527,6 +527,12 @@ for (const [status, code] of [[401, "UNAUTHENTICATED"], [403, "NOT_ALLOWED"]]) {
   });
 }
 
+test("an undeclared 429 names the remedy for a rate limiter", async (t) => {
+  const { post, warnings } = await serve(t, { handler: (_, res) => res.writeHead(429).end() });
+  assert.deepEqual([(await post()).status, (await post()).status], [429, 429]);
+  assert.equal(warnings.filter((warning) => warning.includes("rate limiter")).length, 1);
+});
+
 test("a stored rejection of a webhook causes one warning", async (t) => {
   for (const key of [undefined, () => "id"]) {
     const { post, warnings } = await serve(t, { key, handler: (_, res) => res.writeHead(404).end() });

@@ -266,7 +266,7 @@ class IdempotencyMiddleware:
             raise
         await runner.run(grant.complete(stored, self._codec))
         self._check_response(run)
-        self._check_route(run.scope.get("route"))
+        self._check_route(run.scope.get("app"), run.scope.get("route"))
         return stored
 
     def _accept_refusal(self, status: int) -> bool:
@@ -280,6 +280,9 @@ class IdempotencyMiddleware:
                 "set strict_refusals, and list the status in refusals only if it never follows a side effect",
                 status,
             )
+        if status == 429 and not assumed and not self._policy.rerunnable:
+            remedy = "if only a rate limiter returns it, list it in refusals"
+            self._warn_once("in %r, status 429 makes a request uncertain; %s", remedy)
         return assumed
 
     def _check_response(self, run: Run) -> None:
@@ -292,11 +295,11 @@ class IdempotencyMiddleware:
                 "would be stored; add IdempotencyMiddleware before any other middleware"
             )
 
-    def _check_route(self, route: object) -> None:
+    def _check_route(self, app: object, route: object) -> None:
         if id(route) in self._checked_routes:
             return
         self._checked_routes.add(id(route))
-        if names := sorted(set(late_dependencies(getattr(route, "dependant", None)))):
+        if names := late_dependencies(app, route):
             _log.warning(
                 "route %s has dependencies that end after its response is stored (%s), so retries would get a success "
                 'after a failed commit; pass scope="function" to Depends, or scope="request" if they commit nothing',

@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"encoding/hex"
+	"strings"
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
@@ -58,12 +59,26 @@ func (x *Inbox) OnceWith(
 	err := s.inSavepoint("kvonce_"+hex.EncodeToString(r.token[:8]), func() error {
 		return s.process(r, func() ([]byte, error) { return x.callHandler(ctx, h) })
 	})
+	if err != nil && !foundFinished(err) && r.database.Valid {
+		s.restoreDatabase(r.database.String)
+	}
 	duplicate, err := r.conclude(err)
 	x.report(&m, duplicate, err, start)
 	if err != nil {
 		return consume.Receipt{}, err
 	}
 	return consume.Receipt{Duplicate: duplicate, Result: r.result}, nil
+}
+
+// restoreDatabase undoes a handler's USE, which fails its attempt but survives the rollback. The retry
+// would otherwise record its key in the other database.
+func (s session) restoreDatabase(name string) {
+	ctx, cancel := grace.Extend(s.ctx)
+	defer cancel()
+	var current sql.NullString
+	if s.querier.QueryRow(ctx, "SELECT DATABASE()", nil, &current) == nil && current.String != name {
+		_, _ = s.querier.Exec(ctx, "USE `"+strings.ReplaceAll(name, "`", "``")+"`") // The attempt has failed anyway.
+	}
 }
 
 // inSavepoint undoes the changes of f unless it returns nil.

@@ -42,6 +42,8 @@ type record struct {
 	stale error
 	// canDeadLetter reports that a worker delivers the message.
 	canDeadLetter bool
+	// database is MySQL's current database at the time of the claim.
+	database sql.NullString
 }
 
 func (x *Inbox) newRecord(m *consume.Message) *record {
@@ -102,7 +104,11 @@ func (s session) claim(r *record) error {
 	var token, recorded, result []byte
 	var state string
 	args := []any{r.id, []byte(s.consumer), []byte(r.message.Key), fingerprint, r.token, s.retention.Milliseconds()}
-	if err := s.upsert("claim", args, &token, &state, &recorded, &result); err != nil || bytes.Equal(token, r.token) {
+	columns := []any{&token, &state, &recorded, &result}
+	if s.dialect == MySQL {
+		columns = append(columns, &r.database)
+	}
+	if err := s.upsert("claim", args, columns...); err != nil || bytes.Equal(token, r.token) {
 		return err
 	}
 	var found error

@@ -69,7 +69,9 @@ func testJavaSQL(t *testing.T, in installation) {
 			})
 			address := freeport.Address(port) + "/shared?user=root&createDatabaseIfNotExist=true"
 			drivers := map[string]string{"MariaDB driver": "jdbc:mariadb://", "MySQL driver": "jdbc:mysql://"}
-			runConcurrently(t, drivers, func(t *testing.T, scheme string) { junit(t, scheme+address) })
+			runConcurrently(t, drivers, func(t *testing.T, scheme string) {
+				junit(t, scheme+address, "-c", "io.kvonce.MySqlCases")
+			})
 			share(t, "mysql", "root@unix("+server.Socket()+")/shared", "jdbc:mariadb://"+address)
 		},
 		"sqlite": func(t *testing.T, _ int) {

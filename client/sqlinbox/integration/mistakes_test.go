@@ -60,3 +60,18 @@ func TestHandlerThatSwitchesTheDatabaseDoesNotAffectItsConnectionsNextUser(t *te
 		require.Equal(t, [][]string{{b.Name}}, b.table("SELECT DATABASE()"))
 	})
 }
+
+func TestOnceUndoesAHandlersSwitchOfTheDatabase(t *testing.T) {
+	onEach(t, []sqlinbox.Dialect{sqlinbox.MySQL}, func(t *testing.T, b *bank) {
+		b.db.SetMaxOpenConns(1)
+		inbox := b.open()
+		for _, failure := range []error{nil, errors.New("failed")} {
+			_, err := b.once(inbox, payment(0), creditThen(func(tx *sql.Tx, _ consume.Message) error {
+				return errors.Join(execute(tx, "USE mysql"), failure)
+			}))
+			require.Error(t, err)
+			require.Equal(t, [][]string{{b.Name}}, b.table("SELECT DATABASE()"))
+		}
+		b.requireBalances()
+	})
+}

@@ -23,7 +23,7 @@ INSERT INTO kvonce_inbox_messages (id, consumer, message_key, fingerprint, state
 VALUES (?, ?, ?, ?, 'pending', ?, {now} + ?)
 ON DUPLICATE KEY UPDATE token = token
 -- name: claim_read mysql
-SELECT token, state, fingerprint, result FROM kvonce_inbox_messages WHERE id = ? FOR UPDATE
+SELECT token, state, fingerprint, result, DATABASE() FROM kvonce_inbox_messages WHERE id = ? FOR UPDATE
 
 -- A commit waits for replication only if it is in the binary log, and the claim of a duplicate
 -- changes nothing there. This gives a row that is done or stale a new token, which nothing reads.

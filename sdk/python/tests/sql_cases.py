@@ -934,3 +934,11 @@ def test_the_django_recipe():
     Account.objects.create(id=2)
     assert post("evt-2", account=2).json() == {"payment": Payment.objects.get(account=2).pk}
     assert inbox.cleanup(django.db.connection) == 0
+
+
+@only("pymysql", "django-mysql")
+def test_a_functions_switch_of_the_database_is_undone(db):
+    with db.transaction() as connection:
+        with pytest.raises(Exception, match="doesn't exist"):
+            db.inbox.once(connection, "a", lambda c: execute(c, "USE mysql"))
+        assert execute(connection, "SELECT DATABASE()") == [("sdk",)]

@@ -5,6 +5,7 @@ import inspect
 import secrets
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import timedelta
 from functools import partial
 from typing import Any, TypeVar
@@ -143,6 +144,9 @@ class SqlInbox(SqlTables):
         except _RejectedError as rejected:
             await self._confirm_rejection(session, record)
             raise rejected.error from None
+        except Exception:
+            await _restore_database(session, record.database)
+            raise
         if stored is None:  # This is raised outside the savepoint, so that the caller can commit the record.
             raise _stale()
         return codec.decode(stored, replayed=True) if stored else None  # A Go handler may return no result.
@@ -170,7 +174,8 @@ class SqlInbox(SqlTables):
     async def _claim(self, session: Session, record: "_Record") -> None:
         """Make the message's row pending with this call's token, after any concurrent copy has ended."""
         values = record.id, self._consumer, record.key, record.fingerprint, record.token, self._retention_ms
-        token, state, fingerprint, result = await self._upsert(session, "claim", *values)
+        token, state, fingerprint, result, *database = await self._upsert(session, "claim", *values)
+        record.database = database[0] if database else b""
         if token == record.token:
             return
         if fingerprint != record.fingerprint:
@@ -248,6 +253,7 @@ class _Record:
         self.entity_id = _row_id(consumer, self.entity)
         self.sequence = "" if sequence is None else f"{to_integer('sequence', sequence, 0, 2**64 - 1):020d}"
         self.token = secrets.token_bytes(16)
+        self.database = b""  # MySQL's current database at the time of the claim
 
 
 class _DuplicateError(Exception):
@@ -305,6 +311,16 @@ async def _run(session: Session, call: Callable[[], object], codec: Codec) -> by
         text = f"the result has {len(result)} bytes, but the limit is {_MAX_RESULT_BYTES}"
         raise KvonceError(text, "RESULT_TOO_LARGE", "not_applied")
     return result
+
+
+async def _restore_database(session: Session, name: bytes) -> None:
+    """Undo a function's USE, which survives the rollback. A retry would record its key in the other database."""
+    if not name:
+        return
+    with suppress(Exception):  # The call's own error is the useful one.
+        [current] = await session.query("SELECT DATABASE()")
+        if to_bytes("a column", current or b"") != name:
+            await session.execute(f"USE `{name.decode().replace('`', '``')}`")
 
 
 def _read_back(result: bytes, codec: Codec) -> Any:

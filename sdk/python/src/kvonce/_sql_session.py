@@ -259,7 +259,7 @@ def ended(cause: Exception | None = None) -> KvonceError:
     """Report that the function has committed or rolled back."""
     text = (
         "the transaction ended before fn returned, so its earlier work may be undone too; "
-        "fn must not commit, roll back or ignore a database error"
+        "fn must not commit, roll back, switch the schema or ignore a database error"
     )
     return HandlerError(f"{text}: {cause}" if cause else text, "HANDLER_FAILED", "unknown")
 

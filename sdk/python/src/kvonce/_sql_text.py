@@ -115,7 +115,7 @@ INSERT INTO kvonce_inbox_schema (version) VALUES (1) ON DUPLICATE KEY UPDATE ver
         "claim": """INSERT INTO kvonce_inbox_messages (id, consumer, message_key, fingerprint, state, token, expires_at)
 VALUES (?, ?, ?, ?, 'pending', ?, (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + ?)
 ON DUPLICATE KEY UPDATE token = token""",
-        "claim_read": """SELECT token, state, fingerprint, result FROM kvonce_inbox_messages WHERE id = ? FOR UPDATE""",
+        "claim_read": """SELECT token, state, fingerprint, result, DATABASE() FROM kvonce_inbox_messages WHERE id = ? FOR UPDATE""",
         "confirm": """UPDATE kvonce_inbox_messages SET token = ? WHERE id = ?""",
         "reclaim": """UPDATE kvonce_inbox_messages SET state = 'pending', token = ?, result = NULL, expires_at = (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + ? WHERE id = ?""",
         "reclaim_entity": """UPDATE kvonce_inbox_entities SET token = ? WHERE id = ? AND token = ?""",

@@ -1,5 +1,6 @@
 package io.kvonce;
 
+import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
@@ -8,6 +9,7 @@ import java.sql.Statement;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
+import java.util.concurrent.atomic.AtomicBoolean;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 
@@ -15,6 +17,9 @@ import org.jspecify.annotations.Nullable;
 record Jdbc(Connection connection, int timeoutSeconds) {
     private static final int STATEMENT_TIMEOUT_SECONDS = 20;
     private static final int NETWORK_TIMEOUT_MILLIS = 30_000;
+    private static final String SHARED = "the DataSource returned the connection of an open transaction, which this "
+            + "call %s; call it outside the transaction, or pass the pool itself";
+    private static final AtomicBoolean WARNED = new AtomicBoolean();
 
     /** A function that uses JDBC. */
     interface Step<A, R> {
@@ -25,12 +30,26 @@ record Jdbc(Connection connection, int timeoutSeconds) {
     static <R> R transact(DataSource source, Dialect dialect, Step<Jdbc, R> step) {
         return borrow(source, dialect, false, jdbc -> {
             if (dialect != Dialect.SQLITE) {
-                jdbc.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+                jdbc.begin(dialect);
             }
             R result = step.apply(jdbc);
             jdbc.connection.commit();
             return result;
         });
+    }
+
+    /** MySQL rejects the statement in an open transaction. PostgreSQL is asked in the same round trip. */
+    private void begin(Dialect dialect) throws SQLException {
+        String probe = dialect == Dialect.POSTGRES ? "; SELECT 1 WHERE txid_current_if_assigned() IS NOT NULL" : "";
+        try (Statement statement = connection.createStatement()) {
+            statement.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED" + probe);
+            if (statement.getMoreResults() && statement.getResultSet().next() && !WARNED.getAndSet(true)) {
+                System.getLogger("io.kvonce").log(Level.WARNING, SHARED.formatted("commits"));
+            }
+        } catch (SQLException e) {
+            throw "25001".equals(e.getSQLState())
+                    ? new SQLException(SHARED.formatted("rolls back"), e.getSQLState(), e.getErrorCode(), e) : e;
+        }
     }
 
     /** Runs a step whose statements commit one by one, so a frozen process holds no lock. */

@@ -16,7 +16,7 @@ import org.jspecify.annotations.Nullable;
 final class SqlAttempt {
     private static final int MAX_RESULT_BYTES = 1 << 20;
     private static final String ENDED = "the transaction ended or failed before the handler returned, so roll it back; "
-            + "a handler must not commit, roll back or ignore an error of the database";
+            + "a handler must not commit, roll back, switch the schema or ignore an error of the database";
 
     private final SqlInbox inbox;
     private final Statements sql;
@@ -25,11 +25,9 @@ final class SqlAttempt {
     private final byte[] id;
     private final byte[] token = Bytes.token();
     private boolean foundFinished;
+    private @Nullable String database; // MySQL's current database at the time of the claim
 
     private record Row(byte[] token, String state, byte[] fingerprint, byte[] result) {
-        static Row read(ResultSet row) throws SQLException {
-            return new Row(Jdbc.bytes(row, 1), row.getString(2), Jdbc.bytes(row, 3), Jdbc.bytes(row, 4));
-        }
     }
 
     SqlAttempt(SqlInbox inbox, Connection connection, Message message) {
@@ -98,22 +96,41 @@ final class SqlAttempt {
         } catch (SQLException e) {
             throw sql.dialect.translate(e);
         }
-        T value;
         try {
-            value = handler.handle(jdbc.connection());
+            return complete(serializer, call(handler));
+        } catch (Throwable e) {
+            restoreDatabase(e);
+            throw e;
+        }
+    }
+
+    private <T, E extends Throwable> @Nullable T call(SqlInbox.ResultHandler<T, E> handler) throws E {
+        try {
+            return handler.handle(jdbc.connection());
         } catch (KvonceException | Declined e) { // It must not be mistaken for this message's outcome.
             throw KvonceException.notApplied("HANDLER_FAILED", "the handler failed: " + e, e);
         } catch (Verdict e) {
             e.markHandled();
             throw e;
         }
-        return complete(serializer, value);
+    }
+
+    /** A handler's USE survives the rollback, so a retry would record its key in the other database. */
+    private void restoreDatabase(Throwable failure) {
+        try {
+            if (database != null && !database.equals(jdbc.row("SELECT DATABASE()", row -> row.getString(1)))) {
+                jdbc.execute("USE `" + database.replace("`", "``") + "`");
+                jdbc.connection().setCatalog(database); // A driver may keep its own copy of the name.
+            }
+        } catch (SQLException e) {
+            failure.addSuppressed(e);
+        }
     }
 
     /** Makes the row pending with this call's token, or returns the row that prevents it. */
     private @Nullable Row claim() throws SQLException {
         byte[] fingerprint = message.fingerprint();
-        Row row = upsert("claim", Row::read,
+        Row row = upsert("claim", this::readClaim,
                 id, inbox.consumer, message.key, fingerprint, token, inbox.retentionMillis);
         if (Arrays.equals(row.token, token)) {
             return null;
@@ -128,6 +145,11 @@ final class SqlAttempt {
         confirm(row);
         foundFinished = true;
         return row;
+    }
+
+    private Row readClaim(ResultSet row) throws SQLException {
+        database = sql.dialect == Dialect.MYSQL ? row.getString(5) : null;
+        return new Row(Jdbc.bytes(row, 1), row.getString(2), Jdbc.bytes(row, 3), Jdbc.bytes(row, 4));
     }
 
     /** Makes the caller's commit wait for replication. On PostgreSQL, the claim does that. */

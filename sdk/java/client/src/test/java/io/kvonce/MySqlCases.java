@@ -1,0 +1,39 @@
+package io.kvonce;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.sql.SQLException;
+import java.util.List;
+import org.junit.jupiter.api.Test;
+
+/** Only the conformance suite runs these tests, because they need MariaDB. */
+class MySqlCases extends Database {
+    @Test
+    void handlersSwitchOfTheDatabaseIsUndone() throws SQLException {
+        SqlInbox inbox = SqlInbox.of(dialect, "debits").withTablePrefix(prefix);
+        inbox.createSchema(source);
+        String original = tx.getCatalog();
+        List<SqlInbox.Handler<SQLException>> handlers = List.of(c -> execute(c, "USE mysql"), c -> {
+            c.setCatalog("mysql");
+            throw new SQLException("failed");
+        });
+        for (SqlInbox.Handler<SQLException> handler : handlers) {
+            assertThrows(Exception.class, () -> inbox.once(tx, Message.of("a"), handler));
+            assertEquals(original, new Jdbc(tx, 0).row("SELECT DATABASE()", row -> row.getString(1)));
+            assertEquals(original, tx.getCatalog());
+        }
+    }
+
+    @Test
+    void connectionOfAnOpenTransactionIsRejected() throws SQLException {
+        SqlOutbox outbox = SqlOutbox.of(dialect, "events").withTablePrefix(prefix);
+        outbox.createSchema(source);
+        outbox.status(sourceOf(begin()));
+        outbox.add(tx, Event.of("a", "orders", ""));
+        String text = assertThrows(KvonceException.class, () -> outbox.status(sourceOf(tx))).getMessage();
+        assertTrue(text.contains("open transaction"), text);
+        assertEquals(0, count("$_events"));
+    }
+}

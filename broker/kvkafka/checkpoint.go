@@ -26,6 +26,9 @@ type checkpoint struct {
 	inFlight int64
 }
 
+// unknownCheckpoint differs from every real one, so the next commit is not skipped.
+var unknownCheckpoint = checkpoint{offset: kgo.EpochOffset{Offset: -1}}
+
 func (c checkpoint) metadata() string {
 	if c.running {
 		return fmt.Sprintf(runningFormat, c.inFlight)

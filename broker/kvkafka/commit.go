@@ -124,10 +124,15 @@ func (m *member) commit(ctx context.Context, partitions []*partition, state func
 		return err
 	}
 	defer unlock()
-	changes := map[*partition]checkpoint{}
+	changes, last := map[*partition]checkpoint{}, m.assignedCommits()
 	m.mu.Lock()
 	for _, p := range partitions {
-		if c, ok := state(p); ok && c != p.committed {
+		c, ok := state(p)
+		if !ok {
+			continue
+		}
+		m.undoForeignCommit(p, last[p.id])
+		if c != p.committed {
 			changes[p] = c
 		}
 	}
@@ -140,7 +145,7 @@ func (m *member) commit(ctx context.Context, partitions []*partition, state func
 	defer m.mu.Unlock()
 	for p, c := range changes {
 		if err != nil {
-			c = checkpoint{offset: kgo.EpochOffset{Offset: -1}} // Kafka may have either checkpoint
+			c = unknownCheckpoint // Kafka may have either checkpoint
 		}
 		p.committed = c
 	}

@@ -33,8 +33,9 @@ type member struct {
 	margin        int64 // see minMargin
 	renewInterval time.Duration
 
-	grace       grace                // used only by Receive
-	unreachable logthrottle.Throttle // by broker address
+	grace        grace                // used only by Receive
+	unreachable  logthrottle.Throttle // by broker address
+	interference logthrottle.Throttle
 
 	committing chan struct{}             // a semaphore that keeps commits in order
 	renewed    map[partitionID]time.Time // guarded by committing
@@ -83,6 +84,7 @@ type partition struct {
 	handedOut int64           // the offset after the last record that Run has received
 	suspect   int64           // earlier owners may have crashed on the records below this offset
 	committed checkpoint      // this member's last commit
+	highest   int64           // the highest offset that this member has inherited or tried to commit
 
 	unsettled list.List   // of *delivery, in log order
 	held      []*delivery // the newest unsettled records, which Run has not yet received

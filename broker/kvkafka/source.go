@@ -161,7 +161,7 @@ func (s *Source) fetch(ctx, wait context.Context, limit int) error {
 }
 
 func (s *Source) poll(ctx context.Context, limit int) error {
-	fetches := s.config.Client.PollRecords(ctx, limit)
+	fetches := s.config.Client.PollRecords(context.WithValue(ctx, ownPollKey{}, true), limit)
 	s.polled = append(s.resets(fetches), s.batches(fetches)...)
 	// Rebalances were blocked until here, so each record is tied to the assignment that fetched it.
 	s.config.Client.AllowRebalance()

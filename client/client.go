@@ -30,6 +30,8 @@ type Client struct {
 	journal *journal.Journal
 	locks   lockClients
 	watches *watchPool
+	// leasedHandlers counts the running handlers that hold a grant.
+	leasedHandlers atomic.Int64
 
 	// mu guards all protocol state and is never held across I/O. Callers, the connection manager
 	// (run) and each stream's sender and receiver take it.
@@ -158,6 +160,9 @@ func (c *Client) await(ctx context.Context, x *call) (*kvoncev1.Response, *Error
 	if err := c.begin(ctx, x); err != nil {
 		return nil, err
 	}
+	if ctx.Done() == nil {
+		defer time.AfterFunc(endlessCallWarning, func() { c.warnOfEndlessCall(x) }).Stop()
+	}
 	select {
 	case <-x.done:
 		return x.response, x.err
@@ -169,6 +174,19 @@ func (c *Client) await(ctx context.Context, x *call) (*kvoncev1.Response, *Error
 		return nil, err
 	}
 	return x.response, x.err
+}
+
+// endlessCallWarning is far longer than a failover.
+const endlessCallWarning = 30 * time.Second
+
+// warnOfEndlessCall logs the error that a deadline would have returned.
+func (c *Client) warnOfEndlessCall(x *call) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !x.finished {
+		c.engine.log.Warn("a call is still waiting for the cluster, and its context has no deadline",
+			"for", endlessCallWarning, "err", c.engine.waitError(x))
+	}
 }
 
 func (c *Client) begin(ctx context.Context, x *call) *Error {

@@ -124,6 +124,8 @@ func (t *task) runHandler(ctx context.Context, w *Work, h Handler) *attemptFailu
 	handlerCtx := ctx
 	if w.Grant != nil {
 		handlerCtx = w.Grant.Context()
+		t.consumer.client.leasedHandlers.Add(1)
+		defer t.consumer.client.leasedHandlers.Add(-1)
 	}
 	if err := w.run(handlerCtx, t.consumer, h); err != nil {
 		return t.handlerFailure(ctx, handlerCtx, w, err)

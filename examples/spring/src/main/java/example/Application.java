@@ -20,8 +20,11 @@ public class Application {
 
     @Bean
     KafkaAdmin.NewTopics topics() {
-        return new KafkaAdmin.NewTopics(Stream.of("payments", "payments-dlt", "bookings", "bookings-dlt")
-                .map(name -> TopicBuilder.name(name).build()).toArray(NewTopic[]::new));
+        return new KafkaAdmin.NewTopics(Stream.of("payments", "bookings")
+                .flatMap(name -> Stream.of(
+                        TopicBuilder.name(name),
+                        TopicBuilder.name(name + "-dlt").config("retention.ms", "-1"))) // Dead letters never expire.
+                .map(TopicBuilder::build).toArray(NewTopic[]::new));
     }
 
     @Bean

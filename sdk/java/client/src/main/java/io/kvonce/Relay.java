@@ -180,7 +180,7 @@ final class Relay {
     private void warnIfLate() {
         if (isDue("status")) {
             try {
-                SqlOutbox.Status status = Jdbc.autoCommit(source, sql.dialect, outbox::readStatus);
+                SqlOutbox.Status status = outbox.status(source);
                 if (status.oldestAge().toMillis() > WARN_MILLIS) {
                     log(Level.WARNING, "the outbox is behind", status);
                 }

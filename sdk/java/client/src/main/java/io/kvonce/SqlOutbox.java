@@ -101,13 +101,9 @@ public final class SqlOutbox {
 
     /** Reads the outbox's state from the database, so it also works if no relay is running. */
     public Status status(DataSource source) {
-        return Jdbc.transact(source, sql.dialect, this::readStatus);
-    }
-
-    Status readStatus(Jdbc jdbc) throws SQLException {
-        return jdbc.row(sql.get("status"),
+        return Jdbc.autoCommit(source, sql.dialect, jdbc -> jdbc.row(sql.get("status"),
                 row -> new Status(row.getLong(1), row.getLong(2), Duration.ofMillis(Math.max(0, row.getLong(3)))),
-                text(name), text(name), text(name));
+                text(name), text(name), text(name)));
     }
 
     /**

@@ -30,9 +30,9 @@ class MySqlCases extends Database {
     void connectionOfAnOpenTransactionIsRejected() throws SQLException {
         SqlOutbox outbox = SqlOutbox.of(dialect, "events").withTablePrefix(prefix);
         outbox.createSchema(source);
-        outbox.status(sourceOf(begin()));
+        outbox.check(sourceOf(begin()));
         outbox.add(tx, Event.of("a", "orders", ""));
-        String text = assertThrows(KvonceException.class, () -> outbox.status(sourceOf(tx))).getMessage();
+        String text = assertThrows(KvonceException.class, () -> outbox.check(sourceOf(tx))).getMessage();
         assertTrue(text.contains("open transaction"), text);
         assertEquals(0, count("$_events"));
     }

@@ -39,7 +39,7 @@ class PostgresCases extends Database {
             outbox.check(sourceOf(begin())); // A pool may turn auto-commit off.
             assertEquals(List.of(), warnings);
             outbox.add(tx, Event.of("a", "orders", ""));
-            outbox.status(sourceOf(tx));
+            outbox.check(sourceOf(tx));
             assertEquals(1, warnings.size());
         } finally {
             log.setFilter(null);

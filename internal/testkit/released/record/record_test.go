@@ -115,7 +115,8 @@ func TestCurrentNodeServesDataFromEarlierRelease(t *testing.T) {
 		requireSameResponses(t, n, s.Responses)
 		state, err := n.state(within(t))
 		require.NoError(t, err)
-		require.Equal(t, s.Last.Tombstones, state.Tombstones)
+		// A recorded client with the default TTL can expire meanwhile. The digests check the exact count.
+		require.GreaterOrEqual(t, state.Tombstones, s.Last.Tombstones)
 		require.Equal(t, s.Last.Stored, state.Stored)
 	})
 }

@@ -112,12 +112,16 @@ func TestCurrentNodeServesDataFromEarlierRelease(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, data string, s *recordedState) {
 		n := startCurrent(t, filepath.Join(data, "node"))
 		n.tokens = s.Tokens
-		requireSameResponses(t, n, s.Responses)
 		state, err := n.state(within(t))
 		require.NoError(t, err)
-		// A recorded client with the default TTL can expire meanwhile. The digests check the exact count.
-		require.GreaterOrEqual(t, state.Tombstones, s.Last.Tombstones)
+		require.Equal(t, s.Last.Tombstones, state.Tombstones)
 		require.Equal(t, s.Last.Stored, state.Stored)
+
+		requireSameResponses(t, n, s.Responses)
+		state, err = n.state(within(t))
+		require.NoError(t, err)
+		// A recorded client has a TTL of 30 s, so it may have expired with its response.
+		require.LessOrEqual(t, state.Stored, s.Last.Stored)
 	})
 }
 

@@ -102,7 +102,7 @@ func TestOuterInstanceCannotAddARefusal(t *testing.T) {
 			s, handler := newSupervised(t), &counting{status: http.StatusTooManyRequests}
 			strict := s.Middleware
 			strict.StrictRefusals, s.Refusals = true, refusals
-			s.thrice(s.Wrap(strict.Wrap(handler)))
+			require.Equal(t, http.StatusInternalServerError, s.thrice(s.Wrap(strict.Wrap(handler))))
 			require.Contains(t, s.log.String(), "more refusals")
 			require.Zero(t, handler.runs)
 		})

@@ -34,6 +34,7 @@ func (h *handler) serveNested(w http.ResponseWriter, r *http.Request, outer *att
 	if outer.owner.rerunsMoreThan(h) {
 		warn("the middleware is mounted twice, and only the outer instance is Rerunnable, or it has more refusals; " +
 			"mount it once for each route")
+		outer.nothingDone.Store(true)
 		h.writeRefused(w, r, problem.Details{Status: http.StatusInternalServerError, Code: "INTERNAL",
 			Detail: "the service's idempotency middleware is misconfigured"})
 		return

@@ -71,6 +71,7 @@ def test_an_outer_instance_cannot_add_a_refusal(outer):
     server = Server(Server(responding(429), strict_refusals=True).middleware, **outer)
     with pytest.raises(ValueError, match="more refusals"):
         server.run()
+    assert [body.get("not_sent") for body in server.nodes.bodies("abandon")] == [True]
 
 
 def test_a_background_task_does_not_bypass_the_middleware():

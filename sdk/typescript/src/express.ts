@@ -283,6 +283,7 @@ class Exchange<Req extends IncomingMessage> {
       throw new TypeError(`the middleware is mounted twice, and only the outer instance is rerunnable; ${remedy}`);
     }
     if (!rerunnable && outer.refusals.some((status) => !refusals.includes(status))) {
+      nothingDone(this.req);
       throw new TypeError(`the middleware is mounted twice, and the outer instance has more refusals; ${remedy}`);
     }
     this.#warnOnce("nested", `the middleware is mounted twice, so the inner options are ignored; ${remedy}`);

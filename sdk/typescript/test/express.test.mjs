@@ -511,8 +511,9 @@ test("a middleware that is mounted twice cannot make a handler rerunnable", asyn
 
 test("a middleware that is mounted twice cannot add a refusal", async (t) => {
   const handler = mount("s", inProgress, (_, res) => res.writeHead(429).end());
-  const { post } = await serve(t, { refusals: [429], handler });
+  const { post, calls } = await serve(t, { refusals: [429], handler });
   assert.match(await (await post()).text(), /more refusals/);
+  assert.equal(calls[1].not_sent, true);
 });
 
 for (const [status, code] of [[401, "UNAUTHENTICATED"], [403, "NOT_ALLOWED"]]) {

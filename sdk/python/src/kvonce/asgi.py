@@ -221,6 +221,7 @@ class IdempotencyMiddleware:
         if outer.rerunnable and not self._policy.rerunnable:
             raise ValueError(f"the middleware is mounted twice, and only the outer instance is rerunnable; {remedy}")
         if outer.refusals - self._all_refusals and not self._policy.rerunnable:
+            nothing_done()
             raise ValueError(f"the middleware is mounted twice, and the outer instance has more refusals; {remedy}")
         self._warn_once("the middleware of %r is mounted twice, so the inner options are ignored; %s", remedy)
         await run.pass_through()

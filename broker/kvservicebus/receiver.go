@@ -36,8 +36,9 @@ type receiver struct {
 	backlog  atomic.Int64 // unfinished settlements and renewals
 	retrying atomic.Int64 // settlements whose first attempt failed
 	timeouts atomic.Int64 // settlements that timed out on their link
-	// lockedUntil is when the latest lock expires, even if its message has been settled.
-	lockedUntil atomic.Pointer[time.Time]
+	// unsettled also counts deliveries whose lock was lost, so it matters only until lockedUntil.
+	unsettled   atomic.Int64
+	lockedUntil atomic.Pointer[time.Time] // when the latest lock expires
 
 	// Only poll uses these fields.
 	losses      int       // consecutive polls that found the link dead

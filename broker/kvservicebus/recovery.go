@@ -31,7 +31,8 @@ func (r *receiver) receive(ctx context.Context, limit int, wait time.Duration) (
 	if !errors.Is(err, errUnreadable) && len(waiting) == 0 {
 		return nil, err
 	}
-	if time.Now().Before(valueOf(r.lockedUntil.Load())) {
+	if r.unsettled.Load() > 0 && time.Now().Before(valueOf(r.lockedUntil.Load())) {
+		r.logger.Info("the link is idle, and may have been dropped; it can be replaced once its locks have ended")
 		return nil, nil
 	}
 	if err := r.link.replace(ctx); err != nil {

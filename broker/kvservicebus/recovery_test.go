@@ -62,7 +62,7 @@ func TestConnectionThatIsClosedAsNotAllowedIsReplaced(t *testing.T) {
 
 func TestIdleLinkIsReplacedUnlessItHoldsALock(t *testing.T) {
 	slow.Test(t)
-	subtests(t, map[string]bool{"holding": true, "empty": false}, func(t *testing.T, holding bool) {
+	subtests(t, map[string]bool{"holding": true, "settled": false}, func(t *testing.T, holding bool) {
 		f := newFixture(t, servicebusdriver.Entity{LockDuration: 5 * time.Minute})
 		var log lockedbuffer.Buffer
 		source := f.source().WithIdleWait(time.Second)
@@ -74,9 +74,11 @@ func TestIdleLinkIsReplacedUnlessItHoldsALock(t *testing.T) {
 			}
 			return envelopes
 		}
-		if holding {
-			f.send(payment("locked"))
-			require.Len(t, receive(60), 1)
+		f.send(payment("first"))
+		first := receive(60)
+		require.Len(t, first, 1)
+		if !holding {
+			require.NoError(t, first[0].Settler.Ack(f.ctx))
 		}
 		require.Empty(t, receive(1))
 		require.NotContains(t, log.String(), "WARN")
@@ -85,9 +87,10 @@ func TestIdleLinkIsReplacedUnlessItHoldsALock(t *testing.T) {
 		f.send(payment("available"))
 		if holding {
 			require.Empty(t, receive(2), "closing the link could lose the lock")
+			require.Contains(t, log.String(), "once its locks have ended")
 			return
 		}
-		require.Len(t, receive(60), 1)
+		require.Len(t, receive(20), 1)
 	})
 }
 

@@ -41,6 +41,7 @@ func newSettler(r *receiver, m *message) *settler {
 	duration := min(max(time.Until(valueOf(m.LockedUntil)), minLock), maxLock)
 	hold := adapter.NewOwnership().Hold(duration)
 	r.noteLock(duration)
+	r.unsettled.Add(1)
 	return &settler{receiver: r, message: new(*m), duration: duration, hold: hold, timeouts: r.timeouts.Load()}
 }
 
@@ -94,8 +95,14 @@ func (s *settler) remove(ctx context.Context, request lockRequest) error {
 		s.hold.Lose()
 		return err
 	}
-	s.settled.Store(true)
+	s.markSettled()
 	return nil
+}
+
+func (s *settler) markSettled() {
+	if !s.settled.Swap(true) {
+		s.receiver.unsettled.Add(-1)
+	}
 }
 
 // settle tries the message's link once, and then the management link, which needs only the token.
@@ -105,7 +112,11 @@ func (s *settler) settle(ctx context.Context, request lockRequest) (err error) {
 	}
 	s.receiver.backlog.Add(1)
 	defer s.receiver.backlog.Add(-1)
-	defer func() { s.settled.Store(err == nil) }()
+	defer func() {
+		if err == nil {
+			s.markSettled()
+		}
+	}()
 	// After one timeout, the link of every earlier message may be dead, and each would wait as long.
 	if !s.linkUsed.Swap(true) && s.timeouts == s.receiver.timeouts.Load() {
 		start := time.Now()

@@ -107,12 +107,24 @@ func TestBasesAreReplacedAndPrunedDespiteOneWrongClock(t *testing.T) {
 				r.awaitState(Current, r.Nodes...)
 				first := r.bases()[0]
 				r.awaitRestorable(r.writeFor(45*time.Second), 2*time.Second)
-				require.InDelta(t, 4, markers.of(r.Nodes...), 2, "the number of bases")
+				require.InDelta(t, 4, markers.of(r.Nodes...), 1, "the number of bases")
 				kept := slices.ContainsFunc(r.bases(), func(b history.Base) bool { return b.Name == first.Name })
 				require.False(t, ahead == 0 && kept, "the first base is pruned")
 			})
 		})
 	}
+}
+
+func TestNodeWhoseClockIsAheadKeepsAnotherNodesNewBase(t *testing.T) {
+	withCluster(t, func(t *testing.T, r *rig) {
+		r.retention = 30 * time.Second
+		second := r.Others(r.Leader())[1]
+		second.Ahead.Store(int64(1000 * time.Hour))
+		r.ship(r.Nodes...)
+		r.awaitState(Current, r.Nodes...)
+		time.Sleep(r.retention / 2)
+		require.Len(t, r.bases(), 1)
+	})
 }
 
 func TestSpanIsBridgedByALaterSegment(t *testing.T) {

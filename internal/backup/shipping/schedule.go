@@ -191,10 +191,10 @@ const otherKeys = "the recipients have changed"
 // due returns why a base is needed, or "" if none is.
 func (b *baseKeeper) due() string {
 	base := b.chain.base
-	// The age on the wall clock needs two witnesses, so that one wrong clock cannot cause a stream
-	// of bases. The monotonic clock keeps it from preventing them.
+	// The base must be old by its writer's clock, the store's and this node's, so that one wrong
+	// clock cannot cause extra bases. The monotonic clock keeps it from preventing them.
 	now := b.config.Now()
-	age := max(time.Since(b.baseSeen), min(now.Sub(base.Time), now.Sub(base.Stored)))
+	age := max(time.Since(b.baseSeen), min(now.Sub(base.Time), now.Sub(base.Stored), now.Sub(b.knowledge().baseAbsent)))
 	switch {
 	case !b.chain.hasBase():
 		return "the store has no base"

@@ -59,6 +59,8 @@ type knowledge struct {
 	writingBase                bool
 	logErr, surveyErr, baseErr error
 	uploaded, failures         uint64
+	// baseAbsent is the local wall time of the last survey before chain.base appeared, or zero.
+	baseAbsent time.Time
 }
 
 // New returns a Shipper. It does not contact the store.

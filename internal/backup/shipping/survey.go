@@ -226,6 +226,9 @@ func (s *surveyor) publish(before *knowledge, found chain) {
 	}
 	s.update(func(k *knowledge) {
 		if k.conflict == before.conflict { // otherwise the log shipper has found one meanwhile
+			if found.base.Name != k.chain.base.Name && !k.surveyed.IsZero() {
+				k.baseAbsent = s.config.Now().Round(0).Add(-time.Since(k.surveyed))
+			}
 			k.chain, k.surveyed, k.conflict, k.verified = found, time.Now(), nil, true
 		}
 	})

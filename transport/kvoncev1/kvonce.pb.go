@@ -9072,8 +9072,13 @@ type StatusResponse struct {
 	ContinuousBackup *ContinuousBackup `protobuf:"bytes,41,opt,name=continuous_backup,json=continuousBackup,proto3" json:"continuous_backup,omitempty"`
 	// Not set by nodes running 0.4.0 or older.
 	BackupAgreement *BackupAgreement `protobuf:"bytes,42,opt,name=backup_agreement,json=backupAgreement,proto3" json:"backup_agreement,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Not set until the node has caught up and measured itself, or by nodes running 0.5.0 or older.
+	Sizing *Sizing `protobuf:"bytes,43,opt,name=sizing,proto3" json:"sizing,omitempty"`
+	// Like the count in writes, but each message of a batch counts. Nodes running 0.5.0 or older
+	// report 0.
+	WriteCount    uint64 `protobuf:"varint,44,opt,name=write_count,json=writeCount,proto3" json:"write_count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -9400,6 +9405,209 @@ func (x *StatusResponse) GetBackupAgreement() *BackupAgreement {
 	return nil
 }
 
+func (x *StatusResponse) GetSizing() *Sizing {
+	if x != nil {
+		return x.Sizing
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetWriteCount() uint64 {
+	if x != nil {
+		return x.WriteCount
+	}
+	return 0
+}
+
+// Sizing holds what "kvclient capacity" needs to know about a node, in addition to Storage.
+type Sizing struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The lowest of GOMEMLIMIT, the cgroup's limit and the machine's memory; 0 if it is unknown.
+	MemoryLimitBytes uint64 `protobuf:"varint,1,opt,name=memory_limit_bytes,json=memoryLimitBytes,proto3" json:"memory_limit_bytes,omitempty"`
+	// The machine's memory; 0 if it is unknown.
+	HostMemoryBytes uint64 `protobuf:"varint,2,opt,name=host_memory_bytes,json=hostMemoryBytes,proto3" json:"host_memory_bytes,omitempty"`
+	// Opaque values that are equal for nodes that share a machine, or a file system. Empty if unknown.
+	HostId string `protobuf:"bytes,3,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
+	DiskId string `protobuf:"bytes,4,opt,name=disk_id,json=diskId,proto3" json:"disk_id,omitempty"`
+	// The size of the newest snapshot, without the archive.
+	SnapshotBytes uint64 `protobuf:"varint,5,opt,name=snapshot_bytes,json=snapshotBytes,proto3" json:"snapshot_bytes,omitempty"`
+	// The most scheduled backups that the data directory's file system holds at one time.
+	LocalBackupFiles uint64 `protobuf:"varint,6,opt,name=local_backup_files,json=localBackupFiles,proto3" json:"local_backup_files,omitempty"`
+	// The retention of the continuous backup if it is on that file system; otherwise 0.
+	LocalBackupRetentionMs uint64 `protobuf:"varint,7,opt,name=local_backup_retention_ms,json=localBackupRetentionMs,proto3" json:"local_backup_retention_ms,omitempty"`
+	// The space that both kinds of backup now take on that file system.
+	LocalBackupBytes uint64        `protobuf:"varint,8,opt,name=local_backup_bytes,json=localBackupBytes,proto3" json:"local_backup_bytes,omitempty"`
+	Quotas           []*QuotaUsage `protobuf:"bytes,9,rep,name=quotas,proto3" json:"quotas,omitempty"`
+	// The consumers' retention, averaged over their records; 0 if they have none.
+	RetentionMs uint64 `protobuf:"varint,10,opt,name=retention_ms,json=retentionMs,proto3" json:"retention_ms,omitempty"`
+	// The longest entity retention of any consumer that has entities.
+	EntityRetentionMs uint64 `protobuf:"varint,11,opt,name=entity_retention_ms,json=entityRetentionMs,proto3" json:"entity_retention_ms,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *Sizing) Reset() {
+	*x = Sizing{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Sizing) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Sizing) ProtoMessage() {}
+
+func (x *Sizing) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Sizing.ProtoReflect.Descriptor instead.
+func (*Sizing) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{94}
+}
+
+func (x *Sizing) GetMemoryLimitBytes() uint64 {
+	if x != nil {
+		return x.MemoryLimitBytes
+	}
+	return 0
+}
+
+func (x *Sizing) GetHostMemoryBytes() uint64 {
+	if x != nil {
+		return x.HostMemoryBytes
+	}
+	return 0
+}
+
+func (x *Sizing) GetHostId() string {
+	if x != nil {
+		return x.HostId
+	}
+	return ""
+}
+
+func (x *Sizing) GetDiskId() string {
+	if x != nil {
+		return x.DiskId
+	}
+	return ""
+}
+
+func (x *Sizing) GetSnapshotBytes() uint64 {
+	if x != nil {
+		return x.SnapshotBytes
+	}
+	return 0
+}
+
+func (x *Sizing) GetLocalBackupFiles() uint64 {
+	if x != nil {
+		return x.LocalBackupFiles
+	}
+	return 0
+}
+
+func (x *Sizing) GetLocalBackupRetentionMs() uint64 {
+	if x != nil {
+		return x.LocalBackupRetentionMs
+	}
+	return 0
+}
+
+func (x *Sizing) GetLocalBackupBytes() uint64 {
+	if x != nil {
+		return x.LocalBackupBytes
+	}
+	return 0
+}
+
+func (x *Sizing) GetQuotas() []*QuotaUsage {
+	if x != nil {
+		return x.Quotas
+	}
+	return nil
+}
+
+func (x *Sizing) GetRetentionMs() uint64 {
+	if x != nil {
+		return x.RetentionMs
+	}
+	return 0
+}
+
+func (x *Sizing) GetEntityRetentionMs() uint64 {
+	if x != nil {
+		return x.EntityRetentionMs
+	}
+	return 0
+}
+
+// QuotaUsage is how much of a quota is in use.
+type QuotaUsage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the quota's setting.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// For a per-consumer or per-user quota, the highest usage.
+	Used          uint64 `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QuotaUsage) Reset() {
+	*x = QuotaUsage{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QuotaUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QuotaUsage) ProtoMessage() {}
+
+func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QuotaUsage.ProtoReflect.Descriptor instead.
+func (*QuotaUsage) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{95}
+}
+
+func (x *QuotaUsage) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *QuotaUsage) GetUsed() uint64 {
+	if x != nil {
+		return x.Used
+	}
+	return 0
+}
+
 // BackupAgreement is the result of comparing the members' settings for the continuous backup.
 type BackupAgreement struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -9417,7 +9625,7 @@ type BackupAgreement struct {
 
 func (x *BackupAgreement) Reset() {
 	*x = BackupAgreement{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9429,7 +9637,7 @@ func (x *BackupAgreement) String() string {
 func (*BackupAgreement) ProtoMessage() {}
 
 func (x *BackupAgreement) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9442,7 +9650,7 @@ func (x *BackupAgreement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupAgreement.ProtoReflect.Descriptor instead.
 func (*BackupAgreement) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{94}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *BackupAgreement) GetExpectedLocation() string {
@@ -9516,7 +9724,7 @@ type ContinuousBackup struct {
 
 func (x *ContinuousBackup) Reset() {
 	*x = ContinuousBackup{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9528,7 +9736,7 @@ func (x *ContinuousBackup) String() string {
 func (*ContinuousBackup) ProtoMessage() {}
 
 func (x *ContinuousBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9541,7 +9749,7 @@ func (x *ContinuousBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinuousBackup.ProtoReflect.Descriptor instead.
 func (*ContinuousBackup) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{95}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ContinuousBackup) GetLocation() string {
@@ -9665,7 +9873,7 @@ type Storage struct {
 
 func (x *Storage) Reset() {
 	*x = Storage{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9677,7 +9885,7 @@ func (x *Storage) String() string {
 func (*Storage) ProtoMessage() {}
 
 func (x *Storage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9690,7 +9898,7 @@ func (x *Storage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storage.ProtoReflect.Descriptor instead.
 func (*Storage) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{96}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Storage) GetDiskFreeBytes() uint64 {
@@ -9735,7 +9943,7 @@ type Warning struct {
 
 func (x *Warning) Reset() {
 	*x = Warning{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9747,7 +9955,7 @@ func (x *Warning) String() string {
 func (*Warning) ProtoMessage() {}
 
 func (x *Warning) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9760,7 +9968,7 @@ func (x *Warning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Warning.ProtoReflect.Descriptor instead.
 func (*Warning) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{97}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Warning) GetName() string {
@@ -9788,7 +9996,7 @@ type Times struct {
 
 func (x *Times) Reset() {
 	*x = Times{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9800,7 +10008,7 @@ func (x *Times) String() string {
 func (*Times) ProtoMessage() {}
 
 func (x *Times) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9813,7 +10021,7 @@ func (x *Times) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Times.ProtoReflect.Descriptor instead.
 func (*Times) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{98}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Times) GetCount() uint64 {
@@ -9841,7 +10049,7 @@ type TimeBound struct {
 
 func (x *TimeBound) Reset() {
 	*x = TimeBound{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9853,7 +10061,7 @@ func (x *TimeBound) String() string {
 func (*TimeBound) ProtoMessage() {}
 
 func (x *TimeBound) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9866,7 +10074,7 @@ func (x *TimeBound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeBound.ProtoReflect.Descriptor instead.
 func (*TimeBound) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{99}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *TimeBound) GetSeconds() float64 {
@@ -9897,7 +10105,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9909,7 +10117,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9922,7 +10130,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{100}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *AddMemberRequest) GetNodeId() string {
@@ -9955,7 +10163,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9967,7 +10175,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9980,7 +10188,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{101}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{103}
 }
 
 // PromoteMemberRequest is the request of the PromoteMember RPC.
@@ -9993,7 +10201,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10005,7 +10213,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10018,7 +10226,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{102}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *PromoteMemberRequest) GetNodeId() string {
@@ -10037,7 +10245,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10049,7 +10257,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10062,7 +10270,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{103}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{105}
 }
 
 // RemoveMemberRequest is the request of the RemoveMember RPC.
@@ -10075,7 +10283,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10087,7 +10295,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10100,7 +10308,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{104}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *RemoveMemberRequest) GetNodeId() string {
@@ -10119,7 +10327,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10131,7 +10339,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10144,7 +10352,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{105}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{107}
 }
 
 // SaveSnapshotRequest is the request of the SaveSnapshot RPC.
@@ -10159,7 +10367,7 @@ type SaveSnapshotRequest struct {
 
 func (x *SaveSnapshotRequest) Reset() {
 	*x = SaveSnapshotRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10171,7 +10379,7 @@ func (x *SaveSnapshotRequest) String() string {
 func (*SaveSnapshotRequest) ProtoMessage() {}
 
 func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10184,7 +10392,7 @@ func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{106}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SaveSnapshotRequest) GetConsistency() Consistency {
@@ -10204,7 +10412,7 @@ type SaveSnapshotResponse struct {
 
 func (x *SaveSnapshotResponse) Reset() {
 	*x = SaveSnapshotResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10216,7 +10424,7 @@ func (x *SaveSnapshotResponse) String() string {
 func (*SaveSnapshotResponse) ProtoMessage() {}
 
 func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10229,7 +10437,7 @@ func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{107}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SaveSnapshotResponse) GetData() []byte {
@@ -10252,7 +10460,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10264,7 +10472,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10277,7 +10485,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{108}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ListClientsRequest) GetAfterId() uint64 {
@@ -10317,7 +10525,7 @@ type ClientInfo struct {
 
 func (x *ClientInfo) Reset() {
 	*x = ClientInfo{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10329,7 +10537,7 @@ func (x *ClientInfo) String() string {
 func (*ClientInfo) ProtoMessage() {}
 
 func (x *ClientInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10342,7 +10550,7 @@ func (x *ClientInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientInfo.ProtoReflect.Descriptor instead.
 func (*ClientInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{109}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ClientInfo) GetId() uint64 {
@@ -10426,7 +10634,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10438,7 +10646,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10451,7 +10659,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{110}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ListClientsResponse) GetClients() []*ClientInfo {
@@ -10477,7 +10685,7 @@ type GetSettingsRequest struct {
 
 func (x *GetSettingsRequest) Reset() {
 	*x = GetSettingsRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10489,7 +10697,7 @@ func (x *GetSettingsRequest) String() string {
 func (*GetSettingsRequest) ProtoMessage() {}
 
 func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10502,7 +10710,7 @@ func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{111}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{113}
 }
 
 // SettingInfo describes a replicated setting and its current value.
@@ -10522,7 +10730,7 @@ type SettingInfo struct {
 
 func (x *SettingInfo) Reset() {
 	*x = SettingInfo{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[112]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10534,7 +10742,7 @@ func (x *SettingInfo) String() string {
 func (*SettingInfo) ProtoMessage() {}
 
 func (x *SettingInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[112]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10547,7 +10755,7 @@ func (x *SettingInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingInfo.ProtoReflect.Descriptor instead.
 func (*SettingInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{112}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *SettingInfo) GetName() string {
@@ -10609,7 +10817,7 @@ type GetSettingsResponse struct {
 
 func (x *GetSettingsResponse) Reset() {
 	*x = GetSettingsResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[113]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10621,7 +10829,7 @@ func (x *GetSettingsResponse) String() string {
 func (*GetSettingsResponse) ProtoMessage() {}
 
 func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[113]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10634,7 +10842,7 @@ func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsResponse.ProtoReflect.Descriptor instead.
 func (*GetSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{113}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *GetSettingsResponse) GetSettings() []*SettingInfo {
@@ -10655,7 +10863,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[114]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10667,7 +10875,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[114]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10680,7 +10888,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{114}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *TransferLeaderRequest) GetNodeId() string {
@@ -10700,7 +10908,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[115]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10712,7 +10920,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[115]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10725,7 +10933,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{115}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *TransferLeaderResponse) GetLeader() *Leader {
@@ -10745,7 +10953,7 @@ type SetSettings_Setting struct {
 
 func (x *SetSettings_Setting) Reset() {
 	*x = SetSettings_Setting{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[116]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10757,7 +10965,7 @@ func (x *SetSettings_Setting) String() string {
 func (*SetSettings_Setting) ProtoMessage() {}
 
 func (x *SetSettings_Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[116]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11458,7 +11666,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\fhttp_address\x18\x04 \x01(\tR\vhttpAddress\x12\x14\n" +
 	"\x05voter\x18\x05 \x01(\bR\x05voter\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x12#\n" +
-	"\rfeature_level\x18\a \x01(\rR\ffeatureLevel\"\xad\f\n" +
+	"\rfeature_level\x18\a \x01(\rR\ffeatureLevel\"\xf9\f\n" +
 	"\x0eStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fcluster_name\x18\x02 \x01(\tR\vclusterName\x12 \n" +
@@ -11511,7 +11719,27 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x13last_backup_unix_ms\x18' \x01(\x03R\x10lastBackupUnixMs\x12&\n" +
 	"\x0fbackup_every_ms\x18( \x01(\x04R\rbackupEveryMs\x12H\n" +
 	"\x11continuous_backup\x18) \x01(\v2\x1b.kvonce.v1.ContinuousBackupR\x10continuousBackup\x12E\n" +
-	"\x10backup_agreement\x18* \x01(\v2\x1a.kvonce.v1.BackupAgreementR\x0fbackupAgreement\"\x94\x01\n" +
+	"\x10backup_agreement\x18* \x01(\v2\x1a.kvonce.v1.BackupAgreementR\x0fbackupAgreement\x12)\n" +
+	"\x06sizing\x18+ \x01(\v2\x11.kvonce.v1.SizingR\x06sizing\x12\x1f\n" +
+	"\vwrite_count\x18, \x01(\x04R\n" +
+	"writeCount\"\xd4\x03\n" +
+	"\x06Sizing\x12,\n" +
+	"\x12memory_limit_bytes\x18\x01 \x01(\x04R\x10memoryLimitBytes\x12*\n" +
+	"\x11host_memory_bytes\x18\x02 \x01(\x04R\x0fhostMemoryBytes\x12\x17\n" +
+	"\ahost_id\x18\x03 \x01(\tR\x06hostId\x12\x17\n" +
+	"\adisk_id\x18\x04 \x01(\tR\x06diskId\x12%\n" +
+	"\x0esnapshot_bytes\x18\x05 \x01(\x04R\rsnapshotBytes\x12,\n" +
+	"\x12local_backup_files\x18\x06 \x01(\x04R\x10localBackupFiles\x129\n" +
+	"\x19local_backup_retention_ms\x18\a \x01(\x04R\x16localBackupRetentionMs\x12,\n" +
+	"\x12local_backup_bytes\x18\b \x01(\x04R\x10localBackupBytes\x12-\n" +
+	"\x06quotas\x18\t \x03(\v2\x15.kvonce.v1.QuotaUsageR\x06quotas\x12!\n" +
+	"\fretention_ms\x18\n" +
+	" \x01(\x04R\vretentionMs\x12.\n" +
+	"\x13entity_retention_ms\x18\v \x01(\x04R\x11entityRetentionMs\"4\n" +
+	"\n" +
+	"QuotaUsage\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04used\x18\x02 \x01(\x04R\x04used\"\x94\x01\n" +
 	"\x0fBackupAgreement\x12+\n" +
 	"\x11expected_location\x18\x01 \x01(\tR\x10expectedLocation\x12\x1e\n" +
 	"\n" +
@@ -11702,7 +11930,7 @@ func file_kvonce_v1_kvonce_proto_rawDescGZIP() []byte {
 }
 
 var file_kvonce_v1_kvonce_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 117)
+var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 119)
 var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(Consistency)(0),               // 0: kvonce.v1.Consistency
 	(Outcome)(0),                   // 1: kvonce.v1.Outcome
@@ -11810,29 +12038,31 @@ var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(*StatusRequest)(nil),          // 103: kvonce.v1.StatusRequest
 	(*Member)(nil),                 // 104: kvonce.v1.Member
 	(*StatusResponse)(nil),         // 105: kvonce.v1.StatusResponse
-	(*BackupAgreement)(nil),        // 106: kvonce.v1.BackupAgreement
-	(*ContinuousBackup)(nil),       // 107: kvonce.v1.ContinuousBackup
-	(*Storage)(nil),                // 108: kvonce.v1.Storage
-	(*Warning)(nil),                // 109: kvonce.v1.Warning
-	(*Times)(nil),                  // 110: kvonce.v1.Times
-	(*TimeBound)(nil),              // 111: kvonce.v1.TimeBound
-	(*AddMemberRequest)(nil),       // 112: kvonce.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),      // 113: kvonce.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),   // 114: kvonce.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),  // 115: kvonce.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),    // 116: kvonce.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),   // 117: kvonce.v1.RemoveMemberResponse
-	(*SaveSnapshotRequest)(nil),    // 118: kvonce.v1.SaveSnapshotRequest
-	(*SaveSnapshotResponse)(nil),   // 119: kvonce.v1.SaveSnapshotResponse
-	(*ListClientsRequest)(nil),     // 120: kvonce.v1.ListClientsRequest
-	(*ClientInfo)(nil),             // 121: kvonce.v1.ClientInfo
-	(*ListClientsResponse)(nil),    // 122: kvonce.v1.ListClientsResponse
-	(*GetSettingsRequest)(nil),     // 123: kvonce.v1.GetSettingsRequest
-	(*SettingInfo)(nil),            // 124: kvonce.v1.SettingInfo
-	(*GetSettingsResponse)(nil),    // 125: kvonce.v1.GetSettingsResponse
-	(*TransferLeaderRequest)(nil),  // 126: kvonce.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil), // 127: kvonce.v1.TransferLeaderResponse
-	(*SetSettings_Setting)(nil),    // 128: kvonce.v1.SetSettings.Setting
+	(*Sizing)(nil),                 // 106: kvonce.v1.Sizing
+	(*QuotaUsage)(nil),             // 107: kvonce.v1.QuotaUsage
+	(*BackupAgreement)(nil),        // 108: kvonce.v1.BackupAgreement
+	(*ContinuousBackup)(nil),       // 109: kvonce.v1.ContinuousBackup
+	(*Storage)(nil),                // 110: kvonce.v1.Storage
+	(*Warning)(nil),                // 111: kvonce.v1.Warning
+	(*Times)(nil),                  // 112: kvonce.v1.Times
+	(*TimeBound)(nil),              // 113: kvonce.v1.TimeBound
+	(*AddMemberRequest)(nil),       // 114: kvonce.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),      // 115: kvonce.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),   // 116: kvonce.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),  // 117: kvonce.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),    // 118: kvonce.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),   // 119: kvonce.v1.RemoveMemberResponse
+	(*SaveSnapshotRequest)(nil),    // 120: kvonce.v1.SaveSnapshotRequest
+	(*SaveSnapshotResponse)(nil),   // 121: kvonce.v1.SaveSnapshotResponse
+	(*ListClientsRequest)(nil),     // 122: kvonce.v1.ListClientsRequest
+	(*ClientInfo)(nil),             // 123: kvonce.v1.ClientInfo
+	(*ListClientsResponse)(nil),    // 124: kvonce.v1.ListClientsResponse
+	(*GetSettingsRequest)(nil),     // 125: kvonce.v1.GetSettingsRequest
+	(*SettingInfo)(nil),            // 126: kvonce.v1.SettingInfo
+	(*GetSettingsResponse)(nil),    // 127: kvonce.v1.GetSettingsResponse
+	(*TransferLeaderRequest)(nil),  // 128: kvonce.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil), // 129: kvonce.v1.TransferLeaderResponse
+	(*SetSettings_Setting)(nil),    // 130: kvonce.v1.SetSettings.Setting
 }
 var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	14,  // 0: kvonce.v1.SessionRequest.hello:type_name -> kvonce.v1.Hello
@@ -11902,7 +12132,7 @@ var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	44,  // 64: kvonce.v1.Op.join_lock:type_name -> kvonce.v1.JoinLock
 	45,  // 65: kvonce.v1.Op.check_lock:type_name -> kvonce.v1.CheckLock
 	7,   // 66: kvonce.v1.Compare.relation:type_name -> kvonce.v1.Compare.Relation
-	128, // 67: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
+	130, // 67: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
 	0,   // 68: kvonce.v1.Read.consistency:type_name -> kvonce.v1.Consistency
 	43,  // 69: kvonce.v1.Read.get:type_name -> kvonce.v1.Get
 	56,  // 70: kvonce.v1.Read.range:type_name -> kvonce.v1.Range
@@ -11984,43 +12214,45 @@ var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	101, // 146: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
 	19,  // 147: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
 	104, // 148: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
-	110, // 149: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
-	109, // 150: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
-	108, // 151: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
-	107, // 152: kvonce.v1.StatusResponse.continuous_backup:type_name -> kvonce.v1.ContinuousBackup
-	106, // 153: kvonce.v1.StatusResponse.backup_agreement:type_name -> kvonce.v1.BackupAgreement
-	111, // 154: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
-	0,   // 155: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
-	121, // 156: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
-	124, // 157: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
-	19,  // 158: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
-	12,  // 159: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
-	17,  // 160: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
-	46,  // 161: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
-	103, // 162: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
-	120, // 163: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
-	123, // 164: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
-	126, // 165: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
-	112, // 166: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
-	114, // 167: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
-	116, // 168: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
-	118, // 169: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
-	13,  // 170: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
-	18,  // 171: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
-	47,  // 172: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
-	105, // 173: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
-	122, // 174: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
-	125, // 175: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
-	127, // 176: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
-	113, // 177: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
-	115, // 178: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
-	117, // 179: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
-	119, // 180: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
-	170, // [170:181] is the sub-list for method output_type
-	159, // [159:170] is the sub-list for method input_type
-	159, // [159:159] is the sub-list for extension type_name
-	159, // [159:159] is the sub-list for extension extendee
-	0,   // [0:159] is the sub-list for field type_name
+	112, // 149: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
+	111, // 150: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
+	110, // 151: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
+	109, // 152: kvonce.v1.StatusResponse.continuous_backup:type_name -> kvonce.v1.ContinuousBackup
+	108, // 153: kvonce.v1.StatusResponse.backup_agreement:type_name -> kvonce.v1.BackupAgreement
+	106, // 154: kvonce.v1.StatusResponse.sizing:type_name -> kvonce.v1.Sizing
+	107, // 155: kvonce.v1.Sizing.quotas:type_name -> kvonce.v1.QuotaUsage
+	113, // 156: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
+	0,   // 157: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
+	123, // 158: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
+	126, // 159: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
+	19,  // 160: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
+	12,  // 161: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
+	17,  // 162: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
+	46,  // 163: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
+	103, // 164: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
+	122, // 165: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
+	125, // 166: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
+	128, // 167: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
+	114, // 168: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
+	116, // 169: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
+	118, // 170: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
+	120, // 171: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
+	13,  // 172: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
+	18,  // 173: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
+	47,  // 174: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
+	105, // 175: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
+	124, // 176: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
+	127, // 177: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
+	129, // 178: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
+	115, // 179: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
+	117, // 180: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
+	119, // 181: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
+	121, // 182: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
+	172, // [172:183] is the sub-list for method output_type
+	161, // [161:172] is the sub-list for method input_type
+	161, // [161:161] is the sub-list for extension type_name
+	161, // [161:161] is the sub-list for extension extendee
+	0,   // [0:161] is the sub-list for field type_name
 }
 
 func init() { file_kvonce_v1_kvonce_proto_init() }
@@ -12139,7 +12371,7 @@ func file_kvonce_v1_kvonce_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvonce_v1_kvonce_proto_rawDesc), len(file_kvonce_v1_kvonce_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   117,
+			NumMessages:   119,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -1174,7 +1174,9 @@ type Welcome struct {
 	Leader *Leader `protobuf:"bytes,6,opt,name=leader,proto3" json:"leader,omitempty"`
 	// Set with WRONG_CLUSTER if this cluster replaces the one in the Hello. Clients of the old
 	// cluster may switch to this one.
-	Succession    *Succession `protobuf:"bytes,7,opt,name=succession,proto3" json:"succession,omitempty"`
+	Succession *Succession `protobuf:"bytes,7,opt,name=succession,proto3" json:"succession,omitempty"`
+	// The node honors Request.forward. Nodes running 0.5.0 or older do not.
+	Forwards      bool `protobuf:"varint,8,opt,name=forwards,proto3" json:"forwards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1256,6 +1258,13 @@ func (x *Welcome) GetSuccession() *Succession {
 		return x.Succession
 	}
 	return nil
+}
+
+func (x *Welcome) GetForwards() bool {
+	if x != nil {
+		return x.Forwards
+	}
+	return false
 }
 
 // Succession identifies the last log entry that this cluster inherited from the cluster it
@@ -1501,7 +1510,11 @@ type Request struct {
 	Kind isRequest_Kind `protobuf_oneof:"kind"`
 	// The caller's optional W3C Trace Context: trace ID (16 bytes), span ID (8) and flags (1). Nodes
 	// use it if tracing is enabled.
-	Trace         []byte `protobuf:"bytes,9,opt,name=trace,proto3" json:"trace,omitempty"`
+	Trace []byte `protobuf:"bytes,9,opt,name=trace,proto3" json:"trace,omitempty"`
+	// The caller cannot reach the leader. A follower then forwards the request with the caller's
+	// identity, at most once and in the order of its stream, instead of rejecting it with NOT_LEADER.
+	// It still rejects the request if the leader runs 0.5.0 or older. Reads are never forwarded.
+	Forward       bool `protobuf:"varint,10,opt,name=forward,proto3" json:"forward,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1618,6 +1631,13 @@ func (x *Request) GetTrace() []byte {
 		return x.Trace
 	}
 	return nil
+}
+
+func (x *Request) GetForward() bool {
+	if x != nil {
+		return x.Forward
+	}
+	return false
 }
 
 type isRequest_Kind interface {
@@ -8867,7 +8887,11 @@ func (x *InboxStats) GetStopped() uint64 {
 
 // StatusRequest is the request of the Status RPC.
 type StatusRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The member to describe; empty for the node that receives the request. That node fetches another
+	// member's status over the Raft port, which requires the MONITOR permission. Nodes running 0.5.0
+	// or older ignore this field and describe themselves.
+	NodeId        string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8900,6 +8924,13 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
 	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{91}
+}
+
+func (x *StatusRequest) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
 }
 
 // Member describes a member of the cluster.
@@ -10098,7 +10129,9 @@ type AddMemberRequest struct {
 	// The host:port of the node's Raft port.
 	RaftAddress string `protobuf:"bytes,2,opt,name=raft_address,json=raftAddress,proto3" json:"raft_address,omitempty"`
 	// Update the address of an existing member. Release 0.1.0 rejects this.
-	Moves         bool `protobuf:"varint,3,opt,name=moves,proto3" json:"moves,omitempty"`
+	Moves bool `protobuf:"varint,3,opt,name=moves,proto3" json:"moves,omitempty"`
+	// On a follower, forward the request to the leader instead of rejecting it.
+	Forward       bool `protobuf:"varint,4,opt,name=forward,proto3" json:"forward,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10154,6 +10187,13 @@ func (x *AddMemberRequest) GetMoves() bool {
 	return false
 }
 
+func (x *AddMemberRequest) GetForward() bool {
+	if x != nil {
+		return x.Forward
+	}
+	return false
+}
+
 // AddMemberResponse is the response of the AddMember RPC.
 type AddMemberResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10193,8 +10233,10 @@ func (*AddMemberResponse) Descriptor() ([]byte, []int) {
 
 // PromoteMemberRequest is the request of the PromoteMember RPC.
 type PromoteMemberRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// On a follower, forward the request to the leader instead of rejecting it.
+	Forward       bool `protobuf:"varint,2,opt,name=forward,proto3" json:"forward,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10236,6 +10278,13 @@ func (x *PromoteMemberRequest) GetNodeId() string {
 	return ""
 }
 
+func (x *PromoteMemberRequest) GetForward() bool {
+	if x != nil {
+		return x.Forward
+	}
+	return false
+}
+
 // PromoteMemberResponse is the response of the PromoteMember RPC.
 type PromoteMemberResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10275,8 +10324,10 @@ func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
 
 // RemoveMemberRequest is the request of the RemoveMember RPC.
 type RemoveMemberRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// On a follower, forward the request to the leader instead of rejecting it.
+	Forward       bool `protobuf:"varint,2,opt,name=forward,proto3" json:"forward,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10316,6 +10367,13 @@ func (x *RemoveMemberRequest) GetNodeId() string {
 		return x.NodeId
 	}
 	return ""
+}
+
+func (x *RemoveMemberRequest) GetForward() bool {
+	if x != nil {
+		return x.Forward
+	}
+	return false
 }
 
 // RemoveMemberResponse is the response of the RemoveMember RPC.
@@ -10856,7 +10914,9 @@ func (x *GetSettingsResponse) GetSettings() []*SettingInfo {
 type TransferLeaderRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The new leader; empty for the most up-to-date voter.
-	NodeId        string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	NodeId string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// On a follower, forward the request to the leader instead of rejecting it.
+	Forward       bool `protobuf:"varint,2,opt,name=forward,proto3" json:"forward,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10896,6 +10956,13 @@ func (x *TransferLeaderRequest) GetNodeId() string {
 		return x.NodeId
 	}
 	return ""
+}
+
+func (x *TransferLeaderRequest) GetForward() bool {
+	if x != nil {
+		return x.Forward
+	}
+	return false
 }
 
 // TransferLeaderResponse is the response of the TransferLeader RPC.
@@ -11009,7 +11076,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05Hello\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\fR\vincarnation\x12\x1b\n" +
 	"\tclient_id\x18\x02 \x01(\x04R\bclientId\x12\x16\n" +
-	"\x06secret\x18\x03 \x01(\fR\x06secret\"\x88\x02\n" +
+	"\x06secret\x18\x03 \x01(\fR\x06secret\"\xa4\x02\n" +
 	"\aWelcome\x12#\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x0f.kvonce.v1.CodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12 \n" +
@@ -11019,7 +11086,8 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x06leader\x18\x06 \x01(\v2\x11.kvonce.v1.LeaderR\x06leader\x125\n" +
 	"\n" +
 	"succession\x18\a \x01(\v2\x15.kvonce.v1.SuccessionR\n" +
-	"succession\"H\n" +
+	"succession\x12\x1a\n" +
+	"\bforwards\x18\b \x01(\bR\bforwards\"H\n" +
 	"\n" +
 	"Succession\x12\x1d\n" +
 	"\n" +
@@ -11034,7 +11102,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x06Leader\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12%\n" +
 	"\x0eclient_address\x18\x02 \x01(\tR\rclientAddress\x12\x12\n" +
-	"\x04term\x18\x03 \x01(\x04R\x04term\"\xf8\x02\n" +
+	"\x04term\x18\x03 \x01(\x04R\x04term\"\x92\x03\n" +
 	"\aRequest\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\x04R\x03tag\x12(\n" +
 	"\x05write\x18\x02 \x01(\v2\x10.kvonce.v1.WriteH\x00R\x05write\x12+\n" +
@@ -11044,7 +11112,9 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05close\x18\x06 \x01(\v2\x10.kvonce.v1.CloseH\x00R\x05close\x128\n" +
 	"\funregistered\x18\a \x01(\v2\x12.kvonce.v1.CommandH\x00R\funregistered\x12%\n" +
 	"\x04read\x18\b \x01(\v2\x0f.kvonce.v1.ReadH\x00R\x04read\x12\x14\n" +
-	"\x05trace\x18\t \x01(\fR\x05traceB\x06\n" +
+	"\x05trace\x18\t \x01(\fR\x05trace\x12\x18\n" +
+	"\aforward\x18\n" +
+	" \x01(\bR\aforwardB\x06\n" +
 	"\x04kind\"5\n" +
 	"\rSequenceRange\x12\x10\n" +
 	"\x03low\x18\x01 \x01(\x04R\x03low\x12\x12\n" +
@@ -11657,8 +11727,9 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05stale\x18\n" +
 	" \x01(\x04R\x05stale\x12\x12\n" +
 	"\x04dead\x18\v \x01(\x04R\x04dead\x12\x18\n" +
-	"\astopped\x18\f \x01(\x04R\astopped\"\x0f\n" +
-	"\rStatusRequest\"\xda\x01\n" +
+	"\astopped\x18\f \x01(\x04R\astopped\"(\n" +
+	"\rStatusRequest\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"\xda\x01\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12!\n" +
 	"\fraft_address\x18\x02 \x01(\tR\vraftAddress\x12%\n" +
@@ -11781,17 +11852,20 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\aat_most\x18\x02 \x03(\v2\x14.kvonce.v1.TimeBoundR\x06atMost\";\n" +
 	"\tTimeBound\x12\x18\n" +
 	"\aseconds\x18\x01 \x01(\x01R\aseconds\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\x04R\x05count\"d\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\"~\n" +
 	"\x10AddMemberRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fraft_address\x18\x02 \x01(\tR\vraftAddress\x12\x14\n" +
-	"\x05moves\x18\x03 \x01(\bR\x05moves\"\x13\n" +
-	"\x11AddMemberResponse\"/\n" +
+	"\x05moves\x18\x03 \x01(\bR\x05moves\x12\x18\n" +
+	"\aforward\x18\x04 \x01(\bR\aforward\"\x13\n" +
+	"\x11AddMemberResponse\"I\n" +
 	"\x14PromoteMemberRequest\x12\x17\n" +
-	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"\x17\n" +
-	"\x15PromoteMemberResponse\".\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
+	"\aforward\x18\x02 \x01(\bR\aforward\"\x17\n" +
+	"\x15PromoteMemberResponse\"H\n" +
 	"\x13RemoveMemberRequest\x12\x17\n" +
-	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"\x16\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
+	"\aforward\x18\x02 \x01(\bR\aforward\"\x16\n" +
 	"\x14RemoveMemberResponse\"O\n" +
 	"\x13SaveSnapshotRequest\x128\n" +
 	"\vconsistency\x18\x01 \x01(\x0e2\x16.kvonce.v1.ConsistencyR\vconsistency\"*\n" +
@@ -11826,9 +11900,10 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x04unit\x18\x06 \x01(\tR\x04unit\x12 \n" +
 	"\vdescription\x18\a \x01(\tR\vdescription\"I\n" +
 	"\x13GetSettingsResponse\x122\n" +
-	"\bsettings\x18\x01 \x03(\v2\x16.kvonce.v1.SettingInfoR\bsettings\"0\n" +
+	"\bsettings\x18\x01 \x03(\v2\x16.kvonce.v1.SettingInfoR\bsettings\"J\n" +
 	"\x15TransferLeaderRequest\x12\x17\n" +
-	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"C\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
+	"\aforward\x18\x02 \x01(\bR\aforward\"C\n" +
 	"\x16TransferLeaderResponse\x12)\n" +
 	"\x06leader\x18\x01 \x01(\v2\x11.kvonce.v1.LeaderR\x06leader*1\n" +
 	"\vConsistency\x12\x10\n" +

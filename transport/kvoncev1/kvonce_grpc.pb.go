@@ -230,7 +230,8 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Cluster inspects and manages the cluster. Queries use the local state of the node that receives
-// them.
+// them. A follower rejects a change with FAILED_PRECONDITION, unless the request asks it to forward
+// the change and it can reach the leader.
 type ClusterClient interface {
 	// Status describes this node. It works without a leader.
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
@@ -239,11 +240,10 @@ type ClusterClient interface {
 	// GetSettings returns the replicated settings from local applied state.
 	GetSettings(ctx context.Context, in *GetSettingsRequest, opts ...grpc.CallOption) (*GetSettingsResponse, error)
 	// TransferLeader transfers leadership to another voter and returns when the transfer has
-	// finished. It fails with FAILED_PRECONDITION on a node that is not the leader.
+	// finished.
 	TransferLeader(ctx context.Context, in *TransferLeaderRequest, opts ...grpc.CallOption) (*TransferLeaderResponse, error)
 	// AddMember adds a node that was started with --join as a non-voter. It is idempotent. It fails
-	// with FAILED_PRECONDITION on a node that is not the leader, and with ABORTED if the new node is
-	// unreachable or does not match the request.
+	// with ABORTED if the new node is unreachable or does not match the request.
 	AddMember(ctx context.Context, in *AddMemberRequest, opts ...grpc.CallOption) (*AddMemberResponse, error)
 	// PromoteMember promotes a non-voter that has caught up to a voter. It is idempotent.
 	PromoteMember(ctx context.Context, in *PromoteMemberRequest, opts ...grpc.CallOption) (*PromoteMemberResponse, error)
@@ -357,7 +357,8 @@ type Cluster_SaveSnapshotClient = grpc.ServerStreamingClient[SaveSnapshotRespons
 // for forward compatibility.
 //
 // Cluster inspects and manages the cluster. Queries use the local state of the node that receives
-// them.
+// them. A follower rejects a change with FAILED_PRECONDITION, unless the request asks it to forward
+// the change and it can reach the leader.
 type ClusterServer interface {
 	// Status describes this node. It works without a leader.
 	Status(context.Context, *StatusRequest) (*StatusResponse, error)
@@ -366,11 +367,10 @@ type ClusterServer interface {
 	// GetSettings returns the replicated settings from local applied state.
 	GetSettings(context.Context, *GetSettingsRequest) (*GetSettingsResponse, error)
 	// TransferLeader transfers leadership to another voter and returns when the transfer has
-	// finished. It fails with FAILED_PRECONDITION on a node that is not the leader.
+	// finished.
 	TransferLeader(context.Context, *TransferLeaderRequest) (*TransferLeaderResponse, error)
 	// AddMember adds a node that was started with --join as a non-voter. It is idempotent. It fails
-	// with FAILED_PRECONDITION on a node that is not the leader, and with ABORTED if the new node is
-	// unreachable or does not match the request.
+	// with ABORTED if the new node is unreachable or does not match the request.
 	AddMember(context.Context, *AddMemberRequest) (*AddMemberResponse, error)
 	// PromoteMember promotes a non-voter that has caught up to a voter. It is idempotent.
 	PromoteMember(context.Context, *PromoteMemberRequest) (*PromoteMemberResponse, error)

@@ -465,6 +465,137 @@ func (x *PeerFolder) GetFolderIncarnation() []byte {
 	return nil
 }
 
+// ClusterChange is the request of the Change RPC. Exactly one of the changes is set.
+type ClusterChange struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Incarnation    []byte                 `protobuf:"bytes,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Caller         *Caller                `protobuf:"bytes,2,opt,name=caller,proto3" json:"caller,omitempty"`
+	TransferLeader *TransferLeaderRequest `protobuf:"bytes,3,opt,name=transfer_leader,json=transferLeader,proto3" json:"transfer_leader,omitempty"`
+	AddMember      *AddMemberRequest      `protobuf:"bytes,4,opt,name=add_member,json=addMember,proto3" json:"add_member,omitempty"`
+	PromoteMember  *PromoteMemberRequest  `protobuf:"bytes,5,opt,name=promote_member,json=promoteMember,proto3" json:"promote_member,omitempty"`
+	RemoveMember   *RemoveMemberRequest   `protobuf:"bytes,6,opt,name=remove_member,json=removeMember,proto3" json:"remove_member,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ClusterChange) Reset() {
+	*x = ClusterChange{}
+	mi := &file_kvonce_v1_peer_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClusterChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClusterChange) ProtoMessage() {}
+
+func (x *ClusterChange) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_peer_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClusterChange.ProtoReflect.Descriptor instead.
+func (*ClusterChange) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ClusterChange) GetIncarnation() []byte {
+	if x != nil {
+		return x.Incarnation
+	}
+	return nil
+}
+
+func (x *ClusterChange) GetCaller() *Caller {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
+}
+
+func (x *ClusterChange) GetTransferLeader() *TransferLeaderRequest {
+	if x != nil {
+		return x.TransferLeader
+	}
+	return nil
+}
+
+func (x *ClusterChange) GetAddMember() *AddMemberRequest {
+	if x != nil {
+		return x.AddMember
+	}
+	return nil
+}
+
+func (x *ClusterChange) GetPromoteMember() *PromoteMemberRequest {
+	if x != nil {
+		return x.PromoteMember
+	}
+	return nil
+}
+
+func (x *ClusterChange) GetRemoveMember() *RemoveMemberRequest {
+	if x != nil {
+		return x.RemoveMember
+	}
+	return nil
+}
+
+// ClusterChangeResponse is the response of the Change RPC.
+type ClusterChangeResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// After a transfer: the new leader, if it is known.
+	Leader        *Leader `protobuf:"bytes,1,opt,name=leader,proto3" json:"leader,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClusterChangeResponse) Reset() {
+	*x = ClusterChangeResponse{}
+	mi := &file_kvonce_v1_peer_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClusterChangeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClusterChangeResponse) ProtoMessage() {}
+
+func (x *ClusterChangeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_peer_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClusterChangeResponse.ProtoReflect.Descriptor instead.
+func (*ClusterChangeResponse) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ClusterChangeResponse) GetLeader() *Leader {
+	if x != nil {
+		return x.Leader
+	}
+	return nil
+}
+
 // CallFrame holds requests or responses.
 type CallFrame struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -475,7 +606,7 @@ type CallFrame struct {
 
 func (x *CallFrame) Reset() {
 	*x = CallFrame{}
-	mi := &file_kvonce_v1_peer_proto_msgTypes[4]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -487,7 +618,7 @@ func (x *CallFrame) String() string {
 func (*CallFrame) ProtoMessage() {}
 
 func (x *CallFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_peer_proto_msgTypes[4]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -500,7 +631,7 @@ func (x *CallFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallFrame.ProtoReflect.Descriptor instead.
 func (*CallFrame) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{4}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CallFrame) GetCalls() []*MultiplexedCall {
@@ -528,7 +659,7 @@ type MultiplexedCall struct {
 
 func (x *MultiplexedCall) Reset() {
 	*x = MultiplexedCall{}
-	mi := &file_kvonce_v1_peer_proto_msgTypes[5]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -540,7 +671,7 @@ func (x *MultiplexedCall) String() string {
 func (*MultiplexedCall) ProtoMessage() {}
 
 func (x *MultiplexedCall) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_peer_proto_msgTypes[5]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -553,7 +684,7 @@ func (x *MultiplexedCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MultiplexedCall.ProtoReflect.Descriptor instead.
 func (*MultiplexedCall) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{5}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *MultiplexedCall) GetTag() uint64 {
@@ -603,7 +734,7 @@ type SendArchiveRequest struct {
 
 func (x *SendArchiveRequest) Reset() {
 	*x = SendArchiveRequest{}
-	mi := &file_kvonce_v1_peer_proto_msgTypes[6]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -615,7 +746,7 @@ func (x *SendArchiveRequest) String() string {
 func (*SendArchiveRequest) ProtoMessage() {}
 
 func (x *SendArchiveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_peer_proto_msgTypes[6]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -628,7 +759,7 @@ func (x *SendArchiveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendArchiveRequest.ProtoReflect.Descriptor instead.
 func (*SendArchiveRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{6}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SendArchiveRequest) GetChunk() []byte {
@@ -649,7 +780,7 @@ type SendArchiveResponse struct {
 
 func (x *SendArchiveResponse) Reset() {
 	*x = SendArchiveResponse{}
-	mi := &file_kvonce_v1_peer_proto_msgTypes[7]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -661,7 +792,7 @@ func (x *SendArchiveResponse) String() string {
 func (*SendArchiveResponse) ProtoMessage() {}
 
 func (x *SendArchiveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_peer_proto_msgTypes[7]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -674,7 +805,7 @@ func (x *SendArchiveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendArchiveResponse.ProtoReflect.Descriptor instead.
 func (*SendArchiveResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{7}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SendArchiveResponse) GetProgress() []byte {
@@ -694,7 +825,7 @@ type PeerStatusRequest struct {
 
 func (x *PeerStatusRequest) Reset() {
 	*x = PeerStatusRequest{}
-	mi := &file_kvonce_v1_peer_proto_msgTypes[8]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -706,7 +837,7 @@ func (x *PeerStatusRequest) String() string {
 func (*PeerStatusRequest) ProtoMessage() {}
 
 func (x *PeerStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_peer_proto_msgTypes[8]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -719,7 +850,7 @@ func (x *PeerStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerStatusRequest.ProtoReflect.Descriptor instead.
 func (*PeerStatusRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{8}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PeerStatusRequest) GetIncarnation() []byte {
@@ -743,7 +874,7 @@ type SuccessionRequest struct {
 
 func (x *SuccessionRequest) Reset() {
 	*x = SuccessionRequest{}
-	mi := &file_kvonce_v1_peer_proto_msgTypes[9]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -755,7 +886,7 @@ func (x *SuccessionRequest) String() string {
 func (*SuccessionRequest) ProtoMessage() {}
 
 func (x *SuccessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_peer_proto_msgTypes[9]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -768,7 +899,7 @@ func (x *SuccessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuccessionRequest.ProtoReflect.Descriptor instead.
 func (*SuccessionRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{9}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SuccessionRequest) GetIncarnation() []byte {
@@ -812,7 +943,7 @@ type SuccessionResponse struct {
 
 func (x *SuccessionResponse) Reset() {
 	*x = SuccessionResponse{}
-	mi := &file_kvonce_v1_peer_proto_msgTypes[10]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -824,7 +955,7 @@ func (x *SuccessionResponse) String() string {
 func (*SuccessionResponse) ProtoMessage() {}
 
 func (x *SuccessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_peer_proto_msgTypes[10]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -837,7 +968,7 @@ func (x *SuccessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuccessionResponse.ProtoReflect.Descriptor instead.
 func (*SuccessionResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{10}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SuccessionResponse) GetLost() bool {
@@ -898,7 +1029,7 @@ type Caller struct {
 
 func (x *Caller) Reset() {
 	*x = Caller{}
-	mi := &file_kvonce_v1_peer_proto_msgTypes[11]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -910,7 +1041,7 @@ func (x *Caller) String() string {
 func (*Caller) ProtoMessage() {}
 
 func (x *Caller) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_peer_proto_msgTypes[11]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -923,7 +1054,7 @@ func (x *Caller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Caller.ProtoReflect.Descriptor instead.
 func (*Caller) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{11}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Caller) GetTokenHash() []byte {
@@ -970,7 +1101,7 @@ type CallForRequest struct {
 
 func (x *CallForRequest) Reset() {
 	*x = CallForRequest{}
-	mi := &file_kvonce_v1_peer_proto_msgTypes[12]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -982,7 +1113,7 @@ func (x *CallForRequest) String() string {
 func (*CallForRequest) ProtoMessage() {}
 
 func (x *CallForRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_peer_proto_msgTypes[12]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -995,7 +1126,7 @@ func (x *CallForRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallForRequest.ProtoReflect.Descriptor instead.
 func (*CallForRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{12}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CallForRequest) GetIncarnation() []byte {
@@ -1052,7 +1183,7 @@ type ProcessKeyedRequest struct {
 
 func (x *ProcessKeyedRequest) Reset() {
 	*x = ProcessKeyedRequest{}
-	mi := &file_kvonce_v1_peer_proto_msgTypes[13]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1064,7 +1195,7 @@ func (x *ProcessKeyedRequest) String() string {
 func (*ProcessKeyedRequest) ProtoMessage() {}
 
 func (x *ProcessKeyedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_peer_proto_msgTypes[13]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1077,7 +1208,7 @@ func (x *ProcessKeyedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessKeyedRequest.ProtoReflect.Descriptor instead.
 func (*ProcessKeyedRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{13}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ProcessKeyedRequest) GetIncarnation() []byte {
@@ -1126,7 +1257,7 @@ type ClockRequest struct {
 
 func (x *ClockRequest) Reset() {
 	*x = ClockRequest{}
-	mi := &file_kvonce_v1_peer_proto_msgTypes[14]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1138,7 +1269,7 @@ func (x *ClockRequest) String() string {
 func (*ClockRequest) ProtoMessage() {}
 
 func (x *ClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_peer_proto_msgTypes[14]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1151,7 +1282,7 @@ func (x *ClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockRequest.ProtoReflect.Descriptor instead.
 func (*ClockRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{14}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ClockRequest) GetIncarnation() []byte {
@@ -1174,7 +1305,7 @@ type ClockResponse struct {
 
 func (x *ClockResponse) Reset() {
 	*x = ClockResponse{}
-	mi := &file_kvonce_v1_peer_proto_msgTypes[15]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1186,7 +1317,7 @@ func (x *ClockResponse) String() string {
 func (*ClockResponse) ProtoMessage() {}
 
 func (x *ClockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_peer_proto_msgTypes[15]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1199,7 +1330,7 @@ func (x *ClockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockResponse.ProtoReflect.Descriptor instead.
 func (*ClockResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{15}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ClockResponse) GetWallMs() int64 {
@@ -1230,7 +1361,7 @@ type DigestRequest struct {
 
 func (x *DigestRequest) Reset() {
 	*x = DigestRequest{}
-	mi := &file_kvonce_v1_peer_proto_msgTypes[16]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1242,7 +1373,7 @@ func (x *DigestRequest) String() string {
 func (*DigestRequest) ProtoMessage() {}
 
 func (x *DigestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_peer_proto_msgTypes[16]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1255,7 +1386,7 @@ func (x *DigestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestRequest.ProtoReflect.Descriptor instead.
 func (*DigestRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{16}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DigestRequest) GetIncarnation() []byte {
@@ -1293,7 +1424,7 @@ type DigestResponse struct {
 
 func (x *DigestResponse) Reset() {
 	*x = DigestResponse{}
-	mi := &file_kvonce_v1_peer_proto_msgTypes[17]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1305,7 +1436,7 @@ func (x *DigestResponse) String() string {
 func (*DigestResponse) ProtoMessage() {}
 
 func (x *DigestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_peer_proto_msgTypes[17]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1318,7 +1449,7 @@ func (x *DigestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestResponse.ProtoReflect.Descriptor instead.
 func (*DigestResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{17}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DigestResponse) GetKnown() bool {
@@ -1353,7 +1484,7 @@ type ReadIndexRequest struct {
 
 func (x *ReadIndexRequest) Reset() {
 	*x = ReadIndexRequest{}
-	mi := &file_kvonce_v1_peer_proto_msgTypes[18]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1365,7 +1496,7 @@ func (x *ReadIndexRequest) String() string {
 func (*ReadIndexRequest) ProtoMessage() {}
 
 func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_peer_proto_msgTypes[18]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1378,7 +1509,7 @@ func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexRequest.ProtoReflect.Descriptor instead.
 func (*ReadIndexRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{18}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReadIndexRequest) GetIncarnation() []byte {
@@ -1398,7 +1529,7 @@ type ReadIndexResponse struct {
 
 func (x *ReadIndexResponse) Reset() {
 	*x = ReadIndexResponse{}
-	mi := &file_kvonce_v1_peer_proto_msgTypes[19]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1410,7 +1541,7 @@ func (x *ReadIndexResponse) String() string {
 func (*ReadIndexResponse) ProtoMessage() {}
 
 func (x *ReadIndexResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_peer_proto_msgTypes[19]
+	mi := &file_kvonce_v1_peer_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1423,7 +1554,7 @@ func (x *ReadIndexResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexResponse.ProtoReflect.Descriptor instead.
 func (*ReadIndexResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{19}
+	return file_kvonce_v1_peer_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReadIndexResponse) GetIndex() uint64 {
@@ -1476,7 +1607,17 @@ const file_kvonce_v1_peer_proto_rawDesc = "" +
 	"\n" +
 	"PeerFolder\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12-\n" +
-	"\x12folder_incarnation\x18\x02 \x01(\fR\x11folderIncarnation\"=\n" +
+	"\x12folder_incarnation\x18\x02 \x01(\fR\x11folderIncarnation\"\xf0\x02\n" +
+	"\rClusterChange\x12 \n" +
+	"\vincarnation\x18\x01 \x01(\fR\vincarnation\x12)\n" +
+	"\x06caller\x18\x02 \x01(\v2\x11.kvonce.v1.CallerR\x06caller\x12I\n" +
+	"\x0ftransfer_leader\x18\x03 \x01(\v2 .kvonce.v1.TransferLeaderRequestR\x0etransferLeader\x12:\n" +
+	"\n" +
+	"add_member\x18\x04 \x01(\v2\x1b.kvonce.v1.AddMemberRequestR\taddMember\x12F\n" +
+	"\x0epromote_member\x18\x05 \x01(\v2\x1f.kvonce.v1.PromoteMemberRequestR\rpromoteMember\x12C\n" +
+	"\rremove_member\x18\x06 \x01(\v2\x1e.kvonce.v1.RemoveMemberRequestR\fremoveMember\"B\n" +
+	"\x15ClusterChangeResponse\x12)\n" +
+	"\x06leader\x18\x01 \x01(\v2\x11.kvonce.v1.LeaderR\x06leader\"=\n" +
 	"\tCallFrame\x120\n" +
 	"\x05calls\x18\x01 \x03(\v2\x1a.kvonce.v1.MultiplexedCallR\x05calls\"\x7f\n" +
 	"\x0fMultiplexedCall\x12\x10\n" +
@@ -1548,7 +1689,11 @@ const file_kvonce_v1_peer_proto_rawDesc = "" +
 	"\x06Status\x12\x1c.kvonce.v1.PeerStatusRequest\x1a\x19.kvonce.v1.StatusResponse\x12L\n" +
 	"\vSendArchive\x12\x1d.kvonce.v1.SendArchiveRequest\x1a\x1e.kvonce.v1.SendArchiveResponse2D\n" +
 	"\tMultiplex\x127\n" +
-	"\x05Calls\x12\x14.kvonce.v1.CallFrame\x1a\x14.kvonce.v1.CallFrame(\x010\x01B6Z4github.com/kvonce/kvonce/transport/kvoncev1;kvoncev1b\x06proto3"
+	"\x05Calls\x12\x14.kvonce.v1.CallFrame\x1a\x14.kvonce.v1.CallFrame(\x010\x012\x8e\x01\n" +
+	"\n" +
+	"Forwarding\x12:\n" +
+	"\bRequests\x12\x14.kvonce.v1.CallFrame\x1a\x14.kvonce.v1.CallFrame(\x010\x01\x12D\n" +
+	"\x06Change\x12\x18.kvonce.v1.ClusterChange\x1a .kvonce.v1.ClusterChangeResponseB6Z4github.com/kvonce/kvonce/transport/kvoncev1;kvoncev1b\x06proto3"
 
 var (
 	file_kvonce_v1_peer_proto_rawDescOnce sync.Once
@@ -1563,33 +1708,40 @@ func file_kvonce_v1_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_kvonce_v1_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvonce_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_kvonce_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_kvonce_v1_peer_proto_goTypes = []any{
-	(PeerHello_Purpose)(0),      // 0: kvonce.v1.PeerHello.Purpose
-	(*PeerHello)(nil),           // 1: kvonce.v1.PeerHello
-	(*PeerAddress)(nil),         // 2: kvonce.v1.PeerAddress
-	(*PeerConfirmed)(nil),       // 3: kvonce.v1.PeerConfirmed
-	(*PeerFolder)(nil),          // 4: kvonce.v1.PeerFolder
-	(*CallFrame)(nil),           // 5: kvonce.v1.CallFrame
-	(*MultiplexedCall)(nil),     // 6: kvonce.v1.MultiplexedCall
-	(*SendArchiveRequest)(nil),  // 7: kvonce.v1.SendArchiveRequest
-	(*SendArchiveResponse)(nil), // 8: kvonce.v1.SendArchiveResponse
-	(*PeerStatusRequest)(nil),   // 9: kvonce.v1.PeerStatusRequest
-	(*SuccessionRequest)(nil),   // 10: kvonce.v1.SuccessionRequest
-	(*SuccessionResponse)(nil),  // 11: kvonce.v1.SuccessionResponse
-	(*Caller)(nil),              // 12: kvonce.v1.Caller
-	(*CallForRequest)(nil),      // 13: kvonce.v1.CallForRequest
-	(*ProcessKeyedRequest)(nil), // 14: kvonce.v1.ProcessKeyedRequest
-	(*ClockRequest)(nil),        // 15: kvonce.v1.ClockRequest
-	(*ClockResponse)(nil),       // 16: kvonce.v1.ClockResponse
-	(*DigestRequest)(nil),       // 17: kvonce.v1.DigestRequest
-	(*DigestResponse)(nil),      // 18: kvonce.v1.DigestResponse
-	(*ReadIndexRequest)(nil),    // 19: kvonce.v1.ReadIndexRequest
-	(*ReadIndexResponse)(nil),   // 20: kvonce.v1.ReadIndexResponse
-	(*Request)(nil),             // 21: kvonce.v1.Request
-	(*InboxCall)(nil),           // 22: kvonce.v1.InboxCall
-	(*Response)(nil),            // 23: kvonce.v1.Response
-	(*StatusResponse)(nil),      // 24: kvonce.v1.StatusResponse
+	(PeerHello_Purpose)(0),        // 0: kvonce.v1.PeerHello.Purpose
+	(*PeerHello)(nil),             // 1: kvonce.v1.PeerHello
+	(*PeerAddress)(nil),           // 2: kvonce.v1.PeerAddress
+	(*PeerConfirmed)(nil),         // 3: kvonce.v1.PeerConfirmed
+	(*PeerFolder)(nil),            // 4: kvonce.v1.PeerFolder
+	(*ClusterChange)(nil),         // 5: kvonce.v1.ClusterChange
+	(*ClusterChangeResponse)(nil), // 6: kvonce.v1.ClusterChangeResponse
+	(*CallFrame)(nil),             // 7: kvonce.v1.CallFrame
+	(*MultiplexedCall)(nil),       // 8: kvonce.v1.MultiplexedCall
+	(*SendArchiveRequest)(nil),    // 9: kvonce.v1.SendArchiveRequest
+	(*SendArchiveResponse)(nil),   // 10: kvonce.v1.SendArchiveResponse
+	(*PeerStatusRequest)(nil),     // 11: kvonce.v1.PeerStatusRequest
+	(*SuccessionRequest)(nil),     // 12: kvonce.v1.SuccessionRequest
+	(*SuccessionResponse)(nil),    // 13: kvonce.v1.SuccessionResponse
+	(*Caller)(nil),                // 14: kvonce.v1.Caller
+	(*CallForRequest)(nil),        // 15: kvonce.v1.CallForRequest
+	(*ProcessKeyedRequest)(nil),   // 16: kvonce.v1.ProcessKeyedRequest
+	(*ClockRequest)(nil),          // 17: kvonce.v1.ClockRequest
+	(*ClockResponse)(nil),         // 18: kvonce.v1.ClockResponse
+	(*DigestRequest)(nil),         // 19: kvonce.v1.DigestRequest
+	(*DigestResponse)(nil),        // 20: kvonce.v1.DigestResponse
+	(*ReadIndexRequest)(nil),      // 21: kvonce.v1.ReadIndexRequest
+	(*ReadIndexResponse)(nil),     // 22: kvonce.v1.ReadIndexResponse
+	(*TransferLeaderRequest)(nil), // 23: kvonce.v1.TransferLeaderRequest
+	(*AddMemberRequest)(nil),      // 24: kvonce.v1.AddMemberRequest
+	(*PromoteMemberRequest)(nil),  // 25: kvonce.v1.PromoteMemberRequest
+	(*RemoveMemberRequest)(nil),   // 26: kvonce.v1.RemoveMemberRequest
+	(*Leader)(nil),                // 27: kvonce.v1.Leader
+	(*Request)(nil),               // 28: kvonce.v1.Request
+	(*InboxCall)(nil),             // 29: kvonce.v1.InboxCall
+	(*Response)(nil),              // 30: kvonce.v1.Response
+	(*StatusResponse)(nil),        // 31: kvonce.v1.StatusResponse
 }
 var file_kvonce_v1_peer_proto_depIdxs = []int32{
 	0,  // 0: kvonce.v1.PeerHello.purpose:type_name -> kvonce.v1.PeerHello.Purpose
@@ -1598,35 +1750,45 @@ var file_kvonce_v1_peer_proto_depIdxs = []int32{
 	3,  // 3: kvonce.v1.PeerHello.confirmed:type_name -> kvonce.v1.PeerConfirmed
 	2,  // 4: kvonce.v1.PeerHello.addresses:type_name -> kvonce.v1.PeerAddress
 	4,  // 5: kvonce.v1.PeerHello.voters:type_name -> kvonce.v1.PeerFolder
-	6,  // 6: kvonce.v1.CallFrame.calls:type_name -> kvonce.v1.MultiplexedCall
-	12, // 7: kvonce.v1.CallForRequest.caller:type_name -> kvonce.v1.Caller
-	21, // 8: kvonce.v1.CallForRequest.request:type_name -> kvonce.v1.Request
-	22, // 9: kvonce.v1.ProcessKeyedRequest.call:type_name -> kvonce.v1.InboxCall
-	12, // 10: kvonce.v1.ProcessKeyedRequest.caller:type_name -> kvonce.v1.Caller
-	3,  // 11: kvonce.v1.ClockResponse.confirmed:type_name -> kvonce.v1.PeerConfirmed
-	19, // 12: kvonce.v1.Peer.ReadIndex:input_type -> kvonce.v1.ReadIndexRequest
-	17, // 13: kvonce.v1.Peer.Digest:input_type -> kvonce.v1.DigestRequest
-	15, // 14: kvonce.v1.Peer.Clock:input_type -> kvonce.v1.ClockRequest
-	14, // 15: kvonce.v1.Peer.ProcessKeyed:input_type -> kvonce.v1.ProcessKeyedRequest
-	13, // 16: kvonce.v1.Peer.CallFor:input_type -> kvonce.v1.CallForRequest
-	10, // 17: kvonce.v1.Peer.Succession:input_type -> kvonce.v1.SuccessionRequest
-	9,  // 18: kvonce.v1.Peer.Status:input_type -> kvonce.v1.PeerStatusRequest
-	7,  // 19: kvonce.v1.Peer.SendArchive:input_type -> kvonce.v1.SendArchiveRequest
-	5,  // 20: kvonce.v1.Multiplex.Calls:input_type -> kvonce.v1.CallFrame
-	20, // 21: kvonce.v1.Peer.ReadIndex:output_type -> kvonce.v1.ReadIndexResponse
-	18, // 22: kvonce.v1.Peer.Digest:output_type -> kvonce.v1.DigestResponse
-	16, // 23: kvonce.v1.Peer.Clock:output_type -> kvonce.v1.ClockResponse
-	23, // 24: kvonce.v1.Peer.ProcessKeyed:output_type -> kvonce.v1.Response
-	23, // 25: kvonce.v1.Peer.CallFor:output_type -> kvonce.v1.Response
-	11, // 26: kvonce.v1.Peer.Succession:output_type -> kvonce.v1.SuccessionResponse
-	24, // 27: kvonce.v1.Peer.Status:output_type -> kvonce.v1.StatusResponse
-	8,  // 28: kvonce.v1.Peer.SendArchive:output_type -> kvonce.v1.SendArchiveResponse
-	5,  // 29: kvonce.v1.Multiplex.Calls:output_type -> kvonce.v1.CallFrame
-	21, // [21:30] is the sub-list for method output_type
-	12, // [12:21] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	14, // 6: kvonce.v1.ClusterChange.caller:type_name -> kvonce.v1.Caller
+	23, // 7: kvonce.v1.ClusterChange.transfer_leader:type_name -> kvonce.v1.TransferLeaderRequest
+	24, // 8: kvonce.v1.ClusterChange.add_member:type_name -> kvonce.v1.AddMemberRequest
+	25, // 9: kvonce.v1.ClusterChange.promote_member:type_name -> kvonce.v1.PromoteMemberRequest
+	26, // 10: kvonce.v1.ClusterChange.remove_member:type_name -> kvonce.v1.RemoveMemberRequest
+	27, // 11: kvonce.v1.ClusterChangeResponse.leader:type_name -> kvonce.v1.Leader
+	8,  // 12: kvonce.v1.CallFrame.calls:type_name -> kvonce.v1.MultiplexedCall
+	14, // 13: kvonce.v1.CallForRequest.caller:type_name -> kvonce.v1.Caller
+	28, // 14: kvonce.v1.CallForRequest.request:type_name -> kvonce.v1.Request
+	29, // 15: kvonce.v1.ProcessKeyedRequest.call:type_name -> kvonce.v1.InboxCall
+	14, // 16: kvonce.v1.ProcessKeyedRequest.caller:type_name -> kvonce.v1.Caller
+	3,  // 17: kvonce.v1.ClockResponse.confirmed:type_name -> kvonce.v1.PeerConfirmed
+	21, // 18: kvonce.v1.Peer.ReadIndex:input_type -> kvonce.v1.ReadIndexRequest
+	19, // 19: kvonce.v1.Peer.Digest:input_type -> kvonce.v1.DigestRequest
+	17, // 20: kvonce.v1.Peer.Clock:input_type -> kvonce.v1.ClockRequest
+	16, // 21: kvonce.v1.Peer.ProcessKeyed:input_type -> kvonce.v1.ProcessKeyedRequest
+	15, // 22: kvonce.v1.Peer.CallFor:input_type -> kvonce.v1.CallForRequest
+	12, // 23: kvonce.v1.Peer.Succession:input_type -> kvonce.v1.SuccessionRequest
+	11, // 24: kvonce.v1.Peer.Status:input_type -> kvonce.v1.PeerStatusRequest
+	9,  // 25: kvonce.v1.Peer.SendArchive:input_type -> kvonce.v1.SendArchiveRequest
+	7,  // 26: kvonce.v1.Multiplex.Calls:input_type -> kvonce.v1.CallFrame
+	7,  // 27: kvonce.v1.Forwarding.Requests:input_type -> kvonce.v1.CallFrame
+	5,  // 28: kvonce.v1.Forwarding.Change:input_type -> kvonce.v1.ClusterChange
+	22, // 29: kvonce.v1.Peer.ReadIndex:output_type -> kvonce.v1.ReadIndexResponse
+	20, // 30: kvonce.v1.Peer.Digest:output_type -> kvonce.v1.DigestResponse
+	18, // 31: kvonce.v1.Peer.Clock:output_type -> kvonce.v1.ClockResponse
+	30, // 32: kvonce.v1.Peer.ProcessKeyed:output_type -> kvonce.v1.Response
+	30, // 33: kvonce.v1.Peer.CallFor:output_type -> kvonce.v1.Response
+	13, // 34: kvonce.v1.Peer.Succession:output_type -> kvonce.v1.SuccessionResponse
+	31, // 35: kvonce.v1.Peer.Status:output_type -> kvonce.v1.StatusResponse
+	10, // 36: kvonce.v1.Peer.SendArchive:output_type -> kvonce.v1.SendArchiveResponse
+	7,  // 37: kvonce.v1.Multiplex.Calls:output_type -> kvonce.v1.CallFrame
+	7,  // 38: kvonce.v1.Forwarding.Requests:output_type -> kvonce.v1.CallFrame
+	6,  // 39: kvonce.v1.Forwarding.Change:output_type -> kvonce.v1.ClusterChangeResponse
+	29, // [29:40] is the sub-list for method output_type
+	18, // [18:29] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_kvonce_v1_peer_proto_init() }
@@ -1641,9 +1803,9 @@ func file_kvonce_v1_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvonce_v1_peer_proto_rawDesc), len(file_kvonce_v1_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   20,
+			NumMessages:   22,
 			NumExtensions: 0,
-			NumServices:   2,
+			NumServices:   3,
 		},
 		GoTypes:           file_kvonce_v1_peer_proto_goTypes,
 		DependencyIndexes: file_kvonce_v1_peer_proto_depIdxs,

@@ -529,3 +529,152 @@ var Multiplex_ServiceDesc = grpc.ServiceDesc{
 	},
 	Metadata: "kvonce/v1/peer.proto",
 }
+
+const (
+	Forwarding_Requests_FullMethodName = "/kvonce.v1.Forwarding/Requests"
+	Forwarding_Change_FullMethodName   = "/kvonce.v1.Forwarding/Change"
+)
+
+// ForwardingClient is the client API for Forwarding service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Forwarding lets a follower serve the clients that cannot reach the leader. The receiving node never
+// forwards a request again. Releases up to 0.5.0 do not implement it.
+type ForwardingClient interface {
+	// Requests begins with an empty frame from the server; the client sends nothing before it. Each
+	// call holds a CallForRequest. The server starts them in order, and responds to each once, in any
+	// order, with a Response.
+	Requests(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[CallFrame, CallFrame], error)
+	// Change runs a change of the Cluster service with the original caller's identity.
+	Change(ctx context.Context, in *ClusterChange, opts ...grpc.CallOption) (*ClusterChangeResponse, error)
+}
+
+type forwardingClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewForwardingClient(cc grpc.ClientConnInterface) ForwardingClient {
+	return &forwardingClient{cc}
+}
+
+func (c *forwardingClient) Requests(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[CallFrame, CallFrame], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Forwarding_ServiceDesc.Streams[0], Forwarding_Requests_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[CallFrame, CallFrame]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Forwarding_RequestsClient = grpc.BidiStreamingClient[CallFrame, CallFrame]
+
+func (c *forwardingClient) Change(ctx context.Context, in *ClusterChange, opts ...grpc.CallOption) (*ClusterChangeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ClusterChangeResponse)
+	err := c.cc.Invoke(ctx, Forwarding_Change_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// ForwardingServer is the server API for Forwarding service.
+// All implementations must embed UnimplementedForwardingServer
+// for forward compatibility.
+//
+// Forwarding lets a follower serve the clients that cannot reach the leader. The receiving node never
+// forwards a request again. Releases up to 0.5.0 do not implement it.
+type ForwardingServer interface {
+	// Requests begins with an empty frame from the server; the client sends nothing before it. Each
+	// call holds a CallForRequest. The server starts them in order, and responds to each once, in any
+	// order, with a Response.
+	Requests(grpc.BidiStreamingServer[CallFrame, CallFrame]) error
+	// Change runs a change of the Cluster service with the original caller's identity.
+	Change(context.Context, *ClusterChange) (*ClusterChangeResponse, error)
+	mustEmbedUnimplementedForwardingServer()
+}
+
+// UnimplementedForwardingServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedForwardingServer struct{}
+
+func (UnimplementedForwardingServer) Requests(grpc.BidiStreamingServer[CallFrame, CallFrame]) error {
+	return status.Error(codes.Unimplemented, "method Requests not implemented")
+}
+func (UnimplementedForwardingServer) Change(context.Context, *ClusterChange) (*ClusterChangeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Change not implemented")
+}
+func (UnimplementedForwardingServer) mustEmbedUnimplementedForwardingServer() {}
+func (UnimplementedForwardingServer) testEmbeddedByValue()                    {}
+
+// UnsafeForwardingServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to ForwardingServer will
+// result in compilation errors.
+type UnsafeForwardingServer interface {
+	mustEmbedUnimplementedForwardingServer()
+}
+
+func RegisterForwardingServer(s grpc.ServiceRegistrar, srv ForwardingServer) {
+	// If the following call panics, it indicates UnimplementedForwardingServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Forwarding_ServiceDesc, srv)
+}
+
+func _Forwarding_Requests_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(ForwardingServer).Requests(&grpc.GenericServerStream[CallFrame, CallFrame]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Forwarding_RequestsServer = grpc.BidiStreamingServer[CallFrame, CallFrame]
+
+func _Forwarding_Change_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ClusterChange)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ForwardingServer).Change(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Forwarding_Change_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ForwardingServer).Change(ctx, req.(*ClusterChange))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Forwarding_ServiceDesc is the grpc.ServiceDesc for Forwarding service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Forwarding_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "kvonce.v1.Forwarding",
+	HandlerType: (*ForwardingServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "Change",
+			Handler:    _Forwarding_Change_Handler,
+		},
+	},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "Requests",
+			Handler:       _Forwarding_Requests_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+	},
+	Metadata: "kvonce/v1/peer.proto",
+}

@@ -119,6 +119,9 @@ func (s *State) Read(key []byte) (KeyValue, bool) {
 	return r.keyValue(s.time), true
 }
 
+// ValueSize returns the length of a key's value without copying it, or 0 if the key does not exist.
+func (s *State) ValueSize(key []byte) int { return len(s.keys.get(string(key), s.time).value) }
+
 // ReadRange returns a page of the keys in [start, end). An empty end means unbounded, and limit 0
 // means a full page.
 func (s *State) ReadRange(start, end []byte, limit uint64, keysOnly bool) (page []KeyValue, more bool) {

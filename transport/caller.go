@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -27,7 +28,13 @@ type Caller struct {
 	Registrar string
 	// Claim holds the caller's credentials: a token, a client certificate, or both.
 	Claim access.Claim
+	// Session is a number that no other session of this process has, or 0 for a request outside a
+	// session. It distinguishes callers that share a connection.
+	Session uint64
 }
+
+// lastSession is the most recently assigned Caller.Session.
+var lastSession atomic.Uint64
 
 // greet validates the format of a Hello message, and then asks the backend to check the cluster ID.
 // The returned Caller is valid only if the code in the Welcome message is OK.
@@ -36,7 +43,7 @@ func (s *Server) greet(ctx context.Context, h *kvoncev1.Hello) (Caller, *kvoncev
 		s.pools.InvalidRequests.Add(1)
 		return Caller{}, rejectHello(err.Error())
 	}
-	c := Caller{Registrar: registrar(ctx), Claim: ClaimOf(ctx)}
+	c := Caller{Registrar: registrar(ctx), Claim: ClaimOf(ctx), Session: lastSession.Add(1)}
 	if h.GetClientId() != 0 {
 		c.ClientID, c.Verifier = h.GetClientId(), sha256.Sum256(h.GetSecret())
 	}

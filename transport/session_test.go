@@ -66,6 +66,8 @@ func TestCallerIdentityIsTakenFromHello(t *testing.T) {
 	s := serveTest(t, b, nil)
 	stream, _ := s.open(t, &kvoncev1.SessionRequest{Hello: registeredHello(), Requests: writes(5).GetRequests()})
 	w := b.waitFor(t, 1)[0]
+	require.NotZero(t, w.caller.Session)
+	w.caller.Session = 0
 	require.Equal(t, Caller{ClientID: 7, Verifier: sha256.Sum256([]byte("sixteen byte key")), Registrar: "bufconn", Claim: access.Claim{Address: "bufconn"}}, w.caller)
 	w.ok(1)
 	require.EqualValues(t, 5, recvResponses(t, stream, 1)[0].GetTag())

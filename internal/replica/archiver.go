@@ -108,8 +108,9 @@ func (a *archiver) isDue(s *fsm.State) bool {
 func (a *archiver) buffered(s *fsm.State) archive.Size { return a.store.Buffered(s.Inbox().Extent()) }
 
 // prepare runs before a batch of entries is applied. It blocks while archiving lags too far behind
-// the log, which keeps memory use bounded. It also warms the archive's cache.
-func (a *archiver) prepare(logs []*raft.Log) {
+// the log, which keeps memory use bounded. It also warms the archive's cache, and returns how
+// long that took.
+func (a *archiver) prepare(logs []*raft.Log) time.Duration {
 	for a.running.Err() == nil {
 		next := a.machine.nextPublish()
 		if !a.behind() {
@@ -121,8 +122,9 @@ func (a *archiver) prepare(logs []*raft.Log) {
 		}
 	}
 	if !a.store.Cold() {
-		return
+		return 0
 	}
+	began := time.Now()
 	var keys []inbox.Key
 	for _, l := range logs {
 		if l.Type == raft.LogCommand {
@@ -130,6 +132,7 @@ func (a *archiver) prepare(logs []*raft.Log) {
 		}
 	}
 	a.store.Prefetch(keys, a.machine.View().Inbox().Extent())
+	return time.Since(began)
 }
 
 func (a *archiver) behind() bool {

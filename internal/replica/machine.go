@@ -58,6 +58,7 @@ type machine struct {
 type applied struct {
 	results []fsm.Result
 	err     error
+	took    time.Duration // includes the entry's share of the time to prefetch from the archive
 }
 
 // errNotStored means that the log or the archive failed and the process is about to exit. Other
@@ -153,8 +154,9 @@ func (m *machine) applyBatch(logs []*raft.Log, out []any) error {
 	if err := m.waitStored(logs[len(logs)-1].Index); err != nil {
 		return err
 	}
+	var prefetching time.Duration
 	if m.archiver != nil {
-		m.archiver.prepare(logs)
+		prefetching = m.archiver.prepare(logs)
 	}
 	m.stateMu.Lock()
 	defer m.stateMu.Unlock()
@@ -167,7 +169,7 @@ func (m *machine) applyBatch(logs []*raft.Log, out []any) error {
 		m.replay.applied(took)
 		m.latency.Observe(took.Seconds())
 	}()
-	if err := inbox.CatchArchiveError(func() error { m.applyEntries(logs, out); return nil }); err != nil {
+	if err := inbox.CatchArchiveError(func() error { m.applyEntries(logs, out, prefetching); return nil }); err != nil {
 		m.archiveFailed(err)
 		return err
 	}
@@ -175,13 +177,18 @@ func (m *machine) applyBatch(logs []*raft.Log, out []any) error {
 	return nil
 }
 
-func (m *machine) applyEntries(logs []*raft.Log, out []any) {
-	awaited := firstAwaited(logs)
+func (m *machine) applyEntries(logs []*raft.Log, out []any, prefetching time.Duration) {
+	awaited, bytes := firstAwaited(logs), 1
+	for _, l := range logs {
+		bytes += len(l.Data)
+	}
 	for i, l := range logs {
 		if l.Type != raft.LogCommand {
 			continue
 		}
+		began := time.Now()
 		done := m.applyEntry(l)
+		done.took = time.Since(began) + prefetching/time.Duration(bytes)*time.Duration(len(l.Data))
 		if i < awaited {
 			done = applied{err: errResponseDropped}
 		}
@@ -215,7 +222,7 @@ func (m *machine) applyEntry(l *raft.Log) applied {
 	m.collectMutations()
 	m.digests.add(l.Index, m.state.Digest(), onlyClaims(results))
 	m.verifyClaims(results)
-	return applied{results, err}
+	return applied{results: results, err: err}
 }
 
 // collectMutations keeps the last entry's key changes until they are published.

@@ -21,11 +21,6 @@ import (
 
 // Limits of the proposer.
 const (
-	// maxQueue and maxQueueBytes limit the number and total size of queued proposals. Further
-	// proposals fail with ErrBusy. Package budget admits less from clients, so that the node's own
-	// proposals always fit.
-	maxQueue      = 32768
-	maxQueueBytes = 128 << 20
 	// maxEntries is the maximum number of entries in flight. Two entries are enough to keep the
 	// disk busy while the next batch fills. A higher limit would make the batches smaller.
 	maxEntries = 2
@@ -34,6 +29,8 @@ const (
 	enqueueTimeout = time.Second
 	// proposalTimeout is how long a caller waits before the outcome is reported as unknown.
 	proposalTimeout = 10 * time.Second
+	// notMeasured takes the place of the time to apply an entry that has no result.
+	notMeasured time.Duration = -1
 )
 
 // Errors returned for proposals and reads. After ErrLeadershipLost or ErrTimeout, the outcome is
@@ -59,13 +56,16 @@ var (
 // keepalive (Touch), a registered client's Request, or another Item. A proposal that has none of
 // these is a feature level upgrade or a tick.
 type Proposal struct {
-	Touch *fsm.Touch
+	// Caller determines the proposal's place in the queue. A keepalive needs none.
+	Caller Caller
+	Touch  *fsm.Touch
 	// Client and Verifier identify the client that sent Request.
 	Client   uint64
 	Verifier registry.Verifier
 	Request  *fsm.Request
 	Item     *fsm.Item
 	newLevel uint64 // feature level to upgrade to, or 0
+	internal bool   // whether the leader itself is the caller
 	// Trace is the caller's encoded trace context, or nil; see package tracecontext.
 	Trace []byte
 	// Size is the approximate number of bytes that the proposal adds to an entry.
@@ -73,6 +73,8 @@ type Proposal struct {
 	// Messages is the number of messages in a batch command, each of which counts as a request toward
 	// the limit of an entry. It is 0 for other proposals.
 	Messages int
+	// Cost is the result of CostOf for a proposal that has a command.
+	Cost time.Duration
 	// Reply is called exactly once, with the state machine's result or one of the errors above. For
 	// an upgrade or a tick it is called only on rejection. It must not block.
 	Reply func(fsm.Result, error)
@@ -91,9 +93,7 @@ type proposer struct {
 	clock   *clock
 	now     func() time.Time
 	wall    func(context.Context) uint64 // returns the wall time for an entry, in Unix milliseconds
-	limits  Tuning
-	queue   chan Proposal
-	queued  atomic.Int64 // total size of the queued proposals, in bytes
+	queue   *queue
 	slots   chan struct{}
 	mu      sync.Mutex
 	started []time.Time // start times of the entries in flight, oldest first
@@ -104,12 +104,14 @@ type proposer struct {
 	}
 	latency prometheus.Histogram
 	tracer  trace.Tracer // nil disables tracing
+	// observe is called with each applied entry's index, and the time that applying it took.
+	observe func(b *batch, index uint64, took time.Duration)
 }
 
 func newProposer(log raftLog, g *gate, c *clock, now func() time.Time, limits Tuning) *proposer {
-	return &proposer{log: log, gate: g, clock: c, now: now, limits: limits,
+	return &proposer{log: log, gate: g, clock: c, now: now, observe: func(*batch, uint64, time.Duration) {},
 		wall:  func(context.Context) uint64 { return uint64(now().UnixMilli()) },
-		queue: make(chan Proposal, maxQueue), slots: make(chan struct{}, maxEntries),
+		queue: newQueue(limits), slots: make(chan struct{}, maxEntries),
 		latency: newLatencyHistogram("commit", "Time from proposing a log entry on this node to applying it, in seconds.")}
 }
 
@@ -123,16 +125,8 @@ func (p *proposer) Propose(x Proposal) {
 		x.Reply(fsm.Result{}, err)
 		return
 	}
-	if p.queued.Add(int64(x.Size)) > maxQueueBytes {
-		p.queued.Add(-int64(x.Size))
-		x.Reply(fsm.Result{}, ErrBusy)
-		return
-	}
-	select {
-	case p.queue <- x:
-	default:
-		p.queued.Add(-int64(x.Size))
-		x.Reply(fsm.Result{}, ErrBusy)
+	if err := p.queue.push(x); err != nil {
+		x.Reply(fsm.Result{}, err)
 	}
 }
 
@@ -147,14 +141,26 @@ func (p *proposer) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		select {
-		case first := <-p.queue:
-			batch, size := p.nextBatch(first)
-			p.propose(ctx, batch, size)
-		case <-ctx.Done():
+		b := p.awaitBatch(ctx)
+		if b == nil {
 			return
 		}
+		p.propose(ctx, b)
 	}
+}
+
+// awaitBatch returns the next batch, or nil once ctx is done.
+func (p *proposer) awaitBatch(ctx context.Context) *batch {
+	for ctx.Err() == nil {
+		if b := p.queue.next(); b != nil {
+			return b
+		}
+		select {
+		case <-p.queue.changed:
+		case <-ctx.Done():
+		}
+	}
+	return nil
 }
 
 // Close rejects new proposals. Proposals that are already queued are still processed.
@@ -162,56 +168,40 @@ func (p *proposer) Close() { p.closed.Store(true) }
 
 func (p *proposer) rejectQueued() {
 	p.Close()
-	for {
-		select {
-		case x := <-p.queue:
-			x.Reply(fsm.Result{}, ErrShuttingDown)
-		default:
-			return
-		}
-	}
-}
-
-// nextBatch builds a batch from the given proposal and as many queued proposals as the batch limits
-// allow. It returns the batch and its total size.
-func (p *proposer) nextBatch(first Proposal) (batch []Proposal, size int) {
-	batch, size = append(make([]Proposal, 0, min(1+len(p.queue), p.limits.BatchRequests)), first), first.Size
-	defer func() { p.queued.Add(-int64(size)) }()
-	for requests := max(1, first.Messages); requests < p.limits.BatchRequests && size < p.limits.BatchBytes; {
-		select {
-		case x := <-p.queue:
-			batch = append(batch, x)
-			size += x.Size
-			requests += max(1, x.Messages)
-		default:
-			return batch, size
-		}
-	}
-	return batch, size
+	replyWithError(p.queue.close(), ErrShuttingDown)
 }
 
 // propose submits a batch to Raft as one entry, unless leadership was lost while the batch was
 // queued.
-func (p *proposer) propose(ctx context.Context, batch []Proposal, size int) {
+func (p *proposer) propose(ctx context.Context, b *batch) {
 	if err := p.gate.check(); err != nil {
-		replyWithError(batch, err)
-		<-p.slots
+		replyWithError(b.proposals, err)
+		p.release(b, notMeasured)
 		return
 	}
 	wall, now := p.wall(ctx), p.now()
-	entry, order := buildEntry(batch)
-	p.counts.proposals.Add(uint64(len(batch)))
+	entry, order := buildEntry(b.proposals)
+	p.counts.proposals.Add(uint64(len(b.proposals)))
 	p.counts.entries.Add(1)
 	entry.Time, entry.Wall = p.clock.stamp(now), wall
 	p.begin(now)
-	endSpan := p.startSpan(batch)
-	f := p.log.Apply(entry.Encode(make([]byte, 0, size)), enqueueTimeout)
+	endSpan := p.startSpan(b.proposals)
+	f := p.log.Apply(entry.Encode(make([]byte, 0, b.size)), enqueueTimeout)
 	p.waiters.Go(func() {
-		p.await(ctx, f, order, now)
+		took := p.await(ctx, f, order, now)
+		if took != notMeasured {
+			p.observe(b, f.Index(), took)
+		}
 		endSpan()
 		p.end(now)
-		<-p.slots
+		p.release(b, took)
 	})
+}
+
+// release makes room for the next entry.
+func (p *proposer) release(b *batch, took time.Duration) {
+	p.queue.finish(b, took, time.Now())
+	<-p.slots
 }
 
 func replyWithError(batch []Proposal, err error) {
@@ -267,27 +257,27 @@ func inResultOrder(batch []Proposal) []Proposal {
 
 // await waits for the result of an entry and replies to the entry's callers. The began argument is
 // the time at which the entry was proposed. await also replies when ctx is done, because Raft may
-// never resolve the future after a shutdown.
-func (p *proposer) await(ctx context.Context, f raft.ApplyFuture, order []Proposal, began time.Time) {
+// never resolve the future after a shutdown. It returns how long applying the entry took.
+func (p *proposer) await(ctx context.Context, f raft.ApplyFuture, order []Proposal, began time.Time) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, proposalTimeout)
 	defer cancel()
 	err := raftguard.Await(ctx, f)
 	if err != nil {
 		p.fail(order, outcomeError(err))
-		return
+		return notMeasured
 	}
 	done, ok := f.Response().(applied)
 	if errors.Is(done.err, errNotStored) {
 		p.fail(order, ErrLeadershipLost)
-		return
+		return notMeasured
 	}
 	if errors.Is(done.err, errResponseDropped) {
 		p.fail(order, done.err)
-		return
+		return notMeasured
 	}
 	if !ok || done.err != nil || len(done.results) != len(order) {
 		replyWithError(order, ErrTooLarge) // the entry could not be decoded and had no effect
-		return
+		return notMeasured
 	}
 	p.latency.Observe(p.now().Sub(began).Seconds())
 	faultpoint.Hit(faultpoint.BeforeAnswer)
@@ -301,6 +291,7 @@ func (p *proposer) await(ctx context.Context, f raft.ApplyFuture, order []Propos
 			p.fail(order[i:i+1], errResponseDropped)
 		}
 	}
+	return done.took
 }
 
 // fail sends an error to the callers of proposals for which this node has no result.
@@ -362,7 +353,7 @@ func (p *proposer) Oldest() time.Time {
 func (p *proposer) Drain(ctx context.Context) {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	for len(p.queue) > 0 || !p.Oldest().IsZero() {
+	for !p.queue.idle() {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

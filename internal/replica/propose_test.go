@@ -127,12 +127,3 @@ func TestProposalQueueIsLimitedByBytes(t *testing.T) {
 	}
 	require.Equal(t, ErrBusy, <-propose(p, 1<<20))
 }
-
-func TestMessagesOfABatchCountTowardTheLimitOfAnEntry(t *testing.T) {
-	p := newProposer(nil, nil, nil, time.Now, DefaultTuning())
-	for range 5 {
-		p.queue <- Proposal{Messages: 512}
-	}
-	entry, _ := p.nextBatch(<-p.queue)
-	require.Len(t, entry, 2)
-}

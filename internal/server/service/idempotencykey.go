@@ -68,7 +68,8 @@ func (q *requestHandler) startIdempotent(r *kvoncev1.ProcessKeyedRequest, reply 
 
 // proposeIdempotent proposes the command built for a write with an Idempotency-Key.
 func (q *requestHandler) proposeIdempotent(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command, reply func(*kvoncev1.Response)) error {
-	return q.proposeUnregistered(claimFrom(r.GetCaller()), command, r.GetTrace(), func(out *kvoncev1.Response) {
+	caller := transport.Caller{Claim: claimFrom(r.GetCaller())}
+	return q.proposeUnregistered(caller, command, r.GetTrace(), func(out *kvoncev1.Response) {
 		if out.Outcome == kvoncev1.Outcome_NOT_APPLIED && out.GetCommand().GetInbox() == nil {
 			out.Outcome = kvoncev1.Outcome_REFUSED // the failure was not recorded, so a retry may succeed
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/kvonce/kvonce/internal/server/audit"
 	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/registry"
+	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -64,8 +65,8 @@ func eventOfExpiry(c *fsm.Command) audit.Event {
 
 // resetClockMark proposes a ResetClockMark command with a time that a quorum's clocks confirm. It
 // waits for the voters in its own goroutine.
-func (q *requestHandler) resetClockMark(claim access.Claim, c fsm.Command, trace []byte, reply func(*kvoncev1.Response)) error {
-	if err := q.admit(claim, &c); err != nil {
+func (q *requestHandler) resetClockMark(caller transport.Caller, c fsm.Command, trace []byte, reply func(*kvoncev1.Response)) error {
+	if err := q.admit(caller.Claim, &c); err != nil {
 		return err
 	}
 	go func() {
@@ -75,7 +76,7 @@ func (q *requestHandler) resetClockMark(claim access.Claim, c fsm.Command, trace
 			return
 		}
 		c.Wall = uint64(unixMs(confirmed))
-		if err := q.proposeUnregistered(claim, &c, trace, reply); err != nil {
+		if err := q.proposeUnregistered(caller, &c, trace, reply); err != nil {
 			reply(q.rejection(err))
 		}
 	}()

@@ -69,11 +69,11 @@ func (q *requestHandler) Do(c transport.Caller, r *kvoncev1.Request, reply func(
 	case *kvoncev1.Request_Touch:
 		err = q.touch(c, k.Touch.GetProgress(), reply)
 	case *kvoncev1.Request_Register:
-		err = q.register(c.Claim, k.Register, reply)
+		err = q.register(c, k.Register, reply)
 	case *kvoncev1.Request_Close:
 		err = q.closeClient(c, k.Close, reply)
 	case *kvoncev1.Request_Unregistered:
-		err = q.unregistered(c.Claim, r, reply)
+		err = q.unregistered(c, r, reply)
 	case *kvoncev1.Request_Read:
 		err = q.read(c.Claim, k.Read, reply)
 	default:
@@ -82,6 +82,11 @@ func (q *requestHandler) Do(c transport.Caller, r *kvoncev1.Request, reply func(
 	if err != nil {
 		reply(q.rejection(err))
 	}
+}
+
+// queuedAs returns the identity under which a caller takes turns in the proposer.
+func queuedAs(c transport.Caller) replica.Caller {
+	return replica.Caller{Client: c.ClientID, Secret: c.Verifier, Session: c.Session, Claim: c.Claim}
 }
 
 // rejection builds the response for a request that failed without a result from the state machine.
@@ -155,6 +160,7 @@ func (q *requestHandler) write(c transport.Caller, r *kvoncev1.Request, reply fu
 	}
 	reply = q.consumerCalls.counting(&decoded, reply)
 	p := replica.Proposal{
+		Caller: queuedAs(c), Cost: replica.CostOf(&decoded, q.replica.View()),
 		// Recompute the verifier, because the state that was read before the request was admitted
 		// may have been stale.
 		Client: c.ClientID, Verifier: q.verifier(c), Size: len(command) + 64, Messages: len(decoded.Calls),
@@ -176,7 +182,7 @@ func (q *requestHandler) write(c transport.Caller, r *kvoncev1.Request, reply fu
 func (q *requestHandler) rejectByCancelling(out *kvoncev1.Response, p replica.Proposal, reply func(*kvoncev1.Response)) {
 	r, otherwise := p.Request, p.Reply
 	q.replica.Propose(replica.Proposal{
-		Client: p.Client, Verifier: p.Verifier, Size: 128,
+		Caller: p.Caller, Client: p.Client, Verifier: p.Verifier, Size: 128,
 		Request: &fsm.Request{Seq: r.Seq, Progress: r.Progress, Cancel: true, Fingerprint: fsm.FingerprintOf(r.Salt, r.Command)},
 		Reply: func(result fsm.Result, err error) {
 			if err != nil || result.Code != registry.Cancelled || result.Replayed {
@@ -229,7 +235,7 @@ func (q *requestHandler) cancel(c transport.Caller, m *kvoncev1.Cancel, reply fu
 		return err
 	}
 	q.replica.Propose(replica.Proposal{
-		Client: c.ClientID, Verifier: q.verifier(c), Size: 128,
+		Caller: queuedAs(c), Client: c.ClientID, Verifier: q.verifier(c), Size: 128,
 		Request: &fsm.Request{Seq: m.GetSequence(), Progress: progress, Cancel: true, Fingerprint: fsm.FingerprintOf(salt, command)},
 		Reply:   q.onResult(c.Claim, reply),
 	})
@@ -251,16 +257,16 @@ func (q *requestHandler) touch(c transport.Caller, m *kvoncev1.Progress, reply f
 	return nil
 }
 
-func (q *requestHandler) register(claim access.Claim, m *kvoncev1.Register, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) register(c transport.Caller, m *kvoncev1.Register, reply func(*kvoncev1.Response)) error {
 	reg, err := registrationOf(m)
 	if err == nil {
-		err = q.admitClient(claim)
+		err = q.admitClient(c.Claim)
 	}
 	if err != nil {
 		return err
 	}
 	q.replica.Propose(replica.Proposal{
-		Item: registrationItem(q.replica.View(), claim, reg), Size: 128,
+		Caller: queuedAs(c), Item: registrationItem(q.replica.View(), c.Claim, reg), Size: 128,
 		Reply: func(r fsm.Result, err error) { reply(q.registerResponse(r, err)) },
 	})
 	return nil
@@ -290,6 +296,7 @@ func (q *requestHandler) closeClient(c transport.Caller, m *kvoncev1.Close, repl
 		return err
 	}
 	q.replica.Propose(replica.Proposal{
+		Caller: queuedAs(c), // so that it follows the writes of its client
 		Item: &fsm.Item{Kind: fsm.ItemClose, Close: fsm.Close{Client: c.ClientID, Verifier: q.verifier(c),
 			First: m.GetFirstOutstanding(), Unresolved: m.GetUnresolved()}}, Size: 64,
 		Reply: q.onResult(c.Claim, reply),
@@ -297,33 +304,36 @@ func (q *requestHandler) closeClient(c transport.Caller, m *kvoncev1.Close, repl
 	return nil
 }
 
-func (q *requestHandler) unregistered(claim access.Claim, r *kvoncev1.Request, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) unregistered(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) error {
 	command, err := commandOf(r.GetUnregistered())
 	if err != nil {
 		return err
 	}
 	if command.Kind == fsm.ResetClockMark {
-		return q.resetClockMark(claim, command, r.GetTrace(), reply)
+		return q.resetClockMark(c, command, r.GetTrace(), reply)
 	}
 	view := q.replica.View()
 	inheritHorizon(view, &command)
 	dropUnsupportedHints(&command, view.Level())
-	return q.proposeUnregistered(claim, &command, r.GetTrace(), reply)
+	return q.proposeUnregistered(c, &command, r.GetTrace(), reply)
 }
 
 // proposeUnregistered proposes a command that has no registered client.
-func (q *requestHandler) proposeUnregistered(claim access.Claim, c *fsm.Command, trace []byte, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) proposeUnregistered(
+	caller transport.Caller, c *fsm.Command, trace []byte, reply func(*kvoncev1.Response),
+) error {
 	command, err := encodeWithinLimit(c)
 	if err == nil {
-		reply, err = q.admitExclusively(claim, c, reply)
+		reply, err = q.admitExclusively(caller.Claim, c, reply)
 	}
 	if err != nil {
 		return err
 	}
 	reply = q.consumerCalls.counting(c, reply)
 	q.proposeIfSpace(c, replica.Proposal{
+		Caller: queuedAs(caller), Cost: replica.CostOf(c, q.replica.View()),
 		Item: &fsm.Item{Kind: fsm.ItemUnregistered, Command: command}, Size: len(command) + 16, Messages: len(c.Calls),
-		Reply: q.onResult(recipientOf(claim, c), reply), Trace: trace,
+		Reply: q.onResult(recipientOf(caller.Claim, c), reply), Trace: trace,
 	}, reply)
 	return nil
 }

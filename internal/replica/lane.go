@@ -1,0 +1,109 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/kvonce/kvonce/internal/state/access"
+	"github.com/kvonce/kvonce/registry"
+)
+
+// A lane's slowness is the factor by which its proposals take longer than estimated, for example
+// because their messages are read from the archive.
+const (
+	// initialSlowness is cautious, so that a new caller's first entries are small.
+	initialSlowness = 12
+	maxSlowness     = 1000
+	// slownessDecay limits how far one fast entry lowers the slowness.
+	slownessDecay = 4
+	// entryOverhead is the part of an entry's time for which no caller is blamed, such as expiry.
+	entryOverhead = 2 * time.Millisecond
+)
+
+// Caller identifies the sender of a proposal. One caller's proposals enter the log in order, except
+// that keepalives may overtake the others.
+type Caller struct {
+	// Client is 0 for an unregistered caller. Secret is the hash of the client's secret, which keeps
+	// others from queueing work in the client's name.
+	Client uint64
+	Secret registry.Verifier
+	// Session distinguishes unregistered callers that share a connection. It may be 0.
+	Session uint64
+	Claim   access.Claim
+}
+
+// laneKey holds the fields of a Caller that determine its lane.
+type laneKey struct {
+	client, session uint64
+	secret          registry.Verifier
+	address         string
+}
+
+// laneKey gives a registered client one lane, whichever connections it uses.
+func (c *Caller) laneKey() laneKey {
+	if c.Client != 0 {
+		return laneKey{client: c.Client, secret: c.Secret}
+	}
+	return laneKey{session: c.Session, address: c.Claim.Address}
+}
+
+// fifo is a list of proposals.
+type fifo struct{ first, last *fifoNode }
+
+type fifoNode struct {
+	Proposal
+	next *fifoNode
+}
+
+func (f *fifo) empty() bool { return f.first == nil }
+
+func (f *fifo) push(n *fifoNode) {
+	if f.empty() {
+		f.first = n
+	} else {
+		f.last.next = n
+	}
+	f.last = n
+}
+
+func (f *fifo) pop() *Proposal {
+	n := f.first
+	if f.first = n.next; f.empty() {
+		f.last = nil
+	}
+	return &n.Proposal
+}
+
+// lane holds one caller's waiting proposals.
+type lane struct {
+	fifo
+	// finish is the virtual time at which the first proposal would be done, if the waiting callers
+	// shared the state machine equally. In an empty lane, it is that of the last proposal.
+	finish   time.Duration
+	slowness float64
+	used     bool // since the last sweep
+}
+
+// nextCost returns the expected time to apply the first proposal.
+func (l *lane) nextCost() time.Duration {
+	return time.Duration(float64(l.first.estimate()) * l.slowness)
+}
+
+// observe records the slowness of an entry that had proposals from this lane.
+func (l *lane) observe(slowness float64) {
+	l.slowness = min(max(slowness, l.slowness/slownessDecay, 1), maxSlowness)
+}
+
+// laneHeap implements heap.Interface. The lane that would finish first is at the top.
+type laneHeap []*lane
+
+func (h laneHeap) Len() int           { return len(h) }
+func (h laneHeap) Less(i, j int) bool { return h[i].finish < h[j].finish }
+func (h laneHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
+func (h *laneHeap) Push(l any)        { *h = append(*h, l.(*lane)) }
+
+func (h *laneHeap) Pop() any {
+	n := len(*h) - 1
+	l := (*h)[n]
+	(*h)[n], *h = nil, (*h)[:n]
+	return l
+}

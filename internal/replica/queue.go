@@ -1,0 +1,258 @@
+package replica
+
+import (
+	"container/heap"
+	"maps"
+	"sync"
+	"time"
+)
+
+const (
+	// maxQueue and maxQueueBytes limit the number and total size of queued proposals. Further
+	// proposals fail with ErrBusy. Package budget admits less from clients, so that the node's own
+	// proposals always fit.
+	maxQueue      = 32768
+	maxQueueBytes = 128 << 20
+	// entryBudget limits the expected time to apply an entry. A proposal that exceeds it by itself
+	// shares its entry only with urgent ones, and only one such entry is in flight.
+	entryBudget = 50 * time.Millisecond
+	// turnLength is the estimated work after which a caller's turn ends. A turn has more than one
+	// cheap request, because a client's consecutive requests are cheaper to apply.
+	turnLength = 250 * time.Microsecond
+	// maxSkipped limits how many callers are examined in vain to fill one entry.
+	maxSkipped = 64
+	// An idle caller's lane is kept for at least sweepInterval, so that its slowness is remembered
+	// between its requests, unless there are more than maxLanes.
+	sweepInterval = 10 * time.Second
+	maxLanes      = 2 * maxQueue
+)
+
+// queue holds the proposals that wait for an entry, and lets their callers take turns, by weighted
+// fair queueing. It is safe for concurrent use.
+//
+// Estimates determine the order, and measurements only the size of entries. A measurement cannot
+// tell an entry's callers apart, and includes waits for a CPU, so it must not cost a caller its turn.
+type queue struct {
+	limits  Tuning
+	changed chan struct{} // signaled when next may have a new result
+
+	mu     sync.Mutex
+	closed bool
+	urgent fifo // keepalives and the leader's own proposals
+	lanes  map[laneKey]*lane
+	swept  time.Time
+	// Each lane with proposals is either in the heap or is owed a turn. The latter did not fit into
+	// the last entry, and starts the next one, so that cheap proposals cannot starve it.
+	waiting     laneHeap
+	owed        *lane
+	virtualTime time.Duration
+
+	count, bytes int           // of the queued proposals
+	entries      int           // in flight
+	inFlight     time.Duration // the expected time to apply those entries
+}
+
+// batch holds the proposals of one entry.
+type batch struct {
+	proposals      []Proposal
+	requests, size int
+	// estimate is the sum of the proposals' estimates. cost also reflects their callers' slowness.
+	estimate, cost time.Duration
+	shares         map[*lane]share
+}
+
+// share is one caller's part of a batch.
+type share struct {
+	first    int // the position of its first proposal
+	requests int
+	cost     time.Duration
+}
+
+func newQueue(limits Tuning) *queue {
+	return &queue{limits: limits, changed: make(chan struct{}, 1), lanes: map[laneKey]*lane{}}
+}
+
+// push adds a proposal, or returns the reason for rejecting it.
+func (q *queue) push(x Proposal) error {
+	n := &fifoNode{Proposal: x}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	switch {
+	case q.closed:
+		return ErrShuttingDown
+	case q.count == maxQueue || q.bytes+x.Size > maxQueueBytes:
+		return ErrBusy
+	}
+	q.count, q.bytes = q.count+1, q.bytes+x.Size
+	defer signal(q.changed)
+	// A keepalive may overtake its client's writes, as it does within an entry: it acknowledges only
+	// requests that the client no longer waits for.
+	if x.Touch != nil || x.internal {
+		q.urgent.push(n)
+		return nil
+	}
+	l := q.laneOf(&x.Caller)
+	if l.empty() {
+		l.finish = max(l.finish, q.virtualTime) + x.estimate()
+		heap.Push(&q.waiting, l)
+	}
+	l.push(n)
+	return nil
+}
+
+func (q *queue) laneOf(c *Caller) *lane {
+	key := c.laneKey()
+	l := q.lanes[key]
+	if l == nil {
+		l = &lane{slowness: initialSlowness}
+		q.lanes[key] = l
+	}
+	l.used = true
+	return l
+}
+
+// next returns the batch for the next entry, or nil if no proposal may start now. The caller must
+// pass the batch to finish.
+func (q *queue) next() *batch {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.count == 0 {
+		return nil
+	}
+	b := &batch{proposals: make([]Proposal, 0, min(q.count, q.limits.BatchRequests)), shares: map[*lane]share{}}
+	// Half of the entry is left for writes, so that a flood of keepalives cannot starve them.
+	for !q.urgent.empty() && b.requests < max(1, q.limits.BatchRequests/2) && !q.isFull(b) {
+		b.add(q.urgent.pop(), requestCost)
+	}
+	q.fill(b)
+	if len(b.proposals) == 0 {
+		return nil
+	}
+	q.count, q.bytes = q.count-len(b.proposals), q.bytes-b.size
+	q.entries, q.inFlight = q.entries+1, q.inFlight+b.cost
+	return b
+}
+
+// fill gives turns to the waiting callers until the batch is full.
+func (q *queue) fill(b *batch) {
+	if l := q.owed; l != nil && q.fits(b, l) {
+		q.owed = nil
+		q.takeTurn(b, l)
+	}
+	var skipped []*lane
+	for len(q.waiting) > 0 && !q.isFull(b) && len(skipped) < maxSkipped {
+		l := heap.Pop(&q.waiting).(*lane)
+		_, served := b.shares[l]
+		switch {
+		case q.fits(b, l):
+			q.takeTurn(b, l)
+		case q.owed == nil && !served && !q.isBusy():
+			q.owed = l
+		default:
+			skipped = append(skipped, l)
+		}
+	}
+	for _, l := range skipped {
+		heap.Push(&q.waiting, l)
+	}
+}
+
+// takeTurn moves proposals from a lane, which is not in the heap, to the batch. The first one fits.
+func (q *queue) takeTurn(b *batch, l *lane) {
+	s, served := b.shares[l]
+	if !served {
+		s.first = len(b.proposals)
+	}
+	var turn time.Duration
+	for more := true; more; more = !l.empty() && turn < turnLength && q.fits(b, l) {
+		cost := l.nextCost()
+		x := l.pop()
+		b.add(x, cost)
+		s.requests, s.cost, turn = s.requests+x.requests(), s.cost+cost, turn+x.estimate()
+		if !l.empty() {
+			l.finish += l.first.estimate()
+		}
+	}
+	b.shares[l] = s
+	q.virtualTime += turn/time.Duration(len(q.waiting)+1) + 1
+	if !l.empty() {
+		heap.Push(&q.waiting, l)
+	}
+}
+
+func (b *batch) add(x *Proposal, cost time.Duration) {
+	b.proposals = append(b.proposals, *x)
+	b.requests, b.size = b.requests+x.requests(), b.size+x.Size
+	b.estimate, b.cost = b.estimate+x.estimate(), b.cost+cost
+}
+
+func (q *queue) isFull(b *batch) bool {
+	return b.requests >= q.limits.BatchRequests || b.size >= q.limits.BatchBytes || b.cost >= entryBudget
+}
+
+// isBusy reports whether an entry that exceeds its budget is in flight.
+func (q *queue) isBusy() bool { return q.inFlight > entryBudget }
+
+// fits reports whether a lane's first proposal may join the batch.
+func (q *queue) fits(b *batch, l *lane) bool {
+	return !q.isFull(b) && (b.cost+l.nextCost() <= entryBudget || len(b.shares) == 0 && !q.isBusy())
+}
+
+// finish records that a batch has left the log's pipeline. The took argument is the time that
+// applying it took, or notMeasured.
+func (q *queue) finish(b *batch, took time.Duration, now time.Time) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.entries, q.inFlight = q.entries-1, q.inFlight-b.cost
+	if took != notMeasured {
+		for l := range b.shares {
+			l.observe(float64(took-entryOverhead) / float64(b.estimate))
+		}
+	}
+	q.sweep(now)
+	signal(q.changed)
+}
+
+// sweep forgets idle callers.
+func (q *queue) sweep(now time.Time) {
+	crowded := len(q.lanes) > maxLanes
+	if !crowded && now.Sub(q.swept) < sweepInterval {
+		return
+	}
+	q.swept = now
+	maps.DeleteFunc(q.lanes, func(_ laneKey, l *lane) bool {
+		idle := l.empty() && (crowded || !l.used)
+		l.used = !l.empty()
+		return idle
+	})
+}
+
+// close rejects further proposals, and returns the queued ones.
+func (q *queue) close() (left []Proposal) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	take := func(f *fifo) {
+		for !f.empty() {
+			left = append(left, *f.pop())
+		}
+	}
+	take(&q.urgent)
+	for _, l := range q.lanes {
+		take(&l.fifo)
+	}
+	q.closed, q.waiting, q.owed, q.count, q.bytes = true, nil, nil, 0, 0
+	return left
+}
+
+func (q *queue) len() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.count
+}
+
+// idle reports whether no proposal is queued or in flight.
+func (q *queue) idle() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.count+q.entries == 0
+}

@@ -67,7 +67,8 @@ slow_tests() {
 	mapfile -t directories < <(cut -d ' ' -f 2 <<<"$tests" | sort -u)
 	full_run -p 3 -run "^($names)\$" "${directories[@]}"
 	show_skips
-	passed TestNginxExample TestAlertRulesFireWhenExpected TestDocumentedErasure TestDocumentedSQLErasure
+	passed TestNginxExample TestHAProxyExample
+	passed TestAlertRulesFireWhenExpected TestDocumentedErasure TestDocumentedSQLErasure
 	passed TestVolumeRemedies/not_mounted
 	if can_mount_tmpfs; then passed TestVolumeRemedies/no_inodes; fi
 	if can_mount_fuse; then

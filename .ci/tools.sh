@@ -17,6 +17,7 @@ tools() {
 		apt-get install -y -qq --no-install-recommends mariadb-server-core libsqlite3-dev >/dev/null
 	fi
 	[ -x /usr/sbin/pgbouncer ] || install_pgbouncer
+	command -v haproxy >/dev/null || install_haproxy
 	command -v promtool >/dev/null || install_promtool
 	command -v npx >/dev/null || { apt-get update -qq && apt-get install -y -qq npm >/dev/null; }
 	if ! command -v javac >/dev/null || ! command -v mvn >/dev/null; then
@@ -49,6 +50,14 @@ install_promtool() {
 	apt-get update -qq
 	(cd "$logs" && apt-get download -qq prometheus && dpkg -x prometheus_*.deb prometheus)
 	install "$logs/prometheus/usr/bin/promtool" /usr/local/bin
+}
+
+# Installing the whole package would start a service, so this installs only its libraries and program.
+install_haproxy() {
+	apt-get update -qq
+	(cd "$logs" && apt-get download -qq haproxy && dpkg -x haproxy_*.deb haproxy)
+	apt-get satisfy -y -qq --no-install-recommends "$(dpkg-deb -f "$logs"/haproxy_*.deb Depends)" >/dev/null
+	install "$logs/haproxy/usr/sbin/haproxy" /usr/local/bin
 }
 
 install_pgbouncer() {

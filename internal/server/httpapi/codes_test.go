@@ -37,7 +37,7 @@ func TestOpenAPIListsEveryErrorCode(t *testing.T) {
 // the description of a status mentions a code, that code must map to that status.
 func TestOpenAPIListsEveryErrorStatus(t *testing.T) {
 	documented := map[int]bool{}
-	for path, item := range loadOpenAPI(t).Paths.Map() {
+	for path, item := range apiPaths(loadOpenAPI(t)) {
 		for method, o := range item.Operations() {
 			for text, response := range o.Responses.Map() {
 				status, err := strconv.Atoi(text)

@@ -33,7 +33,7 @@ func FuzzRequest(f *testing.F) {
 	}
 	closed := stubNode{response: &kvoncev1.Response{Code: kvoncev1.Code_UNAUTHENTICATED, Outcome: kvoncev1.Outcome_REFUSED}}
 	node := NewServer(closed, prometheus.NewRegistry()).Handler
-	open := []string{"/livez", "/readyz", "/metrics", "/v1/openapi.json", "/", "/page.css", "/page.js"}
+	open := []string{"/livez", "/readyz", "/leaderz", "/metrics", "/v1/openapi.json", "/", "/page.css", "/page.js"}
 	f.Fuzz(func(t *testing.T, in []byte) {
 		r, err := http.ReadRequest(bufio.NewReader(bytes.NewReader(in)))
 		if err != nil {

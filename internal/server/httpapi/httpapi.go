@@ -23,6 +23,8 @@ import (
 // Node is the interface that the HTTP server requires of a node.
 type Node interface {
 	Checks() []service.Check
+	// LeaderCheck passes only on the leader.
+	LeaderCheck() service.Check
 	// Live returns an error if the node needs a restart.
 	Live() error
 	Stats() service.Stats
@@ -96,6 +98,7 @@ const (
 //   - /livez reports whether the node is running, with status 503 if Raft is stuck.
 //   - /readyz reports whether the node can serve requests, with status 503 if not; ?verbose lists
 //     the checks.
+//   - /leaderz is like /readyz, but also fails on every node other than the leader.
 //   - /metrics uses the Prometheus text format; ?names=snake_case selects names that pass the
 //     Prometheus linter.
 //   - /v1/ is the API, which /v1/openapi.json describes.
@@ -136,6 +139,8 @@ func route(n Node, metrics, api http.Handler) http.Handler {
 			writeLiveness(w, n.Live())
 		case path == "/readyz":
 			writeReadiness(w, n.Checks(), r.URL.Query().Has("verbose"))
+		case path == "/leaderz":
+			writeReadiness(w, append(n.Checks(), n.LeaderCheck()), r.URL.Query().Has("verbose"))
 		case path == "/metrics":
 			if n.MetricsClosed() {
 				if out := n.CheckPermission(r.Context(), access.Monitor, path); out != nil {

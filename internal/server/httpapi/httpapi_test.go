@@ -29,6 +29,7 @@ const maxRequests = budget.MaxHTTPRequests
 // stubNode is a Node that returns fixed responses.
 type stubNode struct {
 	checks        []service.Check
+	leads         bool
 	stuck         error
 	stats         service.Stats
 	consumers     service.ConsumerStats
@@ -42,6 +43,9 @@ func (f stubNode) Stats() service.Stats    { return f.stats }
 func (f stubNode) MetricsClosed() bool     { return f.metricsClosed }
 func (f stubNode) MaxPayloadBytes() uint64 { return 100 }
 func (f stubNode) MaxRequestBytes() uint64 { return 1000 }
+func (f stubNode) LeaderCheck() service.Check {
+	return service.Check{Name: "leading", OK: f.leads}
+}
 func (f stubNode) ConsumerStats(context.Context) service.ConsumerStats {
 	return f.consumers
 }
@@ -129,6 +133,22 @@ func TestReadyzListsFailedChecks(t *testing.T) {
 	require.Equal(t, "[+] started: \nok\n", body)
 	code, _ = httpGet(t, bad, "/livez")
 	require.Equal(t, http.StatusOK, code)
+}
+
+func TestLeaderzPassesOnlyOnAReadyLeader(t *testing.T) {
+	unready := []service.Check{{Name: "raft"}}
+	for _, x := range []struct {
+		node stubNode
+		want int
+	}{
+		{stubNode{leads: true}, http.StatusOK},
+		{stubNode{}, http.StatusServiceUnavailable},
+		{stubNode{leads: true, checks: unready}, http.StatusServiceUnavailable},
+	} {
+		code, _ := httpGet(t, x.node, "/leaderz")
+		require.Equal(t, x.want, code, "%+v", x.node)
+		require.NotNil(t, loadOpenAPI(t).Paths.Value("/leaderz").Get.Responses.Status(code))
+	}
 }
 
 func TestLivezFailsWhileRaftIsStuck(t *testing.T) {

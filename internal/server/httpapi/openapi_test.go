@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -232,9 +233,16 @@ func TestOpenAPIMatchesHandlers(t *testing.T) {
 	require.Equal(t, documentedResponses(doc), slices.Compact(produced))
 }
 
+// apiPaths returns the paths under /v1/. The others are health checks, which respond in plain text.
+func apiPaths(doc *openapi3.T) map[string]*openapi3.PathItem {
+	paths := doc.Paths.Map()
+	maps.DeleteFunc(paths, func(path string, _ *openapi3.PathItem) bool { return !strings.HasPrefix(path, "/v1/") })
+	return paths
+}
+
 // documentedResponses lists the responses in the OpenAPI document as "METHOD PATH STATUS".
 func documentedResponses(doc *openapi3.T) (list []string) {
-	for path, item := range doc.Paths.Map() {
+	for path, item := range apiPaths(doc) {
 		for method, o := range item.Operations() {
 			for status := range o.Responses.Map() {
 				list = append(list, method+" "+path+" "+status)
@@ -249,7 +257,7 @@ func documentedResponses(doc *openapi3.T) (list []string) {
 func TestOpenAPIListsEveryRoute(t *testing.T) {
 	doc := loadOpenAPI(t)
 	n := 0
-	for _, item := range doc.Paths.Map() {
+	for _, item := range apiPaths(doc) {
 		n += len(item.Operations())
 	}
 	require.Len(t, operations, n)

@@ -86,7 +86,7 @@ func jsonBodies(t *testing.T) (list []jsonBody) {
 	c := jsonschema.NewCompiler()
 	c.AssertContent()
 	require.NoError(t, c.AddResource("openapi.json", raw))
-	for path, item := range loadOpenAPI(t).Paths.Map() {
+	for path, item := range apiPaths(loadOpenAPI(t)) {
 		for method, o := range item.Operations() {
 			if o.RequestBody == nil || o.RequestBody.Value.Content.Get(jsonText).Example == nil {
 				continue

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -15,21 +16,42 @@ import (
 // Status returns the status of the node at endpoint. It works without a leader. With authentication
 // enabled, it requires the monitor or operate permission.
 func (c *Client) Status(ctx context.Context, endpoint string) (*kvoncev1.StatusResponse, error) {
+	return c.MemberStatus(ctx, endpoint, "")
+}
+
+// MemberStatus is like [Client.Status], but returns the status of the member with the given id, which
+// the node at endpoint fetches. Use it for members that the client cannot reach. An empty id means
+// the node at endpoint.
+func (c *Client) MemberStatus(ctx context.Context, endpoint, id string) (*kvoncev1.StatusResponse, error) {
 	if _, err := typed.Endpoints(endpoint); err != nil {
 		return nil, invalidField("status", err.Error())
 	}
-	r, err := query(ctx, c, endpoint, func(ctx context.Context, n kvoncev1.ClusterClient) (*kvoncev1.StatusResponse, error) {
-		r, err := n.Status(ctx, &kvoncev1.StatusRequest{})
-		if !r.GetRestricted() {
-			return r, err
-		}
-		if reason := r.GetAuthenticationError(); reason != "" {
-			return nil, status.Error(codes.Unauthenticated, reason)
-		}
-		return nil, status.Error(codes.PermissionDenied, "the status requires a user with the monitor or operate permission")
-	})
+	r, err := c.fetchStatus(ctx, endpoint, id)
 	if err != nil {
 		return nil, queryError(ctx, "status", err)
+	}
+	return r, nil
+}
+
+func (c *Client) fetchStatus(ctx context.Context, endpoint, id string) (*kvoncev1.StatusResponse, error) {
+	if c.ctx.Err() != nil {
+		return nil, ErrClosed
+	}
+	conn, err := c.dial(endpoint) // The caller chose the address, so it needs no proof.
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	r, err := kvoncev1.NewClusterClient(conn).Status(ctx, &kvoncev1.StatusRequest{NodeId: id})
+	switch {
+	case err != nil:
+		return nil, err
+	case r.GetAuthenticationError() != "":
+		return nil, status.Error(codes.Unauthenticated, r.GetAuthenticationError())
+	case r.GetRestricted():
+		return nil, status.Error(codes.PermissionDenied, "the status requires a user with the monitor or operate permission")
+	case id != "" && r.GetNodeId() != id:
+		return nil, status.Errorf(codes.Unavailable, "%s reports the status of other members only after an upgrade", r.GetNodeId())
 	}
 	return r, nil
 }
@@ -53,13 +75,12 @@ func (c *Client) Settings(ctx context.Context) ([]*kvoncev1.SettingInfo, error) 
 // TransferLeader transfers leadership to the voter with the given id, or to the most up-to-date
 // voter if id is empty. It returns the new leader as reported by the old leader.
 func (c *Client) TransferLeader(ctx context.Context, id string) (*kvoncev1.Leader, error) {
-	leader, err := c.findLeader(ctx)
+	conn, err := c.dialLeader(ctx)
 	if err != nil {
 		return nil, err
 	}
-	r, err := query(ctx, c, leader, func(ctx context.Context, n kvoncev1.ClusterClient) (*kvoncev1.TransferLeaderResponse, error) {
-		return n.TransferLeader(ctx, &kvoncev1.TransferLeaderRequest{NodeId: id})
-	})
+	defer conn.Close()
+	r, err := kvoncev1.NewClusterClient(conn).TransferLeader(ctx, &kvoncev1.TransferLeaderRequest{NodeId: id, Forward: true})
 	if err != nil {
 		return nil, changeError(ctx, "transfer leader", err, !provesNoEffect(status.Code(err)))
 	}
@@ -71,7 +92,7 @@ func (c *Client) TransferLeader(ctx context.Context, id string) (*kvoncev1.Leade
 // the arguments. It is idempotent.
 func (c *Client) AddMember(ctx context.Context, id, raftAddress string) error {
 	return c.changeMembers(ctx, "add member", func(ctx context.Context, n kvoncev1.ClusterClient) error {
-		_, err := n.AddMember(ctx, &kvoncev1.AddMemberRequest{NodeId: id, RaftAddress: raftAddress})
+		_, err := n.AddMember(ctx, &kvoncev1.AddMemberRequest{NodeId: id, RaftAddress: raftAddress, Forward: true})
 		return err
 	})
 }
@@ -81,7 +102,7 @@ func (c *Client) AddMember(ctx context.Context, id, raftAddress string) error {
 // its new address automatically.
 func (c *Client) UpdateMember(ctx context.Context, id, raftAddress string) error {
 	return c.changeMembers(ctx, "update member", func(ctx context.Context, n kvoncev1.ClusterClient) error {
-		_, err := n.AddMember(ctx, &kvoncev1.AddMemberRequest{NodeId: id, RaftAddress: raftAddress, Moves: true})
+		_, err := n.AddMember(ctx, &kvoncev1.AddMemberRequest{NodeId: id, RaftAddress: raftAddress, Moves: true, Forward: true})
 		return err
 	})
 }
@@ -90,7 +111,7 @@ func (c *Client) UpdateMember(ctx context.Context, id, raftAddress string) error
 // idempotent.
 func (c *Client) PromoteMember(ctx context.Context, id string) error {
 	return c.changeMembers(ctx, "promote member", func(ctx context.Context, n kvoncev1.ClusterClient) error {
-		_, err := n.PromoteMember(ctx, &kvoncev1.PromoteMemberRequest{NodeId: id})
+		_, err := n.PromoteMember(ctx, &kvoncev1.PromoteMemberRequest{NodeId: id, Forward: true})
 		return err
 	})
 }
@@ -99,7 +120,7 @@ func (c *Client) PromoteMember(ctx context.Context, id string) error {
 // have no reachable quorum. It is idempotent.
 func (c *Client) RemoveMember(ctx context.Context, id string) error {
 	return c.changeMembers(ctx, "remove member", func(ctx context.Context, n kvoncev1.ClusterClient) error {
-		_, err := n.RemoveMember(ctx, &kvoncev1.RemoveMemberRequest{NodeId: id})
+		_, err := n.RemoveMember(ctx, &kvoncev1.RemoveMemberRequest{NodeId: id, Forward: true})
 		return err
 	})
 }
@@ -110,13 +131,12 @@ func (c *Client) RemoveMember(ctx context.Context, id string) error {
 func (c *Client) changeMembers(ctx context.Context, op string, change func(context.Context, kvoncev1.ClusterClient) error) error {
 	sent := false
 	for n := 0; ; n++ {
-		leader, err := c.findLeader(ctx)
+		conn, err := c.dialLeader(ctx)
 		if err != nil {
 			return changeError(ctx, op, err, sent)
 		}
-		_, err = query(ctx, c, leader, func(ctx context.Context, n kvoncev1.ClusterClient) (struct{}, error) {
-			return struct{}{}, change(ctx, n)
-		})
+		err = change(ctx, kvoncev1.NewClusterClient(conn))
+		_ = conn.Close() // a close error is irrelevant here
 		code := status.Code(err)
 		sent = sent || !provesNoEffect(code)
 		switch {
@@ -152,19 +172,43 @@ func changeError(ctx context.Context, op string, err error, sent bool) error {
 	return out
 }
 
-// findLeader returns the address on which the leader serves clients.
-func (c *Client) findLeader(ctx context.Context) (string, error) {
-	return queryAny(ctx, c, "find leader", func(ctx context.Context, n kvoncev1.ClusterClient) (string, error) {
-		r, err := n.Status(ctx, &kvoncev1.StatusRequest{})
-		address := r.GetLeader().GetClientAddress()
+// leaderRoute is where one node says that the leader is.
+type leaderRoute struct {
+	// address is the leader's advertised address, and via the address of the node that named it.
+	address, via string
+	cluster      []byte
+}
+
+// findLeader asks the nodes for the leader.
+func (c *Client) findLeader(ctx context.Context) (leaderRoute, error) {
+	return tryAny(ctx, c, "find leader", func(ctx context.Context, via string) (leaderRoute, error) {
+		r, err := query(ctx, c, via, func(ctx context.Context, n kvoncev1.ClusterClient) (*kvoncev1.StatusResponse, error) {
+			return n.Status(ctx, &kvoncev1.StatusRequest{})
+		})
+		route := leaderRoute{r.GetLeader().GetClientAddress(), via, r.GetIncarnation()}
 		switch {
 		case err == nil && c.isOtherCluster(r.GetIncarnation()):
 			err = status.Error(codes.Unavailable, errWrongCluster.Error())
-		case err == nil && address == "":
+		case err == nil && route.address == "":
 			err = status.Error(codes.Unavailable, "no leader is known")
 		}
-		return address, err
+		return route, err
 	})
+}
+
+// dialLeader connects to the leader, or else to the node that named it, which forwards changes.
+func (c *Client) dialLeader(ctx context.Context) (*grpc.ClientConn, error) {
+	route, err := c.findLeader(ctx)
+	if err != nil {
+		return nil, err
+	}
+	direct, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	conn, err := c.dialMemberOf(direct, route.address, route.cluster)
+	if err != nil {
+		return c.dial(route.via)
+	}
+	return conn, nil
 }
 
 // isOtherCluster reports whether a node's incarnation (cluster ID) differs from the client's. If

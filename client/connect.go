@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"time"
@@ -39,21 +40,25 @@ func (c *Client) connect(ctx context.Context) (*session, error) {
 	addrs := c.engine.endpoints.round(time.Now())
 	c.mu.Unlock()
 	k := &connector{c: c, hello: hello, err: errors.New("no endpoint is reachable")}
-	found := k.pick(ctx, &search[dialResult]{
-		untried: addrs, parallel: maxParallel, stagger: c.config.timing.stagger,
-		try: func(ctx context.Context, addr string) (dialResult, error) {
-			s, err := c.openSession(ctx, addr, id, hello)
-			return dialResult{addr, s}, err
-		},
-		discard: func(d dialResult) { d.session.discard() },
-	})
-	if found != nil {
+	if found := k.pick(ctx, c.searchSessions(addrs, id, hello)); found != nil {
 		return found, nil
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.engine.roundFailed(k)
 	return nil, k.err
+}
+
+// searchSessions returns a search that opens a session at each address.
+func (c *Client) searchSessions(addrs []string, id *identity, hello *kvoncev1.Hello) *search[dialResult] {
+	return &search[dialResult]{
+		untried: addrs, parallel: maxParallel, stagger: c.config.timing.stagger,
+		try: func(ctx context.Context, addr string) (dialResult, error) {
+			s, err := c.openSession(ctx, addr, id, hello)
+			return dialResult{addr, s}, err
+		},
+		discard: func(d dialResult) { d.session.discard() },
+	}
 }
 
 // hello returns the client's current identity and the handshake message for a new stream.
@@ -90,10 +95,16 @@ func (e *engine) roundFailed(k *connector) {
 }
 
 // pick returns the first session whose node does not redirect to another node. It follows the first
-// redirect, and falls back to the redirecting follower if the leader is unreachable.
+// redirect, and falls back to the redirecting follower if the leader is unreachable, slow to
+// accept the connection, or in another cluster.
 func (k *connector) pick(ctx context.Context, s *search[dialResult]) *session {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	var follower *session
 	for d, err := range s.results(ctx) {
+		if follower != nil {
+			err = k.checkAgainst(follower, d, err)
+		}
 		if k.record(ctx, d.addr, err); k.followed {
 			follower.discard()
 			return nil
@@ -107,11 +118,35 @@ func (k *connector) pick(ctx context.Context, s *search[dialResult]) *session {
 			return d.session
 		case follower == nil:
 			follower, s.untried = d.session, []string{leader}
+			if follower.stream.forwards {
+				giveUp := time.AfterFunc(k.c.config.timing.redirect, func() { k.markSilent(leader); cancel() })
+				defer giveUp.Stop()
+			}
 		default:
 			d.session.discard()
 		}
 	}
 	return follower
+}
+
+// markSilent records that an address has not responded in time.
+func (k *connector) markSilent(addr string) {
+	k.c.mu.Lock()
+	defer k.c.mu.Unlock()
+	k.c.engine.endpoints.markFailed(addr, time.Now())
+}
+
+// checkAgainst rejects a node that is not in the cluster of the follower that sent the client on.
+// The handshake does not ensure that, because a new client accepts any cluster.
+func (k *connector) checkAgainst(follower *session, d dialResult, err error) error {
+	if err != nil || bytes.Equal(d.session.welcome.GetIncarnation(), follower.welcome.GetIncarnation()) {
+		return err
+	}
+	d.session.discard()
+	k.c.mu.Lock()
+	defer k.c.mu.Unlock()
+	k.c.engine.warnOfForeignAddress(d.addr)
+	return errWrongCluster
 }
 
 // redirect returns the leader's address if the node is a follower and the leader may be tried.
@@ -120,7 +155,7 @@ func (k *connector) redirect(x *session) string {
 	k.c.mu.Lock()
 	defer k.c.mu.Unlock()
 	e := k.c.engine.endpoints
-	if addr == "" || e.inCooldown(addr, time.Now()) || !e.suggest(addr) {
+	if addr == "" || e.inCooldown(addr, time.Now()) || !e.suggest(addr, x.welcome.GetIncarnation()) {
 		return ""
 	}
 	e.hint = "" // Clear the hint, because the caller tries this address immediately.
@@ -138,7 +173,7 @@ func (k *connector) record(ctx context.Context, addr string, err error) {
 	case follow:
 		k.followed = true
 		e.follow(k.hello, next.welcome)
-		e.endpoints.suggest(addr)
+		e.endpoints.suggest(addr, next.welcome.GetIncarnation())
 	case ctx.Err() == nil:
 		e.endpoints.markFailed(addr, time.Now())
 		e.config.log.Debug("connection attempt failed", "endpoint", addr, "err", err)

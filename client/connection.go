@@ -15,7 +15,9 @@ func (c *Client) run() {
 			c.recordConnError(err)
 			continue
 		}
-		c.serve(s)
+		for s != nil {
+			s = c.serve(s)
+		}
 	}
 }
 
@@ -72,19 +74,21 @@ func (c *Client) recordConnError(err error) {
 	c.config.log.Debug("no connection", "err", err)
 }
 
-// serve uses a session until it fails or is retired.
-func (c *Client) serve(s *session) {
+// serve uses a session until it fails or is retired. If the session was forwarded and the leader has
+// become reachable, it returns a session to the leader.
+func (c *Client) serve(s *session) *session {
 	if !c.install(s) {
 		s.discard()
-		return
+		return nil
 	}
 	c.config.log.Debug("connected", "endpoint", s.stream.addr, "node", s.stream.node)
 	s.start()
-	c.monitorSession(s)
+	next := c.monitorSession(s)
 	c.mu.Lock()
 	c.session = nil
 	c.mu.Unlock()
 	s.drain(c.config.timing.drain)
+	return next
 }
 
 // install makes s the current session. It returns false if the client's identity has changed since
@@ -97,32 +101,40 @@ func (c *Client) install(s *session) bool {
 	}
 	c.session = s
 	c.engine.install(s.stream, s.welcome.GetIncarnation())
+	c.engine.startForwarding(s.stream, s.welcome.GetLeader())
 	return true
 }
 
 // monitorSession blocks until the session ends or is retired. It closes the session if the node
-// becomes unresponsive.
-func (c *Client) monitorSession(s *session) {
+// becomes unresponsive. It returns the session that replaces s, if it has found one.
+func (c *Client) monitorSession(s *session) *session {
 	interval := c.config.timing.check
 	if c.config.ttl > 0 {
 		interval = min(interval, max(c.config.ttl/20, minPatience/10))
 	}
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
+	var direct leaderSearch
+	defer direct.stop()
 	for {
 		select {
 		case <-s.done:
-			return
+			return nil
 		case <-s.stream.retiredCh:
-			return
+			return nil
+		case found := <-direct.result:
+			if next := direct.finish(s, found); next != nil {
+				return next
+			}
 		case now := <-ticker.C:
 			if s.checkUnresponsive(now) {
 				c.config.log.Debug("node is unresponsive; reconnecting", "endpoint", s.stream.addr, "node", s.stream.node)
 				s.cancel()
 				<-s.done
-				return
+				return nil
 			}
 			s.retireIfTooSlow(now)
+			direct.startIfDue(s, now)
 		}
 	}
 }

@@ -1,7 +1,9 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 )
@@ -21,6 +23,8 @@ type endpoints struct {
 	configured []string
 	// learned holds the leader addresses that nodes have reported, oldest first.
 	learned []string
+	// referrals has an entry for each learned address.
+	referrals map[string]referral
 	// hint is the address to try first. It applies only to the next round.
 	hint string
 	// failures holds the time of the last connection failure at each address. lastUnusable also
@@ -29,7 +33,7 @@ type endpoints struct {
 }
 
 func newEndpoints(configured []string, pinned bool) *endpoints {
-	return &endpoints{pinned: pinned, configured: distinct(configured),
+	return &endpoints{pinned: pinned, configured: distinct(configured), referrals: make(map[string]referral),
 		failures: make(map[string]time.Time), lastUnusable: make(map[string]time.Time)}
 }
 
@@ -43,27 +47,40 @@ func distinct(lists ...[]string) (addrs []string) {
 	return addrs
 }
 
-// suggest makes addr the first address to try in the next round. It returns false if the endpoints
-// are pinned and addr is not one of them.
-func (e *endpoints) suggest(addr string) bool {
+// suggest makes addr, which a node of the given cluster has named, the first address to try in the
+// next round. It returns false if the cluster is unknown, or if the endpoints are pinned and addr is
+// not one of them.
+func (e *endpoints) suggest(addr string, cluster []byte) bool {
 	known := slices.Contains(e.configured, addr)
-	if e.pinned && !known {
+	if len(cluster) == 0 || e.pinned && !known {
 		return false
 	}
 	e.hint = addr
-	if !known && !slices.Contains(e.learned, addr) {
-		e.learn(addr)
+	if !known {
+		e.learn(addr, cluster)
 	}
 	return true
 }
 
-func (e *endpoints) learn(addr string) {
-	e.learned = append(e.learned, addr)
+func (e *endpoints) learn(addr string, cluster []byte) {
+	r, known := e.referrals[addr]
+	if !bytes.Equal(r.cluster, cluster) {
+		e.referrals[addr] = referral{cluster: cluster}
+	}
+	if !known {
+		e.learned = append(e.learned, addr)
+	}
 	if len(e.learned) > maxLearned {
+		delete(e.referrals, e.learned[0])
 		delete(e.failures, e.learned[0])
 		delete(e.lastUnusable, e.learned[0])
 		e.learned = e.learned[1:]
 	}
+}
+
+// inherit copies what another client has learned, and prefers the given address.
+func (e *endpoints) inherit(from *endpoints, first string) {
+	e.learned, e.referrals, e.hint = slices.Clone(from.learned), maps.Clone(from.referrals), first
 }
 
 // markFailed records that a connection to addr failed or broke.

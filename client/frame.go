@@ -36,6 +36,9 @@ func (e *engine) collect(s *stream, now time.Time) []*kvoncev1.Request {
 	f.sendDue(&e.resends)
 	f.sendUnsequenced()
 	f.sendNewWrites()
+	for _, r := range f.requests {
+		r.Forward = s.forwarding
+	}
 	return f.requests
 }
 

@@ -65,10 +65,13 @@ func (c *Client) openLockClient(ttl time.Duration) *Client {
 		config.name = name
 	}
 	owner := newClient(c.ctx, config)
-	// Copy all known addresses, because the configured nodes may have been replaced.
-	for _, addr := range slices.Backward(c.knownAddrs()) {
-		owner.engine.endpoints.suggest(addr)
-	}
+	// Copy all known addresses, because the configured nodes may have been replaced. The locks must
+	// be in the same cluster as the data that they guard.
+	first := c.knownAddrs()[0]
+	c.mu.Lock()
+	owner.engine.endpoints.inherit(c.engine.endpoints, first)
+	owner.engine.incarnation = c.engine.incarnation
+	c.mu.Unlock()
 	owner.goroutines.Go(owner.run)
 	return owner
 }

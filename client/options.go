@@ -68,6 +68,7 @@ type config struct {
 type timing struct {
 	welcome    time.Duration // timeout for connecting and completing the handshake
 	stagger    time.Duration // delay before the next endpoint is tried in parallel
+	redirect   time.Duration // how long to wait for the leader if a follower can forward instead
 	silence    time.Duration // timeout for any response while requests are in flight
 	response   time.Duration // timeout for one request; above the node's own 10 s limit
 	drain      time.Duration // how long to wait for the last responses on a retired stream
@@ -77,6 +78,8 @@ type timing struct {
 	reconnect  backoff.Policy
 	refused    backoff.Policy
 	maxRetry   time.Duration // upper limit on a retry_after delay, because capacity may be freed sooner
+	// leaderSearch is the delay between attempts to reach the leader while requests are forwarded.
+	leaderSearch backoff.Policy
 }
 
 func defaultTiming() timing {
@@ -87,17 +90,19 @@ func defaultTiming() timing {
 		reconnect: backoff.New(30*time.Millisecond, 500*time.Millisecond),
 		refused:   backoff.New(10*time.Millisecond, 250*time.Millisecond),
 		maxRetry:  10 * time.Second,
+		redirect:  2 * staggerDelay, leaderSearch: backoff.New(time.Second, 30*time.Second),
 	}
 }
 
 // WithEndpoints sets the nodes' client addresses, each a host:port or a comma-separated list. The
-// default is [DefaultEndpoints]. One reachable node is enough: it redirects to the leader.
+// default is [DefaultEndpoints]. One reachable node is enough: it redirects the client to the
+// leader, or forwards its requests if the client cannot reach the leader.
 func WithEndpoints(endpoints ...string) Option {
 	return func(c *config) { c.endpoints = endpoints }
 }
 
 // WithPinnedEndpoints is like [WithEndpoints], but the client never follows a redirect to another
-// address. Use it behind a proxy. Writes succeed only if an endpoint reaches the leader.
+// address. Use it behind a proxy. If no endpoint reaches the leader, a follower forwards the requests.
 func WithPinnedEndpoints(endpoints ...string) Option {
 	return func(c *config) { c.endpoints, c.pinned = endpoints, true }
 }

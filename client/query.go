@@ -24,7 +24,7 @@ func query[R any](ctx context.Context, c *Client, addr string, request func(cont
 	if c.ctx.Err() != nil {
 		return none, ErrClosed
 	}
-	conn, err := c.dial(addr)
+	conn, err := c.dialKnown(ctx, addr)
 	if err != nil {
 		return none, err
 	}
@@ -34,10 +34,15 @@ func query[R any](ctx context.Context, c *Client, addr string, request func(cont
 
 // queryAny queries the nodes, possibly several at a time, until one responds. See firstSuccess.
 func queryAny[R any](ctx context.Context, c *Client, op string, request func(context.Context, kvoncev1.ClusterClient) (R, error)) (R, error) {
+	return tryAny(ctx, c, op, func(ctx context.Context, addr string) (R, error) { return query(ctx, c, addr, request) })
+}
+
+// tryAny is like queryAny, for a function that needs to know the node's address.
+func tryAny[R any](ctx context.Context, c *Client, op string, attempt func(context.Context, string) (R, error)) (R, error) {
 	try := func(ctx context.Context, addr string) (R, error) {
 		ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 		defer cancel()
-		return query(ctx, c, addr, request)
+		return attempt(ctx, addr)
 	}
 	return firstSuccess(ctx, c, op, []codes.Code{codes.InvalidArgument}, searchKnown(ctx, c, math.MaxInt, try))
 }

@@ -69,7 +69,7 @@ func TestUnresponsiveNodesDoNotBlockAQuery(t *testing.T) {
 				began := time.Now()
 				leader, err := c.findLeader(testCtx(t))
 				require.NoError(t, err)
-				require.Equal(t, hosts.Replace(want.from), leader)
+				require.Equal(t, hosts.Replace(want.from), leader.address)
 				require.Equal(t, want.after, time.Since(began))
 			})
 		})

@@ -14,6 +14,7 @@ func (e *engine) receive(s *stream, r *kvoncev1.Response, now time.Time) {
 	if !ok {
 		return
 	}
+	s.term = max(s.term, r.GetTerm())
 	s.checkAuth(f.call, r)
 	e.checkCode(r)
 	e.checkNode(s, r, now)
@@ -77,10 +78,12 @@ func (e *engine) checkNode(s *stream, r *kvoncev1.Response, now time.Time) {
 	switch r.GetCode() {
 	case kvoncev1.Code_NOT_LEADER:
 		addr := s.redirect(r.GetLeader())
-		if addr != "" && !e.endpoints.inCooldown(addr, now) && e.endpoints.suggest(addr) {
+		// If the stream is older than the cluster, a new handshake must first tell its ID.
+		if addr != "" && !e.endpoints.inCooldown(addr, now) && (e.incarnation == nil || e.endpoints.suggest(addr, e.incarnation)) {
 			e.leave(s, now)
 			return
 		}
+		e.startForwarding(s, r.GetLeader())
 		e.markLeaderless(s, now)
 	case kvoncev1.Code_NOT_READY, kvoncev1.Code_TRANSFERRING, kvoncev1.Code_TIMEOUT, kvoncev1.Code_LEADERSHIP_LOST:
 		e.markLeaderless(s, now)
@@ -272,7 +275,7 @@ func (e *engine) handleRegisterResponse(s *stream, c *call, r *kvoncev1.Response
 	case r.GetRegistered() != nil:
 		e.registered(c, r.GetRegistered())
 		e.finish(c, r, nil, 0)
-		e.endpoints.suggest(s.addr)
+		e.endpoints.suggest(s.addr, e.incarnation)
 		e.retireAll(s)
 	case isNonRetryable(r.GetCode()) || r.GetOutcome() == kvoncev1.Outcome_NOT_APPLIED || full && e.config.failWhenFull:
 		e.registrationFailed(c, r)

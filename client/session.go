@@ -92,6 +92,7 @@ func (c *Client) openSession(ctx context.Context, addr string, id *identity, hel
 		wake: make(chan struct{}, 1), done: make(chan struct{})}
 	stop := context.AfterFunc(ctx, cancel)
 	s.welcome, err = s.handshake(streamCtx, hello)
+	err = c.checkReferral(addr, hello, s.welcome, err)
 	if err == nil && !stop() {
 		err = ctx.Err()
 	}
@@ -101,6 +102,7 @@ func (c *Client) openSession(ctx context.Context, addr string, id *identity, hel
 		return nil, fmt.Errorf("%s: %w", addr, err)
 	}
 	s.stream = newStream(addr, s.welcome.GetNodeId(), id)
+	s.stream.forwards = s.welcome.GetForwards() && len(s.welcome.GetIncarnation()) > 0
 	return s, nil
 }
 

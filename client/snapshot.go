@@ -43,7 +43,9 @@ type snapshot struct {
 
 // openSnapshot requests a backup from a node and waits for the first chunk.
 func (c *Client) openSnapshot(ctx context.Context, addr string, r *kvoncev1.SaveSnapshotRequest) (*snapshot, error) {
-	conn, err := c.dial(addr)
+	dialing, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	conn, err := c.dialKnown(dialing, addr)
 	if err != nil {
 		return nil, err
 	}

@@ -43,6 +43,10 @@ type stream struct {
 	authenticated bool
 	// dial is the round of connection attempts that opened the stream. See engine.dials.
 	dial uint64
+	// forwards reports that the node can forward requests to the leader, and forwarding that the
+	// client asks it to. term is the highest Raft term in any response.
+	forwards, forwarding bool
+	term                 uint64
 	// touching reports that a keepalive is in flight.
 	touching bool
 	// retired reports that no more requests are sent on the stream, although responses may still

@@ -94,6 +94,10 @@ func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
 	var follower *watchStream
 	for a, err := range nodes.results(ctx) {
 		tried = append(tried, a.addr)
+		if err == nil && follower != nil && a.stream.cluster != follower.cluster {
+			a.stream.close()
+			continue
+		}
 		redirect := a.leader != "" && !slices.Contains(tried, a.leader)
 		switch {
 		case err == nil && follower == nil && redirect:

@@ -181,7 +181,7 @@ func (p *watchPool) redirect(addr string, w *kvoncev1.Welcome) string {
 	if w.GetLeader().GetNodeId() == w.GetNodeId() {
 		leader = addr
 	}
-	if leader == "" || leader != addr && !p.learn(leader) {
+	if leader == "" || leader != addr && !p.learn(leader, w.GetIncarnation()) {
 		return ""
 	}
 	p.mu.Lock()
@@ -194,10 +194,10 @@ func (p *watchPool) redirect(addr string, w *kvoncev1.Welcome) string {
 
 // learn adds the leader's address to the client's endpoints, and reports whether the address may be
 // used.
-func (p *watchPool) learn(leader string) bool {
+func (p *watchPool) learn(leader string, cluster []byte) bool {
 	p.c.mu.Lock()
 	defer p.c.mu.Unlock()
-	return p.c.engine.endpoints.suggest(leader)
+	return p.c.engine.endpoints.suggest(leader, cluster)
 }
 
 // cluster returns the incarnation that a new watch expects, or "" if the client knows none.

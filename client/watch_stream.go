@@ -57,7 +57,7 @@ func (c *Client) openWatch(ctx, attempt context.Context, addr string, r *kvoncev
 	}
 	stop := context.AfterFunc(attempt, s.cancel)
 	welcome, err := s.handshake(ctx, r, c.config.timing.welcome)
-	if err == nil {
+	if err = c.checkReferral(addr, r.GetHello(), welcome, err); err == nil {
 		s.node, a.leader = welcome.GetNodeId(), c.watches.redirect(addr, welcome)
 		err = s.awaitStart(c.config.timing.response)
 	}

@@ -60,12 +60,15 @@ func (l *StreamLayer) DialCalls(ctx context.Context, addr string) (net.Conn, err
 	return c, nil
 }
 
-// NewPeerServer creates a gRPC server for the Peer service. Run it on the listener from
-// [StreamLayer.Calls]. Close the stream layer before stopping the server, because the server would
-// otherwise wait for idle connections.
+// NewPeerServer creates a gRPC server for the Peer service, and for the Forwarding service if p
+// implements it too. Run it on the listener from [StreamLayer.Calls]. Close the stream layer before
+// stopping the server, because the server would otherwise wait for idle connections.
 func NewPeerServer(p kvoncev1.PeerServer) *grpc.Server {
 	s := grpc.NewServer(grpcOptions(nil)...)
 	kvoncev1.RegisterPeerServer(s, p)
+	if f, ok := p.(kvoncev1.ForwardingServer); ok {
+		kvoncev1.RegisterForwardingServer(s, f)
+	}
 	multiplex.Register(s, &kvoncev1.Peer_ServiceDesc, p)
 	return s
 }

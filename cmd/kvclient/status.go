@@ -7,17 +7,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/cli"
 	"github.com/kvonce/kvonce/internal/wire/kvjson"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
-
-// statusTimeout is the timeout for the status request to each node.
-const statusTimeout = 2 * time.Second
 
 var versionCommand = &command{
 	name: "version", summary: "Print the version (also --version).",
@@ -39,71 +34,6 @@ var statusCommand = &command{
 		"DIGEST is a checksum of the state at the index after the @. LEVEL is the feature level.\n" +
 		"ARCHIVE is the disk space used by finished messages. DISK-FREE is the space left for the node's data.",
 	prepare: noFlags(func(ctx context.Context, a *app, _ []string) error { return a.status(ctx) }),
-}
-
-// nodeStatus holds a node's status response, or the error from requesting it.
-type nodeStatus struct {
-	endpoint, id string // id is empty if unknown
-	response     *kvoncev1.StatusResponse
-	err          error
-}
-
-// collectStatus queries the given endpoints, and then any other members that their responses list.
-func collectStatus(ctx context.Context, c *client.Client, endpoints []string) ([]nodeStatus, error) {
-	all := queryStatuses(ctx, c, endpoints)
-	// A lagging node may not know a new token yet, so a denial is final only if no node accepts the
-	// token.
-	accepted := slices.ContainsFunc(all, func(s nodeStatus) bool { return s.err == nil })
-	for _, s := range all {
-		if !accepted && exitCode(s.err) == exitNotAllowed {
-			return nil, s.err
-		}
-	}
-	known := map[string]bool{}
-	for _, s := range all {
-		known[s.endpoint] = true
-		known[s.response.GetNodeId()] = true
-	}
-	var more []string
-	for _, s := range all {
-		for _, m := range s.response.GetMembers() {
-			if address := m.GetClientAddress(); address != "" && !known[address] && !known[m.GetId()] {
-				known[address] = true
-				more = append(more, address)
-			}
-		}
-	}
-	all = append(all, queryStatuses(ctx, c, more)...)
-	identifyUnreachable(all)
-	slices.SortStableFunc(all, func(a, b nodeStatus) int { return cmp.Compare(a.id, b.id) })
-	return all, nil
-}
-
-// identifyUnreachable fills in the IDs of unreachable nodes by looking up their addresses in the
-// member list.
-func identifyUnreachable(all []nodeStatus) {
-	for _, m := range membersOf(all) {
-		for i := range all {
-			if all[i].err != nil && all[i].endpoint == m.GetClientAddress() {
-				all[i].id = m.GetId()
-			}
-		}
-	}
-}
-
-func queryStatuses(ctx context.Context, c *client.Client, endpoints []string) []nodeStatus {
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	all := make([]nodeStatus, len(endpoints))
-	var wg sync.WaitGroup
-	for i, e := range endpoints {
-		wg.Go(func() {
-			response, err := c.Status(ctx, e)
-			all[i] = nodeStatus{endpoint: e, id: response.GetNodeId(), response: response, err: err}
-		})
-	}
-	wg.Wait()
-	return all
 }
 
 func (a *app) status(ctx context.Context) error {
@@ -132,7 +62,7 @@ func checkHealth(all []nodeStatus) error {
 		}
 	}
 	for _, s := range all {
-		if id := s.response.GetIncarnation(); len(id) > 0 && string(id) != clusterID {
+		if id := s.response.GetIncarnation(); s.foreign || len(id) > 0 && string(id) != clusterID {
 			foreign = append(foreign, fmt.Sprintf("%s at %s", s.id, s.endpoint))
 			continue
 		}
@@ -199,6 +129,9 @@ func (a *app) showStatus(all []nodeStatus) error {
 	for _, s := range all {
 		if s.err != nil {
 			a.printf("%s%s is unreachable: %s.\n", paragraph, cmp.Or(s.id, s.endpoint), errorMessage(s.err))
+			paragraph = ""
+		} else if s.via != "" {
+			a.printf("%s%s is not reachable from here at %s; its status came through %s.\n", paragraph, s.id, s.endpoint, s.via)
 			paragraph = ""
 		}
 	}
@@ -268,6 +201,9 @@ func (s *nodeStatus) fields(newest uint64) fields {
 	}
 	f := fields(kvjson.Status(s.response))
 	f["endpoint"], f["lag"] = s.endpoint, newest-s.response.GetAppliedIndex()
+	if s.via != "" {
+		f["via"] = s.via
+	}
 	return f
 }
 

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,8 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/server/service"
+	"github.com/kvonce/kvonce/internal/wire/forwarding"
+	"github.com/kvonce/kvonce/internal/wire/protocodec"
 	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -67,8 +70,17 @@ func (r *Remotes) Succession(ctx context.Context, id, leader string, term uint64
 		&kvoncev1.SuccessionRequest{Incarnation: r.clusterID(), LeaderId: leader, Term: term})
 }
 
-// Status implements replica.Remotes.
+// Status implements replica.Remotes. It fails if the address belongs to another cluster.
 func (r *Remotes) Status(ctx context.Context, address string) (*kvoncev1.StatusResponse, error) {
+	out, err := r.statusAt(ctx, address)
+	if own, theirs := r.clusterID(), out.GetIncarnation(); len(own) > 0 && len(theirs) > 0 && !bytes.Equal(own, theirs) {
+		return nil, fmt.Errorf("the node at %s belongs to another cluster; check --advertise-client", address)
+	}
+	return out, err
+}
+
+// statusAt returns the status of the node at a client address, whatever its cluster.
+func (r *Remotes) statusAt(ctx context.Context, address string) (*kvoncev1.StatusResponse, error) {
 	conn, err := r.client.get(address)
 	if err != nil {
 		return nil, err
@@ -128,6 +140,30 @@ func (r *Remotes) CallFor(ctx context.Context, id string, m *kvoncev1.CallForReq
 		return nil, service.ErrFirstRelease
 	}
 	return out, forwardError(err)
+}
+
+// OpenForwarding implements service.Remotes.
+func (r *Remotes) OpenForwarding(ctx context.Context, id string) (forwarding.Stream, error) {
+	conn, err := r.raft.ready(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	return kvoncev1.NewForwardingClient(conn).Requests(ctx,
+		grpc.MaxCallRecvMsgSize(transport.MaxMessageBytes), grpc.ForceCodecV2(protocodec.Codec{}))
+}
+
+// Change implements service.Remotes.
+func (r *Remotes) Change(ctx context.Context, id string, m *kvoncev1.ClusterChange) (*kvoncev1.ClusterChangeResponse, error) {
+	conn, err := r.raft.ready(ctx, id)
+	if err != nil {
+		return nil, status.Error(codes.FailedPrecondition, err.Error())
+	}
+	m.Incarnation = r.clusterID()
+	out, err := kvoncev1.NewForwardingClient(conn).Change(ctx, m)
+	if status.Code(err) == codes.Unimplemented {
+		return nil, status.Errorf(codes.FailedPrecondition, "connect to the leader, %s, which accepts forwarded changes only after an upgrade", id)
+	}
+	return out, err
 }
 
 // forwardError converts the error from a forwarded request that was already sent. The request's

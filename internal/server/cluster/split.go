@@ -138,7 +138,7 @@ func (p *Peers) hasLeader(ctx context.Context, h *kvoncev1.PeerHello) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	s, _ := p.Remotes.Status(ctx, h.GetClientAddress()) // a node that does not respond counts as having no leader
+	s, _ := p.Remotes.statusAt(ctx, h.GetClientAddress()) // a node that does not respond counts as having no leader
 	return s.GetLeader() != nil && bytes.Equal(s.GetIncarnation(), h.GetClusterIncarnation())
 }
 

@@ -65,6 +65,8 @@ func metricsOf(s *service.Stats) []metric {
 		gauge("backup_every_seconds", s.BackupEvery.Seconds(), "Scheduled backup interval; 0 without --backup-dir."),
 		counter("replayed", s.Replayed,
 			"Retries by registered clients that got a stored response. For idempotency keys and messages, see kvonce_inbox_deliveries_total."),
+		counter("forwarded_requests", s.Forwarded,
+			"Requests that this node has forwarded for gRPC clients that cannot reach the leader."),
 		gauge("feature_level", s.FeatureLevel, "Feature level of the cluster, which all members support."),
 		gauge("inbox_records", s.Inbox.Records, "Records retained in the inbox."),
 		gauge("inbox_bytes", s.Inbox.Bytes, "Size of records, results and dead letters, as counted against inbox_bytes."),

@@ -24,7 +24,7 @@ const maxListed = 1000
 
 // Welcome implements transport.Backend.
 func (s *Service) Welcome(h *kvoncev1.Hello) *kvoncev1.Welcome {
-	w := &kvoncev1.Welcome{Code: kvoncev1.Code_OK, ClusterName: s.self.ClusterName, NodeId: s.self.ID}
+	w := &kvoncev1.Welcome{Code: kvoncev1.Code_OK, ClusterName: s.self.ClusterName, NodeId: s.self.ID, Forwards: true}
 	q := s.started.Load()
 	if q == nil {
 		return w
@@ -60,11 +60,14 @@ func (s *Service) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvonce
 		reply(responseToError(replica.ErrNotReady))
 		return
 	}
-	q.Do(c, r, reply)
+	q.doOrForward(c, r, reply)
 }
 
 // Status implements transport.Backend.
-func (s *Service) Status(ctx context.Context, _ *kvoncev1.StatusRequest) (*kvoncev1.StatusResponse, error) {
+func (s *Service) Status(ctx context.Context, r *kvoncev1.StatusRequest) (*kvoncev1.StatusResponse, error) {
+	if id := r.GetNodeId(); id != "" && id != s.self.ID {
+		return s.statusOfMember(ctx, id)
+	}
 	out := s.Describe()
 	if err := s.authorizeCluster(ctx, access.Monitor); err != nil {
 		out = restricted(out)
@@ -157,6 +160,10 @@ func settingsOf(view *fsm.State) (list []*kvoncev1.SettingInfo) {
 
 // TransferLeader implements transport.Backend.
 func (s *Service) TransferLeader(ctx context.Context, r *kvoncev1.TransferLeaderRequest) (*kvoncev1.TransferLeaderResponse, error) {
+	if leader := s.leaderToForwardTo(ctx, r.GetForward()); leader != "" {
+		next, err := s.forwardChange(ctx, leader, &kvoncev1.ClusterChange{TransferLeader: r})
+		return &kvoncev1.TransferLeaderResponse{Leader: next}, err
+	}
 	out, err := s.transfer(ctx, r)
 	s.recordAudit(ctx, err, "member transfer-leader", r.GetNodeId())
 	return out, err
@@ -207,6 +214,10 @@ func (s *Service) onLeader(ctx context.Context, f func(*replica.Replica) error) 
 
 // AddMember implements transport.Backend.
 func (s *Service) AddMember(ctx context.Context, r *kvoncev1.AddMemberRequest) (*kvoncev1.AddMemberResponse, error) {
+	if leader := s.leaderToForwardTo(ctx, r.GetForward()); leader != "" {
+		_, err := s.forwardChange(ctx, leader, &kvoncev1.ClusterChange{AddMember: r})
+		return &kvoncev1.AddMemberResponse{}, err
+	}
 	name, change := "member add", (*replica.Replica).AddMember
 	if r.GetMoves() {
 		name, change = "member update", (*replica.Replica).UpdateMember
@@ -218,6 +229,10 @@ func (s *Service) AddMember(ctx context.Context, r *kvoncev1.AddMemberRequest) (
 
 // PromoteMember implements transport.Backend.
 func (s *Service) PromoteMember(ctx context.Context, r *kvoncev1.PromoteMemberRequest) (*kvoncev1.PromoteMemberResponse, error) {
+	if leader := s.leaderToForwardTo(ctx, r.GetForward()); leader != "" {
+		_, err := s.forwardChange(ctx, leader, &kvoncev1.ClusterChange{PromoteMember: r})
+		return &kvoncev1.PromoteMemberResponse{}, err
+	}
 	err := s.onLeader(ctx, func(k *replica.Replica) error { return k.PromoteMember(ctx, r.GetNodeId()) })
 	s.recordAudit(ctx, err, "member promote", r.GetNodeId())
 	return &kvoncev1.PromoteMemberResponse{}, err
@@ -225,6 +240,10 @@ func (s *Service) PromoteMember(ctx context.Context, r *kvoncev1.PromoteMemberRe
 
 // RemoveMember implements transport.Backend.
 func (s *Service) RemoveMember(ctx context.Context, r *kvoncev1.RemoveMemberRequest) (*kvoncev1.RemoveMemberResponse, error) {
+	if leader := s.leaderToForwardTo(ctx, r.GetForward()); leader != "" {
+		_, err := s.forwardChange(ctx, leader, &kvoncev1.ClusterChange{RemoveMember: r})
+		return &kvoncev1.RemoveMemberResponse{}, err
+	}
 	err := s.onLeader(ctx, func(k *replica.Replica) error {
 		if err := s.started.Load().disks.files.Load().checkRemoval(r.GetNodeId()); err != nil {
 			return err

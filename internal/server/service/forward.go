@@ -45,11 +45,22 @@ func (q *requestHandler) callLeader(ctx context.Context, c transport.Caller, r *
 		}
 		return out, err
 	}
+	return forward(ctx, leader, send, callFor(c, r))
+}
+
+// callFor adds the caller's identity to a request. forwardedCaller extracts it again.
+func callFor(c transport.Caller, r *kvoncev1.Request) *kvoncev1.CallForRequest {
 	m := &kvoncev1.CallForRequest{Caller: callerTo(c.Claim), Request: r}
 	if c.ClientID != 0 {
 		m.ClientId, m.Verifier = c.ClientID, c.Verifier[:]
 	}
-	return forward(ctx, leader, send, m)
+	return m
+}
+
+func forwardedCaller(m *kvoncev1.CallForRequest) transport.Caller {
+	c := transport.Caller{Claim: claimFrom(m.GetCaller()), ClientID: m.GetClientId()}
+	copy(c.Verifier[:], m.GetVerifier())
+	return c
 }
 
 // await calls the start function and waits until it replies or ctx is cancelled. The start function

@@ -9,15 +9,16 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica"
-	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Peer returns the gRPC service that other nodes call on the Raft port.
+// Peer returns the gRPC service that other nodes call on the Raft port. It also implements the
+// Forwarding service.
 func (s *Service) Peer() kvoncev1.PeerServer { return &peer{service: s} }
 
 type peer struct {
 	kvoncev1.UnimplementedPeerServer
+	kvoncev1.UnimplementedForwardingServer
 	service *Service
 }
 
@@ -106,9 +107,7 @@ func (p *peer) CallFor(ctx context.Context, r *kvoncev1.CallForRequest) (*kvonce
 	if r.GetRequest() == nil {
 		return responseToError(invalid("request", "is missing")), nil
 	}
-	caller := transport.Caller{Claim: claimFrom(r.GetCaller()), ClientID: r.GetClientId()}
-	copy(caller.Verifier[:], r.GetVerifier())
-	return p.service.callHere(ctx, q, caller, r.GetRequest()), nil
+	return p.service.callHere(ctx, q, forwardedCaller(r), r.GetRequest()), nil
 }
 
 // handlerFor returns the request handler if the node has started and the caller's cluster ID

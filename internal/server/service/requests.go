@@ -46,6 +46,7 @@ type requestHandler struct {
 	tracer        trace.Tracer // nil if tracing is disabled
 	keepsTLS      bool         // see Identity.KeepsTLS
 	budgets       *budget.Node
+	leaderLink    leaderLink
 	sharedFrames  sharedFrames
 	removing      atomic.Bool // see admitExclusively
 	disks         *diskMonitor

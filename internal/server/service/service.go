@@ -1,8 +1,8 @@
 // Package service implements a node's APIs on top of its replica. It validates and authorizes
 // requests from clients, peers and the local admin socket, and builds their responses.
 //
-// On a follower, Service.Do rejects a write with a leader hint, whereas Service.Call,
-// Service.CallRegistered and Service.Process forward the write to the leader.
+// On a follower, Service.Do rejects a write with a leader hint, unless the client asks it to forward
+// the write. Service.Call, Service.CallRegistered and Service.Process always forward it.
 package service
 
 import (
@@ -14,6 +14,7 @@ import (
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/server/audit"
 	"github.com/kvonce/kvonce/internal/wire/budget"
+	"github.com/kvonce/kvonce/internal/wire/forwarding"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -60,6 +61,10 @@ type Remotes interface {
 	CallFor(ctx context.Context, id string, r *kvoncev1.CallForRequest) (*kvoncev1.Response, error)
 	// Process forwards a write with an Idempotency-Key to a node. It is safe to retry.
 	Process(ctx context.Context, id string, r *kvoncev1.ProcessKeyedRequest) (*kvoncev1.Response, error)
+	// OpenForwarding opens a stream for the requests of client sessions. It ends when ctx is done.
+	OpenForwarding(ctx context.Context, id string) (forwarding.Stream, error)
+	// Change forwards a cluster change. Its errors are the gRPC statuses of the Cluster service.
+	Change(ctx context.Context, id string, m *kvoncev1.ClusterChange) (*kvoncev1.ClusterChangeResponse, error)
 	// Status anonymously fetches the public status of the node at a client address. PeerStatus
 	// fetches a node's full status by its ID.
 	Status(ctx context.Context, clientAddress string) (*kvoncev1.StatusResponse, error)

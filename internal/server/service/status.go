@@ -136,7 +136,7 @@ type Stats struct {
 	replica.Stats
 	Revision, Keys, KeySpaceBytes             uint64
 	Clients, Tombstones, Answers, AnswerBytes uint64
-	Replayed, FeatureLevel                    uint64
+	Replayed, Forwarded, FeatureLevel         uint64
 	ClusterTime                               time.Duration
 	// BackedUp is the time of the newest scheduled backup, or the zero time if this node does not
 	// know of any backup.
@@ -182,6 +182,7 @@ func (q *requestHandler) fillStats(out *Stats) {
 	out.Started, out.Stats = true, q.replica.Stats()
 	out.Revision, out.Keys, out.KeySpaceBytes = view.Revision(), uint64(view.Keys()), view.KeySpaceBytes()
 	out.Clients, out.Tombstones, out.Answers, out.AnswerBytes = uint64(r.Clients()), uint64(r.Tombstones()), uint64(r.Answers()), r.AnswerBytes()
+	out.Forwarded = q.leaderLink.forwarded.Load()
 	out.Replayed, out.FeatureLevel, out.ClusterTime = q.replayed.Load(), view.Level(), time.Duration(view.Time())*time.Millisecond
 	out.Inbox, out.Deliveries = view.Inbox().Stats(), q.delivered.read()
 	out.ConsumersPaused = len(pauseWarnings(view)) > 0

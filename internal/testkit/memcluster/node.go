@@ -41,6 +41,7 @@ type Node struct {
 	Service *service.Service
 	// Fatal receives the errors that would terminate a real process.
 	Fatal chan error
+	alive context.Context // done when the node crashes
 	stop  context.CancelFunc
 	done  chan struct{}
 }
@@ -81,14 +82,17 @@ func (c *Cluster) open(m *Node) {
 	})
 	require.NoError(c.t, err)
 	s := service.New(service.Identity{ID: m.ID, ClusterName: "test"}, m.Audit)
-	s.Start(r, others)
+	alive, stop := context.WithCancel(context.Background())
+	s.Start(r, forwarder{others, alive})
+	c.mu.Lock()
+	m.alive, m.stop = alive, stop
+	c.mu.Unlock()
 	c.setReplica(m, r, s)
 }
 
 func (m *Node) run() {
-	ctx, cancel := context.WithCancel(context.Background())
-	r, done := m.Replica, make(chan struct{})
-	m.stop, m.done = cancel, done
+	ctx, r, done := m.alive, m.Replica, make(chan struct{})
+	m.done = done
 	go func() { r.Run(ctx); close(done) }()
 }
 

@@ -1,0 +1,106 @@
+package client
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// startForwarding asks the stream's node to forward later requests, because the client cannot reach
+// the leader that the node has named.
+func (e *engine) startForwarding(s *stream, leader *kvoncev1.Leader) {
+	if s.forwarding || !s.forwards || leader.GetNodeId() == "" || leader.GetNodeId() == s.node {
+		return
+	}
+	s.forwarding = true
+	e.config.log.Debug("the leader is unreachable; its follower forwards the requests",
+		"leader", leader.GetNodeId(), "address", leader.GetClientAddress(), "node", s.node)
+}
+
+// leaderSearch looks for a direct connection to the leader while a session's requests are forwarded.
+// The session keeps working meanwhile. Only the connection manager goroutine uses this type.
+type leaderSearch struct {
+	// result delivers the session that was found, or nil. It is nil unless a search is running.
+	result chan *session
+	cancel context.CancelFunc
+	// due is the earliest time for the next search. The delay starts again in each Raft term.
+	due      time.Time
+	failures int
+	term     uint64
+}
+
+// startIfDue starts a search, if the session is forwarded and the client has other addresses to try.
+func (l *leaderSearch) startIfDue(s *session, now time.Time) {
+	c := s.c
+	c.mu.Lock()
+	e := c.engine.endpoints
+	needed, term := s.stream.forwarding && (!e.pinned || len(e.configured) > 1), s.stream.term
+	c.mu.Unlock()
+	if term > l.term {
+		l.term, l.failures, l.due = term, 0, now
+	}
+	if !needed || l.result != nil || now.Before(l.due) {
+		return
+	}
+	ctx, cancel := context.WithCancel(c.ctx)
+	result := make(chan *session, 1)
+	l.result, l.cancel = result, cancel
+	c.goroutines.Go(func() { result <- c.openLeaderSession(ctx, term) })
+}
+
+// finish handles the result of a search. It returns the session that replaces s, if any.
+func (l *leaderSearch) finish(s, found *session) *session {
+	l.cancel()
+	l.result, l.due = nil, time.Now().Add(s.c.config.timing.leaderSearch.Delay(l.failures))
+	l.failures++
+	if found == nil {
+		return nil
+	}
+	s.c.mu.Lock()
+	elected := found.stream.node == s.stream.node
+	if elected {
+		s.stream.forwarding = false
+	} else {
+		s.stream.retire()
+	}
+	s.c.mu.Unlock()
+	if elected {
+		found.discard()
+		return nil
+	}
+	return found
+}
+
+// stop ends a running search.
+func (l *leaderSearch) stop() {
+	if l.result != nil {
+		l.cancel()
+		(<-l.result).discard()
+	}
+}
+
+// openLeaderSession tries all known addresses and the leader's advertised one. It returns a session
+// to a leader of at least the given term, or nil.
+func (c *Client) openLeaderSession(ctx context.Context, term uint64) *session {
+	known := c.knownAddrs()
+	c.mu.Lock()
+	c.engine.dials++
+	id, hello := c.engine.hello()
+	c.mu.Unlock()
+	k, nodes := &connector{c: c, hello: hello}, c.searchSessions(slices.Clone(known), id, hello)
+	for d, err := range nodes.results(ctx) {
+		if err != nil {
+			continue
+		}
+		if leader := d.session.welcome.GetLeader(); leader.GetNodeId() == d.session.stream.node && leader.GetTerm() >= term {
+			return d.session
+		}
+		if addr := k.redirect(d.session); addr != "" && !slices.Contains(known, addr) {
+			known, nodes.untried = append(known, addr), append([]string{addr}, nodes.untried...)
+		}
+		d.session.discard()
+	}
+	return nil
+}

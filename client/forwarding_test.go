@@ -1,0 +1,152 @@
+package client
+
+import (
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/testkit/memcluster"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+func TestOneFollowerServesAClient(t *testing.T) {
+	for name, endpoints := range map[string]Option{"pinned": WithPinnedEndpoints(tunnel), "unpinned": WithEndpoints(tunnel)} {
+		t.Run(name, func(t *testing.T) {
+			withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+				leader := cluster.Leader()
+				follower := cluster.Others(leader)[0]
+				n.route(tunnel, follower)
+				n.route(advertised(leader), nil)
+				c, began := n.open(endpoints), time.Now()
+				_, err := c.Put(testCtx(t), "k", []byte("v"))
+				require.NoError(t, err)
+				require.Less(t, time.Since(began), time.Second, "the client waited for the silent address")
+				require.Equal(t, "v", memcluster.Value(t, leader, "k"))
+
+				lock, err := c.Lock(testCtx(t), "lock")
+				require.NoError(t, err)
+				time.Sleep(2 * time.Minute)
+				require.NoError(t, lock.Unlock(testCtx(t)), "forwarded keepalives must keep the lock")
+
+				third := cluster.Others(leader)[1]
+				next, err := c.TransferLeader(testCtx(t), third.ID)
+				require.NoError(t, err)
+				require.Equal(t, third.ID, next.GetNodeId())
+				require.NoError(t, c.RemoveMember(testCtx(t), leader.ID))
+				require.Len(t, third.Members().Servers, 2)
+				_, err = c.Put(testCtx(t), "k", nil)
+				require.NoError(t, err)
+				require.Equal(t, follower.ID, connectedNode(c))
+			})
+		})
+	}
+}
+
+func TestForwardedWritesApplyOnceAcrossFailovers(t *testing.T) {
+	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+		follower := cluster.Others(cluster.Leader())[0]
+		n.route(tunnel, follower)
+		c := n.open(WithPinnedEndpoints(tunnel))
+		var writers sync.WaitGroup
+		for range 10 {
+			writers.Go(func() {
+				for range 30 {
+					_, err := c.Increment(within(t, time.Minute), "n", 1)
+					assert.NoError(t, err)
+					time.Sleep(100 * time.Millisecond)
+				}
+			})
+		}
+		for range 3 {
+			time.Sleep(500 * time.Millisecond)
+			if leader := cluster.Leader(); leader != follower {
+				cluster.Restart(leader)
+			} else {
+				require.NoError(t, leader.TransferTo(testCtx(t), ""))
+			}
+		}
+		writers.Wait()
+		require.NotZero(t, follower.Service.Stats().Forwarded)
+		require.Equal(t, "300", memcluster.Value(t, cluster.Leader(), "n"))
+	})
+}
+
+func TestForwardedClientMovesToTheLeaderOnceItIsReachable(t *testing.T) {
+	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+		leader := cluster.Leader()
+		n.route(tunnel, cluster.Others(leader)[0])
+		c := n.open(WithEndpoints(tunnel))
+		_, err := c.Put(testCtx(t), "k", nil)
+		require.NoError(t, err)
+		time.Sleep(10 * time.Minute)
+		n.route(advertised(leader), leader)
+		require.Eventually(t, func() bool { return connectedNode(c) == leader.ID }, time.Minute, time.Second)
+		_, err = c.Put(testCtx(t), "k", nil)
+		require.NoError(t, err)
+	})
+}
+
+func TestPinnedClientPrefersTheEndpointThatReachesTheLeader(t *testing.T) {
+	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+		leader := cluster.Leader()
+		n.route(tunnel, cluster.Others(leader)[0])
+		n.route("127.0.0.1:9001", leader)
+		c := n.open(WithPinnedEndpoints(tunnel, "127.0.0.1:9001"))
+		_, err := c.Put(testCtx(t), "k", nil)
+		require.NoError(t, err)
+		require.Eventually(t, func() bool { return connectedNode(c) == leader.ID }, 2*time.Second, 10*time.Millisecond)
+	})
+}
+
+func TestClientThatReachesTheLeaderIsNeverForwarded(t *testing.T) {
+	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+		n.route(tunnel, cluster.Others(cluster.Leader())[0])
+		for _, m := range cluster.Nodes {
+			n.route(advertised(m), m)
+		}
+		c := n.open(WithEndpoints(tunnel))
+		for range 3 {
+			_, err := c.Put(testCtx(t), "k", nil)
+			require.NoError(t, err)
+			require.Equal(t, cluster.Leader().ID, connectedNode(c))
+			_, err = c.TransferLeader(testCtx(t), "")
+			require.NoError(t, err)
+			cluster.Leader()
+			time.Sleep(time.Second)
+		}
+		for _, m := range cluster.Nodes {
+			require.Zero(t, m.Service.Stats().Forwarded, m.ID)
+		}
+	})
+}
+
+func TestMemberStatusThroughAnotherNode(t *testing.T) {
+	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+		leader := cluster.Leader()
+		n.route(tunnel, cluster.Others(leader)[0])
+		c := n.open(WithEndpoints(tunnel))
+		s, err := c.MemberStatus(testCtx(t), tunnel, leader.ID)
+		require.NoError(t, err)
+		require.Equal(t, []string{leader.ID, "leader"}, []string{s.GetNodeId(), s.GetRole()})
+
+		_, err = c.MemberStatus(testCtx(t), tunnel, "n9")
+		require.ErrorContains(t, err, "not a member")
+		down := cluster.Others(leader)[1]
+		cluster.Crash(down)
+		_, err = c.MemberStatus(testCtx(t), tunnel, down.ID)
+		require.ErrorIs(t, err, ErrUnavailable)
+	})
+}
+
+// An older node ignores the flag, so the client must keep looking for the leader.
+func TestNodeWithoutForwardingIsNotAskedToForward(t *testing.T) {
+	f := newFakeCluster(t, 2)
+	f.setLeader("n2")
+	c := f.open(WithPinnedEndpoints(f.nodes[0].addr))
+	_, err := c.Put(within(t, 100*time.Millisecond), "k", nil)
+	require.Error(t, err)
+	require.Empty(t, f.requests((*kvoncev1.Request).GetForward))
+}

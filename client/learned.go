@@ -1,0 +1,81 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// referral records which cluster named a learned address. On the client's network, the address may
+// belong to another cluster, for example if the client reaches its own through a tunnel.
+type referral struct {
+	cluster []byte
+	// proven reports that a node at the address has been accepted.
+	proven bool
+}
+
+// checkReferral checks the result of a handshake with a learned address, and returns the error to
+// use instead. Configured endpoints need no proof.
+func (c *Client) checkReferral(addr string, hello *kvoncev1.Hello, w *kvoncev1.Welcome, err error) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r, learned := c.engine.endpoints.referrals[addr]
+	if !learned {
+		return err
+	}
+	_, restored := errors.AsType[*successorError](err)
+	// A copy that was restored from the cluster's backup also claims to replace it.
+	if restored && !r.proven || err == nil && len(hello.GetIncarnation()) == 0 && !bytes.Equal(w.GetIncarnation(), r.cluster) {
+		err = errWrongCluster
+	}
+	if errors.Is(err, errWrongCluster) {
+		c.engine.warnOfForeignAddress(addr)
+	}
+	if err == nil {
+		c.engine.endpoints.referrals[addr] = referral{w.GetIncarnation(), true}
+	}
+	return err
+}
+
+func (e *engine) warnOfForeignAddress(addr string) {
+	e.log.Warn("ignoring an address that the cluster advertises, because here it belongs to another cluster", "address", addr)
+}
+
+// dialKnown connects to a known address for a request that has no handshake. A learned address must
+// first prove its cluster.
+func (c *Client) dialKnown(ctx context.Context, addr string) (*grpc.ClientConn, error) {
+	c.mu.Lock()
+	r, learned := c.engine.endpoints.referrals[addr]
+	if learned && c.engine.incarnation != nil {
+		r.cluster = c.engine.incarnation
+	}
+	c.mu.Unlock()
+	if !learned {
+		return c.dial(addr)
+	}
+	return c.dialMemberOf(ctx, addr, r.cluster)
+}
+
+// dialMemberOf connects to an address, and fails unless its node belongs to the given cluster.
+func (c *Client) dialMemberOf(ctx context.Context, addr string, cluster []byte) (*grpc.ClientConn, error) {
+	conn, err := c.dial(addr)
+	if err != nil {
+		return nil, err
+	}
+	s, err := kvoncev1.NewClusterClient(conn).Status(ctx, &kvoncev1.StatusRequest{})
+	if err == nil && !bytes.Equal(s.GetIncarnation(), cluster) {
+		err = status.Error(codes.Unavailable, fmt.Sprintf("%s: %v", addr, errWrongCluster))
+	}
+	if err != nil {
+		_ = conn.Close() // the original error is more useful
+		return nil, err
+	}
+	return conn, nil
+}

@@ -1,0 +1,140 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/internal/wire/budget"
+	"github.com/kvonce/kvonce/internal/wire/forwarding"
+	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// formerLeaderGrace is how long a follower waits for the last responses of a former leader. One that
+// has transferred its leadership still responds, and a frozen one never does.
+const formerLeaderGrace = 250 * time.Millisecond
+
+var errLeaderChanged = errors.New("the leader changed")
+
+// leaderLink holds the stream over which a follower forwards the requests of its client sessions.
+type leaderLink struct {
+	// forwarded counts the requests that the leader has responded to.
+	forwarded atomic.Uint64
+
+	mu     sync.Mutex
+	link   *forwarding.Link
+	leader string
+	// current is done when the link must take no more requests. The retire function ends it.
+	current context.Context
+	retire  context.CancelFunc
+}
+
+// doOrForward starts a request from the client port. If the client asks for it, a follower forwards
+// the request. The leader passes it directly to Do, so it takes at most one hop.
+func (q *requestHandler) doOrForward(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
+	if r.GetForward() && r.GetRead() == nil && q.replica.Leads() != nil && !q.replica.Closed() {
+		if leader, _ := q.replica.OtherLeader(); leader != "" {
+			q.forwardInOrder(leader, c, r, reply)
+			return
+		}
+	}
+	q.Do(c, r, reply)
+}
+
+// forwardInOrder charges a request to its caller on this node too, and queues it for the leader.
+func (q *requestHandler) forwardInOrder(leader string, c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
+	reply, err := q.takeShare(c.Claim, r, reply)
+	if err != nil {
+		reply(q.rejection(err))
+		return
+	}
+	m, cluster := callFor(c, r), q.replica.View().Incarnation()
+	m.Incarnation = cluster[:]
+	q.linkTo(leader).Send(m, func(out *kvoncev1.Response, err error) {
+		if err != nil {
+			reply(q.rejection(forwardingError(err)))
+			return
+		}
+		q.leaderLink.forwarded.Add(1)
+		if out.GetCode() == kvoncev1.Code_SHUTTING_DOWN {
+			// The client would leave this node, which stays available.
+			out.Code, out.Message = kvoncev1.Code_NOT_READY, "the leader is shutting down"
+		}
+		reply(out)
+	})
+}
+
+// forwardingError converts the error of a link. Only a request that was never sent is refused.
+func forwardingError(err error) error {
+	switch {
+	case !errors.Is(err, forwarding.ErrNotSent):
+		return err
+	case errors.Is(err, forwarding.ErrTooLarge):
+		return replica.ErrTooLarge
+	case status.Code(err) == codes.Unimplemented:
+		return fmt.Errorf("%w, and the leader accepts forwarded clients only after an upgrade", replica.ErrNotLeader)
+	}
+	return fmt.Errorf("%w: %v", replica.ErrNotReady, err)
+}
+
+// linkTo returns the link to a leader, and opens it if necessary.
+func (q *requestHandler) linkTo(leader string) *forwarding.Link {
+	l := &q.leaderLink
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.link != nil {
+		if l.leader == leader && l.current.Err() == nil && !l.link.Failed() {
+			return l.link
+		}
+		l.retire()
+	}
+	ctx, fail := context.WithCancelCause(context.Background())
+	link := forwarding.NewLink(ctx)
+	current, retire := q.replica.UntilNextLeader(context.Background())
+	stop := context.AfterFunc(current, func() { time.AfterFunc(formerLeaderGrace, func() { fail(errLeaderChanged) }) })
+	go func() {
+		link.Run(func(ctx context.Context) (forwarding.Stream, error) { return q.remotes.OpenForwarding(ctx, leader) })
+		stop()
+		retire()
+	}()
+	l.link, l.leader, l.current, l.retire = link, leader, current, retire
+	return link
+}
+
+// ServeForwarded executes the requests that a follower forwards over a stream.
+func (s *Service) ServeForwarded(ctx context.Context, stream forwarding.Stream) error {
+	return forwarding.Serve(ctx, stream, &peer{service: s})
+}
+
+// Requests implements the Forwarding service.
+func (p *peer) Requests(stream kvoncev1.Forwarding_RequestsServer) error {
+	return p.service.ServeForwarded(stream.Context(), stream)
+}
+
+// Start implements forwarding.Handler.
+func (p *peer) Start(m *kvoncev1.CallForRequest, reply func(*kvoncev1.Response)) {
+	q, err := p.handlerFor(m.GetIncarnation())
+	if err != nil {
+		reply(responseToError(fmt.Errorf("%w: %s", replica.ErrNotReady, status.Convert(err).Message())))
+		return
+	}
+	if m.GetRequest() == nil {
+		reply(responseToError(invalid("request", "is missing")))
+		return
+	}
+	p.service.startHere(q, forwardedCaller(m), m.GetRequest(), reply)
+}
+
+// Account implements forwarding.Handler.
+func (p *peer) Account(c *kvoncev1.Caller) budget.Account {
+	budgets := p.service.budgets
+	return budgets.ResponseBytes.For(budgets.UserOf(claimFrom(c)))
+}

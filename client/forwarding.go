@@ -19,6 +19,15 @@ func (e *engine) startForwarding(s *stream, leader *kvoncev1.Leader) {
 		"leader", leader.GetNodeId(), "address", leader.GetClientAddress(), "node", s.node)
 }
 
+// responder returns the ID of the node that produced a response, which is the leader's if the
+// stream's node has only forwarded it.
+func (s *stream) responder(r *kvoncev1.Response) string {
+	if id := r.GetLeader().GetNodeId(); id != "" && s.forwards && r.GetOutcome() != kvoncev1.Outcome_REFUSED {
+		return id
+	}
+	return s.node
+}
+
 // leaderSearch looks for a direct connection to the leader while a session's requests are forwarded.
 // The session keeps working meanwhile. Only the connection manager goroutine uses this type.
 type leaderSearch struct {

@@ -21,8 +21,9 @@ func TestOneFollowerServesAClient(t *testing.T) {
 				n.route(tunnel, follower)
 				n.route(advertised(leader), nil)
 				c, began := n.open(endpoints), time.Now()
-				_, err := c.Put(testCtx(t), "k", []byte("v"))
+				put, err := c.Put(testCtx(t), "k", []byte("v"))
 				require.NoError(t, err)
+				require.Equal(t, leader.ID, put.Node)
 				require.Less(t, time.Since(began), time.Second, "the client waited for the silent address")
 				require.Equal(t, "v", memcluster.Value(t, leader, "k"))
 

@@ -150,7 +150,7 @@ func (e *engine) handleWriteResponse(s *stream, f attempt, r *kvoncev1.Response,
 	}
 	e.translateOldClusterError(c, r)
 	class := classify(r)
-	c.node = s.node
+	c.node = s.responder(r)
 	c.refusal = nil
 	if class == lost {
 		c.attempts.lose()
@@ -173,11 +173,11 @@ func (e *engine) handleWriteResponse(s *stream, f attempt, r *kvoncev1.Response,
 	case appliedWithResponse:
 		e.finish(c, r, nil, responseOverhead+r.SizeVT())
 	case appliedResponseGone:
-		e.finish(c, nil, responseError(c, s.node, r, Applied), responseOverhead)
+		e.finish(c, nil, responseError(c, c.node, r, Applied), responseOverhead)
 	case failed:
-		e.finish(c, nil, responseError(c, s.node, r, NotApplied), responseOverhead)
+		e.finish(c, nil, responseError(c, c.node, r, NotApplied), responseOverhead)
 	case unknowable:
-		e.finish(c, nil, responseError(c, s.node, r, Unknown), keepResponse)
+		e.finish(c, nil, responseError(c, c.node, r, Unknown), keepResponse)
 	}
 }
 
@@ -247,20 +247,20 @@ func (e *engine) handleUnregisteredResponse(s *stream, c *call, r *kvoncev1.Resp
 	if c.finished {
 		return
 	}
-	c.node = s.node
+	c.node = s.responder(r)
 	c.attempts.refuse()
 	switch classify(r) {
 	case appliedWithResponse:
 		e.finish(c, r, nil, 0)
 	case appliedResponseGone:
-		e.finish(c, nil, responseError(c, s.node, r, Applied), 0)
+		e.finish(c, nil, responseError(c, c.node, r, Applied), 0)
 	case failed, expired, nonRetryable:
-		e.finish(c, nil, responseError(c, s.node, r, NotApplied), 0)
+		e.finish(c, nil, responseError(c, c.node, r, NotApplied), 0)
 	case refused:
 		c.refusal = r
 		e.retryWithBackoff(c, s, now)
 	default:
-		e.finish(c, nil, responseError(c, s.node, r, Unknown), 0)
+		e.finish(c, nil, responseError(c, c.node, r, Unknown), 0)
 	}
 }
 

@@ -4518,7 +4518,8 @@ type Response struct {
 	// For a read, the index of the state that was read.
 	Index uint64 `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`
 	Term  uint64 `protobuf:"varint,7,opt,name=term,proto3" json:"term,omitempty"`
-	// With REFUSED: the leader, if known.
+	// With REFUSED: the leader, if known. Otherwise it is set only if the request was forwarded, and
+	// holds the ID of the node that responded.
 	Leader *Leader `protobuf:"bytes,8,opt,name=leader,proto3" json:"leader,omitempty"`
 	// With REFUSED: the minimum delay before a retry.
 	RetryAfterMs uint64 `protobuf:"varint,9,opt,name=retry_after_ms,json=retryAfterMs,proto3" json:"retry_after_ms,omitempty"`

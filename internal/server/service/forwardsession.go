@@ -64,6 +64,9 @@ func (q *requestHandler) forwardInOrder(leader string, c transport.Caller, r *kv
 			return
 		}
 		q.leaderLink.forwarded.Add(1)
+		if out.GetOutcome() != kvoncev1.Outcome_REFUSED {
+			out.Leader = &kvoncev1.Leader{NodeId: leader} // This node may not have applied the request yet.
+		}
 		if out.GetCode() == kvoncev1.Code_SHUTTING_DOWN {
 			// The client would leave this node, which stays available.
 			out.Code, out.Message = kvoncev1.Code_NOT_READY, "the leader is shutting down"

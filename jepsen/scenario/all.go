@@ -48,7 +48,7 @@ func All() []*Scenario {
 	}, upgrades(), []*Scenario{
 		stranger(), changeInDoubt(), succession(), recovery(),
 		archiveDisks(), archiveGenerations(), archiveDamage(), archiveTransfer(), watchResets(), pausedHolders(),
-		batchLimits(),
+		batchLimits(), oneAddress(),
 	})
 }
 

@@ -44,6 +44,9 @@ func (m *harness) startBackground(traffic context.Context) (*background, error) 
 			PaddingBytes: m.scenario.PaddingBytes},
 		locks: &workload.Locks{Recorder: m.recorder, Seed: m.options.Seed, Open: open, Dial: m.cluster.DialProxy},
 	}
+	if m.balancer != nil {
+		b.locks.Dial = m.balancer.dial
+	}
 	if m.scenario.Batches {
 		// The pace is slow, because the nodes archive after every few messages.
 		b.batches = &workload.Batches{Recorder: m.recorder, Seed: m.options.Seed, Open: open, Pause: 400 * time.Millisecond,

@@ -104,6 +104,7 @@ type harness struct {
 	schedule     *os.File
 	old          string // path of the earlier release's kvnode, if the scenario needs it
 	backup       *backupSetup
+	balancer     *balancer
 	conns        []*grpc.ClientConn
 	environment  *fault.Env
 	violations   []string // incorrect behavior that is not visible in the recorded operations
@@ -172,7 +173,7 @@ func (m *harness) run(ctx context.Context) error {
 // continue for the cooldown.
 func (m *harness) runFaults(ctx, traffic context.Context, halt func(), side *background) (*workload.Pool, error) {
 	run := &Run{Env: m.environment, Scenario: m.scenario, Seed: m.options.Seed, Payments: m.options.Payments, Today: m.options.Binary, Old: m.old, open: m.open}
-	run.background, run.backup = side, m.backup
+	run.background, run.backup, run.balancer = side, m.backup, m.balancer
 	pool := &workload.Pool{Recorder: m.recorder, Seed: m.options.Seed, Workers: cmp.Or(m.scenario.Workers, 4), Rate: cmp.Or(m.scenario.Rate, 100),
 		Open: m.open, Nodes: len(m.cluster.Founders())}
 	if m.scenario.NoErrors {
@@ -265,6 +266,11 @@ func (m *harness) start(ctx context.Context) (err error) {
 	if err := errors.Join(m.mount(), m.connectPostings()); err != nil {
 		return err
 	}
+	if m.scenario.Balanced {
+		if m.balancer, err = newBalancer(m.cluster, filepath.Join(m.options.Dir, "certs")); err != nil {
+			return err
+		}
+	}
 	for _, n := range m.cluster.Founders() {
 		if err := n.Start(); err != nil {
 			return err
@@ -308,7 +314,9 @@ func (m *harness) mount() error {
 // If it is negative, the client uses all nodes.
 func (m *harness) open(ctx context.Context, pinned int, options ...client.Option) (*client.Client, error) {
 	all := append(m.cluster.ClientOptions(), client.WithLogger(quiet))
-	if pinned >= 0 && !m.scenario.Unpinned {
+	if m.balancer != nil {
+		all = append(m.balancer.clientOptions(pinned >= 0), client.WithLogger(quiet))
+	} else if pinned >= 0 && !m.scenario.Unpinned {
 		all = append(all, client.WithPinnedEndpoints(m.cluster.Nodes()[pinned].ClientAddress()))
 	}
 	return client.Open(ctx, append(all, options...)...)

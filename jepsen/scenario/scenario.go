@@ -46,6 +46,9 @@ type Scenario struct {
 	// Unpinned lets every worker use all nodes. Set it for runs in which any node may leave the
 	// cluster.
 	Unpinned bool
+	// Balanced gives nodes and clients certificates, and lets the clients reach the nodes only through
+	// one address.
+	Balanced bool
 	// Race requires a binary built with the race detector.
 	Race bool
 	// Released starts the nodes with an earlier release.
@@ -100,6 +103,7 @@ type Run struct {
 	// Askers are the clients through which Scenario.Steps sends requests.
 	Askers     []*workload.Copier
 	backup     *backupSetup // nil unless Scenario.Backup is set
+	balancer   *balancer    // nil unless Scenario.Balanced is set
 	background *background
 	open       func(context.Context, int, ...client.Option) (*client.Client, error)
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/kvonce/kvonce/bench/internal/harness"
 	"github.com/kvonce/kvonce/bench/internal/workload"
+	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
 // batchRow is one load of the batch command, which compares the working tree with a release.
@@ -88,7 +89,7 @@ func runBatch(ctx context.Context, o batchOptions, dir string, port int) (err er
 		}
 	}
 	b := &batchRun{batchOptions: o, workspace: dir, port: port}
-	if b.trees, err = buildTrees(ctx, dir); err != nil {
+	if b.trees, err = buildTrees(ctx, dir, released.V040); err != nil { // the last release without batches
 		return err
 	}
 	table := fmt.Sprintf("| Load | Messages/s | %[1]s | Ratio | Target | Nodes' CPU (µs/message) | %[1]s | Ratio "+

@@ -10,32 +10,34 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
-// baseline is the last release without the batch call.
-const baseline = released.V040
-
 // tree is a version of kvonce: its node, and the driver program with its client library.
 type tree struct {
 	name, node, driver string
 	level              uint32
 }
 
-func buildTrees(ctx context.Context, dir string) (trees [2]tree, err error) {
+// buildTrees builds the working tree and a release.
+func buildTrees(ctx context.Context, dir, baseline string) (trees [2]tree, err error) {
 	trees[0] = tree{name: "current", level: fsm.FeatureLevel}
 	trees[1] = tree{name: released.Numbers[baseline], level: released.Levels[baseline]}
 	source := filepath.Join(dir, "source")
-	if err := extractBaseline(ctx, source); err != nil {
+	if err := extractBaseline(ctx, baseline, source); err != nil {
 		return trees, err
 	}
 	if err := trees[0].build(ctx, dir, "..", ""); err != nil {
 		return trees, err
 	}
-	err = trees[1].build(ctx, dir, source, "nobatch")
+	tags := ""
+	if trees[1].level < fsm.BatchLevel {
+		tags = "nobatch"
+	}
+	err = trees[1].build(ctx, dir, source, tags)
 	return trees, err
 }
 
 // extractBaseline replaces the release's benchmarks with today's driver. Without a go.mod of its
 // own, the driver is part of the release's module, and gets that module's dependencies.
-func extractBaseline(ctx context.Context, source string) error {
+func extractBaseline(ctx context.Context, baseline, source string) error {
 	if err := os.Mkdir(source, 0o700); err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -25,6 +26,8 @@ type trial struct {
 	workload.Job
 	distinct      int64 // messages in Kafka's backlog
 	leaderProfile string
+	// forwarded lets the client reach only one follower.
+	forwarded bool
 }
 
 func (t trial) measure(ctx context.Context, dir string, firstPort int, f *figures) (err error) {
@@ -64,7 +67,13 @@ func (t trial) measure(ctx context.Context, dir string, firstPort int, f *figure
 
 // drive runs the driver program, and returns its report and CPU time when the nodes have settled.
 func (t trial) drive(ctx context.Context, c *cluster) (report workload.Report, cpu time.Duration, err error) {
-	t.Endpoints = c.endpoints
+	if t.Endpoints = c.endpoints; t.forwarded {
+		leader, err := c.leader(ctx)
+		if err != nil {
+			return report, 0, err
+		}
+		t.Endpoints, t.Pinned = []string{c.endpoints[(slices.Index(c.nodes, leader)+1)%nodes]}, true
+	}
 	job, err := json.Marshal(t.Job)
 	if err != nil {
 		return report, 0, err

@@ -1,5 +1,5 @@
-// Command driver is the client process of "bench batch", which builds it against each version. It
-// reads a [workload.Job] from standard input and prints a [workload.Report], both in JSON.
+// Command driver is the client process of "bench batch" and "bench forward", which build it against
+// each version. It reads a [workload.Job] from standard input and prints a [workload.Report] in JSON.
 package main
 
 import (
@@ -39,7 +39,11 @@ func run(ctx context.Context) (err error) {
 		}
 		defer pprof.StopCPUProfile()
 	}
-	c, err := client.Open(ctx, client.WithEndpoints(job.Endpoints...))
+	endpoints := client.WithEndpoints
+	if job.Pinned {
+		endpoints = client.WithPinnedEndpoints
+	}
+	c, err := client.Open(ctx, endpoints(job.Endpoints...))
 	if err != nil {
 		return err
 	}
@@ -53,6 +57,8 @@ func run(ctx context.Context) (err error) {
 		load = consumeBacklog
 	case workload.Put:
 		load = put
+	case workload.Failover:
+		load = slowestPut
 	}
 	report, err := load(ctx, c, job)
 	if err != nil {
@@ -86,4 +92,13 @@ func put(ctx context.Context, c *client.Client, job workload.Job) (workload.Repo
 		}
 	})
 	return workload.Report{Deliveries: done.Requests, Distinct: done.Requests, Elapsed: done.Elapsed}, err
+}
+
+func slowestPut(ctx context.Context, c *client.Client, job workload.Job) (r workload.Report, err error) {
+	for began := time.Now(); err == nil && r.Elapsed < job.Duration; r.Elapsed = time.Since(began) {
+		sent := time.Now()
+		_, err = c.Put(ctx, "failover", nil)
+		r.Deliveries, r.Slowest = r.Deliveries+1, max(r.Slowest, time.Since(sent))
+	}
+	return r, err
 }

@@ -11,6 +11,7 @@ const (
 	Batch       // a client without the batch call uses Handle instead
 	Run
 	Put
+	Failover // sequential puts, of which the slowest is reported
 )
 
 // The Kafka topics of a job that uses [Run].
@@ -22,6 +23,7 @@ const (
 // Job is the input of the driver program.
 type Job struct {
 	Endpoints []string
+	Pinned    bool // the client follows no redirect
 	Call      Call
 	InFlight  int           // messages
 	Requests  int           // Batch divides the messages in flight among this many requests
@@ -35,4 +37,5 @@ type Job struct {
 type Report struct {
 	Deliveries, Distinct int64
 	Elapsed              time.Duration
+	Slowest              time.Duration // only with Failover
 }

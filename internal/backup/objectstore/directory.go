@@ -22,6 +22,22 @@ const filesPerCall = 256
 type directory struct {
 	root  string
 	mount mount
+	guard func() error // optional
+}
+
+// GuardDirectory makes a directory store call check before it lists or creates files, and fail if
+// check does. The check may block. It has no effect on other stores, and must precede any use.
+func GuardDirectory(s Store, check func() error) {
+	if d, ok := s.(*directory); ok {
+		d.guard = check
+	}
+}
+
+func (d *directory) checkGuard() error {
+	if d.guard == nil {
+		return nil
+	}
+	return d.guard()
 }
 
 func (d *directory) String() string { return d.root }
@@ -87,6 +103,9 @@ func (d *directory) write(name string, content io.Reader) error {
 // file exists, the directory cannot be removed.
 func (d *directory) create(name string) (f *durable.File, err error) {
 	for range 100 {
+		if err = d.checkGuard(); err != nil {
+			return nil, err
+		}
 		if err = durable.MkdirAll(d.path(path.Dir(name))); err == nil {
 			f, err = durable.CreateWithoutCleanup(d.path(name))
 		}

@@ -98,6 +98,9 @@ func (d *directory) walk(ctx context.Context, dir, prefix, after string, visit f
 func (d *directory) entries(ctx context.Context, dir string) ([]string, error) {
 	var names []string
 	err := d.mount.run(ctx, func() error {
+		if err := d.checkGuard(); err != nil {
+			return err
+		}
 		entries, err := os.ReadDir(d.path(dir))
 		for _, e := range entries {
 			switch name := dir + e.Name(); {

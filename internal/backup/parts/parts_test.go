@@ -120,8 +120,8 @@ func TestCorruptPartIsReportedAvoidedAndReplaced(t *testing.T) {
 	}
 }
 
-func TestPartsAreCheckedWeeklyOrOnRequest(t *testing.T) {
-	for wait, strict := range map[time.Duration]bool{7 * day: false, time.Hour: true} {
+func TestPartsAreCheckedDailyOrOnRequest(t *testing.T) {
+	for wait, strict := range map[time.Duration]bool{day: false, time.Hour: true} {
 		w, _ := oneDay(t)
 		w.base()
 		w.process(day, 1)

@@ -15,8 +15,9 @@ const (
 	// maxAgeWithExpired is the age from which a part is rewritten if anything in it has expired. It
 	// equals the default retention of messages, so that most parts expire first.
 	maxAgeWithExpired = 14 * 24 * time.Hour
-	// checkInterval is how often a part's checksum is verified, starting with its first reuse.
-	checkInterval = 7 * 24 * time.Hour
+	// checkInterval is how often a part's checksum is verified, starting with its first reuse. It is
+	// below a day, so that each daily base verifies all the parts that it shares with older ones.
+	checkInterval = 12 * time.Hour
 	// minMerged is the lowest number of small neighbors that are worth replacing with one part.
 	minMerged = 8
 )

@@ -27,9 +27,17 @@ func (s *Shipper) TakeBase(ctx context.Context) (Outcome, error) {
 	})
 }
 
-// Resume makes this cluster's history the only one in the store.
+// Resume makes this cluster's history the only one in the store, and confirms that the cluster is
+// not a copy.
 func (s *Shipper) Resume(ctx context.Context) (Outcome, error) {
-	return s.command(ctx, (*baseKeeper).reclaim)
+	return s.command(ctx, func(b *baseKeeper, ctx context.Context) (Outcome, error) {
+		out, err := b.reclaim(ctx)
+		if err != nil {
+			return out, err
+		}
+		b.config.Home.confirm()
+		return out, b.config.Home.save()
+	})
 }
 
 // command runs f between two steps of the baseKeeper. Once f has started, ctx ends only the wait.

@@ -23,6 +23,7 @@ type member struct {
 	agreement       *kvoncev1.BackupAgreement
 	// remote means that it or this node is a non-voter, which may have a location in another region.
 	remote bool
+	copied bool // see Status.Copied
 }
 
 func (m member) ships() bool { return m.responds && m.backup != nil }
@@ -81,7 +82,8 @@ func (m *Members) poll(ctx context.Context) (list []member) {
 		wg.Go(func() {
 			list[i].responds = false
 			if r, err := m.status(ctx, list[i].id); err == nil {
-				list[i] = member{list[i].id, true, true, r.GetContinuousBackup(), r.GetBackupAgreement(), list[i].remote}
+				copied := slices.ContainsFunc(r.GetWarnings(), func(w *kvoncev1.Warning) bool { return w.GetName() == CopyWarning })
+				list[i] = member{list[i].id, true, true, r.GetContinuousBackup(), r.GetBackupAgreement(), list[i].remote, copied}
 			}
 		})
 	}

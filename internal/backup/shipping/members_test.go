@@ -19,7 +19,11 @@ import (
 // run starts a shipper, and lets it exchange settings with the other nodes.
 func (r *rig) run(ctx context.Context, wg *sync.WaitGroup, s *Shipper, k *replica.Replica) {
 	r.reports.Store(s.config.Node, func() (*kvoncev1.StatusResponse, error) {
-		return &kvoncev1.StatusResponse{ContinuousBackup: &kvoncev1.ContinuousBackup{Location: r.store.String(),
+		var warnings []*kvoncev1.Warning
+		if s.Status().Copied {
+			warnings = append(warnings, &kvoncev1.Warning{Name: CopyWarning})
+		}
+		return &kvoncev1.StatusResponse{Warnings: warnings, ContinuousBackup: &kvoncev1.ContinuousBackup{Location: r.store.String(),
 			RetentionMs: uint64(s.config.Retention.Milliseconds()), RecipientsHash: s.recipients}}, ctx.Err()
 	})
 	members := NewMembers(s.config.Node, k, r.statusOf)

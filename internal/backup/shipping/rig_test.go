@@ -28,6 +28,7 @@ type rig struct {
 	store      *storetest.Memory
 	retention  time.Duration
 	recipients []age.Recipient
+	homes      map[string]*Home
 	reports    sync.Map // by node ID, a function that returns its status
 	shippers   map[*memcluster.Node]*Shipper
 	stops      map[*memcluster.Node]func()
@@ -71,7 +72,7 @@ func caller(ctx context.Context) string {
 
 func (r *rig) ship(nodes ...*memcluster.Node) {
 	for _, m := range nodes {
-		s := New(Config{Store: r.store, Retention: r.retention, Recipients: r.recipients, Node: m.ID,
+		s := New(Config{Store: r.store, Retention: r.retention, Recipients: r.recipients, Node: m.ID, Home: r.homes[m.ID],
 			Log: slog.New(slog.DiscardHandler),
 			Now: func() time.Time { return time.Now().Add(time.Duration(m.Ahead.Load())) }})
 		ctx, cancel := context.WithCancel(context.WithValue(context.Background(), nodeKey{}, m.ID))

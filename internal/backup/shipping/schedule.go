@@ -98,6 +98,7 @@ func (b *baseKeeper) pause(ctx context.Context, d time.Duration) bool {
 
 // step takes a base if one is due and it is this node's turn.
 func (b *baseKeeper) step(ctx context.Context) error {
+	b.reviewHome()
 	// The markers are listed first. A base whose marker is gone then appears in the survey.
 	turn := b.hasTurn(ctx)
 	if turn {
@@ -168,6 +169,7 @@ func (b *baseKeeper) pruneIfOwed(ctx context.Context) error {
 
 // mayBeACopy reports whether the original of this cluster, if there is one, has disputed its objects
 // or has not had the time to. A copy with a shorter retention would delete the original's history.
+// A stopped original disputes nothing, so a data directory that was copied is evidence too.
 func (b *baseKeeper) mayBeACopy(ctx context.Context) bool {
 	if b.startIndex == 0 {
 		b.startIndex, _ = newJudge(b.replica).catchUp(ctx) // the next step tries again
@@ -183,7 +185,7 @@ func (b *baseKeeper) mayBeACopy(ctx context.Context) bool {
 	case stored, k.logErr != nil, k.baseErr != nil: // a full store accepts nothing until it is pruned
 		b.undisputedAt = time.Now().Add(disputeDelay)
 	}
-	return b.undisputedAt.IsZero() || k.surveyed.Before(b.undisputedAt) || k.chain.contested
+	return b.undisputedAt.IsZero() || k.surveyed.Before(b.undisputedAt) || k.chain.contested || b.config.Home.copied()
 }
 
 const otherKeys = "the recipients have changed"

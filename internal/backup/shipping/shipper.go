@@ -21,6 +21,7 @@ type Config struct {
 	Recipients []age.Recipient // none disables encryption
 	// Retention is how long every point stays restorable.
 	Retention time.Duration
+	Home      *Home // optional
 	// Node and Version identify this node in the bases that it writes.
 	Node, Version string
 	Now           func() time.Time // the local wall clock, which is not trusted
@@ -92,8 +93,8 @@ func (s *Shipper) Status() Status {
 	k := s.knowledge()
 	status := Status{Location: s.config.Store.String(), Retention: s.config.Retention, RecipientsHash: s.recipients,
 		State: k.state(s.recipients), Encrypted: k.chain.hasBase() && !k.chain.plaintext, Oldest: k.chain.oldest,
-		Contested: k.chain.contested && k.conflict == nil,
-		Shipped:   k.shipped, BaseIndex: k.chain.base.Index, BaseTime: k.chain.base.Time, WritingBase: k.writingBase,
+		Contested: k.chain.contested && k.conflict == nil, Checked: time.Since(k.surveyed) <= maxSurveyAge, Copied: s.config.Home.copied(),
+		Shipped: k.shipped, BaseIndex: k.chain.base.Index, BaseTime: k.chain.base.Time, WritingBase: k.writingBase,
 		Err: cmp.Or(k.logErr, k.surveyErr, k.baseErr, k.chain.base.unread), UploadedBytes: k.uploaded, Failures: k.failures}
 	if k.conflict != nil {
 		status.Err = k.conflict

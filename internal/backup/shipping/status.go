@@ -36,6 +36,11 @@ type Status struct {
 	// Contested reports that another cluster with this ID has found this cluster's objects.
 	Contested bool
 	State     State
+	// Checked reports that a recent survey of the store supports State. A node that is catching up
+	// cannot complete one.
+	Checked bool
+	// Copied reports that this node prunes nothing, because its cluster may be a copy.
+	Copied bool
 	// Lag is the age of the oldest write that is not in the store, or 0 if there is none. Ticks,
 	// keepalives and digest claims are not writes. While the leader ships, a follower that can
 	// read the store reports the lag at its last listing.

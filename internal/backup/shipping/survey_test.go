@@ -45,3 +45,16 @@ func TestNodeWithoutARecipientWarnsOfAnEncryptedBase(t *testing.T) {
 		require.Zero(t, warnings(recipients))
 	})
 }
+
+func TestEmptyStoreIsToldFromAnUncheckedOne(t *testing.T) {
+	withCluster(t, func(t *testing.T, r *rig) {
+		m := r.Leader()
+		r.intercept(anyCall, hang)
+		r.ship(m)
+		time.Sleep(10 * time.Second)
+		require.False(t, r.shippers[m].Status().Checked)
+		r.intercept(baseUpload, hang)
+		r.within(3*time.Minute, "the store is checked", func() bool { return r.shippers[m].Status().Checked })
+		require.Equal(t, Starting, r.shippers[m].Status().State)
+	})
+}

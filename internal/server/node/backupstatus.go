@@ -27,7 +27,10 @@ func (n *Node) backupStatus() *kvoncev1.ContinuousBackup {
 	if n.continuousBackup == nil {
 		return nil
 	}
-	s := n.continuousBackup()
+	return describeBackup(n.continuousBackup())
+}
+
+func describeBackup(s shipping.Status) *kvoncev1.ContinuousBackup {
 	// Paths and a store's responses may contain any bytes, but protobuf strings must be UTF-8.
 	out := &kvoncev1.ContinuousBackup{Location: strings.ToValidUTF8(s.Location, "?"), Encrypted: s.Encrypted,
 		State: string(s.State), LagMs: uint64(max(s.Lag.Milliseconds(), 0)), ShippedIndex: s.Shipped,
@@ -70,11 +73,23 @@ func (o *onset) persists(holds bool, now time.Time) bool {
 	return holds && now.Sub(o.since) >= backupGrace
 }
 
-// warnings returns the warnings for b, which may be nil.
-func (w *backupWatch) warnings(b *kvoncev1.ContinuousBackup, now time.Time) []service.Warning {
+// backupWarnings returns the warnings about both kinds of backup.
+func (n *Node) backupWarnings(now time.Time) (list []service.Warning) {
+	w := &n.backupWatch
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return append(w.storeWarnings(b, now), w.memberWarnings(w.comparison(), now)...)
+	if n.continuousBackup != nil {
+		s := n.continuousBackup()
+		if list = w.storeWarnings(describeBackup(s), s.Checked, now); s.Copied {
+			list = append(list, service.Warning{Name: shipping.CopyWarning, Message: "this node's data directory was copied or moved, " +
+				"so it deletes no expired backups; if this cluster is a copy, change its --backup-to; " +
+				"otherwise run 'kvnode admin backup-resume'"})
+		}
+	}
+	if err := n.backupVolume.Err(); err != nil {
+		list = append(list, service.Warning{Name: "backup_dir", Message: "no backup is written to --backup-dir: " + err.Error()})
+	}
+	return append(list, w.memberWarnings(w.comparison(), now)...)
 }
 
 func (w *backupWatch) memberWarnings(a *kvoncev1.BackupAgreement, now time.Time) (list []service.Warning) {
@@ -89,17 +104,14 @@ func (w *backupWatch) memberWarnings(a *kvoncev1.BackupAgreement, now time.Time)
 	return list
 }
 
-func (w *backupWatch) storeWarnings(b *kvoncev1.ContinuousBackup, now time.Time) (list []service.Warning) {
-	if b == nil {
-		return nil
-	}
+func (w *backupWatch) storeWarnings(b *kvoncev1.ContinuousBackup, checked bool, now time.Time) (list []service.Warning) {
 	warn := func(name, format string, args ...any) {
 		list = append(list, service.Warning{Name: name,
 			Message: "the continuous backup in " + b.Location + " " + fmt.Sprintf(format, args...)})
 	}
 	state := shipping.State(b.State)
 	failing := w.failing.persists(b.Error != "", now)
-	starting := w.starting.persists(state == shipping.Starting, now)
+	starting := w.starting.persists(state == shipping.Starting && checked, now)
 	rekeying := w.rekeying.persists(state == shipping.Rekeying, now)
 	switch {
 	case b.Contested:

@@ -58,7 +58,7 @@ func (n *Node) outputWarnings() (list []service.Warning) {
 			"the backup directory %s is stalled (%v); repair its mount", n.config.Backups.Dir, err)})
 	}
 	list = append(list, n.foundingWarnings()...)
-	return append(list, n.backupWatch.warnings(n.backupStatus(), time.Now())...)
+	return append(list, n.backupWarnings(time.Now())...)
 }
 
 func (n *Node) droppedLogLines() uint64 {

@@ -10,9 +10,11 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"path/filepath"
 	"sync/atomic"
 	"time"
 
+	"github.com/kvonce/kvonce/internal/backup/mountpoint"
 	"github.com/kvonce/kvonce/internal/backup/shipping"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/server/audit"
@@ -38,6 +40,7 @@ type Node struct {
 	keys           *secure.Keys
 	protection     *protection.Keeper
 	backupIO       nonblock.Monitor  // accesses to the backup directory
+	backupVolume   mountpoint.Guard  // of the backup directory
 	shipper        *shipping.Shipper // nil without a continuous backup
 	// continuousBackup returns the shipper's status without blocking. It is nil without a shipper.
 	continuousBackup func() shipping.Status
@@ -61,6 +64,7 @@ func New(c Config) (*Node, error) {
 		return nil, &FatalError{ExitUsage, err}
 	}
 	n := &Node{config: c, log: c.Logger.With("node", c.ID), fatal: make(chan error, 1)}
+	n.backupVolume.Dir, n.backupVolume.Record = c.Backups.Dir, filepath.Join(c.DataDir, backupDirVolumeFile)
 	hosts := new(nonblock.Hosts)
 	n.dial = func(address string) string { return hosts.Dialable(dial(address)) }
 	if n.audit, err = audit.New(c.ID, c.Audit, n.log); err != nil {

@@ -9,14 +9,23 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/internal/backup/history"
+	"github.com/kvonce/kvonce/internal/backup/mountpoint"
 	"github.com/kvonce/kvonce/internal/backup/objectstore"
 	"github.com/kvonce/kvonce/internal/backup/shipping"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/sys/faultpoint"
 )
 
-// expectedBackupFile records, in the data directory, that the cluster has had a continuous backup.
-const expectedBackupFile = "backup-expected.json"
+// These files are in the data directory.
+const (
+	// expectedBackupFile records that the cluster has had a continuous backup.
+	expectedBackupFile = "backup-expected.json"
+	// backupHomeFile reveals a copy of the data directory; see shipping.Home.
+	backupHomeFile = "backup-home"
+	// These record the mount points of --backup-to and --backup-dir; see mountpoint.Guard.
+	backupToVolumeFile  = "backup-to-volume.json"
+	backupDirVolumeFile = "backup-dir-volume.json"
+)
 
 // ContinuousBackup configures the shipping of bases and the log.
 type ContinuousBackup struct {
@@ -68,9 +77,29 @@ func (n *Node) prepareShipper() error {
 		n.log.Warn("--backup-recipient encrypts only the continuous backup; the files in --backup-dir are not encrypted")
 	}
 	config.Node, config.Version, config.Now, config.Log = c.ID, c.Version, faultpoint.Clock(), n.log
+	config.Home = shipping.OpenHome(filepath.Join(c.DataDir, backupHomeFile), c.AdvertiseRaft)
+	objectstore.GuardDirectory(config.Store, c.storeVolume().Check)
 	n.shipper = shipping.New(config)
 	n.continuousBackup = n.shipper.Status
 	return nil
+}
+
+func (c *Config) storeVolume() *mountpoint.Guard {
+	return &mountpoint.Guard{Dir: c.ContinuousBackup.directory(), Record: filepath.Join(c.DataDir, backupToVolumeFile)}
+}
+
+// UnmountedVolumes returns an error for each backup directory that has lost its volume. The node
+// runs without those backups.
+func (n *Node) UnmountedVolumes() (list []error) {
+	for _, g := range []*mountpoint.Guard{n.config.storeVolume(), &n.backupVolume} {
+		if g.Dir == "" {
+			continue
+		}
+		if err := g.Inspect(); err != nil {
+			list = append(list, err)
+		}
+	}
+	return list
 }
 
 // startShipping runs the continuous backup until ctx is cancelled. The wait function returns once

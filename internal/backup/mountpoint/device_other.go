@@ -1,0 +1,5 @@
+//go:build !unix
+
+package mountpoint
+
+func sameDevice(_, _ string) (bool, error) { return true, nil }

@@ -71,6 +71,7 @@ slow_tests() {
 	passed TestAlertRulesFireWhenExpected TestDocumentedErasure TestDocumentedSQLErasure
 	passed TestVolumeRemedies/not_mounted
 	if can_mount_tmpfs; then passed TestVolumeRemedies/no_inodes; fi
+	if [ "$EUID" = 0 ] && can_mount_tmpfs; then passed TestUnmountedBackupVolumeIsNotReplacedByALocalDirectory; fi
 	if can_mount_fuse; then
 		passed TestHungDependencyDoesNotBlockTheNode/backup_directory{,_that_is_unmounted_by_force}
 	fi

@@ -60,6 +60,12 @@ func (m *Main) runConfig(ctx context.Context, args []string) error {
 	for _, w := range n.CertificateWarnings() {
 		m.eprintf("warning: %s\n", w.Message)
 	}
+	for _, message := range append(o.droppedSafeguards(fs), o.ignoredSettings()...) {
+		m.eprintf("warning: %s\n", message)
+	}
+	for _, err := range n.UnmountedVolumes() {
+		m.eprintf("warning: %v\n", err)
+	}
 	if c := &o.config.ContinuousBackup; c.Location == "" && len(c.Recipients) > 0 {
 		m.eprintf("warning: --backup-recipient has no effect without --backup-to\n")
 	}

@@ -25,8 +25,9 @@ const envPrefix = "KVNODE_"
 // nodeOptions holds the flags for running a node.
 type nodeOptions struct {
 	config     node.Config
-	cluster    []string // each is id=host:port
-	settings   []string // each is name=value
+	cluster    []string     // each is id=host:port
+	settings   []string     // each is name=value
+	changes    []fsm.Change // the parsed settings
 	peerNames  []string
 	logLevel   string
 	logFormat  string
@@ -226,6 +227,11 @@ func (o *nodeOptions) parseSettings(where string) error {
 		return usagef("%s: %w", where, err)
 	}
 	o.config.Settings = settings
+	for i, c := range changes { // the last value of a repeated setting counts
+		if !slices.ContainsFunc(changes[i+1:], func(later fsm.Change) bool { return later.Setting == c.Setting }) {
+			o.changes = append(o.changes, c)
+		}
+	}
 	return nil
 }
 

@@ -70,12 +70,20 @@ func (m *Main) runNode(ctx context.Context, args []string) error {
 	}
 	tuneMemory(log)
 	log.Info("starting", "node", o.config.ID, "version", o.config.Version, "data", o.config.DataDir)
+	o.logWarnings(o.droppedSafeguards(fs))
+	defer o.startRecordingSettings(ctx, n.Service())()
 	if err := serve(ctx, n, o.config.ListenHTTP); err != nil {
 		log.Error("exiting", "error", err, "exit_code", exitCode(err))
 		return &reportedError{err}
 	}
 	log.Info("stopped")
 	return nil
+}
+
+func (o *nodeOptions) logWarnings(messages []string) {
+	for _, message := range messages {
+		o.config.Logger.Warn(message, "node", o.config.ID)
+	}
 }
 
 // build creates the node and its logger without starting the node.

@@ -46,12 +46,37 @@ func (a *app) enableAuth(ctx context.Context, user, file string) error {
 	if _, err := os.Lstat(file); err == nil {
 		return a.enableWithSavedToken(ctx, file)
 	}
+	redirected := file == "" && a.stdoutIsEmptyFile()
 	if file == "" && a.caller.hasToken() {
 		a.hint("using the token from %s; no new token is created", a.caller.source)
+		if redirected {
+			a.hint(erasedTokenHint)
+		}
 		return a.changeAccess(ctx, setAuthEnabled(true))
 	}
 	token, hash := client.NewToken()
-	return a.issueToken(ctx, token, user, file, append(kvoncev1.NewAdministrator(user, hash), setAuthEnabled(true))...)
+	err := a.issueToken(ctx, token, user, file, append(kvoncev1.NewAdministrator(user, hash), setAuthEnabled(true))...)
+	if redirected && err == nil {
+		a.hint("if you run this command again, the shell erases the file with the token; " +
+			"copy the token now, and use --save-token FILE in scripts")
+	} else if redirected && errors.Is(err, client.ErrUnauthenticated) {
+		a.hint(erasedTokenHint)
+	}
+	return err
+}
+
+const erasedTokenHint = "if the output file held a token, the shell has erased it; " +
+	"'kvnode admin token' on a node creates another, and --save-token FILE is safe to repeat"
+
+// stdoutIsEmptyFile reports whether the output goes to a file that the shell may have truncated. That
+// happens before this program starts, so it cannot be prevented.
+func (a *app) stdoutIsEmptyFile() bool {
+	f, ok := a.stdout.Writer.(*os.File)
+	if !ok {
+		return false
+	}
+	info, err := f.Stat()
+	return err == nil && info.Mode().IsRegular() && info.Size() == 0
 }
 
 // enableWithSavedToken enables authentication using the token in an existing file. It never

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/cli"
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
@@ -181,4 +182,31 @@ func TestAuthStatusOnNodesFromEarlierReleases(t *testing.T) {
 			require.Contains(t, run(exitNotAllowed, "status"), "no token was given")
 		})
 	}
+}
+
+func TestAuthEnableExplainsARedirectedOutput(t *testing.T) {
+	endpoints := startOneNode(t, localcluster.Config{})
+	kv := newConsole(t, endpoints...)
+	redirected := func(want int, env ...string) string {
+		file, err := os.Create("root.token") // as the shell does for >
+		require.NoError(t, err)
+		defer func() { require.NoError(t, file.Close()) }()
+		var errs strings.Builder
+		a := &app{args: []string{"auth", "enable", "--timeout=1m", "--endpoints", endpoints[0]}, env: env,
+			stdin: strings.NewReader(""), stdout: &cli.Output{Writer: file}, stderr: &errs}
+		require.Equal(t, want, a.run(t.Context()), errs.String())
+		return errs.String()
+	}
+	require.Contains(t, redirected(exitOK), "if you run this command again, the shell erases the file")
+	text, err := os.ReadFile("root.token")
+	require.NoError(t, err)
+	root := "KVCLIENT_TOKEN=" + strings.TrimSpace(string(text))
+	require.Contains(t, redirected(exitOK, root), "kvnode admin token")
+	require.Contains(t, redirected(exitNotAllowed), "the shell has erased it")
+	require.Contains(t, redirected(exitNotAllowed, "KVCLIENT_TOKEN_FILE=root.token"), "the shell has erased it")
+
+	require.NotContains(t, kv(exitOK, "status", root), "last token of an administrator")
+	kv(exitOK, "token create root --ttl 1h --save-token short.token", root)
+	kv(exitOK, "token delete "+access.HashOf(strings.TrimSpace(string(text))).ID(), root)
+	require.Contains(t, kv(exitOK, "status --token-file short.token"), "the last token of an administrator expires in")
 }

@@ -67,7 +67,7 @@ func stateWarnings(r *replica.Replica, sample usageSample, version string) []War
 	view := r.View()
 	return slices.Concat(quotaWarnings(usedQuotas(view, sample.largest)),
 		projectionWarnings(projectedQuotas(view, sample.projected)), pauseWarnings(view), stopWarnings(view),
-		clockMarkWarnings(view, r.Clocks().MarkAhead()), lockWarnings(view),
+		clockMarkWarnings(view, r.Clocks().MarkAhead()), lockWarnings(view), tokenWarnings(view.Access(), view.Time()),
 		holdWarnings(view, r.Members(), version), forecastWarnings(sample.forecasts))
 }
 

@@ -45,6 +45,8 @@ type machine struct {
 	appliedBytes atomic.Int64
 	replay       replay
 	latency      prometheus.Histogram
+	// busy is true while Raft's apply goroutine is in ApplyBatch or Snapshot.
+	busy atomic.Bool
 	// abandoned, once set, aborts the current snapshot and all later ones.
 	abandoned atomic.Bool
 	// failed is set when the archive has failed; see archiveFailed.
@@ -137,6 +139,8 @@ func (m *machine) WaitApplied(ctx context.Context, index uint64) (*fsm.State, er
 // ApplyBatch implements raft.BatchingFSM. It returns one response per entry, even for the
 // configuration entries that Raft includes in the batch.
 func (m *machine) ApplyBatch(logs []*raft.Log) []any {
+	m.busy.Store(true)
+	defer m.busy.Store(false)
 	faultpoint.Hit(faultpoint.BeforeApply)
 	defer faultpoint.Hit(faultpoint.AfterApply)
 	out := make([]any, len(logs))
@@ -267,6 +271,8 @@ func (m *machine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0
 // Snapshot implements raft.FSM. It only takes an O(1) copy of the state; Persist runs concurrently
 // with later entries.
 func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
+	m.busy.Store(true)
+	defer m.busy.Store(false)
 	m.stateMu.Lock()
 	defer m.stateMu.Unlock()
 	if m.failed.Load() {

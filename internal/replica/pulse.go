@@ -72,7 +72,7 @@ func (r *Replica) Live() error {
 		return nil // A restart would destroy what may be the last copy of the data.
 	}
 	if stuck := time.Duration(r.pulse.stuck.Load()); stuck >= stuckAfter+r.config.Tuning.DiskStallTimeout {
-		return fmt.Errorf("no progress in Raft for %v; save the output of 'kvnode admin profile goroutines' and restart the node", stuck)
+		return fmt.Errorf("no progress in Raft for %v; restart the node, and report the logged goroutines", stuck)
 	}
 	return nil
 }

@@ -35,8 +35,18 @@ func requireStaysLive(t *testing.T, nodes ...*Node) {
 		time.Sleep(time.Second)
 		for _, m := range nodes {
 			require.NoError(t, m.Service.Live(), m.ID)
+			require.Empty(t, m.Fatal, m.ID)
 		}
 	}
+}
+
+// blockLoop blocks a node's Raft loop until the returned function is called.
+func blockLoop(t *testing.T, c *Cluster, m *Node) (release func()) {
+	stuck, release := context.WithCancel(t.Context())
+	m.BlockLoopAtNextVote(stuck.Done())
+	_ = c.Others(m)[0].Net.RequestVote(raft.ServerID(m.ID), raft.ServerAddress(m.ID),
+		&raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}, &raft.RequestVoteResponse{})
+	return release
 }
 
 // A stuck leader keeps sending heartbeats, so only its own health checks can reveal it.
@@ -45,19 +55,19 @@ func TestStuckRaftLoopFailsHealthChecks(t *testing.T) {
 	Replay(t, 2, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
-		stuck, release := context.WithCancel(t.Context())
+		release := blockLoop(t, c, l)
 		defer release()
-		l.BlockLoopAtNextVote(stuck.Done())
-		_ = c.Others(l)[0].Net.RequestVote(raft.ServerID(l.ID), raft.ServerAddress(l.ID),
-			&raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}, &raft.RequestVoteResponse{})
 
 		time.Sleep(10 * time.Second)
 		require.Equal(t, "leader", l.Role())
 		require.False(t, ready(l))
 		require.Contains(t, raftCheck(t, l).Detail, "the Raft loop has not responded")
 		require.NoError(t, l.Service.Live())
+		require.Empty(t, l.Fatal)
 		time.Sleep(pastLiveness)
 		require.ErrorContains(t, l.Service.Live(), "restart the node")
+		require.Len(t, l.Fatal, 1)
+		require.ErrorContains(t, <-l.Fatal, "the Raft loop has not responded")
 		require.NoError(t, c.Others(l)[0].Service.Live())
 
 		release()
@@ -65,6 +75,79 @@ func TestStuckRaftLoopFailsHealthChecks(t *testing.T) {
 		c.Settled(transport.Caller{}, Put("k", "v"))
 		require.NoError(t, l.Service.Live())
 		require.True(t, raftCheck(t, l).OK)
+	})
+}
+
+func TestStuckNodeWithLostFilesHaltsInsteadOfExiting(t *testing.T) {
+	t.Parallel()
+	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+		// A halted leader would leave unresolved Raft futures, which synctest rejects.
+		m := c.Others(c.Leader())[0]
+		c.WaitRecords()
+		m.Files().SetLoss(io.ErrUnexpectedEOF)
+		defer blockLoop(t, c, m)()
+		requireStaysLive(t, m)
+		require.True(t, m.Files().Halted())
+	})
+}
+
+func TestLeaderThatCannotApplyTransfersLeadership(t *testing.T) {
+	t.Parallel()
+	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		c.WaitRecords()
+		b := newBacklog(t, l)
+		defer b.release()
+		b.add(transport.Caller{}, Put("k", "v"))
+		time.Sleep(5 * time.Second)
+		require.Equal(t, "leader", l.Role())
+		time.Sleep(10 * time.Second)
+		require.Equal(t, "follower", l.Role())
+
+		// These entries fill the apply goroutine's queue, which also blocks the Raft loop.
+		next := c.Leader(c.Others(l)...)
+		for range 140 {
+			require.Equal(t, kvoncev1.Code_OK, next.Do(transport.Caller{}, Put("k", "w")).Code)
+			time.Sleep(30 * time.Millisecond)
+		}
+		time.Sleep(pastLiveness)
+		require.Empty(t, l.Fatal)
+		b.release()
+		c.Applied(l, next)
+	})
+}
+
+func TestLeaderThatCannotApplyOrTransferStartsAnElection(t *testing.T) {
+	t.Parallel()
+	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		c.WaitRecords()
+		b, term := newBacklog(t, l), l.Leader().GetTerm()
+		defer b.release()
+		b.add(transport.Caller{}, Put("k", "v"))
+		time.Sleep(time.Second)
+		release := blockLoop(t, c, l)
+		defer release()
+		time.Sleep(20 * time.Second)
+		require.Greater(t, c.Leader(c.Others(l)...).Leader().GetTerm(), term)
+		require.Empty(t, l.Fatal)
+		release()
+		time.Sleep(5 * time.Second) // lets Raft resolve the abandoned transfer
+	})
+}
+
+func TestLeaderStaysIfNoVoterAppliesFaster(t *testing.T) {
+	t.Parallel()
+	Replay(t, 2, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		c.WaitRecords()
+		defer newBacklog(t, c.Others(l)[0]).release()
+		b, term := newBacklog(t, l), l.Leader().GetTerm()
+		defer b.release()
+		b.add(transport.Caller{}, Put("k", "v"))
+		time.Sleep(pastLiveness)
+		require.Equal(t, term, l.Leader().GetTerm())
+		require.Empty(t, l.Fatal)
 	})
 }
 

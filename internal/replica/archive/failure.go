@@ -6,13 +6,10 @@ import (
 	"io/fs"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/kvonce/kvonce/inbox"
-	"github.com/kvonce/kvonce/internal/sys/nonblock"
 )
 
 func corrupt(format string, args ...any) error {
@@ -109,72 +106,4 @@ func (h *health) supervise(f func() error) error {
 	case <-h.failed:
 		return h.failure
 	}
-}
-
-type stallError struct{ limit time.Duration }
-
-func (e *stallError) Error() string {
-	return fmt.Sprintf("disk stall: a read or write has taken more than %v", e.limit)
-}
-
-// watchedFS reports reads, writes and syncs that hang. Pebble's own health checks omit reads.
-type watchedFS struct {
-	vfs.FS
-	limit   time.Duration
-	stalled func(error)
-}
-
-func (w *watchedFS) watch() (stop func()) {
-	return nonblock.AfterStall(w.limit, func() { w.stalled(&stallError{w.limit}) })
-}
-
-func (w *watchedFS) wrap(f vfs.File, err error) (vfs.File, error) {
-	if err != nil {
-		return nil, err
-	}
-	return &watchedFile{f, w}, nil
-}
-
-func (w *watchedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	defer w.watch()()
-	return w.wrap(w.FS.Create(name, category))
-}
-
-func (w *watchedFS) Open(name string, options ...vfs.OpenOption) (vfs.File, error) {
-	defer w.watch()()
-	return w.wrap(w.FS.Open(name, options...))
-}
-
-func (w *watchedFS) OpenDir(name string) (vfs.File, error) { return w.wrap(w.FS.OpenDir(name)) }
-
-func (w *watchedFS) Unwrap() vfs.FS { return w.FS }
-
-type watchedFile struct {
-	vfs.File
-	fs *watchedFS
-}
-
-func (f *watchedFile) ReadAt(b []byte, offset int64) (int, error) {
-	defer f.fs.watch()()
-	return f.File.ReadAt(b, offset)
-}
-
-func (f *watchedFile) Write(b []byte) (int, error) {
-	defer f.fs.watch()()
-	return f.File.Write(b)
-}
-
-func (f *watchedFile) Sync() error {
-	defer f.fs.watch()()
-	return f.File.Sync()
-}
-
-func (f *watchedFile) SyncData() error {
-	defer f.fs.watch()()
-	return f.File.SyncData()
-}
-
-func (f *watchedFile) SyncTo(length int64) (fullSync bool, err error) {
-	defer f.fs.watch()()
-	return f.File.SyncTo(length)
 }

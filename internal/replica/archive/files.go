@@ -98,7 +98,7 @@ func (d *disk) withFile(path string, use func(vfs.File) error) error {
 	return errors.Join(use(f), f.Close())
 }
 
-// fromStart reads by offset, which the stall detection covers.
+// fromStart reads a file from its beginning, whatever its current offset.
 func fromStart(f vfs.File) io.Reader { return io.NewSectionReader(f, 0, 1<<62) }
 
 func (d *disk) readFile(path string) (b []byte, err error) {

@@ -41,6 +41,7 @@ func (r *running) watchFiles(ctx context.Context, k *replica.Replica) {
 // may be the last copy of the data. A verdict is the exception: other nodes then have better data,
 // and this node must stop serving reads and backups.
 func (r *running) haltOrExit(err error) {
+	replica.LogGoroutinesIfStuck(r.log, err)
 	_, verdict := errors.AsType[*replica.Verdict](err)
 	if k := r.replica.Load(); k != nil && !verdict {
 		if loss := cmp.Or(k.Files().Loss(), r.lossBehind(err)); loss != nil {

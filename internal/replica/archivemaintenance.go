@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -28,6 +29,8 @@ const (
 	scrubsPerFullScrub = 30
 	// scrubRestFactor limits a scrub to 10% of a CPU.
 	scrubRestFactor = 9
+	// A scrub restarts or speeds up once it keeps 1/scrubGarbageShare of the inbox from cleanup.
+	scrubGarbageShare = 5
 )
 
 // Run archives finished messages, deletes obsolete rows and verifies the archive until ctx is
@@ -44,6 +47,7 @@ func (a *archiver) Run(ctx context.Context) {
 
 func (a *archiver) maintain(context.Context) {
 	a.allowGenerations()
+	a.store.SetSealTurn(a.sealTurn())
 	a.store.Maintain(a.machine.View().Inbox().Extent().Len())
 }
 
@@ -123,27 +127,55 @@ func (a *archiver) scrub(ctx context.Context) error { return a.scrubWith(ctx, a.
 
 func (a *archiver) quickScrub(ctx context.Context) error { return a.scrubWith(ctx, a.store.QuickScrub) }
 
+// errShrunk ends a scrub whose pin keeps too much expired data on disk.
+var errShrunk = errors.New("the inbox has shrunk")
+
+// scrubWith verifies the archive, and starts again whenever the inbox has shrunk considerably. It
+// still finishes, because each attempt has less to verify than the previous one.
 func (a *archiver) scrubWith(ctx context.Context, verify func(inbox.Extent, func(int) error) error) error {
+	for {
+		if err := a.attemptScrub(ctx, verify); !errors.Is(err, errShrunk) {
+			return err
+		}
+		a.machine.log.Info("restarting the verification of the message archive, so that expired messages can be deleted")
+	}
+}
+
+func (a *archiver) attemptScrub(ctx context.Context, verify func(inbox.Extent, func(int) error) error) error {
 	view, held := a.pinView(a.machine.View())
 	defer a.pins.release(held)
 	state := ArchiveState(view)
+	a.pins.offer(held, state)
 	began, total := time.Now(), state.Extent.Len()
 	if total == 0 {
 		return nil
 	}
 	a.machine.log.Info("verifying the message archive", "records", total)
-	resumed := began
-	err := verify(state.Extent, func(int) error {
-		select {
-		case <-time.After(scrubRestFactor * min(time.Since(resumed), time.Second)):
-		case <-ctx.Done():
-		}
-		resumed = time.Now()
-		return ctx.Err()
-	})
+	err := verify(state.Extent, a.scrubPace(ctx, view.Inbox()))
 	if err == nil {
 		a.scrubbed.Store(new(time.Now()))
 		a.machine.log.Info("message archive verified", "records", total, "took", time.Since(began))
 	}
 	return err
+}
+
+// scrubPace returns the function that a scrub of the given inbox calls between its steps.
+func (a *archiver) scrubPace(ctx context.Context, pinned *inbox.Inbox) func(int) error {
+	bytes, expired, resumed := pinned.Bytes(), pinned.ExpiredArchiveBytes(), time.Now()
+	tolerated := bytes / scrubGarbageShare
+	return func(int) error {
+		current, rest := a.machine.View().Inbox(), time.Duration(scrubRestFactor)
+		switch {
+		case current.Bytes() < bytes-tolerated:
+			return errShrunk
+		case current.ExpiredArchiveBytes() > expired+tolerated:
+			rest = 1 // New messages replace the expired ones, so a new attempt would fare no better.
+		}
+		select {
+		case <-time.After(rest * min(time.Since(resumed), time.Second)):
+		case <-ctx.Done():
+		}
+		resumed = time.Now()
+		return ctx.Err()
+	}
 }

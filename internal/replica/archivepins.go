@@ -25,7 +25,8 @@ const maxPinStall = 5 * time.Minute
 type archivePin struct {
 	index   uint64
 	since   time.Time
-	waiting time.Time // when the owner began to wait for a write, or zero; guarded by pins.mu
+	waiting time.Time      // when the owner began to wait for a write, or zero; guarded by pins.mu
+	state   *archive.State // see pins.offer; guarded by pins.mu
 }
 
 func (p *archivePin) stalled() bool {
@@ -63,6 +64,14 @@ func (p *pins) hold(index uint64) *archivePin {
 	held := &archivePin{index: index, since: time.Now()}
 	p.held[held] = struct{}{}
 	return held
+}
+
+// offer lets cleanup advance to a pin's own state. Otherwise a pin that is held for long would also
+// keep what had expired between the previous snapshot and the pin.
+func (p *pins) offer(held *archivePin, s archive.State) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	held.state = &s
 }
 
 func (p *pins) release(held *archivePin) {
@@ -124,8 +133,8 @@ func (p *pins) snapshotted(s *fsm.State) {
 }
 
 // advance moves the horizon to the newest eligible candidate and returns that candidate. A
-// candidate is eligible if its index is at or before every pin and the oldest snapshot. ok is false
-// if no candidate is eligible.
+// candidate is eligible if its index is at or before every pin and the oldest snapshot. An offered
+// state counts as a candidate. ok is false if no candidate is eligible.
 func (p *pins) advance(oldestSnapshot uint64) (s archive.State, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -138,6 +147,11 @@ func (p *pins) advance(oldestSnapshot uint64) (s archive.State, ok bool) {
 	for len(p.candidates) > 0 && p.candidates[0].Index <= limit {
 		s, ok = p.candidates[0], true
 		p.horizon, p.candidates = s.Index, slices.Delete(p.candidates, 0, 1)
+	}
+	for held := range p.held {
+		if held.state != nil && held.index == limit && limit > p.horizon {
+			s, ok, p.horizon = *held.state, true, limit
+		}
 	}
 	return s, ok
 }

@@ -40,6 +40,7 @@ type archiver struct {
 	snapshots raft.SnapshotStore
 	threshold uint64 // number of records in a batch on disk
 	pins      pins
+	sealTurn  func() int // see archive.Store.SetSealTurn
 
 	due        chan struct{} // signaled when enough records may be ready to archive
 	scrubDue   chan struct{}
@@ -61,7 +62,8 @@ func (m *machine) useArchive(s Stores, threshold uint64) {
 		return
 	}
 	a := &archiver{machine: m, store: s.Archive, snapshots: s.Snapshots, threshold: threshold,
-		due: make(chan struct{}, 1), scrubDue: make(chan struct{}, 1)}
+		sealTurn: func() int { return 0 },
+		due:      make(chan struct{}, 1), scrubDue: make(chan struct{}, 1)}
 	a.running, a.stop = context.WithCancel(context.Background())
 	m.archiver = a
 	m.state.UseArchive(a.store)

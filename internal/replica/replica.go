@@ -8,6 +8,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -85,6 +86,9 @@ func New(c Config) (*Replica, error) {
 		return nil, err
 	}
 	r.clocks.raft = r.raft
+	if a := r.machine.archiver; a != nil {
+		a.sealTurn = r.position
+	}
 	r.raft.RegisterObserver(raft.NewObserver(nil, false, r.observeLeader))
 	r.transport.SetApplied(r.raft.AppliedIndex)
 	r.ahead.SetLeads(func() bool { return r.raft.State() == raft.Leader })
@@ -203,3 +207,8 @@ func (r *Replica) OtherLeader() (id, clientAddress string) {
 
 // Members returns Raft's latest configuration, which may not be committed yet.
 func (r *Replica) Members() raft.Configuration { return r.raft.GetConfiguration().Configuration() }
+
+// position returns this node's index among the members, or 0 if it is not a member.
+func (r *Replica) position() int {
+	return max(0, slices.IndexFunc(r.Members().Servers, func(s raft.Server) bool { return s.ID == r.config.ID }))
+}

@@ -45,7 +45,7 @@ type Options struct {
 	Owner [16]byte
 	// Failed is called with the first storage error or stall. The store is unusable afterwards.
 	Failed func(error)
-	// StallTimeout is how long one read, write or sync may take; 0 for no limit.
+	// StallTimeout is how long one file operation may take; 0 for no limit.
 	StallTimeout time.Duration
 	// LogReserveBytes is the disk space that a large flush must leave free for the Raft log,
 	// because the node exits if it cannot write its log.
@@ -178,6 +178,8 @@ func (s *pebbleStore) Clean(ctx context.Context, oldest State) error {
 }
 
 func (s *pebbleStore) Compact(ctx context.Context) error { return s.compactor.compact(ctx) }
+
+func (s *pebbleStore) SetSealTurn(turn int) { s.compactor.sealTurn.Store(int64(turn)) }
 
 func (s *pebbleStore) DiskBytes() uint64 { return s.catalog.diskBytes() }
 

@@ -21,6 +21,8 @@ const (
 	compactionTurn = time.Minute
 	// databaseBytes allows for the files of a new database besides its tables.
 	databaseBytes = 128 << 10
+	// A node's turn at sealing lasts somewhat longer than the work usually takes.
+	sealTurnPerRecord, maxSealTurn = 15 * time.Microsecond, time.Minute
 )
 
 var errNoSpace = errors.New("the disk lacks free space")
@@ -35,6 +37,7 @@ type compactor struct {
 	flush           func(inbox.Extent) error
 	discardIncoming func(idle time.Duration)
 	sending         *atomic.Int64 // the number of running transfers
+	sealTurn        atomic.Int64  // see Store.SetSealTurn
 
 	oldest            State // the state of the last cleanup
 	compacted, warned time.Time
@@ -77,10 +80,14 @@ func (c *compactor) compactOnce(ctx context.Context) (worked bool, err error) {
 	for _, g := range c.catalog.list() {
 		// A large generation 0 shrinks by row cleanup first.
 		if g.awaitsSealing() || g.number == 0 && !g.size().reaches(c.catalog.sizeLimit()) {
-			if c.rebuiltBytes(g) <= room {
+			switch {
+			case c.rebuiltBytes(g) > room:
+				err = errNoSpace
+			case c.hasTurn(g):
 				return true, c.rebuild(ctx, "archive generation sealed", g)
+			default:
+				c.catalog.compactionDue.Store(true) // check again at the next call
 			}
-			err = errNoSpace
 		}
 	}
 	if pair := c.overlapping(room); pair != nil {
@@ -99,6 +106,15 @@ func (c *compactor) compactOnce(ctx context.Context) (worked bool, err error) {
 		return true, c.rebuild(ctx, "archive generations merged", run...)
 	}
 	return false, err
+}
+
+// hasTurn reports whether the nodes before this one have had time to seal their copies of g.
+func (c *compactor) hasTurn(g *generation) bool {
+	if g.sealableSince.IsZero() {
+		g.sealableSince = time.Now()
+	}
+	turn := min(time.Duration(g.size().Records)*sealTurnPerRecord, maxSealTurn)
+	return time.Since(g.sealableSince) >= time.Duration(c.sealTurn.Load())*turn
 }
 
 // garbageShare estimates how much of a sealed generation was obsolete at the last cleanup.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/kvonce/kvonce/internal/replica/archive/filter"
 )
@@ -52,6 +53,8 @@ type generation struct {
 	diskBytes atomic.Uint64
 	// leastRebuiltBytes is what a failed rebuild has shown about its size. Only Compact uses it.
 	leastRebuiltBytes uint64
+	// sealableSince is when Compact, its only user, first found the generation ready for sealing.
+	sealableSince time.Time
 
 	// holders counts the catalog and each scrub or transfer. The last one deletes the generation.
 	holders atomic.Int64

@@ -50,6 +50,20 @@ func (f *fixture) names() []string {
 	return names
 }
 
+func TestSealingWaitsForTheNodesTurn(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, newFS(t)).divide(100)
+	f.store.SetSealTurn(int(time.Hour / (100 * sealTurnPerRecord)))
+	f.fill(0, 100)
+	f.compact()
+	require.Empty(t, sealed(f.store))
+
+	g := f.store.catalog.list()[0]
+	g.sealableSince = g.sealableSince.Add(-time.Hour)
+	require.NoError(t, f.store.Compact(t.Context()))
+	require.Len(t, sealed(f.store), 1)
+}
+
 func TestExistingArchiveBecomesTheFirstGeneration(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, newFS(t))

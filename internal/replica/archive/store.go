@@ -45,6 +45,9 @@ type Store interface {
 	// Maintain sizes the cache for the number of live records, releases obsolete files and updates
 	// DiskBytes. Call it about once per second.
 	Maintain(records uint64)
+	// SetSealTurn makes sealing wait until that many other nodes have had time to seal. Generations
+	// fill up at the same moment on all nodes, and a quorum should not be busy with them at once.
+	SetSealTurn(turn int)
 	// DiskBytes returns the size of the archive's files.
 	DiskBytes() uint64
 	// Covers reports whether the archive holds all the records that a snapshot needs. The first

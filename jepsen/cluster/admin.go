@@ -5,6 +5,10 @@ package cluster
 import (
 	"context"
 	"errors"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/kvonce/kvonce/internal/server/localadmin"
@@ -34,6 +38,22 @@ func (n *Node) Snapshot(ctx context.Context) error {
 		_, err := c.Snapshot(ctx, &kvoncev1.SnapshotRequest{})
 		return err
 	})
+}
+
+// SaveGoroutines writes the stacks of the node's goroutines to goroutines.txt in its directory.
+func (n *Node) SaveGoroutines(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, detailsTimeout)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://localhost/debug/pprof/goroutine?debug=2", nil)
+	if err != nil {
+		return err
+	}
+	response, err := localadmin.HTTPClient(n.DataDir()).Do(request)
+	if err != nil {
+		return err
+	}
+	stacks, err := io.ReadAll(response.Body)
+	return errors.Join(err, response.Body.Close(), os.WriteFile(filepath.Join(n.Dir(), "goroutines.txt"), stacks, 0o600))
 }
 
 func (n *Node) admin(ctx context.Context, timeout time.Duration, call func(context.Context, kvoncev1.AdminClient) error) error {

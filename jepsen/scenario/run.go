@@ -110,6 +110,7 @@ type harness struct {
 	violations   []string // incorrect behavior that is not visible in the recorded operations
 	memoryErr    error    // the result of watchMemory
 	healedAt     int64    // when the last fault was healed
+	firstFailure sync.Once
 	trafficStart int64
 	trafficEnd   int64
 }
@@ -157,6 +158,7 @@ func (m *harness) run(ctx context.Context) error {
 	}
 	if err == nil && len(m.violations) == 0 {
 		if readErr := errors.Join(pool.Final(settling), side.finish(settling, m)); readErr != nil {
+			m.saveGoroutines()
 			m.violations = append(m.violations, readErr.Error())
 		}
 		err = m.recordViolation(recordDigests(settling, m.environment))
@@ -200,12 +202,26 @@ func (m *harness) runFaults(ctx, traffic context.Context, halt func(), side *bac
 // recordViolation saves err for the verdict and returns nil if err is a Misbehaviour. Any other
 // error is returned unchanged.
 func (m *harness) recordViolation(err error) error {
+	if err != nil && !errors.Is(err, context.Canceled) {
+		m.saveGoroutines()
+	}
 	var violation *fault.Misbehaviour
 	if !errors.As(err, &violation) {
 		return err
 	}
 	m.violations = append(m.violations, err.Error())
 	return nil
+}
+
+// saveGoroutines keeps the nodes' stacks at the first failure, before healing ends a hang.
+func (m *harness) saveGoroutines() {
+	m.firstFailure.Do(func() {
+		for _, n := range m.cluster.Nodes() {
+			if n.Running() {
+				_ = n.SaveGoroutines(context.Background()) // the failure itself is what the run reports
+			}
+		}
+	})
 }
 
 func (m *harness) env() *fault.Env {
@@ -279,7 +295,9 @@ func (m *harness) start(ctx context.Context) (err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	_, err = m.cluster.WaitReady(ctx)
+	if _, err = m.cluster.WaitReady(ctx); err != nil {
+		m.saveGoroutines()
+	}
 	return err
 }
 
@@ -369,6 +387,7 @@ func (m *harness) settle(ctx context.Context) error {
 		return err
 	}
 	if _, err := m.cluster.WaitReady(ctx); err != nil {
+		m.saveGoroutines()
 		m.violations = append(m.violations, "the cluster did not recover: "+err.Error())
 	}
 	return nil

@@ -123,19 +123,30 @@ func (c *Cluster) WaitReady(ctx context.Context) (leader *Node, err error) {
 func (c *Cluster) poll(ctx context.Context, check func(Survey) error) error {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
+	var reason error
 	for {
 		err := check(c.Survey(ctx))
 		if err == nil {
 			return nil
+		}
+		// A survey that ctx has interrupted lacks responses, and would blame a missing leader.
+		if reason == nil || !expired(ctx) {
+			reason = err
 		}
 		select {
 		case <-tick.C:
 		case <-c.done:
 			return ErrNotRunning
 		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", err, context.Cause(ctx))
+			return fmt.Errorf("%w: %w", reason, context.Cause(ctx))
 		}
 	}
+}
+
+// expired also checks the deadline, because gRPC may notice it before the context is cancelled.
+func expired(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
 }
 
 // ready returns nil if the cluster is ready, and otherwise an error that gives the reason.

@@ -15,6 +15,10 @@
 //
 //	go run -C bench ./inbox release
 //
+// That comparison also measures how a redelivery of old messages delays another client:
+//
+//	go run -C bench ./inbox release --measure redelivery --records 1000000
+//
 // Progress goes to standard error, and a Markdown table to standard output.
 package main
 

@@ -99,7 +99,7 @@ func (o options) releaseLevel() uint64 {
 
 func (o options) measurements() []string {
 	if o.versus {
-		return []string{"empty", "loaded"}
+		return []string{"empty", "loaded", "redelivery"}
 	}
 	if o.backup {
 		return []string{"volume", "replay", "loss", "shipping"}
@@ -124,7 +124,7 @@ func (o options) validate() error {
 		return errors.New("--rounds, --rate, --duration and --timeout must be positive")
 	case o.selected("catchup") && o.outage <= 0:
 		return errors.New("--outage must be positive")
-	case o.selected("loaded") && o.releaseLevel() < 3:
+	case o.selected("loaded", "redelivery") && o.releaseLevel() < 3:
 		return fmt.Errorf("--release is %q, must be the commit of a release that has the archive", o.release)
 	case o.selected("replay") && o.logRecords < 1:
 		return errors.New("--log-records must be positive")
@@ -158,7 +158,7 @@ func (o options) diskEstimate() int64 {
 	if o.selected("volume", "replay") { // a base and a restored node
 		total += 2 * (o.records + o.logRecords) * kvonceRecord
 	}
-	if o.selected("loaded") { // a cluster of each version
+	if o.selected("loaded", "redelivery") { // a cluster of each version
 		total += int64(o.nodes) * o.records * (kvonceRecord + releaseRecord)
 	}
 	if o.needsPostgres() {

@@ -30,7 +30,12 @@ func (b *benchmark) compareWithRelease(ctx context.Context) (err error) {
 		}
 	}
 	if b.selected("loaded") {
-		return b.compareLoaded(ctx, current, release)
+		if err := b.compareLoaded(ctx, current, release); err != nil {
+			return err
+		}
+	}
+	if b.selected("redelivery") {
+		return b.compareRedelivery(ctx, current, release)
 	}
 	return nil
 }

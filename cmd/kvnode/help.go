@@ -41,7 +41,7 @@ Exit codes:
   1   any error not listed here
   2   invalid arguments or configuration
   10  do not restart: corrupt or wrong data directory, or the node was removed or superseded
-  11  safe to restart: disk failure or stall, corrupt memory, or a stuck leadership transfer
+  11  safe to restart: disk failure or stall, corrupt memory, or Raft is stuck
 `
 
 const configHelp = `kvnode config validates or prints a node's effective configuration.

@@ -3,7 +3,6 @@ package replica
 import (
 	"time"
 
-	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/registry"
 )
 
@@ -28,7 +27,8 @@ type Caller struct {
 	Secret registry.Verifier
 	// Session distinguishes unregistered callers that share a connection. It may be 0.
 	Session uint64
-	Claim   access.Claim
+	Address string
+	User    string // only for the log; empty for an anonymous caller
 }
 
 // laneKey holds the fields of a Caller that determine its lane.
@@ -43,7 +43,7 @@ func (c *Caller) laneKey() laneKey {
 	if c.Client != 0 {
 		return laneKey{client: c.Client, secret: c.Secret}
 	}
-	return laneKey{session: c.Session, address: c.Claim.Address}
+	return laneKey{session: c.Session, address: c.Address}
 }
 
 // fifo is a list of proposals.

@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/state/access"
 )
 
 func pushAll(t *testing.T, q *queue, n int, x Proposal) {
@@ -96,7 +95,7 @@ func TestCheapCallersAndKeepalivesCannotStarveAnExpensiveOne(t *testing.T) {
 func TestAClientHasOneLaneThatOthersCannotUse(t *testing.T) {
 	client := Caller{Client: 7, Secret: [32]byte{1}, Session: 1}
 	reconnected, impostor := client, client
-	reconnected.Session, reconnected.Claim.Address, impostor.Secret = 2, "b:1", [32]byte{2}
+	reconnected.Session, reconnected.Address, impostor.Secret = 2, "b:1", [32]byte{2}
 	require.Equal(t, client.laneKey(), reconnected.laneKey())
 	require.NotEqual(t, client.laneKey(), impostor.laneKey())
 }
@@ -115,15 +114,15 @@ func TestSlowEntryIsLoggedWithItsCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		p, log := startProposer(t)
-		p.observe = (&slowEntryLog{log: slog.New(slog.NewTextHandler(&out, nil)), view: fsm.New}).observe
+		p.observe = (&slowEntryLog{log: slog.New(slog.NewTextHandler(&out, nil))}).observe
 		for _, took := range []time.Duration{time.Millisecond, time.Second, time.Second} {
-			p.Propose(Proposal{Caller: Caller{Client: 7, Claim: access.Claim{Address: "host:1"}}, Messages: 1000,
+			p.Propose(Proposal{Caller: Caller{Client: 7, User: "app", Address: "host:1"}, Messages: 1000,
 				Item: &fsm.Item{Kind: fsm.ItemUnregistered, Command: []byte("x")}, Reply: func(fsm.Result, error) {}})
 			f := <-log.entries
 			f.resp = applied{results: make([]fsm.Result, 1), took: took}
 			f.done <- nil
 			synctest.Wait()
 		}
-		require.Regexp(t, `^[^\n]*slow to apply.* client=7 address=host:1 caller_requests=1000 .*took=1s[^\n]*\n$`, out.String())
+		require.Regexp(t, `^[^\n]*slow to apply.* client=7 user=app address=host:1 caller_requests=1000 .*took=1s[^\n]*\n$`, out.String())
 	})
 }

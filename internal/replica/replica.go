@@ -98,7 +98,7 @@ func New(c Config) (*Replica, error) {
 	clock := &clock{}
 	r.propose = newProposer(r.raft, r.gate, clock, c.Now, c.Tuning)
 	r.propose.tracer, r.propose.wall = c.Tracer, r.clocks.entryWall
-	r.propose.observe = (&slowEntryLog{log: c.Log, view: r.machine.View}).observe
+	r.propose.observe = (&slowEntryLog{log: c.Log}).observe
 	r.reads = newReader(r.raft, logs, r.transport, r.gate, r.machine, r.remoteIndex)
 	r.lead = &leadership{raft: r.raft, gate: r.gate, clock: clock, machine: r.machine, propose: r.propose,
 		records: c.Peers.Records, genesis: c.Genesis, now: c.Now, log: c.Log}

@@ -6,7 +6,6 @@ import (
 	"net"
 	"time"
 
-	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 )
 
@@ -16,7 +15,6 @@ const slowEntry = 4 * entryBudget
 // slowEntryLog reports slow entries, each with the caller that probably contributed most to it.
 type slowEntryLog struct {
 	log      *slog.Logger
-	view     func() *fsm.State
 	throttle logthrottle.Throttle
 }
 
@@ -31,25 +29,24 @@ func (s *slowEntryLog) observe(b *batch, index uint64, took time.Duration) {
 		}
 	}
 	caller := &b.proposals[largest.first].Caller
-	host, _, _ := net.SplitHostPort(caller.Claim.Address) // a caller may have many connections
+	host, _, _ := net.SplitHostPort(caller.Address) // a caller may have many connections
 	if ok, suppressed := s.throttle.Allow(fmt.Sprint(caller.Client, " ", host), time.Now()); ok {
-		s.log.With(s.describe(caller)...).Warn("a log entry was slow to apply, which delayed other writes",
+		s.log.With(caller.attributes()...).Warn("a log entry was slow to apply, which delayed other writes",
 			"caller_requests", largest.requests, "requests", b.requests, "index", index,
 			"took", took.Round(time.Millisecond), "suppressed", suppressed)
 	}
 }
 
-// describe returns the log attributes of a caller. An entry of keepalives and expiry has none.
-func (s *slowEntryLog) describe(c *Caller) (attributes []any) {
+// attributes describes the caller for the log. An entry of keepalives and expiry has no caller.
+func (c *Caller) attributes() (list []any) {
 	if c.Client != 0 {
-		attributes = append(attributes, "client", c.Client)
+		list = append(list, "client", c.Client)
 	}
-	view := s.view()
-	if user, ok := view.Access().Who(c.Claim, view.Time()); ok {
-		attributes = append(attributes, "user", user.Name)
+	if c.User != "" {
+		list = append(list, "user", c.User)
 	}
-	if c.Claim.Address != "" {
-		attributes = append(attributes, "address", c.Claim.Address)
+	if c.Address != "" {
+		list = append(list, "address", c.Address)
 	}
-	return attributes
+	return list
 }

@@ -86,8 +86,13 @@ func (q *requestHandler) Do(c transport.Caller, r *kvoncev1.Request, reply func(
 }
 
 // queuedAs returns the identity under which a caller takes turns in the proposer.
-func queuedAs(c transport.Caller) replica.Caller {
-	return replica.Caller{Client: c.ClientID, Secret: c.Verifier, Session: c.Session, Claim: c.Claim}
+func (q *requestHandler) queuedAs(c transport.Caller) replica.Caller {
+	caller := replica.Caller{Client: c.ClientID, Secret: c.Verifier, Session: c.Session, Address: c.Claim.Address}
+	view := q.replica.View()
+	if u, ok := view.Access().Who(c.Claim, view.Time()); ok {
+		caller.User = u.Name
+	}
+	return caller
 }
 
 // rejection builds the response for a request that failed without a result from the state machine.
@@ -161,7 +166,7 @@ func (q *requestHandler) write(c transport.Caller, r *kvoncev1.Request, reply fu
 	}
 	reply = q.consumerCalls.counting(&decoded, reply)
 	p := replica.Proposal{
-		Caller: queuedAs(c), Cost: replica.CostOf(&decoded, q.replica.View()),
+		Caller: q.queuedAs(c), Cost: replica.CostOf(&decoded, q.replica.View()),
 		// Recompute the verifier, because the state that was read before the request was admitted
 		// may have been stale.
 		Client: c.ClientID, Verifier: q.verifier(c), Size: len(command) + 64, Messages: len(decoded.Calls),
@@ -236,7 +241,7 @@ func (q *requestHandler) cancel(c transport.Caller, m *kvoncev1.Cancel, reply fu
 		return err
 	}
 	q.replica.Propose(replica.Proposal{
-		Caller: queuedAs(c), Client: c.ClientID, Verifier: q.verifier(c), Size: 128,
+		Caller: q.queuedAs(c), Client: c.ClientID, Verifier: q.verifier(c), Size: 128,
 		Request: &fsm.Request{Seq: m.GetSequence(), Progress: progress, Cancel: true, Fingerprint: fsm.FingerprintOf(salt, command)},
 		Reply:   q.onResult(c.Claim, reply),
 	})
@@ -267,7 +272,7 @@ func (q *requestHandler) register(c transport.Caller, m *kvoncev1.Register, repl
 		return err
 	}
 	q.replica.Propose(replica.Proposal{
-		Caller: queuedAs(c), Item: registrationItem(q.replica.View(), c.Claim, reg), Size: 128,
+		Caller: q.queuedAs(c), Item: registrationItem(q.replica.View(), c.Claim, reg), Size: 128,
 		Reply: func(r fsm.Result, err error) { reply(q.registerResponse(r, err)) },
 	})
 	return nil
@@ -297,7 +302,7 @@ func (q *requestHandler) closeClient(c transport.Caller, m *kvoncev1.Close, repl
 		return err
 	}
 	q.replica.Propose(replica.Proposal{
-		Caller: queuedAs(c), // so that it follows the writes of its client
+		Caller: q.queuedAs(c), // so that it follows the writes of its client
 		Item: &fsm.Item{Kind: fsm.ItemClose, Close: fsm.Close{Client: c.ClientID, Verifier: q.verifier(c),
 			First: m.GetFirstOutstanding(), Unresolved: m.GetUnresolved()}}, Size: 64,
 		Reply: q.onResult(c.Claim, reply),
@@ -332,7 +337,7 @@ func (q *requestHandler) proposeUnregistered(
 	}
 	reply = q.consumerCalls.counting(c, reply)
 	q.proposeIfSpace(c, replica.Proposal{
-		Caller: queuedAs(caller), Cost: replica.CostOf(c, q.replica.View()),
+		Caller: q.queuedAs(caller), Cost: replica.CostOf(c, q.replica.View()),
 		Item: &fsm.Item{Kind: fsm.ItemUnregistered, Command: command}, Size: len(command) + 16, Messages: len(c.Calls),
 		Reply: q.onResult(recipientOf(caller.Claim, c), reply), Trace: trace,
 	}, reply)

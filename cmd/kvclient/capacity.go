@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -17,46 +17,107 @@ import (
 )
 
 var capacityCommand = &command{
-	name: "capacity", summary: "Estimate the quotas, memory and disk space that a message rate needs.",
-	details: "It needs no cluster and changes nothing. Give the average rate of all consumers together.",
-	examples: "kvclient capacity --rate 200/s --retention 14d\n" +
+	name: "capacity", summary: "Show what message rate fits the cluster, and raise the quotas to it.",
+	details: "It reads every member's memory and disk space, and the size of the stored records. The flags describe\n" +
+		"what the cluster cannot tell, such as the messages of an empty cluster. Only --apply changes anything.\n" +
+		"It never lowers a quota, and it changes nothing unless every member reports its size.\n" +
+		"\n" +
+		"With --rate alone, it needs no cluster, and estimates the quotas, memory and disk space for that rate.\n" +
+		"With --apply, it changes nothing and exits with 7 if --rate, or even the lowest rate, does not fit.",
+	examples: "kvclient capacity\nkvclient capacity --apply\nkvclient capacity --rate 200/s --retention 14d\n" +
 		"kvclient capacity --rate 5M/day --result-size 2KiB --result-retention 1d --json\n",
 	prepare: func(fs *pflag.FlagSet) runner {
-		var w capacity.Workload
-		retention := time.Duration(fsm.DefaultSettings()[fsm.InboxRetention]) * time.Millisecond
-		rate := fs.String("rate", "", "average `rate` of new messages, such as 200/s, 12k/min or 5M/day (required)")
-		fs.DurationVar(&w.Retention, "retention", retention, "how long a completed message is deduplicated")
-		fs.Uint64Var(&w.KeyBytes, "key-size", capacity.TypicalKeyBytes,
-			"average `size` of a message's key, plus its entity name and correlation label")
-		fs.Uint64Var(&w.ResultBytes, "result-size", 0, "average `size` of a message's result and transaction response")
-		fs.DurationVar(&w.ResultRetention, "result-retention", 0, "how long a result is retained; 0 to follow --retention")
-		fs.Uint64Var(&w.ResidentBytes, "resident-data", 0,
-			"total `size` of the data in memory: keys, values, entities, unfinished messages and dead letters")
-		cli.Size(fs, "key-size", "result-size", "resident-data")
-		return func(_ context.Context, a *app, _ []string) (err error) {
-			w.PerSecond, err = typed.Rate(*rate)
-			switch {
-			case !fs.Changed("rate"):
-				return usagef("capacity requires --rate, such as --rate 200/s")
-			case err != nil:
-				return usagef("--rate is %q, %w", *rate, err)
-			}
-			if err := checkWorkload(w); err != nil {
+		f := newWorkloadFlags(fs)
+		apply := fs.Bool("apply", false, "raise the quotas to what the smallest member can hold")
+		return func(ctx context.Context, a *app, _ []string) error {
+			if err := f.parse(); err != nil {
 				return err
 			}
-			return a.printPlan(w, w.Plan())
+			if *apply || !f.given("rate") {
+				return a.sizeCluster(ctx, f, *apply)
+			}
+			if err := checkWorkload(f.Workload); err != nil {
+				return err
+			}
+			return a.printPlan(f.Workload, f.Plan())
 		}
 	},
+}
+
+// workloadFlags is a workload as the command line describes it.
+type workloadFlags struct {
+	capacity.Workload
+	given          func(flag string) bool
+	rate, httpRate string
+	entities       uint64
+}
+
+func newWorkloadFlags(fs *pflag.FlagSet) *workloadFlags {
+	f, defaults := &workloadFlags{given: fs.Changed}, fsm.DefaultSettings()
+	fs.StringVar(&f.rate, "rate", "", "average `rate` of new messages of all consumers, such as 200/s, 12k/min or 5M/day")
+	fs.DurationVar(&f.Retention, "retention", fromMs(defaults[fsm.InboxRetention]),
+		"how long a completed message is deduplicated; a running cluster supplies the default")
+	fs.StringVar(&f.httpRate, "http-rate", "", "average `rate` of HTTP writes with an Idempotency-Key")
+	fs.DurationVar(&f.HTTPRetention, "http-retention", fromMs(defaults[fsm.HTTPRetention]),
+		"how long an Idempotency-Key is retained; a running cluster supplies the default")
+	fs.Uint64Var(&f.entities, "entities", 0, "`number` of entities that get a message within one entity retention")
+	fs.Uint64Var(&f.KeyBytes, "key-size", capacity.TypicalKeyBytes,
+		"average `size` of a message's key, plus its entity name and correlation label")
+	fs.Uint64Var(&f.ResultBytes, "result-size", 0, "average `size` of a message's result and transaction response")
+	fs.DurationVar(&f.ResultRetention, "result-retention", 0, "how long a result is retained; 0 to follow --retention")
+	fs.Uint64Var(&f.ResidentBytes, "resident-data", 0,
+		"total `size` of the data in memory: keys, values, unfinished messages and dead letters")
+	cli.Size(fs, "key-size", "result-size", "resident-data")
+	return f
+}
+
+func fromMs(n uint64) time.Duration { return time.Duration(n) * time.Millisecond }
+
+func (f *workloadFlags) parse() (err error) {
+	if f.ResidentBytes > 0 && f.ResidentBytes < 1<<10 {
+		return usagef("--resident-data is %d bytes; add a unit, such as %[1]dMiB or %[1]dGiB", f.ResidentBytes)
+	}
+	f.Entities = float64(f.entities)
+	if f.PerSecond, err = f.parseRate("rate", f.rate); err != nil {
+		return err
+	}
+	if f.httpRate != "0" { // 0 plans no HTTP keys, although the cluster has some
+		f.HTTPPerSecond, err = f.parseRate("http-rate", f.httpRate)
+	}
+	return err
+}
+
+// parseRate returns the value of a rate flag, or 0 if it was not given.
+func (f *workloadFlags) parseRate(flag, text string) (float64, error) {
+	if !f.given(flag) {
+		return 0, nil
+	}
+	rate, err := typed.Rate(text)
+	if err == nil {
+		return rate, nil
+	}
+	if amount, period, ok := strings.Cut(text, "/"); ok {
+		if _, periodErr := typed.Rate("1/" + period); periodErr != nil {
+			return 0, usagef("--%s is %q, but %q is not a period; use s, min, h, day or week", flag, text, period)
+		}
+		if bytes, sizeErr := typed.Size(amount); sizeErr == nil && bytes > 0 {
+			return 0, usagef("--%s is %q, but it counts messages, not bytes; use k or M, as in 12k/min", flag, text)
+		}
+	}
+	return 0, usagef("--%s is %q, %w", flag, text, err)
 }
 
 // checkWorkload rejects what no cluster accepts, which is usually a mistyped unit.
 func checkWorkload(w capacity.Workload) error {
 	const maxKey = 2*inboxlimits.MessageKeyBytes + inboxlimits.LabelBytes
 	maxResult := fsm.InboxResultBytes.MaxAt(fsm.FeatureLevel)
-	maxRetention := time.Duration(fsm.InboxRetention.MaxAt(fsm.FeatureLevel)) * time.Millisecond
+	maxRetention := fromMs(fsm.InboxRetention.MaxAt(fsm.FeatureLevel))
+	maxHTTPRetention := fromMs(fsm.HTTPRetention.MaxAt(fsm.FeatureLevel))
 	switch {
 	case w.Retention < time.Second || w.Retention > maxRetention:
 		return usagef("--retention is %v, must be at least 1s and at most %s", w.Retention, typed.InWords(maxRetention))
+	case w.HTTPRetention < time.Minute || w.HTTPRetention > maxHTTPRetention:
+		return usagef("--http-retention is %v, must be at least 1m and at most %s", w.HTTPRetention, typed.InWords(maxHTTPRetention))
 	case w.ResultRetention < 0 || w.ResultRetention > w.Retention:
 		return usagef("--result-retention is %v, must be 0 to --retention (%v)", w.ResultRetention, w.Retention)
 	case w.KeyBytes > maxKey:
@@ -69,23 +130,26 @@ func checkWorkload(w capacity.Workload) error {
 
 func (a *app) printPlan(w capacity.Workload, p capacity.Plan) error {
 	clusters, notes := p.Clusters(fsm.FeatureLevel), planNotes(w, p)
+	reserved := capacity.Cluster{}.Need(capacity.Member{}, w).Disk
 	if a.output == "json" {
 		f := fields{"messages_per_second": w.PerSecond, "retention_ms": w.Retention.Milliseconds(), "records": p.Records,
 			"memory_bytes": p.Memory, "memory_used_bytes": p.MemoryUsed, "filter_bytes": p.Filters, "disk_bytes": p.Disk,
-			"clusters": clusters, "evidence": evidenceFor(p.Records), "notes": notes}
+			"clusters": clusters, "evidence": evidenceFor(p.Records), "notes": notes, "disk_reserved_bytes": math.Ceil(reserved)}
 		if clusters == 1 {
-			f["settings"] = fields{"inbox_records": p.RecordQuota, "inbox_bytes": p.ByteQuota}
-			f["command"] = quotaCommand(p)
+			f["settings"], f["command"] = byName(planQuotas(p)), quotaCommand(planQuotas(p))
 		}
 		return a.json(f)
 	}
-	a.printf("records  %s, at %s messages/s for %s\n",
-		roughCount(p.Records), significant(w.PerSecond, 6), typed.InWords(w.Retention))
+	a.printf("records  %s, at %s\n", capacity.Count(p.Records), describeRates(w))
 	a.printf("memory   %s per node; it uses about %s, including %s for the archive's filters\n",
-		decimalSize(p.Memory), decimalSize(p.MemoryUsed), decimalSize(p.Filters))
-	a.printf("disk     %s per node, without backups\n", decimalSize(p.Disk))
+		capacity.Size(p.Memory), capacity.Size(p.MemoryUsed), capacity.Size(p.Filters))
+	a.printf("disk     %s per node, without backups; %s with full quotas and space to catch up\n",
+		capacity.Size(p.Disk), capacity.Size(reserved))
 	if clusters == 1 {
-		a.printf("\nOnce every node has that memory and disk space, set the quotas:\n  %s\n", quotaCommand(p))
+		a.printf("\nOnce every node has that memory and disk space, set the quotas:\n  %s\n", quotaCommand(planQuotas(p)))
+	}
+	if note := unplanned(w); note != "" {
+		notes = append(notes, note)
 	}
 	for _, note := range notes {
 		a.printf("\n%s\n", note)
@@ -93,12 +157,66 @@ func (a *app) printPlan(w capacity.Workload, p capacity.Plan) error {
 	return nil
 }
 
-func quotaCommand(p capacity.Plan) string {
-	size := fmt.Sprintf("%.0fGiB", p.ByteQuota/(1<<30))
-	if math.Mod(p.ByteQuota, 1<<30) != 0 {
-		size = fmt.Sprintf("%.0fMiB", p.ByteQuota/(1<<20))
+// describeRates returns a phrase such as "200 messages/s for 14 days".
+func describeRates(w capacity.Workload) string {
+	var parts []string
+	if w.PerSecond > 0 || w.HTTPPerSecond == 0 {
+		parts = append(parts, fmt.Sprintf("%s messages/s for %s", capacity.Significant(w.PerSecond, 6), typed.InWords(w.Retention)))
 	}
-	return fmt.Sprintf("kvclient settings set inbox_records=%.0f inbox_bytes=%s", p.RecordQuota, size)
+	if w.HTTPPerSecond > 0 {
+		parts = append(parts, fmt.Sprintf("%s HTTP keys/s for %s", capacity.Significant(w.HTTPPerSecond, 3), typed.InWords(w.HTTPRetention)))
+	}
+	return strings.Join(parts, " and ")
+}
+
+// planQuotas returns the quotas that a plan uses. It leaves the optional per-consumer quotas off.
+func planQuotas(p capacity.Plan) (changes []fsm.Change) {
+	for _, s := range capacity.PlannedQuotas() {
+		if value := p.Quota(s); value > 0 && fsm.DefaultSettings()[s] > 0 {
+			changes = append(changes, fsm.Change{Setting: s, Value: uint64(value)})
+		}
+	}
+	return changes
+}
+
+func byName(changes []fsm.Change) map[string]uint64 {
+	values := map[string]uint64{}
+	for _, c := range changes {
+		values[capacity.Name(c.Setting)] = c.Value
+	}
+	return values
+}
+
+// quotaCommand returns the command that sets the quotas. Planned sizes are multiples of 1 MiB.
+func quotaCommand(changes []fsm.Change) string {
+	command := "kvclient settings set"
+	for _, c := range changes {
+		name := capacity.Name(c.Setting)
+		switch {
+		case !strings.HasSuffix(name, "_bytes"):
+			command += fmt.Sprintf(" %s=%d", name, c.Value)
+		case c.Value%(1<<30) == 0:
+			command += fmt.Sprintf(" %s=%dGiB", name, c.Value>>30)
+		default:
+			command += fmt.Sprintf(" %s=%dMiB", name, c.Value>>20)
+		}
+	}
+	return command
+}
+
+// unplanned says which features a workload leaves out, although they have quotas of their own.
+func unplanned(w capacity.Workload) string {
+	var missing []string
+	if w.HTTPPerSecond == 0 {
+		missing = append(missing, "HTTP idempotency keys (--http-rate)")
+	}
+	if w.Entities == 0 {
+		missing = append(missing, "entities (--entities)")
+	}
+	if len(missing) == 0 {
+		return ""
+	}
+	return "This does not include " + strings.Join(missing, " or ") + "."
 }
 
 // evidenceFor reports how a node with that many records was tested.
@@ -116,43 +234,21 @@ func evidenceFor(records float64) string {
 func planNotes(w capacity.Workload, p capacity.Plan) []string {
 	notes := []string{}
 	if n := p.Clusters(fsm.FeatureLevel); n > 1 {
-		notes = append(notes, fmt.Sprintf("With headroom, this exceeds one cluster's limit of %s records or %s. "+
+		notes = append(notes, fmt.Sprintf("With headroom, this exceeds one cluster's limit of %s records, %s or %s entities. "+
 			"Shorten a retention, or divide the messages among %s clusters.",
-			roughCount(float64(fsm.InboxRecords.MaxAt(fsm.FeatureLevel))),
-			approximateSize(fsm.InboxBytes.MaxAt(fsm.FeatureLevel)), roughCount(n)))
+			capacity.Count(float64(fsm.InboxRecords.MaxAt(fsm.FeatureLevel))),
+			approximateSize(fsm.InboxBytes.MaxAt(fsm.FeatureLevel)),
+			capacity.Count(float64(fsm.InboxEntities.MaxAt(fsm.FeatureLevel))), capacity.Count(n)))
 	} else if p.Clusters(fsm.GenerationsLevel-1) > 1 {
 		notes = append(notes, fmt.Sprintf("These quotas require feature level %d.", fsm.GenerationsLevel))
 	}
 	if p.Records > capacity.MeasuredRecords {
 		notes = append(notes, fmt.Sprintf("This is an extrapolation: %s records were measured, and %s were emulated.",
-			roughCount(capacity.MeasuredRecords), roughCount(capacity.EmulatedRecords)))
+			capacity.Count(capacity.MeasuredRecords), capacity.Count(capacity.EmulatedRecords)))
 	}
-	if w.PerSecond > capacity.MeasuredRate {
+	if w.PerSecond+w.HTTPPerSecond > capacity.MeasuredRate {
 		notes = append(notes, fmt.Sprintf("The rate exceeds the %d messages/s that were measured with a large inbox. "+
 			"Test it on your hardware.", capacity.MeasuredRate))
 	}
 	return notes
-}
-
-func roughCount(n float64) string {
-	if n < 1e6 {
-		return fmt.Sprintf("%.0f", n)
-	}
-	return scaled(n/1e6, "million", "billion")
-}
-
-func decimalSize(bytes float64) string { return scaled(bytes, "bytes", "KB", "MB", "GB", "TB") }
-
-// scaled formats n in the largest unit that fits. Each unit is 1,000 times the previous one.
-func scaled(n float64, units ...string) string {
-	for n >= 1000 && len(units) > 1 {
-		n, units = n/1000, units[1:]
-	}
-	return significant(n, 3) + " " + units[0]
-}
-
-// significant rounds n to a number of significant digits, and formats it without an exponent.
-func significant(n float64, digits int) string {
-	n, _ = strconv.ParseFloat(strconv.FormatFloat(n, 'g', digits, 64), 64)
-	return strconv.FormatFloat(n, 'f', -1, 64)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/server/capacity"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 )
 
@@ -17,6 +18,7 @@ type printedPlan struct {
 	Records, Clusters float64
 	Memory            float64 `json:"memory_bytes"`
 	Disk              float64 `json:"disk_bytes"`
+	DiskReserved      float64 `json:"disk_reserved_bytes"`
 	Evidence, Command string
 	Settings          map[string]uint64
 	Notes             []string
@@ -37,11 +39,11 @@ func TestCapacityPageMatchesTheCommand(t *testing.T) {
 		cells := strings.Split(row, "|")
 		p := planFor(t, "--rate", cells[1], "--retention", cells[2])
 		assert.Equal(t, fmt.Sprintf("|%s|%s| %s | %s | %s | %s |", cells[1], cells[2],
-			roughCount(p.Records), decimalSize(p.Memory), decimalSize(p.Disk), p.Evidence), row)
+			capacity.Count(p.Records), capacity.Size(p.Memory), capacity.Size(p.Disk), p.Evidence), row)
 	}
 	blocks := doctest.AllBlocks(t, page)
 	for i, b := range blocks {
-		if strings.HasPrefix(b.Text, "kvclient capacity") {
+		if strings.HasPrefix(b.Text, "kvclient capacity --rate") {
 			assert.Equal(t, kvclient("", strings.Fields(b.Text)[1:]...).stdout, blocks[i+1].Text)
 		}
 	}
@@ -61,7 +63,12 @@ func TestCapacityNamesTheLimitsThatAPlanExceeds(t *testing.T) {
 
 func TestCapacityRejectsInvalidWorkloads(t *testing.T) {
 	for flags, want := range map[string]string{
-		"":                                "requires --rate",
+		"--rate=200/sek":                  `"sek" is not a period`,
+		"--rate=1 --http-rate=2MB/s":      "counts messages, not bytes",
+		"--rate=1 --resident-data=4":      "is 4 bytes; add a unit",
+		"--rate=1 --resident-data=4G":     "the unit is ambiguous",
+		"--rate=1 --retention=14":         "must be a duration with a unit",
+		"--rate=1 --http-retention=1ms":   "at least 1m",
 		"--rate=fast":                     "such as 200/s",
 		"--rate=1 --retention=50000d":     "at most",
 		"--rate=1 --key-size=1MiB":        "at most",
@@ -73,6 +80,16 @@ func TestCapacityRejectsInvalidWorkloads(t *testing.T) {
 		require.Equal(t, exitUsage, r.code, flags)
 		require.Contains(t, r.stderr, want)
 	}
+}
+
+func TestPlanCoversHTTPKeysAndEntities(t *testing.T) {
+	p := planFor(t, "--rate=100/s", "--retention=1d", "--http-rate=50/s", "--entities=2000000")
+	for name, used := range map[string]float64{"inbox_records": 150 * 86400, "http_key_records": 50 * 86400,
+		"http_key_bytes": 50 * 86400 * 400, "inbox_entities": 2e6} {
+		require.Less(t, used, 0.8*float64(p.Settings[name]), name)
+		require.Contains(t, p.Command, " "+name+"=")
+	}
+	require.Greater(t, p.Memory, planFor(t, "--rate=150/s", "--retention=1d").Memory+2e6*350)
 }
 
 // The larger plan has more than 2^32 records.

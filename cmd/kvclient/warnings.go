@@ -1,8 +1,11 @@
 package main
 
 import (
+	"cmp"
+	"slices"
 	"strings"
 
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -10,8 +13,9 @@ import (
 func (a *app) showWarnings(all []nodeStatus) {
 	var messages []string
 	nodes := map[string][]string{}
+	quotaMessages := map[string]string{}
 	for _, s := range all {
-		for _, message := range warningsOf(s.response) {
+		for _, message := range warningsOf(s.response, quotaMessages) {
 			if nodes[message] == nil {
 				messages = append(messages, message)
 			}
@@ -23,7 +27,9 @@ func (a *app) showWarnings(all []nodeStatus) {
 	}
 }
 
-func warningsOf(s *kvoncev1.StatusResponse) (list []string) {
+// warningsOf returns a node's alarms and warnings. Quotas are cluster-wide, but each node measures
+// slightly different figures, so quotaMessages keeps the first message of each such warning.
+func warningsOf(s *kvoncev1.StatusResponse, quotaMessages map[string]string) (list []string) {
 	if splitCluster(s) {
 		list = append(list, "split-cluster alarm: "+s.GetConflictingCluster())
 	}
@@ -34,9 +40,19 @@ func warningsOf(s *kvoncev1.StatusResponse) (list []string) {
 		list = append(list, "clock alarm: the wall clock is off by more than max_clock_skew_ms")
 	}
 	for _, w := range s.GetWarnings() {
-		list = append(list, w.GetMessage()+" ["+w.GetName()+"]")
+		message := cmp.Or(quotaMessages[w.GetName()], w.GetMessage())
+		if isAboutQuota(w.GetName()) {
+			quotaMessages[w.GetName()] = message
+		}
+		list = append(list, message+" ["+w.GetName()+"]")
 	}
 	return list
+}
+
+func isAboutQuota(warning string) bool {
+	return slices.ContainsFunc(fsm.SettingInfos(), func(s fsm.SettingInfo) bool {
+		return warning == s.Name || strings.HasPrefix(warning, s.Name+"_")
+	})
 }
 
 func splitCluster(s *kvoncev1.StatusResponse) bool { return s.GetConflictingCluster() != "" }

@@ -32,6 +32,17 @@ func TestStatusShowsWarningsAndAlarms(t *testing.T) {
 	}
 }
 
+func TestStatusShowsAQuotaWarningOnceAlthoughTheFiguresDiffer(t *testing.T) {
+	node := func(id, figure string) nodeStatus {
+		return nodeStatus{id: id, response: &kvoncev1.StatusResponse{Warnings: []*kvoncev1.Warning{
+			{Name: "inbox_bytes_projected", Message: "about " + figure}, {Name: "disk_space", Message: figure + " free"}}}}
+	}
+	var out strings.Builder
+	(&app{stdout: &cli.Output{Writer: &out}}).showWarnings([]nodeStatus{node("n1", "1 GiB"), node("n2", "2 GiB")})
+	require.Equal(t, "\nWarning from n1, n2: about 1 GiB [inbox_bytes_projected].\n"+
+		"\nWarning from n1: 1 GiB free [disk_space].\n\nWarning from n2: 2 GiB free [disk_space].\n", out.String())
+}
+
 func TestStatusDoesNotAskToUpgradeANodeThatHoldsTheLevel(t *testing.T) {
 	level, ids := laggingMembers([]*kvoncev1.Member{
 		{Id: "held", Version: "0.4.0", FeatureLevel: 3}, {Id: "new", Version: "0.4.0", FeatureLevel: 4}, {Id: "old", Version: "dev", FeatureLevel: 3}})

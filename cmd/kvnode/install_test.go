@@ -56,6 +56,7 @@ until kvclient settings | grep -E '^require_tls[ =]+1'; do [ $SECONDS -lt 120 ];
 	auth := installStep(t, "install-auth")
 	script += auth + `cp "$KVCLIENT_TOKEN_FILE" first.token` + "\n"
 	script += auth + "unset KVCLIENT_TOKEN_FILE\n" + auth + installStep(t, "install-verify")
+	script += installStep(t, "install-capacity")
 	script += `
 cmp "$KVCLIENT_TOKEN_FILE" first.token
 kvclient role set only-an-administrator-can --read greeting

@@ -31,7 +31,7 @@ func TestKubernetesRunbooks(t *testing.T) {
 	o.exec(0, "kvclient put k first")
 	o.clientEnv = []string{"KVCLIENT_TOKEN=" + o.exec(0, "kvnode admin token")}
 	o.exec(0, "kvclient auth enable")
-	o.follow("kubernetes-add", "kubernetes-replace")
+	o.follow("kubernetes-capacity", "kubernetes-add", "kubernetes-replace")
 	o.requireCluster(4, "first")
 
 	o.exec(0, "kvclient put k saved")

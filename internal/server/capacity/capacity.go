@@ -5,6 +5,7 @@ package capacity
 import (
 	"cmp"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/kvonce/kvonce/fsm"
@@ -37,6 +38,10 @@ const (
 	TypicalKeyBytes = 36
 	// bareRecord is the counted size of a record with a typical key and consumer name, and no result.
 	bareRecord = 332
+	// bareHTTPRecord is the counted size of a typical Idempotency-Key with a short response.
+	bareHTTPRecord = 400
+	// entityBytes is the resident size of an entity.
+	entityBytes = 350
 	// smallResponse allows for the response of a short transaction, which recordDisk includes.
 	smallResponse = 18
 	// headroom keeps the expected use below the warnings, such as that at 80% of a quota.
@@ -64,49 +69,100 @@ func Archive(level uint64, records, counted float64) float64 {
 	return garbageAllowance * (counted - (bareRecord-stored)*records)
 }
 
-// Workload is a steady stream of messages.
+// Workload is a steady stream of messages, and of HTTP writes with an Idempotency-Key.
 type Workload struct {
-	PerSecond float64
-	Retention time.Duration
+	PerSecond, HTTPPerSecond float64
+	Retention, HTTPRetention time.Duration
 	// ResultRetention is 0 if results last as long as their records.
 	ResultRetention                      time.Duration
 	KeyBytes, ResultBytes, ResidentBytes uint64
+	// Entities is the number of entities that are tracked at one time.
+	Entities float64
+
+	// RecordBytes and HTTPRecordBytes are the measured averages of the counted size, or 0. A higher
+	// estimate from KeyBytes and ResultBytes takes precedence.
+	RecordBytes, HTTPRecordBytes float64
+	// ConsumerShare is the largest consumer's part of the messages. It is 0 if that is unknown.
+	ConsumerShare float64
 }
 
-// Plan is what a workload needs on each node of one cluster. All values are whole numbers, but
-// those of an unrealistic workload can exceed any integer type.
+// extraKeyBytes gives shorter keys no discount, because what they save after compression was not
+// measured.
+func (w Workload) extraKeyBytes() float64 { return max(0, float64(w.KeyBytes)-TypicalKeyBytes) }
+
+// recordBytes returns the average counted size of a message's record.
+func (w Workload) recordBytes() float64 {
+	results := float64(w.ResultBytes) * cmp.Or(w.ResultRetention, w.Retention).Seconds() / w.Retention.Seconds()
+	return max(w.RecordBytes, bareRecord+w.extraKeyBytes()+results)
+}
+
+func (w Workload) httpRecordBytes() float64 {
+	return max(w.HTTPRecordBytes, bareHTTPRecord+w.extraKeyBytes()+float64(w.ResultBytes))
+}
+
+// plannedQuotas lists the quotas whose usage depends on a rate and a retention.
+var plannedQuotas = []fsm.Setting{fsm.InboxRecords, fsm.InboxBytes, fsm.HTTPKeyRecords, fsm.HTTPKeyBytes,
+	fsm.InboxEntities, fsm.InboxConsumerRecords, fsm.InboxConsumerBytes}
+
+// PlannedQuotas returns the quotas that a plan covers.
+func PlannedQuotas() []fsm.Setting { return slices.Clone(plannedQuotas) }
+
+var settingInfos = fsm.SettingInfos()
+
+// Name returns the name of a setting.
+func Name(s fsm.Setting) string { return settingInfos[s].Name }
+
+// Plan is what a workload needs on each node of one cluster. The values are floats, because those
+// of an unrealistic workload can exceed any integer type.
 type Plan struct {
 	Records float64
-	// RecordQuota and ByteQuota are the values for inbox_records and inbox_bytes.
-	RecordQuota, ByteQuota float64
+	// Usage is the level at which the use of each quota settles.
+	Usage map[fsm.Setting]float64
 	// Memory is the amount to provision. MemoryUsed is the expected use, which includes Filters.
 	Memory, MemoryUsed, Filters float64
 	Disk                        float64
+
+	recordDisk float64 // the average, including garbage
 }
 
 // Plan sizes a cluster that runs at the highest feature level.
 func (w Workload) Plan() Plan {
+	messages, keys := math.Round(w.PerSecond*w.Retention.Seconds()), math.Ceil(w.HTTPPerSecond*w.HTTPRetention.Seconds())
+	messages = max(messages, 1-keys)
+	messageBytes, keyBytes := messages*w.recordBytes(), keys*w.httpRecordBytes()
+	records, share := messages+keys, cmp.Or(w.ConsumerShare, 1)
+	p := Plan{Records: records, Filters: math.Ceil(recordFilter * records), Usage: map[fsm.Setting]float64{
+		fsm.InboxRecords: records, fsm.InboxBytes: messageBytes + keyBytes + smallResponse*messages,
+		fsm.HTTPKeyRecords: keys, fsm.HTTPKeyBytes: keyBytes, fsm.InboxEntities: w.Entities,
+		fsm.InboxConsumerRecords: share * messages, fsm.InboxConsumerBytes: share * (messageBytes + smallResponse*messages),
+	}}
+	resident := float64(w.ResidentBytes) + entityBytes*p.Quota(fsm.InboxEntities)
+	memory, archive := Memory(records, resident), Archive(fsm.FeatureLevel, records, messageBytes+keyBytes)
+	p.Memory, p.MemoryUsed = math.Ceil(headroom*(memory-p.Filters)+filterHeadroom*p.Filters), math.Ceil(memory)
+	p.Disk, p.recordDisk = math.Ceil(Disk(archive, resident)), archive/records
+	return p
+}
+
+// Quota returns a round value for a quota that keeps its usage below the warning, or 0 if the
+// workload does not use it.
+func (p Plan) Quota(s fsm.Setting) float64 {
 	const mib, gib = 1 << 20, 1 << 30
-	records, resident := max(1, math.Round(w.PerSecond*w.Retention.Seconds())), float64(w.ResidentBytes)
-	results := w.PerSecond * cmp.Or(w.ResultRetention, w.Retention).Seconds() * float64(w.ResultBytes)
-	// Shorter keys get no discount, because what they save after compression was not measured.
-	counted := records*(bareRecord+max(0, float64(w.KeyBytes)-TypicalKeyBytes)) + results
-	byteQuota, unit := headroom*(counted+smallResponse*records), float64(gib)
-	if byteQuota < gib {
-		unit = mib
-	}
-	memory, filters := Memory(records, resident), math.Ceil(recordFilter*records)
-	return Plan{
-		Records: records, RecordQuota: RoundUp(headroom * records), ByteQuota: math.Ceil(byteQuota/unit) * unit,
-		Memory: math.Ceil(headroom*(memory-filters) + filterHeadroom*filters), MemoryUsed: math.Ceil(memory), Filters: filters,
-		Disk: math.Ceil(Disk(Archive(fsm.FeatureLevel, records, counted), resident)),
+	switch quota := headroom * p.Usage[s]; {
+	case settingInfos[s].Unit != "bytes":
+		return RoundUp(quota)
+	case quota < gib:
+		return math.Ceil(quota/mib) * mib
+	default:
+		return math.Ceil(quota/gib) * gib
 	}
 }
 
 // Clusters returns how many clusters of a feature level it takes to hold the plan's quotas.
-func (p Plan) Clusters(level uint64) float64 {
-	return math.Ceil(max(p.RecordQuota/float64(fsm.InboxRecords.MaxAt(level)),
-		p.ByteQuota/float64(fsm.InboxBytes.MaxAt(level))))
+func (p Plan) Clusters(level uint64) (n float64) {
+	for _, s := range plannedQuotas {
+		n = max(n, math.Ceil(p.Quota(s)/float64(s.MaxAt(level))))
+	}
+	return n
 }
 
 // RoundUp rounds n up to a whole number with two significant digits.

@@ -44,3 +44,10 @@ func TestTwoBillionRecordsFitOneClusterFromLevel5(t *testing.T) {
 	w.ResultBytes = 4096
 	require.EqualValues(t, 2, w.Plan().Clusters(fsm.GenerationsLevel), "inbox_bytes is a limit too")
 }
+
+func TestRoundingKeepsTwoDigits(t *testing.T) {
+	for n, want := range map[float64][2]float64{0: {0, 0}, 9.92: {9.9, 10}, 99: {99, 99}, 101: {100, 110},
+		1200: {1200, 1200}, 1_209_600_000: {1.2e9, 1.3e9}} {
+		require.Equal(t, want, [2]float64{RoundDown(n), RoundUp(n)})
+	}
+}

@@ -98,6 +98,7 @@ interface Cluster {
   leader_changes: number;
   nodes: Member[];
   writes: Histogram;
+  write_count: number;
   duplicates: number;
   clients: number;
   keys: number;

@@ -33,6 +33,7 @@ func (a *api) cluster(w http.ResponseWriter, r *request) *problem.Details {
 		"cluster_name": self.GetClusterName(), "node": self.GetNodeId(), "loaded": stats.Loaded, "leader": leader.GetNodeId(),
 		"term": cmp.Or(leader.GetTerm(), stats.Term), "leader_changes": stats.LeaderChanges, "duplicates": duplicates,
 		"nodes": nodes, "writes": latenciesJSON(leader.GetWrites()), "replayed": replayed, "clients": stats.Clients, "keys": stats.Keys,
+		"write_count": cmp.Or(leader.GetWriteCount(), leader.GetWrites().GetCount()),
 		"messages": kvjson.Object{"uncertain": stats.Inbox.Uncertain, "dead_letters": stats.Inbox.Letters,
 			"in_progress": stats.Inbox.InProgress, "completed": stats.Inbox.Completed},
 		"waiting": objects(a.node.Waiting(r.Context(), maxWaiting), waitingJSON), "quotas": objects(stats.Quotas, quotaJSON),

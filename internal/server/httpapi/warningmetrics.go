@@ -7,7 +7,7 @@ import (
 )
 
 var (
-	activeWarning = newDesc("warning", "1 for each warning in this node's status; absent otherwise.", "name")
+	activeWarning = newDesc("warning", "1 for each of this node's warnings, even if the status merges it into another.", "name")
 	fullIn        = newDesc("full_in_seconds",
 		"Time until a quota, or the disk, is full at its recent growth; absent if that is over a year.", "name")
 )

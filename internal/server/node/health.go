@@ -29,6 +29,7 @@ func (n *Node) watchHealth(ctx context.Context, setServing func(bool)) {
 	var sampler sync.WaitGroup
 	sampler.Go(func() { n.service.WatchUsage(ctx) })
 	sampler.Go(func() { _ = nonblock.Run(ctx, n.watchCertificate) }) // a hung check is abandoned
+	sampler.Go(func() { _ = nonblock.Run(ctx, n.watchPlacement) })
 	defer sampler.Wait()
 	defer setServing(false)
 	tick := time.Tick(healthInterval)

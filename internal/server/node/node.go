@@ -24,6 +24,7 @@ import (
 	"github.com/kvonce/kvonce/internal/sys/faultpoint"
 	"github.com/kvonce/kvonce/internal/sys/nonblock"
 	"github.com/kvonce/kvonce/internal/wire/secure"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 // Node is one node of a cluster. Create it with New.
@@ -48,6 +49,7 @@ type Node struct {
 
 	certificateWarnings atomic.Pointer[[]service.Warning]
 	founding            foundingGuard
+	placement           atomic.Pointer[kvoncev1.Sizing]
 }
 
 // New validates the configuration, loads the certificate and prepares the audit log.
@@ -82,8 +84,8 @@ func New(c Config) (*Node, error) {
 		Protection: n.protection, KeepsTLS: c.RequireTLS, BackupEvery: c.Backups.interval(),
 		ConflictingCluster: n.conflictingCluster, Memory: memoryUsage, Disk: n.diskSpace, Inodes: n.inodes,
 		OutputWarnings: n.outputWarnings, DroppedLogLines: n.droppedLogLines, ContinuousBackup: n.backupStatus,
-		BackupAgreement: n.backupWatch.comparison,
-		CertificateEnd:  func() time.Time { return n.keys.End() }, Tracer: c.Tracer}, n.audit)
+		BackupAgreement: n.backupWatch.comparison, Placement: n.lastPlacement,
+		CertificateEnd: func() time.Time { return n.keys.End() }, Tracer: c.Tracer}, n.audit)
 	if n.keys, err = secure.Load(c.TLS, n.requiresTLS, n.log); err != nil {
 		return nil, &FatalError{ExitUsage, err}
 	}

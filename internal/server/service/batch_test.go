@@ -54,3 +54,14 @@ func TestFullDisksRejectAWholeBatch(t *testing.T) {
 		require.Zero(t, c.Leader().View().Inbox().Stats().Records)
 	})
 }
+
+func TestStatusCountsEachSuccessfulMessageOfABatch(t *testing.T) {
+	withDisks(t, 1, func(t *testing.T, c *Cluster, _ *disks) {
+		s := c.Leader().Service
+		require.Equal(t, kvoncev1.Code_OK, s.Call(t.Context(), Put("text", "text")).GetCode())
+		before := s.Describe().GetWriteCount()
+		require.NotZero(t, before)
+		out := s.Call(t.Context(), batchRequest("a", "b", "c", "text"))
+		require.Equal(t, before+3, s.Describe().GetWriteCount(), "%v", out)
+	})
+}

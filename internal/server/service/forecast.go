@@ -90,8 +90,8 @@ func (f forecaster) update(now sampleTime, s capacitySample) (list []Forecast) {
 		g := s.growthOf(q, f.trend(q.Name).add(now, q.Used, quotaTrendWindow))
 		growths[q.Name] = g
 		if d, fills := g.fullIn(); fills && q.Used < q.Limit {
-			list = append(list, Forecast{Name: q.Name, FullIn: d, subject: q.subject(),
-				remedy: "free space, or raise it with 'kvclient settings set' if memory and disk allow"})
+			list = append(list, Forecast{Name: q.Name, FullIn: d, remedy: q.remedy(),
+				subject: fmt.Sprintf("%s (%d%% of %s used)", q.subject(), q.percent(), q.amount(q.Limit))})
 		}
 	}
 	if s.disk.Total == 0 {
@@ -142,16 +142,20 @@ func (s capacitySample) archiveGrowth(records, bytes growth, free float64) growt
 	return growth{perSecond, free, perSecond * seconds}
 }
 
-func forecastWarnings(forecasts []Forecast) (list []Warning) {
+func forecastWarnings(forecasts []Forecast) (list []limitWarning) {
 	for _, f := range forecasts {
-		name := f.Name + "_filling"
+		w := limitWarning{resource: f.Name, urgency: urgencyFilling, rank: f.FullIn.Seconds()}
+		w.Warning = Warning{Name: f.Name + "_filling", Message: fmt.Sprintf(
+			"at its recent growth, %s will be full in %s; %s", f.subject, typed.Roughly(f.FullIn), f.remedy)}
 		if f.FullIn < fullSoonWithin {
-			name = f.Name + "_full_soon"
+			w.Name, w.urgency = f.Name+"_full_soon", urgencyFullSoon
 		} else if f.FullIn >= fillingWithin && !f.undersized {
 			continue
 		}
-		list = append(list, Warning{Name: name, Message: fmt.Sprintf(
-			"at its recent growth, %s will be full in %s; %s", f.subject, typed.Roughly(f.FullIn), f.remedy)})
+		if f.undersized {
+			w.resource = archiveDisk
+		}
+		list = append(list, w)
 	}
 	return list
 }

@@ -39,6 +39,9 @@ type Identity struct {
 	Disk func() (free, total uint64)
 	// Inodes is like Disk, for the number of files.
 	Inodes func() (free, total uint64)
+	// Placement returns a new Sizing that describes the node's machine and its local backups. The
+	// node reports no size if the function is nil or returns nil.
+	Placement func() *kvoncev1.Sizing
 	// OutputWarnings reports failures of the log and the backups. DroppedLogLines counts
 	// the log lines lost since startup. Both functions may be nil.
 	OutputWarnings  func() []Warning

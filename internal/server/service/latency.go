@@ -1,6 +1,7 @@
 package service
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -18,6 +19,8 @@ type latencyHistogram struct {
 	// ok caches the series for successful responses, by method. Nearly all responses are
 	// successful, and looking up a series by its labels costs more than recording the observation.
 	ok map[string]prometheus.Observer
+	// writes counts the successful writes and inbox calls, and each successful message of a batch.
+	writes atomic.Uint64
 }
 
 func newLatencyHistogram() *latencyHistogram {
@@ -43,8 +46,24 @@ func (q *requestHandler) timed(method string, reply func(*kvoncev1.Response)) fu
 	began := time.Now()
 	return func(out *kvoncev1.Response) {
 		q.latency.series(method, out.GetCode()).Observe(time.Since(began).Seconds())
+		if n := writesIn(method, out); n > 0 {
+			q.latency.writes.Add(n)
+		}
 		reply(out)
 	}
+}
+
+// writesIn returns the number of successful writes and messages in a response.
+func writesIn(method string, out *kvoncev1.Response) (n uint64) {
+	if out.GetCode() == kvoncev1.Code_OK && (method == "write" || method == "message") {
+		return 1
+	}
+	for _, message := range out.GetBatch() {
+		if message.GetCode() == kvoncev1.Code_OK {
+			n++
+		}
+	}
+	return n
 }
 
 // writeLatencies returns this node's latency histogram for successful writes and inbox calls.

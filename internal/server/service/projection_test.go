@@ -115,9 +115,3 @@ func TestOnlyEnforcedQuotasProduceWarnings(t *testing.T) {
 		require.Less(t, setting, fsm.InboxMemoryBytes, q.Name)
 	}
 }
-
-func TestProjectionIsRoundedUp(t *testing.T) {
-	for n, want := range map[uint64]float64{0: 0, 99: 99, 101: 110, 1200: 1200, 1_209_600_000: 1.3e9} {
-		require.Equal(t, want, roundUp(n))
-	}
-}

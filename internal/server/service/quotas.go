@@ -87,29 +87,44 @@ func projectedQuotas(view *fsm.State, p projection) []Quota {
 	return l.quotas
 }
 
-func quotaWarnings(used []Quota) (list []Warning) {
+func (q Quota) amount(n uint64) string { return capacity.Amount(q.Name, float64(n)) }
+
+// remedy says how to get more of the quota.
+func (q Quota) remedy() string {
+	if _, sized := inboxParts[q.Name]; sized {
+		return "raise the quotas as far as the nodes allow with 'kvclient capacity --apply', " +
+			"or shorten the retention as far as the broker's redelivery horizon allows"
+	}
+	return "free space, or raise it with 'kvclient settings set' if memory and disk allow"
+}
+
+func quotaWarnings(used []Quota) (list []limitWarning) {
 	for _, q := range used {
-		if q.percent() >= quotaWarningPercent {
-			list = append(list, Warning{Name: q.Name, Exhausted: q.Used >= q.Limit, Message: fmt.Sprintf(
-				"%s is %d%% used (%d of %d); at the limit, requests are rejected; "+
-					"free space or raise it with 'kvclient settings set'", q.subject(), q.percent(), q.Used, q.Limit)})
+		if q.percent() < quotaWarningPercent {
+			continue
 		}
+		w := limitWarning{resource: q.Name, urgency: urgencyNearLimit, used: true, rank: -float64(q.percent())}
+		w.Warning = Warning{Name: q.Name, Exhausted: q.Used >= q.Limit, Message: fmt.Sprintf(
+			"%s is %d%% used (%s of %s); at the limit, requests are rejected; %s",
+			q.subject(), q.percent(), q.amount(q.Used), q.amount(q.Limit), q.remedy())}
+		if w.Exhausted {
+			w.urgency = urgencyExhausted
+		}
+		list = append(list, w)
 	}
 	return list
 }
 
-func projectionWarnings(projected []Quota) (list []Warning) {
+func projectionWarnings(projected []Quota) (list []limitWarning) {
 	for _, q := range projected {
-		if q.Limit > 0 && q.Used > q.Limit {
-			list = append(list, Warning{Name: q.Name + "_projected", Message: fmt.Sprintf(
-				"if the rate of the last minutes continues, it will exceed %s (about %.0f of %d); raise it with "+
-					"'kvclient settings set', or shorten the retention as far as the broker's redelivery horizon allows",
-				q.subject(), roundUp(q.Used), q.Limit)})
+		if q.Limit == 0 || q.Used <= q.Limit {
+			continue
 		}
+		w := limitWarning{resource: q.Name, urgency: urgencyProjected, rank: float64(q.Limit) / float64(q.Used)}
+		w.Warning = Warning{Name: q.Name + "_projected", Message: fmt.Sprintf(
+			"if the rate of the last minutes continues, it will exceed %s (about %s of %s); %s",
+			q.subject(), capacity.Amount(q.Name, capacity.RoundUp(float64(q.Used))), q.amount(q.Limit), q.remedy())}
+		list = append(list, w)
 	}
 	return list
 }
-
-// roundUp rounds n up to two significant digits. Rounding is needed because each node measures a
-// slightly different rate, and the status output merges only identical messages.
-func roundUp(n uint64) float64 { return capacity.RoundUp(float64(n)) }

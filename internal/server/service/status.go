@@ -21,6 +21,7 @@ func (s *Service) Describe() *kvoncev1.StatusResponse {
 		BackupAgreement: s.self.backupAgreement()}
 	if q := s.started.Load(); q != nil {
 		q.describe(out, q.disks.space())
+		out.Sizing = s.sizing(q)
 	}
 	// The warnings come last, because a node that has not caught up yet omits most of them.
 	for _, w := range s.Warnings() {
@@ -57,6 +58,7 @@ func (q *requestHandler) describe(out *kvoncev1.StatusResponse, disk DiskSpace) 
 	out.Storage = &kvoncev1.Storage{DiskFreeBytes: disk.Free, DiskTotalBytes: disk.Total,
 		ArchiveDiskBytes: stats.Archive.DiskBytes, ArchiveRecords: stats.Archive.Records}
 	out.Replayed, out.Duplicates, out.Writes = q.replayed.Load(), q.duplicates.Load(), q.writeLatencies()
+	out.WriteCount = q.latency.writes.Load()
 	out.LeaderChanges, out.DigestAlarm, out.ClockAlarm = stats.LeaderChanges, stats.DigestAlarm, stats.ClockAlarm
 	for _, m := range q.replica.Members().Servers {
 		out.Members = append(out.Members, memberOf(view, m))
@@ -132,7 +134,8 @@ type Stats struct {
 	// usage that the quotas will reach if traffic continues at the current rate.
 	Quotas, Projected []Quota
 	Forecasts         []Forecast
-	Warnings          []Warning
+	// Warnings includes those that the status merges into another warning with the same cause.
+	Warnings []Warning
 	replica.Stats
 	Revision, Keys, KeySpaceBytes             uint64
 	Clients, Tombstones, Answers, AnswerBytes uint64
@@ -162,7 +165,7 @@ func (s *Service) Stats() Stats {
 		CertificateEnd: s.self.certificateExpiry(), SplitCluster: s.self.conflictingCluster() != "",
 		Memory: s.self.memory(), ContinuousBackup: s.self.continuousBackup(),
 		AuditLogFailing: s.audit.Err() != nil, AuditEventsLost: s.audit.Lost(),
-		BackupAgreement: s.self.backupAgreement(), Warnings: s.Warnings()}
+		BackupAgreement: s.self.backupAgreement(), Warnings: s.warnings(everyWarning)}
 	if s.self.DroppedLogLines != nil {
 		out.LogLinesDropped = s.self.DroppedLogLines()
 	}

@@ -16,6 +16,9 @@ type usageSample struct {
 	largest   largestConsumers
 	projected projection
 	forecasts []Forecast
+	// retentionMs is the consumers' average retention, and entityRetention is their longest.
+	retentionMs     uint64
+	entityRetention time.Duration
 }
 
 // WatchUsage samples disk space, memory and the inbox's growth until ctx is cancelled. Call it
@@ -70,7 +73,8 @@ func (m *usageMonitor) sample(disk DiskSpace) (s usageSample) {
 	view := m.replica.View()
 	now := sampleTime{wall: time.Now(), clusterMs: view.Time(), restores: m.replica.Stats().Restores}
 	s.largest, s.projected = findLargestConsumers(view.Inbox()), m.rates.update(view.Inbox(), now)
+	s.retentionMs, s.entityRetention = averageRetention(view.Inbox()), longestEntityRetention(view.Inbox())
 	s.forecasts = m.trends.update(now, capacitySample{used: usedQuotas(view, s.largest), featureLevel: view.Level(),
-		projected: projectedQuotas(view, s.projected), entityRetention: longestEntityRetention(view.Inbox()), disk: disk})
+		projected: projectedQuotas(view, s.projected), entityRetention: s.entityRetention, disk: disk})
 	return s
 }

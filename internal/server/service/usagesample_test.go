@@ -86,7 +86,7 @@ func TestWarningAppearsWhenCurrentRateWillExceedQuota(t *testing.T) {
 		}
 		warnings := warningsByName(s)
 		require.Len(t, warnings, 1)
-		require.Regexp(t, `will exceed quota inbox_records \(about 1[23]00000 of 1000000\)`, warnings["inbox_records_projected"])
+		require.Regexp(t, `will exceed quota inbox_records \(about 1\.[23] million of 1 million\)`, warnings["inbox_records_projected"])
 		require.InEpsilon(t, 1_209_600, s.Stats().Projected[0].Used, 0.05)
 
 		time.Sleep(time.Minute)

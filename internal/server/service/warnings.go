@@ -38,10 +38,13 @@ type Warning struct {
 	Exhausted bool
 }
 
-// Warnings returns the node's current warnings.
-func (s *Service) Warnings() (list []Warning) {
+// Warnings returns the node's current warnings, one for each cause.
+func (s *Service) Warnings() []Warning { return s.warnings(onePerCause) }
+
+// warnings returns the current warnings. The choose function selects among those about limits.
+func (s *Service) warnings(choose func([]limitWarning) []Warning) (list []Warning) {
 	if q := s.started.Load(); q != nil {
-		list = append(stateWarnings(q.replica, q.usage.lastSample(), s.self.Version), q.disks.warnings()...)
+		list = append(stateWarnings(q.replica, q.usage.lastSample(), s.self.Version, choose), q.disks.warnings()...)
 	}
 	list = append(list, connectionWarnings(s.budgets)...)
 	if m := s.self.memory(); m.percent() >= memoryWarningPercent {
@@ -60,15 +63,16 @@ func (s *Service) Warnings() (list []Warning) {
 }
 
 // stateWarnings returns the warnings about the replicated state, once the node has caught up.
-func stateWarnings(r *replica.Replica, sample usageSample, version string) []Warning {
+func stateWarnings(r *replica.Replica, sample usageSample, version string, choose func([]limitWarning) []Warning) []Warning {
 	if !r.Arrived() {
 		return nil
 	}
 	view := r.View()
-	return slices.Concat(quotaWarnings(usedQuotas(view, sample.largest)),
-		projectionWarnings(projectedQuotas(view, sample.projected)), pauseWarnings(view), stopWarnings(view),
+	limits := slices.Concat(quotaWarnings(usedQuotas(view, sample.largest)),
+		projectionWarnings(projectedQuotas(view, sample.projected)), forecastWarnings(sample.forecasts))
+	return slices.Concat(choose(limits), pauseWarnings(view), stopWarnings(view),
 		clockMarkWarnings(view, r.Clocks().MarkAhead()), lockWarnings(view), tokenWarnings(view.Access(), view.Time()),
-		holdWarnings(view, r.Members(), version), forecastWarnings(sample.forecasts))
+		holdWarnings(view, r.Members(), version))
 }
 
 func pauseWarnings(view *fsm.State) []Warning {

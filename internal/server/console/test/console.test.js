@@ -235,7 +235,7 @@ describe("console", () => {
     const errorOf = (i) => (i < refused ? `dial tcp 10.0.0.${i % 7}:5432: connection refused (order-${i})` : `account ${i} is closed`);
     await inParallel(refused + 30, (i) => cluster.makeDeadLetter(`ledger/order-${i}`, errorOf(i), "{}"));
     const page = await open(t, "operator", "");
-    await sees(page, "Needs attention.", new RegExp(`${refused / 100}3\\d dead letters must be retried`));
+    await sees(page, "Needs attention.", new RegExp(`${refused / 100}3\\d dead letters must be reviewed`));
     await go(page, "consumer?consumer=ledger");
     await sees(page, new RegExp(String.raw`dial tcp #: connection refused \(#\)\s+${refused}\s.*account # is closed\s+30\s`, "s"),
       `${refused + 30} dead letters, newest first`);

@@ -56,6 +56,28 @@ test("traffic and trends come from successive readings of one leader", async (t)
   assert.deepEqual(trends(), { leaderChanges: 1, indexMinuteAgo: 1000 });
 });
 
+test("throughput counts the messages of a batch", async (t) => {
+  const read = (time, count) => {
+    const writes = { count, at_most: [{ seconds: 0.01, count }] };
+    t.mock.method(performance, "now", () => time);
+    t.mock.method(globalThis, "fetch", () => Response.json({ leader: "n3", term: 3, writes, write_count: 1000 * count, nodes: [] }));
+    return readCluster();
+  };
+  await read(100_000, 1);
+  await read(102_000, 5);
+  assert.equal(traffic().at(-1).rate, 2000);
+});
+
+test("health shows a quota's warning once, and does not ask to retry a conflict", () => {
+  const nodes = ["n1", "n2"].map((id) => ({
+    id, answers: true, ready: true, warnings: [{ name: "inbox_bytes_projected", message: `figure of ${id}` }],
+  }));
+  const cluster = { leader: "n1", nodes, loaded: true, messages: { dead_letters: 1 }, backlogs: [], quotas: [{ name: "inbox_bytes" }] };
+  const [quota, letters, ...rest] = healthReasons(cluster, {}).map(({ text }) => text);
+  assert.deepEqual([quota, rest], ["n1, n2: figure of n1.", []]);
+  assert.doesNotMatch(letters, /retr/);
+});
+
 test("health names each reason once, critical ones first", () => {
   const node = (id, changes) => ({
     id, answers: true, ready: true, warnings: [], certificate_expiry_unix_ms: Date.now() + 15 * day,

@@ -3,6 +3,7 @@
 import { ApiError, get, pathTo, post } from "./api.js";
 import { bytesOf, toLine } from "./bytes.js";
 import { h } from "./dom.js";
+import { retriable } from "./filter.js";
 import { name, preview } from "./widgets.js";
 
 /** @type {(consumer: Bytes, key: Bytes) => [string, Child][]} */
@@ -114,7 +115,8 @@ function afterDiscard(letter) {
   if (bytesOf(letter, "redriven_as")) {
     return "Once the message key has expired, a delivery of the original runs in addition to the redriven message.";
   }
-  return "It can no longer be retried or redriven. Once the message key has expired, a delivery runs as a new message.";
+  const remedies = retriable(letter) ? "retried or redriven" : "redriven";
+  return `It can no longer be ${remedies}. Once the message key has expired, a delivery runs as a new message.`;
 }
 
 /** @type {(consumer: Bytes, key: Bytes, letter: DeadLetter) => Action} */

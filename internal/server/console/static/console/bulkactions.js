@@ -22,8 +22,9 @@ export function bulkButtons(rows, subject) {
   const eligible = rows.filter((row) => row.letter && retriable(row.letter));
   const ineligible = rows.length - eligible.length;
   const unfinished = rows.filter((row) => row.letter && statusOf(row.letter) !== "waiting").length;
+  const onlyConflicts = rows.length > 0 && rows.every((row) => row.letter?.reason === "key_conflict");
   return h("div", { class: "actions" },
-    actionButton({
+    !onlyConflicts && actionButton({
       ...bulkAction("Retry", "readmitted", eligible, redeliverMany),
       subject: [...subject, ["Left out", ineligible > 0 &&
         `${count(ineligible)} that cannot be retried: key conflicts, operators' rejections, and those already handled`]],

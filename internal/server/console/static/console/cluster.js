@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 
-/** @typedef {{time: number, epoch: string, writes: Histogram, index: number, leaderChanges: number}} Reading */
+/** @typedef {{time: number, epoch: string, writes: Histogram, count: number, index: number, leaderChanges: number}} Reading */
 /** @typedef {{time: number, rate: number | undefined, p50: number | undefined, p99: number | undefined}} Traffic */
 
 export const historyMs = 300_000;
@@ -24,8 +24,10 @@ export async function readCluster() {
   // There are no counters without a leader, or if it runs version 0.1.0.
   const epoch = cluster.writes.at_most.length ? `${cluster.leader} ${cluster.term}` : "";
   const index = Math.max(0, ...cluster.nodes.map((node) => node.applied_index));
+  // An older leader reports only the histogram, in which a batch counts once.
+  const count = cluster.write_count || cluster.writes.count;
   readings = [...readings.filter((r) => r.time > time - historyMs),
-    { time, epoch, writes: cluster.writes, index, leaderChanges: cluster.leader_changes }];
+    { time, epoch, writes: cluster.writes, count, index, leaderChanges: cluster.leader_changes }];
   return (last = cluster);
 }
 
@@ -54,7 +56,7 @@ function between(before, now) {
   if (!now.epoch || before?.epoch !== now.epoch || time - before.time > maxIntervalMs || now.writes.count < before.writes.count) {
     return { time, rate: undefined, p50: undefined, p99: undefined };
   }
-  const rate = (1000 * (now.writes.count - before.writes.count)) / (time - before.time);
+  const rate = (1000 * (now.count - before.count)) / (time - before.time);
   return { time, rate, p50: quantile(0.5, before.writes, now.writes), p99: quantile(0.99, before.writes, now.writes) };
 }
 

@@ -43,7 +43,7 @@ export function healthReasons(cluster, trends) {
     ...reason("critical", continuous !== undefined && laggingStates.includes(continuous.state) &&
       continuous.lag_ms >= maxBackupLagMs &&
       `The continuous backup is ${duration(continuous.lag_ms)} behind.`),
-    ...mergeNodeReasons(cluster.nodes, trends),
+    ...mergeNodeReasons(withSharedQuotaWarnings(cluster), trends),
     ...reason("warning", trends.leaderChanges > maxLeaderChanges && `The leader has changed ${trends.leaderChanges} times within minutes.`),
     ...(cluster.loaded ? inboxReasons(cluster) : []),
     ...reason("warning", overdue && `A scheduled backup is overdue: the last one was ${ago(backup.ageMs ?? 0)}.`),
@@ -62,10 +62,24 @@ function inboxReasons({ messages, backlogs, quotas }) {
     ...quotas.flatMap(({ name, used, limit }) =>
       reason("critical", name.startsWith("inbox_") && limit > 0 && used >= limit && `The quota ${name} is full, so messages are rejected.`)),
     ...reason("warning", uncertain > 0 && `${plural(uncertain, "uncertain message")} must be resolved by an operator.`),
-    ...reason("warning", letters > 0 && `${plural(letters, "dead letter")} must be retried and delivered again, or discarded.`),
+    ...reason("warning", letters > 0 && `${plural(letters, "dead letter")} must be reviewed. The page of each one offers its remedies.`),
     ...backlogs.flatMap((backlog) => reason("warning", backlog.longest_pending_ms > stuckMs &&
       `A message of ${toLine(bytesOf(backlog, "consumer"))} is stuck: it is unfinished after ${duration(backlog.longest_pending_ms)}.`)),
   ];
+}
+
+/**
+ * Quotas are cluster-wide, but each node measures slightly different figures. Giving all nodes the
+ * first message of each such warning lets them merge.
+ * @param {Cluster} cluster
+ * @returns {Member[]}
+ */
+function withSharedQuotaWarnings({ nodes, quotas }) {
+  const shared = nodes.flatMap((node) => (node.answers ? node.warnings : []))
+    .filter(({ name }) => quotas.some((quota) => name === quota.name || name.startsWith(`${quota.name}_`)));
+  return nodes.map((node) => (node.answers
+    ? { ...node, warnings: node.warnings.map((own) => shared.find(({ name }) => name === own.name) ?? own) }
+    : node));
 }
 
 /**

@@ -19,7 +19,7 @@ export const lists = /** @type {const} */ ([
   { id: "released", label: "Failing", about: "These wait for another delivery, after a failed attempt or an operator's retry." },
   { id: "in_progress", label: "In progress", about: "A worker has started these. If its lease has expired, it may have crashed." },
   { id: "stopped", label: "Stopped", about: "An operator has stopped these. Workers hold them until you resolve or unstop them." },
-  { id: "dead_letters", label: "Dead letters", about: "These were rejected. They stay until they complete after a retry, or you discard them." },
+  { id: "dead_letters", label: "Dead letters", about: "These were rejected, or another message had their key. Open one to see its remedies." },
 ]);
 
 /** @type {Record<string, string>} */

@@ -1,0 +1,108 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/cli/localcluster"
+	"github.com/kvonce/kvonce/internal/testkit/clustertest"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
+)
+
+type printedFit struct {
+	Members []struct {
+		Memory  uint64 `json:"memory_bytes"`
+		Backups uint64 `json:"backup_bytes"`
+	}
+	RecordBytes       float64 `json:"record_bytes"`
+	Measured, Applied bool
+	Settings          map[string]uint64
+}
+
+func fitFor(t *testing.T, env []string, flags ...string) (f printedFit) {
+	r := kvclientWithEnv(env, "", append([]string{"capacity", "--json"}, flags...)...)
+	require.Equal(t, exitOK, r.code, r.stderr)
+	require.NoError(t, json.Unmarshal([]byte(r.stdout), &f))
+	return f
+}
+
+func TestCapacityMeasuresRecordsAndRaisesQuotas(t *testing.T) {
+	in := startIncident(t, fsm.FeatureLevel)
+	run := func(args ...string) result { return kvclientWithEnv(in.env, "", args...) }
+	require.Equal(t, exitOK, run("settings", "set", "inbox_records=2000", "inbox_bytes=8TiB", "inbox_entities=1500").code)
+	require.False(t, fitFor(t, in.env).Measured)
+
+	items := make([]client.BatchItem, minSample)
+	for i := range items {
+		items[i].Message = client.Message{Key: fmt.Sprintf("%0500d", i), Entity: fmt.Sprint(i), Sequence: 1}
+	}
+	for _, r := range in.client.Consumer("orders").ProcessBatch(t.Context(), items) {
+		require.NoError(t, r.Err)
+	}
+	fit := fitFor(t, in.env)
+	require.True(t, fit.Measured)
+	require.InDelta(t, 820, fit.RecordBytes, 40)
+	require.Contains(t, run("capacity").stdout, "inbox_entities fills first")
+	require.Equal(t, exitLimit, run("capacity", "--apply", "--rate=1M/s").code)
+	require.Equal(t, exitLimit, run("capacity", "--apply", "--http-rate=1M/s").code)
+	require.Regexp(t, `\ninbox_records +2000 `, run("settings").stdout)
+
+	fit = fitFor(t, in.env, "--apply")
+	require.True(t, fit.Applied)
+	settings := run("settings").stdout
+	for _, name := range []string{"inbox_records", "inbox_entities"} {
+		require.Greater(t, fit.Settings[name], uint64(2000))
+		require.Regexp(t, fmt.Sprintf(`\n%s +%d `, name, fit.Settings[name]), settings)
+	}
+	require.Regexp(t, fmt.Sprintf(`\ninbox_bytes +%d `, uint64(8<<40)), settings)
+}
+
+func TestCapacityReadsLimitsAndRequiresPermissionsAndEveryMember(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	dir := t.TempDir()
+	c := clustertest.Start(t, localcluster.Config{DataDir: filepath.Join(dir, "data"), Env: []string{"GOMEMLIMIT=600MiB"},
+		Flags:     append(clustertest.Steady(), "--setting=inbox_records=1000"),
+		NodeFlags: map[string][]string{"n2": {"--backup-dir=" + filepath.Join(dir, "backups"), "--backup-keep=1"}}})
+	env := []string{"KVCLIENT_ENDPOINTS=" + strings.Join(c.Endpoints(), ","), "KVCLIENT_TIMEOUT=1m"}
+	token := filepath.Join(dir, "root.token")
+	r := kvclientWithEnv(env, "", "auth", "enable", "--save-token", token)
+	require.Equal(t, exitOK, r.code, r.stderr)
+	require.Equal(t, exitNotAllowed, kvclientWithEnv(env, "", "capacity", "--apply").code)
+
+	env = append(env, "KVCLIENT_TOKEN_FILE="+token)
+	fit := fitFor(t, env)
+	require.EqualValues(t, 600<<20, fit.Members[0].Memory)
+	require.Zero(t, fit.Members[0].Backups)
+	require.NotZero(t, fit.Members[1].Backups)
+
+	monitor := filepath.Join(dir, "monitor.token")
+	for _, command := range []string{"role set watch --monitor", "user set m watch", "token create m --save-token " + monitor} {
+		require.Equal(t, exitOK, kvclientWithEnv(env, "", strings.Fields(command)...).code, command)
+	}
+	require.Eventually(t, func() bool { // a follower may not know the token yet
+		return kvclientWithEnv(env, "", "capacity", "--token-file", monitor).code == exitOK
+	}, clustertest.ReadyTimeout, 50*time.Millisecond)
+	require.Equal(t, exitNotAllowed, kvclientWithEnv(env, "", "capacity", "--apply", "--token-file", monitor).code)
+
+	leader, _, err := c.Leader(t.Context())
+	require.NoError(t, err)
+	follower := c.Node("n1")
+	if leader == follower {
+		follower = c.Node("n2")
+	}
+	_, err = follower.Kill(t.Context())
+	require.NoError(t, err)
+	r = kvclientWithEnv(env, "", "capacity", "--apply")
+	require.Equal(t, exitDegraded, r.code, r.stderr)
+	require.Contains(t, r.stderr, follower.ID()+" is unreachable")
+	require.Regexp(t, `\ninbox_records +1000 `, kvclientWithEnv(env, "", "settings").stdout)
+}

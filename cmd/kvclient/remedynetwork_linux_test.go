@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -36,6 +36,7 @@ func TestConnectionRemedies(t *testing.T) {
 			h.responds(http.StatusOK, "v", http.MethodGet, "/v1/kv/k", "")
 		},
 		"unreachable advertised address": testUnreachableClientAddress,
+		"tunnel":                         testTunnel,
 		"connection limit":               testConnectionLimit,
 		"foreign host": func(_ *testing.T, s *site) {
 			h := s.cluster(1, "")[0]
@@ -61,16 +62,39 @@ func testUnreachableClientAddress(t *testing.T, s *site) {
 	for _, h := range hosts {
 		h.start("--advertise-client=" + unreachable)
 	}
-	require.Eventually(t, func() bool {
-		// Only the follower sends the client elsewhere.
-		return strings.Contains(s.try("put k v --timeout 1s --endpoints "+hosts[0].client).stderr+
-			s.try("put k v --timeout 1s --endpoints "+hosts[1].client).stderr, unreachable)
-	}, clustertest.ReadyTimeout, 50*time.Millisecond)
+	for _, h := range hosts {
+		s.works("put k v --endpoints " + h.client)
+		require.Contains(t, s.works("status --endpoints "+h.client), s.documented("is not reachable from here")+" at "+unreachable)
+	}
 	for _, h := range hosts {
 		h.start("--advertise-client=" + h.client)
 	}
+	s.eventually(func(t *assert.CollectT) {
+		r := s.try("status --endpoints " + hosts[0].client)
+		require.Equal(t, exitOK, r.code, r.stderr)
+		require.NotContains(t, r.stdout, "is not reachable from here")
+	})
+}
+
+// testTunnel reaches a cluster whose advertised address belongs to another cluster.
+func testTunnel(t *testing.T, s *site) {
+	other := &site{t: t, dir: clustertest.TempDir(t), lastPort: s.lastPort}
+	foreign := other.cluster(1, "")[0]
+	other.works("put app/k other")
+	hosts := s.founders(2)
 	for _, h := range hosts {
-		s.works("put k v --endpoints " + h.client)
+		h.start("--advertise-client=" + foreign.client)
+	}
+	for _, h := range hosts {
+		s.endpoints = []string{h.client}
+		s.works("put app/k own")
+		s.works("delete --prefix app/")
+		require.Equal(t, "other", other.works("get app/k"))
+		require.Contains(t, s.works("status"), "its status came through "+h.client)
+		require.Contains(t, s.works("member list"), hosts[1].raft)
+		for _, next := range hosts {
+			require.Equal(t, next.id+"\n", s.works("member transfer-leader --to "+next.id))
+		}
 	}
 }
 

@@ -145,3 +145,27 @@ func TestLeaderChangeCancelsWaitForConnection(t *testing.T) {
 		require.NoError(t, c.Close())
 	})
 }
+
+// foreignNode reports the status of a caught-up node in another cluster.
+type foreignNode struct {
+	kvoncev1.UnimplementedClusterServer
+}
+
+func (foreignNode) Status(context.Context, *kvoncev1.StatusRequest) (*kvoncev1.StatusResponse, error) {
+	return &kvoncev1.StatusResponse{Incarnation: []byte("another  cluster"), AppliedIndex: 1 << 40}, nil
+}
+
+// Otherwise a member that has not caught up could be promoted.
+func TestStatusAtAnAdvertisedAddressMustComeFromThisCluster(t *testing.T) {
+	port, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	server := grpc.NewServer()
+	kvoncev1.RegisterClusterServer(server, foreignNode{})
+	go func() { _ = server.Serve(port) }()
+	defer server.Stop()
+	r := newRemotes(nil, (&Config{DialMap: func(a string) string { return a }, Keys: &secure.Keys{}}).dialClientPort)
+	defer func() { require.NoError(t, r.Close()) }()
+	r.clusterID = func() []byte { return []byte("this one cluster") }
+	_, err = r.Status(t.Context(), port.Addr().String())
+	require.ErrorContains(t, err, "another cluster")
+}

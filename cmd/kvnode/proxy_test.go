@@ -81,22 +81,33 @@ func TestHAProxyExample(t *testing.T) {
 	proxy.awaitRoles(proxy.grpcAddress, "follower", "leader")
 	resume()
 
-	t.Log("replacing the leader under a client that uses only the leader's listener")
-	ctx, cancel := context.WithTimeout(t.Context(), 2*clustertest.ReadyTimeout)
-	defer cancel()
-	c, err := client.Open(ctx, client.WithPinnedEndpoints(proxy.leaderAddress))
-	require.NoError(t, err)
-	_, err = c.Put(ctx, "before", nil)
-	require.NoError(t, err)
-	leader := clustertest.WaitReady(t, cluster)
-	require.NoError(t, leader.Pause(ctx))
-	_, err = c.Put(ctx, "after", nil)
-	require.NoError(t, err)
-	require.NoError(t, leader.Continue(ctx))
+	testWritesAcrossASuspendedLeader(t, cluster, proxy.leaderAddress, proxy.grpcAddress, proxy.grpcAddress)
 	proxy.awaitRoles(proxy.leaderAddress, "leader")
-	require.NoError(t, c.Close(ctx))
 
 	testWatch(t, cluster, proxy, http.StatusServiceUnavailable)
+}
+
+// testWritesAcrossASuspendedLeader runs one Go client for each address, which is all that it may use.
+func testWritesAcrossASuspendedLeader(t *testing.T, cluster *localcluster.Cluster, addresses ...string) {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*clustertest.ReadyTimeout)
+	defer cancel()
+	var clients []*client.Client
+	for _, address := range addresses {
+		c, err := client.Open(ctx, client.WithPinnedEndpoints(address))
+		require.NoError(t, err)
+		_, err = c.Put(ctx, "before", nil)
+		require.NoError(t, err)
+		clients = append(clients, c)
+	}
+	leader := clustertest.WaitReady(t, cluster)
+	require.NoError(t, leader.Pause(ctx))
+	for _, c := range clients {
+		_, err := c.Put(ctx, "after", nil)
+		require.NoError(t, err)
+		require.NoError(t, c.Close(ctx))
+	}
+	require.NoError(t, leader.Continue(ctx))
+	clustertest.WaitReady(t, cluster)
 }
 
 func requireProgram(t *testing.T, name string) {

@@ -75,6 +75,9 @@ type Proposal struct {
 	Messages int
 	// Cost is the result of CostOf for a proposal that has a command.
 	Cost time.Duration
+	// Recheck, if set, is called just before the proposal enters the log, and its error rejects the
+	// proposal. Other callers may have overtaken it and changed what admitted it. It must not block.
+	Recheck func() error
 	// Reply is called exactly once, with the state machine's result or one of the errors above. For
 	// an upgrade or a tick it is called only on rejection. It must not block.
 	Reply func(fsm.Result, error)
@@ -179,13 +182,18 @@ func (p *proposer) propose(ctx context.Context, b *batch) {
 		p.release(b, notMeasured)
 		return
 	}
+	proposals := recheck(b.proposals)
+	if len(proposals) == 0 {
+		p.release(b, notMeasured)
+		return
+	}
 	wall, now := p.wall(ctx), p.now()
-	entry, order := buildEntry(b.proposals)
-	p.counts.proposals.Add(uint64(len(b.proposals)))
+	entry, order := buildEntry(proposals)
+	p.counts.proposals.Add(uint64(len(proposals)))
 	p.counts.entries.Add(1)
 	entry.Time, entry.Wall = p.clock.stamp(now), wall
 	p.begin(now)
-	endSpan := p.startSpan(b.proposals)
+	endSpan := p.startSpan(proposals)
 	f := p.log.Apply(entry.Encode(make([]byte, 0, b.size)), enqueueTimeout)
 	p.waiters.Go(func() {
 		took := p.await(ctx, f, order, now)
@@ -196,6 +204,28 @@ func (p *proposer) propose(ctx context.Context, b *batch) {
 		p.end(now)
 		p.release(b, took)
 	})
+}
+
+// recheck rejects the proposals that are no longer admissible, and returns the others. It does not
+// modify its argument.
+func recheck(batch []Proposal) []Proposal {
+	kept, copied := batch, false
+	for i := range batch {
+		var err error
+		if batch[i].Recheck != nil {
+			err = batch[i].Recheck()
+		}
+		switch {
+		case err != nil:
+			batch[i].Reply(fsm.Result{}, err)
+			if !copied {
+				kept, copied = slices.Clone(batch[:i]), true
+			}
+		case copied:
+			kept = append(kept, batch[i])
+		}
+	}
+	return kept
 }
 
 // release makes room for the next entry.

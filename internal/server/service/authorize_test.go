@@ -376,3 +376,28 @@ func TestUserLookupReturnsOnlyAuthenticatedUsers(t *testing.T) {
 		require.Empty(t, l.Service.UserOf(chief), "without authentication, any caller could create users")
 	})
 }
+
+// The revocation overtakes the backlog of the user whom it revokes.
+func TestNoQueuedWriteRunsAfterARevocationWasAcknowledged(t *testing.T) {
+	Replay(t, 1, func(m *Node) { Slowly(m); m.Tuning.BatchRequests = 2 }, func(t *testing.T, c *Cluster) {
+		l := enableAuth(t, c)
+		writer, chief := transport.Caller{Claim: bearer("writer"), Session: 1}, transport.Caller{Claim: bearer("chief"), Session: 2}
+		const backlog = 100
+		responses := make(chan *kvoncev1.Response, backlog)
+		for range backlog {
+			l.Service.Do(writer, Put("a/k", "writer"), func(r *kvoncev1.Response) { responses <- r })
+		}
+		revoke := &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_RemoveUser{RemoveUser: "writer"}}
+		requireResponse(t, kvoncev1.Code_OK, kvoncev1.Outcome_APPLIED, l.Do(chief, changes(revoke)))
+		repair, denied := l.Do(chief, Put("a/k", "chief")), 0
+		for range backlog {
+			if r := <-responses; r.GetCode() == kvoncev1.Code_OK {
+				require.Less(t, r.GetIndex(), repair.GetIndex())
+			} else {
+				requireResponse(t, kvoncev1.Code_UNAUTHENTICATED, kvoncev1.Outcome_REFUSED, r)
+				denied++
+			}
+		}
+		require.NotZero(t, denied)
+	})
+}

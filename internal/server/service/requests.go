@@ -160,6 +160,7 @@ func (q *requestHandler) write(c transport.Caller, r *kvoncev1.Request, reply fu
 	if q.replayStored(c, w.GetSequence(), salt, command, progress, reply) {
 		return nil
 	}
+	recheck := q.reauthorization(c.Claim, &decoded)
 	reply, err = q.admitExclusively(c.Claim, &decoded, reply)
 	if err != nil && !isDeniedBatch(&decoded, err) {
 		return err
@@ -171,7 +172,7 @@ func (q *requestHandler) write(c transport.Caller, r *kvoncev1.Request, reply fu
 		// may have been stale.
 		Client: c.ClientID, Verifier: q.verifier(c), Size: len(command) + 64, Messages: len(decoded.Calls),
 		Request: &fsm.Request{Seq: w.GetSequence(), Progress: progress, Salt: salt, Command: command},
-		Reply:   q.onResult(c.Claim, reply), Trace: r.GetTrace(),
+		Reply:   q.onResult(c.Claim, reply), Trace: r.GetTrace(), Recheck: recheck,
 	}
 	if err != nil {
 		q.rejectByCancelling(responseToError(err), p, reply)
@@ -328,6 +329,7 @@ func (q *requestHandler) unregistered(c transport.Caller, r *kvoncev1.Request, r
 func (q *requestHandler) proposeUnregistered(
 	caller transport.Caller, c *fsm.Command, trace []byte, reply func(*kvoncev1.Response),
 ) error {
+	recheck := q.reauthorization(caller.Claim, c)
 	command, err := encodeWithinLimit(c)
 	if err == nil {
 		reply, err = q.admitExclusively(caller.Claim, c, reply)
@@ -339,7 +341,7 @@ func (q *requestHandler) proposeUnregistered(
 	q.proposeIfSpace(c, replica.Proposal{
 		Caller: q.queuedAs(caller), Cost: replica.CostOf(c, q.replica.View()),
 		Item: &fsm.Item{Kind: fsm.ItemUnregistered, Command: command}, Size: len(command) + 16, Messages: len(c.Calls),
-		Reply: q.onResult(recipientOf(caller.Claim, c), reply), Trace: trace,
+		Reply: q.onResult(recipientOf(caller.Claim, c), reply), Trace: trace, Recheck: recheck,
 	}, reply)
 	return nil
 }

@@ -75,16 +75,20 @@ func (c *Client) Settings(ctx context.Context) ([]*kvoncev1.SettingInfo, error) 
 // TransferLeader transfers leadership to the voter with the given id, or to the most up-to-date
 // voter if id is empty. It returns the new leader as reported by the old leader.
 func (c *Client) TransferLeader(ctx context.Context, id string) (*kvoncev1.Leader, error) {
-	conn, err := c.dialLeader(ctx)
-	if err != nil {
-		return nil, err
+	for attempt := 0; ; attempt++ {
+		conn, err := c.dialLeader(ctx, attempt)
+		if err != nil {
+			return nil, err
+		}
+		r, err := kvoncev1.NewClusterClient(conn).TransferLeader(ctx, &kvoncev1.TransferLeaderRequest{NodeId: id, Forward: true})
+		_ = conn.Close() // a close error is irrelevant here
+		switch {
+		case err == nil:
+			return r.GetLeader(), nil
+		case attempt > 0 || status.Code(err) != codes.FailedPrecondition:
+			return nil, changeError(ctx, "transfer leader", err, !provesNoEffect(status.Code(err)))
+		}
 	}
-	defer conn.Close()
-	r, err := kvoncev1.NewClusterClient(conn).TransferLeader(ctx, &kvoncev1.TransferLeaderRequest{NodeId: id, Forward: true})
-	if err != nil {
-		return nil, changeError(ctx, "transfer leader", err, !provesNoEffect(status.Code(err)))
-	}
-	return r.GetLeader(), nil
 }
 
 // AddMember adds a node to the cluster as a non-voter. The node must have been started with --join,
@@ -131,7 +135,7 @@ func (c *Client) RemoveMember(ctx context.Context, id string) error {
 func (c *Client) changeMembers(ctx context.Context, op string, change func(context.Context, kvoncev1.ClusterClient) error) error {
 	sent := false
 	for n := 0; ; n++ {
-		conn, err := c.dialLeader(ctx)
+		conn, err := c.dialLeader(ctx, n)
 		if err != nil {
 			return changeError(ctx, op, err, sent)
 		}
@@ -196,13 +200,18 @@ func (c *Client) findLeader(ctx context.Context) (leaderRoute, error) {
 	})
 }
 
-// dialLeader connects to the leader, or else to the node that named it, which forwards changes.
-func (c *Client) dialLeader(ctx context.Context) (*grpc.ClientConn, error) {
+// dialLeader connects to the leader, or else to the node that named it, which forwards changes. Every
+// second attempt waits longer for the leader, in case it is distant and that node too old to forward.
+func (c *Client) dialLeader(ctx context.Context, attempt int) (*grpc.ClientConn, error) {
 	route, err := c.findLeader(ctx)
 	if err != nil {
 		return nil, err
 	}
-	direct, cancel := context.WithTimeout(ctx, queryTimeout)
+	patience := c.config.timing.redirect
+	if attempt%2 == 1 {
+		patience = queryTimeout
+	}
+	direct, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	conn, err := c.dialMemberOf(direct, route.address, route.cluster)
 	if err != nil {

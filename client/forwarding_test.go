@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"sync"
 	"testing"
 	"time"
@@ -33,7 +34,7 @@ func TestOneFollowerServesAClient(t *testing.T) {
 				require.NoError(t, lock.Unlock(testCtx(t)), "forwarded keepalives must keep the lock")
 
 				third := cluster.Others(leader)[1]
-				next, err := c.TransferLeader(testCtx(t), third.ID)
+				next, err := c.TransferLeader(within(t, time.Second), third.ID)
 				require.NoError(t, err)
 				require.Equal(t, third.ID, next.GetNodeId())
 				require.NoError(t, c.RemoveMember(testCtx(t), leader.ID))
@@ -150,4 +151,29 @@ func TestNodeWithoutForwardingIsNotAskedToForward(t *testing.T) {
 	_, err := c.Put(within(t, 100*time.Millisecond), "k", nil)
 	require.Error(t, err)
 	require.Empty(t, f.requests((*kvoncev1.Request).GetForward))
+}
+
+func TestLocalReadsDoNotKeepAClientOnAnIsolatedFollower(t *testing.T) {
+	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+		followers := cluster.Others(cluster.Leader())
+		n.route(tunnel, followers[0])
+		c := n.open(WithPinnedEndpoints(tunnel))
+		_, err := c.Put(testCtx(t), "k", nil)
+		require.NoError(t, err)
+		n.route(tunnel, followers[1])
+		cluster.Isolate(followers[0])
+		require.Eventually(t, func() bool { return followers[0].Replica.Leader() == nil }, time.Minute, time.Millisecond)
+
+		var reader sync.WaitGroup
+		defer reader.Wait()
+		reading, stop := context.WithCancel(t.Context())
+		defer stop()
+		reader.Go(func() {
+			for ; reading.Err() == nil; time.Sleep(20 * time.Millisecond) {
+				_, _ = c.Get(reading, "k", Serializable()) // only the write matters
+			}
+		})
+		_, err = c.Put(within(t, 5*time.Second), "k", nil)
+		require.NoError(t, err)
+	})
 }

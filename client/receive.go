@@ -17,7 +17,7 @@ func (e *engine) receive(s *stream, r *kvoncev1.Response, now time.Time) {
 	s.term = max(s.term, r.GetTerm())
 	s.checkAuth(f.call, r)
 	e.checkCode(r)
-	e.checkNode(s, r, now)
+	e.checkNode(s, f.kind, r, now)
 	e.updateIdentity(s, f, r)
 	switch f.kind {
 	case kindTouch:
@@ -74,7 +74,7 @@ func (s *stream) awaitToken(r *kvoncev1.Response) responseClass {
 }
 
 // checkNode retires the stream if a response shows that the client should switch to another node.
-func (e *engine) checkNode(s *stream, r *kvoncev1.Response, now time.Time) {
+func (e *engine) checkNode(s *stream, k kind, r *kvoncev1.Response, now time.Time) {
 	switch r.GetCode() {
 	case kvoncev1.Code_NOT_LEADER:
 		addr := s.redirect(r.GetLeader())
@@ -91,7 +91,10 @@ func (e *engine) checkNode(s *stream, r *kvoncev1.Response, now time.Time) {
 		e.leave(s, now)
 	default:
 		if r.GetOutcome() != kvoncev1.Outcome_REFUSED {
-			e.reconnects, s.leaderlessSince = 0, time.Time{}
+			e.reconnects = 0
+			if k != kindRead { // A node that cannot serve writes may still serve reads.
+				s.leaderlessSince = time.Time{}
+			}
 		}
 	}
 }

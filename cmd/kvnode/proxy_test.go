@@ -124,6 +124,7 @@ func testSlowAndFailedRequests(t *testing.T, start func(*testing.T, []nodeAddres
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/v1/kv/slow":
+			unready.Store(true)         // as in an election, which must not end the request
 			time.Sleep(2 * time.Second) // longer than any timeout of a health check
 		case "/v1/kv/lost":
 			arrivals.Add(1)
@@ -148,7 +149,6 @@ func testSlowAndFailedRequests(t *testing.T, start func(*testing.T, []nodeAddres
 	}
 	require.Equal(t, http.StatusOK, proxy.status("PUT", "/v1/kv/slow", ""))
 
-	unready.Store(true)
 	for deadline := time.Now().Add(1500 * time.Millisecond); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
 		proxy.put("without-a-ready-node")
 	}

@@ -22,6 +22,13 @@ func (a *app) sizeCluster(ctx context.Context, f *workloadFlags, apply bool) err
 		return err
 	}
 	err := a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
+		if apply {
+			// Settings come from the connected node's local state. A linearizable read brings that up to
+			// date, so that an outdated value cannot make a lower quota look like a raise.
+			if _, err := c.Inbox().Stats(ctx); err != nil {
+				return err
+			}
+		}
 		s, err := surveyCluster(ctx, c, a.endpoints)
 		if err != nil {
 			return err

@@ -67,3 +67,18 @@ func TestSettingThatAwaitsAFeatureLevelIsNotIgnored(t *testing.T) {
 	cluster.Level = fsm.FeatureLevel
 	require.Len(t, cluster.ignored(configured), 1)
 }
+
+// The install guide raises the quotas that the shipped configuration file has set.
+func TestSettingThatTheClusterChangedLaterIsNotIgnored(t *testing.T) {
+	configured := []fsm.Change{{Setting: fsm.InboxRecords, Value: 1000}}
+	born := clusterSettings{Level: fsm.FeatureLevel, Values: map[string]uint64{"inbox_records": 1000}}
+	born.adopt(configured, clusterSettings{})
+	raised := clusterSettings{Level: fsm.FeatureLevel, Values: map[string]uint64{"inbox_records": 5000}}
+	require.Len(t, raised.ignored(configured), 1)
+	raised.adopt(configured, born)
+	require.Empty(t, raised.ignored(configured))
+
+	edited := []fsm.Change{{Setting: fsm.InboxRecords, Value: 2000}}
+	raised.adopt(edited, raised)
+	require.Len(t, raised.ignored(edited), 1)
+}

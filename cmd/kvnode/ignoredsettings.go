@@ -24,17 +24,34 @@ const settingsFile = "cluster-settings.json"
 type clusterSettings struct {
 	Level  uint64            `json:"feature_level"`
 	Values map[string]uint64 `json:"settings"`
+	// Adopted holds the configured values that the cluster has had at some time.
+	Adopted map[string]uint64 `json:"adopted"`
+}
+
+// adopt notes which configured values are in effect, or were in an earlier record.
+func (c *clusterSettings) adopt(configured []fsm.Change, earlier clusterSettings) {
+	c.Adopted = map[string]uint64{}
+	for _, want := range configured {
+		name := fsm.SettingInfos()[want.Setting].Name
+		if value, ok := earlier.Adopted[name]; ok && value == want.Value || c.Values[name] == want.Value {
+			c.Adopted[name] = want.Value
+		}
+	}
 }
 
 // ignored describes each configured setting that has another value in the cluster. It leaves out
-// those that the cluster will still adopt when its feature level rises.
+// those that the cluster will still adopt when its feature level rises, and those that an operator
+// has changed since they took effect.
 func (c clusterSettings) ignored(configured []fsm.Change) (messages []string) {
 	for _, want := range configured {
 		name, set := fsm.SettingInfos()[want.Setting].Name, fsm.Command{Changes: []fsm.Change{{Setting: want.Setting}}}
 		value, known := c.Values[name]
+		if adopted, ok := c.Adopted[name]; ok && adopted == want.Value {
+			continue
+		}
 		if known && set.Level() <= c.Level && value != min(want.Value, want.Setting.MaxAt(c.Level)) {
 			messages = append(messages, fmt.Sprintf("setting %[1]s=%[2]d is ignored, because the cluster already has %[1]s=%[3]d; "+
-				"run 'kvclient settings set %[1]s=%[2]d', or update this node's configuration", name, want.Value, value))
+				"remove it from this node's configuration, or apply it with 'kvclient settings set %[1]s=%[2]d'", name, want.Value, value))
 		}
 	}
 	return messages
@@ -66,6 +83,8 @@ func (o *nodeOptions) startRecordingSettings(ctx context.Context, s *service.Ser
 func (o *nodeOptions) recordSettings(ctx context.Context, s *service.Service) {
 	path := filepath.Join(o.config.DataDir, settingsFile)
 	recorded, _ := os.ReadFile(path)
+	var last clusterSettings
+	_ = json.Unmarshal(recorded, &last) // an unreadable record counts as empty
 	for reported := false; ; {
 		select {
 		case <-time.After(time.Second):
@@ -76,6 +95,8 @@ func (o *nodeOptions) recordSettings(ctx context.Context, s *service.Service) {
 			continue
 		}
 		current := settingsIn(s.Stats())
+		current.adopt(o.changes, last)
+		last = current
 		if !reported {
 			o.logWarnings(current.ignored(o.changes))
 			reported = true

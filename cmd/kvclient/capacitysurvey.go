@@ -86,8 +86,8 @@ func memberStatuses(all []nodeStatus) (statuses []*kvoncev1.StatusResponse, _ er
 	for _, m := range membersOf(all) {
 		i := slices.IndexFunc(all, func(s nodeStatus) bool { return s.err == nil && s.id == m.GetId() })
 		if i < 0 {
-			return nil, cannotSize(codeDegraded, "%s is unreachable at %q, and it may be the smallest member",
-				m.GetId(), m.GetClientAddress())
+			return nil, cannotSize(codeDegraded, "%s is unreachable at %q, and it may be the smallest member%s",
+				m.GetId(), m.GetClientAddress(), whyNotThroughAnother(all, m.GetId()))
 		}
 		statuses = append(statuses, all[i].response)
 	}
@@ -95,6 +95,15 @@ func memberStatuses(all []nodeStatus) (statuses []*kvoncev1.StatusResponse, _ er
 		return nil, cannotSize(client.CodeUnavailable, "no member is reachable")
 	}
 	return statuses, nil
+}
+
+func whyNotThroughAnother(all []nodeStatus, id string) string {
+	for _, s := range all {
+		if s.id == id && s.viaErr != nil {
+			return " (" + errorMessage(s.viaErr) + ")"
+		}
+	}
+	return ""
 }
 
 func checkSizes(statuses []*kvoncev1.StatusResponse) error {

@@ -25,6 +25,8 @@ type nodeStatus struct {
 	via      string
 	response *kvoncev1.StatusResponse
 	err      error
+	// viaErr is why no other node could fetch the status either.
+	viaErr error
 	// foreign reports that another cluster responded at the member's advertised address.
 	foreign bool
 }
@@ -97,7 +99,7 @@ func (m otherMember) query(ctx context.Context, c *client.Client) nodeStatus {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	r, err := c.MemberStatus(ctx, m.namedBy.endpoint, m.id)
-	if err != nil || !m.inCluster(r) {
+	if s.viaErr = err; err != nil || !m.inCluster(r) {
 		return s
 	}
 	return nodeStatus{endpoint: m.address, id: m.id, via: m.namedBy.endpoint, response: r}

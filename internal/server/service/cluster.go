@@ -60,6 +60,11 @@ func (s *Service) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvonce
 		reply(responseToError(replica.ErrNotReady))
 		return
 	}
+	reply, err := q.reserveResult(c, r.GetUnregistered(), reply)
+	if err != nil {
+		reply(q.rejection(err))
+		return
+	}
 	q.doOrForward(c, r, reply)
 }
 

@@ -39,6 +39,22 @@ func Ready(checks []Check) bool {
 	return !slices.ContainsFunc(checks, func(c Check) bool { return !c.OK })
 }
 
+// unreachableLeader is a leader that this node cannot call, and the explanation.
+type unreachableLeader struct{ id, why string }
+
+// LeaderUnreachable records why this node cannot call a leader. Pass an empty reason once it can.
+func (s *Service) LeaderUnreachable(id, why string) {
+	s.started.Load().unreachable.Store(&unreachableLeader{id, why})
+}
+
+// leaderKnownCheck passes if the node is the leader or can forward requests to it.
+func (q *requestHandler) leaderKnownCheck(leader *kvoncev1.Leader) Check {
+	if u := q.unreachable.Load(); u != nil && u.why != "" && u.id == leader.GetNodeId() {
+		return Check{"leader", false, u.why}
+	}
+	return Check{"leader", leader.GetClientAddress() != "", cmp.Or(leader.GetNodeId(), q.whyLeaderless(), "none")}
+}
+
 func (q *requestHandler) checks(caughtUp bool, leader *kvoncev1.Leader) []Check {
 	view := q.replica.View()
 	started := Check{"started", true, "Raft is running"}
@@ -61,8 +77,7 @@ func (q *requestHandler) checks(caughtUp bool, leader *kvoncev1.Leader) []Check 
 		started,
 		loop,
 		{"genesis", view.Established(), "cluster initialization entry"},
-		// Followers need the leader's address to forward requests.
-		{"leader", leader.GetClientAddress() != "", cmp.Or(leader.GetNodeId(), q.whyLeaderless(), "none")},
+		q.leaderKnownCheck(leader),
 		applied,
 		level,
 		q.disks.filesCheck(),

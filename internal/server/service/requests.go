@@ -37,7 +37,8 @@ type requestHandler struct {
 	duplicates atomic.Uint64
 	// leaderless holds the reason why this node does not know of a leader. It is nil or empty if
 	// the reason is unknown.
-	leaderless atomic.Pointer[string]
+	leaderless  atomic.Pointer[string]
+	unreachable atomic.Pointer[unreachableLeader]
 	// delivered counts inbox results by status.
 	delivered     deliveryCounters
 	consumerCalls consumerCalls
@@ -47,6 +48,7 @@ type requestHandler struct {
 	keepsTLS      bool         // see Identity.KeepsTLS
 	budgets       *budget.Node
 	leaderLink    leaderLink
+	results       resultWindows
 	sharedFrames  sharedFrames
 	removing      atomic.Bool // see admitExclusively
 	disks         *diskMonitor

@@ -1,0 +1,106 @@
+package service
+
+import (
+	"sync"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+const (
+	// resultWindowBytes limits the expected size of the results that one session waits for. A burst of
+	// small requests could otherwise produce results faster than any client reads them. That would close
+	// the session with unknown outcomes, and fill the stream that forwarded clients share.
+	resultWindowBytes = 16 << 20
+	// smallResultBytes is not counted, because the limit on a session's requests bounds the total.
+	smallResultBytes = 8 << 10
+)
+
+var errTooManyResults = &busyError{"large results in flight"}
+
+// resultWindows holds the expected result bytes by session. The zero value is ready to use.
+type resultWindows struct {
+	mu       sync.Mutex
+	expected map[uint64]int
+}
+
+// take reserves space in a session's window. A session's only request always fits.
+func (w *resultWindows) take(session uint64, size int) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if used := w.expected[session]; used > 0 && used+size > resultWindowBytes {
+		return false
+	}
+	if w.expected == nil {
+		w.expected = map[uint64]int{}
+	}
+	w.expected[session] += size
+	return true
+}
+
+func (w *resultWindows) give(session uint64, size int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.expected[session] -= size; w.expected[session] == 0 {
+		delete(w.expected, session)
+	}
+}
+
+// reserveResult counts an unregistered command against its session's window until the returned reply
+// function is called. The quota for stored responses does the same for registered writes.
+func (q *requestHandler) reserveResult(
+	c transport.Caller, m *kvoncev1.Command, reply func(*kvoncev1.Response),
+) (func(*kvoncev1.Response), error) {
+	if m == nil || c.Session == 0 {
+		return reply, nil
+	}
+	view := q.replica.View()
+	// Only a known user can make the node scan ranges.
+	size := expectedResult(view, m, func() bool { return authorize(view, c.Claim) == nil })
+	switch {
+	case size <= smallResultBytes:
+		return reply, nil
+	case !q.results.take(c.Session, size):
+		return reply, errTooManyResults
+	}
+	return func(out *kvoncev1.Response) { q.results.give(c.Session, size); reply(out) }, nil
+}
+
+// expectedResult returns the size of the values that a command would return in the given state.
+func expectedResult(view *fsm.State, m *kvoncev1.Command, mayScan func() bool) int {
+	size := previousSize(view, m.GetPut(), m.GetDelete())
+	for _, txn := range [...]*kvoncev1.Txn{m.GetTxn(), m.GetInbox().GetProcess().GetTxn(), m.GetInbox().GetComplete().GetTxn()} {
+		size += max(resultOfOps(view, txn.GetThenOps(), mayScan), resultOfOps(view, txn.GetElseOps(), mayScan))
+	}
+	return size
+}
+
+func resultOfOps(view *fsm.State, ops []*kvoncev1.Op, mayScan func() bool) (size int) {
+	for _, op := range ops {
+		switch r := op.GetRange(); {
+		case size > resultWindowBytes:
+			return size
+		case op.GetGet() != nil:
+			size += view.ValueSize(op.GetGet().GetKey())
+		case r == nil:
+			size += previousSize(view, op.GetPut(), op.GetDelete())
+		case mayScan():
+			page, _ := view.ReadRange(r.GetStart(), r.GetEnd(), r.GetLimit(), r.GetKeysOnly())
+			for i := range page {
+				size += len(page[i].Key) + len(page[i].Value)
+			}
+		}
+	}
+	return size
+}
+
+func previousSize(view *fsm.State, put *kvoncev1.Put, del *kvoncev1.Delete) int {
+	switch {
+	case put.GetReturnPrevious():
+		return view.ValueSize(put.GetKey())
+	case del.GetReturnPrevious():
+		return view.ValueSize(del.GetKey())
+	}
+	return 0
+}

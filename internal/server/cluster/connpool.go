@@ -117,8 +117,17 @@ func (c *connPool) ready(ctx context.Context, target string) (*pooledConn, error
 	case waiting.Err() != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return nil, fmt.Errorf("%w: the leader changed", replica.ErrNotReady)
 	}
-	return nil, fmt.Errorf("%w: no connection to the leader (%s); check that its advertised address is reachable", replica.ErrNotReady, target)
+	return nil, &noConnectionError{target}
 }
+
+// noConnectionError is a [replica.ErrNotReady] for a leader that is known, but unreachable.
+type noConnectionError struct{ target string }
+
+func (e *noConnectionError) Error() string {
+	return fmt.Sprintf("no connection to the leader (%s); check that its advertised address is reachable", e.target)
+}
+
+func (*noConnectionError) Unwrap() error { return replica.ErrNotReady }
 
 // waitConnected reports whether conn becomes ready within connectTimeout.
 func waitConnected(ctx context.Context, conn *grpc.ClientConn) bool {

@@ -100,6 +100,7 @@ func (r *running) run(ctx context.Context) error {
 	r.wg.Go(func() { r.peers.PersistIdentity(alive, k) })
 	r.wg.Go(func() { r.enforceTLS(alive, r.peers.Layer.Recheck) })
 	r.wg.Go(func() { r.peers.WatchLeader(alive, k, r.service.Leaderless) })
+	r.wg.Go(func() { r.peers.WatchLeaderAccess(ctx, k, r.service.LeaderUnreachable) })
 	r.wg.Go(func() { r.peers.WatchSplit(ctx, k, func(alarm string) { r.conflict.Store(&alarm) }) })
 	r.wg.Go(func() { r.watchHealth(ctx, r.server.SetServing) })
 	r.wg.Go(func() { r.runBackups(ctx) })

@@ -78,7 +78,7 @@ func (q *requestHandler) forwardInOrder(leader string, c transport.Caller, r *kv
 // forwardingError converts the error of a link. Only a request that was never sent is refused.
 func forwardingError(err error) error {
 	switch {
-	case !errors.Is(err, forwarding.ErrNotSent):
+	case !errors.Is(err, forwarding.ErrNotSent), errors.Is(err, replica.ErrNotReady):
 		return err
 	case errors.Is(err, forwarding.ErrTooLarge):
 		return replica.ErrTooLarge

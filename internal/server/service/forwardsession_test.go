@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/codes"
@@ -104,5 +105,18 @@ func TestForwardedRequestTakesNoSecondHop(t *testing.T) {
 		transfer := &kvoncev1.ClusterChange{Incarnation: id[:], TransferLeader: &kvoncev1.TransferLeaderRequest{Forward: true}}
 		_, err := peer.(kvoncev1.ForwardingServer).Change(t.Context(), transfer)
 		require.Equal(t, codes.FailedPrecondition, status.Code(err))
+	})
+}
+
+func TestFollowerThatCannotCallItsLeaderIsNotReady(t *testing.T) {
+	Replay(t, 2, nil, func(t *testing.T, c *Cluster) {
+		leader := c.Leader()
+		c.Rise()
+		follower := c.Others(leader)[0].Service
+		require.Eventually(t, func() bool { return service.Ready(follower.Checks()) }, time.Minute, time.Millisecond)
+		follower.LeaderUnreachable(leader.ID, "blocked")
+		require.Contains(t, follower.Checks(), service.Check{Name: "leader", Detail: "blocked"})
+		follower.LeaderUnreachable("a former leader", "blocked")
+		require.True(t, service.Ready(follower.Checks()))
 	})
 }

@@ -155,7 +155,7 @@ func (k *connector) redirect(x *session) string {
 	k.c.mu.Lock()
 	defer k.c.mu.Unlock()
 	e := k.c.engine.endpoints
-	if addr == "" || e.inCooldown(addr, time.Now()) || !e.suggest(addr, x.welcome.GetIncarnation()) {
+	if !k.c.engine.worthTrying(x.stream, addr, time.Now()) || !e.suggest(addr, x.welcome.GetIncarnation()) {
 		return ""
 	}
 	e.hint = "" // Clear the hint, because the caller tries this address immediately.

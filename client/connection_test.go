@@ -212,6 +212,8 @@ func TestEndpointsAreOrderedByHintAndLastFailure(t *testing.T) {
 	require.Equal(t, []string{"a", "b", "c", "d"}, e.round(now), "a hint applies to one round only")
 	e.markFailed("a", now)
 	e.markUnusable("b", now.Add(time.Second))
+	require.Equal(t, []string{"c", "a", "b", "d"}, e.round(now), "an unproven address comes last")
+	e.referrals["d"] = referral{[]byte("cluster"), true}
 	require.Equal(t, []string{"c", "d", "a", "b"}, e.round(now), "recently unusable addresses come last")
 	require.True(t, e.suggest("a", []byte("cluster")))
 	require.Equal(t, []string{"c", "d", "a", "b"}, e.round(now.Add(hintCooldown/2)), "a hint for an address that just failed is ignored")

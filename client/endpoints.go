@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 	"time"
 )
@@ -100,9 +101,22 @@ func (e *endpoints) inCooldown(addr string, now time.Time) bool {
 	return ok && now.Sub(t) < hintCooldown
 }
 
+// unproven reports whether addr was learned, and no node has been accepted there.
+func (e *endpoints) unproven(addr string) bool {
+	r, learned := e.referrals[addr]
+	return learned && !r.proven
+}
+
+// neverWorked reports whether addr is a learned address that has been tried, but only in vain.
+func (e *endpoints) neverWorked(addr string) bool {
+	_, failed := e.failures[addr]
+	return failed && e.unproven(addr)
+}
+
 // round returns the addresses to try, in order. The hint comes first, followed by the addresses
 // that have never been marked unusable. The rest follow in the order in which they were last
-// marked, oldest first. In a tie, configured addresses precede learned ones.
+// marked, oldest first. In a tie, configured addresses precede learned ones. Unproven addresses come
+// last, because a firewall may silently drop all of them.
 func (e *endpoints) round(now time.Time) []string {
 	addrs := slices.Concat(e.configured, e.learned)
 	slices.SortStableFunc(addrs, func(a, b string) int { return cmp.Compare(e.sortKey(a), e.sortKey(b)) })
@@ -115,8 +129,11 @@ func (e *endpoints) round(now time.Time) []string {
 }
 
 // sortKey returns the time at which addr was last marked unusable, in Unix nanoseconds, or 0 if it
-// has never been marked.
+// has never been marked. An unproven address has the highest key.
 func (e *endpoints) sortKey(addr string) int64 {
+	if e.unproven(addr) {
+		return math.MaxInt64
+	}
 	t, ok := e.lastUnusable[addr]
 	if !ok {
 		return 0

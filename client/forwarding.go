@@ -19,6 +19,12 @@ func (e *engine) startForwarding(s *stream, leader *kvoncev1.Leader) {
 		"leader", leader.GetNodeId(), "address", leader.GetClientAddress(), "node", s.node)
 }
 
+// worthTrying reports whether calls should wait for a connection to the leader's address, which may
+// be empty. If the stream's node forwards, an address that has never worked is left to leaderSearch.
+func (e *engine) worthTrying(s *stream, addr string, now time.Time) bool {
+	return addr != "" && !e.endpoints.inCooldown(addr, now) && !(s.forwards && e.endpoints.neverWorked(addr))
+}
+
 // responder returns the ID of the node that produced a response, which is the leader's if the
 // stream's node has only forwarded it.
 func (s *stream) responder(r *kvoncev1.Response) string {

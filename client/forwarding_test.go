@@ -177,3 +177,28 @@ func TestLocalReadsDoNotKeepAClientOnAnIsolatedFollower(t *testing.T) {
 		require.NoError(t, err)
 	})
 }
+
+func TestSilentLearnedAddressesDoNotDelayTheConfiguredOne(t *testing.T) {
+	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+		for _, m := range cluster.Nodes {
+			n.route(advertised(m), nil)
+		}
+		c := n.open(WithEndpoints(tunnel))
+		for i := range 9 {
+			leader, next := cluster.Leader(), cluster.Nodes[i%3]
+			if leader != next {
+				require.NoError(t, leader.TransferTo(testCtx(t), next.ID))
+			}
+			time.Sleep(2 * time.Second)
+			// The load balancer drops the connection, and passes the next one to a follower.
+			n.route(tunnel, cluster.Others(cluster.Leader())[0])
+			c.mu.Lock()
+			if c.session != nil {
+				c.session.cancel()
+			}
+			c.mu.Unlock()
+			_, err := c.Put(within(t, time.Second), "k", nil)
+			require.NoError(t, err, "round %d", i)
+		}
+	})
+}

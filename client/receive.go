@@ -79,7 +79,7 @@ func (e *engine) checkNode(s *stream, k kind, r *kvoncev1.Response, now time.Tim
 	case kvoncev1.Code_NOT_LEADER:
 		addr := s.redirect(r.GetLeader())
 		// If the stream is older than the cluster, a new handshake must first tell its ID.
-		if addr != "" && !e.endpoints.inCooldown(addr, now) && (e.incarnation == nil || e.endpoints.suggest(addr, e.incarnation)) {
+		if e.worthTrying(s, addr, now) && (e.incarnation == nil || e.endpoints.suggest(addr, e.incarnation)) {
 			e.leave(s, now)
 			return
 		}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -59,12 +60,15 @@ func TestConnectionRemedies(t *testing.T) {
 
 func testUnreachableClientAddress(t *testing.T, s *site) {
 	hosts, unreachable := s.founders(2), s.address()
+	silent, err := net.Listen("tcp", unreachable) // like a firewall that drops packets
+	require.NoError(t, err)
+	defer silent.Close()
 	for _, h := range hosts {
 		h.start("--advertise-client=" + unreachable)
 	}
 	for _, h := range hosts {
 		s.works("put k v --endpoints " + h.client)
-		require.Contains(t, s.works("status --endpoints "+h.client), s.documented("is not reachable from here")+" at "+unreachable)
+		require.Contains(t, s.works("status --timeout 2s --endpoints "+h.client), s.documented("is not reachable from here")+" at "+unreachable)
 	}
 	for _, h := range hosts {
 		h.start("--advertise-client=" + h.client)

@@ -13,8 +13,12 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// statusTimeout is the timeout for the status request to each node.
-const statusTimeout = 2 * time.Second
+const (
+	// statusTimeout is the timeout for the status request to each node.
+	statusTimeout = 2 * time.Second
+	// directPatience is how long a member's own address may take after another node has responded for it.
+	directPatience = 500 * time.Millisecond
+)
 
 var errForeignAddress = errors.New("its advertised address belongs to another cluster")
 
@@ -90,19 +94,32 @@ func otherMembers(endpoints []nodeStatus) (list []otherMember) {
 }
 
 // query fetches the member's status from its advertised address, or else through the node that
-// listed it.
+// listed it. It asks both at once, because a firewall may silently drop the direct request, and
+// statuses from different times would show a false lag.
 func (m otherMember) query(ctx context.Context, c *client.Client) nodeStatus {
-	s := m.queryDirectly(ctx, c)
-	if s.err == nil {
-		return s
-	}
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	r, err := c.MemberStatus(ctx, m.namedBy.endpoint, m.id)
-	if s.viaErr = err; err != nil || !m.inCluster(r) {
+	var (
+		fetched *kvoncev1.StatusResponse
+		err     error
+		fetch   sync.WaitGroup
+	)
+	fetch.Go(func() {
+		if fetched, err = c.MemberStatus(ctx, m.namedBy.endpoint, m.id); err == nil && m.inCluster(fetched) {
+			time.AfterFunc(directPatience, cancel)
+		}
+	})
+	s := m.queryDirectly(ctx, c)
+	if s.err == nil {
+		cancel()
+	}
+	if fetch.Wait(); s.err == nil {
 		return s
 	}
-	return nodeStatus{endpoint: m.address, id: m.id, via: m.namedBy.endpoint, response: r}
+	if s.viaErr = err; err != nil || !m.inCluster(fetched) {
+		return s
+	}
+	return nodeStatus{endpoint: m.address, id: m.id, via: m.namedBy.endpoint, response: fetched}
 }
 
 func (m otherMember) queryDirectly(ctx context.Context, c *client.Client) nodeStatus {

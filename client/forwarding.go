@@ -20,9 +20,11 @@ func (e *engine) startForwarding(s *stream, leader *kvoncev1.Leader) {
 }
 
 // worthTrying reports whether calls should wait for a connection to the leader's address, which may
-// be empty. If the stream's node forwards, an address that has never worked is left to leaderSearch.
+// be empty. If the stream's node forwards, an address that has never worked is left to leaderSearch,
+// unless the node keeps failing, as it does if the leader is too old to accept forwarded requests.
 func (e *engine) worthTrying(s *stream, addr string, now time.Time) bool {
-	return addr != "" && !e.endpoints.inCooldown(addr, now) && !(s.forwards && e.endpoints.neverWorked(addr))
+	failing := !s.leaderlessSince.IsZero() && now.Sub(s.leaderlessSince) > e.config.timing.leaderless
+	return addr != "" && !e.endpoints.inCooldown(addr, now) && (!s.forwards || failing || !e.endpoints.neverWorked(addr))
 }
 
 // responder returns the ID of the node that produced a response, which is the leader's if the

@@ -202,3 +202,16 @@ func TestSilentLearnedAddressesDoNotDelayTheConfiguredOne(t *testing.T) {
 		}
 	})
 }
+
+func TestClientReturnsToAnAddressThatFailedIfForwardingDoesNotWork(t *testing.T) {
+	f := newFakeCluster(t, 2)
+	f.nodes[0].offersForwarding = true
+	f.setLeader("n2")
+	f.nodes[1].stop()
+	c := f.open(WithEndpoints(f.nodes[0].addr), func(c *config) { c.timing.check = time.Hour }) // no search in the background
+	_, err := c.Put(within(t, 200*time.Millisecond), "k", nil)
+	require.Error(t, err)
+	f.nodes[1].start()
+	_, err = c.Put(testCtx(t), "k", nil)
+	require.NoError(t, err)
+}

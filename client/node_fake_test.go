@@ -73,6 +73,8 @@ type seenRequest struct {
 
 // fakeNode serves the KV and Cluster services on an in-memory listener.
 type fakeNode struct {
+	// offersForwarding makes the node behave like an upgraded follower of an older leader.
+	offersForwarding bool
 	kvoncev1.UnimplementedKVServer
 	kvoncev1.UnimplementedClusterServer
 	cluster  *fakeCluster
@@ -293,7 +295,8 @@ func (n *fakeNode) welcome(hello *kvoncev1.Hello) *kvoncev1.Welcome {
 	case len(hello.GetIncarnation()) > 0 && string(hello.GetIncarnation()) != string(incarnation):
 		return &kvoncev1.Welcome{Code: kvoncev1.Code_WRONG_CLUSTER, Incarnation: incarnation}
 	}
-	return &kvoncev1.Welcome{Code: kvoncev1.Code_OK, Incarnation: incarnation, NodeId: n.id, Leader: n.cluster.leaderHint()}
+	return &kvoncev1.Welcome{Code: kvoncev1.Code_OK, Incarnation: incarnation, NodeId: n.id, Leader: n.cluster.leaderHint(),
+		Forwards: n.offersForwarding}
 }
 
 // fakeStream is the server side of one session stream.

@@ -119,7 +119,7 @@ func (k *connector) pick(ctx context.Context, s *search[dialResult]) *session {
 		case follower == nil:
 			follower, s.untried = d.session, []string{leader}
 			if follower.stream.forwards {
-				giveUp := time.AfterFunc(k.c.config.timing.redirect, func() { k.markSilent(leader); cancel() })
+				giveUp := time.AfterFunc(k.c.config.timing.redirect, func() { k.c.markSilent(leader); cancel() })
 				defer giveUp.Stop()
 			}
 		default:
@@ -130,10 +130,10 @@ func (k *connector) pick(ctx context.Context, s *search[dialResult]) *session {
 }
 
 // markSilent records that an address has not responded in time.
-func (k *connector) markSilent(addr string) {
-	k.c.mu.Lock()
-	defer k.c.mu.Unlock()
-	k.c.engine.endpoints.markFailed(addr, time.Now())
+func (c *Client) markSilent(addr string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.engine.endpoints.markFailed(addr, time.Now())
 }
 
 // checkAgainst rejects a node that is not in the cluster of the follower that sent the client on.

@@ -215,3 +215,36 @@ func TestClientReturnsToAnAddressThatFailedIfForwardingDoesNotWork(t *testing.T)
 	_, err = c.Put(testCtx(t), "k", nil)
 	require.NoError(t, err)
 }
+
+func listConsistently(ctx context.Context, c *Client) error {
+	for _, err := range c.List(ctx, "", Consistent()) {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func TestWatchesWaitOnlyOnceForASilentLeaderAddress(t *testing.T) {
+	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+		n.route(tunnel, cluster.Others(cluster.Leader())[0])
+		n.route(advertised(cluster.Leader()), nil)
+		c := n.open(WithEndpoints(tunnel))
+		require.NoError(t, listConsistently(within(t, time.Second), c))
+		time.Sleep(30 * time.Second)
+		require.NoError(t, listConsistently(within(t, 100*time.Millisecond), c))
+	})
+}
+
+func TestWatchLeavesAnIsolatedNodeBehindALoadBalancer(t *testing.T) {
+	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+		followers := cluster.Others(cluster.Leader())
+		n.route(tunnel, followers[0])
+		c := n.open(WithPinnedEndpoints(tunnel))
+		require.NoError(t, listConsistently(testCtx(t), c))
+		n.route(tunnel, followers[1])
+		cluster.Isolate(followers[0])
+		time.Sleep(5 * time.Second)
+		require.NoError(t, listConsistently(testCtx(t), c))
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -91,8 +92,10 @@ func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
 		},
 		discard: func(a watchAttempt) { a.stream.close() },
 	}
+	searching, cancel := context.WithCancel(ctx)
+	defer cancel()
 	var follower *watchStream
-	for a, err := range nodes.results(ctx) {
+	for a, err := range nodes.results(searching) {
 		tried = append(tried, a.addr)
 		if err == nil && follower != nil && a.stream.cluster != follower.cluster {
 			a.stream.close()
@@ -102,6 +105,8 @@ func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
 		switch {
 		case err == nil && follower == nil && redirect:
 			follower, nodes.untried = a.stream, []string{a.leader}
+			giveUp := time.AfterFunc(w.c.config.timing.redirect, func() { w.c.markSilent(a.leader); cancel() })
+			defer giveUp.Stop()
 		case err == nil && a.leader != "" && follower != nil:
 			a.stream.close()
 		case err == nil:

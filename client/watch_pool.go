@@ -141,7 +141,7 @@ func (p *watchPool) close() {
 
 // failed records why a stream ended, unless the reason is specific to that stream's watch.
 func (p *watchPool) failed(conn *watchConn, err error) {
-	_, rejected := errors.AsType[*Error](err)
+	rejection, rejected := errors.AsType[*Error](err)
 	if rejected && !errors.Is(err, ErrUnavailable) {
 		return
 	}
@@ -149,17 +149,25 @@ func (p *watchPool) failed(conn *watchConn, err error) {
 	defer p.mu.Unlock()
 	p.failures[conn.addr] = time.Now()
 	// Replace a broken connection, because gRPC would reconnect only after its own backoff, which
-	// is much longer.
-	broken := conn.GetState() == connectivity.TransientFailure || errors.Is(err, errWatchSilent)
+	// is much longer. Also replace one to a node that is not ready, because a load balancer can lead
+	// a new connection to another node.
+	notReady := rejected && rejection.Code != wireCode(kvoncev1.Code_BUSY)
+	broken := conn.GetState() == connectivity.TransientFailure || errors.Is(err, errWatchSilent) || notReady
 	if broken && time.Since(conn.dialed) >= watchRedial {
 		conn.retired = true
 	}
 }
 
 // candidates returns the addresses to try. The leader comes first, and recently failed nodes come
-// last.
+// last, followed only by addresses that have never worked.
 func (p *watchPool) candidates() []string {
-	addrs := p.c.knownAddrs()
+	addrs := p.byPreference(p.c.knownAddrs())
+	p.c.mu.Lock()
+	defer p.c.mu.Unlock()
+	return distinct(slices.DeleteFunc(slices.Clone(addrs), p.c.engine.endpoints.neverWorked), addrs)
+}
+
+func (p *watchPool) byPreference(addrs []string) []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.leader != "" {
@@ -192,12 +200,12 @@ func (p *watchPool) redirect(addr string, w *kvoncev1.Welcome) string {
 	return leader
 }
 
-// learn adds the leader's address to the client's endpoints, and reports whether the address may be
-// used.
+// learn adds the leader's address to the client's endpoints, and reports whether the address is
+// worth trying.
 func (p *watchPool) learn(leader string, cluster []byte) bool {
 	p.c.mu.Lock()
 	defer p.c.mu.Unlock()
-	return p.c.engine.endpoints.suggest(leader, cluster)
+	return p.c.engine.endpoints.suggest(leader, cluster) && !p.c.engine.endpoints.neverWorked(leader)
 }
 
 // cluster returns the incarnation that a new watch expects, or "" if the client knows none.

@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/wire/budget"
 	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -13,41 +14,49 @@ const (
 	// small requests could otherwise produce results faster than any client reads them. That would close
 	// the session with unknown outcomes, and fill the stream that forwarded clients share.
 	resultWindowBytes = 16 << 20
+	// userResultBytes does the same for all sessions of a user, well within the node's response budget.
+	userResultBytes = 3 * resultWindowBytes
 	// smallResultBytes is not counted, because the limit on a session's requests bounds the total.
 	smallResultBytes = 8 << 10
 )
 
 var errTooManyResults = &busyError{"large results in flight"}
 
-// resultWindows holds the expected result bytes by session. The zero value is ready to use.
+// resultWindows holds the expected result bytes by session and by user. The zero value is ready to use.
 type resultWindows struct {
 	mu       sync.Mutex
-	expected map[uint64]int
+	sessions map[uint64]int
+	users    map[budget.User]int
 }
 
-// take reserves space in a session's window. A session's only request always fits.
-func (w *resultWindows) take(session uint64, size int) bool {
+// take reserves space in both windows. Any size fits an empty window.
+func (w *resultWindows) take(session uint64, user budget.User, size int) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if used := w.expected[session]; used > 0 && used+size > resultWindowBytes {
+	fits := func(used, limit int) bool { return used == 0 || used+size <= limit }
+	if !fits(w.sessions[session], resultWindowBytes) || !fits(w.users[user], userResultBytes) {
 		return false
 	}
-	if w.expected == nil {
-		w.expected = map[uint64]int{}
+	if w.sessions == nil {
+		w.sessions, w.users = map[uint64]int{}, map[budget.User]int{}
 	}
-	w.expected[session] += size
+	w.sessions[session] += size
+	w.users[user] += size
 	return true
 }
 
-func (w *resultWindows) give(session uint64, size int) {
+func (w *resultWindows) give(session uint64, user budget.User, size int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.expected[session] -= size; w.expected[session] == 0 {
-		delete(w.expected, session)
+	if w.sessions[session] -= size; w.sessions[session] == 0 {
+		delete(w.sessions, session)
+	}
+	if w.users[user] -= size; w.users[user] == 0 {
+		delete(w.users, user)
 	}
 }
 
-// reserveResult counts an unregistered command against its session's window until the returned reply
+// reserveResult counts an unregistered command against its caller's windows until the returned reply
 // function is called. The quota for stored responses does the same for registered writes.
 func (q *requestHandler) reserveResult(
 	c transport.Caller, m *kvoncev1.Command, reply func(*kvoncev1.Response),
@@ -58,13 +67,14 @@ func (q *requestHandler) reserveResult(
 	view := q.replica.View()
 	// Only a known user can make the node scan ranges.
 	size := expectedResult(view, m, func() bool { return authorize(view, c.Claim) == nil })
-	switch {
-	case size <= smallResultBytes:
+	if size <= smallResultBytes {
 		return reply, nil
-	case !q.results.take(c.Session, size):
+	}
+	user := q.budgets.UserOf(c.Claim)
+	if !q.results.take(c.Session, user, size) {
 		return reply, errTooManyResults
 	}
-	return func(out *kvoncev1.Response) { q.results.give(c.Session, size); reply(out) }, nil
+	return func(out *kvoncev1.Response) { q.results.give(c.Session, user, size); reply(out) }, nil
 }
 
 // expectedResult returns the size of the values that a command would return in the given state.

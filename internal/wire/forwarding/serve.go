@@ -88,13 +88,13 @@ func (s *server) start(call *kvoncev1.MultiplexedCall) {
 		s.queue.push(response{tag: tag, err: err}, false)
 		return
 	}
-	caller, keepalive := m.GetCaller(), m.GetRequest().GetTouch() != nil
+	caller := m.GetCaller()
 	s.handler.Start(m, func(out *kvoncev1.Response) {
 		r := newResponse(tag, out)
 		if r.size > unchargedBytes {
 			r.release = s.charge(s.handler.Account(caller), int64(r.size))
 		}
-		if !s.queue.push(r, keepalive) {
+		if !s.queue.push(r, r.size <= unchargedBytes) { // Small responses overtake large ones.
 			release(r)
 		}
 	})

@@ -24,7 +24,7 @@ const settingsFile = "cluster-settings.json"
 type clusterSettings struct {
 	Level  uint64            `json:"feature_level"`
 	Values map[string]uint64 `json:"settings"`
-	// Adopted holds the configured values that the cluster has had at some time.
+	// Adopted holds the configured values that the cluster has had, or with which this node first started.
 	Adopted map[string]uint64 `json:"adopted"`
 }
 
@@ -74,13 +74,14 @@ func (o *nodeOptions) ignoredSettings() []string {
 // startRecordingSettings runs recordSettings until stop is called, which a hung disk cannot block.
 func (o *nodeOptions) startRecordingSettings(ctx context.Context, s *service.Service) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	done := make(chan error, 1)
-	go func() { done <- nonblock.Run(ctx, func(ctx context.Context) { o.recordSettings(ctx, s) }) }()
+	done, firstStart := make(chan error, 1), !datadir.HasData(o.config.DataDir)
+	go func() { done <- nonblock.Run(ctx, func(ctx context.Context) { o.recordSettings(ctx, s, firstStart) }) }()
 	return func() { cancel(); <-done }
 }
 
-// recordSettings logs the ignored settings once the node is ready, and keeps settingsFile current.
-func (o *nodeOptions) recordSettings(ctx context.Context, s *service.Service) {
+// recordSettings logs the ignored settings once the node is ready, and keeps settingsFile current. A
+// node that joins with the original configuration reports the cluster's later changes only once.
+func (o *nodeOptions) recordSettings(ctx context.Context, s *service.Service, firstStart bool) {
 	path := filepath.Join(o.config.DataDir, settingsFile)
 	recorded, _ := os.ReadFile(path)
 	var last clusterSettings
@@ -96,11 +97,16 @@ func (o *nodeOptions) recordSettings(ctx context.Context, s *service.Service) {
 		}
 		current := settingsIn(s.Stats())
 		current.adopt(o.changes, last)
-		last = current
 		if !reported {
 			o.logWarnings(current.ignored(o.changes))
 			reported = true
 		}
+		if firstStart {
+			for _, c := range o.changes {
+				current.Adopted[fsm.SettingInfos()[c.Setting].Name] = c.Value
+			}
+		}
+		last = current
 		text, _ := json.Marshal(current) // never fails
 		// A failed write is retried. The node reports a full or failing disk itself.
 		if !bytes.Equal(text, recorded) && durable.WriteFile(path, text) == nil {

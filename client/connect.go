@@ -4,13 +4,19 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// maxParallel limits the number of concurrent connection attempts.
-const maxParallel = 3
+const (
+	// maxParallel limits the number of concurrent connection attempts.
+	maxParallel = 3
+	// lastResortRounds is the number of rounds without progress after which a round also waits for the
+	// learned addresses that have never worked.
+	lastResortRounds = 10
+)
 
 // dialResult is the result of one connection attempt. Its session is nil if the attempt failed.
 type dialResult struct {
@@ -29,6 +35,9 @@ type connector struct {
 	// this round is out of date.
 	followed bool
 	err      error
+	// postponed is the claim of a restored cluster that the round follows only if it finds no better.
+	postponed   *successorError
+	postponedAt string
 }
 
 // connect opens a session, preferably to the leader.
@@ -38,6 +47,9 @@ func (c *Client) connect(ctx context.Context) (*session, error) {
 	c.engine.dials++
 	id, hello := c.engine.hello()
 	addrs := c.engine.endpoints.round(time.Now())
+	if c.engine.reconnects < lastResortRounds { // The first address may be a hint.
+		addrs = append(addrs[:1], slices.DeleteFunc(addrs[1:], c.engine.endpoints.neverWorked)...)
+	}
 	c.mu.Unlock()
 	k := &connector{c: c, hello: hello, err: errors.New("no endpoint is reachable")}
 	if found := k.pick(ctx, c.searchSessions(addrs, id, hello)); found != nil {
@@ -105,6 +117,9 @@ func (k *connector) pick(ctx context.Context, s *search[dialResult]) *session {
 		if follower != nil {
 			err = k.checkAgainst(follower, d, err)
 		}
+		if k.postpone(d.addr, err, follower != nil) {
+			continue
+		}
 		if k.record(ctx, d.addr, err); k.followed {
 			follower.discard()
 			return nil
@@ -113,24 +128,41 @@ func (k *connector) pick(ctx context.Context, s *search[dialResult]) *session {
 			continue
 		}
 		switch leader := k.redirect(d.session); {
+		case k.postponed != nil && d.session.welcome.GetLeader() == nil:
+			d.session.discard()
 		case leader == "":
 			follower.discard()
 			return d.session
 		case follower == nil:
 			follower, s.untried = d.session, []string{leader}
 			if follower.stream.forwards {
-				giveUp := time.AfterFunc(k.c.config.timing.redirect, func() { k.c.markSilent(leader); cancel() })
+				giveUp := time.AfterFunc(k.c.config.timing.redirect, func() { k.c.markFailed(leader); cancel() })
 				defer giveUp.Stop()
 			}
 		default:
 			d.session.discard()
 		}
 	}
+	if follower == nil && k.postponed != nil {
+		k.record(ctx, k.postponedAt, k.postponed)
+	}
 	return follower
 }
 
-// markSilent records that an address has not responded in time.
-func (c *Client) markSilent(addr string) {
+// postpone sets aside the claim of a restored cluster at an address that the original cluster has
+// named. If the original still has a leader, the claim comes from a copy.
+func (k *connector) postpone(addr string, err error, redirected bool) bool {
+	claim, restored := errors.AsType[*successorError](err)
+	if !restored || !redirected && !k.c.isLearned(addr) {
+		return false
+	}
+	k.postponed, k.postponedAt = claim, addr
+	k.c.markFailed(addr)
+	return true
+}
+
+// markFailed records that an address could not be used.
+func (c *Client) markFailed(addr string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.engine.endpoints.markFailed(addr, time.Now())

@@ -248,3 +248,26 @@ func TestWatchLeavesAnIsolatedNodeBehindALoadBalancer(t *testing.T) {
 		require.NoError(t, listConsistently(testCtx(t), c))
 	})
 }
+
+func TestFailedConnectionIsRetriedWithoutWaitingForSilentAddresses(t *testing.T) {
+	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+		follower := cluster.Others(cluster.Leader())[0]
+		n.route(tunnel, follower)
+		n.route(advertised(cluster.Leader()), nil)
+		c := n.open(WithEndpoints(tunnel))
+		_, err := c.Put(testCtx(t), "k", nil)
+		require.NoError(t, err)
+		time.Sleep(5 * time.Second)
+
+		n.mu.Lock()
+		delete(n.routes, tunnel)
+		n.mu.Unlock()
+		c.mu.Lock()
+		c.session.cancel()
+		c.mu.Unlock()
+		time.Sleep(100 * time.Millisecond)
+		n.route(tunnel, follower)
+		_, err = c.Put(within(t, time.Second), "k", nil)
+		require.NoError(t, err)
+	})
+}

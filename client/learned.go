@@ -44,6 +44,13 @@ func (c *Client) checkReferral(addr string, hello *kvoncev1.Hello, w *kvoncev1.W
 	return err
 }
 
+func (c *Client) isLearned(addr string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, learned := c.engine.endpoints.referrals[addr]
+	return learned
+}
+
 func (e *engine) warnOfForeignAddress(addr string) {
 	e.log.Warn("ignoring an address that the cluster advertises, because here it belongs to another cluster", "address", addr)
 }

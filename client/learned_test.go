@@ -89,3 +89,28 @@ func TestAddressesLearnedByAWatchMustProveTheirCluster(t *testing.T) {
 		require.Equal(t, "other value", memcluster.Value(t, other.Leader(), "app/k"))
 	})
 }
+
+func TestRestoredClusterAtALearnedAddressIsFollowedOnlyIfTheOriginalIsGone(t *testing.T) {
+	t.Parallel()
+	f := newFakeCluster(t, 2)
+	f.setLeader("n2")
+	c := f.open(WithEndpoints(f.nodes[0].addr))
+	_, err := c.Put(testCtx(t), "k", nil)
+	require.NoError(t, err)
+	cluster := func() string {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return string(c.engine.incarnation)
+	}
+	original := cluster()
+
+	f.nodes[1].stop()
+	f.nodes[1].copied.Store(true)
+	f.nodes[1].start()
+	_, err = c.Put(within(t, 2*hintCooldown), "k", nil)
+	require.Error(t, err)
+	require.Equal(t, original, cluster())
+
+	f.nodes[0].stop()
+	require.Eventually(t, func() bool { return cluster() != original }, testTimeout, time.Millisecond)
+}

@@ -6,6 +6,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -75,6 +76,8 @@ type seenRequest struct {
 type fakeNode struct {
 	// offersForwarding makes the node behave like an upgraded follower of an older leader.
 	offersForwarding bool
+	// copied makes the node claim to belong to a restored cluster that replaces this one.
+	copied atomic.Bool
 	kvoncev1.UnimplementedKVServer
 	kvoncev1.UnimplementedClusterServer
 	cluster  *fakeCluster
@@ -290,6 +293,9 @@ func (n *fakeNode) welcome(hello *kvoncev1.Hello) *kvoncev1.Welcome {
 	switch {
 	case silent:
 		return nil
+	case n.copied.Load() && string(hello.GetIncarnation()) == string(incarnation):
+		return &kvoncev1.Welcome{Code: kvoncev1.Code_WRONG_CLUSTER, Incarnation: []byte("a restored  copy"),
+			Succession: &kvoncev1.Succession{}, Leader: n.cluster.leaderHint()}
 	case !wrong && len(replaced) > 0 && string(hello.GetIncarnation()) == string(replaced):
 		return &kvoncev1.Welcome{Code: kvoncev1.Code_WRONG_CLUSTER, Incarnation: incarnation, Succession: last, Leader: n.cluster.leaderHint()}
 	case len(hello.GetIncarnation()) > 0 && string(hello.GetIncarnation()) != string(incarnation):

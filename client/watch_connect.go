@@ -105,7 +105,7 @@ func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
 		switch {
 		case err == nil && follower == nil && redirect:
 			follower, nodes.untried = a.stream, []string{a.leader}
-			giveUp := time.AfterFunc(w.c.config.timing.redirect, func() { w.c.markSilent(a.leader); cancel() })
+			giveUp := time.AfterFunc(w.c.config.timing.redirect, func() { w.c.markFailed(a.leader); cancel() })
 			defer giveUp.Stop()
 		case err == nil && a.leader != "" && follower != nil:
 			a.stream.close()
@@ -117,7 +117,8 @@ func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
 				nodes.untried = distinct([]string{a.leader}, nodes.untried)
 			}
 		case !w.interrupted(ctx):
-			if r.record(err); r.final != nil || r.successor != "" {
+			// A restored cluster at a learned address may be a copy, so the original gets its chance.
+			if r.record(err); r.final != nil || r.successor != "" && !w.c.isLearned(a.addr) && errors.As(err, new(*successorError)) {
 				return follower
 			}
 		}

@@ -13,8 +13,8 @@ import (
 const (
 	// maxParallel limits the number of concurrent connection attempts.
 	maxParallel = 3
-	// lastResortRounds is the number of rounds without progress after which a round also waits for the
-	// learned addresses that have never worked.
+	// lastResortRounds is the number of rounds without progress after which a client that has been
+	// forwarded waits for unproven addresses as long as for others.
 	lastResortRounds = 10
 )
 
@@ -35,9 +35,6 @@ type connector struct {
 	// this round is out of date.
 	followed bool
 	err      error
-	// postponed is the claim of a restored cluster that the round follows only if it finds no better.
-	postponed   *successorError
-	postponedAt string
 }
 
 // connect opens a session, preferably to the leader.
@@ -47,12 +44,13 @@ func (c *Client) connect(ctx context.Context) (*session, error) {
 	c.engine.dials++
 	id, hello := c.engine.hello()
 	addrs := c.engine.endpoints.round(time.Now())
-	if c.engine.reconnects < lastResortRounds { // The first address may be a hint.
-		addrs = append(addrs[:1], slices.DeleteFunc(addrs[1:], c.engine.endpoints.neverWorked)...)
+	var doubtful []string
+	if c.engine.forwarded && c.engine.reconnects < lastResortRounds {
+		doubtful = slices.DeleteFunc(slices.Clone(addrs), func(addr string) bool { return !c.engine.endpoints.unproven(addr) })
 	}
 	c.mu.Unlock()
 	k := &connector{c: c, hello: hello, err: errors.New("no endpoint is reachable")}
-	if found := k.pick(ctx, c.searchSessions(addrs, id, hello)); found != nil {
+	if found := k.pick(ctx, c.impatientWith(doubtful, c.searchSessions(addrs, id, hello))); found != nil {
 		return found, nil
 	}
 	c.mu.Lock()
@@ -71,6 +69,21 @@ func (c *Client) searchSessions(addrs []string, id *identity, hello *kvoncev1.He
 		},
 		discard: func(d dialResult) { d.session.discard() },
 	}
+}
+
+// impatientWith shortens a search's attempts at some addresses. A firewall may silently drop them, and
+// the next round cannot retry a load balancer until they have ended.
+func (c *Client) impatientWith(addrs []string, s *search[dialResult]) *search[dialResult] {
+	try := s.try
+	s.try = func(ctx context.Context, addr string) (dialResult, error) {
+		if !slices.Contains(addrs, addr) {
+			return try(ctx, addr)
+		}
+		ctx, cancel := context.WithTimeout(ctx, c.config.timing.stagger)
+		defer cancel()
+		return try(ctx, addr)
+	}
+	return s
 }
 
 // hello returns the client's current identity and the handshake message for a new stream.
@@ -117,9 +130,6 @@ func (k *connector) pick(ctx context.Context, s *search[dialResult]) *session {
 		if follower != nil {
 			err = k.checkAgainst(follower, d, err)
 		}
-		if k.postpone(d.addr, err, follower != nil) {
-			continue
-		}
 		if k.record(ctx, d.addr, err); k.followed {
 			follower.discard()
 			return nil
@@ -128,8 +138,6 @@ func (k *connector) pick(ctx context.Context, s *search[dialResult]) *session {
 			continue
 		}
 		switch leader := k.redirect(d.session); {
-		case k.postponed != nil && d.session.welcome.GetLeader() == nil:
-			d.session.discard()
 		case leader == "":
 			follower.discard()
 			return d.session
@@ -143,22 +151,7 @@ func (k *connector) pick(ctx context.Context, s *search[dialResult]) *session {
 			d.session.discard()
 		}
 	}
-	if follower == nil && k.postponed != nil {
-		k.record(ctx, k.postponedAt, k.postponed)
-	}
 	return follower
-}
-
-// postpone sets aside the claim of a restored cluster at an address that the original cluster has
-// named. If the original still has a leader, the claim comes from a copy.
-func (k *connector) postpone(addr string, err error, redirected bool) bool {
-	claim, restored := errors.AsType[*successorError](err)
-	if !restored || !redirected && !k.c.isLearned(addr) {
-		return false
-	}
-	k.postponed, k.postponedAt = claim, addr
-	k.c.markFailed(addr)
-	return true
 }
 
 // markFailed records that an address could not be used.
@@ -171,6 +164,9 @@ func (c *Client) markFailed(addr string) {
 // checkAgainst rejects a node that is not in the cluster of the follower that sent the client on.
 // The handshake does not ensure that, because a new client accepts any cluster.
 func (k *connector) checkAgainst(follower *session, d dialResult, err error) error {
+	if _, restored := errors.AsType[*successorError](err); restored {
+		return errWrongCluster // The follower has a leader, so this is a copy.
+	}
 	if err != nil || bytes.Equal(d.session.welcome.GetIncarnation(), follower.welcome.GetIncarnation()) {
 		return err
 	}

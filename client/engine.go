@@ -67,6 +67,8 @@ type engine struct {
 	// the most recent connection error.
 	reconnects int
 	connErr    error
+	// forwarded reports that the client has ever been unable to reach the leader, and used a follower.
+	forwarded bool
 	// dials counts the rounds of connection attempts. Each round reads the credentials again.
 	dials uint64
 	// fatalRounds counts consecutive rounds in which every endpoint failed permanently.

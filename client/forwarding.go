@@ -14,7 +14,7 @@ func (e *engine) startForwarding(s *stream, leader *kvoncev1.Leader) {
 	if s.forwarding || !s.forwards || leader.GetNodeId() == "" || leader.GetNodeId() == s.node {
 		return
 	}
-	s.forwarding = true
+	s.forwarding, e.forwarded = true, true
 	e.config.log.Debug("the leader is unreachable; its follower forwards the requests",
 		"leader", leader.GetNodeId(), "address", leader.GetClientAddress(), "node", s.node)
 }

@@ -31,8 +31,9 @@ func (c *Client) checkReferral(addr string, hello *kvoncev1.Hello, w *kvoncev1.W
 		return err
 	}
 	_, restored := errors.AsType[*successorError](err)
-	// A copy that was restored from the cluster's backup also claims to replace it.
-	if restored && !r.proven || err == nil && len(hello.GetIncarnation()) == 0 && !bytes.Equal(w.GetIncarnation(), r.cluster) {
+	// A copy that was restored from the cluster's backup also claims to replace it, so only a configured
+	// endpoint can lead to a restored cluster.
+	if restored || err == nil && len(hello.GetIncarnation()) == 0 && !bytes.Equal(w.GetIncarnation(), r.cluster) {
 		err = errWrongCluster
 	}
 	if errors.Is(err, errWrongCluster) {
@@ -42,13 +43,6 @@ func (c *Client) checkReferral(addr string, hello *kvoncev1.Hello, w *kvoncev1.W
 		c.engine.endpoints.referrals[addr] = referral{w.GetIncarnation(), true}
 	}
 	return err
-}
-
-func (c *Client) isLearned(addr string) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	_, learned := c.engine.endpoints.referrals[addr]
-	return learned
 }
 
 func (e *engine) warnOfForeignAddress(addr string) {

@@ -90,7 +90,7 @@ func TestAddressesLearnedByAWatchMustProveTheirCluster(t *testing.T) {
 	})
 }
 
-func TestRestoredClusterAtALearnedAddressIsFollowedOnlyIfTheOriginalIsGone(t *testing.T) {
+func TestRestoredClusterIsFollowedOnlyAtAConfiguredEndpoint(t *testing.T) {
 	t.Parallel()
 	f := newFakeCluster(t, 2)
 	f.setLeader("n2")
@@ -111,6 +111,10 @@ func TestRestoredClusterAtALearnedAddressIsFollowedOnlyIfTheOriginalIsGone(t *te
 	require.Error(t, err)
 	require.Equal(t, original, cluster())
 
-	f.nodes[0].stop()
+	f.nodes[0].stop() // as if a load balancer were restarted
+	require.Never(t, func() bool { return cluster() != original }, time.Second, time.Millisecond)
+
+	f.nodes[0].copied.Store(true)
+	f.nodes[0].start()
 	require.Eventually(t, func() bool { return cluster() != original }, testTimeout, time.Millisecond)
 }

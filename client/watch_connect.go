@@ -117,8 +117,7 @@ func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
 				nodes.untried = distinct([]string{a.leader}, nodes.untried)
 			}
 		case !w.interrupted(ctx):
-			// A restored cluster at a learned address may be a copy, so the original gets its chance.
-			if r.record(err); r.final != nil || r.successor != "" && !w.c.isLearned(a.addr) && errors.As(err, new(*successorError)) {
+			if r.record(err); r.final != nil || r.successor != "" {
 				return follower
 			}
 		}

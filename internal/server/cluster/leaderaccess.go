@@ -19,8 +19,8 @@ const (
 )
 
 // WatchLeaderAccess reports when this node cannot call its leader, and reports an empty reason when
-// it can again. Raft does not notice that, because it uses connections that the leader has opened. Such
-// a follower replicates, but can neither forward a write nor serve a linearizable read.
+// it can again. Raft does not notice that, because it uses connections that the leader has opened.
+// Such a follower replicates, but can neither forward a write nor serve a linearizable read.
 func (p *Peers) WatchLeaderAccess(ctx context.Context, k *replica.Replica, report func(leader, why string)) {
 	leader := func() string { id, _ := k.OtherLeader(); return id }
 	call := func(ctx context.Context, id string) error { _, err := p.Remotes.Clock(ctx, id); return err }

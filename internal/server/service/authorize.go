@@ -151,8 +151,9 @@ func (q *requestHandler) admit(claim access.Claim, c *fsm.Command) error {
 	return cmp.Or(checkLockout(view, claim, c.Access), q.checkMemberCertificates(c), q.checkTLSFlag(c), checkRetention(view, c))
 }
 
-// reauthorization returns a [replica.Proposal.Recheck] function. Callers take turns, so a revocation can
-// be acknowledged while the revoked user's writes are still queued. Call it before admitting the command.
+// reauthorization returns a [replica.Proposal.Recheck] function. Callers take turns, so a
+// revocation can be acknowledged while the revoked user's writes are still queued. Call it before
+// admitting the command.
 func (q *requestHandler) reauthorization(claim access.Claim, c *fsm.Command) func() error {
 	admittedBy := q.replica.View().Access()
 	return func() error {

@@ -57,7 +57,7 @@ func (p *peer) Change(ctx context.Context, m *kvoncev1.ClusterChange) (*kvoncev1
 	return &kvoncev1.ClusterChangeResponse{Leader: transfer.GetLeader()}, err
 }
 
-// statusOfMember fetches another member's status over the Raft port, for a caller that cannot reach it.
+// statusOfMember fetches another member's status for a caller that cannot reach it.
 func (s *Service) statusOfMember(ctx context.Context, id string) (*kvoncev1.StatusResponse, error) {
 	k, err := s.authorizedReplica(ctx, access.Monitor)
 	if err != nil {

@@ -22,7 +22,7 @@ const (
 
 var errTooManyResults = &busyError{"large results in flight"}
 
-// resultWindows holds the expected result bytes by session and by user. The zero value is ready to use.
+// resultWindows holds the expected result bytes by session and by user. Its zero value is usable.
 type resultWindows struct {
 	mu       sync.Mutex
 	sessions map[uint64]int

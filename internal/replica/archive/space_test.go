@@ -237,7 +237,8 @@ func TestReadersSeeEveryRowWhileSpaceIsReclaimed(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, newFS(t))
 	f.fill(0, 10)
-	live, done := f.state.Inbox().Extent(), make(chan struct{})
+	// Only a copy of the state may be read concurrently.
+	live, done := f.state.Copy().Inbox().Extent(), make(chan struct{})
 	var readers sync.WaitGroup
 	defer readers.Wait()
 	defer close(done)

@@ -43,6 +43,9 @@ create_venv() {
 # Debian's version has no default delivery limit.
 install_rabbitmq() { install_conda rabbitmq rabbitmq-server=4.2.5; }
 
+# Debian has only MariaDB.
+install_mysql() { install_conda mysql mysql-server=8.4.2; }
+
 # Apache publishes the whole broker on Maven Central. It needs Java 17 or later.
 install_kafka() {
 	install_once kafka "$(cat "$kafka_pom")" mvn --batch-mode --quiet --strict-checksums --file "$kafka_pom" \

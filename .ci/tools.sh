@@ -26,6 +26,7 @@ tools() {
 	fi
 	install_kafka
 	install_rabbitmq
+	[ -z "${KVONCE_FULL_TESTS:-}" ] || install_mysql
 	install_servicebus_sdks
 	install_pypi moto
 	install_smq_sdks

@@ -61,7 +61,7 @@ func onDurableServers(b *testing.B, run func(*testing.B, sqlinbox.Dialect, func(
 			return sqlserver.StartPostgres("fsync=on", "shared_buffers=2GB", "max_wal_size=8GB")
 		},
 		sqlinbox.MySQL: func() (*sqlserver.Server, error) {
-			return sqlserver.StartMariaDB("innodb-buffer-pool-size=2G", "innodb-log-file-size=1G")
+			return sqlserver.StartSelected("innodb-buffer-pool-size=2G", "innodb-log-file-size=1G")
 		},
 	}
 	for _, dialect := range allDialects {

@@ -31,7 +31,7 @@ var (
 	// Each server starts when the first test needs it, and is shared by all tests.
 	sharedServers = map[sqlinbox.Dialect]func() (*sqlserver.Server, error){
 		sqlinbox.Postgres: shared(func() (*sqlserver.Server, error) { return sqlserver.StartPostgres("deadlock_timeout=50ms") }),
-		sqlinbox.MySQL:    shared(func() (*sqlserver.Server, error) { return sqlserver.StartMariaDB() }),
+		sqlinbox.MySQL:    shared(func() (*sqlserver.Server, error) { return sqlserver.StartSelected() }),
 	}
 	started   = make(chan *sqlserver.Server, 2)
 	databases atomic.Int64

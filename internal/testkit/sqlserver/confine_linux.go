@@ -9,11 +9,11 @@ import (
 	"syscall"
 )
 
-// confine ends the program if the test binary exits without closing the server. The servers do not
+// confine ends the program if the test binary exits without closing the server. Most servers do not
 // run as root, so a root caller hands the directory and the program to another user.
 func (s *Server) confine(cmd *exec.Cmd) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: s.crash}
-	if os.Getuid() != 0 {
+	if os.Getuid() != 0 || s.user == "" {
 		return nil
 	}
 	u, err := user.Lookup(s.user)

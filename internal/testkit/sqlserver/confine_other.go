@@ -8,5 +8,5 @@ import (
 )
 
 func (s *Server) confine(*exec.Cmd) error {
-	return fmt.Errorf("%w: running it as the user %s needs Linux", ErrNotInstalled, s.user)
+	return fmt.Errorf("%w: running it needs Linux", ErrNotInstalled)
 }

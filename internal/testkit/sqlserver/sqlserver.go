@@ -1,6 +1,6 @@
-// Package sqlserver runs Debian's PostgreSQL and MariaDB on Unix sockets for tests. It imports no
-// driver. By default the servers do not call fsync, so their commits survive a killed server, but
-// not a power cut.
+// Package sqlserver runs Debian's PostgreSQL and MariaDB, and conda-forge's MySQL, on Unix sockets
+// for tests. It imports no driver. By default Debian's servers do not call fsync, so their commits
+// survive a killed server, but not a power cut.
 package sqlserver
 
 import (
@@ -25,7 +25,7 @@ const startTimeout = 2 * time.Minute
 type Server struct {
 	Dir string // contains the socket
 
-	user    string // the user that runs the programs if the caller is root
+	user    string // the user that runs the programs if the caller is root, or "" for the caller
 	command []string
 	ready   string         // the line that the server logs when it accepts connections
 	crash   syscall.Signal // ends all of the server's processes without a checkpoint
@@ -99,7 +99,7 @@ func (s *Server) PostgresDSN() string {
 	return "host=" + s.Dir + " port=5432 sslmode=disable user=postgres dbname=postgres"
 }
 
-// Socket returns the path of MariaDB's socket.
+// Socket returns the path of MariaDB's or MySQL's socket.
 func (s *Server) Socket() string { return filepath.Join(s.Dir, "socket") }
 
 func (s *Server) data() string { return filepath.Join(s.Dir, "data") }

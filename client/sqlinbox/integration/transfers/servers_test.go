@@ -74,7 +74,7 @@ var databases = map[string]func(*testing.T) database{
 			faults: map[string]func() error{"crash": crash(server), "pooler crash": crash(pooler)}}
 	},
 	"mariadb": func(t *testing.T) database {
-		server, err := sqlserver.StartMariaDB()
+		server, err := sqlserver.StartSelected()
 		own(t, server, err)
 		return database{Dialect: sqlinbox.MySQL, Driver: "mysql", DSN: "root@unix(" + server.Socket() + ")/mysql",
 			faults: map[string]func() error{"crash": crash(server)}}

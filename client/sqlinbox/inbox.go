@@ -45,6 +45,7 @@ type Option func(*config)
 type config struct {
 	dialect         Dialect
 	prefix          string
+	schemaName      string
 	retention       time.Duration
 	isolation       sql.IsolationLevel
 	handlerTimeout  time.Duration
@@ -58,6 +59,12 @@ type config struct {
 // WithTablePrefix replaces "kvonce_inbox" in the table names. The prefix has up to 40 lowercase
 // letters, digits and underscores. Consumers can share tables.
 func WithTablePrefix(prefix string) Option { return func(c *config) { c.prefix = prefix } }
+
+// WithSchema names the PostgreSQL schema or MySQL database of the tables, which must exist. The name
+// has up to 63 letters, digits, underscores and hyphens, and is case-sensitive. By default, each
+// connection chooses, so that tenants with their own schemas have separate keys. [Open] fails with
+// [consume.ErrInvalid] while the consumer's keys exist only in another schema.
+func WithSchema(name string) Option { return func(c *config) { c.schemaName = name } }
 
 // WithRetention sets how long a message's key is retained, by the database's clock. A later
 // duplicate is applied again. An entity's sequence is retained twice as long.
@@ -96,6 +103,9 @@ func newConfig(dialect Dialect, options []Option) (config, error) {
 		maxAttempts: consume.DefaultMaxAttempts, initial: time.Second, limit: time.Minute, logger: slog.Default()}
 	for _, option := range options {
 		option(&c)
+	}
+	if err := c.names().CheckSchema(); err != nil {
+		return c, misconfigured("%v", err)
 	}
 	switch {
 	case dialect != Postgres && dialect != MySQL && dialect != SQLite:

@@ -29,7 +29,7 @@ var files embed.FS
 var tables = []string{"_messages", "_entities", "_failures"}
 
 // Schema returns the statements that create the tables, for a migration tool. They can be repeated.
-// Of the options, only [WithTablePrefix] has an effect.
+// Of the options, only [WithTablePrefix] and [WithSchema] have an effect.
 func Schema(dialect Dialect, options ...Option) (string, error) {
 	c, err := newConfig(dialect, options)
 	if err != nil {
@@ -54,12 +54,16 @@ func CreateSchema(ctx context.Context, db *sql.DB, dialect Dialect, options ...O
 }
 
 func (x *Inbox) schema() sqldb.Tables {
-	return sqldb.Tables{Prefix: x.prefix, Suffixes: tables, Version: SchemaVersion, Statements: x.statements}
+	return sqldb.Tables{Names: x.names(), Suffixes: tables, Version: SchemaVersion, Statements: x.statements}
 }
 
 func (c *config) readFile(name string) string {
 	text, _ := files.ReadFile("sql/" + name + ".sql") // Every dialect has an embedded file.
-	return strings.NewReplacer(defaultPrefix, c.prefix, "\r\n", "\n").Replace(string(text))
+	return c.names().Apply(string(text), defaultPrefix)
+}
+
+func (c *config) names() sqldb.Names {
+	return sqldb.Names{Dialect: string(c.dialect), Prefix: c.prefix, Schema: c.schemaName}
 }
 
 // loadStatements returns the dialect's statements by name. See sql/statements.sql for the format.
@@ -78,5 +82,8 @@ func (x *Inbox) forTable(name, suffix string) string {
 
 func (x *Inbox) checkSchema(ctx context.Context) error {
 	defer x.warnIfSlow("checking the tables")()
-	return x.db.CheckTables(ctx, x.schema(), x.logger)
+	if err := x.db.CheckTables(ctx, x.schema(), x.logger); err != nil {
+		return err
+	}
+	return x.checkKeysAreHere(ctx)
 }

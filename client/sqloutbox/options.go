@@ -15,6 +15,7 @@ type Option func(*config)
 type config struct {
 	dialect        Dialect
 	prefix         string
+	schemaName     string
 	maxEventBytes  int
 	check          func(Event) error
 	concurrency    int
@@ -26,6 +27,11 @@ type config struct {
 // WithTablePrefix replaces "kvonce_outbox" in the table names. The prefix has up to 40 lowercase
 // letters, digits and underscores, and must differ from the inbox's.
 func WithTablePrefix(prefix string) Option { return func(c *config) { c.prefix = prefix } }
+
+// WithSchema names the PostgreSQL schema or MySQL database of the tables, which must exist. One relay
+// then publishes the events of all tenants. The name has up to 63 letters, digits, underscores and
+// hyphens, and is case-sensitive. By default, each connection chooses.
+func WithSchema(name string) Option { return func(c *config) { c.schemaName = name } }
 
 // WithMaxEventBytes replaces [DefaultMaxEventBytes] with a limit of up to 1 MiB for the sum of an
 // event's fields. Stay below the destination's limit, because an event that it rejects blocks its
@@ -54,6 +60,9 @@ func newConfig(dialect Dialect, options []Option) (config, error) {
 		publishTimeout: 20 * time.Second, pollInterval: 50 * time.Millisecond, logger: slog.Default()}
 	for _, option := range options {
 		option(&c)
+	}
+	if err := c.names().CheckSchema(); err != nil {
+		return c, misconfigured("%v", err)
 	}
 	switch {
 	case dialect != Postgres && dialect != MySQL && dialect != SQLite:

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"embed"
-	"strings"
 	"time"
 
 	"github.com/kvonce/kvonce/client/internal/sqldb"
@@ -30,7 +29,7 @@ const defaultPrefix = "kvonce_outbox"
 var files embed.FS
 
 // Schema returns the statements that create the tables, for a migration tool. They can be repeated.
-// Of the options, only [WithTablePrefix] has an effect.
+// Of the options, only [WithTablePrefix] and [WithSchema] have an effect.
 func Schema(dialect Dialect, options ...Option) (string, error) {
 	c, err := newConfig(dialect, options)
 	if err != nil {
@@ -55,11 +54,15 @@ func CreateSchema(ctx context.Context, db *sql.DB, dialect Dialect, options ...O
 
 func (c *config) readFile(name string) string {
 	text, _ := files.ReadFile("sql/" + name + ".sql") // Every dialect has an embedded file.
-	return strings.NewReplacer(defaultPrefix, c.prefix, "\r\n", "\n").Replace(string(text))
+	return c.names().Apply(string(text), defaultPrefix)
+}
+
+func (c *config) names() sqldb.Names {
+	return sqldb.Names{Dialect: string(c.dialect), Prefix: c.prefix, Schema: c.schemaName}
 }
 
 func (o *Outbox) schema() sqldb.Tables {
-	return sqldb.Tables{Prefix: o.prefix, Suffixes: []string{"_events", "_relays"}, Version: SchemaVersion,
+	return sqldb.Tables{Names: o.names(), Suffixes: []string{"_events", "_relays"}, Version: SchemaVersion,
 		Statements: o.statements}
 }
 

@@ -27,11 +27,11 @@ var (
 	inboxSQL = sharedSQL{"client/sqlinbox/sql/", []string{"statements.sql", "worker.sql"}, []string{
 		"schema", "claim", "claim_read", "confirm", "reclaim", "reclaim_entity", "advance", "advance_read", "finish",
 		"cleanup", "check_dialect", "check_version", "check_insert", "check_update", "check_delete", "check_unique",
-		"check_engine", "check_exists", "check_durability"}}
+		"check_engine", "check_exists", "check_durability", "other_schemas", "has_keys"}}
 	outboxSQL = sharedSQL{"client/sqloutbox/sql/", []string{"statements.sql"}, []string{
 		"schema", "add", "register", "unregister", "lease", "release", "configure", "read", "delete", "hold", "fail",
 		"status", "check_dialect", "check_version", "check_insert", "check_update", "check_delete", "check_engine",
-		"check_exists", "check_durability"}}
+		"check_exists", "check_durability", "other_schemas", "has_unrelayed", "limit_time"}}
 )
 
 // The SDKs have the statements as source code, because bundlers leave out data files. With the

@@ -68,7 +68,8 @@ func (d DB) checkVersion(ctx context.Context, statements map[string]string, pref
 		return err
 	}
 	var version int
-	problem = "cannot read table " + prefix + "_schema; create the tables with CreateSchema, and grant SELECT"
+	problem = "cannot read table " + prefix + "_schema; create the tables with CreateSchema, and grant SELECT, " +
+		"or name their schema with WithSchema"
 	if err := d.check(ctx, problem, statements["check_version"], &version); err != nil || version == want {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 
 // Tables describes the tables of an inbox or an outbox.
 type Tables struct {
-	Prefix     string
+	Names
 	Suffixes   []string // of all tables but "_schema", which holds the version
 	Version    int
 	Statements map[string]string
@@ -27,14 +27,14 @@ func (d DB) HasTables(ctx context.Context, t Tables) bool {
 		var found int
 		return d.check(ctx, "", t.statement("check_exists", suffix), &found) != nil || found == 0
 	}
-	return d.checkVersion(ctx, t.Statements, t.Prefix, t.Version) == nil &&
+	return d.checkVersion(ctx, t.Statements, t.qualifiedPrefix(), t.Version) == nil &&
 		!isMissing("_schema") && !slices.ContainsFunc(t.Suffixes, isMissing)
 }
 
 // CheckTables checks the schema's version, and that each table is writable and durable. Unsafe
 // settings cause only a warning, because they are a reasonable choice for tests.
 func (d DB) CheckTables(ctx context.Context, t Tables, logger *slog.Logger) error {
-	if err := d.checkVersion(ctx, t.Statements, t.Prefix, t.Version); err != nil {
+	if err := d.checkVersion(ctx, t.Statements, t.qualifiedPrefix(), t.Version); err != nil {
 		return err
 	}
 	for _, suffix := range t.Suffixes {
@@ -50,7 +50,7 @@ func (d DB) CheckTables(ctx context.Context, t Tables, logger *slog.Logger) erro
 }
 
 func (d DB) checkTable(ctx context.Context, t Tables, suffix string) error {
-	table := "table " + t.Prefix + suffix
+	table := "table " + t.qualifiedPrefix() + suffix
 	for _, name := range []string{"check_insert", "check_update", "check_delete"} {
 		problem := table + " must exist and allow SELECT, INSERT, UPDATE and DELETE"
 		if err := d.check(ctx, problem, t.statement(name, suffix)); err != nil {

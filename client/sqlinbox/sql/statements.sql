@@ -4,6 +4,9 @@
 -- lines that start with "--" are comments. A client replaces {now} with the statement "now",
 -- {table} with a table's name, "kvonce_inbox" with its table prefix, and each question mark with
 -- its driver's placeholder.
+--
+-- With the schema option, a client also qualifies each table's name and {table}, except after "= '"
+-- or a dot. It then replaces "current_schema()", and "DATABASE()" after "= ", with the schema's name.
 
 -- name: now postgres
 CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint)
@@ -112,3 +115,21 @@ SELECT CASE WHEN file = '' THEN ''
   WHEN journal_mode = 'delete' AND synchronous < 3 THEN 'PRAGMA synchronous = EXTRA'
   WHEN synchronous < 2 THEN 'PRAGMA synchronous = FULL' ELSE '' END
 FROM pragma_synchronous, pragma_journal_mode, pragma_database_list WHERE name = 'main'
+
+-- This returns the quoted names of the other schemas that have the table.
+-- name: other_schemas postgres
+SELECT quote_ident(nspname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+WHERE relname = 'kvonce_inbox_messages' AND c.oid <> to_regclass('kvonce_inbox_messages') AND relkind IN ('r', 'p')
+  AND relpersistence <> 't' AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
+ORDER BY nspname
+-- name: other_schemas mysql
+SELECT CONCAT('`', REPLACE(table_schema, '`', '``'), '`') FROM information_schema.tables
+WHERE table_name = 'kvonce_inbox_messages' AND (table_schema = DATABASE()) IS NOT TRUE ORDER BY table_schema
+
+-- {schema} is a quoted name, and {hex_name} is the consumer in hexadecimal. With a parameter, some
+-- drivers would look for placeholders in the schema's name.
+-- name: has_keys postgres
+SELECT COUNT(*) FROM (
+  SELECT 1 FROM {schema}.kvonce_inbox_messages WHERE consumer = decode('{hex_name}', 'hex') LIMIT 1) AS found
+-- name: has_keys mysql
+SELECT COUNT(*) FROM (SELECT 1 FROM {schema}.kvonce_inbox_messages WHERE consumer = X'{hex_name}' LIMIT 1) AS found

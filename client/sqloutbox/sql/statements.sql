@@ -156,3 +156,31 @@ SELECT CASE WHEN file = '' THEN ''
   WHEN journal_mode = 'delete' AND synchronous < 3 THEN 'PRAGMA synchronous = EXTRA'
   WHEN synchronous < 2 THEN 'PRAGMA synchronous = FULL' ELSE '' END
 FROM pragma_synchronous, pragma_journal_mode, pragma_database_list WHERE name = 'main'
+
+-- This returns the quoted names of the other schemas that have the table.
+-- name: other_schemas postgres
+SELECT quote_ident(nspname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+WHERE relname = 'kvonce_outbox_events' AND c.oid <> to_regclass('kvonce_outbox_events') AND relkind IN ('r', 'p')
+  AND relpersistence <> 't' AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
+ORDER BY nspname
+-- name: other_schemas mysql
+SELECT CONCAT('`', REPLACE(table_schema, '`', '``'), '`') FROM information_schema.tables
+WHERE table_name = 'kvonce_outbox_events' AND (table_schema = DATABASE()) IS NOT TRUE ORDER BY table_schema
+
+-- This returns 1 if {schema} has an old event of the outbox {hex_name}, and no relay has run there
+-- recently. A migration may have locked the tables, so the time is limited: by limit_time in the same
+-- transaction on PostgreSQL, by the first comment on MariaDB, and by the second one on MySQL.
+-- name: has_unrelayed postgres
+SELECT COUNT(*) FROM (
+  SELECT outbox, created_at FROM {schema}.kvonce_outbox_events
+  WHERE outbox = convert_from(decode('{hex_name}', 'hex'), 'UTF8') ORDER BY retry_at, id LIMIT 1
+) AS e WHERE {now} - created_at > 15000 AND NOT EXISTS (
+  SELECT 1 FROM {schema}.kvonce_outbox_relays r WHERE r.outbox = e.outbox AND ABS({now} - renewed_at) < 15000)
+-- name: has_unrelayed mysql
+/*M! SET STATEMENT max_statement_time = 0.25 FOR */ SELECT /*+ MAX_EXECUTION_TIME(250) */ COUNT(*) FROM (
+  SELECT outbox, created_at FROM {schema}.kvonce_outbox_events
+  WHERE outbox = X'{hex_name}' ORDER BY retry_at, id LIMIT 1
+) AS e WHERE {now} - created_at > 15000 AND NOT EXISTS (
+  SELECT 1 FROM {schema}.kvonce_outbox_relays r WHERE r.outbox = e.outbox AND ABS({now} - renewed_at) < 15000)
+-- name: limit_time postgres
+SELECT set_config('statement_timeout', '250ms', true)

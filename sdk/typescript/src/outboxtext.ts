@@ -78,4 +78,14 @@ FROM (
   check_exists: `SELECT COUNT(*) FROM pg_tables WHERE schemaname = current_schema() AND tablename = '{table}'`,
   check_durability: `SELECT concat_ws(' and ', CASE current_setting('fsync', true) WHEN 'off' THEN 'fsync = on' END,
   CASE current_setting('synchronous_commit', true) WHEN 'off' THEN 'synchronous_commit = on' END) AS remedy`,
+  other_schemas: `SELECT quote_ident(nspname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+WHERE relname = 'kvonce_outbox_events' AND c.oid <> to_regclass('kvonce_outbox_events') AND relkind IN ('r', 'p')
+  AND relpersistence <> 't' AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
+ORDER BY nspname`,
+  has_unrelayed: `SELECT COUNT(*) FROM (
+  SELECT outbox, created_at FROM {schema}.kvonce_outbox_events
+  WHERE outbox = convert_from(decode('{hex_name}', 'hex'), 'UTF8') ORDER BY retry_at, id LIMIT 1
+) AS e WHERE CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) - created_at > 15000 AND NOT EXISTS (
+  SELECT 1 FROM {schema}.kvonce_outbox_relays r WHERE r.outbox = e.outbox AND ABS(CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) - renewed_at) < 15000)`,
+  limit_time: `SELECT set_config('statement_timeout', '250ms', true)`,
 };

@@ -68,4 +68,10 @@ WHERE i.indrelid = to_regclass('{table}') AND i.indisprimary AND i.indimmediate 
   check_exists: `SELECT COUNT(*) FROM pg_tables WHERE schemaname = current_schema() AND tablename = '{table}'`,
   check_durability: `SELECT concat_ws(' and ', CASE current_setting('fsync', true) WHEN 'off' THEN 'fsync = on' END,
   CASE current_setting('synchronous_commit', true) WHEN 'off' THEN 'synchronous_commit = on' END) AS remedy`,
+  other_schemas: `SELECT quote_ident(nspname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+WHERE relname = 'kvonce_inbox_messages' AND c.oid <> to_regclass('kvonce_inbox_messages') AND relkind IN ('r', 'p')
+  AND relpersistence <> 't' AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
+ORDER BY nspname`,
+  has_keys: `SELECT COUNT(*) FROM (
+  SELECT 1 FROM {schema}.kvonce_inbox_messages WHERE consumer = decode('{hex_name}', 'hex') LIMIT 1) AS found`,
 };

@@ -80,6 +80,16 @@ FROM (
         "check_exists": """SELECT COUNT(*) FROM pg_tables WHERE schemaname = current_schema() AND tablename = '{table}'""",
         "check_durability": """SELECT concat_ws(' and ', CASE current_setting('fsync', true) WHEN 'off' THEN 'fsync = on' END,
   CASE current_setting('synchronous_commit', true) WHEN 'off' THEN 'synchronous_commit = on' END) AS remedy""",
+        "other_schemas": """SELECT quote_ident(nspname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+WHERE relname = 'kvonce_outbox_events' AND c.oid <> to_regclass('kvonce_outbox_events') AND relkind IN ('r', 'p')
+  AND relpersistence <> 't' AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
+ORDER BY nspname""",
+        "has_unrelayed": """SELECT COUNT(*) FROM (
+  SELECT outbox, created_at FROM {schema}.kvonce_outbox_events
+  WHERE outbox = convert_from(decode('{hex_name}', 'hex'), 'UTF8') ORDER BY retry_at, id LIMIT 1
+) AS e WHERE CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) - created_at > 15000 AND NOT EXISTS (
+  SELECT 1 FROM {schema}.kvonce_outbox_relays r WHERE r.outbox = e.outbox AND ABS(CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) - renewed_at) < 15000)""",
+        "limit_time": """SELECT set_config('statement_timeout', '250ms', true)""",
     },
     "mysql": {
         "schema": """-- The kvonce SQL outbox for MySQL and MariaDB, schema version 1. Times are Unix times in milliseconds.
@@ -158,6 +168,13 @@ WHERE table_schema = DATABASE() AND table_name = '{table}' AND engine = 'InnoDB'
         "check_exists": """SELECT COUNT(*) + 1 FROM {table} WHERE 1 = 0""",
         "check_durability": """SELECT CONCAT_WS(' and ', IF(@@innodb_flush_log_at_trx_commit IN (0, 2), 'innodb_flush_log_at_trx_commit = 1', NULL),
   IF(@@log_bin AND @@sync_binlog <> 1, 'sync_binlog = 1', NULL))""",
+        "other_schemas": """SELECT CONCAT('`', REPLACE(table_schema, '`', '``'), '`') FROM information_schema.tables
+WHERE table_name = 'kvonce_outbox_events' AND (table_schema = DATABASE()) IS NOT TRUE ORDER BY table_schema""",
+        "has_unrelayed": """/*M! SET STATEMENT max_statement_time = 0.25 FOR */ SELECT /*+ MAX_EXECUTION_TIME(250) */ COUNT(*) FROM (
+  SELECT outbox, created_at FROM {schema}.kvonce_outbox_events
+  WHERE outbox = X'{hex_name}' ORDER BY retry_at, id LIMIT 1
+) AS e WHERE (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) - created_at > 15000 AND NOT EXISTS (
+  SELECT 1 FROM {schema}.kvonce_outbox_relays r WHERE r.outbox = e.outbox AND ABS((TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) - renewed_at) < 15000)""",
     },
     "sqlite": {
         "schema": """-- The kvonce SQL outbox for SQLite, schema version 1. Times are Unix times in milliseconds.

@@ -12,6 +12,7 @@ from ._outbox_database import Database
 from ._outbox_event import OutboxEvent, OutboxStatus, check_event, check_text
 from ._outbox_relay import Relay
 from ._outbox_rows import Rows
+from ._outbox_schemas import OtherSchemas
 from ._outbox_sender import Sender
 from ._outbox_text import STATEMENTS
 from ._sql_async import AsyncSqlConnection, run_async, to_async_connection
@@ -29,13 +30,21 @@ class SqlOutbox(SqlTables):
         dialect: "postgres", "mysql" (also for MariaDB) or "sqlite".
         name: One for each destination. A relay publishes only the events that were added under its name.
         table_prefix: The start of the table names. Outboxes can share tables, but not with an inbox.
+        schema: The PostgreSQL schema or MySQL database of the tables, so that one relay serves all tenants.
+            By default each connection chooses.
         max_event_bytes: The limit for the sum of an event's fields, up to 1 MiB.
     """
 
     def __init__(
-        self, dialect: SqlDialect, name: str, *, table_prefix: str = "kvonce_outbox", max_event_bytes: int = 256_000
+        self,
+        dialect: SqlDialect,
+        name: str,
+        *,
+        table_prefix: str = "kvonce_outbox",
+        schema: str | None = None,
+        max_event_bytes: int = 256_000,
     ) -> None:
-        super().__init__(STATEMENTS, "kvonce_outbox", dialect, table_prefix)
+        super().__init__(STATEMENTS, "kvonce_outbox", dialect, table_prefix, schema)
         check_text("the outbox's name", name)
         self._name = name
         self._rows = Rows(self._sql, dialect, name)
@@ -129,7 +138,8 @@ class SqlOutbox(SqlTables):
         stop = stop or threading.Event()
         sender = Sender(publish, to_integer("concurrency", concurrency, 1, 1000), timeout)
         database = Database(self._name, connect, self._dialect, self._check, stop)
-        Relay(self._name, self._rows, database, sender, interval, stop).run()
+        others = OtherSchemas(self._sql, self._dialect, self._name)
+        Relay(self._name, self._rows, database, sender, others, interval, stop).run()
 
     def _prepare(self, event: OutboxEvent) -> Work[None]:
         check_event(event, self._max_event_bytes)

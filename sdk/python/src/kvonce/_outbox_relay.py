@@ -12,6 +12,7 @@ import time
 from ._errors import AuthError, InvalidArgumentError
 from ._outbox_database import GRACE_SECONDS, WAITING, WARN_SECONDS, Database
 from ._outbox_rows import Rows, text
+from ._outbox_schemas import OtherSchemas
 from ._outbox_sender import Sender
 
 _log = logging.getLogger("kvonce")
@@ -23,12 +24,20 @@ _FAILED = "outbox %r: failed to publish event %d (key %r, failure %d); it is ret
 
 class Relay:
     def __init__(
-        self, name: str, rows: Rows, database: Database, sender: Sender, poll_interval: float, stop: threading.Event
+        self,
+        name: str,
+        rows: Rows,
+        database: Database,
+        sender: Sender,
+        others: OtherSchemas,
+        poll_interval: float,
+        stop: threading.Event,
     ) -> None:
         self._name = name
         self._rows = rows
         self._database = database
         self._sender = sender
+        self._others = others
         self._poll_interval = poll_interval
         self._stop = stop
         self._owner = f"{socket.gethostname()}:{os.getpid()}:{secrets.token_hex(4)}"
@@ -58,8 +67,10 @@ class Relay:
         self._renew()
         if not self._leased:
             return _RENEW_SECONDS
-        if self._is_due("status") and (status := self._database.call(self._rows.status)).oldest_age > WARN_SECONDS:
-            _log.warning("outbox %r is behind: %s, publishing %d", self._name, status, len(self._sender.running))
+        if self._is_due("status"):
+            if (status := self._database.call(self._rows.status)).oldest_age > WARN_SECONDS:
+                _log.warning("outbox %r is behind: %s, publishing %d", self._name, status, len(self._sender.running))
+            self._others.warn_of_unrelayed(self._database)
         start = time.monotonic()
         batch = self._database.call(self._rows.read, self._sender.room_for_retries())
         # A read is slow if it passes many blocked events, and must not keep the database busy then.

@@ -46,6 +46,8 @@ class SqlInbox(SqlTables):
         dialect: "postgres", "mysql" (also for MariaDB) or "sqlite".
         consumer: The name that all processes which handle the same messages share.
         table_prefix: The start of the table names. Consumers can share tables.
+        schema: The PostgreSQL schema or MySQL database of the tables. By default each connection chooses,
+            so tenants have separate keys. Calls fail while the consumer's keys exist only in another schema.
         retention: How long a key is retained. An entity's sequence is retained twice as long.
     """
 
@@ -55,9 +57,10 @@ class SqlInbox(SqlTables):
         consumer: Data,
         *,
         table_prefix: str = "kvonce_inbox",
+        schema: str | None = None,
         retention: Duration = timedelta(days=14),
     ) -> None:
-        super().__init__(STATEMENTS, "kvonce_inbox", dialect, table_prefix)
+        super().__init__(STATEMENTS, "kvonce_inbox", dialect, table_prefix, schema)
         self._consumer = _to_name("consumer", consumer, 1024)
         self._retention_ms = to_milliseconds("retention", retention)
 
@@ -236,6 +239,7 @@ class SqlInbox(SqlTables):
             await self._check_table(session, f"{self._prefix}_{table}")
             if not await session.number(self._for_table("check_unique", table)):
                 raise misconfigured(f"table {self._prefix}_{table} must have the column id as its primary key")
+        await self._check_keys_are_here(session, self._consumer)
 
 
 class _Record:

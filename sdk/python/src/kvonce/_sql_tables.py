@@ -10,6 +10,7 @@ from typing import Literal
 from ._encoding import to_bytes
 from ._errors import AuthError, InvalidArgumentError, invalid
 from ._sql_async import AsyncSqlConnection, run_async
+from ._sql_schemas import apply_names, check_schema, in_schema, other_schemas, quote
 from ._sql_session import Session, SqlAlchemyConnection, SqlConnection, describe, run_blocking
 from ._sql_watcher import start_watcher
 
@@ -27,15 +28,25 @@ _HIDDEN_SETTING = re.compile(r"\[(1105|1193|1227|1235)\]|prohibited|authorizatio
 
 class SqlTables(ABC):
     def __init__(
-        self, statements: dict[str, dict[str, str]], default_prefix: str, dialect: SqlDialect, table_prefix: str
+        self,
+        statements: dict[str, dict[str, str]],
+        default_prefix: str,
+        dialect: SqlDialect,
+        table_prefix: str,
+        schema: str | None,
     ) -> None:
         if not isinstance(dialect, str) or dialect not in statements:
             raise invalid(f"dialect must be postgres, mysql or sqlite, not {dialect!r}")
         if not isinstance(table_prefix, str) or not re.fullmatch(r"[a-z_][a-z0-9_]{0,39}", table_prefix):
             raise invalid("table_prefix must be a lowercase SQL identifier of at most 40 characters")
+        check_schema(dialect, schema)
         self._dialect = dialect
         self._prefix = table_prefix
-        self._sql = {name: text.replace(default_prefix, table_prefix) for name, text in statements[dialect].items()}
+        self._quoted_schema = quote(dialect, schema) if schema else ""
+        self._sql = {
+            name: apply_names(text, dialect, default_prefix, table_prefix, schema)
+            for name, text in statements[dialect].items()
+        }
         self._checked = False
         self._durability_checked = False
         self._warned_calls: set[str] = set()
@@ -76,7 +87,7 @@ class SqlTables(ABC):
 
     async def _has_schema(self, session: Session) -> bool:
         try:
-            for table in re.findall(r"CREATE TABLE IF NOT EXISTS (\w+)", self.schema()):
+            for table in re.findall(r"CREATE TABLE IF NOT EXISTS (?:\S+\.)?(\w+)", self.schema()):
                 if not await session.number(self._sql["check_exists"].replace("{table}", table)):
                     return False
             return await session.number(self._sql["check_version"]) > 0
@@ -98,12 +109,13 @@ class SqlTables(ABC):
     async def _check(self, session: Session) -> None:
         with explained(f"the database does not accept the {self._dialect} dialect"):
             await session.query(self._sql["check_dialect"])
-        with explained(f"cannot read table {self._prefix}_schema; create the tables, and grant SELECT"):
+        table = f"{self._quoted_schema}.{self._prefix}_schema".lstrip(".")
+        with explained(f"cannot read table {table}; create the tables, and grant SELECT, or set the option schema"):
             [version] = await session.query(self._sql["check_version"])
         if version == 0:
             raise misconfigured(
-                f"table {self._prefix}_schema is empty, as after restoring a dump without data; "
-                f"call create_schema, or run INSERT INTO {self._prefix}_schema (version) VALUES ({_SCHEMA_VERSION})"
+                f"table {table} is empty, as after restoring a dump without data; "
+                f"call create_schema, or run INSERT INTO {table} (version) VALUES ({_SCHEMA_VERSION})"
             )
         if version != _SCHEMA_VERSION:
             raise misconfigured(f"the tables have schema version {version}, but this client needs {_SCHEMA_VERSION}")
@@ -132,6 +144,26 @@ class SqlTables(ABC):
                 await session.execute(self._sql[probe].replace("{table}", table))
         if not await session.number(self._sql["check_engine"].replace("{table}", table)):
             raise misconfigured(f"table {table} must be transactional and durable: InnoDB, logged or journaled on disk")
+
+    async def _check_keys_are_here(self, session: Session, consumer: bytes) -> None:
+        """Reject a schema that would make an inbox's consumer forget its keys."""
+        if not self._quoted_schema or await self._has_keys(session, self._quoted_schema, consumer):
+            return
+        for schema in await other_schemas(session, self._sql):
+            if await self._has_keys(session, schema, consumer):
+                raise misconfigured(
+                    f"the consumer has keys in schema {schema} and none in {self._quoted_schema}, so its messages "
+                    "would be applied again; remove the option schema to keep an inbox per tenant, "
+                    "copy the inbox's rows, or give a new consumer its own name"
+                )
+
+    async def _has_keys(self, session: Session, schema: str, consumer: bytes) -> bool:
+        try:
+            return await session.number(in_schema(self._sql["has_keys"], schema, consumer)) > 0
+        except Exception as error:
+            if self._dialect == "mysql" and _DENIED.search(describe(error)):  # It also lists unreadable tables.
+                return False
+            raise
 
     @abstractmethod
     async def _check_tables(self, session: Session) -> None: ...

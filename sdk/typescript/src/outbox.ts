@@ -11,12 +11,15 @@ import { Sender } from "./outboxsender.js";
 import type { SqlBuilder, SqlBuilderTransaction, SqlClient, SqlPool } from "./sqlclient.js";
 import { explainNoTransaction, toClient, toTransaction } from "./sqlclient.js";
 import { unlessBusy } from "./sqloverlap.js";
+import { checkSchema } from "./sqlschemas.js";
 import { checkPrefix, createTables, warnIfSlow } from "./sqltables.js";
 import { checkDuration, checkFields, checkFunction, checkSignal, optional } from "./validate.js";
 
 export interface SqlOutboxOptions {
   /** The start of the table names. Outboxes can share tables. Default: `kvonce_outbox`. */
   tablePrefix?: string | undefined;
+  /** The schema of the tables, so that one relay serves all tenants. By default each connection chooses. */
+  schema?: string | undefined;
   /** The limit for the sum of an event's fields, up to 1 MiB. Default: 256,000. */
   maxEventBytes?: number | undefined;
 }
@@ -42,9 +45,10 @@ export class SqlOutbox {
 
   /** Use one name for each destination. A relay publishes only the events that were added under its name. */
   constructor(dialect: "postgres", name: string, options: SqlOutboxOptions = {}) {
-    checkFields("options", options, ["tablePrefix", "maxEventBytes"]);
+    checkFields("options", options, ["tablePrefix", "schema", "maxEventBytes"]);
     checkText("the outbox's name", name);
-    this.#rows = new Rows(name, checkPrefix(dialect, options.tablePrefix ?? "kvonce_outbox"));
+    const prefix = checkPrefix(dialect, options.tablePrefix ?? "kvonce_outbox");
+    this.#rows = new Rows(name, prefix, checkSchema(options.schema));
     this.#maxEventBytes = checkRange("maxEventBytes", options.maxEventBytes ?? 256_000, 1 << 20);
   }
 

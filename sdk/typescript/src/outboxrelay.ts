@@ -5,6 +5,7 @@ import { hostname } from "node:os";
 
 import { AuthError, invalid, InvalidArgumentError, messageOf } from "./errors.js";
 import type { Rows, Statement } from "./outboxrows.js";
+import { OtherSchemas } from "./outboxschemas.js";
 import type { Sender } from "./outboxsender.js";
 import type { SqlClient, SqlPool } from "./sqlclient.js";
 import { explained } from "./sqltables.js";
@@ -23,6 +24,7 @@ const WAITING = "the relay is waiting for the database; check its connections, l
 export class Relay {
   readonly #owner = `${hostname()}:${process.pid}:${randomBytes(4).toString("hex")}`;
   readonly #lastTime = new Map<string, number>();
+  readonly #others = new OtherSchemas();
   #checked = false;
   #leased = false;
   #renewedAt = -Infinity;
@@ -66,6 +68,7 @@ export class Relay {
     if (this.#isDue("status")) {
       const status = { ...(await this.#call((db) => this.rows.status(db))), publishing: this.sender.running.size };
       if (status.oldestAgeMs > WARN_MS) this.#warn(`the outbox is behind: ${JSON.stringify(status)}`);
+      await this.#call((client) => this.#others.warnOfUnrelayed(client, this.rows)).catch(ignore);
     }
     const start = performance.now();
     const batch = await this.#call((client) => this.rows.read(client, this.sender.roomForRetries()));

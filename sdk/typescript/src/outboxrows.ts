@@ -6,6 +6,7 @@ import { isStringRecord, type OutboxEvent, type OutboxStatus } from "./outboxeve
 import { STATEMENTS } from "./outboxtext.js";
 import { queryRow, type SqlClient } from "./sqlclient.js";
 import { Durability } from "./sqldurability.js";
+import { applyNames, qualify } from "./sqlschemas.js";
 import { checkTable, checkVersion } from "./sqltables.js";
 
 /** The application can choose how node-postgres parses a bigint. */
@@ -32,12 +33,13 @@ export class Rows {
   constructor(
     readonly name: string,
     private readonly prefix: string,
+    private readonly schema: string | undefined,
   ) {}
 
-  readonly sql = (name: Statement): string => STATEMENTS[name].replaceAll("kvonce_outbox", this.prefix);
+  readonly sql = (name: Statement): string => applyNames(STATEMENTS[name], "kvonce_outbox", this.prefix, this.schema);
 
   async check(db: SqlClient): Promise<void> {
-    await checkVersion(db, this.sql, this.prefix);
+    await checkVersion(db, this.sql, qualify(this.prefix, this.schema));
     for (const table of ["events", "relays"]) await checkTable(db, this.sql, `${this.prefix}_${table}`);
     this.durability.report(await db.query(this.sql("check_durability")));
   }

@@ -13,6 +13,7 @@ import type { SqlBuilder, SqlBuilderTransaction, SqlClient } from "./sqlclient.j
 import { explainNoTransaction, queryNumber, queryRow, sqlState, toClient, toTransaction } from "./sqlclient.js";
 import { Durability } from "./sqldurability.js";
 import { exclusively } from "./sqloverlap.js";
+import { applyNames, checkSchema, inSchema, otherSchemas, qualify } from "./sqlschemas.js";
 import { checkPrefix, checkTable, checkVersion, createTables, misconfigured, warnIfSlow } from "./sqltables.js";
 import { STATEMENTS } from "./sqltext.js";
 import type { Integer } from "./txn.js";
@@ -21,6 +22,11 @@ import { checkDuration, checkFields, checkFunction, checkUint64, optional } from
 export interface SqlInboxOptions {
   /** The start of the table names. Consumers can share tables. Default: `kvonce_inbox`. */
   tablePrefix?: string | undefined;
+  /**
+   * The schema of the tables. By default each connection chooses, so tenants have separate keys. Calls
+   * fail while the consumer's keys exist only in another schema.
+   */
+  schema?: string | undefined;
   /** How long a key is retained. An entity's sequence is retained twice as long. Default: 14 days. */
   retentionMs?: number | undefined;
 }
@@ -60,16 +66,18 @@ const CLEANUP_BATCH = 500;
 export class SqlInbox {
   readonly #consumer: Buffer;
   readonly #prefix: string;
+  readonly #schema: string | undefined;
   readonly #retentionMs: number;
   readonly #durability = new Durability();
   #checked = false;
 
   /** All processes that handle the same messages must use the same `consumer`. */
   constructor(dialect: "postgres", consumer: Data, options: SqlInboxOptions = {}) {
-    const fields = checkFields("options", options, ["tablePrefix", "retentionMs"]);
+    const fields = checkFields("options", options, ["tablePrefix", "schema", "retentionMs"]);
     const { tablePrefix = "kvonce_inbox", retentionMs } = fields;
     this.#consumer = toName("consumer", consumer, 1024);
     this.#prefix = checkPrefix(dialect, tablePrefix);
+    this.#schema = checkSchema(fields.schema);
     this.#retentionMs = optional("retentionMs", retentionMs, checkDuration) ?? 14 * DAY_MS;
     if (this.#retentionMs > 36_500 * DAY_MS) throw invalid("retentionMs must be at most 100 years");
   }
@@ -93,15 +101,30 @@ export class SqlInbox {
   }
 
   async #check(db: SqlClient): Promise<void> {
-    await checkVersion(db, (name) => this.#sql(name), this.#prefix);
+    await checkVersion(db, (name) => this.#sql(name), qualify(this.#prefix, this.#schema));
     for (const table of TABLES) {
       await checkTable(db, (name) => this.#sql(name), `${this.#prefix}_${table}`);
       if (!(await queryNumber(db, this.#sql("check_unique", table)))) {
         throw misconfigured(`table ${this.#prefix}_${table} must have the column id as its primary key`);
       }
     }
+    if (this.#schema) await this.#checkKeysAreIn(db, `"${this.#schema}"`);
     this.#durability.report(await db.query(this.#sql("check_durability")));
     this.#checked = true;
+  }
+
+  /** Rejects a schema that would make the consumer forget its keys. */
+  async #checkKeysAreIn(db: SqlClient, own: string): Promise<void> {
+    const hasKeys = (schema: string) => queryNumber(db, inSchema(this.#sql("has_keys"), schema, this.#consumer));
+    if (await hasKeys(own)) return;
+    for (const schema of await otherSchemas(db, (name) => this.#sql(name))) {
+      if (!(await hasKeys(schema))) continue;
+      throw misconfigured(
+        `the consumer has keys in schema ${schema} and none in ${own}, so its messages would be applied again; ` +
+          "remove the option schema to keep an inbox per tenant, copy the inbox's rows, " +
+          "or give a new consumer its own name",
+      );
+    }
   }
 
   /**
@@ -225,10 +248,10 @@ export class SqlInbox {
   }
 
   #sql(name: Statement, table?: string): string {
-    return STATEMENTS[name]
+    const text = STATEMENTS[name]
       .replaceAll("{table}", table ? `kvonce_inbox_${table}` : "{table}")
-      .replaceAll("{keep}", table === "messages" ? "AND state <> 'pending'" : "")
-      .replaceAll("kvonce_inbox", this.#prefix);
+      .replaceAll("{keep}", table === "messages" ? "AND state <> 'pending'" : "");
+    return applyNames(text, "kvonce_inbox", this.#prefix, this.#schema);
   }
 }
 

@@ -26,7 +26,7 @@ export async function createTables(db: SqlClient, sql: Statements): Promise<void
 
 /** Reads the catalog first, because reading a missing table would abort the caller's transaction. */
 async function hasTables(db: SqlClient, sql: Statements): Promise<boolean> {
-  for (const [table] of sql("schema").matchAll(/(?<=CREATE TABLE IF NOT EXISTS )\w+/g)) {
+  for (const [table] of sql("schema").matchAll(/(?<=CREATE TABLE IF NOT EXISTS (?:\S+\.)?)\w+/g)) {
     if (!(await queryNumber(db, sql("check_exists").replaceAll("{table}", table)))) return false;
   }
   return (await queryNumber(db, sql("check_version"))) > 0;
@@ -34,7 +34,7 @@ async function hasTables(db: SqlClient, sql: Statements): Promise<boolean> {
 
 export async function checkVersion(db: SqlClient, sql: Statements, prefix: string): Promise<void> {
   await explained("the database does not accept the postgres dialect", db.query(sql("check_dialect")));
-  const unreadable = `cannot read table ${prefix}_schema; create the tables, and grant SELECT`;
+  const unreadable = `cannot read table ${prefix}_schema; create the tables, and grant SELECT, or set the option schema`;
   const version = await explained(unreadable, queryNumber(db, sql("check_version")));
   if (version === 0) {
     throw misconfigured(

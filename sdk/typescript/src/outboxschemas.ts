@@ -1,0 +1,40 @@
+// Warns of events that were added to another schema's tables, where no relay runs.
+
+import type { Rows } from "./outboxrows.js";
+import { queryNumber, type SqlClient } from "./sqlclient.js";
+import { inSchema, otherSchemas } from "./sqlschemas.js";
+
+/** How long one status check may start queries in other schemas. */
+const BUDGET_MS = 250;
+const MAX_NAMED = 10;
+const UNRELAYED =
+  "other schemas have events that no relay publishes; run a relay for each schema, " +
+  "or add all events to one schema with the option schema";
+
+type Outbox = Pick<Rows, "name" | "sql">;
+
+export class OtherSchemas {
+  /** What remains of the current pass. */
+  #pending: string[] = [];
+
+  /** Continues the search. After an error, the caller must close the client, and can go on. */
+  async warnOfUnrelayed(client: SqlClient, outbox: Outbox): Promise<void> {
+    if (this.#pending.length === 0) this.#pending = await otherSchemas(client, outbox.sql);
+    const found: string[] = [];
+    const deadline = performance.now() + BUDGET_MS;
+    while (found.length < MAX_NAMED && performance.now() < deadline) {
+      const schema = this.#pending.shift();
+      if (schema === undefined) break;
+      if (await hasUnrelayed(client, outbox, schema)) found.push(schema);
+    }
+    if (found.length === 0) return;
+    process.emitWarning(`outbox "${outbox.name}": ${UNRELAYED}: ${found.join(", ")}`, "KvonceWarning");
+  }
+}
+
+async function hasUnrelayed(client: SqlClient, { name, sql }: Outbox, schema: string): Promise<boolean> {
+  await client.query(`BEGIN; ${sql("limit_time")}`);
+  const found = await queryNumber(client, inSchema(sql("has_unrelayed"), schema, name)).catch(() => 0);
+  await client.query("ROLLBACK");
+  return found > 0;
+}

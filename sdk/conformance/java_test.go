@@ -58,7 +58,7 @@ func testJavaSQL(t *testing.T, in installation) {
 				return sqlserver.StartPostgres("listen_addresses=127.0.0.1", fmt.Sprint("port=", port))
 			})
 			url := "postgresql://" + freeport.Address(port) + "/postgres?user=postgres&sslmode=disable"
-			junit(t, "jdbc:"+url, "-c", "io.kvonce.PostgresCases")
+			junit(t, "jdbc:"+url, "-c", "io.kvonce.PostgresCases", "-c", "io.kvonce.TenantCases")
 			share(t, "postgres", url, "jdbc:"+url)
 		},
 		"mysql": func(t *testing.T, port int) {
@@ -70,7 +70,7 @@ func testJavaSQL(t *testing.T, in installation) {
 			address := freeport.Address(port) + "/shared?user=root&createDatabaseIfNotExist=true"
 			drivers := map[string]string{"MariaDB driver": "jdbc:mariadb://", "MySQL driver": "jdbc:mysql://"}
 			runConcurrently(t, drivers, func(t *testing.T, scheme string) {
-				junit(t, scheme+address, "-c", "io.kvonce.MySqlCases")
+				junit(t, scheme+address, "-c", "io.kvonce.MySqlCases", "-c", "io.kvonce.TenantCases")
 			})
 			share(t, "mysql", "root@unix("+server.Socket()+")/shared", "jdbc:mariadb://"+address)
 		},

@@ -31,6 +31,7 @@ func TestSQLOutbox(t *testing.T) {
 			socket := startDatabase(t, sqlserver.StartMariaDB).Socket()
 			p := project{t: t, dir: t.TempDir(), env: append(newEnv(t), "KVONCE_TEST_MYSQL="+socket)}
 			p.write("test_outbox.py", doctest.Read(t, "sdk/python/tests/outbox_cases.py"))
+			p.write("test_tenants.py", doctest.Read(t, "sdk/python/tests/tenant_cases.py"))
 			p.pytest(in.python)
 		}
 	}
@@ -39,6 +40,8 @@ func TestSQLOutbox(t *testing.T) {
 			p := nodeProject(t, in.nodeDir, newEnv(t))
 			p.write("outbox.mjs", doctest.Read(t, "sdk/typescript/test/outbox.mjs"))
 			p.nodeTest("outbox.mjs")
+			p.write("tenants.mjs", doctest.Read(t, "sdk/typescript/test/tenants.mjs"))
+			p.nodeTest("tenants.mjs")
 		}
 	}
 	programs := in.outboxPrograms(t)

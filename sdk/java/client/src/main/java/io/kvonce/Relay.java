@@ -28,6 +28,7 @@ final class Relay {
     private final String owner = Objects.toString(System.getenv("HOSTNAME"), "java") + ":"
             + ProcessHandle.current().pid() + ":" + HexFormat.of().formatHex(Bytes.token(), 0, 8);
     private final Map<String, Long> dueAt = new HashMap<>();
+    private final OtherSchemas others = new OtherSchemas();
     private boolean checked;
     private boolean leased;
     private long renewAt = Long.MIN_VALUE;
@@ -187,6 +188,7 @@ final class Relay {
             } catch (KvonceException e) {
                 // The next read reports an outage.
             }
+            others.warnOfUnrelayed(outbox, source);
         }
     }
 

@@ -5,6 +5,7 @@ import java.sql.SQLException;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;
 import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
 
 /** Creates and checks the tables of an inbox or an outbox. */
 final class Schema {
@@ -12,12 +13,14 @@ final class Schema {
 
     private final Statements sql;
     private final List<String> tables;
+    private final byte @Nullable [] consumer; // null for an outbox
     private final AtomicBoolean warned = new AtomicBoolean();
     private volatile boolean checked;
 
-    Schema(Statements sql, List<String> tables) {
+    Schema(Statements sql, List<String> tables, byte @Nullable [] consumer) {
         this.sql = sql;
         this.tables = tables;
+        this.consumer = consumer;
     }
 
     void create(DataSource source) {
@@ -69,19 +72,23 @@ final class Schema {
                 checkTable(jdbc, table);
             }
             checkVersion(jdbc);
+            if (consumer != null && sql.schemaName != null) {
+                checkKeysAreHere(jdbc, consumer);
+            }
             checkDurability(jdbc);
             checked = true;
         }
     }
 
     private void checkTable(Jdbc jdbc, String table) throws SQLException {
-        String name = "table " + sql.prefix + "_" + table;
+        String name = "table " + sql.tableName(table);
         try {
             for (String probe : List.of("check_insert", "check_update", "check_delete")) {
                 jdbc.update(sql.forTable(probe, table));
             }
         } catch (SQLException e) {
-            throw sql.dialect.translate(e, "create " + name + ", and grant SELECT, INSERT, UPDATE and DELETE");
+            throw sql.dialect.translate(e, "create " + name + ", and grant SELECT, INSERT, UPDATE and DELETE, "
+                    + "or name its schema with withSchema");
         }
         if (sql.has("check_unique") && jdbc.number(sql.forTable("check_unique", table)) == 0) {
             throw KvonceException.misconfigured(name + " must have the column id as its primary key");
@@ -89,6 +96,31 @@ final class Schema {
         if (jdbc.number(sql.forTable("check_engine", table)) == 0) {
             throw KvonceException.misconfigured(
                     name + " must be transactional and durable: use InnoDB, a logged table or a journal on disk");
+        }
+    }
+
+    /** Rejects a schema that would make the consumer forget its keys. */
+    private void checkKeysAreHere(Jdbc jdbc, byte[] name) throws SQLException {
+        if (hasKeys(jdbc, sql.quotedSchema(), name)) {
+            return;
+        }
+        for (String schema : sql.otherSchemas(jdbc)) {
+            if (hasKeys(jdbc, schema, name)) {
+                throw KvonceException.misconfigured("the consumer has keys in schema " + schema + " and none in "
+                        + sql.quotedSchema() + ", so its messages would be applied again; remove the schema option "
+                        + "to keep an inbox per tenant, copy the inbox's rows, or give a new consumer its own name");
+            }
+        }
+    }
+
+    private boolean hasKeys(Jdbc jdbc, String schema, byte[] name) throws SQLException {
+        try {
+            return jdbc.number(sql.inSchema("has_keys", schema, name)) > 0;
+        } catch (SQLException e) { // MySQL also lists tables that we cannot read.
+            if (sql.dialect == Dialect.MYSQL && sql.dialect.translate(e).is("NOT_ALLOWED")) {
+                return false;
+            }
+            throw e;
         }
     }
 
@@ -107,7 +139,7 @@ final class Schema {
     }
 
     private void checkVersion(Jdbc jdbc) {
-        String table = sql.prefix + "_schema";
+        String table = sql.tableName("schema");
         long version;
         try {
             version = jdbc.number(sql.get("check_version"));

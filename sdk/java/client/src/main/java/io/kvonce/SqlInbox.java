@@ -39,7 +39,7 @@ public final class SqlInbox {
 
     private SqlInbox(Statements sql, byte[] consumer, long retentionMillis, int claimSeconds) {
         this.sql = sql;
-        this.tables = new Schema(sql, TABLES);
+        this.tables = new Schema(sql, TABLES, consumer);
         this.consumer = consumer;
         this.retentionMillis = retentionMillis;
         this.claimSeconds = claimSeconds;
@@ -48,16 +48,25 @@ public final class SqlInbox {
     /** Returns the inbox of a consumer: the name that all processes which handle the same messages share. */
     public static SqlInbox of(Dialect dialect, String consumer) {
         byte[] name = Bytes.sized("consumer", Bytes.utf8("consumer", consumer), 1024);
-        return new SqlInbox(load(dialect, "kvonce_inbox"), name, Duration.ofDays(14).toMillis(), 0);
+        return new SqlInbox(load(dialect, "kvonce_inbox", null), name, Duration.ofDays(14).toMillis(), 0);
     }
 
-    private static Statements load(Dialect dialect, String prefix) {
-        return new Statements("inbox", dialect, prefix, "statements", "worker");
+    private static Statements load(Dialect dialect, String prefix, @Nullable String schema) {
+        return new Statements("inbox", dialect, prefix, schema, "statements", "worker");
     }
 
     /** Returns a copy whose table names start with a prefix other than {@code kvonce_inbox}. */
     public SqlInbox withTablePrefix(String prefix) {
-        return new SqlInbox(load(sql.dialect, prefix), consumer, retentionMillis, claimSeconds);
+        return new SqlInbox(load(sql.dialect, prefix, sql.schemaName), consumer, retentionMillis, claimSeconds);
+    }
+
+    /**
+     * Returns a copy whose tables are in this PostgreSQL schema or MySQL database. With null, the
+     * default, each connection chooses, so tenants have separate keys. The copy's calls fail with
+     * {@code INVALID_OPTION} while the consumer's keys exist only in another schema.
+     */
+    public SqlInbox withSchema(@Nullable String schema) {
+        return new SqlInbox(load(sql.dialect, sql.prefix, schema), consumer, retentionMillis, claimSeconds);
     }
 
     /** Returns a copy that retains keys this long instead of 14 days, and sequences twice as long. */

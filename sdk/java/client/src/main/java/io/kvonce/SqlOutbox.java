@@ -38,9 +38,9 @@ public final class SqlOutbox {
      */
     public record Status(long events, long failing, Duration oldestAge) {}
 
-    private SqlOutbox(Dialect dialect, String prefix, String name, int maxEventBytes) {
-        this.sql = new Statements("outbox", dialect, prefix, "statements");
-        this.tables = new Schema(sql, List.of("events", "relays"));
+    private SqlOutbox(Dialect dialect, String prefix, @Nullable String schema, String name, int maxEventBytes) {
+        this.sql = new Statements("outbox", dialect, prefix, schema, "statements");
+        this.tables = new Schema(sql, List.of("events", "relays"), null);
         this.name = name;
         this.maxEventBytes = maxEventBytes;
     }
@@ -48,12 +48,20 @@ public final class SqlOutbox {
     /** Returns a named outbox. Use one name for each destination, such as "kafka". */
     public static SqlOutbox of(Dialect dialect, String name) {
         Event.checkText("the outbox's name", name, Event.MAX_NAME_BYTES);
-        return new SqlOutbox(dialect, "kvonce_outbox", name, 256_000);
+        return new SqlOutbox(dialect, "kvonce_outbox", null, name, 256_000);
     }
 
     /** Returns a copy with a prefix other than {@code kvonce_outbox}, and other than the inbox's. */
     public SqlOutbox withTablePrefix(String prefix) {
-        return new SqlOutbox(sql.dialect, prefix, name, maxEventBytes);
+        return new SqlOutbox(sql.dialect, prefix, sql.schemaName, name, maxEventBytes);
+    }
+
+    /**
+     * Returns a copy whose tables are in this PostgreSQL schema or MySQL database, so that one relay
+     * serves all tenants. With null, the default, each connection chooses.
+     */
+    public SqlOutbox withSchema(@Nullable String schema) {
+        return new SqlOutbox(sql.dialect, sql.prefix, schema, name, maxEventBytes);
     }
 
     /**
@@ -64,7 +72,7 @@ public final class SqlOutbox {
         if (limit < 1 || limit > MAX_EVENT_BYTES) {
             throw KvonceException.invalid("maxEventBytes must be between 1 and " + MAX_EVENT_BYTES);
         }
-        return new SqlOutbox(sql.dialect, sql.prefix, name, limit);
+        return new SqlOutbox(sql.dialect, sql.prefix, sql.schemaName, name, limit);
     }
 
     /** Returns the statements that create the tables, for a migration tool. They can be repeated. */

@@ -25,10 +25,8 @@ func NewPublisher(client Client, encoding Encoding) sqloutbox.Publisher {
 		if err = cmp.Or(client.validate(), err); err == nil {
 			err = client.send(ctx, e.Topic, m)
 		}
-		if err != nil {
-			return fmt.Errorf("kvsmq: send to queue %q: %w", e.Topic, err)
-		}
-		return nil
+		err = adapter.ExplainTimeout(err, "no confirmation; check Client.Endpoint, the network and Client.Credentials")
+		return adapter.PublishError(err, "kvsmq: send to queue %q", e.Topic)
 	}
 }
 

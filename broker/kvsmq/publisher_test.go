@@ -1,14 +1,19 @@
 package kvsmq_test
 
 import (
+	"context"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/broker/internal/conformance"
 	"github.com/kvonce/kvonce/broker/kvsmq"
+	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/sqloutbox"
 )
 
@@ -18,6 +23,20 @@ func TestPublisher(t *testing.T) {
 		config.Encoding, config.Key = encoding, kvsmq.EventKey
 		conformance.CheckPublisher(t, kvsmq.NewPublisher(config.Client, encoding), kvsmq.NewSource(config), "payments", maxBytes)
 	}
+}
+
+func TestPublisherErrors(t *testing.T) {
+	client, event := newFixture(t).config.Client, sqloutbox.Event{Key: "k", Topic: "payments", Body: []byte("{}")}
+	expired, cancel := context.WithDeadline(t.Context(), time.Time{})
+	defer cancel()
+	assert.ErrorContains(t, kvsmq.NewPublisher(client, kvsmq.Raw)(expired, event), "Client.Endpoint")
+
+	client.Credentials = func(context.Context) (kvsmq.Credentials, error) {
+		return kvsmq.Credentials{}, consume.GiveUp(io.EOF)
+	}
+	err := kvsmq.NewPublisher(client, kvsmq.Raw)(t.Context(), event)
+	require.ErrorContains(t, err, "EOF")
+	require.False(t, consume.IsGiveUp(err), "the event would be parked")
 }
 
 func TestCheckEvent(t *testing.T) {

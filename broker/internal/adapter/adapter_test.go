@@ -78,3 +78,24 @@ func TestBackoffIsBoundedAndCanBeReset(t *testing.T) {
 		require.Zero(t, wait(cancelled))
 	})
 }
+
+func TestCacheSharesALookupUntilItExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		loads := 0
+		cache := Cache[int]{MaxAge: time.Minute, Load: func(ctx context.Context, _ string) (int, error) {
+			time.Sleep(time.Second)
+			loads++
+			return loads, ctx.Err()
+		}}
+		cancelled, cancel := context.WithCancel(t.Context())
+		cancel()
+		_, err := cache.Get(cancelled, "key")
+		require.ErrorIs(t, err, context.Canceled)
+		for _, want := range []int{1, 1, 2} {
+			got, err := cache.Get(t.Context(), "key")
+			require.NoError(t, err)
+			require.Equal(t, want, got)
+			time.Sleep(40 * time.Second)
+		}
+	})
+}

@@ -2,9 +2,12 @@ package adapter
 
 import (
 	"bytes"
+	"context"
 	"errors"
+	"fmt"
 	"unicode/utf8"
 
+	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/sqloutbox"
 )
 
@@ -14,6 +17,27 @@ func EventKey(header string) (string, error) {
 		return "", errors.New("the message has no " + sqloutbox.KeyHeader + " header")
 	}
 	return header, nil
+}
+
+// PublishError returns a publisher's result: nil if cause is nil, and otherwise cause with a prefix.
+// It drops a [consume.GiveUp] that came from a callback such as a credentials provider, because the
+// relay would park an event that is not at fault.
+func PublishError(cause error, format string, args ...any) error {
+	if cause == nil {
+		return nil
+	}
+	if consume.IsGiveUp(cause) {
+		cause = errors.New(cause.Error())
+	}
+	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), cause)
+}
+
+// ExplainTimeout adds advice to err if it is a timeout, which by itself names no cause.
+func ExplainTimeout(err error, advice string) error {
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("%s: %w", advice, err)
+	}
+	return err
 }
 
 // IsXMLText reports whether text is not empty and has only the characters that XML allows.

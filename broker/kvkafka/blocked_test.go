@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/kvonce/kvonce/broker/internal/conformance"
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 )
@@ -19,9 +20,9 @@ import (
 func TestOpenTransactionIsLogged(t *testing.T) {
 	f := newFixture(t, 1)
 	f.produce(numbered(2))
-	source, log := NewSource(f.config()), new(logBuffer)
+	source, log := NewSource(f.config()), new(conformance.LogBuffer)
 	source.blockedInterval = 20 * time.Millisecond
-	require.NoError(t, source.Open(f.ctx(), client.SourceConfig{Consumer: "debits", Logger: log.logger()}))
+	require.NoError(t, source.Open(f.ctx(), client.SourceConfig{Consumer: "debits", Logger: log.Logger()}))
 	producer := f.client(kgo.TransactionalID("open"))
 	require.NoError(t, producer.BeginTransaction())
 	require.NoError(t, producer.ProduceSync(f.ctx(), numbered(1)...).FirstErr())
@@ -31,8 +32,8 @@ func TestOpenTransactionIsLogged(t *testing.T) {
 }
 
 func TestOnlyLastingTroubleWithAPartitionIsLogged(t *testing.T) {
-	f, log := newFixture(t, 2), new(logBuffer)
-	w := blockedWatch{kafka: f.client(kgo.RequestRetries(0)), topic: f.topic, log: &logthrottle.Logger{Unthrottled: log.logger()}}
+	f, log := newFixture(t, 2), new(conformance.LogBuffer)
+	w := blockedWatch{kafka: f.client(kgo.RequestRetries(0)), topic: f.topic, log: &logthrottle.Logger{Unthrottled: log.Logger()}}
 	checkTwice := func(ctx context.Context) {
 		w.check(ctx)
 		require.Empty(t, log.String())

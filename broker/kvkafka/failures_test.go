@@ -79,8 +79,8 @@ func TestReplayOutlastsRejectedLogins(t *testing.T) {
 	letters := numbered(1)
 	letters[0].Topic = l.topic + deadSuffix
 	l.produce(letters, l.login)
-	replay, log := NewSource(l.config()).DeadLetters(), new(logBuffer)
-	require.NoError(t, replay.Open(l.ctx(), client.SourceConfig{Consumer: "debits", Logger: log.logger()}))
+	replay, log := NewSource(l.config()).DeadLetters(), new(conformance.LogBuffer)
+	require.NoError(t, replay.Open(l.ctx(), client.SourceConfig{Consumer: "debits", Logger: log.Logger()}))
 	l.rejectReconnections()
 	result := make(chan error, 1)
 	go func() {

@@ -5,8 +5,6 @@ import (
 	"log/slog"
 	"slices"
 	"strconv"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -96,30 +94,11 @@ func (f *fixture) tryOpen(config Config) (*Source, error) {
 }
 
 // openWith opens a source with Run's limits, and captures its log.
-func (f *fixture) openWith(config Config, run client.SourceConfig) (*Source, *logBuffer) {
-	source, log := NewSource(config), new(logBuffer)
-	run.Consumer, run.Logger = "debits", log.logger()
+func (f *fixture) openWith(config Config, run client.SourceConfig) (*Source, *conformance.LogBuffer) {
+	source, log := NewSource(config), new(conformance.LogBuffer)
+	run.Consumer, run.Logger = "debits", log.Logger()
 	require.NoError(f.t, source.Open(f.ctx(), run))
 	return source, log
-}
-
-type logBuffer struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (b *logBuffer) logger() *slog.Logger { return slog.New(slog.NewTextHandler(b, nil)) }
-
-func (b *logBuffer) Write(line []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.Write(line)
-}
-
-func (b *logBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.String()
 }
 
 func (f *fixture) open(opts ...kgo.Opt) *Source {

@@ -55,6 +55,8 @@ func (p *producer) produceAlone(ctx context.Context, record *kgo.Record) error {
 	}
 }
 
+const unconfirmedAdvice = "no confirmation; check the brokers, the topic and its in-sync replicas"
+
 func unconfirmed(ctx context.Context) error {
-	return fmt.Errorf("no confirmation; check the brokers, the topic and its in-sync replicas: %w", ctx.Err())
+	return fmt.Errorf("%s: %w", unconfirmedAdvice, ctx.Err())
 }

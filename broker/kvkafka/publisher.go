@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"log/slog"
 	"regexp"
 	"strings"
 	"sync"
@@ -20,10 +21,25 @@ import (
 
 var validTopic = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
 
+// PublisherOptions configures [NewPublisherWithOptions].
+type PublisherOptions struct {
+	// RejectCompaction fails an event with an order key, so that the relay retries it, while its topic
+	// is compacted. Compaction deletes all but the last event of each order key, even unread ones. The
+	// option needs the DescribeConfigs permission. Without it, the publisher only logs a warning.
+	RejectCompaction bool
+	// Logger receives the warnings. The default is [slog.Default].
+	Logger *slog.Logger
+}
+
 // NewPublisher returns a publisher for an outbox relay, which waits until all in-sync replicas have
 // an event. The record's key is the event's order key, or else its key, so keep a partitioner that
 // uses record keys. NewPublisher rejects a client whose options could lose an event.
 func NewPublisher(kafka *kgo.Client) (sqloutbox.Publisher, error) {
+	return NewPublisherWithOptions(kafka, PublisherOptions{})
+}
+
+// NewPublisherWithOptions is like [NewPublisher], but takes options.
+func NewPublisherWithOptions(kafka *kgo.Client, options PublisherOptions) (sqloutbox.Publisher, error) {
 	if kafka == nil {
 		return nil, adapter.OpenError("kvkafka", errors.New("the client is required"))
 	}
@@ -31,15 +47,19 @@ func NewPublisher(kafka *kgo.Client) (sqloutbox.Publisher, error) {
 		return nil, adapter.OpenError("kvkafka", err)
 	}
 	p := &publisher{producer: newProducer(kafka)}
+	compaction := newCompactionCheck(kafka, options)
 	return func(ctx context.Context, e sqloutbox.Event) error {
 		err := CheckEvent(e)
 		if err == nil {
+			err = compaction.beforePublish(ctx, e)
+		}
+		if err == nil {
 			err = p.publish(ctx, e)
 		}
-		if err != nil {
-			return fmt.Errorf("kvkafka: produce to topic %q: %w", e.Topic, err)
+		if err == nil {
+			compaction.afterPublish(e)
 		}
-		return nil
+		return adapter.PublishError(err, "kvkafka: produce to topic %q", e.Topic)
 	}, nil
 }
 
@@ -60,7 +80,7 @@ func (p *publisher) publish(ctx context.Context, e sqloutbox.Event) error {
 		if errors.Is(r.Err, kerr.MessageTooLarge) { // Another record of the batch may be the cause.
 			return p.produceAlone(ctx, eventRecord(e))
 		}
-		return r.Err
+		return adapter.ExplainTimeout(r.Err, unconfirmedAdvice) // It may be that of an earlier attempt.
 	case <-ctx.Done():
 		return unconfirmed(ctx)
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"log/slog"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -77,6 +79,47 @@ func TestPublisherDoesNotWaitForAMissingTopic(t *testing.T) {
 	publish, err := NewPublisher(f.client(kgo.UnknownTopicRetries(-1)))
 	require.NoError(t, err)
 	require.ErrorIs(t, publish(f.ctx(), sqloutbox.Event{Key: "k", Topic: "mistyped"}), kerr.UnknownTopicOrPartition)
+}
+
+func TestPublisherWarnsOfCompaction(t *testing.T) {
+	f, log := newFixture(t, 1), new(conformance.LogBuffer)
+	f.recreate(f.topic, map[string]string{"cleanup.policy": "compact"})
+	publish, err := NewPublisherWithOptions(f.client(), PublisherOptions{Logger: log.Logger()})
+	require.NoError(t, err)
+	for _, topic := range []string{f.topic + deadSuffix, f.topic, f.topic} {
+		require.NoError(t, publish(f.ctx(), sqloutbox.Event{Key: "k", OrderKey: "order", Topic: topic}))
+	}
+	require.Eventually(t, func() bool { return strings.Contains(log.String(), "topic=payments\n") },
+		testTimeout, time.Millisecond)
+	require.Equal(t, 1, strings.Count(log.String(), "RejectCompaction"), log.String())
+}
+
+func TestRejectCompactionKeepsEvents(t *testing.T) {
+	f := newFixture(t, 1)
+	f.recreate(f.topic, map[string]string{"cleanup.policy": "compact"})
+	publish, err := NewPublisherWithOptions(f.client(), PublisherOptions{RejectCompaction: true})
+	require.NoError(t, err)
+	event := sqloutbox.Event{Key: "k", OrderKey: "order", Topic: f.topic}
+	require.ErrorContains(t, publish(f.ctx(), event), "cleanup.policy=delete")
+	f.recreate(f.topic, nil)
+	require.Eventually(t, func() bool { return publish(f.ctx(), event) == nil }, testTimeout, 10*time.Millisecond)
+}
+
+func TestOnlyRejectCompactionNeedsDescribeConfigs(t *testing.T) {
+	f := newFixture(t, 1)
+	f.broker.ControlKey(int16(kmsg.DescribeConfigs), func(request kmsg.Request) (kmsg.Response, error, bool) {
+		f.broker.KeepControl()
+		response := request.ResponseKind().(*kmsg.DescribeConfigsResponse)
+		response.Resources = []kmsg.DescribeConfigsResponseResource{{ErrorCode: kerr.TopicAuthorizationFailed.Code}}
+		return response, nil, true
+	})
+	send := func(options PublisherOptions) error {
+		publish, err := NewPublisherWithOptions(f.client(), options)
+		require.NoError(t, err)
+		return publish(f.ctx(), sqloutbox.Event{Key: "k", OrderKey: "order", Topic: f.topic})
+	}
+	require.NoError(t, send(PublisherOptions{Logger: slog.New(slog.DiscardHandler)}))
+	require.ErrorContains(t, send(PublisherOptions{RejectCompaction: true}), "DescribeConfigs")
 }
 
 func TestCheckEventRejectsReservedTopics(t *testing.T) {

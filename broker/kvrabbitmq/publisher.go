@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"golang.org/x/sync/semaphore"
@@ -13,10 +14,21 @@ import (
 	"github.com/kvonce/kvonce/client/sqloutbox"
 )
 
+// PublisherOptions configures [NewPublisherWithOptions].
+type PublisherOptions struct {
+	// AllowUnroutable reports whether an event needs no listener. If no queue is bound for such an
+	// event, the broker discards it, and it counts as published. Any other unroutable event fails, and
+	// blocks its order key. The function is called concurrently.
+	AllowUnroutable func(sqloutbox.Event) bool
+}
+
 // Publisher publishes an outbox's events to an exchange. It is safe for concurrent use.
 type Publisher struct {
 	dial     func() (*amqp.Connection, error)
 	exchange string
+	options  PublisherOptions
+
+	dialFailure atomic.Pointer[error] // the latest one
 
 	turn    *semaphore.Weighted // guards the fields below
 	session *session
@@ -36,31 +48,35 @@ type confirmChannel struct {
 // is the routing key, which for the exchange "" is the name of a queue. dial is like Config.Dial. The
 // publisher connects when it needs to, and opens one channel for each concurrent event.
 func NewPublisher(dial func() (*amqp.Connection, error), exchange string) *Publisher {
-	return &Publisher{dial: dial, exchange: exchange, turn: semaphore.NewWeighted(1)}
+	return NewPublisherWithOptions(dial, exchange, PublisherOptions{})
+}
+
+// NewPublisherWithOptions is like [NewPublisher], but takes options.
+func NewPublisherWithOptions(dial func() (*amqp.Connection, error), exchange string, options PublisherOptions) *Publisher {
+	return &Publisher{dial: dial, exchange: exchange, options: options, turn: semaphore.NewWeighted(1)}
 }
 
 // Publish sends a persistent message, and waits for its confirmation. It fails if no queue receives
-// the message. The key is also the message ID, and a Content-Type header also sets that property.
+// the message, unless the options allow that. The key is also the message ID, and a Content-Type
+// header also sets that property.
 func (p *Publisher) Publish(ctx context.Context, e sqloutbox.Event) (err error) {
 	if err = CheckEvent(e); err == nil {
 		err = p.publish(ctx, e)
 	}
-	if err != nil {
-		return fmt.Errorf("kvrabbitmq: publish to exchange %q with routing key %q: %w", p.exchange, e.Topic, err)
-	}
-	return nil
+	return adapter.PublishError(err, "kvrabbitmq: publish to exchange %q with routing key %q", p.exchange, e.Topic)
 }
 
 func (p *Publisher) publish(ctx context.Context, e sqloutbox.Event) error {
+	mandatory := p.options.AllowUnroutable == nil || !p.options.AllowUnroutable(e)
 	s, idle, err := p.connect(ctx)
 	if err != nil {
-		return err
+		return adapter.ExplainTimeout(err, "no connection to the broker; check its address and the network")
 	}
 	c, err := takeChannel(ctx, s, idle)
 	if err != nil {
 		return err
 	}
-	err = await(ctx, func() error { return c.publish(p.exchange, e) })
+	err = await(ctx, func() error { return c.publish(p.exchange, e, mandatory) })
 	if err != nil && ctx.Err() != nil { // A late return would be attributed to the channel's next event.
 		go func() { _ = s.call(s.alive, c.Close) }()
 		return fmt.Errorf("no confirmation; check the queue and the broker's alarms: %w", err)
@@ -69,7 +85,9 @@ func (p *Publisher) publish(ctx context.Context, e sqloutbox.Event) error {
 	return err
 }
 
+// connect dials once for all the events that are waiting, even if that fails.
 func (p *Publisher) connect(ctx context.Context) (*session, chan *confirmChannel, error) {
+	earlier := p.dialFailure.Load()
 	if err := p.turn.Acquire(ctx, 1); err != nil {
 		return nil, nil, fmt.Errorf("connect: %w", err)
 	}
@@ -78,8 +96,14 @@ func (p *Publisher) connect(ctx context.Context) (*session, chan *confirmChannel
 		return nil, nil, errors.New("the publisher is closed")
 	}
 	if p.session == nil || p.session.alive.Err() != nil {
+		if failure := p.dialFailure.Load(); failure != earlier {
+			return nil, nil, *failure
+		}
 		s, err := openSession(ctx, p.dial, func(*amqp.Channel) error { return nil })
 		if err != nil {
+			if ctx.Err() == nil {
+				p.dialFailure.Store(&err)
+			}
 			return nil, nil, err
 		}
 		p.session, p.idle = s, make(chan *confirmChannel, 1<<16) // A connection cannot have more channels.
@@ -121,20 +145,21 @@ func openConfirmChannel(ctx context.Context, s *session) (*confirmChannel, error
 	return nil, err
 }
 
-func (c *confirmChannel) publish(exchange string, e sqloutbox.Event) error {
+func (c *confirmChannel) publish(exchange string, e sqloutbox.Event, mandatory bool) error {
 	message := amqp.Publishing{MessageId: e.Key, Body: e.Body, DeliveryMode: amqp.Persistent, Headers: amqp.Table{}}
 	for name, value := range e.AllHeaders() {
 		if message.Headers[name] = value; strings.EqualFold(name, "Content-Type") && len(value) <= 255 {
 			message.ContentType = value
 		}
 	}
-	confirmation, err := c.PublishWithDeferredConfirm(exchange, e.Topic, true, false, message)
+	confirmation, err := c.PublishWithDeferredConfirm(exchange, e.Topic, mandatory, false, message)
 	if err != nil {
 		return err
 	}
 	switch confirmed := confirmation.Wait(); {
 	case len(c.returns) > 0: // The broker also confirms an unroutable message, but only after returning it.
-		return fmt.Errorf("the broker returned the message (%s); declare and bind a queue", (<-c.returns).ReplyText)
+		return fmt.Errorf("the broker returned the message (%s); declare and bind a queue, or select the event "+
+			"with PublisherOptions.AllowUnroutable if it needs no listener", (<-c.returns).ReplyText)
 	case confirmed:
 		return nil
 	case len(c.failures) > 0:

@@ -2,6 +2,7 @@ package kvservicebus
 
 import (
 	"context"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -53,13 +54,17 @@ func (l *link) replace(ctx context.Context) error {
 func (l *link) fetch(
 	ctx context.Context, timeout time.Duration, request func(context.Context, *sdkReceiver) ([]*message, error),
 ) ([]*message, error) {
-	return fetch(ctx, timeout, func(ctx context.Context) ([]*message, error) {
+	messages, err := fetch(ctx, timeout, func(ctx context.Context) ([]*message, error) {
 		current, err := l.get(ctx)
 		if err != nil {
 			return nil, err
 		}
 		return request(ctx, current)
 	})
+	if concernsSessions(err) {
+		err = fmt.Errorf("sessions are not supported; use an entity that does not require them: %w", err)
+	}
+	return messages, err
 }
 
 // lockRequest renews or settles a message.

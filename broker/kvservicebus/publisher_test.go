@@ -2,6 +2,9 @@ package kvservicebus_test
 
 import (
 	"context"
+	"crypto/sha256"
+	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -66,6 +69,66 @@ func TestFailedSendDoesNotFailConcurrentSends(t *testing.T) {
 	require.NoError(t, publish(f.ctx, event))
 	require.Eventually(t, func() bool { return f.Senders(queue) == 1 }, time.Minute, time.Millisecond,
 		"the retired senders must be closed")
+}
+
+func TestPublisherReconnectsOnce(t *testing.T) {
+	detach := func(f *fixture) { f.Detach(queue, "amqp:link:detach-forced"); f.AwaitClients() }
+	disconnect := func(f *fixture) { f.CloseConnections("amqp:connection:forced"); f.AwaitClients() }
+	subtests(t, map[string]func(*fixture){
+		"link": detach, "connection": disconnect, "socket": (*fixture).DropConnections,
+		"link, then connection": func(f *fixture) { detach(f); disconnect(f) },
+	}, func(t *testing.T, whileIdle func(*fixture)) {
+		f, now := newFixture(t, servicebusdriver.Entity{}), time.Now()
+		publish := kvservicebus.NewPublisherWithClock(f.config.Client, func() time.Time { return now })
+		event := sqloutbox.Event{Key: "k", Topic: queue}
+		require.NoError(t, publish(f.ctx, event))
+		whileIdle(f)
+		now = now.Add(15 * time.Minute)
+		var sends sync.WaitGroup
+		for range 100 {
+			sends.Go(func() { assert.NoError(t, publish(f.ctx, event)) })
+		}
+		sends.Wait()
+		require.LessOrEqual(t, f.Opened().Connections, 2)
+		require.Equal(t, 2, f.Opened().Senders)
+		f.requireCounts(101, 0)
+	})
+}
+
+func TestPublisherSetsSessionIDs(t *testing.T) {
+	f := newFixture(t, servicebusdriver.Entity{RequiresSession: true})
+	err := kvservicebus.NewPublisher(f.config.Client)(f.ctx, sqloutbox.Event{Key: "k", Topic: queue})
+	assert.ErrorContains(t, err, "PublisherOptions.Sessions")
+	assert.NotContains(t, err.Error(), "not supported")
+
+	publish := kvservicebus.NewPublisherWithOptions(f.config.Client, kvservicebus.PublisherOptions{Sessions: true})
+	longest, long, wide := strings.Repeat("é", 128), strings.Repeat("x", 129), strings.Repeat("😀", 65)
+	for _, orderKey := range []string{"order", "", longest, long, wide} {
+		require.NoError(t, publish(f.ctx, sqloutbox.Event{Key: "k", OrderKey: orderKey, Topic: queue}))
+	}
+	hash := func(key string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(key))) }
+	require.Equal(t, []string{"order", "k", longest, hash(long), hash(wide)}, f.Sessions(queue))
+}
+
+func TestAdminKeepsEventsThatATopicWouldLose(t *testing.T) {
+	const subscription = "orders/Subscriptions/debits"
+	f, event := newFixture(t, servicebusdriver.Entity{}), sqloutbox.Event{Key: "k", Topic: "orders"}
+	options := kvservicebus.PublisherOptions{Admin: f.AdminClient()}
+	unchecked, checked := kvservicebus.NewPublisher(f.config.Client), kvservicebus.NewPublisherWithOptions(f.config.Client, options)
+	require.NoError(t, checked(f.ctx, sqloutbox.Event{Key: "k", Topic: queue}))
+
+	f.CreateTopic("orders")
+	require.NoError(t, unchecked(f.ctx, event))
+	require.ErrorContains(t, checked(f.ctx, event), "no subscription")
+
+	f.Create(subscription, servicebusdriver.Entity{RequiresSession: true})
+	require.NoError(t, unchecked(f.ctx, event))
+	require.ErrorContains(t, kvservicebus.NewPublisherWithOptions(f.config.Client, options)(f.ctx, event),
+		"PublisherOptions.Sessions")
+	options.Sessions = true
+	require.NoError(t, kvservicebus.NewPublisherWithOptions(f.config.Client, options)(f.ctx, event))
+	active, dead := f.Counts(subscription)
+	require.Equal(t, []int{1, 1}, []int{active, dead}, "only the unchecked event is dead-lettered")
 }
 
 func TestCheckEvent(t *testing.T) {

@@ -64,10 +64,14 @@ func explain(err error) error {
 		return fmt.Errorf("%w: %w", adapter.ErrNotHeld, err)
 	case codeOf(err) == azservicebus.CodeUnauthorizedAccess:
 		return fmt.Errorf("check the client's credentials and their rights: %w", err)
-	case conditionOf(err) == amqp.ErrCondNotAllowed && strings.Contains(strings.ToLower(err.Error()), "session"):
-		return fmt.Errorf("sessions are not supported; use an entity that does not require them: %w", err)
 	}
 	return err
+}
+
+// concernsSessions reports whether the service refused a link or a message because of sessions.
+func concernsSessions(err error) bool {
+	failure, _ := errors.AsType[*amqp.Error](err)
+	return conditionOf(err) == amqp.ErrCondNotAllowed && strings.Contains(strings.ToLower(failure.Description), "session")
 }
 
 // isPermanent reports whether only an operator can fix err. Unknown errors are retried. So is a

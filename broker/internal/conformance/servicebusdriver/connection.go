@@ -42,7 +42,10 @@ func (s *Server) serveAMQP(socket net.Conn) {
 	c := &connection{
 		server: s, socket: socket, sessions: map[uint16]*session{}, claims: map[string]time.Time{}, wake: make(chan struct{}, 1),
 	}
-	s.locked(func() { s.connections[c] = true })
+	s.locked(func() {
+		s.connections[c] = true
+		s.opened.Connections++
+	})
 	var writer sync.WaitGroup
 	writer.Go(c.flush)
 	defer func() {

@@ -65,7 +65,8 @@ func (l *link) admit() *refusal {
 	case l.isNode(): // Each request is authorized.
 	case !l.authorized(l.path):
 		return unauthorized
-	case !l.outgoing && len(l.server.destinations(l.path)) > 0:
+	case !l.outgoing && (l.server.topics[l.path] || len(l.server.destinations(l.path)) > 0):
+		l.server.opened.Senders++
 	case q == nil:
 		return notFound(l.path)
 	case !l.outgoing:

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf16"
 
 	"github.com/Azure/go-amqp"
 )
@@ -15,6 +16,7 @@ import (
 const (
 	maxMessageBytes    = 256 << 10
 	maxPropertiesBytes = 64 << 10
+	maxSessionID       = 128
 	deadSuffix         = "/$deadletterqueue"
 	subscriptions      = "/subscriptions/"
 )
@@ -78,22 +80,40 @@ func (s *Server) publish(path string, payload []byte, batch bool) *refusal {
 		if m.Properties.MessageID == nil {
 			m.Properties.MessageID = rand.Text()
 		}
+		if session := m.Properties.GroupID; session != nil && len(utf16.Encode([]rune(*session))) > maxSessionID {
+			return notAllowed("The SessionId is longer than 128 characters.")
+		}
+		if q := s.queues[path]; q != nil && q.lacksSession(m) {
+			return notAllowed("The SessionId was not set on a message, and it cannot be sent to the entity. Entities that " +
+				"have session support enabled can only receive messages that have the SessionId set to a valid value.")
+		}
 		messages = append(messages, m)
 	}
 	for _, q := range s.destinations(path) {
-		if q.RequiresSession {
-			return notAllowed("The entity needs a SessionId.")
-		}
 		for _, m := range messages {
-			if id := fmt.Sprint(m.Properties.MessageID); !q.seen[id] {
-				q.seen[id] = q.DuplicateDetection
-				q.last++
-				q.messages = append(q.messages, &stored{Message: *m, number: q.last, enqueued: time.Now()})
-			}
+			q.add(m)
 		}
 		q.dispatch()
 	}
 	return nil
+}
+
+func (q *queue) lacksSession(m *amqp.Message) bool {
+	return q.RequiresSession && m.Properties.GroupID == nil
+}
+
+func (q *queue) add(m *amqp.Message) {
+	id := fmt.Sprint(m.Properties.MessageID)
+	if q.seen[id] {
+		return
+	}
+	q.seen[id] = q.DuplicateDetection
+	q.last++
+	added := &stored{Message: *m, number: q.last, enqueued: time.Now()}
+	q.messages = append(q.messages, added)
+	if q.lacksSession(m) { // Only a queue refuses it. A topic has confirmed it before a subscription sees it.
+		q.deadLetter(added, map[string]any{"DeadLetterReason": "Session id is null."})
+	}
 }
 
 func fits(properties map[string]any) bool {

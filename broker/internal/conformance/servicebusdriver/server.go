@@ -28,7 +28,7 @@ const (
 // several behaviors, it has the least convenient one: for example, a lock is lost with its
 // connection, but the message stays hidden until the lock would have expired.
 //
-// It has no sessions, partitions, transactions, deferral, expiry or filters, and ignores the
+// It has no session receivers, partitions, transactions, deferral, expiry or filters, and ignores the
 // session windows of AMQP. Its port serves AMQP and the administration API, with or without TLS.
 type Server struct {
 	Addr string
@@ -40,9 +40,14 @@ type Server struct {
 
 	mu          sync.Mutex // guards all connections and queues
 	queues      map[string]*queue
+	topics      map[string]bool
 	connections map[*connection]bool
 	faults      map[Operation][]Fault
+	opened      Opened
 }
+
+// Opened counts what clients have opened since the server started.
+type Opened struct{ Connections, Senders int }
 
 // Operation is a kind of request that can have a [Fault].
 type Operation string
@@ -77,6 +82,7 @@ func StartServer(t testing.TB) *Server {
 		Addr: listener.Addr().String(), t: t, tls: &tls.Config{Certificates: donor.TLS.Certificates},
 		Certificate: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: donor.Certificate().Raw}),
 		queues:      map[string]*queue{}, connections: map[*connection]bool{}, faults: map[Operation][]Fault{},
+		topics: map[string]bool{},
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -159,7 +165,13 @@ func (s *Server) Create(path string, e Entity) {
 	e.LockDuration, e.MaxDeliveryCount = cmp.Or(e.LockDuration, time.Minute), cmp.Or(e.MaxDeliveryCount, 10)
 	dead := newQueue(Entity{LockDuration: e.LockDuration}, nil)
 	s.locked(func() { s.queues[pathOf(path)], s.queues[pathOf(path)+deadSuffix] = newQueue(e, dead), dead })
+	if topic, _, ok := strings.Cut(pathOf(path), subscriptions); ok {
+		s.CreateTopic(topic)
+	}
 }
+
+// CreateTopic adds a topic, which confirms and discards messages until it has a subscription.
+func (s *Server) CreateTopic(path string) { s.locked(func() { s.topics[pathOf(path)] = true }) }
 
 // Delete removes an entity and detaches its links.
 func (s *Server) Delete(path string) {
@@ -215,6 +227,18 @@ func (s *Server) Counts(path string) (active, dead int) {
 	return active, dead
 }
 
+// Sessions returns the session IDs of an entity's messages, in order.
+func (s *Server) Sessions(path string) (ids []string) {
+	s.locked(func() {
+		for _, m := range s.queues[pathOf(path)].messages {
+			if id := m.Properties.GroupID; id != nil {
+				ids = append(ids, *id)
+			}
+		}
+	})
+	return ids
+}
+
 // Links returns the number of links that receive from an entity.
 func (s *Server) Links(path string) (n int) {
 	s.locked(func() {
@@ -239,6 +263,47 @@ func (s *Server) Senders(path string) (n int) {
 		}
 	})
 	return n
+}
+
+// Opened returns the numbers of connections and sending links, including those that have ended.
+func (s *Server) Opened() (opened Opened) {
+	s.locked(func() { opened = s.opened })
+	return opened
+}
+
+// AwaitClients waits until the clients have responded to [Server.Detach] and [Server.CloseConnections].
+func (s *Server) AwaitClients() {
+	require.Eventually(s.t, func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		for c := range s.connections {
+			if c.isClosing() {
+				return false
+			}
+		}
+		return true
+	}, time.Minute, time.Millisecond)
+}
+
+// isClosing reports whether the connection has no sessions left, or has a half-detached link.
+func (c *connection) isClosing() bool {
+	for _, session := range c.sessions {
+		for _, l := range session.links {
+			if l.detached {
+				return true
+			}
+		}
+	}
+	return len(c.sessions) == 0
+}
+
+// DropConnections ends every connection without a close frame, as a load balancer does.
+func (s *Server) DropConnections() {
+	s.locked(func() {
+		for c := range s.connections {
+			c.drop()
+		}
+	})
 }
 
 // Inject makes the next requests of one kind fail. The test fails unless those requests are made.

@@ -25,18 +25,19 @@ var (
 
 // NewPublisher returns a publisher for an outbox relay. An event's topic is the name of a queue, and
 // accountURL is the part of the queue's URL before that name. On a FIFO queue, the order key selects
-// the message group. A standard queue keeps no order.
+// the message group. A standard queue keeps no order. Concurrent events for a queue share batch
+// requests, which need only the permission sqs:SendMessage.
 func NewPublisher(client *sqs.Client, accountURL string) sqloutbox.Publisher {
+	s := &sender{client: client, batchers: map[string]*adapter.Batcher[outgoing]{}}
 	return func(ctx context.Context, e sqloutbox.Event) error {
 		url := strings.TrimSuffix(accountURL, "/") + "/" + e.Topic
 		err := CheckEvent(e)
 		if err == nil {
-			err = send(ctx, client, eventMessage(url, e))
+			err = s.send(ctx, eventMessage(url, e))
 		}
-		if err != nil {
-			return fmt.Errorf("kvsqs: send to queue %q: %w", url, err)
-		}
-		return nil
+		err = adapter.ExplainTimeout(err, "no confirmation; check the endpoint, the network, the credentials provider, "+
+			"and whether SQS is throttling requests")
+		return adapter.PublishError(err, "kvsqs: send to queue %q", url)
 	}
 }
 

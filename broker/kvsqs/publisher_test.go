@@ -3,8 +3,10 @@ package kvsqs
 import (
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/broker/internal/conformance"
@@ -21,6 +23,16 @@ func TestPublisher(t *testing.T) {
 		publish := NewPublisher(config.Client, strings.TrimSuffix(config.QueueURL, name))
 		orderKey := conformance.CheckPublisher(t, publish, NewSource(config), name, sqloutbox.DefaultMaxEventBytes)
 		require.Equal(t, name == "orders.fifo", strings.Contains(orderKey, digest("conta é 7")))
+
+		var sending sync.WaitGroup
+		for i := range 25 {
+			event := sqloutbox.Event{Key: fmt.Sprint(i), Topic: name, Body: []byte("{}")}
+			sending.Go(func() { assert.NoError(t, publish(t.Context(), event)) })
+		}
+		sending.Wait()
+		stored, err := describeQueue(t.Context(), config.Client, config.QueueURL)
+		require.NoError(t, err)
+		require.Equal(t, 25, stored.messages)
 	}
 }
 

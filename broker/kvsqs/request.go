@@ -17,6 +17,9 @@ const (
 	abandonAfter = time.Second
 )
 
+// errNoMessageID is needed because the SDK accepts even an empty response.
+var errNoMessageID = errors.New("the response has no message ID")
+
 // call sends one request. It returns soon after ctx is done or requestTimeout has passed, even if a
 // part of the client, such as its credentials provider, ignores the context.
 func call[In, Out any](
@@ -58,7 +61,7 @@ func sendForID(ctx context.Context, client *sqs.Client, message *sqs.SendMessage
 		return "", err
 	}
 	if aws.ToString(output.MessageId) == "" {
-		return "", errors.New("the response has no message ID") // The SDK accepts even an empty response.
+		return "", errNoMessageID
 	}
 	return *output.MessageId, nil
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/kvonce/kvonce/broker/internal/conformance"
 	"github.com/kvonce/kvonce/client/sqloutbox"
 	"github.com/kvonce/kvonce/internal/testkit/brokerserver"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 func TestPublisher(t *testing.T) {
@@ -68,6 +69,7 @@ func requireStored(t *testing.T, stream jetstream.Stream, want int) {
 }
 
 func TestPublisherWarnsIfAStreamDiscardsEvents(t *testing.T) {
+	slow.Test(t)
 	t.Parallel()
 	js, log := brokerserver.StartNATS(t).Connect(t), new(conformance.LogBuffer)
 	newQueue(t, js, "limits", defaults)

@@ -114,7 +114,8 @@ func TestAdminKeepsEventsThatATopicWouldLose(t *testing.T) {
 	const subscription = "orders/Subscriptions/debits"
 	f, event := newFixture(t, servicebusdriver.Entity{}), sqloutbox.Event{Key: "k", Topic: "orders"}
 	options := kvservicebus.PublisherOptions{Admin: f.AdminClient()}
-	unchecked, checked := kvservicebus.NewPublisher(f.config.Client), kvservicebus.NewPublisherWithOptions(f.config.Client, options)
+	unchecked := kvservicebus.NewPublisher(f.config.Client)
+	checked := kvservicebus.NewPublisherWithOptions(f.config.Client, options)
 	require.NoError(t, checked(f.ctx, sqloutbox.Event{Key: "k", Topic: queue}))
 
 	f.CreateTopic("orders")

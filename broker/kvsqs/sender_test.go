@@ -79,7 +79,8 @@ func (s *sendServer) store(queue string, entries []types.SendMessageBatchRequest
 		size += messageSize(&sqs.SendMessageInput{MessageBody: e.MessageBody, MessageAttributes: e.MessageAttributes})
 		assert.Contains(s.t, e.MessageAttributes, sqloutbox.KeyHeader)
 		assert.Equal(s.t, strings.HasSuffix(queue, ".fifo"), e.MessageGroupId != nil && e.MessageDeduplicationId != nil)
-		if code := map[string]string{"invalid": "InvalidParameterValue", "throttled": "RequestThrottled"}[*e.MessageBody]; code != "" {
+		codes := map[string]string{"invalid": "InvalidParameterValue", "throttled": "RequestThrottled"}
+		if code := codes[*e.MessageBody]; code != "" {
 			return map[string]any{"__type": "com.amazonaws.sqs#" + code}
 		}
 	}

@@ -68,7 +68,8 @@ func (s *Server) administer(request *http.Request, body []byte) (status int) {
 // describe returns an entity, or the subscriptions of a topic. A missing entity is an empty feed.
 func (s *Server) describe(target *url.URL) string {
 	const entry = `<entry xmlns="http://www.w3.org/2005/Atom"><title>%s</title><content type="application/xml">` +
-		`<%[2]sDescription><RequiresSession>%[3]t</RequiresSession><Status>Active</Status></%[2]sDescription></content></entry>`
+		`<%[2]sDescription><RequiresSession>%[3]t</RequiresSession><Status>Active</Status></%[2]sDescription>` +
+		`</content></entry>`
 	path := pathOf(target.Path)
 	if s.topics[path] {
 		return fmt.Sprintf(entry, path, "Topic", false)

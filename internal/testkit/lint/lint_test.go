@@ -118,7 +118,7 @@ var allowedImports = map[string][]string{
 	"broker/internal/conformance":           {"broker/internal/adapter", "client", "client/sqloutbox", "internal/cli/localcluster", "internal/testkit/clustertest", "internal/testkit/doctest", "internal/testkit/lockedbuffer", "internal/testkit/slow", "jepsen/proxy", "transport/kvoncev1"},
 	"broker/internal/springtest":            {},
 	"broker/kvkafka":                        {"broker/internal/adapter", "client/consume", "client/sqloutbox", "internal/sys/logthrottle"},
-	"broker/kvnats":                         {"broker/internal/adapter", "client/consume", "client/sqloutbox"},
+	"broker/kvnats":                         {"broker/internal/adapter", "client/consume", "client/sqloutbox", "internal/sys/logthrottle"},
 	"broker/kvservicebus":                   {"broker/internal/adapter", "client/consume", "client/sqloutbox"},
 	"broker/kvrabbitmq":                     {"broker/internal/adapter", "client/consume", "client/sqloutbox"},
 	"broker/kvsmq":                          {"broker/internal/adapter", "client/consume", "client/sqloutbox"},

@@ -51,6 +51,9 @@ type Event struct {
 
 // Publisher sends an event, and returns nil only after the destination has confirmed that it stored
 // or applied the event. It must return when ctx is done, and be safe for concurrent use.
+//
+// An error that is wrapped with [consume.GiveUp] parks the event: it moves to the outbox NAME/parked,
+// and its order key continues without it. [AttemptOf] returns the event's age and attempts.
 type Publisher func(ctx context.Context, e Event) error
 
 // AllHeaders returns the headers that a publisher should send: the event's own, [KeyHeader] and, if
@@ -63,6 +66,15 @@ func (e Event) AllHeaders() map[string]string {
 		headers[OrderKeyHeader] = e.OrderKey
 	}
 	return headers
+}
+
+// withoutEmptyTraceHeaders leaves out the headers that some OpenTelemetry propagators always set.
+func (e Event) withoutEmptyTraceHeaders() Event {
+	e.Headers = maps.Clone(e.Headers)
+	maps.DeleteFunc(e.Headers, func(name, value string) bool {
+		return value == "" && (strings.EqualFold(name, "tracestate") || strings.EqualFold(name, "baggage"))
+	})
+	return e
 }
 
 func (e Event) validate(limit int) error {

@@ -21,6 +21,7 @@ type config struct {
 	concurrency    int
 	publishTimeout time.Duration
 	pollInterval   time.Duration
+	destination    string
 	logger         *slog.Logger
 }
 
@@ -52,6 +53,11 @@ func WithPublishTimeout(d time.Duration) Option { return func(c *config) { c.pub
 // maximum is 1 second.
 func WithPollInterval(d time.Duration) Option { return func(c *config) { c.pollInterval = d } }
 
+// WithDestination declares where this process's relay publishes, such as "exchange orders", in up to
+// 200 bytes. A relay warns if the active one has declared another destination, which means that two
+// services use the same outbox name. The text is stored and logged, so leave out passwords.
+func WithDestination(name string) Option { return func(c *config) { c.destination = name } }
+
 // WithLogger sets the logger. The default is [slog.Default].
 func WithLogger(logger *slog.Logger) Option { return func(c *config) { c.logger = logger } }
 
@@ -79,6 +85,10 @@ func newConfig(dialect Dialect, options []Option) (config, error) {
 		return c, misconfigured("WithPollInterval(%v) must be between 1 ms and %v", c.pollInterval, renewInterval)
 	case c.logger == nil:
 		return c, misconfigured("WithLogger needs a logger")
+	case c.destination != "":
+		if err := checkText("the destination", c.destination, maxDestinationBytes); err != nil {
+			return c, misconfigured("WithDestination: %v", err)
+		}
 	}
 	return c, nil
 }

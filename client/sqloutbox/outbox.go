@@ -28,8 +28,8 @@ type Outbox struct {
 	statements map[string]string
 }
 
-// Open returns the outbox with the given name. Use one name for each destination, such as "kafka" or
-// "card-provider". A relay publishes only the events that were added under its name.
+// Open returns the outbox with the given name. Name it after the service and the destination, such
+// as "orders-to-kafka", because a relay publishes every event that was added under its name.
 //
 // Open checks the dialect, the tables and the permissions, and fails with [consume.ErrInvalid] or
 // [consume.ErrNotAllowed] if they are wrong, or with [consume.ErrUnavailable] if it cannot check
@@ -58,7 +58,7 @@ func newOutbox(db *sql.DB, dialect Dialect, name string, options []Option) (*Out
 	}
 	c.logger = c.logger.With("outbox", name)
 	return &Outbox{config: c, name: name, db: sqldb.DB{Pool: db, Dialect: string(dialect), Op: op},
-		statements: sqldb.ParseStatements(c.readFile("statements"), string(dialect))}, nil
+		statements: sqldb.ParseStatements(c.readFile("statements")+c.readFile("relay"), string(dialect))}, nil
 }
 
 // Add stores an event in tx, to be published after tx commits. It rejects an invalid or oversized
@@ -76,6 +76,7 @@ func (o *Outbox) AddWith(ctx context.Context, tx sqlinbox.Querier, e Event) erro
 	if tx == nil {
 		return misconfigured("the transaction must not be nil")
 	}
+	e = e.withoutEmptyTraceHeaders()
 	err := e.validate(o.maxEventBytes)
 	if err == nil && o.check != nil {
 		err = o.check(e)
@@ -108,14 +109,18 @@ type Status struct {
 
 // Status reads the outbox's state from the database, so it also works if no relay is running.
 func (o *Outbox) Status(ctx context.Context) (s Status, err error) {
+	var ageMs int64
+	err = o.queryRow(ctx, o.statements["status"], []any{o.name, o.name, o.name}, &s.Events, &s.Failing, &ageMs)
+	s.OldestAge = time.Duration(max(ageMs, 0)) * time.Millisecond
+	return s, err
+}
+
+// queryRow runs a query outside a transaction.
+func (o *Outbox) queryRow(ctx context.Context, query string, args []any, columns ...any) error {
 	conn, err := o.db.Conn(ctx)
 	if err != nil {
-		return s, o.db.Wrap(err)
+		return o.db.Wrap(err)
 	}
 	defer conn.Close()
-	var ageMs int64
-	err = conn.QueryRowContext(ctx, o.statements["status"], o.name, o.name, o.name).
-		Scan(&s.Events, &s.Failing, &ageMs)
-	s.OldestAge = time.Duration(max(ageMs, 0)) * time.Millisecond
-	return s, o.db.Wrap(err)
+	return o.db.Wrap(conn.QueryRowContext(ctx, query, args...).Scan(columns...))
 }

@@ -2,63 +2,53 @@ package sqloutbox
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
-	"fmt"
-	"maps"
-	"os"
-	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/grace"
-	"github.com/kvonce/kvonce/client/internal/label"
 	"github.com/kvonce/kvonce/client/internal/sqldb"
-	"github.com/kvonce/kvonce/internal/sys/backoff"
 )
 
 const (
-	renewInterval   = time.Second // The lease lasts 5 seconds; see the statement "lease".
 	databaseTimeout = 20 * time.Second
-	// offerAfter is how long a relay may have only failures before another one can take its lease.
-	offerAfter = 10 * time.Second
 	// warnInterval separates warnings of one kind. It is also the age at which an event is late.
 	warnInterval = 15 * time.Second
-)
-
-var (
-	retryBackoff = backoff.New(time.Second, 30*time.Second)
-	notASCII     = regexp.MustCompile(`[^[:ascii:]]`)
 )
 
 // relay is the state of one Relay call. Only that call's goroutine uses it.
 type relay struct {
 	*Outbox
-	sender
+	sender     *sender
+	unrecorded results
+
 	owner     string
 	leased    bool
 	renewedAt time.Time
-	lastTime  map[string]time.Time // see isDue
+
+	walks          []*walk
+	indexed        bool
+	indexCheckedAt time.Time
+
+	lastTime map[string]time.Time // see isDue
 }
 
 // Relay publishes the outbox's events until ctx is cancelled. It then waits up to 5 seconds for
 // running publishers, and returns nil. Run it in any number of processes: one is active, and another
 // takes over about 5 seconds after that one dies or freezes.
 //
-// An event that fails is retried until it succeeds or an operator deletes it, and blocks only later
-// events with its order key. Relay waits while the database is unavailable, and returns an error if a
-// table or permission is missing. It uses one connection at a time, and none while it publishes.
+// An event that fails is retried until it succeeds, the publisher gives up or an operator removes it,
+// and blocks only later events with its order key. Relay waits while the database is unavailable, and
+// returns an error if a table or permission is missing. It uses at most one connection at a time.
 func (o *Outbox) Relay(ctx context.Context, publish Publisher) error {
 	if publish == nil {
 		return misconfigured("the publisher must not be nil")
 	}
 	lasting, cancel := grace.Extend(ctx)
 	defer cancel()
-	host, _ := os.Hostname() // The name only helps an operator find the process.
-	r := &relay{Outbox: o, sender: newSender(lasting, publish, o.concurrency, o.publishTimeout),
-		owner: fmt.Sprintf("%s:%d:%.8s", host, os.Getpid(), rand.Text()), lastTime: map[string]time.Time{}}
+	r := &relay{Outbox: o, owner: newOwner(o.destination), lastTime: map[string]time.Time{},
+		sender: newSender(ctx, o.concurrency, func(e *row) error { return attempt(lasting, e, publish, o.publishTimeout) })}
 	defer r.stop(ctx)
 	for ctx.Err() == nil {
 		pause, err := r.round(ctx)
@@ -69,17 +59,17 @@ func (o *Outbox) Relay(ctx context.Context, publish Publisher) error {
 			r.logger.Error("the outbox relay has stopped", "err", err)
 			return err
 		case err != nil:
-			pause = renewInterval
+			pause, r.indexCheckedAt = renewInterval, time.Time{}
 			r.warn("the outbox relay is waiting for the database; check its connections, locks and standby", "err", err)
 		}
 		if pause > 0 {
-			r.await(ctx, time.After(pause))
+			r.sender.await(ctx, time.After(pause))
 		}
 	}
 	return nil
 }
 
-// round publishes one batch, and returns how long to wait before the next one.
+// round records results and starts more chains. It returns how long to wait before the next round.
 func (r *relay) round(ctx context.Context) (pause time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
@@ -89,86 +79,53 @@ func (r *relay) round(ctx context.Context) (pause time.Duration, err error) {
 	if err := r.renew(ctx); err != nil || !r.leased {
 		return renewInterval, err
 	}
-	r.warnIfLate(ctx)
-	start := time.Now()
-	batch, err := r.read(ctx, r.roomForRetries())
-	if err != nil {
+	if err := r.checkIndex(ctx); err != nil {
 		return 0, err
 	}
-	// A read is slow if it passes many blocked events, and must not keep the database busy then.
-	pause = min(max(r.pollInterval, 4*time.Since(start)), renewInterval)
-	if r.send(ctx, batch); len(r.confirmed) > 0 {
+	r.warnIfLate(ctx)
+	if r.isDue("topics") {
+		r.sender.forgetUnusedTopics()
+	}
+	if walks := slices.DeleteFunc(r.sender.usable(r.walks), (*walk).isResting); len(walks) > 0 {
+		chains, err := r.read(ctx, walks)
+		if err == nil {
+			err = r.renew(ctx) // After a slow read, the lease would have expired before every send.
+		}
+		if err != nil {
+			return 0, err
+		}
+		r.sender.send(chains)
+	}
+	if slices.ContainsFunc(r.sender.usable(r.walks), (*walk).hasMore) {
 		return 0, nil
 	}
-	return pause, nil
+	return r.pollInterval, nil
 }
 
-// record stores the results of attempts. It also hides running attempts, and so their order keys,
-// from the next read.
-func (r *relay) record(ctx context.Context) error {
-	r.collect()
-	if err := r.execForRows(ctx, "delete", r.confirmed); err != nil {
-		return err
-	}
-	for r.confirmed = nil; len(r.failed) > 0; r.failed = r.failed[1:] {
-		row := r.failed[0]
-		text := label.Text(strings.ReplaceAll(row.err.Error(), "\x00", "")) // PostgreSQL rejects NUL.
-		r.warn("failed to publish an event; it is retried, and blocks its order key", "id", row.id,
-			"key", row.event.Key, "topic", row.event.Topic, "order_key", row.event.OrderKey,
-			"failures", row.failures+1, "err", text)
-		delay := retryBackoff.Delay(row.failures).Milliseconds()
-		if _, err := r.db.Exec(ctx, r.statements["fail"], delay, text, row.id, row.createdAt); err != nil {
-			row.err = errors.New(notASCII.ReplaceAllString(text, "?")) // The database's encoding may be the cause.
-			return err
-		}
-	}
-	return r.execForRows(ctx, "hold", slices.Collect(maps.Keys(r.running)))
-}
-
-// renew takes or extends the lease, which only prevents duplicates. Order does not depend on it.
-func (r *relay) renew(ctx context.Context) error {
-	if time.Since(r.renewedAt) < renewInterval {
+// checkIndex chooses the walks. An operator can create or drop the index while the relay runs.
+func (r *relay) checkIndex(ctx context.Context) error {
+	if time.Since(r.indexCheckedAt) < warnInterval {
 		return nil
 	}
-	if !r.leased {
-		r.failingSince = time.Time{}
-		if err := r.register(ctx); err != nil {
-			return err
-		}
-	}
-	failing := 0
-	if !r.failingSince.IsZero() && time.Since(r.failingSince) > offerAfter {
-		failing = 1 // The cause may be this process's configuration or network.
-	}
-	rows, err := r.db.Exec(ctx, r.statements["lease"], r.owner, failing, r.name, r.owner)
-	if err != nil {
+	var indexed bool
+	if err := r.queryRow(ctx, r.statements["has_index"], nil, &indexed); err != nil {
 		return err
 	}
-	if leased := rows > 0; leased != r.leased || r.renewedAt.IsZero() {
-		r.logger.Info("the outbox relay changed its role", "active", leased, "owner", r.owner)
+	if r.indexCheckedAt = time.Now(); r.walks != nil && indexed == r.indexed {
+		return nil
 	}
-	r.leased, r.renewedAt = rows > 0, time.Now()
+	if r.walks, r.indexed = newWalks(indexed), indexed; !indexed {
+		r.logger.Warn("an outbox index is missing or invalid, so one backlog can delay other events",
+			"create_with", r.statements["create_index"])
+	}
 	return nil
-}
-
-func (r *relay) register(ctx context.Context) error {
-	if r.dialect == MySQL {
-		var autocommit bool
-		if err := r.db.Pool.QueryRowContext(ctx, "SELECT @@autocommit").Scan(&autocommit); err != nil {
-			return r.db.Wrap(err)
-		}
-		if !autocommit {
-			return misconfigured("the relay needs autocommit; add autocommit=1 to its connection string")
-		}
-	}
-	_, err := r.db.Exec(ctx, r.statements["register"], r.name)
-	return err
 }
 
 // stop lets another relay continue at once, and without duplicates if all attempts end in time.
 func (r *relay) stop(ctx context.Context) {
 	ctx = context.WithoutCancel(ctx)
-	for deadline := time.After(grace.Period); len(r.running) > 0 && r.await(ctx, deadline) != nil; {
+	r.sender.setLease(time.Time{})
+	for deadline := time.After(grace.Period); r.sender.runningAttempts() > 0 && r.sender.await(ctx, deadline); {
 	}
 	ctx, cancel := context.WithTimeout(ctx, grace.Period)
 	defer cancel()
@@ -187,7 +144,7 @@ func (r *relay) warnIfLate(ctx context.Context) {
 	}
 	if s, err := r.Status(ctx); err == nil && s.OldestAge > warnInterval { // The next read reports an outage.
 		r.logger.Warn("the outbox is behind", "oldest_age", s.OldestAge.Round(time.Second),
-			"events", s.Events, "failing", s.Failing, "publishing", len(r.running))
+			"events", s.Events, "failing", s.Failing, "publishing", r.sender.runningAttempts())
 	}
 }
 

@@ -1,46 +1,106 @@
 package sqloutbox
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"database/sql"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/kvonce/kvonce/client/internal/sqldb"
 )
 
-// row is a stored event during one attempt to publish it.
-type row struct {
-	id, createdAt int64
-	failures      int
-	event         Event  // without its headers
-	headers       []byte // JSON
-	err           error  // the attempt's result
+// querier is a transaction, or SQLite's pool.
+type querier interface {
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
-// read returns the events to publish next, by ID, with at most the given number of retries. No crash
-// or synchronous failover can lose their transactions any more.
-func (o *Outbox) read(ctx context.Context, retries int) (batch []*row, err error) {
-	if o.dialect == SQLite { // It has no replication, and a transaction might take the write lock.
-		batch, err = scan(o.db.Pool.QueryContext(ctx, o.statements["read"], o.name, retries, o.name))
-		return batch, o.db.Wrap(err)
+// read takes a page from each walk, and returns the chains to send. No crash or synchronous failover
+// can lose their transactions any more.
+func (r *relay) read(ctx context.Context, walks []*walk) (chains []*chain, err error) {
+	if r.dialect == SQLite { // It has no replication, and a transaction might take the write lock.
+		chains, err = r.readChains(ctx, r.db.Pool, walks)
+		return chains, r.db.Wrap(err)
 	}
-	err = o.db.Transact(ctx, sqldb.Housekeeping, func(_ *sql.Conn, tx *sql.Tx) (err error) {
-		if configure := o.statements["configure"]; configure != "" {
+	err = r.db.Transact(ctx, sqldb.Housekeeping, func(_ *sql.Conn, tx *sql.Tx) (err error) {
+		if configure := r.statements["configure"]; configure != "" {
 			_, err = tx.ExecContext(ctx, configure)
 		}
 		if err == nil {
-			batch, err = scan(tx.QueryContext(ctx, o.statements["read"], o.name, retries, o.name))
+			chains, err = r.readChains(ctx, tx, walks)
 		}
-		if err == nil && len(batch) > 0 {
-			err = o.writeBarrier(ctx, tx)
+		if err == nil && len(chains) > 0 {
+			err = r.writeBarrier(ctx, tx)
 		}
-		return o.db.Wrap(err)
+		return r.db.Wrap(err)
 	})
-	return batch, err
+	return chains, err
+}
+
+func (r *relay) readChains(ctx context.Context, q querier, walks []*walk) (chains []*chain, _ error) {
+	for _, w := range walks {
+		rows, err := r.readPage(ctx, q, w)
+		if err != nil {
+			return nil, err
+		}
+		chains = append(chains, toChains(w, rows)...)
+	}
+	return r.load(ctx, q, r.sender.choose(chains))
+}
+
+func (r *relay) readPage(ctx context.Context, q querier, w *walk) (page []*row, _ error) {
+	statement, start := r.statements[w.kind], time.Now()
+	if w.kind == oldest {
+		statement = withRows(statement, append(r.sender.busyRows(), &row{})) // The list must not be empty.
+	}
+	err := query(ctx, q, statement, w.arguments(r.name), func(rows *sql.Rows) error {
+		e := new(row)
+		page = append(page, e)
+		return rows.Scan(&e.id, &e.createdAt, &e.failures, &e.retryAt, &e.topic, &e.orderKey, &e.blocked)
+	})
+	if err != nil {
+		return nil, err
+	}
+	if page = w.advance(page, time.Since(start)); w.needsTop() {
+		var lastID, nowMs int64
+		if err := q.QueryRowContext(ctx, r.statements["top"]).Scan(&lastID, &nowMs); err != nil {
+			return nil, err
+		}
+		w.setTop(lastID, nowMs)
+	}
+	return page, nil
+}
+
+// load completes the rows, and leaves out those that another relay or an operator has deleted.
+func (o *Outbox) load(ctx context.Context, q querier, chains []*chain) ([]*chain, error) {
+	var chosen []*row
+	byID := map[int64]*row{}
+	for _, c := range chains {
+		for _, r := range c.rows {
+			chosen, byID[r.id] = append(chosen, r), r
+		}
+	}
+	if len(chosen) == 0 {
+		return nil, nil
+	}
+	var id, ageMs int64
+	var key string
+	var headers, body []byte
+	err := query(ctx, q, withRows(o.statements["load"], chosen), nil, func(rows *sql.Rows) error {
+		if err := rows.Scan(&id, &ageMs, &key, &headers, &body); err != nil {
+			return err
+		}
+		r, age := byID[id], time.Duration(max(ageMs, 0))*time.Millisecond
+		r.loaded, r.addedAt, r.key, r.headers, r.body = true, time.Now().Add(-age), key, headers, body
+		return nil
+	})
+	return slices.DeleteFunc(chains, func(c *chain) bool {
+		c.rows = slices.DeleteFunc(c.rows, func(r *row) bool { return !r.loaded })
+		return len(c.rows) == 0
+	}), err
 }
 
 // writeBarrier makes the commit of tx wait until a synchronous standby has all that tx has read. The
@@ -54,35 +114,26 @@ func (o *Outbox) writeBarrier(ctx context.Context, tx *sql.Tx) error {
 	return err
 }
 
-func scan(rows *sql.Rows, err error) (batch []*row, _ error) {
+func query(ctx context.Context, q querier, statement string, args []any, scan func(*sql.Rows) error) error {
+	rows, err := q.QueryContext(ctx, statement, args...)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer rows.Close()
 	for rows.Next() {
-		r, orderKey := new(row), sql.NullString{}
-		e := &r.event
-		err := rows.Scan(&r.id, &r.createdAt, &r.failures, &e.Key, &e.Topic, &orderKey, &r.headers, &e.Body)
-		if err != nil {
-			return nil, err
+		if err := scan(rows); err != nil {
+			return err
 		}
-		e.OrderKey = orderKey.String
-		batch = append(batch, r)
 	}
-	slices.SortFunc(batch, func(a, b *row) int { return cmp.Compare(a.id, b.id) })
-	return batch, rows.Err()
+	return rows.Err()
 }
 
-// execForRows runs a statement that has the lists {ids} and {times}.
-func (o *Outbox) execForRows(ctx context.Context, name string, rows []*row) error {
-	if len(rows) == 0 {
-		return nil
-	}
+// withRows fills in a statement's lists {ids} and {times}.
+func withRows(statement string, rows []*row) string {
 	var ids, times []string
 	for _, r := range rows {
 		ids, times = append(ids, strconv.FormatInt(r.id, 10)), append(times, strconv.FormatInt(r.createdAt, 10))
 	}
-	lists := strings.NewReplacer("{ids}", strings.Join(ids, ","), "{times}", strings.Join(slices.Compact(times), ","))
-	_, err := o.db.Exec(ctx, lists.Replace(o.statements[name]))
-	return err
+	return strings.NewReplacer("{ids}", strings.Join(ids, ","), "{times}", strings.Join(slices.Compact(times), ",")).
+		Replace(statement)
 }

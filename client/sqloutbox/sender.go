@@ -2,132 +2,257 @@ package sqloutbox
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
-	"runtime/debug"
+	"maps"
+	"slices"
+	"sync"
 	"time"
+
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 const (
-	// batchTime is how long one batch, and so one slow event, can delay later events.
-	batchTime = 250 * time.Millisecond
-	// abandonAfter is how long a cancelled publisher has to return its own, more specific error.
-	abandonAfter = time.Second
+	// turnTime is how long a chain keeps its slot while other chains wait.
+	turnTime = time.Second
+	// Above maxLoadedBytes, new chains have only their first event.
+	maxLoadedBytes = 64 << 20
 )
 
-// sender runs a relay's attempts. An attempt can outlast its batch.
+// sender runs a relay's chains in the background, each in one slot. It is safe for concurrent use.
 type sender struct {
-	attempt func(*row)
-	results chan *row // its capacity is the concurrency
-	running map[*row]bool
-	// confirmed and failed hold the results that the database does not have yet.
+	ctx     context.Context // no attempt starts after it is done
+	attempt func(*row) error
+	slots   int
+	wake    chan struct{} // tells the relay that it may have work
+
+	mu           sync.Mutex
+	leasedUntil  time.Time
+	busy         map[chainKey]*chain // from send until release
+	waiting      []*chain
+	running      int
+	retries      int // the retries that are waiting or running
+	loadedBytes  int
+	topics       map[string]*topic
+	failingSince time.Time // like a topic's, but for this term of the lease
+	results      results
+}
+
+// results is what the database does not have yet.
+type results struct {
 	confirmed, failed []*row
-	failingSince      time.Time // the first failure after the last confirmation
+	ended             []*chain
+	wanted            []*walk // of the pages whose chains have all ended, with some progress
 }
 
-func newSender(ctx context.Context, publish Publisher, concurrency int, timeout time.Duration) sender {
-	results := make(chan *row, concurrency)
-	return sender{results: results, running: map[*row]bool{}, attempt: func(r *row) {
-		ctx, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
-		returned := make(chan error, 1)
-		go func() { returned <- r.publish(ctx, publish) }()
-		select {
-		case r.err = <-returned:
-		case <-time.After(timeout + abandonAfter):
-			r.err = fmt.Errorf("the publisher did not return after its timeout of %v; it must use its context", timeout)
-		}
-		results <- r
-	}}
+func newSender(ctx context.Context, slots int, attempt func(*row) error) *sender {
+	return &sender{ctx: ctx, attempt: attempt, slots: slots, wake: make(chan struct{}, 1),
+		busy: map[chainKey]*chain{}, topics: map[string]*topic{}}
 }
 
-// publish turns a panic into an error, so that it affects only this event.
-func (r *row) publish(ctx context.Context, publish Publisher) (err error) {
-	defer func() {
-		if v := recover(); v != nil {
-			err = fmt.Errorf("the publisher panicked: %v\n%s", v, debug.Stack())
+// choose returns the chains that are not busy, and for which there is room.
+func (s *sender) choose(candidates []*chain) (chosen []*chain) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	planned, room := map[*topic]int{}, s.roomForRetries()
+	taken := map[chainKey]bool{} // A row can change between two pages, and so appear in both.
+	for _, c := range candidates {
+		t := s.topic(c)
+		if s.busy[c.key] != nil || taken[c.key] || !t.admits(planned[t], s.running+len(chosen), s.slots) {
+			continue
 		}
-	}()
-	e := r.event
-	if err := json.Unmarshal(r.headers, &e.Headers); err != nil {
-		return fmt.Errorf("the stored headers are not a JSON object of strings: %w", err)
-	}
-	return publish(ctx, e)
-}
-
-// send starts each event when the previous one with its order key is confirmed. It returns when
-// nothing is left to start or wait for, or after batchTime. The next read returns what it left out.
-func (s *sender) send(ctx context.Context, batch []*row) {
-	ready, next := chain(batch)
-	started := map[*row]bool{}
-	ctx, cancel := context.WithTimeout(ctx, batchTime)
-	defer cancel()
-	for ctx.Err() == nil && len(ready)+len(started) > 0 {
-		for ; len(ready) > 0 && len(s.running) < cap(s.results); ready = ready[1:] {
-			s.running[ready[0]], started[ready[0]] = true, true
-			go s.attempt(ready[0])
-		}
-		if r := s.await(ctx, nil); started[r] {
-			delete(started, r)
-			if r.err == nil && next[r] != nil {
-				ready = append(ready, next[r])
+		if c.isRetry() {
+			if room == 0 || !t.allowsRetry() {
+				continue
 			}
+			room, t.retriedAt = room-1, time.Now()
 		}
+		if s.loadedBytes > maxLoadedBytes {
+			c.rows = c.rows[:1]
+		}
+		chosen, taken[c.key] = append(chosen, c), true
+		planned[t]++
+	}
+	return chosen
+}
+
+// roomForRetries keeps half of the slots for first attempts, even if every retry hangs.
+func (s *sender) roomForRetries() int { return (s.slots+1)/2 - s.retries }
+
+// topic returns the topic of the chain's next event.
+func (s *sender) topic(c *chain) *topic {
+	name := c.rows[c.next].topic
+	if s.topics[name] == nil {
+		s.topics[name] = new(topic)
+	}
+	return s.topics[name]
+}
+
+// send starts the chains as slots become free.
+func (s *sender) send(chains []*chain) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range chains {
+		for _, r := range c.rows {
+			c.bytes += len(r.headers) + len(r.body)
+		}
+		if c.isRetry() {
+			s.retries++
+		}
+		s.busy[c.key], s.waiting = c, append(s.waiting, c)
+		s.loadedBytes += c.bytes
+		c.page.open++
+	}
+	s.startWaiting()
+}
+
+func (s *sender) startWaiting() {
+	for ; len(s.waiting) > 0 && s.running < s.slots; s.waiting = s.waiting[1:] {
+		s.waiting[0].startedAt = time.Now()
+		s.startNext(s.waiting[0])
 	}
 }
 
-// chain returns the events that can start at once, and the successor of each within its order key.
-func chain(batch []*row) (ready []*row, next map[*row]*row) {
-	next, last := map[*row]*row{}, map[string]*row{}
-	for _, r := range batch {
-		if previous := last[r.event.OrderKey]; previous != nil && r.event.OrderKey != "" {
-			next[previous] = r
-		} else {
-			ready = append(ready, r)
-		}
-		last[r.event.OrderKey] = r
+func (s *sender) isActive() bool { return s.ctx.Err() == nil && time.Now().Before(s.leasedUntil) }
+
+// startNext starts the chain's next event, or ends the chain. It never skips an event.
+func (s *sender) startNext(c *chain) {
+	t := s.topic(c)
+	if !s.isActive() || !t.admits(0, s.running, s.slots) {
+		s.end(c)
+		return
 	}
-	return ready, next
+	s.running++
+	t.running++
+	r := c.rows[c.next]
+	go func() {
+		r.err = s.attempt(r)
+		r.parked = r.err != nil && consume.IsGiveUp(r.err)
+		s.finish(c, r, t)
+	}()
 }
 
-// await returns the next attempt that ends, or nil if ctx is done or the deadline comes first.
-func (s *sender) await(ctx context.Context, deadline <-chan time.Time) *row {
+func (s *sender) finish(c *chain, r *row, t *topic) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.running--
+	t.finish(r)
+	s.failingSince = r.failingSince(s.failingSince)
+	if r.err == nil {
+		s.results.confirmed = append(s.results.confirmed, r)
+	} else {
+		s.results.failed = append(s.results.failed, r)
+	}
+	c.page.progressed = c.page.progressed || r.err == nil || r.parked
+	othersWait := len(s.waiting) > 0
+	if c.next++; r.err != nil || c.next == len(c.rows) || othersWait && time.Since(c.startedAt) > turnTime {
+		s.end(c)
+	} else {
+		s.startNext(c)
+	}
+	if s.startWaiting(); othersWait && len(s.waiting) == 0 || s.running == 0 && !s.isActive() {
+		s.wakeRelay()
+	}
+}
+
+func (s *sender) end(c *chain) {
+	if c.isRetry() {
+		s.retries--
+	}
+	s.results.ended = append(s.results.ended, c)
+	if c.page.open--; c.page.open == 0 && c.page.progressed {
+		s.results.wanted = append(s.results.wanted, c.page.walk)
+		s.wakeRelay()
+	}
+}
+
+func (s *sender) wakeRelay() {
 	select {
-	case r := <-s.results:
-		s.finish(r)
-		return r
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// takeResults returns the results since the last call. Their chains stay busy until release.
+func (s *sender) takeResults() results {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	select {
+	case <-s.wake:
+	default:
+	}
+	taken := s.results
+	s.results = results{}
+	return taken
+}
+
+// release lets the keys of recorded chains be chosen again.
+func (s *sender) release(chains []*chain) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range chains {
+		delete(s.busy, c.key)
+		s.loadedBytes -= c.bytes
+	}
+}
+
+// busyRows returns the last row of each busy chain.
+func (s *sender) busyRows() (rows []*row) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range s.busy {
+		rows = append(rows, c.rows[len(c.rows)-1])
+	}
+	return rows
+}
+
+// usable returns the walks whose chains could start, which are none while chains wait for slots.
+func (s *sender) usable(walks []*walk) []*walk {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(walks), func(w *walk) bool {
+		return len(s.waiting) > 0 || w.kind == due && s.roomForRetries() == 0
+	})
+}
+
+// setLease takes the zero time if the relay has no lease.
+func (s *sender) setLease(until time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.leasedUntil = until
+}
+
+// restartFailingTime gives a relay that gains the lease its full time to succeed.
+func (s *sender) restartFailingTime() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.failingSince = time.Time{}
+}
+
+func (s *sender) hasOnlyFailedFor(d time.Duration) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !s.failingSince.IsZero() && time.Since(s.failingSince) > d
+}
+
+func (s *sender) runningAttempts() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.running
+}
+
+// forgetUnusedTopics limits the memory of applications that have a topic for each entity.
+func (s *sender) forgetUnusedTopics() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.topics, func(_ string, t *topic) bool { return t.isUnused() })
+}
+
+// await returns true if the sender wakes the relay before ctx is done or the deadline comes.
+func (s *sender) await(ctx context.Context, deadline <-chan time.Time) bool {
+	select {
+	case <-s.wake:
+		return true
 	case <-deadline:
 	case <-ctx.Done():
 	}
-	return nil
-}
-
-// collect takes the results that are available without waiting.
-func (s *sender) collect() {
-	for len(s.results) > 0 {
-		s.finish(<-s.results)
-	}
-}
-
-func (s *sender) finish(r *row) {
-	delete(s.running, r)
-	if r.err == nil {
-		s.confirmed, s.failingSince = append(s.confirmed, r), time.Time{}
-		return
-	}
-	s.failed = append(s.failed, r)
-	if s.failingSince.IsZero() {
-		s.failingSince = time.Now()
-	}
-}
-
-// roomForRetries keeps half of the concurrency for first attempts, even if every retry hangs.
-func (s *sender) roomForRetries() int {
-	room := (cap(s.results) + 1) / 2
-	for r := range s.running {
-		if r.failures > 0 {
-			room--
-		}
-	}
-	return max(room, 0)
+	return false
 }

@@ -14,7 +14,8 @@ CREATE TABLE IF NOT EXISTS kvonce_outbox_events (
   last_error  BLOB,
   blocked_key VARBINARY(255) AS (IF(retry_at = 0, NULL, order_key)) STORED,
   INDEX queue (outbox, retry_at, id, order_key),
-  INDEX blocked (blocked_key, outbox)
+  INDEX blocked (blocked_key, outbox),
+  INDEX lap (outbox, retry_at, order_key, id)
 ) ENGINE = InnoDB;
 
 CREATE TABLE IF NOT EXISTS kvonce_outbox_relays (

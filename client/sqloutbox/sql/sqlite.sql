@@ -15,6 +15,7 @@ CREATE TABLE IF NOT EXISTS kvonce_outbox_events (
 );
 CREATE INDEX IF NOT EXISTS kvonce_outbox_events_queue ON kvonce_outbox_events (outbox, retry_at, id, order_key);
 CREATE INDEX IF NOT EXISTS kvonce_outbox_events_blocked ON kvonce_outbox_events (order_key, id) WHERE retry_at <> 0;
+CREATE INDEX IF NOT EXISTS kvonce_outbox_events_lap ON kvonce_outbox_events (outbox, order_key, id) WHERE retry_at = 0;
 
 CREATE TABLE IF NOT EXISTS kvonce_outbox_relays (
   outbox     TEXT PRIMARY KEY,

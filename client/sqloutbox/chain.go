@@ -1,0 +1,81 @@
+package sqloutbox
+
+import (
+	"database/sql"
+	"time"
+)
+
+// row is a stored event during one attempt to publish it.
+type row struct {
+	id, createdAt, retryAt int64
+	failures               int
+	topic                  string
+	orderKey               sql.NullString
+	blocked                sql.NullBool
+
+	// These fields are loaded only for chosen events.
+	loaded        bool
+	addedAt       time.Time
+	key           string
+	headers, body []byte
+
+	err    error // the attempt's result
+	parked bool  // the publisher has given up
+}
+
+// failingSince updates the start of a series of failures with the attempt's result.
+func (r *row) failingSince(start time.Time) time.Time {
+	switch {
+	case r.err == nil || r.parked:
+		return time.Time{}
+	case start.IsZero():
+		return time.Now()
+	}
+	return start
+}
+
+// chainKey is an order key, or the ID of an unordered event.
+type chainKey struct {
+	orderKey sql.NullString
+	id       int64
+}
+
+// chain has events of one order key, from the oldest on, that one statement returned. A retry or an
+// unordered event is a chain of its own.
+type chain struct {
+	key       chainKey
+	page      *page
+	rows      []*row
+	next      int // the row that is running or starts next
+	bytes     int
+	startedAt time.Time
+}
+
+// page tracks the chains that were chosen from one page.
+type page struct {
+	walk       *walk
+	open       int  // the chains that have not ended
+	progressed bool // an event was confirmed or parked
+}
+
+func (c *chain) isRetry() bool { return c.page.walk.kind == due }
+
+// toChains groups the rows that are not blocked.
+func toChains(w *walk, rows []*row) (chains []*chain) {
+	p, byKey := &page{walk: w}, map[chainKey]*chain{}
+	for _, r := range rows {
+		key := chainKey{orderKey: r.orderKey}
+		if !r.orderKey.Valid {
+			key.id = r.id
+		}
+		if r.blocked.Valid {
+			continue
+		}
+		if byKey[key] == nil {
+			byKey[key] = &chain{key: key, page: p}
+			chains = append(chains, byKey[key])
+		}
+		byKey[key].rows = append(byKey[key].rows, r)
+	}
+	return chains
+}

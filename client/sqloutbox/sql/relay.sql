@@ -1,0 +1,154 @@
+-- The statements of a relay, in the format of statements.sql. {ids} and {times} are events' id and
+-- created_at, separated by commas.
+
+-- Naming the column stops a relay while the primary key is missing, as during pg_restore.
+-- name: register postgres sqlite
+INSERT INTO kvonce_outbox_relays (outbox) VALUES (?) ON CONFLICT (outbox) DO NOTHING
+-- name: register mysql
+INSERT IGNORE INTO kvonce_outbox_relays (outbox) VALUES (?)
+-- name: unregister
+DELETE FROM kvonce_outbox_relays WHERE outbox = ?
+
+-- ABS lets a lease expire after the clock was set back, or after a failover to a slower clock.
+-- name: lease
+UPDATE kvonce_outbox_relays SET owner = ?, failing = ?, renewed_at = {now}
+WHERE outbox = ? AND (owner IN (?, '') OR failing <> 0 OR ABS({now} - renewed_at) > 5000)
+-- name: owner
+SELECT owner FROM kvonce_outbox_relays WHERE outbox = ?
+-- name: release
+UPDATE kvonce_outbox_relays SET owner = '' WHERE outbox = ? AND owner = ?
+
+-- A queue's statistics are always outdated, so the planner must not choose by them. A frozen relay
+-- must not delay VACUUM, and the commit must be a durable one. A row security policy must cause an
+-- error instead of hiding events.
+-- name: configure postgres
+SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true),
+  set_config('enable_sort', 'off', true), set_config('jit', 'off', true), set_config('work_mem', '256MB', true),
+  set_config('idle_in_transaction_session_timeout', '20s', true), set_config('row_security', 'off', true),
+  set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true)
+
+-- This returns 1 if the optional index can be used. Only MySQL reads the first comment, and only
+-- MariaDB the second.
+-- name: has_index postgres
+SELECT COUNT(*) FROM pg_index JOIN pg_class c ON c.oid = indexrelid
+WHERE indrelid = to_regclass('kvonce_outbox_events') AND relname = 'kvonce_outbox_events_lap' AND indisvalid
+-- name: has_index mysql
+SELECT COUNT(*) FROM information_schema.statistics
+WHERE table_schema = DATABASE() AND table_name = 'kvonce_outbox_events' AND index_name = 'lap' AND seq_in_index = 1
+  /*!80000 AND is_visible = 'YES' */ /*M!100600 AND ignored = 'NO' */
+-- name: has_index sqlite
+SELECT COUNT(*) FROM sqlite_master WHERE name = 'kvonce_outbox_events_lap'
+
+-- A relay only quotes this in a warning.
+-- name: create_index postgres
+CREATE INDEX CONCURRENTLY kvonce_outbox_events_lap ON kvonce_outbox_events (outbox, order_key, id) WHERE retry_at = 0
+-- name: create_index mysql
+ALTER TABLE kvonce_outbox_events ADD INDEX lap (outbox, retry_at, order_key, id), ALGORITHM=INPLACE, LOCK=NONE
+-- name: create_index sqlite
+CREATE INDEX kvonce_outbox_events_lap ON kvonce_outbox_events (outbox, order_key, id) WHERE retry_at = 0
+
+-- The pages due, unordered, keys and oldest have the same columns. The last one is not NULL if a
+-- failing event blocks the row. As a condition, it would let a page read any number of rows. The
+-- arithmetic and the concatenation keep the planner on the intended indexes.
+-- name: due postgres sqlite
+SELECT id, created_at, failures, retry_at, topic, order_key, (
+  SELECT 1 FROM kvonce_outbox_events b
+  WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox AND e.id - b.id > 0
+  LIMIT 1) AS blocked
+FROM kvonce_outbox_events e
+WHERE outbox = ? AND retry_at >= ? AND (retry_at > ? OR id > ?) AND retry_at <= ? AND retry_at <= {now}
+ORDER BY retry_at, id LIMIT 200
+-- name: due mysql
+SELECT id, created_at, failures, retry_at, topic, order_key, (
+  SELECT 1 FROM kvonce_outbox_events b FORCE INDEX (blocked)
+  WHERE b.blocked_key = e.order_key AND b.outbox = e.outbox AND e.id - b.id > 0 LIMIT 1) AS blocked
+FROM kvonce_outbox_events e FORCE INDEX (queue)
+WHERE outbox = ? AND retry_at >= ? AND (retry_at > ? OR id > ?) AND retry_at <= ? AND retry_at <= {now}
+ORDER BY retry_at, id LIMIT 200
+
+-- name: unordered postgres
+SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked FROM kvonce_outbox_events
+WHERE outbox = ? AND retry_at = 0 AND order_key IS NULL AND id > ? AND id <= ?
+ORDER BY order_key, id LIMIT 200
+-- name: unordered mysql
+SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked
+FROM kvonce_outbox_events FORCE INDEX (lap)
+WHERE outbox = ? AND retry_at = 0 AND order_key IS NULL AND id > ? AND id <= ?
+ORDER BY id LIMIT 200
+-- name: unordered sqlite
+SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked
+FROM kvonce_outbox_events INDEXED BY kvonce_outbox_events_lap
+WHERE outbox = ? AND retry_at = 0 AND order_key IS NULL AND id > ? AND id <= ?
+ORDER BY id LIMIT 200
+
+-- name: keys postgres
+SELECT id, created_at, failures, retry_at, topic, order_key, (
+  SELECT 1 FROM kvonce_outbox_events b
+  WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox LIMIT 1) AS blocked
+FROM kvonce_outbox_events e
+WHERE outbox = ? AND retry_at = 0 AND order_key >= ? AND id + 0 <= ?
+ORDER BY order_key, id LIMIT 200
+-- name: keys mysql
+SELECT id, created_at, failures, retry_at, topic, order_key, (
+  SELECT 1 FROM kvonce_outbox_events b FORCE INDEX (blocked)
+  WHERE b.blocked_key = e.order_key AND b.outbox = e.outbox LIMIT 1) AS blocked
+FROM kvonce_outbox_events e FORCE INDEX (lap)
+WHERE outbox = ? AND retry_at = 0 AND order_key >= ? AND id + 0 <= ?
+ORDER BY order_key, id LIMIT 200
+-- name: keys sqlite
+SELECT id, created_at, failures, retry_at, topic, order_key, (
+  SELECT 1 FROM kvonce_outbox_events b
+  WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox LIMIT 1) AS blocked
+FROM kvonce_outbox_events e INDEXED BY kvonce_outbox_events_lap
+WHERE outbox = ? AND retry_at = 0 AND order_key >= ? AND id + 0 <= ?
+ORDER BY order_key, id LIMIT 200
+
+-- Without the index, this replaces unordered and keys. {ids} has an event of each busy chain. It
+-- passes every event that is blocked or busy, so work_mem lets NOT IN use a hash table.
+-- name: oldest postgres sqlite
+WITH own AS (SELECT CAST(? AS text) AS name)
+SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked FROM kvonce_outbox_events
+WHERE outbox = (SELECT name FROM own) AND retry_at <= 0 AND id NOT IN ({ids}) AND (order_key IS NULL OR order_key NOT IN (
+  SELECT order_key FROM kvonce_outbox_events
+  WHERE outbox = (SELECT name FROM own) AND retry_at > 0 AND order_key IS NOT NULL
+  UNION ALL SELECT order_key FROM kvonce_outbox_events WHERE id IN ({ids}) AND order_key IS NOT NULL))
+ORDER BY retry_at, id LIMIT 200
+-- name: oldest mysql
+SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked FROM (
+  SELECT id AS next_id FROM kvonce_outbox_events e FORCE INDEX (queue)
+  WHERE outbox = ? AND retry_at <= 0 AND id + 0 NOT IN ({ids}) AND (order_key IS NULL OR order_key NOT IN (
+    SELECT order_key FROM (
+      SELECT DISTINCT order_key FROM kvonce_outbox_events FORCE INDEX (PRIMARY)
+      WHERE id IN ({ids}) AND order_key IS NOT NULL) AS busy)
+  ) AND (
+    SELECT 1 FROM kvonce_outbox_events b FORCE INDEX (blocked)
+    WHERE b.blocked_key = e.order_key AND b.outbox = e.outbox LIMIT 1) IS NULL
+  ORDER BY retry_at, id LIMIT 200
+) AS untried STRAIGHT_JOIN kvonce_outbox_events FORCE INDEX (PRIMARY) ON id = next_id ORDER BY id
+
+-- These end a lap: the ID for unordered and keys, and the time for due.
+-- name: top
+SELECT COALESCE(MAX(id), 0) AS last_id, {now} AS now_ms FROM kvonce_outbox_events
+
+-- name: load postgres sqlite
+SELECT id, {now} - created_at AS age_ms, event_key, headers, body FROM kvonce_outbox_events WHERE id IN ({ids})
+-- name: load mysql
+SELECT id, {now} - created_at AS age_ms, event_key, headers, body FROM kvonce_outbox_events FORCE INDEX (PRIMARY)
+WHERE id IN ({ids})
+
+-- After a restore, an ID can belong to another event, so these statements also compare the time. On
+-- MySQL, a table scan would wait for every transaction that is adding an event.
+-- name: delete postgres sqlite
+DELETE FROM kvonce_outbox_events WHERE id IN ({ids}) AND created_at IN ({times})
+-- name: delete mysql
+DELETE e FROM kvonce_outbox_events e FORCE INDEX (PRIMARY) WHERE id IN ({ids}) AND created_at IN ({times})
+-- There is one such statement for each failure. Losing it is harmless, so it need not wait for the disk.
+-- name: fail postgres
+UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = {now} + ?, last_error = ?
+WHERE id = ? AND created_at = ? AND set_config('synchronous_commit', 'off', true) = 'off'
+-- name: fail mysql sqlite
+UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = {now} + ?, last_error = ?
+WHERE id = ? AND created_at = ?
+-- name: park
+UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = 0, outbox = ?, last_error = ?
+WHERE id = ? AND created_at = ?

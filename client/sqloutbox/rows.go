@@ -64,14 +64,36 @@ func (r *relay) readPage(ctx context.Context, q querier, w *walk) (page []*row, 
 	if err != nil {
 		return nil, err
 	}
-	if page = w.advance(page, time.Since(start)); w.needsTop() {
+	if page = w.advance(page); w.midLap {
+		err = r.prepareNextPage(ctx, q, w, page)
+	}
+	w.addReadTime(time.Since(start), len(page) > 0)
+	return page, err
+}
+
+func (r *relay) prepareNextPage(ctx context.Context, q querier, w *walk, page []*row) error {
+	if w.top == noTop { // Most laps have one page, and need no limit.
 		var lastID, nowMs int64
 		if err := q.QueryRowContext(ctx, r.statements["top"]).Scan(&lastID, &nowMs); err != nil {
-			return nil, err
+			return err
 		}
 		w.setTop(lastID, nowMs)
 	}
-	return page, nil
+	if w.kind != keys || !hasOnlyBlockedKeys(page) {
+		return nil
+	}
+	var next sql.NullString
+	err := q.QueryRowContext(ctx, r.statements["skip"], r.name, w.fromKey).Scan(&next)
+	if next.Valid {
+		w.fromKey = next.String
+	}
+	return err
+}
+
+// hasOnlyBlockedKeys is false for a single key, because the next page passes its backlog anyway.
+func hasOnlyBlockedKeys(page []*row) bool {
+	return page[0].orderKey != page[len(page)-1].orderKey &&
+		!slices.ContainsFunc(page, func(r *row) bool { return !r.blocked.Valid })
 }
 
 // load completes the rows, and leaves out those that another relay or an operator has deleted.

@@ -8,6 +8,7 @@ import (
 
 const (
 	pageRows = 200 // the limit in the statements
+	noTop    = math.MaxInt64
 	// After a lap, a walk rests for restFactor times as long as it has read, and at most maxRest, so
 	// that a backlog that cannot be sent does not keep the database busy.
 	restFactor = 4
@@ -51,7 +52,7 @@ func (w *walk) isResting() bool { return !w.hasMore() && time.Now().Before(w.res
 // arguments returns the next page's arguments, and starts a lap if necessary.
 func (w *walk) arguments(outbox string) []any {
 	if !w.midLap {
-		*w = walk{kind: w.kind, afterTime: 1, top: math.MaxInt64}
+		*w = walk{kind: w.kind, afterTime: 1, top: noTop}
 	}
 	switch w.kind {
 	case due:
@@ -65,14 +66,8 @@ func (w *walk) arguments(outbox string) []any {
 }
 
 // advance moves past a page, and returns the rows to use.
-func (w *walk) advance(rows []*row, readTime time.Duration) []*row {
-	w.readTime += readTime
+func (w *walk) advance(rows []*row) []*row {
 	if w.midLap = len(rows) == pageRows && w.kind != oldest; !w.midLap {
-		rest := min(restFactor*w.readTime, maxRest)
-		if w.kind == oldest && len(rows) > 0 {
-			rest = max(rest, unindexedRest)
-		}
-		w.restUntil = time.Now().Add(rest)
 		return rows
 	}
 	last := rows[len(rows)-1]
@@ -86,8 +81,15 @@ func (w *walk) advance(rows []*row, readTime time.Duration) []*row {
 	return rows
 }
 
-// needsTop is true after the first page of a longer lap. Most laps have one page, and need no limit.
-func (w *walk) needsTop() bool { return w.midLap && w.top == math.MaxInt64 }
+// addReadTime sets the rest that follows if the page was the lap's last.
+func (w *walk) addReadTime(d time.Duration, foundRows bool) {
+	w.readTime += d
+	rest := min(restFactor*w.readTime, maxRest)
+	if w.kind == oldest && foundRows {
+		rest = max(rest, unindexedRest)
+	}
+	w.restUntil = time.Now().Add(rest)
+}
 
 func (w *walk) setTop(lastID, nowMs int64) {
 	if w.top = lastID; w.kind == due {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"flag"
-	"fmt"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -33,8 +32,7 @@ var (
 )
 
 // BenchmarkRelay compares a relay with the handlers that add its events, in turns. It then measures
-// an idle relay's latency, the heap while a backlog drains, and the latency behind a blocked key that
-// has a tenth of that backlog. Every commit calls fsync. Use -benchtime 1x.
+// an idle relay's latency, and the heap while a backlog drains. Every commit calls fsync. Use -benchtime 1x.
 func BenchmarkRelay(b *testing.B) {
 	publish := startDestination(b)
 	onDurableServers(b, func(b *testing.B, dialect sqlinbox.Dialect, server func() (*sqlserver.Server, error)) {
@@ -54,17 +52,12 @@ func BenchmarkRelay(b *testing.B) {
 		b.ReportMetric(median(ratios), "drained/added")
 		b.ReportMetric(r.latency(), "idle-ms")
 
-		r.fillOutbox(*backlog/100, benchmarkAccounts)
+		r.fillOutbox(healthyEvents(*backlog / 100))
 		_, smallHeap := r.timeDrain(*backlog / 100)
-		r.fillOutbox(*backlog, benchmarkAccounts)
+		r.fillOutbox(healthyEvents(*backlog))
 		rate, heap := r.timeDrain(*backlog)
 		b.ReportMetric(rate/median(added), "backlog/added")
 		b.ReportMetric(heap/smallHeap, "heap/heap-at-1%")
-
-		r.fillOutbox(*backlog/10, 1)
-		r.exec(fmt.Sprint("UPDATE kvonce_outbox_events SET retry_at = 2 * created_at WHERE id = ",
-			r.number("SELECT MIN(id) FROM kvonce_outbox_events")))
-		b.ReportMetric(r.latency(), "blocked-ms")
 	})
 }
 
@@ -102,16 +95,6 @@ type relayBenchmark struct {
 	*bank
 	outbox  *sqloutbox.Outbox
 	publish sqloutbox.Publisher
-}
-
-func (r relayBenchmark) fillOutbox(events, orderKeys int) {
-	numbers := map[sqlinbox.Dialect]string{
-		sqlinbox.Postgres: "generate_series(1, %d) seq", sqlinbox.MySQL: "seq_1_to_%d",
-		sqlinbox.SQLite: "(WITH RECURSIVE n(seq) AS (SELECT 1 UNION ALL SELECT seq + 1 FROM n LIMIT %d) SELECT seq FROM n)",
-	}[r.Dialect]
-	r.exec(fmt.Sprintf(`INSERT INTO kvonce_outbox_events (outbox, event_key, topic, order_key, headers, body, created_at)
-		SELECT 'events', seq, 'payments', seq %% %d, '{}', '%s', %d FROM `+numbers,
-		orderKeys, eventBody, time.Now().UnixMilli(), events))
 }
 
 // timeDrain returns events per second, and the largest of five samples of the live heap.

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/client/sqloutbox"
 )
 
@@ -25,6 +26,11 @@ func (b *bank) openOutboxOn(db *sql.DB, name string, options ...sqloutbox.Option
 	outbox, err := sqloutbox.Open(b.t.Context(), db, b.Dialect, name, options...)
 	require.NoError(b.t, err)
 	return outbox
+}
+
+// dropLapIndex leaves the tables as 0.5.0 created them.
+func (b *bank) dropLapIndex() {
+	b.exec(choose(b.Dialect == sqlinbox.MySQL, "DROP INDEX lap ON kvonce_outbox_events", "DROP INDEX kvonce_outbox_events_lap"))
 }
 
 // event returns an event whose order key is the part of its key before any slash.

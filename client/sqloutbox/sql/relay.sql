@@ -103,6 +103,33 @@ FROM kvonce_outbox_events e INDEXED BY kvonce_outbox_events_lap
 WHERE outbox = ? AND retry_at = 0 AND order_key >= ? AND id + 0 <= ?
 ORDER BY order_key, id LIMIT 200
 
+-- This passes many blocked keys faster than pages would. It returns the first key that is not
+-- blocked, or else the last key that it has read, or NULL at the end.
+-- name: skip postgres
+SELECT COALESCE(MIN(CASE WHEN (
+  SELECT 1 FROM kvonce_outbox_events b
+  WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox LIMIT 1) IS NULL
+  THEN order_key END), MAX(order_key)) AS next_key
+FROM (SELECT DISTINCT outbox, order_key FROM (
+  SELECT outbox, order_key FROM kvonce_outbox_events
+  WHERE outbox = ? AND retry_at = 0 AND order_key >= ? ORDER BY order_key LIMIT 5000) AS ahead) AS e
+-- name: skip mysql
+SELECT COALESCE(MIN(CASE WHEN (
+  SELECT 1 FROM kvonce_outbox_events b FORCE INDEX (blocked)
+  WHERE b.blocked_key = e.order_key AND b.outbox = e.outbox LIMIT 1) IS NULL
+  THEN order_key END), MAX(order_key)) AS next_key
+FROM (SELECT DISTINCT outbox, order_key FROM (
+  SELECT outbox, order_key FROM kvonce_outbox_events FORCE INDEX (lap)
+  WHERE outbox = ? AND retry_at = 0 AND order_key >= ? ORDER BY order_key LIMIT 5000) AS ahead) AS e
+-- name: skip sqlite
+SELECT COALESCE(MIN(CASE WHEN (
+  SELECT 1 FROM kvonce_outbox_events b
+  WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox LIMIT 1) IS NULL
+  THEN order_key END), MAX(order_key)) AS next_key
+FROM (SELECT DISTINCT outbox, order_key FROM (
+  SELECT outbox, order_key FROM kvonce_outbox_events INDEXED BY kvonce_outbox_events_lap
+  WHERE outbox = ? AND retry_at = 0 AND order_key >= ? ORDER BY order_key LIMIT 5000) AS ahead) AS e
+
 -- Without the index, this replaces unordered and keys. {ids} has an event of each busy chain. It
 -- passes every event that is blocked or busy, so work_mem lets NOT IN use a hash table.
 -- name: oldest postgres sqlite
@@ -152,3 +179,45 @@ WHERE id = ? AND created_at = ?
 -- name: park
 UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = 0, outbox = ?, last_error = ?
 WHERE id = ? AND created_at = ?
+
+-- Only the relays that have no walks yet use read and hold.
+-- name: read postgres sqlite
+SELECT * FROM (
+  SELECT id, created_at, failures, event_key, topic, order_key, headers, body FROM kvonce_outbox_events e
+  WHERE outbox = ? AND retry_at > 0 AND retry_at <= {now} AND NOT EXISTS (
+    SELECT 1 FROM kvonce_outbox_events b
+    WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox AND e.id - b.id > 0
+    LIMIT 1 OFFSET 0)
+  ORDER BY retry_at, id LIMIT ?
+) AS due UNION ALL SELECT * FROM (
+  WITH own AS (SELECT CAST(? AS text) AS name)
+  SELECT id, created_at, failures, event_key, topic, order_key, headers, body FROM kvonce_outbox_events
+  WHERE outbox = (SELECT name FROM own) AND retry_at <= 0 AND (order_key IS NULL OR order_key NOT IN (
+    SELECT order_key FROM kvonce_outbox_events
+    WHERE outbox = (SELECT name FROM own) AND retry_at > 0 AND order_key IS NOT NULL))
+  ORDER BY retry_at, id LIMIT 200
+) AS untried
+-- name: read mysql
+(
+  SELECT id, created_at, failures, event_key, topic, order_key, headers, body
+  FROM kvonce_outbox_events e FORCE INDEX (queue)
+  WHERE outbox = ? AND retry_at > 0 AND retry_at <= {now} AND NOT EXISTS (
+    SELECT 1 FROM kvonce_outbox_events b FORCE INDEX (blocked)
+    WHERE b.blocked_key = e.order_key AND b.outbox = e.outbox AND b.id < e.id)
+  ORDER BY retry_at, id LIMIT ?
+) UNION ALL (
+  SELECT id, created_at, failures, event_key, topic, order_key, headers, body
+  FROM (
+    SELECT id AS next_id FROM kvonce_outbox_events e FORCE INDEX (queue)
+    WHERE outbox = ? AND retry_at <= 0 AND (
+      SELECT 1 FROM kvonce_outbox_events b FORCE INDEX (blocked)
+      WHERE b.blocked_key = e.order_key AND b.outbox = e.outbox LIMIT 1) IS NULL
+    ORDER BY retry_at, id LIMIT 200
+  ) AS untried STRAIGHT_JOIN kvonce_outbox_events FORCE INDEX (PRIMARY) ON id = next_id
+)
+
+-- name: hold postgres sqlite
+UPDATE kvonce_outbox_events SET retry_at = {now} + 5000 WHERE id IN ({ids}) AND created_at IN ({times})
+-- name: hold mysql
+UPDATE kvonce_outbox_events FORCE INDEX (PRIMARY) SET retry_at = {now} + 5000
+WHERE id IN ({ids}) AND created_at IN ({times})

@@ -20,6 +20,7 @@ CREATE TABLE IF NOT EXISTS kvonce_outbox_events (
 CREATE INDEX IF NOT EXISTS kvonce_outbox_events_queue ON kvonce_outbox_events (outbox, retry_at, id)
   WHERE outbox IS NOT NULL;
 CREATE INDEX IF NOT EXISTS kvonce_outbox_events_blocked ON kvonce_outbox_events (order_key, id) WHERE retry_at <> 0;
+CREATE INDEX IF NOT EXISTS kvonce_outbox_events_lap ON kvonce_outbox_events (outbox, order_key, id) WHERE retry_at = 0;
 
 CREATE TABLE IF NOT EXISTS kvonce_outbox_relays (
   outbox     text COLLATE "C" PRIMARY KEY,
@@ -60,6 +61,44 @@ WHERE outbox = $3 AND (owner IN ($4, '') OR failing <> 0 OR ABS(CAST(extract(epo
   hold: `UPDATE kvonce_outbox_events SET retry_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + 5000 WHERE id IN ({ids}) AND created_at IN ({times})`,
   fail: `UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $1, last_error = $2
 WHERE id = $3 AND created_at = $4 AND set_config('synchronous_commit', 'off', true) = 'off'`,
+  park: `UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = 0, outbox = $1, last_error = $2
+WHERE id = $3 AND created_at = $4`,
+  owner: `SELECT owner FROM kvonce_outbox_relays WHERE outbox = $1`,
+  has_index: `SELECT COUNT(*) FROM pg_index JOIN pg_class c ON c.oid = indexrelid
+WHERE indrelid = to_regclass('kvonce_outbox_events') AND relname = 'kvonce_outbox_events_lap' AND indisvalid`,
+  create_index: `CREATE INDEX CONCURRENTLY kvonce_outbox_events_lap ON kvonce_outbox_events (outbox, order_key, id) WHERE retry_at = 0`,
+  due: `SELECT id, created_at, failures, retry_at, topic, order_key, (
+  SELECT 1 FROM kvonce_outbox_events b
+  WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox AND e.id - b.id > 0
+  LIMIT 1) AS blocked
+FROM kvonce_outbox_events e
+WHERE outbox = $1 AND retry_at >= $2 AND (retry_at > $3 OR id > $4) AND retry_at <= $5 AND retry_at <= CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint)
+ORDER BY retry_at, id LIMIT 200`,
+  unordered: `SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked FROM kvonce_outbox_events
+WHERE outbox = $1 AND retry_at = 0 AND order_key IS NULL AND id > $2 AND id <= $3
+ORDER BY order_key, id LIMIT 200`,
+  keys: `SELECT id, created_at, failures, retry_at, topic, order_key, (
+  SELECT 1 FROM kvonce_outbox_events b
+  WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox LIMIT 1) AS blocked
+FROM kvonce_outbox_events e
+WHERE outbox = $1 AND retry_at = 0 AND order_key >= $2 AND id + 0 <= $3
+ORDER BY order_key, id LIMIT 200`,
+  skip: `SELECT COALESCE(MIN(CASE WHEN (
+  SELECT 1 FROM kvonce_outbox_events b
+  WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox LIMIT 1) IS NULL
+  THEN order_key END), MAX(order_key)) AS next_key
+FROM (SELECT DISTINCT outbox, order_key FROM (
+  SELECT outbox, order_key FROM kvonce_outbox_events
+  WHERE outbox = $1 AND retry_at = 0 AND order_key >= $2 ORDER BY order_key LIMIT 5000) AS ahead) AS e`,
+  oldest: `WITH own AS (SELECT CAST($1 AS text) AS name)
+SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked FROM kvonce_outbox_events
+WHERE outbox = (SELECT name FROM own) AND retry_at <= 0 AND id NOT IN ({ids}) AND (order_key IS NULL OR order_key NOT IN (
+  SELECT order_key FROM kvonce_outbox_events
+  WHERE outbox = (SELECT name FROM own) AND retry_at > 0 AND order_key IS NOT NULL
+  UNION ALL SELECT order_key FROM kvonce_outbox_events WHERE id IN ({ids}) AND order_key IS NOT NULL))
+ORDER BY retry_at, id LIMIT 200`,
+  top: `SELECT COALESCE(MAX(id), 0) AS last_id, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) AS now_ms FROM kvonce_outbox_events`,
+  load: `SELECT id, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) - created_at AS age_ms, event_key, headers, body FROM kvonce_outbox_events WHERE id IN ({ids})`,
   status: `SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM kvonce_outbox_events WHERE outbox = $1 LIMIT 1000000) AS counted),
   COUNT(NULLIF(failures, 0)), COALESCE(CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) - MIN(created_at), 0)
 FROM (

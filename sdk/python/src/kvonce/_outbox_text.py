@@ -22,6 +22,7 @@ CREATE TABLE IF NOT EXISTS kvonce_outbox_events (
 CREATE INDEX IF NOT EXISTS kvonce_outbox_events_queue ON kvonce_outbox_events (outbox, retry_at, id)
   WHERE outbox IS NOT NULL;
 CREATE INDEX IF NOT EXISTS kvonce_outbox_events_blocked ON kvonce_outbox_events (order_key, id) WHERE retry_at <> 0;
+CREATE INDEX IF NOT EXISTS kvonce_outbox_events_lap ON kvonce_outbox_events (outbox, order_key, id) WHERE retry_at = 0;
 
 CREATE TABLE IF NOT EXISTS kvonce_outbox_relays (
   outbox     text COLLATE "C" PRIMARY KEY,
@@ -62,6 +63,44 @@ WHERE outbox = ? AND (owner IN (?, '') OR failing <> 0 OR ABS(CAST(extract(epoch
         "hold": """UPDATE kvonce_outbox_events SET retry_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + 5000 WHERE id IN ({ids}) AND created_at IN ({times})""",
         "fail": """UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ?, last_error = ?
 WHERE id = ? AND created_at = ? AND set_config('synchronous_commit', 'off', true) = 'off'""",
+        "park": """UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = 0, outbox = ?, last_error = ?
+WHERE id = ? AND created_at = ?""",
+        "owner": """SELECT owner FROM kvonce_outbox_relays WHERE outbox = ?""",
+        "has_index": """SELECT COUNT(*) FROM pg_index JOIN pg_class c ON c.oid = indexrelid
+WHERE indrelid = to_regclass('kvonce_outbox_events') AND relname = 'kvonce_outbox_events_lap' AND indisvalid""",
+        "create_index": """CREATE INDEX CONCURRENTLY kvonce_outbox_events_lap ON kvonce_outbox_events (outbox, order_key, id) WHERE retry_at = 0""",
+        "due": """SELECT id, created_at, failures, retry_at, topic, order_key, (
+  SELECT 1 FROM kvonce_outbox_events b
+  WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox AND e.id - b.id > 0
+  LIMIT 1) AS blocked
+FROM kvonce_outbox_events e
+WHERE outbox = ? AND retry_at >= ? AND (retry_at > ? OR id > ?) AND retry_at <= ? AND retry_at <= CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint)
+ORDER BY retry_at, id LIMIT 200""",
+        "unordered": """SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked FROM kvonce_outbox_events
+WHERE outbox = ? AND retry_at = 0 AND order_key IS NULL AND id > ? AND id <= ?
+ORDER BY order_key, id LIMIT 200""",
+        "keys": """SELECT id, created_at, failures, retry_at, topic, order_key, (
+  SELECT 1 FROM kvonce_outbox_events b
+  WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox LIMIT 1) AS blocked
+FROM kvonce_outbox_events e
+WHERE outbox = ? AND retry_at = 0 AND order_key >= ? AND id + 0 <= ?
+ORDER BY order_key, id LIMIT 200""",
+        "skip": """SELECT COALESCE(MIN(CASE WHEN (
+  SELECT 1 FROM kvonce_outbox_events b
+  WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox LIMIT 1) IS NULL
+  THEN order_key END), MAX(order_key)) AS next_key
+FROM (SELECT DISTINCT outbox, order_key FROM (
+  SELECT outbox, order_key FROM kvonce_outbox_events
+  WHERE outbox = ? AND retry_at = 0 AND order_key >= ? ORDER BY order_key LIMIT 5000) AS ahead) AS e""",
+        "oldest": """WITH own AS (SELECT CAST(? AS text) AS name)
+SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked FROM kvonce_outbox_events
+WHERE outbox = (SELECT name FROM own) AND retry_at <= 0 AND id NOT IN ({ids}) AND (order_key IS NULL OR order_key NOT IN (
+  SELECT order_key FROM kvonce_outbox_events
+  WHERE outbox = (SELECT name FROM own) AND retry_at > 0 AND order_key IS NOT NULL
+  UNION ALL SELECT order_key FROM kvonce_outbox_events WHERE id IN ({ids}) AND order_key IS NOT NULL))
+ORDER BY retry_at, id LIMIT 200""",
+        "top": """SELECT COALESCE(MAX(id), 0) AS last_id, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) AS now_ms FROM kvonce_outbox_events""",
+        "load": """SELECT id, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) - created_at AS age_ms, event_key, headers, body FROM kvonce_outbox_events WHERE id IN ({ids})""",
         "status": """SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM kvonce_outbox_events WHERE outbox = ? LIMIT 1000000) AS counted),
   COUNT(NULLIF(failures, 0)), COALESCE(CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) - MIN(created_at), 0)
 FROM (
@@ -108,7 +147,8 @@ CREATE TABLE IF NOT EXISTS kvonce_outbox_events (
   last_error  BLOB,
   blocked_key VARBINARY(255) AS (IF(retry_at = 0, NULL, order_key)) STORED,
   INDEX queue (outbox, retry_at, id, order_key),
-  INDEX blocked (blocked_key, outbox)
+  INDEX blocked (blocked_key, outbox),
+  INDEX lap (outbox, retry_at, order_key, id)
 ) ENGINE = InnoDB;
 
 CREATE TABLE IF NOT EXISTS kvonce_outbox_relays (
@@ -149,6 +189,50 @@ WHERE outbox = ? AND (owner IN (?, '') OR failing <> 0 OR ABS((TIMESTAMPDIFF(MIC
 WHERE id IN ({ids}) AND created_at IN ({times})""",
         "fail": """UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + ?, last_error = ?
 WHERE id = ? AND created_at = ?""",
+        "park": """UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = 0, outbox = ?, last_error = ?
+WHERE id = ? AND created_at = ?""",
+        "owner": """SELECT owner FROM kvonce_outbox_relays WHERE outbox = ?""",
+        "has_index": """SELECT COUNT(*) FROM information_schema.statistics
+WHERE table_schema = DATABASE() AND table_name = 'kvonce_outbox_events' AND index_name = 'lap' AND seq_in_index = 1
+  /*!80000 AND is_visible = 'YES' */ /*M!100600 AND ignored = 'NO' */""",
+        "create_index": """ALTER TABLE kvonce_outbox_events ADD INDEX lap (outbox, retry_at, order_key, id), ALGORITHM=INPLACE, LOCK=NONE""",
+        "due": """SELECT id, created_at, failures, retry_at, topic, order_key, (
+  SELECT 1 FROM kvonce_outbox_events b FORCE INDEX (blocked)
+  WHERE b.blocked_key = e.order_key AND b.outbox = e.outbox AND e.id - b.id > 0 LIMIT 1) AS blocked
+FROM kvonce_outbox_events e FORCE INDEX (queue)
+WHERE outbox = ? AND retry_at >= ? AND (retry_at > ? OR id > ?) AND retry_at <= ? AND retry_at <= (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000)
+ORDER BY retry_at, id LIMIT 200""",
+        "unordered": """SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked
+FROM kvonce_outbox_events FORCE INDEX (lap)
+WHERE outbox = ? AND retry_at = 0 AND order_key IS NULL AND id > ? AND id <= ?
+ORDER BY id LIMIT 200""",
+        "keys": """SELECT id, created_at, failures, retry_at, topic, order_key, (
+  SELECT 1 FROM kvonce_outbox_events b FORCE INDEX (blocked)
+  WHERE b.blocked_key = e.order_key AND b.outbox = e.outbox LIMIT 1) AS blocked
+FROM kvonce_outbox_events e FORCE INDEX (lap)
+WHERE outbox = ? AND retry_at = 0 AND order_key >= ? AND id + 0 <= ?
+ORDER BY order_key, id LIMIT 200""",
+        "skip": """SELECT COALESCE(MIN(CASE WHEN (
+  SELECT 1 FROM kvonce_outbox_events b FORCE INDEX (blocked)
+  WHERE b.blocked_key = e.order_key AND b.outbox = e.outbox LIMIT 1) IS NULL
+  THEN order_key END), MAX(order_key)) AS next_key
+FROM (SELECT DISTINCT outbox, order_key FROM (
+  SELECT outbox, order_key FROM kvonce_outbox_events FORCE INDEX (lap)
+  WHERE outbox = ? AND retry_at = 0 AND order_key >= ? ORDER BY order_key LIMIT 5000) AS ahead) AS e""",
+        "oldest": """SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked FROM (
+  SELECT id AS next_id FROM kvonce_outbox_events e FORCE INDEX (queue)
+  WHERE outbox = ? AND retry_at <= 0 AND id + 0 NOT IN ({ids}) AND (order_key IS NULL OR order_key NOT IN (
+    SELECT order_key FROM (
+      SELECT DISTINCT order_key FROM kvonce_outbox_events FORCE INDEX (PRIMARY)
+      WHERE id IN ({ids}) AND order_key IS NOT NULL) AS busy)
+  ) AND (
+    SELECT 1 FROM kvonce_outbox_events b FORCE INDEX (blocked)
+    WHERE b.blocked_key = e.order_key AND b.outbox = e.outbox LIMIT 1) IS NULL
+  ORDER BY retry_at, id LIMIT 200
+) AS untried STRAIGHT_JOIN kvonce_outbox_events FORCE INDEX (PRIMARY) ON id = next_id ORDER BY id""",
+        "top": """SELECT COALESCE(MAX(id), 0) AS last_id, (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) AS now_ms FROM kvonce_outbox_events""",
+        "load": """SELECT id, (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) - created_at AS age_ms, event_key, headers, body FROM kvonce_outbox_events FORCE INDEX (PRIMARY)
+WHERE id IN ({ids})""",
         "status": """SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM kvonce_outbox_events WHERE outbox = ? LIMIT 1000000) AS counted),
   COUNT(NULLIF(failures, 0)), COALESCE((TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) - MIN(created_at), 0)
 FROM (
@@ -194,6 +278,7 @@ CREATE TABLE IF NOT EXISTS kvonce_outbox_events (
 );
 CREATE INDEX IF NOT EXISTS kvonce_outbox_events_queue ON kvonce_outbox_events (outbox, retry_at, id, order_key);
 CREATE INDEX IF NOT EXISTS kvonce_outbox_events_blocked ON kvonce_outbox_events (order_key, id) WHERE retry_at <> 0;
+CREATE INDEX IF NOT EXISTS kvonce_outbox_events_lap ON kvonce_outbox_events (outbox, order_key, id) WHERE retry_at = 0;
 
 CREATE TABLE IF NOT EXISTS kvonce_outbox_relays (
   outbox     TEXT PRIMARY KEY,
@@ -230,6 +315,44 @@ WHERE outbox = ? AND (owner IN (?, '') OR failing <> 0 OR ABS(CAST((julianday('n
         "hold": """UPDATE kvonce_outbox_events SET retry_at = CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + 5000 WHERE id IN ({ids}) AND created_at IN ({times})""",
         "fail": """UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + ?, last_error = ?
 WHERE id = ? AND created_at = ?""",
+        "park": """UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = 0, outbox = ?, last_error = ?
+WHERE id = ? AND created_at = ?""",
+        "owner": """SELECT owner FROM kvonce_outbox_relays WHERE outbox = ?""",
+        "has_index": """SELECT COUNT(*) FROM sqlite_master WHERE name = 'kvonce_outbox_events_lap'""",
+        "create_index": """CREATE INDEX kvonce_outbox_events_lap ON kvonce_outbox_events (outbox, order_key, id) WHERE retry_at = 0""",
+        "due": """SELECT id, created_at, failures, retry_at, topic, order_key, (
+  SELECT 1 FROM kvonce_outbox_events b
+  WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox AND e.id - b.id > 0
+  LIMIT 1) AS blocked
+FROM kvonce_outbox_events e
+WHERE outbox = ? AND retry_at >= ? AND (retry_at > ? OR id > ?) AND retry_at <= ? AND retry_at <= CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)
+ORDER BY retry_at, id LIMIT 200""",
+        "unordered": """SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked
+FROM kvonce_outbox_events INDEXED BY kvonce_outbox_events_lap
+WHERE outbox = ? AND retry_at = 0 AND order_key IS NULL AND id > ? AND id <= ?
+ORDER BY id LIMIT 200""",
+        "keys": """SELECT id, created_at, failures, retry_at, topic, order_key, (
+  SELECT 1 FROM kvonce_outbox_events b
+  WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox LIMIT 1) AS blocked
+FROM kvonce_outbox_events e INDEXED BY kvonce_outbox_events_lap
+WHERE outbox = ? AND retry_at = 0 AND order_key >= ? AND id + 0 <= ?
+ORDER BY order_key, id LIMIT 200""",
+        "skip": """SELECT COALESCE(MIN(CASE WHEN (
+  SELECT 1 FROM kvonce_outbox_events b
+  WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox LIMIT 1) IS NULL
+  THEN order_key END), MAX(order_key)) AS next_key
+FROM (SELECT DISTINCT outbox, order_key FROM (
+  SELECT outbox, order_key FROM kvonce_outbox_events INDEXED BY kvonce_outbox_events_lap
+  WHERE outbox = ? AND retry_at = 0 AND order_key >= ? ORDER BY order_key LIMIT 5000) AS ahead) AS e""",
+        "oldest": """WITH own AS (SELECT CAST(? AS text) AS name)
+SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked FROM kvonce_outbox_events
+WHERE outbox = (SELECT name FROM own) AND retry_at <= 0 AND id NOT IN ({ids}) AND (order_key IS NULL OR order_key NOT IN (
+  SELECT order_key FROM kvonce_outbox_events
+  WHERE outbox = (SELECT name FROM own) AND retry_at > 0 AND order_key IS NOT NULL
+  UNION ALL SELECT order_key FROM kvonce_outbox_events WHERE id IN ({ids}) AND order_key IS NOT NULL))
+ORDER BY retry_at, id LIMIT 200""",
+        "top": """SELECT COALESCE(MAX(id), 0) AS last_id, CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) AS now_ms FROM kvonce_outbox_events""",
+        "load": """SELECT id, CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) - created_at AS age_ms, event_key, headers, body FROM kvonce_outbox_events WHERE id IN ({ids})""",
         "status": """SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM kvonce_outbox_events WHERE outbox = ? LIMIT 1000000) AS counted),
   COUNT(NULLIF(failures, 0)), COALESCE(CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) - MIN(created_at), 0)
 FROM (

@@ -39,7 +39,7 @@ public final class SqlOutbox {
     public record Status(long events, long failing, Duration oldestAge) {}
 
     private SqlOutbox(Dialect dialect, String prefix, @Nullable String schema, String name, int maxEventBytes) {
-        this.sql = new Statements("outbox", dialect, prefix, schema, "statements");
+        this.sql = new Statements("outbox", dialect, prefix, schema, "statements", "relay");
         this.tables = new Schema(sql, List.of("events", "relays"), null);
         this.name = name;
         this.maxEventBytes = maxEventBytes;

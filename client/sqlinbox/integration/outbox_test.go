@@ -341,3 +341,39 @@ func TestOutboxRelayWaitsForItsLoginButRejectsRowSecurity(t *testing.T) {
 		require.ErrorContains(t, relayFor(patience), "row-level security")
 	})
 }
+
+// The blocked rows span several windows of the statement "skip".
+func TestOutboxFindsEveryKeyBetweenBlockedOnes(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		outbox := b.openOutbox()
+		b.fillOutbox(events{12_000, "'payments'", "1000 + seq % 600", 1})
+		b.exec("UPDATE kvonce_outbox_events SET failures = 1, retry_at = 2 * created_at WHERE id <= 600")
+		healthy := []string{"0/first", "1011a/0", "1012a/0", "1290a/0", "1590a/0", "last/0"}
+		b.add(outbox, healthy...)
+		var d destination
+		b.relay(outbox, d.publish)
+		b.awaitStatus(outbox, 12_000, 600)
+		require.ElementsMatch(t, healthy, d.keys())
+	})
+}
+
+func TestOutboxRetriesAnEventThatItsNameIsTooLongToPark(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		outbox := b.openOutboxOn(b.db, strings.Repeat("n", 249))
+		b.add(outbox, "a")
+		b.relay(outbox, func(context.Context, sqloutbox.Event) error { return consume.GiveUp(errors.New("unwanted")) })
+		b.awaitStatus(outbox, 1, 1)
+		require.Regexp(t, "too long to park.*unwanted", b.table("SELECT last_error FROM kvonce_outbox_events")[0][0])
+	})
+}
+
+func TestOutboxDropsEmptyTraceHeaders(t *testing.T) {
+	onEach(t, onlySQLite, func(t *testing.T, b *bank) {
+		outbox, tx, e := b.openOutbox(), b.begin(), event("a")
+		e.Headers = map[string]string{"traceparent": "00-1-2-01", "tracestate": "", "baggage": ""}
+		require.NoError(t, outbox.Add(t.Context(), tx, e))
+		require.NoError(t, tx.Commit())
+		require.Equal(t, [][]string{{`{"traceparent":"00-1-2-01"}`}}, b.table("SELECT headers FROM kvonce_outbox_events"))
+		require.Len(t, e.Headers, 3, "the caller's map must not change")
+	})
+}

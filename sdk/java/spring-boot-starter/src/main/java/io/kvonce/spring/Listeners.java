@@ -67,7 +67,10 @@ final class Listeners implements SmartLifecycle, DisposableBean {
         }
         method.require(ClassUtils.isPresent("org.springframework.jdbc.core.JdbcTemplate", context.getClassLoader()),
                 "SQL mode needs JDBC", "add spring-boot-starter-jdbc, or set store = CLUSTER");
-        return new SqlStore(method, consumer, properties.sql(), context.getBeanFactory());
+        // KvonceProperties.Sql lacks this property, because a released record must keep its components.
+        String schema = context.getEnvironment().getProperty("kvonce.sql.schema", "");
+        return new SqlStore(method, consumer, properties.sql(), schema.isEmpty() ? null : schema,
+                context.getBeanFactory());
     }
 
     @Nullable OnceListener find(Object bean, @Nullable Method method) {

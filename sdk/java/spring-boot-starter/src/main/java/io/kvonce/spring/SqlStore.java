@@ -44,6 +44,7 @@ final class SqlStore implements KeyStore {
     private final OnceMethod method;
     private final String consumer;
     private final KvonceProperties.Sql settings;
+    private final @Nullable String schema;
     private final TransactionAttribute definition;
     private final Supplier<PlatformTransactionManager> manager;
     private final Supplier<DataSource> dataSource = SingletonSupplier.of(this::findDataSource);
@@ -52,10 +53,12 @@ final class SqlStore implements KeyStore {
     private record Tables(Dialect dialect, SqlInbox inbox) {
     }
 
-    SqlStore(OnceMethod method, String consumer, KvonceProperties.Sql settings, ConfigurableBeanFactory beans) {
+    SqlStore(OnceMethod method, String consumer, KvonceProperties.Sql settings, @Nullable String schema,
+            ConfigurableBeanFactory beans) {
         this.method = method;
         this.consumer = consumer;
         this.settings = settings;
+        this.schema = schema;
         AnnotationTransactionAttributeSource source = new AnnotationTransactionAttributeSource(false);
         source.setEmbeddedValueResolver(new EmbeddedValueResolver(beans));
         definition = Objects.requireNonNullElseGet(source.getTransactionAttribute(method.method(), method.beanType()),
@@ -120,7 +123,7 @@ final class SqlStore implements KeyStore {
             try (Connection connection = dataSource.get().getConnection()) {
                 dialect = Dialect.of(connection);
             }
-            SqlInbox inbox = SqlInbox.of(dialect, consumer).withTablePrefix(settings.tablePrefix())
+            SqlInbox inbox = SqlInbox.of(dialect, consumer).withTablePrefix(settings.tablePrefix()).withSchema(schema)
                     .withRetention(settings.retention()).withClaimTimeout(settings.claimTimeout());
             if (settings.createSchema()) {
                 inbox.createSchema(dataSource.get());

@@ -64,6 +64,18 @@ class SqlModeTest extends WithBroker<RabbitBroker> {
     }
 
     @Test
+    void keepsKeysInTheConfiguredSchema() throws Exception {
+        database.execute("CREATE SCHEMA shared");
+        start(RabbitTest.Plain.class, "kvonce.sql.schema=shared");
+        send("a");
+        awaitLedger("a");
+        assertThat(database.queryForList("SELECT id FROM shared.kvonce_inbox_messages")).hasSize(1);
+        app.close();
+        assertThatThrownBy(() -> start(RabbitTest.Plain.class, "kvonce.sql.schema=public"))
+                .hasStackTraceContaining("has keys in schema shared");
+    }
+
+    @Test
     void limitsTheWaitForALockedKey() throws Exception {
         start(RabbitTest.Plain.class, "kvonce.sql.claim-timeout=1s", "kvonce.retry.max-attempts=1");
         try (Connection other = database.getDataSource().getConnection()) {

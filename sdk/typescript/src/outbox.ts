@@ -43,7 +43,10 @@ export class SqlOutbox {
   readonly #rows: Rows;
   readonly #maxEventBytes: number;
 
-  /** Use one name for each destination. A relay publishes only the events that were added under its name. */
+  /**
+   * Name an outbox after the service and the destination, such as "orders-to-kafka". A relay publishes
+   * every event that was added under its name.
+   */
   constructor(dialect: "postgres", name: string, options: SqlOutboxOptions = {}) {
     checkFields("options", options, ["tablePrefix", "schema", "maxEventBytes"]);
     checkText("the outbox's name", name);

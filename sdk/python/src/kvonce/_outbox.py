@@ -28,7 +28,8 @@ class SqlOutbox(SqlTables):
 
     Args:
         dialect: "postgres", "mysql" (also for MariaDB) or "sqlite".
-        name: One for each destination. A relay publishes only the events that were added under its name.
+        name: The service and the destination, such as "orders-to-kafka". A relay publishes every event
+            that was added under its name.
         table_prefix: The start of the table names. Outboxes can share tables, but not with an inbox.
         schema: The PostgreSQL schema or MySQL database of the tables, so that one relay serves all tenants.
             By default each connection chooses.

@@ -45,7 +45,7 @@ public final class SqlOutbox {
         this.maxEventBytes = maxEventBytes;
     }
 
-    /** Returns a named outbox. Use one name for each destination, such as "kafka". */
+    /** Returns a named outbox. Name it after the service and the destination, such as "orders-to-kafka". */
     public static SqlOutbox of(Dialect dialect, String name) {
         Event.checkText("the outbox's name", name, Event.MAX_NAME_BYTES);
         return new SqlOutbox(dialect, "kvonce_outbox", null, name, 256_000);

@@ -26,18 +26,20 @@ import (
 
 // serve runs both services until ctx is cancelled or a part of them fails.
 func serve(ctx context.Context, db *sql.DB, js jetstream.JetStream, provider string) error {
-	charges, err := sqloutbox.Open(ctx, db, sqloutbox.Postgres, "card-provider")
+	charges, err := sqloutbox.Open(ctx, db, sqloutbox.Postgres, "shop-to-card-provider",
+		sqloutbox.WithDestination("card provider"))
 	if err != nil {
 		return err
 	}
-	events, err := sqloutbox.Open(ctx, db, sqloutbox.Postgres, "nats", sqloutbox.WithCheck(kvnats.CheckEvent))
+	events, err := sqloutbox.Open(ctx, db, sqloutbox.Postgres, "shop-to-nats",
+		sqloutbox.WithDestination("stream ORDERS"), sqloutbox.WithCheck(kvnats.CheckEvent))
 	if err != nil {
 		return err
 	}
 	s := &shop{db: db, charges: charges, events: events, provider: provider}
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return charges.Relay(ctx, s.chargeCard) })
-	group.Go(func() error { return events.Relay(ctx, kvnats.NewPublisher(js)) })
+	group.Go(func() error { return events.Relay(ctx, parkOldNotices(kvnats.NewPublisher(js))) })
 	group.Go(func() error { return receive(ctx, db, js, "shop", s.placeOrder) })
 	group.Go(func() error { return receive(ctx, db, js, "shipping", ship) })
 	return group.Wait()

@@ -34,6 +34,7 @@ func (s *shop) placeOrder(ctx context.Context, tx *sql.Tx, m consume.Message) ([
 		return nil, err
 	}
 	charge := sqloutbox.Event{Key: o.ID + "/charge", Topic: "charges", OrderKey: o.ID, Body: m.Body}
+	charge.Headers = traceHeaders(ctx)
 	return nil, s.charges.Add(ctx, tx, charge)
 }
 

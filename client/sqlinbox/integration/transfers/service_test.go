@@ -92,7 +92,12 @@ func (s service) relay(ctx context.Context, outbox *sqloutbox.Outbox) error {
 	if err != nil {
 		return err
 	}
-	return outbox.Relay(ctx, func(ctx context.Context, e sqloutbox.Event) error {
+	return outbox.Relay(ctx, journaled(journal, publish))
+}
+
+// journaled records each attempt, and fails some of them.
+func journaled(journal io.Writer, publish sqloutbox.Publisher) sqloutbox.Publisher {
+	return func(ctx context.Context, e sqloutbox.Event) error {
 		if _, err := fmt.Fprintf(journal, "\n%s", e.Body); err != nil {
 			return err
 		}
@@ -100,7 +105,7 @@ func (s service) relay(ctx context.Context, outbox *sqloutbox.Outbox) error {
 			return errors.New("injected failure")
 		}
 		return publish(ctx, e)
-	})
+	}
 }
 
 // entry is a transfer in one service's ledger.

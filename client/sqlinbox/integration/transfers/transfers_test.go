@@ -156,17 +156,18 @@ func (s *system) freezeRelay() {
 		}
 		return false
 	})
-	signal := func(name string) {
-		require.NoError(s.t, exec.Command("sh", "-c", fmt.Sprint("kill ", name, " ", pid)).Run())
-	}
-	signal("-STOP")
+	s.signal("-STOP", pid)
 	if s.payer.Dialect == sqlinbox.SQLite { // The frozen process may hold the database's only write lock.
 		time.Sleep(7 * time.Second)
 	} else {
 		s.awaitProgress("freezing a relay")
 	}
-	signal("-CONT")
+	s.signal("-CONT", pid)
 	s.awaitProgress("waking the relay")
+}
+
+func (s *system) signal(name string, pid int) {
+	require.NoError(s.t, exec.Command("sh", "-c", fmt.Sprint("kill ", name, " ", pid)).Run())
 }
 
 // awaitProgress waits until transfers that were not yet debited have been credited.

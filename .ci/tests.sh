@@ -116,9 +116,47 @@ sql_inbox() {
 
 outbox_transfers() {
 	cd "$sql_tests"
+	use_sdks
 	CGO_ENABLED=1 full_run -count=1 -parallel 2 -race -tags libsqlite3 ./transfers
 	only_full_tests_skipped
-	passed TestTransfersThroughRabbitMQ/{postgres,pgbouncer,mariadb,sqlite}
+	passed TestTransfersThroughRabbitMQ/{postgres,pgbouncer,mysql,sqlite}
+	[ -z "${KVONCE_FULL_TESTS:-}" ] || passed TestTransfersWithMixedRelays/{postgres,mysql}
+}
+
+# use_sdks enables the tests of what .ci/sdk and .ci/java have built, until the step ends.
+use_sdks() {
+	local target=$java/sdk/java/client/target
+	local jars=("$target"/kvonce-client-*.jar)
+	KVONCE_TEST_JAVA_CLASSPATH=${jars[0]}:$target/test-classes:$(cat "$target/classpath")
+	export KVONCE_TEST_JAVA_CLASSPATH KVONCE_TEST_PYTHON=$sdks/python/bin/python KVONCE_TEST_NODE_DIR=$sdks/node
+}
+
+# One run has all languages, so that they wait at the same time.
+outbox_relays() {
+	cd "$sql_tests"
+	use_sdks
+	CGO_ENABLED=1 full_run -count=1 -race -tags libsqlite3 ./relays
+	none_skipped ''
+	passed TestPagesEndAtAnyOrderKey/{{go,python,java}/{postgres,mysql,sqlite},typescript/postgres}
+}
+
+# The other steps use MariaDB for the MySQL dialect.
+on_mysql() {
+	use_sdks
+	export KVONCE_TEST_MYSQL_SERVER=mysql
+	full_run -count=1 -run '^TestSQL(Inbox|Outbox)$/^(python|java)$' ./sdk/conformance
+	none_skipped ''
+	passed TestSQLInbox/{python,java/mysql} TestSQLOutbox/python
+	cd "$sql_tests"
+	export CGO_ENABLED=1
+	local flags=(-count=1 -race -tags libsqlite3)
+	full_run "${flags[@]}" -parallel 4 -skip '/^(postgres|sqlite)$' .
+	none_skipped ''
+	passed TestConnectionCutAtCommit/mysql
+	full_run "${flags[@]}" -run '//^mysql$' ./relays
+	passed TestPagesEndAtAnyOrderKey/{go,python,java}/mysql
+	full_run "${flags[@]}" -run '(RabbitMQ|MixedRelays)/^mysql$' ./transfers
+	passed TestTransfers{ThroughRabbitMQ,WithMixedRelays}/mysql
 }
 
 sql_inbox_with_brokers() {

@@ -63,8 +63,8 @@ func testJavaSQL(t *testing.T, in installation) {
 		},
 		"mysql": func(t *testing.T, port int) {
 			server := startDatabase(t, func(...string) (*sqlserver.Server, error) {
-				return sqlserver.StartMariaDB("skip-networking=0", "bind-address=127.0.0.1", fmt.Sprint("port=", port),
-					"innodb-flush-log-at-trx-commit=2", "innodb-flush-method=nosync", "debug-no-sync",
+				return sqlserver.StartSelected("skip-networking=0", "bind-address=127.0.0.1", fmt.Sprint("port=", port),
+					"innodb-flush-log-at-trx-commit=2", "innodb-flush-method=nosync", "loose-debug-no-sync",
 					"innodb-log-file-size=8M", "innodb-file-per-table=0")
 			})
 			address := freeport.Address(port) + "/shared?user=root&createDatabaseIfNotExist=true"

@@ -28,7 +28,7 @@ func TestSQLOutbox(t *testing.T) {
 	tests := map[string]func(*testing.T){}
 	if in.python != "" {
 		tests["python"] = func(t *testing.T) {
-			socket := startDatabase(t, sqlserver.StartMariaDB).Socket()
+			socket := startDatabase(t, sqlserver.StartSelected).Socket()
 			p := project{t: t, dir: t.TempDir(), env: append(newEnv(t), "KVONCE_TEST_MYSQL="+socket)}
 			p.write("test_outbox.py", doctest.Read(t, "sdk/python/tests/outbox_cases.py"))
 			p.write("test_tenants.py", doctest.Read(t, "sdk/python/tests/tenant_cases.py"))

@@ -62,7 +62,7 @@ func startDatabase(t *testing.T, start func(...string) (*sqlserver.Server, error
 }
 
 func testPythonSQL(t *testing.T, python string, env []string) {
-	socket := startDatabase(t, sqlserver.StartMariaDB).Socket()
+	socket := startDatabase(t, sqlserver.StartSelected).Socket()
 	p := project{t: t, dir: t.TempDir(), env: slices.Concat(env, []string{"KVONCE_TEST_MYSQL=" + socket})}
 	p.writeRecipe(pythonSQLGuide, "django")
 	p.writeRecipe(pythonSQLGuide, "sqlalchemy")

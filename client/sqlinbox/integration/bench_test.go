@@ -40,7 +40,9 @@ func (d *database) fill(first, n int, expiry, step int64) {
 			sha256(int8send(-i)), 'done', '0123456789abcdef', 'paid', %[3]d + (i - %[1]d) * %[4]d
 			FROM generate_series(%[1]d::bigint, %[2]d) i`,
 		sqlinbox.MySQL: columns + `SELECT UNHEX(SHA2(seq, 256)), 'payments', CONCAT('stored-payment-', seq),
-			UNHEX(SHA2(seq, 256)), 'done', '0123456789abcdef', 'paid', %[3]d + (seq - %[1]d) * %[4]d FROM seq_%[1]d_to_%[2]d`,
+			UNHEX(SHA2(seq, 256)), 'done', '0123456789abcdef', 'paid', %[3]d + (seq - %[1]d) * %[4]d FROM (
+			WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < 999)
+			SELECT %[1]d + 1000 * high.i + low.i AS seq FROM n high, n low WHERE 1000 * high.i + low.i <= %[2]d - %[1]d) numbers`,
 		sqlinbox.SQLite: "WITH RECURSIVE n(i) AS (SELECT %[1]d UNION ALL SELECT i + 1 FROM n WHERE i < %[2]d) " + columns +
 			`SELECT randomblob(32), 'payments', 'stored-payment-' || i, randomblob(32), 'done', randomblob(16), 'paid',
 			%[3]d + (i - %[1]d) * %[4]d FROM n`,

@@ -56,7 +56,7 @@ func TestOpenWarnsOfUnsafePostgresSettings(t *testing.T) {
 func TestOpenWarnsOfUnsafeMySQLSettings(t *testing.T) {
 	t.Parallel()
 	b := &bank{database: newDatabase(t, sqlinbox.MySQL, func() (*sqlserver.Server, error) {
-		server, err := sqlserver.StartMariaDB("log-bin=binlog", "server-id=1", "debug-no-sync",
+		server, err := sqlserver.StartSelected("log-bin=binlog", "server-id=1", "sync-binlog=0", "loose-debug-no-sync",
 			"innodb-flush-log-at-trx-commit=2", "innodb-log-file-size=8M", "innodb-file-per-table=0")
 		if err == nil {
 			t.Cleanup(func() { require.NoError(t, server.Close()) })

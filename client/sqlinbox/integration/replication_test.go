@@ -28,15 +28,20 @@ var synchronous = map[sqlinbox.Dialect]struct {
 	},
 	sqlinbox.MySQL: {
 		start: func() (*sqlserver.Server, error) {
+			if sqlserver.MySQLSelected() { // The server does not load the plugin while it creates its files.
+				return sqlserver.StartSelected("plugin-load-add=semisync_source.so", "loose-"+semiSync+"_timeout=3600000")
+			}
 			return sqlserver.StartMariaDB("log-bin=binlog", "binlog-format=ROW", "server-id=1", "debug-no-sync",
-				"innodb-log-file-size=8M", "rpl-semi-sync-master-timeout=3600000")
+				"innodb-log-file-size=8M", semiSync+"_timeout=3600000")
 		},
-		require: []string{"SET GLOBAL rpl_semi_sync_master_enabled = ON"},
-		ignore:  []string{"SET GLOBAL rpl_semi_sync_master_enabled = OFF"},
-		waitingCommits: "SELECT variable_value FROM information_schema.global_status " +
-			"WHERE variable_name = 'RPL_SEMI_SYNC_MASTER_WAIT_SESSIONS'",
+		require: []string{"SET GLOBAL " + semiSync + "_enabled = ON"},
+		ignore:  []string{"SET GLOBAL " + semiSync + "_enabled = OFF"},
+		waitingCommits: "SELECT variable_value FROM " + choose(sqlserver.MySQLSelected(), "performance", "information") +
+			"_schema.global_status WHERE variable_name = '" + semiSync + "_wait_sessions'",
 	},
 }
+
+var semiSync = choose(sqlserver.MySQLSelected(), "rpl_semi_sync_source", "rpl_semi_sync_master")
 
 // ownBank returns a bank on a server that no other test uses.
 func ownBank(t *testing.T, dialect sqlinbox.Dialect) *bank {

@@ -19,14 +19,11 @@ const (
 // MySQLSelected reports whether MySQLVariable selects MySQL.
 func MySQLSelected() bool { return os.Getenv(MySQLVariable) == "mysql" }
 
-// StartSelected starts the server that MySQLVariable selects. Both must accept the settings. Without
-// settings, the server trades durability for speed.
+// StartSelected starts the server that MySQLVariable selects. A setting that only one of them knows
+// needs the prefix "loose-".
 func StartSelected(settings ...string) (*Server, error) {
 	if !MySQLSelected() {
 		return StartMariaDB(settings...)
-	}
-	if len(settings) == 0 {
-		settings = []string{"innodb-flush-log-at-trx-commit=2", "sync-binlog=0", "innodb-flush-method=nosync"}
 	}
 	s, err := StartMySQL(settings...)
 	if errors.Is(err, ErrNotInstalled) { // Tests must not skip a server that was requested.

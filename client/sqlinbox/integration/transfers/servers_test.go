@@ -73,7 +73,7 @@ var databases = map[string]func(*testing.T) database{
 		return database{Dialect: sqlinbox.Postgres, Driver: "pgx", DSN: pooler.PostgresDSN() + " default_query_exec_mode=exec",
 			faults: map[string]func() error{"crash": crash(server), "pooler crash": crash(pooler)}}
 	},
-	"mariadb": func(t *testing.T) database {
+	"mysql": func(t *testing.T) database {
 		server, err := sqlserver.StartSelected()
 		own(t, server, err)
 		return database{Dialect: sqlinbox.MySQL, Driver: "mysql", DSN: "root@unix(" + server.Socket() + ")/mysql",

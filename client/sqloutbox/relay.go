@@ -32,6 +32,7 @@ type relay struct {
 	indexCheckedAt time.Time
 
 	lastTime map[string]time.Time // see isDue
+	others   otherSchemas
 }
 
 // Relay publishes the outbox's events until ctx is cancelled. It then waits up to 5 seconds for
@@ -146,6 +147,7 @@ func (r *relay) warnIfLate(ctx context.Context) {
 		r.logger.Warn("the outbox is behind", "oldest_age", s.OldestAge.Round(time.Second),
 			"events", s.Events, "failing", s.Failing, "publishing", r.sender.runningAttempts())
 	}
+	r.others.warnOfUnrelayed(ctx, r.Outbox)
 }
 
 func (r *relay) warn(message string, args ...any) {

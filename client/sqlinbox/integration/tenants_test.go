@@ -31,6 +31,13 @@ func (b *bank) createSchema(suffix string) (name, quoted string) {
 	return name, quoted
 }
 
+// withoutSchema returns a pool whose connections have no current schema.
+func (b *bank) withoutSchema() *sql.DB {
+	a := b.address
+	a.Name = choose(b.Dialect == sqlinbox.MySQL, "", "missing")
+	return b.connect(a)
+}
+
 func TestOutboxWithSchemaServesAllTenants(t *testing.T) {
 	onEach(t, serverDialects, func(t *testing.T, b *bank) {
 		// Both names resemble text that the statements contain.
@@ -47,7 +54,7 @@ func TestOutboxWithSchemaServesAllTenants(t *testing.T) {
 		require.EqualValues(t, 2, b.number("SELECT COUNT(*) FROM "+quoted+".table_events"))
 		_, err = sqloutbox.Open(t.Context(), b.db, b.Dialect, "events", prefix)
 		require.ErrorContains(t, err, "WithSchema")
-		require.Equal(t, []string{"a/1", "a/2"}, b.drain(b.openOutbox(prefix, schema)))
+		require.Equal(t, []string{"a/1", "a/2"}, b.drain(b.openOutboxOn(b.withoutSchema(), "events", prefix, schema)))
 	})
 }
 
@@ -69,11 +76,10 @@ func TestInboxWithSchemaDoesNotForgetKeys(t *testing.T) {
 		b.requireOpenFails(b.Dialect, "has keys in schema "+odd, prefix, schema)
 
 		b.exec("INSERT INTO " + quoted + "." + messages + " SELECT * FROM " + odd + "." + messages)
-		inbox := b.open(prefix, schema)
-		b.consume(inbox, newQueue(payments(2)...), credit)
+		b.consume(b.open(prefix, schema), newQueue(payments(2)...), credit)
 		b.requireBalances(payments(2)...)
 		b.exec("UPDATE " + quoted + "." + messages + " SET expires_at = 0")
-		deleted, err := inbox.Cleanup(t.Context())
+		deleted, err := b.openOn(b.withoutSchema(), prefix, schema).Cleanup(t.Context())
 		require.NoError(t, err)
 		require.EqualValues(t, 2, deleted)
 	})

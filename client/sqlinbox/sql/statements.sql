@@ -65,10 +65,11 @@ UPDATE kvonce_inbox_messages SET state = ?, result = ? WHERE id = ? AND token = 
 -- name: cleanup postgres
 DELETE FROM {table} WHERE id = ANY (ARRAY(
   SELECT id FROM {table} WHERE expires_at <= {now} {keep} ORDER BY expires_at LIMIT 500 FOR UPDATE SKIP LOCKED))
+-- An alias would fail on a connection without a current database.
 -- name: cleanup mysql
-DELETE t FROM (
+DELETE {table} FROM (
   SELECT id FROM {table} WHERE expires_at <= {now} {keep} ORDER BY expires_at LIMIT 500 FOR UPDATE SKIP LOCKED
-) AS expired STRAIGHT_JOIN {table} AS t FORCE INDEX (PRIMARY) ON t.id = expired.id
+) AS expired STRAIGHT_JOIN {table} FORCE INDEX (PRIMARY) ON {table}.id = expired.id
 -- name: cleanup sqlite
 DELETE FROM {table} WHERE id IN (SELECT id FROM {table} WHERE expires_at <= {now} {keep} ORDER BY expires_at LIMIT 500)
 

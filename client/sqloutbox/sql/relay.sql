@@ -167,8 +167,10 @@ WHERE id IN ({ids})
 -- MySQL, a table scan would wait for every transaction that is adding an event.
 -- name: delete postgres sqlite
 DELETE FROM kvonce_outbox_events WHERE id IN ({ids}) AND created_at IN ({times})
+-- An alias would fail on a connection without a current database.
 -- name: delete mysql
-DELETE e FROM kvonce_outbox_events e FORCE INDEX (PRIMARY) WHERE id IN ({ids}) AND created_at IN ({times})
+DELETE kvonce_outbox_events FROM kvonce_outbox_events FORCE INDEX (PRIMARY)
+WHERE id IN ({ids}) AND created_at IN ({times})
 -- There is one such statement for each failure. Losing it is harmless, so it need not wait for the disk.
 -- name: fail postgres
 UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = {now} + ?, last_error = ?

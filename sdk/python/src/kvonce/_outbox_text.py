@@ -184,7 +184,8 @@ WHERE outbox = ? AND (owner IN (?, '') OR failing <> 0 OR ABS((TIMESTAMPDIFF(MIC
     ORDER BY retry_at, id LIMIT 200
   ) AS untried STRAIGHT_JOIN kvonce_outbox_events FORCE INDEX (PRIMARY) ON id = next_id
 )""",
-        "delete": """DELETE e FROM kvonce_outbox_events e FORCE INDEX (PRIMARY) WHERE id IN ({ids}) AND created_at IN ({times})""",
+        "delete": """DELETE kvonce_outbox_events FROM kvonce_outbox_events FORCE INDEX (PRIMARY)
+WHERE id IN ({ids}) AND created_at IN ({times})""",
         "hold": """UPDATE kvonce_outbox_events FORCE INDEX (PRIMARY) SET retry_at = (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + 5000
 WHERE id IN ({ids}) AND created_at IN ({times})""",
         "fail": """UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + ?, last_error = ?

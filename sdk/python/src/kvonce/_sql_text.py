@@ -133,9 +133,9 @@ ON DUPLICATE KEY UPDATE
   expires_at = GREATEST(expires_at, VALUES(expires_at))""",
         "advance_read": """SELECT token, last_sequence FROM kvonce_inbox_entities WHERE id = ? FOR UPDATE""",
         "finish": """UPDATE kvonce_inbox_messages SET state = ?, result = ? WHERE id = ? AND token = ? AND state = 'pending'""",
-        "cleanup": """DELETE t FROM (
+        "cleanup": """DELETE {table} FROM (
   SELECT id FROM {table} WHERE expires_at <= (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) {keep} ORDER BY expires_at LIMIT 500 FOR UPDATE SKIP LOCKED
-) AS expired STRAIGHT_JOIN {table} AS t FORCE INDEX (PRIMARY) ON t.id = expired.id""",
+) AS expired STRAIGHT_JOIN {table} FORCE INDEX (PRIMARY) ON {table}.id = expired.id""",
         "check_dialect": """SELECT @@version""",
         "check_version": """SELECT COALESCE(MAX(version), 0) FROM kvonce_inbox_schema""",
         "check_insert": """INSERT INTO {table} SELECT * FROM {table} WHERE 1 = 0""",

@@ -128,7 +128,7 @@ export class NotSent extends Error {
 /**
  * Throw this from the function passed to `once` to dead-letter the message. Unless the function is
  * rerunnable, set `notSent` to declare that it had no side effect. Otherwise the message becomes
- * uncertain instead.
+ * uncertain instead. An outbox's publisher throws it to park the event.
  */
 export class GiveUp extends Error {
   override readonly name = "GiveUp";

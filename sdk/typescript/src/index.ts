@@ -29,6 +29,7 @@ export type { Lifetime } from "./lifetime.js";
 export type { Attempt } from "./once.js";
 export type * from "./options.js";
 export { type RelayOptions, SqlOutbox, type SqlOutboxOptions } from "./outbox.js";
+export { attemptOf, type OutboxAttempt } from "./outboxattempt.js";
 export type { NewOutboxEvent, OutboxEvent, OutboxStatus, Publisher } from "./outboxevent.js";
 export type { Fetch } from "./request.js";
 export type { Receipt, Serializer, Stored } from "./result.js";

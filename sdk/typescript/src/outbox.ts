@@ -33,6 +33,11 @@ export interface RelayOptions {
   publishTimeoutMs?: number | undefined;
   /** How often an idle relay looks for events. Default: 50. */
   pollIntervalMs?: number | undefined;
+  /**
+   * Where this relay publishes, such as `exchange orders`, in up to 200 bytes. A relay warns if the
+   * active one has declared another destination. The text is stored and logged, so leave out passwords.
+   */
+  destination?: string | undefined;
 }
 
 /**
@@ -101,12 +106,15 @@ export class SqlOutbox {
   async relay(pool: SqlPool, publish: Publisher, options: RelayOptions = {}): Promise<void> {
     if (toClient(pool) !== pool || !("totalCount" in pool)) throw invalid("the relay needs a node-postgres Pool");
     checkFunction("publish", publish);
-    checkFields("options", options, ["signal", "concurrency", "publishTimeoutMs", "pollIntervalMs"]);
+    checkFields("options", options, ["signal", "concurrency", "publishTimeoutMs", "pollIntervalMs", "destination"]);
     const signal = optional("signal", options.signal, checkSignal);
     const concurrency = checkRange("concurrency", options.concurrency ?? 100, 1000);
     const timeoutMs = checkDuration("publishTimeoutMs", options.publishTimeoutMs ?? 20_000);
     const pollIntervalMs = checkRange("pollIntervalMs", options.pollIntervalMs ?? 50, 1000);
-    await new Relay(pool, this.#rows, new Sender(publish, concurrency, timeoutMs), pollIntervalMs, signal).run();
+    const destination = options.destination ?? "";
+    if (destination !== "") checkText("destination", destination, 200);
+    const sender = new Sender(publish, concurrency, timeoutMs, signal);
+    await new Relay(pool, this.#rows, sender, pollIntervalMs, destination, signal).run();
   }
 }
 

@@ -25,7 +25,10 @@ export interface OutboxEvent extends NewOutboxEvent {
   body: ReturnType<Uint8Array["slice"]>; // Uint8Array<ArrayBuffer>, which older compilers cannot parse
 }
 
-/** Resolves only after the destination has confirmed the event. The signal aborts at the timeout. */
+/**
+ * Resolves only after the destination has confirmed the event. The signal aborts at the timeout. Throw
+ * `GiveUp` to park the event; `attemptOf` helps to decide when.
+ */
 export type Publisher = (event: OutboxEvent, signal: AbortSignal) => Promise<unknown>;
 
 export interface OutboxStatus {
@@ -36,12 +39,14 @@ export interface OutboxStatus {
   oldestAgeMs: number;
 }
 
+export const MAX_NAME_BYTES = 255;
 const MAX_HEADERS_BYTES = 8 << 10;
 
 /** Returns the values for the statement "add", after the outbox's name. */
 export function toColumns(event: NewOutboxEvent, limit: number): (Data | null)[] {
   checkFields("the event", event, ["key", "topic", "orderKey", "headers", "body"]);
-  const { key, topic, headers = {} } = event;
+  const { key, topic, headers: given = {} } = event;
+  const headers = withoutEmptyTraceHeaders(given);
   const orderKey = event.orderKey ?? "";
   const body = toBytes("the body", event.body ?? "");
   let size = checkText("the key", key) + checkText("the topic", topic) + checkHeaders(headers) + body.length;
@@ -55,8 +60,14 @@ export function isStringRecord(value: unknown): value is Record<string, string> 
   return Object.values(value as object).every((member) => typeof member === "string");
 }
 
-function checkHeaders(headers: unknown): number {
+/** OpenTelemetry can inject these headers without a value. */
+function withoutEmptyTraceHeaders(headers: unknown): Record<string, string> {
   if (!isStringRecord(headers)) throw invalid("headers must be a plain object whose values are strings");
+  const kept = Object.entries(headers).filter(([name, value]) => value !== "" || !/^(tracestate|baggage)$/i.test(name));
+  return Object.fromEntries(kept);
+}
+
+function checkHeaders(headers: Record<string, string>): number {
   let size = 0;
   for (const [name, value] of Object.entries(headers)) {
     if (!/^[\w.-]{1,128}$/.test(name)) {
@@ -70,7 +81,7 @@ function checkHeaders(headers: unknown): number {
 }
 
 /** Rejects text that some protocol would change, and returns its size. */
-export function checkText(field: string, value: unknown, limit = 255): number {
+export function checkText(field: string, value: unknown, limit = MAX_NAME_BYTES): number {
   const text = checkString(field, value);
   const size = Buffer.byteLength(text);
   if (size < 1 || size > limit) throw invalid(`${field} has ${size} bytes; it must have 1 to ${limit}`);

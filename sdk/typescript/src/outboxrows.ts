@@ -1,6 +1,4 @@
-// Reads and changes the outbox's rows.
-
-import { randomUUID } from "node:crypto";
+// The outbox's rows and statements.
 
 import { isStringRecord, type OutboxEvent, type OutboxStatus } from "./outboxevent.js";
 import { STATEMENTS } from "./outboxtext.js";
@@ -10,19 +8,33 @@ import { applyNames, qualify } from "./sqlschemas.js";
 import { checkTable, checkVersion } from "./sqltables.js";
 
 /** The application can choose how node-postgres parses a bigint. */
-type Int8 = string | number | bigint;
+export type Int8 = string | number | bigint;
 
-/** A stored event during one attempt to publish it. */
-export interface Row {
+/** What a page tells about an event. */
+export interface Entry {
   id: Int8;
   created_at: Int8;
   failures: Int8;
-  event_key: string;
+  retry_at: Int8;
   topic: string;
   order_key: string | null;
+  /** Not null if a failing event blocks this one. */
+  blocked: unknown;
+}
+
+/** What is loaded only for chosen events. */
+export interface Content {
+  id: Int8;
+  age_ms: Int8;
+  event_key: string;
   headers: string;
   body: OutboxEvent["body"];
-  error?: string;
+}
+
+/** A stored event during one attempt to publish it. */
+export interface Row extends Entry, Content {
+  /** On the performance.now() clock. */
+  addedAt: number;
 }
 
 export type Statement = keyof typeof STATEMENTS;
@@ -50,28 +62,12 @@ export class Rows {
     const [events, failing, age] = await queryRow(db, statement, [this.name, this.name, this.name]);
     return { events: Number(events), failing: Number(failing), oldestAgeMs: Math.max(Number(age), 0) };
   }
+}
 
-  /**
-   * Returns the next events, whose transactions no synchronous failover can lose any more. The client
-   * must be closed after an error.
-   */
-  async read(client: SqlClient, retries: number): Promise<Row[]> {
-    await client.query(`BEGIN ISOLATION LEVEL READ COMMITTED; ${this.sql("configure")}`);
-    const rows = (await client.query(this.sql("read"), [this.name, retries, this.name])).rows as Row[];
-    if (rows.length > 0) {
-      // A write makes the commit wait until the standby has all that was read.
-      const barrier = [randomUUID()];
-      await client.query(this.sql("register"), barrier);
-      await client.query(this.sql("unregister"), barrier);
-    }
-    await client.query("COMMIT");
-    return rows.sort((a, b) => Number(BigInt(a.id) - BigInt(b.id)));
-  }
-
-  async executeFor(db: SqlClient, name: "delete" | "hold", rows: Row[]): Promise<void> {
-    const list = (column: "id" | "created_at") => [...new Set(rows.map((row) => row[column]))].join();
-    await db.query(this.sql(name).replaceAll("{ids}", list("id")).replaceAll("{times}", list("created_at")));
-  }
+/** Fills in a statement's lists {ids} and {times}. */
+export function withRows(statement: string, rows: Pick<Entry, "id" | "created_at">[]): string {
+  const list = (column: "id" | "created_at") => () => [...new Set(rows.map((row) => row[column]))].join();
+  return statement.replaceAll("{ids}", list("id")).replaceAll("{times}", list("created_at"));
 }
 
 export function toEvent({ event_key: key, topic, order_key: orderKey, headers: json, body }: Row): OutboxEvent {

@@ -1,114 +1,194 @@
-// Runs a relay's attempts, in order per key.
+// Runs a relay's chains in the background, each in one slot.
 
-import { messageOf } from "./errors.js";
+import { setImmediate } from "node:timers/promises";
+
+import { attempt, type Failure } from "./outboxattempt.js";
+import { type Chain, isRetry } from "./outboxchain.js";
 import type { Publisher } from "./outboxevent.js";
-import { type Row, toEvent } from "./outboxrows.js";
+import type { Entry, Row } from "./outboxrows.js";
+import { failingSince, Topic } from "./outboxtopic.js";
+import type { Walk } from "./outboxwalk.js";
 import { settleBy } from "./timing.js";
 
-/** How long one slow event can delay later ones. An attempt can outlast its batch. */
-const BATCH_MS = 250;
+/** How long a chain keeps its slot while other chains wait. */
+const TURN_MS = 1000;
+/** Above this, new chains have only their first event. */
+const MAX_LOADED_BYTES = 64 << 20;
+
+/** What the database does not have yet. */
+export class Results {
+  readonly confirmed: Row[] = [];
+  readonly failed: Failure[] = [];
+  readonly ended: Chain[] = [];
+  /** The walks of the pages whose chains have all ended, with some progress. */
+  readonly wanted: Walk[] = [];
+}
 
 export class Sender {
-  readonly running = new Set<Row>();
-  /** The results that the database does not have yet. */
-  confirmed: Row[] = [];
-  readonly failed: Row[] = [];
-  /** The first failure after the last confirmation. */
+  running = 0;
+  leasedUntil = -Infinity;
+  /** Like a topic's, but for this term of the lease. */
   failingSince = Infinity;
 
-  /** Results wait here, so that the fields above do not change while the relay records them. */
-  readonly #ended: Row[] = [];
+  /** A chain is busy from `send` until `release`. */
+  readonly #busy = new Map<Chain["key"], { lastRow: Row; bytes: number }>();
+  readonly #waiting: Chain[] = [];
+  readonly #topics = new Map<string, Topic>();
   readonly #closed = new AbortController();
-  #wake: (() => void) | undefined;
+  /** The number of retries that are waiting or running. */
+  #retries = 0;
+  #loadedBytes = 0;
+  #results = new Results();
+  #woken = false;
+  #endWait: (() => void) | undefined;
 
+  /** No attempt starts after the signal has aborted. */
   constructor(
     private readonly publish: Publisher,
-    private readonly concurrency: number,
+    private readonly slots: number,
     private readonly timeoutMs: number,
+    private readonly signal: AbortSignal | undefined,
   ) {}
 
-  /** Starts each event when its predecessor is confirmed. The next read returns what is left out. */
-  async send(batch: Row[], signal: AbortSignal | undefined): Promise<void> {
-    const { ready, successors } = chain(batch);
-    const started = new Set<Row>();
-    const deadline = performance.now() + BATCH_MS;
-    while (ready.length + started.size > 0 && performance.now() < deadline && !signal?.aborted) {
-      for (const row of ready.splice(0, this.concurrency - this.running.size)) {
-        started.add(row);
-        void this.#attempt(row);
+  /** Returns the walks whose chains could start, which are none while chains wait for slots. */
+  usable(walks: Walk[]): Walk[] {
+    return this.#waiting.length > 0 ? [] : walks.filter(({ kind }) => kind !== "due" || this.#roomForRetries() > 0);
+  }
+
+  /** Returns the chains that are not busy, and for which there is room. */
+  choose(candidates: Chain<Entry>[]): Chain<Entry>[] {
+    const chosen = new Map<Chain["key"], Chain<Entry>>(); // A row can change between two pages, and be in both.
+    const plans = new Map<Topic, number>();
+    let room = this.#roomForRetries();
+    for (const chain of candidates) {
+      if (this.#busy.has(chain.key) || chosen.has(chain.key)) continue;
+      const topic = this.#topicOf(chain.rows[0]);
+      const planned = plans.get(topic) ?? 0;
+      if (!topic.admits(planned, this.running + chosen.size, this.slots)) continue;
+      if (isRetry(chain)) {
+        if (room === 0 || !topic.allowsRetry()) continue;
+        room--;
+        topic.retriedAt = performance.now();
       }
-      for (const row of await this.wait(deadline, signal)) {
-        const next = successors.get(row);
-        if (started.delete(row) && !row.error && next) ready.push(next);
-      }
+      if (this.#loadedBytes > MAX_LOADED_BYTES) chain.rows.length = 1;
+      chosen.set(chain.key, chain);
+      plans.set(topic, planned + 1);
     }
+    return [...chosen.values()];
   }
 
-  /** Waits for an attempt to end, and collects the results. */
-  async wait(deadline: number, signal?: AbortSignal): Promise<Row[]> {
-    if (this.#ended.length === 0) await settleBy(new Promise<void>((wake) => (this.#wake = wake)), deadline, signal);
-    return this.collect();
-  }
-
-  collect(): Row[] {
-    for (const row of this.#ended) {
-      this.running.delete(row);
-      (row.error ? this.failed : this.confirmed).push(row);
-      this.failingSince = row.error ? Math.min(this.failingSince, performance.now()) : Infinity;
+  /** Starts the chains as slots become free. */
+  send(chains: Chain[]): void {
+    for (const chain of chains) {
+      const bytes = chain.rows.reduce((sum, row) => sum + row.headers.length + row.body.length, 0);
+      this.#busy.set(chain.key, { lastRow: chain.rows.at(-1) ?? chain.rows[0], bytes });
+      this.#loadedBytes += bytes;
+      if (isRetry(chain)) this.#retries++;
+      chain.page.open++;
+      this.#waiting.push(chain);
     }
-    return this.#ended.splice(0);
+    this.#startWaiting();
   }
 
-  /** Keeps half of the concurrency for first attempts, even if every retry hangs. */
-  roomForRetries(): number {
-    const retries = [...this.running].filter((row) => Number(row.failures) > 0);
-    return Math.max(Math.ceil(this.concurrency / 2) - retries.length, 0);
+  /** Hands over the results since the last call. Their chains stay busy until `release`. */
+  moveResultsTo({ confirmed, failed, ended, wanted }: Results): void {
+    for (const row of this.#results.confirmed) confirmed.push(row);
+    failed.push(...this.#results.failed);
+    ended.push(...this.#results.ended);
+    wanted.push(...this.#results.wanted);
+    this.#results = new Results();
+    this.#woken = false;
+  }
+
+  /** Lets the keys of recorded chains be chosen again. */
+  release({ ended, wanted }: Results): void {
+    for (const { key } of ended.splice(0)) {
+      this.#loadedBytes -= this.#busy.get(key)?.bytes ?? 0;
+      this.#busy.delete(key);
+    }
+    for (const walk of wanted.splice(0)) walk.wanted = true;
+  }
+
+  /** Returns the last row of each busy chain. */
+  readonly busyRows = (): Row[] => Array.from(this.#busy.values(), ({ lastRow }) => lastRow);
+
+  /** Limits the memory of applications that have a topic for each entity. */
+  forgetUnusedTopics(): void {
+    for (const [name, topic] of this.#topics) if (topic.isUnused()) this.#topics.delete(name);
+  }
+
+  /** Waits until the relay may have work. */
+  async wait(deadline: number, signal?: AbortSignal): Promise<void> {
+    if (!this.#woken) await settleBy(new Promise<void>((resolve) => (this.#endWait = resolve)), deadline, signal);
+    this.#woken = false;
   }
 
   close(): void {
     this.#closed.abort();
   }
 
-  async #attempt(row: Row): Promise<void> {
-    this.running.add(row);
-    const controller = new AbortController();
-    try {
-      const confirmed = Promise.resolve(this.publish(toEvent(row), controller.signal)).then(checkConfirmed);
-      // Many clients ignore signals. If the abandoned attempt still succeeds, it is only a duplicate.
-      if (!(await settleBy(confirmed, performance.now() + this.timeoutMs, this.#closed.signal))) {
-        controller.abort();
-        row.error = `the publisher did not finish within ${this.timeoutMs} ms`;
-      }
-    } catch (error) {
-      const cause = error instanceof Error && error.cause ? `: ${messageOf(error.cause)}` : "";
-      row.error = (messageOf(error) + cause).replaceAll("\0", "").slice(0, 1024) || "the publisher failed";
+  #startWaiting(): void {
+    while (this.running < this.slots) {
+      const chain = this.#waiting.shift();
+      if (!chain) return;
+      if (this.#admits(chain.rows[0])) void this.#run(chain);
+      else this.#end(chain);
     }
-    this.#ended.push(row);
-    this.#wake?.();
   }
-}
 
-/** Returns the events that can start at once, and the successor of each within its order key. */
-function chain(batch: Row[]): { ready: Row[]; successors: Map<Row, Row> } {
-  const ready: Row[] = [];
-  const successors = new Map<Row, Row>();
-  const last = new Map<string | null, Row>();
-  for (const row of batch) {
-    const previous = last.get(row.order_key);
-    if (previous && row.order_key) successors.set(previous, row);
-    else ready.push(row);
-    last.set(row.order_key, row);
+  /** Sends the chain's events until one fails or cannot start. It never skips an event. */
+  async #run(chain: Chain): Promise<void> {
+    const turnEnd = performance.now() + TURN_MS;
+    for (const [index, row] of chain.rows.entries()) {
+      if (index > 0 && !this.#admits(row)) break;
+      const topic = this.#topicOf(row);
+      this.running++;
+      topic.running++;
+      const failure = await attempt(row, this.publish, this.timeoutMs, this.#closed.signal);
+      await setImmediate(); // A publisher that resolves at once must not starve the event loop.
+      this.running--;
+      topic.finish(failure);
+      this.failingSince = failingSince(this.failingSince, failure);
+      if (failure) this.#results.failed.push(failure);
+      else this.#results.confirmed.push(row);
+      chain.page.progressed ||= !failure || failure.parked;
+      if (failure || (this.#waiting.length > 0 && performance.now() > turnEnd)) break;
+    }
+    this.#end(chain);
+    const othersWaited = this.#waiting.length > 0;
+    this.#startWaiting();
+    if ((othersWaited && this.#waiting.length === 0) || (this.running === 0 && !this.#isActive())) this.#wake();
   }
-  return { ready, successors };
-}
 
-/** A stream or an amqplib channel returns a boolean, which only describes its buffer. */
-function checkConfirmed(result: unknown): true {
-  // Each HTTP library has its own class of responses.
-  const { ok, statusCode, status = statusCode } = (result ?? {}) as Record<string, unknown>;
-  if (ok === false || (typeof status === "number" && status >= 300)) {
-    throw new Error(`the response has status ${String(status)}`);
+  #end(chain: Chain): void {
+    if (isRetry(chain)) this.#retries--;
+    this.#results.ended.push(chain);
+    if (--chain.page.open > 0 || !chain.page.progressed) return;
+    this.#results.wanted.push(chain.page.walk);
+    this.#wake();
   }
-  if (typeof result !== "boolean") return true;
-  throw new TypeError("the publisher returned a boolean; it must await a confirmation and return nothing, or throw");
+
+  #admits(row: Row): boolean {
+    return this.#isActive() && this.#topicOf(row).admits(0, this.running, this.slots);
+  }
+
+  #isActive(): boolean {
+    return !this.signal?.aborted && performance.now() < this.leasedUntil;
+  }
+
+  /** Keeps half of the slots for first attempts, even if every retry hangs. */
+  #roomForRetries(): number {
+    return Math.ceil(this.slots / 2) - this.#retries;
+  }
+
+  #topicOf({ topic: name }: Entry): Topic {
+    const topic = this.#topics.get(name) ?? new Topic();
+    this.#topics.set(name, topic);
+    return topic;
+  }
+
+  #wake(): void {
+    this.#woken = true;
+    this.#endWait?.();
+  }
 }

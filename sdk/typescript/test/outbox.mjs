@@ -6,7 +6,7 @@ import { readFileSync } from "node:fs";
 import { after, beforeEach, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 
-import { SqlOutbox } from "kvonce";
+import { attemptOf, GiveUp, SqlOutbox } from "kvonce";
 import pg from "pg";
 
 const pool = new pg.Pool({ options: "-c synchronous_commit=off" }); // Only the relay's read overrides this.
@@ -23,6 +23,7 @@ beforeEach(async () => {
 
 const column = async (text) => (await pool.query({ text, rowMode: "array" })).rows.flat();
 const invalid = (text) => ({ name: "InvalidArgumentError", message: new RegExp(text) });
+const nonEmpty = (headers) => Object.fromEntries(Object.entries(headers).filter(([, value]) => value));
 const record = async (event) => void sent.push(event);
 const firstDeliveries = () => [...new Set(sent.map((event) => event.key))];
 const untilStatus = (condition) => eventually(async () => condition(await outbox.status(pool)));
@@ -69,12 +70,13 @@ test("exactly the valid, committed events arrive unchanged", async () => {
       const body = Buffer.alloc(c.body_bytes ?? 0).map((_, i) => i);
       const event = { key: c.key, topic: c.topic, orderKey: c.order_key, headers: c.headers ?? {}, body };
       if (c.error) assert.throws(() => outbox.add(client, event), invalid(c.error), c.name);
-      else await outbox.add(client, event).then(() => expected.push(event));
+      else await outbox.add(client, event).then(() => expected.push({ ...event, headers: nonEmpty(event.headers) }));
     }
   });
   await withRelay(record, drain, { concurrency: 1 });
   for (const event of sent) delete event.allHeaders;
-  assert.deepEqual(sent, expected);
+  const byContent = (a, b) => JSON.stringify(a).localeCompare(JSON.stringify(b));
+  assert.deepEqual(sent.sort(byContent), expected.sort(byContent));
 });
 
 test("add needs a transaction that no queued statement ends", async () => {
@@ -119,6 +121,30 @@ test("unconfirmed events are kept and reported", async () => {
   await withRelay(({ key }, s) => publishers[key](s), allFail, { publishTimeoutMs: 50 });
   assert.deepEqual([(await outbox.status(pool)).events, signal.aborted], [7, true]);
   assert.match(warnings, /is behind/);
+});
+
+test("after the timeout, a publisher can give up, but cannot confirm", async () => {
+  async function publish({ key }, signal) {
+    await new Promise((resolve) => signal.addEventListener("abort", resolve));
+    if (key === "a1") throw new GiveUp(`attempt ${attemptOf(signal).number}`);
+  }
+  await add("a1", "b1");
+  const settled = () => untilStatus(({ events, failing }) => events === failing);
+  await withRelay(publish, settled, { publishTimeoutMs: 50 });
+  assert.deepEqual(await column("SELECT outbox FROM ts_events ORDER BY id"), ["événements/parked", "événements"]);
+  assert.match(warnings, /parked an event.*stream or queue.*attempt 1/);
+});
+
+test("a publisher that resolves at once lets the event loop run", async () => {
+  let pending = false;
+  async function publish() {
+    sent.push(pending);
+    pending = true;
+    globalThis.setImmediate(() => (pending = false));
+  }
+  await add("a1", "a2", "a3");
+  await withRelay(publish, drain);
+  assert.deepEqual(sent, [false, false, false]);
 });
 
 /** Makes the relay's timeouts expire 20 times sooner, until the returned function is called. */
@@ -170,4 +196,5 @@ test("a relay ends when a table is missing, or an argument is wrong", async () =
   await assert.rejects(outbox.relay(pool, dropTable), invalid("ts_events"));
   await assert.rejects(outbox.relay(new pg.Client(), record), invalid("Pool"));
   await assert.rejects(outbox.relay(pool, record, { pollIntervalMs: 0.05 }), invalid("pollIntervalMs"));
+  await assert.rejects(outbox.relay(pool, record, { destination: "é".repeat(101) }), invalid("destination"));
 });

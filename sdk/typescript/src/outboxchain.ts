@@ -1,0 +1,42 @@
+// Groups a page's events into chains.
+
+import type { Entry, Row } from "./outboxrows.js";
+import type { Walk } from "./outboxwalk.js";
+
+/**
+ * Events of one order key, from the oldest on, that one statement returned. A retry or an unordered
+ * event is a chain of its own.
+ */
+export interface Chain<R extends Entry = Row> {
+  /** The order key, or the ID of an unordered event. */
+  key: string | bigint;
+  page: Page;
+  rows: [R, ...R[]];
+}
+
+/** Tracks the chains that were chosen from one page. */
+interface Page {
+  walk: Walk;
+  /** The number of chains that have not ended. */
+  open: number;
+  /** Whether an event was confirmed or parked. */
+  progressed: boolean;
+}
+
+export function isRetry(chain: Chain<Entry>): boolean {
+  return chain.page.walk.kind === "due";
+}
+
+/** Groups the rows that are not blocked. */
+export function toChains(walk: Walk, rows: Entry[]): Chain<Entry>[] {
+  const page = { walk, open: 0, progressed: false };
+  const chains = new Map<Chain["key"], Chain<Entry>>();
+  for (const row of rows) {
+    if (row.blocked !== null) continue;
+    const key = row.order_key ?? BigInt(row.id);
+    const chain = chains.get(key);
+    if (chain) chain.rows.push(row);
+    else chains.set(key, { key, page, rows: [row] });
+  }
+  return [...chains.values()];
+}

@@ -23,8 +23,8 @@ type row struct {
 	parked bool  // the publisher has given up
 }
 
-// failingSince updates the start of a series of failures with the attempt's result.
-func (r *row) failingSince(start time.Time) time.Time {
+// startOfFailures updates the start of a series of failures with the attempt's result.
+func (r *row) startOfFailures(start time.Time) time.Time {
 	switch {
 	case r.err == nil || r.parked:
 		return time.Time{}
@@ -53,16 +53,17 @@ type chain struct {
 
 // page tracks the chains that were chosen from one page.
 type page struct {
-	walk       *walk
+	walk       *walk // only for the relay's goroutine
+	retries    bool
 	open       int  // the chains that have not ended
 	progressed bool // an event was confirmed or parked
 }
 
-func (c *chain) isRetry() bool { return c.page.walk.kind == due }
+func (c *chain) isRetry() bool { return c.page.retries }
 
 // toChains groups the rows that are not blocked.
 func toChains(w *walk, rows []*row) (chains []*chain) {
-	p, byKey := &page{walk: w}, map[chainKey]*chain{}
+	p, byKey := &page{walk: w, retries: w.kind == due}, map[chainKey]*chain{}
 	for _, r := range rows {
 		key := chainKey{orderKey: r.orderKey}
 		if !r.orderKey.Valid {

@@ -12,12 +12,17 @@ import (
 const (
 	// searchBudget is how long one status check may start queries in other schemas.
 	searchBudget = 250 * time.Millisecond
+	// passTimePerSchema limits the cost of the search if each of many schemas has a relay.
+	passTimePerSchema = time.Second
 	// maxNamedSchemas limits the length of a warning.
 	maxNamedSchemas = 10
 )
 
 // otherSchemas holds the schemas that a relay has yet to search in its current pass.
-type otherSchemas struct{ pending []string }
+type otherSchemas struct {
+	pending    []string
+	nextPassAt time.Time
+}
 
 // warnOfUnrelayed continues the search for events that were added to another schema's tables, where
 // no relay runs. It ignores errors, because those tables are not the relay's own.
@@ -25,8 +30,9 @@ func (s *otherSchemas) warnOfUnrelayed(ctx context.Context, o *Outbox) {
 	if o.dialect == SQLite {
 		return
 	}
-	if len(s.pending) == 0 {
+	if len(s.pending) == 0 && !time.Now().Before(s.nextPassAt) {
 		s.pending, _ = o.db.OtherSchemas(ctx, o.statements)
+		s.nextPassAt = time.Now().Add(time.Duration(len(s.pending)) * passTimePerSchema)
 	}
 	var found []string
 	for start := time.Now(); len(s.pending) > 0 && len(found) < maxNamedSchemas && time.Since(start) < searchBudget; {

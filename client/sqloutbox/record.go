@@ -21,15 +21,15 @@ var (
 // record stores the results of attempts, and then releases the chains that have ended. After an
 // error, the next call continues with what is left.
 func (r *relay) record(ctx context.Context) error {
-	taken, left := r.sender.takeResults(), &r.unrecorded
-	left.confirmed, left.failed = append(left.confirmed, taken.confirmed...), append(left.failed, taken.failed...)
-	left.ended, left.wanted = append(left.ended, taken.ended...), append(left.wanted, taken.wanted...)
+	left := &r.unrecorded
+	r.sender.moveResults(left)
 	if len(left.confirmed) > 0 {
 		if _, err := r.db.Exec(ctx, withRows(r.statements["delete"], left.confirmed)); err != nil {
 			return err
 		}
+		left.confirmed = nil
 	}
-	for left.confirmed = nil; len(left.failed) > 0; left.failed = left.failed[1:] {
+	for ; len(left.failed) > 0; left.failed = left.failed[1:] {
 		if err := r.recordFailure(ctx, left.failed[0]); err != nil {
 			return err
 		}

@@ -112,10 +112,12 @@ func (r *relay) checkIndex(ctx context.Context) error {
 	if err := r.queryRow(ctx, r.statements["has_index"], nil, &indexed); err != nil {
 		return err
 	}
-	if r.indexCheckedAt = time.Now(); r.walks != nil && indexed == r.indexed {
+	r.indexCheckedAt = time.Now()
+	if r.walks != nil && indexed == r.indexed {
 		return nil
 	}
-	if r.walks, r.indexed = newWalks(indexed), indexed; !indexed {
+	r.walks, r.indexed = newWalks(indexed), indexed
+	if !indexed {
 		r.logger.Warn("an outbox index is missing or invalid, so one backlog can delay other events",
 			"create_with", r.statements["create_index"])
 	}

@@ -52,15 +52,20 @@ func newSender(ctx context.Context, slots int, attempt func(*row) error) *sender
 func (s *sender) choose(candidates []*chain) (chosen []*chain) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	planned, room := map[*topic]int{}, s.roomForRetries()
+	type kind struct {
+		topic *topic
+		retry bool
+	}
+	planned, room := map[kind]int{}, s.roomForRetries()
 	taken := map[chainKey]bool{} // A row can change between two pages, and so appear in both.
 	for _, c := range candidates {
 		t := s.topic(c)
-		if s.busy[c.key] != nil || taken[c.key] || !t.admits(planned[t], s.running+len(chosen), s.slots) {
+		k := kind{t, c.isRetry()}
+		if s.busy[c.key] != nil || taken[c.key] || !t.admits(k.retry, planned[k], s.running+len(chosen), s.slots) {
 			continue
 		}
 		if c.isRetry() {
-			if room == 0 || !t.allowsRetry() {
+			if room == 0 || !t.allowsRetry(c.rows[0]) {
 				continue
 			}
 			room, t.retriedAt = room-1, time.Now()
@@ -69,7 +74,7 @@ func (s *sender) choose(candidates []*chain) (chosen []*chain) {
 			c.rows = c.rows[:1]
 		}
 		chosen, taken[c.key] = append(chosen, c), true
-		planned[t]++
+		planned[k]++
 	}
 	return chosen
 }
@@ -81,7 +86,7 @@ func (s *sender) roomForRetries() int { return (s.slots+1)/2 - s.retries }
 func (s *sender) topic(c *chain) *topic {
 	name := c.rows[c.next].topic
 	if s.topics[name] == nil {
-		s.topics[name] = new(topic)
+		s.topics[name] = &topic{running: map[bool]int{}}
 	}
 	return s.topics[name]
 }
@@ -116,12 +121,12 @@ func (s *sender) isActive() bool { return s.ctx.Err() == nil && time.Now().Befor
 // startNext starts the chain's next event, or ends the chain. It never skips an event.
 func (s *sender) startNext(c *chain) {
 	t := s.topic(c)
-	if !s.isActive() || !t.admits(0, s.running, s.slots) {
+	if !s.isActive() || !t.admits(c.isRetry(), 0, s.running, s.slots) {
 		s.end(c)
 		return
 	}
 	s.running++
-	t.running++
+	t.running[c.isRetry()]++
 	r := c.rows[c.next]
 	go func() {
 		r.err = s.attempt(r)
@@ -134,8 +139,8 @@ func (s *sender) finish(c *chain, r *row, t *topic) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running--
-	t.finish(r)
-	s.failingSince = r.failingSince(s.failingSince)
+	t.finish(c.isRetry(), r)
+	s.failingSince = r.startOfFailures(s.failingSince)
 	if r.err == nil {
 		s.results.confirmed = append(s.results.confirmed, r)
 	} else {
@@ -171,17 +176,17 @@ func (s *sender) wakeRelay() {
 	}
 }
 
-// takeResults returns the results since the last call. Their chains stay busy until release.
-func (s *sender) takeResults() results {
+// moveResults adds the results since the last call to r. Their chains stay busy until release.
+func (s *sender) moveResults(r *results) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	select {
 	case <-s.wake:
 	default:
 	}
-	taken := s.results
+	r.confirmed, r.failed = append(r.confirmed, s.results.confirmed...), append(r.failed, s.results.failed...)
+	r.ended, r.wanted = append(r.ended, s.results.ended...), append(r.wanted, s.results.wanted...)
 	s.results = results{}
-	return taken
 }
 
 // release lets the keys of recorded chains be chosen again.

@@ -29,6 +29,11 @@ func leasedSender(ctx context.Context, slots int, attempt func(*row) error) *sen
 	return s
 }
 
+func (s *sender) takeResults() (r results) {
+	s.moveResults(&r)
+	return r
+}
+
 func (s *sender) sendRows(rows []*row) { s.send(s.choose(toChains(&walk{kind: keys}, rows))) }
 
 func TestSenderStartsAnEventOnlyAfterItsPredecessorIsConfirmed(t *testing.T) {

@@ -13,6 +13,8 @@ import (
 	"github.com/kvonce/kvonce/client/consume"
 )
 
+const probeAfter, probeInterval = 10 * time.Second, 5 * time.Second
+
 func TestHangingAttemptsAreNotRewritten(t *testing.T) { onEach(t, testHangingAttempts) }
 
 func TestHangingAttemptsAreNotRewrittenWithoutIndex(t *testing.T) {
@@ -31,7 +33,6 @@ func testHangingAttempts(f *fixture) {
 }
 
 func TestOutageIsProbed(t *testing.T) {
-	const probeAfter, probeInterval = 10 * time.Second, 5 * time.Second
 	onEach(t, func(f *fixture) {
 		var repaired atomic.Bool
 		for i := range 20 {
@@ -40,7 +41,7 @@ func TestOutageIsProbed(t *testing.T) {
 		f.start(func(ctx context.Context, a attempt) error {
 			if repaired.Load() {
 				return nil
-			} else if a.Topic == "flaky" && len(f.attemptsOf(a.Key)) == 1 {
+			} else if a.Topic == "flaky" && len(f.attemptsOf(a.Key)) <= 2 {
 				return errRefused
 			}
 			return byTopic(ctx, a)
@@ -67,12 +68,51 @@ func TestOutageIsProbed(t *testing.T) {
 	}, waits)
 }
 
-func (f *fixture) retriesOf(topic string) int {
-	attempts, events := f.attemptsOf(topic), map[string]bool{}
-	for _, a := range attempts {
-		events[a.Key] = true
+// retriesOf leaves out each event's first retry, which is not paced.
+func (f *fixture) retriesOf(topic string) (retries int) {
+	attempts := map[string]int{}
+	for _, a := range f.attemptsOf(topic) {
+		if attempts[a.Key]++; attempts[a.Key] > 2 {
+			retries++
+		}
 	}
-	return len(attempts) - len(events)
+	return retries
+}
+
+// Behind the others, at the pace of probes, the event would take longer than the test waits.
+func TestOneFailureIsRetriedAmongEventsThatAlwaysFail(t *testing.T) {
+	onEach(t, func(f *fixture) {
+		f.add(independent("down", "hopeless ", 100)...)
+		f.exec("UPDATE kvonce_outbox_events SET failures = 9, retry_at = 1")
+		f.start(func(_ context.Context, a attempt) error {
+			if a.Key == "unlucky/0" && a.Number > 1 {
+				return nil
+			}
+			return errRefused
+		})
+		f.await("a failure", func() bool { return f.count("failures > 9") > 0 })
+		time.Sleep(probeAfter)
+		f.skipBackoff()
+		f.add(series("down", "unlucky", 1)...)
+		f.awaitSettled("down", 1)
+	}, waits)
+}
+
+func TestHangingRetriesLeaveRoomForTheirTopic(t *testing.T) {
+	onEach(t, func(f *fixture) {
+		f.add(independent("mixed", "hanging ", 20)...)
+		f.exec("UPDATE kvonce_outbox_events SET failures = 1, retry_at = 1")
+		f.Concurrency = 10
+		f.start(func(ctx context.Context, a attempt) error {
+			if a.Number > 1 {
+				<-ctx.Done()
+			}
+			return ctx.Err()
+		})
+		f.await("the retries", func() bool { return len(f.attemptsOf("mixed")) == 5 })
+		f.add(independent("mixed", "healthy ", 20)...)
+		f.awaitSettled("mixed", 20)
+	})
 }
 
 // No attempt times out during this test, so a slot that the silent topic takes is lost for good.

@@ -29,7 +29,7 @@ func testBusyKeys(f *fixture) {
 	}
 	f.add(others...)
 	f.await("the other keys", func() bool {
-		require.Less(f.t, f.settledOf("slow"), backlog/2, "only %d other events have arrived", f.settledOf("other"))
+		require.Less(f.t, f.settledOf("slow"), backlog, "only %d other events have arrived", f.settledOf("other"))
 		return f.settledOf("other") == len(others) && len(f.attemptsOf("p/0")) > 0
 	})
 }

@@ -72,15 +72,13 @@ func (o *Outbox) Relay(ctx context.Context, publish Publisher) error {
 
 // round records results and starts more chains. It returns how long to wait before the next round.
 func (r *relay) round(ctx context.Context) (pause time.Duration, err error) {
-	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
-	defer cancel()
-	if err := r.record(ctx); err != nil {
+	if err := timed(ctx, r.record); err != nil {
 		return 0, err
 	}
-	if err := r.renew(ctx); err != nil || !r.leased {
+	if err := timed(ctx, r.renew); err != nil || !r.leased {
 		return renewInterval, err
 	}
-	if err := r.checkIndex(ctx); err != nil {
+	if err := timed(ctx, r.checkIndex); err != nil {
 		return 0, err
 	}
 	r.warnIfLate(ctx)
@@ -90,7 +88,7 @@ func (r *relay) round(ctx context.Context) (pause time.Duration, err error) {
 	if walks := slices.DeleteFunc(r.sender.usable(r.walks), (*walk).isResting); len(walks) > 0 {
 		chains, err := r.read(ctx, walks)
 		if err == nil {
-			err = r.renew(ctx) // After a slow read, the lease would have expired before every send.
+			err = timed(ctx, r.renew) // After a slow read, the lease would have expired before every send.
 		}
 		if err != nil {
 			return 0, err
@@ -101,6 +99,13 @@ func (r *relay) round(ctx context.Context) (pause time.Duration, err error) {
 		return 0, nil
 	}
 	return r.pollInterval, nil
+}
+
+// timed gives each step its own time limit, so that slow commits cannot add up to a failed round.
+func timed(ctx context.Context, step func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
+	return step(ctx)
 }
 
 // checkIndex chooses the walks. An operator can create or drop the index while the relay runs.
@@ -145,6 +150,8 @@ func (r *relay) warnIfLate(ctx context.Context) {
 	if !r.isDue("status") {
 		return
 	}
+	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
 	if s, err := r.Status(ctx); err == nil && s.OldestAge > warnInterval { // The next read reports an outage.
 		r.logger.Warn("the outbox is behind", "oldest_age", s.OldestAge.Round(time.Second),
 			"events", s.Events, "failing", s.Failing, "publishing", r.sender.runningAttempts())

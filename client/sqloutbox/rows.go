@@ -21,6 +21,8 @@ type querier interface {
 // read takes a page from each walk, and returns the chains to send. No crash or synchronous failover
 // can lose their transactions any more.
 func (r *relay) read(ctx context.Context, walks []*walk) (chains []*chain, err error) {
+	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
 	if r.dialect == SQLite { // It has no replication, and a transaction might take the write lock.
 		chains, err = r.readChains(ctx, r.db.Pool, walks)
 		return chains, r.db.Wrap(err)

@@ -15,13 +15,15 @@ import org.jspecify.annotations.Nullable;
  * @param topic tells the publisher where the event goes
  * @param orderKey if not null, events that share it are published one at a time, in order. Lock the
  *     row that it stands for before you add the event.
- * @param headers at most 8 KiB, with names of letters, digits and "_.-", and no empty values
+ * @param headers at most 8 KiB, with names of letters, digits and "_.-", and no empty values. An empty
+ *     tracestate or baggage, which OpenTelemetry can inject, is dropped when the event is added.
  */
 public record Event(String key, String topic, @Nullable String orderKey, Map<String, String> headers, byte[] body) {
     static final int MAX_NAME_BYTES = 255;
     private static final int MAX_HEADERS_BYTES = 8 << 10;
     private static final Pattern VALID_HEADER = Pattern.compile("[A-Za-z0-9_.-]{1,128}");
     private static final Pattern RESERVED_HEADER = Pattern.compile("(?i)Idempotency-Key|Order-Key|kvonce-.*");
+    private static final Pattern TRACE_HEADER = Pattern.compile("(?i)tracestate|baggage");
 
     /** Treats an empty order key as none, as the other clients do. */
     public Event {
@@ -57,6 +59,12 @@ public record Event(String key, String topic, @Nullable String orderKey, Map<Str
             all.put("Order-Key", orderKey);
         }
         return all;
+    }
+
+    Event withoutEmptyTraceHeaders() {
+        Map<String, String> kept = new HashMap<>(headers);
+        kept.entrySet().removeIf(h -> h.getValue().isEmpty() && TRACE_HEADER.matcher(h.getKey()).matches());
+        return withHeaders(kept);
     }
 
     void validate(int limit) {

@@ -4,7 +4,8 @@ import org.jspecify.annotations.Nullable;
 
 /**
  * A handler throws this to have its message dead-lettered. On a cluster, a handler that is not
- * rerunnable must use {@link #notSent}, or the message becomes uncertain instead.
+ * rerunnable must use {@link #notSent}, or the message becomes uncertain instead. An outbox's
+ * publisher throws it to have its event parked.
  */
 public final class GiveUp extends Verdict {
     private static final long serialVersionUID = 1;

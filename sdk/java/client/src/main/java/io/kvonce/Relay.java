@@ -1,34 +1,40 @@
 package io.kvonce;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import java.lang.System.Logger.Level;
 import java.sql.SQLException;
-import java.util.Collection;
 import java.util.HashMap;
 import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.UUID;
-import java.util.stream.Collectors;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 
 /** The rounds and the lease of one relay, as client/sqloutbox/DESIGN.md describes them. */
 final class Relay {
-    static final long RENEW_MILLIS = 1000; // The lease lasts 5 seconds; see the statement "lease".
+    static final long RENEW_MILLIS = 1000;
+    static final int MAX_DESTINATION_BYTES = 200; // leaves room for the rest of the owner in MySQL's column
+    private static final long LEASE_MILLIS = 5000; // as in the statement "lease"
     private static final long OFFER_AFTER_MILLIS = 10_000;
     private static final long WARN_MILLIS = 15_000; // also the age at which an event is late
+    private static final String PARKED = "/parked";
 
     private final SqlOutbox outbox;
     private final Statements sql;
     private final DataSource source;
     private final long pollMillis;
+    private final PublisherPool publisher;
     private final Sender sender;
+    private final ChainReader reader;
     private final @Nullable Object name;
-    private final String owner = Objects.toString(System.getenv("HOSTNAME"), "java") + ":"
-            + ProcessHandle.current().pid() + ":" + HexFormat.of().formatHex(Bytes.token(), 0, 8);
+    private final String owner;
     private final Map<String, Long> dueAt = new HashMap<>();
     private final OtherSchemas others = new OtherSchemas();
+    private Sender.@Nullable Results unrecorded;
+    private List<Walk> walks = List.of();
+    private boolean indexed;
     private boolean checked;
     private boolean leased;
     private long renewAt = Long.MIN_VALUE;
@@ -39,7 +45,12 @@ final class Relay {
         sql = outbox.sql;
         name = outbox.text(outbox.name);
         pollMillis = Durations.millis("pollInterval", options.pollInterval());
-        sender = new Sender(publisher, options);
+        this.publisher = new PublisherPool(publisher, options);
+        sender = new Sender(this.publisher, options.concurrency());
+        reader = new ChainReader(outbox, source, sender);
+        owner = Objects.toString(System.getenv("HOSTNAME"), "java").replace(' ', '-') + ":"
+                + ProcessHandle.current().pid() + ":" + HexFormat.of().formatHex(Bytes.token(), 0, 8)
+                + (outbox.destination.isEmpty() ? "" : " " + outbox.destination);
     }
 
     void run() {
@@ -55,24 +66,29 @@ final class Relay {
         Thread.currentThread().interrupt();
     }
 
-    private long tryRound() throws InterruptedException {
+    private long tryRound() {
         try {
             return round();
         } catch (KvonceException e) {
-            // A login can be rejected for a while, as when a password is being rotated.
-            boolean login = e.getCause() instanceof SQLException cause
-                    && String.valueOf(cause.getSQLState()).startsWith("28");
-            if (!e.is("UNAVAILABLE") && !login) {
+            if (!isTemporary(e)) {
                 log(Level.ERROR, "the outbox relay has stopped", e.getMessage());
                 throw e;
             }
+            dueAt.remove("index");
             warn("the outbox relay is waiting for the database; check its connections, locks and standby", e.detail());
             return RENEW_MILLIS;
         }
     }
 
-    /** Publishes one batch, and returns how long to wait before the next one. */
-    private long round() throws InterruptedException {
+    /** A login can be rejected while a password is being rotated, and SQLite's index can be dropped. */
+    private static boolean isTemporary(KvonceException e) {
+        return e.is("UNAVAILABLE") || e.getCause() instanceof SQLException cause
+                && (String.valueOf(cause.getSQLState()).startsWith("28")
+                        || String.valueOf(cause.getMessage()).contains("no such index"));
+    }
+
+    /** Records results and starts more chains. Returns how long to wait before the next round. */
+    private long round() {
         if (!checked) {
             outbox.check(source);
             checked = true;
@@ -82,33 +98,80 @@ final class Relay {
         if (!leased) {
             return RENEW_MILLIS;
         }
+        checkIndex();
         warnIfLate();
-        long start = Durations.now();
-        List<Sender.Row> batch = sql.dialect == Dialect.SQLITE // There, a transaction might take the write lock.
-                ? Jdbc.autoCommit(source, sql.dialect, this::read)
-                : Jdbc.transact(source, sql.dialect, this::readDurably);
-        // A read is slow if it passes many blocked events, and must not keep the database busy then.
-        long pause = Math.min(Math.max(pollMillis, 4 * (Durations.now() - start)), RENEW_MILLIS);
-        sender.send(batch);
-        return sender.confirmed.isEmpty() ? pause : 0;
+        if (isDue("topics")) {
+            sender.forgetUnusedTopics();
+        }
+        List<Walk> ready = sender.usable(walks).stream().filter(walk -> !walk.isResting()).toList();
+        if (!ready.isEmpty()) {
+            List<Chain> chains = reader.read(ready);
+            renew(); // After a slow read, the lease would have expired before every send.
+            sender.send(chains);
+        }
+        return sender.usable(walks).stream().anyMatch(Walk::hasMore) ? 0 : pollMillis;
     }
 
-    /** Stores the results of attempts, and hides running ones and their order keys from the next read. */
-    private void record() {
-        sender.collect();
-        updateRows("delete", sender.confirmed);
-        sender.confirmed.clear();
-        while (!sender.failed.isEmpty()) {
-            Sender.Row row = sender.failed.get(0);
-            String text = Bytes.label(String.valueOf(row.error).replace("\0", "")); // PostgreSQL rejects NUL.
-            warn("failed to publish an event; it is retried, and blocks its order key",
-                    "id " + row.id + ", key " + row.event.key() + ", topic " + row.event.topic() + ": " + text);
-            long delay = Durations.backoff(1000, row.failures, 30_000);
-            row.error = text.replaceAll("\\P{ASCII}", "?"); // for a retry, in case the encoding is rejected
-            update(sql.get("fail"), delay, outbox.text(text), row.id, row.createdAt);
-            sender.failed.remove(0);
+    /** Chooses the walks. An operator can create or drop the index while the relay runs. */
+    private void checkIndex() {
+        if (!isDue("index")) {
+            return;
         }
-        updateRows("hold", sender.running);
+        boolean found = Jdbc.autoCommit(source, sql.dialect, jdbc -> jdbc.number(sql.get("has_index"))) > 0;
+        if (walks.isEmpty() || found != indexed) {
+            indexed = found;
+            walks = Walk.all(indexed);
+            if (!indexed) {
+                log(Level.WARNING, "an outbox index is missing or invalid, so one backlog can delay other events",
+                        "create it with " + sql.get("create_index"));
+            }
+        }
+    }
+
+    /** Stores the results of attempts, beginning with any that an error has left. */
+    private void record() {
+        if (unrecorded != null) {
+            record(unrecorded);
+        }
+        unrecorded = sender.takeResults();
+        record(unrecorded);
+        unrecorded = null;
+    }
+
+    private void record(Sender.Results results) {
+        if (!results.confirmed.isEmpty()) {
+            update(Row.fill(sql.get("delete"), results.confirmed));
+            results.confirmed.clear();
+        }
+        while (!results.failed.isEmpty()) {
+            Map.Entry<Row, Row.Failure> next = results.failed.remove();
+            Row.Failure failure = next.getValue();
+            try {
+                recordFailure(next.getKey(), failure);
+            } catch (KvonceException e) { // The database's encoding may be the cause.
+                String ascii = failure.text().replaceAll("\\P{ASCII}", "?");
+                results.failed.addFirst(Map.entry(next.getKey(), new Row.Failure(ascii, failure.parked())));
+                throw e;
+            }
+        }
+        sender.release(results.ended);
+        results.wanted.forEach(walk -> walk.wanted = true);
+    }
+
+    private void recordFailure(Row row, Row.Failure failure) {
+        String parkedName = outbox.name + PARKED;
+        boolean parks = failure.parked() && parkedName.getBytes(UTF_8).length <= Event.MAX_NAME_BYTES;
+        String problem = failure.parked() && !parks ? "the outbox's name is too long to park an event: " : "";
+        String text = Bytes.label(problem + failure.text().replace("\0", "")); // PostgreSQL rejects NUL.
+        String detail = "id " + row.id + ", key " + row.key + ", topic " + row.topic + ": " + text;
+        if (parks) {
+            update(sql.get("park"), outbox.text(parkedName), outbox.text(text), row.id, row.createdAt);
+            log(Level.WARNING, "parked an event, because the publisher gave up; its order key continues", detail);
+        } else {
+            warn("failed to publish an event; it is retried, and blocks its order key", detail);
+            long delay = Durations.backoff(1000, row.failures, 30_000);
+            update(sql.get("fail"), delay, outbox.text(text), row.id, row.createdAt);
+        }
     }
 
     /** Takes or extends the lease, which only prevents duplicates. Order does not depend on it. */
@@ -117,38 +180,37 @@ final class Relay {
             return;
         }
         if (!leased) {
-            sender.failingSince = Long.MAX_VALUE;
+            sender.restartFailingTime();
             update(sql.get("register"), name);
         }
         // Another relay may take over, because the cause may be this process's configuration or network.
-        int failing = sender.failingSince < Durations.now() - OFFER_AFTER_MILLIS ? 1 : 0;
-        boolean active = update(sql.get("lease"), owner, failing, name, owner) > 0;
+        int failing = sender.hasOnlyFailedFor(OFFER_AFTER_MILLIS) ? 1 : 0;
+        boolean active = update(sql.get("lease"), outbox.text(owner), failing, name, outbox.text(owner)) > 0;
         if (active != leased || renewAt == Long.MIN_VALUE) {
             log(Level.INFO, "the outbox relay changed its role", owner + (active ? " is active" : " is waiting"));
         }
         leased = active;
         renewAt = Durations.now() + RENEW_MILLIS;
+        sender.setLease(leased ? Durations.now() + LEASE_MILLIS : Sender.NO_LEASE);
+        if (!leased) {
+            dueAt.remove("index");
+            warnOfAnotherDestination();
+        }
     }
 
-    private List<Sender.Row> readDurably(Jdbc jdbc) throws SQLException {
-        if (sql.has("configure")) {
-            jdbc.execute(sql.get("configure"));
+    private void warnOfAnotherDestination() {
+        if (outbox.destination.isEmpty()) {
+            return;
         }
-        List<Sender.Row> batch = read(jdbc);
-        if (!batch.isEmpty()) { // A write makes the commit wait until a standby has all that was read.
-            String barrier = UUID.randomUUID().toString();
-            jdbc.update(sql.get("register"), barrier);
-            jdbc.update(sql.get("unregister"), barrier);
+        for (String active : Jdbc.autoCommit(source, sql.dialect,
+                jdbc -> jdbc.rows(sql.get("owner"), row -> outbox.text(row, 1), name))) {
+            String[] parts = active.split(" ", 2);
+            if (parts.length == 2 && !parts[1].equals(outbox.destination)) {
+                warn("the active relay publishes this outbox's events to another destination; "
+                        + "give each service and destination its own outbox name",
+                        parts[0] + " publishes to " + parts[1] + ", and this relay to " + outbox.destination);
+            }
         }
-        return batch;
-    }
-
-    private List<Sender.Row> read(Jdbc jdbc) throws SQLException {
-        return jdbc.rows(sql.get("read"), row -> {
-            Event event = Event.of(outbox.text(row, 4), outbox.text(row, 5), Jdbc.bytes(row, 8));
-            return new Sender.Row(row.getLong(1), row.getLong(2), row.getLong(3),
-                    event.withOrderKey(outbox.text(row, 6)), outbox.text(row, 7));
-        }, name, sender.roomForRetries(), name);
     }
 
     /** Lets another relay continue at once, and without duplicates if all attempts end in time. */
@@ -157,20 +219,12 @@ final class Relay {
             sender.drain();
             record();
             if (leased) {
-                update(sql.get("release"), name, owner);
+                update(sql.get("release"), name, outbox.text(owner));
             }
         } catch (KvonceException | InterruptedException e) {
             warn("the outbox relay did not stop cleanly; some events may be published again", e);
         } finally {
-            sender.close();
-        }
-    }
-
-    private void updateRows(String statement, Collection<Sender.Row> rows) {
-        if (!rows.isEmpty()) {
-            String ids = rows.stream().map(row -> "" + row.id).collect(Collectors.joining(","));
-            String times = rows.stream().map(row -> "" + row.createdAt).distinct().collect(Collectors.joining(","));
-            update(sql.get(statement).replace("{ids}", ids).replace("{times}", times));
+            publisher.close();
         }
     }
 

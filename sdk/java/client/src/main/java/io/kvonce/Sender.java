@@ -1,163 +1,220 @@
 package io.kvonce;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
-
+import java.util.ArrayDeque;
 import java.util.ArrayList;
-import java.util.Comparator;
+import java.util.Deque;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
-import java.util.concurrent.BlockingQueue;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ExecutionException;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.FutureTask;
-import java.util.concurrent.LinkedBlockingQueue;
-import java.util.concurrent.SynchronousQueue;
-import java.util.concurrent.ThreadPoolExecutor;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.TimeoutException;
 import org.jspecify.annotations.Nullable;
 
-/** Runs a relay's attempts, which can outlast their batch. Only the relay's thread calls it. */
+/** Runs a relay's chains in the background, each in one slot. It is safe for concurrent use. */
 final class Sender {
-    private static final long BATCH_MILLIS = 250; // how long one slow event can delay later ones
+    static final long NO_LEASE = Long.MIN_VALUE;
+    private static final long TURN_MILLIS = 1000; // how long a chain keeps its slot while others wait
     private static final long DRAIN_MILLIS = 5000;
-    private static final int MAX_HUNG_THREADS = 500;
+    private static final long MAX_LOADED_BYTES = 64 << 20; // Above this, new chains have only their first event.
 
-    final Set<Row> running = new HashSet<>();
-    // These hold the results that the database does not have yet.
-    final List<Row> confirmed = new ArrayList<>();
-    final List<Row> failed = new ArrayList<>();
-    long failingSince = Long.MAX_VALUE; // the first failure after the last confirmation
+    private final Thread relay = Thread.currentThread(); // No attempt starts after it is interrupted.
+    private final PublisherPool publisher;
+    private final int slots;
+    private final Map<Object, Chain> busy = new HashMap<>(); // from send until release
+    private final Deque<Chain> waiting = new ArrayDeque<>();
+    private final Map<String, Topic> topics = new HashMap<>();
+    private Results results = new Results();
+    private long leasedUntil = NO_LEASE;
+    private long failingSince = Topic.NOT_FAILING; // like a topic's, but for this term of the lease
+    private int running;
+    private int retries; // the retries that are waiting or running
+    private long loadedBytes;
+    private boolean woken; // The relay may have work.
 
-    private final SqlOutbox.Publisher publisher;
-    private final RelayOptions options;
-    private final BlockingQueue<Row> results = new LinkedBlockingQueue<>();
-    private final ExecutorService threads;
-
-    /** A stored event during one attempt to publish it. */
-    static final class Row {
-        final long id;
-        final long createdAt;
-        final long failures;
-        final Event event;
-        final String headers; // The attempt parses them, so that damage affects only this event.
-        @Nullable Row next; // the batch's next event with the same order key
-        @Nullable String error;
-
-        Row(long id, long createdAt, long failures, Event event, String headers) {
-            this.id = id;
-            this.createdAt = createdAt;
-            this.failures = failures;
-            this.event = event;
-            this.headers = headers;
-        }
+    /** What the database does not have yet. */
+    static final class Results {
+        final List<Row> confirmed = new ArrayList<>();
+        final Deque<Map.Entry<Row, Row.Failure>> failed = new ArrayDeque<>();
+        final List<Chain> ended = new ArrayList<>();
+        final List<Walk> wanted = new ArrayList<>(); // of the pages whose chains have all ended, with some progress
     }
 
-    Sender(SqlOutbox.Publisher publisher, RelayOptions options) {
+    Sender(PublisherPool publisher, int slots) {
         this.publisher = publisher;
-        this.options = options;
-        // While too many threads hang, new attempts are discarded, and fail by their timeout.
-        threads = new ThreadPoolExecutor(0, options.concurrency() + MAX_HUNG_THREADS, 1, TimeUnit.MINUTES,
-                new SynchronousQueue<>(), Cluster::daemon, new ThreadPoolExecutor.DiscardPolicy());
+        this.slots = slots;
     }
 
-    /** Starts each event when its predecessor is confirmed. The next read returns what it left out. */
-    void send(List<Row> batch) throws InterruptedException {
-        List<Row> ready = chain(batch);
-        Set<Row> started = new HashSet<>();
-        long deadline = Durations.now() + BATCH_MILLIS;
-        while (Durations.now() < deadline && ready.size() + started.size() > 0) {
-            while (!ready.isEmpty() && running.size() < options.concurrency()) {
-                started.add(ready.get(0));
-                start(ready.remove(0));
+    /** Returns the walks whose chains could start, which are none while chains wait for slots. */
+    synchronized List<Walk> usable(List<Walk> walks) {
+        return walks.stream().filter(walk -> waiting.isEmpty() && (walk.kind != Walk.Kind.DUE || roomForRetries() > 0))
+                .toList();
+    }
+
+    /** Returns the chains that are not busy, and for which there is room. */
+    synchronized List<Chain> choose(List<Chain> candidates) {
+        List<Chain> chosen = new ArrayList<>();
+        Map<Topic, Integer> planned = new HashMap<>();
+        Set<Object> taken = new HashSet<>(); // A row can change between two pages, and so appear in both.
+        int room = roomForRetries();
+        for (Chain chain : candidates) {
+            Topic topic = nextTopic(chain);
+            if (busy.containsKey(chain.key) || taken.contains(chain.key)
+                    || !topic.admits(planned.getOrDefault(topic, 0), running + chosen.size(), slots)) {
+                continue;
             }
-            Row row = await(deadline - Durations.now());
-            if (row != null && started.remove(row) && row.error == null && row.next != null) {
-                ready.add(row.next);
+            if (chain.isRetry()) {
+                if (room == 0 || !topic.allowsRetry()) {
+                    continue;
+                }
+                room--;
+                topic.retriedAt = Durations.now();
             }
-        }
-    }
-
-    /** Links the events of each order key, and returns those that can start at once. */
-    private static List<Row> chain(List<Row> batch) {
-        List<Row> ready = new ArrayList<>();
-        Map<String, Row> last = new HashMap<>();
-        batch.sort(Comparator.comparingLong(row -> row.id));
-        for (Row row : batch) {
-            Row previous = row.event.orderKey() == null ? null : last.put(row.event.orderKey(), row);
-            if (previous == null) {
-                ready.add(row);
-            } else {
-                previous.next = row;
+            if (loadedBytes > MAX_LOADED_BYTES) {
+                chain.rows.subList(1, chain.rows.size()).clear();
             }
+            chosen.add(chain);
+            taken.add(chain.key);
+            planned.merge(topic, 1, Integer::sum);
         }
-        return ready;
+        return chosen;
     }
 
-    private void start(Row row) {
-        running.add(row);
-        CompletableFuture<Boolean> result = new CompletableFuture<>();
-        FutureTask<Boolean> attempt = new FutureTask<>(() -> publish(row, result));
-        // An overdue attempt fails even if the publisher ignores or swallows the interrupt.
-        result.orTimeout(options.publishTimeout().toNanos(), TimeUnit.NANOSECONDS).whenComplete((done, error) -> {
-            if (error instanceof TimeoutException) {
-                attempt.cancel(true);
-                row.error = "the publisher exceeded its timeout of " + options.publishTimeout();
-            } else if (error != null) {
-                row.error = error.getMessage();
-            }
-            results.add(row);
-        });
-        threads.execute(attempt);
+    /** Keeps half of the slots for first attempts, even if every retry hangs. */
+    private int roomForRetries() {
+        return (slots + 1) / 2 - retries;
     }
 
-    private boolean publish(Row row, CompletableFuture<Boolean> result) {
-        try {
-            publisher.publish(row.event.withHeaders(Json.parse(row.headers.getBytes(UTF_8)).strings()));
-            return result.complete(true);
-        } catch (Throwable e) {
-            return result.completeExceptionally(new ExecutionException(e));
+    private Topic nextTopic(Chain chain) {
+        return topics.computeIfAbsent(chain.rows.get(chain.next).topic, name -> new Topic());
+    }
+
+    /** Starts the chains as slots become free. */
+    synchronized void send(List<Chain> chains) {
+        for (Chain chain : chains) {
+            busy.put(chain.key, chain);
+            waiting.add(chain);
+            retries += chain.isRetry() ? 1 : 0;
+            loadedBytes += chain.bytes();
+            chain.page.open++;
         }
+        startWaiting();
     }
 
-    /** Returns the next attempt that ends, or null if the time passes first. */
-    @Nullable Row await(long millis) throws InterruptedException {
-        Row row = results.poll(millis, TimeUnit.MILLISECONDS);
-        if (row != null) {
-            finish(row);
-        }
-        return row;
-    }
-
-    void collect() {
-        while (!results.isEmpty()) {
-            finish(results.remove());
+    private void startWaiting() {
+        while (!waiting.isEmpty() && running < slots) {
+            Chain chain = waiting.remove();
+            chain.startedAt = Durations.now();
+            startNext(chain);
         }
     }
 
-    private void finish(Row row) {
-        running.remove(row);
-        (row.error == null ? confirmed : failed).add(row);
-        failingSince = row.error == null ? Long.MAX_VALUE : Math.min(failingSince, Durations.now());
+    private boolean isActive() {
+        return !relay.isInterrupted() && Durations.now() < leasedUntil;
     }
 
-    /** Keeps half of the concurrency for first attempts, even if every retry hangs. */
-    long roomForRetries() {
-        return Math.max(0, (options.concurrency() + 1) / 2 - running.stream().filter(row -> row.failures > 0).count());
+    /** Starts the chain's next event, or ends the chain. It never skips an event. */
+    private void startNext(Chain chain) {
+        Topic topic = nextTopic(chain);
+        if (!isActive() || !topic.admits(0, running, slots)) {
+            end(chain);
+            return;
+        }
+        running++;
+        topic.running++;
+        publisher.start(chain.rows.get(chain.next), failure -> finish(chain, topic, failure));
     }
 
-    void drain() throws InterruptedException {
+    private synchronized void finish(Chain chain, Topic topic, Row.@Nullable Failure failure) {
+        running--;
+        topic.finish(failure);
+        failingSince = Topic.failingSince(failingSince, failure);
+        Row row = chain.rows.get(chain.next++);
+        if (failure == null) {
+            results.confirmed.add(row);
+        } else {
+            results.failed.add(Map.entry(row, failure));
+        }
+        chain.page.progressed |= failure == null || failure.parked();
+        boolean othersWait = !waiting.isEmpty();
+        if (failure != null || chain.next == chain.rows.size()
+                || othersWait && Durations.now() - chain.startedAt > TURN_MILLIS) {
+            end(chain);
+        } else {
+            startNext(chain);
+        }
+        startWaiting();
+        if (othersWait && waiting.isEmpty() || running == 0 && !isActive()) {
+            wakeRelay();
+        }
+    }
+
+    private void end(Chain chain) {
+        retries -= chain.isRetry() ? 1 : 0;
+        results.ended.add(chain);
+        if (--chain.page.open == 0 && chain.page.progressed) {
+            results.wanted.add(chain.page.walk);
+            wakeRelay();
+        }
+    }
+
+    private void wakeRelay() {
+        woken = true;
+        notifyAll();
+    }
+
+    /** Returns the results since the last call. Their chains stay busy until they are released. */
+    synchronized Results takeResults() {
+        Results taken = results;
+        results = new Results();
+        woken = false;
+        return taken;
+    }
+
+    /** Lets the keys of recorded chains be chosen again. */
+    synchronized void release(List<Chain> chains) {
+        for (Chain chain : chains) {
+            busy.remove(chain.key);
+            loadedBytes -= chain.bytes();
+        }
+    }
+
+    /** Returns the last row of each busy chain. */
+    synchronized List<Row> busyRows() {
+        return busy.values().stream().map(chain -> chain.rows.get(chain.rows.size() - 1)).toList();
+    }
+
+    synchronized void setLease(long until) {
+        leasedUntil = until;
+    }
+
+    /** Gives a relay that gains the lease its full time to succeed. */
+    synchronized void restartFailingTime() {
+        failingSince = Topic.NOT_FAILING;
+    }
+
+    synchronized boolean hasOnlyFailedFor(long millis) {
+        return failingSince < Durations.now() - millis;
+    }
+
+    /** Limits the memory of applications that have a topic for each entity. */
+    synchronized void forgetUnusedTopics() {
+        topics.values().removeIf(Topic::isUnused);
+    }
+
+    /** Returns early if the relay may have work. */
+    synchronized void await(long millis) throws InterruptedException {
+        if (!woken && millis > 0) {
+            wait(millis);
+        }
+        woken = false;
+    }
+
+    /** Starts no more attempts, and waits briefly for the running ones. */
+    synchronized void drain() throws InterruptedException {
+        leasedUntil = NO_LEASE;
         long deadline = Durations.now() + DRAIN_MILLIS;
-        while (!running.isEmpty() && Durations.now() < deadline) {
-            await(deadline - Durations.now());
+        while (running > 0 && Durations.now() < deadline) {
+            wait(Durations.until(deadline));
         }
-    }
-
-    void close() {
-        threads.shutdownNow();
     }
 }

@@ -20,13 +20,19 @@ public final class SqlOutbox {
 
     final Statements sql;
     final String name;
+    final String destination; // empty unless declared
     private final Schema tables;
     private final int maxEventBytes;
 
     /** Sends events. Several threads call it at once, and it must end when it is interrupted. */
     @FunctionalInterface
     public interface Publisher {
-        /** Returns only after the destination has confirmed that it stored or applied the event. */
+        /**
+         * Returns only after the destination has confirmed that it stored or applied the event.
+         *
+         * @throws GiveUp to park the event in the outbox {@code NAME/parked}, so that its order key
+         *     continues without it; see {@link OutboxAttempt}. After any other exception, it is retried.
+         */
         void publish(Event event) throws Exception;
     }
 
@@ -38,22 +44,27 @@ public final class SqlOutbox {
      */
     public record Status(long events, long failing, Duration oldestAge) {}
 
-    private SqlOutbox(Dialect dialect, String prefix, @Nullable String schema, String name, int maxEventBytes) {
+    private SqlOutbox(Dialect dialect, String prefix, @Nullable String schema, String name, int maxEventBytes,
+            String destination) {
         this.sql = new Statements("outbox", dialect, prefix, schema, "statements", "relay");
         this.tables = new Schema(sql, List.of("events", "relays"), null);
         this.name = name;
+        this.destination = destination;
         this.maxEventBytes = maxEventBytes;
     }
 
-    /** Returns a named outbox. Name it after the service and the destination, such as "orders-to-kafka". */
+    /**
+     * Returns a named outbox. Name it after the service and the destination, such as "orders-to-kafka",
+     * because a relay publishes every event that was added under its name.
+     */
     public static SqlOutbox of(Dialect dialect, String name) {
         Event.checkText("the outbox's name", name, Event.MAX_NAME_BYTES);
-        return new SqlOutbox(dialect, "kvonce_outbox", null, name, 256_000);
+        return new SqlOutbox(dialect, "kvonce_outbox", null, name, 256_000, "");
     }
 
     /** Returns a copy with a prefix other than {@code kvonce_outbox}, and other than the inbox's. */
     public SqlOutbox withTablePrefix(String prefix) {
-        return new SqlOutbox(sql.dialect, prefix, sql.schemaName, name, maxEventBytes);
+        return new SqlOutbox(sql.dialect, prefix, sql.schemaName, name, maxEventBytes, destination);
     }
 
     /**
@@ -61,7 +72,7 @@ public final class SqlOutbox {
      * serves all tenants. With null, the default, each connection chooses.
      */
     public SqlOutbox withSchema(@Nullable String schema) {
-        return new SqlOutbox(sql.dialect, sql.prefix, schema, name, maxEventBytes);
+        return new SqlOutbox(sql.dialect, sql.prefix, schema, name, maxEventBytes, destination);
     }
 
     /**
@@ -72,7 +83,19 @@ public final class SqlOutbox {
         if (limit < 1 || limit > MAX_EVENT_BYTES) {
             throw KvonceException.invalid("maxEventBytes must be between 1 and " + MAX_EVENT_BYTES);
         }
-        return new SqlOutbox(sql.dialect, sql.prefix, sql.schemaName, name, limit);
+        return new SqlOutbox(sql.dialect, sql.prefix, sql.schemaName, name, limit, destination);
+    }
+
+    /**
+     * Returns a copy that declares where its relay publishes, such as "exchange orders", in up to 200
+     * bytes. A relay warns if the active one has declared another destination, which means that two
+     * services use the same outbox name. The text is stored and logged, so leave out passwords.
+     */
+    public SqlOutbox withDestination(String value) {
+        if (!value.isEmpty()) {
+            Event.checkText("the destination", value, Relay.MAX_DESTINATION_BYTES);
+        }
+        return new SqlOutbox(sql.dialect, sql.prefix, sql.schemaName, name, maxEventBytes, value);
     }
 
     /** Returns the statements that create the tables, for a migration tool. They can be repeated. */
@@ -95,13 +118,14 @@ public final class SqlOutbox {
      * other changes would commit without their event.
      */
     public void add(Connection connection, Event event) {
-        event.validate(maxEventBytes);
+        Event stored = event.withoutEmptyTraceHeaders();
+        stored.validate(maxEventBytes);
         Jdbc jdbc = new Jdbc(connection, 0);
         try {
             jdbc.requireTransaction();
             tables.checkOnce(jdbc);
             jdbc.update(sql.get("add"), text(name), text(event.key()), text(event.topic()), text(event.orderKey()),
-                    text(new String(Json.write(event.headers()), UTF_8)), event.body());
+                    text(new String(Json.write(stored.headers()), UTF_8)), event.body());
         } catch (SQLException e) {
             throw sql.dialect.translate(e);
         }
@@ -119,8 +143,9 @@ public final class SqlOutbox {
      * publishers, and returns with the thread still interrupted. Run it in any number of processes:
      * one is active, and another takes over about 5 seconds after that one dies or freezes.
      *
-     * <p>An event that fails is retried indefinitely, and blocks only later events with its order key.
-     * The relay waits while the database is unavailable, and throws if a table or permission is missing.
+     * <p>An event that fails is retried until it succeeds or the publisher gives up, and blocks only later
+     * events with its order key. The relay waits while the database is unavailable, and throws if a
+     * table or permission is missing.
      *
      * @param source a pool, because the relay borrows a connection for each step
      */
@@ -134,7 +159,14 @@ public final class SqlOutbox {
     }
 
     String text(ResultSet row, int column) throws SQLException {
-        return sql.dialect == Dialect.MYSQL
-                ? new String(Jdbc.bytes(row, column), UTF_8) : Objects.toString(row.getString(column), "");
+        return Objects.toString(textOrNull(row, column), "");
+    }
+
+    @Nullable String textOrNull(ResultSet row, int column) throws SQLException {
+        if (sql.dialect != Dialect.MYSQL) {
+            return row.getString(column);
+        }
+        byte[] bytes = row.getBytes(column);
+        return bytes == null ? null : new String(bytes, UTF_8);
     }
 }

@@ -2,10 +2,13 @@ package io.kvonce;
 
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.IOException;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Random;
@@ -14,6 +17,7 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Future;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.Semaphore;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -73,7 +77,10 @@ class SqlOutboxTest extends Database {
             outbox.add(tx, event);
             tx.commit();
             Event got = received.take();
-            assertEquals(event, new Event(got.key(), got.topic(), got.orderKey(), got.headers(), body));
+            Map<String, String> stored = new HashMap<>(event.headers());
+            stored.values().removeIf(String::isEmpty);
+            assertEquals(event.withHeaders(stored),
+                    new Event(got.key(), got.topic(), got.orderKey(), got.headers(), body));
             assertArrayEquals(body, got.body());
             assertEquals(event.key(), got.allHeaders().get("Idempotency-Key"));
             assertEquals(event.orderKey(), got.allHeaders().get("Order-Key"));
@@ -125,6 +132,56 @@ class SqlOutboxTest extends Database {
         relay(Duration.ofMillis(100), event -> Durations.sleep(Long.MAX_VALUE));
         Checks.eventually(() -> count("$_events WHERE failures = 0") == 0);
         assertEquals(1, outbox.status(source).failing());
+    }
+
+    @Test
+    void publisherCanGiveUpWhenItIsInterrupted() throws Exception {
+        add("a1", "a2");
+        relay(Duration.ofMillis(100), event -> {
+            if (event.key().equals("a1") && !Durations.sleep(Long.MAX_VALUE)) {
+                throw new GiveUp("silent");
+            }
+        });
+        awaitEvents(1);
+        assertEquals(1, SqlOutbox.of(dialect, "saída/parked").withTablePrefix(prefix).status(source).events());
+        assertEquals(List.of("a2"), firstCopies("a"));
+    }
+
+    @Test
+    void lateResultOfAnAbandonedAttemptDoesNotContinueItsChain() throws Exception {
+        Semaphore late = new Semaphore(0);
+        add("a1", "a2");
+        relay(Duration.ofMillis(100), event -> {
+            if (event.key().equals("a1") && OutboxAttempt.current().number() > 1) {
+                throw new IOException("refused");
+            }
+            late.acquireUninterruptibly();
+        });
+        Checks.eventually(() -> outbox.status(source).failing() == 1);
+        late.release(2);
+        Checks.eventually(() -> count("$_events WHERE failures > 1") == 1);
+        assertFalse(published.contains("a2"));
+        assertEquals(2, count("$_events"));
+    }
+
+    @Test
+    void giveUpOfANestedHandlerParksNothing() throws Exception {
+        add("a1");
+        relay(event -> {
+            GiveUp nested = new GiveUp("another message");
+            nested.markHandled();
+            throw nested;
+        });
+        Checks.eventually(() -> count("$_events WHERE failures > 0") == 1);
+        assertEquals(1, outbox.status(source).failing());
+    }
+
+    @Test
+    void destinationIsChecked() {
+        assertEquals(200, outbox.withDestination("é".repeat(100)).withMaxEventBytes(1).destination.length() * 2);
+        for (String destination : List.of("é".repeat(101), " kafka", "a\nb")) {
+            Checks.failsWith("INVALID_ARGUMENT", () -> outbox.withDestination(destination));
+        }
     }
 
     @Test

@@ -24,7 +24,7 @@ import tools.jackson.databind.json.JsonMapper;
 /** Publishes an event for each debit that commits, through an outbox. */
 @Component
 class Bookings implements SmartLifecycle {
-    private final SqlOutbox outbox = SqlOutbox.of(Dialect.POSTGRES, "kafka");
+    private final SqlOutbox outbox = SqlOutbox.of(Dialect.POSTGRES, "debits-to-kafka").withDestination("kafka");
     private final JsonMapper json = new JsonMapper();
     private final DataSource dataSource;
     private final KafkaTemplate<String, String> kafka;
@@ -35,6 +35,7 @@ class Bookings implements SmartLifecycle {
         this.kafka = kafka;
     }
 
+    /** The caller must have locked the account's row, so that its events stay in order. */
     @Transactional(propagation = Propagation.MANDATORY)
     public void add(Payment payment) {
         Event event = Event.of(payment.id() + "/booked", "bookings", json.writeValueAsBytes(payment));

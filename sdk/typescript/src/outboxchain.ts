@@ -1,6 +1,7 @@
 // Groups a page's events into chains.
 
 import type { Entry, Row } from "./outboxrows.js";
+import type { AttemptKind } from "./outboxtopic.js";
 import type { Walk } from "./outboxwalk.js";
 
 /**
@@ -23,8 +24,8 @@ interface Page {
   progressed: boolean;
 }
 
-export function isRetry(chain: Chain<Entry>): boolean {
-  return chain.page.walk.kind === "due";
+export function kindOf(chain: Chain<Entry>): AttemptKind {
+  return chain.page.walk.kind === "due" ? "retry" : "first";
 }
 
 /** Groups the rows that are not blocked. */

@@ -6,6 +6,8 @@ import { inSchema, otherSchemas } from "./sqlschemas.js";
 
 /** How long one status check may start queries in other schemas. */
 const BUDGET_MS = 250;
+/** This limits the cost of the search if each of many schemas has a relay. */
+const PASS_MS_PER_SCHEMA = 1000;
 const MAX_NAMED = 10;
 const UNRELAYED =
   "other schemas have events that no relay publishes; run a relay for each schema, " +
@@ -16,10 +18,14 @@ type Outbox = Pick<Rows, "name" | "sql">;
 export class OtherSchemas {
   /** What remains of the current pass. */
   #pending: string[] = [];
+  #nextPassAt = -Infinity;
 
   /** Continues the search. After an error, the caller must close the client, and can go on. */
   async warnOfUnrelayed(client: SqlClient, outbox: Outbox): Promise<void> {
-    if (this.#pending.length === 0) this.#pending = await otherSchemas(client, outbox.sql);
+    if (this.#pending.length === 0 && performance.now() >= this.#nextPassAt) {
+      this.#pending = await otherSchemas(client, outbox.sql);
+      this.#nextPassAt = performance.now() + this.#pending.length * PASS_MS_PER_SCHEMA;
+    }
     const found: string[] = [];
     const deadline = performance.now() + BUDGET_MS;
     while (found.length < MAX_NAMED && performance.now() < deadline) {

@@ -3,7 +3,7 @@
 import { setImmediate } from "node:timers/promises";
 
 import { attempt, type Failure } from "./outboxattempt.js";
-import { type Chain, isRetry } from "./outboxchain.js";
+import { type Chain, kindOf } from "./outboxchain.js";
 import type { Publisher } from "./outboxevent.js";
 import type { Entry, Row } from "./outboxrows.js";
 import { failingSince, Topic } from "./outboxtopic.js";
@@ -58,21 +58,22 @@ export class Sender {
   /** Returns the chains that are not busy, and for which there is room. */
   choose(candidates: Chain<Entry>[]): Chain<Entry>[] {
     const chosen = new Map<Chain["key"], Chain<Entry>>(); // A row can change between two pages, and be in both.
-    const plans = new Map<Topic, number>();
+    const plans = { first: new Map<Topic, number>(), retry: new Map<Topic, number>() };
     let room = this.#roomForRetries();
     for (const chain of candidates) {
       if (this.#busy.has(chain.key) || chosen.has(chain.key)) continue;
       const topic = this.#topicOf(chain.rows[0]);
-      const planned = plans.get(topic) ?? 0;
-      if (!topic.admits(planned, this.running + chosen.size, this.slots)) continue;
-      if (isRetry(chain)) {
-        if (room === 0 || !topic.allowsRetry()) continue;
+      const kind = kindOf(chain);
+      const planned = plans[kind].get(topic) ?? 0;
+      if (!topic.admits(kind, planned, this.running + chosen.size, this.slots)) continue;
+      if (kind === "retry") {
+        if (room === 0 || !topic.allowsRetry(Number(chain.rows[0].failures))) continue;
         room--;
         topic.retriedAt = performance.now();
       }
       if (this.#loadedBytes > MAX_LOADED_BYTES) chain.rows.length = 1;
       chosen.set(chain.key, chain);
-      plans.set(topic, planned + 1);
+      plans[kind].set(topic, planned + 1);
     }
     return [...chosen.values()];
   }
@@ -83,7 +84,7 @@ export class Sender {
       const bytes = chain.rows.reduce((sum, row) => sum + row.headers.length + row.body.length, 0);
       this.#busy.set(chain.key, { lastRow: chain.rows.at(-1) ?? chain.rows[0], bytes });
       this.#loadedBytes += bytes;
-      if (isRetry(chain)) this.#retries++;
+      if (kindOf(chain) === "retry") this.#retries++;
       chain.page.open++;
       this.#waiting.push(chain);
     }
@@ -131,7 +132,7 @@ export class Sender {
     while (this.running < this.slots) {
       const chain = this.#waiting.shift();
       if (!chain) return;
-      if (this.#admits(chain.rows[0])) void this.#run(chain);
+      if (this.#admits(chain, chain.rows[0])) void this.#run(chain);
       else this.#end(chain);
     }
   }
@@ -140,14 +141,14 @@ export class Sender {
   async #run(chain: Chain): Promise<void> {
     const turnEnd = performance.now() + TURN_MS;
     for (const [index, row] of chain.rows.entries()) {
-      if (index > 0 && !this.#admits(row)) break;
+      if (index > 0 && !this.#admits(chain, row)) break;
       const topic = this.#topicOf(row);
       this.running++;
-      topic.running++;
+      topic.running[kindOf(chain)]++;
       const failure = await attempt(row, this.publish, this.timeoutMs, this.#closed.signal);
       await setImmediate(); // A publisher that resolves at once must not starve the event loop.
       this.running--;
-      topic.finish(failure);
+      topic.finish(kindOf(chain), failure);
       this.failingSince = failingSince(this.failingSince, failure);
       if (failure) this.#results.failed.push(failure);
       else this.#results.confirmed.push(row);
@@ -161,15 +162,15 @@ export class Sender {
   }
 
   #end(chain: Chain): void {
-    if (isRetry(chain)) this.#retries--;
+    if (kindOf(chain) === "retry") this.#retries--;
     this.#results.ended.push(chain);
     if (--chain.page.open > 0 || !chain.page.progressed) return;
     this.#results.wanted.push(chain.page.walk);
     this.#wake();
   }
 
-  #admits(row: Row): boolean {
-    return this.#isActive() && this.#topicOf(row).admits(0, this.running, this.slots);
+  #admits(chain: Chain, row: Row): boolean {
+    return this.#isActive() && this.#topicOf(row).admits(kindOf(chain), 0, this.running, this.slots);
   }
 
   #isActive(): boolean {

@@ -8,29 +8,35 @@ const PROBE_INTERVAL_MS = 5000;
 /** This is long, because failing relays take turns at the lease. */
 const FORGET_FAILING_MS = 3_600_000;
 
+export type AttemptKind = "first" | "retry";
+
 /** What a relay has recently seen of one topic. */
 export class Topic {
-  running = 0;
+  readonly running = { first: 0, retry: 0 };
   retriedAt = -Infinity;
   #confirmedAt = -Infinity;
   #failingSince = Infinity;
 
   /**
-   * Keeps half of the slots from topics that may never confirm. The planned events are those of this
-   * topic that are about to start, and the used slots include all planned events.
+   * Keeps half of the slots from topics that may never confirm. Retries and first attempts can each
+   * try one event regardless, so that neither waits for the other. The planned events are this topic's
+   * of that kind that are about to start, and the used slots include all planned events.
    */
-  admits(planned: number, usedSlots: number, slots: number): boolean {
-    return this.running + planned === 0 || 2 * usedSlots < slots || this.#isHealthy();
+  admits(kind: AttemptKind, planned: number, usedSlots: number, slots: number): boolean {
+    return this.running[kind] + planned === 0 || 2 * usedSlots < slots || this.#isHealthy();
   }
 
-  /** Paces the retries during an outage, because each failure rewrites its row. */
-  allowsRetry(): boolean {
+  /**
+   * Paces the retries during an outage, because each failure rewrites its row. A first retry is exempt,
+   * or it would wait behind all of the topic's events that always fail.
+   */
+  allowsRetry(failures: number): boolean {
     const now = performance.now();
-    return now - this.#failingSince < PROBE_AFTER_MS || now - this.retriedAt >= PROBE_INTERVAL_MS;
+    return failures <= 1 || now - this.#failingSince < PROBE_AFTER_MS || now - this.retriedAt >= PROBE_INTERVAL_MS;
   }
 
-  finish(failure: Failure | undefined): void {
-    this.running--;
+  finish(kind: AttemptKind, failure: Failure | undefined): void {
+    this.running[kind]--;
     if (!failure) this.#confirmedAt = performance.now();
     this.#failingSince = failingSince(this.#failingSince, failure);
   }
@@ -38,7 +44,7 @@ export class Topic {
   isUnused(): boolean {
     const idleMs = performance.now() - Math.max(this.#failingSince, this.retriedAt);
     const isFailing = this.#failingSince !== Infinity && idleMs < FORGET_FAILING_MS;
-    return this.running === 0 && !this.#isHealthy() && !isFailing;
+    return this.running.first + this.running.retry === 0 && !this.#isHealthy() && !isFailing;
   }
 
   #isHealthy(): boolean {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"sync"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
@@ -25,15 +26,22 @@ var (
 
 // NewPublisher returns a publisher for an outbox relay. An event's topic is the name of a queue, and
 // accountURL is the part of the queue's URL before that name. On a FIFO queue, the order key selects
-// the message group. A standard queue keeps no order. Concurrent events for a queue share batch
-// requests, which need only the permission sqs:SendMessage.
+// the message group. A standard queue keeps no order. Concurrent events for a FIFO queue share
+// batch requests, which need only the permission sqs:SendMessage.
 func NewPublisher(client *sqs.Client, accountURL string) sqloutbox.Publisher {
-	s := &sender{client: client, batchers: map[string]*adapter.Batcher[outgoing]{}}
+	var fifoSenders sync.Map // by queue name
+	publish := func(ctx context.Context, url string, e sqloutbox.Event) error {
+		if !strings.HasSuffix(url, ".fifo") {
+			return send(ctx, client, eventMessage(url, e))
+		}
+		sender, _ := fifoSenders.LoadOrStore(e.Topic, &fifoSender{client: client})
+		return sender.(*fifoSender).send(ctx, eventMessage(url, e))
+	}
 	return func(ctx context.Context, e sqloutbox.Event) error {
 		url := strings.TrimSuffix(accountURL, "/") + "/" + e.Topic
 		err := CheckEvent(e)
 		if err == nil {
-			err = s.send(ctx, eventMessage(url, e))
+			err = publish(ctx, url, e)
 		}
 		err = adapter.ExplainTimeout(err, "no confirmation; check the endpoint, the network, the credentials provider, "+
 			"and whether SQS is throttling requests")

@@ -8,74 +8,102 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/aws/smithy-go"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
-
-	"github.com/kvonce/kvonce/broker/internal/adapter"
 )
 
-// maxBatchBytes is below the limit of SQS, which is 1 MiB, so that compatible servers accept it too.
-const maxBatchBytes = 256 << 10
+const (
+	// maxBatchBytes is below the limit of SQS, which is 1 MiB, so that compatible servers accept it.
+	maxBatchBytes = 256 << 10
+	// requestInterval keeps partial batches below a FIFO queue's quota of 300 requests per second.
+	requestInterval = 4 * time.Millisecond
+)
 
-// sender combines concurrent messages into batch requests, because a FIFO queue's quota counts requests.
-type sender struct {
+// errSendAlone tells a caller to send its message in a request of its own.
+var errSendAlone = errors.New("the message is not part of a batch")
+
+// fifoSender combines the messages for one FIFO queue into batches, because its quota counts
+// requests. Unlike adapter.Batcher, it never waits for a request in flight, because a relay sends
+// an order key's events one at a time, so waiting would halve each key's throughput.
+type fifoSender struct {
 	client *sqs.Client
 
-	mu       sync.Mutex
-	batchers map[string]*adapter.Batcher[outgoing] // by queue URL
+	mu          sync.Mutex
+	waiting     []outgoing
+	nextRequest time.Time // until then, only a full batch is sent
 }
 
-// outgoing is a message and its caller's context.
+// outgoing is a message and its caller.
 type outgoing struct {
 	ctx     context.Context
 	message *sqs.SendMessageInput
+	result  chan error
 }
 
 // send returns nil only if SQS has stored the message.
-func (s *sender) send(ctx context.Context, message *sqs.SendMessageInput) error {
-	s.mu.Lock()
-	batcher := s.batchers[*message.QueueUrl]
-	if batcher == nil {
-		// Every failure is final here, because the SDK and the relay already retry.
-		batcher = adapter.NewBatcher(s.sendAll, maxBatchSize, func(error) bool { return true })
-		s.batchers[*message.QueueUrl] = batcher
-	}
-	s.mu.Unlock()
-	return batcher.Do(ctx, outgoing{ctx, message})
-}
-
-// sendAll makes as many concurrent requests as the size of the messages requires.
-func (s *sender) sendAll(ctx context.Context, all []outgoing) ([]error, error) {
-	results := make([]error, len(all))
-	var requests sync.WaitGroup
-	for start := 0; start < len(all); {
-		end := start + batchLength(all[start:])
-		batch, batchResults := all[start:end], results[start:end]
-		requests.Go(func() { copy(batchResults, s.sendBatch(ctx, batch)) })
-		start = end
-	}
-	requests.Wait()
-	return results, nil
-}
-
-// batchLength returns how many of the first messages fit in one request, which is at least one.
-func batchLength(all []outgoing) int {
-	size := 0
-	for i, o := range all {
-		if size += messageSize(o.message); size > maxBatchBytes {
-			return max(i, 1)
+func (s *fifoSender) send(ctx context.Context, message *sqs.SendMessageInput) error {
+	result := make(chan error, 1)
+	s.add(outgoing{ctx, message, result})
+	select {
+	case err := <-result:
+		if errors.Is(err, errSendAlone) {
+			return send(ctx, s.client, message)
 		}
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
 	}
-	return len(all)
 }
 
-func (s *sender) sendBatch(ctx context.Context, batch []outgoing) []error {
-	if len(batch) == 1 {
-		return s.sendEach(batch)
+func (s *fifoSender) add(o outgoing) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.waiting) > 0 && batchBytes(s.waiting)+messageSize(o.message) > maxBatchBytes {
+		s.flush()
+	}
+	s.waiting = append(s.waiting, o)
+	switch delay := time.Until(s.nextRequest); {
+	case delay <= 0 || len(s.waiting) == maxBatchSize:
+		s.flush()
+	case len(s.waiting) == 1:
+		time.AfterFunc(delay, s.flushIfDue)
+	}
+}
+
+func batchBytes(batch []outgoing) (size int) {
+	for _, o := range batch {
+		size += messageSize(o.message)
+	}
+	return size
+}
+
+func (s *fifoSender) flushIfDue() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.waiting) > 0 && time.Until(s.nextRequest) <= 0 {
+		s.flush()
+	}
+}
+
+// flush sends the waiting messages whose callers have not given up. It requires s.mu.
+func (s *fifoSender) flush() {
+	batch := slices.DeleteFunc(s.waiting, func(o outgoing) bool { return o.ctx.Err() != nil })
+	s.waiting, s.nextRequest = nil, time.Now().Add(requestInterval)
+	go func() {
+		for i, err := range s.sendBatch(batch) {
+			batch[i].result <- err
+		}
+	}()
+}
+
+func (s *fifoSender) sendBatch(batch []outgoing) []error {
+	if len(batch) < 2 {
+		return slices.Repeat([]error{errSendAlone}, len(batch))
 	}
 	input := &sqs.SendMessageBatchInput{QueueUrl: batch[0].message.QueueUrl}
 	for i, o := range batch {
@@ -84,24 +112,31 @@ func (s *sender) sendBatch(ctx context.Context, batch []outgoing) []error {
 			MessageGroupId: o.message.MessageGroupId, MessageDeduplicationId: o.message.MessageDeduplicationId,
 		})
 	}
-	switch output, err := call(ctx, s.client.SendMessageBatch, input); {
-	case err == nil:
+	ctx, cancel := batchContext(batch)
+	defer cancel()
+	output, err := call(ctx, s.client.SendMessageBatch, input)
+	if err == nil {
 		return sendResults(output, len(batch))
-	case isRejection(err): // A single entry may be the cause.
-		return s.sendEach(batch)
-	default:
-		return slices.Repeat([]error{err}, len(batch))
 	}
+	if isRejection(err) { // A single entry may be the cause.
+		err = errSendAlone
+	}
+	return slices.Repeat([]error{err}, len(batch))
 }
 
-func (s *sender) sendEach(batch []outgoing) []error {
-	results := make([]error, len(batch))
-	var requests sync.WaitGroup
-	for i, o := range batch {
-		requests.Go(func() { results[i] = send(o.ctx, s.client, o.message) })
-	}
-	requests.Wait()
-	return results
+// batchContext has the values of the first caller's context, and is done when all callers' are.
+func batchContext(batch []outgoing) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(batch[0].ctx))
+	go func() {
+		defer cancel()
+		for _, o := range batch {
+			select {
+			case <-o.ctx.Done():
+			case <-ctx.Done():
+			}
+		}
+	}()
+	return ctx, cancel
 }
 
 // sendResults counts an entry as stored only if the response says so.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -24,11 +25,17 @@ import (
 
 const sendLatency = 10 * time.Millisecond
 
+type traceKey struct{}
+
 // sendServer is an in-memory HTTP client that accepts messages. It fails the entry of the body
 // "rejected", omits that of "omitted", and fails any request that has "invalid" or "throttled".
+// A request with only the body "slow" takes 20 times as long as the others.
 type sendServer struct {
 	t       *testing.T
 	publish sqloutbox.Publisher
+	latency time.Duration
+	active  atomic.Int64 // requests in flight
+	traced  atomic.Int64 // requests whose context has a traceKey
 
 	mu       sync.Mutex
 	requests int
@@ -37,7 +44,7 @@ type sendServer struct {
 
 func withSendServer(t *testing.T, test func(*testing.T, *sendServer)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &sendServer{t: t, stored: map[string][]string{}}
+		s := &sendServer{t: t, latency: sendLatency, stored: map[string][]string{}}
 		s.publish = NewPublisher(sqs.New(sqs.Options{
 			Region: "us-east-1", BaseEndpoint: aws.String("http://127.0.0.1"), HTTPClient: s,
 			Credentials: aws.AnonymousCredentials{}, Retryer: aws.NopRetryer{},
@@ -56,8 +63,17 @@ func (s *sendServer) Do(r *http.Request) (*http.Response, error) {
 	if input.MessageBody != nil {
 		input.Entries = append(input.Entries, input.SendMessageBatchRequestEntry)
 	}
+	s.active.Add(1)
+	defer s.active.Add(-1)
+	if r.Context().Value(traceKey{}) != nil {
+		s.traced.Add(1)
+	}
+	latency := s.latency
+	if aws.ToString(input.MessageBody) == "slow" {
+		latency *= 20
+	}
 	select {
-	case <-time.After(sendLatency):
+	case <-time.After(latency):
 	case <-r.Context().Done():
 		return nil, r.Context().Err()
 	}
@@ -104,7 +120,7 @@ func (s *sendServer) send(ctx context.Context, queue, body string) error {
 	return s.publish(ctx, sqloutbox.Event{Key: "k", Topic: queue, Body: []byte(body)})
 }
 
-// sendBehindAnother publishes bodies at once, while a first event is in flight, so that they form batches.
+// sendBehindAnother publishes bodies right after a first event, so that they form batches.
 func (s *sendServer) sendBehindAnother(queue string, bodies ...string) []error {
 	var sending sync.WaitGroup
 	sending.Go(func() { assert.NoError(s.t, s.send(s.t.Context(), queue, "first")) })
@@ -117,12 +133,103 @@ func (s *sendServer) sendBehindAnother(queue string, bodies ...string) []error {
 	return results
 }
 
-func TestPublisherSendsBatchesToEachQueue(t *testing.T) {
+// sendInRounds publishes like a relay with busy order keys, and returns the time that it took.
+func (s *sendServer) sendInRounds(ctx context.Context, queue string, keys, rounds int) time.Duration {
+	start := time.Now()
+	var sending sync.WaitGroup
+	for key := range keys {
+		sending.Go(func() {
+			time.Sleep(s.latency * time.Duration(key) / time.Duration(keys))
+			for range rounds {
+				assert.NoError(s.t, s.send(ctx, queue, "body"))
+			}
+		})
+	}
+	sending.Wait()
+	return time.Since(start)
+}
+
+func TestEachOrderKeySendsOneEventPerRoundTrip(t *testing.T) {
+	for _, queue := range []string{"standard", "q.fifo"} {
+		for _, keys := range []int{2, 6, 12} {
+			withSendServer(t, func(t *testing.T, s *sendServer) {
+				s.latency = 50 * time.Millisecond
+				elapsed := s.sendInRounds(t.Context(), queue, keys, 10)
+				assert.Less(t, elapsed, 12*s.latency, "%d keys on %s", keys, queue)
+			})
+		}
+	}
+}
+
+func TestBusyFIFOQueueSharesRequests(t *testing.T) {
+	for _, latency := range []time.Duration{time.Millisecond, sendLatency} {
+		withSendServer(t, func(t *testing.T, s *sendServer) {
+			s.latency = latency
+			s.sendInRounds(t.Context(), "q.fifo", 100, 5)
+			assert.Len(t, s.stored["q.fifo"], 500)
+			assert.Less(t, s.requests, 60, latency)
+		})
+	}
+}
+
+func TestFewOrderKeysStayWithinTheFIFOQuota(t *testing.T) {
+	withSendServer(t, func(t *testing.T, s *sendServer) {
+		s.latency = 2 * time.Millisecond
+		elapsed := s.sendInRounds(t.Context(), "q.fifo", 4, 20)
+		require.LessOrEqual(t, float64(s.requests)/elapsed.Seconds(), 300.0)
+	})
+}
+
+func TestBatchRequestLastsAsLongAsItsCallers(t *testing.T) {
+	t.Run("long timeout", func(t *testing.T) {
+		withSendServer(t, func(t *testing.T, s *sendServer) {
+			s.latency = 15 * time.Second
+			require.Equal(t, make([]error, 2), s.sendBehindAnother("q.fifo", "a", "b"))
+		})
+	})
+	t.Run("short timeout", func(t *testing.T) {
+		withSendServer(t, func(t *testing.T, s *sendServer) {
+			s.latency = 5 * time.Second
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			for range 3 {
+				go func() { assert.ErrorIs(t, s.send(ctx, "q.fifo", "body"), context.DeadlineExceeded) }()
+			}
+			time.Sleep(2 * time.Second)
+			assert.Zero(t, s.active.Load())
+			time.Sleep(s.latency)
+		})
+	})
+}
+
+func TestBatchRequestKeepsContextValues(t *testing.T) {
+	withSendServer(t, func(t *testing.T, s *sendServer) {
+		s.sendInRounds(context.WithValue(t.Context(), traceKey{}, "trace"), "q.fifo", 20, 1)
+		require.Less(t, s.requests, 20)
+		require.EqualValues(t, s.requests, s.traced.Load())
+	})
+}
+
+func TestEventOfRejectedBatchDoesNotWaitForTheOthers(t *testing.T) {
+	withSendServer(t, func(t *testing.T, s *sendServer) {
+		var sending sync.WaitGroup
+		for _, body := range []string{"first", "invalid", "slow"} {
+			sending.Go(func() { assert.Equal(t, body == "invalid", s.send(t.Context(), "q.fifo", body) != nil) })
+			synctest.Wait()
+		}
+		start := time.Now()
+		assert.NoError(t, s.send(t.Context(), "q.fifo", "fast"))
+		assert.Less(t, time.Since(start), 4*sendLatency)
+		sending.Wait()
+	})
+}
+
+func TestPublisherSendsBatchesToEachFIFOQueue(t *testing.T) {
 	withSendServer(t, func(t *testing.T, s *sendServer) {
 		var sending sync.WaitGroup
 		want := map[string][]string{}
-		for i := range 200 {
-			queue, body := []string{"a.fifo", "b"}[i%2], fmt.Sprint(i)
+		for i := range 300 {
+			queue, body := []string{"a.fifo", "b.fifo", "standard"}[i%3], fmt.Sprint(i)
 			want[queue] = append(want[queue], body)
 			sending.Go(func() { assert.NoError(t, s.send(t.Context(), queue, body)) })
 		}
@@ -130,7 +237,7 @@ func TestPublisherSendsBatchesToEachQueue(t *testing.T) {
 		for queue, bodies := range want {
 			require.ElementsMatch(t, bodies, s.stored[queue])
 		}
-		require.Equal(t, 22, s.requests)
+		require.Equal(t, 11+11+100, s.requests)
 	})
 }
 
@@ -178,7 +285,7 @@ func TestThrottledBatchIsNotSplit(t *testing.T) {
 func TestCallerThatTimesOutDoesNotFailItsBatch(t *testing.T) {
 	withSendServer(t, func(t *testing.T, s *sendServer) {
 		var sending sync.WaitGroup
-		for _, timeout := range []time.Duration{time.Minute, sendLatency * 3 / 2, time.Minute} {
+		for _, timeout := range []time.Duration{time.Minute, sendLatency, time.Minute} {
 			sending.Go(func() {
 				ctx, cancel := context.WithTimeout(t.Context(), timeout)
 				defer cancel()

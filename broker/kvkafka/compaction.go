@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/kvonce/kvonce/broker/internal/adapter"
@@ -23,10 +24,11 @@ const (
 
 // compactionCheck finds topics on which an event can replace an earlier one with the same order key.
 type compactionCheck struct {
-	reject    bool
-	logger    *slog.Logger
-	compacted adapter.Cache[bool] // by topic
-	examined  sync.Map            // the topics that need no further warning
+	reject     bool
+	retryDelay time.Duration // after a failed examination
+	logger     *slog.Logger
+	compacted  adapter.Cache[bool] // by topic
+	examined   sync.Map            // the topics that need no further warning
 }
 
 func newCompactionCheck(kafka *kgo.Client, options PublisherOptions) *compactionCheck {
@@ -38,7 +40,7 @@ func newCompactionCheck(kafka *kgo.Client, options PublisherOptions) *compaction
 		return strings.Contains(settings[policy].value, "compact"), err
 	}
 	return &compactionCheck{
-		reject: options.RejectCompaction, logger: cmp.Or(options.Logger, slog.Default()),
+		reject: options.RejectCompaction, logger: cmp.Or(options.Logger, slog.Default()), retryDelay: time.Minute,
 		compacted: adapter.Cache[bool]{Load: isCompacted, MaxAge: policyMaxAge},
 	}
 }
@@ -69,9 +71,13 @@ func (c *compactionCheck) afterPublish(e sqloutbox.Event) {
 func (c *compactionCheck) report(topic string) {
 	switch compacted, err := c.compacted.Get(context.Background(), topic); {
 	case errors.Is(err, kgo.ErrClientClosed):
-	case err != nil:
+	case isAny(err, kerr.TopicAuthorizationFailed, kerr.ClusterAuthorizationFailed):
 		c.logger.Info("cannot verify that a Kafka topic is not compacted; that needs the DescribeConfigs permission",
 			"topic", topic, "err", err)
+	case err != nil:
+		c.logger.Info("cannot verify that a Kafka topic is not compacted; a later event repeats the check",
+			"topic", topic, "err", err)
+		time.AfterFunc(c.retryDelay, func() { c.examined.Delete(topic) })
 	case compacted:
 		c.logger.Warn("Kafka's compaction keeps only the last event of each order key; set cleanup.policy=delete, "+
 			"or keep the events with kvkafka.PublisherOptions.RejectCompaction", "topic", topic)

@@ -94,6 +94,33 @@ func TestPublisherWarnsOfCompaction(t *testing.T) {
 	require.Equal(t, 1, strings.Count(log.String(), "RejectCompaction"), log.String())
 }
 
+func TestCompactionCheckRetriesUnlessDenied(t *testing.T) {
+	f, log := newFixture(t, 1), new(conformance.LogBuffer)
+	f.recreate(f.topic, map[string]string{"cleanup.policy": "compact"})
+	check := newCompactionCheck(f.client(), PublisherOptions{Logger: log.Logger()})
+	check.retryDelay = time.Millisecond
+	publishUntilLogged := func(text string, topics ...string) {
+		require.Eventually(t, func() bool {
+			for _, topic := range topics {
+				check.afterPublish(sqloutbox.Event{OrderKey: "order", Topic: topic})
+			}
+			return strings.Contains(log.String(), text)
+		}, testTimeout, 10*time.Millisecond)
+	}
+	failOnce := func(failure *kerr.Error, topic string) {
+		f.broker.ControlKey(int16(kmsg.DescribeConfigs), func(request kmsg.Request) (kmsg.Response, error, bool) {
+			response := request.ResponseKind().(*kmsg.DescribeConfigsResponse)
+			response.Resources = []kmsg.DescribeConfigsResponseResource{{ErrorCode: failure.Code}}
+			return response, nil, true
+		})
+		publishUntilLogged(failure.Message, topic)
+	}
+	failOnce(kerr.TopicAuthorizationFailed, "denied")
+	failOnce(kerr.UnknownServerError, f.topic)
+	publishUntilLogged("RejectCompaction", "denied", f.topic)
+	require.Equal(t, 1, strings.Count(log.String(), "topic=denied"), log.String())
+}
+
 func TestRejectCompactionKeepsEvents(t *testing.T) {
 	f := newFixture(t, 1)
 	f.recreate(f.topic, map[string]string{"cleanup.policy": "compact"})

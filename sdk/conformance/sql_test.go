@@ -62,7 +62,12 @@ func startDatabase(t *testing.T, start func(...string) (*sqlserver.Server, error
 }
 
 func testPythonSQL(t *testing.T, python string, env []string) {
-	socket := startDatabase(t, sqlserver.StartSelected).Socket()
+	socket := startDatabase(t, func(settings ...string) (*sqlserver.Server, error) {
+		if sqlserver.MySQLSelected() { // A case expects the durability warning, which MySQL's defaults avoid.
+			settings = []string{"innodb-flush-log-at-trx-commit=2"}
+		}
+		return sqlserver.StartSelected(settings...)
+	}).Socket()
 	p := project{t: t, dir: t.TempDir(), env: slices.Concat(env, []string{"KVONCE_TEST_MYSQL=" + socket})}
 	p.writeRecipe(pythonSQLGuide, "django")
 	p.writeRecipe(pythonSQLGuide, "sqlalchemy")

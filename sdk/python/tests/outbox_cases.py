@@ -13,7 +13,7 @@ import sys
 import threading
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from pathlib import Path
 
 import django.db.transaction
@@ -26,6 +26,7 @@ import pymysql
 import pytest
 import sqlalchemy
 from django.conf import settings
+from django.db import models
 from sqlalchemy import orm
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
@@ -145,11 +146,12 @@ def test_exactly_the_valid_committed_events_arrive_unchanged(db):
                     db.outbox.add(connection, **event)
             else:
                 db.outbox.add(connection, **event)
+                event["headers"] = {name: value for name, value in event["headers"].items() if value}
                 expected.append(kvonce.OutboxEvent(**event))
     assert (db.status().events, db.status().failing) == (len(expected), 0)
     with db.relay(sent.append, concurrency=1):
         db.drain()
-    assert sent == expected
+    assert sorted(sent, key=repr) == sorted(expected, key=repr)
 
 
 def test_add_needs_a_transaction(db):
@@ -173,6 +175,133 @@ def test_a_session_writes_its_rows_before_the_event(db):
         session.add(Account(id=1))
         db.outbox.add(session, key="event", topic="t")
     assert db.execute("SELECT event_key FROM {}_events ORDER BY id") == ["row", "event"]
+
+
+def create_orders(db):
+    class Order(orm.declarative_base()):
+        __tablename__ = f"{db.prefix}_orders"
+        id = sqlalchemy.Column(sqlalchemy.Integer, primary_key=True)
+        state = sqlalchemy.Column(sqlalchemy.String(20), nullable=False)
+
+    Order.metadata.create_all(engine)
+    db.execute("INSERT INTO {}_orders VALUES (1, 'new')")
+    return Order
+
+
+def announce_changes(db, session):
+    @sqlalchemy.event.listens_for(session, "before_flush")
+    def announce(session, *_):
+        for order in (*session.new, *session.dirty):
+            db.outbox.add(session, key=str(order.state), topic="t", order_key="order")
+
+
+def stored_keys(db):
+    return db.execute("SELECT event_key FROM {}_events ORDER BY id")
+
+
+@only("postgres")
+@pytest.mark.parametrize("style", ["blocking", "nested", "asyncpg"])
+@pytest.mark.parametrize("hook", ["before_flush", "before_update", "before_insert", "after_flush", "before_commit"])
+def test_a_listeners_event_follows_the_row_lock(db, hook, style):
+    def change(session):
+        def add(owner):
+            db.outbox.add(owner, key="second", topic="t", order_key="order")
+
+        if hook in ("before_update", "before_insert"):
+            sqlalchemy.event.listen(order, hook, lambda _, connection, __: add(connection), once=True)
+        else:
+            sqlalchemy.event.listen(session, hook, lambda *_: add(session), once=True)
+        with session.begin(), session.begin_nested() if style == "nested" else nullcontext():
+            session.get(order, 1).state = "second"
+            session.add(order(id=2, state="new"))
+
+    async def change_async():
+        url = engine.url.set(drivername="postgresql+asyncpg")
+        async with AsyncSession(create_async_engine(url, poolclass=sqlalchemy.NullPool)) as session:
+            await session.run_sync(change)
+
+    order = create_orders(db)
+    with ThreadPoolExecutor(1) as pool, db.transaction() as first:
+        first.execute(f"UPDATE {db.prefix}_orders SET state = 'first'")
+        second = pool.submit(lambda: asyncio.run(change_async()) if style == "asyncpg" else change(orm.Session(engine)))
+        eventually(lambda: second.done() or db.execute("SELECT 1 FROM pg_locks WHERE NOT granted"))
+        db.outbox.add(first, key="first", topic="t", order_key="order")
+    second.result()
+    assert stored_keys(db) == ["first", "second"]
+
+
+@only("postgres")
+def test_a_listeners_event_shares_the_fate_of_its_transaction(db):
+    order = create_orders(db)
+    with engine.connect() as connection, orm.Session(connection) as session:
+        announce_changes(db, session)
+        session.add(order(id=1, state="failed flush"))
+        with pytest.raises(sqlalchemy.exc.IntegrityError):
+            session.flush()
+        session.rollback()
+        session.add(order(id=2, state="rolled back"))
+        session.flush()
+        session.rollback()
+        session.add(order(id=3, state="before"))
+        with pytest.raises(sqlalchemy.exc.IntegrityError), session.begin_nested():
+            session.add(order(id=1, state="failed savepoint"))
+        session.add(order(id=4, state="after"))
+        db.outbox.add(session, key="direct", topic="t", order_key="order")
+        session.commit()
+    assert stored_keys(db) == ["before", "after", "direct"]
+
+
+@only("postgres")
+def test_a_flush_that_writes_nothing_keeps_its_events(db):
+    order = create_orders(db)
+    with orm.Session(engine) as session:
+        announce_changes(db, session)
+        sqlalchemy.event.listen(session, "before_flush", lambda *_: session.expunge_all())
+        session.add(order(id=2, state="before a savepoint"))
+        savepoint = session.begin_nested()
+        session.add(order(id=3, state="rolled back"))
+        session.flush()
+        savepoint.rollback()
+        session.add(order(id=4, state="before an add"))
+        db.outbox.add(session, key="direct", topic="t", order_key="order")
+        session.add(order(id=5, state="in the commit"))
+        session.commit()
+    assert stored_keys(db) == ["before a savepoint", "before an add", "direct", "in the commit"]
+
+
+@only("postgres")
+@pytest.mark.parametrize("writes", [True, False])
+def test_a_listeners_rejected_event_prevents_the_commit(db, writes):
+    order = create_orders(db)
+    db.execute("ALTER TABLE {}_events ADD CHECK (event_key <> 'rejected')")
+    with orm.Session(engine) as session:
+        session.execute(sqlalchemy.delete(order))
+        announce_changes(db, session)
+        sqlalchemy.event.listen(session, "before_flush", lambda *_: writes or session.expunge_all())
+        session.add(order(id=2, state="rejected"))
+        with pytest.raises(sqlalchemy.exc.IntegrityError):
+            session.commit()
+    with engine.connect() as connection:
+        assert connection.scalars(sqlalchemy.select(order.state)).all() == ["new"]
+
+
+@only("postgres django")
+@pytest.mark.parametrize(
+    ("signal", "order_key", "warnings"),
+    [("pre_save", "a", 1), ("pre_delete", "a", 1), ("pre_save", None, 0), ("post_save", "a", 0)],
+)
+def test_an_ordered_event_before_djangos_write_is_reported(db, caplog, signal, order_key, warnings):
+    def announce(**_):
+        db.outbox.add(django.db.connection, key="k", topic="t", order_key=order_key)
+
+    model = type("Order", (models.Model,), {"__module__": __name__, "Meta": type("Meta", (), {"app_label": db.prefix})})
+    db.execute("CREATE TABLE {}_order (id serial PRIMARY KEY)")
+    getattr(models.signals, signal).connect(announce, model)
+    with db.transaction():
+        for _ in range(2):
+            model.objects.create().delete()
+    assert caplog.text.count("post_save") == warnings
+    assert db.status().events == 2
 
 
 def test_a_failing_or_hanging_event_blocks_only_its_key(db, caplog):
@@ -281,6 +410,48 @@ def test_invalid_relay_arguments(db):
     for arguments in ({"publish": asyncio.sleep}, {"connect": orm.Session}, {"concurrency": 0}, {"poll_interval": 50}):
         with invalid(f"{next(iter(arguments))} must"):
             db.outbox.relay(**{"connect": db.connect, "publish": print} | arguments)
+    for destination in ("é" * 101, "a\nb", " a", 5):
+        with invalid("destination"):
+            db.outbox.relay(db.connect, print, destination=destination)
+
+
+@only(*DRIVERS)
+def test_every_driver_pages_through_keys_in_order(db):
+    keys, sent = [f"{chr(0x3B1 + n % 25)}{n}" for n in range(450)], []
+    db.add(*keys)
+    with db.relay(sent.append):
+        db.drain()
+    assert sorted(first_deliveries(sent), key=lambda key: key[0]) == sorted(keys, key=lambda key: key[0])
+
+
+@only("sqlite")
+def test_only_the_publishers_own_give_up_parks(db):
+    def publish(event):
+        error = kvonce.GiveUp("no")
+        if event.key == "b1":
+            kvonce._nesting.mark_handled(error)  # as when it comes out of once()
+        raise error
+
+    db.add("a1", "b1")
+    with db.relay(publish):
+        eventually(lambda: all(db.execute("SELECT failures FROM {}_events")))
+    assert db.execute("SELECT outbox FROM {}_events ORDER BY id") == ["événements/parked", "événements"]
+    assert kvonce.OutboxAttempt.current() == kvonce.OutboxAttempt(0, 0)
+
+
+@only("sqlite")
+def test_a_late_confirmation_does_not_continue_its_chain(db):
+    def publish(event):
+        sent.append(event.key)
+        if len(sent) > 1:
+            raise OSError("refused")
+        eventually(lambda: db.status().failing)
+
+    sent = []
+    db.add("a1", "a2")
+    with db.relay(publish, publish_timeout=0.1):
+        eventually(lambda: len(sent) > 2)
+    assert set(sent) == {"a1"}
 
 
 @only("sqlite")

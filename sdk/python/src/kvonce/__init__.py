@@ -33,6 +33,7 @@ from ._lease import Attempt, current_attempt
 from ._lifetime import Lifetime
 from ._message import OnceOptions
 from ._outbox import SqlOutbox
+from ._outbox_attempt import OutboxAttempt
 from ._outbox_event import OutboxEvent, OutboxStatus
 from ._result import Receipt, Serializer
 from ._session import Lock, Session
@@ -77,6 +78,7 @@ __all__ = [
     "OnceOptions",
     "Op",
     "OpResult",
+    "OutboxAttempt",
     "OutboxEvent",
     "OutboxStatus",
     "Outcome",

@@ -116,7 +116,7 @@ class NotSent(Exception):  # noqa: N818 - it is an assertion by the caller, name
 
 
 class GiveUp(Exception):  # noqa: N818 - named as in the other clients
-    """Raise this in a function given to `once` to dead-letter the message.
+    """Raise this in a function given to `once` to dead-letter the message, or in a publisher to park the event.
 
     Unless the function is rerunnable, set `not_sent` to declare that it had no side effect.
     Otherwise the message becomes uncertain instead.

@@ -9,8 +9,8 @@ from typing import Any
 from ._encoding import Data, Duration, to_bytes, to_integer, to_seconds
 from ._errors import invalid
 from ._outbox_database import Database
-from ._outbox_event import OutboxEvent, OutboxStatus, check_event, check_text
-from ._outbox_relay import Relay
+from ._outbox_event import OutboxEvent, OutboxStatus, check_event, check_text, without_empty_trace_headers
+from ._outbox_relay import MAX_DESTINATION_BYTES, Relay
 from ._outbox_rows import Rows
 from ._outbox_schemas import OtherSchemas
 from ._outbox_sender import Sender
@@ -114,6 +114,7 @@ class SqlOutbox(SqlTables):
         concurrency: int = 32,
         poll_interval: Duration = 0.05,
         publish_timeout: Duration = 20,
+        destination: str | None = None,
     ) -> None:
         """Publish events until `stop` is set. Any number of processes can run a relay, and one is active.
 
@@ -123,7 +124,10 @@ class SqlOutbox(SqlTables):
             connect: Opens a blocking connection, which the relay switches to autocommit and later closes.
             publish: Returns only after the destination has confirmed the event, and raises otherwise.
                 Up to `concurrency` threads call it. They cannot be interrupted, so it needs its own timeout.
+                It can raise `GiveUp` to park the event; see `OutboxAttempt`.
             publish_timeout: When an attempt counts as failed and is repeated, even if it is still running.
+            destination: Where `publish` sends events, in up to 200 bytes. A relay warns if the active one has
+                declared another destination. The text is stored and logged, so leave out passwords.
         """
         for name, function in (("connect", connect), ("publish", publish)):
             if not callable(function) or inspect.iscoroutinefunction(function) or hasattr(function, "in_transaction"):
@@ -136,13 +140,16 @@ class SqlOutbox(SqlTables):
         timeout = to_seconds("publish_timeout", publish_timeout)
         if timeout < 0.001:
             raise invalid(f"publish_timeout must be at least 0.001 seconds, not {timeout}")
+        if destination not in (None, ""):
+            check_text("destination", destination, MAX_DESTINATION_BYTES)
         stop = stop or threading.Event()
-        sender = Sender(publish, to_integer("concurrency", concurrency, 1, 1000), timeout)
+        sender = Sender(publish, to_integer("concurrency", concurrency, 1, 1000), timeout, stop)
         database = Database(self._name, connect, self._dialect, self._check, stop)
         others = OtherSchemas(self._sql, self._dialect, self._name)
-        Relay(self._name, self._rows, database, sender, others, interval, stop).run()
+        Relay(self._name, destination or "", self._rows, database, sender, others, interval, stop).run()
 
     def _prepare(self, event: OutboxEvent) -> Work[None]:
+        event = without_empty_trace_headers(event)
         check_event(event, self._max_event_bytes)
         values = self._name, event.key, event.topic, event.order_key or None, json.dumps(dict(event.headers))
 

@@ -2,12 +2,13 @@
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from ._encoding import to_bytes
 from ._errors import invalid
 
 _MAX_HEADERS_BYTES = 8 << 10
+_TRACE_HEADERS = ("tracestate", "baggage")
 
 
 @dataclass(frozen=True)
@@ -33,6 +34,14 @@ class OutboxStatus:
     events: int
     failing: int
     oldest_age: float
+
+
+def without_empty_trace_headers(event: OutboxEvent) -> OutboxEvent:
+    """Leave out the headers that some OpenTelemetry propagators always set."""
+    if not isinstance(event.headers, Mapping):
+        return event  # check_event rejects it.
+    empty = [name for name, value in event.headers.items() if value == "" and str(name).lower() in _TRACE_HEADERS]
+    return replace(event, headers={name: value for name, value in event.headers.items() if name not in empty})
 
 
 def check_event(event: OutboxEvent, limit: int) -> None:

@@ -1,140 +1,233 @@
-"""Runs a relay's attempts in threads, in order per key."""
+"""Runs a relay's chains in threads, each in one slot."""
 
-import copy
-import inspect
 import math
-import sys
 import threading
 import time
-import traceback
-from collections import deque
-from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
-from contextlib import suppress
-from queue import Empty, SimpleQueue
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from queue import SimpleQueue
 
+from ._outbox_attempt import attempt
+from ._outbox_chain import Chain, Row
 from ._outbox_event import OutboxEvent
-from ._outbox_rows import Row, text
+from ._outbox_topic import Topic, failing_since
+from ._outbox_walk import Walk
 
-_BATCH_SECONDS = 0.25  # how long one slow event can delay later ones
+_TURN_SECONDS = 1.0  # how long a chain keeps its slot while other chains wait
+_MAX_LOADED_BYTES = 64 << 20  # Above this, new chains have only their first event.
 _MAX_ABANDONED = 500  # Each such attempt keeps its thread.
+_OVERDUE = (
+    "the publisher did not return within {:g} seconds; check that the destination is reachable, "
+    "that it has a stream or queue for this topic, and that the publisher has its own timeout"
+)
+
+
+@dataclass
+class Results:
+    """What the database does not have yet."""
+
+    confirmed: list[Row] = field(default_factory=list)
+    failed: list[Row] = field(default_factory=list)
+    ended: list[Chain] = field(default_factory=list)
+    wanted: list[str] = field(default_factory=list)  # the kinds of the pages that have ended with some progress
 
 
 class Sender:
-    """Only the relay's thread calls its methods. An attempt can outlast its batch."""
+    """Any thread can call its public methods. The private ones, except `_work`, need the lock."""
 
-    def __init__(self, publish: Callable[[OutboxEvent], object], concurrency: int, timeout: float) -> None:
+    def __init__(
+        self, publish: Callable[[OutboxEvent], object], slots: int, timeout: float, stop: threading.Event
+    ) -> None:
         self._publish = publish
-        self._concurrency = concurrency
+        self._slots = slots
         self._timeout = timeout
+        self._stop = stop
+        self._wake = threading.Event()  # tells the relay that it may have work
+        self._attempts: SimpleQueue[tuple[Chain, Row] | None] = SimpleQueue()
+        self._lock = threading.Lock()
         self._threads = 0
         self._abandoned = 0
-        self._attempts: SimpleQueue[Row | None] = SimpleQueue()
-        self._results: SimpleQueue[Row] = SimpleQueue()
-        self.running: dict[Row, float] = {}  # with the start times
-        # The results that the database does not have yet.
-        self.confirmed: list[Row] = []
-        self.failed: list[Row] = []
-        self.failing_since = math.inf  # the first failure after the last confirmation
+        self._leased_until = -math.inf
+        self._busy: dict[str | int, Chain] = {}  # from send until release
+        self._waiting: deque[Chain] = deque()
+        self._running: dict[Chain, float] = {}  # with the deadlines of their attempts
+        self._retries = 0  # that are waiting or running
+        self._loaded_bytes = 0
+        self._topics: defaultdict[str, Topic] = defaultdict(Topic)
+        self._failing_since = math.inf  # like a topic's, but for this term of the lease
+        self._results = Results()
 
-    def send(self, batch: list[Row], stop: threading.Event) -> None:
-        """Start each event when its predecessor is confirmed. The next read returns what is left out."""
-        ready, successors = _chain(batch)
-        started: set[Row] = set()
-        deadline = time.monotonic() + _BATCH_SECONDS
-        while (ready or started) and time.monotonic() < deadline and not stop.is_set():
-            while ready and len(self.running) < self._concurrency and self._abandoned < _MAX_ABANDONED:
-                started.add(ready[0])
-                self._start(ready.popleft())
-            row = self.wait(deadline - time.monotonic())
-            if row in started:
-                started.remove(row)
-                if row.error is None and row in successors:
-                    ready.append(successors[row])
+    def usable(self, walks: list[Walk]) -> list[Walk]:
+        """Return the walks whose chains could start, which are none while chains wait for slots."""
+        with self._lock:
+            if self._waiting or self._abandoned >= _MAX_ABANDONED:
+                return []
+            return [walk for walk in walks if walk.kind != "due" or self._room_for_retries()]
 
-    def wait(self, seconds: float) -> Row | None:
-        """Return the next attempt that ends."""
-        try:
-            row = self._results.get(timeout=max(seconds, 0))
-        except Empty:
-            return None
-        if self.running.pop(row, None) is None:
-            self._abandoned -= 1
-        else:
-            self._finish(row)
-        return row
+    def choose(self, candidates: list[Chain]) -> list[Chain]:
+        """Return the chains that are not busy, and for which there is room."""
+        chosen: dict[str | int, Chain] = {}  # A row can change between two pages, and so appear in both.
+        planned: Counter[Topic] = Counter()
+        with self._lock:
+            room = self._room_for_retries()
+            for chain in candidates:
+                topic = self._topic(chain)
+                is_taken = chain.key in self._busy or chain.key in chosen
+                if is_taken or not topic.admits(planned[topic], len(self._running) + len(chosen), self._slots):
+                    continue
+                if chain.is_retry():
+                    if not room or not topic.allows_retry():
+                        continue
+                    room, topic.retried_at = room - 1, time.monotonic()
+                if self._loaded_bytes > _MAX_LOADED_BYTES:
+                    del chain.rows[1:]
+                chosen[chain.key] = chain
+                planned[topic] += 1
+        return list(chosen.values())
 
-    def collect(self) -> None:
-        """Take the available results, and fail the overdue attempts, whose threads cannot be interrupted."""
-        while self.wait(0):
-            pass
-        for row, start in list(self.running.items()):
-            if time.monotonic() - start > self._timeout:
-                del self.running[row]
-                self._abandoned += 1
-                overdue = copy.copy(row)
-                overdue.error = f"the publisher did not return within {self._timeout:g} seconds"
-                self._finish(overdue)
-        if self._abandoned >= _MAX_ABANDONED:  # Only another relay can continue.
-            self.failing_since = min(self.failing_since, time.monotonic())
+    def send(self, chains: list[Chain]) -> None:
+        """Start the chains as slots become free."""
+        with self._lock:
+            for chain in chains:
+                chain.size = sum(len(row.headers) + len(row.body) for row in chain.rows)
+                chain.page.open += 1
+                self._retries += chain.is_retry()
+                self._loaded_bytes += chain.size
+                self._busy[chain.key] = chain
+            self._waiting += chains
+            self._start_waiting()
+            self._add_threads()
 
-    def _finish(self, row: Row) -> None:
-        (self.failed if row.error else self.confirmed).append(row)
-        self.failing_since = min(self.failing_since, time.monotonic()) if row.error else math.inf
+    def move_results(self, target: Results) -> None:
+        """Append the results since the last call. Their chains stay busy until `release`."""
+        with self._lock:
+            self._abandon_overdue()
+            self._wake.clear()
+            for name, items in vars(self._results).items():
+                getattr(target, name).extend(items)
+                items.clear()
 
-    def room_for_retries(self) -> int:
-        """Keep half of the concurrency for first attempts, even if every retry hangs."""
-        return max((self._concurrency + 1) // 2 - sum(row.failures > 0 for row in self.running), 0)
+    def release(self, chains: list[Chain]) -> None:
+        """Let the keys of recorded chains be chosen again. A read must not be in progress."""
+        with self._lock:
+            for chain in chains:
+                if self._busy.pop(chain.key, None):
+                    self._loaded_bytes -= chain.size
+
+    def busy_ids(self) -> list[int]:
+        with self._lock:
+            return [chain.rows[-1].id for chain in self._busy.values()]
+
+    def running(self) -> int:
+        with self._lock:
+            return len(self._running)
+
+    def set_lease(self, until: float) -> None:
+        with self._lock:
+            self._leased_until = until
+
+    def restart_failing_time(self) -> None:
+        """Give a relay that gains the lease its full time to succeed."""
+        with self._lock:
+            self._failing_since = math.inf
+
+    def has_only_failed_for(self, seconds: float) -> bool:
+        with self._lock:
+            return time.monotonic() - self._failing_since > seconds
+
+    def forget_unused_topics(self) -> None:
+        """Limit the memory of applications that have a topic for each entity."""
+        with self._lock:
+            self._topics = defaultdict(Topic, {name: t for name, t in self._topics.items() if not t.is_unused()})
+
+    def wait(self, seconds: float) -> None:
+        """Return early if the relay may have work."""
+        if self._wake.wait(seconds):
+            self._wake.clear()
 
     def close(self) -> None:
         for _ in range(self._threads):
             self._attempts.put(None)
 
-    def _start(self, row: Row) -> None:
+    def _room_for_retries(self) -> int:
+        """Keep half of the slots for first attempts, even if every retry hangs."""
+        return (self._slots + 1) // 2 - self._retries
+
+    def _topic(self, chain: Chain) -> Topic:
+        return self._topics[chain.rows[chain.next].topic]
+
+    def _is_active(self) -> bool:
+        return time.monotonic() < self._leased_until and self._abandoned < _MAX_ABANDONED and not self._stop.is_set()
+
+    def _start_waiting(self) -> None:
+        while self._waiting and len(self._running) < self._slots:
+            chain = self._waiting.popleft()
+            chain.started_at = time.monotonic()
+            self._start_next(chain)
+
+    def _start_next(self, chain: Chain) -> None:
+        """Start the chain's next event, or end the chain. It never skips an event."""
+        topic = self._topic(chain)
+        if self._is_active() and topic.admits(0, len(self._running), self._slots):
+            topic.running += 1
+            self._running[chain] = time.monotonic() + self._timeout
+            self._attempts.put((chain, chain.rows[chain.next]))
+        else:
+            self._end(chain)
+
+    def _add_threads(self) -> None:
         # An executor's hung thread would keep the process from exiting.
-        if len(self.running) + self._abandoned == self._threads:
+        while self._threads < len(self._running) + self._abandoned:
             threading.Thread(target=self._work, name="kvonce-outbox-publisher", daemon=True).start()
             self._threads += 1
-        self.running[row] = time.monotonic()
-        self._attempts.put(row)
 
     def _work(self) -> None:
-        while row := self._attempts.get():
-            try:
-                _check_confirmed(self._publish(row.event()))
-            except BaseException as error:
-                summary = "".join(traceback.format_exception_only(error)).strip().replace("\0", "")
-                row.error = summary.encode(errors="replace")[:1024].decode(errors="ignore")
-            _release_django_connections()
-            self._results.put(row)
+        while started := self._attempts.get():
+            chain, row = started
+            error, gave_up = attempt(self._publish, row)
+            with self._lock:
+                if chain in self._running:
+                    self._finish(chain, error, gave_up)
+                else:  # The attempt has already failed, and has ended its chain.
+                    self._abandoned -= 1
+            del started, chain, row  # An idle thread must not keep the chain's bodies.
 
+    def _abandon_overdue(self) -> None:
+        """Fail the attempts that have exceeded the timeout. Their threads cannot be interrupted."""
+        now = time.monotonic()
+        overdue = [chain for chain, deadline in self._running.items() if deadline < now]
+        for chain in overdue:
+            self._abandoned += 1
+            self._finish(chain, _OVERDUE.format(self._timeout), False)
+        if self._abandoned >= _MAX_ABANDONED:  # Only another relay can continue.
+            self._failing_since = min(self._failing_since, now)
+        if overdue:
+            self._add_threads()
 
-def _release_django_connections() -> None:
-    """Do what Django does after a request, or each thread would keep a connection, even a broken one."""
-    if django := sys.modules.get("django.db"):
-        with suppress(Exception):
-            django.close_old_connections()
-
-
-def _chain(batch: list[Row]) -> tuple[deque[Row], dict[Row, Row]]:
-    """Return the events that can start at once, and the successor of each within its order key."""
-    ready: deque[Row] = deque()
-    successors: dict[Row, Row] = {}
-    last: dict[str, Row] = {}
-    for row in batch:
-        order_key = text(row.order_key)
-        if order_key and order_key in last:
-            successors[last[order_key]] = row
+    def _finish(self, chain: Chain, error: str | None, gave_up: bool) -> None:
+        del self._running[chain]
+        row = chain.rows[chain.next]
+        row.error, row.parked = error, gave_up
+        self._topic(chain).finish(row)
+        self._failing_since = failing_since(self._failing_since, row)
+        (self._results.confirmed if error is None else self._results.failed).append(row)
+        chain.page.progressed |= row.made_progress()
+        chain.next += 1
+        others_wait = bool(self._waiting)
+        has_had_turn = others_wait and time.monotonic() - chain.started_at > _TURN_SECONDS
+        if error is not None or chain.next == len(chain.rows) or has_had_turn:
+            self._end(chain)
         else:
-            ready.append(row)
-        last[order_key] = row
-    return ready, successors
+            self._start_next(chain)
+        self._start_waiting()
+        if (others_wait and not self._waiting) or not (self._running or self._is_active()):
+            self._wake.set()
 
-
-def _check_confirmed(result: object) -> None:
-    if inspect.iscoroutine(result):
-        result.close()
-    is_future = any(hasattr(type(result), name) for name in ("add_done_callback", "add_errback", "successful", "then"))
-    status = getattr(result, "status_code", None)
-    is_refusal = result is False or (isinstance(status, int) and status >= 300)
-    if is_future or is_refusal or isinstance(result, Awaitable | Generator | AsyncGenerator):
-        raise TypeError(f"the publisher returned {result!r:.200}; it must wait for a confirmation, or raise an error")
+    def _end(self, chain: Chain) -> None:
+        self._retries -= chain.is_retry()
+        self._results.ended.append(chain)
+        chain.page.open -= 1
+        if not chain.page.open and chain.page.progressed:
+            self._results.wanted.append(chain.page.kind)
+            self._wake.set()

@@ -23,6 +23,7 @@ _COMMITS = "%s commits the open transaction, including your own changes; commit 
 _SCHEMA_VERSION = 1
 _DENIED = re.compile(r"\[(42501|1044|1142|1143|1370)\]|readonly database|not authorized")
 _MISCONFIGURED = re.compile(r"\[(42...|3F000|1046|1054|1064|1146|1305)\]|no such |syntax error|unrecognized token")
+_DROPPED_INDEX = re.compile(r"no such index|Key 'lap' doesn't exist")  # A relay continues without it.
 _HIDDEN_SETTING = re.compile(r"\[(1105|1193|1227|1235)\]|prohibited|authorization denied")
 
 
@@ -184,6 +185,6 @@ def explained(problem: str) -> Iterator[None]:
             raise misconfigured(f"{remedy}: {error}") from error
         if _DENIED.search(describe(error)):
             raise AuthError(f"{problem}: {error}", "NOT_ALLOWED", "not_applied") from error
-        if _MISCONFIGURED.search(describe(error)):
+        if _MISCONFIGURED.search(describe(error)) and not _DROPPED_INDEX.search(str(error)):
             raise misconfigured(f"{problem}: {error}") from error
         raise

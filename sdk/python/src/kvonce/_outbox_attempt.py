@@ -1,0 +1,68 @@
+"""One call of a relay's publisher."""
+
+import inspect
+import sys
+import time
+import traceback
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
+from contextlib import suppress
+from contextvars import ContextVar
+from dataclasses import dataclass
+
+from ._errors import GiveUp
+from ._nesting import Nesting
+from ._outbox_chain import Row
+from ._outbox_event import OutboxEvent
+
+
+@dataclass(frozen=True)
+class OutboxAttempt:
+    """Describes one call of a publisher.
+
+    Attributes:
+        number: 1 plus the event's recorded failures. An attempt that a crash interrupts is not counted.
+        age: The seconds since the event was added, by the database's clock.
+    """
+
+    number: int
+    age: float
+
+    @staticmethod
+    def current() -> "OutboxAttempt":
+        """Return the attempt that a relay is running in this thread. Anywhere else, both fields are 0."""
+        return _current.get(OutboxAttempt(0, 0.0))
+
+
+_current: ContextVar[OutboxAttempt] = ContextVar("kvonce.outbox_attempt")
+
+
+def attempt(publish: Callable[[OutboxEvent], object], row: Row) -> tuple[str | None, bool]:
+    """Return the error's text, if any, and whether the publisher has given up."""
+    _current.set(OutboxAttempt(row.failures + 1, time.monotonic() - row.added_at))
+    nesting = Nesting()
+    try:
+        _check_confirmed(publish(row.event()))
+    except BaseException as error:
+        summary = "".join(traceback.format_exception_only(error)).strip().replace("\0", "")
+        gave_up = isinstance(error, GiveUp) and not nesting.is_nested(error)
+        return summary.encode(errors="replace")[:1024].decode(errors="ignore"), gave_up
+    finally:
+        _release_django_connections()
+    return None, False
+
+
+def _release_django_connections() -> None:
+    """Do what Django does after a request, or each thread would keep a connection, even a broken one."""
+    if django := sys.modules.get("django.db"):
+        with suppress(Exception):
+            django.close_old_connections()
+
+
+def _check_confirmed(result: object) -> None:
+    if inspect.iscoroutine(result):
+        result.close()
+    is_future = any(hasattr(type(result), name) for name in ("add_done_callback", "add_errback", "successful", "then"))
+    status = getattr(result, "status_code", None)
+    is_refusal = result is False or (isinstance(status, int) and status >= 300)
+    if is_future or is_refusal or isinstance(result, Awaitable | Generator | AsyncGenerator):
+        raise TypeError(f"the publisher returned {result!r:.200}; it must wait for a confirmation, or raise an error")

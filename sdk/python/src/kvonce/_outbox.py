@@ -2,6 +2,7 @@
 
 import inspect
 import json
+import logging
 import threading
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any
@@ -10,6 +11,7 @@ from ._encoding import Data, Duration, to_bytes, to_integer, to_seconds
 from ._errors import invalid
 from ._outbox_database import Database
 from ._outbox_event import OutboxEvent, OutboxStatus, check_event, check_text, without_empty_trace_headers
+from ._outbox_listeners import defer_insert, is_before_django_write
 from ._outbox_relay import MAX_DESTINATION_BYTES, Relay
 from ._outbox_rows import Rows
 from ._outbox_schemas import OtherSchemas
@@ -19,6 +21,13 @@ from ._sql_async import AsyncSqlConnection, run_async, to_async_connection
 from ._sql_commit import refuse_commit
 from ._sql_session import Session, SqlAlchemyConnection, SqlConnection, Work, run_blocking
 from ._sql_tables import SqlDialect, SqlTables
+
+_log = logging.getLogger("kvonce")
+
+_BEFORE_WRITE = (
+    "outbox %r: an event with an order key was added in Django's pre_save or pre_delete signal; unless its row is "
+    "already locked, concurrent requests can store their events in the wrong order. Use post_save or post_delete"
+)
 
 
 class SqlOutbox(SqlTables):
@@ -156,10 +165,22 @@ class SqlOutbox(SqlTables):
         async def insert(session: Session) -> None:
             await session.require_transaction()
             session.flush()  # IDs follow commit order only if the caller's row lock precedes the insert.
-            await self._rows.execute(session, "add", *values, event.body)
+            if not (event.order_key and self._waits_for_row(session, (*values, event.body))):
+                await self._rows.execute(session, "add", *values, event.body)
             await self._check_durability(session)  # After a read, SQLite would not wait for the write lock.
 
         return insert
+
+    def _waits_for_row(self, session: Session, values: tuple[object, ...]) -> bool:
+        """Defer the insert if an ORM is about to write the event's row, or warn where that is impossible."""
+        if self._dialect == "sqlite":  # The insert itself locks the whole database.
+            return False
+        if (owner := session.sqlalchemy_owner()) is not None:
+            return defer_insert(owner, self._sql["add"].replace("?", "%s"), tuple(map(self._rows.encode, values)))
+        if "add" not in self._warned_calls and is_before_django_write():
+            self._warned_calls.add("add")
+            _log.warning(_BEFORE_WRITE, self._name)
+        return False
 
     async def _status(self, session: Session) -> OutboxStatus:
         self._warn_of_commit(session, "status")

@@ -15,10 +15,10 @@ class Rows:
     def __init__(self, statements: dict[str, str], dialect: str, name: str) -> None:
         self._sql = statements
         self._dialect = dialect
-        self._name = self._encode(name)
+        self._name = self.encode(name)
 
     async def execute(self, session: Session, statement: str, *values: object) -> int:
-        return await session.execute(self._sql[statement], *map(self._encode, values))
+        return await session.execute(self._sql[statement], *map(self.encode, values))
 
     async def delete(self, session: Session, rows: list[Row]) -> None:
         times = _listed({row.created_at for row in rows})
@@ -68,7 +68,7 @@ class Rows:
         statement, start = self._sql[walk.kind], time.monotonic()
         if walk.kind == "oldest":
             statement = self._with_ids("oldest", [0, *sender.busy_ids()])  # The list must not be empty.
-        rows = await session.rows(statement, self._name, *map(self._encode, walk.arguments()))
+        rows = await session.rows(statement, self._name, *map(self.encode, walk.arguments()))
         page = walk.advance([_to_row(*columns) for columns in rows])
         if walk.mid_lap:
             await self._prepare_next_page(session, walk, page)
@@ -81,7 +81,7 @@ class Rows:
             walk.top = int(now_ms if walk.kind == "due" else last_id)
         # The next page passes a single key's backlog anyway.
         if walk.kind == "keys" and page[0].order_key != page[-1].order_key and all(row.blocked for row in page):
-            [next_key] = await session.query(self._sql["skip"], self._name, self._encode(walk.from_key))
+            [next_key] = await session.query(self._sql["skip"], self._name, self.encode(walk.from_key))
             walk.from_key = _to_key(next_key) or walk.from_key
 
     async def _load(self, session: Session, chains: list[Chain]) -> list[Chain]:
@@ -100,7 +100,7 @@ class Rows:
     def _with_ids(self, statement: str, ids: Iterable[int]) -> str:
         return self._sql[statement].replace("{ids}", _listed(ids))
 
-    def _encode(self, value: object) -> object:
+    def encode(self, value: object) -> object:
         """MySQL's columns hold UTF-8, whatever the connection's character set is."""
         return value.encode(errors="surrogateescape") if self._dialect == "mysql" and isinstance(value, str) else value
 

@@ -43,7 +43,7 @@ class SqlAlchemyCursor:
 @contextmanager
 def nested_transaction(owner: Any, connection: Any) -> Iterator[None]:
     """A session must flush its buffered objects on both sides of the savepoint, or discard them."""
-    sessions = _find_sessions(owner)
+    sessions = find_sessions(owner)
     with ExitStack() as stack:
         for session in sessions:  # One that joined inside the savepoint would open another, and not release it.
             stack.enter_context(_joined(session, connection))
@@ -62,7 +62,7 @@ def nested_transaction(owner: Any, connection: Any) -> Iterator[None]:
 
 
 def flush(owner: Any) -> None:
-    for session in _find_sessions(owner):
+    for session in find_sessions(owner):
         if not getattr(session, "_flushing", False):  # The caller may be a listener such as after_insert.
             session.flush()
 
@@ -75,7 +75,7 @@ def has_unflushed_objects(owner: Any) -> bool:
     return any(getattr(owner, name, None) for name in ("new", "dirty", "deleted"))
 
 
-def _find_sessions(owner: Any) -> list[Any]:
+def find_sessions(owner: Any) -> list[Any]:
     """Return the Session that is the owner, or those that use it or are bound to it."""
     if not hasattr(owner, "exec_driver_sql"):
         return [owner() if callable(owner) else owner]  # A scoped_session is a factory.

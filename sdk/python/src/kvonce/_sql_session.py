@@ -125,6 +125,10 @@ class Session:
             await self._open_savepoint(name)
             await self.execute(f"RELEASE SAVEPOINT {name}")
 
+    def sqlalchemy_owner(self) -> Any:
+        """Return the caller's Session or Connection, or None for another kind of connection."""
+        return self._connection if self._is_sqlalchemy else None
+
     def flush(self) -> None:
         """Write the objects that an ORM has buffered."""
         if self._is_sqlalchemy:

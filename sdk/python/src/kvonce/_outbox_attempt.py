@@ -30,7 +30,7 @@ class OutboxAttempt:
     @staticmethod
     def current() -> "OutboxAttempt":
         """Return the attempt that a relay is running in this thread. Anywhere else, both fields are 0."""
-        return _current.get(OutboxAttempt(0, 0.0))
+        return _current.get(None) or OutboxAttempt(0, 0.0)
 
 
 _current: ContextVar[OutboxAttempt] = ContextVar("kvonce.outbox_attempt")

@@ -34,7 +34,7 @@ class Results:
 
 
 class Sender:
-    """Any thread can call its public methods. The private ones, except `_work`, need the lock."""
+    """Any thread can call its public methods. The private ones, except `_work` and `_run`, need the lock."""
 
     def __init__(
         self, publish: Callable[[OutboxEvent], object], slots: int, timeout: float, stop: threading.Event
@@ -52,6 +52,7 @@ class Sender:
         self._busy: dict[str | int, Chain] = {}  # from send until release
         self._waiting: deque[Chain] = deque()
         self._running: dict[Chain, float] = {}  # with the deadlines of their attempts
+        self._starting: list[tuple[Chain, Row]] = []  # the attempts that no thread has been given yet
         self._retries = 0  # that are waiting or running
         self._loaded_bytes = 0
         self._topics: defaultdict[str, Topic] = defaultdict(Topic)
@@ -68,22 +69,22 @@ class Sender:
     def choose(self, candidates: list[Chain]) -> list[Chain]:
         """Return the chains that are not busy, and for which there is room."""
         chosen: dict[str | int, Chain] = {}  # A row can change between two pages, and so appear in both.
-        planned: Counter[Topic] = Counter()
+        planned: Counter[tuple[Topic, bool]] = Counter()
         with self._lock:
             room = self._room_for_retries()
             for chain in candidates:
-                topic = self._topic(chain)
-                is_taken = chain.key in self._busy or chain.key in chosen
-                if is_taken or not topic.admits(planned[topic], len(self._running) + len(chosen), self._slots):
+                topic, retry = self._topic(chain), chain.is_retry()
+                is_taken, used = chain.key in self._busy or chain.key in chosen, len(self._running) + len(chosen)
+                if is_taken or not topic.admits(retry, planned[topic, retry], used, self._slots):
                     continue
-                if chain.is_retry():
-                    if not room or not topic.allows_retry():
+                if retry:
+                    if not room or not topic.allows_retry(chain.rows[0]):
                         continue
                     room, topic.retried_at = room - 1, time.monotonic()
                 if self._loaded_bytes > _MAX_LOADED_BYTES:
                     del chain.rows[1:]
                 chosen[chain.key] = chain
-                planned[topic] += 1
+                planned[topic, retry] += 1
         return list(chosen.values())
 
     def send(self, chains: list[Chain]) -> None:
@@ -97,6 +98,7 @@ class Sender:
                 self._busy[chain.key] = chain
             self._waiting += chains
             self._start_waiting()
+            self._hand_out()
             self._add_threads()
 
     def move_results(self, target: Results) -> None:
@@ -169,12 +171,17 @@ class Sender:
     def _start_next(self, chain: Chain) -> None:
         """Start the chain's next event, or end the chain. It never skips an event."""
         topic = self._topic(chain)
-        if self._is_active() and topic.admits(0, len(self._running), self._slots):
-            topic.running += 1
+        if self._is_active() and topic.admits(chain.is_retry(), 0, len(self._running), self._slots):
+            topic.running[chain.is_retry()] += 1
             self._running[chain] = time.monotonic() + self._timeout
-            self._attempts.put((chain, chain.rows[chain.next]))
+            self._starting.append((chain, chain.rows[chain.next]))
         else:
             self._end(chain)
+
+    def _hand_out(self) -> None:
+        for started in self._starting:
+            self._attempts.put(started)
+        self._starting.clear()
 
     def _add_threads(self) -> None:
         # An executor's hung thread would keep the process from exiting.
@@ -183,15 +190,21 @@ class Sender:
             self._threads += 1
 
     def _work(self) -> None:
-        while started := self._attempts.get():
-            chain, row = started
-            error, gave_up = attempt(self._publish, row)
-            with self._lock:
-                if chain in self._running:
-                    self._finish(chain, error, gave_up)
-                else:  # The attempt has already failed, and has ended its chain.
-                    self._abandoned -= 1
-            del started, chain, row  # An idle thread must not keep the chain's bodies.
+        started = None
+        while started := started or self._attempts.get():
+            started = self._run(*started)
+
+    def _run(self, chain: Chain, row: Row) -> tuple[Chain, Row] | None:
+        """Make an attempt, and return this thread's next one, because waking another thread costs more."""
+        error, gave_up = attempt(self._publish, row)
+        with self._lock:
+            if chain not in self._running:  # The attempt has already failed, and has ended its chain.
+                self._abandoned -= 1
+                return None
+            self._finish(chain, error, gave_up)
+            started = self._starting.pop() if self._starting else None
+            self._hand_out()
+            return started
 
     def _abandon_overdue(self) -> None:
         """Fail the attempts that have exceeded the timeout. Their threads cannot be interrupted."""
@@ -203,13 +216,14 @@ class Sender:
         if self._abandoned >= _MAX_ABANDONED:  # Only another relay can continue.
             self._failing_since = min(self._failing_since, now)
         if overdue:
+            self._hand_out()
             self._add_threads()
 
     def _finish(self, chain: Chain, error: str | None, gave_up: bool) -> None:
         del self._running[chain]
         row = chain.rows[chain.next]
         row.error, row.parked = error, gave_up
-        self._topic(chain).finish(row)
+        self._topic(chain).finish(chain.is_retry(), row)
         self._failing_since = failing_since(self._failing_since, row)
         (self._results.confirmed if error is None else self._results.failed).append(row)
         chain.page.progressed |= row.made_progress()

@@ -109,7 +109,7 @@ sql_tests=client/sqlinbox/integration
 sql_inbox() {
 	cd "$sql_tests"
 	CGO_ENABLED=1 full_run -count=1 -parallel 4 -race -tags libsqlite3 -bench . -benchtime 1x . \
-		-args -keys 1000 -messages 50 -rounds 1 -backlog 1000
+		-args -keys 1000 -messages 50 -rounds 1 -backlog 1000 -outage 100ms
 	none_skipped ''
 	passed TestConnectionCutAtCommit/{postgres,mysql,sqlite}
 }

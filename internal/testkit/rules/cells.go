@@ -90,6 +90,18 @@ func allSQLInboxes(name string) (cells []cell) {
 	return append(cells, passes(sharedSuite, subtest("TestSQLInbox/java/sqlite", name, "java"))...)
 }
 
+// allRelays returns the cells of the four languages for shared scheduling cases.
+func allRelays(names ...string) (cells []cell) {
+	for _, language := range []string{"go", "python", "typescript", "java"} {
+		var tests []string
+		for _, name := range names {
+			tests = append(tests, subtest(name, language))
+		}
+		cells = append(cells, passes(sqlSuite+"/relays", tests...)...)
+	}
+	return cells
+}
+
 // allMiddlewares returns the cells of Go, ASGI and Express for a shared case.
 func allMiddlewares(name string) (cells []cell) {
 	for _, service := range []string{"go", "asgi", "express"} {

@@ -37,9 +37,10 @@ func TestTableIsCompleteAndItsTestsExist(t *testing.T) {
 			return declaredOnce(read(dir+"*.java")+read(dir+"spring/*.java"), "void "+c.name+"(")
 		}
 		source, path := read(c.suite+"/*_test.go"), strings.Split(c.name, "/")
+		subtests := source + read("broker/internal/conformance/suite.go") + read(sqlSuite+"/relayprocess/program.go")
 		for _, name := range path[1:] {
 			literal := `"` + strings.ReplaceAll(name, "_", " ") + `"`
-			if !strings.Contains(source+read("broker/internal/conformance/suite.go"), literal) {
+			if !strings.Contains(subtests, literal) {
 				return fmt.Errorf("has no subtest %s", literal)
 			}
 		}

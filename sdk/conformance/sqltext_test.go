@@ -29,7 +29,7 @@ var (
 		"cleanup", "check_dialect", "check_version", "check_insert", "check_update", "check_delete", "check_unique",
 		"check_engine", "check_exists", "check_durability", "other_schemas", "has_keys"}}
 	outboxSQL = sharedSQL{"client/sqloutbox/sql/", []string{"statements.sql", "relay.sql"}, []string{
-		"schema", "add", "register", "unregister", "lease", "release", "configure", "read", "delete", "hold", "fail",
+		"schema", "add", "register", "unregister", "lease", "release", "configure", "delete", "fail",
 		"park", "owner", "has_index", "create_index", "due", "unordered", "keys", "skip", "oldest", "top", "load",
 		"status", "check_dialect", "check_version", "check_insert", "check_update", "check_delete", "check_engine",
 		"check_exists", "check_durability", "other_schemas", "has_unrelayed", "limit_time"}}

@@ -42,23 +42,7 @@ WHERE outbox = $3 AND (owner IN ($4, '') OR failing <> 0 OR ABS(CAST(extract(epo
   set_config('enable_sort', 'off', true), set_config('jit', 'off', true), set_config('work_mem', '256MB', true),
   set_config('idle_in_transaction_session_timeout', '20s', true), set_config('row_security', 'off', true),
   set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true)`,
-  read: `SELECT * FROM (
-  SELECT id, created_at, failures, event_key, topic, order_key, headers, body FROM kvonce_outbox_events e
-  WHERE outbox = $1 AND retry_at > 0 AND retry_at <= CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) AND NOT EXISTS (
-    SELECT 1 FROM kvonce_outbox_events b
-    WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox AND e.id - b.id > 0
-    LIMIT 1 OFFSET 0)
-  ORDER BY retry_at, id LIMIT $2
-) AS due UNION ALL SELECT * FROM (
-  WITH own AS (SELECT CAST($3 AS text) AS name)
-  SELECT id, created_at, failures, event_key, topic, order_key, headers, body FROM kvonce_outbox_events
-  WHERE outbox = (SELECT name FROM own) AND retry_at <= 0 AND (order_key IS NULL OR order_key NOT IN (
-    SELECT order_key FROM kvonce_outbox_events
-    WHERE outbox = (SELECT name FROM own) AND retry_at > 0 AND order_key IS NOT NULL))
-  ORDER BY retry_at, id LIMIT 200
-) AS untried`,
   delete: `DELETE FROM kvonce_outbox_events WHERE id IN ({ids}) AND created_at IN ({times})`,
-  hold: `UPDATE kvonce_outbox_events SET retry_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + 5000 WHERE id IN ({ids}) AND created_at IN ({times})`,
   fail: `UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $1, last_error = $2
 WHERE id = $3 AND created_at = $4 AND set_config('synchronous_commit', 'off', true) = 'off'`,
   park: `UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = 0, outbox = $1, last_error = $2

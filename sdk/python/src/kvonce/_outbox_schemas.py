@@ -1,6 +1,7 @@
 """Warns of events that were added to another schema's tables, where no relay runs."""
 
 import logging
+import math
 import time
 from collections import deque
 from contextlib import suppress
@@ -12,6 +13,7 @@ from ._sql_session import Session
 _log = logging.getLogger("kvonce")
 
 _BUDGET_SECONDS = 0.25  # how long one status check may start queries in other schemas
+_PASS_SECONDS_PER_SCHEMA = 1.0  # limits the cost of the search if each of many schemas has a relay
 _MAX_NAMED = 10
 _UNRELAYED = (
     "outbox %r: other schemas have events that no relay publishes; run a relay for each schema, "
@@ -25,6 +27,7 @@ class OtherSchemas:
         self._dialect = dialect
         self._name = name
         self._pending: deque[str] = deque()  # what remains of the current pass
+        self._next_pass_at = -math.inf
 
     def warn_of_unrelayed(self, database: Database) -> None:
         """Continue the search. It ignores errors, because those tables are not the relay's own."""
@@ -33,8 +36,9 @@ class OtherSchemas:
                 database.call(self._search)
 
     async def _search(self, session: Session) -> None:
-        if not self._pending:
+        if not self._pending and time.monotonic() >= self._next_pass_at:
             self._pending.extend(await other_schemas(session, self._sql))
+            self._next_pass_at = time.monotonic() + len(self._pending) * _PASS_SECONDS_PER_SCHEMA
         found: list[str] = []
         deadline = time.monotonic() + _BUDGET_SECONDS
         while self._pending and len(found) < _MAX_NAMED and time.monotonic() < deadline:

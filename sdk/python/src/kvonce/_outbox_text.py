@@ -44,23 +44,7 @@ WHERE outbox = ? AND (owner IN (?, '') OR failing <> 0 OR ABS(CAST(extract(epoch
   set_config('enable_sort', 'off', true), set_config('jit', 'off', true), set_config('work_mem', '256MB', true),
   set_config('idle_in_transaction_session_timeout', '20s', true), set_config('row_security', 'off', true),
   set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true)""",
-        "read": """SELECT * FROM (
-  SELECT id, created_at, failures, event_key, topic, order_key, headers, body FROM kvonce_outbox_events e
-  WHERE outbox = ? AND retry_at > 0 AND retry_at <= CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) AND NOT EXISTS (
-    SELECT 1 FROM kvonce_outbox_events b
-    WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox AND e.id - b.id > 0
-    LIMIT 1 OFFSET 0)
-  ORDER BY retry_at, id LIMIT ?
-) AS due UNION ALL SELECT * FROM (
-  WITH own AS (SELECT CAST(? AS text) AS name)
-  SELECT id, created_at, failures, event_key, topic, order_key, headers, body FROM kvonce_outbox_events
-  WHERE outbox = (SELECT name FROM own) AND retry_at <= 0 AND (order_key IS NULL OR order_key NOT IN (
-    SELECT order_key FROM kvonce_outbox_events
-    WHERE outbox = (SELECT name FROM own) AND retry_at > 0 AND order_key IS NOT NULL))
-  ORDER BY retry_at, id LIMIT 200
-) AS untried""",
         "delete": """DELETE FROM kvonce_outbox_events WHERE id IN ({ids}) AND created_at IN ({times})""",
-        "hold": """UPDATE kvonce_outbox_events SET retry_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + 5000 WHERE id IN ({ids}) AND created_at IN ({times})""",
         "fail": """UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ?, last_error = ?
 WHERE id = ? AND created_at = ? AND set_config('synchronous_commit', 'off', true) = 'off'""",
         "park": """UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = 0, outbox = ?, last_error = ?
@@ -167,26 +151,7 @@ VALUES (?, ?, ?, ?, ?, ?, (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC
         "lease": """UPDATE kvonce_outbox_relays SET owner = ?, failing = ?, renewed_at = (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000)
 WHERE outbox = ? AND (owner IN (?, '') OR failing <> 0 OR ABS((TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) - renewed_at) > 5000)""",
         "release": """UPDATE kvonce_outbox_relays SET owner = '' WHERE outbox = ? AND owner = ?""",
-        "read": """(
-  SELECT id, created_at, failures, event_key, topic, order_key, headers, body
-  FROM kvonce_outbox_events e FORCE INDEX (queue)
-  WHERE outbox = ? AND retry_at > 0 AND retry_at <= (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) AND NOT EXISTS (
-    SELECT 1 FROM kvonce_outbox_events b FORCE INDEX (blocked)
-    WHERE b.blocked_key = e.order_key AND b.outbox = e.outbox AND b.id < e.id)
-  ORDER BY retry_at, id LIMIT ?
-) UNION ALL (
-  SELECT id, created_at, failures, event_key, topic, order_key, headers, body
-  FROM (
-    SELECT id AS next_id FROM kvonce_outbox_events e FORCE INDEX (queue)
-    WHERE outbox = ? AND retry_at <= 0 AND (
-      SELECT 1 FROM kvonce_outbox_events b FORCE INDEX (blocked)
-      WHERE b.blocked_key = e.order_key AND b.outbox = e.outbox LIMIT 1) IS NULL
-    ORDER BY retry_at, id LIMIT 200
-  ) AS untried STRAIGHT_JOIN kvonce_outbox_events FORCE INDEX (PRIMARY) ON id = next_id
-)""",
         "delete": """DELETE kvonce_outbox_events FROM kvonce_outbox_events FORCE INDEX (PRIMARY)
-WHERE id IN ({ids}) AND created_at IN ({times})""",
-        "hold": """UPDATE kvonce_outbox_events FORCE INDEX (PRIMARY) SET retry_at = (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + 5000
 WHERE id IN ({ids}) AND created_at IN ({times})""",
         "fail": """UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + ?, last_error = ?
 WHERE id = ? AND created_at = ?""",
@@ -297,23 +262,7 @@ VALUES (?, ?, ?, ?, ?, ?, CAST((julianday('now') - 2440587.5) * 86400000 AS INTE
         "lease": """UPDATE kvonce_outbox_relays SET owner = ?, failing = ?, renewed_at = CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)
 WHERE outbox = ? AND (owner IN (?, '') OR failing <> 0 OR ABS(CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) - renewed_at) > 5000)""",
         "release": """UPDATE kvonce_outbox_relays SET owner = '' WHERE outbox = ? AND owner = ?""",
-        "read": """SELECT * FROM (
-  SELECT id, created_at, failures, event_key, topic, order_key, headers, body FROM kvonce_outbox_events e
-  WHERE outbox = ? AND retry_at > 0 AND retry_at <= CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) AND NOT EXISTS (
-    SELECT 1 FROM kvonce_outbox_events b
-    WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox AND e.id - b.id > 0
-    LIMIT 1 OFFSET 0)
-  ORDER BY retry_at, id LIMIT ?
-) AS due UNION ALL SELECT * FROM (
-  WITH own AS (SELECT CAST(? AS text) AS name)
-  SELECT id, created_at, failures, event_key, topic, order_key, headers, body FROM kvonce_outbox_events
-  WHERE outbox = (SELECT name FROM own) AND retry_at <= 0 AND (order_key IS NULL OR order_key NOT IN (
-    SELECT order_key FROM kvonce_outbox_events
-    WHERE outbox = (SELECT name FROM own) AND retry_at > 0 AND order_key IS NOT NULL))
-  ORDER BY retry_at, id LIMIT 200
-) AS untried""",
         "delete": """DELETE FROM kvonce_outbox_events WHERE id IN ({ids}) AND created_at IN ({times})""",
-        "hold": """UPDATE kvonce_outbox_events SET retry_at = CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + 5000 WHERE id IN ({ids}) AND created_at IN ({times})""",
         "fail": """UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + ?, last_error = ?
 WHERE id = ? AND created_at = ?""",
         "park": """UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = 0, outbox = ?, last_error = ?

@@ -13,9 +13,12 @@ import javax.sql.DataSource;
 /** Warns of events that were added to another schema's tables, where no relay runs. */
 final class OtherSchemas {
     private static final long BUDGET_MILLIS = 250; // how long one status check may start queries
+    // This limits the cost of the search if each of many schemas has a relay.
+    private static final long PASS_MILLIS_PER_SCHEMA = 1000;
     private static final int MAX_NAMED = 10;
 
     private final Deque<String> pending = new ArrayDeque<>(); // what remains of the current pass
+    private long nextPassAt = Long.MIN_VALUE;
 
     /** Continues the search. It ignores errors, because those tables are not the relay's own. */
     void warnOfUnrelayed(SqlOutbox outbox, DataSource source) {
@@ -35,8 +38,9 @@ final class OtherSchemas {
     }
 
     private List<String> search(Jdbc jdbc, SqlOutbox outbox) throws SQLException {
-        if (pending.isEmpty()) {
+        if (pending.isEmpty() && Durations.now() >= nextPassAt) {
             pending.addAll(outbox.sql.otherSchemas(jdbc));
+            nextPassAt = Durations.now() + pending.size() * PASS_MILLIS_PER_SCHEMA;
         }
         List<String> found = new ArrayList<>();
         long deadline = Durations.now() + BUDGET_MILLIS;

@@ -53,17 +53,20 @@ final class Sender {
     /** Returns the chains that are not busy, and for which there is room. */
     synchronized List<Chain> choose(List<Chain> candidates) {
         List<Chain> chosen = new ArrayList<>();
-        Map<Topic, Integer> planned = new HashMap<>();
+        record Kind(Topic topic, boolean retry) { }
+
+        Map<Kind, Integer> planned = new HashMap<>();
         Set<Object> taken = new HashSet<>(); // A row can change between two pages, and so appear in both.
         int room = roomForRetries();
         for (Chain chain : candidates) {
             Topic topic = nextTopic(chain);
+            Kind kind = new Kind(topic, chain.isRetry());
             if (busy.containsKey(chain.key) || taken.contains(chain.key)
-                    || !topic.admits(planned.getOrDefault(topic, 0), running + chosen.size(), slots)) {
+                    || !topic.admits(kind.retry(), planned.getOrDefault(kind, 0), running + chosen.size(), slots)) {
                 continue;
             }
             if (chain.isRetry()) {
-                if (room == 0 || !topic.allowsRetry()) {
+                if (room == 0 || !topic.allowsRetry(chain.rows.get(0))) {
                     continue;
                 }
                 room--;
@@ -74,7 +77,7 @@ final class Sender {
             }
             chosen.add(chain);
             taken.add(chain.key);
-            planned.merge(topic, 1, Integer::sum);
+            planned.merge(kind, 1, Integer::sum);
         }
         return chosen;
     }
@@ -115,18 +118,18 @@ final class Sender {
     /** Starts the chain's next event, or ends the chain. It never skips an event. */
     private void startNext(Chain chain) {
         Topic topic = nextTopic(chain);
-        if (!isActive() || !topic.admits(0, running, slots)) {
+        if (!isActive() || !topic.admits(chain.isRetry(), 0, running, slots)) {
             end(chain);
             return;
         }
         running++;
-        topic.running++;
+        topic.addRunning(chain.isRetry(), 1);
         publisher.start(chain.rows.get(chain.next), failure -> finish(chain, topic, failure));
     }
 
     private synchronized void finish(Chain chain, Topic topic, Row.@Nullable Failure failure) {
         running--;
-        topic.finish(failure);
+        topic.finish(chain.isRetry(), failure);
         failingSince = Topic.failingSince(failingSince, failure);
         Row row = chain.rows.get(chain.next++);
         if (failure == null) {

@@ -10,8 +10,9 @@ final class Topic {
     private static final long PROBE_MILLIS = 5000;
     private static final long FORGET_MILLIS = 3_600_000; // long, because failing relays take turns at the lease
 
-    int running;
     long retriedAt = Long.MIN_VALUE;
+    private int runningFirstAttempts;
+    private int runningRetries;
     private long confirmedAt = Long.MIN_VALUE;
     private long failingSince = NOT_FAILING; // the first failure after the last confirmed or parked event
 
@@ -21,21 +22,33 @@ final class Topic {
     }
 
     /**
-     * Keeps half of the slots from topics that may never confirm. The planned events are those of
-     * this topic that are about to start, and the used slots include all planned events.
+     * Keeps half of the slots from topics that may never confirm. Retries and first attempts can each
+     * try one event regardless, so that neither waits for the other. The planned events are this
+     * topic's of that kind that are about to start, and the used slots include all planned events.
      */
-    boolean admits(int planned, int usedSlots, int slots) {
-        return isHealthy() || running + planned == 0 || 2 * usedSlots < slots;
+    boolean admits(boolean retry, int planned, int usedSlots, int slots) {
+        return isHealthy() || (retry ? runningRetries : runningFirstAttempts) + planned == 0 || 2 * usedSlots < slots;
     }
 
-    /** Paces the retries during an outage, because each failure rewrites its row. */
-    boolean allowsRetry() {
+    /**
+     * Paces the retries during an outage, because each failure rewrites its row. A first retry is
+     * exempt, or it would wait behind all of the topic's events that always fail.
+     */
+    boolean allowsRetry(Row row) {
         long now = Durations.now();
-        return failingSince > now - PROBE_AFTER_MILLIS || retriedAt <= now - PROBE_MILLIS;
+        return row.failures <= 1 || failingSince > now - PROBE_AFTER_MILLIS || retriedAt <= now - PROBE_MILLIS;
     }
 
-    void finish(Row.@Nullable Failure failure) {
-        running--;
+    void addRunning(boolean retry, int count) {
+        if (retry) {
+            runningRetries += count;
+        } else {
+            runningFirstAttempts += count;
+        }
+    }
+
+    void finish(boolean retry, Row.@Nullable Failure failure) {
+        addRunning(retry, -1);
         if (failure == null) {
             confirmedAt = Durations.now();
         }
@@ -45,7 +58,7 @@ final class Topic {
     boolean isUnused() {
         boolean failing = failingSince != NOT_FAILING
                 && Math.max(failingSince, retriedAt) > Durations.now() - FORGET_MILLIS;
-        return running == 0 && !isHealthy() && !failing;
+        return runningFirstAttempts + runningRetries == 0 && !isHealthy() && !failing;
     }
 
     private boolean isHealthy() {

@@ -54,11 +54,11 @@ func (r *relay) readChains(ctx context.Context, q querier, walks []*walk) (chain
 }
 
 func (r *relay) readPage(ctx context.Context, q querier, w *walk) (page []*row, _ error) {
-	statement, start := r.statements[w.kind], time.Now()
+	statement, args, start := r.statements[w.kind], w.arguments(r.name), time.Now()
 	if w.kind == oldest {
-		statement = withRows(statement, append(r.sender.busyRows(), &row{})) // The list must not be empty.
+		statement, args = r.withIDs(statement, args, append(r.sender.busyRows(), &row{})) // An empty list is invalid.
 	}
-	err := query(ctx, q, statement, w.arguments(r.name), func(rows *sql.Rows) error {
+	err := query(ctx, q, statement, args, func(rows *sql.Rows) error {
 		e := new(row)
 		page = append(page, e)
 		return rows.Scan(&e.id, &e.createdAt, &e.failures, &e.retryAt, &e.topic, &e.orderKey, &e.blocked)
@@ -113,7 +113,8 @@ func (o *Outbox) load(ctx context.Context, q querier, chains []*chain) ([]*chain
 	var id, ageMs int64
 	var key string
 	var headers, body []byte
-	err := query(ctx, q, withRows(o.statements["load"], chosen), nil, func(rows *sql.Rows) error {
+	statement, args := o.withIDs(o.statements["load"], nil, chosen)
+	err := query(ctx, q, statement, args, func(rows *sql.Rows) error {
 		if err := rows.Scan(&id, &ageMs, &key, &headers, &body); err != nil {
 			return err
 		}
@@ -150,6 +151,17 @@ func query(ctx context.Context, q querier, statement string, args []any, scan fu
 		}
 	}
 	return rows.Err()
+}
+
+// withIDs is like withRows for a query. On PostgreSQL it binds the list, because pgx prepares and
+// caches every distinct query.
+func (o *Outbox) withIDs(statement string, args []any, rows []*row) (string, []any) {
+	if o.dialect != Postgres {
+		return withRows(statement, rows), args
+	}
+	args = append(args, "{"+withRows("{ids}", rows)+"}")
+	array := "(CAST($" + strconv.Itoa(len(args)) + " AS bigint[]))"
+	return strings.NewReplacer("NOT IN ({ids})", "<> ALL "+array, "IN ({ids})", "= ANY "+array).Replace(statement), args
 }
 
 // withRows fills in a statement's lists {ids} and {times}.

@@ -367,6 +367,25 @@ func TestOutboxRetriesAnEventThatItsNameIsTooLongToPark(t *testing.T) {
 	})
 }
 
+// pgx caches up to 512 statements on each connection, which the application may share with the relay.
+func TestOutboxRelayDoesNotFillTheStatementCache(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		db := b.connect(b.address)
+		db.SetMaxOpenConns(1)
+		outbox := b.openOutboxOn(db, "events")
+		var d destination
+		b.relay(outbox, d.publish)
+		for _, key := range numbered("event-%d", 10) {
+			b.add(outbox, key)
+			b.awaitStatus(outbox, 0, 0)
+		}
+		var loads int
+		require.NoError(t, db.QueryRow("SELECT COUNT(*) FROM pg_prepared_statements WHERE statement LIKE $1",
+			"%event_key, headers, body FROM%").Scan(&loads))
+		require.Equal(t, 1, loads)
+	})
+}
+
 func TestOutboxDropsEmptyTraceHeaders(t *testing.T) {
 	onEach(t, onlySQLite, func(t *testing.T, b *bank) {
 		outbox, tx, e := b.openOutbox(), b.begin(), event("a")

@@ -67,7 +67,10 @@ func testJavaSQL(t *testing.T, in installation) {
 					"innodb-flush-log-at-trx-commit=2", "innodb-flush-method=nosync", "loose-debug-no-sync",
 					"innodb-log-file-size=8M", "innodb-file-per-table=0")
 			})
-			address := freeport.Address(port) + "/shared?user=root&createDatabaseIfNotExist=true"
+			// Only one connection creates the database, because on MySQL that waits for open transactions.
+			address, connect := freeport.Address(port)+"/shared?user=root", in.java("io.kvonce.Deliver", "[]")
+			project{t: t, env: []string{"KVONCE_TEST_JDBC_URL=jdbc:mariadb://" + address + "&createDatabaseIfNotExist=true"}}.
+				run(connect[0], connect[1:]...)
 			drivers := map[string]string{"MariaDB driver": "jdbc:mariadb://", "MySQL driver": "jdbc:mysql://"}
 			runConcurrently(t, drivers, func(t *testing.T, scheme string) {
 				junit(t, scheme+address, "-c", "io.kvonce.MySqlCases", "-c", "io.kvonce.TenantCases")

@@ -17,7 +17,7 @@ var (
 	noAmbientTransaction = no("The client cannot see your database transactions. " +
 		"Use the [SQL inbox](../sql/inbox.md) for work that must commit with one.")
 	onlyFastAPI          = notApplicable("This concerns only FastAPI's `yield` dependencies.")
-	onlyMariaDB          = untested("The tests of the MySQL dialect run on MariaDB.")
+	mysqlAtNight         = nightly("The tests run on MySQL 8.4 every night, and on MariaDB for every commit.")
 	onlyPostgres         = no("The TypeScript SDK has only PostgreSQL's statements.")
 	springCountsInMemory = no("The starter counts failures in memory.")
 
@@ -116,7 +116,7 @@ var sqlInbox = section{
 			pytest("test_duplicates_get_the_stored_result"), onlyPostgres,
 			passes(sharedSuite, "TestSQLInbox/java/mysql", "TestSQLInbox/java/sqlite"), springUsesJava),
 		row("The inbox works on MySQL.",
-			times(2, onlyMariaDB), onlyPostgres, times(2, onlyMariaDB)),
+			times(2, mysqlAtNight), onlyPostgres, mysqlAtNight, springUsesJava),
 		row("The inbox shares a transaction with an ORM, such as GORM, SQLAlchemy or JPA.",
 			passes("examples/drivers", "TestRowKeyAndEventCommitTogether"),
 			pytest("test_a_session_keeps_each_key_with_its_rows"),

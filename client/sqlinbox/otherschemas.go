@@ -14,11 +14,11 @@ func (x *Inbox) checkKeysAreHere(ctx context.Context) error {
 	if x.schemaName == "" {
 		return nil
 	}
-	if found, err := x.hasKeys(ctx, x.names().QuotedSchema()); found || err != nil {
+	schemas, err := x.db.OtherSchemas(ctx, x.statements)
+	if len(schemas) == 0 || err != nil { // A search for keys can read a whole table.
 		return err
 	}
-	schemas, err := x.db.OtherSchemas(ctx, x.statements)
-	if err != nil {
+	if found, err := x.hasKeys(ctx, x.names().QuotedSchema()); found || err != nil {
 		return err
 	}
 	for _, schema := range schemas {

@@ -82,6 +82,20 @@ func TestInboxWithSchemaDoesNotForgetKeys(t *testing.T) {
 		deleted, err := b.openOn(b.withoutSchema(), prefix, schema).Cleanup(t.Context())
 		require.NoError(t, err)
 		require.EqualValues(t, 2, deleted)
+
+		b.exec("UPDATE " + odd + "." + messages + " SET expires_at = 0")
+		b.open(prefix, schema)
+		b.exec("UPDATE " + odd + "." + messages + " SET state = 'pending'") // Such a key never expires.
+		b.requireOpenFails(b.Dialect, "has keys in schema "+odd, prefix, schema)
+	})
+}
+
+func TestInboxInTheOnlySchemaDoesNotSearchForKeys(t *testing.T) {
+	onEach(t, []sqlinbox.Dialect{sqlinbox.Postgres}, func(t *testing.T, b *bank) {
+		prefix := sqlinbox.WithTablePrefix(b.Name)
+		require.NoError(t, sqlinbox.CreateSchema(t.Context(), b.db, b.Dialect, prefix))
+		b.exec("ALTER TABLE " + b.Name + "_messages ALTER consumer TYPE text") // A search would fail.
+		b.open(prefix, sqlinbox.WithSchema(b.Name))
 	})
 }
 

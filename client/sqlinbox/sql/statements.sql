@@ -128,9 +128,12 @@ SELECT CONCAT('`', REPLACE(table_schema, '`', '``'), '`') FROM information_schem
 WHERE table_name = 'kvonce_inbox_messages' AND (table_schema = DATABASE()) IS NOT TRUE ORDER BY table_schema
 
 -- {schema} is a quoted name, and {hex_name} is the consumer in hexadecimal. With a parameter, some
--- drivers would look for placeholders in the schema's name.
+-- drivers would look for placeholders in the schema's name. Rows that cleanup would delete do not count.
 -- name: has_keys postgres
 SELECT COUNT(*) FROM (
-  SELECT 1 FROM {schema}.kvonce_inbox_messages WHERE consumer = decode('{hex_name}', 'hex') LIMIT 1) AS found
+  SELECT 1 FROM {schema}.kvonce_inbox_messages
+  WHERE consumer = decode('{hex_name}', 'hex') AND (expires_at > {now} OR state = 'pending') LIMIT 1) AS found
 -- name: has_keys mysql
-SELECT COUNT(*) FROM (SELECT 1 FROM {schema}.kvonce_inbox_messages WHERE consumer = X'{hex_name}' LIMIT 1) AS found
+SELECT COUNT(*) FROM (
+  SELECT 1 FROM {schema}.kvonce_inbox_messages
+  WHERE consumer = X'{hex_name}' AND (expires_at > {now} OR state = 'pending') LIMIT 1) AS found

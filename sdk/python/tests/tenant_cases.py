@@ -111,6 +111,32 @@ def test_inbox_with_schema_does_not_forget_keys(server):
         assert inbox.once(connection, "a", lambda _: "second") == "first"
 
 
+def test_inbox_with_schema_ignores_expired_keys_and_keeps_no_locks(server):
+    tenant, shared = server.create("tenant", server.inbox()), server.create("shared", server.inbox())
+    with server.transaction(tenant) as connection:
+        server.inbox().once(connection, "a", lambda _: None)
+    server.execute(tenant, "UPDATE {}_messages SET expires_at = 0")
+    with server.transaction(shared) as connection:
+        server.inbox(shared).once(connection, "b", lambda _: None)
+        if server.dialect == "postgres":
+            server.execute(tenant, "LOCK TABLE {}_messages NOWAIT")
+        connection.rollback()
+    with closing(server.connect(shared)) as connection:
+        if server.dialect == "postgres":
+            connection.autocommit = True
+        else:
+            connection.autocommit(True)
+        server.inbox(shared).check(connection)
+
+
+def test_inbox_in_the_only_schema_does_not_search_for_keys():
+    server = Server("postgres")
+    schema = server.create("only", server.inbox())
+    server.execute(schema, "ALTER TABLE {}_messages ALTER consumer TYPE text")  # A search would fail.
+    with server.transaction(schema) as connection:
+        server.inbox(schema).check(connection)
+
+
 @pytest.mark.parametrize("kind", [kvonce.SqlInbox, kvonce.SqlOutbox])
 def test_invalid_schema_is_rejected(kind):
     for dialect, schema in [("sqlite", "main"), ("postgres", 'a"b'), ("mysql", ""), ("mysql", "x" * 64), ("mysql", 1)]:

@@ -10,10 +10,11 @@ import { RawFingerprint } from "./fingerprint.js";
 import { handlerError, markHandled, Nesting } from "./nesting.js";
 import { checkFinished, checkSerializer, decodeResult, serialize, type Serializer, type Stored } from "./result.js";
 import type { SqlBuilder, SqlBuilderTransaction, SqlClient } from "./sqlclient.js";
-import { explainNoTransaction, queryNumber, queryRow, sqlState, toClient, toTransaction } from "./sqlclient.js";
+import { explainNoTransaction, hasTransaction, queryNumber, queryRow, sqlState } from "./sqlclient.js";
+import { toClient, toTransaction } from "./sqlclient.js";
 import { Durability } from "./sqldurability.js";
 import { exclusively } from "./sqloverlap.js";
-import { applyNames, checkSchema, inSchema, otherSchemas, qualify } from "./sqlschemas.js";
+import { applyNames, checkSchema, inSchema, otherSchemas, qualify, queryNumberAndUnlock } from "./sqlschemas.js";
 import { checkPrefix, checkTable, checkVersion, createTables, misconfigured, warnIfSlow } from "./sqltables.js";
 import { STATEMENTS } from "./sqltext.js";
 import type { Integer } from "./txn.js";
@@ -115,10 +116,12 @@ export class SqlInbox {
 
   /** Rejects a schema that would make the consumer forget its keys. */
   async #checkKeysAreIn(db: SqlClient, own: string): Promise<void> {
-    const hasKeys = (schema: string) => queryNumber(db, inSchema(this.#sql("has_keys"), schema, this.#consumer));
-    if (await hasKeys(own)) return;
-    for (const schema of await otherSchemas(db, (name) => this.#sql(name))) {
-      if (!(await hasKeys(schema))) continue;
+    const hasKeys = (schema: string) => inSchema(this.#sql("has_keys"), schema, this.#consumer);
+    const schemas = await otherSchemas(db, (name) => this.#sql(name));
+    if (schemas.length === 0 || (await queryNumber(db, hasKeys(own)))) return; // This can read a whole table.
+    const query = (await hasTransaction(db)) ? queryNumberAndUnlock : queryNumber;
+    for (const schema of schemas) {
+      if (!(await query(db, hasKeys(schema)))) continue;
       throw misconfigured(
         `the consumer has keys in schema ${schema} and none in ${own}, so its messages would be applied again; ` +
           "remove the option schema to keep an inbox per tenant, copy the inbox's rows, " +

@@ -83,6 +83,17 @@ export function connectionOf(client: SqlClient): SqlClient {
   return client instanceof DrizzleClient ? client.connection : client;
 }
 
+export async function hasTransaction(db: SqlClient): Promise<boolean> {
+  if ("totalCount" in connectionOf(db)) return false; // A pool would close a connection after the error.
+  try {
+    await db.query("SAVEPOINT kvonce_probe; RELEASE kvonce_probe");
+    return true;
+  } catch (error) {
+    if (sqlState(error) === "25P01") return false;
+    throw error;
+  }
+}
+
 export function explainNoTransaction(error: unknown): never {
   throw sqlState(error) === "25P01" ? invalid("the client is not in a transaction; begin one first") : error;
 }

@@ -3,7 +3,7 @@
 import { Buffer } from "node:buffer";
 
 import { invalid } from "./errors.js";
-import type { SqlClient } from "./sqlclient.js";
+import { queryNumber, type SqlClient } from "./sqlclient.js";
 
 const TABLE = /(?<!= '|\.)(\bkvonce_(in|out)box_[a-z]+\b|\{table\})/g;
 
@@ -34,4 +34,14 @@ export function inSchema(statement: string, quotedSchema: string, name: string |
 /** Returns the quoted names of the other schemas that have the tables. */
 export async function otherSchemas(db: SqlClient, sql: (name: "other_schemas") => string): Promise<string[]> {
   return (await db.query(sql("other_schemas"))).rows.flatMap((row) => Object.values(row) as string[]);
+}
+
+/**
+ * Keeps no locks in the open transaction, because those of all tenants could fill PostgreSQL's lock
+ * table. It sends one query, so that the rollback cannot undo another query on the same client.
+ */
+export async function queryNumberAndUnlock(db: SqlClient, statement: string): Promise<number> {
+  const results = await db.query(`SAVEPOINT kvonce_keys; ${statement}; ROLLBACK TO kvonce_keys; RELEASE kvonce_keys`);
+  const row = [results].flat()[1]?.rows[0]; // A wrapper of node-postgres may lose the rows of several statements.
+  return row ? Number(Object.values(row)[0]) : queryNumber(db, statement);
 }

@@ -73,5 +73,6 @@ WHERE relname = 'kvonce_inbox_messages' AND c.oid <> to_regclass('kvonce_inbox_m
   AND relpersistence <> 't' AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
 ORDER BY nspname`,
   has_keys: `SELECT COUNT(*) FROM (
-  SELECT 1 FROM {schema}.kvonce_inbox_messages WHERE consumer = decode('{hex_name}', 'hex') LIMIT 1) AS found`,
+  SELECT 1 FROM {schema}.kvonce_inbox_messages
+  WHERE consumer = decode('{hex_name}', 'hex') AND (expires_at > CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) OR state = 'pending') LIMIT 1) AS found`,
 };

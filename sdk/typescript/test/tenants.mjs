@@ -94,6 +94,25 @@ test("an inbox with a schema does not forget keys", async () => {
   assert.equal(await once(shared, "second"), "first");
 });
 
+test("an inbox with a schema ignores expired keys, and keeps no locks", async () => {
+  const inbox = (schema) => new SqlInbox("postgres", "debits", { tablePrefix: "moved", schema });
+  const [tenant, shared] = [await createSchema("m_tenant", inbox()), await createSchema("m_shared", inbox())];
+  await transaction(tenant, (client) => inbox().once(client, "a", () => "first"));
+  await tenant.query("UPDATE moved_messages SET expires_at = 0");
+  await inbox("m_shared").check(shared);
+  await transaction(shared, async (client) => {
+    await inbox("m_shared").once(client, "b", () => "second");
+    await transaction(tenant, (other) => other.query("LOCK TABLE moved_messages NOWAIT"));
+  });
+});
+
+test("an inbox in the only schema does not search for keys", async () => {
+  const inbox = new SqlInbox("postgres", "debits", { tablePrefix: "single", schema: "single" });
+  const pool = await createSchema("single", inbox);
+  await pool.query("ALTER TABLE single_messages ALTER consumer TYPE text"); // A search would fail.
+  await inbox.check(pool);
+});
+
 test("an invalid schema is rejected", () => {
   for (const schema of ['a"b', "", "x".repeat(64), 1]) {
     assert.throws(() => new SqlInbox("postgres", "name", { schema }), invalid("schema must"));

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import Any, Protocol, TypeVar
 
-from ._errors import HandlerError, KvonceError, OutcomeUnknownError, UnavailableError, invalid
+from ._errors import HandlerError, InvalidArgumentError, KvonceError, OutcomeUnknownError, UnavailableError, invalid
 from ._sql_alchemy import SqlAlchemyCursor, flush, has_begun, has_unflushed_objects, nested_transaction
 from ._sql_watcher import calls
 
@@ -68,9 +68,12 @@ class Session:
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251
 
+    def with_placeholders(self, statement: str) -> str:
+        return statement.replace("?", self._placeholder)
+
     async def execute(self, statement: str, *values: object) -> int:
         if values:
-            await self.resolve(self._cursor.execute(statement.replace("?", self._placeholder), values))
+            await self.resolve(self._cursor.execute(self.with_placeholders(statement), values))
         else:
             await self.resolve(self._cursor.execute(statement))
         return int(self._cursor.rowcount)
@@ -124,6 +127,13 @@ class Session:
         else:
             await self._open_savepoint(name)
             await self.execute(f"RELEASE SAVEPOINT {name}")
+
+    async def has_transaction(self) -> bool:
+        try:
+            await self.require_transaction()
+        except InvalidArgumentError:
+            return False
+        return True
 
     def sqlalchemy_owner(self) -> Any:
         """Return the caller's Session or Connection, or None for another kind of connection."""

@@ -148,15 +148,29 @@ class SqlTables(ABC):
 
     async def _check_keys_are_here(self, session: Session, consumer: bytes) -> None:
         """Reject a schema that would make an inbox's consumer forget its keys."""
-        if not self._quoted_schema or await self._has_keys(session, self._quoted_schema, consumer):
+        schemas = await other_schemas(session, self._sql) if self._quoted_schema else []
+        if not schemas or await self._has_keys(session, self._quoted_schema, consumer):  # It can read a whole table.
             return
-        for schema in await other_schemas(session, self._sql):
-            if await self._has_keys(session, schema, consumer):
-                raise misconfigured(
-                    f"the consumer has keys in schema {schema} and none in {self._quoted_schema}, so its messages "
-                    "would be applied again; remove the option schema to keep an inbox per tenant, "
-                    "copy the inbox's rows, or give a new consumer its own name"
-                )
+        if schema := await self._find_keys(session, schemas, consumer):
+            raise misconfigured(
+                f"the consumer has keys in schema {schema} and none in {self._quoted_schema}, so its messages "
+                "would be applied again; remove the option schema to keep an inbox per tenant, "
+                "copy the inbox's rows, or give a new consumer its own name"
+            )
+
+    async def _find_keys(self, session: Session, schemas: list[str], consumer: bytes) -> str | None:
+        """Release each table's locks, because those of all tenants could fill PostgreSQL's lock table."""
+        keeps_locks = self._dialect == "postgres" and await session.has_transaction()
+        for schema in schemas:
+            if keeps_locks:
+                await session.execute("SAVEPOINT kvonce_keys")
+            found = await self._has_keys(session, schema, consumer)
+            if keeps_locks:
+                await session.execute("ROLLBACK TO SAVEPOINT kvonce_keys")
+                await session.execute("RELEASE SAVEPOINT kvonce_keys")
+            if found:
+                return schema
+        return None
 
     async def _has_keys(self, session: Session, schema: str, consumer: bytes) -> bool:
         try:

@@ -75,7 +75,8 @@ WHERE relname = 'kvonce_inbox_messages' AND c.oid <> to_regclass('kvonce_inbox_m
   AND relpersistence <> 't' AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
 ORDER BY nspname""",
         "has_keys": """SELECT COUNT(*) FROM (
-  SELECT 1 FROM {schema}.kvonce_inbox_messages WHERE consumer = decode('{hex_name}', 'hex') LIMIT 1) AS found""",
+  SELECT 1 FROM {schema}.kvonce_inbox_messages
+  WHERE consumer = decode('{hex_name}', 'hex') AND (expires_at > CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) OR state = 'pending') LIMIT 1) AS found""",
     },
     "mysql": {
         "schema": """-- The kvonce SQL inbox for MySQL and MariaDB, schema version 1. Times are Unix times in milliseconds.
@@ -150,7 +151,9 @@ WHERE table_schema = DATABASE() AND table_name = '{table}' AND engine = 'InnoDB'
   IF(@@log_bin AND @@sync_binlog <> 1, 'sync_binlog = 1', NULL))""",
         "other_schemas": """SELECT CONCAT('`', REPLACE(table_schema, '`', '``'), '`') FROM information_schema.tables
 WHERE table_name = 'kvonce_inbox_messages' AND (table_schema = DATABASE()) IS NOT TRUE ORDER BY table_schema""",
-        "has_keys": """SELECT COUNT(*) FROM (SELECT 1 FROM {schema}.kvonce_inbox_messages WHERE consumer = X'{hex_name}' LIMIT 1) AS found""",
+        "has_keys": """SELECT COUNT(*) FROM (
+  SELECT 1 FROM {schema}.kvonce_inbox_messages
+  WHERE consumer = X'{hex_name}' AND (expires_at > (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) OR state = 'pending') LIMIT 1) AS found""",
     },
     "sqlite": {
         "schema": """-- The kvonce SQL inbox for SQLite, schema version 1. Times are Unix times in milliseconds.

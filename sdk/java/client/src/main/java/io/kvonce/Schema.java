@@ -101,16 +101,28 @@ final class Schema {
 
     /** Rejects a schema that would make the consumer forget its keys. */
     private void checkKeysAreHere(Jdbc jdbc, byte[] name) throws SQLException {
-        if (hasKeys(jdbc, sql.quotedSchema(), name)) {
+        List<String> schemas = sql.otherSchemas(jdbc);
+        if (schemas.isEmpty() || hasKeys(jdbc, sql.quotedSchema(), name)) { // This can read a whole table.
             return;
         }
-        for (String schema : sql.otherSchemas(jdbc)) {
-            if (hasKeys(jdbc, schema, name)) {
+        for (String schema : schemas) {
+            if (hasKeysAndUnlock(jdbc, schema, name)) {
                 throw KvonceException.misconfigured("the consumer has keys in schema " + schema + " and none in "
                         + sql.quotedSchema() + ", so its messages would be applied again; remove the schema option "
                         + "to keep an inbox per tenant, copy the inbox's rows, or give a new consumer its own name");
             }
         }
+    }
+
+    /** The locks on all tenants' tables could fill PostgreSQL's lock table. */
+    private boolean hasKeysAndUnlock(Jdbc jdbc, String schema, byte[] name) throws SQLException {
+        if (sql.dialect != Dialect.POSTGRES) {
+            return hasKeys(jdbc, schema, name);
+        }
+        jdbc.execute("SAVEPOINT kvonce_keys");
+        boolean found = hasKeys(jdbc, schema, name);
+        jdbc.execute("ROLLBACK TO SAVEPOINT kvonce_keys; RELEASE SAVEPOINT kvonce_keys");
+        return found;
     }
 
     private boolean hasKeys(Jdbc jdbc, String schema, byte[] name) throws SQLException {

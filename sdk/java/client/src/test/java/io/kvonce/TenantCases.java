@@ -87,6 +87,21 @@ class TenantCases extends Database {
     }
 
     @Test
+    void inboxWithSchemaIgnoresExpiredKeysAndKeepsNoLocks() throws SQLException {
+        SqlInbox own = SqlInbox.of(dialect, "debits").withTablePrefix(prefix);
+        SqlInbox shared = own.withSchema(createSchema("shared"));
+        own.createSchema(source);
+        shared.createSchema(source);
+        own.once(tx, Message.of("a"), connection -> { });
+        tx.commit();
+        commit("UPDATE $_messages SET expires_at = 0");
+        assertEquals(Receipt.Status.APPLIED, shared.once(tx, Message.of("b"), connection -> { }).status());
+        if (dialect == Dialect.POSTGRES) {
+            commit("DO 'BEGIN LOCK TABLE $_messages NOWAIT; END'");
+        }
+    }
+
+    @Test
     void invalidSchemaIsRejected() {
         for (String schema : List.of("a\"b", "a`b", "", "x".repeat(64))) {
             failsWith("INVALID_ARGUMENT", () -> outbox().withSchema(schema));

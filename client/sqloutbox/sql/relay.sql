@@ -1,5 +1,6 @@
 -- The statements of a relay, in the format of statements.sql. {ids} and {times} are events' id and
--- created_at, separated by commas.
+-- created_at, separated by commas. SQLite's columns accept any type, so the casts to bigint keep one
+-- malformed row from failing a whole page.
 
 -- Naming the column stops a relay while the primary key is missing, as during pg_restore.
 -- name: register postgres sqlite
@@ -51,7 +52,8 @@ CREATE INDEX kvonce_outbox_events_lap ON kvonce_outbox_events (outbox, order_key
 -- failing event blocks the row. As a condition, it would let a page read any number of rows. The
 -- arithmetic and the concatenation keep the planner on the intended indexes.
 -- name: due postgres sqlite
-SELECT id, created_at, failures, retry_at, topic, order_key, (
+SELECT id, CAST(created_at AS bigint), CAST(failures AS bigint), CAST(retry_at AS bigint),
+  topic, order_key, (
   SELECT 1 FROM kvonce_outbox_events b
   WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox AND e.id - b.id > 0
   LIMIT 1) AS blocked
@@ -76,7 +78,8 @@ FROM kvonce_outbox_events FORCE INDEX (lap)
 WHERE outbox = ? AND retry_at = 0 AND order_key IS NULL AND id > ? AND id <= ?
 ORDER BY id LIMIT 200
 -- name: unordered sqlite
-SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked
+SELECT id, CAST(created_at AS bigint), CAST(failures AS bigint), CAST(retry_at AS bigint),
+  topic, order_key, NULL AS blocked
 FROM kvonce_outbox_events INDEXED BY kvonce_outbox_events_lap
 WHERE outbox = ? AND retry_at = 0 AND order_key IS NULL AND id > ? AND id <= ?
 ORDER BY id LIMIT 200
@@ -96,7 +99,8 @@ FROM kvonce_outbox_events e FORCE INDEX (lap)
 WHERE outbox = ? AND retry_at = 0 AND order_key >= ? AND id + 0 <= ?
 ORDER BY order_key, id LIMIT 200
 -- name: keys sqlite
-SELECT id, created_at, failures, retry_at, topic, order_key, (
+SELECT id, CAST(created_at AS bigint), CAST(failures AS bigint), CAST(retry_at AS bigint),
+  topic, order_key, (
   SELECT 1 FROM kvonce_outbox_events b
   WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox LIMIT 1) AS blocked
 FROM kvonce_outbox_events e INDEXED BY kvonce_outbox_events_lap
@@ -134,7 +138,8 @@ FROM (SELECT DISTINCT outbox, order_key FROM (
 -- passes every event that is blocked or busy, so work_mem lets NOT IN use a hash table.
 -- name: oldest postgres sqlite
 WITH own AS (SELECT CAST(? AS text) AS name)
-SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked FROM kvonce_outbox_events
+SELECT id, CAST(created_at AS bigint), CAST(failures AS bigint), CAST(retry_at AS bigint),
+  topic, order_key, NULL AS blocked FROM kvonce_outbox_events
 WHERE outbox = (SELECT name FROM own) AND retry_at <= 0 AND id NOT IN ({ids}) AND (order_key IS NULL OR order_key NOT IN (
   SELECT order_key FROM kvonce_outbox_events
   WHERE outbox = (SELECT name FROM own) AND retry_at > 0 AND order_key IS NOT NULL
@@ -158,7 +163,8 @@ SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked FRO
 SELECT COALESCE(MAX(id), 0) AS last_id, {now} AS now_ms FROM kvonce_outbox_events
 
 -- name: load postgres sqlite
-SELECT id, {now} - created_at AS age_ms, event_key, headers, body FROM kvonce_outbox_events WHERE id IN ({ids})
+SELECT id, {now} - CAST(created_at AS bigint) AS age_ms, event_key, headers, body
+FROM kvonce_outbox_events WHERE id IN ({ids})
 -- name: load mysql
 SELECT id, {now} - created_at AS age_ms, event_key, headers, body FROM kvonce_outbox_events FORCE INDEX (PRIMARY)
 WHERE id IN ({ids})
@@ -166,7 +172,7 @@ WHERE id IN ({ids})
 -- After a restore, an ID can belong to another event, so these statements also compare the time. On
 -- MySQL, a table scan would wait for every transaction that is adding an event.
 -- name: delete postgres sqlite
-DELETE FROM kvonce_outbox_events WHERE id IN ({ids}) AND created_at IN ({times})
+DELETE FROM kvonce_outbox_events WHERE id IN ({ids}) AND CAST(created_at AS bigint) IN ({times})
 -- An alias would fail on a connection without a current database.
 -- name: delete mysql
 DELETE kvonce_outbox_events FROM kvonce_outbox_events FORCE INDEX (PRIMARY)
@@ -175,9 +181,15 @@ WHERE id IN ({ids}) AND created_at IN ({times})
 -- name: fail postgres
 UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = {now} + ?, last_error = ?
 WHERE id = ? AND created_at = ? AND set_config('synchronous_commit', 'off', true) = 'off'
--- name: fail mysql sqlite
+-- name: fail mysql
 UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = {now} + ?, last_error = ?
 WHERE id = ? AND created_at = ?
--- name: park
+-- name: fail sqlite
+UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = {now} + ?, last_error = ?
+WHERE id = ? AND CAST(created_at AS bigint) = ?
+-- name: park postgres mysql
 UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = 0, outbox = ?, last_error = ?
 WHERE id = ? AND created_at = ?
+-- name: park sqlite
+UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = 0, outbox = ?, last_error = ?
+WHERE id = ? AND CAST(created_at AS bigint) = ?

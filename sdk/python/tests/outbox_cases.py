@@ -252,6 +252,41 @@ def test_a_listeners_event_shares_the_fate_of_its_transaction(db):
 
 
 @only("postgres")
+def test_a_listeners_event_is_undone_by_a_savepoint_in_plain_sql(db):
+    def listener(*_):
+        for key in ("kept", "undone"):
+            session.execute(sqlalchemy.text("savepoint own"))
+            db.outbox.add(session, key=key, topic="t", order_key="order")
+        session.execute(sqlalchemy.text("rollback to own"))
+
+    order = create_orders(db)
+    with orm.Session(engine) as session, session.begin():
+        sqlalchemy.event.listen(session, "before_flush", listener, once=True)
+        session.add(order(id=2, state="new"))
+    assert stored_keys(db) == ["kept"]
+
+
+@only("sqlite")
+@pytest.mark.parametrize(
+    ("column", "value", "bodies"),
+    [
+        ("body", "42", [b"42"]),
+        ("body", "CAST(x'ff' AS TEXT)", [b"\xff"]),
+        ("topic", "CAST(x'ff' AS TEXT)", [b""]),
+        ("headers", "CAST(x'ff' AS TEXT)", []),
+    ],
+)
+def test_a_value_of_the_wrong_type_affects_only_its_event(db, column, value, bodies):
+    sent = []
+    db.add("a", "b", "c")
+    db.execute(f"UPDATE {{}}_events SET {column} = {value} WHERE event_key = 'b'")
+    with db.relay(sent.append):
+        eventually(lambda: db.status().events == 1 - len(bodies))
+    assert {event.key for event in sent} >= {"a", "c"}
+    assert [event.body for event in sent if event.key == "b"] == bodies
+
+
+@only("postgres")
 def test_a_flush_that_writes_nothing_keeps_its_events(db):
     order = create_orders(db)
     with orm.Session(engine) as session:

@@ -42,7 +42,7 @@ WHERE outbox = $3 AND (owner IN ($4, '') OR failing <> 0 OR ABS(CAST(extract(epo
   set_config('enable_sort', 'off', true), set_config('jit', 'off', true), set_config('work_mem', '256MB', true),
   set_config('idle_in_transaction_session_timeout', '20s', true), set_config('row_security', 'off', true),
   set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true)`,
-  delete: `DELETE FROM kvonce_outbox_events WHERE id IN ({ids}) AND created_at IN ({times})`,
+  delete: `DELETE FROM kvonce_outbox_events WHERE id IN ({ids}) AND CAST(created_at AS bigint) IN ({times})`,
   fail: `UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $1, last_error = $2
 WHERE id = $3 AND created_at = $4 AND set_config('synchronous_commit', 'off', true) = 'off'`,
   park: `UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = 0, outbox = $1, last_error = $2
@@ -51,7 +51,8 @@ WHERE id = $3 AND created_at = $4`,
   has_index: `SELECT COUNT(*) FROM pg_index JOIN pg_class c ON c.oid = indexrelid
 WHERE indrelid = to_regclass('kvonce_outbox_events') AND relname = 'kvonce_outbox_events_lap' AND indisvalid`,
   create_index: `CREATE INDEX CONCURRENTLY kvonce_outbox_events_lap ON kvonce_outbox_events (outbox, order_key, id) WHERE retry_at = 0`,
-  due: `SELECT id, created_at, failures, retry_at, topic, order_key, (
+  due: `SELECT id, CAST(created_at AS bigint), CAST(failures AS bigint), CAST(retry_at AS bigint),
+  topic, order_key, (
   SELECT 1 FROM kvonce_outbox_events b
   WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox AND e.id - b.id > 0
   LIMIT 1) AS blocked
@@ -75,14 +76,16 @@ FROM (SELECT DISTINCT outbox, order_key FROM (
   SELECT outbox, order_key FROM kvonce_outbox_events
   WHERE outbox = $1 AND retry_at = 0 AND order_key >= $2 ORDER BY order_key LIMIT 5000) AS ahead) AS e`,
   oldest: `WITH own AS (SELECT CAST($1 AS text) AS name)
-SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked FROM kvonce_outbox_events
+SELECT id, CAST(created_at AS bigint), CAST(failures AS bigint), CAST(retry_at AS bigint),
+  topic, order_key, NULL AS blocked FROM kvonce_outbox_events
 WHERE outbox = (SELECT name FROM own) AND retry_at <= 0 AND id NOT IN ({ids}) AND (order_key IS NULL OR order_key NOT IN (
   SELECT order_key FROM kvonce_outbox_events
   WHERE outbox = (SELECT name FROM own) AND retry_at > 0 AND order_key IS NOT NULL
   UNION ALL SELECT order_key FROM kvonce_outbox_events WHERE id IN ({ids}) AND order_key IS NOT NULL))
 ORDER BY retry_at, id LIMIT 200`,
   top: `SELECT COALESCE(MAX(id), 0) AS last_id, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) AS now_ms FROM kvonce_outbox_events`,
-  load: `SELECT id, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) - created_at AS age_ms, event_key, headers, body FROM kvonce_outbox_events WHERE id IN ({ids})`,
+  load: `SELECT id, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) - CAST(created_at AS bigint) AS age_ms, event_key, headers, body
+FROM kvonce_outbox_events WHERE id IN ({ids})`,
   status: `SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM kvonce_outbox_events WHERE outbox = $1 LIMIT 1000000) AS counted),
   COUNT(NULLIF(failures, 0)), COALESCE(CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) - MIN(created_at), 0)
 FROM (

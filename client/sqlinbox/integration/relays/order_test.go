@@ -10,6 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/sqloutbox"
+
 	"github.com/kvonce/kvonce/broker/sqlinboxtest/relayprocess"
 	"github.com/kvonce/kvonce/client/consume"
 )
@@ -26,6 +28,31 @@ func TestEmptyOrderKeyIsPublished(t *testing.T) {
 		})
 		f.awaitSettled("healthy", 260)
 		f.awaitRows(0, "1 = 1")
+	}, everyDialect)
+}
+
+func TestMalformedRowDoesNotStopOthers(t *testing.T) {
+	onEach(t, func(f *fixture) {
+		changes := []string{"headers = '['", "failures = -3"}
+		if f.Dialect == sqloutbox.SQLite { // Its columns accept any type.
+			changes = append(changes, "created_at = CURRENT_TIMESTAMP", "created_at = 1.5", "failures = 'x'", "retry_at = 1.5")
+		}
+		f.add(independent("healthy", "before ", 4)...)
+		for _, change := range changes {
+			f.add(event{key: change, topic: "malformed"})
+			f.exec("UPDATE kvonce_outbox_events SET " + change + " WHERE id = " +
+				fmt.Sprint(f.number("SELECT MAX(id) FROM kvonce_outbox_events")))
+		}
+		f.add(independent("healthy", "after ", 4)...)
+		f.start(func(_ context.Context, a attempt) error {
+			if a.Topic == "malformed" && len(f.attemptsOf(a.Key)) == 1 {
+				return errRefused
+			}
+			return nil
+		})
+		f.awaitSettled("healthy", 8)
+		f.awaitRows(0, "headers <> '['")
+		f.awaitRows(1, "failures > 0")
 	}, everyDialect)
 }
 

@@ -160,13 +160,14 @@ class SqlOutbox(SqlTables):
     def _prepare(self, event: OutboxEvent) -> Work[None]:
         event = without_empty_trace_headers(event)
         check_event(event, self._max_event_bytes)
-        values = self._name, event.key, event.topic, event.order_key or None, json.dumps(dict(event.headers))
+        columns = self._name, event.key, event.topic, event.order_key or None, json.dumps(dict(event.headers))
+        values = (*map(self._rows.encode, columns), event.body)
 
         async def insert(session: Session) -> None:
             await session.require_transaction()
             session.flush()  # IDs follow commit order only if the caller's row lock precedes the insert.
-            if not (event.order_key and self._waits_for_row(session, (*values, event.body))):
-                await self._rows.execute(session, "add", *values, event.body)
+            if not (event.order_key and self._waits_for_row(session, values)):
+                await session.execute(self._sql["add"], *values)
             await self._check_durability(session)  # After a read, SQLite would not wait for the write lock.
 
         return insert
@@ -176,7 +177,7 @@ class SqlOutbox(SqlTables):
         if self._dialect == "sqlite":  # The insert itself locks the whole database.
             return False
         if (owner := session.sqlalchemy_owner()) is not None:
-            return defer_insert(owner, self._sql["add"].replace("?", "%s"), tuple(map(self._rows.encode, values)))
+            return defer_insert(owner, session.with_placeholders(self._sql["add"]), values)
         if "add" not in self._warned_calls and is_before_django_write():
             self._warned_calls.add("add")
             _log.warning(_BEFORE_WRITE, self._name)

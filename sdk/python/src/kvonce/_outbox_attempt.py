@@ -43,9 +43,8 @@ def attempt(publish: Callable[[OutboxEvent], object], row: Row) -> tuple[str | N
     try:
         _check_confirmed(publish(row.event()))
     except BaseException as error:
-        summary = "".join(traceback.format_exception_only(error)).strip().replace("\0", "")
-        gave_up = isinstance(error, GiveUp) and not nesting.is_nested(error)
-        return summary.encode(errors="replace")[:1024].decode(errors="ignore"), gave_up
+        summary = "".join(traceback.format_exception_only(error)).strip()
+        return summary, isinstance(error, GiveUp) and not nesting.is_nested(error)
     finally:
         _release_django_connections()
     return None, False

@@ -78,6 +78,8 @@ class Database:
                     opened = self._connect()
                     connection = _with_autocommit(opened)
                     run_blocking(connection, self._dialect, self._check)
+                    if hasattr(connection, "text_factory"):  # sqlite3 would fail a whole page for invalid UTF-8.
+                        connection.text_factory = _text_or_bytes
                 with explained("the relay cannot use its tables"):
                     future.set_result(run_blocking(connection, self._dialect, work))
             except BaseException as error:
@@ -108,3 +110,10 @@ def _with_autocommit(connection: Any) -> Any:
     else:
         connection.autocommit = True
     return connection
+
+
+def _text_or_bytes(column: bytes) -> str | bytes:
+    try:
+        return column.decode()
+    except UnicodeDecodeError:
+        return column

@@ -2,6 +2,7 @@
 
 import importlib
 import inspect
+import re
 import sys
 from typing import Any
 
@@ -11,6 +12,9 @@ from ._sql_alchemy import SqlAlchemyCursor, find_sessions
 # savepoint, because they are written before it opens another one.
 _DEFERRED = "_kvonce_deferred_inserts"
 _LISTENING = "_kvonce_writes_deferred_inserts"
+
+# This also matches SQLAlchemy's own statements. Our savepoints never enclose an insert.
+_SAVEPOINT = re.compile(r"\s*(SAVEPOINT|ROLLBACK(?:\s+\w+)?\s+TO)\s+(?!\s|(?:SAVEPOINT )?kvonce_)", re.IGNORECASE)
 
 
 def defer_insert(owner: Any, statement: str, values: tuple[object, ...]) -> bool:
@@ -29,7 +33,7 @@ def defer_insert(owner: Any, statement: str, values: tuple[object, ...]) -> bool
         listen(session, "after_flush", _write_after_flush)
     if _DEFERRED not in vars(connection):
         vars(connection)[_DEFERRED] = []
-        listen(connection, "savepoint", _write)
+        listen(connection, "before_cursor_execute", _follow_savepoints)
         for name in ("commit", "prepare_twophase", "commit_twophase"):  # A flush without rows has no after_flush.
             listen(connection, name, _write_before_commit)
         for name in ("rollback", "rollback_savepoint", "rollback_twophase"):
@@ -51,6 +55,11 @@ def _write(connection: Any, *_: object) -> None:
     deferred = vars(connection).get(_DEFERRED)
     while deferred:
         SqlAlchemyCursor(connection).execute(*deferred.pop(0))
+
+
+def _follow_savepoints(connection: Any, _cursor: object, statement: object, *_: object) -> None:
+    if isinstance(statement, str) and (match := _SAVEPOINT.match(statement)):
+        (_write if match[1].upper() == "SAVEPOINT" else _discard)(connection)
 
 
 def _write_after_flush(session: Any, _: object) -> None:

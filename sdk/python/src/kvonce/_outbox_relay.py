@@ -22,6 +22,7 @@ _log = logging.getLogger("kvonce")
 
 MAX_DESTINATION_BYTES = 200  # leaves room for the rest of the owner in MySQL's column
 _MAX_NAME_BYTES = 255
+_MAX_ERROR_BYTES = 1024
 _RENEW_SECONDS = 1.0
 _LEASE_SECONDS = 5.0  # as in the statement "lease"
 _OFFER_SECONDS = 10.0  # how long a relay may have only failures before another one can take its lease
@@ -125,7 +126,7 @@ class Relay:
         error, parked_name = row.error or "", f"{self._name}/parked"
         if row.parked and len(parked_name.encode()) > _MAX_NAME_BYTES:
             row.parked, error = False, f"the outbox's name is too long to park an event: {error}"
-            error = error.encode()[:1024].decode(errors="ignore")
+        error = error.replace("\0", "").encode(errors="replace")[:_MAX_ERROR_BYTES].decode(errors="ignore")
         row.error = error.encode("ascii", "replace").decode()  # for a retry, in case the encoding is rejected
         details = row.id, row.key, row.failures + 1, row.order_key or "", error
         if row.parked:

@@ -92,7 +92,8 @@ class Rows:
         for row_id, age_ms, key, headers, body in await session.rows(self._with_ids("load", chosen)):
             row = chosen.pop(int(row_id))
             row.added_at = time.monotonic() - max(int(age_ms), 0) / 1000
-            row.key, row.headers, row.body = text(key), headers, body
+            row.key, row.headers = text(key), headers
+            row.body = str(body) if isinstance(body, int | float) else body  # SQLite's columns accept any type.
         for chain in chains:
             chain.rows = [row for row in chain.rows if row.id not in chosen]
         return [chain for chain in chains if chain.rows]

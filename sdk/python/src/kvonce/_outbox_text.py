@@ -44,7 +44,7 @@ WHERE outbox = ? AND (owner IN (?, '') OR failing <> 0 OR ABS(CAST(extract(epoch
   set_config('enable_sort', 'off', true), set_config('jit', 'off', true), set_config('work_mem', '256MB', true),
   set_config('idle_in_transaction_session_timeout', '20s', true), set_config('row_security', 'off', true),
   set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true)""",
-        "delete": """DELETE FROM kvonce_outbox_events WHERE id IN ({ids}) AND created_at IN ({times})""",
+        "delete": """DELETE FROM kvonce_outbox_events WHERE id IN ({ids}) AND CAST(created_at AS bigint) IN ({times})""",
         "fail": """UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ?, last_error = ?
 WHERE id = ? AND created_at = ? AND set_config('synchronous_commit', 'off', true) = 'off'""",
         "park": """UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = 0, outbox = ?, last_error = ?
@@ -53,7 +53,8 @@ WHERE id = ? AND created_at = ?""",
         "has_index": """SELECT COUNT(*) FROM pg_index JOIN pg_class c ON c.oid = indexrelid
 WHERE indrelid = to_regclass('kvonce_outbox_events') AND relname = 'kvonce_outbox_events_lap' AND indisvalid""",
         "create_index": """CREATE INDEX CONCURRENTLY kvonce_outbox_events_lap ON kvonce_outbox_events (outbox, order_key, id) WHERE retry_at = 0""",
-        "due": """SELECT id, created_at, failures, retry_at, topic, order_key, (
+        "due": """SELECT id, CAST(created_at AS bigint), CAST(failures AS bigint), CAST(retry_at AS bigint),
+  topic, order_key, (
   SELECT 1 FROM kvonce_outbox_events b
   WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox AND e.id - b.id > 0
   LIMIT 1) AS blocked
@@ -77,14 +78,16 @@ FROM (SELECT DISTINCT outbox, order_key FROM (
   SELECT outbox, order_key FROM kvonce_outbox_events
   WHERE outbox = ? AND retry_at = 0 AND order_key >= ? ORDER BY order_key LIMIT 5000) AS ahead) AS e""",
         "oldest": """WITH own AS (SELECT CAST(? AS text) AS name)
-SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked FROM kvonce_outbox_events
+SELECT id, CAST(created_at AS bigint), CAST(failures AS bigint), CAST(retry_at AS bigint),
+  topic, order_key, NULL AS blocked FROM kvonce_outbox_events
 WHERE outbox = (SELECT name FROM own) AND retry_at <= 0 AND id NOT IN ({ids}) AND (order_key IS NULL OR order_key NOT IN (
   SELECT order_key FROM kvonce_outbox_events
   WHERE outbox = (SELECT name FROM own) AND retry_at > 0 AND order_key IS NOT NULL
   UNION ALL SELECT order_key FROM kvonce_outbox_events WHERE id IN ({ids}) AND order_key IS NOT NULL))
 ORDER BY retry_at, id LIMIT 200""",
         "top": """SELECT COALESCE(MAX(id), 0) AS last_id, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) AS now_ms FROM kvonce_outbox_events""",
-        "load": """SELECT id, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) - created_at AS age_ms, event_key, headers, body FROM kvonce_outbox_events WHERE id IN ({ids})""",
+        "load": """SELECT id, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) - CAST(created_at AS bigint) AS age_ms, event_key, headers, body
+FROM kvonce_outbox_events WHERE id IN ({ids})""",
         "status": """SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM kvonce_outbox_events WHERE outbox = ? LIMIT 1000000) AS counted),
   COUNT(NULLIF(failures, 0)), COALESCE(CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) - MIN(created_at), 0)
 FROM (
@@ -262,26 +265,29 @@ VALUES (?, ?, ?, ?, ?, ?, CAST((julianday('now') - 2440587.5) * 86400000 AS INTE
         "lease": """UPDATE kvonce_outbox_relays SET owner = ?, failing = ?, renewed_at = CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)
 WHERE outbox = ? AND (owner IN (?, '') OR failing <> 0 OR ABS(CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) - renewed_at) > 5000)""",
         "release": """UPDATE kvonce_outbox_relays SET owner = '' WHERE outbox = ? AND owner = ?""",
-        "delete": """DELETE FROM kvonce_outbox_events WHERE id IN ({ids}) AND created_at IN ({times})""",
+        "delete": """DELETE FROM kvonce_outbox_events WHERE id IN ({ids}) AND CAST(created_at AS bigint) IN ({times})""",
         "fail": """UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + ?, last_error = ?
-WHERE id = ? AND created_at = ?""",
+WHERE id = ? AND CAST(created_at AS bigint) = ?""",
         "park": """UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = 0, outbox = ?, last_error = ?
-WHERE id = ? AND created_at = ?""",
+WHERE id = ? AND CAST(created_at AS bigint) = ?""",
         "owner": """SELECT owner FROM kvonce_outbox_relays WHERE outbox = ?""",
         "has_index": """SELECT COUNT(*) FROM sqlite_master WHERE name = 'kvonce_outbox_events_lap'""",
         "create_index": """CREATE INDEX kvonce_outbox_events_lap ON kvonce_outbox_events (outbox, order_key, id) WHERE retry_at = 0""",
-        "due": """SELECT id, created_at, failures, retry_at, topic, order_key, (
+        "due": """SELECT id, CAST(created_at AS bigint), CAST(failures AS bigint), CAST(retry_at AS bigint),
+  topic, order_key, (
   SELECT 1 FROM kvonce_outbox_events b
   WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox AND e.id - b.id > 0
   LIMIT 1) AS blocked
 FROM kvonce_outbox_events e
 WHERE outbox = ? AND retry_at >= ? AND (retry_at > ? OR id > ?) AND retry_at <= ? AND retry_at <= CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)
 ORDER BY retry_at, id LIMIT 200""",
-        "unordered": """SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked
+        "unordered": """SELECT id, CAST(created_at AS bigint), CAST(failures AS bigint), CAST(retry_at AS bigint),
+  topic, order_key, NULL AS blocked
 FROM kvonce_outbox_events INDEXED BY kvonce_outbox_events_lap
 WHERE outbox = ? AND retry_at = 0 AND order_key IS NULL AND id > ? AND id <= ?
 ORDER BY id LIMIT 200""",
-        "keys": """SELECT id, created_at, failures, retry_at, topic, order_key, (
+        "keys": """SELECT id, CAST(created_at AS bigint), CAST(failures AS bigint), CAST(retry_at AS bigint),
+  topic, order_key, (
   SELECT 1 FROM kvonce_outbox_events b
   WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox LIMIT 1) AS blocked
 FROM kvonce_outbox_events e INDEXED BY kvonce_outbox_events_lap
@@ -295,14 +301,16 @@ FROM (SELECT DISTINCT outbox, order_key FROM (
   SELECT outbox, order_key FROM kvonce_outbox_events INDEXED BY kvonce_outbox_events_lap
   WHERE outbox = ? AND retry_at = 0 AND order_key >= ? ORDER BY order_key LIMIT 5000) AS ahead) AS e""",
         "oldest": """WITH own AS (SELECT CAST(? AS text) AS name)
-SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked FROM kvonce_outbox_events
+SELECT id, CAST(created_at AS bigint), CAST(failures AS bigint), CAST(retry_at AS bigint),
+  topic, order_key, NULL AS blocked FROM kvonce_outbox_events
 WHERE outbox = (SELECT name FROM own) AND retry_at <= 0 AND id NOT IN ({ids}) AND (order_key IS NULL OR order_key NOT IN (
   SELECT order_key FROM kvonce_outbox_events
   WHERE outbox = (SELECT name FROM own) AND retry_at > 0 AND order_key IS NOT NULL
   UNION ALL SELECT order_key FROM kvonce_outbox_events WHERE id IN ({ids}) AND order_key IS NOT NULL))
 ORDER BY retry_at, id LIMIT 200""",
         "top": """SELECT COALESCE(MAX(id), 0) AS last_id, CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) AS now_ms FROM kvonce_outbox_events""",
-        "load": """SELECT id, CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) - created_at AS age_ms, event_key, headers, body FROM kvonce_outbox_events WHERE id IN ({ids})""",
+        "load": """SELECT id, CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) - CAST(created_at AS bigint) AS age_ms, event_key, headers, body
+FROM kvonce_outbox_events WHERE id IN ({ids})""",
         "status": """SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM kvonce_outbox_events WHERE outbox = ? LIMIT 1000000) AS counted),
   COUNT(NULLIF(failures, 0)), COALESCE(CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) - MIN(created_at), 0)
 FROM (

@@ -124,8 +124,8 @@ public final class SqlOutbox {
         try {
             jdbc.requireTransaction();
             tables.checkOnce(jdbc);
-            jdbc.update(sql.get("add"), text(name), text(event.key()), text(event.topic()), text(event.orderKey()),
-                    text(new String(Json.write(stored.headers()), UTF_8)), event.body());
+            jdbc.update(sql.get("add"), text(name), text(stored.key()), text(stored.topic()), text(stored.orderKey()),
+                    text(new String(Json.write(stored.headers()), UTF_8)), stored.body());
         } catch (SQLException e) {
             throw sql.dialect.translate(e);
         }

@@ -22,7 +22,7 @@ func traceHeaders(ctx context.Context) map[string]string {
 func parkOldNotices(publish sqloutbox.Publisher) sqloutbox.Publisher {
 	return func(ctx context.Context, e sqloutbox.Event) error {
 		err, attempt := publish(ctx, e), sqloutbox.AttemptOf(ctx)
-		if err != nil && e.Topic == "orders.declined" && attempt.Age > 24*time.Hour && attempt.Number >= 10 {
+		if err != nil && e.Topic == "orders.declined" && attempt.Age > 24*time.Hour && attempt.Number >= 3 {
 			return consume.GiveUp(err)
 		}
 		return err

@@ -21,7 +21,7 @@ func main() {
 	db := must(sql.Open("pgx", ""))
 	must(db.Exec("CREATE TABLE IF NOT EXISTS accounts (id text, balance integer)"))
 	check(sqloutbox.CreateSchema(ctx, db, sqloutbox.Postgres))
-	outbox := must(sqloutbox.Open(ctx, db, sqloutbox.Postgres, "statements"))
+	outbox := must(sqloutbox.Open(ctx, db, sqloutbox.Postgres, "accounts-to-statements"))
 	if len(os.Args) == 1 {
 		check(outbox.Relay(ctx, publish))
 	}

@@ -78,12 +78,13 @@ func TestInboxWithSchemaDoesNotForgetKeys(t *testing.T) {
 		b.exec("INSERT INTO " + quoted + "." + messages + " SELECT * FROM " + odd + "." + messages)
 		b.consume(b.open(prefix, schema), newQueue(payments(2)...), credit)
 		b.requireBalances(payments(2)...)
-		b.exec("UPDATE " + quoted + "." + messages + " SET expires_at = 0")
+		for _, s := range []string{quoted, odd} {
+			b.exec("UPDATE " + s + "." + messages + " SET expires_at = 0")
+		}
 		deleted, err := b.openOn(b.withoutSchema(), prefix, schema).Cleanup(t.Context())
 		require.NoError(t, err)
 		require.EqualValues(t, 2, deleted)
 
-		b.exec("UPDATE " + odd + "." + messages + " SET expires_at = 0")
 		b.open(prefix, schema)
 		b.exec("UPDATE " + odd + "." + messages + " SET state = 'pending'") // Such a key never expires.
 		b.requireOpenFails(b.Dialect, "has keys in schema "+odd, prefix, schema)

@@ -76,7 +76,8 @@ func BenchmarkOutage(b *testing.B) {
 	current, old := buildTimedRelays(b)
 	for _, dialect := range serverDialects {
 		b.Run(string(dialect), func(b *testing.B) {
-			var measure []func()
+			idle := newTimedRelay(b, dialect, startDurable(b, dialect), current).logDuringOutage(healthyEvents(0))
+			measure := []func(){func() { b.ReportMetric(<-idle/1e6, "no-events-MB") }}
 			for name, waiting := range map[string]events{
 				"hanging": {50, "'silent'", "seq", 4000}, "refused": {500, "'refused'", "seq", 4000},
 			} {
@@ -216,9 +217,9 @@ func (r timedRelay) latency(others ...events) float64 {
 	await, stop := r.startBeside(others)
 	defer stop()
 	var total time.Duration
-	samples := min(*perRound/10, 50)
+	samples := min(*perRound/10, 25)
 	for i := range samples { // The pauses cover the poll interval evenly.
-		time.Sleep(time.Duration(50+i) * time.Millisecond)
+		time.Sleep(time.Duration(50+2*i) * time.Millisecond)
 		start := time.Now()
 		r.add(outbox, fmt.Sprint("probe/", i))
 		await()

@@ -53,17 +53,19 @@ type chain struct {
 
 // page tracks the chains that were chosen from one page.
 type page struct {
-	walk       *walk // only for the relay's goroutine
-	retries    bool
-	open       int  // the chains that have not ended
-	progressed bool // an event was confirmed or parked
+	walk        *walk // only for the relay's goroutine
+	retries     bool
+	hidesOthers bool // later events can be read only after some of these have been tried
+	open        int  // the chains that have not ended
+	progressed  bool // an event was confirmed or parked
 }
 
 func (c *chain) isRetry() bool { return c.page.retries }
 
 // toChains groups the rows that are not blocked.
 func toChains(w *walk, rows []*row) (chains []*chain) {
-	p, byKey := &page{walk: w, retries: w.kind == due}, map[chainKey]*chain{}
+	p := &page{walk: w, retries: w.kind == due, hidesOthers: w.kind == oldest && len(rows) == pageRows}
+	byKey := map[chainKey]*chain{}
 	for _, r := range rows {
 		key := chainKey{orderKey: r.orderKey}
 		if !r.orderKey.Valid {

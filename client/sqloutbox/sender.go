@@ -61,14 +61,14 @@ func (s *sender) choose(candidates []*chain) (chosen []*chain) {
 	for _, c := range candidates {
 		t := s.topic(c)
 		k := kind{t, c.isRetry()}
-		if s.busy[c.key] != nil || taken[c.key] || !t.admits(k.retry, planned[k], s.running+len(chosen), s.slots) {
+		if s.busy[c.key] != nil || taken[c.key] || !t.admits(c, planned[k], s.running+len(chosen), s.slots) {
 			continue
 		}
 		if c.isRetry() {
-			if room == 0 || !t.allowsRetry(c.rows[0]) {
+			if room == 0 || !t.takeRetry(c.rows[0]) {
 				continue
 			}
-			room, t.retriedAt = room-1, time.Now()
+			room--
 		}
 		if s.loadedBytes > maxLoadedBytes {
 			c.rows = c.rows[:1]
@@ -121,7 +121,7 @@ func (s *sender) isActive() bool { return s.ctx.Err() == nil && time.Now().Befor
 // startNext starts the chain's next event, or ends the chain. It never skips an event.
 func (s *sender) startNext(c *chain) {
 	t := s.topic(c)
-	if !s.isActive() || !t.admits(c.isRetry(), 0, s.running, s.slots) {
+	if !s.isActive() || !t.admits(c, 0, s.running, s.slots) {
 		s.end(c)
 		return
 	}

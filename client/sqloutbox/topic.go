@@ -12,10 +12,12 @@ const (
 
 // topic is what a relay has recently seen of one topic.
 type topic struct {
-	running      map[bool]int // by whether they are retries
-	confirmedAt  time.Time
-	failingSince time.Time // the first failure after the last confirmed or parked event
-	retriedAt    time.Time
+	running       map[bool]int // by whether they are retries
+	confirmedAt   time.Time
+	failingSince  time.Time // the first failure after the last confirmed or parked event
+	probedAt      time.Time
+	favorite      *row // the most promising retry since the last probe
+	favoritesTurn bool
 }
 
 func (t *topic) isHealthy() bool { return time.Since(t.confirmedAt) < healthyFor }
@@ -23,15 +25,29 @@ func (t *topic) isHealthy() bool { return time.Since(t.confirmedAt) < healthyFor
 // admits keeps half of the slots from topics that may never confirm. Retries and first attempts can
 // each try one event regardless, so that neither waits for the other. The planned events are this
 // topic's of that kind that are about to start, and the used slots include all planned events.
-func (t *topic) admits(retry bool, planned, usedSlots, slots int) bool {
-	return t.isHealthy() || t.running[retry]+planned == 0 || 2*usedSlots < slots
+func (t *topic) admits(c *chain, planned, usedSlots, slots int) bool {
+	return t.isHealthy() || t.running[c.isRetry()]+planned == 0 || 2*usedSlots < slots || c.page.hidesOthers
 }
 
-// allowsRetry paces the retries during an outage, because each failure rewrites its row. A first
-// retry is exempt, or it would wait behind all of the topic's events that always fail.
-func (t *topic) allowsRetry(r *row) bool {
-	return r.failures <= 1 || t.failingSince.IsZero() || time.Since(t.failingSince) < probeAfter ||
-		time.Since(t.retriedAt) >= probeInterval
+// takeRetry reports whether a retry may start. It paces them during an outage, because each failure
+// rewrites its row. Events that always fail look like an outage too, and must not delay the others
+// for long. A first retry is therefore exempt, and every second probe is for the favorite.
+func (t *topic) takeRetry(r *row) bool {
+	if r.failures <= 1 || t.failingSince.IsZero() || time.Since(t.failingSince) < probeAfter {
+		return true
+	}
+	if f := t.favorite; f == nil || r.failures < f.failures || r.failures == f.failures && r.id > f.id {
+		t.favorite = &row{id: r.id, failures: r.failures}
+	}
+	wait := probeInterval
+	if t.favoritesTurn && r.id != t.favorite.id {
+		wait *= 2 // The favorite may be gone.
+	}
+	if time.Since(t.probedAt) < wait {
+		return false
+	}
+	t.probedAt, t.favorite, t.favoritesTurn = time.Now(), nil, !t.favoritesTurn
+	return true
 }
 
 func (t *topic) finish(retry bool, r *row) {
@@ -44,6 +60,6 @@ func (t *topic) finish(retry bool, r *row) {
 
 func (t *topic) isUnused() bool {
 	isFailing := !t.failingSince.IsZero() &&
-		min(time.Since(t.failingSince), time.Since(t.retriedAt)) < forgetFailingAfter
+		min(time.Since(t.failingSince), time.Since(t.probedAt)) < forgetFailingAfter
 	return t.running[true]+t.running[false] == 0 && !t.isHealthy() && !isFailing
 }

@@ -1,8 +1,7 @@
 // Groups a page's events into chains.
 
 import type { Entry, Row } from "./outboxrows.js";
-import type { AttemptKind } from "./outboxtopic.js";
-import type { Walk } from "./outboxwalk.js";
+import { PAGE_ROWS, type Walk } from "./outboxwalk.js";
 
 /**
  * Events of one order key, from the oldest on, that one statement returned. A retry or an unordered
@@ -18,11 +17,15 @@ export interface Chain<R extends Entry = Row> {
 /** Tracks the chains that were chosen from one page. */
 interface Page {
   walk: Walk;
+  /** Later events can be read only after some of these have been tried. */
+  hidesOthers: boolean;
   /** The number of chains that have not ended. */
   open: number;
   /** Whether an event was confirmed or parked. */
   progressed: boolean;
 }
+
+export type AttemptKind = "first" | "retry";
 
 export function kindOf(chain: Chain<Entry>): AttemptKind {
   return chain.page.walk.kind === "due" ? "retry" : "first";
@@ -30,7 +33,7 @@ export function kindOf(chain: Chain<Entry>): AttemptKind {
 
 /** Groups the rows that are not blocked. */
 export function toChains(walk: Walk, rows: Entry[]): Chain<Entry>[] {
-  const page = { walk, open: 0, progressed: false };
+  const page = { walk, hidesOthers: walk.kind === "oldest" && rows.length === PAGE_ROWS, open: 0, progressed: false };
   const chains = new Map<Chain["key"], Chain<Entry>>();
   for (const row of rows) {
     if (row.blocked !== null) continue;

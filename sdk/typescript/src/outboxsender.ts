@@ -65,11 +65,10 @@ export class Sender {
       const topic = this.#topicOf(chain.rows[0]);
       const kind = kindOf(chain);
       const planned = plans[kind].get(topic) ?? 0;
-      if (!topic.admits(kind, planned, this.running + chosen.size, this.slots)) continue;
+      if (!topic.admits(chain, planned, this.running + chosen.size, this.slots)) continue;
       if (kind === "retry") {
-        if (room === 0 || !topic.allowsRetry(Number(chain.rows[0].failures))) continue;
+        if (room === 0 || !topic.takeRetry(chain.rows[0])) continue;
         room--;
-        topic.retriedAt = performance.now();
       }
       if (this.#loadedBytes > MAX_LOADED_BYTES) chain.rows.length = 1;
       chosen.set(chain.key, chain);
@@ -170,7 +169,7 @@ export class Sender {
   }
 
   #admits(chain: Chain, row: Row): boolean {
-    return this.#isActive() && this.#topicOf(row).admits(kindOf(chain), 0, this.running, this.slots);
+    return this.#isActive() && this.#topicOf(row).admits(chain, 0, this.running, this.slots);
   }
 
   #isActive(): boolean {

@@ -1,6 +1,8 @@
 // The rules that keep a failing topic from delaying the others.
 
 import type { Failure } from "./outboxattempt.js";
+import { type AttemptKind, type Chain, kindOf } from "./outboxchain.js";
+import type { Entry } from "./outboxrows.js";
 
 const HEALTHY_MS = 1000;
 const PROBE_AFTER_MS = 10_000;
@@ -8,12 +10,13 @@ const PROBE_INTERVAL_MS = 5000;
 /** This is long, because failing relays take turns at the lease. */
 const FORGET_FAILING_MS = 3_600_000;
 
-export type AttemptKind = "first" | "retry";
-
 /** What a relay has recently seen of one topic. */
 export class Topic {
   readonly running = { first: 0, retry: 0 };
-  retriedAt = -Infinity;
+  #probedAt = -Infinity;
+  /** The most promising retry since the last probe. */
+  #favorite: { id: bigint; failures: number } | undefined;
+  #isFavoritesTurn = false;
   #confirmedAt = -Infinity;
   #failingSince = Infinity;
 
@@ -22,17 +25,28 @@ export class Topic {
    * try one event regardless, so that neither waits for the other. The planned events are this topic's
    * of that kind that are about to start, and the used slots include all planned events.
    */
-  admits(kind: AttemptKind, planned: number, usedSlots: number, slots: number): boolean {
-    return this.running[kind] + planned === 0 || 2 * usedSlots < slots || this.#isHealthy();
+  admits(chain: Chain<Entry>, planned: number, usedSlots: number, slots: number): boolean {
+    const isFirst = this.running[kindOf(chain)] + planned === 0;
+    return isFirst || 2 * usedSlots < slots || chain.page.hidesOthers || this.#isHealthy();
   }
 
   /**
-   * Paces the retries during an outage, because each failure rewrites its row. A first retry is exempt,
-   * or it would wait behind all of the topic's events that always fail.
+   * Returns whether a retry may start. It paces them during an outage, because each failure rewrites its
+   * row. Events that always fail look like an outage too, and must not delay the others for long. A first
+   * retry is therefore exempt, and every second probe is for the favorite.
    */
-  allowsRetry(failures: number): boolean {
-    const now = performance.now();
-    return failures <= 1 || now - this.#failingSince < PROBE_AFTER_MS || now - this.retriedAt >= PROBE_INTERVAL_MS;
+  takeRetry(row: Entry): boolean {
+    const [now, id, failures] = [performance.now(), BigInt(row.id), Number(row.failures)];
+    if (failures <= 1 || now - this.#failingSince < PROBE_AFTER_MS) return true;
+    let best = this.#favorite;
+    if (!best || failures < best.failures || (failures === best.failures && id > best.id)) best = { id, failures };
+    this.#favorite = best;
+    const intervals = this.#isFavoritesTurn && id !== best.id ? 2 : 1; // The favorite may be gone.
+    if (now - this.#probedAt < intervals * PROBE_INTERVAL_MS) return false;
+    this.#probedAt = now;
+    this.#favorite = undefined;
+    this.#isFavoritesTurn = !this.#isFavoritesTurn;
+    return true;
   }
 
   finish(kind: AttemptKind, failure: Failure | undefined): void {
@@ -42,7 +56,7 @@ export class Topic {
   }
 
   isUnused(): boolean {
-    const idleMs = performance.now() - Math.max(this.#failingSince, this.retriedAt);
+    const idleMs = performance.now() - Math.max(this.#failingSince, this.#probedAt);
     const isFailing = this.#failingSince !== Infinity && idleMs < FORGET_FAILING_MS;
     return this.running.first + this.running.retry === 0 && !this.#isHealthy() && !isFailing;
   }

@@ -4,7 +4,7 @@ import { type Entry, type Int8, type Rows, withRows } from "./outboxrows.js";
 import { queryRow, type SqlClient } from "./sqlclient.js";
 
 /** The limit in the statements. */
-const PAGE_ROWS = 200;
+export const PAGE_ROWS = 200;
 const NO_TOP = "9223372036854775807";
 /** A walk rests after each lap, so that a backlog that cannot be sent does not keep the database busy. */
 const REST_FACTOR = 4;

@@ -80,12 +80,12 @@ func (f *fixture) retriesOf(topic string) (retries int) {
 }
 
 // Behind the others, at the pace of probes, the event would take longer than the test waits.
-func TestOneFailureIsRetriedAmongEventsThatAlwaysFail(t *testing.T) {
+func TestShortOutageEndsAmongEventsThatAlwaysFail(t *testing.T) {
 	onEach(t, func(f *fixture) {
-		f.add(independent("down", "hopeless ", 100)...)
+		f.add(independent("down", "hopeless ", 250)...)
 		f.exec("UPDATE kvonce_outbox_events SET failures = 9, retry_at = 1")
 		f.start(func(_ context.Context, a attempt) error {
-			if a.Key == "unlucky/0" && a.Number > 1 {
+			if a.Key == "unlucky/0" && a.Number > 2 {
 				return nil
 			}
 			return errRefused
@@ -96,6 +96,16 @@ func TestOneFailureIsRetriedAmongEventsThatAlwaysFail(t *testing.T) {
 		f.add(series("down", "unlucky", 1)...)
 		f.awaitSettled("down", 1)
 	}, waits)
+}
+
+// No page shows the events behind the backlog, so reserving slots for them would only delay them.
+func TestSilentBacklogGetsAllSlotsWithoutIndex(t *testing.T) {
+	onEach(t, withoutIndex(func(f *fixture) {
+		f.add(independent("silent", "event ", 250)...)
+		f.Concurrency = 20
+		f.start(byTopic)
+		f.await("all slots to be used", func() bool { return len(f.attemptsOf("silent")) == f.Concurrency })
+	}))
 }
 
 func TestHangingRetriesLeaveRoomForTheirTopic(t *testing.T) {

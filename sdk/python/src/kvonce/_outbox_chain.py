@@ -6,6 +6,8 @@ from typing import Any
 
 from ._outbox_event import OutboxEvent
 
+PAGE_ROWS = 200  # the limit in the statements
+
 
 @dataclass(eq=False, slots=True)
 class Row:
@@ -44,6 +46,7 @@ class Page:
     """Tracks the chains that were chosen from one page."""
 
     kind: str  # its walk's
+    hides_others: bool  # Later events can be read only after some of these have been tried.
     open: int = 0  # the chains that have not ended
     progressed: bool = False
 
@@ -72,7 +75,7 @@ def to_chains(kind: str, rows: list[Row]) -> list[Chain]:
     for row in rows:
         if not row.blocked:
             groups.setdefault(row.id if row.order_key is None else row.order_key, []).append(row)
-    page = Page(kind)
+    page = Page(kind, kind == "oldest" and len(rows) == PAGE_ROWS)
     return [Chain(key, page, group) for key, group in groups.items()]
 
 

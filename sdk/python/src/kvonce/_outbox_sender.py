@@ -75,12 +75,12 @@ class Sender:
             for chain in candidates:
                 topic, retry = self._topic(chain), chain.is_retry()
                 is_taken, used = chain.key in self._busy or chain.key in chosen, len(self._running) + len(chosen)
-                if is_taken or not topic.admits(retry, planned[topic, retry], used, self._slots):
+                if is_taken or not topic.admits(chain, planned[topic, retry], used, self._slots):
                     continue
                 if retry:
-                    if not room or not topic.allows_retry(chain.rows[0]):
+                    if not room or not topic.take_retry(chain.rows[0]):
                         continue
-                    room, topic.retried_at = room - 1, time.monotonic()
+                    room -= 1
                 if self._loaded_bytes > _MAX_LOADED_BYTES:
                     del chain.rows[1:]
                 chosen[chain.key] = chain
@@ -171,7 +171,7 @@ class Sender:
     def _start_next(self, chain: Chain) -> None:
         """Start the chain's next event, or end the chain. It never skips an event."""
         topic = self._topic(chain)
-        if self._is_active() and topic.admits(chain.is_retry(), 0, len(self._running), self._slots):
+        if self._is_active() and topic.admits(chain, 0, len(self._running), self._slots):
             topic.running[chain.is_retry()] += 1
             self._running[chain] = time.monotonic() + self._timeout
             self._starting.append((chain, chain.rows[chain.next]))

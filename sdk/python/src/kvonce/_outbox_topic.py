@@ -4,7 +4,7 @@ import math
 import time
 from dataclasses import dataclass, field
 
-from ._outbox_chain import Row
+from ._outbox_chain import Chain, Row
 
 _HEALTHY_SECONDS = 1.0  # after a confirmation
 _PROBE_AFTER_SECONDS = 10.0  # of only failures
@@ -19,25 +19,35 @@ class Topic:
     running: list[int] = field(default_factory=lambda: [0, 0])  # first attempts and retries
     confirmed_at: float = -math.inf
     failing_since: float = math.inf  # the first failure after the last confirmed or parked event
-    retried_at: float = -math.inf
+    probed_at: float = -math.inf
+    favorite: tuple[int, int] | None = None  # the rank of the most promising retry since the last probe
+    favorites_turn: bool = False
 
-    def admits(self, retry: bool, planned: int, used_slots: int, slots: int) -> bool:
+    def admits(self, chain: Chain, planned: int, used_slots: int, slots: int) -> bool:
         """Keep half of the slots from topics that may never confirm.
 
         Retries and first attempts can each try one event regardless, so that neither waits for the other. The
         planned events are this topic's of that kind that are about to start, and the used slots include
         all planned events.
         """
-        return self._is_healthy() or self.running[retry] + planned == 0 or 2 * used_slots < slots
+        is_first = self.running[chain.is_retry()] + planned == 0
+        return self._is_healthy() or is_first or 2 * used_slots < slots or chain.page.hides_others
 
-    def allows_retry(self, row: Row) -> bool:
-        """Pace the retries during an outage, because each failure rewrites its row.
+    def take_retry(self, row: Row) -> bool:
+        """Return whether a retry may start. Pace them during an outage, because each failure rewrites its row.
 
-        A first retry is exempt, or it would wait behind all of the topic's events that always fail.
+        Events that always fail look like an outage too, and must not delay the others for long. A first
+        retry is therefore exempt, and every second probe is for the favorite.
         """
-        now = time.monotonic()
-        is_paced = row.failures > 1 and now - self.failing_since >= _PROBE_AFTER_SECONDS
-        return not is_paced or now - self.retried_at >= _PROBE_SECONDS
+        now, rank = time.monotonic(), (row.failures, -row.id)
+        if row.failures <= 1 or now - self.failing_since < _PROBE_AFTER_SECONDS:
+            return True
+        self.favorite = min(self.favorite or rank, rank)
+        intervals = 2 if self.favorites_turn and rank != self.favorite else 1  # The favorite may be gone.
+        if now - self.probed_at < intervals * _PROBE_SECONDS:
+            return False
+        self.probed_at, self.favorite, self.favorites_turn = now, None, not self.favorites_turn
+        return True
 
     def finish(self, retry: bool, row: Row) -> None:
         self.running[retry] -= 1
@@ -46,7 +56,7 @@ class Topic:
         self.failing_since = failing_since(self.failing_since, row)
 
     def is_unused(self) -> bool:
-        is_recent = time.monotonic() - max(self.failing_since, self.retried_at) < _FORGET_FAILING_SECONDS
+        is_recent = time.monotonic() - max(self.failing_since, self.probed_at) < _FORGET_FAILING_SECONDS
         return not (any(self.running) or self._is_healthy() or (self.failing_since < math.inf and is_recent))
 
     def _is_healthy(self) -> bool:

@@ -5,10 +5,9 @@ import time
 from dataclasses import dataclass
 from typing import Literal
 
-from ._outbox_chain import Row
+from ._outbox_chain import PAGE_ROWS, Row
 
 NO_TOP = 2**63 - 1
-_PAGE_ROWS = 200  # the limit in the statements
 # After a lap, a walk rests for a multiple of the time that it has read, so that a backlog that
 # cannot be sent does not keep the database busy.
 _REST_FACTOR = 4
@@ -47,7 +46,7 @@ class Walk:
 
     def advance(self, rows: list[Row]) -> list[Row]:
         """Move past a page, and return the rows to use."""
-        self.mid_lap = len(rows) == _PAGE_ROWS and self.kind != "oldest"
+        self.mid_lap = len(rows) == PAGE_ROWS and self.kind != "oldest"
         if not self.mid_lap:
             return rows
         last = rows[-1]
@@ -55,7 +54,7 @@ class Walk:
         if self.kind != "keys" or last.order_key is None:
             return rows
         start = [row.order_key for row in rows].index(last.order_key)
-        if start > _PAGE_ROWS // 2:  # The key would get only a few events in each lap, so it starts the next page.
+        if start > PAGE_ROWS // 2:  # The key would get only a few events in each lap, so it starts the next page.
             self.from_key = last.order_key
             return rows[:start]
         self.from_key = last.order_key + "\x01"  # the smallest later key, because keys have no NUL

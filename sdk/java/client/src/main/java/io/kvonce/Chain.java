@@ -20,11 +20,13 @@ final class Chain {
     /** Tracks the chains that were chosen from one page. */
     static final class Page {
         final Walk walk;
+        final boolean hidesOthers; // Later events can be read only after some of these have been tried.
         int open; // the chains that have not ended
         boolean progressed; // An event was confirmed or parked.
 
-        Page(Walk walk) {
+        Page(Walk walk, int rows) {
             this.walk = walk;
+            hidesOthers = walk.kind == Walk.Kind.OLDEST && rows == Walk.PAGE_ROWS;
         }
     }
 
@@ -35,7 +37,7 @@ final class Chain {
 
     /** Groups a page's rows that are not blocked. */
     static Collection<Chain> group(Walk walk, List<Row> rows) {
-        Page page = new Page(walk);
+        Page page = new Page(walk, rows.size());
         Map<Object, Chain> chains = new LinkedHashMap<>();
         for (Row row : rows) {
             if (!row.blocked) {

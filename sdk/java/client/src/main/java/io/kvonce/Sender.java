@@ -62,15 +62,14 @@ final class Sender {
             Topic topic = nextTopic(chain);
             Kind kind = new Kind(topic, chain.isRetry());
             if (busy.containsKey(chain.key) || taken.contains(chain.key)
-                    || !topic.admits(kind.retry(), planned.getOrDefault(kind, 0), running + chosen.size(), slots)) {
+                    || !topic.admits(chain, planned.getOrDefault(kind, 0), running + chosen.size(), slots)) {
                 continue;
             }
             if (chain.isRetry()) {
-                if (room == 0 || !topic.allowsRetry(chain.rows.get(0))) {
+                if (room == 0 || !topic.takeRetry(chain.rows.get(0))) {
                     continue;
                 }
                 room--;
-                topic.retriedAt = Durations.now();
             }
             if (loadedBytes > MAX_LOADED_BYTES) {
                 chain.rows.subList(1, chain.rows.size()).clear();
@@ -118,7 +117,7 @@ final class Sender {
     /** Starts the chain's next event, or ends the chain. It never skips an event. */
     private void startNext(Chain chain) {
         Topic topic = nextTopic(chain);
-        if (!isActive() || !topic.admits(chain.isRetry(), 0, running, slots)) {
+        if (!isActive() || !topic.admits(chain, 0, running, slots)) {
             end(chain);
             return;
         }

@@ -10,7 +10,10 @@ final class Topic {
     private static final long PROBE_MILLIS = 5000;
     private static final long FORGET_MILLIS = 3_600_000; // long, because failing relays take turns at the lease
 
-    long retriedAt = Long.MIN_VALUE;
+    private long probedAt = Long.MIN_VALUE;
+    private long favoriteId; // the most promising retry since the last probe
+    private int favoriteFailures = Integer.MAX_VALUE;
+    private boolean favoritesTurn;
     private int runningFirstAttempts;
     private int runningRetries;
     private long confirmedAt = Long.MIN_VALUE;
@@ -26,17 +29,33 @@ final class Topic {
      * try one event regardless, so that neither waits for the other. The planned events are this
      * topic's of that kind that are about to start, and the used slots include all planned events.
      */
-    boolean admits(boolean retry, int planned, int usedSlots, int slots) {
-        return isHealthy() || (retry ? runningRetries : runningFirstAttempts) + planned == 0 || 2 * usedSlots < slots;
+    boolean admits(Chain chain, int planned, int usedSlots, int slots) {
+        boolean first = (chain.isRetry() ? runningRetries : runningFirstAttempts) + planned == 0;
+        return isHealthy() || first || 2 * usedSlots < slots || chain.page.hidesOthers;
     }
 
     /**
-     * Paces the retries during an outage, because each failure rewrites its row. A first retry is
-     * exempt, or it would wait behind all of the topic's events that always fail.
+     * Returns whether a retry may start. It paces them during an outage, because each failure rewrites
+     * its row. Events that always fail look like an outage too, and must not delay the others for long.
+     * A first retry is therefore exempt, and every second probe is for the favorite.
      */
-    boolean allowsRetry(Row row) {
+    boolean takeRetry(Row row) {
         long now = Durations.now();
-        return row.failures <= 1 || failingSince > now - PROBE_AFTER_MILLIS || retriedAt <= now - PROBE_MILLIS;
+        if (row.failures <= 1 || failingSince > now - PROBE_AFTER_MILLIS) {
+            return true;
+        }
+        if (row.failures < favoriteFailures || row.failures == favoriteFailures && row.id > favoriteId) {
+            favoriteId = row.id;
+            favoriteFailures = row.failures;
+        }
+        int intervals = favoritesTurn && row.id != favoriteId ? 2 : 1; // The favorite may be gone.
+        if (probedAt > now - intervals * PROBE_MILLIS) {
+            return false;
+        }
+        probedAt = now;
+        favoriteFailures = Integer.MAX_VALUE;
+        favoritesTurn = !favoritesTurn;
+        return true;
     }
 
     void addRunning(boolean retry, int count) {
@@ -57,7 +76,7 @@ final class Topic {
 
     boolean isUnused() {
         boolean failing = failingSince != NOT_FAILING
-                && Math.max(failingSince, retriedAt) > Durations.now() - FORGET_MILLIS;
+                && Math.max(failingSince, probedAt) > Durations.now() - FORGET_MILLIS;
         return runningFirstAttempts + runningRetries == 0 && !isHealthy() && !failing;
     }
 

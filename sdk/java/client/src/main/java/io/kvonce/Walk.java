@@ -8,7 +8,7 @@ import org.jspecify.annotations.Nullable;
 /** Pages through one kind of events in laps. Only the relay's thread changes it. */
 final class Walk {
     static final long NO_TOP = Long.MAX_VALUE;
-    private static final int PAGE_ROWS = 200; // the limit in the statements
+    static final int PAGE_ROWS = 200; // the limit in the statements
     // A rest after each lap prevents a backlog that cannot be sent from keeping the database busy.
     private static final int REST_FACTOR = 4;
     private static final long MAX_REST_NANOS = 5_000_000_000L;

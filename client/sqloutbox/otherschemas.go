@@ -42,8 +42,8 @@ func (s *otherSchemas) warnOfUnrelayed(ctx context.Context, o *Outbox) {
 		s.pending = s.pending[1:]
 	}
 	if len(found) > 0 {
-		o.logger.Warn("other schemas have events that no relay publishes; run a relay for each schema, "+
-			"or add all events to one schema with WithSchema", "schemas", strings.Join(found, ", "))
+		o.logger.Warn("other schemas have events that no relay publishes; "+
+			"use WithSchema to run a relay for each schema, or to add all events to one schema", "schemas", strings.Join(found, ", "))
 	}
 }
 

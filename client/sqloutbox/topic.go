@@ -4,6 +4,7 @@ import "time"
 
 const (
 	healthyFor    = time.Second      // after a confirmation
+	trustedFor    = time.Minute      // after a confirmation, unless an outage follows
 	probeAfter    = 10 * time.Second // of only failures
 	probeInterval = 5 * time.Second
 	// forgetFailingAfter is long, because failing relays take turns at the lease.
@@ -22,18 +23,26 @@ type topic struct {
 
 func (t *topic) isHealthy() bool { return time.Since(t.confirmedAt) < healthyFor }
 
-// admits keeps half of the slots from topics that may never confirm. Retries and first attempts can
-// each try one event regardless, so that neither waits for the other. The planned events are this
-// topic's of that kind that are about to start, and the used slots include all planned events.
+func (t *topic) isTrusted() bool { return time.Since(t.confirmedAt) < trustedFor && !t.hasOutage() }
+
+func (t *topic) hasOutage() bool {
+	return !t.failingSince.IsZero() && time.Since(t.failingSince) >= probeAfter
+}
+
+// admits keeps half of the slots from topics that may never confirm, and a quarter from those that
+// may hang for only some events. Retries and first attempts can each try one event regardless, so
+// that neither waits for the other. The planned events are this topic's of that kind that are about
+// to start, and the used slots include all planned events.
 func (t *topic) admits(c *chain, planned, usedSlots, slots int) bool {
-	return t.isHealthy() || t.running[c.isRetry()]+planned == 0 || 2*usedSlots < slots || c.page.hidesOthers
+	return t.isHealthy() || t.running[c.isRetry()]+planned == 0 || c.page.hidesOthers ||
+		2*usedSlots < slots || 4*usedSlots < 3*slots && t.isTrusted()
 }
 
 // takeRetry reports whether a retry may start. It paces them during an outage, because each failure
 // rewrites its row. Events that always fail look like an outage too, and must not delay the others
 // for long. A first retry is therefore exempt, and every second probe is for the favorite.
 func (t *topic) takeRetry(r *row) bool {
-	if r.failures <= 1 || t.failingSince.IsZero() || time.Since(t.failingSince) < probeAfter {
+	if r.failures <= 1 || !t.hasOutage() {
 		return true
 	}
 	if f := t.favorite; f == nil || r.failures < f.failures || r.failures == f.failures && r.id > f.id {
@@ -61,5 +70,5 @@ func (t *topic) finish(retry bool, r *row) {
 func (t *topic) isUnused() bool {
 	isFailing := !t.failingSince.IsZero() &&
 		min(time.Since(t.failingSince), time.Since(t.probedAt)) < forgetFailingAfter
-	return t.running[true]+t.running[false] == 0 && !t.isHealthy() && !isFailing
+	return t.running[true]+t.running[false] == 0 && !t.isTrusted() && !isFailing
 }

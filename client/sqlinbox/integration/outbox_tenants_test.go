@@ -39,7 +39,7 @@ func TestRelayWarnsOfUnrelayedEventsInOtherSchemas(t *testing.T) {
 		b.awaitStatus(outbox, 0, 0)
 		// The lock uses up one check's time, so the relay must continue after it in the next one.
 		b.await("the warning", func() bool { return strings.Contains(log.String(), forgotten.Name) })
-		require.Contains(t, log.String(), "run a relay for each schema, or add all events to one schema with WithSchema")
+		require.Contains(t, log.String(), "use WithSchema to run a relay for each schema, or to add all events to one schema")
 		for _, tenant := range []*bank{locked, relayed, recent, foreign} {
 			require.NotContains(t, log.String(), tenant.Name)
 		}

@@ -10,8 +10,8 @@ const BUDGET_MS = 250;
 const PASS_MS_PER_SCHEMA = 1000;
 const MAX_NAMED = 10;
 const UNRELAYED =
-  "other schemas have events that no relay publishes; run a relay for each schema, " +
-  "or add all events to one schema with the option schema";
+  "other schemas have events that no relay publishes; " +
+  "use the option schema to run a relay for each schema, or to add all events to one schema";
 
 type Outbox = Pick<Rows, "name" | "sql">;
 

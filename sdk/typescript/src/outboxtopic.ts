@@ -5,6 +5,7 @@ import { type AttemptKind, type Chain, kindOf } from "./outboxchain.js";
 import type { Entry } from "./outboxrows.js";
 
 const HEALTHY_MS = 1000;
+const TRUSTED_MS = 60_000;
 const PROBE_AFTER_MS = 10_000;
 const PROBE_INTERVAL_MS = 5000;
 /** This is long, because failing relays take turns at the lease. */
@@ -21,13 +22,15 @@ export class Topic {
   #failingSince = Infinity;
 
   /**
-   * Keeps half of the slots from topics that may never confirm. Retries and first attempts can each
-   * try one event regardless, so that neither waits for the other. The planned events are this topic's
-   * of that kind that are about to start, and the used slots include all planned events.
+   * Keeps half of the slots from topics that may never confirm, and a quarter from those that may hang
+   * for only some events. Retries and first attempts can each try one event regardless, so that neither
+   * waits for the other. The planned events are this topic's of that kind that are about to start, and
+   * the used slots include all planned events.
    */
   admits(chain: Chain<Entry>, planned: number, usedSlots: number, slots: number): boolean {
     const isFirst = this.running[kindOf(chain)] + planned === 0;
-    return isFirst || 2 * usedSlots < slots || chain.page.hidesOthers || this.#isHealthy();
+    if (isFirst || chain.page.hidesOthers || this.#isHealthy()) return true;
+    return usedSlots < slots * (this.#isTrusted() ? 0.75 : 0.5);
   }
 
   /**
@@ -37,7 +40,7 @@ export class Topic {
    */
   takeRetry(row: Entry): boolean {
     const [now, id, failures] = [performance.now(), BigInt(row.id), Number(row.failures)];
-    if (failures <= 1 || now - this.#failingSince < PROBE_AFTER_MS) return true;
+    if (failures <= 1 || !this.#hasOutage()) return true;
     let best = this.#favorite;
     if (!best || failures < best.failures || (failures === best.failures && id > best.id)) best = { id, failures };
     this.#favorite = best;
@@ -58,11 +61,19 @@ export class Topic {
   isUnused(): boolean {
     const idleMs = performance.now() - Math.max(this.#failingSince, this.#probedAt);
     const isFailing = this.#failingSince !== Infinity && idleMs < FORGET_FAILING_MS;
-    return this.running.first + this.running.retry === 0 && !this.#isHealthy() && !isFailing;
+    return this.running.first + this.running.retry === 0 && !this.#isTrusted() && !isFailing;
   }
 
   #isHealthy(): boolean {
     return performance.now() - this.#confirmedAt < HEALTHY_MS;
+  }
+
+  #isTrusted(): boolean {
+    return performance.now() - this.#confirmedAt < TRUSTED_MS && !this.#hasOutage();
+  }
+
+  #hasOutage(): boolean {
+    return performance.now() - this.#failingSince >= PROBE_AFTER_MS;
   }
 }
 

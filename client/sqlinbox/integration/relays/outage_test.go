@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -114,7 +115,7 @@ func TestHangingRetriesLeaveRoomForTheirTopic(t *testing.T) {
 		f.exec("UPDATE kvonce_outbox_events SET failures = 1, retry_at = 1")
 		f.Concurrency = 10
 		f.start(func(ctx context.Context, a attempt) error {
-			if a.Number > 1 {
+			if strings.HasPrefix(a.Key, "hanging") {
 				<-ctx.Done()
 			}
 			return ctx.Err()
@@ -122,6 +123,12 @@ func TestHangingRetriesLeaveRoomForTheirTopic(t *testing.T) {
 		f.await("the retries", func() bool { return len(f.attemptsOf("mixed")) == 5 })
 		f.add(independent("mixed", "healthy ", 20)...)
 		f.awaitSettled("mixed", 20)
+
+		f.add(event{key: "hanging first attempt", topic: "mixed"})
+		f.await("a hanging first attempt", func() bool { return len(f.attemptsOf("hanging first attempt")) == 1 })
+		f.awaitRenewals(2) // More than a second has passed since the last confirmation.
+		f.add(event{key: "last", topic: "mixed"})
+		f.awaitSettled("mixed", 21)
 	})
 }
 

@@ -16,8 +16,8 @@ _BUDGET_SECONDS = 0.25  # how long one status check may start queries in other s
 _PASS_SECONDS_PER_SCHEMA = 1.0  # limits the cost of the search if each of many schemas has a relay
 _MAX_NAMED = 10
 _UNRELAYED = (
-    "outbox %r: other schemas have events that no relay publishes; run a relay for each schema, "
-    "or add all events to one schema with the option schema: %s"
+    "outbox %r: other schemas have events that no relay publishes; "
+    "use the option schema to run a relay for each schema, or to add all events to one schema: %s"
 )
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from ._outbox_chain import Chain, Row
 
 _HEALTHY_SECONDS = 1.0  # after a confirmation
+_TRUSTED_SECONDS = 60.0  # after a confirmation, unless an outage follows
 _PROBE_AFTER_SECONDS = 10.0  # of only failures
 _PROBE_SECONDS = 5.0
 _FORGET_FAILING_SECONDS = 3600.0  # This is long, because failing relays take turns at the lease.
@@ -24,14 +25,16 @@ class Topic:
     favorites_turn: bool = False
 
     def admits(self, chain: Chain, planned: int, used_slots: int, slots: int) -> bool:
-        """Keep half of the slots from topics that may never confirm.
+        """Keep half of the slots from topics that may never confirm, and a quarter from trusted ones.
 
         Retries and first attempts can each try one event regardless, so that neither waits for the other. The
         planned events are this topic's of that kind that are about to start, and the used slots include
         all planned events.
         """
         is_first = self.running[chain.is_retry()] + planned == 0
-        return self._is_healthy() or is_first or 2 * used_slots < slots or chain.page.hides_others
+        if self._is_healthy() or is_first or chain.page.hides_others:
+            return True
+        return used_slots < slots * (0.75 if self._is_trusted() else 0.5)
 
     def take_retry(self, row: Row) -> bool:
         """Return whether a retry may start. Pace them during an outage, because each failure rewrites its row.
@@ -40,7 +43,7 @@ class Topic:
         retry is therefore exempt, and every second probe is for the favorite.
         """
         now, rank = time.monotonic(), (row.failures, -row.id)
-        if row.failures <= 1 or now - self.failing_since < _PROBE_AFTER_SECONDS:
+        if row.failures <= 1 or not self._has_outage():
             return True
         self.favorite = min(self.favorite or rank, rank)
         intervals = 2 if self.favorites_turn and rank != self.favorite else 1  # The favorite may be gone.
@@ -57,10 +60,17 @@ class Topic:
 
     def is_unused(self) -> bool:
         is_recent = time.monotonic() - max(self.failing_since, self.probed_at) < _FORGET_FAILING_SECONDS
-        return not (any(self.running) or self._is_healthy() or (self.failing_since < math.inf and is_recent))
+        return not (any(self.running) or self._is_trusted() or (self.failing_since < math.inf and is_recent))
 
     def _is_healthy(self) -> bool:
         return time.monotonic() - self.confirmed_at < _HEALTHY_SECONDS
+
+    def _is_trusted(self) -> bool:
+        """Return whether the topic probably hangs for only some events, if it hangs at all."""
+        return time.monotonic() - self.confirmed_at < _TRUSTED_SECONDS and not self._has_outage()
+
+    def _has_outage(self) -> bool:
+        return time.monotonic() - self.failing_since >= _PROBE_AFTER_SECONDS
 
 
 def failing_since(start: float, row: Row) -> float:

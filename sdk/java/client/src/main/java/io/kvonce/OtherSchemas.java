@@ -29,7 +29,7 @@ final class OtherSchemas {
             List<String> found = Jdbc.transact(source, outbox.sql.dialect, jdbc -> search(jdbc, outbox));
             if (!found.isEmpty()) {
                 System.getLogger("io.kvonce").log(Level.WARNING, "other schemas have events that no relay publishes; "
-                        + "run a relay for each schema, or add all events to one schema with withSchema "
+                        + "use withSchema to run a relay for each schema, or to add all events to one schema "
                         + "(outbox {0}): {1}", outbox.name, String.join(", ", found));
             }
         } catch (KvonceException e) {

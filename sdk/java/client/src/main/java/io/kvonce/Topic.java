@@ -6,6 +6,7 @@ import org.jspecify.annotations.Nullable;
 final class Topic {
     static final long NOT_FAILING = Long.MAX_VALUE;
     private static final long HEALTHY_MILLIS = 1000; // after a confirmation
+    private static final long TRUSTED_MILLIS = 60_000; // after a confirmation, unless an outage follows
     private static final long PROBE_AFTER_MILLIS = 10_000; // of only failures
     private static final long PROBE_MILLIS = 5000;
     private static final long FORGET_MILLIS = 3_600_000; // long, because failing relays take turns at the lease
@@ -25,13 +26,14 @@ final class Topic {
     }
 
     /**
-     * Keeps half of the slots from topics that may never confirm. Retries and first attempts can each
-     * try one event regardless, so that neither waits for the other. The planned events are this
-     * topic's of that kind that are about to start, and the used slots include all planned events.
+     * Keeps half of the slots from topics that may never confirm, and a quarter from those that may
+     * hang for only some events. Retries and first attempts can each try one event regardless, so that
+     * neither waits for the other. The planned events are this topic's of that kind that are about to
+     * start, and the used slots include all planned events.
      */
     boolean admits(Chain chain, int planned, int usedSlots, int slots) {
         boolean first = (chain.isRetry() ? runningRetries : runningFirstAttempts) + planned == 0;
-        return isHealthy() || first || 2 * usedSlots < slots || chain.page.hidesOthers;
+        return isHealthy() || first || chain.page.hidesOthers || usedSlots < slots * (isTrusted() ? 0.75 : 0.5);
     }
 
     /**
@@ -41,7 +43,7 @@ final class Topic {
      */
     boolean takeRetry(Row row) {
         long now = Durations.now();
-        if (row.failures <= 1 || failingSince > now - PROBE_AFTER_MILLIS) {
+        if (row.failures <= 1 || !hasOutage()) {
             return true;
         }
         if (row.failures < favoriteFailures || row.failures == favoriteFailures && row.id > favoriteId) {
@@ -77,10 +79,18 @@ final class Topic {
     boolean isUnused() {
         boolean failing = failingSince != NOT_FAILING
                 && Math.max(failingSince, probedAt) > Durations.now() - FORGET_MILLIS;
-        return runningFirstAttempts + runningRetries == 0 && !isHealthy() && !failing;
+        return runningFirstAttempts + runningRetries == 0 && !isTrusted() && !failing;
     }
 
     private boolean isHealthy() {
         return confirmedAt > Durations.now() - HEALTHY_MILLIS;
+    }
+
+    private boolean isTrusted() {
+        return confirmedAt > Durations.now() - TRUSTED_MILLIS && !hasOutage();
+    }
+
+    private boolean hasOutage() {
+        return failingSince <= Durations.now() - PROBE_AFTER_MILLIS;
     }
 }

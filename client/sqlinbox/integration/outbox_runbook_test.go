@@ -36,7 +36,7 @@ func TestOutboxRunbookAddsTheIndex(t *testing.T) {
 		b.dropLapIndex()
 		b.add(outbox, "before")
 		require.Equal(t, []string{"before"}, b.drain(outbox))
-		b.exec(statement)
+		b.exec(strings.Split(statement, "; ")...)
 		b.add(outbox, "after")
 		require.Equal(t, []string{"after"}, b.drain(outbox))
 		require.Equal(t, 1, strings.Count(log.String(), statement), "only the first relay warns")

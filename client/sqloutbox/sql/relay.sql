@@ -44,7 +44,7 @@ SELECT COUNT(*) FROM sqlite_master WHERE name = 'kvonce_outbox_events_lap'
 -- name: create_index postgres
 CREATE INDEX CONCURRENTLY kvonce_outbox_events_lap ON kvonce_outbox_events (outbox, order_key, id) WHERE retry_at = 0
 -- name: create_index mysql
-ALTER TABLE kvonce_outbox_events ADD INDEX lap (outbox, retry_at, order_key, id), ALGORITHM=INPLACE, LOCK=NONE
+SET SESSION lock_wait_timeout = 2; ALTER TABLE kvonce_outbox_events ADD INDEX lap (outbox, retry_at, order_key, id), ALGORITHM=INPLACE, LOCK=NONE
 -- name: create_index sqlite
 CREATE INDEX kvonce_outbox_events_lap ON kvonce_outbox_events (outbox, order_key, id) WHERE retry_at = 0
 

@@ -164,7 +164,7 @@ WHERE id = ? AND created_at = ?""",
         "has_index": """SELECT COUNT(*) FROM information_schema.statistics
 WHERE table_schema = DATABASE() AND table_name = 'kvonce_outbox_events' AND index_name = 'lap' AND seq_in_index = 1
   /*!80000 AND is_visible = 'YES' */ /*M!100600 AND ignored = 'NO' */""",
-        "create_index": """ALTER TABLE kvonce_outbox_events ADD INDEX lap (outbox, retry_at, order_key, id), ALGORITHM=INPLACE, LOCK=NONE""",
+        "create_index": """SET SESSION lock_wait_timeout = 2; ALTER TABLE kvonce_outbox_events ADD INDEX lap (outbox, retry_at, order_key, id), ALGORITHM=INPLACE, LOCK=NONE""",
         "due": """SELECT id, created_at, failures, retry_at, topic, order_key, (
   SELECT 1 FROM kvonce_outbox_events b FORCE INDEX (blocked)
   WHERE b.blocked_key = e.order_key AND b.outbox = e.outbox AND e.id - b.id > 0 LIMIT 1) AS blocked

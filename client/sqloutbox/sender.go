@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// turnTime is how long a chain keeps its slot while other chains wait.
+	// turnTime limits how long a chain keeps its slot, and ignores an operator's changes to its rows.
 	turnTime = time.Second
 	// Above maxLoadedBytes, new chains have only their first event.
 	maxLoadedBytes = 64 << 20
@@ -61,7 +61,13 @@ func (s *sender) choose(candidates []*chain) (chosen []*chain) {
 	for _, c := range candidates {
 		t := s.topic(c)
 		k := kind{t, c.isRetry()}
-		if s.busy[c.key] != nil || taken[c.key] || !t.admits(c, planned[k], s.running+len(chosen), s.slots) {
+		if s.busy[c.key] != nil || taken[c.key] {
+			continue
+		}
+		if !t.admits(c, planned[k], s.running+len(chosen), s.slots) {
+			if t.isUndecided() {
+				c.page.walk.repeatPage()
+			}
 			continue
 		}
 		if c.isRetry() {
@@ -70,6 +76,7 @@ func (s *sender) choose(candidates []*chain) (chosen []*chain) {
 			}
 			room--
 		}
+		c.rows = c.rows[:min(len(c.rows), t.rowsPerTurn())]
 		if s.loadedBytes > maxLoadedBytes {
 			c.rows = c.rows[:1]
 		}
@@ -126,7 +133,7 @@ func (s *sender) startNext(c *chain) {
 		return
 	}
 	s.running++
-	t.running[c.isRetry()]++
+	t.start(c)
 	r := c.rows[c.next]
 	go func() {
 		r.err = s.attempt(r)
@@ -139,7 +146,7 @@ func (s *sender) finish(c *chain, r *row, t *topic) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running--
-	t.finish(c.isRetry(), r)
+	t.finish(c, r)
 	s.failingSince = r.startOfFailures(s.failingSince)
 	if r.err == nil {
 		s.results.confirmed = append(s.results.confirmed, r)
@@ -148,7 +155,7 @@ func (s *sender) finish(c *chain, r *row, t *topic) {
 	}
 	c.page.progressed = c.page.progressed || r.err == nil || r.parked
 	othersWait := len(s.waiting) > 0
-	if c.next++; r.err != nil || c.next == len(c.rows) || othersWait && time.Since(c.startedAt) > turnTime {
+	if c.next++; r.err != nil || c.next == len(c.rows) || time.Since(c.startedAt) > turnTime {
 		s.end(c)
 	} else {
 		s.startNext(c)

@@ -76,13 +76,41 @@ func TestSenderStartsAnEventOnlyAfterItsPredecessorIsConfirmed(t *testing.T) {
 	}
 }
 
-func TestChainEndsWhenTheLeaseExpires(t *testing.T) {
+func TestNoChainStartsAfterTheLeaseExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSender(t.Context(), 4, func(*row) error { time.Sleep(2 * time.Second); return nil })
+		s := newSender(t.Context(), 1, func(*row) error { time.Sleep(2 * time.Second); return nil })
 		s.setLease(time.Now().Add(leaseTime))
-		s.sendRows(keyed("a", "t", 100))
+		for key := range 10 {
+			s.sendRows(keyed(fmt.Sprint(key), fmt.Sprint(key), 1))
+		}
 		time.Sleep(time.Hour)
 		require.Len(t, s.takeResults().confirmed, 3)
+	})
+}
+
+func TestChainLoadsWhatItCanSendInATurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := leasedSender(t.Context(), 1, func(*row) error { time.Sleep(300 * time.Millisecond); return nil })
+		s.sendRows(keyed("a", "t", 1))
+		time.Sleep(time.Second)
+		require.Len(t, s.choose(toChains(&walk{kind: keys}, keyed("b", "t", 100)))[0].rows, 4)
+	})
+}
+
+func TestWalkWaitsBrieflyForATopicsFirstConfirmation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, w := leasedSender(t.Context(), 4, func(*row) error { <-t.Context().Done(); return nil }), &walk{kind: unordered}
+		var page []*row
+		for id := range int64(pageRows) {
+			page = append(page, &row{id: id + 1})
+		}
+		for _, next := range []int64{0, 0, pageRows} {
+			w.arguments("")
+			s.send(s.choose(toChains(w, w.advance(page))))
+			require.Equal(t, next, w.afterID)
+			require.Equal(t, next > 0, w.hasMore())
+			time.Sleep(undecidedFor * 2 / 3)
+		}
 	})
 }
 
@@ -104,6 +132,7 @@ func TestLargeBodiesShortenNewChains(t *testing.T) {
 		for _, r := range large {
 			r.body = body
 		}
+		s.topics["t"] = &topic{running: map[bool]int{}, confirmedAt: time.Now()}
 		s.sendRows(large)
 		next := func() []*row { return s.choose(toChains(&walk{kind: keys}, keyed("b", "t", 9)))[0].rows }
 		require.Len(t, next(), 1)

@@ -3,17 +3,22 @@ package sqloutbox
 import "time"
 
 const (
-	healthyFor    = time.Second      // after a confirmation
-	trustedFor    = time.Minute      // after a confirmation, unless an outage follows
-	probeAfter    = 10 * time.Second // of only failures
+	healthyFor    = time.Second            // after a confirmation
+	undecidedFor  = 500 * time.Millisecond // after an idle topic starts an attempt
+	trustedFor    = time.Minute            // after a confirmation, unless an outage follows
+	probeAfter    = 10 * time.Second       // of only failures
 	probeInterval = 5 * time.Second
 	// forgetFailingAfter is long, because failing relays take turns at the lease.
 	forgetFailingAfter = time.Hour
+	// firstChainRows is the length of chains while the topic's latency is unknown.
+	firstChainRows = 10
 )
 
 // topic is what a relay has recently seen of one topic.
 type topic struct {
 	running       map[bool]int // by whether they are retries
+	busySince     time.Time
+	latency       time.Duration
 	confirmedAt   time.Time
 	failingSince  time.Time // the first failure after the last confirmed or parked event
 	probedAt      time.Time
@@ -27,6 +32,21 @@ func (t *topic) isTrusted() bool { return time.Since(t.confirmedAt) < trustedFor
 
 func (t *topic) hasOutage() bool {
 	return !t.failingSince.IsZero() && time.Since(t.failingSince) >= probeAfter
+}
+
+func (t *topic) isIdle() bool { return t.running[true]+t.running[false] == 0 }
+
+// isUndecided is true while a topic that is not failing has had no time to confirm an event.
+func (t *topic) isUndecided() bool {
+	return t.failingSince.IsZero() && (t.isIdle() || time.Since(t.busySince) < undecidedFor)
+}
+
+// rowsPerTurn keeps a chain from loading bodies that it has no time to send.
+func (t *topic) rowsPerTurn() int {
+	if t.confirmedAt.IsZero() {
+		return firstChainRows
+	}
+	return int(turnTime/max(t.latency, time.Millisecond)) + 1
 }
 
 // admits keeps half of the slots from topics that may never confirm, and a quarter from those that
@@ -59,10 +79,17 @@ func (t *topic) takeRetry(r *row) bool {
 	return true
 }
 
-func (t *topic) finish(retry bool, r *row) {
-	t.running[retry]--
+func (t *topic) start(c *chain) {
+	if t.isIdle() {
+		t.busySince = time.Now()
+	}
+	t.running[c.isRetry()]++
+}
+
+func (t *topic) finish(c *chain, r *row) {
+	t.running[c.isRetry()]--
 	if r.err == nil {
-		t.confirmedAt = time.Now()
+		t.confirmedAt, t.latency = time.Now(), time.Since(c.startedAt)/time.Duration(c.next+1)
 	}
 	t.failingSince = r.startOfFailures(t.failingSince)
 }
@@ -70,5 +97,5 @@ func (t *topic) finish(retry bool, r *row) {
 func (t *topic) isUnused() bool {
 	isFailing := !t.failingSince.IsZero() &&
 		min(time.Since(t.failingSince), time.Since(t.probedAt)) < forgetFailingAfter
-	return t.running[true]+t.running[false] == 0 && !t.isTrusted() && !isFailing
+	return t.isIdle() && !t.isTrusted() && !isFailing
 }

@@ -25,13 +25,19 @@ const (
 	oldest    = "oldest"
 )
 
+// position is where a page starts, in the fields that the walk's kind needs.
+type position struct {
+	afterID, afterTime int64
+	fromKey            string
+}
+
 // walk pages through one kind of events in laps. Only the relay's goroutine uses it.
 type walk struct {
+	position  // of the next page
+	previous  position
 	kind      string
 	midLap    bool
-	afterID   int64 // the next page's position, in the fields that the kind needs
-	afterTime int64
-	fromKey   string
+	repeating bool  // the next page is the previous one, and is not urgent
 	top       int64 // ends the lap, although events keep arriving
 	readTime  time.Duration
 	restUntil time.Time
@@ -45,15 +51,16 @@ func newWalks(indexed bool) []*walk {
 	return []*walk{{kind: due}, {kind: oldest}}
 }
 
-func (w *walk) hasMore() bool { return w.midLap || w.wanted }
+func (w *walk) hasMore() bool { return !w.repeating && (w.midLap || w.wanted) }
 
-func (w *walk) isResting() bool { return !w.hasMore() && time.Now().Before(w.restUntil) }
+func (w *walk) isResting() bool { return !w.midLap && !w.wanted && time.Now().Before(w.restUntil) }
 
 // arguments returns the next page's arguments, and starts a lap if necessary.
 func (w *walk) arguments(outbox string) []any {
 	if !w.midLap {
-		*w = walk{kind: w.kind, afterTime: 1, top: noTop}
+		*w = walk{kind: w.kind, position: position{afterTime: 1}, top: noTop}
 	}
+	w.previous, w.repeating = w.position, false
 	switch w.kind {
 	case due:
 		return []any{outbox, w.afterTime, w.afterTime, w.afterID, w.top}
@@ -79,6 +86,13 @@ func (w *walk) advance(rows []*row) []*row {
 		return rows[:i]
 	}
 	return rows
+}
+
+// repeatPage keeps events that will soon be admitted from waiting for the rest of a long lap.
+func (w *walk) repeatPage() {
+	if w.midLap {
+		w.position, w.repeating = w.previous, true
+	}
 }
 
 // addReadTime sets the rest that follows if the page was the lap's last.

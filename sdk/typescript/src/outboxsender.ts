@@ -6,12 +6,10 @@ import { attempt, type Failure } from "./outboxattempt.js";
 import { type Chain, kindOf } from "./outboxchain.js";
 import type { Publisher } from "./outboxevent.js";
 import type { Entry, Row } from "./outboxrows.js";
-import { failingSince, Topic } from "./outboxtopic.js";
+import { failingSince, Topic, TURN_MS } from "./outboxtopic.js";
 import type { Walk } from "./outboxwalk.js";
 import { settleBy } from "./timing.js";
 
-/** How long a chain keeps its slot while other chains wait. */
-const TURN_MS = 1000;
 /** Above this, new chains have only their first event. */
 const MAX_LOADED_BYTES = 64 << 20;
 
@@ -65,12 +63,15 @@ export class Sender {
       const topic = this.#topicOf(chain.rows[0]);
       const kind = kindOf(chain);
       const planned = plans[kind].get(topic) ?? 0;
-      if (!topic.admits(chain, planned, this.running + chosen.size, this.slots)) continue;
+      if (!topic.admits(chain, planned, this.running + chosen.size, this.slots)) {
+        if (topic.isUndecided()) chain.page.walk.repeatPage();
+        continue;
+      }
       if (kind === "retry") {
         if (room === 0 || !topic.takeRetry(chain.rows[0])) continue;
         room--;
       }
-      if (this.#loadedBytes > MAX_LOADED_BYTES) chain.rows.length = 1;
+      chain.rows.splice(this.#loadedBytes > MAX_LOADED_BYTES ? 1 : topic.rowsPerTurn());
       chosen.set(chain.key, chain);
       plans[kind].set(topic, planned + 1);
     }
@@ -138,21 +139,22 @@ export class Sender {
 
   /** Sends the chain's events until one fails or cannot start. It never skips an event. */
   async #run(chain: Chain): Promise<void> {
-    const turnEnd = performance.now() + TURN_MS;
+    const start = performance.now();
     for (const [index, row] of chain.rows.entries()) {
       if (index > 0 && !this.#admits(chain, row)) break;
       const topic = this.#topicOf(row);
       this.running++;
-      topic.running[kindOf(chain)]++;
+      topic.start(kindOf(chain));
       const failure = await attempt(row, this.publish, this.timeoutMs, this.#closed.signal);
       await setImmediate(); // A publisher that resolves at once must not starve the event loop.
       this.running--;
-      topic.finish(kindOf(chain), failure);
+      const elapsedMs = performance.now() - start;
+      topic.finish(kindOf(chain), failure, elapsedMs / (index + 1));
       this.failingSince = failingSince(this.failingSince, failure);
       if (failure) this.#results.failed.push(failure);
       else this.#results.confirmed.push(row);
       chain.page.progressed ||= !failure || failure.parked;
-      if (failure || (this.#waiting.length > 0 && performance.now() > turnEnd)) break;
+      if (failure || elapsedMs > TURN_MS) break;
     }
     this.#end(chain);
     const othersWaited = this.#waiting.length > 0;

@@ -5,6 +5,11 @@ import { type AttemptKind, type Chain, kindOf } from "./outboxchain.js";
 import type { Entry } from "./outboxrows.js";
 
 const HEALTHY_MS = 1000;
+/** Limits how long a chain keeps its slot, and ignores an operator's changes to its rows. */
+export const TURN_MS = 1000;
+/** The length of chains while the topic's latency is unknown. */
+const FIRST_CHAIN_ROWS = 10;
+const UNDECIDED_MS = 500;
 const TRUSTED_MS = 60_000;
 const PROBE_AFTER_MS = 10_000;
 const PROBE_INTERVAL_MS = 5000;
@@ -13,11 +18,13 @@ const FORGET_FAILING_MS = 3_600_000;
 
 /** What a relay has recently seen of one topic. */
 export class Topic {
-  readonly running = { first: 0, retry: 0 };
+  readonly #running = { first: 0, retry: 0 };
   #probedAt = -Infinity;
   /** The most promising retry since the last probe. */
   #favorite: { id: bigint; failures: number } | undefined;
   #isFavoritesTurn = false;
+  #busySince = -Infinity;
+  #latencyMs: number | undefined;
   #confirmedAt = -Infinity;
   #failingSince = Infinity;
 
@@ -28,7 +35,7 @@ export class Topic {
    * the used slots include all planned events.
    */
   admits(chain: Chain<Entry>, planned: number, usedSlots: number, slots: number): boolean {
-    const isFirst = this.running[kindOf(chain)] + planned === 0;
+    const isFirst = this.#running[kindOf(chain)] + planned === 0;
     if (isFirst || chain.page.hidesOthers || this.#isHealthy()) return true;
     return usedSlots < slots * (this.#isTrusted() ? 0.75 : 0.5);
   }
@@ -52,16 +59,38 @@ export class Topic {
     return true;
   }
 
-  finish(kind: AttemptKind, failure: Failure | undefined): void {
-    this.running[kind]--;
-    if (!failure) this.#confirmedAt = performance.now();
+  /** This is true while a topic that is not failing has had no time to confirm an event. */
+  isUndecided(): boolean {
+    return this.#failingSince === Infinity && (this.#isIdle() || performance.now() - this.#busySince < UNDECIDED_MS);
+  }
+
+  /** Keeps a chain from loading bodies that it has no time to send. */
+  rowsPerTurn(): number {
+    return this.#latencyMs === undefined ? FIRST_CHAIN_ROWS : Math.floor(TURN_MS / Math.max(this.#latencyMs, 1)) + 1;
+  }
+
+  start(kind: AttemptKind): void {
+    if (this.#isIdle()) this.#busySince = performance.now();
+    this.#running[kind]++;
+  }
+
+  finish(kind: AttemptKind, failure: Failure | undefined, latencyMs: number): void {
+    this.#running[kind]--;
+    if (!failure) {
+      this.#confirmedAt = performance.now();
+      this.#latencyMs = latencyMs;
+    }
     this.#failingSince = failingSince(this.#failingSince, failure);
   }
 
   isUnused(): boolean {
     const idleMs = performance.now() - Math.max(this.#failingSince, this.#probedAt);
     const isFailing = this.#failingSince !== Infinity && idleMs < FORGET_FAILING_MS;
-    return this.running.first + this.running.retry === 0 && !this.#isTrusted() && !isFailing;
+    return this.#isIdle() && !this.#isTrusted() && !isFailing;
+  }
+
+  #isIdle(): boolean {
+    return this.#running.first + this.#running.retry === 0;
   }
 
   #isHealthy(): boolean {

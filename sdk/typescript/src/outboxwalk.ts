@@ -26,6 +26,10 @@ export class Walk {
   /** Skips the rest after this lap, because its chains have made progress. */
   wanted = false;
   #lap: Lap | undefined;
+  /** The lap as it was before the last page. */
+  #previous: Lap | undefined;
+  /** The next page is the previous one, and is not urgent. */
+  #repeating = false;
   #restUntil = -Infinity;
 
   /** The kind is also the name of the statement. */
@@ -35,11 +39,11 @@ export class Walk {
   ) {}
 
   hasMore(): boolean {
-    return this.#lap !== undefined || this.wanted;
+    return !this.#repeating && (this.#lap !== undefined || this.wanted);
   }
 
   isResting(): boolean {
-    return !this.hasMore() && performance.now() < this.#restUntil;
+    return !this.#lap && !this.wanted && performance.now() < this.#restUntil;
   }
 
   /** Returns the next page, and starts a lap if necessary. */
@@ -47,6 +51,8 @@ export class Walk {
     const start = performance.now();
     if (!this.#lap) this.wanted = false;
     const lap = this.#lap ?? { afterId: 0, afterTime: 1, fromKey: "", top: NO_TOP, readMs: 0 };
+    this.#previous = { ...lap };
+    this.#repeating = false;
     let statement = this.rows.sql(this.kind);
     // The list must not be empty.
     if (this.kind === "oldest") statement = withRows(statement, [...busyRows(), { id: 0, created_at: 0 }]);
@@ -58,6 +64,13 @@ export class Walk {
     const minRestMs = this.kind === "oldest" && page.length > 0 ? UNINDEXED_REST_MS : 0;
     this.#restUntil = performance.now() + Math.max(Math.min(REST_FACTOR * lap.readMs, MAX_REST_MS), minRestMs);
     return page;
+  }
+
+  /** Keeps events that will soon be admitted from waiting for the rest of a long lap. */
+  repeatPage(): void {
+    if (!this.#lap || !this.#previous) return;
+    this.#lap = { ...this.#previous, top: this.#lap.top, readMs: this.#lap.readMs };
+    this.#repeating = true;
   }
 
   #position({ afterId, afterTime, fromKey, top }: Lap): unknown[] {

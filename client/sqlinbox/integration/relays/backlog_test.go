@@ -1,6 +1,7 @@
 package relays
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"testing"
@@ -115,4 +116,20 @@ func TestBlockedRetriesDoNotHideOthers(t *testing.T) {
 func (f *fixture) postpone(condition string) {
 	f.exec(fmt.Sprintf("UPDATE kvonce_outbox_events SET failures = 1, retry_at = %d WHERE %s",
 		time.Now().Add(time.Hour).UnixMilli(), condition))
+}
+
+// A chain sends at most 11 of these events in its turn, and another chain may have been loaded already.
+func TestDeletedEventsAreNotPublishedForLong(t *testing.T) {
+	onEach(t, func(f *fixture) {
+		f.add(series("unwanted", "a", 1000)...)
+		f.start(func(context.Context, attempt) error {
+			time.Sleep(100 * time.Millisecond)
+			return nil
+		})
+		f.awaitSettled("unwanted", 15)
+		f.exec("DELETE FROM kvonce_outbox_events")
+		before := len(f.attemptsOf("unwanted"))
+		f.awaitRenewals(6)
+		require.LessOrEqual(f.t, len(f.attemptsOf("unwanted"))-before, 23)
+	}, waits)
 }

@@ -7,6 +7,7 @@ from typing import Any
 from ._outbox_event import OutboxEvent
 
 PAGE_ROWS = 200  # the limit in the statements
+TURN_SECONDS = 1.0  # limits how long a chain keeps its slot, and ignores an operator's changes to its rows
 
 
 @dataclass(eq=False, slots=True)
@@ -49,6 +50,7 @@ class Page:
     hides_others: bool  # Later events can be read only after some of these have been tried.
     open: int = 0  # the chains that have not ended
     progressed: bool = False
+    needs_repeat: bool = False  # It has events that will probably be admitted soon.
 
 
 @dataclass(eq=False, slots=True)

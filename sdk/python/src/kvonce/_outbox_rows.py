@@ -55,7 +55,11 @@ class Rows:
         chains: list[Chain] = []
         for walk in walks:
             chains += to_chains(walk.kind, await self._read_page(session, walk, sender))
-        chains = await self._load(session, sender.choose(chains))
+        chosen = sender.choose(chains)
+        for walk in walks:
+            if any(chain.page.needs_repeat and chain.page.kind == walk.kind for chain in chains):
+                walk.repeat_page()
+        chains = await self._load(session, chosen)
         if self._dialect != "sqlite":  # It has no replication, and a transaction might take the write lock.
             if chains:  # A write makes the commit wait until the standby has all that was read.
                 barrier = secrets.token_hex(16)

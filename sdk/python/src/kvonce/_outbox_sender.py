@@ -9,12 +9,11 @@ from dataclasses import dataclass, field
 from queue import SimpleQueue
 
 from ._outbox_attempt import attempt
-from ._outbox_chain import Chain, Row
+from ._outbox_chain import TURN_SECONDS, Chain, Row
 from ._outbox_event import OutboxEvent
 from ._outbox_topic import Topic, failing_since
 from ._outbox_walk import Walk
 
-_TURN_SECONDS = 1.0  # how long a chain keeps its slot while other chains wait
 _MAX_LOADED_BYTES = 64 << 20  # Above this, new chains have only their first event.
 _MAX_ABANDONED = 500  # Each such attempt keeps its thread.
 _OVERDUE = (
@@ -74,15 +73,16 @@ class Sender:
             room = self._room_for_retries()
             for chain in candidates:
                 topic, retry = self._topic(chain), chain.is_retry()
-                is_taken, used = chain.key in self._busy or chain.key in chosen, len(self._running) + len(chosen)
-                if is_taken or not topic.admits(chain, planned[topic, retry], used, self._slots):
+                if chain.key in self._busy or chain.key in chosen:
+                    continue
+                if not topic.admits(chain, planned[topic, retry], len(self._running) + len(chosen), self._slots):
+                    chain.page.needs_repeat |= topic.is_undecided()
                     continue
                 if retry:
                     if not room or not topic.take_retry(chain.rows[0]):
                         continue
                     room -= 1
-                if self._loaded_bytes > _MAX_LOADED_BYTES:
-                    del chain.rows[1:]
+                del chain.rows[1 if self._loaded_bytes > _MAX_LOADED_BYTES else topic.rows_per_turn() :]
                 chosen[chain.key] = chain
                 planned[topic, retry] += 1
         return list(chosen.values())
@@ -172,7 +172,7 @@ class Sender:
         """Start the chain's next event, or end the chain. It never skips an event."""
         topic = self._topic(chain)
         if self._is_active() and topic.admits(chain, 0, len(self._running), self._slots):
-            topic.running[chain.is_retry()] += 1
+            topic.start(chain)
             self._running[chain] = time.monotonic() + self._timeout
             self._starting.append((chain, chain.rows[chain.next]))
         else:
@@ -223,13 +223,13 @@ class Sender:
         del self._running[chain]
         row = chain.rows[chain.next]
         row.error, row.parked = error, gave_up
-        self._topic(chain).finish(chain.is_retry(), row)
+        self._topic(chain).finish(chain, row)
         self._failing_since = failing_since(self._failing_since, row)
         (self._results.confirmed if error is None else self._results.failed).append(row)
         chain.page.progressed |= row.made_progress()
         chain.next += 1
         others_wait = bool(self._waiting)
-        has_had_turn = others_wait and time.monotonic() - chain.started_at > _TURN_SECONDS
+        has_had_turn = time.monotonic() - chain.started_at > TURN_SECONDS
         if error is not None or chain.next == len(chain.rows) or has_had_turn:
             self._end(chain)
         else:

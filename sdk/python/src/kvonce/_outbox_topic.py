@@ -4,9 +4,11 @@ import math
 import time
 from dataclasses import dataclass, field
 
-from ._outbox_chain import Chain, Row
+from ._outbox_chain import TURN_SECONDS, Chain, Row
 
 _HEALTHY_SECONDS = 1.0  # after a confirmation
+_UNDECIDED_SECONDS = 0.5  # after an idle topic starts an attempt
+_FIRST_CHAIN_ROWS = 10  # while the topic's latency is unknown
 _TRUSTED_SECONDS = 60.0  # after a confirmation, unless an outage follows
 _PROBE_AFTER_SECONDS = 10.0  # of only failures
 _PROBE_SECONDS = 5.0
@@ -18,6 +20,8 @@ class Topic:
     """What a relay has recently seen of one topic."""
 
     running: list[int] = field(default_factory=lambda: [0, 0])  # first attempts and retries
+    busy_since: float = -math.inf
+    latency: float | None = None
     confirmed_at: float = -math.inf
     failing_since: float = math.inf  # the first failure after the last confirmed or parked event
     probed_at: float = -math.inf
@@ -52,10 +56,25 @@ class Topic:
         self.probed_at, self.favorite, self.favorites_turn = now, None, not self.favorites_turn
         return True
 
-    def finish(self, retry: bool, row: Row) -> None:
-        self.running[retry] -= 1
+    def is_undecided(self) -> bool:
+        """Return whether the topic is not failing, and has had no time to confirm an event."""
+        is_new = not any(self.running) or time.monotonic() - self.busy_since < _UNDECIDED_SECONDS
+        return is_new and self.failing_since == math.inf
+
+    def rows_per_turn(self) -> int:
+        """Keep a chain from loading bodies that it has no time to send."""
+        return _FIRST_CHAIN_ROWS if self.latency is None else int(TURN_SECONDS / max(self.latency, 0.001)) + 1
+
+    def start(self, chain: Chain) -> None:
+        if not any(self.running):
+            self.busy_since = time.monotonic()
+        self.running[chain.is_retry()] += 1
+
+    def finish(self, chain: Chain, row: Row) -> None:
+        self.running[chain.is_retry()] -= 1
         if row.error is None:
             self.confirmed_at = time.monotonic()
+            self.latency = (self.confirmed_at - chain.started_at) / (chain.next + 1)
         self.failing_since = failing_since(self.failing_since, row)
 
     def is_unused(self) -> bool:

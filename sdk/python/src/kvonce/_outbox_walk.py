@@ -22,21 +22,24 @@ class Walk:
     after_id: int = 0  # the next page's position, in the fields that the kind needs
     after_time: int = 1
     from_key: str = ""
+    previous: tuple[int, int, str] = (0, 1, "")  # the previous page's position
+    repeating: bool = False  # The next page is the previous one, and is not urgent.
     top: int = NO_TOP  # ends the lap, although events keep arriving
     read_seconds: float = 0
     rest_until: float = -math.inf
     wanted: bool = False  # skips the rest after this lap, because its chains have made progress
 
     def has_more(self) -> bool:
-        return self.mid_lap or self.wanted
+        return not self.repeating and (self.mid_lap or self.wanted)
 
     def is_resting(self) -> bool:
-        return not self.has_more() and time.monotonic() < self.rest_until
+        return not (self.mid_lap or self.wanted) and time.monotonic() < self.rest_until
 
     def arguments(self) -> tuple[object, ...]:
         """Return the next page's arguments after the outbox's name, and start a lap if necessary."""
         if not self.mid_lap:
             vars(self).update(vars(Walk(self.kind)))
+        self.previous, self.repeating = (self.after_id, self.after_time, self.from_key), False
         return {
             "due": (self.after_time, self.after_time, self.after_id, self.top),
             "unordered": (self.after_id, self.top),
@@ -59,6 +62,12 @@ class Walk:
             return rows[:start]
         self.from_key = last.order_key + "\x01"  # the smallest later key, because keys have no NUL
         return rows
+
+    def repeat_page(self) -> None:
+        """Keep events that will soon be admitted from waiting for the rest of a long lap."""
+        if self.mid_lap:
+            self.after_id, self.after_time, self.from_key = self.previous
+            self.repeating = True
 
     def add_read_time(self, seconds: float, found_rows: bool) -> None:
         """Set the rest that follows if the page was the lap's last."""

@@ -11,6 +11,9 @@ import java.util.Map;
  * event is a chain of its own.
  */
 final class Chain {
+    // This limits how long a chain keeps its slot, and ignores an operator's changes to its rows.
+    static final long TURN_MILLIS = 1000;
+
     final Object key; // an order key, or the ID of an unordered event
     final Page page;
     final List<Row> rows = new ArrayList<>();

@@ -13,7 +13,6 @@ import org.jspecify.annotations.Nullable;
 /** Runs a relay's chains in the background, each in one slot. It is safe for concurrent use. */
 final class Sender {
     static final long NO_LEASE = Long.MIN_VALUE;
-    private static final long TURN_MILLIS = 1000; // how long a chain keeps its slot while others wait
     private static final long DRAIN_MILLIS = 5000;
     private static final long MAX_LOADED_BYTES = 64 << 20; // Above this, new chains have only their first event.
 
@@ -61,8 +60,13 @@ final class Sender {
         for (Chain chain : candidates) {
             Topic topic = nextTopic(chain);
             Kind kind = new Kind(topic, chain.isRetry());
-            if (busy.containsKey(chain.key) || taken.contains(chain.key)
-                    || !topic.admits(chain, planned.getOrDefault(kind, 0), running + chosen.size(), slots)) {
+            if (busy.containsKey(chain.key) || taken.contains(chain.key)) {
+                continue;
+            }
+            if (!topic.admits(chain, planned.getOrDefault(kind, 0), running + chosen.size(), slots)) {
+                if (topic.isUndecided()) {
+                    chain.page.walk.repeatPage();
+                }
                 continue;
             }
             if (chain.isRetry()) {
@@ -71,9 +75,8 @@ final class Sender {
                 }
                 room--;
             }
-            if (loadedBytes > MAX_LOADED_BYTES) {
-                chain.rows.subList(1, chain.rows.size()).clear();
-            }
+            int limit = loadedBytes > MAX_LOADED_BYTES ? 1 : topic.rowsPerTurn();
+            chain.rows.subList(Math.min(limit, chain.rows.size()), chain.rows.size()).clear();
             chosen.add(chain);
             taken.add(chain.key);
             planned.merge(kind, 1, Integer::sum);
@@ -122,13 +125,13 @@ final class Sender {
             return;
         }
         running++;
-        topic.addRunning(chain.isRetry(), 1);
+        topic.start(chain);
         publisher.start(chain.rows.get(chain.next), failure -> finish(chain, topic, failure));
     }
 
     private synchronized void finish(Chain chain, Topic topic, Row.@Nullable Failure failure) {
         running--;
-        topic.finish(chain.isRetry(), failure);
+        topic.finish(chain, failure);
         failingSince = Topic.failingSince(failingSince, failure);
         Row row = chain.rows.get(chain.next++);
         if (failure == null) {
@@ -139,7 +142,7 @@ final class Sender {
         chain.page.progressed |= failure == null || failure.parked();
         boolean othersWait = !waiting.isEmpty();
         if (failure != null || chain.next == chain.rows.size()
-                || othersWait && Durations.now() - chain.startedAt > TURN_MILLIS) {
+                || Durations.now() - chain.startedAt > Chain.TURN_MILLIS) {
             end(chain);
         } else {
             startNext(chain);

@@ -6,6 +6,8 @@ import org.jspecify.annotations.Nullable;
 final class Topic {
     static final long NOT_FAILING = Long.MAX_VALUE;
     private static final long HEALTHY_MILLIS = 1000; // after a confirmation
+    private static final long UNDECIDED_MILLIS = 500; // after an idle topic starts an attempt
+    private static final int FIRST_CHAIN_ROWS = 10; // while the topic's latency is unknown
     private static final long TRUSTED_MILLIS = 60_000; // after a confirmation, unless an outage follows
     private static final long PROBE_AFTER_MILLIS = 10_000; // of only failures
     private static final long PROBE_MILLIS = 5000;
@@ -17,6 +19,8 @@ final class Topic {
     private boolean favoritesTurn;
     private int runningFirstAttempts;
     private int runningRetries;
+    private long busySince;
+    private int rowsPerTurn = FIRST_CHAIN_ROWS;
     private long confirmedAt = Long.MIN_VALUE;
     private long failingSince = NOT_FAILING; // the first failure after the last confirmed or parked event
 
@@ -60,7 +64,28 @@ final class Topic {
         return true;
     }
 
-    void addRunning(boolean retry, int count) {
+    /** Returns whether the topic is not failing, and has had no time to confirm an event. */
+    boolean isUndecided() {
+        return failingSince == NOT_FAILING && (isIdle() || busySince > Durations.now() - UNDECIDED_MILLIS);
+    }
+
+    /** Keeps a chain from loading bodies that it has no time to send. */
+    int rowsPerTurn() {
+        return rowsPerTurn;
+    }
+
+    void start(Chain chain) {
+        if (isIdle()) {
+            busySince = Durations.now();
+        }
+        addRunning(chain.isRetry(), 1);
+    }
+
+    private boolean isIdle() {
+        return runningFirstAttempts + runningRetries == 0;
+    }
+
+    private void addRunning(boolean retry, int count) {
         if (retry) {
             runningRetries += count;
         } else {
@@ -68,10 +93,12 @@ final class Topic {
         }
     }
 
-    void finish(boolean retry, Row.@Nullable Failure failure) {
-        addRunning(retry, -1);
+    void finish(Chain chain, Row.@Nullable Failure failure) {
+        addRunning(chain.isRetry(), -1);
         if (failure == null) {
             confirmedAt = Durations.now();
+            long latency = (confirmedAt - chain.startedAt) / (chain.next + 1);
+            rowsPerTurn = (int) (Chain.TURN_MILLIS / Math.max(latency, 1)) + 1;
         }
         failingSince = failingSince(failingSince, failure);
     }
@@ -79,7 +106,7 @@ final class Topic {
     boolean isUnused() {
         boolean failing = failingSince != NOT_FAILING
                 && Math.max(failingSince, probedAt) > Durations.now() - FORGET_MILLIS;
-        return runningFirstAttempts + runningRetries == 0 && !isTrusted() && !failing;
+        return isIdle() && !isTrusted() && !failing;
     }
 
     private boolean isHealthy() {

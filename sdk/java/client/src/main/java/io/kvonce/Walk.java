@@ -18,6 +18,8 @@ final class Walk {
     /** These are also the names of the statements. */
     enum Kind { DUE, UNORDERED, KEYS, OLDEST }
 
+    private record Position(long afterId, long afterTime, String fromKey) { }
+
     final Kind kind;
     boolean midLap;
     boolean wanted; // skips the rest after this lap, because its chains have made progress
@@ -26,6 +28,8 @@ final class Walk {
     String fromKey = "";
     private long afterId;
     private long afterTime;
+    private Position previous = new Position(0, 1, "");
+    private boolean repeating; // The next page is the previous one, and is not urgent.
     private long readNanos;
     private long restUntil = System.nanoTime();
 
@@ -39,11 +43,11 @@ final class Walk {
     }
 
     boolean hasMore() {
-        return midLap || wanted;
+        return !repeating && (midLap || wanted);
     }
 
     boolean isResting() {
-        return !hasMore() && System.nanoTime() - restUntil < 0;
+        return !midLap && !wanted && System.nanoTime() - restUntil < 0;
     }
 
     /** Returns the next page's arguments, and starts a lap if necessary. */
@@ -56,6 +60,8 @@ final class Walk {
             afterTime = 1;
             readNanos = 0;
         }
+        previous = new Position(afterId, afterTime, fromKey);
+        repeating = false;
         Object name = outbox.text(outbox.name);
         return switch (kind) {
             case DUE -> new Object[] {name, afterTime, afterTime, afterId, top};
@@ -86,6 +92,16 @@ final class Walk {
         }
         fromKey = lastKey + "\1"; // the smallest later key, because keys have no NUL
         return rows;
+    }
+
+    /** Keeps events that will soon be admitted from waiting for the rest of a long lap. */
+    void repeatPage() {
+        if (midLap) {
+            afterId = previous.afterId();
+            afterTime = previous.afterTime();
+            fromKey = previous.fromKey();
+            repeating = true;
+        }
     }
 
     /** Sets the rest that follows if the page was the lap's last. */

@@ -2,10 +2,13 @@ package kvnats
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/kvonce/kvonce/internal/sys/logthrottle"
@@ -15,7 +18,8 @@ import (
 const (
 	recheckInterest = 5 * time.Second
 	recheckOthers   = time.Minute
-	recheckFailed   = 10 * time.Minute // The server logs each request that it denies.
+	recheckFailed   = 10 * time.Second
+	recheckDenied   = 10 * time.Minute // The server logs each request that it denies.
 	// maxNotedSubjects bounds the memory of a stream whose subjects contain IDs.
 	maxNotedSubjects = 1024
 )
@@ -61,21 +65,52 @@ func (m *discardMonitor) note(stream, subject string) {
 
 func (m *discardMonitor) check(stream string, s *monitoredStream) {
 	i, err := m.lookups.describeInterest(context.Background(), stream)
+	denied := err != nil && m.lookupDenied()
 	pause := recheckOthers
-	if err != nil {
+	switch {
+	case denied:
+		pause = recheckDenied
+	case err != nil:
 		pause = recheckFailed
-	} else if i.stream.Retention == jetstream.InterestPolicy {
+	case i.stream.Retention == jetstream.InterestPolicy:
 		pause = recheckInterest
 	}
 	m.mu.Lock()
 	subjects := s.subjects
 	*s = monitoredStream{subjects: map[string]bool{}, earliest: time.Now().Add(pause)}
 	m.mu.Unlock()
-	if err == nil {
+	switch {
+	case err == nil:
 		m.report(i, subjects)
-	} else if !m.lookups.JetStream.Conn().IsClosed() {
+		m.reportReplacement(i.stream)
+	case m.lookups.JetStream.Conn().IsClosed(), errors.Is(err, jetstream.ErrStreamNotFound):
+	case denied:
 		m.logger.Info("cannot verify that a NATS stream keeps its events; that needs "+lookupPermissions,
 			"stream", stream, "err", err)
+	default:
+		m.logger.Info("cannot verify that a NATS stream keeps its events; retrying", "stream", stream, "err", err)
+		for subject := range subjects {
+			m.note(stream, subject)
+		}
+	}
+}
+
+// lookupDenied tells a denied lookup from a lost one. Both time out, but the server reports a denial
+// on the connection.
+func (m *discardMonitor) lookupDenied() bool {
+	err := m.lookups.JetStream.Conn().LastError()
+	return errors.Is(err, nats.ErrPermissionViolation) &&
+		(strings.Contains(err.Error(), ".STREAM.INFO.") || strings.Contains(err.Error(), ".CONSUMER.LIST."))
+}
+
+func (m *discardMonitor) reportReplacement(stream jetstream.StreamConfig) {
+	if stream.MaxMsgsPerSubject <= 0 || stream.DiscardNewPerSubject {
+		return
+	}
+	if ok, _ := m.warnings.Allow(stream.Name, time.Now()); ok {
+		m.logger.Warn("a NATS stream discards a subject's oldest events, even unread ones, at its MaxMsgsPerSubject; "+
+			"remove that limit, or set DiscardNew and DiscardNewPerSubject",
+			"stream", stream.Name, "limit", stream.MaxMsgsPerSubject)
 	}
 }
 

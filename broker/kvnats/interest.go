@@ -72,12 +72,14 @@ func matchesAny(filters []string, subject string) bool {
 type interestGuard struct {
 	streams   adapter.Cache[string]   // by subject
 	interests adapter.Cache[interest] // by stream
+	monitor   *discardMonitor
 }
 
-func newInterestGuard(lookups Config) *interestGuard {
+func newInterestGuard(lookups Config, monitor *discardMonitor) *interestGuard {
 	return &interestGuard{
 		streams:   adapter.Cache[string]{Load: lookups.streamName, MaxAge: time.Second},
 		interests: adapter.Cache[interest]{Load: lookups.describeInterest, MaxAge: time.Second},
+		monitor:   monitor,
 	}
 }
 
@@ -99,7 +101,8 @@ func (g *interestGuard) check(ctx context.Context, subject string) error {
 		return explainPublish(err)
 	case i.discards(subject):
 		return fmt.Errorf("stream %q has interest retention and no consumer for this subject, "+
-			"so it would discard the event; create the consumer", name)
+			"so it would discard the event; create the consumer, or if it exists, check whether its server is down", name)
 	}
+	g.monitor.reportReplacement(i.stream)
 	return nil
 }

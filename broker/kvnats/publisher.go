@@ -39,10 +39,11 @@ func NewPublisher(js jetstream.JetStream) sqloutbox.Publisher {
 // NewPublisherWithOptions is like [NewPublisher], but takes options.
 func NewPublisherWithOptions(js jetstream.JetStream, options PublisherOptions) sqloutbox.Publisher {
 	p := &publisher{js: js}
-	if lookups := (Config{JetStream: js}); options.RequireConsumer {
-		p.guard = newInterestGuard(lookups)
+	lookups := Config{JetStream: js}
+	if monitor := newDiscardMonitor(lookups, cmp.Or(options.Logger, slog.Default())); options.RequireConsumer {
+		p.guard = newInterestGuard(lookups, monitor)
 	} else {
-		p.monitor = newDiscardMonitor(lookups, cmp.Or(options.Logger, slog.Default()))
+		p.monitor = monitor
 	}
 	return func(ctx context.Context, e sqloutbox.Event) error {
 		return adapter.PublishError(p.publish(ctx, e), "kvnats: publish to subject %q", e.Topic)

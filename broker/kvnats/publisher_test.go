@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -89,6 +90,49 @@ func TestPublisherWarnsIfAStreamDiscardsEvents(t *testing.T) {
 	require.Equal(t, 2, strings.Count(log.String(), "RequireConsumer"), log.String())
 }
 
+func TestPublisherWarnsIfAStreamReplacesEvents(t *testing.T) {
+	t.Parallel()
+	js, log := brokerserver.StartNATS(t).Connect(t), new(conformance.LogBuffer)
+	for name, options := range map[string]PublisherOptions{"default": {}, "guarded": {RequireConsumer: true}} {
+		_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: name, MaxMsgsPerSubject: 1})
+		require.NoError(t, err)
+		options.Logger = log.Logger()
+		publish := NewPublisherWithOptions(js, options)
+		for range 20 {
+			require.NoError(t, publish(t.Context(), sqloutbox.Event{Key: "k", Topic: name}))
+		}
+	}
+	require.Eventually(t, func() bool { return strings.Count(log.String(), "set DiscardNew and") == 2 },
+		waitTimeout, 10*time.Millisecond)
+}
+
+// failsOnce lets its first lookup of a stream time out.
+type failsOnce struct {
+	jetstream.JetStream
+	failed atomic.Bool
+}
+
+func (f *failsOnce) Stream(ctx context.Context, name string) (jetstream.Stream, error) {
+	if !f.failed.Swap(true) {
+		return nil, context.DeadlineExceeded
+	}
+	return f.JetStream.Stream(ctx, name)
+}
+
+func TestPublisherRepeatsAFailedCheck(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	js, log := brokerserver.StartNATS(t).Connect(t), new(conformance.LogBuffer)
+	newInterestStream(t, js, "unread")
+	publish := NewPublisherWithOptions(&failsOnce{JetStream: js}, PublisherOptions{Logger: log.Logger()})
+	require.NoError(t, publish(t.Context(), sqloutbox.Event{Key: "k", Topic: "unread.a"}))
+	require.Eventually(t, func() bool { return strings.Contains(log.String(), "cannot verify") },
+		waitTimeout, 10*time.Millisecond)
+	require.NotContains(t, log.String(), "permission")
+	require.Eventually(t, func() bool { return strings.Contains(log.String(), "subject=unread.a") },
+		waitTimeout, 10*time.Millisecond)
+}
+
 func TestRequireConsumerKeepsEvents(t *testing.T) {
 	t.Parallel()
 	js := brokerserver.StartNATS(t).Connect(t)
@@ -99,6 +143,7 @@ func TestRequireConsumerKeepsEvents(t *testing.T) {
 	send := func(subject string) error { return publish(t.Context(), sqloutbox.Event{Key: "k", Topic: subject}) }
 
 	require.ErrorContains(t, send("orders.created"), "no consumer")
+	require.ErrorContains(t, send("orders.created"), "its server is down")
 	require.ErrorIs(t, send("missing"), jetstream.ErrStreamNotFound)
 	require.NoError(t, send("limits"))
 	require.NoError(t, send("orders.paid"))
@@ -125,6 +170,7 @@ func TestOnlyRequireConsumerNeedsTheJetStreamAPI(t *testing.T) {
 	require.NoError(t, publish(t.Context(), event))
 	require.Eventually(t, func() bool { return errors.Is(js.Conn().LastError(), nats.ErrPermissionViolation) },
 		waitTimeout, time.Millisecond)
+	require.True(t, newDiscardMonitor(Config{JetStream: js}, nil).lookupDenied())
 	require.NoError(t, publish(t.Context(), event))
 
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)

@@ -45,6 +45,7 @@ type Event struct {
 	// in which they were added. Lock the row that the order key stands for before you add the event.
 	OrderKey string
 	// Headers has at most 8 KiB. Names consist of letters, digits and "_.-", and values are not empty.
+	// A baggage or tracestate header that breaks a rule is dropped when the event is added.
 	Headers map[string]string
 	Body    []byte
 }
@@ -68,13 +69,24 @@ func (e Event) AllHeaders() map[string]string {
 	return headers
 }
 
-// withoutEmptyTraceHeaders leaves out the headers that some OpenTelemetry propagators always set.
-func (e Event) withoutEmptyTraceHeaders() Event {
+// withoutInvalidTraceHeaders drops the optional trace headers that would fail the transaction. Their
+// values come from the application's callers.
+func (e Event) withoutInvalidTraceHeaders() Event {
 	e.Headers = maps.Clone(e.Headers)
-	maps.DeleteFunc(e.Headers, func(name, value string) bool {
-		return value == "" && (strings.EqualFold(name, "tracestate") || strings.EqualFold(name, "baggage"))
-	})
+	for _, optional := range []string{"baggage", "tracestate"} {
+		tooLarge := e.headerBytes() > maxHeadersBytes
+		maps.DeleteFunc(e.Headers, func(name, value string) bool {
+			return strings.EqualFold(name, optional) && (tooLarge || checkHeader(name, value) != nil)
+		})
+	}
 	return e
+}
+
+func (e Event) headerBytes() (size int) {
+	for name, value := range e.Headers {
+		size += len(name) + len(value)
+	}
+	return size
 }
 
 func (e Event) validate(limit int) error {
@@ -82,9 +94,8 @@ func (e Event) validate(limit int) error {
 	if e.OrderKey != "" {
 		err = cmp.Or(err, checkText("the order key", e.OrderKey, maxNameBytes))
 	}
-	headerBytes := 0
+	headerBytes := e.headerBytes()
 	for name, value := range e.Headers {
-		headerBytes += len(name) + len(value)
 		err = cmp.Or(err, checkHeader(name, value))
 	}
 	switch size := len(e.Key) + len(e.Topic) + len(e.OrderKey) + headerBytes + len(e.Body); {

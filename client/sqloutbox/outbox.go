@@ -76,7 +76,7 @@ func (o *Outbox) AddWith(ctx context.Context, tx sqlinbox.Querier, e Event) erro
 	if tx == nil {
 		return misconfigured("the transaction must not be nil")
 	}
-	e = e.withoutEmptyTraceHeaders()
+	e = e.withoutInvalidTraceHeaders()
 	err := e.validate(o.maxEventBytes)
 	if err == nil && o.check != nil {
 		err = o.check(e)

@@ -21,16 +21,21 @@ func TestValidationMatchesTheSharedCases(t *testing.T) {
 		OrderKey                string `json:"order_key"`
 		Headers                 map[string]string
 		BodyBytes               int `json:"body_bytes"`
+		Dropped                 []string
 	}
 	text, err := os.ReadFile("testdata/events.json")
 	require.NoError(t, err)
 	require.NoError(t, json.Unmarshal(text, &cases))
 	require.NotEmpty(t, cases)
 	for _, c := range cases {
-		err := Event{c.Key, c.Topic, c.OrderKey, c.Headers, make([]byte, c.BodyBytes)}.
-			withoutEmptyTraceHeaders().validate(DefaultMaxEventBytes)
-		if c.Error == "" {
+		e := Event{c.Key, c.Topic, c.OrderKey, c.Headers, make([]byte, c.BodyBytes)}.withoutInvalidTraceHeaders()
+		if err := e.validate(DefaultMaxEventBytes); c.Error == "" {
 			require.NoError(t, err, c.Name)
+			for _, name := range c.Dropped {
+				require.Contains(t, c.Headers, name, "the caller's map must not change")
+				delete(c.Headers, name)
+			}
+			require.Equal(t, c.Headers, e.Headers, c.Name)
 		} else {
 			require.ErrorContains(t, err, c.Error, c.Name)
 		}

@@ -146,7 +146,7 @@ def test_exactly_the_valid_committed_events_arrive_unchanged(db):
                     db.outbox.add(connection, **event)
             else:
                 db.outbox.add(connection, **event)
-                event["headers"] = {name: value for name, value in event["headers"].items() if value}
+                event["headers"] = {k: v for k, v in event["headers"].items() if k not in case.get("dropped", ())}
                 expected.append(kvonce.OutboxEvent(**event))
     assert (db.status().events, db.status().failing) == (len(expected), 0)
     with db.relay(sent.append, concurrency=1):

@@ -46,7 +46,7 @@ const MAX_HEADERS_BYTES = 8 << 10;
 export function toColumns(event: NewOutboxEvent, limit: number): (Data | null)[] {
   checkFields("the event", event, ["key", "topic", "orderKey", "headers", "body"]);
   const { key, topic, headers: given = {} } = event;
-  const headers = withoutEmptyTraceHeaders(given);
+  const headers = withoutInvalidTraceHeaders(given);
   const orderKey = event.orderKey ?? "";
   const body = toBytes("the body", event.body ?? "");
   let size = checkText("the key", key) + checkText("the topic", topic) + checkHeaders(headers) + body.length;
@@ -60,11 +60,24 @@ export function isStringRecord(value: unknown): value is Record<string, string> 
   return Object.values(value as object).every((member) => typeof member === "string");
 }
 
-/** OpenTelemetry can inject these headers without a value. */
-function withoutEmptyTraceHeaders(headers: unknown): Record<string, string> {
+/** Drops the optional trace headers that would fail the transaction. Their values come from callers. */
+function withoutInvalidTraceHeaders(headers: unknown): Record<string, string> {
   if (!isStringRecord(headers)) throw invalid("headers must be a plain object whose values are strings");
-  const kept = Object.entries(headers).filter(([name, value]) => value !== "" || !/^(tracestate|baggage)$/i.test(name));
+  let kept = Object.entries(headers);
+  for (const optional of ["baggage", "tracestate"]) {
+    const fits = Buffer.byteLength(kept.flat().join("")) <= MAX_HEADERS_BYTES;
+    kept = kept.filter(([name, value]) => name.toLowerCase() !== optional || (fits && isValidHeader(name, value)));
+  }
   return Object.fromEntries(kept);
+}
+
+function isValidHeader(name: string, value: string): boolean {
+  try {
+    checkHeaders({ [name]: value });
+    return true;
+  } catch {
+    return false;
+  }
 }
 
 function checkHeaders(headers: Record<string, string>): number {

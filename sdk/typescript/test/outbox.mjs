@@ -23,7 +23,6 @@ beforeEach(async () => {
 
 const column = async (text) => (await pool.query({ text, rowMode: "array" })).rows.flat();
 const invalid = (text) => ({ name: "InvalidArgumentError", message: new RegExp(text) });
-const nonEmpty = (headers) => Object.fromEntries(Object.entries(headers).filter(([, value]) => value));
 const record = async (event) => void sent.push(event);
 const firstDeliveries = () => [...new Set(sent.map((event) => event.key))];
 const untilStatus = (condition) => eventually(async () => condition(await outbox.status(pool)));
@@ -69,8 +68,9 @@ test("exactly the valid, committed events arrive unchanged", async () => {
     for (const c of [...JSON.parse(readFileSync(process.env.KVONCE_TEST_EVENTS)), { key: "'\\ $1 $&", topic: "t" }]) {
       const body = Buffer.alloc(c.body_bytes ?? 0).map((_, i) => i);
       const event = { key: c.key, topic: c.topic, orderKey: c.order_key, headers: c.headers ?? {}, body };
+      const kept = Object.entries(event.headers).filter(([name]) => !c.dropped?.includes(name));
       if (c.error) assert.throws(() => outbox.add(client, event), invalid(c.error), c.name);
-      else await outbox.add(client, event).then(() => expected.push({ ...event, headers: nonEmpty(event.headers) }));
+      else await outbox.add(client, event).then(() => expected.push({ ...event, headers: Object.fromEntries(kept) }));
     }
   });
   await withRelay(record, drain, { concurrency: 1 });

@@ -10,7 +10,7 @@ from typing import Any
 from ._encoding import Data, Duration, to_bytes, to_integer, to_seconds
 from ._errors import invalid
 from ._outbox_database import Database
-from ._outbox_event import OutboxEvent, OutboxStatus, check_event, check_text, without_empty_trace_headers
+from ._outbox_event import OutboxEvent, OutboxStatus, check_event, check_text, without_invalid_trace_headers
 from ._outbox_listeners import defer_insert, is_before_django_write
 from ._outbox_relay import MAX_DESTINATION_BYTES, Relay
 from ._outbox_rows import Rows
@@ -158,7 +158,7 @@ class SqlOutbox(SqlTables):
         Relay(self._name, destination or "", self._rows, database, sender, others, interval, stop).run()
 
     def _prepare(self, event: OutboxEvent) -> Work[None]:
-        event = without_empty_trace_headers(event)
+        event = without_invalid_trace_headers(event)
         check_event(event, self._max_event_bytes)
         columns = self._name, event.key, event.topic, event.order_key or None, json.dumps(dict(event.headers))
         values = (*map(self._rows.encode, columns), event.body)

@@ -5,10 +5,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from ._encoding import to_bytes
-from ._errors import invalid
+from ._errors import InvalidArgumentError, invalid
 
 _MAX_HEADERS_BYTES = 8 << 10
-_TRACE_HEADERS = ("tracestate", "baggage")
 
 
 @dataclass(frozen=True)
@@ -36,12 +35,25 @@ class OutboxStatus:
     oldest_age: float
 
 
-def without_empty_trace_headers(event: OutboxEvent) -> OutboxEvent:
-    """Leave out the headers that some OpenTelemetry propagators always set."""
+def without_invalid_trace_headers(event: OutboxEvent) -> OutboxEvent:
+    """Drop the optional trace headers that would fail the transaction. Their values come from callers."""
     if not isinstance(event.headers, Mapping):
         return event  # check_event rejects it.
-    empty = [name for name, value in event.headers.items() if value == "" and str(name).lower() in _TRACE_HEADERS]
-    return replace(event, headers={name: value for name, value in event.headers.items() if name not in empty})
+    headers = dict(event.headers)
+    for optional in ("baggage", "tracestate"):
+        size = sum(len(f"{name}{value}".encode(errors="replace")) for name, value in headers.items())
+        for name in [name for name in headers if str(name).lower() == optional]:
+            if size > _MAX_HEADERS_BYTES or not _is_valid_header(name, headers[name]):
+                del headers[name]
+    return replace(event, headers=headers)
+
+
+def _is_valid_header(name: str, value: str) -> bool:
+    try:
+        _check_headers({name: value})
+    except InvalidArgumentError:
+        return False
+    return True
 
 
 def check_event(event: OutboxEvent, limit: int) -> None:

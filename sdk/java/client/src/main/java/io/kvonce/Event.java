@@ -1,6 +1,8 @@
 package io.kvonce;
 
+import java.nio.charset.StandardCharsets;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
@@ -15,15 +17,14 @@ import org.jspecify.annotations.Nullable;
  * @param topic tells the publisher where the event goes
  * @param orderKey if not null, events that share it are published one at a time, in order. Lock the
  *     row that it stands for before you add the event.
- * @param headers at most 8 KiB, with names of letters, digits and "_.-", and no empty values. An empty
- *     tracestate or baggage, which OpenTelemetry can inject, is dropped when the event is added.
+ * @param headers at most 8 KiB, with names of letters, digits and "_.-", and no empty values. A baggage
+ *     or tracestate header that breaks a rule is dropped when the event is added.
  */
 public record Event(String key, String topic, @Nullable String orderKey, Map<String, String> headers, byte[] body) {
     static final int MAX_NAME_BYTES = 255;
     private static final int MAX_HEADERS_BYTES = 8 << 10;
     private static final Pattern VALID_HEADER = Pattern.compile("[A-Za-z0-9_.-]{1,128}");
     private static final Pattern RESERVED_HEADER = Pattern.compile("(?i)Idempotency-Key|Order-Key|kvonce-.*");
-    private static final Pattern TRACE_HEADER = Pattern.compile("(?i)tracestate|baggage");
 
     /** Treats an empty order key as none, as the other clients do. */
     public Event {
@@ -61,10 +62,25 @@ public record Event(String key, String topic, @Nullable String orderKey, Map<Str
         return all;
     }
 
-    Event withoutEmptyTraceHeaders() {
+    /** Drops the optional trace headers that would fail the transaction. Their values come from callers. */
+    Event withoutInvalidTraceHeaders() {
         Map<String, String> kept = new HashMap<>(headers);
-        kept.entrySet().removeIf(h -> h.getValue().isEmpty() && TRACE_HEADER.matcher(h.getKey()).matches());
+        for (String optional : List.of("baggage", "tracestate")) {
+            long size = kept.entrySet().stream()
+                    .mapToLong(h -> (h.getKey() + h.getValue()).getBytes(StandardCharsets.UTF_8).length).sum();
+            kept.entrySet().removeIf(h -> optional.equalsIgnoreCase(h.getKey())
+                    && (size > MAX_HEADERS_BYTES || !isValidHeader(h.getKey(), h.getValue())));
+        }
         return withHeaders(kept);
+    }
+
+    private static boolean isValidHeader(String name, String value) {
+        try {
+            checkHeader(name, value);
+            return true;
+        } catch (KvonceException e) {
+            return false;
+        }
     }
 
     void validate(int limit) {

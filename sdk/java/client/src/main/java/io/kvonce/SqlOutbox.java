@@ -118,7 +118,7 @@ public final class SqlOutbox {
      * other changes would commit without their event.
      */
     public void add(Connection connection, Event event) {
-        Event stored = event.withoutEmptyTraceHeaders();
+        Event stored = event.withoutInvalidTraceHeaders();
         stored.validate(maxEventBytes);
         Jdbc jdbc = new Jdbc(connection, 0);
         try {

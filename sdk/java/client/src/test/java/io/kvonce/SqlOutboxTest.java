@@ -78,7 +78,9 @@ class SqlOutboxTest extends Database {
             tx.commit();
             Event got = received.take();
             Map<String, String> stored = new HashMap<>(event.headers());
-            stored.values().removeIf(String::isEmpty);
+            if (c.get("dropped") instanceof List<?> dropped) {
+                dropped.forEach(stored::remove);
+            }
             assertEquals(event.withHeaders(stored),
                     new Event(got.key(), got.topic(), got.orderKey(), got.headers(), body));
             assertArrayEquals(body, got.body());

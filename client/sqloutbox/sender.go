@@ -11,8 +11,11 @@ import (
 )
 
 const (
-	// turnTime limits how long a chain keeps its slot, and ignores an operator's changes to its rows.
-	turnTime = time.Second
+	// turnTime limits how long a chain ignores an operator's changes to its rows. Shorter turns would
+	// need more rounds than a busy database allows, because a backlog's page has only one chain.
+	turnTime = 5 * time.Second
+	// sharedTurnTime is how long a chain keeps its slot while other chains wait.
+	sharedTurnTime = time.Second
 	// Above maxLoadedBytes, new chains have only their first event.
 	maxLoadedBytes = 64 << 20
 )
@@ -155,7 +158,8 @@ func (s *sender) finish(c *chain, r *row, t *topic) {
 	}
 	c.page.progressed = c.page.progressed || r.err == nil || r.parked
 	othersWait := len(s.waiting) > 0
-	if c.next++; r.err != nil || c.next == len(c.rows) || time.Since(c.startedAt) > turnTime {
+	elapsed := time.Since(c.startedAt)
+	if c.next++; r.err != nil || c.next == len(c.rows) || elapsed > turnTime || othersWait && elapsed > sharedTurnTime {
 		s.end(c)
 	} else {
 		s.startNext(c)

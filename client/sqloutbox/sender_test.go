@@ -93,7 +93,7 @@ func TestChainLoadsWhatItCanSendInATurn(t *testing.T) {
 		s := leasedSender(t.Context(), 1, func(*row) error { time.Sleep(300 * time.Millisecond); return nil })
 		s.sendRows(keyed("a", "t", 1))
 		time.Sleep(time.Second)
-		require.Len(t, s.choose(toChains(&walk{kind: keys}, keyed("b", "t", 100)))[0].rows, 4)
+		require.Len(t, s.choose(toChains(&walk{kind: keys}, keyed("b", "t", 100)))[0].rows, 17)
 	})
 }
 

@@ -49,13 +49,13 @@ func (t *topic) rowsPerTurn() int {
 	return int(turnTime/max(t.latency, time.Millisecond)) + 1
 }
 
-// admits keeps half of the slots from topics that may never confirm, and a quarter from those that
+// admits keeps half of the slots from topics that may never confirm, and a tenth from those that
 // may hang for only some events. Retries and first attempts can each try one event regardless, so
 // that neither waits for the other. The planned events are this topic's of that kind that are about
 // to start, and the used slots include all planned events.
 func (t *topic) admits(c *chain, planned, usedSlots, slots int) bool {
 	return t.isHealthy() || t.running[c.isRetry()]+planned == 0 || c.page.hidesOthers ||
-		2*usedSlots < slots || 4*usedSlots < 3*slots && t.isTrusted()
+		2*usedSlots < slots || 10*usedSlots < 9*slots && t.isTrusted()
 }
 
 // takeRetry reports whether a retry may start. It paces them during an outage, because each failure

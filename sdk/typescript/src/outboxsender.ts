@@ -10,6 +10,8 @@ import { failingSince, Topic, TURN_MS } from "./outboxtopic.js";
 import type { Walk } from "./outboxwalk.js";
 import { settleBy } from "./timing.js";
 
+/** How long a chain keeps its slot while other chains wait. */
+const SHARED_TURN_MS = 1000;
 /** Above this, new chains have only their first event. */
 const MAX_LOADED_BYTES = 64 << 20;
 
@@ -154,7 +156,7 @@ export class Sender {
       if (failure) this.#results.failed.push(failure);
       else this.#results.confirmed.push(row);
       chain.page.progressed ||= !failure || failure.parked;
-      if (failure || elapsedMs > TURN_MS) break;
+      if (failure || elapsedMs > (this.#waiting.length > 0 ? SHARED_TURN_MS : TURN_MS)) break;
     }
     this.#end(chain);
     const othersWaited = this.#waiting.length > 0;

@@ -5,8 +5,8 @@ import { type AttemptKind, type Chain, kindOf } from "./outboxchain.js";
 import type { Entry } from "./outboxrows.js";
 
 const HEALTHY_MS = 1000;
-/** Limits how long a chain keeps its slot, and ignores an operator's changes to its rows. */
-export const TURN_MS = 1000;
+/** Limits how long a chain ignores an operator's changes to its rows. */
+export const TURN_MS = 5000;
 /** The length of chains while the topic's latency is unknown. */
 const FIRST_CHAIN_ROWS = 10;
 const UNDECIDED_MS = 500;
@@ -29,7 +29,7 @@ export class Topic {
   #failingSince = Infinity;
 
   /**
-   * Keeps half of the slots from topics that may never confirm, and a quarter from those that may hang
+   * Keeps half of the slots from topics that may never confirm, and a tenth from those that may hang
    * for only some events. Retries and first attempts can each try one event regardless, so that neither
    * waits for the other. The planned events are this topic's of that kind that are about to start, and
    * the used slots include all planned events.
@@ -37,7 +37,7 @@ export class Topic {
   admits(chain: Chain<Entry>, planned: number, usedSlots: number, slots: number): boolean {
     const isFirst = this.#running[kindOf(chain)] + planned === 0;
     if (isFirst || chain.page.hidesOthers || this.#isHealthy()) return true;
-    return usedSlots < slots * (this.#isTrusted() ? 0.75 : 0.5);
+    return usedSlots < slots * (this.#isTrusted() ? 0.9 : 0.5);
   }
 
   /**

@@ -118,18 +118,18 @@ func (f *fixture) postpone(condition string) {
 		time.Now().Add(time.Hour).UnixMilli(), condition))
 }
 
-// A chain sends at most 11 of these events in its turn, and another chain may have been loaded already.
+// A chain has at most 21 of these events.
 func TestDeletedEventsAreNotPublishedForLong(t *testing.T) {
 	onEach(t, func(f *fixture) {
 		f.add(series("unwanted", "a", 1000)...)
 		f.start(func(context.Context, attempt) error {
-			time.Sleep(100 * time.Millisecond)
+			time.Sleep(250 * time.Millisecond)
 			return nil
 		})
-		f.awaitSettled("unwanted", 15)
+		f.awaitSettled("unwanted", 12)
 		f.exec("DELETE FROM kvonce_outbox_events")
 		before := len(f.attemptsOf("unwanted"))
-		f.awaitRenewals(6)
-		require.LessOrEqual(f.t, len(f.attemptsOf("unwanted"))-before, 23)
+		f.awaitRenewals(8)
+		require.LessOrEqual(f.t, len(f.attemptsOf("unwanted"))-before, 21)
 	}, waits)
 }

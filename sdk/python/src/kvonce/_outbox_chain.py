@@ -7,7 +7,7 @@ from typing import Any
 from ._outbox_event import OutboxEvent
 
 PAGE_ROWS = 200  # the limit in the statements
-TURN_SECONDS = 1.0  # limits how long a chain keeps its slot, and ignores an operator's changes to its rows
+TURN_SECONDS = 5.0  # limits how long a chain ignores an operator's changes to its rows
 
 
 @dataclass(eq=False, slots=True)

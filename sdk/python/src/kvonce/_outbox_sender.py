@@ -14,6 +14,7 @@ from ._outbox_event import OutboxEvent
 from ._outbox_topic import Topic, failing_since
 from ._outbox_walk import Walk
 
+_SHARED_TURN_SECONDS = 1.0  # how long a chain keeps its slot while other chains wait
 _MAX_LOADED_BYTES = 64 << 20  # Above this, new chains have only their first event.
 _MAX_ABANDONED = 500  # Each such attempt keeps its thread.
 _OVERDUE = (
@@ -229,7 +230,7 @@ class Sender:
         chain.page.progressed |= row.made_progress()
         chain.next += 1
         others_wait = bool(self._waiting)
-        has_had_turn = time.monotonic() - chain.started_at > TURN_SECONDS
+        has_had_turn = time.monotonic() - chain.started_at > (_SHARED_TURN_SECONDS if others_wait else TURN_SECONDS)
         if error is not None or chain.next == len(chain.rows) or has_had_turn:
             self._end(chain)
         else:

@@ -29,7 +29,7 @@ class Topic:
     favorites_turn: bool = False
 
     def admits(self, chain: Chain, planned: int, used_slots: int, slots: int) -> bool:
-        """Keep half of the slots from topics that may never confirm, and a quarter from trusted ones.
+        """Keep half of the slots from topics that may never confirm, and a tenth from trusted ones.
 
         Retries and first attempts can each try one event regardless, so that neither waits for the other. The
         planned events are this topic's of that kind that are about to start, and the used slots include
@@ -38,7 +38,7 @@ class Topic:
         is_first = self.running[chain.is_retry()] + planned == 0
         if self._is_healthy() or is_first or chain.page.hides_others:
             return True
-        return used_slots < slots * (0.75 if self._is_trusted() else 0.5)
+        return used_slots < slots * (0.9 if self._is_trusted() else 0.5)
 
     def take_retry(self, row: Row) -> bool:
         """Return whether a retry may start. Pace them during an outage, because each failure rewrites its row.

@@ -11,8 +11,9 @@ import java.util.Map;
  * event is a chain of its own.
  */
 final class Chain {
-    // This limits how long a chain keeps its slot, and ignores an operator's changes to its rows.
-    static final long TURN_MILLIS = 1000;
+    // This limits how long a chain ignores an operator's changes to its rows.
+    static final long TURN_MILLIS = 5000;
+    static final long SHARED_TURN_MILLIS = 1000; // how long it keeps its slot while other chains wait
 
     final Object key; // an order key, or the ID of an unordered event
     final Page page;

@@ -142,7 +142,7 @@ final class Sender {
         chain.page.progressed |= failure == null || failure.parked();
         boolean othersWait = !waiting.isEmpty();
         if (failure != null || chain.next == chain.rows.size()
-                || Durations.now() - chain.startedAt > Chain.TURN_MILLIS) {
+                || Durations.now() - chain.startedAt > (othersWait ? Chain.SHARED_TURN_MILLIS : Chain.TURN_MILLIS)) {
             end(chain);
         } else {
             startNext(chain);

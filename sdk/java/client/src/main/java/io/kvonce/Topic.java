@@ -30,14 +30,14 @@ final class Topic {
     }
 
     /**
-     * Keeps half of the slots from topics that may never confirm, and a quarter from those that may
+     * Keeps half of the slots from topics that may never confirm, and a tenth from those that may
      * hang for only some events. Retries and first attempts can each try one event regardless, so that
      * neither waits for the other. The planned events are this topic's of that kind that are about to
      * start, and the used slots include all planned events.
      */
     boolean admits(Chain chain, int planned, int usedSlots, int slots) {
         boolean first = (chain.isRetry() ? runningRetries : runningFirstAttempts) + planned == 0;
-        return isHealthy() || first || chain.page.hidesOthers || usedSlots < slots * (isTrusted() ? 0.75 : 0.5);
+        return isHealthy() || first || chain.page.hidesOthers || usedSlots < slots * (isTrusted() ? 0.9 : 0.5);
     }
 
     /**

@@ -14,6 +14,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 func keyed(key, topic string, count int) (rows []*row) {
@@ -111,6 +113,15 @@ func TestWalkWaitsBrieflyForATopicsFirstConfirmation(t *testing.T) {
 			require.Equal(t, next > 0, w.hasMore())
 			time.Sleep(undecidedFor * 2 / 3)
 		}
+	})
+}
+
+func TestWalkDoesNotWaitForATopicThatParksItsEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := leasedSender(t.Context(), 4, func(*row) error { return consume.GiveUp(errors.New("unwanted")) })
+		s.sendRows(keyed("a", "t", 1))
+		synctest.Wait()
+		require.False(t, s.topics["t"].isUndecided())
 	})
 }
 

@@ -21,6 +21,7 @@ type topic struct {
 	latency       time.Duration
 	confirmedAt   time.Time
 	failingSince  time.Time // the first failure after the last confirmed or parked event
+	lastFailed    bool      // also if the event was parked
 	probedAt      time.Time
 	favorite      *row // the most promising retry since the last probe
 	favoritesTurn bool
@@ -38,7 +39,7 @@ func (t *topic) isIdle() bool { return t.running[true]+t.running[false] == 0 }
 
 // isUndecided is true while a topic that is not failing has had no time to confirm an event.
 func (t *topic) isUndecided() bool {
-	return t.failingSince.IsZero() && (t.isIdle() || time.Since(t.busySince) < undecidedFor)
+	return !t.lastFailed && (t.isIdle() || time.Since(t.busySince) < undecidedFor)
 }
 
 // rowsPerTurn keeps a chain from loading bodies that it has no time to send.
@@ -91,7 +92,7 @@ func (t *topic) finish(c *chain, r *row) {
 	if r.err == nil {
 		t.confirmedAt, t.latency = time.Now(), time.Since(c.startedAt)/time.Duration(c.next+1)
 	}
-	t.failingSince = r.startOfFailures(t.failingSince)
+	t.failingSince, t.lastFailed = r.startOfFailures(t.failingSince), r.err != nil
 }
 
 func (t *topic) isUnused() bool {

@@ -27,6 +27,8 @@ export class Topic {
   #latencyMs: number | undefined;
   #confirmedAt = -Infinity;
   #failingSince = Infinity;
+  /** This is also true if the event was parked. */
+  #lastFailed = false;
 
   /**
    * Keeps half of the slots from topics that may never confirm, and a tenth from those that may hang
@@ -61,7 +63,7 @@ export class Topic {
 
   /** This is true while a topic that is not failing has had no time to confirm an event. */
   isUndecided(): boolean {
-    return this.#failingSince === Infinity && (this.#isIdle() || performance.now() - this.#busySince < UNDECIDED_MS);
+    return !this.#lastFailed && (this.#isIdle() || performance.now() - this.#busySince < UNDECIDED_MS);
   }
 
   /** Keeps a chain from loading bodies that it has no time to send. */
@@ -80,6 +82,7 @@ export class Topic {
       this.#confirmedAt = performance.now();
       this.#latencyMs = latencyMs;
     }
+    this.#lastFailed = failure !== undefined;
     this.#failingSince = failingSince(this.#failingSince, failure);
   }
 

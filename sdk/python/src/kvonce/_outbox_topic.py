@@ -24,6 +24,7 @@ class Topic:
     latency: float | None = None
     confirmed_at: float = -math.inf
     failing_since: float = math.inf  # the first failure after the last confirmed or parked event
+    last_failed: bool = False  # also if the event was parked
     probed_at: float = -math.inf
     favorite: tuple[int, int] | None = None  # the rank of the most promising retry since the last probe
     favorites_turn: bool = False
@@ -59,7 +60,7 @@ class Topic:
     def is_undecided(self) -> bool:
         """Return whether the topic is not failing, and has had no time to confirm an event."""
         is_new = not any(self.running) or time.monotonic() - self.busy_since < _UNDECIDED_SECONDS
-        return is_new and self.failing_since == math.inf
+        return is_new and not self.last_failed
 
     def rows_per_turn(self) -> int:
         """Keep a chain from loading bodies that it has no time to send."""
@@ -75,6 +76,7 @@ class Topic:
         if row.error is None:
             self.confirmed_at = time.monotonic()
             self.latency = (self.confirmed_at - chain.started_at) / (chain.next + 1)
+        self.last_failed = row.error is not None
         self.failing_since = failing_since(self.failing_since, row)
 
     def is_unused(self) -> bool:

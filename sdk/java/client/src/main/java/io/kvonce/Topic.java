@@ -20,6 +20,7 @@ final class Topic {
     private int runningFirstAttempts;
     private int runningRetries;
     private long busySince;
+    private boolean lastFailed; // also if the event was parked
     private int rowsPerTurn = FIRST_CHAIN_ROWS;
     private long confirmedAt = Long.MIN_VALUE;
     private long failingSince = NOT_FAILING; // the first failure after the last confirmed or parked event
@@ -66,7 +67,7 @@ final class Topic {
 
     /** Returns whether the topic is not failing, and has had no time to confirm an event. */
     boolean isUndecided() {
-        return failingSince == NOT_FAILING && (isIdle() || busySince > Durations.now() - UNDECIDED_MILLIS);
+        return !lastFailed && (isIdle() || busySince > Durations.now() - UNDECIDED_MILLIS);
     }
 
     /** Keeps a chain from loading bodies that it has no time to send. */
@@ -100,6 +101,7 @@ final class Topic {
             long latency = (confirmedAt - chain.startedAt) / (chain.next + 1);
             rowsPerTurn = (int) (Chain.TURN_MILLIS / Math.max(latency, 1)) + 1;
         }
+        lastFailed = failure != null;
         failingSince = failingSince(failingSince, failure);
     }
 

@@ -31,11 +31,15 @@ func requireRecordedSchemas[Option any](
 			require.NoError(t, err)
 			current, err := schema(dialect)
 			require.NoError(t, err)
-			require.Equal(t, statements(string(recorded)), statements(current),
+			require.Equal(t, statements(string(recorded)), statements(optionalIndex.ReplaceAllString(current, "")),
 				"the schema differs from %s%s of release %s", dialect, suffix, released.Numbers[version])
 		}
 	}
 }
+
+// optionalIndex is the only addition to a released schema. Relays of all versions work with and
+// without it, which the relays' and the transfers' tests check.
+var optionalIndex = regexp.MustCompile(`CREATE INDEX IF NOT EXISTS kvonce_outbox_events_lap [^;]*;|,\s*INDEX lap \(.*\)`)
 
 var sqlComment = regexp.MustCompile(`--.*`)
 

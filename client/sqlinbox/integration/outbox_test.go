@@ -143,10 +143,12 @@ func TestOutboxFailureBlocksOnlyItsOrderKey(t *testing.T) {
 
 func TestOutboxHungRetriesLeaveRoomForOtherEvents(t *testing.T) {
 	onEach(t, allDialects, func(t *testing.T, b *bank) {
-		outbox := b.openOutbox(sqloutbox.WithConcurrency(4))
+		outbox := b.openOutbox(sqloutbox.WithConcurrency(4), sqloutbox.WithPublishTimeout(time.Hour))
 		b.add(outbox, numbered("hung-%d/0", 10)...)
 		b.exec("UPDATE kvonce_outbox_events SET failures = 1, retry_at = 1")
 		b.add(outbox, "hung/0", "hung/1")
+		// A topic that has confirmed nothing cannot have the last slot.
+		b.exec("UPDATE kvonce_outbox_events SET topic = 'silent'")
 		hang, awaitArrival, open := b.gate("hung")
 		d := destination{before: hang}
 		b.relay(outbox, d.publish)
@@ -381,7 +383,7 @@ func TestOutboxRelayDoesNotFillTheStatementCache(t *testing.T) {
 		}
 		var loads int
 		require.NoError(t, db.QueryRow("SELECT COUNT(*) FROM pg_prepared_statements WHERE statement LIKE $1",
-			"%event_key, headers, body FROM%").Scan(&loads))
+			"%age_ms%").Scan(&loads))
 		require.Equal(t, 1, loads)
 	})
 }

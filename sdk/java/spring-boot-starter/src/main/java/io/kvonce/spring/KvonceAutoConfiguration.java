@@ -26,6 +26,7 @@ import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Import;
 import org.springframework.core.type.AnnotatedTypeMetadata;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.kafka.config.KafkaListenerConfigUtils;
 import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
 
@@ -34,7 +35,7 @@ import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
  * the order of Boot's auto-configurations, or on their packages, which differ between versions.
  */
 @AutoConfiguration
-@EnableConfigurationProperties(KvonceProperties.class)
+@EnableConfigurationProperties({KvonceProperties.class, Settings.class})
 @Import(HealthRegistrar.class)
 public final class KvonceAutoConfiguration {
     KvonceAutoConfiguration() {
@@ -46,8 +47,14 @@ public final class KvonceAutoConfiguration {
     }
 
     @Bean
-    Listeners kvonceListeners(KvonceProperties properties, ConfigurableApplicationContext context) {
-        return new Listeners(properties, context);
+    InboxTables kvonceInboxTables(KvonceProperties properties, Settings settings) {
+        return new InboxTables(properties, settings);
+    }
+
+    @Bean
+    Listeners kvonceListeners(KvonceProperties properties, Settings settings, InboxTables tables,
+            ConfigurableApplicationContext context) {
+        return new Listeners(properties, settings, tables, context);
     }
 
     @Bean
@@ -78,6 +85,20 @@ public final class KvonceAutoConfiguration {
         public boolean matches(ConditionContext context, AnnotatedTypeMetadata metadata) {
             return Binder.get(context.getEnvironment()).bind("kvonce.cluster.endpoints", String[].class)
                     .map(endpoints -> endpoints.length > 0).orElse(false);
+        }
+    }
+
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(JdbcTemplate.class)
+    static class Jdbc {
+        @Bean
+        static CallerTransaction.Installer kvonceTransactionFollower() {
+            return new CallerTransaction.Installer();
+        }
+
+        @Bean
+        Inbox kvonceInbox(InboxTables tables, Settings settings) {
+            return new Inbox(tables, settings.enabled());
         }
     }
 

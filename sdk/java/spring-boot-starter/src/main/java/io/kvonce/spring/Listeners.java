@@ -33,11 +33,16 @@ final class Listeners implements SmartLifecycle, DisposableBean {
 
     private final Map<String, OnceListener> byConsumer = new ConcurrentSkipListMap<>();
     private final KvonceProperties properties;
+    private final Settings settings;
+    private final InboxTables tables;
     private final ConfigurableApplicationContext context;
     private volatile @Nullable ScheduledExecutorService timers;
 
-    Listeners(KvonceProperties properties, ConfigurableApplicationContext context) {
+    Listeners(KvonceProperties properties, Settings settings, InboxTables tables,
+            ConfigurableApplicationContext context) {
         this.properties = properties;
+        this.settings = settings;
+        this.tables = tables;
         this.context = context;
     }
 
@@ -67,10 +72,7 @@ final class Listeners implements SmartLifecycle, DisposableBean {
         }
         method.require(ClassUtils.isPresent("org.springframework.jdbc.core.JdbcTemplate", context.getClassLoader()),
                 "SQL mode needs JDBC", "add spring-boot-starter-jdbc, or set store = CLUSTER");
-        // KvonceProperties.Sql lacks this property, because a released record must keep its components.
-        String schema = context.getEnvironment().getProperty("kvonce.sql.schema", "");
-        return new SqlStore(method, consumer, properties.sql(), schema.isEmpty() ? null : schema,
-                context.getBeanFactory());
+        return new SqlStore(method, consumer, properties.sql(), settings.sql().schema(), context.getBeanFactory());
     }
 
     @Nullable OnceListener find(Object bean, @Nullable Method method) {
@@ -99,6 +101,7 @@ final class Listeners implements SmartLifecycle, DisposableBean {
     @Override
     public void start() {
         all().forEach(Listeners::check);
+        createTables();
         CustomizableThreadFactory threads = new CustomizableThreadFactory("kvonce-timer-");
         threads.setDaemon(true);
         // Each task has a thread, so that a hung cleanup does not silence the warnings.
@@ -134,7 +137,19 @@ final class Listeners implements SmartLifecycle, DisposableBean {
                 "create it, or set deadLetters");
     }
 
+    /** The {@link Inbox} bean's first caller already holds a connection, which may be the pool's last. */
+    private void createTables() {
+        try {
+            if (settings.enabled()) {
+                context.getBeanProvider(DataSource.class).ifUnique(tables::create);
+            }
+        } catch (RuntimeException e) {
+            LOG.warn("Cannot create the inbox's tables yet: {}", e.getMessage());
+        }
+    }
+
     private void cleanup() {
+        tables.cleanup();
         Set<DataSource> cleaned = new HashSet<>();
         for (OnceListener listener : all()) {
             try {

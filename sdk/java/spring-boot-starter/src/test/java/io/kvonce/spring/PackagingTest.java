@@ -8,6 +8,7 @@ import java.nio.file.Path;
 import java.util.List;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.springframework.util.function.ThrowingFunction;
@@ -35,7 +36,11 @@ class PackagingTest {
     @Test
     void describesEachPropertyInTheMetadataAndTheGuide() throws IOException {
         String metadata = Files.readString(Path.of("target/classes/META-INF/spring-configuration-metadata.json"));
-        String guide = Files.readString(Path.of("../../../docs/sql/spring.md"));
+        String guide;
+        try (Stream<Path> pages = Files.list(Path.of("../../../docs/sql"))) {
+            guide = pages.filter(page -> page.getFileName().toString().startsWith("spring"))
+                    .map(ThrowingFunction.of(Files::readString)).collect(Collectors.joining());
+        }
         Pattern property = Pattern.compile("\"name\": \"(.*)\",\\s+\"type\": \"java[^}]*");
         assertThat(property.matcher(metadata).results()).isNotEmpty().allSatisfy(found -> {
             assertThat(found.group()).contains("\"description\"");

@@ -1,0 +1,127 @@
+package io.kvonce.spring;
+
+import io.kvonce.Action;
+import io.kvonce.KvonceException;
+import io.kvonce.Outcome;
+import java.sql.Connection;
+import java.util.ArrayList;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.jdbc.datasource.ConnectionHolder;
+import org.springframework.transaction.ConfigurableTransactionManager;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionExecution;
+import org.springframework.transaction.TransactionExecutionListener;
+import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.support.DefaultTransactionDefinition;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/**
+ * A database transaction of the application, for the beans that join it. Spring reports a
+ * transaction as active even after its commit, so each one is followed from its beginning.
+ */
+final class CallerTransaction implements TransactionSynchronization {
+    private static final TransactionDefinition JOIN =
+            new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_MANDATORY);
+
+    final Database database;
+    private final PlatformTransactionManager manager;
+    private boolean finished;
+
+    private CallerTransaction(PlatformTransactionManager manager, Database database) {
+        this.manager = manager;
+        this.database = database;
+    }
+
+    /** Returns the transaction that the caller's changes belong to, or throws if they cannot commit with it. */
+    static CallerTransaction require(String call) {
+        CallerTransaction current = current();
+        if (current != null && !current.finished) {
+            return current;
+        }
+        if (!TransactionSynchronizationManager.isActualTransactionActive()) {
+            throw misuse(call + " needs a database transaction; call it from a @Transactional method");
+        }
+        throw misuse(call + " was called after the database transaction had finished, or in a transaction without "
+                + "JDBC, so nothing would commit it; call it before the commit, for example in a "
+                + "@TransactionalEventListener(phase = BEFORE_COMMIT)");
+    }
+
+    static @Nullable CallerTransaction current() {
+        if (TransactionSynchronizationManager.isSynchronizationActive()) {
+            for (TransactionSynchronization each : TransactionSynchronizationManager.getSynchronizations()) {
+                if (each instanceof CallerTransaction transaction) {
+                    return transaction;
+                }
+            }
+        }
+        return null;
+    }
+
+    static KvonceException misuse(String message) {
+        return new KvonceException("INVALID_OPTION", Outcome.NOT_APPLIED, Action.RETRY, message, null);
+    }
+
+    Connection connection() {
+        ConnectionHolder holder = database.holder();
+        if (holder == null) {
+            throw misuse("the transaction manager does not share its JDBC connection; give it a JpaDialect that "
+                    + "does, such as HibernateJpaDialect");
+        }
+        return holder.getConnection();
+    }
+
+    /** Makes JPA write its pending changes. */
+    void flushChanges() {
+        manager.getTransaction(JOIN).flush();
+    }
+
+    /** Prevents the commit, even if the caller catches the exception or commits after a checked one. */
+    void markRollbackOnly() {
+        TransactionStatus status = manager.getTransaction(JOIN);
+        status.setRollbackOnly();
+        manager.rollback(status);
+    }
+
+    @Override
+    public int getOrder() {
+        return HIGHEST_PRECEDENCE;
+    }
+
+    @Override
+    public void afterCommit() {
+        finished = true;
+    }
+
+    /** Follows the transactions of every manager that uses JDBC. */
+    static final class Installer implements BeanPostProcessor {
+        @Override
+        public Object postProcessAfterInitialization(Object bean, String name) {
+            if (bean instanceof ConfigurableTransactionManager configurable
+                    && bean instanceof PlatformTransactionManager manager) {
+                Database database = Database.of(manager);
+                if (database != null) {
+                    List<TransactionExecutionListener> all =
+                            new ArrayList<>(configurable.getTransactionExecutionListeners());
+                    all.add(new Follower(manager, database));
+                    configurable.setTransactionExecutionListeners(all);
+                }
+            }
+            return bean;
+        }
+    }
+
+    private record Follower(PlatformTransactionManager manager, Database database)
+            implements TransactionExecutionListener {
+        @Override
+        public void afterBegin(TransactionExecution transaction, @Nullable Throwable failure) {
+            if (failure == null && transaction.isNewTransaction()
+                    && TransactionSynchronizationManager.isSynchronizationActive()) {
+                TransactionSynchronizationManager.registerSynchronization(new CallerTransaction(manager, database));
+            }
+        }
+    }
+}

@@ -1,0 +1,64 @@
+package io.kvonce.spring;
+
+import java.lang.reflect.Method;
+import java.sql.SQLException;
+import java.util.Objects;
+import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
+import org.springframework.beans.BeanWrapper;
+import org.springframework.beans.BeanWrapperImpl;
+import org.springframework.jdbc.datasource.ConnectionHolder;
+import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
+import org.springframework.transaction.TransactionManager;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.util.ReflectionUtils;
+
+/** The data source of a transaction manager, which may route each tenant to its own database. */
+final class Database {
+    /** This method is for subclasses, and nothing public returns the current target. */
+    private static final Method TARGET = Objects.requireNonNull(
+            ReflectionUtils.findMethod(AbstractRoutingDataSource.class, "determineTargetDataSource"));
+
+    static {
+        ReflectionUtils.makeAccessible(TARGET);
+    }
+
+    final DataSource source;
+    private final @Nullable AbstractRoutingDataSource router;
+
+    Database(DataSource source) {
+        this.source = source;
+        router = router(source);
+    }
+
+    /** Returns null if the manager does not use JDBC. JPA's manager is an optional class. */
+    static @Nullable Database of(TransactionManager manager) {
+        BeanWrapper bean = new BeanWrapperImpl(manager);
+        return bean.isReadableProperty("dataSource") && bean.getPropertyValue("dataSource") instanceof DataSource found
+                ? new Database(found) : null;
+    }
+
+    private static @Nullable AbstractRoutingDataSource router(DataSource source) {
+        try {
+            return source.isWrapperFor(AbstractRoutingDataSource.class)
+                    ? source.unwrap(AbstractRoutingDataSource.class) : null;
+        } catch (SQLException | RuntimeException e) {
+            return null; // Some pools do not implement these methods.
+        }
+    }
+
+    boolean routes() {
+        return router != null;
+    }
+
+    /** Returns the data source from which this thread would get a new connection now. */
+    DataSource target() {
+        return router == null
+                ? source : (DataSource) Objects.requireNonNull(ReflectionUtils.invokeMethod(TARGET, router));
+    }
+
+    /** Returns the connection of this thread's transaction. DataSourceUtils would open one if it had none. */
+    @Nullable ConnectionHolder holder() {
+        return TransactionSynchronizationManager.getResource(source) instanceof ConnectionHolder bound ? bound : null;
+    }
+}

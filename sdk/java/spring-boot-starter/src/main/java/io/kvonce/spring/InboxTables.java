@@ -1,0 +1,116 @@
+package io.kvonce.spring;
+
+import io.kvonce.Dialect;
+import io.kvonce.KvonceException;
+import io.kvonce.SqlInbox;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/** The application's SQL inboxes: one for each consumer in each database that it has used. */
+final class InboxTables {
+    private static final Logger LOG = LoggerFactory.getLogger(InboxTables.class);
+
+    private final KvonceProperties.Sql properties;
+    private final @Nullable String schema;
+    private final Map<DataSource, Map<String, Tables>> byDatabase = new ConcurrentHashMap<>();
+    private final Set<DataSource> created = ConcurrentHashMap.newKeySet();
+
+    record Tables(DataSource source, Dialect dialect, SqlInbox inbox) {
+    }
+
+    InboxTables(KvonceProperties properties, Settings settings) {
+        this.properties = properties.sql();
+        schema = settings.sql().schema();
+    }
+
+    /** Returns checked tables, or throws a {@link Failure}. It connects only on first use. */
+    Tables open(DataSource source, String consumer) {
+        Tables tables = find(source, consumer);
+        if (tables != null) {
+            return tables;
+        }
+        try {
+            tables = prepare(source, dialect(source), consumer);
+            tables.inbox.check(source);
+            return remember(consumer, tables);
+        } catch (KvonceException e) {
+            throw e.code().equals(Failure.UNAVAILABLE)
+                    ? Failure.ofStore(e) : new Failure(Failure.Kind.HALT, e.code(), advise(e), null);
+        }
+    }
+
+    /** Like {@link #open}, for a caller that holds a connection and could wait forever for a second one. */
+    Tables join(DataSource source, Connection connection, String consumer) {
+        Tables tables = find(source, consumer);
+        try {
+            return tables != null ? tables : remember(consumer, prepare(source, Dialect.of(connection), consumer));
+        } catch (SQLException e) {
+            throw Dialect.POSTGRES.translate(e);
+        }
+    }
+
+    /** Creates the tables now if the settings ask for it, so that {@link #join} does not have to. */
+    void create(DataSource source) {
+        if (properties.createSchema()) {
+            prepare(source, dialect(source), "any");
+        }
+    }
+
+    /** Adds the starter's remedy to an error of the client. */
+    static String advise(KvonceException error) {
+        String message = String.valueOf(error.getMessage());
+        if (message.contains("is not supported")) {
+            return message + "; in tests, set kvonce.enabled=false";
+        }
+        if (message.contains("exist in schema")) {
+            return message + "; with the starter, the option is kvonce.sql.schema";
+        }
+        return message.contains("create table") ? message + "; kvonce.sql.create-schema=true creates it" : message;
+    }
+
+    private static Dialect dialect(DataSource source) {
+        try (Connection connection = source.getConnection()) {
+            return Dialect.of(connection);
+        } catch (SQLException e) {
+            throw Failure.waiting("cannot connect to the database", e);
+        }
+    }
+
+    private Tables prepare(DataSource source, Dialect dialect, String consumer) {
+        SqlInbox inbox = SqlInbox.of(dialect, consumer).withTablePrefix(properties.tablePrefix()).withSchema(schema)
+                .withRetention(properties.retention()).withClaimTimeout(properties.claimTimeout());
+        if (properties.createSchema() && !created.contains(source)) {
+            inbox.createSchema(source);
+            created.add(source);
+        }
+        return new Tables(source, dialect, inbox);
+    }
+
+    private @Nullable Tables find(DataSource source, String consumer) {
+        return byDatabase.getOrDefault(source, Map.of()).get(consumer);
+    }
+
+    private Tables remember(String consumer, Tables tables) {
+        byDatabase.computeIfAbsent(tables.source, source -> new ConcurrentHashMap<>()).put(consumer, tables);
+        return tables;
+    }
+
+    /** Deletes the expired keys of all consumers. A database that fails is left alone until its next use. */
+    void cleanup() {
+        byDatabase.forEach((source, consumers) -> {
+            try {
+                consumers.values().stream().findAny().ifPresent(tables -> tables.inbox.cleanup(source));
+            } catch (RuntimeException e) {
+                byDatabase.remove(source); // The application may have closed a tenant's pool.
+                LOG.warn("Cannot delete expired keys; retrying after the next message: {}", e.getMessage());
+            }
+        });
+    }
+}

@@ -73,10 +73,17 @@ func (r *Remotes) Succession(ctx context.Context, id, leader string, term uint64
 // Status implements replica.Remotes. It fails if the address belongs to another cluster.
 func (r *Remotes) Status(ctx context.Context, address string) (*kvoncev1.StatusResponse, error) {
 	out, err := r.statusAt(ctx, address)
-	if own, theirs := r.clusterID(), out.GetIncarnation(); len(own) > 0 && len(theirs) > 0 && !bytes.Equal(own, theirs) {
+	if theirs := out.GetIncarnation(); len(theirs) > 0 && !r.isOwnCluster(theirs) {
 		return nil, fmt.Errorf("the node at %s belongs to another cluster; check --advertise-client", address)
 	}
 	return out, err
+}
+
+// isOwnCluster also accepts the id in the data directory. After a restart without a snapshot, the
+// state has no id until a leader contacts this node, which never happens to a removed node.
+func (r *Remotes) isOwnCluster(id []byte) bool {
+	stored := r.handshake.Cluster()
+	return bytes.Equal(id, stored[:]) || bytes.Equal(id, r.clusterID())
 }
 
 // statusAt returns the status of the node at a client address, whatever its cluster.

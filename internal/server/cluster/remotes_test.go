@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/internal/server/datadir"
 	"github.com/kvonce/kvonce/internal/server/service"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
@@ -23,7 +24,8 @@ import (
 )
 
 func newRemotes(raft, client dialer) *Remotes {
-	return &Remotes{raft: newConnPool(raft), client: newConnPool(client), clusterID: func() []byte { return nil }}
+	return &Remotes{raft: newConnPool(raft), client: newConnPool(client), clusterID: func() []byte { return nil },
+		handshake: newHandshake(&Config{}, datadir.Identity{})}
 }
 
 // hangingServer is a leader that receives requests and never responds.
@@ -168,4 +170,11 @@ func TestStatusAtAnAdvertisedAddressMustComeFromThisCluster(t *testing.T) {
 	r.clusterID = func() []byte { return []byte("this one cluster") }
 	_, err = r.Status(t.Context(), port.Addr().String())
 	require.ErrorContains(t, err, "another cluster")
+
+	r.clusterID = func() []byte { return make([]byte, len(datadir.ID{})) } // a restarted node has applied nothing
+	_, err = r.Status(t.Context(), port.Addr().String())
+	require.ErrorContains(t, err, "another cluster")
+	r.handshake = newHandshake(&Config{}, datadir.Identity{Cluster: datadir.ID([]byte("another  cluster"))})
+	_, err = r.Status(t.Context(), port.Addr().String())
+	require.NoError(t, err, "the data directory belongs to that cluster")
 }

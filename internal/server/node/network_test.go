@@ -357,6 +357,13 @@ func TestNodeRemovedWhileDownExitsOnRestart(t *testing.T) {
 	gone := c.nodes[2]
 	require.NoError(t, c.halt(gone))
 	require.NoError(t, k.RemoveMember(ctx, gone.config.ID))
+	// Raft makes a last attempt to replicate to a removed node. Restarting the others ends that
+	// attempt, so the node never learns a commit index, and its state stays empty.
+	for _, m := range c.others(gone) {
+		require.NoError(t, c.halt(m))
+	}
+	c.start(c.others(gone)...)
+	c.ready(c.others(gone)...)
 	c.start(gone)
 	gone.requireExitAfterRemoval(t)
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code)

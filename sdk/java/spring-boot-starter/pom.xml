@@ -15,6 +15,7 @@
     <spring-boot.version>4.2.0</spring-boot.version>
     <kafka.starter>spring-boot-starter-kafka</kafka.starter>
     <rabbitmq.starter>spring-boot-starter-rabbitmq</rabbitmq.starter>
+    <sql.module>spring-boot-sql</sql.module>
   </properties>
 
   <dependencyManagement>
@@ -49,6 +50,11 @@
       <optional>true</optional>
     </dependency>
     <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>${sql.module}</artifactId>
+      <optional>true</optional>
+    </dependency>
+    <dependency>
       <groupId>org.springframework.kafka</groupId>
       <artifactId>spring-kafka</artifactId>
       <optional>true</optional>
@@ -61,6 +67,11 @@
     <dependency>
       <groupId>io.micrometer</groupId>
       <artifactId>micrometer-core</artifactId>
+      <optional>true</optional>
+    </dependency>
+    <dependency>
+      <groupId>io.micrometer</groupId>
+      <artifactId>micrometer-tracing</artifactId>
       <optional>true</optional>
     </dependency>
     <dependency>
@@ -86,6 +97,11 @@
     <dependency>
       <groupId>org.springframework.boot</groupId>
       <artifactId>spring-boot-test</artifactId>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>io.micrometer</groupId>
+      <artifactId>micrometer-tracing-bridge-otel</artifactId>
       <scope>test</scope>
     </dependency>
     <dependency>
@@ -148,6 +164,7 @@
         <spring-boot.version>3.5.16</spring-boot.version>
         <kafka.starter>spring-boot-starter-json</kafka.starter>
         <rabbitmq.starter>spring-boot-starter-amqp</rabbitmq.starter>
+        <sql.module>spring-boot</sql.module>
         <maven.main.skip>true</maven.main.skip>
       </properties>
     </profile>

@@ -1,0 +1,223 @@
+package io.kvonce.spring;
+
+import io.kvonce.Dialect;
+import io.kvonce.KvonceException;
+import io.kvonce.RelayOptions;
+import io.kvonce.SqlOutbox;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.Lock;
+import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Supplier;
+import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.LoggerFactory;
+import org.springframework.context.ApplicationContext;
+import org.springframework.context.SmartLifecycle;
+import org.springframework.util.function.SingletonSupplier;
+
+/** Runs a relay for each database that can hold events. */
+final class OutboxRelays implements SmartLifecycle {
+    /** The relay stops after listeners and web servers, and before the brokers' connection factories. */
+    private static final int PHASE = 1000;
+    private static final long REFRESH_MILLIS = 10_000;
+    private static final long STOP_SECONDS = 20;
+
+    private final OutboxProperties properties;
+    private final Settings settings;
+    private final boolean createSchema;
+    private final ApplicationContext context;
+    private final RelayOptions options;
+    private final Supplier<OutboxDatabase> database;
+    private final Map<DataSource, OutboxTarget> targets = new ConcurrentHashMap<>();
+    private final Lock lock = new ReentrantLock();
+    private final Map<DataSource, Thread> threads = new HashMap<>(); // guarded by lock
+    private Set<DataSource> listed = Set.of(); // guarded by lock
+    private volatile @Nullable OutboxPublisher publisher;
+    private volatile @Nullable Thread supervisor;
+    private volatile boolean measured;
+    private volatile List<SqlOutbox.Status> statuses = List.of();
+
+    OutboxRelays(OutboxProperties properties, Settings settings, boolean createSchema, ApplicationContext context) {
+        this.properties = properties;
+        this.settings = settings;
+        this.createSchema = createSchema;
+        this.context = context;
+        options = properties.relayOptions();
+        database = SingletonSupplier.of(() -> OutboxDatabase.find(context, properties.transactionManager()));
+        outbox(Dialect.POSTGRES); // Reports an invalid setting even if the database is down.
+    }
+
+    SqlOutbox outbox(Dialect dialect) {
+        return SqlOutbox.of(dialect, properties.name()).withTablePrefix(properties.tablePrefix())
+                .withSchema(settings.sql().schema()).withMaxEventBytes(properties.maxEventBytes())
+                .withDestination(properties.destination());
+    }
+
+    /** Returns the outbox in a transaction's database, and makes sure that a relay reads it. */
+    OutboxTarget targetOf(Database transaction) {
+        DataSource source = OutboxDatabase.currentTarget(transaction);
+        OutboxTarget known = targets.get(source);
+        if (known != null) {
+            return known;
+        }
+        String label = database.get().targets().get(source);
+        if (label == null && !database.get().isSameAs(transaction)) {
+            throw CallerTransaction.misuse("Outbox.add was called in a transaction on a database that no relay "
+                    + "reads; use the outbox's transaction manager, or set kvonce.outbox.transaction-manager");
+        }
+        return locked(() -> {
+            if (label == null && !targets.containsKey(source)) {
+                LoggerFactory.getLogger(Outbox.class).warn("The routing data source does not list the target {}, so "
+                        + "after a restart its events wait for its next one; add it to setTargetDataSources", source);
+            }
+            watch(source, Objects.requireNonNullElse(label, "an unlisted target"));
+            return targets.get(source);
+        });
+    }
+
+    @Override
+    public void start() {
+        if (!settings.enabled()) {
+            return;
+        }
+        context.getBean("kvonceOutboxMigrations");
+        boolean routes = database.get().routes();
+        if (properties.relay() && publisher == null) {
+            publisher = OutboxPublisher.create(properties, context);
+        }
+        Thread thread = newThread(this::supervise);
+        List<CompletableFuture<@Nullable KvonceException>> checks = locked(() -> {
+            supervisor = thread;
+            return refresh();
+        });
+        for (CompletableFuture<@Nullable KvonceException> check : checks) {
+            KvonceException mistake = check.join();
+            if (mistake != null && !routes) { // A router's target may be one that never holds events.
+                stop();
+                throw mistake;
+            }
+        }
+        thread.start();
+    }
+
+    /** Follows tenants that are added and removed, and reads the status so that a scrape never waits. */
+    private void supervise() {
+        try {
+            while (supervisor == Thread.currentThread()) {
+                if (measured) {
+                    statuses = targets.values().stream().flatMap(target -> target.status().stream()).toList();
+                }
+                Thread.sleep(REFRESH_MILLIS);
+                locked(this::refresh);
+            }
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+        }
+    }
+
+    private List<CompletableFuture<@Nullable KvonceException>> refresh() {
+        Map<DataSource, String> current = database.get().targets();
+        listed.stream().filter(source -> !current.containsKey(source)).forEach(removed -> {
+            targets.remove(removed);
+            Thread thread = threads.remove(removed);
+            if (thread != null) {
+                thread.interrupt();
+            }
+        });
+        listed = Set.copyOf(current.keySet());
+        targets.keySet().forEach(source -> current.putIfAbsent(source, "an unlisted target"));
+        return current.entrySet().stream().map(each -> watch(each.getKey(), each.getValue())).toList();
+    }
+
+    private CompletableFuture<@Nullable KvonceException> watch(DataSource source, String label) {
+        OutboxTarget target =
+                targets.computeIfAbsent(source, key -> new OutboxTarget(key, label, this::outbox, createSchema));
+        if (!isRunning() || threads.containsKey(source)) {
+            return CompletableFuture.completedFuture(null);
+        }
+        CompletableFuture<@Nullable KvonceException> firstCheck = new CompletableFuture<>();
+        Thread thread = newThread(() -> {
+            try {
+                target.run(outbox -> relay(outbox, source), firstCheck);
+            } finally {
+                firstCheck.complete(null);
+            }
+        });
+        threads.put(source, thread);
+        thread.start();
+        return firstCheck;
+    }
+
+    private void relay(SqlOutbox outbox, DataSource source) {
+        OutboxPublisher current = publisher;
+        if (current != null) {
+            outbox.relay(source, options, current);
+        }
+    }
+
+    /** A process that only relays must stay alive. The thread must not inherit a request's tenant. */
+    private Thread newThread(Runnable work) {
+        Thread thread = new Thread(null, work, "kvonce-outbox", 0, false);
+        thread.setDaemon(!properties.relay());
+        thread.setContextClassLoader(context.getClassLoader());
+        return thread;
+    }
+
+    @Override
+    public void stop() {
+        List<Thread> stopping = locked(() -> {
+            List<Thread> all = new ArrayList<>(threads.values());
+            Optional.ofNullable(supervisor).ifPresent(all::add);
+            supervisor = null;
+            threads.clear();
+            return all;
+        });
+        stopping.forEach(Thread::interrupt);
+        long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(STOP_SECONDS);
+        try {
+            for (Thread thread : stopping) {
+                TimeUnit.NANOSECONDS.timedJoin(thread, deadline - System.nanoTime());
+            }
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+        }
+        Optional.ofNullable(publisher).ifPresent(OutboxPublisher::disconnect);
+    }
+
+    @Override
+    public boolean isRunning() {
+        return supervisor != null;
+    }
+
+    @Override
+    public int getPhase() {
+        return PHASE;
+    }
+
+    void measure() {
+        measured = true;
+    }
+
+    /** Returns the latest status of each database that has responded. */
+    List<SqlOutbox.Status> statuses() {
+        return statuses;
+    }
+
+    private <T> T locked(Supplier<T> action) {
+        lock.lock();
+        try {
+            return action.get();
+        } finally {
+            lock.unlock();
+        }
+    }
+}

@@ -1,0 +1,152 @@
+package io.kvonce.spring;
+
+import io.kvonce.Dialect;
+import io.kvonce.KvonceException;
+import io.kvonce.SqlOutbox;
+import java.sql.Connection;
+import java.sql.ResultSet;
+import java.sql.SQLException;
+import java.sql.Statement;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Consumer;
+import java.util.function.Function;
+import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/** The outbox in one database. It may be down, a read replica, or a tenant whose tables come later. */
+final class OutboxTarget {
+    private static final Logger LOG = LoggerFactory.getLogger(Outbox.class);
+    private static final int MAX_RETRY_SECONDS = 30;
+
+    final DataSource source;
+    private final String label;
+    private final Function<Dialect, SqlOutbox> factory;
+    private final boolean createSchema;
+    private final Semaphore firstUse = new Semaphore(0);
+    private volatile @Nullable SqlOutbox outbox;
+    private volatile boolean used;
+    private volatile boolean ready;
+
+    OutboxTarget(DataSource source, String label, Function<Dialect, SqlOutbox> factory, boolean createSchema) {
+        this.source = source;
+        this.label = label;
+        this.factory = factory;
+        this.createSchema = createSchema;
+    }
+
+    /** Returns the outbox for a caller that holds a connection and could wait forever for a second one. */
+    SqlOutbox join(Connection connection) {
+        try {
+            SqlOutbox joined = open(Dialect.of(connection));
+            if (!used) {
+                used = true;
+                firstUse.release();
+            }
+            return joined;
+        } catch (SQLException e) {
+            throw Dialect.POSTGRES.translate(e);
+        }
+    }
+
+    private SqlOutbox open(Dialect dialect) {
+        SqlOutbox opened = outbox;
+        if (opened == null) {
+            opened = factory.apply(dialect);
+            if (createSchema) {
+                opened.createSchema(source);
+            }
+            outbox = opened;
+        }
+        return opened;
+    }
+
+    /**
+     * Calls the relay whenever the tables are usable, until it returns or the thread is interrupted.
+     * The future receives the first check's result: a mistake in the configuration, or null.
+     */
+    void run(Consumer<SqlOutbox> relay, CompletableFuture<@Nullable KvonceException> firstCheck) {
+        String reported = "";
+        for (int delay = 1; !Thread.currentThread().isInterrupted(); delay = Math.min(2 * delay, MAX_RETRY_SECONDS)) {
+            try {
+                SqlOutbox checked = check();
+                ready = true;
+                reported = "";
+                firstCheck.complete(null);
+                relay.accept(checked);
+                return;
+            } catch (SQLException | RuntimeException e) {
+                KvonceException mistake = e instanceof KvonceException known && !known.code().equals("UNAVAILABLE")
+                        ? advise(known) : null;
+                String kind = mistake == null ? "UNAVAILABLE" : mistake.code();
+                if (!kind.equals(reported) && !Thread.currentThread().isInterrupted()) {
+                    LOG.warn("The outbox is waiting for {}: {}", label, (mistake == null ? e : mistake).getMessage());
+                }
+                ready = false;
+                reported = kind;
+                firstCheck.complete(mistake);
+            }
+            try {
+                firstUse.tryAcquire(delay, TimeUnit.SECONDS);
+            } catch (InterruptedException e) {
+                return;
+            }
+        }
+    }
+
+    private SqlOutbox check() throws SQLException {
+        Dialect dialect;
+        try (Connection connection = source.getConnection()) {
+            dialect = Dialect.of(connection);
+            // After a failed write, the client discards the connection, which the pool logs each time.
+            if (!used && isReplica(dialect, connection)) {
+                throw new SQLException("it is read-only, which is normal for a replica");
+            }
+        }
+        SqlOutbox opened = open(dialect);
+        opened.check(source);
+        return opened;
+    }
+
+    private static boolean isReplica(Dialect dialect, Connection connection) throws SQLException {
+        String query = switch (dialect) {
+            case POSTGRES -> "SELECT current_setting('transaction_read_only') = 'on'";
+            case MYSQL -> "SELECT @@read_only IN ('1', 'ON')";
+            case SQLITE -> "PRAGMA query_only";
+        };
+        try (Statement statement = connection.createStatement(); ResultSet row = statement.executeQuery(query)) {
+            return connection.isReadOnly() || row.next() && row.getBoolean(1);
+        }
+    }
+
+    /** Returns nothing during an outage, which the relay reports. */
+    Optional<SqlOutbox.Status> status() {
+        try {
+            return Optional.ofNullable(ready ? outbox : null).map(opened -> opened.status(source));
+        } catch (RuntimeException e) {
+            return Optional.empty();
+        }
+    }
+
+    static boolean isUnsupported(KvonceException error) {
+        return String.valueOf(error.getMessage()).contains("is not supported; use PostgreSQL");
+    }
+
+    /** Adds the starter's remedy to an error of the client. */
+    static KvonceException advise(KvonceException error) {
+        String original = String.valueOf(error.getMessage());
+        String message = original.replace("withMaxEventBytes", "kvonce.outbox.max-event-bytes")
+                .replace("withSchema", "kvonce.sql.schema");
+        if (isUnsupported(error)) {
+            message += "; in tests, set kvonce.enabled=false";
+        } else if (message.contains("create table")) {
+            message += "; migrate with io/kvonce/sql/outbox/, or set kvonce.sql.create-schema=true";
+        }
+        return message.equals(original)
+                ? error : new KvonceException(error.code(), error.outcome(), error.action(), message, error.getCause());
+    }
+}

@@ -1,0 +1,113 @@
+package io.kvonce.spring;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.rabbitmq.client.AMQP;
+import com.rabbitmq.client.Channel;
+import io.kvonce.Event;
+import java.io.IOException;
+import java.util.Deque;
+import java.util.HashMap;
+import java.util.Objects;
+import java.util.concurrent.ConcurrentLinkedDeque;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.locks.Lock;
+import java.util.concurrent.locks.ReentrantLock;
+import org.jspecify.annotations.Nullable;
+import org.springframework.amqp.rabbit.connection.Connection;
+import org.springframework.amqp.rabbit.connection.ConnectionFactory;
+
+/**
+ * Publishes on channels of its own, so that the application's confirm and cache settings do not
+ * apply. A channel carries one event at a time, so a returned message needs no matching.
+ */
+final class RabbitPublisher implements OutboxPublisher {
+    private static final int PERSISTENT = 2;
+    private static final int MAX_PROPERTY_BYTES = 255;
+
+    private final OutboxProperties properties;
+    private final ConnectionFactory factory;
+    private final Deque<Channel> idle = new ConcurrentLinkedDeque<>();
+    private final Lock connecting = new ReentrantLock();
+    private volatile @Nullable Connection connection;
+
+    RabbitPublisher(OutboxProperties properties, Object factory) {
+        this.properties = properties;
+        // A resource alarm blocks a connection that publishes, including its acknowledgments.
+        ConnectionFactory main = (ConnectionFactory) factory;
+        this.factory = Objects.requireNonNullElse(main.getPublisherConnectionFactory(), main);
+    }
+
+    @Override
+    public void publish(Event event) throws IOException, InterruptedException {
+        Channel channel = takeChannel();
+        AtomicBoolean returned = new AtomicBoolean();
+        boolean confirmed;
+        try {
+            channel.addReturnListener(message -> returned.set(true));
+            channel.basicPublish(properties.exchange(), event.topic(), !properties.allowUnroutable(),
+                    messageProperties(event), event.body());
+            confirmed = channel.waitForConfirms();
+        } catch (IOException | InterruptedException | RuntimeException e) {
+            channel.abort(); // A late return would be attributed to the channel's next event.
+            throw e;
+        }
+        channel.clearReturnListeners();
+        idle.push(channel);
+        if (returned.get()) { // The broker also confirms an unroutable message, but only after returning it.
+            throw new IOException("RabbitMQ returned the event; declare and bind a queue, or set "
+                    + "kvonce.outbox.allow-unroutable=true if events need no listener");
+        } else if (!confirmed) {
+            throw new IOException("RabbitMQ rejected the event; check the queue and its length limit");
+        }
+    }
+
+    private static AMQP.BasicProperties messageProperties(Event event) {
+        var message = new AMQP.BasicProperties.Builder().messageId(event.key()).deliveryMode(PERSISTENT);
+        event.headers().forEach((name, value) -> {
+            if (name.equalsIgnoreCase("Content-Type") && value.getBytes(UTF_8).length <= MAX_PROPERTY_BYTES) {
+                message.contentType(value);
+            }
+        });
+        return message.headers(new HashMap<>(event.allHeaders())).build();
+    }
+
+    private Channel takeChannel() throws IOException, InterruptedException {
+        for (Channel channel = idle.poll(); channel != null; channel = idle.poll()) {
+            if (channel.isOpen()) {
+                return channel;
+            }
+        }
+        Channel channel = connect().createChannel();
+        if (channel == null) {
+            throw new IOException("lower kvonce.outbox.concurrency below the broker's channel_max");
+        }
+        channel.confirmSelect();
+        return channel;
+    }
+
+    private com.rabbitmq.client.Connection connect() throws InterruptedException {
+        connecting.lockInterruptibly();
+        try {
+            Connection current = connection;
+            if (current == null || !current.isOpen()) {
+                disconnect();
+                current = factory.createConnection();
+                connection = current;
+            }
+            return Objects.requireNonNull(current.getDelegate(), "the connection to RabbitMQ is closed");
+        } finally {
+            connecting.unlock();
+        }
+    }
+
+    /** Returns the connection to its factory, which closes it together with the idle channels. */
+    @Override
+    public void disconnect() {
+        Connection current = connection;
+        connection = null;
+        if (current != null) {
+            current.close();
+        }
+    }
+}

@@ -1,4 +1,4 @@
--- The statements that only the Go package uses, in the format of statements.sql.
+-- The statements that only the Go package and the Java client use, in the format of statements.sql.
 
 -- name: reject
 UPDATE kvonce_inbox_messages SET state = 'dead', result = ?, expires_at = NULL WHERE id = ?
@@ -15,6 +15,8 @@ SELECT failures, lost, crashes, running, alone, last_error FROM kvonce_inbox_fai
 
 -- name: save_failures
 UPDATE kvonce_inbox_failures SET failures = ?, lost = ?, crashes = ?, running = ?, alone = ?, last_error = ? WHERE id = ?
+-- name: count_failure
+UPDATE kvonce_inbox_failures SET failures = failures + 1, last_error = ? WHERE id = ?
 -- name: delete_failures
 DELETE FROM kvonce_inbox_failures WHERE id = ?
 

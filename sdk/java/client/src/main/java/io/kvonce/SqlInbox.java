@@ -1,5 +1,7 @@
 package io.kvonce;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import java.nio.ByteBuffer;
 import java.sql.Connection;
 import java.time.Duration;
@@ -16,6 +18,7 @@ import org.jspecify.annotations.Nullable;
 public final class SqlInbox {
     private static final List<String> TABLES = List.of("messages", "entities", "failures");
     private static final int CLEANUP_BATCH = 500; // the limit in the statement "cleanup"
+    private static final int MAX_REASON_CHARS = 512;
 
     final Statements sql;
     final Schema tables;
@@ -159,6 +162,31 @@ public final class SqlInbox {
             Jdbc.transact(source, sql.dialect, jdbc -> sql.dialect == Dialect.MYSQL
                     ? jdbc.update(sql.get("advance"), values) : jdbc.row(sql.get("advance"), row -> 1, values));
         }
+    }
+
+    /**
+     * Records a failed attempt in a transaction of its own, and returns how many the message has had
+     * in all processes. The count never decides whether a message is applied.
+     */
+    public long countFailure(DataSource source, Message message, String reason) {
+        byte[] id = rowId(message.key);
+        Object[] values = {id, consumer, message.key, retentionMillis};
+        byte[] text = reason.substring(0, Math.min(reason.length(), MAX_REASON_CHARS)).getBytes(UTF_8);
+        return Jdbc.transact(source, sql.dialect, jdbc -> {
+            boolean returns = !sql.has("lock_failures_read");
+            if (!returns) {
+                jdbc.update(sql.get("lock_failures"), values);
+            }
+            long earlier = returns
+                    ? jdbc.number(sql.get("lock_failures"), values) : jdbc.number(sql.get("lock_failures_read"), id);
+            jdbc.update(sql.get("count_failure"), text, id);
+            return earlier + 1;
+        });
+    }
+
+    /** Deletes the count of {@link #countFailure}, which otherwise expires with the retention. */
+    public void forgetFailures(DataSource source, Message message) {
+        Jdbc.transact(source, sql.dialect, jdbc -> jdbc.update(sql.get("delete_failures"), rowId(message.key)));
     }
 
     /** A hash compares byte for byte under every collation, and fits into every index. */

@@ -175,6 +175,14 @@ class SqlInboxTest extends Database {
         assertEquals(0, inbox.cleanup(source));
     }
 
+    @Test
+    void failuresAreCountedUntilTheyAreForgotten() {
+        assertEquals(1, inbox.countFailure(source, MESSAGE, "first"));
+        assertEquals(2, inbox.countFailure(source, MESSAGE, "\0é".repeat(5000)));
+        inbox.forgetFailures(source, MESSAGE);
+        assertEquals(1, inbox.countFailure(source, MESSAGE, ""));
+    }
+
     private String fingerprintLiteral() {
         return (dialect == Dialect.POSTGRES ? "'\\x" : "X'") + HexFormat.of().formatHex(MESSAGE.fingerprint()) + "'";
     }

@@ -4,15 +4,20 @@ import java.util.List;
 import java.util.function.Consumer;
 import org.springframework.context.SmartLifecycle;
 
-/** The connection between a listener and one of its containers. */
+/** The connection between a container and its listener, or the handlers of a class-level listener. */
 interface Binding {
     /** Returns the dead-letter targets that do not exist, or throws if the broker cannot tell. */
     List<String> missingTargets() throws Exception;
 
     /** Offers each existing dead letter to the listener, and reports its outcome. */
-    void replay(Consumer<String> outcomes) throws Exception;
+    void replay(OnceListener owner, Consumer<String> outcomes) throws Exception;
 
     SmartLifecycle container();
+
+    /** Whether Spring has stopped the container because of an error. */
+    default boolean hasCrashed() {
+        return false;
+    }
 
     /** Releases the clients that the binding has opened. */
     default void close() {

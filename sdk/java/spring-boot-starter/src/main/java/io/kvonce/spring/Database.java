@@ -16,12 +16,7 @@ import org.springframework.util.ReflectionUtils;
 /** The data source of a transaction manager, which may route each tenant to its own database. */
 final class Database {
     /** This method is for subclasses, and nothing public returns the current target. */
-    private static final Method TARGET = Objects.requireNonNull(
-            ReflectionUtils.findMethod(AbstractRoutingDataSource.class, "determineTargetDataSource"));
-
-    static {
-        ReflectionUtils.makeAccessible(TARGET);
-    }
+    private static final Method TARGET = Internals.method(AbstractRoutingDataSource.class, "determineTargetDataSource");
 
     final DataSource source;
     private final @Nullable AbstractRoutingDataSource router;

@@ -53,7 +53,7 @@ public final class DeadLetters {
         Map<String, Long> counts = new TreeMap<>();
         try {
             for (Binding binding : listener.bindings) {
-                binding.replay(outcome -> counts.merge(outcome, 1L, Long::sum));
+                binding.replay(listener, outcome -> counts.merge(outcome, 1L, Long::sum));
             }
         } catch (Exception e) {
             throw new IllegalStateException("the replay for consumer " + consumer + " ended early, after " + counts

@@ -6,14 +6,22 @@ import java.util.Map;
 import java.util.function.Predicate;
 import org.aopalliance.intercept.MethodInvocation;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 import org.springframework.transaction.NoTransactionException;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
+import org.springframework.util.ClassUtils;
 
 /** One attempt at a message. It connects the container, which has the bytes, with the method's advice. */
 final class Delivery {
     static final ThreadLocal<@Nullable Delivery> CURRENT = new ThreadLocal<>();
+    private static final Logger LOG = LoggerFactory.getLogger(Delivery.class);
+    private static final boolean HAS_JDBC =
+            ClassUtils.isPresent("org.springframework.jdbc.core.JdbcTemplate", Delivery.class.getClassLoader());
 
+    /** The method that handles the message. With a class-level listener, its advice corrects this. */
+    volatile OnceListener listener;
     final byte[] body;
     final Map<String, @Nullable String> headers;
     final long started = System.nanoTime();
@@ -31,8 +39,17 @@ final class Delivery {
     boolean entered;
     /** What the method threw, even if other advice has swallowed it. */
     @Nullable Throwable thrown;
+    /** In SQL mode, the tables of the message's tenant, which is no longer selected after the attempt. */
+    InboxTables.@Nullable Tables tables;
+    /** In SQL mode, the transaction while the method runs. */
+    @Nullable ListenerTransaction transaction;
+    /** Whether a commit with follow-ups has failed, and may nevertheless have taken effect. */
+    boolean followUpInDoubt;
+    private @Nullable RuntimeException rollback;
 
-    Delivery(byte @Nullable [] body, Map<String, @Nullable String> headers, @Nullable String correlationId) {
+    Delivery(OnceListener listener, byte @Nullable [] body, Map<String, @Nullable String> headers,
+            @Nullable String correlationId) {
+        this.listener = listener;
         this.body = body == null ? new byte[0] : body;
         this.headers = headers;
         this.correlationId = correlationId == null ? headers.get("correlation-id") : correlationId;
@@ -54,8 +71,11 @@ final class Delivery {
         TransactionStatus transaction = currentTransaction();
         try {
             Object result = invocation.proceed();
-            if (transaction != null && transaction.isRollbackOnly()) {
-                throw new IllegalStateException("the method returned, but its transaction is marked rollback-only");
+            if (transaction != null) {
+                delivery.requireCommittable(transaction);
+                if (transaction.isNewTransaction() && HAS_JDBC) {
+                    SilentRollback.prevent();
+                }
             }
             return result;
         } catch (Throwable e) {
@@ -64,6 +84,22 @@ final class Delivery {
                 transaction.setRollbackOnly();
             }
             throw e;
+        }
+    }
+
+    void noteRollback(String participant, Throwable error) {
+        if (rollback == null) {
+            rollback = new IllegalStateException("the method caught " + error.getClass().getSimpleName() + " from "
+                    + participant + ", which had marked the shared transaction rollback-only; add noRollbackFor to "
+                    + "that @Transactional if it throws before any change, or return a value instead", error);
+        }
+    }
+
+    void requireCommittable(TransactionStatus status) {
+        if (status.isRollbackOnly()) {
+            throw rollback != null ? rollback : new IllegalStateException("the method returned, but its transaction "
+                    + "is marked rollback-only; do not catch an exception that has passed through a @Transactional "
+                    + "method, a TransactionTemplate or JPA, and throw GiveUp instead of calling setRollbackOnly");
         }
     }
 
@@ -88,18 +124,56 @@ final class Delivery {
         }
     }
 
+    /** Converts the message and calls the method. Returns null if the message is finished. */
+    @Nullable Failure call(Runnable invoke) {
+        try {
+            invoke.run();
+        } catch (Throwable e) {
+            return failure == null ? Failure.ofContainer(e) : failure;
+        }
+        return failure; // The container's advice may have swallowed it.
+    }
+
     /** Runs the method with its other advice, and fails unless the method itself has succeeded. */
     void proceed(MethodInvocation invocation) {
         try {
             invocation.proceed();
         } catch (Throwable e) {
-            throw Failure.ofHandler(e);
+            throw listener.method.classify(e);
         }
         if (thrown != null) {
-            throw Failure.ofHandler(thrown);
+            throw listener.method.classify(thrown);
         }
         if (!entered) {
             throw Failure.waiting("other advice, such as a circuit breaker, did not call the method", null);
+        }
+    }
+
+    /** Returns the message's failures in all processes, or 0 if they are not stored. */
+    long countFailure(Failure reason) {
+        try {
+            return tables == null || message == null
+                    ? 0 : tables.inbox().countFailure(tables.source(), message, reason.reason());
+        } catch (RuntimeException e) {
+            LOG.warn("Cannot store the failure count of {}: {}", listener.describe(key), e.getMessage());
+            return 0;
+        }
+    }
+
+    void forgetFailures() {
+        try {
+            if (tables != null && message != null) {
+                tables.inbox().forgetFailures(tables.source(), message);
+            }
+        } catch (RuntimeException e) {
+            LOG.warn("Cannot delete the failure count of {}: {}", listener.describe(key), e.getMessage());
+        }
+    }
+
+    /** Prepares for a dead letter, so that its replay cannot overwrite a newer message of its entity. */
+    void pinEntity() {
+        if (tables != null && message != null) {
+            tables.inbox().pinEntity(tables.source(), message);
         }
     }
 }

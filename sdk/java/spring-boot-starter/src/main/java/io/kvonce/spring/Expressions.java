@@ -15,11 +15,14 @@ import java.util.UUID;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.springframework.beans.BeanUtils;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.context.expression.BeanFactoryResolver;
 import org.springframework.expression.EvaluationContext;
 import org.springframework.expression.Expression;
 import org.springframework.expression.ParseException;
 import org.springframework.expression.PropertyAccessor;
 import org.springframework.expression.spel.SpelNode;
+import org.springframework.expression.spel.ast.BeanReference;
 import org.springframework.expression.spel.ast.CompoundExpression;
 import org.springframework.expression.spel.ast.PropertyOrFieldReference;
 import org.springframework.expression.spel.ast.VariableReference;
@@ -34,6 +37,7 @@ final class Expressions {
     private static final String HEADERS = "headers";
 
     private final OnceMethod method;
+    private final BeanFactory beans;
     private final Map<String, Integer> parameters = new TreeMap<>();
     // These are shared between evaluations, because they cache their lookups.
     private final List<PropertyAccessor> accessors = List.of(new ReflectivePropertyAccessor());
@@ -43,8 +47,9 @@ final class Expressions {
     private final @Nullable Expression sequence;
     private final @Nullable Expression correlationId;
 
-    Expressions(OnceMethod method) {
+    Expressions(OnceMethod method, BeanFactory beans) {
         this.method = method;
+        this.beans = beans;
         Parameter[] declared = method.method().getParameters();
         for (int i = 0; i < declared.length; i++) {
             parameters.put("p" + i, i);
@@ -84,6 +89,10 @@ final class Expressions {
                 checkProperty(method.method().getParameterTypes()[index], property.getName());
             }
         }
+        if (node instanceof BeanReference) {
+            String name = node.toStringAST().replaceAll("^@|'", "");
+            method.require(beans.containsBean(name), "there is no bean named " + name, "correct the expression");
+        }
         for (int i = 0; i < node.getChildCount(); i++) {
             boolean chained = node instanceof CompoundExpression && i + 1 < node.getChildCount();
             check(node.getChild(i), chained ? node.getChild(i + 1) : null);
@@ -107,6 +116,7 @@ final class Expressions {
             }
         };
         context.setPropertyAccessors(accessors);
+        context.setBeanResolver(new BeanFactoryResolver(beans));
         try {
             if (correlationId != null) {
                 delivery.correlationId = correlationId.getValue(context, String.class);

@@ -3,17 +3,23 @@ package io.kvonce.spring;
 import io.kvonce.Action;
 import io.kvonce.KvonceException;
 import io.kvonce.NotSent;
+import java.io.PrintWriter;
+import java.io.StringWriter;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import org.springframework.util.StringUtils;
 
 /** A failed attempt, classified by what should happen next. */
 final class Failure extends RuntimeException {
     static final String UNAVAILABLE = "UNAVAILABLE";
+    static final String HANDLER_FAILED = "HANDLER_FAILED";
+    static final String FOLLOW_UP_FAILED = "FOLLOW_UP_FAILED";
     private static final long serialVersionUID = 1L;
     private static final int MAX_CAUSES = 16;
+    private static final int MAX_TRACE_CHARS = 2048;
     // Exceptions are matched by the names of their classes and superclasses, since most libraries are optional.
     private static final Set<String> OUTAGES = Set.of("SocketException", "SocketTimeoutException",
             "UnknownHostException", "HttpTimeoutException", "TimeoutException", "SSLException",
@@ -24,7 +30,8 @@ final class Failure extends RuntimeException {
     private static final Set<String> CLUSTER_OUTAGES = Set.of(UNAVAILABLE, "LEASE_OVER");
     private static final Set<String> UNCONVERTIBLE =
             Set.of("ConversionException", "MessageConversionException", "MessagingException");
-    private static final Set<String> REJECTIONS = Set.of("GiveUp", "AmqpRejectAndDontRequeueException");
+    private static final Set<String> REJECTIONS =
+            Set.of("GiveUp", "AmqpRejectAndDontRequeueException", "ImmediateAcknowledgeAmqpException");
 
     enum Kind {
         /** Retry without limit. */
@@ -61,7 +68,16 @@ final class Failure extends RuntimeException {
 
     /** Classifies an exception from before the method's advice. */
     static Failure ofContainer(Throwable error) {
+        // Spring has no exception class for a payload that matches no handler of a class-level listener.
+        if (causes(error).anyMatch(
+                cause -> String.valueOf(cause.getMessage()).matches("No (listener )?method found .*"))) {
+            return invalid("no handler accepts the message", error);
+        }
         return has(error, UNCONVERTIBLE) ? invalid("cannot convert the message", error) : ofHandler(error);
+    }
+
+    static Failure ofFollowUp(Throwable error) {
+        return new Failure(Kind.REJECT, FOLLOW_UP_FAILED, "applied, follow-up failed", error);
     }
 
     static Failure ofHandler(Throwable error) {
@@ -78,7 +94,7 @@ final class Failure extends RuntimeException {
                 cause -> cause instanceof KvonceException call && CLUSTER_OUTAGES.contains(call.code()))) {
             kind = Kind.SUSPECT;
         }
-        return new Failure(kind, "HANDLER_FAILED", "the listener failed", error);
+        return new Failure(kind, HANDLER_FAILED, "the listener failed", error);
     }
 
     /** Classifies an error of the inbox itself. An unknown code waits, which loses nothing. */
@@ -86,16 +102,36 @@ final class Failure extends RuntimeException {
         Kind kind = error.stopped() ? Kind.WAIT : switch (error.code()) {
             case "CONFLICT", "DEAD", "UNCERTAIN" -> Kind.REJECT;
             case "INVALID_OPTION", "NOT_ALLOWED" -> Kind.HALT;
-            case "HANDLER_FAILED" -> Kind.COUNT;
+            case HANDLER_FAILED -> Kind.COUNT;
             default -> error.action() == Action.DEAD_LETTER ? Kind.REJECT : Kind.WAIT;
         };
         return new Failure(kind, error.code(), error.getMessage(), error.getCause());
     }
 
+    boolean isFollowUp() {
+        return code.equals(FOLLOW_UP_FAILED);
+    }
+
+    /** Returns the application's exception without wrappers, or this failure if there is none. */
+    Throwable original() {
+        return unwrapped().findFirst().orElse(this);
+    }
+
+    private Stream<Throwable> unwrapped() {
+        return causes(getCause()).filter(cause -> !(cause instanceof Failure)
+                && !cause.getClass().getSimpleName().equals("ListenerExecutionFailedException"));
+    }
+
+    /** Returns the start of the original exception's stack trace. */
+    String stackTrace() {
+        StringWriter text = new StringWriter();
+        original().printStackTrace(new PrintWriter(text));
+        return StringUtils.truncate(text.toString(), MAX_TRACE_CHARS);
+    }
+
     /** Returns one line with the message, the direct cause and the root cause. */
     String reason() {
-        List<Throwable> chain = causes(getCause()).filter(cause -> !(cause instanceof Failure)
-                && !cause.getClass().getSimpleName().equals("ListenerExecutionFailedException")).toList();
+        List<Throwable> chain = unwrapped().toList();
         StringBuilder text = new StringBuilder(getMessage());
         if (!chain.isEmpty()) {
             for (Throwable cause : List.of(chain.get(0), chain.get(chain.size() - 1))) {

@@ -1,5 +1,7 @@
 package io.kvonce.spring;
 
+import io.micrometer.observation.Observation;
+import io.micrometer.observation.ObservationRegistry;
 import java.time.Duration;
 import java.util.HashSet;
 import java.util.List;
@@ -10,37 +12,60 @@ import java.util.concurrent.locks.LockSupport;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.WakeupException;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.kafka.listener.CommonErrorHandler;
+import org.springframework.kafka.listener.ListenerExecutionFailedException;
 import org.springframework.kafka.listener.MessageListenerContainer;
 
 /**
- * The error handler of one container. It never skips a record: it rewinds, and pauses the record's
- * partition. The consumer keeps polling, so it stays in its group and serves its other partitions.
+ * The error handler of one container. It skips only a record that is a dead letter. Otherwise it
+ * rewinds, and pauses the record's partition. The consumer keeps polling, so it stays in its group
+ * and serves its other partitions.
  */
 final class KafkaBackOff implements CommonErrorHandler {
     private static final Logger LOG = LoggerFactory.getLogger(KafkaBackOff.class);
 
-    /** Asks for the current record again after a delay. */
-    static final class Postponed extends RuntimeException {
-        private static final long serialVersionUID = 1L;
-        private final Duration delay;
+    private final ObservationRegistry observations;
+    private final ThreadLocal<@Nullable Decision> current = new ThreadLocal<>();
 
-        Postponed(Duration delay) {
-            super("the record will be retried", null, false, false);
-            this.delay = delay;
-        }
+    /** What follows the current record's failure: a retry after the delay, or without one, its commit. */
+    private record Decision(Throwable error, @Nullable Duration delay) {
+    }
+
+    KafkaBackOff(ObservationRegistry observations) {
+        this.observations = observations;
+    }
+
+    /** Returns the exception that makes Spring count a failure, and then call this handler. */
+    RuntimeException fail(Throwable error, @Nullable Duration delay) {
+        current.set(new Decision(error, delay));
+        return new ListenerExecutionFailedException("the listener failed", error);
+    }
+
+    /** Must follow each record, so that no decision applies to another one. */
+    void reset() {
+        current.remove();
     }
 
     @Override
     public boolean seeksAfterHandling() {
-        return true;
+        return !isAckAfterHandle();
     }
 
     @Override
     public boolean isAckAfterHandle() {
-        return false;
+        Decision decision = current.get();
+        return decision != null && decision.delay == null;
+    }
+
+    @Override
+    public boolean handleOne(Exception error, ConsumerRecord<?, ?> record, Consumer<?, ?> consumer,
+            MessageListenerContainer container) {
+        observeError();
+        return isAckAfterHandle();
     }
 
     @Override
@@ -52,23 +77,37 @@ final class KafkaBackOff implements CommonErrorHandler {
                 consumer.seek(partition(record), record.offset());
             }
         }
-        if (error.getCause() instanceof Postponed postponed) {
-            TopicPartition partition = partition(records.get(0));
-            container.pausePartition(partition);
-            // The common pool, which is the default executor, could be busy with the application's work.
-            CompletableFuture.delayedExecutor(postponed.delay.toMillis(), TimeUnit.MILLISECONDS,
-                    task -> new Thread(task, "kvonce-resume").start())
-                    .execute(() -> container.resumePartition(partition));
-        } else {
+        Decision decision = current.get();
+        if (decision == null || decision.delay == null) {
             handleOtherException(error, consumer, container, false);
+            return;
+        }
+        TopicPartition partition = partition(records.get(0));
+        container.pausePartition(partition);
+        // The common pool, which is the default executor, could be busy with the application's work.
+        CompletableFuture.delayedExecutor(decision.delay.toMillis(), TimeUnit.MILLISECONDS,
+                task -> new Thread(task, "kvonce-resume").start())
+                .execute(() -> container.resumePartition(partition));
+        observeError();
+    }
+
+    /** The container has reported its wrapper, but without the starter it would report the cause. */
+    private void observeError() {
+        Decision decision = current.get();
+        Observation observation = observations.getCurrentObservation();
+        if (decision != null && observation != null) {
+            observation.error(decision.error);
         }
     }
 
+    /** {@link KafkaPolls} rewinds the partitions afterwards. */
     @Override
     public void handleOtherException(Exception error, Consumer<?, ?> consumer, MessageListenerContainer container,
             boolean batch) {
-        LOG.warn("Kafka group {} cannot poll or commit; retrying", container.getGroupId(), error);
-        LockSupport.parkNanos(TimeUnit.SECONDS.toNanos(1)); // A lasting error must not flood the log.
+        if (!(error instanceof WakeupException)) { // Resuming a partition causes those.
+            LOG.warn("Kafka group {} cannot poll or commit; retrying", container.getGroupId(), error);
+            LockSupport.parkNanos(TimeUnit.SECONDS.toNanos(1)); // A lasting error must not flood the log.
+        }
     }
 
     static TopicPartition partition(ConsumerRecord<?, ?> record) {

@@ -1,11 +1,13 @@
 package io.kvonce.spring;
 
+import io.micrometer.observation.ObservationRegistry;
 import java.time.Duration;
 import java.util.Collection;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.Stream;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
@@ -17,6 +19,7 @@ import org.springframework.kafka.listener.AbstractMessageListenerContainer;
 import org.springframework.kafka.listener.AcknowledgingConsumerAwareMessageListener;
 import org.springframework.kafka.listener.ContainerProperties;
 import org.springframework.kafka.listener.MessageListener;
+import org.springframework.kafka.listener.MessageListenerContainer;
 import org.springframework.kafka.listener.RecordInterceptor;
 import org.springframework.kafka.listener.adapter.AbstractDelegatingMessageListenerAdapter;
 import org.springframework.kafka.support.Acknowledgment;
@@ -28,6 +31,7 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
     private final AbstractMessageListenerContainer<?, ?> container;
     private final KafkaRecords records;
     private final KafkaDeadLetters deadLetters;
+    private final KafkaBackOff backOff;
     private final RecordInterceptor<Object, Object> interceptor;
     private final Map<TopicPartition, Blocked> blocked = new ConcurrentHashMap<>();
 
@@ -35,17 +39,22 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
     }
 
     @SuppressWarnings("unchecked")
-    <K, V> KafkaBinding(OnceListener listener, AbstractMessageListenerContainer<K, V> container) {
+    <K, V> KafkaBinding(OnceListener listener, AbstractMessageListenerContainer<K, V> container,
+            ObservationRegistry observations) {
         super((MessageListener<Object, Object>) container.getContainerProperties().getMessageListener());
         this.listener = listener;
         this.container = container;
         ContainerProperties properties = container.getContainerProperties();
         records = new KafkaRecords(listener.method, container);
         deadLetters = new KafkaDeadLetters(listener, properties, records.config);
-        RecordInterceptor<Object, Object> configured = Fields.get(container, "recordInterceptor");
+        RecordInterceptor<Object, Object> configured = Internals.call(container, "getRecordInterceptor");
         interceptor = configured == null ? (record, consumer) -> record : configured;
-        container.setRecordInterceptor(new ThreadState<>(interceptor));
-        container.setCommonErrorHandler(new KafkaBackOff());
+        backOff = new KafkaBackOff(observations);
+        container.setRecordInterceptor(new ThreadState<>(interceptor, backOff));
+        if (container.getCommonErrorHandler() != null) {
+            listener.method.warnOfErrorHandling(container.getCommonErrorHandler().getClass().getName());
+        }
+        container.setCommonErrorHandler(backOff);
         properties.setStopImmediate(true);
         if (properties.getAuthExceptionRetryInterval() == null) {
             properties.setAuthExceptionRetryInterval(Duration.ofSeconds(10));
@@ -55,6 +64,12 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
             properties.setAdviceChain(); // It must not also surround this listener.
         }
         properties.setMessageListener(this);
+    }
+
+    /** Spring's adapter would end the container's observation, but some attempts never reach the adapter. */
+    @Override
+    public MessageListener<Object, Object> getDelegate() {
+        return (AcknowledgingConsumerAwareMessageListener<Object, Object>) delegate::onMessage;
     }
 
     @Override
@@ -67,11 +82,15 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
             earlier = null;
         }
         Retries retries = earlier == null ? new Retries(listener) : earlier.retries;
-        Duration delay = retries.attempt(KafkaRecords.delivery(record),
-                () -> invoke(record, Objects.requireNonNull(consumer)), reason -> deadLetters.publish(record, reason));
-        if (delay != null) {
+        Duration delay = retries.attempt(KafkaRecords.delivery(listener, record),
+                () -> invoke(record, Objects.requireNonNull(consumer)), deadLetters.writer(record));
+        if (delay == null) {
+            KafkaPolls.finish(record);
+        } else {
             blocked.put(partition, new Blocked(record.offset(), retries));
-            throw new KafkaBackOff.Postponed(delay);
+        }
+        if (delay != null || retries.verdict() != null) {
+            throw backOff.fail(Objects.requireNonNull(retries.error()), delay);
         }
     }
 
@@ -109,13 +128,24 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
     }
 
     @Override
-    public void replay(java.util.function.Consumer<String> outcomes) {
+    public void replay(OnceListener owner, java.util.function.Consumer<String> outcomes) {
         deadLetters.read((copy, consumer) -> {
             ConsumerRecord<byte[], byte[]> record = KafkaDeadLetters.restore(copy);
             Letter letter = Letter.of(KafkaRecords.headers(copy)::get, copy.timestamp());
-            outcomes.accept(record == null ? "unlabeled" : listener.replay(letter, deadLetters.isSource(record.topic()),
-                    KafkaRecords.delivery(record), () -> invoke(record, consumer)));
+            outcomes.accept(record == null ? "unlabeled" : owner.replay(letter, deadLetters.isSource(record.topic()),
+                    KafkaRecords.delivery(owner, record), () -> invoke(record, consumer), deadLetters.writer(record)));
         });
+    }
+
+    void warnIfDeadLettersReach(MessageListenerContainer other) {
+        Stream.ofNullable(other.getContainerProperties().getTopics()).flatMap(Stream::of).filter(deadLetters::isTarget)
+                .forEach(topic -> listener.method.warnOnce("its dead letters in " + topic + " also reach the "
+                        + "@DltHandler of group " + other.getGroupId(), "set deadLetters to a topic of its own"));
+    }
+
+    @Override
+    public boolean hasCrashed() {
+        return !container.isInExpectedState();
     }
 
     @Override
@@ -129,10 +159,16 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
         records.close();
     }
 
-    private record ThreadState<K, V>(RecordInterceptor<?, ?> target) implements RecordInterceptor<K, V> {
+    private record ThreadState<K, V>(RecordInterceptor<?, ?> target, KafkaBackOff backOff)
+            implements RecordInterceptor<K, V> {
         @Override
         public ConsumerRecord<K, V> intercept(ConsumerRecord<K, V> record, Consumer<K, V> consumer) {
             return record;
+        }
+
+        @Override
+        public void afterRecord(ConsumerRecord<K, V> record, Consumer<K, V> consumer) {
+            backOff.reset();
         }
 
         @Override
@@ -140,8 +176,11 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
             target.setupThreadState(consumer);
         }
 
+        /** Spring calls this between any two polls, even after an exception. */
         @Override
         public void clearThreadState(Consumer<?, ?> consumer) {
+            backOff.reset();
+            KafkaPolls.rewind(consumer);
             target.clearThreadState(consumer);
         }
     }

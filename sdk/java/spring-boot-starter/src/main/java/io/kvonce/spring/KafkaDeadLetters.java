@@ -2,6 +2,7 @@ package io.kvonce.spring;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.time.Instant;
 import java.time.format.DateTimeFormatter;
@@ -12,8 +13,10 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
+import java.util.TreeMap;
 import java.util.TreeSet;
 import java.util.UUID;
 import java.util.concurrent.ExecutionException;
@@ -37,6 +40,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 import org.jspecify.annotations.Nullable;
 import org.springframework.kafka.core.DefaultKafkaProducerFactory;
 import org.springframework.kafka.listener.ContainerProperties;
+import org.springframework.kafka.listener.ListenerExecutionFailedException;
 import org.springframework.kafka.support.KafkaUtils;
 
 /** Writes and reads dead-letter topics, with the address and credentials of the listener's consumer. */
@@ -88,18 +92,30 @@ final class KafkaDeadLetters implements AutoCloseable {
         return pattern == null ? topics.contains(topic) : pattern.matcher(topic).matches();
     }
 
+    boolean isTarget(String topic) {
+        return targets.contains(topic);
+    }
+
     private String target(String topic) {
         return listener.target(topic + "-dlt");
     }
 
-    void publish(ConsumerRecord<byte[], byte[]> record, Failure reason) throws InterruptedException {
+    Letter.Writer writer(ConsumerRecord<byte[], byte[]> record) {
+        return (owner, reason) -> publish(record, owner, reason);
+    }
+
+    private void publish(ConsumerRecord<byte[], byte[]> record, String owner, Failure reason)
+            throws InterruptedException {
         String target = target(record.topic());
-        List<Object> values = List.of(Letter.line(listener.consumer), record.topic(), record.partition(),
+        List<Object> values = List.of(owner, record.topic(), record.partition(),
                 record.offset(), TIME.format(Instant.ofEpochMilli(record.timestamp())), reason.code, reason.reason());
-        for (int labels = LABELS.size(); ; labels--) {
+        for (int labels = LABELS.size() + 1; ; labels--) {
             Headers headers = withoutLabels(record);
-            for (int i = 0; i < labels; i++) {
+            for (int i = 0; i < Math.min(labels, LABELS.size()); i++) {
                 headers.add(LABELS.get(i), values.get(i).toString().getBytes(UTF_8));
+            }
+            if (labels > LABELS.size()) {
+                addSpringHeaders(headers, record, reason);
             }
             try (Producer<byte[], byte[]> producer = producers.createProducer()) {
                 producer.send(new ProducerRecord<>(target, null, record.key(), record.value(), headers)).get();
@@ -111,6 +127,29 @@ final class KafkaDeadLetters implements AutoCloseable {
                             + "; check that it exists, its ACLs and its max.message.bytes", e);
                 }
             }
+        }
+    }
+
+    /** Spring's recoverer names its headers kafka_dlt-*, but for a {@code @DltHandler} they are kafka_*. */
+    private void addSpringHeaders(Headers headers, ConsumerRecord<?, ?> record, Failure reason) {
+        Map<String, byte[]> values = new TreeMap<>(Map.of(
+                "original-topic", record.topic().getBytes(UTF_8),
+                "original-partition", ByteBuffer.allocate(Integer.BYTES).putInt(record.partition()).array(),
+                "original-offset", ByteBuffer.allocate(Long.BYTES).putLong(record.offset()).array(),
+                "original-timestamp", ByteBuffer.allocate(Long.BYTES).putLong(record.timestamp()).array(),
+                "original-timestamp-type", record.timestampType().toString().getBytes(UTF_8),
+                "original-consumer-group", Objects.toString(group, "").getBytes(UTF_8),
+                "exception-fqcn", ListenerExecutionFailedException.class.getName().getBytes(UTF_8),
+                "exception-cause-fqcn", reason.original().getClass().getName().getBytes(UTF_8),
+                "exception-message", reason.reason().getBytes(UTF_8),
+                "exception-stacktrace", reason.stackTrace().getBytes(UTF_8)));
+        for (String prefix : List.of("kafka_dlt-", "kafka_")) {
+            values.forEach((name, value) -> {
+                // A record that has been a dead letter before keeps its origin, which its key may use.
+                if (name.startsWith("exception") || headers.lastHeader(prefix + name) == null) {
+                    headers.remove(prefix + name).add(prefix + name, value);
+                }
+            });
         }
     }
 

@@ -1,11 +1,14 @@
 package io.kvonce.spring;
 
+import java.util.Collection;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Properties;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.common.config.ConfigDef;
 import org.apache.kafka.common.header.Headers;
@@ -33,6 +36,7 @@ final class KafkaRecords implements AutoCloseable {
     final Map<String, Object> config;
     private final OnceMethod method;
     private final ConsumerFactory<?, ?> factory;
+    private final boolean configures;
     /** Deserializers need not be safe for concurrent use, so each thread borrows its own. */
     private final Queue<Pair> idle = new ConcurrentLinkedQueue<>();
 
@@ -41,7 +45,9 @@ final class KafkaRecords implements AutoCloseable {
 
     KafkaRecords(OnceMethod method, AbstractMessageListenerContainer<?, ?> container) {
         this.method = method;
-        factory = Objects.requireNonNull(Fields.get(container, "consumerFactory"));
+        factory = Objects.requireNonNull(Internals.field(container, "consumerFactory"));
+        configures = factory instanceof DefaultKafkaConsumerFactory
+                && Boolean.TRUE.equals(Internals.field(factory, "configureDeserializers"));
         Map<String, Object> overrides = new HashMap<>();
         CollectionUtils.mergePropertiesIntoMap(
                 container.getContainerProperties().getKafkaConsumerProperties(), overrides);
@@ -58,10 +64,18 @@ final class KafkaRecords implements AutoCloseable {
         properties.put("auto.offset.reset", config.getOrDefault("auto.offset.reset", "earliest"));
         properties.put("key.deserializer", ByteArrayDeserializer.class.getName());
         properties.put("value.deserializer", ByteArrayDeserializer.class.getName());
+        properties.put("interceptor.classes", withPollTracking(config.getOrDefault("interceptor.classes", "")));
         container.getContainerProperties().setKafkaConsumerProperties(properties);
         if (factory.getKeyDeserializer() != null || factory.getValueDeserializer() != null) {
-            Fields.set(container, "consumerFactory", withoutDeserializers(factory));
+            Internals.setField(container, "consumerFactory", withoutDeserializers(factory));
         }
+    }
+
+    private static String withPollTracking(Object interceptors) {
+        Stream<?> configured = interceptors instanceof Collection<?> list ? list.stream() : Stream.of(interceptors);
+        return Stream.concat(configured, Stream.of(KafkaPolls.Interceptor.class))
+                .map(entry -> entry instanceof Class<?> type ? type.getName() : entry.toString())
+                .filter(name -> !name.isBlank()).collect(Collectors.joining(","));
     }
 
     /** A factory's deserializer objects would override the container's properties. */
@@ -72,8 +86,8 @@ final class KafkaRecords implements AutoCloseable {
         return copy;
     }
 
-    static Delivery delivery(ConsumerRecord<byte[], byte[]> record) {
-        return new Delivery(record.value(), headers(record), null);
+    static Delivery delivery(OnceListener listener, ConsumerRecord<byte[], byte[]> record) {
+        return new Delivery(listener, record.value(), headers(record), null);
     }
 
     static Map<String, @Nullable String> headers(ConsumerRecord<?, ?> record) {
@@ -117,8 +131,7 @@ final class KafkaRecords implements AutoCloseable {
 
     private Deserializer<?> deserializer(@Nullable Deserializer<?> given, boolean isKey) {
         if (given != null) {
-            if (factory instanceof DefaultKafkaConsumerFactory
-                    && Boolean.TRUE.equals(Fields.get(factory, "configureDeserializers"))) {
+            if (configures) {
                 given.configure(config, isKey);
             }
             return given;

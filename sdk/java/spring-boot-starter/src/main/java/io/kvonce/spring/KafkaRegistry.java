@@ -1,10 +1,15 @@
 package io.kvonce.spring;
 
+import io.micrometer.observation.ObservationRegistry;
+import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
 import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.kafka.annotation.KafkaHandler;
 import org.springframework.kafka.config.KafkaListenerContainerFactory;
 import org.springframework.kafka.config.KafkaListenerEndpoint;
 import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
 import org.springframework.kafka.config.MethodKafkaListenerEndpoint;
+import org.springframework.kafka.config.MultiMethodKafkaListenerEndpoint;
 import org.springframework.kafka.listener.AbstractMessageListenerContainer;
 import org.springframework.kafka.listener.BatchMessageListener;
 import org.springframework.kafka.listener.ContainerProperties;
@@ -14,40 +19,66 @@ import org.springframework.kafka.listener.adapter.KafkaBackoffAwareMessageListen
 /** Gives each Kafka container of a {@link Once} method its own error handling, and leaves the others alone. */
 final class KafkaRegistry extends KafkaListenerEndpointRegistry {
     private final ObjectProvider<Listeners> listeners;
+    private final ObjectProvider<ObservationRegistry> observations;
+    private final List<KafkaBinding> bindings = new CopyOnWriteArrayList<>();
 
-    KafkaRegistry(ObjectProvider<Listeners> listeners) {
+    KafkaRegistry(ObjectProvider<Listeners> listeners, ObjectProvider<ObservationRegistry> observations) {
         this.listeners = listeners;
+        this.observations = observations;
     }
 
     @Override
     protected MessageListenerContainer createListenerContainer(KafkaListenerEndpoint endpoint,
             KafkaListenerContainerFactory<?> factory) {
         MessageListenerContainer created = super.createListenerContainer(endpoint, factory);
-        OnceListener listener = endpoint instanceof MethodKafkaListenerEndpoint<?, ?> method
-                ? listeners.getObject().find(method.getBean(), method.getMethod()) : null;
-        if (listener != null) {
+        List<OnceListener> found = find(endpoint);
+        if (!found.isEmpty()) {
+            OnceListener first = found.get(0);
             if (!(created instanceof AbstractMessageListenerContainer<?, ?> container)) {
-                throw listener.method.refusal("its container is not supported",
+                throw first.method.refusal("its container is not supported",
                         "use a ConcurrentKafkaListenerContainerFactory");
             }
-            check(listener.method, endpoint, container.getContainerProperties());
-            listener.bindings.add(new KafkaBinding(listener, container));
+            check(first.method, endpoint, container.getContainerProperties());
+            ObservationRegistry own = container.getContainerProperties().getObservationRegistry();
+            KafkaBinding binding =
+                    new KafkaBinding(first, container, own.isNoop() ? observations.getIfUnique(() -> own) : own);
+            bindings.add(binding);
+            found.forEach(listener -> listener.bindings.add(binding));
         }
         return created;
     }
 
+    private List<OnceListener> find(KafkaListenerEndpoint endpoint) {
+        if (endpoint instanceof MultiMethodKafkaListenerEndpoint<?, ?> handlers) {
+            return listeners.getObject().findHandlers(handlers.getBean(), KafkaHandler.class);
+        }
+        return endpoint instanceof MethodKafkaListenerEndpoint<?, ?> method
+                ? listeners.getObject().find(method.getBean(), method.getMethod()) : List.of();
+    }
+
+    @Override
+    public void start() {
+        for (MessageListenerContainer other : getListenerContainers()) {
+            if (other.getMainListenerId() != null) { // It belongs to the retry topics of another listener.
+                bindings.forEach(binding -> binding.warnIfDeadLettersReach(other));
+            }
+        }
+        super.start();
+    }
+
+    @SuppressWarnings({"deprecation", "removal"})
     private static void check(OnceMethod method, KafkaListenerEndpoint endpoint, ContainerProperties properties) {
-        method.require(!(properties.getMessageListener() instanceof BatchMessageListener),
+        method.requireOrInbox(!(properties.getMessageListener() instanceof BatchMessageListener),
                 "a batch has several keys", "set batch = \"false\" on the listener");
-        method.require(!properties.getAckMode().name().startsWith("MANUAL"),
+        method.requireOrInbox(!properties.getAckMode().name().startsWith("MANUAL"),
                 "a duplicate would never be acknowledged manually", "use the ack mode BATCH or RECORD");
-        method.require(Fields.get(endpoint, "errorHandler") == null,
+        method.requireOrInbox(Internals.field(endpoint, "errorHandler") == null,
                 "the listener's errorHandler could swallow failures", "remove it");
-        method.require(endpoint.getMainListenerId() == null
+        method.requireOrInbox(endpoint.getMainListenerId() == null
                 && !(properties.getMessageListener() instanceof KafkaBackoffAwareMessageListenerAdapter),
                 "retry topics reorder messages", "exclude its topics from the RetryTopicConfiguration");
-        method.require(properties.getKafkaAwareTransactionManager() == null
-                && Fields.get(properties, "transactionManager") == null,
+        method.requireOrInbox(properties.getKafkaAwareTransactionManager() == null
+                && properties.getTransactionManager() == null,
                 "container transactions bypass its error handling",
                 "use a container factory without a transaction manager");
     }

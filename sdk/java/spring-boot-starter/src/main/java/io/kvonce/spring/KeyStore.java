@@ -15,8 +15,4 @@ interface KeyStore {
     /** Throws a {@link Failure} if the store cannot be used. */
     default void check() {
     }
-
-    /** Prepares for a dead letter, so that its replay cannot overwrite a newer message of its entity. */
-    default void pinEntity(Message message) {
-    }
 }

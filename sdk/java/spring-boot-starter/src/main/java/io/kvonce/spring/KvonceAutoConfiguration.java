@@ -4,8 +4,10 @@ import io.kvonce.Client;
 import io.kvonce.ClientBuilder;
 import io.micrometer.core.instrument.FunctionCounter;
 import io.micrometer.core.instrument.MeterRegistry;
+import io.micrometer.core.instrument.TimeGauge;
 import java.nio.file.Path;
 import java.util.Optional;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.LongAdder;
 import org.springframework.amqp.rabbit.config.RabbitListenerConfigUtils;
 import org.springframework.amqp.rabbit.listener.RabbitListenerEndpointRegistry;
@@ -13,6 +15,7 @@ import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
 import org.springframework.boot.ApplicationRunner;
+import org.springframework.boot.LazyInitializationExcludeFilter;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
@@ -24,7 +27,6 @@ import org.springframework.context.annotation.Condition;
 import org.springframework.context.annotation.ConditionContext;
 import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
-import org.springframework.context.annotation.Import;
 import org.springframework.core.type.AnnotatedTypeMetadata;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.kafka.config.KafkaListenerConfigUtils;
@@ -36,7 +38,6 @@ import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
  */
 @AutoConfiguration
 @EnableConfigurationProperties({KvonceProperties.class, Settings.class})
-@Import(HealthRegistrar.class)
 public final class KvonceAutoConfiguration {
     KvonceAutoConfiguration() {
     }
@@ -44,6 +45,17 @@ public final class KvonceAutoConfiguration {
     @Bean
     static OncePostProcessor kvoncePostProcessor(ObjectProvider<Listeners> listeners) {
         return new OncePostProcessor(listeners);
+    }
+
+    @Bean
+    static LazyInitializationExcludeFilter kvonceEagerBeans() {
+        return (name, definition, type) -> OncePostProcessor.mustBeEager(type);
+    }
+
+    @Bean
+    @Conditional(HealthFactory.Enabled.class)
+    static HealthFactory kvonceHealthIndicator(ObjectProvider<Listeners> listeners) {
+        return new HealthFactory(listeners);
     }
 
     @Bean
@@ -97,6 +109,11 @@ public final class KvonceAutoConfiguration {
         }
 
         @Bean
+        static Participants kvonceParticipants() {
+            return new Participants();
+        }
+
+        @Bean
         Inbox kvonceInbox(InboxTables tables, Settings settings) {
             return new Inbox(tables, settings.enabled());
         }
@@ -127,11 +144,17 @@ public final class KvonceAutoConfiguration {
     static class Metrics {
         @Bean
         SmartInitializingSingleton kvonceMeters(Listeners listeners, ObjectProvider<MeterRegistry> meters) {
-            return () -> meters.ifUnique(registry -> listeners.all().forEach(listener ->
-                    listener.counts.forEach((outcome, count) ->
-                            FunctionCounter.builder("kvonce.listener.attempts", count, LongAdder::doubleValue)
-                                    .description("Attempts at messages of @Once listeners")
-                                    .tags("consumer", listener.consumer, "outcome", outcome).register(registry))));
+            return () -> meters.ifUnique(registry -> listeners.all().forEach(listener -> bind(listener, registry)));
+        }
+
+        private static void bind(OnceListener listener, MeterRegistry registry) {
+            listener.counts.forEach((outcome, count) ->
+                    FunctionCounter.builder("kvonce.listener.attempts", count, LongAdder::doubleValue)
+                            .description("Attempts at messages of @Once listeners")
+                            .tags("consumer", listener.consumer, "outcome", outcome).register(registry));
+            TimeGauge.builder("kvonce.listener.blocked", listener, TimeUnit.NANOSECONDS, l -> l.blockedAge().toNanos())
+                    .description("Time since the first attempt at the oldest unfinished message")
+                    .tags("consumer", listener.consumer).register(registry);
         }
     }
 }

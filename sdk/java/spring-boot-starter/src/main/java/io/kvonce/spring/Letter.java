@@ -30,6 +30,16 @@ record Letter(Function<String, @Nullable String> label, Instant time) {
     private static final int MAX_LABEL_BYTES = 512;
     private static final Pattern UNPRINTABLE = Pattern.compile("[\\p{C}\\p{Z}]");
 
+    /** Stores the dead letter of one message, and returns once the broker has confirmed it. */
+    interface Writer {
+        void write(String owner, Failure reason) throws Exception;
+    }
+
+    /** No version of the starter or of the Go adapters replays or deletes a letter of another consumer. */
+    static String owner(String consumer, boolean applied) {
+        return line(applied ? "(applied) " + consumer : consumer);
+    }
+
     static Letter of(Function<String, @Nullable String> label, long timestamp) {
         try {
             Instant time = Instant.parse(String.valueOf(label.apply(TIMESTAMP)));

@@ -1,19 +1,19 @@
 package io.kvonce.spring;
 
 import io.kvonce.Client;
+import java.lang.annotation.Annotation;
 import java.lang.reflect.Method;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
 import java.util.function.UnaryOperator;
+import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -22,6 +22,7 @@ import org.springframework.aop.support.AopUtils;
 import org.springframework.beans.factory.DisposableBean;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.SmartLifecycle;
+import org.springframework.core.annotation.AnnotationUtils;
 import org.springframework.scheduling.concurrent.CustomizableThreadFactory;
 import org.springframework.util.Assert;
 import org.springframework.util.ClassUtils;
@@ -46,6 +47,10 @@ final class Listeners implements SmartLifecycle, DisposableBean {
         this.context = context;
     }
 
+    boolean enabled() {
+        return settings.enabled();
+    }
+
     OnceListener add(OnceMethod method) {
         method.check();
         UnaryOperator<String> resolve = context.getEnvironment()::resolveRequiredPlaceholders;
@@ -54,7 +59,7 @@ final class Listeners implements SmartLifecycle, DisposableBean {
                 "use a fixed name or a property placeholder");
         KeyStore store = store(method, consumer);
         OnceListener listener = new OnceListener(method, consumer, resolve.apply(method.once().deadLetters()), store,
-                properties.retry());
+                properties.retry(), context);
         method.require(byConsumer.putIfAbsent(consumer, listener) == null,
                 "another listener has the consumer " + consumer + ", so they would skip each other's keys",
                 "give each its own consumer");
@@ -72,14 +77,31 @@ final class Listeners implements SmartLifecycle, DisposableBean {
         }
         method.require(ClassUtils.isPresent("org.springframework.jdbc.core.JdbcTemplate", context.getClassLoader()),
                 "SQL mode needs JDBC", "add spring-boot-starter-jdbc, or set store = CLUSTER");
-        return new SqlStore(method, consumer, properties.sql(), settings.sql().schema(), context.getBeanFactory());
+        return new SqlStore(method, consumer, tables, settings.sql().onMismatch(), context.getBeanFactory());
     }
 
-    @Nullable OnceListener find(Object bean, @Nullable Method method) {
+    /** Returns the listener of a method, if it has one. */
+    List<OnceListener> find(Object bean, @Nullable Method method) {
+        return of(bean).filter(listener -> method != null && listener.method.method()
+                .equals(AopUtils.getMostSpecificMethod(method, listener.method.beanType()))).toList();
+    }
+
+    /** Returns the handlers of a class-level listener, if any of them has {@link Once}. */
+    List<OnceListener> findHandlers(Object bean, Class<? extends Annotation> annotation) {
+        List<OnceListener> handlers = of(bean)
+                .filter(listener -> AnnotationUtils.findAnnotation(listener.method.method(), annotation) != null)
+                .toList();
+        for (OnceListener handler : handlers) {
+            handler.method.require(handler.deadLetters.equals(handlers.get(0).deadLetters),
+                    "the handlers of a class share one container", "give them the same deadLetters");
+        }
+        handlers.stream().findFirst().ifPresent(first -> first.method.checkOtherHandlers(annotation));
+        return handlers;
+    }
+
+    private Stream<OnceListener> of(Object bean) {
         Class<?> type = ClassUtils.getUserClass(AopUtils.getTargetClass(bean));
-        return all().stream().filter(listener -> method != null && listener.method.beanType() == type
-                && listener.method.method().equals(AopUtils.getMostSpecificMethod(method, type)))
-                .findAny().orElse(null);
+        return all().stream().filter(listener -> listener.method.beanType() == type);
     }
 
     OnceListener named(String consumer) {
@@ -100,6 +122,10 @@ final class Listeners implements SmartLifecycle, DisposableBean {
 
     @Override
     public void start() {
+        if (!enabled()) {
+            LOG.warn("kvonce.enabled=false, so duplicates are applied again, and failures go to Spring's error "
+                    + "handlers; use this only in tests");
+        }
         all().forEach(Listeners::check);
         createTables();
         CustomizableThreadFactory threads = new CustomizableThreadFactory("kvonce-timer-");
@@ -140,7 +166,7 @@ final class Listeners implements SmartLifecycle, DisposableBean {
     /** The {@link Inbox} bean's first caller already holds a connection, which may be the pool's last. */
     private void createTables() {
         try {
-            if (settings.enabled()) {
+            if (enabled()) {
                 context.getBeanProvider(DataSource.class).ifUnique(tables::create);
             }
         } catch (RuntimeException e) {
@@ -149,17 +175,16 @@ final class Listeners implements SmartLifecycle, DisposableBean {
     }
 
     private void cleanup() {
-        tables.cleanup();
-        Set<DataSource> cleaned = new HashSet<>();
         for (OnceListener listener : all()) {
             try {
                 if (listener.store instanceof SqlStore store) {
-                    store.cleanup(cleaned);
+                    store.openDefault();
                 }
             } catch (RuntimeException e) {
                 LOG.warn("Cannot delete expired keys; retrying later: {}", e.getMessage());
             }
         }
+        tables.cleanup();
     }
 
     @Override

@@ -7,13 +7,14 @@ import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
 
 /**
- * Makes a {@code @KafkaListener} or {@code @RabbitListener} method apply each message once. A
- * duplicate is acknowledged without a call, an outage waits, and a message that cannot be applied
- * becomes a dead letter. An unsafe configuration fails at startup.
+ * Makes a {@code @KafkaListener}, {@code @RabbitListener}, {@code @KafkaHandler} or
+ * {@code @RabbitHandler} method apply each message once. A duplicate is acknowledged without a call,
+ * an outage waits, and a message that cannot be applied becomes a dead letter. An unsafe
+ * configuration fails at startup.
  *
  * <p>Expressions use SpEL. They can refer to a parameter by name ({@code #payment}) or by position
- * ({@code #p0}), and to the text of a header as {@code #headers['name']}. Their results must be
- * strings, numbers, UUIDs, enum constants or byte arrays.
+ * ({@code #p0}), to the text of a header as {@code #headers['name']}, and to a bean as {@code @name}.
+ * Their results must be strings, numbers, UUIDs, enum constants or byte arrays.
  */
 @Documented
 @Target(ElementType.METHOD)
@@ -48,6 +49,15 @@ public @interface Once {
      * default is {@code TOPIC-dlt} or {@code QUEUE.dlq}.
      */
     String deadLetters() default "";
+
+    /**
+     * {@return the exceptions that dead-letter a message at once} Subclasses and causes match too.
+     * The outermost match in the chain of causes decides, and then the most specific class.
+     */
+    Class<? extends Throwable>[] giveUpOn() default {};
+
+    /** {@return the exceptions that mean an outage, like {@link RetryLater}} They match like {@link #giveUpOn}. */
+    Class<? extends Throwable>[] waitOn() default {};
 
     /** {@return where the keys are stored} */
     Store store() default Store.SQL;

@@ -11,12 +11,16 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.LongAdder;
 import java.util.function.Supplier;
+import java.util.stream.LongStream;
 import org.aopalliance.intercept.MethodInvocation;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.slf4j.MDC;
+import org.springframework.context.ApplicationContext;
+import org.springframework.context.ApplicationEventPublisher;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.util.function.ThrowingConsumer;
 
 /** The state of one {@link Once} method while the application runs. */
 final class OnceListener {
@@ -32,22 +36,24 @@ final class OnceListener {
     final KeyStore store;
     final KvonceProperties.Retry limits;
     final List<Binding> bindings = new CopyOnWriteArrayList<>();
-    /** The reason of each message that waits for an outage to end. */
-    final Map<Retries, String> waiting = new ConcurrentHashMap<>();
+    /** The reason of each message that waits for its next attempt. */
+    final Map<Retries, String> blocked = new ConcurrentHashMap<>();
     final Map<String, LongAdder> counts = new HashMap<>();
-    private final String deadLetters;
+    final String deadLetters;
+    private final ApplicationEventPublisher events;
     private final Expressions expressions;
     private final Map<Delivery, Thread> running = new ConcurrentHashMap<>();
     private volatile @Nullable String halted;
 
     OnceListener(OnceMethod method, String consumer, String deadLetters, KeyStore store,
-            KvonceProperties.Retry limits) {
+            KvonceProperties.Retry limits, ApplicationContext context) {
         this.method = method;
         this.consumer = consumer;
         this.deadLetters = deadLetters;
         this.store = store;
         this.limits = limits;
-        expressions = new Expressions(method);
+        events = context;
+        expressions = new Expressions(method, context);
         OUTCOMES.forEach(outcome -> counts.put(outcome, new LongAdder()));
     }
 
@@ -56,11 +62,13 @@ final class OnceListener {
     }
 
     /** The outermost advice. */
-    @Nullable Object intercept(MethodInvocation invocation) {
+    @Nullable Object intercept(MethodInvocation invocation) throws Throwable {
         Delivery delivery = Delivery.CURRENT.get();
-        if (delivery == null || delivery.entered) {
-            throw method.refusal("only its listener container may call it", "move the shared code to another method");
+        if (delivery == null || delivery.entered || delivery.listener.method.beanType() != method.beanType()) {
+            throw method.refusal("only its listener container may call it",
+                    "move the shared code to another method, or in tests, set kvonce.enabled=false");
         }
+        delivery.listener = this;
         try {
             Message message = expressions.evaluate(invocation.getArguments(), delivery);
             delivery.message = message;
@@ -74,7 +82,9 @@ final class OnceListener {
             return null;
         } catch (RuntimeException | Error e) {
             delivery.failure = e instanceof KvonceException call ? Failure.ofStore(call) : Failure.ofHandler(e);
-            throw delivery.failure;
+            // The application's interceptors and advice expect its own exceptions.
+            boolean own = delivery.thrown instanceof Exception && delivery.failure.original() == delivery.thrown;
+            throw own ? delivery.thrown : delivery.failure;
         }
     }
 
@@ -82,7 +92,6 @@ final class OnceListener {
     <T extends @Nullable Object> T during(Delivery delivery, Supplier<T> work) {
         Delivery.CURRENT.set(delivery);
         running.put(delivery, Thread.currentThread());
-        MDC.put(MDC_CONSUMER, consumer);
         label(delivery);
         try {
             return work.get();
@@ -94,6 +103,7 @@ final class OnceListener {
     }
 
     private static void label(Delivery delivery) {
+        MDC.put(MDC_CONSUMER, delivery.listener.consumer);
         if (!delivery.key.isEmpty()) {
             MDC.put(MDC_KEY, Letter.line(delivery.key));
         }
@@ -102,24 +112,35 @@ final class OnceListener {
         }
     }
 
-    /** Converts the message and calls the method. Returns null if the message is finished. */
-    @Nullable Failure call(Delivery delivery, Runnable invoke) {
-        try {
-            invoke.run();
-        } catch (Throwable e) {
-            return delivery.failure == null ? Failure.ofContainer(e) : delivery.failure;
+    /** Stores a dead letter, and tells the application. */
+    void deadLetter(Delivery delivery, Failure reason, Letter.Writer letters) throws Exception {
+        if (!reason.isFollowUp()) {
+            delivery.pinEntity();
         }
-        return delivery.failure; // The container's advice may have swallowed it.
+        letters.write(Letter.owner(consumer, reason.isFollowUp()), reason);
+        LOG.error("Dead-lettered {}: {}", describe(delivery.key), reason.reason(), reason.getCause());
+        try {
+            events.publishEvent(new DeadLetterEvent(consumer, delivery.key, reason.code, reason.reason(),
+                    reason.original() == reason ? null : reason.original(), delivery.body, delivery.headers));
+        } catch (RuntimeException | Error e) {
+            LOG.error("A listener for DeadLetterEvent failed for {}", describe(delivery.key), e);
+        }
     }
 
     /** Gives a dead letter one attempt, and returns the outcome. */
-    String replay(Letter letter, boolean ownSource, Delivery delivery, Runnable invoke) {
+    String replay(Letter letter, boolean ownSource, Delivery delivery, Runnable invoke, Letter.Writer letters) {
         String owner = letter.label().apply(Letter.CONSUMER);
-        if (!ownSource || !Letter.line(consumer).equals(owner)) {
+        if (Letter.owner(consumer, true).equals(owner)) {
+            return "follow_up_failed";
+        } else if (!ownSource || !Letter.owner(consumer, false).equals(owner)) {
             return owner == null ? "unlabeled" : "other_consumer";
         }
         delivery.letter = letter;
-        Failure failure = during(delivery, () -> call(delivery, invoke));
+        Failure failure = during(delivery, () -> delivery.call(invoke));
+        if (failure != null && failure.isFollowUp()) { // The next replay would take this letter for a duplicate.
+            ThrowingConsumer.<Failure>of(reason -> deadLetter(delivery, reason, letters)).accept(failure);
+            return "applied";
+        }
         if (failure == null) {
             return delivery.outcome;
         }
@@ -145,12 +166,26 @@ final class OnceListener {
         bindings.forEach(binding -> binding.container().stop(() -> { }));
     }
 
-    /** Returns why the listener makes no progress, or null. */
-    @Nullable String problem() {
+    /** Returns why a container has stopped, or null if it runs or the application has stopped it. */
+    @Nullable String stopReason() {
         if (halted != null && bindings.stream().anyMatch(binding -> !binding.container().isRunning())) {
             return "stopped until the application restarts: " + halted;
         }
-        return waiting.values().stream().findAny().map(reason -> "waiting: " + reason).orElse(null);
+        return bindings.stream().anyMatch(Binding::hasCrashed) ? "stopped by a fatal error; see Spring's log" : null;
+    }
+
+    /** Returns why the listener makes no progress, or null. */
+    @Nullable String problem() {
+        String stopped = stopReason();
+        return stopped != null ? stopped : blocked.values().stream().findAny().orElse(null);
+    }
+
+    /** Returns how long this process has been working on its oldest unfinished message. */
+    Duration blockedAge() {
+        long now = System.nanoTime();
+        return Duration.ofNanos(LongStream.concat(blocked.keySet().stream().mapToLong(retries -> retries.started),
+                running.keySet().stream().mapToLong(delivery -> delivery.started))
+                .map(started -> Math.max(0, now - started)).max().orElse(0));
     }
 
     void logStalls(Duration limit) {
@@ -163,7 +198,7 @@ final class OnceListener {
             if (age.compareTo(limit) >= 0) {
                 Throwable place = new Throwable("the stack of thread " + thread.getName());
                 place.setStackTrace(thread.getStackTrace());
-                LOG.warn("Still working on {} after {} s", describe(delivery.key), age.toSeconds(),
+                LOG.warn("Still working on {} after {} s", delivery.listener.describe(delivery.key), age.toSeconds(),
                         age.dividedBy(limit) == 1 ? place : null);
             }
         });

@@ -1,12 +1,23 @@
 package io.kvonce.spring;
 
+import io.kvonce.GiveUp;
+import io.kvonce.NotSent;
+import java.lang.annotation.Annotation;
 import java.lang.reflect.AnnotatedElement;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.Stream;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+import org.springframework.core.MethodIntrospector;
+import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.core.annotation.AnnotationUtils;
 import org.springframework.core.annotation.MergedAnnotations;
+import org.springframework.util.ClassUtils;
 
 /**
  * An annotated method, and the rules for its declaration.
@@ -14,11 +25,15 @@ import org.springframework.core.annotation.MergedAnnotations;
  * @param beanType the class of the bean, which may inherit the method
  * @param method the method
  * @param once its annotation
+ * @param warned the problems that have been logged
  */
-record OnceMethod(Class<?> beanType, Method method, Once once) {
+record OnceMethod(Class<?> beanType, Method method, Once once, Set<String> warned) {
+    private static final Logger LOG = LoggerFactory.getLogger(OnceMethod.class);
+    private static final Set<Class<?>> EXPLICIT = Set.of(GiveUp.class, RetryLater.class, NotSent.class);
     // Annotations are matched by name, because their libraries are optional.
     private static final Set<String> LISTENERS =
             Set.of("KafkaListener", "KafkaListeners", "RabbitListener", "RabbitListeners");
+    private static final Set<String> HANDLERS = Set.of("KafkaHandler", "RabbitHandler");
     private static final Map<String, String> UNSAFE_ANNOTATIONS = Map.of(
             "Async", "returns before the work is done",
             "SendTo", "has no reply for a duplicate",
@@ -28,10 +43,30 @@ record OnceMethod(Class<?> beanType, Method method, Once once) {
     private static final Set<String> UNSAFE_PARAMETERS =
             Set.of("org.springframework.kafka.support.Acknowledgment", "com.rabbitmq.client.Channel");
 
+    OnceMethod(Class<?> beanType, Method method, Once once) {
+        this(beanType, method, once, ConcurrentHashMap.newKeySet());
+    }
+
     void require(boolean condition, String problem, String remedy) {
         if (!condition) {
             throw refusal(problem, remedy);
         }
+    }
+
+    /** Rejects a kind of listener that {@link Inbox} can serve. */
+    void requireOrInbox(boolean condition, String problem, String remedy) {
+        require(condition, problem, remedy + ", or replace @Once with the bean " + Inbox.class.getName());
+    }
+
+    void warnOnce(String problem, String remedy) {
+        if (warned.add(problem)) {
+            LOG.warn("@Once method {}: {}; {}", ClassUtils.getQualifiedMethodName(method), problem, remedy);
+        }
+    }
+
+    void warnOfErrorHandling(String replaced) {
+        warnOnce("the starter's retries and dead letters replace " + replaced, "list final exceptions in giveUpOn and "
+                + "outages in waitOn, and move recovery code to a listener for DeadLetterEvent");
     }
 
     OnceConfigurationException refusal(String problem, String remedy) {
@@ -42,20 +77,54 @@ record OnceMethod(Class<?> beanType, Method method, Once once) {
         require((method.getModifiers() & (Modifier.PRIVATE | Modifier.FINAL | Modifier.STATIC)) == 0
                 && !Modifier.isFinal(beanType.getModifiers()), "a proxy cannot intercept it",
                 "make it a public instance method, and remove final from it and its class");
-        require(annotations(method).anyMatch(LISTENERS::contains), "it is not a listener",
-                "put @KafkaListener or @RabbitListener on the method itself");
+        require(annotations(method).anyMatch(LISTENERS::contains)
+                || annotations(method).anyMatch(HANDLERS::contains)
+                && annotations(beanType).anyMatch(LISTENERS::contains), "it is not a listener",
+                "put @KafkaListener or @RabbitListener on the method, or on the class of a handler");
         Stream.concat(annotations(method), annotations(beanType)).forEach(name ->
-                require(!UNSAFE_ANNOTATIONS.containsKey(name), "@" + name + " " + UNSAFE_ANNOTATIONS.get(name),
-                        "remove that annotation"));
+                requireOrInbox(!UNSAFE_ANNOTATIONS.containsKey(name),
+                        "@" + name + " " + UNSAFE_ANNOTATIONS.get(name), "remove that annotation"));
         // This also covers Kotlin's suspending functions, which return Object.
-        require(method.getReturnType() == void.class, "it returns a reply or unfinished work",
+        requireOrInbox(method.getReturnType() == void.class, "it returns a reply or unfinished work",
                 "finish the work in the method, and return void");
         for (Class<?> type : method.getParameterTypes()) {
-            require(!UNSAFE_PARAMETERS.contains(type.getName()), "it could acknowledge before the commit",
+            requireOrInbox(!UNSAFE_PARAMETERS.contains(type.getName()), "it could acknowledge before the commit",
                     "remove the " + type.getSimpleName() + " parameter");
         }
         require(once.entity().isEmpty() == once.sequence().isEmpty(), "entity and sequence need each other",
                 "set both or neither");
+        require(Stream.of(once.giveUpOn()).noneMatch(List.of(once.waitOn())::contains),
+                "an exception is in both giveUpOn and waitOn", "choose one");
+    }
+
+    /** Checks the handlers that share this method's container, and therefore its retries and replays. */
+    void checkOtherHandlers(Class<? extends Annotation> handler) {
+        MethodIntrospector.MetadataLookup<Annotation> lookup = m -> AnnotationUtils.findAnnotation(m, handler);
+        MethodIntrospector.selectMethods(beanType, lookup).forEach((other, annotation) -> {
+            if (!AnnotatedElementUtils.hasAnnotation(other, Once.class)) {
+                require(Boolean.TRUE.equals(AnnotationUtils.getValue(annotation, "isDefault"))
+                        && other.getReturnType() == void.class, "a retry could repeat the handler " + other.getName(),
+                        "add @Once to every handler except a default one that returns void");
+                warnOnce("the default handler " + other.getName() + " is retried and replayed without deduplication",
+                        "add @Once to it if it has an effect");
+            }
+        });
+    }
+
+    /** Classifies an exception of the method. */
+    Failure classify(Throwable error) {
+        for (Throwable cause : Failure.causes(error instanceof Failure ? null : error).toList()) {
+            for (Class<?> type = cause.getClass(); type != null; type = type.getSuperclass()) {
+                boolean waits = List.of(once.waitOn()).contains(type);
+                if (waits || List.of(once.giveUpOn()).contains(type)) {
+                    return new Failure(waits ? Failure.Kind.WAIT : Failure.Kind.REJECT, Failure.HANDLER_FAILED,
+                            "the listener failed", error);
+                } else if (EXPLICIT.contains(type)) {
+                    return Failure.ofHandler(error);
+                }
+            }
+        }
+        return Failure.ofHandler(error);
     }
 
     private static Stream<String> annotations(AnnotatedElement element) {

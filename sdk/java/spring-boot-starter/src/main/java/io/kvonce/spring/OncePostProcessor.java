@@ -35,9 +35,8 @@ final class OncePostProcessor implements BeanPostProcessor, Ordered {
     @Override
     public Object postProcessAfterInitialization(Object bean, String name) {
         Class<?> type = ClassUtils.getUserClass(AopUtils.getTargetClass(bean));
-        MethodIntrospector.MetadataLookup<Once> lookup = m -> AnnotatedElementUtils.findMergedAnnotation(m, Once.class);
-        Map<Method, Once> methods = MethodIntrospector.selectMethods(type, lookup);
-        if (methods.isEmpty()) {
+        Map<Method, Once> methods = methods(type);
+        if (methods.isEmpty() || !listeners.getObject().enabled()) {
             return bean;
         }
         ProxyFactory factory = new ProxyFactory(bean);
@@ -49,6 +48,20 @@ final class OncePostProcessor implements BeanPostProcessor, Ordered {
             advised.addAdvisor(advisor(method, Delivery::observe));
         });
         return bean instanceof Advised ? bean : factory.getProxy(type.getClassLoader());
+    }
+
+    private static Map<Method, Once> methods(Class<?> type) {
+        MethodIntrospector.MetadataLookup<Once> lookup = m -> AnnotatedElementUtils.findMergedAnnotation(m, Once.class);
+        return MethodIntrospector.selectMethods(type, lookup);
+    }
+
+    /** Nothing asks for a lazy listener, or for the RabbitAdmin that declares its dead-letter queue. */
+    static boolean mustBeEager(Class<?> type) {
+        try {
+            return type.getSimpleName().matches("(Amqp|Rabbit)Admin") || !methods(type).isEmpty();
+        } catch (IllegalStateException | LinkageError e) {
+            return false; // The class refers to a missing library, and may never be instantiated.
+        }
     }
 
     private static Advisor advisor(Method method, MethodInterceptor advice) {

@@ -20,6 +20,7 @@ import org.aopalliance.intercept.MethodInterceptor;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import org.springframework.amqp.ImmediateAcknowledgeAmqpException;
 import org.springframework.amqp.ImmediateRequeueAmqpException;
 import org.springframework.amqp.core.Message;
 import org.springframework.amqp.core.MessageBuilder;
@@ -46,26 +47,26 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
     private final OnceListener listener;
     private final SimpleMessageListenerContainer container;
     private final RabbitDeadLetters deadLetters;
+    private final int maxRedeliveries;
     private final List<MessagePostProcessor> processors;
     private final BiConsumer<Channel, Message> delegate;
     private final ThreadLocal<@Nullable Channel> lastChannel = new ThreadLocal<>();
-    /** Failure counts by key, of messages whose channel closed. Otherwise they might never reach the limit. */
+    /** Failure counts by key, of messages whose channel closed. Only SQL mode stores them. */
     private final Map<String, Integer> abandoned = new ConcurrentHashMap<>();
 
-    RabbitBinding(OnceListener listener, SimpleMessageListenerContainer container) {
+    RabbitBinding(OnceListener listener, SimpleMessageListenerContainer container, Settings.Rabbit settings) {
         this.listener = listener;
         this.container = container;
+        maxRedeliveries = settings.maxRedeliveries();
         deadLetters = new RabbitDeadLetters(listener, container);
         // Everything that can fail or change the body must run inside an attempt.
-        Collection<MessagePostProcessor> configured = Fields.get(container, "afterReceivePostProcessors");
+        Collection<MessagePostProcessor> configured = Internals.call(container, "getAfterReceivePostProcessors");
         processors = configured == null ? List.of() : List.copyOf(configured);
-        delegate = advisedListener(container);
+        delegate = advisedListener();
         container.setAfterReceivePostProcessors();
         container.setAdviceChain();
         container.setDeBatchingEnabled(false);
-        container.setErrorHandler(e -> LOG.info("Consumer {} returns its messages: {}", listener.consumer,
-                NestedExceptionUtils.getMostSpecificCause(e).getMessage()));
-        container.setDefaultRequeueRejected(true);
+        replaceErrorHandling();
         container.setMissingQueuesFatal(false); // A queue is also missing while its node is down.
         container.setPossibleAuthenticationFailureFatal(false); // A rejected login can be temporary.
         container.setForceStop(true); // Stops after the current message, not after all prefetched ones.
@@ -73,12 +74,33 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
         container.setMessageListener(this);
     }
 
+    private void replaceErrorHandling() {
+        // The default handler's package differs between versions. Applications often replace only its strategy.
+        Object handler = Objects.requireNonNull(Internals.call(container, "getErrorHandler"));
+        if (handler.getClass().getSimpleName().equals("ConditionalRejectingErrorHandler")) {
+            handler = Objects.requireNonNull(Internals.call(handler, "getExceptionStrategy"));
+        }
+        if (!handler.getClass().getSimpleName().equals("DefaultExceptionStrategy")) {
+            listener.method.warnOfErrorHandling(handler.getClass().getName());
+        }
+        if (Boolean.FALSE.equals(Internals.call(container, "isDefaultRequeueRejected"))) {
+            listener.method.warnOfErrorHandling("default-requeue-rejected=false and the queue's dead-letter exchange");
+        }
+        container.setErrorHandler(e -> {
+            if (Failure.causes(e).noneMatch(ImmediateAcknowledgeAmqpException.class::isInstance)) {
+                LOG.info("Consumer {} returns its messages: {}", listener.consumer,
+                        NestedExceptionUtils.getMostSpecificCause(e).getMessage());
+            }
+        });
+        container.setDefaultRequeueRejected(true);
+    }
+
     /**
      * A stopping container requeues a message that arrives, which moves it behind the prefetched ones.
      * The converter is the only hook before that point, so it ends the consumer instead.
      */
     private MessagePropertiesConverter endingWhenStopped() {
-        Object converter = Objects.requireNonNull(Fields.get(container, "messagePropertiesConverter"));
+        Object converter = Objects.requireNonNull(Internals.call(container, "getMessagePropertiesConverter"));
         ProxyFactory proxy = new ProxyFactory(converter);
         proxy.addAdvice((AfterReturningAdvice) (result, method, arguments, target) -> {
             if (!container.isActive()) {
@@ -106,13 +128,15 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
 
     /** Keeps the container's advice except for Spring's retries, whose recoverer discards messages. */
     @SuppressWarnings("unchecked")
-    private static BiConsumer<Channel, Message> advisedListener(SimpleMessageListenerContainer container) {
+    private BiConsumer<Channel, Message> advisedListener() {
         var target = (ChannelAwareMessageListener) Objects.requireNonNull(container.getMessageListener());
         BiConsumer<Channel, Message> call = (channel, message) ->
                 ThrowingConsumer.<Message>of(m -> target.onMessage(m, channel)).accept(message);
         ProxyFactory proxy = new ProxyFactory(call);
-        for (Advice advice : Objects.requireNonNull(Fields.<Advice[]>get(container, "adviceChain"))) {
-            if (!advice.getClass().getName().endsWith("RetryOperationsInterceptor")) {
+        for (Advice advice : Objects.requireNonNull(Internals.<Advice[]>call(container, "getAdviceChain"))) {
+            if (advice.getClass().getName().endsWith("RetryOperationsInterceptor")) {
+                listener.method.warnOfErrorHandling("the container's retry interceptor and its recoverer");
+            } else {
                 proxy.addAdvice(advice);
             }
         }
@@ -126,25 +150,37 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
         lastChannel.set(channel);
         Retries retries = new Retries(listener);
         while (true) {
-            Delivery delivery = delivery(message);
-            Duration delay = retries.attempt(delivery, () -> invoke(message, proxy), reason -> {
-                if (!channel.isOpen()) {
+            Delivery delivery = delivery(listener, message);
+            Duration delay = retries.attempt(delivery, () -> {
+                checkRedeliveries(message.getMessageProperties());
+                invoke(message, proxy);
+            }, (owner, reason) -> {
+                if (isRedelivered(channel, reason)) {
                     throw Failure.waiting("the channel has closed, so the broker delivers the message again", null);
                 }
-                deadLetters.publish(message, reason);
+                deadLetters.publish(message, owner, reason);
             });
-            retries.failures += Objects.requireNonNullElse(abandoned.remove(delivery.key), 0);
-            if (delay == null) {
+            int earlier = Objects.requireNonNullElse(abandoned.remove(delivery.key), 0);
+            retries.failures += delivery.tables == null ? earlier : 0;
+            if (delay == null && retries.verdict() != null) { // Spring then counts a failure, and acknowledges.
+                throw new ImmediateAcknowledgeAmqpException("the message is a dead letter",
+                        Objects.requireNonNull(retries.error()));
+            } else if (delay == null) {
                 return;
             }
             // An outage continues here even after consumer_timeout has closed the channel. A new
             // subscription would only use up the delivery limit of all prefetched messages.
-            if (retries.rejected() && !channel.isOpen() || !sleep(delay)) {
+            if (isRedelivered(channel, retries.verdict()) || !sleep(delay)) {
                 abandon(delivery.key, retries);
                 channel.abort(); // Unlike a rejection, this keeps the message ahead of the prefetched ones.
                 throw new ImmediateRequeueAmqpException("the container has stopped, or its channel has closed");
             }
         }
+    }
+
+    /** Whether a redelivery will write the dead letter. After a failed follow-up, it would be a duplicate. */
+    private static boolean isRedelivered(Channel channel, @Nullable Failure verdict) {
+        return verdict != null && !verdict.isFollowUp() && !channel.isOpen();
     }
 
     private void abandon(String key, Retries retries) {
@@ -168,6 +204,17 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
         return false;
     }
 
+    /** Dead-letters a message before the queue's delivery limit, which no client can read, drops it. */
+    private void checkRedeliveries(MessageProperties properties) {
+        // On a first delivery, the header can only be left over from another queue.
+        if (maxRedeliveries >= 0 && Boolean.TRUE.equals(properties.getRedelivered())
+                && properties.getHeaders().get("x-delivery-count") instanceof Number count
+                && count.longValue() > maxRedeliveries) {
+            throw new Failure(Failure.Kind.REJECT, "REDELIVERED", "redelivered " + count + " times "
+                    + "(kvonce.rabbitmq.max-redeliveries is " + maxRedeliveries + "); replay it to retry", null);
+        }
+    }
+
     private void invoke(Message original, Channel channel) {
         if (original.getMessageProperties().getHeader(MessageProperties.SPRING_BATCH_FORMAT) != null) {
             throw Failure.invalid("the message is a batch; publish without BatchingRabbitTemplate", null);
@@ -180,11 +227,11 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
         delegate.accept(channel, message);
     }
 
-    private static Delivery delivery(Message message) {
+    private static Delivery delivery(OnceListener listener, Message message) {
         MessageProperties properties = message.getMessageProperties();
         Map<String, @Nullable String> headers = new HashMap<>();
         properties.getHeaders().forEach((name, value) -> headers.put(name, RabbitDeadLetters.text(value)));
-        return new Delivery(message.getBody(), headers, properties.getCorrelationId());
+        return new Delivery(listener, message.getBody(), headers, properties.getCorrelationId());
     }
 
     @Override
@@ -193,11 +240,12 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
     }
 
     @Override
-    public void replay(Consumer<String> outcomes) throws Exception {
+    public void replay(OnceListener owner, Consumer<String> outcomes) throws Exception {
         deadLetters.read((message, channel) -> {
             Letter letter = RabbitDeadLetters.restore(message.getMessageProperties());
             boolean own = deadLetters.isSource(message.getMessageProperties().getConsumerQueue());
-            String outcome = listener.replay(letter, own, delivery(message), () -> invoke(message, channel));
+            String outcome = owner.replay(letter, own, delivery(owner, message), () -> invoke(message, channel),
+                    (label, reason) -> deadLetters.publish(message, label, reason));
             outcomes.accept(outcome);
             return outcome.equals("applied") || outcome.equals("duplicate");
         });

@@ -71,14 +71,19 @@ final class RabbitDeadLetters {
         return listener.target(queue + ".dlq");
     }
 
-    void publish(Message message, Failure reason) {
+    void publish(Message message, String owner, Failure reason) {
         MessageProperties source = message.getMessageProperties();
         AMQP.BasicProperties properties = CONVERTER.fromMessageProperties(source, "UTF-8");
         Map<String, Object> headers = new HashMap<>(properties.getHeaders());
         headers.keySet().removeAll(LABELS);
         Map<String, @Nullable Object> labels = displaced(source);
-        labels.putAll(Map.of(Letter.CONSUMER, Letter.line(listener.consumer), Letter.REASON, reason.reason(),
+        labels.putAll(Map.of(Letter.CONSUMER, owner, Letter.REASON, reason.reason(),
                 Letter.CODE, reason.code, Letter.TIMESTAMP, Instant.now().truncatedTo(ChronoUnit.SECONDS).toString()));
+        // These are the headers of Spring's RepublishMessageRecoverer.
+        labels.putAll(Map.of("x-exception-message", reason.reason(), "x-exception-stacktrace", reason.stackTrace()));
+        labels.put("x-original-exchange", headers.getOrDefault("x-original-exchange", source.getReceivedExchange()));
+        labels.put("x-original-routingKey",
+                headers.getOrDefault("x-original-routingKey", source.getReceivedRoutingKey()));
         String target = target(source.getConsumerQueue());
         try {
             withChannel(publisher, channel ->
@@ -111,8 +116,12 @@ final class RabbitDeadLetters {
         labeled.putAll(labels);
         var copy = properties.builder().deliveryMode(2).expiration(null).userId(null).headers(labeled);
         int frameMax = channel.getConnection().getFrameMax();
-        if (frameMax > 0 && copy.build().toFrame(0, body.length).size() > frameMax) {
-            copy.headers(plain);
+        Map<String, Object> shorter = new HashMap<>(labeled);
+        shorter.remove("x-exception-stacktrace");
+        for (Map<String, Object> fewer : List.of(shorter, plain)) {
+            if (frameMax > 0 && copy.build().toFrame(0, body.length).size() > frameMax) {
+                copy.headers(fewer);
+            }
         }
         AtomicBoolean returned = new AtomicBoolean();
         ReturnListener returns = channel.addReturnListener(message -> returned.set(true));

@@ -1,7 +1,10 @@
 package io.kvonce.spring;
 
+import java.util.List;
 import org.springframework.amqp.core.AcknowledgeMode;
+import org.springframework.amqp.rabbit.annotation.RabbitHandler;
 import org.springframework.amqp.rabbit.listener.MethodRabbitListenerEndpoint;
+import org.springframework.amqp.rabbit.listener.MultiMethodRabbitListenerEndpoint;
 import org.springframework.amqp.rabbit.listener.RabbitListenerContainerFactory;
 import org.springframework.amqp.rabbit.listener.RabbitListenerEndpoint;
 import org.springframework.amqp.rabbit.listener.RabbitListenerEndpointRegistry;
@@ -13,30 +16,40 @@ import org.springframework.beans.factory.ObjectProvider;
 /** Gives each RabbitMQ container of a {@link Once} method its own error handling, and leaves the others alone. */
 final class RabbitRegistry extends RabbitListenerEndpointRegistry {
     private final ObjectProvider<Listeners> listeners;
+    private final ObjectProvider<Settings> settings;
 
-    RabbitRegistry(ObjectProvider<Listeners> listeners) {
+    RabbitRegistry(ObjectProvider<Listeners> listeners, ObjectProvider<Settings> settings) {
         this.listeners = listeners;
+        this.settings = settings;
     }
 
     @Override
     public void registerListenerContainer(RabbitListenerEndpoint endpoint, RabbitListenerContainerFactory<?> factory,
             boolean start) {
-        OnceListener listener = endpoint instanceof MethodRabbitListenerEndpoint method
-                ? listeners.getObject().find(method.getBean(), method.getMethod()) : null;
-        super.registerListenerContainer(endpoint, listener == null ? factory : bind(listener, endpoint, factory),
-                start);
+        List<OnceListener> found = find(endpoint);
+        super.registerListenerContainer(endpoint, found.isEmpty() ? factory : bind(found, endpoint, factory), start);
+    }
+
+    private List<OnceListener> find(RabbitListenerEndpoint endpoint) {
+        if (endpoint instanceof MultiMethodRabbitListenerEndpoint handlers) {
+            return listeners.getObject().findHandlers(handlers.getBean(), RabbitHandler.class);
+        }
+        return endpoint instanceof MethodRabbitListenerEndpoint method
+                ? listeners.getObject().find(method.getBean(), method.getMethod()) : List.of();
     }
 
     /** Uses a proxy, because the return type of createListenerContainer differs between Spring AMQP 3 and 4. */
-    private static RabbitListenerContainerFactory<?> bind(OnceListener listener, RabbitListenerEndpoint endpoint,
+    private RabbitListenerContainerFactory<?> bind(List<OnceListener> found, RabbitListenerEndpoint endpoint,
             RabbitListenerContainerFactory<?> factory) {
+        OnceListener first = found.get(0);
         ProxyFactory proxy = new ProxyFactory(factory);
         proxy.addAdvice((AfterReturningAdvice) (result, method, arguments, target) -> {
             if (result instanceof SimpleMessageListenerContainer container) {
-                check(listener.method, endpoint, container);
-                listener.bindings.add(new RabbitBinding(listener, container));
+                check(first.method, endpoint, container);
+                Binding binding = new RabbitBinding(first, container, settings.getObject().rabbitmq());
+                found.forEach(listener -> listener.bindings.add(binding));
             } else if (method.getName().equals("createListenerContainer")) {
-                throw listener.method.refusal("waiting would block threads that its container shares with others",
+                first.method.requireOrInbox(false, "waiting would block threads that its container shares with others",
                         "use a SimpleRabbitListenerContainerFactory");
             }
         });
@@ -45,15 +58,16 @@ final class RabbitRegistry extends RabbitListenerEndpointRegistry {
 
     private static void check(OnceMethod method, RabbitListenerEndpoint endpoint,
             SimpleMessageListenerContainer container) {
-        method.require(!Boolean.TRUE.equals(endpoint.getBatchListener()) && !container.isConsumerBatchEnabled()
-                && Integer.valueOf(1).equals(Fields.get(container, "batchSize")),
+        method.requireOrInbox(!Boolean.TRUE.equals(endpoint.getBatchListener()) && !container.isConsumerBatchEnabled()
+                && Integer.valueOf(1).equals(Internals.field(container, "batchSize")),
                 "a batch has several keys", "use a container factory without batching");
-        method.require(container.getAcknowledgeMode() == AcknowledgeMode.AUTO,
+        method.requireOrInbox(container.getAcknowledgeMode() == AcknowledgeMode.AUTO,
                 "it could acknowledge before the commit", "set ackMode = \"AUTO\" on the listener");
-        method.require(Fields.get(endpoint, "errorHandler") == null
-                && Boolean.FALSE.equals(Fields.get(endpoint, "returnExceptions")),
+        method.requireOrInbox(Internals.field(endpoint, "errorHandler") == null
+                && Boolean.FALSE.equals(Internals.field(endpoint, "returnExceptions")),
                 "the listener could swallow failures", "remove errorHandler and returnExceptions");
-        method.require(!container.isChannelTransacted() && Fields.get(container, "transactionManager") == null,
+        method.requireOrInbox(!container.isChannelTransacted()
+                && Internals.call(container, "getTransactionManager") == null,
                 "container transactions would commit the work of failed attempts",
                 "use a container factory without transactions");
     }

@@ -1,27 +1,29 @@
 package io.kvonce.spring;
 
-import io.kvonce.Message;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
-import org.springframework.util.function.ThrowingConsumer;
 
 /** Decides what follows each attempt at one message. */
 final class Retries {
     private static final Logger LOG = LoggerFactory.getLogger(Retries.class);
 
+    final long started = System.nanoTime();
     int failures;
-    private final OnceListener listener;
+    /** For a class-level listener, this is its first handler until an attempt has reached one. */
+    private OnceListener listener;
     private final KvonceProperties.Retry limits;
     private Duration delay;
     private Duration excused = Duration.ZERO;
     /** Once set, only the dead letter is retried, because the broker may have stored it already. */
     private @Nullable Failure verdict;
-    private @Nullable Message message;
-    private String key = "";
+    /** The last attempt that called the listener. */
+    private @Nullable Delivery last;
+    private @Nullable Throwable error;
+    private @Nullable Failure unknownCommit;
 
     Retries(OnceListener listener) {
         this.listener = listener;
@@ -33,68 +35,105 @@ final class Retries {
      * Makes one attempt. Returns null if the message may be acknowledged, and otherwise the time to
      * wait before the next attempt.
      */
-    @Nullable Duration attempt(Delivery delivery, Runnable invoke, ThrowingConsumer<Failure> deadLetter) {
-        delivery.key = key;
+    @Nullable Duration attempt(Delivery delivery, Runnable invoke, Letter.Writer letters) {
+        delivery.key = last == null ? "" : last.key;
         delivery.isFinal = failure -> weigh(failure) == Failure.Kind.REJECT;
         return listener.during(delivery, () -> {
             if (verdict == null) {
-                Failure failure = listener.call(delivery, invoke);
-                // Containers signal a stop by their state. A flag that the method has left would fail every poll.
-                Thread.interrupted();
-                key = delivery.key;
+                Failure failure = call(delivery, invoke);
                 if (failure == null) {
                     return finish(delivery.outcome);
                 }
-                Failure.Kind kind = weigh(failure);
-                if (failure.kind == Failure.Kind.SUSPECT) {
-                    excused = excused.plus(delay).plusNanos(System.nanoTime() - delivery.started);
-                }
+                Failure.Kind kind = record(failure, delivery);
                 if (kind != Failure.Kind.REJECT) {
                     return postpone(kind, failure);
                 }
                 verdict = failure;
-                message = delivery.message;
                 delay = limits.initialDelay();
             }
-            return reject(verdict, deadLetter);
+            return reject(verdict, last == null ? delivery : last, letters);
         });
     }
 
-    private @Nullable Duration reject(Failure reason, ThrowingConsumer<Failure> deadLetter) {
-        try {
-            if (message != null) {
-                listener.store.pinEntity(message);
-            }
-            deadLetter.acceptWithException(reason);
-        } catch (Exception e) {
-            return postpone(Failure.Kind.WAIT, Failure.ofHandler(e));
+    private @Nullable Failure call(Delivery delivery, Runnable invoke) {
+        Failure failure = delivery.call(invoke);
+        // Containers signal a stop by their state. A flag that the method has left would fail every poll.
+        Thread.interrupted();
+        last = delivery;
+        if (listener != delivery.listener) {
+            release();
+            listener = delivery.listener;
         }
-        LOG.error("Dead-lettered {}: {}", listener.describe(key), reason.reason(), reason.getCause());
+        if (delivery.entered) {
+            unknownCommit = delivery.followUpInDoubt ? failure : null;
+        }
+        // The commit had succeeded, but Spring could not know that, and skipped the hooks.
+        boolean skipped = failure == null && unknownCommit != null && delivery.outcome.equals("duplicate");
+        return skipped ? Failure.ofFollowUp(unknownCommit) : failure;
+    }
+
+    private Failure.Kind record(Failure failure, Delivery delivery) {
+        if (error == null || failure.getCause() != null) {
+            error = failure.original();
+        }
+        boolean counted = counts(failure);
+        if (counted) {
+            failures = (int) Math.max(failures, delivery.countFailure(failure) - 1);
+        }
+        Failure.Kind kind = weigh(failure);
+        if (failure.kind == Failure.Kind.SUSPECT) {
+            excused = excused.plus(delay).plusNanos(System.nanoTime() - delivery.started);
+        }
+        failures += counted ? 1 : 0;
+        return kind;
+    }
+
+    private @Nullable Duration reject(Failure reason, Delivery attempt, Letter.Writer letters) {
+        try {
+            listener.deadLetter(attempt, reason, letters);
+        } catch (Exception e) {
+            Failure failure = Failure.ofHandler(e);
+            if (reason.isFollowUp()) { // After a restart, only this line remains of it.
+                LOG.error("Cannot record yet that {} was {}", listener.describe(attempt.key), reason.reason());
+            }
+            return postpone(Failure.Kind.WAIT, failure);
+        }
         return finish("dead_lettered");
     }
 
-    boolean rejected() {
-        return verdict != null;
+    /** Returns why the message is a dead letter, or null if it is not one. */
+    @Nullable Failure verdict() {
+        return verdict;
+    }
+
+    /** Returns the exception that Spring's metrics and traces should show, or null if nothing has failed. */
+    @Nullable Throwable error() {
+        return error;
     }
 
     /** Ends the wait in this process, because the message is finished or another consumer has it. */
     void release() {
-        listener.waiting.remove(this);
+        listener.blocked.remove(this);
+    }
+
+    private boolean counts(Failure failure) {
+        return failure.kind == Failure.Kind.COUNT
+                || failure.kind == Failure.Kind.SUSPECT && excused.compareTo(limits.maxOutage()) >= 0;
     }
 
     private Failure.Kind weigh(Failure failure) {
-        if (failure.kind == Failure.Kind.SUSPECT && excused.compareTo(limits.maxOutage()) < 0) {
-            return Failure.Kind.WAIT;
-        }
-        if (failure.kind == Failure.Kind.SUSPECT || failure.kind == Failure.Kind.COUNT) {
+        if (counts(failure)) {
             return failures + 1 < limits.maxAttempts() ? Failure.Kind.COUNT : Failure.Kind.REJECT;
         }
-        return failure.kind;
+        return failure.kind == Failure.Kind.SUSPECT ? Failure.Kind.WAIT : failure.kind;
     }
 
     private @Nullable Duration finish(String outcome) {
-        if (listener.waiting.remove(this) != null) {
-            LOG.info("Finished waiting with {}: {}", listener.describe(key), outcome);
+        if (listener.blocked.remove(this) != null) {
+            LOG.info("Finished waiting with {}: {}", describe(), outcome);
+        }
+        if (failures > 0 && last != null) {
+            last.forgetFailures();
         }
         listener.count(outcome);
         return null;
@@ -106,18 +145,19 @@ final class Retries {
         if (kind == Failure.Kind.HALT) {
             listener.halt(failure);
         } else if (kind == Failure.Kind.COUNT) {
-            failures++;
-            release();
+            listener.blocked.put(this, "retrying: " + failure.reason());
             listener.count("failed");
             LOG.warn("Attempt {} of {} failed for {}; retrying in {} ms: {}", failures, limits.maxAttempts(),
-                    listener.describe(key), wait.toMillis(), failure.reason(),
-                    failures == 1 ? failure.getCause() : null);
+                    describe(), wait.toMillis(), failure.reason(), failures == 1 ? failure.getCause() : null);
         } else {
-            listener.waiting.put(this, failure.reason());
+            listener.blocked.put(this, "waiting: " + failure.reason());
             listener.count("waiting");
-            LOG.warn("Waiting with {}; retrying in {} ms: {}", listener.describe(key), wait.toMillis(),
-                    failure.reason());
+            LOG.warn("Waiting with {}; retrying in {} ms: {}", describe(), wait.toMillis(), failure.reason());
         }
         return wait;
+    }
+
+    private String describe() {
+        return listener.describe(last == null ? "" : last.key);
     }
 }

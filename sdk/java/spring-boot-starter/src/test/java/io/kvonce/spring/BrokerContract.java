@@ -5,13 +5,20 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import io.kvonce.GiveUp;
+import io.micrometer.core.instrument.MeterRegistry;
+import io.micrometer.core.instrument.Timer;
+import io.micrometer.observation.Observation;
+import io.micrometer.observation.ObservationHandler;
+import io.micrometer.observation.transport.ReceiverContext;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.net.ConnectException;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CopyOnWriteArrayList;
 import org.junit.jupiter.api.Test;
+import org.springframework.core.NestedExceptionUtils;
 
 /** What a listener does with either broker. */
 abstract class BrokerContract<B extends Broker> extends WithBroker<B> {
@@ -54,15 +61,65 @@ abstract class BrokerContract<B extends Broker> extends WithBroker<B> {
         send("a", "b");
         awaitPatience();
         awaitLog("Waiting with message \"a\" of consumer " + name);
-        awaitHealth("DOWN");
+        awaitHealth("UP");
         script.action = body -> {
             script.repair();
             script.jdbc.execute("SELECT pg_terminate_backend(pg_backend_pid())");
         };
         setDatabaseUp(true);
         awaitLedger("a", "b");
-        awaitHealth("UP");
         assertThat(count("failed")).isZero();
+    }
+
+    private double blockedAge() {
+        return app.getBean(MeterRegistry.class).get("kvonce.listener.blocked").timeGauge().value();
+    }
+
+    @Test
+    void reportsTheAgeOfAFailingMessage() throws Exception {
+        script.fail("a", new IllegalStateException());
+        send("a");
+        start(listener, "kvonce.retry.max-attempts=1000000");
+        eventually(() -> assertThat(blockedAge()).isGreaterThan(0.5).isLessThan(600));
+        awaitHealth("UP");
+        script.repair();
+        eventually(() -> assertThat(blockedAge()).isZero());
+    }
+
+    static class Observed implements ObservationHandler<ReceiverContext<?>> {
+        final List<String> ends = new CopyOnWriteArrayList<>();
+
+        @Override
+        public boolean supportsContext(Observation.Context context) {
+            return context instanceof ReceiverContext;
+        }
+
+        @Override
+        public void onStop(ReceiverContext<?> context) {
+            ends.add(context.getError() == null
+                    ? "none" : NestedExceptionUtils.getMostSpecificCause(context.getError()).getMessage());
+        }
+    }
+
+    @Test
+    void endsObservationsWithTheOriginalException() throws Exception {
+        script.fail("bad", new GiveUp("no such account"));
+        send("bad", "a 1", "a 2");
+        start(List.of(listener, Observed.class), "spring.kafka.listener.observation-enabled=true",
+                "spring.rabbitmq.listener.simple.observation-enabled=true");
+        eventually(() -> assertThat(app.getBean(Observed.class).ends).hasSize(3)
+                .startsWith("no such account", "none").last().asString().contains("same key"));
+    }
+
+    @Test
+    void springsTimerCountsADeadLetterAsAFailure() throws Exception {
+        script.fail("bad", new GiveUp("no such account"));
+        send("bad", "a", "b");
+        start(listener);
+        eventually(() -> assertThat(app.getBean(MeterRegistry.class).getMeters())
+                .filteredOn(meter -> meter.getId().getName().matches("spring\\.(kafka|rabbitmq)\\.listener"))
+                .map(meter -> meter.getId().getTag("result") + " " + ((Timer) meter).count())
+                .contains("success 2", "failure 1"));
     }
 
     @Test

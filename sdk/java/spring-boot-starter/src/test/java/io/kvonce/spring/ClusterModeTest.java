@@ -2,6 +2,7 @@ package io.kvonce.spring;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.catchThrowable;
 
 import io.kvonce.Attempt;
 import io.kvonce.Client;
@@ -164,6 +165,15 @@ class ClusterModeTest extends WithBroker<RabbitBroker> {
         start(Rerunnable.class, CLUSTER);
         awaitLetters("DEAD");
         awaitLedger("checked");
+    }
+
+    @Test
+    void doesNotRecordATransactionThatPostgresHasRolledBack() throws Exception {
+        script.action = body -> catchThrowable(() -> script.jdbc.execute("SELECT 1/0"));
+        send("a");
+        start(Rerunnable.class, CLUSTER);
+        awaitLetters("DEAD");
+        awaitLog("its transaction cannot commit");
     }
 
     @Aspect

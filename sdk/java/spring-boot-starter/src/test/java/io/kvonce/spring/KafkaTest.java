@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.assertj.core.api.Assertions.assertThat;
 
 import io.kvonce.GiveUp;
+import io.micrometer.core.instrument.MeterRegistry;
 import java.io.UncheckedIOException;
 import java.math.BigInteger;
 import java.net.ConnectException;
@@ -78,7 +79,8 @@ class KafkaTest extends BrokerContract<KafkaBroker> {
         script.fail("a", new GiveUp(new BigInteger(4000, new Random(1)).toString(36)));
         send("a");
         start(Plain.class);
-        assertThat(awaitLetters("HANDLER_FAILED").get(0).headers()).doesNotContainKey("kvonce-reason");
+        assertThat(awaitLetters("HANDLER_FAILED").get(0).headers()).containsKey("kvonce-consumer")
+                .doesNotContainKey("kvonce-reason");
     }
 
     static class Existing {
@@ -110,6 +112,9 @@ class KafkaTest extends BrokerContract<KafkaBroker> {
         send("a");
         start(List.of(Plain.class, Existing.class), "spring.kafka.listener.observation-enabled=true");
         awaitLetters("HANDLER_FAILED");
+        awaitLog("Plain.on: the starter's retries and dead letters replace " + DefaultErrorHandler.class.getName());
+        assertThat(app.getBean(MeterRegistry.class).get("spring.kafka.listener").tag("error", "ClassCastException")
+                .timer().count()).isGreaterThanOrEqualTo(2);
         Existing existing = app.getBean(Existing.class);
         eventually(() -> assertThat(existing.recovered).containsExactly("a"));
         assertThat(existing.intercepted).contains(name + " a", name + "-old a");
@@ -151,7 +156,7 @@ class KafkaTest extends BrokerContract<KafkaBroker> {
         start(List.of(Plain.class, Lossy.class));
         Broker.Stored letter = awaitLetters("CONFLICT", "INVALID_ARGUMENT", "INVALID_ARGUMENT").get(1);
         assertThat(letter.body()).isEqualTo(malformed);
-        assertThat(letter.headers()).hasSize(8).containsAllEntriesOf(
+        assertThat(letter.headers()).containsAllEntriesOf(
                 Map.of("type", "number", "kvonce-topic", name, "kvonce-partition", "0", "kvonce-offset", "2"));
         assertThat(database.queryForList("SELECT fingerprint = sha256('7') FROM kvonce_inbox_messages", Boolean.class))
                 .containsExactly(true);

@@ -41,7 +41,10 @@ class RabbitTest extends BrokerContract<RabbitBroker> {
                 "spring.rabbitmq.listener.simple.default-requeue-rejected=false",
                 "spring.rabbitmq.publisher-confirm-type=correlated");
         assertThat(awaitLetters("INVALID_ARGUMENT", "HANDLER_FAILED").get(0).headers()).containsAllEntriesOf(
-                Map.of("kvonce-queue", name, "kvonce-routing-key", name, "kvonce-expiration", "600000"));
+                Map.of("kvonce-queue", name, "kvonce-routing-key", name, "kvonce-expiration", "600000",
+                        "x-original-routingKey", name)).containsKeys("x-exception-message", "x-exception-stacktrace");
+        awaitLog("replace the container's retry interceptor");
+        awaitLog("replace default-requeue-rejected=false");
         assertThat(script.calls).hasSize(3);
     }
 

@@ -15,6 +15,7 @@ import org.junit.jupiter.params.provider.MethodSource;
 import org.springframework.amqp.rabbit.annotation.RabbitListener;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.NestedExceptionUtils;
+import org.springframework.kafka.annotation.KafkaHandler;
 import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.annotation.RetryableTopic;
 import org.springframework.kafka.core.KafkaTemplate;
@@ -46,12 +47,12 @@ class RefusalTest extends Servers {
 
     @ParameterizedTest
     @CsvSource({
-        "spring.kafka.listener.ack-mode=manual, BATCH or RECORD",
+        "spring.kafka.listener.ack-mode=manual, spring.Inbox",
         "spring.kafka.consumer.enable-auto-commit=true, enable.auto.commit=false",
-        "spring.kafka.listener.type=batch, several keys",
+        "spring.kafka.listener.type=batch, spring.Inbox",
         "spring.kafka.producer.transaction-id-prefix=tx, without a transaction manager",
         "spring.rabbitmq.listener.simple.acknowledge-mode=none, AUTO",
-        "spring.rabbitmq.listener.simple.acknowledge-mode=manual, AUTO",
+        "spring.rabbitmq.listener.simple.acknowledge-mode=manual, spring.Inbox",
         "spring.rabbitmq.listener.simple.batch-size=5, without batching",
         "spring.rabbitmq.listener.type=direct, SimpleRabbitListenerContainerFactory",
         "kvonce.sql.create-schema=false, create-schema=true",
@@ -125,7 +126,18 @@ class RefusalTest extends Servers {
         void on(String body) { }
     }
 
-    @Refused("@RetryableTopic")
+    @Refused("add @Once to every handler")
+    @KafkaListener(topics = "t", groupId = "g")
+    static class ForgottenHandler {
+        @KafkaHandler
+        @Once(consumer = "c", key = "#body")
+        void on(String body) { }
+
+        @KafkaHandler
+        void other(byte[] body) { }
+    }
+
+    @Refused("remove that annotation, or replace @Once with the bean io.kvonce.spring.Inbox")
     static class RetryTopics {
         @KafkaListener(topics = "t", groupId = "g")
         @Once(consumer = "c", key = "#body")

@@ -1,0 +1,101 @@
+package io.kvonce.spring;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.sql.Statement;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+import org.springframework.beans.BeanWrapper;
+import org.springframework.beans.BeanWrapperImpl;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.event.TransactionPhase;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.util.ClassUtils;
+
+/**
+ * Commits a listener's transaction together with the application's hooks. A follow-up is a hook
+ * that runs after the commit: a retry cannot repeat it, because the message is then a duplicate.
+ */
+final class CommitHooks implements TransactionSynchronization {
+    private final Delivery delivery;
+    private final TransactionStatus transaction;
+    private final Connection connection;
+    private @Nullable String followUp;
+    private boolean committed;
+
+    CommitHooks(Delivery delivery, TransactionStatus transaction, Connection connection) {
+        this.delivery = delivery;
+        this.transaction = transaction;
+        this.connection = connection;
+    }
+
+    void commit(PlatformTransactionManager manager) {
+        if (!hooks().isEmpty()) {
+            // If a hook swallows an error of the database, the commit can roll back and still report success.
+            execute("SAVEPOINT kvonce_hooks");
+            TransactionSynchronizationManager.registerSynchronization(this);
+        }
+        try {
+            manager.commit(transaction);
+        } catch (RuntimeException | Error e) {
+            if (committed) {
+                throw Failure.ofFollowUp(e);
+            }
+            delivery.followUpInDoubt = followUp != null;
+            throw e;
+        }
+    }
+
+    @Override
+    public void beforeCommit(boolean readOnly) {
+        transaction.flush();
+        execute("RELEASE SAVEPOINT kvonce_hooks");
+        for (TransactionSynchronization hook : hooks()) {
+            String name = describeFollowUp(hook);
+            if (name != null) {
+                followUp = name;
+                delivery.listener.method.warnOnce(name + " runs after the database commit, so a crash in between "
+                        + "loses it: the redelivery is a duplicate", "only the Outbox bean survives such a crash");
+            }
+        }
+    }
+
+    @Override
+    public void afterCompletion(int status) {
+        committed = status == STATUS_COMMITTED;
+    }
+
+    private List<TransactionSynchronization> hooks() {
+        return !TransactionSynchronizationManager.isSynchronizationActive() ? List.of()
+                : TransactionSynchronizationManager.getSynchronizations().stream()
+                        .filter(hook -> hook != this && !(hook instanceof CallerTransaction)).toList();
+    }
+
+    /** Spring's hooks are private classes of optional libraries, and most of them only release resources. */
+    private static @Nullable String describeFollowUp(TransactionSynchronization hook) {
+        Class<?> type = hook.getClass();
+        if (type.getSimpleName().matches("(Kafka|Rabbit|Jms)ResourceSynchronization")) {
+            return "the commit of a transactional " + type.getSimpleName().replace("ResourceSynchronization", "")
+                    + "Template";
+        }
+        if (!type.getName().matches("org\\.(springframework|mybatis|hibernate)\\..*")) {
+            boolean overrides = ClassUtils.getMethod(type, "afterCommit").getDeclaringClass()
+                    != TransactionSynchronization.class;
+            return overrides ? type.getName() + ".afterCommit" : null;
+        }
+        BeanWrapper bean = new BeanWrapperImpl(hook);
+        return bean.isReadableProperty("transactionPhase")
+                && bean.getPropertyValue("transactionPhase") == TransactionPhase.AFTER_COMMIT
+                ? "a @TransactionalEventListener" : null;
+    }
+
+    private void execute(String sql) {
+        try (Statement statement = connection.createStatement()) {
+            statement.execute(sql);
+        } catch (SQLException e) {
+            throw new IllegalStateException("the transaction failed before its commit", e);
+        }
+    }
+}

@@ -1,0 +1,146 @@
+package io.kvonce.spring;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.Map;
+import java.util.Set;
+import org.jspecify.annotations.Nullable;
+import org.springframework.jdbc.datasource.ConnectionHolder;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionManager;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/**
+ * The transaction that the starter has begun for one attempt. Spring silently ignores the isolation
+ * level, timeout and tenant of code that joins a transaction, so this class checks them.
+ */
+final class ListenerTransaction {
+    private static final Set<Integer> JOINING = Set.of(TransactionDefinition.PROPAGATION_REQUIRED,
+            TransactionDefinition.PROPAGATION_SUPPORTS, TransactionDefinition.PROPAGATION_MANDATORY,
+            TransactionDefinition.PROPAGATION_NESTED);
+    private static final Map<Integer, String> LEVELS = Map.of(
+            Connection.TRANSACTION_READ_UNCOMMITTED, "READ_UNCOMMITTED",
+            Connection.TRANSACTION_READ_COMMITTED, "READ_COMMITTED",
+            Connection.TRANSACTION_REPEATABLE_READ, "REPEATABLE_READ",
+            Connection.TRANSACTION_SERIALIZABLE, "SERIALIZABLE");
+
+    private final TransactionPlan plan;
+    private final Connection connection;
+    private final ConnectionHolder original;
+    private final ConnectionHolder bound;
+    private final Object tenant;
+    private @Nullable Failure mismatch;
+
+    ListenerTransaction(TransactionPlan plan, ConnectionHolder holder) {
+        this.plan = plan;
+        connection = holder.getConnection();
+        original = holder;
+        bound = plan.database().routes() ? new CheckedHolder() : holder;
+        tenant = plan.tenant();
+    }
+
+    /** Runs the method. A mismatch fails the attempt, even if the method has caught its exception. */
+    void watch(Delivery delivery, Runnable method) {
+        delivery.transaction = this;
+        rebind(bound);
+        try {
+            method.run();
+        } catch (RuntimeException e) {
+            throw mismatch == null ? e : mismatch;
+        } finally {
+            rebind(original);
+            delivery.transaction = null;
+        }
+        if (mismatch != null) {
+            throw mismatch;
+        }
+    }
+
+    private void rebind(ConnectionHolder holder) {
+        if (bound != original) {
+            TransactionSynchronizationManager.unbindResourceIfPossible(plan.database().source);
+            TransactionSynchronizationManager.bindResource(plan.database().source, holder);
+        }
+    }
+
+    /** Returns false for a definition that starts its own transaction, or runs inside such a one. */
+    boolean isJoinedBy(@Nullable TransactionManager manager, TransactionDefinition definition) {
+        return manager == plan.manager() && JOINING.contains(definition.getPropagationBehavior())
+                && plan.database().holder() == bound;
+    }
+
+    void check(String participant, TransactionDefinition wanted) {
+        checkTenant(participant);
+        int level = wanted.getIsolationLevel();
+        if (level > plan.definition().getIsolationLevel() && level > actualIsolation()) {
+            report(participant + " asks for " + LEVELS.get(level) + ", but joins the listener's transaction at "
+                    + LEVELS.get(actualIsolation()), "add @Transactional(isolation = Isolation." + LEVELS.get(level)
+                    + ") to the listener");
+        }
+        int timeout = wanted.getTimeout();
+        if (timeout > 0 && !original.hasTimeout()) {
+            plan.method().warnOnce(participant + " loses its timeout, because it joins the listener's transaction",
+                    "add @Transactional(timeout = " + timeout + ") to the listener");
+        }
+    }
+
+    private int actualIsolation() {
+        try {
+            return connection.getTransactionIsolation();
+        } catch (SQLException e) {
+            throw new IllegalStateException("cannot read the transaction's isolation level", e);
+        }
+    }
+
+    private void checkTenant(String participant) {
+        if (!tenant.equals(plan.tenant())) {
+            report(participant + " is meant for another tenant or data source than the listener's transaction uses",
+                    TransactionPlan.TENANT_REMEDY);
+        }
+    }
+
+    private void report(String problem, String remedy) {
+        if (plan.onMismatch() == Settings.Reaction.WARN) {
+            plan.method().warnOnce(problem, remedy);
+            return;
+        }
+        if (mismatch == null) {
+            mismatch = new Failure(Failure.Kind.HALT, "INVALID_OPTION", plan.method().refusal(problem,
+                    remedy + ", or accept this with kvonce.sql.on-mismatch=warn").getMessage(), null);
+        }
+        throw mismatch;
+    }
+
+    /** Notices JDBC statements outside any {@code @Transactional} method, which join the transaction too. */
+    private final class CheckedHolder extends ConnectionHolder {
+        CheckedHolder() {
+            super(connection, plan.manager() instanceof DataSourceTransactionManager);
+            setSynchronizedWithTransaction(true);
+            if (original.hasTimeout()) {
+                setTimeoutInMillis(original.getTimeToLiveInMillis());
+            }
+        }
+
+        @Override
+        public Connection getConnection() {
+            checkTenant("a JDBC statement");
+            return super.getConnection();
+        }
+
+        @Override
+        public void setRollbackOnly() {
+            original.setRollbackOnly();
+        }
+
+        @Override
+        public void resetRollbackOnly() {
+            original.resetRollbackOnly();
+        }
+
+        @Override
+        public boolean isRollbackOnly() {
+            return original.isRollbackOnly();
+        }
+    }
+}

@@ -1,0 +1,109 @@
+package io.kvonce.spring;
+
+import java.lang.reflect.Method;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Objects;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.NoSuchBeanDefinitionException;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.beans.factory.config.EmbeddedValueResolver;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionManager;
+import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
+import org.springframework.transaction.interceptor.DefaultTransactionAttribute;
+import org.springframework.transaction.interceptor.NoRollbackRuleAttribute;
+import org.springframework.transaction.interceptor.RuleBasedTransactionAttribute;
+import org.springframework.transaction.interceptor.TransactionAspectSupport;
+import org.springframework.transaction.interceptor.TransactionAttribute;
+import org.springframework.transaction.interceptor.TransactionInterceptor;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
+
+/**
+ * How the starter begins the transactions of one method in SQL mode.
+ *
+ * @param hibernateTenant returns the tenant that a new Hibernate session would have, if any
+ */
+record TransactionPlan(OnceMethod method, TransactionDefinition definition, PlatformTransactionManager manager,
+        Database database, Supplier<@Nullable Object> hibernateTenant, Settings.Reaction onMismatch) {
+    static final String TENANT_REMEDY =
+            "select the tenant before the method runs, in a RecordInterceptor or the container's advice chain";
+    private static final String TENANT_RESOLVER = "org.hibernate.context.spi.CurrentTenantIdentifierResolver";
+
+    static TransactionPlan of(OnceMethod method, TransactionAttribute definition, Settings.Reaction onMismatch,
+            ConfigurableListableBeanFactory beans) {
+        PlatformTransactionManager manager = manager(method, definition, beans);
+        Database database = Database.of(manager);
+        if (database == null) {
+            throw method.refusal(manager.getClass().getSimpleName() + " has no DataSource",
+                    "name a JDBC or JPA transaction manager in @Transactional");
+        }
+        return new TransactionPlan(method, definition, manager, database, hibernateTenant(beans), onMismatch);
+    }
+
+    /** Identifies the tenant that this thread has selected. */
+    List<@Nullable Object> tenant() {
+        return Arrays.asList(database.target(), hibernateTenant.get());
+    }
+
+    boolean hasDefaultTenant() {
+        try {
+            tenant();
+            return true;
+        } catch (RuntimeException e) {
+            return false;
+        }
+    }
+
+    static TransactionAttribute definition(OnceMethod method, ConfigurableListableBeanFactory beans) {
+        AnnotationTransactionAttributeSource source = new AnnotationTransactionAttributeSource(false);
+        source.setEmbeddedValueResolver(new EmbeddedValueResolver(beans));
+        TransactionAttribute declared = source.getTransactionAttribute(method.method(), method.beanType());
+        if (declared == null) {
+            method.warnOnce("it has no @Transactional, so the starter supplies one transaction that all its services "
+                    + "join: JPA entities stay managed, and an exception from a @Transactional service rolls back "
+                    + "everything, even if it is caught", "add @Transactional to the method to confirm this");
+            return new DefaultTransactionAttribute();
+        }
+        method.require(declared.getPropagationBehavior() == TransactionDefinition.PROPAGATION_REQUIRED,
+                "its changes must share a transaction with the key", "use the propagation REQUIRED");
+        method.require(!declared.isReadOnly(), "its transaction must store the key", "remove readOnly");
+        method.require(!(declared instanceof RuleBasedTransactionAttribute rules
+                && rules.getRollbackRules().stream().anyMatch(NoRollbackRuleAttribute.class::isInstance)),
+                "every exception must roll back", "remove noRollbackFor, and catch the exception in the method");
+        return declared;
+    }
+
+    /** Asks Spring's own advice, so that both always choose the same manager. */
+    private static PlatformTransactionManager manager(OnceMethod method, TransactionAttribute definition,
+            BeanFactory beans) {
+        var lookup = new TransactionAspectSupport() {
+            @Nullable TransactionManager find() {
+                return determineTransactionManager(definition, method.beanType());
+            }
+        };
+        lookup.setBeanFactory(beans);
+        beans.getBeanProvider(TransactionInterceptor.class)
+                .ifUnique(advice -> lookup.setTransactionManager(advice.getTransactionManager()));
+        try {
+            return (PlatformTransactionManager) Objects.requireNonNull(lookup.find());
+        } catch (NoSuchBeanDefinitionException | ClassCastException e) {
+            throw method.refusal("it has no transaction manager (" + e.getMessage() + ")",
+                    "configure a DataSource, name a manager in @Transactional, or set store = CLUSTER");
+        }
+    }
+
+    private static Supplier<@Nullable Object> hibernateTenant(ConfigurableListableBeanFactory beans) {
+        if (!ClassUtils.isPresent(TENANT_RESOLVER, beans.getBeanClassLoader())) {
+            return () -> null;
+        }
+        Class<?> type = ClassUtils.resolveClassName(TENANT_RESOLVER, beans.getBeanClassLoader());
+        Method resolve = Internals.method(type, "resolveCurrentTenantIdentifier");
+        Object resolver = beans.getBeanProvider(type).getIfUnique();
+        return () -> resolver == null ? null : ReflectionUtils.invokeMethod(resolve, resolver);
+    }
+}

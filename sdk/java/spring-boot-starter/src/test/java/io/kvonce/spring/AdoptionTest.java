@@ -1,0 +1,141 @@
+package io.kvonce.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import io.kvonce.Dialect;
+import io.kvonce.SqlInbox;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Map;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.springframework.amqp.core.Queue;
+import org.springframework.amqp.rabbit.annotation.RabbitListener;
+import org.springframework.beans.factory.annotation.Value;
+import org.springframework.context.annotation.AnnotationConfigApplicationContext;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.aot.AbstractAotProcessor;
+import org.springframework.context.aot.ContextAotProcessor;
+import org.springframework.context.support.GenericApplicationContext;
+import org.springframework.kafka.annotation.EnableKafka;
+
+/** The ways in which existing applications are built, started and tested. */
+class AdoptionTest extends WithBroker<RabbitBroker> {
+    private static final String H2 = "spring.datasource.url=jdbc:h2:mem:adoption;DB_CLOSE_DELAY=-1";
+
+    AdoptionTest() throws Exception {
+        super(new RabbitBroker());
+    }
+
+    @Test
+    void canBeDisabledForTestsWithoutServers() throws Exception {
+        String[] settings = {H2, "spring.kafka.listener.auto-startup=false", "kvonce.enabled=true"};
+        assertThatThrownBy(() -> start(KafkaTest.Plain.class, settings))
+                .hasStackTraceContaining("in tests, set kvonce.enabled=false");
+        settings[2] = "kvonce.enabled=false";
+        start(KafkaTest.Plain.class, settings);
+        awaitLog("kvonce.enabled=false, so duplicates are applied again");
+        script.jdbc.execute("CREATE TABLE ledger (body text)");
+        app.getBean(KafkaTest.Plain.class).on("a");
+        assertThat(script.jdbc.queryForList("SELECT body FROM ledger", String.class)).containsExactly("a");
+        assertThat(app.getBeansOfType(DeadLetters.class)).hasSize(1);
+    }
+
+    @Test
+    void saysWhereAMigrationHasPutTheTables() {
+        database.execute("CREATE SCHEMA app");
+        SqlInbox.of(Dialect.POSTGRES, name).withSchema("app").createSchema(database.getDataSource());
+        assertThatThrownBy(() -> start(RabbitTest.Plain.class, "kvonce.sql.create-schema=false")).rootCause()
+                .hasMessageContainingAll("exist in schema", "app", "kvonce.sql.schema")
+                .hasMessageNotContaining("create-schema");
+    }
+
+    public static class Keys {
+        public String of(String body) {
+            return body.substring(0, 1);
+        }
+    }
+
+    static class KeyedByBean extends Scripted {
+        @RabbitListener(queues = "${test.name}")
+        @Once(consumer = "${test.name}", key = "@keys.of(#body)", fingerprint = "@keys.of(#body)")
+        public void on(String body) throws Exception {
+            script.run(body);
+        }
+    }
+
+    static class WithKeys {
+        @Bean
+        Keys keys() {
+            return new Keys();
+        }
+    }
+
+    @Test
+    void callsABeanForTheKey() throws Exception {
+        assertThatThrownBy(() -> start(KeyedByBean.class)).hasStackTraceContaining("there is no bean named keys");
+        send("a1", "a2", "b1");
+        start(List.of(KeyedByBean.class, WithKeys.class));
+        awaitLedger("a1", "b1");
+    }
+
+    static class DeclaredTarget {
+        @Bean
+        Queue deadLetters(@Value("${test.name}") String name) {
+            return new Queue(name + ".dlq");
+        }
+    }
+
+    @Test
+    void startsWithLazyInitialization() throws Exception {
+        broker.delete(target);
+        send("a 1", "a 2");
+        start(List.of(RabbitTest.Plain.class, DeclaredTarget.class), "spring.main.lazy-initialization=true");
+        awaitLetters("CONFLICT");
+        awaitHealth("UP");
+    }
+
+    @EnableKafka
+    static class WithKafka {
+    }
+
+    @Test
+    void canBeProcessedAheadOfTime(@TempDir Path output) {
+        var settings = AbstractAotProcessor.Settings.builder().sourceOutput(output.resolve("sources"))
+                .resourceOutput(output.resolve("resources")).classOutput(output.resolve("classes"))
+                .groupId("example").artifactId("example").build();
+        new ContextAotProcessor(WithKafka.class, settings) {
+            @Override
+            protected GenericApplicationContext prepareApplicationContext(Class<?> application) {
+                var context = new AnnotationConfigApplicationContext();
+                context.register(application, KvonceAutoConfiguration.class);
+                return context;
+            }
+        }.process();
+        assertThat(output.resolve("sources/io/kvonce/spring/KafkaRegistry__BeanDefinitions.java")).exists();
+    }
+
+    @Test
+    void deadLettersAMessageBeforeTheDeliveryLimitDropsIt() throws Exception {
+        script.fail("a", new RetryLater("maintenance"));
+        send("a");
+        for (int restart = 0; restart < 2; restart++) {
+            start(RabbitTest.Plain.class, "kvonce.rabbitmq.max-redeliveries=1");
+            awaitCount("waiting", 1);
+            app.close();
+        }
+        start(RabbitTest.Plain.class, "kvonce.rabbitmq.max-redeliveries=1");
+        awaitLetters("REDELIVERED");
+        script.repair();
+        assertThat(replay()).isEqualTo(Map.of("applied", 1L));
+    }
+
+    @Test
+    void redeliveryGuardCanBeSwitchedOff() throws Exception {
+        send("a");
+        broker.channel.basicReject(broker.channel.basicGet(name, false).getEnvelope().getDeliveryTag(), true);
+        start(RabbitTest.Plain.class, "kvonce.rabbitmq.max-redeliveries=-1");
+        awaitLedger("a");
+    }
+}

@@ -1,0 +1,82 @@
+package io.kvonce.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+
+import java.io.FileNotFoundException;
+import java.io.IOException;
+import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+import org.junit.jupiter.api.Test;
+import org.springframework.context.event.EventListener;
+import org.springframework.kafka.annotation.DltHandler;
+import org.springframework.kafka.annotation.KafkaListener;
+import org.springframework.kafka.annotation.RetryableTopic;
+import org.springframework.kafka.support.KafkaHeaders;
+import org.springframework.messaging.handler.annotation.Header;
+
+/** What takes the place of the application's error handler. */
+class ErrorHandlingTest extends WithBroker<KafkaBroker> {
+    ErrorHandlingTest() throws Exception {
+        super(new KafkaBroker());
+    }
+
+    static class Classifying extends Scripted {
+        final List<DeadLetterEvent> events = new CopyOnWriteArrayList<>();
+
+        @KafkaListener(id = "${test.name}", topics = "${test.name}")
+        @Once(consumer = "${test.name}", key = KEY, giveUpOn = IOException.class, waitOn = FileNotFoundException.class)
+        public void on(String body) throws Exception {
+            script.run(body);
+        }
+
+        @EventListener
+        public void recover(DeadLetterEvent event) {
+            events.add(event);
+            throw new IllegalStateException("this must not repeat the letter");
+        }
+
+        public List<DeadLetterEvent> events() {
+            return events;
+        }
+    }
+
+    @Test
+    void givesUpAndWaitsAsDeclaredAndPublishesAnEvent() throws Exception {
+        script.fail("a", new IllegalStateException(new FileNotFoundException()));
+        send("a", "b");
+        start(Classifying.class);
+        awaitPatience();
+        Exception invalid = new IllegalStateException(new IOException("invalid"));
+        script.fail("a", invalid);
+        awaitLedger("b");
+        awaitLetters("HANDLER_FAILED");
+        assertThat(count("failed")).isZero();
+        assertThat(app.getBean(Classifying.class).events()).singleElement()
+                .extracting("consumer", "key", "code", "cause").containsExactly(name, "a", "HANDLER_FAILED", invalid);
+    }
+
+    static class OtherGroup {
+        final List<String> letters = new CopyOnWriteArrayList<>();
+
+        @RetryableTopic(attempts = "1", autoCreateTopics = "false")
+        @KafkaListener(groupId = "${test.name}-old", topics = "${test.name}", properties = "auto.offset.reset=earliest")
+        void on(String body) { }
+
+        @DltHandler
+        void dead(String body, @Header(KafkaHeaders.ORIGINAL_TOPIC) String topic,
+                @Header(KafkaHeaders.DLT_ORIGINAL_CONSUMER_GROUP) String group,
+                @Header(KafkaHeaders.EXCEPTION_CAUSE_FQCN) String cause) {
+            letters.add(String.join(" ", topic, group, cause));
+        }
+    }
+
+    @Test
+    void warnsOfAnotherGroupsDltHandlerAndWritesItsHeaders() throws Exception {
+        script.fail("a", new ArithmeticException());
+        send("a");
+        start(List.of(KafkaTest.Plain.class, OtherGroup.class));
+        awaitLog("also reach the @DltHandler of group " + name + "-old");
+        eventually(() -> assertThat(app.getBean(OtherGroup.class).letters)
+                .containsExactly(name + " " + name + " java.lang.ArithmeticException"));
+    }
+}

@@ -1,0 +1,177 @@
+package io.kvonce.spring;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.catchThrowable;
+
+import io.kvonce.GiveUp;
+import java.util.List;
+import java.util.Map;
+import javax.sql.DataSource;
+import org.apache.kafka.clients.consumer.Consumer;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.common.header.Header;
+import org.hibernate.context.spi.CurrentTenantIdentifierResolver;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.context.annotation.Bean;
+import org.springframework.core.env.Environment;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
+import org.springframework.kafka.annotation.KafkaListener;
+import org.springframework.kafka.listener.RecordInterceptor;
+import org.springframework.transaction.annotation.Transactional;
+
+/** A database for each tenant, behind a routing data source. */
+class TenantTest extends WithBroker<KafkaBroker> {
+    private final JdbcTemplate other = connect(name + "b");
+
+    TenantTest() throws Exception {
+        super(new KafkaBroker());
+    }
+
+    static class Tenants {
+        static final ThreadLocal<String> CURRENT = new ThreadLocal<>();
+
+        @Bean
+        static DataSource dataSource(Environment environment) {
+            String name = environment.getProperty("test.name");
+            AbstractRoutingDataSource router = new AbstractRoutingDataSource() {
+                @Override
+                protected Object determineCurrentLookupKey() {
+                    return CURRENT.get();
+                }
+            };
+            DataSource first = connect(name).getDataSource();
+            router.setTargetDataSources(Map.of("a", first, "b", connect(name + "b").getDataSource()));
+            if (!environment.containsProperty("test.strict")) {
+                router.setDefaultTargetDataSource(first);
+            }
+            return router;
+        }
+    }
+
+    @BeforeEach
+    void createOther() {
+        connect("postgres").execute("CREATE DATABASE " + name + "b");
+        other.execute("CREATE TABLE ledger (body text)");
+    }
+
+    @AfterEach
+    void dropOther() {
+        connect("postgres").execute("DROP DATABASE " + name + "b WITH (FORCE)");
+    }
+
+    static class Service extends Scripted {
+        @Transactional
+        public void annotated(String body) throws Exception {
+            script.run(body);
+        }
+
+        public void plain(String body) throws Exception {
+            script.run(body);
+        }
+    }
+
+    static class SelectsLate {
+        @Autowired
+        Service service;
+
+        @KafkaListener(id = "${test.name}", topics = "${test.name}")
+        @Once(consumer = "${test.name}", key = "#body")
+        public void on(String body) {
+            Tenants.CURRENT.set(body.substring(0, 1));
+            catchThrowable(body.endsWith("plain") ? () -> service.plain(body) : () -> service.annotated(body));
+            Tenants.CURRENT.remove();
+        }
+    }
+
+    @ParameterizedTest
+    @CsvSource({"annotated, Service.annotated", "plain, a JDBC statement"})
+    void stopsIfTheListenerSelectsAnotherTenant(String method, String participant) throws Exception {
+        send("a " + method, "b " + method);
+        start(List.of(SelectsLate.class, Service.class, Tenants.class));
+        awaitLog(participant + " is meant for another tenant");
+        awaitHealth("DOWN");
+        awaitLedger("a " + method);
+    }
+
+    static class Resolver implements CurrentTenantIdentifierResolver<String> {
+        @Override
+        public String resolveCurrentTenantIdentifier() {
+            return String.valueOf(Tenants.CURRENT.get());
+        }
+
+        @Override
+        public boolean validateExistingCurrentSessions() {
+            return false;
+        }
+    }
+
+    @Test
+    void stopsIfTheListenerSelectsAHibernateTenant() throws Exception {
+        send("b");
+        start(List.of(SelectsLate.class, Service.class, Resolver.class));
+        awaitLog("Service.annotated is meant for another tenant");
+        awaitLedger();
+    }
+
+    static class Recipe {
+        @Bean
+        RecordInterceptor<Object, Object> tenantInterceptor() {
+            return new RecordInterceptor<>() {
+                @Override
+                public ConsumerRecord<Object, Object> intercept(ConsumerRecord<Object, Object> record,
+                        Consumer<Object, Object> consumer) {
+                    Header tenant = record.headers().lastHeader("tenant");
+                    Tenants.CURRENT.set(tenant == null ? null : new String(tenant.value(), UTF_8));
+                    return record;
+                }
+
+                @Override
+                public void afterRecord(ConsumerRecord<Object, Object> record, Consumer<Object, Object> consumer) {
+                    Tenants.CURRENT.remove();
+                }
+            };
+        }
+    }
+
+    static class Versioned extends Scripted {
+        @KafkaListener(id = "${test.name}", topics = "${test.name}")
+        @Once(consumer = "${test.name}", key = KEY, entity = "'account'", sequence = KEY)
+        public void on(String body) throws Exception {
+            script.run(body);
+        }
+    }
+
+    private void sendTo(String tenant, String body) throws Exception {
+        broker.send(name, body.getBytes(UTF_8), Map.of("tenant", tenant));
+    }
+
+    @Test
+    void keepsKeysReplaysAndCleanupInEachTenantsDatabase() throws Exception {
+        List<Class<?>> beans = List.of(Versioned.class, Tenants.class, Recipe.class);
+        script.fail("2", new GiveUp("not yet"));
+        sendTo("a", "1");
+        sendTo("b", "1");
+        sendTo("b", "1");
+        sendTo("b", "2");
+        start(beans, "test.strict=true", "kvonce.sql.cleanup-interval=1s");
+        awaitLetters("HANDLER_FAILED");
+        String pinned = "SELECT id FROM kvonce_inbox_entities WHERE expires_at >= 1::bigint << 62";
+        assertThat(other.queryForList(pinned)).hasSize(1);
+        assertThat(database.queryForList(pinned)).isEmpty();
+        script.repair();
+        assertThat(replay()).isEqualTo(Map.of("applied", 1L));
+        assertThat(other.queryForList("SELECT body FROM ledger", String.class)).containsExactly("1", "2");
+        awaitLedger("1");
+        for (JdbcTemplate tenant : List.of(database, other)) {
+            assertThat(tenant.update("UPDATE kvonce_inbox_messages SET expires_at = 1")).isPositive();
+            eventually(() -> assertThat(tenant.queryForList("SELECT id FROM kvonce_inbox_messages")).isEmpty());
+        }
+    }
+}

@@ -1,9 +1,16 @@
 package io.kvonce.spring;
 
+import io.kvonce.Dialect;
 import io.kvonce.KvonceException;
 import io.kvonce.Message;
 import io.kvonce.Receipt;
 import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.Set;
+import java.util.stream.Stream;
+import javax.sql.DataSource;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /**
  * Runs work once, in the caller's database transaction. It serves listeners that {@link Once}
@@ -11,8 +18,11 @@ import java.sql.Connection;
  * provides a bean of this type.
  */
 public final class Inbox {
+    private static final Set<String> WAITING = Set.of("IN_PROGRESS", "INVALID_OPTION", "NOT_ALLOWED");
+
     private final InboxTables tables;
     private final boolean enabled;
+    private final ListenerCheck listenerCheck;
 
     /** A message's changes to the database. */
     @FunctionalInterface
@@ -21,9 +31,24 @@ public final class Inbox {
         void run() throws E;
     }
 
-    Inbox(InboxTables tables, boolean enabled) {
+    /** Inspects the listener that runs on this thread. The brokers' libraries are optional. */
+    interface ListenerCheck {
+        void run();
+    }
+
+    /** The tenant's database in which a transaction has recorded a key. */
+    private record Tenant(DataSource target) implements TransactionSynchronization {
+    }
+
+    Inbox(InboxTables tables, boolean enabled, ListenerCheck listenerCheck) {
         this.tables = tables;
         this.enabled = enabled;
+        this.listenerCheck = listenerCheck;
+    }
+
+    /** Like {@link #once(String, Message, Work)}, for a message with a key and its bytes as received. */
+    public <E extends Throwable> Receipt.Status once(String consumer, String key, byte[] body, Work<E> work) throws E {
+        return once(consumer, Message.of(key).withBody(body), work);
     }
 
     /**
@@ -37,21 +62,80 @@ public final class Inbox {
     public <E extends Throwable> Receipt.Status once(String consumer, Message message, Work<E> work) throws E {
         CallerTransaction transaction = CallerTransaction.require("Inbox.once");
         try {
-            if (!enabled) {
-                work.run();
-                return Receipt.Status.APPLIED;
+            check(consumer);
+            if (enabled) {
+                return record(transaction, consumer, message, work);
             }
-            Connection connection = transaction.connection();
-            return tables.join(transaction.database.target(), connection, consumer).inbox()
-                    .onceWithoutSavepoint(connection, message, same -> {
-                        work.run();
-                        transaction.flushChanges(); // A failure then belongs to this message of a batch.
-                    }).status();
+            work.run();
+            transaction.flushChanges();
+            return Receipt.Status.APPLIED;
         } catch (Throwable e) {
-            if (!(e instanceof KvonceException call && Letter.RECORD_STATES.contains(call.code()))) {
+            if (!(enabled && e instanceof KvonceException call && Letter.RECORD_STATES.contains(call.code()))) {
                 transaction.markRollbackOnly();
             }
             throw e;
         }
+    }
+
+    /**
+     * Returns whether a failure is not the message's fault, so that the caller should retry without
+     * limit. That includes network errors, timeouts, lock conflicts, {@link RetryLater}, and a
+     * misconfigured inbox, which would otherwise send every message to the dead letters.
+     */
+    public static boolean isOutage(Throwable error) {
+        Failure.Kind kind = Failure.ofHandler(error).kind;
+        return kind == Failure.Kind.WAIT || kind == Failure.Kind.SUSPECT
+                || Stream.of(Dialect.values()).anyMatch(dialect -> dialect.isTransient(error))
+                || Failure.causes(error).anyMatch(cause -> isClosedConnection(cause)
+                        || cause instanceof KvonceException call && WAITING.contains(call.code()));
+    }
+
+    /** After a lost connection, the pool's error in the rollback replaces the original, and has no SQL state. */
+    private static boolean isClosedConnection(Throwable error) {
+        return error instanceof SQLException && "Connection is closed".equals(error.getMessage());
+    }
+
+    private void check(String consumer) {
+        if (consumer.isBlank()) {
+            throw CallerTransaction.misuse("Inbox.once needs a consumer; pass a fixed name");
+        }
+        if (TransactionSynchronizationManager.isCurrentTransactionReadOnly()) {
+            throw CallerTransaction.misuse("Inbox.once must store the key in its transaction; remove readOnly");
+        }
+        listenerCheck.run();
+    }
+
+    private <E extends Throwable> Receipt.Status record(CallerTransaction transaction, String consumer,
+            Message message, Work<E> work) throws E {
+        DataSource target = transaction.database.target();
+        if (transaction.database.routes()) {
+            requireOneTenant(target);
+        }
+        Connection connection = transaction.connection();
+        try {
+            return tables.join(target, connection, consumer).inbox().onceWithoutSavepoint(connection, message, same -> {
+                work.run();
+                transaction.flushChanges(); // A failure then belongs to this message of a batch.
+            }).status();
+        } catch (KvonceException e) {
+            throw e.code().equals("INVALID_OPTION") ? withRemedy(e) : e;
+        }
+    }
+
+    /** A transaction keeps its connection, so a batch would write all rows to its first tenant's database. */
+    private static void requireOneTenant(DataSource target) {
+        for (TransactionSynchronization each : TransactionSynchronizationManager.getSynchronizations()) {
+            if (each instanceof Tenant first && first.target != target) {
+                throw CallerTransaction.misuse("Inbox.once was called for two tenants in one transaction, which has "
+                        + "one database; begin a transaction for each tenant, after you select it");
+            }
+        }
+        TransactionSynchronizationManager.registerSynchronization(new Tenant(target)); // Spring keeps a set.
+    }
+
+    private static KvonceException withRemedy(KvonceException error) {
+        // The new exception appends the code and the outcome again.
+        String text = InboxTables.advise(error).replaceFirst(" \\(INVALID_OPTION, outcome \\w+\\)", "");
+        return new KvonceException(error.code(), error.outcome(), error.action(), text, error.getCause());
     }
 }

@@ -114,8 +114,8 @@ public final class KvonceAutoConfiguration {
         }
 
         @Bean
-        Inbox kvonceInbox(InboxTables tables, Settings settings) {
-            return new Inbox(tables, settings.enabled());
+        Inbox kvonceInbox(InboxTables tables, Settings settings, ObjectProvider<Inbox.ListenerCheck> checks) {
+            return new Inbox(tables, settings.enabled(), checks.getIfAvailable(() -> () -> { }));
         }
     }
 
@@ -126,6 +126,11 @@ public final class KvonceAutoConfiguration {
         static BeanFactoryPostProcessor kvonceKafkaRegistry() {
             return OncePostProcessor.replaceRegistry(
                     KafkaListenerConfigUtils.KAFKA_LISTENER_ENDPOINT_REGISTRY_BEAN_NAME, KafkaRegistry.class);
+        }
+
+        @Bean
+        DefaultHandlerWarning kvonceDefaultHandlerWarning(ObjectProvider<KafkaListenerEndpointRegistry> registries) {
+            return new DefaultHandlerWarning(registries);
         }
     }
 

@@ -1,0 +1,238 @@
+package io.kvonce.spring;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.rabbitmq.client.Channel;
+import java.io.IOException;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.common.serialization.ByteArrayDeserializer;
+import org.apache.kafka.common.serialization.ByteArraySerializer;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+import org.springframework.amqp.core.Declarables;
+import org.springframework.amqp.core.Message;
+import org.springframework.amqp.core.QueueBuilder;
+import org.springframework.amqp.rabbit.annotation.RabbitListener;
+import org.springframework.amqp.rabbit.config.SimpleRabbitListenerContainerFactory;
+import org.springframework.amqp.rabbit.connection.ConnectionFactory;
+import org.springframework.beans.factory.annotation.Qualifier;
+import org.springframework.beans.factory.annotation.Value;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
+import org.springframework.kafka.annotation.KafkaListener;
+import org.springframework.kafka.annotation.RetryableTopic;
+import org.springframework.kafka.config.ConcurrentKafkaListenerContainerFactory;
+import org.springframework.kafka.core.ConsumerFactory;
+import org.springframework.kafka.core.DefaultKafkaConsumerFactory;
+import org.springframework.kafka.core.KafkaTemplate;
+import org.springframework.kafka.core.ProducerFactory;
+import org.springframework.kafka.listener.BatchListenerFailedException;
+import org.springframework.kafka.listener.ContainerProperties;
+import org.springframework.kafka.listener.DeadLetterPublishingRecoverer;
+import org.springframework.kafka.listener.DefaultErrorHandler;
+import org.springframework.kafka.support.Acknowledgment;
+import org.springframework.stereotype.Component;
+import org.springframework.stereotype.Service;
+import org.springframework.transaction.annotation.Transactional;
+import org.springframework.util.backoff.FixedBackOff;
+
+/** The samples of docs/sql/spring-inbox.md, and the application's classes that they assume. */
+final class InboxRecipes {
+    private InboxRecipes() {
+    }
+
+    record Payment(String id, String text) {
+        static Payment parse(byte[] body) {
+            String text = new String(body, UTF_8);
+            return new Payment(text.substring(0, text.indexOf(' ')), text);
+        }
+    }
+
+    interface Accounts {
+        void debit(Payment payment);
+    }
+
+    @Service
+    static class Payments {
+        private final Inbox inbox;
+        private final Accounts accounts;
+
+        Payments(Inbox inbox, Accounts accounts) {
+            this.inbox = inbox;
+            this.accounts = accounts;
+        }
+
+        @Transactional
+        public void apply(byte[] body) {
+            Payment payment = Payment.parse(body);
+            inbox.once("debits", payment.id(), body, () -> accounts.debit(payment));
+        }
+
+        @Transactional
+        public void applyAll(List<byte[]> bodies) {
+            bodies.forEach(this::apply);
+        }
+    }
+
+    @Configuration
+    static class KafkaSetup {
+        @Bean(defaultCandidate = false) // Boot's own template stays available.
+        KafkaTemplate<byte[], byte[]> bytesTemplate(ProducerFactory<byte[], byte[]> producers) {
+            return new KafkaTemplate<>(producers,
+                    Map.of("key.serializer", ByteArraySerializer.class, "value.serializer", ByteArraySerializer.class));
+        }
+
+        @Bean
+        ConcurrentKafkaListenerContainerFactory<byte[], byte[]> inboxContainers(ConsumerFactory<?, ?> consumers,
+                @Qualifier("bytesTemplate") KafkaTemplate<byte[], byte[]> template, KvonceProperties kvonce) {
+            var deadLetters = new DeadLetterPublishingRecoverer(template);
+            var errors = new DefaultErrorHandler((record, error) -> {
+                if (Inbox.isOutage(error)) {
+                    throw new RetryLater("an outage", error); // The attempts begin again.
+                }
+                deadLetters.accept(record, error);
+            }, new FixedBackOff(kvonce.retry().initialDelay().toMillis(), kvonce.retry().maxAttempts() - 1));
+            errors.setCommitRecovered(true);
+
+            Map<String, Object> settings = new HashMap<>(consumers.getConfigurationProperties());
+            settings.put("enable.auto.commit", false);
+            settings.put("auto.offset.reset", "earliest");
+            settings.put("isolation.level", "read_committed");
+            var factory = new ConcurrentKafkaListenerContainerFactory<byte[], byte[]>();
+            factory.setConsumerFactory(
+                    new DefaultKafkaConsumerFactory<>(settings, new ByteArrayDeserializer(),
+                            new ByteArrayDeserializer()));
+            factory.getContainerProperties().setAckMode(ContainerProperties.AckMode.MANUAL_IMMEDIATE);
+            factory.setCommonErrorHandler(errors);
+            return factory;
+        }
+    }
+
+    @Component
+    record KafkaManualListener(Payments payments) {
+        @KafkaListener(topics = "${payments.topic}", groupId = "${payments.group}",
+                containerFactory = "inboxContainers")
+        void listen(ConsumerRecord<byte[], byte[]> record, Acknowledgment acknowledgment) {
+            payments.apply(record.value());
+            acknowledgment.acknowledge();
+        }
+    }
+
+    @Component
+    record KafkaBatchListener(Payments payments) {
+        // Never add @Transactional here: Spring commits the offsets before a failed record.
+        @KafkaListener(topics = "${payments.topic}", groupId = "${payments.group}",
+                containerFactory = "inboxContainers",
+                batch = "true")
+        void listen(List<ConsumerRecord<byte[], byte[]>> records, Acknowledgment acknowledgment) {
+            try {
+                payments.applyAll(records.stream().map(ConsumerRecord::value).toList());
+            } catch (RuntimeException rolledBack) {
+                records.forEach(this::applyAlone);
+            }
+            acknowledgment.acknowledge();
+        }
+
+        private void applyAlone(ConsumerRecord<byte[], byte[]> record) {
+            try {
+                payments.apply(record.value());
+            } catch (RuntimeException e) {
+                throw new BatchListenerFailedException("cannot apply the payment", e, record);
+            }
+        }
+    }
+
+    @Component
+    record RetryTopicListener(Payments payments, KvonceProperties kvonce) {
+        private static final Logger LOG = LoggerFactory.getLogger(RetryTopicListener.class);
+
+        @RetryableTopic(attempts = "3", kafkaTemplate = "bytesTemplate")
+        @KafkaListener(topics = "${payments.topic}", groupId = "${payments.group}",
+                containerFactory = "inboxContainers")
+        void listen(ConsumerRecord<byte[], byte[]> record, Acknowledgment acknowledgment) {
+            try {
+                payments.apply(record.value());
+            } catch (RuntimeException e) {
+                if (!Inbox.isOutage(e)) {
+                    throw e;
+                }
+                LOG.warn("Waiting for an outage to end: {}", e.toString());
+                acknowledgment.nack(kvonce.retry().initialDelay()); // This uses up no attempt.
+                return;
+            }
+            acknowledgment.acknowledge();
+        }
+    }
+
+    @Configuration
+    static class RabbitSetup {
+        @Bean
+        Declarables paymentQueues(@Value("${payments.queue}") String queue) {
+            return new Declarables(QueueBuilder.durable(queue + ".dlq").build(), QueueBuilder.durable(queue).quorum()
+                    .deadLetterExchange("").deadLetterRoutingKey(queue + ".dlq")
+                    .withArgument("x-dead-letter-strategy", "at-least-once")
+                    .overflow(QueueBuilder.Overflow.rejectPublish).build());
+        }
+
+        @Bean
+        SimpleRabbitListenerContainerFactory batchContainers(ConnectionFactory connections) {
+            var factory = new SimpleRabbitListenerContainerFactory();
+            factory.setConnectionFactory(connections);
+            factory.setConsumerBatchEnabled(true);
+            factory.setBatchSize(100);
+            factory.setBatchReceiveTimeout(1000L);
+            return factory;
+        }
+    }
+
+    @Component
+    record RabbitPayments(Payments payments, KvonceProperties kvonce) {
+        private static final Logger LOG = LoggerFactory.getLogger(RabbitPayments.class);
+
+        void applyOrReject(Message message, Channel channel) throws IOException, InterruptedException {
+            long tag = message.getMessageProperties().getDeliveryTag();
+            int failures = 0;
+            while (channel.isOpen()) { // Once it closes, the broker delivers the message again.
+                try {
+                    payments.apply(message.getBody());
+                    channel.basicAck(tag, false);
+                    return;
+                } catch (RuntimeException e) {
+                    LOG.warn("Cannot apply a payment", e);
+                    if (!Inbox.isOutage(e) && ++failures >= kvonce.retry().maxAttempts()) {
+                        channel.basicReject(tag, false);
+                        return;
+                    }
+                }
+                Thread.sleep(kvonce.retry().initialDelay().toMillis());
+            }
+        }
+    }
+
+    @Component
+    record RabbitManualListener(RabbitPayments rabbit) {
+        @RabbitListener(queues = "${payments.queue}", ackMode = "MANUAL")
+        void listen(Message message, Channel channel) throws IOException, InterruptedException {
+            rabbit.applyOrReject(message, channel);
+        }
+    }
+
+    @Component
+    record RabbitBatchListener(Payments payments, RabbitPayments rabbit) {
+        @RabbitListener(queues = "${payments.queue}", ackMode = "MANUAL", containerFactory = "batchContainers")
+        void listen(List<Message> messages, Channel channel) throws IOException, InterruptedException {
+            try {
+                payments.applyAll(messages.stream().map(Message::getBody).toList());
+            } catch (RuntimeException rolledBack) {
+                for (Message message : messages) {
+                    rabbit.applyOrReject(message, channel);
+                }
+                return;
+            }
+            channel.basicAck(messages.get(messages.size() - 1).getMessageProperties().getDeliveryTag(), true);
+        }
+    }
+}

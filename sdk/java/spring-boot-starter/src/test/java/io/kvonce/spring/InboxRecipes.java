@@ -12,12 +12,14 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import org.springframework.amqp.core.AcknowledgeMode;
 import org.springframework.amqp.core.Declarables;
 import org.springframework.amqp.core.Message;
 import org.springframework.amqp.core.QueueBuilder;
 import org.springframework.amqp.rabbit.annotation.RabbitListener;
 import org.springframework.amqp.rabbit.config.SimpleRabbitListenerContainerFactory;
 import org.springframework.amqp.rabbit.connection.ConnectionFactory;
+import org.springframework.amqp.support.converter.SimpleMessageConverter;
 import org.springframework.beans.factory.annotation.Qualifier;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.context.annotation.Bean;
@@ -113,6 +115,7 @@ final class InboxRecipes {
 
     @Component
     record KafkaManualListener(Payments payments) {
+        // Never add @Transactional here: the acknowledgment must follow the commit.
         @KafkaListener(topics = "${payments.topic}", groupId = "${payments.group}",
                 containerFactory = "inboxContainers")
         void listen(ConsumerRecord<byte[], byte[]> record, Acknowledgment acknowledgment) {
@@ -123,7 +126,7 @@ final class InboxRecipes {
 
     @Component
     record KafkaBatchListener(Payments payments) {
-        // Never add @Transactional here: Spring commits the offsets before a failed record.
+        // Never add @Transactional here: the acknowledgment must follow the commit.
         @KafkaListener(topics = "${payments.topic}", groupId = "${payments.group}",
                 containerFactory = "inboxContainers",
                 batch = "true")
@@ -149,6 +152,7 @@ final class InboxRecipes {
     record RetryTopicListener(Payments payments, KvonceProperties kvonce) {
         private static final Logger LOG = LoggerFactory.getLogger(RetryTopicListener.class);
 
+        // Never add @Transactional here: the acknowledgment must follow the commit.
         @RetryableTopic(attempts = "3", kafkaTemplate = "bytesTemplate")
         @KafkaListener(topics = "${payments.topic}", groupId = "${payments.group}",
                 containerFactory = "inboxContainers")
@@ -178,9 +182,24 @@ final class InboxRecipes {
         }
 
         @Bean
+        SimpleRabbitListenerContainerFactory messageContainers(ConnectionFactory connections) {
+            var factory = new SimpleRabbitListenerContainerFactory();
+            factory.setConnectionFactory(connections);
+            factory.setAcknowledgeMode(AcknowledgeMode.MANUAL);
+            factory.setMessageConverter(new SimpleMessageConverter() {
+                @Override
+                public Object fromMessage(Message message) {
+                    return message.getBody(); // Nothing can fail before the listener.
+                }
+            });
+            return factory;
+        }
+
+        @Bean
         SimpleRabbitListenerContainerFactory batchContainers(ConnectionFactory connections) {
             var factory = new SimpleRabbitListenerContainerFactory();
             factory.setConnectionFactory(connections);
+            factory.setAcknowledgeMode(AcknowledgeMode.MANUAL);
             factory.setConsumerBatchEnabled(true);
             factory.setBatchSize(100);
             factory.setBatchReceiveTimeout(1000L);
@@ -214,7 +233,8 @@ final class InboxRecipes {
 
     @Component
     record RabbitManualListener(RabbitPayments rabbit) {
-        @RabbitListener(queues = "${payments.queue}", ackMode = "MANUAL")
+        // Never add @Transactional here: the acknowledgment must follow the commit.
+        @RabbitListener(queues = "${payments.queue}", containerFactory = "messageContainers")
         void listen(Message message, Channel channel) throws IOException, InterruptedException {
             rabbit.applyOrReject(message, channel);
         }
@@ -222,7 +242,8 @@ final class InboxRecipes {
 
     @Component
     record RabbitBatchListener(Payments payments, RabbitPayments rabbit) {
-        @RabbitListener(queues = "${payments.queue}", ackMode = "MANUAL", containerFactory = "batchContainers")
+        // Never add @Transactional here: the acknowledgment must follow the commit.
+        @RabbitListener(queues = "${payments.queue}", containerFactory = "batchContainers")
         void listen(List<Message> messages, Channel channel) throws IOException, InterruptedException {
             try {
                 payments.applyAll(messages.stream().map(Message::getBody).toList());

@@ -104,7 +104,7 @@ class InboxRecipesTest extends Servers {
         send(broker, "c 1");
         start.run();
         awaitLedger("a 1", "b 1", "c 1");
-        eventually(() -> assertThat(broker.read(name + broker.suffix())).hasSize(3));
+        eventually(() -> assertThat(countDeadLetters(broker)).isEqualTo(3));
 
         AtomicBoolean first = new AtomicBoolean(true);
         script.action = body -> {
@@ -121,6 +121,12 @@ class InboxRecipesTest extends Servers {
         awaitLedger("a 1", "b 1", "c 1", "d 1", "e 1");
         assertThat(broker.read(name + broker.suffix())).map(Broker.Stored::body)
                 .containsExactlyInAnyOrder("poison 1".getBytes(UTF_8), "a 2".getBytes(UTF_8), UNPARSABLE);
+    }
+
+    /** RabbitBroker cannot read a queue while messages arrive. */
+    private long countDeadLetters(Broker broker) throws Exception {
+        String target = name + broker.suffix();
+        return broker instanceof RabbitBroker rabbit ? rabbit.channel.messageCount(target) : broker.read(target).size();
     }
 
     private long committed(KafkaBroker broker) throws Exception {

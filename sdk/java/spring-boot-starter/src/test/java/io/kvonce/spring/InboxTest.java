@@ -7,6 +7,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.assertj.core.api.Assertions.catchThrowable;
 
+import com.zaxxer.hikari.HikariDataSource;
 import io.kvonce.Action;
 import io.kvonce.GiveUp;
 import io.kvonce.KvonceException;
@@ -42,8 +43,6 @@ import org.springframework.transaction.support.TransactionTemplate;
 
 /** Each test covers several cases, because starting an application takes most of its time. */
 class InboxTest extends Servers {
-    private static final String ONE_CONNECTION = "spring.datasource.hikari.maximum-pool-size=1";
-
     private Inbox inbox;
     private TransactionTemplate transaction;
 
@@ -138,7 +137,7 @@ class InboxTest extends Servers {
 
     @Test
     void skipsDuplicatesConflictsAndStaleMessagesWithOneConnection() {
-        open(List.of(), ONE_CONNECTION, IMPATIENT_POOL);
+        open(List.of(), "spring.datasource.hikari.maximum-pool-size=1");
         assertThat(List.of(commit("a 1"), commit("a 1"))).containsExactly(APPLIED, DUPLICATE);
         transaction.executeWithoutResult(status -> {
             assertThat(List.of(once("b"), once("b"))).containsExactly(APPLIED, DUPLICATE);
@@ -251,7 +250,7 @@ class InboxTest extends Servers {
 
     @Test
     void tellsOutagesFromFailuresOfTheMessage() {
-        open(List.of(), IMPATIENT_POOL, "kvonce.sql.claim-timeout=1s");
+        open(List.of(), "kvonce.sql.claim-timeout=1s");
         assertThatThrownBy(() -> commit("forbidden")).matches(e -> !Inbox.isOutage(e));
         transaction.executeWithoutResult(status -> {
             once("locked");
@@ -259,6 +258,7 @@ class InboxTest extends Servers {
                     .hasMessageContaining("IN_PROGRESS").matches(Inbox::isOutage);
         });
         assertLostConnectionIsAnOutage();
+        app.getBean(HikariDataSource.class).getHikariConfigMXBean().setConnectionTimeout(250);
         assertThatThrownBy(() -> commit("a")).matches(Inbox::isOutage);
         assertThatThrownBy(() -> commit("a")).matches(Inbox::isOutage);
         assertThat(Inbox.isOutage(new IllegalStateException(new RetryLater("maintenance")))).isTrue();

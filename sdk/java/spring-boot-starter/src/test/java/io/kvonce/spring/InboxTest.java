@@ -250,7 +250,9 @@ class InboxTest extends Servers {
 
     @Test
     void tellsOutagesFromFailuresOfTheMessage() {
-        open(List.of(), "kvonce.sql.claim-timeout=1s");
+        open(List.of(), IMPATIENT_POOL, "kvonce.sql.claim-timeout=1s");
+        eventually(() -> assertThat(app.getBean(HikariDataSource.class).getHikariPoolMXBean().getIdleConnections())
+                .isEqualTo(2));
         assertThatThrownBy(() -> commit("forbidden")).matches(e -> !Inbox.isOutage(e));
         transaction.executeWithoutResult(status -> {
             once("locked");
@@ -258,7 +260,6 @@ class InboxTest extends Servers {
                     .hasMessageContaining("IN_PROGRESS").matches(Inbox::isOutage);
         });
         assertLostConnectionIsAnOutage();
-        app.getBean(HikariDataSource.class).getHikariConfigMXBean().setConnectionTimeout(250);
         assertThatThrownBy(() -> commit("a")).matches(Inbox::isOutage);
         assertThatThrownBy(() -> commit("a")).matches(Inbox::isOutage);
         assertThat(Inbox.isOutage(new IllegalStateException(new RetryLater("maintenance")))).isTrue();

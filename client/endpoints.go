@@ -107,7 +107,7 @@ func (e *endpoints) unproven(addr string) bool {
 	return learned && !r.proven
 }
 
-// neverWorked reports whether addr is a learned address that has been tried, but only in vain.
+// neverWorked reports whether addr is a learned address that has failed every attempt so far.
 func (e *endpoints) neverWorked(addr string) bool {
 	_, failed := e.failures[addr]
 	return failed && e.unproven(addr)

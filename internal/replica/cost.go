@@ -41,7 +41,7 @@ func costOfOp(o *fsm.Op, s *fsm.State) time.Duration {
 // requests returns how much the proposal counts toward Tuning.BatchRequests.
 func (x *Proposal) requests() int { return max(1, x.Messages) }
 
-// estimate returns the time to apply the proposal, whoever sent it.
+// estimate returns the time to apply the proposal, regardless of its caller.
 func (x *Proposal) estimate() time.Duration {
 	return time.Duration(x.requests())*requestCost + time.Duration(x.Size)*byteCost + x.Cost
 }

@@ -13,13 +13,13 @@ const (
 	// proposals always fit.
 	maxQueue      = 32768
 	maxQueueBytes = 128 << 20
-	// entryBudget limits the expected time to apply an entry. A proposal that exceeds it by itself
+	// entryBudget limits the expected time to apply an entry. A single proposal that exceeds it
 	// shares its entry only with urgent ones, and only one such entry is in flight.
 	entryBudget = 50 * time.Millisecond
 	// turnLength is the estimated work after which a caller's turn ends. A turn has more than one
 	// cheap request, because a client's consecutive requests are cheaper to apply.
 	turnLength = 250 * time.Microsecond
-	// maxSkipped limits how many callers are examined in vain to fill one entry.
+	// maxSkipped limits how many callers are examined and skipped while filling one entry.
 	maxSkipped = 64
 	// An idle caller's lane is kept for at least sweepInterval, so that its slowness is remembered
 	// between its requests, unless there are more than maxLanes.

@@ -32,7 +32,7 @@ func PublishError(cause error, format string, args ...any) error {
 	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), cause)
 }
 
-// ExplainTimeout adds advice to err if it is a timeout, which by itself names no cause.
+// ExplainTimeout adds advice to err if it is a timeout, whose own text names no cause.
 func ExplainTimeout(err error, advice string) error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("%s: %w", advice, err)

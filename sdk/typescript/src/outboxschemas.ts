@@ -20,7 +20,7 @@ export class OtherSchemas {
   #pending: string[] = [];
   #nextPassAt = -Infinity;
 
-  /** Continues the search. After an error, the caller must close the client, and can go on. */
+  /** Continues the search. After an error, the caller must close the client, but can keep relaying. */
   async warnOfUnrelayed(client: SqlClient, outbox: Outbox): Promise<void> {
     if (this.#pending.length === 0 && performance.now() >= this.#nextPassAt) {
       this.#pending = await otherSchemas(client, outbox.sql);

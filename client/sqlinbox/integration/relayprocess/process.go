@@ -145,7 +145,7 @@ func (p *Process) Log() string { return p.log.String() }
 // Kill ends the process, and waits for its publishers.
 func (p *Process) Kill() {
 	p.stopped.Do(func() {
-		assert.False(p.t, p.HasExited(), "the relay exited by itself")
+		assert.False(p.t, p.HasExited(), "the relay exited unexpectedly")
 		_ = p.cmd.Process.Kill()
 		<-p.exited
 		_ = p.cmd.Wait() // An error is expected, because of the signal.

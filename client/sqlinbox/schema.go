@@ -50,6 +50,7 @@ func CreateSchema(ctx context.Context, db *sql.DB, dialect Dialect, options ...O
 	if x.db.HasTables(ctx, x.schema()) { // CREATE INDEX would wait for every running handler, and block new ones.
 		return nil
 	}
+	x.db.WarnIfElsewhere(ctx, x.schema(), x.logger)
 	return x.db.CreateTables(ctx, c.readFile(string(dialect)))
 }
 

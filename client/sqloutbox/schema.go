@@ -49,6 +49,7 @@ func CreateSchema(ctx context.Context, db *sql.DB, dialect Dialect, options ...O
 	if o.db.HasTables(ctx, o.schema()) {
 		return nil // CREATE INDEX would wait for every transaction that adds an event, and block new ones.
 	}
+	o.db.WarnIfElsewhere(ctx, o.schema(), o.logger)
 	return o.db.CreateTables(ctx, o.readFile(string(dialect)))
 }
 

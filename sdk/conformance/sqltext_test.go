@@ -27,12 +27,13 @@ var (
 	inboxSQL = sharedSQL{"client/sqlinbox/sql/", []string{"statements.sql", "worker.sql"}, []string{
 		"schema", "claim", "claim_read", "confirm", "reclaim", "reclaim_entity", "advance", "advance_read", "finish",
 		"cleanup", "check_dialect", "check_version", "check_insert", "check_update", "check_delete", "check_unique",
-		"check_engine", "check_exists", "check_durability", "other_schemas", "has_keys"}}
+		"check_engine", "check_exists", "check_durability", "check_found", "found_elsewhere", "other_schemas",
+		"has_keys"}}
 	outboxSQL = sharedSQL{"client/sqloutbox/sql/", []string{"statements.sql", "relay.sql"}, []string{
 		"schema", "add", "register", "unregister", "lease", "release", "configure", "delete", "fail",
 		"park", "owner", "has_index", "create_index", "due", "unordered", "keys", "skip", "oldest", "top", "load",
 		"status", "check_dialect", "check_version", "check_insert", "check_update", "check_delete", "check_engine",
-		"check_exists", "check_durability", "other_schemas", "has_unrelayed", "limit_time"}}
+		"check_exists", "check_durability", "check_found", "found_elsewhere", "other_schemas", "has_unrelayed", "limit_time"}}
 )
 
 // The SDKs have the statements as source code, because bundlers leave out data files. With the

@@ -35,7 +35,7 @@ func (d DB) HasTables(ctx context.Context, t Tables) bool {
 // settings cause only a warning, because they are a reasonable choice for tests.
 func (d DB) CheckTables(ctx context.Context, t Tables, logger *slog.Logger) error {
 	if err := d.checkVersion(ctx, t.Statements, t.qualifiedPrefix(), t.Version); err != nil {
-		return err
+		return d.explainIfElsewhere(ctx, t, err)
 	}
 	for _, suffix := range t.Suffixes {
 		if err := d.checkTable(ctx, t, suffix); err != nil {
@@ -47,6 +47,39 @@ func (d DB) CheckTables(ctx context.Context, t Tables, logger *slog.Logger) erro
 		logger.Warn("a crash can lose committed messages, because the database does not sync each commit; set " + remedy)
 	}
 	return nil
+}
+
+// explainIfElsewhere replaces err if the tables are in another schema. Creating them again, as err
+// advises, would make a consumer forget its keys.
+func (d DB) explainIfElsewhere(ctx context.Context, t Tables, err error) error {
+	var found int
+	if d.Dialect == SQLite || d.IsTransient(err) || d.check(ctx, "", t.Statements["check_found"], &found) != nil || found > 0 {
+		return err
+	}
+	schemas := d.foundElsewhere(ctx, t)
+	if schemas == "" {
+		return err
+	}
+	return &consume.Error{Op: d.Op, Code: consume.CodeInvalidOption, Outcome: consume.NotApplied,
+		Message: "table " + t.qualifiedPrefix() + "_schema is missing, but the tables exist in schema " + schemas +
+			"; name their schema with WithSchema, or call CreateSchema only if you need separate, empty tables"}
+}
+
+// WarnIfElsewhere logs a warning if creating the tables would duplicate those of another schema.
+// That is not an error, because each tenant can have its own tables.
+func (d DB) WarnIfElsewhere(ctx context.Context, t Tables, logger *slog.Logger) {
+	if schemas := d.foundElsewhere(ctx, t); schemas != "" {
+		logger.Warn("creating empty " + t.qualifiedPrefix() + " tables, although they exist in schema " + schemas +
+			"; unless you need separate tables, as for a tenant, name that schema with WithSchema")
+	}
+}
+
+// foundElsewhere returns "" after an error, because it only improves a message.
+func (d DB) foundElsewhere(ctx context.Context, t Tables) (schemas string) {
+	if d.Dialect != SQLite {
+		_ = d.check(ctx, "", t.Statements["found_elsewhere"], &schemas)
+	}
+	return schemas
 }
 
 func (d DB) checkTable(ctx context.Context, t Tables, suffix string) error {

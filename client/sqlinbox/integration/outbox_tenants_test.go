@@ -31,6 +31,7 @@ func TestRelayWarnsOfUnrelayedEventsInOtherSchemas(t *testing.T) {
 		_, err := locked.begin().Exec("LOCK TABLE " + b.Name + "_events" + choose(b.Dialect == sqlinbox.MySQL, " WRITE", ""))
 		require.NoError(t, err)
 
+		b.openOutbox(prefix) // Creating the tables logs the names of other schemas too.
 		var log lockedbuffer.Buffer
 		var d destination
 		outbox := b.openOutbox(prefix, sqloutbox.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))

@@ -3,6 +3,7 @@ package integration
 import (
 	"database/sql"
 	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/client/sqloutbox"
+	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
 )
 
 // tenant returns a bank whose connections use a new, empty schema on the same server. The schemas'
@@ -55,6 +57,31 @@ func TestOutboxWithSchemaServesAllTenants(t *testing.T) {
 		_, err = sqloutbox.Open(t.Context(), b.db, b.Dialect, "events", prefix)
 		require.ErrorContains(t, err, "WithSchema")
 		require.Equal(t, []string{"a/1", "a/2"}, b.drain(b.openOutboxOn(b.withoutSchema(), "events", prefix, schema)))
+	})
+}
+
+func TestMissingTablesAreFoundInAnotherSchema(t *testing.T) {
+	onEach(t, serverDialects, func(t *testing.T, b *bank) {
+		var log lockedbuffer.Buffer
+		logger, app := slog.New(slog.NewTextHandler(&log, nil)), b.tenant()
+		inbox := []sqlinbox.Option{sqlinbox.WithTablePrefix(b.Name + "_in"), sqlinbox.WithLogger(logger)}
+		outbox := []sqloutbox.Option{sqloutbox.WithTablePrefix(b.Name + "_out"), sqloutbox.WithLogger(logger)}
+		create := func(db *sql.DB) {
+			require.NoError(t, sqlinbox.CreateSchema(t.Context(), db, b.Dialect, inbox...))
+			require.NoError(t, sqloutbox.CreateSchema(t.Context(), db, b.Dialect, outbox...))
+		}
+		requireOpenFails := func(text string) {
+			b.requireOpenFails(b.Dialect, text, inbox...)
+			_, err := sqloutbox.Open(t.Context(), b.db, b.Dialect, "events", outbox...)
+			require.ErrorContains(t, err, text)
+		}
+		requireOpenFails("create the tables")
+		create(app.db)
+		require.Empty(t, log.String())
+		requireOpenFails("exist in schema " + app.Name + "; name their schema with WithSchema")
+		create(b.db)
+		create(b.db)
+		require.Equal(t, 2, strings.Count(log.String(), "exist in schema "+app.Name), log.String())
 	})
 }
 

@@ -76,6 +76,27 @@ SELECT CASE WHEN file = '' THEN ''
   WHEN synchronous < 2 THEN 'PRAGMA synchronous = FULL' ELSE '' END
 FROM pragma_synchronous, pragma_journal_mode, pragma_database_list WHERE name = 'main'
 
+-- This returns 0 if the connection does not find the tables. Unlike a query of a missing table, it
+-- does not abort a PostgreSQL transaction.
+-- name: check_found postgres
+SELECT COUNT(to_regclass('kvonce_outbox_schema'))
+-- name: check_found mysql
+SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = 'kvonce_outbox_schema'
+
+-- This lists up to 3 schemas that have the tables, or returns '' if the current schema has them too.
+-- It can be slow with thousands of schemas, so run it only when a table is missing.
+-- name: found_elsewhere postgres
+SELECT COALESCE(string_agg(quote_ident(nspname), ', '), '') FROM (
+  SELECT nspname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+  WHERE relname = 'kvonce_outbox_schema' AND relkind = 'r' AND has_schema_privilege(n.oid, 'USAGE')
+    AND NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = current_schema() AND tablename = 'kvonce_outbox_schema')
+  ORDER BY nspname LIMIT 3) AS found
+-- name: found_elsewhere mysql
+SELECT COALESCE(GROUP_CONCAT(name ORDER BY name SEPARATOR ', '), '') FROM (
+  SELECT table_schema AS name FROM information_schema.tables WHERE table_name = 'kvonce_outbox_schema' AND NOT EXISTS (
+    SELECT 1 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = 'kvonce_outbox_schema')
+  ORDER BY table_schema LIMIT 3) AS found
+
 -- This returns the quoted names of the other schemas that have the table.
 -- name: other_schemas postgres
 SELECT quote_ident(nspname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace

@@ -90,11 +90,27 @@ def test_relay_warns_of_unrelayed_events_in_other_schemas(server, caplog):
             outbox.add(connection, key=schema, topic="t")
         server.execute(schema, "UPDATE {}_events SET created_at = created_at - 60000")
     server.execute(broken, "DROP TABLE {}_relays")
+    caplog.clear()  # Creating the tables logs the names of other schemas too.
     with server.transaction(locked) as connection:
         connection.cursor().execute(f"LOCK TABLE {server.prefix}_events {'WRITE' if server.dialect == 'mysql' else ''}")
         server.relay_until(outbox, own, sent.append, lambda: sent and forgotten in caplog.text)
     assert "run a relay for each schema" in caplog.text
     assert [schema for schema in schemas if schema in caplog.text] == [forgotten]
+
+
+@pytest.mark.parametrize("kind", [Server.inbox, Server.outbox])
+def test_missing_tables_are_found_in_another_schema(server, kind, caplog):
+    tables, own = kind(server), server.create("own")
+    with server.transaction(own) as connection, pytest.raises(kvonce.InvalidArgumentError, match="create the tables"):
+        tables.check(connection)
+    found = f"exist in schema {server.create('app', tables)};"
+    assert "exist in schema" not in caplog.text
+    with server.transaction(own) as connection:
+        with pytest.raises(kvonce.InvalidArgumentError, match=f"{found} name their schema with the option schema"):
+            tables.check(connection)
+        tables.create_schema(connection)
+        tables.create_schema(connection)
+    assert caplog.text.count(found) == 1
 
 
 def test_inbox_with_schema_does_not_forget_keys(server):

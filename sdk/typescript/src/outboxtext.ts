@@ -104,6 +104,12 @@ FROM (
   check_exists: `SELECT COUNT(*) FROM pg_tables WHERE schemaname = current_schema() AND tablename = '{table}'`,
   check_durability: `SELECT concat_ws(' and ', CASE current_setting('fsync', true) WHEN 'off' THEN 'fsync = on' END,
   CASE current_setting('synchronous_commit', true) WHEN 'off' THEN 'synchronous_commit = on' END) AS remedy`,
+  check_found: `SELECT COUNT(to_regclass('kvonce_outbox_schema'))`,
+  found_elsewhere: `SELECT COALESCE(string_agg(quote_ident(nspname), ', '), '') FROM (
+  SELECT nspname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+  WHERE relname = 'kvonce_outbox_schema' AND relkind = 'r' AND has_schema_privilege(n.oid, 'USAGE')
+    AND NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = current_schema() AND tablename = 'kvonce_outbox_schema')
+  ORDER BY nspname LIMIT 3) AS found`,
   other_schemas: `SELECT quote_ident(nspname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 WHERE relname = 'kvonce_outbox_events' AND c.oid <> to_regclass('kvonce_outbox_events') AND relkind IN ('r', 'p')
   AND relpersistence <> 't' AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')

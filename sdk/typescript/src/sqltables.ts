@@ -3,8 +3,8 @@
 import { errorFor, invalid, InvalidArgumentError, messageOf } from "./errors.js";
 import { queryNumber, type SqlClient, sqlState } from "./sqlclient.js";
 
-type Check = "exists" | "dialect" | "version" | "insert" | "update" | "delete" | "engine";
-type Statements = (name: "schema" | `check_${Check}`) => string;
+type Check = "exists" | "found" | "dialect" | "version" | "insert" | "update" | "delete" | "engine";
+type Statements = (name: "schema" | "found_elsewhere" | `check_${Check}`) => string;
 
 const SCHEMA_VERSION = 1;
 const SLOW_MS = 30_000;
@@ -20,6 +20,11 @@ export function checkPrefix(dialect: unknown, tablePrefix: unknown): string {
 export async function createTables(db: SqlClient, sql: Statements): Promise<void> {
   // Even CREATE INDEX IF NOT EXISTS waits for running handlers, and blocks new ones meanwhile.
   if (await hasTables(db, sql)) return;
+  const schemas = await foundElsewhere(db, sql);
+  if (schemas) {
+    const remedy = "unless you need separate tables, as for a tenant, name that schema with the option schema";
+    process.emitWarning(`creating empty tables, although they exist in schema ${schemas}; ${remedy}`, "KvonceWarning");
+  }
   // One query is one transaction. Without the lock, concurrent CREATE TABLE statements can fail.
   await db.query("SELECT pg_advisory_xact_lock(7742362191276172133);\n" + sql("schema"));
 }
@@ -32,8 +37,25 @@ async function hasTables(db: SqlClient, sql: Statements): Promise<boolean> {
   return (await queryNumber(db, sql("check_version"))) > 0;
 }
 
+async function foundElsewhere(db: SqlClient, sql: Statements): Promise<string | undefined> {
+  return (await db.query(sql("found_elsewhere"))).rows.flatMap((row) => Object.values(row) as string[])[0];
+}
+
+/** Runs first, because reading a missing table would abort the caller's transaction. */
+async function checkNotElsewhere(db: SqlClient, sql: Statements, prefix: string): Promise<void> {
+  const denied = `cannot read table ${prefix}_schema; grant access to its schema`;
+  if (await explained(denied, queryNumber(db, sql("check_found")))) return;
+  const schemas = await foundElsewhere(db, sql);
+  if (!schemas) return;
+  throw misconfigured(
+    `table ${prefix}_schema is missing, but the tables exist in schema ${schemas}; name their schema with ` +
+      "the option schema, or call createSchema only if you need separate, empty tables",
+  );
+}
+
 export async function checkVersion(db: SqlClient, sql: Statements, prefix: string): Promise<void> {
   await explained("the database does not accept the postgres dialect", db.query(sql("check_dialect")));
+  await checkNotElsewhere(db, sql, prefix);
   const unreadable = `cannot read table ${prefix}_schema; create the tables, and grant SELECT, or set the option schema`;
   const version = await explained(unreadable, queryNumber(db, sql("check_version")));
   if (version === 0) {

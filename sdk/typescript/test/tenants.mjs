@@ -71,6 +71,7 @@ test("a relay warns of unrelayed events in other schemas", async () => {
     await pool.query("UPDATE search_events SET created_at = created_at - 60000");
   }
   await schemas.s_broken.query("DROP TABLE search_relays");
+  warnings = ""; // Creating the tables warns with the names of other schemas too.
   await transaction(schemas.s_locked, async (client) => {
     await client.query("LOCK TABLE search_events");
     const drained = async () => (await outbox.status(schemas.s_own)).events === 0;
@@ -78,6 +79,24 @@ test("a relay warns of unrelayed events in other schemas", async () => {
   });
   assert.match(warnings, /run a relay for each schema/);
   assert.doesNotMatch(warnings, /s_broken|s_locked|s_own/);
+});
+
+test("missing tables are found in another schema", async () => {
+  for (const [tablePrefix, Tables] of Object.entries({ m_in: SqlInbox, m_out: SqlOutbox })) {
+    const tables = new Tables("postgres", "debits", { tablePrefix });
+    const [own, found] = [await createSchema(`${tablePrefix}_own`), `exist in schema ${tablePrefix}_app;`];
+    await assert.rejects(tables.check(own), invalid("create the tables"));
+    await createSchema(`${tablePrefix}_app`, tables);
+    await transaction(own, (client) => assert.rejects(tables.check(client), invalid(`${found}.* option schema`)));
+    assert.ok(!warnings.includes(found));
+    // New tables would also hide those that are later on the search path.
+    await transaction(own, async (client) => {
+      await client.query(`SET LOCAL search_path = ${tablePrefix}_own, ${tablePrefix}_app`);
+      await tables.check(client);
+      await tables.createSchema(client);
+    });
+    assert.ok(warnings.includes(found));
+  }
 });
 
 test("an inbox with a schema does not forget keys", async () => {

@@ -20,6 +20,10 @@ _log = logging.getLogger("kvonce")
 
 _NOT_DURABLE = "a crash can lose committed messages, because the database does not sync each commit; set %s"
 _COMMITS = "%s commits the open transaction, including your own changes; commit first, or pass another connection"
+_ELSEWHERE = (
+    "creating empty %s tables, although they exist in schema %s; "
+    "unless you need separate tables, as for a tenant, name that schema with the option schema"
+)
 _SCHEMA_VERSION = 1
 _DENIED = re.compile(r"\[(42501|1044|1142|1143|1370)\]|readonly database|not authorized")
 _MISCONFIGURED = re.compile(r"\[(42...|3F000|1046|1054|1064|1146|1305)\]|no such |syntax error|unrecognized token")
@@ -83,6 +87,8 @@ class SqlTables(ABC):
         async with session.transaction():
             # Even CREATE INDEX IF NOT EXISTS waits for running handlers, and blocks new ones meanwhile.
             if not await self._has_schema(session):
+                if schemas := await self._found_elsewhere(session):  # Each tenant can have its own tables.
+                    _log.warning(_ELSEWHERE, self._prefix, schemas)
                 for statement in statements:
                     await session.execute(statement)
 
@@ -96,6 +102,12 @@ class SqlTables(ABC):
             if _MISCONFIGURED.search(describe(error)) and self._dialect != "postgres":
                 return False
             raise
+
+    async def _found_elsewhere(self, session: Session) -> str:
+        if self._dialect == "sqlite":
+            return ""
+        [schemas] = await session.query(self._sql["found_elsewhere"])
+        return to_bytes("a column", schemas).decode()
 
     def _warn_of_commit(self, session: Session, call: str) -> None:
         if call not in self._warned_calls and session.would_commit_callers_work():
@@ -111,6 +123,7 @@ class SqlTables(ABC):
         with explained(f"the database does not accept the {self._dialect} dialect"):
             await session.query(self._sql["check_dialect"])
         table = f"{self._quoted_schema}.{self._prefix}_schema".lstrip(".")
+        await self._check_not_elsewhere(session, table)
         with explained(f"cannot read table {table}; create the tables, and grant SELECT, or set the option schema"):
             [version] = await session.query(self._sql["check_version"])
         if version == 0:
@@ -123,6 +136,18 @@ class SqlTables(ABC):
         await self._check_tables(session)
         await self._check_durability(session)
         self._checked = True
+
+    async def _check_not_elsewhere(self, session: Session, table: str) -> None:
+        """Run this first, because on PostgreSQL a query of a missing table aborts the transaction."""
+        with explained(f"cannot read table {table}; grant access to its schema"):
+            if self._dialect == "sqlite" or await session.number(self._sql["check_found"]):
+                return
+            schemas = await self._found_elsewhere(session)
+        if schemas:
+            raise misconfigured(
+                f"table {table} is missing, but the tables exist in schema {schemas}; name their schema with "
+                "the option schema, or call create_schema only if you need separate, empty tables"
+            )
 
     async def _check_durability(self, session: Session) -> None:
         if self._durability_checked:

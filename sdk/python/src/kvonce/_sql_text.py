@@ -70,6 +70,12 @@ WHERE i.indrelid = to_regclass('{table}') AND i.indisprimary AND i.indimmediate 
         "check_exists": """SELECT COUNT(*) FROM pg_tables WHERE schemaname = current_schema() AND tablename = '{table}'""",
         "check_durability": """SELECT concat_ws(' and ', CASE current_setting('fsync', true) WHEN 'off' THEN 'fsync = on' END,
   CASE current_setting('synchronous_commit', true) WHEN 'off' THEN 'synchronous_commit = on' END) AS remedy""",
+        "check_found": """SELECT COUNT(to_regclass('kvonce_inbox_schema'))""",
+        "found_elsewhere": """SELECT COALESCE(string_agg(quote_ident(nspname), ', '), '') FROM (
+  SELECT nspname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+  WHERE relname = 'kvonce_inbox_schema' AND relkind = 'r' AND has_schema_privilege(n.oid, 'USAGE')
+    AND NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = current_schema() AND tablename = 'kvonce_inbox_schema')
+  ORDER BY nspname LIMIT 3) AS found""",
         "other_schemas": """SELECT quote_ident(nspname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 WHERE relname = 'kvonce_inbox_messages' AND c.oid <> to_regclass('kvonce_inbox_messages') AND relkind IN ('r', 'p')
   AND relpersistence <> 't' AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
@@ -149,6 +155,11 @@ WHERE table_schema = DATABASE() AND table_name = '{table}' AND engine = 'InnoDB'
         "check_exists": """SELECT COUNT(*) + 1 FROM {table} WHERE 1 = 0""",
         "check_durability": """SELECT CONCAT_WS(' and ', IF(@@innodb_flush_log_at_trx_commit IN (0, 2), 'innodb_flush_log_at_trx_commit = 1', NULL),
   IF(@@log_bin AND @@sync_binlog <> 1, 'sync_binlog = 1', NULL))""",
+        "check_found": """SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = 'kvonce_inbox_schema'""",
+        "found_elsewhere": """SELECT COALESCE(GROUP_CONCAT(name ORDER BY name SEPARATOR ', '), '') FROM (
+  SELECT table_schema AS name FROM information_schema.tables WHERE table_name = 'kvonce_inbox_schema' AND NOT EXISTS (
+    SELECT 1 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = 'kvonce_inbox_schema')
+  ORDER BY table_schema LIMIT 3) AS found""",
         "other_schemas": """SELECT CONCAT('`', REPLACE(table_schema, '`', '``'), '`') FROM information_schema.tables
 WHERE table_name = 'kvonce_inbox_messages' AND (table_schema = DATABASE()) IS NOT TRUE ORDER BY table_schema""",
         "has_keys": """SELECT COUNT(*) FROM (

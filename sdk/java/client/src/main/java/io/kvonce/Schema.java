@@ -28,6 +28,7 @@ final class Schema {
         if (Jdbc.transact(source, sql.dialect, this::exists)) {
             return;
         }
+        warnIfElsewhere(source);
         // Each has its own transaction, because SQLite does not wait for the write lock after a read.
         for (String statement : sql.schema.strip().split(";\n")) {
             Jdbc.transact(source, sql.dialect, jdbc -> {
@@ -38,6 +39,20 @@ final class Schema {
                 return true;
             });
         }
+    }
+
+    /** This is not an error, because each tenant can have its own tables. */
+    private void warnIfElsewhere(DataSource source) {
+        String schemas = sql.has("found_elsewhere") ? Jdbc.transact(source, sql.dialect, this::foundElsewhere) : "";
+        if (!schemas.isEmpty()) {
+            System.getLogger("io.kvonce").log(Level.WARNING, "creating empty " + sql.tableName("*")
+                    + " tables, although they exist in schema " + schemas
+                    + "; unless you need separate tables, as for a tenant, name that schema with the schema option");
+        }
+    }
+
+    private String foundElsewhere(Jdbc jdbc) throws SQLException {
+        return jdbc.row(sql.get("found_elsewhere"), row -> row.getString(1));
     }
 
     private boolean exists(Jdbc jdbc) throws SQLException {
@@ -68,6 +83,7 @@ final class Schema {
     void checkOnce(Jdbc jdbc) throws SQLException {
         if (!checked) {
             sql.dialect.check(jdbc.connection());
+            checkNotElsewhere(jdbc);
             for (String table : tables) {
                 checkTable(jdbc, table);
             }
@@ -77,6 +93,21 @@ final class Schema {
             }
             checkDurability(jdbc);
             checked = true;
+        }
+    }
+
+    /** Runs first, because on PostgreSQL a query of a missing table aborts the transaction. */
+    private void checkNotElsewhere(Jdbc jdbc) {
+        String schemas;
+        try {
+            schemas = sql.has("check_found") && jdbc.number(sql.get("check_found")) == 0 ? foundElsewhere(jdbc) : "";
+        } catch (SQLException e) {
+            throw sql.dialect.translate(e, "grant access to the schema of table " + sql.tableName("schema"));
+        }
+        if (!schemas.isEmpty()) {
+            throw KvonceException.misconfigured("table " + sql.tableName("schema")
+                    + " is missing, but the tables exist in schema " + schemas + "; name their schema with withSchema, "
+                    + "or call createSchema only if you need separate, empty tables");
         }
     }
 

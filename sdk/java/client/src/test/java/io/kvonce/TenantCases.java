@@ -3,6 +3,7 @@ package io.kvonce;
 import static io.kvonce.Checks.eventually;
 import static io.kvonce.Checks.failsWith;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assertions.fail;
 
@@ -67,6 +68,34 @@ class TenantCases extends Database {
             log.setFilter(null);
         }
         assertTrue(warnings.get(0).matches(".*: `?" + prefix + "_forgotten`?"), warnings.get(0));
+    }
+
+    @Test
+    void missingTablesAreFoundInAnotherSchema() throws SQLException {
+        String app = createSchema("app");
+        SqlInbox inbox = SqlInbox.of(dialect, "debits").withTablePrefix(prefix + "_in");
+        String text = failsWith("INVALID_OPTION", () -> inbox.check(source)).getMessage();
+        assertTrue(text.contains("create table") && !text.contains("exist in schema"), text);
+        List<String> warnings = new CopyOnWriteArrayList<>();
+        Logger log = Logger.getLogger("io.kvonce");
+        log.setFilter(line -> line.getMessage().contains("exist in schema " + app) && warnings.add(line.getMessage()));
+        try {
+            inbox.withSchema(app).createSchema(source);
+            outbox().withSchema(app).createSchema(source);
+            for (KvonceException error : List.of(failsWith("INVALID_OPTION", () -> outbox().check(source)),
+                    failsWith("INVALID_OPTION", () -> inbox.once(tx, Message.of("a"), connection -> fail())))) {
+                text = error.getMessage();
+                assertTrue(text.contains("exist in schema " + app + "; name their schema with withSchema"), text);
+                assertFalse(text.contains("create table"), text);
+            }
+            tx.rollback();
+            assertEquals(List.of(), warnings);
+            inbox.createSchema(source);
+            outbox().createSchema(source);
+            assertEquals(2, warnings.size());
+        } finally {
+            log.setFilter(null);
+        }
     }
 
     @Test

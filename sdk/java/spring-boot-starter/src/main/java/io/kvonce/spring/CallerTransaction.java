@@ -1,9 +1,11 @@
 package io.kvonce.spring;
 
 import io.kvonce.Action;
+import io.kvonce.Dialect;
 import io.kvonce.KvonceException;
 import io.kvonce.Outcome;
 import java.sql.Connection;
+import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
@@ -29,6 +31,8 @@ final class CallerTransaction implements TransactionSynchronization {
 
     final Database database;
     private final PlatformTransactionManager manager;
+    private boolean failed;
+    private boolean committing;
     private boolean finished;
 
     private CallerTransaction(PlatformTransactionManager manager, Database database) {
@@ -84,6 +88,14 @@ final class CallerTransaction implements TransactionSynchronization {
         TransactionStatus status = manager.getTransaction(JOIN);
         status.setRollbackOnly();
         manager.rollback(status);
+        failed = true;
+        if (committing) { // JPA flushes inside its commit, which no longer looks at the mark.
+            try {
+                connection().abort(Runnable::run);
+            } catch (SQLException e) {
+                throw Dialect.POSTGRES.translate(e);
+            }
+        }
     }
 
     @Override
@@ -121,6 +133,18 @@ final class CallerTransaction implements TransactionSynchronization {
             if (failure == null && transaction.isNewTransaction()
                     && TransactionSynchronizationManager.isSynchronizationActive()) {
                 TransactionSynchronizationManager.registerSynchronization(new CallerTransaction(manager, database));
+            }
+        }
+
+        /** If a BEFORE_COMMIT listener has set the mark, Spring commits and then reports a rollback. */
+        @Override
+        public void beforeCommit(TransactionExecution execution) {
+            CallerTransaction transaction = execution.isNewTransaction() ? current() : null;
+            if (transaction != null && transaction.manager == manager) {
+                if (transaction.failed && execution.isRollbackOnly()) {
+                    throw misuse("the transaction is rollback-only, because a call to Outbox or Inbox has failed");
+                }
+                transaction.committing = true;
             }
         }
     }

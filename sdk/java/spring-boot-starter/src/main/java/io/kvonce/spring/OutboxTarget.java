@@ -114,12 +114,12 @@ final class OutboxTarget {
 
     private static boolean isReplica(Dialect dialect, Connection connection) throws SQLException {
         String query = switch (dialect) {
-            case POSTGRES -> "SELECT current_setting('transaction_read_only') = 'on'";
-            case MYSQL -> "SELECT @@read_only IN ('1', 'ON')";
+            case POSTGRES -> "SHOW transaction_read_only";
+            case MYSQL -> "SELECT @@read_only";
             case SQLITE -> "PRAGMA query_only";
         };
         try (Statement statement = connection.createStatement(); ResultSet row = statement.executeQuery(query)) {
-            return connection.isReadOnly() || row.next() && row.getBoolean(1);
+            return connection.isReadOnly() || row.next() && !row.getString(1).matches("(?i)0|off");
         }
     }
 

@@ -7,6 +7,8 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import com.rabbitmq.client.GetResponse;
 import io.kvonce.Event;
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -93,6 +95,18 @@ class OutboxRelayTest extends OutboxServers {
         awaitError("RecordTooLargeException");
         eventually(() -> assertThat(waiting()).containsExactly("large", "behind"));
         assertThat(records(1)).allMatch(record -> record.key().equals("b"));
+    }
+
+    @Test
+    void startsWithoutItsBrokerAndKeepsTheEvent() throws Exception {
+        try (ServerSocket silent = new ServerSocket(0, 50, InetAddress.getByName("127.0.0.1"))) {
+            startOutbox("kafka", List.of(), "spring.kafka.bootstrap-servers=127.0.0.1:" + silent.getLocalPort(),
+                    "kvonce.outbox.publish-timeout=1s");
+            commit(event("kept"));
+            awaitError("check");
+            app.close();
+        }
+        assertThat(waiting()).containsExactly("kept");
     }
 
     @Test

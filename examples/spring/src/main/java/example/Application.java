@@ -6,9 +6,11 @@ import org.springframework.boot.ApplicationRunner;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.context.annotation.Bean;
+import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.config.TopicBuilder;
 import org.springframework.kafka.core.KafkaAdmin;
 import org.springframework.kafka.core.KafkaTemplate;
+import org.springframework.messaging.handler.annotation.Header;
 
 /** Sends a payment twice, and then one for an unknown account. See docs/sql/spring.md. */
 @SpringBootApplication
@@ -35,5 +37,10 @@ public class Application {
             kafka.send("payments", "alice", json.formatted("p-1", "alice")).get();
             kafka.send("payments", "bob", json.formatted("p-2", "bob")).get();
         };
+    }
+
+    @KafkaListener(topics = "bookings", groupId = "console", properties = "auto.offset.reset=earliest")
+    void print(@Header("Idempotency-Key") String key, Payment payment) {
+        System.out.println("published " + key + " for " + payment.account());
     }
 }

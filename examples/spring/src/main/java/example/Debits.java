@@ -1,21 +1,26 @@
 package example;
 
+import io.kvonce.Event;
 import io.kvonce.GiveUp;
 import io.kvonce.spring.Once;
+import io.kvonce.spring.Outbox;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.stereotype.Component;
 import org.springframework.transaction.annotation.Transactional;
+import tools.jackson.databind.json.JsonMapper;
 
-/** Applies each payment to the database once. */
+/** Applies each payment to the database once, and publishes an event for it. */
 @Component
 class Debits {
     private final JdbcTemplate jdbc;
-    private final Bookings bookings;
+    private final Outbox outbox;
+    private final JsonMapper json;
 
-    Debits(JdbcTemplate jdbc, Bookings bookings) {
+    Debits(JdbcTemplate jdbc, Outbox outbox, JsonMapper json) {
         this.jdbc = jdbc;
-        this.bookings = bookings;
+        this.outbox = outbox;
+        this.json = json;
     }
 
     @KafkaListener(topics = "payments", groupId = "debits")
@@ -26,6 +31,7 @@ class Debits {
         if (jdbc.update(sql, payment.amount(), payment.account()) == 0) {
             throw new GiveUp("no such account");
         }
-        bookings.add(payment);
+        Event booked = Event.of(payment.id() + "/booked", "bookings", json.writeValueAsBytes(payment));
+        outbox.add(booked.withOrderKey(payment.account()));
     }
 }

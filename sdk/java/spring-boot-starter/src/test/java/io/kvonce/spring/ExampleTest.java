@@ -16,10 +16,11 @@ import org.springframework.util.function.ThrowingFunction;
 
 class ExampleTest extends Servers {
     private static final Path ROOT = Path.of("../../..");
+    private static final String GUIDE = "spring.md";
 
-    private static List<String> blocks(String languages) throws IOException {
+    private static List<String> blocks(String page, String languages) throws IOException {
         return Pattern.compile("(?ms)^ *```(?:" + languages + ")\n(.*?)^ *```$")
-                .matcher(Files.readString(ROOT.resolve("docs/sql/spring.md"))).results()
+                .matcher(Files.readString(ROOT.resolve("docs/sql/" + page))).results()
                 .map(block -> block.group(1)).toList();
     }
 
@@ -29,15 +30,17 @@ class ExampleTest extends Servers {
         try (Stream<Path> files = Files.walk(ROOT.resolve("examples/spring/src"))) {
             files.filter(Files::isRegularFile).map(ThrowingFunction.of(Files::readString)).forEach(example::append);
         }
-        assertThat(blocks("java|xml|properties")).isNotEmpty()
-                .allSatisfy(block -> assertThat(example).containsIgnoringWhitespaces(block));
+        for (String page : List.of("spring-outbox.md", GUIDE)) {
+            assertThat(blocks(page, "java|xml|properties")).isNotEmpty()
+                    .allSatisfy(block -> assertThat(example).containsIgnoringWhitespaces(block));
+        }
     }
 
     @Test
     void exampleRuns(@TempDir Path directory) throws Exception {
         Path log = directory.resolve("log");
-        String run = blocks("sh").stream().flatMap(String::lines).filter(line -> line.startsWith("java ")).findFirst()
-                .orElseThrow();
+        String run = blocks(GUIDE, "sh").stream().flatMap(String::lines).filter(line -> line.startsWith("java "))
+                .findFirst().orElseThrow();
         ProcessBuilder command = new ProcessBuilder(run.split(" ")).directory(ROOT.toFile())
                 .redirectErrorStream(true).redirectOutput(log.toFile());
         command.environment().putAll(Map.of("JDK_JAVA_OPTIONS", "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC",
@@ -45,8 +48,8 @@ class ExampleTest extends Servers {
                 "KVONCE_CLUSTER_ENDPOINTS", server("HTTP")));
         Process process = command.start();
         try {
-            eventually(() -> assertThat(Files.readString(log)).contains(blocks("text").get(0).lines().toList())
-                    .contains("receipt for p-1"));
+            eventually(() -> assertThat(Files.readString(log))
+                    .contains(blocks(GUIDE, "text").get(0).lines().toList()).contains("receipt for p-1"));
             assertThat(database.queryForObject("SELECT balance FROM accounts", Long.class)).isEqualTo(750);
             process.destroy();
             assertThat(process.waitFor(2, TimeUnit.MINUTES)).isTrue();

@@ -7,11 +7,9 @@ import static org.assertj.core.api.Assertions.catchThrowable;
 import io.kvonce.Event;
 import io.kvonce.KvonceException;
 import io.micrometer.core.instrument.MeterRegistry;
-import io.micrometer.tracing.Tracer;
 import io.micrometer.tracing.otel.bridge.OtelCurrentTraceContext;
 import io.micrometer.tracing.otel.bridge.OtelPropagator;
 import io.micrometer.tracing.otel.bridge.OtelTracer;
-import io.micrometer.tracing.propagation.Propagator;
 import io.opentelemetry.api.OpenTelemetry;
 import io.opentelemetry.api.baggage.Baggage;
 import io.opentelemetry.api.baggage.propagation.W3CBaggagePropagator;
@@ -19,6 +17,7 @@ import io.opentelemetry.api.trace.Span;
 import io.opentelemetry.api.trace.SpanContext;
 import io.opentelemetry.api.trace.TraceFlags;
 import io.opentelemetry.api.trace.TraceState;
+import io.opentelemetry.api.trace.Tracer;
 import io.opentelemetry.api.trace.propagation.W3CTraceContextPropagator;
 import io.opentelemetry.context.Context;
 import io.opentelemetry.context.propagation.ContextPropagators;
@@ -196,15 +195,15 @@ class OutboxTest extends OutboxServers {
     }
 
     static class Tracing {
-        private final io.opentelemetry.api.trace.Tracer otel = OpenTelemetry.noop().getTracer("test");
+        private final Tracer otel = OpenTelemetry.noop().getTracer("test");
 
         @Bean
-        Tracer tracer() {
+        OtelTracer tracer() {
             return new OtelTracer(otel, new OtelCurrentTraceContext(), event -> { });
         }
 
         @Bean
-        Propagator propagator() {
+        OtelPropagator propagator() {
             return new OtelPropagator(ContextPropagators.create(TextMapPropagator.composite(
                     W3CTraceContextPropagator.getInstance(), W3CBaggagePropagator.getInstance())), otel);
         }

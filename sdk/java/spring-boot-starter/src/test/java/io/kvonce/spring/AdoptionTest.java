@@ -91,7 +91,8 @@ class AdoptionTest extends WithBroker<RabbitBroker> {
     void startsWithLazyInitialization() throws Exception {
         broker.delete(target);
         send("a 1", "a 2");
-        start(List.of(RabbitTest.Plain.class, DeclaredTarget.class), "spring.main.lazy-initialization=true");
+        start(List.of(RabbitTest.Plain.class, DeclaredTarget.class), "spring.main.lazy-initialization=true",
+                "spring.rabbitmq.username=admin", "spring.rabbitmq.password=admin");
         awaitLetters("CONFLICT");
         awaitHealth("UP");
     }

@@ -16,10 +16,9 @@ var (
 	springUsesJava       = untested("The starter leaves this to the Java client, and no test checks it through a listener.")
 	noAmbientTransaction = no("The client cannot see your database transactions. " +
 		"Use the [SQL inbox](../sql/inbox.md) for work that must commit with one.")
-	onlyFastAPI          = notApplicable("This concerns only FastAPI's `yield` dependencies.")
-	mysqlAtNight         = nightly("The tests run on MySQL 8.4 every night, and on MariaDB for every commit.")
-	onlyPostgres         = no("The TypeScript SDK has only PostgreSQL's statements.")
-	springCountsInMemory = no("The starter counts failures in memory.")
+	onlyFastAPI  = notApplicable("This concerns only FastAPI's `yield` dependencies.")
+	mysqlAtNight = nightly("The tests run on MySQL 8.4 every night, and on MariaDB for every commit.")
+	onlyPostgres = no("The TypeScript SDK has only PostgreSQL's statements.")
 
 	springSideEffect  = junit("neverRepeatsAFailedSideEffectUntilAnOperatorAllowsIt")
 	springDeadLetters = junit("skipsDuplicatesAndDeadLettersPoisonUntilAReplay")
@@ -123,9 +122,9 @@ var sqlInbox = section{
 			no("The SDK accepts Knex and Drizzle, but has no adapter for TypeORM, Sequelize, Kysely or Prisma."),
 			untested("The inbox takes a JDBC connection, which you must get from your ORM."),
 			junit("sharesTheConnectionWithJpaAndNoticesFlushErrors")),
-		row("The inbox leaves the isolation level and data source of your existing code unchanged.",
+		row("Existing code keeps its isolation level and data source, or the difference is reported.",
 			times(4, notApplicable("You begin the transaction yourself, or configure it for Go's `Run`.")),
-			no("`@Once` begins the transaction before the listener runs, and the services that it calls join it.")),
+			junit("stopsIfAServiceLosesItsIsolationEvenIfTheErrorIsCaught", "stopsIfTheListenerSelectsAnotherTenant")),
 		row("The schema option is rejected while the consumer's keys exist only in another schema.",
 			goSQL("TestInboxWithSchemaDoesNotForgetKeys"), pytest("test_inbox_with_schema_does_not_forget_keys"),
 			node("an inbox with a schema does not forget keys"), passes(sharedSuite, "TestSQLInbox/java/postgres"),
@@ -136,7 +135,7 @@ var sqlInbox = section{
 
 var outbox = section{
 	"The outbox",
-	"Spring applications use Java's [outbox](../sql/outbox.md). The starter does not configure it or run a relay.",
+	"Spring's [`Outbox` bean](../sql/spring-outbox.md) uses Java's relay, and adds publishers for Kafka and RabbitMQ.",
 	languages,
 	[]rule{
 		row("An event is published only if its transaction commits.",
@@ -175,9 +174,7 @@ var consumers = section{
 		row("Killing a worker neither loses a message nor applies one twice.",
 			goConsumers("random-kills"), springConsumer("random-kills"), noLoop),
 		row("A rebalance neither loses a message nor applies one twice.",
-			goConsumers("rebalance"),
-			no("With Kafka's cooperative assignor, a rebalance during a retry can skip records."),
-			noLoop),
+			goConsumers("rebalance"), junit("skipsNoRecordIfADeferredCommitFails"), noLoop),
 		row("A message that cannot be applied is dead-lettered, and the others continue.",
 			goConsumers("poison"), springConsumer("poison"), noLoop),
 		row("An entity without a sequence is reported, so its messages are not dropped as stale.",
@@ -195,8 +192,9 @@ var consumers = section{
 			no("The starter recognizes an outage only by its [exception](../sql/spring.md#failures)."), noLoop),
 		row("Failure counts survive a restart.",
 			goClient("TestTaskFailureCountSurvivesARestart"), goSQL("TestFailuresAreCountedAcrossWorkers"),
-			springCountsInMemory, no("These SDKs store failure counts only in the cluster's inbox.")),
-		row("A message that crashes its worker is isolated.", goConsumers("crash-loop"), springCountsInMemory, noLoop),
+			junit("keepsFailureCountsAcrossARestart"), noLoop),
+		row("A message that crashes its worker is isolated.", goConsumers("crash-loop"),
+			no("The starter counts only the attempts that end with an exception."), noLoop),
 	},
 }
 

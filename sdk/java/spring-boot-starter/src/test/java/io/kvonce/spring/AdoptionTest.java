@@ -5,9 +5,12 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import io.kvonce.Dialect;
 import io.kvonce.SqlInbox;
+import java.io.IOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
+import java.util.regex.Pattern;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.amqp.core.Queue;
@@ -28,13 +31,26 @@ class AdoptionTest extends WithBroker<RabbitBroker> {
         super(new RabbitBroker());
     }
 
+    private static List<String> blocks(String language) throws IOException {
+        return Pattern.compile("(?ms)^```" + language + "\n(.*?)^```$")
+                .matcher(Files.readString(Path.of("../../../docs/sql/spring-existing.md"))).results()
+                .map(block -> block.group(1)).toList();
+    }
+
+    @Test
+    void guideQuotesTheTests() throws IOException {
+        Path tests = Path.of("src/test/java/io/kvonce/spring");
+        String sources = Files.readString(tests.resolve("TenantTest.java"))
+                + Files.readString(tests.resolve("ErrorHandlingTest.java"));
+        assertThat(blocks("java")).hasSize(3).allSatisfy(block -> assertThat(sources)
+                .containsIgnoringWhitespaces(block.replaceFirst("@Once\\(consumer.*", "")));
+    }
+
     @Test
     void canBeDisabledForTestsWithoutServers() throws Exception {
-        String[] settings = {H2, "spring.kafka.listener.auto-startup=false", "kvonce.enabled=true"};
-        assertThatThrownBy(() -> start(KafkaTest.Plain.class, settings))
+        assertThatThrownBy(() -> start(KafkaTest.Plain.class, H2))
                 .hasStackTraceContaining("in tests, set kvonce.enabled=false");
-        settings[2] = "kvonce.enabled=false";
-        start(KafkaTest.Plain.class, settings);
+        start(KafkaTest.Plain.class, (blocks("properties").get(0) + H2).split("\n"));
         awaitLog("kvonce.enabled=false, so duplicates are applied again");
         script.jdbc.execute("CREATE TABLE ledger (body text)");
         app.getBean(KafkaTest.Plain.class).on("a");

@@ -2,10 +2,9 @@ package io.kvonce.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
 
-import java.io.FileNotFoundException;
-import java.io.IOException;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.RejectedExecutionException;
 import org.junit.jupiter.api.Test;
 import org.springframework.context.event.EventListener;
 import org.springframework.kafka.annotation.DltHandler;
@@ -24,7 +23,8 @@ class ErrorHandlingTest extends WithBroker<KafkaBroker> {
         final List<DeadLetterEvent> events = new CopyOnWriteArrayList<>();
 
         @KafkaListener(id = "${test.name}", topics = "${test.name}")
-        @Once(consumer = "${test.name}", key = KEY, giveUpOn = IOException.class, waitOn = FileNotFoundException.class)
+        @Once(consumer = "${test.name}", key = KEY,
+                giveUpOn = IllegalArgumentException.class, waitOn = RejectedExecutionException.class)
         public void on(String body) throws Exception {
             script.run(body);
         }
@@ -42,11 +42,11 @@ class ErrorHandlingTest extends WithBroker<KafkaBroker> {
 
     @Test
     void givesUpAndWaitsAsDeclaredAndPublishesAnEvent() throws Exception {
-        script.fail("a", new IllegalStateException(new FileNotFoundException()));
+        script.fail("a", new IllegalStateException(new RejectedExecutionException(new IllegalArgumentException())));
         send("a", "b");
         start(Classifying.class);
         awaitPatience();
-        Exception invalid = new IllegalStateException(new IOException("invalid"));
+        Exception invalid = new IllegalStateException(new NumberFormatException());
         script.fail("a", invalid);
         awaitLedger("b");
         awaitLetters("HANDLER_FAILED");

@@ -8,6 +8,7 @@ import io.kvonce.GiveUp;
 import java.util.List;
 import java.util.Map;
 import javax.sql.DataSource;
+import org.aopalliance.intercept.MethodInterceptor;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.common.header.Header;
@@ -17,6 +18,9 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.springframework.amqp.core.Message;
+import org.springframework.amqp.rabbit.config.ContainerCustomizer;
+import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.env.Environment;
@@ -137,6 +141,36 @@ class TenantTest extends WithBroker<KafkaBroker> {
                     Tenants.CURRENT.remove();
                 }
             };
+        }
+    }
+
+    static class RabbitRecipe {
+        @Bean
+        ContainerCustomizer<SimpleMessageListenerContainer> tenantAdvice() {
+            return container -> container.setAdviceChain((MethodInterceptor) call -> {
+                Message message = (Message) call.getArguments()[1];
+                Tenants.CURRENT.set(message.getMessageProperties().getHeader("tenant"));
+                try {
+                    return call.proceed();
+                } finally {
+                    Tenants.CURRENT.remove();
+                }
+            });
+        }
+    }
+
+    @Test
+    void selectsTheTenantInRabbitsAdviceChain() throws Exception {
+        try (RabbitBroker rabbit = new RabbitBroker()) {
+            rabbit.create(name);
+            rabbit.create(name + rabbit.suffix());
+            script.fail("1", new GiveUp("not yet"));
+            rabbit.send(name, new byte[] {'1'}, Map.of("tenant", "b"));
+            start(List.of(RabbitTest.Plain.class, Tenants.class, RabbitRecipe.class));
+            awaitCount("dead_lettered", 1);
+            script.repair();
+            assertThat(replay()).isEqualTo(Map.of("applied", 1L));
+            assertThat(other.queryForList("SELECT body FROM ledger", String.class)).containsExactly("1");
         }
     }
 

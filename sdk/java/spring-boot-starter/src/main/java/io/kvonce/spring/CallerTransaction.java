@@ -133,6 +133,7 @@ final class CallerTransaction implements TransactionSynchronization {
             if (failure == null && transaction.isNewTransaction()
                     && TransactionSynchronizationManager.isSynchronizationActive()) {
                 TransactionSynchronizationManager.registerSynchronization(new CallerTransaction(manager, database));
+                SilentRollback.watchService(database);
             }
         }
 

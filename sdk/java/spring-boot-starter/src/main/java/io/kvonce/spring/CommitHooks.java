@@ -3,13 +3,19 @@ package io.kvonce.spring;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Statement;
+import java.util.Collection;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 import org.springframework.beans.BeanWrapper;
 import org.springframework.beans.BeanWrapperImpl;
+import org.springframework.context.ApplicationEvent;
+import org.springframework.context.ApplicationListener;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.event.TransactionPhase;
+import org.springframework.transaction.event.TransactionalApplicationListener;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.util.ClassUtils;
@@ -19,6 +25,8 @@ import org.springframework.util.ClassUtils;
  * that runs after the commit: a retry cannot repeat it, because the message is then a duplicate.
  */
 final class CommitHooks implements TransactionSynchronization {
+    private static final Logger LOG = LoggerFactory.getLogger(CommitHooks.class);
+
     private final Delivery delivery;
     private final TransactionStatus transaction;
     private final Connection connection;
@@ -37,14 +45,40 @@ final class CommitHooks implements TransactionSynchronization {
             execute("SAVEPOINT kvonce_hooks");
             TransactionSynchronizationManager.registerSynchronization(this);
         }
+        delivery.followUpError = null; // An earlier one belongs to a service's own transaction.
         try {
             manager.commit(transaction);
         } catch (RuntimeException | Error e) {
             if (committed) {
                 throw Failure.ofFollowUp(e);
             }
-            delivery.followUpInDoubt = followUp != null;
+            if (followUp != null) {
+                delivery.followUpInDoubt = true;
+                LOG.warn("The commit of {} failed. If it took effect anyway, it has skipped {}",
+                        delivery.listener.describe(delivery.key), followUp);
+            }
             throw e;
+        }
+        if (delivery.followUpError != null) {
+            throw Failure.ofFollowUp(delivery.followUpError);
+        }
+    }
+
+    /** Makes the exceptions of event listeners after a commit visible, because Spring only logs them. */
+    static void watch(Collection<ApplicationListener<?>> listeners) {
+        for (ApplicationListener<?> each : listeners) {
+            if (each instanceof TransactionalApplicationListener<?> listener
+                    && listener.getTransactionPhase() == TransactionPhase.AFTER_COMMIT) {
+                listener.addCallback(new TransactionalApplicationListener.SynchronizationCallback() {
+                    @Override
+                    public void postProcessEvent(ApplicationEvent event, @Nullable Throwable error) {
+                        Delivery delivery = Delivery.CURRENT.get();
+                        if (delivery != null && error != null) {
+                            delivery.followUpError = error;
+                        }
+                    }
+                });
+            }
         }
     }
 

@@ -52,6 +52,16 @@ final class Database {
                 ? source : (DataSource) Objects.requireNonNull(ReflectionUtils.invokeMethod(TARGET, router));
     }
 
+    /** Returns false if a router without a default target does not know the selected tenant. */
+    boolean hasTarget() {
+        try {
+            target();
+            return true;
+        } catch (RuntimeException e) {
+            return false;
+        }
+    }
+
     /** Returns the connection of this thread's transaction. DataSourceUtils would open one if it had none. */
     @Nullable ConnectionHolder holder() {
         return TransactionSynchronizationManager.getResource(source) instanceof ConnectionHolder bound ? bound : null;

@@ -5,8 +5,9 @@ import org.jspecify.annotations.Nullable;
 
 /**
  * An application event that follows each dead letter of a {@link Once} method. It is published on
- * the listener's thread, outside any transaction, after the broker has confirmed the letter. A
- * crash can lose or repeat it, and an exception from an event listener is only logged.
+ * the listener's thread, outside any transaction, after the broker has confirmed the letter. No
+ * tenant is selected. A crash can lose or repeat the event, and an exception from an event listener
+ * is only logged.
  *
  * @param consumer the name in {@link Once#consumer}
  * @param key the message's key, or an empty string if it is unknown

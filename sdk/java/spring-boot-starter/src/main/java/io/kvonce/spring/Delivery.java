@@ -6,8 +6,6 @@ import java.util.Map;
 import java.util.function.Predicate;
 import org.aopalliance.intercept.MethodInvocation;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 import org.springframework.transaction.NoTransactionException;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
@@ -16,7 +14,6 @@ import org.springframework.util.ClassUtils;
 /** One attempt at a message. It connects the container, which has the bytes, with the method's advice. */
 final class Delivery {
     static final ThreadLocal<@Nullable Delivery> CURRENT = new ThreadLocal<>();
-    private static final Logger LOG = LoggerFactory.getLogger(Delivery.class);
     private static final boolean HAS_JDBC =
             ClassUtils.isPresent("org.springframework.jdbc.core.JdbcTemplate", Delivery.class.getClassLoader());
 
@@ -39,12 +36,14 @@ final class Delivery {
     boolean entered;
     /** What the method threw, even if other advice has swallowed it. */
     @Nullable Throwable thrown;
-    /** In SQL mode, the tables of the message's tenant, which is no longer selected after the attempt. */
-    InboxTables.@Nullable Tables tables;
+    /** Updates the store after the method's transaction, while the message's tenant is still selected. */
+    Runnable bookkeeping = () -> { };
     /** In SQL mode, the transaction while the method runs. */
     @Nullable ListenerTransaction transaction;
     /** Whether a commit with follow-ups has failed, and may nevertheless have taken effect. */
     boolean followUpInDoubt;
+    /** The exception of an event listener after a commit, which Spring only logs. */
+    @Nullable Throwable followUpError;
     private @Nullable RuntimeException rollback;
 
     Delivery(OnceListener listener, byte @Nullable [] body, Map<String, @Nullable String> headers,
@@ -139,41 +138,18 @@ final class Delivery {
         try {
             invocation.proceed();
         } catch (Throwable e) {
-            throw listener.method.classify(e);
+            throw classify(e);
         }
         if (thrown != null) {
-            throw listener.method.classify(thrown);
+            throw classify(thrown);
         }
         if (!entered) {
             throw Failure.waiting("other advice, such as a circuit breaker, did not call the method", null);
         }
     }
 
-    /** Returns the message's failures in all processes, or 0 if they are not stored. */
-    long countFailure(Failure reason) {
-        try {
-            return tables == null || message == null
-                    ? 0 : tables.inbox().countFailure(tables.source(), message, reason.reason());
-        } catch (RuntimeException e) {
-            LOG.warn("Cannot store the failure count of {}: {}", listener.describe(key), e.getMessage());
-            return 0;
-        }
-    }
-
-    void forgetFailures() {
-        try {
-            if (tables != null && message != null) {
-                tables.inbox().forgetFailures(tables.source(), message);
-            }
-        } catch (RuntimeException e) {
-            LOG.warn("Cannot delete the failure count of {}: {}", listener.describe(key), e.getMessage());
-        }
-    }
-
-    /** Prepares for a dead letter, so that its replay cannot overwrite a newer message of its entity. */
-    void pinEntity() {
-        if (tables != null && message != null) {
-            tables.inbox().pinEntity(tables.source(), message);
-        }
+    /** The annotation's lists describe the method's exceptions, not those of the advice before it. */
+    Failure classify(Throwable error) {
+        return entered ? listener.method.classify(error) : Failure.ofHandler(error);
     }
 }

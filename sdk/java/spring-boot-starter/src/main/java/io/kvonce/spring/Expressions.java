@@ -131,7 +131,8 @@ final class Expressions {
             return describe(message.withBody(delivery.body), context)
                     .withCorrelationId(delivery.correlationId == null ? "" : Letter.line(delivery.correlationId));
         } catch (RuntimeException e) {
-            throw Failure.invalid("cannot identify the message", e);
+            Failure failure = method.classify(e); // A bean may be waiting for its own dependency.
+            throw failure.kind == Failure.Kind.WAIT ? failure : Failure.invalid("cannot identify the message", e);
         }
     }
 

@@ -21,8 +21,10 @@ final class InboxTables {
     private final @Nullable String schema;
     private final Map<DataSource, Map<String, Tables>> byDatabase = new ConcurrentHashMap<>();
     private final Set<DataSource> created = ConcurrentHashMap.newKeySet();
+    /** The data source that leads to a router's default target, with any wrappers that prepare its connections. */
+    private final Map<DataSource, DataSource> defaults = new ConcurrentHashMap<>();
 
-    record Tables(DataSource source, Dialect dialect, SqlInbox inbox) {
+    record Tables(Dialect dialect, SqlInbox inbox) {
     }
 
     InboxTables(KvonceProperties properties, Settings settings) {
@@ -30,27 +32,35 @@ final class InboxTables {
         schema = settings.sql().schema();
     }
 
-    /** Returns checked tables, or throws a {@link Failure}. It connects only on first use. */
-    Tables open(DataSource source, String consumer) {
-        Tables tables = find(source, consumer);
+    /** Returns the checked tables of the selected tenant, or throws a {@link Failure}. Only the first use connects. */
+    Tables open(Database database, String consumer) {
+        DataSource target = database.target();
+        Tables tables = find(target, consumer);
         if (tables != null) {
             return tables;
         }
         try {
-            tables = prepare(source, dialect(source), consumer);
-            tables.inbox.check(source);
-            return remember(consumer, tables);
+            tables = prepare(target, database.source, dialect(database.source), consumer);
+            tables.inbox.check(database.source);
+            return remember(target, consumer, tables);
         } catch (KvonceException e) {
             throw e.code().equals(Failure.UNAVAILABLE)
                     ? Failure.ofStore(e) : new Failure(Failure.Kind.HALT, e.code(), advise(e), null);
         }
     }
 
+    /** Makes the database known to the cleanup. No tenant may be selected. */
+    void openDefault(Database database, String consumer) {
+        defaults.put(database.target(), database.source);
+        open(database, consumer);
+    }
+
     /** Like {@link #open}, for a caller that holds a connection and could wait forever for a second one. */
     Tables join(DataSource source, Connection connection, String consumer) {
         Tables tables = find(source, consumer);
         try {
-            return tables != null ? tables : remember(consumer, prepare(source, Dialect.of(connection), consumer));
+            return tables != null ? tables
+                    : remember(source, consumer, prepare(source, source, Dialect.of(connection), consumer));
         } catch (SQLException e) {
             throw Dialect.POSTGRES.translate(e);
         }
@@ -59,7 +69,7 @@ final class InboxTables {
     /** Creates the tables now if the settings ask for it, so that {@link #join} does not have to. */
     void create(DataSource source) {
         if (properties.createSchema()) {
-            prepare(source, dialect(source), "any");
+            prepare(source, source, dialect(source), "any");
         }
     }
 
@@ -83,32 +93,33 @@ final class InboxTables {
         }
     }
 
-    private Tables prepare(DataSource source, Dialect dialect, String consumer) {
+    private Tables prepare(DataSource target, DataSource source, Dialect dialect, String consumer) {
         SqlInbox inbox = SqlInbox.of(dialect, consumer).withTablePrefix(properties.tablePrefix()).withSchema(schema)
                 .withRetention(properties.retention()).withClaimTimeout(properties.claimTimeout());
-        if (properties.createSchema() && !created.contains(source)) {
+        if (properties.createSchema() && !created.contains(target)) {
             inbox.createSchema(source);
-            created.add(source);
+            created.add(target);
         }
-        return new Tables(source, dialect, inbox);
+        return new Tables(dialect, inbox);
     }
 
     private @Nullable Tables find(DataSource source, String consumer) {
         return byDatabase.getOrDefault(source, Map.of()).get(consumer);
     }
 
-    private Tables remember(String consumer, Tables tables) {
-        byDatabase.computeIfAbsent(tables.source, source -> new ConcurrentHashMap<>()).put(consumer, tables);
+    private Tables remember(DataSource target, String consumer, Tables tables) {
+        byDatabase.computeIfAbsent(target, unused -> new ConcurrentHashMap<>()).put(consumer, tables);
         return tables;
     }
 
     /** Deletes the expired keys of all consumers. A database that fails is left alone until its next use. */
     void cleanup() {
-        byDatabase.forEach((source, consumers) -> {
+        byDatabase.forEach((target, consumers) -> {
             try {
+                DataSource source = defaults.getOrDefault(target, target);
                 consumers.values().stream().findAny().ifPresent(tables -> tables.inbox.cleanup(source));
             } catch (RuntimeException e) {
-                byDatabase.remove(source); // The application may have closed a tenant's pool.
+                byDatabase.remove(target); // The application may have closed a tenant's pool.
                 LOG.warn("Cannot delete expired keys; retrying after the next message: {}", e.getMessage());
             }
         });

@@ -85,7 +85,7 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
         Duration delay = retries.attempt(KafkaRecords.delivery(listener, record),
                 () -> invoke(record, Objects.requireNonNull(consumer)), deadLetters.writer(record));
         if (delay == null) {
-            KafkaPolls.finish(record);
+            KafkaPolls.finish(record, Objects.requireNonNull(consumer));
         } else {
             blocked.put(partition, new Blocked(record.offset(), retries));
         }

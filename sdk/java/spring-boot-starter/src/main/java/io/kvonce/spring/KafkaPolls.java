@@ -25,8 +25,12 @@ final class KafkaPolls {
     private KafkaPolls() {
     }
 
-    static void finish(ConsumerRecord<?, ?> record) {
-        UNFINISHED.get().computeIfPresent(KafkaBackOff.partition(record),
+    static void finish(ConsumerRecord<?, ?> record, Consumer<?, ?> consumer) {
+        TopicPartition source = KafkaBackOff.partition(record);
+        if (!UNFINISHED.get().containsKey(source) && consumer.assignment().contains(source)) {
+            consumer.seek(source, record.offset() + 1); // With pauseImmediate, Spring had kept what was rewound.
+        }
+        UNFINISHED.get().computeIfPresent(source,
                 (partition, range) -> record.offset() < range.last ? new Range(record.offset() + 1, range.last) : null);
     }
 

@@ -109,8 +109,8 @@ public final class KvonceAutoConfiguration {
         }
 
         @Bean
-        static Participants kvonceParticipants() {
-            return new Participants();
+        static Participants kvonceParticipants(ObjectProvider<Listeners> listeners) {
+            return new Participants(listeners);
         }
 
         @Bean

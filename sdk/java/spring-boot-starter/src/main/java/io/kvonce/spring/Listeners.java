@@ -22,6 +22,7 @@ import org.springframework.aop.support.AopUtils;
 import org.springframework.beans.factory.DisposableBean;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.SmartLifecycle;
+import org.springframework.context.support.AbstractApplicationContext;
 import org.springframework.core.annotation.AnnotationUtils;
 import org.springframework.scheduling.concurrent.CustomizableThreadFactory;
 import org.springframework.util.Assert;
@@ -49,6 +50,10 @@ final class Listeners implements SmartLifecycle, DisposableBean {
 
     boolean enabled() {
         return settings.enabled();
+    }
+
+    boolean usesSql() {
+        return all().stream().anyMatch(listener -> listener.method.once().store() == Once.Store.SQL);
     }
 
     OnceListener add(OnceMethod method) {
@@ -127,7 +132,12 @@ final class Listeners implements SmartLifecycle, DisposableBean {
                     + "handlers; use this only in tests");
         }
         all().forEach(Listeners::check);
-        createTables();
+        if (usesSql() && context instanceof AbstractApplicationContext known) {
+            CommitHooks.watch(known.getApplicationListeners());
+        }
+        if (enabled() && all().isEmpty()) {
+            createTables();
+        }
         CustomizableThreadFactory threads = new CustomizableThreadFactory("kvonce-timer-");
         threads.setDaemon(true);
         // Each task has a thread, so that a hung cleanup does not silence the warnings.
@@ -166,9 +176,7 @@ final class Listeners implements SmartLifecycle, DisposableBean {
     /** The {@link Inbox} bean's first caller already holds a connection, which may be the pool's last. */
     private void createTables() {
         try {
-            if (enabled()) {
-                context.getBeanProvider(DataSource.class).ifUnique(tables::create);
-            }
+            context.getBeanProvider(DataSource.class).ifUnique(tables::create);
         } catch (RuntimeException e) {
             LOG.warn("Cannot create the inbox's tables yet: {}", e.getMessage());
         }

@@ -85,6 +85,8 @@ final class OnceListener {
             // The application's interceptors and advice expect its own exceptions.
             boolean own = delivery.thrown instanceof Exception && delivery.failure.original() == delivery.thrown;
             throw own ? delivery.thrown : delivery.failure;
+        } finally {
+            delivery.bookkeeping.run();
         }
     }
 
@@ -114,9 +116,6 @@ final class OnceListener {
 
     /** Stores a dead letter, and tells the application. */
     void deadLetter(Delivery delivery, Failure reason, Letter.Writer letters) throws Exception {
-        if (!reason.isFollowUp()) {
-            delivery.pinEntity();
-        }
         letters.write(Letter.owner(consumer, reason.isFollowUp()), reason);
         LOG.error("Dead-lettered {}: {}", describe(delivery.key), reason.reason(), reason.getCause());
         try {

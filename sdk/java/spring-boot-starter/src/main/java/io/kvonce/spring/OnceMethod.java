@@ -66,7 +66,8 @@ record OnceMethod(Class<?> beanType, Method method, Once once, Set<String> warne
 
     void warnOfErrorHandling(String replaced) {
         warnOnce("the starter's retries and dead letters replace " + replaced, "list final exceptions in giveUpOn and "
-                + "outages in waitOn, and move recovery code to a listener for DeadLetterEvent");
+                + "outages in waitOn, and move recovery code to a listener for DeadLetterEvent, which must "
+                + "select any tenant itself");
     }
 
     OnceConfigurationException refusal(String problem, String remedy) {

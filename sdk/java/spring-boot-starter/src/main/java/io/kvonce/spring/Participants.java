@@ -1,10 +1,15 @@
 package io.kvonce.spring;
 
+import java.io.Serializable;
 import java.lang.reflect.Method;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import org.jspecify.annotations.Nullable;
 import org.springframework.aop.Advisor;
 import org.springframework.aop.framework.Advised;
 import org.springframework.aop.framework.AopProxyUtils;
+import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
@@ -23,12 +28,39 @@ import org.springframework.util.ReflectionUtils;
  * Reports the code that joins a {@link ListenerTransaction}. A transaction manager has no hook for
  * that, so this class decorates its callers: transaction advice and templates.
  */
-final class Participants implements BeanPostProcessor {
+final class Participants implements BeanPostProcessor, SmartInitializingSingleton {
     private static final Method MANAGER = Internals.method(TransactionAspectSupport.class,
             "determineTransactionManager", TransactionAttribute.class, Class.class);
 
+    private final ObjectProvider<Listeners> listeners;
+    private final Queue<Runnable> pending = new ConcurrentLinkedQueue<>();
+    private volatile @Nullable Boolean needed;
+
+    Participants(ObjectProvider<Listeners> listeners) {
+        this.listeners = listeners;
+    }
+
     @Override
     public Object postProcessAfterInitialization(Object bean, String name) {
+        if (needed == null) {
+            pending.add(() -> inspect(bean, name));
+        } else if (Boolean.TRUE.equals(needed)) {
+            inspect(bean, name);
+        }
+        return bean;
+    }
+
+    /** Only now are all listeners known. Without one in SQL mode, the application's beans stay untouched. */
+    @Override
+    public void afterSingletonsInstantiated() {
+        needed = listeners.getObject().usesSql();
+        if (Boolean.TRUE.equals(needed)) {
+            pending.forEach(Runnable::run);
+        }
+        pending.clear();
+    }
+
+    private static void inspect(Object bean, String name) {
         for (Object layer = bean; layer != null; layer = AopProxyUtils.getSingletonTarget(layer)) {
             decorate(layer, name);
             if (layer instanceof Advised proxy) { // Each Spring Data repository has its own advice.
@@ -39,7 +71,6 @@ final class Participants implements BeanPostProcessor {
                 decorateFields(layer, name);
             }
         }
-        return bean;
     }
 
     /** A template with its own isolation level is usually a field, not a bean. */
@@ -68,7 +99,12 @@ final class Participants implements BeanPostProcessor {
     }
 
     private record CheckedSource(TransactionAspectSupport advice, TransactionAttributeSource source)
-            implements TransactionAttributeSource {
+            implements TransactionAttributeSource, Serializable {
+        /** A session-scoped bean is serialized with its advice. */
+        private Object writeReplace() {
+            return source;
+        }
+
         @Override
         public boolean isCandidateClass(Class<?> type) {
             return source.isCandidateClass(type);

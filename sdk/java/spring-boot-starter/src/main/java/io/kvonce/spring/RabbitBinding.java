@@ -51,7 +51,7 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
     private final List<MessagePostProcessor> processors;
     private final BiConsumer<Channel, Message> delegate;
     private final ThreadLocal<@Nullable Channel> lastChannel = new ThreadLocal<>();
-    /** Failure counts by key, of messages whose channel closed. Only SQL mode stores them. */
+    /** Failure counts by key, of messages whose channel closed. Otherwise they might never reach the limit. */
     private final Map<String, Integer> abandoned = new ConcurrentHashMap<>();
 
     RabbitBinding(OnceListener listener, SimpleMessageListenerContainer container, Settings.Rabbit settings) {
@@ -160,8 +160,8 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
                 }
                 deadLetters.publish(message, owner, reason);
             });
-            int earlier = Objects.requireNonNullElse(abandoned.remove(delivery.key), 0);
-            retries.failures += delivery.tables == null ? earlier : 0;
+            retries.failures = Math.max(retries.failures,
+                    Objects.requireNonNullElse(abandoned.remove(delivery.key), -1) + 1);
             if (delay == null && retries.verdict() != null) { // Spring then counts a failure, and acknowledges.
                 throw new ImmediateAcknowledgeAmqpException("the message is a dead letter",
                         Objects.requireNonNull(retries.error()));
@@ -188,7 +188,9 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
         if (abandoned.size() >= MAX_ABANDONED) {
             abandoned.clear();
         }
-        abandoned.put(key, retries.failures);
+        if (retries.failures > 0) {
+            abandoned.put(key, retries.failures);
+        }
     }
 
     /** Returns false as soon as the container stops. */

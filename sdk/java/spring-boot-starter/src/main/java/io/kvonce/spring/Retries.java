@@ -1,5 +1,6 @@
 package io.kvonce.spring;
 
+import io.kvonce.Message;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
@@ -38,6 +39,7 @@ final class Retries {
     @Nullable Duration attempt(Delivery delivery, Runnable invoke, Letter.Writer letters) {
         delivery.key = last == null ? "" : last.key;
         delivery.isFinal = failure -> weigh(failure) == Failure.Kind.REJECT;
+        delivery.bookkeeping = () -> updateStore(delivery);
         return listener.during(delivery, () -> {
             if (verdict == null) {
                 Failure failure = call(delivery, invoke);
@@ -72,14 +74,45 @@ final class Retries {
         return skipped ? Failure.ofFollowUp(unknownCommit) : failure;
     }
 
+    private void updateStore(Delivery delivery) {
+        KeyStore store = delivery.listener.store;
+        Message message = delivery.message;
+        Failure failure = delivery.failure;
+        if (message == null) {
+            return;
+        }
+        if (failure != null && counts(failure)) {
+            tolerate(delivery, () -> failures = (int) Math.max(failures, store.countFailure(message, failure) - 1));
+        }
+        boolean rejected = failure != null && delivery.isFinal.test(failure);
+        if (rejected && !failure.isFollowUp()) {
+            try {
+                store.pinEntity(message);
+            } catch (RuntimeException e) {
+                delivery.failure = Failure.waiting("cannot prepare the dead letter", e);
+                return;
+            }
+        }
+        if (rejected ? failures > 0 || counts(failure) : failure == null && failures > 0) {
+            tolerate(delivery, () -> store.forgetFailures(message));
+        }
+    }
+
+    /** The count in memory still limits the attempts of this process. */
+    private static void tolerate(Delivery delivery, Runnable update) {
+        try {
+            update.run();
+        } catch (RuntimeException e) {
+            LOG.warn("Cannot update the failure count of {}: {}", delivery.listener.describe(delivery.key),
+                    e.getMessage());
+        }
+    }
+
     private Failure.Kind record(Failure failure, Delivery delivery) {
         if (error == null || failure.getCause() != null) {
             error = failure.original();
         }
         boolean counted = counts(failure);
-        if (counted) {
-            failures = (int) Math.max(failures, delivery.countFailure(failure) - 1);
-        }
         Failure.Kind kind = weigh(failure);
         if (failure.kind == Failure.Kind.SUSPECT) {
             excused = excused.plus(delay).plusNanos(System.nanoTime() - delivery.started);
@@ -94,7 +127,7 @@ final class Retries {
         } catch (Exception e) {
             Failure failure = Failure.ofHandler(e);
             if (reason.isFollowUp()) { // After a restart, only this line remains of it.
-                LOG.error("Cannot record yet that {} was {}", listener.describe(attempt.key), reason.reason());
+                LOG.error("Cannot record yet that {} was {}", describe(), reason.reason());
             }
             return postpone(Failure.Kind.WAIT, failure);
         }
@@ -131,9 +164,6 @@ final class Retries {
     private @Nullable Duration finish(String outcome) {
         if (listener.blocked.remove(this) != null) {
             LOG.info("Finished waiting with {}: {}", describe(), outcome);
-        }
-        if (failures > 0 && last != null) {
-            last.forgetFailures();
         }
         listener.count(outcome);
         return null;

@@ -8,7 +8,6 @@ import java.sql.SQLException;
 import java.time.Duration;
 import java.util.Locale;
 import java.util.function.Supplier;
-import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.jdbc.datasource.ConnectionHolder;
@@ -38,10 +37,9 @@ final class SqlStore implements KeyStore {
 
     @Override
     public void check() {
-        if (!plan.get().hasDefaultTenant()) {
+        if (!openDefault()) {
             return; // Each tenant's tables are checked at its first message.
         }
-        tables();
         TransactionStatus transaction = begin();
         try {
             holder();
@@ -50,28 +48,27 @@ final class SqlStore implements KeyStore {
         }
     }
 
-    /** Makes the default database known to the cleanup, even if it was down and no message has arrived since. */
-    void openDefault() {
-        if (plan.get().hasDefaultTenant()) {
-            tables();
+    /** Opens the tables of the database that needs no tenant, and returns false if there is none. */
+    boolean openDefault() {
+        boolean exists = plan.get().database().hasTarget();
+        if (exists) {
+            inboxes.openDefault(plan.get().database(), consumer);
         }
+        return exists;
     }
 
     private Tables tables() {
-        DataSource target;
-        try {
-            target = plan.get().database().target();
-        } catch (IllegalStateException e) {
+        Database database = plan.get().database();
+        if (!database.hasTarget()) {
             throw new Failure(Failure.Kind.COUNT, Failure.HANDLER_FAILED,
-                    "no known tenant is selected; " + TransactionPlan.TENANT_REMEDY, e);
+                    "no known tenant is selected; " + TransactionPlan.TENANT_REMEDY, null);
         }
-        return inboxes.open(target, consumer);
+        return inboxes.open(database, consumer);
     }
 
     @Override
     public String apply(Message message, Delivery delivery, MethodInvocation invocation) {
         Tables tables = tables();
-        delivery.tables = tables;
         TransactionStatus transaction = begin();
         try {
             Receipt<Void> receipt = once(message, tables, transaction, delivery, invocation);
@@ -101,7 +98,7 @@ final class SqlStore implements KeyStore {
     }
 
     private Failure classify(Throwable error, Tables tables, Delivery delivery) {
-        Failure failure = delivery.entered ? method.classify(error) : Failure.ofHandler(error);
+        Failure failure = delivery.classify(error);
         // After a lost connection, the error of Spring's rollback can hide the method's.
         boolean outage = tables.dialect().isTransient(error)
                 || delivery.thrown != null && tables.dialect().isTransient(delivery.thrown);
@@ -156,7 +153,23 @@ final class SqlStore implements KeyStore {
 
     @Override
     public boolean canReplay(Message message, Duration keyAge) {
-        Tables tables = tables();
-        return tables.inbox().canReplay(tables.source(), message, keyAge);
+        return tables().inbox().canReplay(plan.get().database().source, message, keyAge);
+    }
+
+    @Override
+    public void pinEntity(Message message) {
+        if (plan.get().database().hasTarget()) {
+            tables().inbox().pinEntity(plan.get().database().source, message);
+        }
+    }
+
+    @Override
+    public long countFailure(Message message, Failure reason) {
+        return tables().inbox().countFailure(plan.get().database().source, message, reason.reason());
+    }
+
+    @Override
+    public void forgetFailures(Message message) {
+        tables().inbox().forgetFailures(plan.get().database().source, message);
     }
 }

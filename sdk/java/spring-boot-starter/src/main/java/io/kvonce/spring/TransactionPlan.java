@@ -42,21 +42,12 @@ record TransactionPlan(OnceMethod method, TransactionDefinition definition, Plat
             throw method.refusal(manager.getClass().getSimpleName() + " has no DataSource",
                     "name a JDBC or JPA transaction manager in @Transactional");
         }
-        return new TransactionPlan(method, definition, manager, database, hibernateTenant(beans), onMismatch);
+        return new TransactionPlan(method, definition, manager, database, hibernateTenant(manager, beans), onMismatch);
     }
 
     /** Identifies the tenant that this thread has selected. */
     List<@Nullable Object> tenant() {
         return Arrays.asList(database.target(), hibernateTenant.get());
-    }
-
-    boolean hasDefaultTenant() {
-        try {
-            tenant();
-            return true;
-        } catch (RuntimeException e) {
-            return false;
-        }
     }
 
     static TransactionAttribute definition(OnceMethod method, ConfigurableListableBeanFactory beans) {
@@ -97,13 +88,21 @@ record TransactionPlan(OnceMethod method, TransactionDefinition definition, Plat
         }
     }
 
-    private static Supplier<@Nullable Object> hibernateTenant(ConfigurableListableBeanFactory beans) {
-        if (!ClassUtils.isPresent(TENANT_RESOLVER, beans.getBeanClassLoader())) {
+    private static Supplier<@Nullable Object> hibernateTenant(TransactionManager manager,
+            ConfigurableListableBeanFactory beans) {
+        if (!ClassUtils.hasMethod(manager.getClass(), "getEntityManagerFactory")
+                || !ClassUtils.isPresent(TENANT_RESOLVER, beans.getBeanClassLoader())) {
             return () -> null;
         }
         Class<?> type = ClassUtils.resolveClassName(TENANT_RESOLVER, beans.getBeanClassLoader());
         Method resolve = Internals.method(type, "resolveCurrentTenantIdentifier");
         Object resolver = beans.getBeanProvider(type).getIfUnique();
-        return () -> resolver == null ? null : ReflectionUtils.invokeMethod(resolve, resolver);
+        return () -> {
+            try {
+                return resolver == null ? null : ReflectionUtils.invokeMethod(resolve, resolver);
+            } catch (RuntimeException e) {
+                return null; // It requires a tenant, but may belong to another EntityManagerFactory.
+            }
+        };
     }
 }

@@ -24,6 +24,7 @@ import org.aspectj.lang.annotation.Around;
 import org.aspectj.lang.annotation.Aspect;
 import org.junit.jupiter.api.Test;
 import org.springframework.amqp.rabbit.annotation.RabbitListener;
+import org.springframework.transaction.TransactionException;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
 
@@ -36,7 +37,8 @@ class ClusterModeTest extends WithBroker<RabbitBroker> {
 
     static class Charge extends Scripted {
         @RabbitListener(queues = "${test.name}")
-        @Once(consumer = "${test.name}", key = KEY, store = Once.Store.CLUSTER, idempotencyWindow = "${test.window:}")
+        @Once(consumer = "${test.name}", key = KEY, store = Once.Store.CLUSTER, idempotencyWindow = "${test.window:}",
+                giveUpOn = TransactionException.class) // It must not apply before the method has started.
         @Transactional
         public void on(String body) throws Exception {
             script.run(body);
@@ -174,6 +176,23 @@ class ClusterModeTest extends WithBroker<RabbitBroker> {
         start(Rerunnable.class, CLUSTER);
         awaitLetters("DEAD");
         awaitLog("its transaction cannot commit");
+    }
+
+    static class WithoutTransaction extends Scripted {
+        @RabbitListener(queues = "${test.name}")
+        @Once(consumer = "${test.name}", key = KEY, store = Once.Store.CLUSTER)
+        public void on(String body) throws Exception {
+            script.run(body);
+        }
+    }
+
+    @Test
+    void warnsIfPostgresRollsBackAServicesTransaction() throws Exception {
+        start(List.of(WithoutTransaction.class, ServiceLayerTest.Accounts.class), CLUSTER);
+        script.action = body -> app.getBean(ServiceLayerTest.Accounts.class)
+                .inTransaction(() -> catchThrowable(() -> script.jdbc.execute("SELECT 1/0")));
+        send("a");
+        awaitLog("Accounts.inTransaction instead of committing it");
     }
 
     @Aspect

@@ -20,6 +20,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
 import org.springframework.kafka.core.ConsumerFactory;
 import org.springframework.kafka.core.DefaultKafkaProducerFactory;
 import org.springframework.kafka.core.KafkaTemplate;
@@ -71,6 +72,24 @@ class KafkaCommitTest extends WithBroker<KafkaBroker> {
                 "spring.kafka.listener.auth-exception-retry-interval=10ms");
         awaitLedger("a", "b", "c");
         assertThat(FAULTS).isEmpty();
+    }
+
+    @Test
+    void deliversRecordsOnceAfterAnImmediatePause() throws Exception {
+        start(KafkaTest.Plain.class, "spring.kafka.listener.auto-startup=false");
+        var container = app.getBean(KafkaListenerEndpointRegistry.class).getListenerContainer(name);
+        container.getContainerProperties().setPauseImmediate(true);
+        script.action = body -> {
+            script.repair();
+            container.pause();
+        };
+        send("a", "b", "c");
+        container.start();
+        eventually(() -> assertThat(container.isContainerPaused()).isTrue());
+        container.resume();
+        send("d");
+        awaitLedger("a", "b", "c", "d");
+        assertThat(count("duplicate")).isZero();
     }
 
     @Test

@@ -78,7 +78,16 @@ class ServiceLayerTest extends WithBroker<RabbitBroker> {
         }
 
         @TransactionalEventListener
-        public void notify(String event) { }
+        public void notify(String event) {
+            if (event.equals("unreachable")) {
+                throw new IllegalStateException("the mail server is down");
+            }
+        }
+
+        @Transactional
+        public void inTransaction(Runnable work) {
+            work.run();
+        }
     }
 
     private Accounts accounts() {
@@ -166,6 +175,15 @@ class ServiceLayerTest extends WithBroker<RabbitBroker> {
         eventually(() -> assertThat(broker.channel.messageCount(target)).isEqualTo(2));
         assertThat(replay()).isEqualTo(Map.of("follow_up_failed", 2L));
         awaitLedger("a", "b");
+    }
+
+    @Test
+    void keepsALetterIfAnEventListenerFailsAfterTheCommit() throws Exception {
+        start(List.of(Bare.class, Accounts.class));
+        script.action = app::publishEvent;
+        send("unreachable", "b");
+        awaitLedger("unreachable", "b");
+        assertThat(awaitLetters("FOLLOW_UP_FAILED").get(0).headers().get("kvonce-reason")).contains("mail server");
     }
 
     static class LostResponse {

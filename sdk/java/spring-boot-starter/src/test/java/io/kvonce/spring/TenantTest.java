@@ -119,7 +119,7 @@ class TenantTest extends WithBroker<KafkaBroker> {
     @Test
     void stopsIfTheListenerSelectsAHibernateTenant() throws Exception {
         send("b");
-        start(List.of(SelectsLate.class, Service.class, Resolver.class));
+        start(List.of(SelectsLate.class, Service.class, Resolver.class), "spring.autoconfigure.exclude=");
         awaitLog("Service.annotated is meant for another tenant");
         awaitLedger();
     }

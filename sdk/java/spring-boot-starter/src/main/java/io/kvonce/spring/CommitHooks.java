@@ -84,6 +84,7 @@ final class CommitHooks implements TransactionSynchronization {
 
     @Override
     public void beforeCommit(boolean readOnly) {
+        delivery.requireCommittable(transaction); // Spring has checked that only before the hooks.
         transaction.flush();
         execute("RELEASE SAVEPOINT kvonce_hooks");
         for (TransactionSynchronization hook : hooks()) {

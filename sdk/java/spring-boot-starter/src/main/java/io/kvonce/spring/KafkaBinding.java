@@ -63,10 +63,11 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
             advised.addAdvice((MethodInterceptor) Delivery::observeConversion);
             properties.setAdviceChain(); // It must not also surround this listener.
         }
+        NoObservations.installIn(delegate);
         properties.setMessageListener(this);
     }
 
-    /** Spring's adapter would end the container's observation, but some attempts never reach the adapter. */
+    /** Hides Spring's adapter, so that the container ends each observation. See {@link NoObservations}. */
     @Override
     public MessageListener<Object, Object> getDelegate() {
         return (AcknowledgingConsumerAwareMessageListener<Object, Object>) delegate::onMessage;

@@ -151,6 +151,21 @@ class ServiceLayerTest extends WithBroker<RabbitBroker> {
         awaitLedger();
     }
 
+    @Test
+    void rollsBackIfACommitHookCatchesAServicesException() throws Exception {
+        start(List.of(Bare.class, Accounts.class), "kvonce.retry.max-attempts=1");
+        script.action = body -> TransactionSynchronizationManager.registerSynchronization(
+                new TransactionSynchronization() {
+                    @Override
+                    public void beforeCommit(boolean readOnly) {
+                        catchThrowable(accounts()::debit);
+                    }
+                });
+        send("a");
+        awaitLetters("HANDLER_FAILED");
+        awaitLedger();
+    }
+
     private static void failAfterCommit(String body) {
         TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
             @Override

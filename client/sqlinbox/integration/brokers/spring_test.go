@@ -40,7 +40,9 @@ func TestSpringWithKafka(t *testing.T) {
 	for _, version := range versions {
 		t.Run(version, func(t *testing.T) {
 			worker := runSpringCases(t, driver, version, slices.Concat(springLacks, springKafkaLacks))
-			runSpringMixed(t, driver, worker)
+			runSpringMixed(t, "mixed", driver, worker)
+			runSpringMixed(t, "mixed-cooperative", driver, worker, "--spring.kafka.consumer.properties."+
+				"partition.assignment.strategy=org.apache.kafka.clients.consumer.CooperativeStickyAssignor")
 		})
 	}
 }
@@ -51,9 +53,8 @@ func TestSpringWithRabbitMQ(t *testing.T) {
 	for _, version := range versions {
 		t.Run(version, func(t *testing.T) {
 			worker := runSpringCases(t, driver, version, springLacks)
-			worker.Command = append(worker.Command, "--spring.rabbitmq.listener.simple.concurrency=1",
-				"--spring.rabbitmq.listener.simple.prefetch=${MaxPending}")
-			runSpringMixed(t, rabbitdriver.InOrder(driver), worker)
+			runSpringMixed(t, "mixed", rabbitdriver.InOrder(driver), worker,
+				"--spring.rabbitmq.listener.simple.concurrency=1", "--spring.rabbitmq.listener.simple.prefetch=${MaxPending}")
 		})
 	}
 }
@@ -107,12 +108,16 @@ func runSpringCases(t *testing.T, driver conformance.Driver, version string, lac
 	return worker
 }
 
-func runSpringMixed(t *testing.T, driver conformance.Driver, worker conformance.Subject) {
-	if slow.Full() {
+func runSpringMixed(t *testing.T, name string, driver conformance.Driver, worker conformance.Subject, flags ...string) {
+	if !slow.Full() {
+		return
+	}
+	t.Run(name, func(t *testing.T) {
 		pair := startReplicated(t)
 		worker.Store = replicatedStore{withJDBC(t, pair.store), pair.Pair}
+		worker.Command = slices.Concat(worker.Command, flags)
 		conformance.RunMixed(t, driver, worker)
-	}
+	})
 }
 
 // withJDBC makes a store give its workers a JDBC URL. That driver cannot use Unix sockets.

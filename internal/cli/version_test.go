@@ -27,6 +27,7 @@ func TestVersionIsTheSameEverywhere(t *testing.T) {
 		{"examples/webhooks/express/package-lock.json", npmPackage, Version()},
 		{"docs/sql/spring.md", mavenArtifact, Version()},
 		{"examples/spring/pom.xml", mavenArtifact, Version()},
+		{"sdk/java/spring-boot-comparison/pom.xml", mavenArtifact, Version()},
 		{"sdk/java/spring-boot-starter/pom.xml", mavenArtifact, Version()},
 		{"sdk/java/spring-boot-suite/pom.xml", mavenArtifact, Version()},
 	} {

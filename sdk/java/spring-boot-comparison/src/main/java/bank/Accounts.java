@@ -1,0 +1,6 @@
+package bank;
+
+import org.springframework.data.repository.CrudRepository;
+
+interface Accounts extends CrudRepository<Account, String> {
+}

@@ -1,0 +1,4 @@
+package bank;
+
+record Payment(String id, String account, long amount) {
+}

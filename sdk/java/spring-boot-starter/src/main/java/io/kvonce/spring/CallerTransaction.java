@@ -8,6 +8,7 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.List;
+import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.jdbc.datasource.ConnectionHolder;
@@ -30,7 +31,10 @@ final class CallerTransaction implements TransactionSynchronization {
             new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_MANDATORY);
 
     final Database database;
+    @Nullable SilentRollback guard;
     private final PlatformTransactionManager manager;
+    /** A router's target, once it is known which one the transaction's connection came from. */
+    private @Nullable DataSource tenant;
     private boolean failed;
     private boolean committing;
     private boolean finished;
@@ -76,6 +80,17 @@ final class CallerTransaction implements TransactionSynchronization {
                     + "does, such as HibernateJpaDialect");
         }
         return holder.getConnection();
+    }
+
+    /** Returns the selected tenant's database, or throws if the transaction's connection leads to another one. */
+    DataSource requireOneTenant(String call) {
+        DataSource target = database.target();
+        if (tenant != null && tenant != target) {
+            throw misuse(call + " was called for another tenant than its transaction's; begin a transaction for each "
+                    + "tenant, after you select it");
+        }
+        tenant = target;
+        return target;
     }
 
     /** Makes JPA write its pending changes. */
@@ -132,8 +147,12 @@ final class CallerTransaction implements TransactionSynchronization {
         public void afterBegin(TransactionExecution transaction, @Nullable Throwable failure) {
             if (failure == null && transaction.isNewTransaction()
                     && TransactionSynchronizationManager.isSynchronizationActive()) {
-                TransactionSynchronizationManager.registerSynchronization(new CallerTransaction(manager, database));
-                SilentRollback.watchService(database);
+                CallerTransaction begun = new CallerTransaction(manager, database);
+                if (!transaction.isReadOnly()) {
+                    begun.guard = SilentRollback.forService(transaction.getTransactionName());
+                    begun.tenant = database.routesAtBegin() && database.hasTarget() ? database.target() : null;
+                }
+                TransactionSynchronizationManager.registerSynchronization(begun);
             }
         }
 
@@ -144,6 +163,9 @@ final class CallerTransaction implements TransactionSynchronization {
             if (transaction != null && transaction.manager == manager) {
                 if (transaction.failed && execution.isRollbackOnly()) {
                     throw misuse("the transaction is rollback-only, because a call to Outbox or Inbox has failed");
+                }
+                if (transaction.guard != null) {
+                    transaction.guard.check(database.holder());
                 }
                 transaction.committing = true;
             }

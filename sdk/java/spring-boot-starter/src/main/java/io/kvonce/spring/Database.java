@@ -8,6 +8,7 @@ import org.jspecify.annotations.Nullable;
 import org.springframework.beans.BeanWrapper;
 import org.springframework.beans.BeanWrapperImpl;
 import org.springframework.jdbc.datasource.ConnectionHolder;
+import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
 import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
 import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
@@ -20,10 +21,12 @@ final class Database {
 
     final DataSource source;
     private final @Nullable AbstractRoutingDataSource router;
+    private final boolean lazy;
 
     Database(DataSource source) {
         this.source = source;
-        router = router(source);
+        router = unwrap(source, AbstractRoutingDataSource.class);
+        lazy = router != null && unwrap(source, LazyConnectionDataSourceProxy.class) != null;
     }
 
     /** Returns null if the manager does not use JDBC. JPA's manager is an optional class. */
@@ -33,10 +36,9 @@ final class Database {
                 ? new Database(found) : null;
     }
 
-    private static @Nullable AbstractRoutingDataSource router(DataSource source) {
+    private static <T> @Nullable T unwrap(DataSource source, Class<T> type) {
         try {
-            return source.isWrapperFor(AbstractRoutingDataSource.class)
-                    ? source.unwrap(AbstractRoutingDataSource.class) : null;
+            return source.isWrapperFor(type) ? source.unwrap(type) : null;
         } catch (SQLException | RuntimeException e) {
             return null; // Some pools do not implement these methods.
         }
@@ -44,6 +46,11 @@ final class Database {
 
     boolean routes() {
         return router != null;
+    }
+
+    /** A lazy proxy chooses the target only at a transaction's first statement. */
+    boolean routesAtBegin() {
+        return routes() && !lazy;
     }
 
     /** Returns the data source from which this thread would get a new connection now. */

@@ -9,7 +9,6 @@ import java.sql.SQLException;
 import java.util.Set;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
-import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /**
@@ -36,10 +35,6 @@ public final class Inbox {
         void run();
     }
 
-    /** The tenant's database in which a transaction has recorded a key. */
-    private record Tenant(DataSource target) implements TransactionSynchronization {
-    }
-
     Inbox(InboxTables tables, boolean enabled, ListenerCheck listenerCheck) {
         this.tables = tables;
         this.enabled = enabled;
@@ -55,7 +50,8 @@ public final class Inbox {
      * Runs the work unless the consumer has recorded the message's key. Acknowledge the message only
      * after the transaction has committed, even if the work did not run.
      *
-     * @throws E what the work throws. The transaction is then marked rollback-only.
+     * @throws E what the work throws, except that a {@code KvonceException} or {@code Declined} becomes
+     *     the cause of {@code HANDLER_FAILED}. The transaction is then marked rollback-only.
      * @throws KvonceException with {@code CONFLICT}, {@code DEAD} or {@code UNCERTAIN} if the message's
      *     record prevents it from running. Only these codes leave the transaction able to commit.
      */
@@ -107,10 +103,8 @@ public final class Inbox {
 
     private <E extends Throwable> Receipt.Status record(CallerTransaction transaction, String consumer,
             Message message, Work<E> work) throws E {
-        DataSource target = transaction.database.target();
-        if (transaction.database.routes()) {
-            requireOneTenant(target);
-        }
+        DataSource target = transaction.requireOneTenant("Inbox.once");
+        SilentRollback.prevent();
         Connection connection = transaction.connection();
         try {
             return tables.join(target, connection, consumer).inbox().onceWithoutSavepoint(connection, message, same -> {
@@ -120,17 +114,6 @@ public final class Inbox {
         } catch (KvonceException e) {
             throw e.code().equals("INVALID_OPTION") ? withRemedy(e) : e;
         }
-    }
-
-    /** A transaction keeps its connection, so a batch would write all rows to its first tenant's database. */
-    private static void requireOneTenant(DataSource target) {
-        for (TransactionSynchronization each : TransactionSynchronizationManager.getSynchronizations()) {
-            if (each instanceof Tenant first && first.target != target) {
-                throw CallerTransaction.misuse("Inbox.once was called for two tenants in one transaction, which has "
-                        + "one database; begin a transaction for each tenant, after you select it");
-            }
-        }
-        TransactionSynchronizationManager.registerSynchronization(new Tenant(target)); // Spring keeps a set.
     }
 
     private static KvonceException withRemedy(KvonceException error) {

@@ -118,7 +118,10 @@ final class KafkaDeadLetters implements AutoCloseable {
                 addSpringHeaders(headers, record, reason);
             }
             try (Producer<byte[], byte[]> producer = producers.createProducer()) {
-                producer.send(new ProducerRecord<>(target, null, record.key(), record.value(), headers)).get();
+                // Like Spring's recoverer, this keeps the partition if the target has it.
+                Integer partition =
+                        record.partition() < producer.partitionsFor(target).size() ? record.partition() : null;
+                producer.send(new ProducerRecord<>(target, partition, record.key(), record.value(), headers)).get();
                 return;
             } catch (ExecutionException | RuntimeException e) {
                 if (labels == 0 || !(e.getCause() instanceof RecordTooLargeException)) {

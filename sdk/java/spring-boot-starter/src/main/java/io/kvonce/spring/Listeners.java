@@ -171,6 +171,8 @@ final class Listeners implements SmartLifecycle, DisposableBean {
         }
         listener.method.require(missing.isEmpty(), "the dead-letter topic or queue " + missing + " does not exist",
                 "create it, or set deadLetters");
+        LOG.info("Consumer {} skips duplicates, and writes dead letters without the application's templates; see the "
+                + "health indicator kvonce and the meters kvonce.listener.*", listener.consumer);
     }
 
     /** The {@link Inbox} bean's first caller already holds a connection, which may be the pool's last. */

@@ -19,13 +19,16 @@ import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Supplier;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import org.springframework.beans.factory.DisposableBean;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.SmartLifecycle;
 import org.springframework.util.function.SingletonSupplier;
 
 /** Runs a relay for each database that can hold events. */
-final class OutboxRelays implements SmartLifecycle {
+final class OutboxRelays implements SmartLifecycle, DisposableBean {
+    private static final Logger LOG = LoggerFactory.getLogger(Outbox.class);
     /** The relay stops after listeners and web servers, and before the brokers' connection factories. */
     private static final int PHASE = 1000;
     private static final long REFRESH_MILLIS = 10_000;
@@ -74,10 +77,14 @@ final class OutboxRelays implements SmartLifecycle {
             throw CallerTransaction.misuse("Outbox.add was called in a transaction on a database that no relay "
                     + "reads; use the outbox's transaction manager, or set kvonce.outbox.transaction-manager");
         }
+        if (label == null && settings.enabled() && !properties.relay()) {
+            throw CallerTransaction.misuse("Outbox.add was called for a target that the routing data source does not "
+                    + "list, so no relay would find the event; add it to setTargetDataSources, or run the relay here");
+        }
         return locked(() -> {
             if (label == null && !targets.containsKey(source)) {
-                LoggerFactory.getLogger(Outbox.class).warn("The routing data source does not list the target {}, so "
-                        + "after a restart its events wait for its next one; add it to setTargetDataSources", source);
+                LOG.warn("The routing data source does not list the target {}, so after a restart its events "
+                        + "wait for its next one; add it to setTargetDataSources", source);
             }
             watch(source, Objects.requireNonNullElse(label, "an unlisted target"));
             return targets.get(source);
@@ -107,6 +114,8 @@ final class OutboxRelays implements SmartLifecycle {
             }
         }
         thread.start();
+        LOG.info("Outbox {} publishes without the application's templates, so their metrics and send spans do not "
+                + "cover its events; see the meters kvonce.outbox.*", properties.name());
     }
 
     /** Follows tenants that are added and removed, and reads the status so that a scrape never waits. */
@@ -127,6 +136,7 @@ final class OutboxRelays implements SmartLifecycle {
     private List<CompletableFuture<@Nullable KvonceException>> refresh() {
         Map<DataSource, String> current = database.get().targets();
         listed.stream().filter(source -> !current.containsKey(source)).forEach(removed -> {
+            LOG.warn("The routing data source no longer has the target {}, so its events are not published", removed);
             targets.remove(removed);
             Thread thread = threads.remove(removed);
             if (thread != null) {
@@ -191,6 +201,14 @@ final class OutboxRelays implements SmartLifecycle {
             Thread.currentThread().interrupt();
         }
         Optional.ofNullable(publisher).ifPresent(OutboxPublisher::disconnect);
+    }
+
+    /** After a failed startup, Spring 6 destroys beans without stopping them. */
+    @Override
+    public void destroy() {
+        if (isRunning()) {
+            stop();
+        }
     }
 
     @Override

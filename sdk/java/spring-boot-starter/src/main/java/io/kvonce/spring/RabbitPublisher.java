@@ -16,6 +16,8 @@ import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 import org.springframework.amqp.rabbit.connection.Connection;
 import org.springframework.amqp.rabbit.connection.ConnectionFactory;
+import org.springframework.amqp.rabbit.connection.RoutingConnectionFactory;
+import org.springframework.util.Assert;
 
 /**
  * Publishes on channels of its own, so that the application's confirm and cache settings do not
@@ -33,6 +35,9 @@ final class RabbitPublisher implements OutboxPublisher {
 
     RabbitPublisher(OutboxProperties properties, Object factory) {
         this.properties = properties;
+        Assert.state(properties.connectionFactory() != null || !(factory instanceof RoutingConnectionFactory),
+                "the outbox's relay selects no tenant, so a routing ConnectionFactory would send all events to its "
+                        + "default target; name the bean to use in kvonce.outbox.connection-factory");
         // A resource alarm blocks a connection that publishes, including its acknowledgments.
         ConnectionFactory main = (ConnectionFactory) factory;
         this.factory = Objects.requireNonNullElse(main.getPublisherConnectionFactory(), main);

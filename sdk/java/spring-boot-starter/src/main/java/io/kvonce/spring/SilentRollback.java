@@ -4,52 +4,49 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Statement;
 import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
 import org.springframework.jdbc.datasource.ConnectionHolder;
-import org.springframework.transaction.support.TransactionSynchronization;
-import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /**
- * After an error, PostgreSQL answers a commit with a rollback, and its driver reports success. In
- * cluster mode, nothing else would notice that before the message is recorded as applied.
+ * After an error, PostgreSQL responds to a commit with a rollback, and its driver reports success.
+ * The message would then be acknowledged without its changes.
  */
-final class SilentRollback implements TransactionSynchronization {
+final class SilentRollback {
     private static final String REMEDY =
             "after an error of the database, rethrow it, or avoid it with ON CONFLICT or a savepoint";
 
-    private final Database database;
     private final Consumer<SQLException> reaction;
 
-    private SilentRollback(Database database, Consumer<SQLException> reaction) {
-        this.database = database;
+    private SilentRollback(Consumer<SQLException> reaction) {
         this.reaction = reaction;
     }
 
-    /** Makes the commit of the listener's own transaction fail. */
+    /** Makes the commit of this thread's transaction fail instead. */
     static void prevent() {
         CallerTransaction transaction = CallerTransaction.current();
         if (transaction != null) {
-            TransactionSynchronizationManager.registerSynchronization(new SilentRollback(transaction.database, e -> {
+            transaction.guard = new SilentRollback(e -> {
                 throw new IllegalStateException("the method returned, but its transaction cannot commit; " + REMEDY, e);
-            }));
+            });
         }
     }
 
-    /** A service's own transaction only causes a warning, since it may contain nothing but the failed statement. */
-    static void watchService(Database database) {
+    /**
+     * Returns the guard for a service's own transaction in cluster mode. It only warns, because that
+     * transaction may contain nothing but the failed statement.
+     */
+    static @Nullable SilentRollback forService(String name) {
         Delivery delivery = Delivery.CURRENT.get();
-        if (delivery != null && delivery.entered && delivery.listener.method.once().store() == Once.Store.CLUSTER) {
-            String name = TransactionSynchronizationManager.getCurrentTransactionName();
-            TransactionSynchronizationManager.registerSynchronization(new SilentRollback(database, e ->
-                    delivery.listener.method.warnOnce("PostgreSQL rolled back the transaction " + name
-                            + " instead of committing it, but the message counts as applied", REMEDY)));
+        if (delivery == null || !delivery.entered || delivery.listener.method.once().store() != Once.Store.CLUSTER) {
+            return null;
         }
+        return new SilentRollback(e -> delivery.listener.method.warnOnce("PostgreSQL rolled back the transaction "
+                + name + " instead of committing it, but the message counts as applied", REMEDY));
     }
 
-    @Override
-    public void beforeCommit(boolean readOnly) {
-        ConnectionHolder holder = database.holder();
+    void check(@Nullable ConnectionHolder holder) {
         try {
-            if (holder != null && !readOnly) {
+            if (holder != null) {
                 probe(holder.getConnection());
             }
         } catch (SQLException e) {

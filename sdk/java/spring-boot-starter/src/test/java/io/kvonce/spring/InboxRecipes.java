@@ -83,8 +83,8 @@ final class InboxRecipes {
     static class KafkaSetup {
         @Bean(defaultCandidate = false) // Boot's own template stays available.
         KafkaTemplate<byte[], byte[]> bytesTemplate(ProducerFactory<byte[], byte[]> producers) {
-            return new KafkaTemplate<>(producers,
-                    Map.of("key.serializer", ByteArraySerializer.class, "value.serializer", ByteArraySerializer.class));
+            return new KafkaTemplate<>(producers, Map.of("acks", "all",
+                    "key.serializer", ByteArraySerializer.class, "value.serializer", ByteArraySerializer.class));
         }
 
         @Bean
@@ -108,6 +108,8 @@ final class InboxRecipes {
                     new DefaultKafkaConsumerFactory<>(settings, new ByteArrayDeserializer(),
                             new ByteArrayDeserializer()));
             factory.getContainerProperties().setAckMode(ContainerProperties.AckMode.MANUAL_IMMEDIATE);
+            // In a cooperative rebalance, a synchronous commit that fails can make Spring skip a whole poll.
+            factory.getContainerProperties().setSyncCommits(false);
             factory.setCommonErrorHandler(errors);
             return factory;
         }
@@ -253,7 +255,9 @@ final class InboxRecipes {
                 }
                 return;
             }
-            channel.basicAck(messages.get(messages.size() - 1).getMessageProperties().getDeliveryTag(), true);
+            for (Message message : messages) { // A multiple acknowledgment could cover an interrupted earlier batch.
+                channel.basicAck(message.getMessageProperties().getDeliveryTag(), false);
+            }
         }
     }
 }

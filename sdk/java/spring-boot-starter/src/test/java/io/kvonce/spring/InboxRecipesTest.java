@@ -115,7 +115,7 @@ class InboxRecipesTest extends Servers {
         send(broker, "d 1", "c 1", "e 1");
         eventually(() -> assertThat(app.getBean(Application.class).failures).hasValueGreaterThan(OUTAGE_ATTEMPTS));
         if (broker instanceof KafkaBroker kafka) {
-            assertThat(committed(kafka)).isEqualTo(7);
+            eventually(() -> assertThat(committed(kafka)).isEqualTo(7));
         }
         setDatabaseUp(true);
         awaitLedger("a 1", "b 1", "c 1", "d 1", "e 1");

@@ -239,6 +239,14 @@ class InboxTest extends Servers {
             tenants.current = "other";
             once("second of a batch");
         })).hasMessageContaining("a transaction for each tenant");
+        assertThat(failureOf(() -> {
+            tenants.current = "public";
+            once("selected too late");
+        })).hasMessageContaining("a transaction for each tenant");
+        assertThat(catchThrowable(() -> transaction.executeWithoutResult(status -> {
+            once("rolled back silently");
+            catchThrowable(() -> script.jdbc.execute("SELECT 1/0"));
+        }))).hasMessageContaining("cannot commit");
         for (String tenant : List.of("public", "other")) {
             tenants.current = tenant;
             assertThat(List.of(commit("a"), commit("a"), commit("b"))).containsExactly(APPLIED, DUPLICATE, APPLIED);

@@ -12,6 +12,8 @@ import javax.sql.DataSource;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
+import org.springframework.amqp.rabbit.connection.CachingConnectionFactory;
+import org.springframework.amqp.rabbit.connection.SimpleRoutingConnectionFactory;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.context.annotation.Bean;
@@ -82,6 +84,7 @@ class OutboxTenantTest extends OutboxServers {
         commitAs("a", "a1");
         commitAs("b", "b1");
         assertThatThrownBy(() -> commitAs("empty", "lost")).hasMessageContaining("kvonce.sql.create-schema=true");
+        assertThatThrownBy(() -> commitAs("unlisted", "stranded")).hasMessageContaining("no relay would find");
         assertThat(waiting()).containsExactly("a1");
         assertThat(column(connect(name + "_b"), "event_key")).containsExactly("b1");
         app.close();
@@ -89,12 +92,17 @@ class OutboxTenantTest extends OutboxServers {
         try (RabbitBroker rabbit = new RabbitBroker()) {
             rabbit.channel.queueDeclare(name, true, false, false, Map.of());
             int logged = log.getAll().length();
-            startOutbox("rabbitmq", List.of(Tenants.class), "kvonce.sql.create-schema=false");
+            startOutbox("rabbitmq", List.of(Tenants.class), "kvonce.sql.create-schema=false",
+                    "kvonce.outbox.poll-interval=500ms");
             eventually(() -> assertThat(rabbit.channel.messageCount(name)).isGreaterThanOrEqualTo(2));
             commitAs("unlisted", "u1");
             database.execute("SET search_path = empty; " + SqlOutbox.of(Dialect.POSTGRES, name).schema());
             commitAs("empty", "e1");
-            eventually(() -> assertThat(rabbit.channel.messageCount(name)).isGreaterThanOrEqualTo(4));
+            for (String schema : List.of("public", "unlisted", "empty")) {
+                eventually(() -> assertThat(database.queryForList("SELECT 1 FROM " + schema + ".kvonce_outbox_events"))
+                        .isEmpty());
+            }
+            eventually(() -> assertThat(column(connect(name + "_b"), "event_key")).isEmpty());
             app.close();
             assertThat(rabbit.read(name)).map(stored -> new String(stored.body(), UTF_8))
                     .containsOnly("a1", "b1", "u1", "e1");
@@ -102,6 +110,23 @@ class OutboxTenantTest extends OutboxServers {
                     .containsOnlyOnce("waiting for the target empty").containsOnlyOnce("does not list the target");
             rabbit.delete(name);
         }
+    }
+
+    static class VirtualHosts {
+        @Bean
+        SimpleRoutingConnectionFactory connections() {
+            SimpleRoutingConnectionFactory router = new SimpleRoutingConnectionFactory();
+            CachingConnectionFactory target = new CachingConnectionFactory();
+            target.setAddresses(server("RABBITMQ"));
+            router.setDefaultTargetConnectionFactory(target);
+            return router;
+        }
+    }
+
+    @Test
+    void rejectsARoutingConnectionFactory() {
+        assertThatThrownBy(() -> startOutbox("rabbitmq", List.of(VirtualHosts.class)))
+                .hasStackTraceContaining("would send all events to its default target");
     }
 
     static class TwoManagers {

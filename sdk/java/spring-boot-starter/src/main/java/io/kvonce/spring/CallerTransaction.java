@@ -162,7 +162,9 @@ final class CallerTransaction implements TransactionSynchronization {
             CallerTransaction transaction = execution.isNewTransaction() ? current() : null;
             if (transaction != null && transaction.manager == manager) {
                 if (transaction.failed && execution.isRollbackOnly()) {
-                    throw misuse("the transaction is rollback-only, because a call to Outbox or Inbox has failed");
+                    // Spring would not roll back after a TransactionException.
+                    throw new IllegalStateException(
+                            "the transaction is rollback-only, because a call to Outbox or Inbox has failed");
                 }
                 if (transaction.guard != null) {
                     transaction.guard.check(database.holder());

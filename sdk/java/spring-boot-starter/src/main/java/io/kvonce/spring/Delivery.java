@@ -2,6 +2,7 @@ package io.kvonce.spring;
 
 import io.kvonce.Declined;
 import io.kvonce.Message;
+import java.sql.SQLException;
 import java.util.Map;
 import java.util.function.Predicate;
 import org.aopalliance.intercept.MethodInvocation;
@@ -88,9 +89,11 @@ final class Delivery {
 
     void noteRollback(String participant, Throwable error) {
         if (rollback == null) {
+            String remedy = Failure.causes(error).anyMatch(SQLException.class::isInstance)
+                    ? "check for the conflict before writing, or use ON CONFLICT"
+                    : "add noRollbackFor to that @Transactional if it throws before any change, or return a value";
             rollback = new IllegalStateException("the method caught " + error.getClass().getSimpleName() + " from "
-                    + participant + ", which had marked the shared transaction rollback-only; add noRollbackFor to "
-                    + "that @Transactional if it throws before any change, or return a value instead", error);
+                    + participant + ", which had marked the shared transaction rollback-only; " + remedy, error);
         }
     }
 
@@ -128,9 +131,21 @@ final class Delivery {
         try {
             invoke.run();
         } catch (Throwable e) {
+            if (failure != null && failure.kind != Failure.Kind.REJECT
+                    && Failure.ofHandler(e).kind == Failure.Kind.REJECT) {
+                warnOfAdvice();
+            }
             return failure == null ? Failure.ofContainer(e) : failure;
         }
-        return failure; // The container's advice may have swallowed it.
+        if (failure != null) {
+            warnOfAdvice();
+        }
+        return failure;
+    }
+
+    private void warnOfAdvice() {
+        listener.method.warnOfErrorHandling("the decision of the container's advice, which runs in every attempt, "
+                + "to swallow or reject a failure");
     }
 
     /** Runs the method with its other advice, and fails unless the method itself has succeeded. */
@@ -150,6 +165,13 @@ final class Delivery {
 
     /** The annotation's lists describe the method's exceptions, not those of the advice before it. */
     Failure classify(Throwable error) {
+        if (rollback != null && Failure.causes(error).anyMatch(Delivery::isAbortedTransaction)) {
+            return Failure.ofHandler(rollback); // The later statement failed only because of the caught error.
+        }
         return entered ? listener.method.classify(error) : Failure.ofHandler(error);
+    }
+
+    private static boolean isAbortedTransaction(Throwable error) {
+        return error instanceof SQLException e && "25P02".equals(e.getSQLState());
     }
 }

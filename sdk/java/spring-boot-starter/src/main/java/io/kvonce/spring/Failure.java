@@ -101,7 +101,7 @@ final class Failure extends RuntimeException {
     static Failure ofStore(KvonceException error) {
         Kind kind = error.stopped() ? Kind.WAIT : switch (error.code()) {
             case "CONFLICT", "DEAD", "UNCERTAIN" -> Kind.REJECT;
-            case "INVALID_OPTION", "NOT_ALLOWED" -> Kind.HALT;
+            case "INVALID_OPTION", "NOT_ALLOWED", "SPAN_TOO_SHORT" -> Kind.HALT;
             case HANDLER_FAILED -> Kind.COUNT;
             default -> error.action() == Action.DEAD_LETTER ? Kind.REJECT : Kind.WAIT;
         };

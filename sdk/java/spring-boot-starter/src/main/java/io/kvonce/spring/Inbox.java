@@ -112,13 +112,7 @@ public final class Inbox {
                 transaction.flushChanges(); // A failure then belongs to this message of a batch.
             }).status();
         } catch (KvonceException e) {
-            throw e.code().equals("INVALID_OPTION") ? withRemedy(e) : e;
+            throw e.code().equals("INVALID_OPTION") ? Remedies.addTo(e) : e;
         }
-    }
-
-    private static KvonceException withRemedy(KvonceException error) {
-        // The new exception appends the code and the outcome again.
-        String text = InboxTables.advise(error).replaceFirst(" \\(INVALID_OPTION, outcome \\w+\\)", "");
-        return new KvonceException(error.code(), error.outcome(), error.action(), text, error.getCause());
     }
 }

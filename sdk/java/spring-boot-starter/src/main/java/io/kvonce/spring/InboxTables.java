@@ -45,7 +45,8 @@ final class InboxTables {
             return remember(target, consumer, tables);
         } catch (KvonceException e) {
             throw e.code().equals(Failure.UNAVAILABLE)
-                    ? Failure.ofStore(e) : new Failure(Failure.Kind.HALT, e.code(), advise(e), null);
+                    ? Failure.ofStore(e)
+                    : new Failure(Failure.Kind.HALT, e.code(), Remedies.addTo(e).getMessage(), null);
         }
     }
 
@@ -71,18 +72,6 @@ final class InboxTables {
         if (properties.createSchema()) {
             prepare(source, source, dialect(source), "any");
         }
-    }
-
-    /** Adds the starter's remedy to an error of the client. */
-    static String advise(KvonceException error) {
-        String message = String.valueOf(error.getMessage());
-        if (message.contains("is not supported")) {
-            return message + "; in tests, set kvonce.enabled=false";
-        }
-        if (message.contains("exist in schema")) {
-            return message + "; with the starter, the option is kvonce.sql.schema";
-        }
-        return message.contains("create table") ? message + "; kvonce.sql.create-schema=true creates it" : message;
     }
 
     private static Dialect dialect(DataSource source) {

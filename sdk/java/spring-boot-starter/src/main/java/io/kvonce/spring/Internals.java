@@ -6,8 +6,8 @@ import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.util.ReflectionUtils;
 
 /**
- * Reaches the parts of Spring that are not public. Call it only at startup, so that a version of
- * Spring that lacks a member fails there, and not under load.
+ * Reaches the parts of Spring that are not public. Each member is first used or checked at startup,
+ * so that a version of Spring that lacks it fails there, and not under load.
  */
 final class Internals {
     private Internals() {
@@ -32,6 +32,13 @@ final class Internals {
     @SuppressWarnings("unchecked")
     static <T> @Nullable T field(Object owner, String name) {
         return (T) fields(owner, name).getPropertyValue(name);
+    }
+
+    /** Checks a field of objects that exist only later. */
+    static void requireField(Class<?> type, String name) {
+        if (ReflectionUtils.findField(type, name) == null) {
+            throw unsupported(type, name);
+        }
     }
 
     static void setField(Object owner, String name, Object value) {

@@ -1,6 +1,8 @@
 package io.kvonce.spring;
 
+import io.micrometer.observation.Observation;
 import io.micrometer.observation.ObservationRegistry;
+import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.Collection;
 import java.util.List;
@@ -23,6 +25,9 @@ import org.springframework.kafka.listener.MessageListenerContainer;
 import org.springframework.kafka.listener.RecordInterceptor;
 import org.springframework.kafka.listener.adapter.AbstractDelegatingMessageListenerAdapter;
 import org.springframework.kafka.support.Acknowledgment;
+import org.springframework.kafka.support.KafkaHeaders;
+import org.springframework.kafka.support.micrometer.KafkaListenerObservation;
+import org.springframework.kafka.support.micrometer.KafkaRecordReceiverContext;
 
 /** Stands between a Kafka container and Spring's listener, and returns only for a finished record. */
 final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<MessageListener<Object, Object>>
@@ -31,6 +36,7 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
     private final AbstractMessageListenerContainer<?, ?> container;
     private final KafkaRecords records;
     private final KafkaDeadLetters deadLetters;
+    private final ObservationRegistry observations;
     private final KafkaBackOff backOff;
     private final RecordInterceptor<Object, Object> interceptor;
     private final Map<TopicPartition, Blocked> blocked = new ConcurrentHashMap<>();
@@ -49,11 +55,10 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
         deadLetters = new KafkaDeadLetters(listener, properties, records.config);
         RecordInterceptor<Object, Object> configured = Internals.call(container, "getRecordInterceptor");
         interceptor = configured == null ? (record, consumer) -> record : configured;
+        this.observations = properties.isObservationEnabled() ? observations : ObservationRegistry.NOOP;
         backOff = new KafkaBackOff(observations);
         container.setRecordInterceptor(new ThreadState<>(interceptor, backOff));
-        if (container.getCommonErrorHandler() != null) {
-            listener.method.warnOfErrorHandling(container.getCommonErrorHandler().getClass().getName());
-        }
+        warnOfChanges(properties);
         container.setCommonErrorHandler(backOff);
         properties.setStopImmediate(true);
         if (properties.getAuthExceptionRetryInterval() == null) {
@@ -65,6 +70,16 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
         }
         NoObservations.installIn(delegate);
         properties.setMessageListener(this);
+    }
+
+    private void warnOfChanges(ContainerProperties properties) {
+        if (container.getCommonErrorHandler() != null) {
+            listener.method.warnOfErrorHandling(container.getCommonErrorHandler().getClass().getName());
+        }
+        if (properties.getObservationConvention() != null || properties.getMicrometerTagsProvider() != null) {
+            listener.method.warnOnce("the container's observation convention or tags provider gets each record's key "
+                    + "and value as bytes", "make it use only the topic and the headers, or decode those bytes");
+        }
     }
 
     /** Hides Spring's adapter, so that the container ends each observation. See {@link NoObservations}. */
@@ -84,7 +99,7 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
         }
         Retries retries = earlier == null ? new Retries(listener) : earlier.retries;
         Duration delay = retries.attempt(KafkaRecords.delivery(listener, record),
-                () -> invoke(record, Objects.requireNonNull(consumer)), deadLetters.writer(record));
+                () -> invoke(record, Objects.requireNonNull(consumer), retries.attempts), deadLetters.writer(record));
         if (delay == null) {
             KafkaPolls.finish(record, Objects.requireNonNull(consumer));
         } else {
@@ -97,9 +112,13 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
 
     /** The application's interceptor runs here, because it expects deserialized records. */
     @SuppressWarnings("unchecked")
-    private void invoke(ConsumerRecord<byte[], byte[]> raw, Consumer<?, ?> source) {
+    private void invoke(ConsumerRecord<byte[], byte[]> raw, Consumer<?, ?> source, int attempt) {
         Consumer<Object, Object> consumer = (Consumer<Object, Object>) source;
         ConsumerRecord<Object, Object> record = records.deserialize(raw);
+        if (container.getContainerProperties().isDeliveryAttemptHeader()) {
+            record.headers().add(KafkaHeaders.DELIVERY_ATTEMPT,
+                    ByteBuffer.allocate(Integer.BYTES).putInt(attempt).array());
+        }
         try {
             ConsumerRecord<Object, Object> intercepted = interceptor.intercept(record, consumer);
             if (intercepted != null) {
@@ -134,8 +153,18 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
             ConsumerRecord<byte[], byte[]> record = KafkaDeadLetters.restore(copy);
             Letter letter = Letter.of(KafkaRecords.headers(copy)::get, copy.timestamp());
             outcomes.accept(record == null ? "unlabeled" : owner.replay(letter, deadLetters.isSource(record.topic()),
-                    KafkaRecords.delivery(owner, record), () -> invoke(record, consumer), deadLetters.writer(record)));
+                    KafkaRecords.delivery(owner, record),
+                    () -> observation(record).observe(() -> invoke(record, consumer, 1)), deadLetters.writer(record)));
         });
+    }
+
+    /** A replay needs the container's observation too, because its baggage can select a tenant. */
+    private Observation observation(ConsumerRecord<?, ?> record) {
+        return KafkaListenerObservation.LISTENER_OBSERVATION.observation(
+                container.getContainerProperties().getObservationConvention(),
+                KafkaListenerObservation.DefaultKafkaListenerObservationConvention.INSTANCE,
+                () -> new KafkaRecordReceiverContext(record, container.getListenerId(), null, container.getGroupId(),
+                        () -> null), observations);
     }
 
     void warnIfDeadLettersReach(MessageListenerContainer other) {

@@ -2,14 +2,18 @@ package io.kvonce.spring;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.HashSet;
 import java.util.Map;
 import java.util.Set;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionManager;
+import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.util.ClassUtils;
 
 /**
  * The transaction that the starter has begun for one attempt. Spring silently ignores the isolation
@@ -19,12 +23,21 @@ final class ListenerTransaction {
     private static final Set<Integer> JOINING = Set.of(TransactionDefinition.PROPAGATION_REQUIRED,
             TransactionDefinition.PROPAGATION_SUPPORTS, TransactionDefinition.PROPAGATION_MANDATORY,
             TransactionDefinition.PROPAGATION_NESTED);
+    private static final boolean HAS_HIBERNATE =
+            Stream.of("org.hibernate.Session", "org.springframework.orm.jpa.JpaTransactionManager")
+                    .allMatch(name -> ClassUtils.isPresent(name, ListenerTransaction.class.getClassLoader()));
     private static final Map<Integer, String> LEVELS = Map.of(
             Connection.TRANSACTION_READ_UNCOMMITTED, "READ_UNCOMMITTED",
             Connection.TRANSACTION_READ_COMMITTED, "READ_COMMITTED",
             Connection.TRANSACTION_REPEATABLE_READ, "REPEATABLE_READ",
             Connection.TRANSACTION_SERIALIZABLE, "SERIALIZABLE");
 
+    /** Null if the listener has its own {@code @Transactional}, which its services have always joined. */
+    final @Nullable ServiceCalls services;
+    /** The definition of the service method that is about to start, if it joins this transaction. */
+    @Nullable TransactionDefinition joining;
+    /** The templates that have joined this transaction, and have not ended. */
+    final Set<TransactionStatus> templates = new HashSet<>();
     private final TransactionPlan plan;
     private final Connection connection;
     private final ConnectionHolder original;
@@ -32,12 +45,14 @@ final class ListenerTransaction {
     private final Object tenant;
     private @Nullable Failure mismatch;
 
-    ListenerTransaction(TransactionPlan plan, ConnectionHolder holder) {
+    ListenerTransaction(TransactionPlan plan, ConnectionHolder holder, TransactionStatus status) {
         this.plan = plan;
         connection = holder.getConnection();
         original = holder;
         bound = plan.database().routes() ? new CheckedHolder() : holder;
         tenant = plan.tenant();
+        services = plan.definition() != TransactionPlan.SUPPLIED ? null
+                : new ServiceCalls(plan.method(), HAS_HIBERNATE ? HibernateEntities.of(plan.manager(), status) : null);
     }
 
     /** Runs the method. A mismatch fails the attempt, even if the method has caught its exception. */
@@ -64,13 +79,21 @@ final class ListenerTransaction {
         }
     }
 
-    /** Returns false for a definition that starts its own transaction, or runs inside such a one. */
-    boolean isJoinedBy(@Nullable TransactionManager manager, TransactionDefinition definition) {
-        return manager == plan.manager() && JOINING.contains(definition.getPropagationBehavior())
-                && plan.database().holder() == bound;
+    /** Checks code that asks for a transaction, and returns whether it joins this one. */
+    boolean admit(String participant, @Nullable TransactionManager manager, TransactionDefinition wanted) {
+        if (manager != plan.manager() || plan.database().holder() != bound) {
+            return false; // It uses another database, or runs inside a new transaction.
+        }
+        boolean joins = JOINING.contains(wanted.getPropagationBehavior());
+        if (joins) {
+            check(participant, wanted);
+        } else if (services != null) {
+            services.noteOwnTransaction(participant);
+        }
+        return joins;
     }
 
-    void check(String participant, TransactionDefinition wanted) {
+    private void check(String participant, TransactionDefinition wanted) {
         checkTenant(participant);
         int level = wanted.getIsolationLevel();
         if (level > plan.definition().getIsolationLevel() && level > actualIsolation()) {

@@ -135,6 +135,7 @@ final class OnceListener {
             return owner == null ? "unlabeled" : "other_consumer";
         }
         delivery.letter = letter;
+        delivery.bookkeeping = () -> Retries.forgetIfApplied(delivery);
         Failure failure = during(delivery, () -> delivery.call(invoke));
         if (failure != null && failure.isFollowUp()) { // The next replay would take this letter for a duplicate.
             ThrowingConsumer.<Failure>of(reason -> deadLetter(delivery, reason, letters)).accept(failure);

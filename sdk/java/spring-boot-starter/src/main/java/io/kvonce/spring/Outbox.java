@@ -85,8 +85,8 @@ public final class Outbox {
         try {
             storeWithTrace(target.join(connection), connection, event);
         } catch (KvonceException e) {
-            if (enabled || !OutboxTarget.isUnsupported(e)) {
-                throw OutboxTarget.advise(e);
+            if (enabled || !Remedies.isUnsupportedDatabase(e)) {
+                throw Remedies.addTo(e);
             }
             validate(connection, event);
             warnOnce("The outbox does not support this database, so with kvonce.enabled=false it stores no events");
@@ -115,8 +115,8 @@ public final class Outbox {
         try {
             storeWithTrace(relays.outbox(Dialect.POSTGRES), unsupported, event);
         } catch (KvonceException e) {
-            if (!OutboxTarget.isUnsupported(e)) {
-                throw OutboxTarget.advise(e);
+            if (!Remedies.isUnsupportedDatabase(e)) {
+                throw Remedies.addTo(e);
             }
         }
     }

@@ -81,7 +81,7 @@ final class OutboxTarget {
                 return;
             } catch (SQLException | RuntimeException e) {
                 KvonceException mistake = e instanceof KvonceException known && !known.code().equals("UNAVAILABLE")
-                        ? advise(known) : null;
+                        ? Remedies.addTo(known) : null;
                 String kind = mistake == null ? "UNAVAILABLE" : mistake.code();
                 if (!kind.equals(reported) && !Thread.currentThread().isInterrupted()) {
                     LOG.warn("The outbox is waiting for {}: {}", label, (mistake == null ? e : mistake).getMessage());
@@ -130,23 +130,5 @@ final class OutboxTarget {
         } catch (RuntimeException e) {
             return Optional.empty();
         }
-    }
-
-    static boolean isUnsupported(KvonceException error) {
-        return String.valueOf(error.getMessage()).contains("is not supported; use PostgreSQL");
-    }
-
-    /** Adds the starter's remedy to an error of the client. */
-    static KvonceException advise(KvonceException error) {
-        String original = String.valueOf(error.getMessage());
-        String message = original.replace("withMaxEventBytes", "kvonce.outbox.max-event-bytes")
-                .replace("withSchema", "kvonce.sql.schema");
-        if (isUnsupported(error)) {
-            message += "; in tests, set kvonce.enabled=false";
-        } else if (message.contains("create table")) {
-            message += "; migrate with io/kvonce/sql/outbox/, or set kvonce.sql.create-schema=true";
-        }
-        return message.equals(original)
-                ? error : new KvonceException(error.code(), error.outcome(), error.action(), message, error.getCause());
     }
 }

@@ -4,10 +4,15 @@ import java.io.Serializable;
 import java.lang.reflect.Method;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
+import org.aopalliance.intercept.MethodInterceptor;
+import org.aopalliance.intercept.MethodInvocation;
 import org.jspecify.annotations.Nullable;
 import org.springframework.aop.Advisor;
+import org.springframework.aop.Pointcut;
+import org.springframework.aop.PointcutAdvisor;
 import org.springframework.aop.framework.Advised;
 import org.springframework.aop.framework.AopProxyUtils;
+import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.BeanPostProcessor;
@@ -64,11 +69,21 @@ final class Participants implements BeanPostProcessor, SmartInitializingSingleto
         for (Object layer = bean; layer != null; layer = AopProxyUtils.getSingletonTarget(layer)) {
             decorate(layer, name);
             if (layer instanceof Advised proxy) { // Each Spring Data repository has its own advice.
-                for (Advisor advisor : proxy.getAdvisors()) {
-                    decorate(advisor.getAdvice(), name);
-                }
+                decorateAdvice(proxy, name);
             } else {
                 decorateFields(layer, name);
+            }
+        }
+    }
+
+    private static void decorateAdvice(Advised proxy, String name) {
+        Advisor[] advisors = proxy.getAdvisors();
+        boolean canAdd = !proxy.isFrozen() && proxy.indexOf(Boundary.INSTANCE) < 0;
+        for (int i = advisors.length - 1; i >= 0; i--) {
+            decorate(advisors[i].getAdvice(), name);
+            if (canAdd && advisors[i].getAdvice() instanceof TransactionAspectSupport) {
+                Pointcut methods = advisors[i] instanceof PointcutAdvisor some ? some.getPointcut() : Pointcut.TRUE;
+                proxy.addAdvisor(i + 1, new DefaultPointcutAdvisor(methods, Boundary.INSTANCE));
             }
         }
     }
@@ -115,15 +130,48 @@ final class Participants implements BeanPostProcessor, SmartInitializingSingleto
         public @Nullable TransactionAttribute getTransactionAttribute(Method method, @Nullable Class<?> type) {
             TransactionAttribute wanted = source.getTransactionAttribute(method, type);
             Delivery delivery = Delivery.CURRENT.get();
-            if (wanted == null || delivery == null || delivery.transaction == null || !delivery.transaction.isJoinedBy(
-                    (TransactionManager) ReflectionUtils.invokeMethod(MANAGER, advice, wanted, type), wanted)) {
+            if (wanted == null || delivery == null || delivery.transaction == null) {
                 return wanted;
             }
-            String name = method.getDeclaringClass().getSimpleName() + "." + method.getName();
-            delivery.transaction.check(name, wanted);
-            return wanted.getPropagationBehavior() == TransactionDefinition.PROPAGATION_NESTED
+            String name = describe(method);
+            Object manager = ReflectionUtils.invokeMethod(MANAGER, advice, wanted, type);
+            boolean joins = delivery.transaction.admit(name, (TransactionManager) manager, wanted);
+            delivery.transaction.joining = joins ? wanted : null;
+            return !joins || wanted.getPropagationBehavior() == TransactionDefinition.PROPAGATION_NESTED
                     ? wanted : notingRollback(wanted, name, delivery);
         }
+    }
+
+    private static String describe(Method method) {
+        return method.getDeclaringClass().getSimpleName() + "." + method.getName();
+    }
+
+    /** Runs directly inside the transaction advice, so that an error of its flush counts as the service's. */
+    private enum Boundary implements MethodInterceptor {
+        INSTANCE;
+
+        @Override
+        public @Nullable Object invoke(MethodInvocation call) throws Throwable {
+            ListenerTransaction transaction = currentTransaction();
+            if (transaction == null || transaction.services == null || transaction.joining == null) {
+                return call.proceed();
+            }
+            TransactionDefinition wanted = transaction.joining;
+            transaction.joining = null;
+            try {
+                transaction.services.enter(describe(call.getMethod()), wanted);
+                Object result = call.proceed();
+                transaction.services.complete(call.getArguments(), result);
+                return result;
+            } finally {
+                transaction.services.leave();
+            }
+        }
+    }
+
+    private static @Nullable ListenerTransaction currentTransaction() {
+        Delivery delivery = Delivery.CURRENT.get();
+        return delivery == null ? null : delivery.transaction;
     }
 
     @SuppressWarnings("serial")
@@ -144,21 +192,35 @@ final class Participants implements BeanPostProcessor, SmartInitializingSingleto
             implements PlatformTransactionManager {
         @Override
         public TransactionStatus getTransaction(@Nullable TransactionDefinition wanted) {
-            Delivery delivery = Delivery.CURRENT.get();
-            if (wanted != null && delivery != null && delivery.transaction != null
-                    && delivery.transaction.isJoinedBy(manager, wanted)) {
-                delivery.transaction.check(name, wanted);
+            ListenerTransaction transaction = currentTransaction();
+            boolean joins = wanted != null && transaction != null && transaction.admit(name, manager, wanted);
+            TransactionStatus status = manager.getTransaction(wanted);
+            if (joins && transaction.services != null) {
+                transaction.templates.add(status);
+                transaction.services.enter(name, wanted);
             }
-            return manager.getTransaction(wanted);
+            return status;
         }
 
         @Override
         public void commit(TransactionStatus status) {
+            ListenerTransaction transaction = currentTransaction();
+            if (transaction != null && transaction.services != null && transaction.templates.remove(status)) {
+                try {
+                    transaction.services.complete(new Object[0], new Object()); // The callback may have shared anything.
+                } finally {
+                    transaction.services.leave();
+                }
+            }
             manager.commit(status);
         }
 
         @Override
         public void rollback(TransactionStatus status) {
+            ListenerTransaction transaction = currentTransaction();
+            if (transaction != null && transaction.services != null && transaction.templates.remove(status)) {
+                transaction.services.leave();
+            }
             manager.rollback(status);
         }
     }

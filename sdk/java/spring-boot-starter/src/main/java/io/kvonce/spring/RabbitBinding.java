@@ -3,6 +3,8 @@ package io.kvonce.spring;
 import com.rabbitmq.client.AMQP;
 import com.rabbitmq.client.Channel;
 import com.rabbitmq.client.LongString;
+import io.micrometer.observation.Observation;
+import io.micrometer.observation.ObservationRegistry;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Collection;
@@ -30,6 +32,8 @@ import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
 import org.springframework.amqp.rabbit.listener.api.ChannelAwareMessageListener;
 import org.springframework.amqp.rabbit.support.ConsumerCancelledException;
 import org.springframework.amqp.rabbit.support.MessagePropertiesConverter;
+import org.springframework.amqp.rabbit.support.micrometer.RabbitListenerObservation;
+import org.springframework.amqp.rabbit.support.micrometer.RabbitMessageReceiverContext;
 import org.springframework.aop.AfterReturningAdvice;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.context.SmartLifecycle;
@@ -47,17 +51,22 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
     private final OnceListener listener;
     private final SimpleMessageListenerContainer container;
     private final RabbitDeadLetters deadLetters;
-    private final int maxRedeliveries;
+    private final RabbitRedeliveries redeliveries;
+    private final MessagePropertiesConverter converter;
+    private final ObservationRegistry observations;
     private final List<MessagePostProcessor> processors;
     private final BiConsumer<Channel, Message> delegate;
     private final ThreadLocal<@Nullable Channel> lastChannel = new ThreadLocal<>();
     /** Failure counts by key, of messages whose channel closed. Otherwise they might never reach the limit. */
     private final Map<String, Integer> abandoned = new ConcurrentHashMap<>();
 
-    RabbitBinding(OnceListener listener, SimpleMessageListenerContainer container, Settings.Rabbit settings) {
+    RabbitBinding(OnceListener listener, SimpleMessageListenerContainer container, Settings.Rabbit settings,
+            ObservationRegistry observations) {
         this.listener = listener;
         this.container = container;
-        maxRedeliveries = settings.maxRedeliveries();
+        this.observations = observations;
+        redeliveries = new RabbitRedeliveries(container, settings.maxRedeliveries());
+        converter = Objects.requireNonNull(Internals.call(container, "getMessagePropertiesConverter"));
         deadLetters = new RabbitDeadLetters(listener, container);
         // Everything that can fail or change the body must run inside an attempt.
         Collection<MessagePostProcessor> configured = Internals.call(container, "getAfterReceivePostProcessors");
@@ -100,12 +109,12 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
      * The converter is the only hook before that point, so it ends the consumer instead.
      */
     private MessagePropertiesConverter endingWhenStopped() {
-        Object converter = Objects.requireNonNull(Internals.call(container, "getMessagePropertiesConverter"));
         ProxyFactory proxy = new ProxyFactory(converter);
         proxy.addAdvice((AfterReturningAdvice) (result, method, arguments, target) -> {
             if (!container.isActive()) {
                 Channel channel = lastChannel.get();
                 if (channel != null) {
+                    beforeClosing(channel);
                     channel.abort(); // Spring would cancel first, which lets a standby consumer overtake.
                 }
                 throw new ConsumerCancelledException();
@@ -149,32 +158,32 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
         Channel channel = RabbitDeadLetters.unwrap(Objects.requireNonNull(proxy));
         lastChannel.set(channel);
         Retries retries = new Retries(listener);
-        while (true) {
+        for (boolean first = true; ; first = false) {
+            if (!first || Boolean.TRUE.equals(message.getMessageProperties().getRedelivered())) {
+                screen(channel);
+            }
             Delivery delivery = delivery(listener, message);
-            Duration delay = retries.attempt(delivery, () -> {
-                checkRedeliveries(message.getMessageProperties());
-                invoke(message, proxy);
-            }, (owner, reason) -> {
-                if (isRedelivered(channel, reason)) {
-                    throw Failure.waiting("the channel has closed, so the broker delivers the message again", null);
-                }
-                deadLetters.publish(message, owner, reason);
-            });
+            Duration delay = attempt(retries, delivery, message, channel, () -> invoke(message, proxy));
             retries.failures = Math.max(retries.failures,
                     Objects.requireNonNullElse(abandoned.remove(delivery.key), -1) + 1);
-            if (delay == null && retries.verdict() != null) { // Spring then counts a failure, and acknowledges.
-                throw new ImmediateAcknowledgeAmqpException("the message is a dead letter",
-                        Objects.requireNonNull(retries.error()));
-            } else if (delay == null) {
-                return;
+            if (delay == null) {
+                break;
             }
             // An outage continues here even after consumer_timeout has closed the channel. A new
             // subscription would only use up the delivery limit of all prefetched messages.
             if (isRedelivered(channel, retries.verdict()) || !sleep(delay)) {
                 abandon(delivery.key, retries);
+                beforeClosing(channel);
                 channel.abort(); // Unlike a rejection, this keeps the message ahead of the prefetched ones.
                 throw new ImmediateRequeueAmqpException("the container has stopped, or its channel has closed");
             }
+        }
+        if (!container.isActive()) {
+            beforeClosing(channel);
+        }
+        if (retries.verdict() != null) { // Spring then counts a failure, and acknowledges.
+            throw new ImmediateAcknowledgeAmqpException("the message is a dead letter",
+                    Objects.requireNonNull(retries.error()));
         }
     }
 
@@ -206,15 +215,42 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
         return false;
     }
 
-    /** Dead-letters a message before the queue's delivery limit, which no client can read, drops it. */
-    private void checkRedeliveries(MessageProperties properties) {
-        // On a first delivery, the header can only be left over from another queue.
-        if (maxRedeliveries >= 0 && Boolean.TRUE.equals(properties.getRedelivered())
-                && properties.getHeaders().get("x-delivery-count") instanceof Number count
-                && count.longValue() > maxRedeliveries) {
-            throw new Failure(Failure.Kind.REJECT, "REDELIVERED", "redelivered " + count + " times "
-                    + "(kvonce.rabbitmq.max-redeliveries is " + maxRedeliveries + "); replay it to retry", null);
+    private @Nullable Duration attempt(Retries retries, Delivery delivery, Message message, Channel channel,
+            Runnable invoke) {
+        MessageProperties properties = message.getMessageProperties();
+        Failure overLimit = redeliveries.check(Boolean.TRUE.equals(properties.getRedelivered()),
+                properties.getHeaders());
+        return retries.attempt(delivery, overLimit == null ? invoke : () -> {
+            throw overLimit;
+        }, (owner, reason) -> {
+            if (isRedelivered(channel, reason)) {
+                throw Failure.waiting("the channel has closed, so the broker delivers the message again", null);
+            }
+            deadLetters.publish(message, owner, reason);
+        });
+    }
+
+    private void screen(Channel channel) throws IOException {
+        redeliveries.screen(channel, waiting -> {
+            Message message = new Message(waiting.getBody(),
+                    converter.toMessageProperties(waiting.getProperties(), waiting.getEnvelope(), "UTF-8"));
+            keepBinaryHeaders(waiting.getProperties(), message.getMessageProperties());
+            message.getMessageProperties().setConsumerQueue(waiting.getQueue());
+            Retries retries = new Retries(listener);
+            boolean stored = attempt(retries, delivery(listener, message), message, channel, () -> {
+                throw Failure.waiting("the properties converter has removed the delivery count", null);
+            }) == null;
+            retries.release();
+            return stored;
+        });
+    }
+
+    /** Prepares for the channel's end, which counts as a delivery of everything that it has prefetched. */
+    private void beforeClosing(Channel channel) throws IOException {
+        if (!container.isActive()) {
+            redeliveries.cancelOthers(channel);
         }
+        screen(channel);
     }
 
     private void invoke(Message original, Channel channel) {
@@ -246,11 +282,19 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
         deadLetters.read((message, channel) -> {
             Letter letter = RabbitDeadLetters.restore(message.getMessageProperties());
             boolean own = deadLetters.isSource(message.getMessageProperties().getConsumerQueue());
-            String outcome = owner.replay(letter, own, delivery(owner, message), () -> invoke(message, channel),
+            String outcome = owner.replay(letter, own, delivery(owner, message),
+                    () -> observation(message).observe(() -> invoke(message, channel)),
                     (label, reason) -> deadLetters.publish(message, label, reason));
             outcomes.accept(outcome);
             return outcome.equals("applied") || outcome.equals("duplicate");
         });
+    }
+
+    /** A replay needs the container's observation too, because its baggage can select a tenant. */
+    private Observation observation(Message message) {
+        return RabbitListenerObservation.LISTENER_OBSERVATION.observation(null,
+                RabbitListenerObservation.DefaultRabbitListenerObservationConvention.INSTANCE,
+                () -> new RabbitMessageReceiverContext(message, container.getListenerId()), observations);
     }
 
     @Override

@@ -1,7 +1,12 @@
 package io.kvonce.spring;
 
+import io.micrometer.observation.ObservationRegistry;
 import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.stream.Stream;
 import org.springframework.amqp.core.AcknowledgeMode;
+import org.springframework.amqp.core.Declarables;
+import org.springframework.amqp.core.Queue;
 import org.springframework.amqp.rabbit.annotation.RabbitHandler;
 import org.springframework.amqp.rabbit.listener.MethodRabbitListenerEndpoint;
 import org.springframework.amqp.rabbit.listener.MultiMethodRabbitListenerEndpoint;
@@ -11,16 +16,18 @@ import org.springframework.amqp.rabbit.listener.RabbitListenerEndpointRegistry;
 import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
 import org.springframework.aop.AfterReturningAdvice;
 import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.beans.factory.ObjectProvider;
 
 /** Gives each RabbitMQ container of a {@link Once} method its own error handling, and leaves the others alone. */
 final class RabbitRegistry extends RabbitListenerEndpointRegistry {
     private final ObjectProvider<Listeners> listeners;
-    private final ObjectProvider<Settings> settings;
+    private final ListableBeanFactory beans;
+    private final List<Runnable> startupChecks = new CopyOnWriteArrayList<>();
 
-    RabbitRegistry(ObjectProvider<Listeners> listeners, ObjectProvider<Settings> settings) {
+    RabbitRegistry(ObjectProvider<Listeners> listeners, ListableBeanFactory beans) {
         this.listeners = listeners;
-        this.settings = settings;
+        this.beans = beans;
     }
 
     @Override
@@ -28,6 +35,12 @@ final class RabbitRegistry extends RabbitListenerEndpointRegistry {
             boolean start) {
         List<OnceListener> found = find(endpoint);
         super.registerListenerContainer(endpoint, found.isEmpty() ? factory : bind(found, endpoint, factory), start);
+    }
+
+    @Override
+    public void start() {
+        startupChecks.forEach(Runnable::run);
+        super.start();
     }
 
     private List<OnceListener> find(RabbitListenerEndpoint endpoint) {
@@ -46,7 +59,9 @@ final class RabbitRegistry extends RabbitListenerEndpointRegistry {
         proxy.addAdvice((AfterReturningAdvice) (result, method, arguments, target) -> {
             if (result instanceof SimpleMessageListenerContainer container) {
                 check(first.method, endpoint, container);
-                Binding binding = new RabbitBinding(first, container, settings.getObject().rabbitmq());
+                startupChecks.add(() -> warnOfDeadLetterExchange(first.method, List.of(container.getQueueNames())));
+                Binding binding = new RabbitBinding(first, container, beans.getBean(Settings.class).rabbitmq(),
+                        observations(container));
                 found.forEach(listener -> listener.bindings.add(binding));
             } else if (method.getName().equals("createListenerContainer")) {
                 first.method.requireOrInbox(false, "waiting would block threads that its container shares with others",
@@ -54,6 +69,21 @@ final class RabbitRegistry extends RabbitListenerEndpointRegistry {
             }
         });
         return (RabbitListenerContainerFactory<?>) proxy.getProxy();
+    }
+
+    private ObservationRegistry observations(SimpleMessageListenerContainer container) {
+        return Boolean.TRUE.equals(Internals.field(container, "observationEnabled"))
+                ? beans.getBeanProvider(ObservationRegistry.class).getIfUnique(() -> ObservationRegistry.NOOP)
+                : ObservationRegistry.NOOP;
+    }
+
+    /** An exchange that a policy sets is invisible. */
+    private void warnOfDeadLetterExchange(OnceMethod method, List<String> sources) {
+        Stream.concat(beans.getBeanProvider(Queue.class).stream(), beans.getBeanProvider(Declarables.class).stream()
+                        .flatMap(group -> group.getDeclarablesByType(Queue.class).stream()))
+                .filter(queue -> sources.contains(queue.getName())
+                        && queue.getArguments().containsKey("x-dead-letter-exchange"))
+                .forEach(queue -> method.warnOfErrorHandling("the dead-letter exchange of queue " + queue.getName()));
     }
 
     private static void check(OnceMethod method, RabbitListenerEndpoint endpoint,

@@ -13,6 +13,7 @@ final class Retries {
     private static final Logger LOG = LoggerFactory.getLogger(Retries.class);
 
     final long started = System.nanoTime();
+    int attempts;
     int failures;
     /** For a class-level listener, this is its first handler until an attempt has reached one. */
     private OnceListener listener;
@@ -50,7 +51,9 @@ final class Retries {
                 if (kind != Failure.Kind.REJECT) {
                     return postpone(kind, failure);
                 }
-                verdict = failure;
+                // A cluster reports its verdict only in the next attempt, without the method's exception.
+                verdict = failure.getCause() != null || error == null || error instanceof Failure
+                        ? failure : new Failure(failure.kind, failure.code, failure.getMessage(), error);
                 delay = limits.initialDelay();
             }
             return reject(verdict, last == null ? delivery : last, letters);
@@ -58,6 +61,7 @@ final class Retries {
     }
 
     private @Nullable Failure call(Delivery delivery, Runnable invoke) {
+        attempts++;
         Failure failure = delivery.call(invoke);
         // Containers signal a stop by their state. A flag that the method has left would fail every poll.
         Thread.interrupted();
@@ -95,6 +99,14 @@ final class Retries {
         }
         if (rejected ? failures > 0 || counts(failure) : failure == null && failures > 0) {
             tolerate(delivery, () -> store.forgetFailures(message));
+        }
+    }
+
+    /** A message that exceeded its redeliveries still has its count when it is replayed. */
+    static void forgetIfApplied(Delivery delivery) {
+        Message message = delivery.message;
+        if (message != null && delivery.outcome.equals("applied")) {
+            tolerate(delivery, () -> delivery.listener.store.forgetFailures(message));
         }
     }
 

@@ -6,6 +6,8 @@ import java.util.List;
 import java.util.Objects;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.NoSuchBeanDefinitionException;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
@@ -32,6 +34,9 @@ record TransactionPlan(OnceMethod method, TransactionDefinition definition, Plat
         Database database, Supplier<@Nullable Object> hibernateTenant, Settings.Reaction onMismatch) {
     static final String TENANT_REMEDY =
             "select the tenant before the method runs, in a RecordInterceptor or the container's advice chain";
+    /** The definition for a method without {@code @Transactional}. */
+    static final TransactionAttribute SUPPLIED = new DefaultTransactionAttribute();
+    private static final Logger LOG = LoggerFactory.getLogger(TransactionPlan.class);
     private static final String TENANT_RESOLVER = "org.hibernate.context.spi.CurrentTenantIdentifierResolver";
 
     static TransactionPlan of(OnceMethod method, TransactionAttribute definition, Settings.Reaction onMismatch,
@@ -55,10 +60,10 @@ record TransactionPlan(OnceMethod method, TransactionDefinition definition, Plat
         source.setEmbeddedValueResolver(new EmbeddedValueResolver(beans));
         TransactionAttribute declared = source.getTransactionAttribute(method.method(), method.beanType());
         if (declared == null) {
-            method.warnOnce("it has no @Transactional, so the starter supplies one transaction that all its services "
-                    + "join: JPA entities stay managed, and an exception from a @Transactional service rolls back "
-                    + "everything, even if it is caught", "add @Transactional to the method to confirm this");
-            return new DefaultTransactionAttribute();
+            LOG.info("@Once method {}: it has no @Transactional, so the starter supplies one transaction that all its "
+                    + "services join. They commit together, and an exception from one of them rolls back everything, "
+                    + "even if it is caught", ClassUtils.getQualifiedMethodName(method.method()));
+            return SUPPLIED;
         }
         method.require(declared.getPropagationBehavior() == TransactionDefinition.PROPAGATION_REQUIRED,
                 "its changes must share a transaction with the key", "use the propagation REQUIRED");

@@ -9,7 +9,6 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
-import java.util.Map;
 import java.util.regex.Pattern;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -63,8 +62,7 @@ class AdoptionTest extends WithBroker<RabbitBroker> {
         database.execute("CREATE SCHEMA app");
         SqlInbox.of(Dialect.POSTGRES, name).withSchema("app").createSchema(database.getDataSource());
         assertThatThrownBy(() -> start(RabbitTest.Plain.class, "kvonce.sql.create-schema=false")).rootCause()
-                .hasMessageContainingAll("exist in schema", "app", "kvonce.sql.schema")
-                .hasMessageNotContaining("create-schema");
+                .hasMessageContainingAll("exist in schema app", "kvonce.sql.schema", "only if you need separate");
     }
 
     public static class Keys {
@@ -131,28 +129,5 @@ class AdoptionTest extends WithBroker<RabbitBroker> {
             }
         }.process();
         assertThat(output.resolve("sources/io/kvonce/spring/KafkaRegistry__BeanDefinitions.java")).exists();
-    }
-
-    @Test
-    void deadLettersAMessageBeforeTheDeliveryLimitDropsIt() throws Exception {
-        script.fail("a", new RetryLater("maintenance"));
-        send("a");
-        for (int restart = 0; restart < 2; restart++) {
-            start(RabbitTest.Plain.class, "kvonce.rabbitmq.max-redeliveries=1");
-            awaitCount("waiting", 1);
-            app.close();
-        }
-        start(RabbitTest.Plain.class, "kvonce.rabbitmq.max-redeliveries=1");
-        awaitLetters("REDELIVERED");
-        script.repair();
-        assertThat(replay()).isEqualTo(Map.of("applied", 1L));
-    }
-
-    @Test
-    void redeliveryGuardCanBeSwitchedOff() throws Exception {
-        send("a");
-        broker.channel.basicReject(broker.channel.basicGet(name, false).getEnvelope().getDeliveryTag(), true);
-        start(RabbitTest.Plain.class, "kvonce.rabbitmq.max-redeliveries=-1");
-        awaitLedger("a");
     }
 }

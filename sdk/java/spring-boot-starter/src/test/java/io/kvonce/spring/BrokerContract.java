@@ -9,6 +9,7 @@ import io.micrometer.core.instrument.MeterRegistry;
 import io.micrometer.core.instrument.Timer;
 import io.micrometer.observation.Observation;
 import io.micrometer.observation.ObservationHandler;
+import io.micrometer.observation.ObservationRegistry;
 import io.micrometer.observation.transport.ReceiverContext;
 import java.io.IOException;
 import java.io.UncheckedIOException;
@@ -109,6 +110,9 @@ abstract class BrokerContract<B extends Broker> extends WithBroker<B> {
                 "spring.rabbitmq.listener.simple.observation-enabled=true");
         eventually(() -> assertThat(app.getBean(Observed.class).ends).hasSize(3)
                 .startsWith("no such account", "none").last().asString().contains("same key"));
+        awaitCount("dead_lettered", 2);
+        script.action = body -> assertThat(app.getBean(ObservationRegistry.class).getCurrentObservation()).isNotNull();
+        assertThat(replay()).as("a replay is observed too").containsEntry("applied", 1L);
     }
 
     @Test

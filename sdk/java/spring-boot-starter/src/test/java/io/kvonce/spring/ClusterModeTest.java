@@ -86,7 +86,7 @@ class ClusterModeTest extends WithBroker<RabbitBroker> {
         };
         send("a");
         start(Charge.class, CLUSTER, "test.window=24h");
-        awaitLetters("UNCERTAIN");
+        assertThat(awaitLetters("UNCERTAIN").get(0).headers().get("kvonce-reason")).contains("IllegalStateException");
         assertThat(script.calls).hasSize(3);
         assertThat(keys).hasSize(1);
     }

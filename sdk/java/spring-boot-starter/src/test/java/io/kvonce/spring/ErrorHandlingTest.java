@@ -3,13 +3,17 @@ package io.kvonce.spring;
 import static org.assertj.core.api.Assertions.assertThat;
 
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.RejectedExecutionException;
 import org.junit.jupiter.api.Test;
+import org.springframework.context.annotation.Bean;
 import org.springframework.context.event.EventListener;
 import org.springframework.kafka.annotation.DltHandler;
 import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.annotation.RetryableTopic;
+import org.springframework.kafka.config.ContainerCustomizer;
+import org.springframework.kafka.listener.ConcurrentMessageListenerContainer;
 import org.springframework.kafka.support.KafkaHeaders;
 import org.springframework.messaging.handler.annotation.Header;
 
@@ -53,6 +57,31 @@ class ErrorHandlingTest extends WithBroker<KafkaBroker> {
         assertThat(count("failed")).isZero();
         assertThat(app.getBean(Classifying.class).events()).singleElement()
                 .extracting("consumer", "key", "code", "cause").containsExactly(name, "a", "HANDLER_FAILED", invalid);
+    }
+
+    static class CountsAttempts extends Scripted {
+        @KafkaListener(id = "${test.name}", topics = "${test.name}")
+        @Once(consumer = "${test.name}", key = KEY)
+        public void on(String body, @Header(KafkaHeaders.DELIVERY_ATTEMPT) int attempt) throws Exception {
+            script.run(attempt + body);
+        }
+
+        @Bean
+        static ContainerCustomizer<Object, Object, ConcurrentMessageListenerContainer<Object, Object>> customizer() {
+            return container -> {
+                container.getContainerProperties().setDeliveryAttemptHeader(true);
+                container.getContainerProperties().setMicrometerTagsProvider(record -> Map.of());
+            };
+        }
+    }
+
+    @Test
+    void keepsTheAttemptHeaderAndWarnsOfHooksThatSeeBytes() throws Exception {
+        script.fail("1", new IllegalStateException());
+        send("a");
+        start(CountsAttempts.class);
+        awaitLedger("2a");
+        awaitLog("tags provider gets each record's key and value as bytes");
     }
 
     static class OtherGroup {

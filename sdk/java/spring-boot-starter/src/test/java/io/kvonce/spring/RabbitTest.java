@@ -9,10 +9,13 @@ import java.util.Map;
 import java.util.concurrent.CountDownLatch;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.junit.jupiter.api.Test;
+import org.springframework.amqp.core.Queue;
+import org.springframework.amqp.core.QueueBuilder;
 import org.springframework.amqp.rabbit.annotation.RabbitListener;
 import org.springframework.amqp.rabbit.config.ContainerCustomizer;
 import org.springframework.amqp.rabbit.listener.RabbitListenerEndpointRegistry;
 import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
+import org.springframework.beans.factory.annotation.Value;
 import org.springframework.context.annotation.Bean;
 import org.springframework.transaction.annotation.Transactional;
 
@@ -84,6 +87,21 @@ class RabbitTest extends BrokerContract<RabbitBroker> {
         awaitLedger("a", "b", "c", "d");
     }
 
+    static class WithExchange {
+        @Bean
+        Queue source(@Value("${test.name}") String name) {
+            Queue queue = QueueBuilder.durable(name).deadLetterExchange("failed").build();
+            queue.setShouldDeclare(false);
+            return queue;
+        }
+    }
+
+    @Test
+    void warnsThatTheDeadLetterExchangeGetsNothing() {
+        start(List.of(Plain.class, WithExchange.class));
+        awaitLog("replace the dead-letter exchange of queue " + name);
+    }
+
     static class Customized {
         @Bean
         ContainerCustomizer<SimpleMessageListenerContainer> customizer() {
@@ -112,5 +130,6 @@ class RabbitTest extends BrokerContract<RabbitBroker> {
         start(List.of(Plain.class, Customized.class));
         assertThat(awaitLetters("HANDLER_FAILED", "INVALID_ARGUMENT").get(0).body()).asString(UTF_8).isEqualTo("1");
         assertThat(script.calls).containsExactly("2", "2", "2");
+        awaitLog("replace the decision of the container's advice");
     }
 }

@@ -120,7 +120,7 @@ class ServiceLayerTest extends WithBroker<RabbitBroker> {
 
     @Test
     void leavesNewTransactionsAloneAndWarnsOfALostTimeout() throws Exception {
-        start(List.of(Bare.class, Accounts.class));
+        start(List.of(Bare.class, Accounts.class), "logging.level.io.kvonce.spring.TransactionPlan=info");
         awaitLog("Bare.on: it has no @Transactional, so the starter supplies one");
         script.action = body -> {
             accounts().separately(accounts()::credit);

@@ -7,7 +7,10 @@ import static org.assertj.core.api.Assertions.catchThrowable;
 import io.kvonce.GiveUp;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
+import java.util.stream.Stream;
 import javax.sql.DataSource;
+import org.aopalliance.aop.Advice;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
@@ -19,9 +22,9 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.amqp.core.Message;
-import org.springframework.amqp.rabbit.config.ContainerCustomizer;
-import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
+import org.springframework.amqp.rabbit.config.SimpleRabbitListenerContainerFactory;
 import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.env.Environment;
 import org.springframework.jdbc.core.JdbcTemplate;
@@ -146,16 +149,28 @@ class TenantTest extends WithBroker<KafkaBroker> {
 
     static class RabbitRecipe {
         @Bean
-        ContainerCustomizer<SimpleMessageListenerContainer> tenantAdvice() {
-            return container -> container.setAdviceChain((MethodInterceptor) call -> {
-                Message message = (Message) call.getArguments()[1];
-                Tenants.CURRENT.set(message.getMessageProperties().getHeader("tenant"));
+        static BeanPostProcessor tenantAdvice() {
+            MethodInterceptor selectTenant = call -> {
+                if (call.getArguments()[1] instanceof Message message) { // Otherwise it is a batch.
+                    Tenants.CURRENT.set(message.getMessageProperties().getHeader("tenant"));
+                }
                 try {
                     return call.proceed();
                 } finally {
                     Tenants.CURRENT.remove();
                 }
-            });
+            };
+            return new BeanPostProcessor() {
+                @Override
+                public Object postProcessAfterInitialization(Object bean, String name) {
+                    if (bean instanceof SimpleRabbitListenerContainerFactory factory) { // Keep its existing advice.
+                        Advice[] chain = Objects.requireNonNullElse(factory.getAdviceChain(), new Advice[0]);
+                        factory.setAdviceChain(Stream.concat(Stream.of(selectTenant), Stream.of(chain))
+                                .toArray(Advice[]::new));
+                    }
+                    return bean;
+                }
+            };
         }
     }
 
@@ -166,7 +181,9 @@ class TenantTest extends WithBroker<KafkaBroker> {
             rabbit.create(name + rabbit.suffix());
             script.fail("1", new GiveUp("not yet"));
             rabbit.send(name, new byte[] {'1'}, Map.of("tenant", "b"));
-            start(List.of(RabbitTest.Plain.class, Tenants.class, RabbitRecipe.class));
+            start(List.of(RabbitTest.Plain.class, Tenants.class, RabbitRecipe.class),
+                    "spring.rabbitmq.listener.simple.retry.enabled=true");
+            awaitLog("replace the container's retry interceptor");
             awaitCount("dead_lettered", 1);
             script.repair();
             assertThat(replay()).isEqualTo(Map.of("applied", 1L));

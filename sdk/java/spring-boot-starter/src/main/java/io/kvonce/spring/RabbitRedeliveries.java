@@ -1,0 +1,109 @@
+package io.kvonce.spring;
+
+import com.rabbitmq.client.Channel;
+import com.rabbitmq.client.ShutdownSignalException;
+import java.io.IOException;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.locks.Lock;
+import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Predicate;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+import org.springframework.amqp.rabbit.listener.BlockingQueueConsumer;
+import org.springframework.amqp.rabbit.listener.ConsumeOkEvent;
+import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
+import org.springframework.amqp.rabbit.support.Delivery;
+import org.springframework.context.ApplicationEventPublisher;
+
+/**
+ * Keeps a quorum queue from deleting messages at its delivery limit, which no client can read. The
+ * broker counts every prefetched message that a channel returns, even if no listener has seen it.
+ */
+final class RabbitRedeliveries {
+    private static final Logger LOG = LoggerFactory.getLogger(RabbitRedeliveries.class);
+    private static final String PREFETCHED = "queue";
+
+    private final int limit;
+    private final Map<String, Subscription> byTag = new ConcurrentHashMap<>();
+    private final Lock cancelling = new ReentrantLock();
+
+    private record Subscription(Channel channel, Queue<Delivery> prefetched, AtomicBoolean cancelled) {
+    }
+
+    RabbitRedeliveries(SimpleMessageListenerContainer container, int limit) {
+        this.limit = limit;
+        Internals.requireField(BlockingQueueConsumer.class, PREFETCHED);
+        ApplicationEventPublisher events = Internals.call(container, "getApplicationEventPublisher");
+        container.setApplicationEventPublisher(event -> {
+            if (event instanceof ConsumeOkEvent ok && ok.getSource() instanceof BlockingQueueConsumer consumer) {
+                byTag.values().removeIf(subscription -> !subscription.channel.isOpen());
+                byTag.put(ok.getConsumerTag(), new Subscription(RabbitDeadLetters.unwrap(consumer.getChannel()),
+                        Objects.requireNonNull(Internals.field(consumer, PREFETCHED)), new AtomicBoolean()));
+            }
+            if (events != null) {
+                events.publishEvent(event);
+            }
+        });
+    }
+
+    /** Returns why a message must be dead-lettered, or null if it is within the limit. */
+    @Nullable Failure check(boolean redelivered, @Nullable Map<String, ?> headers) {
+        // On a first delivery, the header can only be left over from another queue.
+        if (limit >= 0 && redelivered && headers != null && headers.get("x-delivery-count") instanceof Number count
+                && count.longValue() > limit) {
+            return new Failure(Failure.Kind.REJECT, "REDELIVERED", "redelivered " + count + " times "
+                    + "(kvonce.rabbitmq.max-redeliveries is " + limit + "); replay it to retry", null);
+        }
+        return null;
+    }
+
+    /**
+     * Dead-letters the messages over the limit that wait behind the current one. Call it on the
+     * channel's consumer thread. It ends when a letter cannot be written.
+     */
+    void screen(Channel channel, Predicate<Delivery> deadLetter) throws IOException {
+        Subscription own = byTag.values().stream().filter(each -> each.channel == channel).findAny().orElse(null);
+        if (own == null) {
+            return;
+        }
+        for (Delivery waiting : own.prefetched) {
+            if (check(waiting.getEnvelope().isRedeliver(), waiting.getProperties().getHeaders()) != null) {
+                if (!channel.isOpen() || !deadLetter.test(waiting)) {
+                    return;
+                }
+                own.prefetched.remove(waiting);
+                channel.basicAck(waiting.getEnvelope().getDeliveryTag(), false);
+            }
+        }
+    }
+
+    /**
+     * Must precede the closing of a channel in a stop. The broker would otherwise pass its messages to
+     * each of the container's other consumers in turn, and count a delivery every time.
+     */
+    void cancelOthers(Channel channel) {
+        cancelling.lock();
+        try {
+            byTag.forEach((tag, other) -> {
+                if (other.channel != channel && other.channel.isOpen() && !other.cancelled.getAndSet(true)) {
+                    cancel(other.channel, tag);
+                }
+            });
+        } finally {
+            cancelling.unlock();
+        }
+    }
+
+    private static void cancel(Channel channel, String tag) {
+        try {
+            channel.basicCancel(tag);
+        } catch (IOException | ShutdownSignalException e) {
+            LOG.debug("Consumer {} has already ended", tag, e);
+        }
+    }
+}

@@ -1,0 +1,86 @@
+package io.kvonce.spring;
+
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/**
+ * The services that a listener without {@code @Transactional} calls. Each had its own transaction
+ * before the starter supplied one, so with JPA, each expects a flush at its end and no cached
+ * entities at its start.
+ */
+final class ServiceCalls {
+    /** The persistence context of the listener's transaction. */
+    interface Entities {
+        int count();
+
+        void flush();
+
+        void clear();
+    }
+
+    private final OnceMethod method;
+    private final @Nullable Entities entities;
+    private int depth;
+    private boolean wrote;
+    private boolean readOnly;
+    private boolean startedEmpty;
+    private int hooks;
+    /** The size of the context after the last call, if only that call can have seen its entities. */
+    private int unshared;
+
+    ServiceCalls(OnceMethod method, @Nullable Entities entities) {
+        this.method = method;
+        this.entities = entities;
+    }
+
+    void noteOwnTransaction(String service) {
+        if (depth == 0 && wrote) {
+            method.warnOnce(service + " leaves the listener's transaction, so it cannot see the changes of earlier "
+                    + "services, and would wait forever for their locks", "call it first, or let it join");
+        }
+    }
+
+    void enter(String service, TransactionDefinition wanted) {
+        if (depth++ > 0) {
+            return;
+        }
+        readOnly = wanted.isReadOnly();
+        wrote |= !readOnly;
+        int cached = entities == null ? 0 : entities.count();
+        startedEmpty = cached == 0 || cached == unshared;
+        if (entities != null && cached > 0 && startedEmpty) {
+            entities.flush();
+            entities.clear();
+        } else if (!startedEmpty && !readOnly) {
+            // Clearing would lose the listener's changes to the entities that it holds.
+            method.warnOnce(service + " sees the JPA entities that earlier calls have loaded, which can be stale even "
+                    + "after it locks them", "return plain values from those calls, or lock at the first read");
+        }
+        unshared = 0;
+        hooks = hookCount();
+    }
+
+    void leave() {
+        depth--;
+    }
+
+    /** Precedes {@link #leave} if the call has succeeded. */
+    void complete(@Nullable Object[] arguments, @Nullable Object result) {
+        if (depth == 1 && entities != null) {
+            if (!readOnly) {
+                entities.flush();
+            }
+            // An event for a later hook can hold entities too.
+            boolean isolated = startedEmpty && hooks == hookCount() && PlainValues.isPlain(result)
+                    && Stream.of(arguments).allMatch(PlainValues::isPlain);
+            unshared = isolated ? entities.count() : 0;
+        }
+    }
+
+    private static int hookCount() {
+        return TransactionSynchronizationManager.isSynchronizationActive()
+                ? TransactionSynchronizationManager.getSynchronizations().size() : 0;
+    }
+}

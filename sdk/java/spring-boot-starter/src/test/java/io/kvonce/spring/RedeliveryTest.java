@@ -1,0 +1,94 @@
+package io.kvonce.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+
+import com.rabbitmq.client.Channel;
+import com.rabbitmq.client.GetResponse;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import org.junit.jupiter.api.Test;
+
+/** The test's quorum queue deletes a message after two redeliveries. */
+class RedeliveryTest extends WithBroker<RabbitBroker> {
+    private static final String GUARD = "kvonce.rabbitmq.max-redeliveries=1";
+
+    RedeliveryTest() throws Exception {
+        super(new RabbitBroker());
+    }
+
+    private GetResponse take(Channel channel) throws Exception {
+        List<GetResponse> taken = new ArrayList<>();
+        eventually(() -> {
+            GetResponse response = channel.basicGet(name, false);
+            assertThat(response).isNotNull();
+            taken.add(response);
+        });
+        return taken.get(0);
+    }
+
+    private void redeliver(int times) throws Exception {
+        for (int i = 0; i < times; i++) {
+            try (Channel channel = broker.channel.getConnection().createChannel()) {
+                take(channel);
+            }
+        }
+    }
+
+    @Test
+    void deadLettersAMessageBeforeTheDeliveryLimitDropsIt() throws Exception {
+        script.fail("a", new RetryLater("maintenance"));
+        send("a");
+        for (int restart = 0; restart < 2; restart++) {
+            start(RabbitTest.Plain.class, GUARD);
+            awaitCount("waiting", 1);
+            app.close();
+        }
+        start(RabbitTest.Plain.class, GUARD);
+        awaitLetters("REDELIVERED");
+        script.repair();
+        assertThat(replay()).isEqualTo(Map.of("applied", 1L));
+    }
+
+    @Test
+    void seesAMessageThatIsPrefetchedBehindAWaitingOne() throws Exception {
+        script.fail("a", new RetryLater("maintenance"));
+        send("b");
+        redeliver(1);
+        try (Channel other = broker.channel.getConnection().createChannel()) {
+            take(other);
+            send("a");
+            start(RabbitTest.Plain.class, GUARD);
+            awaitCount("waiting", 1);
+        }
+        assertThat(awaitLetters("REDELIVERED").get(0).body()).asString().isEqualTo("b");
+        script.repair();
+        send("c");
+        awaitLedger("a", "c");
+        app.close();
+        eventually(() -> assertThat(broker.channel.consumerCount(name)).isZero());
+        assertThat(broker.channel.messageCount(name)).isZero();
+    }
+
+    @Test
+    void aStopCountsOneDeliveryWithManyConsumers() throws Exception {
+        script.fail("", new RetryLater("maintenance"));
+        start(RabbitTest.Plain.class, "spring.rabbitmq.listener.simple.concurrency=8",
+                "spring.datasource.hikari.maximum-pool-size=8");
+        eventually(() -> assertThat(broker.channel.consumerCount(name)).isEqualTo(8));
+        send("a", "b", "c", "d", "e", "f");
+        eventually(() -> assertThat(script.calls).contains("a", "b", "c", "d", "e", "f"));
+        app.close();
+        for (int i = 0; i < 6; i++) {
+            assertThat(take(broker.channel).getProps().getHeaders()).containsEntry("x-delivery-count", 1L);
+        }
+    }
+
+    @Test
+    void theGuardCanBeSwitchedOff() throws Exception {
+        send("a");
+        redeliver(1);
+        start(RabbitTest.Plain.class, "kvonce.rabbitmq.max-redeliveries=-1");
+        awaitLedger("a");
+    }
+}

@@ -2,6 +2,7 @@ package io.kvonce.spring;
 
 import java.util.List;
 import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
 import org.springframework.context.SmartLifecycle;
 
 /** The connection between a container and its listener, or the handlers of a class-level listener. */
@@ -17,6 +18,11 @@ interface Binding {
     /** Whether Spring has stopped the container because of an error. */
     default boolean hasCrashed() {
         return false;
+    }
+
+    /** Returns why the running container receives nothing, if it knows. */
+    default @Nullable String problem() {
+        return null;
     }
 
     /** Releases the clients that the binding has opened. */

@@ -40,7 +40,7 @@ final class CommitHooks implements TransactionSynchronization {
     }
 
     void commit(PlatformTransactionManager manager) {
-        if (!hooks().isEmpty()) {
+        if (exist()) {
             // If a hook swallows an error of the database, the commit can roll back and still report success.
             execute("SAVEPOINT kvonce_hooks");
             TransactionSynchronizationManager.registerSynchronization(this);
@@ -102,10 +102,14 @@ final class CommitHooks implements TransactionSynchronization {
         committed = status == STATUS_COMMITTED;
     }
 
-    private List<TransactionSynchronization> hooks() {
+    static boolean exist() {
+        return !hooks().isEmpty();
+    }
+
+    private static List<TransactionSynchronization> hooks() {
         return !TransactionSynchronizationManager.isSynchronizationActive() ? List.of()
                 : TransactionSynchronizationManager.getSynchronizations().stream()
-                        .filter(hook -> hook != this && !(hook instanceof CallerTransaction)).toList();
+                        .filter(hook -> !(hook instanceof CommitHooks || hook instanceof CallerTransaction)).toList();
     }
 
     /** Spring's hooks are private classes of optional libraries, and most of them only release resources. */

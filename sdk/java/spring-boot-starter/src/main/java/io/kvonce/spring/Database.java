@@ -16,8 +16,9 @@ import org.springframework.util.ReflectionUtils;
 
 /** The data source of a transaction manager, which may route each tenant to its own database. */
 final class Database {
-    /** This method is for subclasses, and nothing public returns the current target. */
+    // These methods are for subclasses, and nothing public returns the current target.
     private static final Method TARGET = Internals.method(AbstractRoutingDataSource.class, "determineTargetDataSource");
+    private static final Method KEY = Internals.method(AbstractRoutingDataSource.class, "determineCurrentLookupKey");
 
     final DataSource source;
     private final @Nullable AbstractRoutingDataSource router;
@@ -46,6 +47,11 @@ final class Database {
 
     boolean routes() {
         return router != null;
+    }
+
+    /** Whether a router falls back to its default target, because nothing has selected a tenant. */
+    boolean lacksTenant() {
+        return router != null && ReflectionUtils.invokeMethod(KEY, router) == null;
     }
 
     /** A lazy proxy chooses the target only at a transaction's first statement. */

@@ -113,6 +113,16 @@ final class Delivery {
         }
     }
 
+    /** The advice of a handler without {@link Once}, which every replay would run again. */
+    static @Nullable Object skipInReplay(MethodInvocation invocation) throws Throwable {
+        Delivery delivery = CURRENT.get();
+        if (delivery == null || delivery.letter == null || delivery.entered) {
+            return invocation.proceed();
+        }
+        delivery.outcome = "not_deduplicated";
+        return null;
+    }
+
     /** The innermost advice of a container, whose other advice could swallow a failure. */
     static @Nullable Object observeConversion(MethodInvocation invocation) throws Throwable {
         try {

@@ -7,8 +7,11 @@ import io.kvonce.Receipt;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /**
@@ -17,11 +20,13 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
  * provides a bean of this type.
  */
 public final class Inbox {
+    private static final Logger LOG = LoggerFactory.getLogger(Inbox.class);
     private static final Set<String> WAITING = Set.of("IN_PROGRESS", "INVALID_OPTION", "NOT_ALLOWED");
 
     private final InboxTables tables;
     private final boolean enabled;
     private final ListenerCheck listenerCheck;
+    private final Set<String> warned = ConcurrentHashMap.newKeySet();
 
     /** A message's changes to the database. */
     @FunctionalInterface
@@ -104,6 +109,10 @@ public final class Inbox {
     private <E extends Throwable> Receipt.Status record(CallerTransaction transaction, String consumer,
             Message message, Work<E> work) throws E {
         DataSource target = transaction.requireOneTenant("Inbox.once");
+        if (transaction.database.lacksTenant() && warned.add(consumer)) {
+            LOG.warn("Inbox.once was called for consumer {} while no tenant is selected, so its key and changes go to "
+                    + "the default database; select the tenant before the transaction begins", consumer);
+        }
         SilentRollback.prevent();
         Connection connection = transaction.connection();
         try {

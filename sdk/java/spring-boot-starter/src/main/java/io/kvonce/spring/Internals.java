@@ -1,8 +1,8 @@
 package io.kvonce.spring;
 
+import java.lang.reflect.Field;
 import java.lang.reflect.Method;
 import org.jspecify.annotations.Nullable;
-import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.util.ReflectionUtils;
 
 /**
@@ -31,26 +31,20 @@ final class Internals {
     /** Reads a setting that has no getter at all. */
     @SuppressWarnings("unchecked")
     static <T> @Nullable T field(Object owner, String name) {
-        return (T) fields(owner, name).getPropertyValue(name);
-    }
-
-    /** Checks a field of objects that exist only later. */
-    static void requireField(Class<?> type, String name) {
-        if (ReflectionUtils.findField(type, name) == null) {
-            throw unsupported(type, name);
-        }
+        return (T) ReflectionUtils.getField(requireField(owner.getClass(), name), owner);
     }
 
     static void setField(Object owner, String name, Object value) {
-        fields(owner, name).setPropertyValue(name, value);
+        ReflectionUtils.setField(requireField(owner.getClass(), name), owner, value);
     }
 
-    private static DirectFieldAccessor fields(Object owner, String name) {
-        DirectFieldAccessor fields = new DirectFieldAccessor(owner);
-        if (!fields.isReadableProperty(name)) {
-            throw unsupported(owner.getClass(), name);
+    static Field requireField(Class<?> type, String name) {
+        Field field = ReflectionUtils.findField(type, name);
+        if (field == null) {
+            throw unsupported(type, name);
         }
-        return fields;
+        ReflectionUtils.makeAccessible(field);
+        return field;
     }
 
     private static IllegalStateException unsupported(Class<?> type, String member) {

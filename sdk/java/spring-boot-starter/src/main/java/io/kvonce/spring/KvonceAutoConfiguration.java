@@ -5,10 +5,12 @@ import io.kvonce.ClientBuilder;
 import io.micrometer.core.instrument.FunctionCounter;
 import io.micrometer.core.instrument.MeterRegistry;
 import io.micrometer.core.instrument.TimeGauge;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Optional;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.LongAdder;
+import java.util.function.Predicate;
 import org.springframework.amqp.rabbit.config.RabbitListenerConfigUtils;
 import org.springframework.amqp.rabbit.listener.RabbitListenerEndpointRegistry;
 import org.springframework.beans.factory.ObjectProvider;
@@ -82,12 +84,13 @@ public final class KvonceAutoConfiguration {
     @Bean
     @ConditionalOnMissingBean
     @Conditional(HasEndpoints.class)
-    Client kvonceClient(KvonceProperties properties) {
+    Client kvonceClient(KvonceProperties properties, Settings settings) {
         KvonceProperties.Cluster cluster = properties.cluster();
         ClientBuilder builder = Client.builder().endpoints(cluster.endpoints()).timeout(cluster.timeout());
         Optional.ofNullable(cluster.token()).ifPresent(builder::token);
-        Optional.ofNullable(cluster.tokenFile()).map(Path::of).ifPresent(builder::tokenFile);
-        Optional.ofNullable(cluster.caFile()).map(Path::of).ifPresent(builder::caFile);
+        Predicate<Path> needed = file -> settings.enabled() || Files.exists(file); // Tests lack production's files.
+        Optional.ofNullable(cluster.tokenFile()).map(Path::of).filter(needed).ifPresent(builder::tokenFile);
+        Optional.ofNullable(cluster.caFile()).map(Path::of).filter(needed).ifPresent(builder::caFile);
         return builder.build();
     }
 

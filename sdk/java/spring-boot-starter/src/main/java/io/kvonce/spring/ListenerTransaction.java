@@ -70,6 +70,21 @@ final class ListenerTransaction {
         if (mismatch != null) {
             throw mismatch;
         }
+        checkTenantAtCommit();
+    }
+
+    /** Hooks that used to run at the end of a service now run after the method. */
+    private void checkTenantAtCommit() {
+        if (plan.database().hasTarget() && tenant.equals(plan.tenant())) {
+            return;
+        }
+        String problem = "it clears or changes the tenant before the commit";
+        String remedy = "leave that to the RecordInterceptor or the container's advice";
+        if (CommitHooks.exist()) {
+            report(problem + ", so its event listeners would use another database", remedy);
+        } else {
+            plan.method().warnOnce(problem, remedy);
+        }
     }
 
     private void rebind(ConnectionHolder holder) {

@@ -7,11 +7,13 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.LongAdder;
 import java.util.function.Supplier;
 import java.util.stream.LongStream;
+import java.util.stream.Stream;
 import org.aopalliance.intercept.MethodInvocation;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -176,8 +178,8 @@ final class OnceListener {
 
     /** Returns why the listener makes no progress, or null. */
     @Nullable String problem() {
-        String stopped = stopReason();
-        return stopped != null ? stopped : blocked.values().stream().findAny().orElse(null);
+        return Stream.of(Stream.of(stopReason()), blocked.values().stream(), bindings.stream().map(Binding::problem))
+                .flatMap(reasons -> reasons).filter(Objects::nonNull).findFirst().orElse(null);
     }
 
     /** Returns how long this process has been working on its oldest unfinished message. */

@@ -79,8 +79,7 @@ record OnceMethod(Class<?> beanType, Method method, Once once, Set<String> warne
                 && !Modifier.isFinal(beanType.getModifiers()), "a proxy cannot intercept it",
                 "make it a public instance method, and remove final from it and its class");
         require(annotations(method).anyMatch(LISTENERS::contains)
-                || annotations(method).anyMatch(HANDLERS::contains)
-                && annotations(beanType).anyMatch(LISTENERS::contains), "it is not a listener",
+                || isHandler(method) && annotations(beanType).anyMatch(LISTENERS::contains), "it is not a listener",
                 "put @KafkaListener or @RabbitListener on the method, or on the class of a handler");
         Stream.concat(annotations(method), annotations(beanType)).forEach(name ->
                 requireOrInbox(!UNSAFE_ANNOTATIONS.containsKey(name),
@@ -98,6 +97,10 @@ record OnceMethod(Class<?> beanType, Method method, Once once, Set<String> warne
                 "an exception is in both giveUpOn and waitOn", "choose one");
     }
 
+    static boolean isHandler(Method method) {
+        return annotations(method).anyMatch(HANDLERS::contains);
+    }
+
     /** Checks the handlers that share this method's container, and therefore its retries and replays. */
     void checkOtherHandlers(Class<? extends Annotation> handler) {
         MethodIntrospector.MetadataLookup<Annotation> lookup = m -> AnnotationUtils.findAnnotation(m, handler);
@@ -106,7 +109,7 @@ record OnceMethod(Class<?> beanType, Method method, Once once, Set<String> warne
                 require(Boolean.TRUE.equals(AnnotationUtils.getValue(annotation, "isDefault"))
                         && other.getReturnType() == void.class, "a retry could repeat the handler " + other.getName(),
                         "add @Once to every handler except a default one that returns void");
-                warnOnce("the default handler " + other.getName() + " is retried and replayed without deduplication",
+                warnOnce("the default handler " + other.getName() + " is not deduplicated, so a replay skips it",
                         "add @Once to it if it has an effect");
             }
         });

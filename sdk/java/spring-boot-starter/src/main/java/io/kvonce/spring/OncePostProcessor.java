@@ -17,6 +17,7 @@ import org.springframework.core.MethodIntrospector;
 import org.springframework.core.Ordered;
 import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
 
 /** Finds the {@link Once} methods, and surrounds all their other advice with the inbox. */
 final class OncePostProcessor implements BeanPostProcessor, Ordered {
@@ -47,6 +48,9 @@ final class OncePostProcessor implements BeanPostProcessor, Ordered {
             advised.addAdvisor(0, advisor(method, listener::intercept));
             advised.addAdvisor(advisor(method, Delivery::observe));
         });
+        MethodIntrospector.selectMethods(type, (ReflectionUtils.MethodFilter) OnceMethod::isHandler).stream()
+                .filter(m -> !methods.containsKey(m))
+                .forEach(handler -> advised.addAdvisor(0, advisor(handler, Delivery::skipInReplay)));
         return bean instanceof Advised ? bean : factory.getProxy(type.getClassLoader());
     }
 

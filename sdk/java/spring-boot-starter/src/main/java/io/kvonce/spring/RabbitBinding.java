@@ -298,6 +298,12 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
     }
 
     @Override
+    public @Nullable String problem() {
+        return !container.isActive() || container.getQueueNames().length == 0 || redeliveries.isSubscribed() ? null
+                : "not subscribed, and keeps trying; check the queue's name, the login and the broker";
+    }
+
+    @Override
     public SmartLifecycle container() {
         return container;
     }

@@ -19,6 +19,7 @@ import org.springframework.amqp.rabbit.listener.ConsumeOkEvent;
 import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
 import org.springframework.amqp.rabbit.support.Delivery;
 import org.springframework.context.ApplicationEventPublisher;
+import org.springframework.util.ClassUtils;
 
 /**
  * Keeps a quorum queue from deleting messages at its delivery limit, which no client can read. The
@@ -26,6 +27,8 @@ import org.springframework.context.ApplicationEventPublisher;
  */
 final class RabbitRedeliveries {
     private static final Logger LOG = LoggerFactory.getLogger(RabbitRedeliveries.class);
+    // Spring has no hook for a message's arrival, so this reads the consumer's buffer.
+    private static final String OWNER = "this$0";
     private static final String PREFETCHED = "queue";
 
     private final int limit;
@@ -37,10 +40,13 @@ final class RabbitRedeliveries {
 
     RabbitRedeliveries(SimpleMessageListenerContainer container, int limit) {
         this.limit = limit;
+        Internals.requireField(ClassUtils.resolveClassName(BlockingQueueConsumer.class.getName() + "$InternalConsumer",
+                BlockingQueueConsumer.class.getClassLoader()), OWNER);
         Internals.requireField(BlockingQueueConsumer.class, PREFETCHED);
         ApplicationEventPublisher events = Internals.call(container, "getApplicationEventPublisher");
         container.setApplicationEventPublisher(event -> {
-            if (event instanceof ConsumeOkEvent ok && ok.getSource() instanceof BlockingQueueConsumer consumer) {
+            if (event instanceof ConsumeOkEvent ok) {
+                BlockingQueueConsumer consumer = Objects.requireNonNull(Internals.field(ok.getSource(), OWNER));
                 byTag.values().removeIf(subscription -> !subscription.channel.isOpen());
                 byTag.put(ok.getConsumerTag(), new Subscription(RabbitDeadLetters.unwrap(consumer.getChannel()),
                         Objects.requireNonNull(Internals.field(consumer, PREFETCHED)), new AtomicBoolean()));
@@ -49,6 +55,10 @@ final class RabbitRedeliveries {
                 events.publishEvent(event);
             }
         });
+    }
+
+    boolean isSubscribed() {
+        return byTag.values().stream().anyMatch(subscription -> subscription.channel.isOpen());
     }
 
     /** Returns why a message must be dead-lettered, or null if it is within the limit. */

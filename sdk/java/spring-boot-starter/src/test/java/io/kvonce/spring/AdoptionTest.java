@@ -49,7 +49,8 @@ class AdoptionTest extends WithBroker<RabbitBroker> {
     void canBeDisabledForTestsWithoutServers() throws Exception {
         assertThatThrownBy(() -> start(KafkaTest.Plain.class, H2))
                 .hasStackTraceContaining("in tests, set kvonce.enabled=false");
-        start(KafkaTest.Plain.class, (blocks("properties").get(0) + H2).split("\n"));
+        start(KafkaTest.Plain.class, (blocks("properties").get(0) + H2 + "\nkvonce.cluster.token-file=absent"
+                + "\nkvonce.cluster.endpoints=" + server("HTTP")).split("\n"));
         awaitLog("kvonce.enabled=false, so duplicates are applied again");
         script.jdbc.execute("CREATE TABLE ledger (body text)");
         app.getBean(KafkaTest.Plain.class).on("a");

@@ -63,6 +63,11 @@ class HandlersTest {
 
     @RabbitListener(queues = "${test.name}")
     static class OnRabbit extends Handlers {
+        @RabbitHandler(isDefault = true)
+        public void other(Object event) {
+            script.calls.add("default");
+            throw new GiveUp("unknown");
+        }
     }
 
     abstract static class Contract<B extends Broker> extends WithBroker<B> {
@@ -87,6 +92,10 @@ class HandlersTest {
             assertThat(app.getBean(DeadLetters.class).replay(name + "-opened"))
                     .isEqualTo(Map.of("applied", 1L, "other_consumer", 1L));
             awaitLedger("opened 1", "closed 1", "opened 2");
+            script.calls.clear();
+            String unknown = listener == OnRabbit.class ? "not_deduplicated" : "failed";
+            eventually(() -> assertThat(replay()).containsKey(unknown));
+            assertThat(script.calls).isEmpty();
         }
     }
 

@@ -20,6 +20,7 @@ import org.springframework.amqp.rabbit.annotation.RabbitListener;
 import org.springframework.amqp.rabbit.config.SimpleRabbitListenerContainerFactory;
 import org.springframework.amqp.rabbit.connection.ConnectionFactory;
 import org.springframework.amqp.support.converter.SimpleMessageConverter;
+import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.annotation.Qualifier;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.context.annotation.Bean;
@@ -35,6 +36,7 @@ import org.springframework.kafka.listener.BatchListenerFailedException;
 import org.springframework.kafka.listener.ContainerProperties;
 import org.springframework.kafka.listener.DeadLetterPublishingRecoverer;
 import org.springframework.kafka.listener.DefaultErrorHandler;
+import org.springframework.kafka.listener.RecordInterceptor;
 import org.springframework.kafka.support.Acknowledgment;
 import org.springframework.stereotype.Component;
 import org.springframework.stereotype.Service;
@@ -81,6 +83,8 @@ final class InboxRecipes {
 
     @Configuration
     static class KafkaSetup {
+        private static final Logger LOG = LoggerFactory.getLogger(KafkaSetup.class);
+
         @Bean(defaultCandidate = false) // Boot's own template stays available.
         KafkaTemplate<byte[], byte[]> bytesTemplate(ProducerFactory<byte[], byte[]> producers) {
             return new KafkaTemplate<>(producers, Map.of("acks", "all",
@@ -88,10 +92,12 @@ final class InboxRecipes {
         }
 
         @Bean
-        ConcurrentKafkaListenerContainerFactory<byte[], byte[]> inboxContainers(ConsumerFactory<?, ?> consumers,
-                @Qualifier("bytesTemplate") KafkaTemplate<byte[], byte[]> template, KvonceProperties kvonce) {
+        ConcurrentKafkaListenerContainerFactory<Object, Object> inboxContainers(ConsumerFactory<?, ?> consumers,
+                @Qualifier("bytesTemplate") KafkaTemplate<byte[], byte[]> template, KvonceProperties kvonce,
+                ObjectProvider<RecordInterceptor<Object, Object>> interceptors) {
             var deadLetters = new DeadLetterPublishingRecoverer(template);
             var errors = new DefaultErrorHandler((record, error) -> {
+                LOG.error("Cannot apply {}-{}@{}", record.topic(), record.partition(), record.offset(), error);
                 if (Inbox.isOutage(error)) {
                     throw new RetryLater("an outage", error); // The attempts begin again.
                 }
@@ -103,10 +109,12 @@ final class InboxRecipes {
             settings.put("enable.auto.commit", false);
             settings.put("auto.offset.reset", "earliest");
             settings.put("isolation.level", "read_committed");
-            var factory = new ConcurrentKafkaListenerContainerFactory<byte[], byte[]>();
-            factory.setConsumerFactory(
-                    new DefaultKafkaConsumerFactory<>(settings, new ByteArrayDeserializer(),
-                            new ByteArrayDeserializer()));
+            settings.put("key.deserializer", ByteArrayDeserializer.class);
+            settings.put("value.deserializer", ByteArrayDeserializer.class);
+            var factory = new ConcurrentKafkaListenerContainerFactory<Object, Object>();
+            factory.setConsumerFactory(new DefaultKafkaConsumerFactory<>(settings));
+            interceptors.ifUnique(factory::setRecordInterceptor); // It may select a tenant. It now sees bytes.
+            factory.getContainerProperties().setObservationEnabled(true);
             factory.getContainerProperties().setAckMode(ContainerProperties.AckMode.MANUAL_IMMEDIATE);
             // In a cooperative rebalance, a synchronous commit that fails can make Spring skip a whole poll.
             factory.getContainerProperties().setSyncCommits(false);

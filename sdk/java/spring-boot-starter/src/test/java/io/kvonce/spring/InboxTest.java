@@ -36,7 +36,6 @@ import org.springframework.orm.jpa.SharedEntityManagerCreator;
 import org.springframework.orm.jpa.persistenceunit.PersistenceManagedTypes;
 import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
 import org.springframework.transaction.PlatformTransactionManager;
-import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
@@ -78,6 +77,7 @@ class InboxTest extends Servers {
             String url = environment.getProperty("spring.datasource.url");
             setTargetDataSources(Map.of("public", new DriverManagerDataSource(url),
                     "other", new DriverManagerDataSource(url + "&currentSchema=other")));
+            setDefaultTargetDataSource(new DriverManagerDataSource(url));
         }
 
         @Override
@@ -125,7 +125,7 @@ class InboxTest extends Servers {
         assertThat(failureOf(() -> assertThatThrownBy(() -> inbox.once(name, message("failed"), () -> {
             write("partial");
             throw error;
-        })).isSameAs(error))).isInstanceOf(UnexpectedRollbackException.class);
+        })).isSameAs(error))).hasMessageContaining("rollback-only");
     }
 
     private void assertLostConnectionIsAnOutage() {
@@ -164,7 +164,7 @@ class InboxTest extends Servers {
 
         commit("a 1");
         assertThat(failureOf(() -> catchThrowable(() -> inbox.once(name, message("failed"), () -> once("a 2")))))
-                .as("a nested conflict").isInstanceOf(UnexpectedRollbackException.class);
+                .as("a nested conflict").hasMessageContaining("rollback-only");
         assertThat(commit("failed")).isEqualTo(APPLIED);
         awaitLedger("a 1", "failed");
     }
@@ -254,6 +254,9 @@ class InboxTest extends Servers {
         }
         eventually(() -> assertThat(List.of(keys("public"), keys("other"))).containsOnly(1L));
         awaitLedger("a", "b");
+        tenants.current = null;
+        commit("c");
+        awaitLog("while no tenant is selected");
     }
 
     @Test

@@ -87,6 +87,21 @@ class RabbitTest extends BrokerContract<RabbitBroker> {
         awaitLedger("a", "b", "c", "d");
     }
 
+    @Test
+    void reportsAMissingQueue() throws Exception {
+        broker.delete(name);
+        start(Plain.class, "spring.rabbitmq.listener.simple.auto-startup=false");
+        var container = (SimpleMessageListenerContainer) app.getBean(RabbitListenerEndpointRegistry.class)
+                .getListenerContainers().iterator().next();
+        container.setDeclarationRetries(0);
+        container.setRecoveryInterval(100);
+        container.start();
+        OnceListener listener = app.getBean(Listeners.class).named(name);
+        assertThat(listener.problem()).startsWith("not subscribed");
+        broker.create(name);
+        eventually(() -> assertThat(listener.problem()).isNull());
+    }
+
     static class WithExchange {
         @Bean
         Queue source(@Value("${test.name}") String name) {

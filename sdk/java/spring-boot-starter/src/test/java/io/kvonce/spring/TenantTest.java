@@ -147,6 +147,16 @@ class TenantTest extends WithBroker<KafkaBroker> {
         }
     }
 
+    @Test
+    void stopsIfTheListenerClearsTheTenantThatItsEventListenersNeed() throws Exception {
+        start(List.of(SelectsLate.class, Service.class, Tenants.class, Recipe.class, ServiceLayerTest.Accounts.class));
+        script.action = app::publishEvent;
+        sendTo("b", "b");
+        awaitLog("clears or changes the tenant before the commit, so its event listeners");
+        awaitHealth("DOWN");
+        assertThat(other.queryForList("SELECT body FROM ledger")).isEmpty();
+    }
+
     static class RabbitRecipe {
         @Bean
         static BeanPostProcessor tenantAdvice() {

@@ -18,21 +18,23 @@ class ComparisonIT {
             + "org.springframework.kafka.listener.DefaultErrorHandler";
     private static final String RABBIT_HANDLER =
             "transfer: the starter's retries and dead letters replace the container's retry interceptor";
-    private static final String RELAY = "the outbox relay changed its role (outbox declines)";
+    private static final String RELAY = "Outbox declines publishes without the application's templates";
+    private static final String STARTUP = "skips duplicates, and writes dead letters without the application's "
+            + "templates; see the health indicator kvonce and the meters kvonce.listener.*";
 
     /** Patterns for lines of the form "FACT: CONTROL -> STARTER". Each must match a difference. */
     private static final List<Intended> INTENDED = List.of(
             new Intended("letter cards" + POISON + "k(vonce-|afka_)\\S+: null -> .*", KAFKA_HANDLER),
-            new Intended("letter cards" + POISON + "(kafka_dlt-exception-message|partition): .*", KAFKA_HANDLER),
-            new Intended("span cards" + POISON + "bank-cards-dlt send .* -> null", KAFKA_HANDLER),
-            new Intended("metric spring_kafka_template.*bank-cards-dlt.* -> null", KAFKA_HANDLER),
+            new Intended("letter cards" + POISON + "kafka_dlt-exception-message: .*", KAFKA_HANDLER),
+            new Intended("span cards" + POISON + "bank-cards-dlt send .* -> null", STARTUP),
+            new Intended("metric spring_kafka_template.*bank-cards-dlt.* -> null", STARTUP),
             // Spring never ends the observation of a record that it cannot convert.
             new Intended("(span cards-malformed-|metric spring_kafka_listener.*ConversionException).*: null -> .*",
                     "Dead-lettered a message of consumer cards: cannot convert the message"),
 
             new Intended("letter transfers" + POISON + "(kvonce-\\S+: null ->|x-exception-).*", RABBIT_HANDLER),
-            new Intended("span transfers" + POISON + "/bank-transfers.dlq send .* -> null", RABBIT_HANDLER),
-            new Intended("metric spring_rabbit_template.*bank-transfers.dlq.* -> null", RABBIT_HANDLER),
+            new Intended("span transfers" + POISON + "/bank-transfers.dlq send .* -> null", STARTUP),
+            new Intended("metric spring_rabbit_template.*bank-transfers.dlq.* -> null", STARTUP),
             // Spring's retry interceptor makes a dead letter look like a success.
             new Intended("span transfers" + POISON + "bank-transfers receive error: null -> .*", RABBIT_HANDLER),
             new Intended("metric spring_rabbit_listener.*(\"none\".*: 6|Exception\".*: null).* -> 3.0", RABBIT_HANDLER),
@@ -41,8 +43,8 @@ class ComparisonIT {
             new Intended("(span \\S+ bank-declined send|metric spring_kafka_template.*bank-declined).* -> null", RELAY),
             new Intended("(table \\w+ bank.|metric )kvonce_outbox\\w*: null -> present", RELAY),
 
-            new Intended("(table \\w+ bank.kvonce_inbox\\w+|metric kvonce_listener): null -> present", ""),
-            new Intended("\\S*health kvonce: null -> UP", ""));
+            new Intended("(table \\w+ bank.kvonce_inbox\\w+|metric kvonce_listener): null -> present", STARTUP),
+            new Intended("\\S*health kvonce: null -> UP", STARTUP));
     private static final String DUPLICATE = "(row|event|span) \\w+-twice-.* count: 2 -> 1";
 
     private static Run control;

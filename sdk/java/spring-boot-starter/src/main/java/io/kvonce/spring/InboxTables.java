@@ -20,6 +20,7 @@ final class InboxTables {
     private final KvonceProperties.Sql properties;
     private final @Nullable String schema;
     private final Map<DataSource, Map<String, Tables>> byDatabase = new ConcurrentHashMap<>();
+    private final Map<DataSource, Location> locations = new ConcurrentHashMap<>();
     private final Set<DataSource> created = ConcurrentHashMap.newKeySet();
     /** The data source that leads to a router's default target, with any wrappers that prepare its connections. */
     private final Map<DataSource, DataSource> defaults = new ConcurrentHashMap<>();
@@ -40,13 +41,26 @@ final class InboxTables {
             return tables;
         }
         try {
-            tables = prepare(target, database.source, dialect(database.source), consumer);
+            tables = prepare(target, database.source, inspect(target, database.source), consumer);
             tables.inbox.check(database.source);
             return remember(target, consumer, tables);
         } catch (KvonceException e) {
             throw e.code().equals(Failure.UNAVAILABLE)
                     ? Failure.ofStore(e)
                     : new Failure(Failure.Kind.HALT, e.code(), Remedies.addTo(e).getMessage(), null);
+        }
+    }
+
+    /** Warns if a transaction records keys in another database than the one that was checked at startup. */
+    void checkLocation(DataSource target, Connection connection) {
+        try {
+            Location known = locations.get(target);
+            if (known != null && !known.equals(Location.of(connection, schema)) && locations.remove(target) != null) {
+                LOG.warn("Keys are recorded in another database than {}, where nothing deletes the expired ones; {}",
+                        known, Location.REMEDY);
+            }
+        } catch (SQLException e) {
+            return; // The transaction's next statement reports the error.
         }
     }
 
@@ -58,6 +72,7 @@ final class InboxTables {
 
     /** Like {@link #open}, for a caller that holds a connection and could wait forever for a second one. */
     Tables join(DataSource source, Connection connection, String consumer) {
+        checkLocation(source, connection);
         Tables tables = find(source, consumer);
         try {
             return tables != null ? tables
@@ -70,12 +85,13 @@ final class InboxTables {
     /** Creates the tables now if the settings ask for it, so that {@link #join} does not have to. */
     void create(DataSource source) {
         if (properties.createSchema()) {
-            prepare(source, source, dialect(source), "any");
+            prepare(source, source, inspect(source, source), "any");
         }
     }
 
-    private static Dialect dialect(DataSource source) {
+    private Dialect inspect(DataSource target, DataSource source) {
         try (Connection connection = source.getConnection()) {
+            locations.put(target, Location.of(connection, schema));
             return Dialect.of(connection);
         } catch (SQLException e) {
             throw Failure.waiting("cannot connect to the database", e);

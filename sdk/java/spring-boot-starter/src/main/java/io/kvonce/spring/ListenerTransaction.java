@@ -71,6 +71,10 @@ final class ListenerTransaction {
             throw mismatch;
         }
         checkTenantAtCommit();
+        if (services != null && services.hasLostChanges()) {
+            report("it changes a JPA entity that was detached between two services",
+                    "add @Transactional to the listener, so that entities stay managed");
+        }
     }
 
     /** Hooks that used to run at the end of a service now run after the method. */

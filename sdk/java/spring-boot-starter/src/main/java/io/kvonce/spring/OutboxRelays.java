@@ -149,8 +149,8 @@ final class OutboxRelays implements SmartLifecycle, DisposableBean {
     }
 
     private CompletableFuture<@Nullable KvonceException> watch(DataSource source, String label) {
-        OutboxTarget target =
-                targets.computeIfAbsent(source, key -> new OutboxTarget(key, label, this::outbox, createSchema));
+        OutboxTarget target = targets.computeIfAbsent(source,
+                key -> new OutboxTarget(key, label, this::outbox, createSchema, settings.sql().schema()));
         if (!isRunning() || threads.containsKey(source)) {
             return CompletableFuture.completedFuture(null);
         }

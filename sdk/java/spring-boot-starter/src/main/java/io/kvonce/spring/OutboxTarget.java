@@ -11,6 +11,7 @@ import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 import java.util.function.Function;
 import javax.sql.DataSource;
@@ -27,22 +28,28 @@ final class OutboxTarget {
     private final String label;
     private final Function<Dialect, SqlOutbox> factory;
     private final boolean createSchema;
+    private final @Nullable String schema;
+    private final AtomicBoolean warned = new AtomicBoolean();
     private final Semaphore firstUse = new Semaphore(0);
     private volatile @Nullable SqlOutbox outbox;
+    private volatile @Nullable Location location;
     private volatile boolean used;
     private volatile boolean ready;
 
-    OutboxTarget(DataSource source, String label, Function<Dialect, SqlOutbox> factory, boolean createSchema) {
+    OutboxTarget(DataSource source, String label, Function<Dialect, SqlOutbox> factory, boolean createSchema,
+            @Nullable String schema) {
         this.source = source;
         this.label = label;
         this.factory = factory;
         this.createSchema = createSchema;
+        this.schema = schema;
     }
 
     /** Returns the outbox for a caller that holds a connection and could wait forever for a second one. */
     SqlOutbox join(Connection connection) {
         try {
             SqlOutbox joined = open(Dialect.of(connection));
+            checkLocation(connection);
             if (!used) {
                 used = true;
                 firstUse.release();
@@ -50,6 +57,19 @@ final class OutboxTarget {
             return joined;
         } catch (SQLException e) {
             throw Dialect.POSTGRES.translate(e);
+        }
+    }
+
+    /** Another URL only causes a warning, because some drivers change it in a failover. */
+    private void checkLocation(Connection connection) throws SQLException {
+        Location relayed = location;
+        Location actual = Location.of(connection, schema);
+        if (relayed != null && !relayed.catalog().equals(actual.catalog())) {
+            throw CallerTransaction.misuse("Outbox.add was called on the database " + actual + ", but its relay reads "
+                    + relayed + "; " + Location.REMEDY);
+        } else if (relayed != null && !relayed.equals(actual) && !warned.getAndSet(true)) {
+            LOG.warn("An event was added through another JDBC URL than the relay's. If that is another server, no "
+                    + "relay publishes its events; {}", Location.REMEDY);
         }
     }
 
@@ -102,6 +122,7 @@ final class OutboxTarget {
         Dialect dialect;
         try (Connection connection = source.getConnection()) {
             dialect = Dialect.of(connection);
+            location = Location.of(connection, schema);
             // After a failed write, the client discards the connection, which the pool logs each time.
             if (!used && isReplica(dialect, connection)) {
                 throw new SQLException("it is read-only, which is normal for a replica");

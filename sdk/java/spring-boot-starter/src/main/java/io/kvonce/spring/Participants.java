@@ -207,7 +207,7 @@ final class Participants implements BeanPostProcessor, SmartInitializingSingleto
             ListenerTransaction transaction = currentTransaction();
             if (transaction != null && transaction.services != null && transaction.templates.remove(status)) {
                 try {
-                    transaction.services.complete(new Object[0], new Object()); // The callback may have shared anything.
+                    transaction.services.complete(new Object[0], new Object()); // It may have shared anything.
                 } finally {
                     transaction.services.leave();
                 }

@@ -10,7 +10,9 @@ import java.util.Deque;
 import java.util.HashMap;
 import java.util.Objects;
 import java.util.concurrent.ConcurrentLinkedDeque;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.Lock;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
@@ -30,6 +32,7 @@ final class RabbitPublisher implements OutboxPublisher {
     private final OutboxProperties properties;
     private final ConnectionFactory factory;
     private final Deque<Channel> idle = new ConcurrentLinkedDeque<>();
+    private final AtomicReference<@Nullable Semaphore> channels = new AtomicReference<>();
     private final Lock connecting = new ReentrantLock();
     private volatile @Nullable Connection connection;
 
@@ -45,7 +48,23 @@ final class RabbitPublisher implements OutboxPublisher {
 
     @Override
     public void publish(Event event) throws IOException, InterruptedException {
-        Channel channel = takeChannel();
+        com.rabbitmq.client.Connection open = connect();
+        Semaphore permits = permits(open.getChannelMax());
+        permits.acquire();
+        try {
+            publish(event, takeChannel(open));
+        } finally {
+            permits.release();
+        }
+    }
+
+    /** Dead letters and the application's templates share the connection, so half of its channels stay free. */
+    private Semaphore permits(int channelMax) {
+        return channels.updateAndGet(known ->
+                known != null ? known : new Semaphore(channelMax == 0 ? Short.MAX_VALUE : Math.max(1, channelMax / 2)));
+    }
+
+    private void publish(Event event, Channel channel) throws IOException, InterruptedException {
         AtomicBoolean returned = new AtomicBoolean();
         boolean confirmed;
         try {
@@ -77,15 +96,15 @@ final class RabbitPublisher implements OutboxPublisher {
         return message.headers(new HashMap<>(event.allHeaders())).build();
     }
 
-    private Channel takeChannel() throws IOException, InterruptedException {
+    private Channel takeChannel(com.rabbitmq.client.Connection open) throws IOException {
         for (Channel channel = idle.poll(); channel != null; channel = idle.poll()) {
             if (channel.isOpen()) {
                 return channel;
             }
         }
-        Channel channel = connect().createChannel();
+        Channel channel = open.createChannel();
         if (channel == null) {
-            throw new IOException("lower kvonce.outbox.concurrency below the broker's channel_max");
+            throw new IOException("the connection has no free channel; raise the broker's channel_max");
         }
         channel.confirmSelect();
         return channel;

@@ -134,6 +134,8 @@ final class Retries {
     }
 
     private @Nullable Duration reject(Failure reason, Delivery attempt, Letter.Writer letters) {
+        // A broker's alarm can block the write for any length of time.
+        boolean waited = listener.blocked.put(this, "writing a dead letter; if this lasts, check the broker") != null;
         try {
             listener.deadLetter(attempt, reason, letters);
         } catch (Exception e) {
@@ -142,6 +144,9 @@ final class Retries {
                 LOG.error("Cannot record yet that {} was {}", describe(), reason.reason());
             }
             return postpone(Failure.Kind.WAIT, failure);
+        }
+        if (!waited) {
+            release();
         }
         return finish("dead_lettered");
     }

@@ -1,5 +1,8 @@
 package io.kvonce.spring;
 
+import java.util.ArrayList;
+import java.util.List;
+import java.util.function.BooleanSupplier;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.springframework.transaction.TransactionDefinition;
@@ -17,12 +20,17 @@ final class ServiceCalls {
 
         void flush();
 
-        void clear();
+        boolean isDirty();
+
+        /** Detaches all entities, and returns a test of whether any of them has changed since. */
+        BooleanSupplier clear();
     }
 
     private final OnceMethod method;
     private final @Nullable Entities entities;
+    private final List<BooleanSupplier> lostChanges = new ArrayList<>();
     private int depth;
+    private String current = "";
     private boolean wrote;
     private boolean readOnly;
     private boolean startedEmpty;
@@ -46,13 +54,14 @@ final class ServiceCalls {
         if (depth++ > 0) {
             return;
         }
+        current = service;
         readOnly = wanted.isReadOnly();
         wrote |= !readOnly;
         int cached = entities == null ? 0 : entities.count();
         startedEmpty = cached == 0 || cached == unshared;
         if (entities != null && cached > 0 && startedEmpty) {
             entities.flush();
-            entities.clear();
+            lostChanges.add(entities.clear());
         } else if (!startedEmpty && !readOnly) {
             // Clearing would lose the listener's changes to the entities that it holds.
             method.warnOnce(service + " sees the JPA entities that earlier calls have loaded, which can be stale even "
@@ -71,12 +80,20 @@ final class ServiceCalls {
         if (depth == 1 && entities != null) {
             if (!readOnly) {
                 entities.flush();
+            } else if (startedEmpty && entities.isDirty()) {
+                method.warnOnce(current + " is readOnly, but its changes to entities are stored, because it joins the "
+                        + "listener's transaction", "change a copy of the entity");
             }
             // An event for a later hook can hold entities too.
             boolean isolated = startedEmpty && hooks == hookCount() && PlainValues.isPlain(result)
                     && Stream.of(arguments).allMatch(PlainValues::isPlain);
             unshared = isolated ? entities.count() : 0;
         }
+    }
+
+    /** Whether the listener has changed an entity that seemed unshared, and was therefore detached. */
+    boolean hasLostChanges() {
+        return lostChanges.stream().anyMatch(BooleanSupplier::getAsBoolean);
     }
 
     private static int hookCount() {

@@ -71,6 +71,7 @@ final class SqlStore implements KeyStore {
         Tables tables = tables();
         TransactionStatus transaction = begin();
         try {
+            inboxes.checkLocation(plan.get().database().target(), holder().getConnection());
             Receipt<Void> receipt = once(message, tables, transaction, delivery, invocation);
             new CommitHooks(delivery, transaction, holder().getConnection()).commit(manager());
             return receipt.status().name().toLowerCase(Locale.ROOT);

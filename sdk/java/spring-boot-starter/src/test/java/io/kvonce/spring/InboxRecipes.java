@@ -35,6 +35,7 @@ import org.springframework.kafka.core.ProducerFactory;
 import org.springframework.kafka.listener.BatchListenerFailedException;
 import org.springframework.kafka.listener.ContainerProperties;
 import org.springframework.kafka.listener.DeadLetterPublishingRecoverer;
+import org.springframework.kafka.listener.DeadLetterPublishingRecoverer.HeaderNames.HeadersToAdd;
 import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.listener.RecordInterceptor;
 import org.springframework.kafka.support.Acknowledgment;
@@ -96,6 +97,7 @@ final class InboxRecipes {
                 @Qualifier("bytesTemplate") KafkaTemplate<byte[], byte[]> template, KvonceProperties kvonce,
                 ObjectProvider<RecordInterceptor<Object, Object>> interceptors) {
             var deadLetters = new DeadLetterPublishingRecoverer(template);
+            deadLetters.excludeHeader(HeadersToAdd.EX_STACKTRACE); // It could make a large record too large.
             var errors = new DefaultErrorHandler((record, error) -> {
                 LOG.error("Cannot apply {}-{}@{}", record.topic(), record.partition(), record.offset(), error);
                 if (Inbox.isOutage(error)) {

@@ -178,7 +178,8 @@ class InboxTest extends Servers {
         Runnable persist = () -> inbox.once(name, message("a"), () -> entities.persist(line));
         line.body = "forbidden";
         assertThat(failureOf(() -> assertThatThrownBy(persist::run).hasStackTraceContaining("check constraint")
-                .matches(e -> !Inbox.isOutage(e)))).hasMessageContaining("rollback-only").matches(e -> !Inbox.isOutage(e));
+                .matches(e -> !Inbox.isOutage(e)))).hasMessageContaining("rollback-only")
+                .matches(e -> !Inbox.isOutage(e));
         assertCannotCommitAfter(new IOException("checked"));
         assertThat(keys("public")).isZero();
         line.body = "allowed";

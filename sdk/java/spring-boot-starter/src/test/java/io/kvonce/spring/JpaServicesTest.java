@@ -76,6 +76,15 @@ class JpaServicesTest extends WithBroker<RabbitBroker> {
             entities.find(Balance.class, 1, LockModeType.PESSIMISTIC_WRITE).amount += amount;
         }
 
+        @Transactional(readOnly = true)
+        public int preview() {
+            return ++find().amount;
+        }
+
+        public Balance findWithoutTransaction() {
+            return find();
+        }
+
         @Transactional(propagation = Propagation.REQUIRES_NEW)
         public void audit() { }
     }
@@ -115,6 +124,8 @@ class JpaServicesTest extends WithBroker<RabbitBroker> {
             held.amount++;
         })).as("a change to a managed entity").isEqualTo(11);
         awaitLog("Bank.credit sees the JPA entities that earlier calls have loaded");
+        balanceAfter(body -> bank.preview());
+        awaitLog("Bank.preview is readOnly, but its changes");
 
         script.action = body -> {
             assertThat(catchThrowable(() -> bank.credit(-100))).isInstanceOf(DataIntegrityViolationException.class);
@@ -123,6 +134,16 @@ class JpaServicesTest extends WithBroker<RabbitBroker> {
         send("overdraft");
         assertThat(awaitLetters("HANDLER_FAILED").get(0).headers().get("kvonce-reason"))
                 .contains("caught DataIntegrityViolationException from Bank.credit", "check for the conflict");
+
+        script.action = body -> {
+            bank.read();
+            Balance held = bank.findWithoutTransaction();
+            bank.credit(10);
+            held.amount++;
+        };
+        send("detached");
+        awaitLog("it changes a JPA entity that was detached between two services; add @Transactional");
+        awaitHealth("DOWN");
     }
 
     record Order(String id, List<Line> lines, Map<String, Integer> taxes, byte[] signature) {

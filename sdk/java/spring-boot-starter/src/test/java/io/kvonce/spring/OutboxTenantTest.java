@@ -5,18 +5,25 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import io.kvonce.Dialect;
+import io.kvonce.Event;
+import io.kvonce.SqlInbox;
 import io.kvonce.SqlOutbox;
+import java.sql.Connection;
+import java.sql.SQLException;
 import java.util.List;
 import java.util.Map;
+import java.util.stream.IntStream;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.springframework.amqp.rabbit.connection.CachingConnectionFactory;
+import org.springframework.amqp.rabbit.connection.ConnectionFactory;
 import org.springframework.amqp.rabbit.connection.SimpleRoutingConnectionFactory;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.context.annotation.Bean;
+import org.springframework.jdbc.datasource.DelegatingDataSource;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
 import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
@@ -108,6 +115,42 @@ class OutboxTenantTest extends OutboxServers {
                     .containsOnly("a1", "b1", "u1", "e1");
             assertThat(log.getAll().substring(logged)).containsOnlyOnce("waiting for the target replica")
                     .containsOnlyOnce("waiting for the target empty").containsOnlyOnce("does not list the target");
+            rabbit.delete(name);
+        }
+    }
+
+    /** Like Hibernate's connection provider, it chooses a database without telling the starter. */
+    static class HiddenRouter {
+        @Bean
+        DataSource dataSource(@Value("${test.name}") String name) {
+            return new DelegatingDataSource(source(name, "")) {
+                @Override
+                public Connection getConnection() throws SQLException {
+                    return source(TENANT.get() == null ? name : name + "_b", "").getConnection();
+                }
+            };
+        }
+    }
+
+    @Test
+    void noticesAConnectionToADatabaseThatItCannotReach() {
+        SqlInbox.of(Dialect.POSTGRES, name).createSchema(source(name + "_b", ""));
+        SqlOutbox.of(Dialect.POSTGRES, name).createSchema(source(name + "_b", ""));
+        startOutbox("kafka", List.of(HiddenRouter.class), WRITER_ONLY);
+        assertThatThrownBy(() -> commitAs("b", "stranded")).hasMessageContaining("but its relay reads " + name + ";");
+        transact(() -> app.getBean(Inbox.class).once(name, "a", new byte[0], () -> { }));
+        awaitLog("where nothing deletes the expired ones");
+    }
+
+    @Test
+    void leavesChannelsForOtherPublishers() throws Exception {
+        try (RabbitBroker rabbit = new RabbitBroker()) {
+            rabbit.channel.queueDeclare(name, true, false, false, Map.of());
+            startOutbox("rabbitmq", List.of(), "spring.rabbitmq.requested-channel-max=4");
+            transact(() -> IntStream.range(0, 50).forEach(i -> outbox().add(Event.of("k" + i, name, "body"))));
+            eventually(() -> assertThat(waiting()).isEmpty());
+            var shared = app.getBean(ConnectionFactory.class).getPublisherConnectionFactory().createConnection();
+            assertThat(shared.getDelegate().createChannel()).isNotNull();
             rabbit.delete(name);
         }
     }

@@ -115,7 +115,7 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
                 Channel channel = lastChannel.get();
                 if (channel != null) {
                     beforeClosing(channel);
-                    channel.abort(); // Spring would cancel first, which lets a standby consumer overtake.
+                    redeliveries.abort(channel); // Spring would cancel first, so that a standby could overtake.
                 }
                 throw new ConsumerCancelledException();
             }
@@ -174,7 +174,7 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
             if (isRedelivered(channel, retries.verdict()) || !sleep(delay)) {
                 abandon(delivery.key, retries);
                 beforeClosing(channel);
-                channel.abort(); // Unlike a rejection, this keeps the message ahead of the prefetched ones.
+                redeliveries.abort(channel); // Unlike a rejection, this keeps the message in front.
                 throw new ImmediateRequeueAmqpException("the container has stopped, or its channel has closed");
             }
         }

@@ -109,6 +109,16 @@ final class RabbitRedeliveries {
         }
     }
 
+    /** Closes a channel. No other one closes meanwhile, because this one could still be given its messages. */
+    void abort(Channel channel) throws IOException {
+        cancelling.lock();
+        try {
+            channel.abort();
+        } finally {
+            cancelling.unlock();
+        }
+    }
+
     private static void cancel(Channel channel, String tag) {
         try {
             channel.basicCancel(tag);

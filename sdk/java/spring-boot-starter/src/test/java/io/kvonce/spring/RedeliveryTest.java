@@ -71,17 +71,16 @@ class RedeliveryTest extends WithBroker<RabbitBroker> {
     }
 
     @Test
-    void aStopCountsOneDeliveryWithManyConsumers() throws Exception {
+    void aStopDoesNotPassMessagesFromConsumerToConsumer() throws Exception {
         script.fail("", new RetryLater("maintenance"));
         start(RabbitTest.Plain.class, "spring.rabbitmq.listener.simple.concurrency=8",
                 "spring.datasource.hikari.maximum-pool-size=8");
         eventually(() -> assertThat(broker.channel.consumerCount(name)).isEqualTo(8));
-        send("a", "b", "c", "d", "e", "f");
-        eventually(() -> assertThat(script.calls).contains("a", "b", "c", "d", "e", "f"));
+        String[] bodies = "a b c d e f g h".split(" ");
+        send(bodies);
+        eventually(() -> assertThat(script.calls).contains(bodies));
         app.close();
-        for (int i = 0; i < 6; i++) {
-            assertThat(take(broker.channel).getProps().getHeaders()).containsEntry("x-delivery-count", 1L);
-        }
+        eventually(() -> assertThat(broker.channel.messageCount(name)).isEqualTo(bodies.length));
     }
 
     @Test

@@ -65,7 +65,7 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
         this.listener = listener;
         this.container = container;
         this.observations = observations;
-        redeliveries = new RabbitRedeliveries(container, settings.maxRedeliveries());
+        redeliveries = new RabbitRedeliveries(listener.method, container, settings.maxRedeliveries());
         converter = Objects.requireNonNull(Internals.call(container, "getMessagePropertiesConverter"));
         deadLetters = new RabbitDeadLetters(listener, container);
         // Everything that can fail or change the body must run inside an attempt.

@@ -1,8 +1,8 @@
 package io.kvonce.spring;
 
 import com.rabbitmq.client.Channel;
-import com.rabbitmq.client.ShutdownSignalException;
 import java.io.IOException;
+import java.lang.reflect.Method;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Queue;
@@ -14,12 +14,14 @@ import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import org.springframework.amqp.rabbit.connection.ChannelProxy;
 import org.springframework.amqp.rabbit.listener.BlockingQueueConsumer;
 import org.springframework.amqp.rabbit.listener.ConsumeOkEvent;
 import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
 import org.springframework.amqp.rabbit.support.Delivery;
 import org.springframework.context.ApplicationEventPublisher;
 import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
 
 /**
  * Keeps a quorum queue from deleting messages at its delivery limit, which no client can read. The
@@ -30,26 +32,30 @@ final class RabbitRedeliveries {
     // Spring has no hook for a message's arrival, so this reads the consumer's buffer.
     private static final String OWNER = "this$0";
     private static final String PREFETCHED = "queue";
+    private static final Method CANCEL = Internals.method(BlockingQueueConsumer.class, "basicCancel", boolean.class);
+    /** The deliveries between the default of the limit and that of the broker. */
+    private static final int MARGIN = 5;
 
-    private final int limit;
-    private final Map<String, Subscription> byTag = new ConcurrentHashMap<>();
+    private final OnceMethod method;
+    private final int configured;
+    private final Map<BlockingQueueConsumer, Subscription> subscriptions = new ConcurrentHashMap<>();
     private final Lock cancelling = new ReentrantLock();
+    private volatile int limit;
 
     private record Subscription(Channel channel, Queue<Delivery> prefetched, AtomicBoolean cancelled) {
     }
 
-    RabbitRedeliveries(SimpleMessageListenerContainer container, int limit) {
-        this.limit = limit;
+    RabbitRedeliveries(OnceMethod method, SimpleMessageListenerContainer container, int configured) {
+        this.method = method;
+        this.configured = configured;
+        limit = configured;
         Internals.requireField(ClassUtils.resolveClassName(BlockingQueueConsumer.class.getName() + "$InternalConsumer",
                 BlockingQueueConsumer.class.getClassLoader()), OWNER);
         Internals.requireField(BlockingQueueConsumer.class, PREFETCHED);
         ApplicationEventPublisher events = Internals.call(container, "getApplicationEventPublisher");
         container.setApplicationEventPublisher(event -> {
             if (event instanceof ConsumeOkEvent ok) {
-                BlockingQueueConsumer consumer = Objects.requireNonNull(Internals.field(ok.getSource(), OWNER));
-                byTag.values().removeIf(subscription -> !subscription.channel.isOpen());
-                byTag.put(ok.getConsumerTag(), new Subscription(RabbitDeadLetters.unwrap(consumer.getChannel()),
-                        Objects.requireNonNull(Internals.field(consumer, PREFETCHED)), new AtomicBoolean()));
+                add(Objects.requireNonNull(Internals.field(ok.getSource(), OWNER)));
             }
             if (events != null) {
                 events.publishEvent(event);
@@ -57,8 +63,25 @@ final class RabbitRedeliveries {
         });
     }
 
+    /** After a crash, the broker can pass a message to each of the dead connection's consumers in turn. */
+    private void add(BlockingQueueConsumer consumer) {
+        subscriptions.values().removeIf(subscription -> !subscription.channel.isOpen());
+        if (consumer.getChannel() instanceof ChannelProxy proxy && proxy.getTargetChannel() == null) {
+            return; // It has already ended.
+        }
+        subscriptions.put(consumer, new Subscription(RabbitDeadLetters.unwrap(consumer.getChannel()),
+                Objects.requireNonNull(Internals.field(consumer, PREFETCHED)), new AtomicBoolean()));
+        int excess = subscriptions.size() - MARGIN;
+        if (excess > 0 && configured >= 0) {
+            limit = Math.min(limit, Math.max(configured - excess, MARGIN));
+            method.warnOnce("a crash can count a delivery for each of its consumers, so a quorum queue could delete a "
+                    + "message before the starter dead-letters it",
+                    "remove the queue's delivery limit, and set kvonce.rabbitmq.max-redeliveries=-1");
+        }
+    }
+
     boolean isSubscribed() {
-        return byTag.values().stream().anyMatch(subscription -> subscription.channel.isOpen());
+        return subscriptions.values().stream().anyMatch(subscription -> subscription.channel.isOpen());
     }
 
     /** Returns why a message must be dead-lettered, or null if it is within the limit. */
@@ -66,8 +89,8 @@ final class RabbitRedeliveries {
         // On a first delivery, the header can only be left over from another queue.
         if (limit >= 0 && redelivered && headers != null && headers.get("x-delivery-count") instanceof Number count
                 && count.longValue() > limit) {
-            return new Failure(Failure.Kind.REJECT, "REDELIVERED", "redelivered " + count + " times "
-                    + "(kvonce.rabbitmq.max-redeliveries is " + limit + "); replay it to retry", null);
+            return new Failure(Failure.Kind.REJECT, "REDELIVERED", "redelivered " + count + " times (the limit is "
+                    + limit + "; see kvonce.rabbitmq.max-redeliveries); replay it to retry", null);
         }
         return null;
     }
@@ -77,7 +100,8 @@ final class RabbitRedeliveries {
      * channel's consumer thread. It ends when a letter cannot be written.
      */
     void screen(Channel channel, Predicate<Delivery> deadLetter) throws IOException {
-        Subscription own = byTag.values().stream().filter(each -> each.channel == channel).findAny().orElse(null);
+        Subscription own =
+                subscriptions.values().stream().filter(each -> each.channel == channel).findAny().orElse(null);
         if (own == null) {
             return;
         }
@@ -99,9 +123,9 @@ final class RabbitRedeliveries {
     void cancelOthers(Channel channel) {
         cancelling.lock();
         try {
-            byTag.forEach((tag, other) -> {
+            subscriptions.forEach((consumer, other) -> {
                 if (other.channel != channel && other.channel.isOpen() && !other.cancelled.getAndSet(true)) {
-                    cancel(other.channel, tag);
+                    cancel(consumer);
                 }
             });
         } finally {
@@ -119,11 +143,12 @@ final class RabbitRedeliveries {
         }
     }
 
-    private static void cancel(Channel channel, String tag) {
+    /** If the channel were cancelled directly, the container would wait for this consumer until its timeout. */
+    private static void cancel(BlockingQueueConsumer consumer) {
         try {
-            channel.basicCancel(tag);
-        } catch (IOException | ShutdownSignalException e) {
-            LOG.debug("Consumer {} has already ended", tag, e);
+            ReflectionUtils.invokeMethod(CANCEL, consumer, true);
+        } catch (RuntimeException e) {
+            LOG.debug("A consumer has already ended", e);
         }
     }
 }

@@ -4,10 +4,14 @@ import static org.assertj.core.api.Assertions.assertThat;
 
 import com.rabbitmq.client.Channel;
 import com.rabbitmq.client.GetResponse;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.jupiter.api.Test;
+import org.springframework.amqp.rabbit.listener.RabbitListenerEndpointRegistry;
+import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
 
 /** The test's quorum queue deletes a message after two redeliveries. */
 class RedeliveryTest extends WithBroker<RabbitBroker> {
@@ -77,10 +81,27 @@ class RedeliveryTest extends WithBroker<RabbitBroker> {
                 "spring.datasource.hikari.maximum-pool-size=8");
         eventually(() -> assertThat(broker.channel.consumerCount(name)).isEqualTo(8));
         String[] bodies = "a b c d e f g h".split(" ");
+        awaitLog("a crash can count a delivery for each of its consumers");
         send(bodies);
         eventually(() -> assertThat(script.calls).contains(bodies));
         app.close();
         eventually(() -> assertThat(broker.channel.messageCount(name)).isEqualTo(bodies.length));
+    }
+
+    @Test
+    void busyConsumersStopWithoutWaitingForTheTimeout() throws Exception {
+        start(RabbitTest.Plain.class, "spring.rabbitmq.listener.simple.concurrency=2");
+        var container = (SimpleMessageListenerContainer) app.getBean(RabbitListenerEndpointRegistry.class)
+                .getListenerContainers().iterator().next();
+        container.setShutdownTimeout(Duration.ofHours(1).toMillis());
+        eventually(() -> assertThat(broker.channel.consumerCount(name)).isEqualTo(2));
+        script.action = body -> eventually(() -> assertThat(container.isActive()).isFalse());
+        send("a", "b");
+        eventually(() -> assertThat(script.calls).hasSize(2));
+        AtomicBoolean stopped = new AtomicBoolean();
+        container.stop(() -> stopped.set(true));
+        eventually(() -> assertThat(stopped).isTrue());
+        assertThat(count("applied")).isEqualTo(2);
     }
 
     @Test

@@ -158,25 +158,10 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
         Channel channel = RabbitDeadLetters.unwrap(Objects.requireNonNull(proxy));
         lastChannel.set(channel);
         Retries retries = new Retries(listener);
-        for (boolean first = true; ; first = false) {
-            if (!first || Boolean.TRUE.equals(message.getMessageProperties().getRedelivered())) {
-                screen(channel);
-            }
-            Delivery delivery = delivery(listener, message);
-            Duration delay = attempt(retries, delivery, message, channel, () -> invoke(message, proxy));
-            retries.failures = Math.max(retries.failures,
-                    Objects.requireNonNullElse(abandoned.remove(delivery.key), -1) + 1);
-            if (delay == null) {
-                break;
-            }
-            // An outage continues here even after consumer_timeout has closed the channel. A new
-            // subscription would only use up the delivery limit of all prefetched messages.
-            if (isRedelivered(channel, retries.verdict()) || !sleep(delay)) {
-                abandon(delivery.key, retries);
-                beforeClosing(channel);
-                redeliveries.abort(channel); // Unlike a rejection, this keeps the message in front.
-                throw new ImmediateRequeueAmqpException("the container has stopped, or its channel has closed");
-            }
+        try {
+            retryUntilFinished(retries, message, channel, () -> invoke(message, proxy));
+        } finally {
+            retries.release();
         }
         if (!container.isActive()) {
             beforeClosing(channel);
@@ -187,13 +172,36 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
         }
     }
 
+    private void retryUntilFinished(Retries retries, Message message, Channel channel, Runnable invoke)
+            throws IOException {
+        for (boolean first = true; ; first = false) {
+            if (!first || Boolean.TRUE.equals(message.getMessageProperties().getRedelivered())) {
+                screen(channel);
+            }
+            Delivery delivery = delivery(listener, message);
+            Duration delay = attempt(retries, delivery, message, channel, invoke);
+            retries.failures = Math.max(retries.failures,
+                    Objects.requireNonNullElse(abandoned.remove(delivery.key), -1) + 1);
+            if (delay == null) {
+                return;
+            }
+            // An outage continues here even after consumer_timeout has closed the channel. A new
+            // subscription would only use up the delivery limit of all prefetched messages.
+            if (isRedelivered(channel, retries.verdict()) || !sleep(delay)) {
+                abandon(delivery.key, retries);
+                beforeClosing(channel);
+                redeliveries.abort(channel); // Unlike a rejection, this keeps the message in front.
+                throw new ImmediateRequeueAmqpException("the container has stopped, or its channel has closed");
+            }
+        }
+    }
+
     /** Whether a redelivery will write the dead letter. After a failed follow-up, it would be a duplicate. */
     private static boolean isRedelivered(Channel channel, @Nullable Failure verdict) {
         return verdict != null && !verdict.isFollowUp() && !channel.isOpen();
     }
 
     private void abandon(String key, Retries retries) {
-        retries.release();
         if (abandoned.size() >= MAX_ABANDONED) {
             abandoned.clear();
         }

@@ -176,10 +176,13 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
             throws IOException {
         for (boolean first = true; ; first = false) {
             if (!first || Boolean.TRUE.equals(message.getMessageProperties().getRedelivered())) {
-                screen(channel);
+                screen(channel, !first);
             }
+            Failure overLimit = checkRedeliveries(message, !first);
             Delivery delivery = delivery(listener, message);
-            Duration delay = attempt(retries, delivery, message, channel, invoke);
+            Duration delay = attempt(retries, delivery, message, channel, overLimit == null ? invoke : () -> {
+                throw overLimit;
+            });
             retries.failures = Math.max(retries.failures,
                     Objects.requireNonNullElse(abandoned.remove(delivery.key), -1) + 1);
             if (delay == null) {
@@ -225,12 +228,7 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
 
     private @Nullable Duration attempt(Retries retries, Delivery delivery, Message message, Channel channel,
             Runnable invoke) {
-        MessageProperties properties = message.getMessageProperties();
-        Failure overLimit = redeliveries.check(Boolean.TRUE.equals(properties.getRedelivered()),
-                properties.getHeaders());
-        return retries.attempt(delivery, overLimit == null ? invoke : () -> {
-            throw overLimit;
-        }, (owner, reason) -> {
+        return retries.attempt(delivery, invoke, (owner, reason) -> {
             if (isRedelivered(channel, reason)) {
                 throw Failure.waiting("the channel has closed, so the broker delivers the message again", null);
             }
@@ -238,15 +236,20 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
         });
     }
 
-    private void screen(Channel channel) throws IOException {
-        redeliveries.screen(channel, waiting -> {
-            Message message = new Message(waiting.getBody(),
-                    converter.toMessageProperties(waiting.getProperties(), waiting.getEnvelope(), "UTF-8"));
-            keepBinaryHeaders(waiting.getProperties(), message.getMessageProperties());
-            message.getMessageProperties().setConsumerQueue(waiting.getQueue());
+    private @Nullable Failure checkRedeliveries(Message message, boolean waiting) {
+        MessageProperties properties = message.getMessageProperties();
+        return redeliveries.check(Boolean.TRUE.equals(properties.getRedelivered()), properties.getHeaders(), waiting);
+    }
+
+    private void screen(Channel channel, boolean waiting) throws IOException {
+        redeliveries.screen(channel, waiting, (prefetched, reason) -> {
+            Message message = new Message(prefetched.getBody(),
+                    converter.toMessageProperties(prefetched.getProperties(), prefetched.getEnvelope(), "UTF-8"));
+            keepBinaryHeaders(prefetched.getProperties(), message.getMessageProperties());
+            message.getMessageProperties().setConsumerQueue(prefetched.getQueue());
             Retries retries = new Retries(listener);
             boolean stored = attempt(retries, delivery(listener, message), message, channel, () -> {
-                throw Failure.waiting("the properties converter has removed the delivery count", null);
+                throw reason;
             }) == null;
             retries.release();
             return stored;
@@ -258,7 +261,7 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
         if (!container.isActive()) {
             redeliveries.cancelOthers(channel);
         }
-        screen(channel);
+        screen(channel, false);
     }
 
     private void invoke(Message original, Channel channel) {

@@ -10,7 +10,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.Lock;
 import java.util.concurrent.locks.ReentrantLock;
-import java.util.function.Predicate;
+import java.util.function.BiPredicate;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -40,7 +40,6 @@ final class RabbitRedeliveries {
     private final int configured;
     private final Map<BlockingQueueConsumer, Subscription> subscriptions = new ConcurrentHashMap<>();
     private final Lock cancelling = new ReentrantLock();
-    private volatile int limit;
 
     private record Subscription(Channel channel, Queue<Delivery> prefetched, AtomicBoolean cancelled) {
     }
@@ -48,7 +47,6 @@ final class RabbitRedeliveries {
     RabbitRedeliveries(OnceMethod method, SimpleMessageListenerContainer container, int configured) {
         this.method = method;
         this.configured = configured;
-        limit = configured;
         Internals.requireField(ClassUtils.resolveClassName(BlockingQueueConsumer.class.getName() + "$InternalConsumer",
                 BlockingQueueConsumer.class.getClassLoader()), OWNER);
         Internals.requireField(BlockingQueueConsumer.class, PREFETCHED);
@@ -63,19 +61,16 @@ final class RabbitRedeliveries {
         });
     }
 
-    /** After a crash, the broker can pass a message to each of the dead connection's consumers in turn. */
     private void add(BlockingQueueConsumer consumer) {
-        subscriptions.values().removeIf(subscription -> !subscription.channel.isOpen());
+        subscriptions.values().removeIf(each -> !each.channel.isOpen() || each.cancelled.get());
         if (consumer.getChannel() instanceof ChannelProxy proxy && proxy.getTargetChannel() == null) {
             return; // It has already ended.
         }
         subscriptions.put(consumer, new Subscription(RabbitDeadLetters.unwrap(consumer.getChannel()),
                 Objects.requireNonNull(Internals.field(consumer, PREFETCHED)), new AtomicBoolean()));
-        int excess = subscriptions.size() - MARGIN;
-        if (excess > 0 && configured >= 0) {
-            limit = Math.min(limit, Math.max(configured - excess, MARGIN));
-            method.warnOnce("a crash can count a delivery for each of its consumers, so a quorum queue could delete a "
-                    + "message before the starter dead-letters it",
+        if (subscriptions.size() > MARGIN && configured >= 0) {
+            method.warnOnce("a crash can count a delivery for each of its consumers, so on a quorum queue, the starter "
+                    + "dead-letters waiting messages after fewer redeliveries, and may still be too late",
                     "remove the queue's delivery limit, and set kvonce.rabbitmq.max-redeliveries=-1");
         }
     }
@@ -84,8 +79,18 @@ final class RabbitRedeliveries {
         return subscriptions.values().stream().anyMatch(subscription -> subscription.channel.isOpen());
     }
 
+    /**
+     * After a crash, the broker can pass a message to each of the dead connection's consumers in turn.
+     * Only messages that wait need room for that, because the others are finished soon.
+     */
+    private int limit(boolean waiting) {
+        int excess = waiting ? Math.max(0, subscriptions.size() - MARGIN) : 0;
+        return Math.min(configured, Math.max(configured - excess, MARGIN));
+    }
+
     /** Returns why a message must be dead-lettered, or null if it is within the limit. */
-    @Nullable Failure check(boolean redelivered, @Nullable Map<String, ?> headers) {
+    @Nullable Failure check(boolean redelivered, @Nullable Map<String, ?> headers, boolean waiting) {
+        int limit = limit(waiting);
         // On a first delivery, the header can only be left over from another queue.
         if (limit >= 0 && redelivered && headers != null && headers.get("x-delivery-count") instanceof Number count
                 && count.longValue() > limit) {
@@ -99,19 +104,20 @@ final class RabbitRedeliveries {
      * Dead-letters the messages over the limit that wait behind the current one. Call it on the
      * channel's consumer thread. It ends when a letter cannot be written.
      */
-    void screen(Channel channel, Predicate<Delivery> deadLetter) throws IOException {
+    void screen(Channel channel, boolean waiting, BiPredicate<Delivery, Failure> deadLetter) throws IOException {
         Subscription own =
                 subscriptions.values().stream().filter(each -> each.channel == channel).findAny().orElse(null);
         if (own == null) {
             return;
         }
-        for (Delivery waiting : own.prefetched) {
-            if (check(waiting.getEnvelope().isRedeliver(), waiting.getProperties().getHeaders()) != null) {
-                if (!channel.isOpen() || !deadLetter.test(waiting)) {
+        for (Delivery next : own.prefetched) {
+            Failure reason = check(next.getEnvelope().isRedeliver(), next.getProperties().getHeaders(), waiting);
+            if (reason != null) {
+                if (!channel.isOpen() || !deadLetter.test(next, reason)) {
                     return;
                 }
-                own.prefetched.remove(waiting);
-                channel.basicAck(waiting.getEnvelope().getDeliveryTag(), false);
+                own.prefetched.remove(next);
+                channel.basicAck(next.getEnvelope().getDeliveryTag(), false);
             }
         }
     }

@@ -12,6 +12,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.jupiter.api.Test;
 import org.springframework.amqp.rabbit.listener.RabbitListenerEndpointRegistry;
 import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
+import org.springframework.context.Lifecycle;
 
 /** The test's quorum queue deletes a message after two redeliveries. */
 class RedeliveryTest extends WithBroker<RabbitBroker> {
@@ -102,6 +103,25 @@ class RedeliveryTest extends WithBroker<RabbitBroker> {
         container.stop(() -> stopped.set(true));
         eventually(() -> assertThat(stopped).isTrue());
         assertThat(count("applied")).isEqualTo(2);
+    }
+
+    @Test
+    void manyConsumersLowerTheLimitOnlyForWaitingMessages() throws Exception {
+        broker.delete(name);
+        broker.channel.queueDeclare(name, true, false, false, Map.of("x-queue-type", "quorum"));
+        start(RabbitTest.Plain.class, "spring.rabbitmq.listener.simple.concurrency=6",
+                "kvonce.rabbitmq.max-redeliveries=6", "spring.rabbitmq.listener.simple.auto-startup=false");
+        send("healthy", "waiting");
+        for (int i = 0; i < 6; i++) {
+            try (Channel channel = broker.channel.getConnection().createChannel()) {
+                take(channel);
+                take(channel);
+            }
+        }
+        script.fail("waiting", new RetryLater("maintenance"));
+        app.getBean(RabbitListenerEndpointRegistry.class).getListenerContainers().forEach(Lifecycle::start);
+        assertThat(awaitLetters("REDELIVERED").get(0).body()).asString().isEqualTo("waiting");
+        awaitLedger("healthy");
     }
 
     @Test

@@ -20,6 +20,12 @@ import (
 // withJava lists the releases that have the Java libraries, which came with feature level 5.
 var withJava = released.Supporting(5)
 
+// optionalElements lists, by release, the annotation elements with a default value that it lacks.
+// Adding one is compatible (JLS, chapter 13), but japicmp reports it as a new abstract method.
+var optionalElements = map[string]string{
+	"0.5.0": "io.kvonce.spring.Once#giveUpOn();io.kvonce.spring.Once#waitOn()",
+}
+
 func main() {
 	if len(os.Args) != 3 {
 		fmt.Fprintln(os.Stderr, "usage: javaapi JAPICMP_DIR BUILD_DIR")
@@ -48,18 +54,23 @@ func check(ctx context.Context, version, japicmp, current string) (err error) {
 	if err != nil {
 		return err
 	}
-	return errors.Join(compareClasses(ctx, japicmp, old, current), compareProperties(os.DirFS(old), os.DirFS(current)))
+	return errors.Join(compareClasses(ctx, japicmp, old, current, optionalElements[released.Numbers[version]]),
+		compareProperties(os.DirFS(old), os.DirFS(current)))
 }
 
-func compareClasses(ctx context.Context, japicmp, old, current string) error {
+func compareClasses(ctx context.Context, japicmp, old, current, exclude string) error {
 	was, oldErr := jars(old)
 	now, currentErr := jars(current)
 	if err := errors.Join(oldErr, currentErr); err != nil {
 		return err
 	}
-	return run(ctx, "java", "-XX:TieredStopAtLevel=1", "-cp", filepath.Join(japicmp, "*"), "japicmp.JApiCmp",
+	args := []string{"-XX:TieredStopAtLevel=1", "-cp", filepath.Join(japicmp, "*"), "japicmp.JApiCmp",
 		"--old", was, "--new", now, "--ignore-missing-classes", // those of Spring
-		"--only-modified", "--error-on-binary-incompatibility", "--error-on-source-incompatibility")
+		"--only-modified", "--error-on-binary-incompatibility", "--error-on-source-incompatibility"}
+	if exclude != "" {
+		args = append(args, "--exclude", exclude)
+	}
+	return run(ctx, "java", args...)
 }
 
 // jars lists the libraries of a build in the format of japicmp.

@@ -7,7 +7,6 @@ import io.kvonce.GiveUp;
 import java.util.List;
 import java.util.Map;
 import org.apache.kafka.common.serialization.Deserializer;
-import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.Test;
 import org.springframework.amqp.core.Message;
 import org.springframework.amqp.rabbit.annotation.RabbitHandler;
@@ -17,7 +16,14 @@ import org.springframework.kafka.annotation.KafkaHandler;
 import org.springframework.kafka.annotation.KafkaListener;
 
 /** Class-level listeners, whose handlers each have a consumer. */
-class HandlersTest {
+abstract class HandlersContract<B extends Broker> extends WithBroker<B> {
+    private final Class<?> listener;
+
+    HandlersContract(B broker, Class<?> listener) throws Exception {
+        super(broker);
+        this.listener = listener;
+    }
+
     record Opened(String id) {
     }
 
@@ -70,46 +76,23 @@ class HandlersTest {
         }
     }
 
-    abstract static class Contract<B extends Broker> extends WithBroker<B> {
-        private final Class<?> listener;
-
-        Contract(B broker, Class<?> listener) throws Exception {
-            super(broker);
-            this.listener = listener;
-        }
-
-        @Test
-        void deduplicatesDeadLettersAndReplaysEachHandler() throws Exception {
-            script.fail("opened 2", new GiveUp("not yet"));
-            send("opened 1", "opened 1", "closed 1", "opened 2", "closed 1", "unknown");
-            start(List.of(listener, Decoder.class), "kvonce.retry.max-attempts=1000",
-                    "spring.kafka.consumer.value-deserializer=" + Decoder.class.getName());
-            awaitCount("dead_lettered", 1);
-            assertThat(broker.read(target)).map(letter -> letter.headers().get("kvonce-consumer"))
-                    .containsExactly(name + "-opened", name);
-            assertThat(List.of(count("applied"), count("duplicate"))).containsOnly(1.0);
-            script.repair();
-            assertThat(app.getBean(DeadLetters.class).replay(name + "-opened"))
-                    .isEqualTo(Map.of("applied", 1L, "other_consumer", 1L));
-            awaitLedger("opened 1", "closed 1", "opened 2");
-            script.calls.clear();
-            String unknown = listener == OnRabbit.class ? "not_deduplicated" : "failed";
-            eventually(() -> assertThat(replay()).containsKey(unknown));
-            assertThat(script.calls).isEmpty();
-        }
-    }
-
-    @Nested
-    class Kafka extends Contract<KafkaBroker> {
-        Kafka() throws Exception {
-            super(new KafkaBroker(), OnKafka.class);
-        }
-    }
-
-    @Nested
-    class Rabbit extends Contract<RabbitBroker> {
-        Rabbit() throws Exception {
-            super(new RabbitBroker(), OnRabbit.class);
-        }
+    @Test
+    void deduplicatesDeadLettersAndReplaysEachHandler() throws Exception {
+        script.fail("opened 2", new GiveUp("not yet"));
+        send("opened 1", "opened 1", "closed 1", "opened 2", "closed 1", "unknown");
+        start(List.of(listener, Decoder.class), "kvonce.retry.max-attempts=1000",
+                "spring.kafka.consumer.value-deserializer=" + Decoder.class.getName());
+        awaitCount("dead_lettered", 1);
+        assertThat(broker.read(target)).map(letter -> letter.headers().get("kvonce-consumer"))
+                .containsExactly(name + "-opened", name);
+        assertThat(List.of(count("applied"), count("duplicate"))).containsOnly(1.0);
+        script.repair();
+        assertThat(app.getBean(DeadLetters.class).replay(name + "-opened"))
+                .isEqualTo(Map.of("applied", 1L, "other_consumer", 1L));
+        awaitLedger("opened 1", "closed 1", "opened 2");
+        script.calls.clear();
+        String unknown = listener == OnRabbit.class ? "not_deduplicated" : "failed";
+        eventually(() -> assertThat(replay()).containsKey(unknown));
+        assertThat(script.calls).isEmpty();
     }
 }

@@ -1,4 +1,4 @@
--- The statements that only the Go package and the Java client use, in the format of statements.sql.
+-- The statements of consumers and operators, in the format of statements.sql.
 
 -- name: reject
 UPDATE kvonce_inbox_messages SET state = 'dead', result = ?, expires_at = NULL WHERE id = ?

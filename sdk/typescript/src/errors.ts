@@ -15,6 +15,7 @@ export interface ErrorDetails {
   idempotencyKey?: string | undefined;
   retryAfterMs?: number | undefined;
   stopped?: boolean | undefined;
+  needsDeadLetter?: boolean | undefined;
   cause?: unknown;
 }
 
@@ -36,6 +37,11 @@ export class KvonceError extends Error {
   readonly retryAfterMs: number | undefined;
   /** Whether an operator has stopped the message. */
   readonly stopped: boolean;
+  /**
+   * Whether no retry can apply the message. Copy it to your broker's dead-letter target, and then
+   * acknowledge it, whatever `action` says.
+   */
+  readonly needsDeadLetter: boolean;
 
   constructor(message: string, details: ErrorDetails) {
     super(message, details.cause === undefined ? {} : { cause: details.cause });
@@ -46,6 +52,7 @@ export class KvonceError extends Error {
     this.idempotencyKey = details.idempotencyKey;
     this.retryAfterMs = details.retryAfterMs;
     this.stopped = details.stopped ?? false;
+    this.needsDeadLetter = details.needsDeadLetter ?? (this.action === "dead_letter" || this.code === "UNCERTAIN");
   }
 }
 
@@ -133,6 +140,23 @@ export class NotSent extends Error {
 export class GiveUp extends Error {
   override readonly name = "GiveUp";
   readonly notSent: boolean;
+  /** As in a KvonceError, for the calls that throw this error again. */
+  readonly needsDeadLetter: boolean = true;
+
+  constructor(message?: string, options?: ErrorOptions & { notSent?: boolean | undefined }) {
+    super(message, options);
+    this.notSent = options?.notSent === true;
+  }
+}
+
+/**
+ * Throw this from a handler if the message is not at fault, as in an outage, so that the failure does
+ * not count toward the attempt limit. With a cluster, the message still becomes uncertain unless the
+ * function is rerunnable, has an idempotency window, or sets `notSent`.
+ */
+export class RetryLater extends Error {
+  override readonly name = "RetryLater";
+  readonly notSent: boolean;
 
   constructor(message?: string, options?: ErrorOptions & { notSent?: boolean | undefined }) {
     super(message, options);
@@ -190,6 +214,16 @@ function classFor({ code, outcome, status = 0 }: ErrorDetails): typeof KvonceErr
 
 export function invalid(message: string): InvalidArgumentError {
   return new InvalidArgumentError(message, { code: "INVALID_ARGUMENT", outcome: "not_applied" });
+}
+
+/** Marks the rejection of a message's key, which every redelivery would repeat. */
+export function checkingKey<T>(check: () => T): T {
+  try {
+    return check();
+  } catch (error) {
+    if (!(error instanceof InvalidArgumentError)) throw error;
+    throw new InvalidArgumentError(error.message, { code: error.code, outcome: error.outcome, needsDeadLetter: true });
+  }
 }
 
 /** Describes any thrown value, including one that cannot be converted to a string. */

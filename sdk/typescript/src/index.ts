@@ -20,6 +20,7 @@ export {
   type Outcome,
   OutcomeUnknownError,
   ResultUnavailableError,
+  RetryLater,
   UnavailableError,
   UncertainError,
 } from "./errors.js";

@@ -5,7 +5,7 @@ import { createHash, randomBytes } from "node:crypto";
 import { setTimeout } from "node:timers/promises";
 
 import { type Data, toBytes } from "./bytes.js";
-import { Declined, errorFor, HandlerError, invalid, KvonceError, messageOf } from "./errors.js";
+import { checkingKey, Declined, errorFor, HandlerError, invalid, KvonceError, messageOf } from "./errors.js";
 import { RawFingerprint } from "./fingerprint.js";
 import { handlerError, markHandled, Nesting } from "./nesting.js";
 import { checkFinished, checkSerializer, decodeResult, serialize, type Serializer, type Stored } from "./result.js";
@@ -54,11 +54,19 @@ interface Message {
 
 type Statement = keyof typeof STATEMENTS;
 
-const TABLES = ["messages", "entities", "failures"];
+/** What a consumer needs for its own statements. */
+export interface InboxTables {
+  consumer: Buffer;
+  retentionMs: number;
+  sql: (name: Statement, table?: string) => string;
+  rowId: (name: Uint8Array) => Buffer;
+}
+
+export const TABLES = ["messages", "entities", "failures"];
 const DAY_MS = 86_400_000;
 const MAX_RESULT_BYTES = 1 << 20;
 /** The limit in the statement "cleanup". */
-const CLEANUP_BATCH = 500;
+export const CLEANUP_BATCH = 500;
 
 /**
  * One consumer's message keys, in tables of your own database. It needs no cluster and holds no
@@ -86,6 +94,16 @@ export class SqlInbox {
   /** Returns the statements that create the tables, for a migration tool. They can be repeated. */
   schema(): string {
     return this.#sql("schema");
+  }
+
+  /** @internal */
+  get tables(): InboxTables {
+    return {
+      consumer: this.#consumer,
+      retentionMs: this.#retentionMs,
+      sql: (name, table) => this.#sql(name, table),
+      rowId: (name) => rowId(this.#consumer, Buffer.from(name)),
+    };
   }
 
   /** Creates the tables unless they exist. */
@@ -326,7 +344,7 @@ function toMessage(consumer: Buffer, key: unknown, options: unknown): Message {
   const entity = optional("entity", fields.entity, toName);
   const sequence = optional("sequence", fields.sequence, checkUint64)?.toString().padStart(20, "0");
   if (!entity !== !sequence) throw invalid("set both entity and sequence, or neither");
-  const name = toName("key", key);
+  const name = checkingKey(() => toName("key", key));
   return {
     id: rowId(consumer, name),
     key: name,

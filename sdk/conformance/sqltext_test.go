@@ -28,7 +28,7 @@ var (
 		"schema", "claim", "claim_read", "confirm", "reclaim", "reclaim_entity", "advance", "advance_read", "finish",
 		"cleanup", "check_dialect", "check_version", "check_insert", "check_update", "check_delete", "check_unique",
 		"check_engine", "check_exists", "check_durability", "check_found", "found_elsewhere", "other_schemas",
-		"has_keys", "lock_failures", "lock_failures_read", "count_failure", "delete_failures", "reject", "release",
+		"has_keys", "lock_failures", "lock_failures_read", "count_failure", "delete_failures", "reject", "readmit",
 		"count_retained"}}
 	outboxSQL = sharedSQL{"client/sqloutbox/sql/", []string{"statements.sql", "relay.sql"}, []string{
 		"schema", "add", "register", "unregister", "lease", "release", "configure", "delete", "fail",

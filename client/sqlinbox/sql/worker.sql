@@ -26,6 +26,8 @@ WHERE id = ? AND (state NOT IN ('done', 'stale') OR expires_at > {now} + ?)
 
 -- name: release
 UPDATE kvonce_inbox_messages SET state = 'released', expires_at = NULL WHERE id = ? AND state = ?
+-- name: readmit
+UPDATE kvonce_inbox_messages SET state = 'released' WHERE id = ? AND fingerprint = ? AND state = 'dead'
 -- name: release_all
 UPDATE kvonce_inbox_messages SET state = 'released' WHERE expires_at IS NULL AND state = 'dead' AND consumer = ?
 -- name: discard

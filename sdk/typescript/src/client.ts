@@ -2,8 +2,9 @@ import { randomUUID } from "node:crypto";
 
 import { Batch, type BatchItem, type BatchResult } from "./batch.js";
 import { type Data, percentEncode, toBytes, toKey } from "./bytes.js";
+import { inFlight } from "./crashes.js";
 import { Entry, KeyInfo } from "./entry.js";
-import { invalid, KvonceError } from "./errors.js";
+import { checkingKey, invalid, KvonceError } from "./errors.js";
 import type { ConsistentListing, WatchBatch } from "./events.js";
 import type { Policy } from "./grant.js";
 import { type Delivery, Digest, InboxMessage, PrivateKey } from "./inbox.js";
@@ -57,7 +58,9 @@ const CALL_OPTIONS = ["timeoutMs", "signal"];
 const WRITE_OPTIONS = [...CALL_OPTIONS, "idempotencyKey"];
 const PROCESS_OPTIONS = [...CALL_OPTIONS, "body", "fingerprint"];
 const LEASE_OPTIONS = ["leaseMs", "idempotencyWindowMs", "rerunnable", "waitMs"];
-const ONCE_OPTIONS = [...PROCESS_OPTIONS, ...LEASE_OPTIONS, "maxAttempts", "shield", "serializer"];
+const ONCE_OPTIONS = [...PROCESS_OPTIONS, ...LEASE_OPTIONS, "maxAttempts", "maxCrashes", "shield", "serializer"];
+
+const READ = { kind: "read", method: "GET" } as const;
 
 type Serialized<T> = OnceOptions & { serializer: Serializer<T> };
 
@@ -260,7 +263,22 @@ export class Client {
     checkFunction("fn", fn);
     const limits = this.#limits(options);
     const policy = policyOf(options, limits.timeoutMs);
-    return new OnceCall(this.#transport, this.#pending, deliveryOf(consumer, key, options), limits, policy).run(fn);
+    const delivery = deliveryOf(consumer, key, options);
+    return inFlight(policy.maxCrashes > 0, (alone) =>
+      new OnceCall(this.#transport, this.#pending, { ...delivery, alone }, limits, policy).run(fn),
+    );
+  }
+
+  /** @internal Sends a consumer's request about its records. Returns {} if there is nothing to read or change. */
+  async inboxRequest(route: string, names: Uint8Array[], body?: JsonObject): Promise<JsonObject> {
+    const path = `/v1/inbox/${route}/${names.map(percentEncode).join("/")}`;
+    const method = body ? ({ kind: "inbox", method: "POST", body: stringify(body) } as const) : READ;
+    try {
+      return await this.#transport.send({ ...method, path, decode: (r) => parseObject(r.body) }, this.#limits({}));
+    } catch (error) {
+      if (error instanceof KvonceError && (error.status === 404 || error.status === 409)) return {};
+      throw error;
+    }
   }
 
   /** @internal Deletes a dead letter for the middleware. If that fails, an operator can still do it. */
@@ -270,7 +288,7 @@ export class Client {
   }
 
   #read<T>(path: string, decode: (reply: Reply) => T, options: CallOptions): Promise<T> {
-    return this.#transport.send({ kind: "read", method: "GET", path, decode }, this.#limits(options));
+    return this.#transport.send({ ...READ, path, decode }, this.#limits(options));
   }
 
   #write<T>(request: Omit<Request<T>, "kind">, options: WriteOptions): Promise<T> {
@@ -305,7 +323,7 @@ function deliveryOf(consumer: Data, key: Data, options: OnceOptions): Delivery {
   if (rerunnable && windowMs !== undefined) throw invalid("set either rerunnable or idempotencyWindowMs, not both");
   return {
     consumer: toKey("consumer", consumer),
-    key: toKey("key", key),
+    key: checkingKey(() => toKey("key", key)),
     label: key instanceof PrivateKey ? key.label : toKey("key", key),
     body: optional("body", options.body, toBytes),
     fingerprint: fingerprint instanceof Digest ? fingerprint : optional("fingerprint", fingerprint, toBytes),
@@ -319,6 +337,7 @@ function policyOf(options: OnceOptions & { serializer?: unknown }, timeoutMs: nu
     timeoutMs,
     waitMs: optional("waitMs", options.waitMs, checkDurationOrZero) ?? timeoutMs,
     maxAttempts: Number(optional("maxAttempts", options.maxAttempts, checkUint64) ?? 0),
+    maxCrashes: Number(optional("maxCrashes", options.maxCrashes, checkUint64) ?? 0),
     shield: optional("shield", options.shield, checkBoolean) ?? false,
     serializer: optional("serializer", options.serializer, checkSerializer),
   };

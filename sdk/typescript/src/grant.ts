@@ -2,6 +2,7 @@
 
 import {
   Declined,
+  errorFor,
   GiveUp,
   HandlerError,
   KvonceError,
@@ -9,6 +10,7 @@ import {
   messageOf,
   NotSent,
   OutcomeUnknownError,
+  RetryLater,
 } from "./errors.js";
 import type { Completed, Grant, InboxMessage } from "./inbox.js";
 import type { JsonObject } from "./json.js";
@@ -31,6 +33,8 @@ export interface Policy {
   waitMs: number;
   /** 0 means no limit. */
   maxAttempts: number;
+  /** 0 means no limit. */
+  maxCrashes: number;
   shield: boolean;
   serializer: Serializer<unknown> | undefined;
 }
@@ -65,6 +69,15 @@ export class HeldGrant {
     await this.#end((limits) => this.#message.abandon(this.#grant.fence, true, undefined, limits));
   }
 
+  /** Ends the grant of a message that has reached its crash limit, and throws. */
+  async rejectCrashes(): Promise<never> {
+    const reason = `crashes exhausted (limit ${this.#policy.maxCrashes}): the message crashes its worker`;
+    await this.#reject(reason);
+    const details = { code: "UNAVAILABLE", outcome: "not_applied" } as const;
+    if (!this.maybeSent) throw errorFor(`${reason}, but could not be dead-lettered`, details);
+    throw errorFor(`${reason}, and may have had a side effect`, { code: "UNCERTAIN", outcome: "unknown" });
+  }
+
   /** Completes the message even if its result cannot be stored, so that the work never runs again. */
   async complete(value: unknown, txn: JsonObject): Promise<Receipt<unknown>> {
     const { serializer } = this.#policy;
@@ -89,20 +102,23 @@ export class HeldGrant {
     const { notSent, giveUp } = this.#declarations(error);
     const reason = reasonFor(error) || "unspecified error";
     // The cluster counts every failure that has a reason.
-    const counted = counts || maxAttempts === 0 ? reason : undefined;
-    const exhausted = counts && maxAttempts > 0 && failures + 1 >= maxAttempts && !this.maybeSent;
+    const counted = !(error instanceof RetryLater) && (counts || maxAttempts === 0) ? reason : undefined;
+    const exhausted = counted !== undefined && maxAttempts > 0 && failures + 1 >= maxAttempts && !this.maybeSent;
     if (!notSent && spanMs !== undefined) {
       if (spanMs > 0 && !giveUp) await this.#end((limits) => this.#message.release(fence, counted, limits));
       else await this.#end((limits) => this.#message.abandon(fence, false, reason, limits));
     } else if (!giveUp && !exhausted) {
       await this.#end((limits) => this.#message.abandon(fence, true, counted, limits));
     } else {
-      const text = giveUp ? reason : `attempts exhausted (limit ${maxAttempts}): ${reason}`;
-      if (await this.#end((limits) => this.#giveUp(text, limits))) {
-        const details = { code: "DEAD", outcome: "not_applied", action: "dead_letter", cause: error } as const;
-        throw new KvonceError(`the message was dead-lettered: ${text}`, details);
-      }
+      await this.#reject(giveUp ? reason : `attempts exhausted (limit ${maxAttempts}): ${reason}`, error);
     }
+  }
+
+  /** Throws DEAD if the cluster dead-letters the message. */
+  async #reject(reason: string, cause?: unknown): Promise<void> {
+    if (!(await this.#end((limits) => this.#giveUp(reason, limits)))) return;
+    const details = { code: "DEAD", outcome: "not_applied", action: "dead_letter", cause } as const;
+    throw new KvonceError(`the message was dead-lettered: ${reason}`, details);
   }
 
   async #recordOrDrop(result: Uint8Array, txn: JsonObject, signal: AbortSignal | undefined): Promise<Completed> {
@@ -148,7 +164,8 @@ export class HeldGrant {
 
   /** If a nested `once` has handled the error, it speaks only for that call's message. */
   #declarations(error: unknown): { notSent: boolean; giveUp: boolean } {
-    if (!(error instanceof NotSent || error instanceof GiveUp)) return { notSent: false, giveUp: false };
+    const declares = error instanceof NotSent || error instanceof GiveUp || error instanceof RetryLater;
+    if (!declares) return { notSent: false, giveUp: false };
     const own = !this.#nesting.isNested(error);
     markHandled(error);
     return { notSent: own && (error instanceof NotSent || error.notSent), giveUp: own && error instanceof GiveUp };
@@ -161,7 +178,7 @@ export class HeldGrant {
   }
 }
 
-function reasonFor(error: unknown): string {
+export function reasonFor(error: unknown): string {
   try {
     if (!(error instanceof Error)) return messageOf(error);
     // A subclass inherits the name "Error" unless it sets its own.

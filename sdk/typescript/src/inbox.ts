@@ -17,6 +17,7 @@ export interface Grant {
   fence: bigint;
   attempts: number;
   failures: number;
+  crashes: number;
   maybeSent: boolean;
   /** Empty unless the message has an external side effect. */
   downstreamKey: string;
@@ -49,6 +50,8 @@ export interface Delivery {
   leaseMs: number | undefined;
   /** The downstream system's idempotency window, or undefined if the work is safe to rerun. */
   spanMs: number | undefined;
+  /** Whether the process runs no other function. */
+  alone?: boolean;
 }
 
 /** A fingerprint that is already hashed. */
@@ -89,11 +92,12 @@ export class InboxMessage {
 
   /** Repeating the call with the same owner returns the same grant, while its lease lasts. */
   async begin(owner: string, limits: Limits, { urgent = false } = {}): Promise<Grant | Completed> {
-    const { leaseMs, spanMs } = this.delivery;
+    const { leaseMs, spanMs, alone } = this.delivery;
     const request = {
       owner,
       lease_ms: leaseMs,
       ...(spanMs !== undefined && { external: true, span_ms: spanMs }),
+      ...(alone && { alone }),
       ...contentFields(this.delivery),
     };
     // If a response is lost, the retry must arrive before the lease expires.
@@ -205,6 +209,7 @@ function decodeGrant(json: JsonObject, sentAt: number): Grant {
     fence: readInteger(json, "fence"),
     attempts: Number(readInteger(json, "attempts")),
     failures: Number(json.failures ?? 0),
+    crashes: Number(json.crashes ?? 0),
     maybeSent: json.maybe_sent === true,
     downstreamKey: readString(json, "downstream_key"),
     leaseMs,

@@ -1,6 +1,11 @@
 export type { BatchItem, BatchResult } from "./batch.js";
 export type { Data } from "./bytes.js";
 export { Client } from "./client.js";
+export { ClusterConsumer, type ClusterConsumerOptions } from "./clusterconsumer.js";
+export type { Consumer, ConsumerOptions, Logger } from "./consumer.js";
+export type { RunOptions, Source } from "./consumerloop.js";
+export { BrokerMessage, type BrokerMessageInit, type Decision } from "./consumermessage.js";
+export type { ReplayOptions, ReplayReport } from "./consumerreplay.js";
 export type { Entry, KeyInfo } from "./entry.js";
 export {
   AbortError,
@@ -37,6 +42,7 @@ export type { Receipt, Serializer, Stored } from "./result.js";
 export type { Lock, LockOptions, Session, SessionOptions } from "./session.js";
 export { SqlInbox, type SqlInboxOptions, type SqlOnceOptions } from "./sql.js";
 export type { SqlBuilder, SqlBuilderTransaction, SqlClient, SqlPool } from "./sqlclient.js";
+export { SqlConsumer, type SqlConsumerOptions, type Transact } from "./sqlconsumer.js";
 export type { Compare, Integer, MessageTxn, Operation, OperationResult, Relation, Txn, TxnResult } from "./txn.js";
 export { VERSION } from "./version.js";
 export type { RangeOptions, WatchOptions } from "./watchoptions.js";

@@ -84,7 +84,7 @@ export class OnceCall {
   }
 
   async run(fn: Handler): Promise<Receipt<unknown>> {
-    const { waitMs, serializer } = this.#policy;
+    const { waitMs, maxCrashes, serializer } = this.#policy;
     const { signal, timeoutMs } = this.#limits;
     const start = performance.now();
     for (;;) {
@@ -96,6 +96,7 @@ export class OnceCall {
       }
       const grant = await this.#renewIfLate(decision);
       const held = new HeldGrant(this.#message, grant, this.#policy, this.#pending);
+      if (maxCrashes > 0 && decision.crashes >= maxCrashes) return held.rejectCrashes();
       // No await may separate this test from the start of fn.
       if (!signal?.aborted && performance.now() < grant.expiresAt) return this.#execute(grant, held, fn);
       await held.giveBack();
@@ -153,6 +154,10 @@ export class OnceCall {
   /** Adds what the cluster cannot know to an error of begin. */
   #explain(error: unknown): unknown {
     if (!(error instanceof KvonceError)) return error;
+    if (error.status === 413) { // Every redelivery has the same key and body.
+      const { code, outcome, status, action } = error;
+      return errorFor(error.message, { code, outcome, status, action, needsDeadLetter: true });
+    }
     const hints = Object.entries({ lease_ms: "leaseMs", span_ms: "idempotencyWindowMs" })
       .filter(([field]) => error.message.includes(field))
       .map(([field, option]) => `${field} is the option ${option}, which is in milliseconds`);

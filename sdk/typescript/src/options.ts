@@ -82,6 +82,11 @@ export interface OnceOptions extends CallOptions {
   fingerprint?: Data | undefined;
   /** Dead-letters the message after this many failures that are safe to retry. Default: no limit. */
   maxAttempts?: number | undefined;
+  /**
+   * Dead-letters the message after it has ended its process this often. The process must run one
+   * message at a time. Default: no limit.
+   */
+  maxCrashes?: number | undefined;
   /** Once the function has started, `signal` no longer aborts `attempt.signal`. */
   shield?: boolean | undefined;
 }

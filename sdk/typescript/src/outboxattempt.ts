@@ -5,6 +5,7 @@ import { Nesting } from "./nesting.js";
 import type { Publisher } from "./outboxevent.js";
 import { type Row, toEvent } from "./outboxrows.js";
 import { settleBy } from "./timing.js";
+import { typeName } from "./validate.js";
 
 /** How long an aborted publisher has to throw its own error, which may be `GiveUp`. */
 const ABANDON_MS = 1000;
@@ -25,6 +26,7 @@ export interface Failure {
 }
 
 const attempts = new WeakMap<AbortSignal, OutboxAttempt>();
+const warnedTypes = new Set<string>();
 
 /** Takes the signal that a relay passed to a publisher. For any other signal, both fields are 0. */
 export function attemptOf(signal: AbortSignal): OutboxAttempt {
@@ -66,6 +68,18 @@ function checkConfirmed(result: unknown): true {
   if (ok === false || (typeof status === "number" && status >= 300)) {
     throw new Error(`the response has status ${String(status)}`);
   }
-  if (typeof result !== "boolean") return true;
-  throw new TypeError("the publisher returned a boolean; it must await a confirmation and return nothing, or throw");
+  if (typeof result === "boolean") {
+    throw new TypeError("the publisher returned a boolean; it must await a confirmation and return nothing, or throw");
+  }
+  if (result !== undefined && result !== null && typeof status !== "number") warnOfResult(typeName(result));
+  return true;
+}
+
+function warnOfResult(type: string): void {
+  if (warnedTypes.has(type)) return;
+  warnedTypes.add(type);
+  const text =
+    `the publisher returned a value of type ${type}, which the relay ignores, so the event is deleted; throw ` +
+    "unless the destination has confirmed it and return nothing, or use KafkaPublisher or RabbitPublisher";
+  process.emitWarning(text, "KvonceWarning");
 }

@@ -81,4 +81,13 @@ ORDER BY nspname`,
   has_keys: `SELECT COUNT(*) FROM (
   SELECT 1 FROM {schema}.kvonce_inbox_messages
   WHERE consumer = decode('{hex_name}', 'hex') AND (expires_at > CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) OR state = 'pending') LIMIT 1) AS found`,
+  lock_failures: `INSERT INTO kvonce_inbox_failures (id, consumer, message_key, expires_at) VALUES ($1, $2, $3, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $4)
+ON CONFLICT (id) DO UPDATE SET expires_at = excluded.expires_at
+RETURNING failures, lost, crashes, running, alone, last_error`,
+  count_failure: `UPDATE kvonce_inbox_failures SET failures = failures + 1, last_error = $1 WHERE id = $2`,
+  delete_failures: `DELETE FROM kvonce_inbox_failures WHERE id = $1`,
+  reject: `UPDATE kvonce_inbox_messages SET state = 'dead', result = $1, expires_at = NULL WHERE id = $2`,
+  readmit: `UPDATE kvonce_inbox_messages SET state = 'released' WHERE id = $1 AND fingerprint = $2 AND state = 'dead'`,
+  count_retained: `SELECT COUNT(*) FROM kvonce_inbox_messages
+WHERE id = $1 AND (state NOT IN ('done', 'stale') OR expires_at > CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $2)`,
 };

@@ -5,6 +5,11 @@ from ._async_session import AsyncLock, AsyncSession
 from ._async_watch import AsyncWatch
 from ._batch import BatchItem, BatchResult
 from ._client import Client
+from ._consumer import Consumer, ConsumerOptions
+from ._consumer_cluster import ClusterConsumer
+from ._consumer_message import BrokerMessage, Decision
+from ._consumer_replay import ReplayReport
+from ._consumer_sql import SqlConsumer
 from ._entry import Entry
 from ._errors import (
     Action,
@@ -23,6 +28,7 @@ from ._errors import (
     Outcome,
     OutcomeUnknownError,
     ResultUnavailableError,
+    RetryLater,
     UnavailableError,
     UncertainError,
     idempotency_key_of,
@@ -56,10 +62,15 @@ __all__ = [
     "AuthError",
     "BatchItem",
     "BatchResult",
+    "BrokerMessage",
     "Client",
+    "ClusterConsumer",
     "Compare",
     "ConflictError",
     "ConsistentListing",
+    "Consumer",
+    "ConsumerOptions",
+    "Decision",
     "Declined",
     "Entry",
     "Event",
@@ -85,10 +96,13 @@ __all__ = [
     "OutcomeUnknownError",
     "RawFingerprint",
     "Receipt",
+    "ReplayReport",
     "ResultUnavailableError",
+    "RetryLater",
     "Serializer",
     "Session",
     "SqlConnection",
+    "SqlConsumer",
     "SqlDialect",
     "SqlInbox",
     "SqlOutbox",

@@ -18,6 +18,7 @@ from ._background import Tasks
 from ._batch import Batch, BatchItem, BatchResult
 from ._cluster import Cluster
 from ._config import Path, parse_endpoints, tls_context
+from ._crashes import in_flight
 from ._credentials import Credentials
 from ._encoding import Data, Duration
 from ._entry import Entry
@@ -292,6 +293,10 @@ class AsyncClient:
         return (await self._handle(message, fn, codec)).result
 
     async def _handle(self, message: Message, fn: Callable[[Attempt], object], codec: Codec) -> Receipt[Any]:
+        with in_flight(message):
+            return await self._acquire_and_run(message, fn, codec)
+
+    async def _acquire_and_run(self, message: Message, fn: Callable[[Attempt], object], codec: Codec) -> Receipt[Any]:
         grant = await self._runner.run(acquire(message))
         if not isinstance(grant, Grant):
             return codec.replay(grant)

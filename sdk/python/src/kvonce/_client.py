@@ -13,6 +13,7 @@ from ._background import Threads
 from ._batch import Batch, BatchItem, BatchResult
 from ._cluster import Cluster
 from ._config import Path, parse_endpoints, tls_context
+from ._crashes import in_flight
 from ._credentials import Credentials
 from ._encoding import Data, Duration
 from ._entry import Entry
@@ -306,6 +307,10 @@ class Client:
     def _handle(self, message: Message, fn: Callable[[Attempt], object], codec: Codec) -> Receipt[Any]:
         warn_if_in_transaction(message.policy.consumer)
         warn_of_hard_time_limit()
+        with in_flight(message):
+            return self._acquire_and_run(message, fn, codec)
+
+    def _acquire_and_run(self, message: Message, fn: Callable[[Attempt], object], codec: Codec) -> Receipt[Any]:
         grant = self._runner.run(acquire(message))
         if not isinstance(grant, Grant):
             return codec.replay(grant)

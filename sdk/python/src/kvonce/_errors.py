@@ -1,5 +1,7 @@
 """The exceptions of the public API."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any, Literal, TypeVar
 
 T = TypeVar("T")
@@ -18,6 +20,8 @@ class KvonceError(Exception):
         idempotency_key: The key with which to repeat a write. A session's write has none, and must not be repeated.
         retry_after: The number of seconds that the cluster suggests waiting, if any.
         stopped: Whether an operator has stopped the message.
+        needs_dead_letter: Whether no retry can apply the message. Copy it to your broker's dead-letter
+            target, and then acknowledge it, whatever `action` says.
     """
 
     stopped = False
@@ -42,6 +46,7 @@ class KvonceError(Exception):
         self.action = action
         self.idempotency_key = idempotency_key
         self.retry_after = retry_after
+        self.needs_dead_letter = action == "dead_letter" or code == "UNCERTAIN"
 
     def __str__(self) -> str:
         key = f", idempotency key {self.idempotency_key}" if self.idempotency_key else ""
@@ -123,6 +128,21 @@ class GiveUp(Exception):  # noqa: N818 - named as in the other clients
     """
 
     _handled_at = -1
+    needs_dead_letter = True  # as in a KvonceError, for the calls that raise this exception again
+
+    def __init__(self, *args: object, not_sent: bool = False) -> None:
+        super().__init__(*args)
+        self.not_sent = not_sent
+
+
+class RetryLater(Exception):  # noqa: N818 - named as in the other clients
+    """Raise this in a handler if the message is not at fault, so that the failure does not count.
+
+    With a cluster, the message still becomes uncertain unless the function is rerunnable, has an
+    idempotency window, or sets `not_sent` to declare that it had no side effect.
+    """
+
+    _handled_at = -1
 
     def __init__(self, *args: object, not_sent: bool = False) -> None:
         super().__init__(*args)
@@ -149,6 +169,16 @@ class Declined(Exception):  # noqa: N818 - it is a result
 
 def invalid(message: str) -> InvalidArgumentError:
     return InvalidArgumentError(message, "INVALID_ARGUMENT", "not_applied")
+
+
+@contextmanager
+def checking_key() -> Iterator[None]:
+    """Mark the rejection of a message's key, which every redelivery would repeat."""
+    try:
+        yield
+    except InvalidArgumentError as error:
+        error.needs_dead_letter = True
+        raise
 
 
 def idempotency_key_of(error: BaseException) -> str | None:

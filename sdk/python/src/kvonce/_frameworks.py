@@ -40,6 +40,13 @@ def _warn_of_transaction(consumer: bytes) -> None:
     )
 
 
+def release_django_connections() -> None:
+    """Do what Django does after a request, or each thread would keep a connection, even a broken one."""
+    if django := sys.modules.get("django.db"):
+        with suppress(Exception):
+            django.close_old_connections()
+
+
 def warn_of_hard_time_limit() -> None:
     task = getattr(sys.modules.get("celery"), "current_task", None)
     with suppress(Exception):  # A check must not fail the call.

@@ -14,6 +14,7 @@ from ._errors import (
     LeaseLostError,
     NotSent,
     OutcomeUnknownError,
+    RetryLater,
     UnavailableError,
     UncertainError,
 )
@@ -49,6 +50,7 @@ class Grant:
         self._policy = message.policy
         self._txn = StagedTxn()
         self._failures = response.get("failures", 0)
+        self._crashes = response.get("crashes", 0)
         self._nesting = Nesting()
         self._renewable = True
         self._slow = False
@@ -119,6 +121,16 @@ class Grant:
         if isinstance(error, Declined) or (isinstance(error, KvonceError) and not self.lease.raised(error)):
             raise handler_error(error) from error
 
+    def check_crashes(self) -> Flow[None]:
+        """End the grant and raise if the message has reached its crash limit."""
+        limit = self._policy.max_crashes
+        if not 0 < limit <= self._crashes:
+            return
+        reason = f"crashes exhausted (limit {limit}): the message crashes its worker"
+        if (yield from self._give_up(reason)) == "uncertain":
+            raise UncertainError(f"{reason}, and may have had a side effect", "UNCERTAIN", "unknown")
+        raise UnavailableError(f"{reason}, but could not be dead-lettered", "UNAVAILABLE", "not_applied")
+
     def give_back(self, *, persist: bool = True) -> Flow[bool]:
         """End a grant whose function never started. Report whether the cluster confirmed it."""
         return (yield from self._end("abandon", {"not_sent": True}, persist=persist)) is not None
@@ -160,7 +172,9 @@ class Grant:
         policy, reason = self._policy, _reason(error)
         not_sent, give_up = self._declarations(error)
         # The cluster counts every failure that has a reason.
-        counted = {"reason": reason if counts or not policy.max_attempts else ""}
+        excused = isinstance(error, RetryLater)
+        counts = counts and not excused
+        counted = {"reason": reason if counts or not (policy.max_attempts or excused) else ""}
         exhausted = counts and 0 < policy.max_attempts <= self._failures + 1 and not self.attempt.maybe_sent
         if not (not_sent or policy.rerunnable):
             # If the cluster lacks release, the lease must expire: abandon would end the window.
@@ -170,17 +184,22 @@ class Grant:
             yield from self._end("abandon", {"not_sent": True} | counted)
         else:
             reason = reason if give_up else _reason(error, f"attempts exhausted (limit {policy.max_attempts}): ")
-            fields = {"not_sent": True, "give_up": True, "reason": reason} | self._message.body_field
-            if (yield from self._end("abandon", fields)) == "dead":
-                text = f"the message was dead-lettered: {reason}"
-                raise KvonceError(text, "DEAD", "not_applied", action="dead_letter") from error
+            yield from self._give_up(reason, error)
+
+    def _give_up(self, reason: str, cause: BaseException | None = None) -> Flow[str | None]:
+        """Raise DEAD, or return the message's status if it was not dead-lettered."""
+        fields = {"not_sent": True, "give_up": True, "reason": reason} | self._message.body_field
+        if (status := (yield from self._end("abandon", fields))) != "dead":
+            return status
+        text = f"the message was dead-lettered: {reason}"
+        raise KvonceError(text, "DEAD", "not_applied", action="dead_letter") from cause
 
     def _declarations(self, error: BaseException) -> tuple[bool, bool]:
         """Report whether the error declares that nothing was sent, and whether it gives up.
 
         If a nested `once` has handled the error, it speaks only for that call's message.
         """
-        if not isinstance(error, NotSent | GiveUp):
+        if not isinstance(error, NotSent | GiveUp | RetryLater):
             return False, False
         own = not self._nesting.is_nested(error)
         mark_handled(error)

@@ -22,7 +22,7 @@ from ._encoding import (
     to_milliseconds,
     to_seconds,
 )
-from ._errors import KvonceError, invalid
+from ._errors import KvonceError, checking_key, invalid
 from ._result import Codec, Serializer
 
 COMPLETED = ("processed", "duplicate", "duplicate_result_gone")
@@ -42,6 +42,8 @@ class OnceOptions(TypedDict, total=False):
         wait: How long a duplicate waits for a concurrent attempt. Defaults to the timeout.
         timeout: Bounds each call to the cluster, but not the function.
         max_attempts: Dead-letters the message after this many failures that are safe to retry.
+        max_crashes: Dead-letters the message after it has ended its process this often. The process
+            must run one message at a time.
         shield: Once the function has started, cancelling the caller does not cancel it.
         result_type: The type of the result, in place of the function's return annotation.
         serializer: Stores the result in a format of your choice, in place of JSON.
@@ -53,6 +55,7 @@ class OnceOptions(TypedDict, total=False):
     wait: Duration | None
     timeout: Duration | None
     max_attempts: int | None
+    max_crashes: int | None
     shield: bool
     result_type: object
     serializer: Serializer | None
@@ -81,6 +84,8 @@ class Policy:
             raise invalid("rerunnable and idempotency_window exclude each other; pass one of them")
         limit = options.get("max_attempts")
         self.max_attempts = 0 if limit is None else to_integer("max_attempts", limit, 0)
+        crashes = options.get("max_crashes")
+        self.max_crashes = 0 if crashes is None else to_integer("max_crashes", crashes, 0)
         self.shield = to_flag("shield", options.get("shield", False))
         self._options = options
 
@@ -108,7 +113,9 @@ class Message:
 
     def __init__(self, policy: Policy, key: object, body: object, fingerprint: object) -> None:
         self.policy = policy
-        self.key = to_key("key", key)
+        with checking_key():
+            self.key = to_key("key", key)
+        self.alone = False  # whether the process runs no other function
         self.label = key.label if isinstance(key, PrivateKey) else self.key  # for logs
         self.content_fields = _content_fields(body, fingerprint)
         self.body_field = {name: value for name, value in self.content_fields.items() if name != "fingerprint"}
@@ -121,7 +128,8 @@ class Message:
 
     def begin_fields(self, owner: str) -> Json:
         external = {} if self.policy.rerunnable else {"external": True, "span_ms": self.policy.window_ms}
-        return {"owner": owner, "lease_ms": self.policy.lease_ms} | external | self.content_fields
+        alone = {"alone": True} if self.alone else {}
+        return {"owner": owner, "lease_ms": self.policy.lease_ms} | external | alone | self.content_fields
 
     def downstream_key(self) -> str:
         """Derive the key as the cluster does (inbox.Key.Downstream), which omits it if rerunnable."""

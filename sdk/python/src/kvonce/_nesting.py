@@ -2,7 +2,7 @@
 
 import itertools
 
-from ._errors import Declined, GiveUp, HandlerError, NotSent
+from ._errors import Declined, GiveUp, HandlerError, NotSent, RetryLater
 
 _sequence = itertools.count()  # orders the starts of functions and the handling of their exceptions
 
@@ -14,12 +14,12 @@ class Nesting:
         self._started_at = next(_sequence)
 
     def is_nested(self, error: BaseException) -> bool:
-        return isinstance(error, NotSent | GiveUp | Declined) and error._handled_at > self._started_at
+        return isinstance(error, NotSent | GiveUp | RetryLater | Declined) and error._handled_at > self._started_at
 
 
 def mark_handled(error: BaseException) -> None:
     """Record that the error comes out of a call, so that it speaks only for that call's message."""
-    if isinstance(error, NotSent | GiveUp | Declined):
+    if isinstance(error, NotSent | GiveUp | RetryLater | Declined):
         error._handled_at = next(_sequence)
 
 

@@ -66,7 +66,10 @@ def _begin_with_live_lease(message: Message) -> Flow[Grant | Json]:
     deadline = time.monotonic() + message.policy.timeout
     while (timeout := deadline - time.monotonic()) > 0:
         grant = yield from _begin(message, timeout)
-        if not isinstance(grant, Grant) or grant.lease.remaining() > 0:
+        if not isinstance(grant, Grant):
+            return grant
+        if grant.lease.remaining() > 0:
+            yield from grant.check_crashes()
             return grant
         yield from grant.give_back()
     raise UnavailableError("the lease expired before the grant arrived; use a longer one", "LEASE_OVER", "not_applied")
@@ -157,6 +160,7 @@ class _Orphan:
 
 def _explain(message: Message, error: KvonceError) -> None:
     """Add what the cluster cannot know to the error of begin."""
+    error.needs_dead_letter |= error.status == 413  # Every redelivery has the same key and body.
     if isinstance(error, UncertainError):
         names = shlex.join(name.decode(errors="backslashreplace") for name in (message.policy.consumer, message.key))
         error.message += f"; check the side effect, then run `kvclient inbox resolve {names}`"

@@ -1,18 +1,21 @@
 """One call of a relay's publisher."""
 
+import functools
 import inspect
-import sys
+import logging
 import time
 import traceback
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
-from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 
 from ._errors import GiveUp
+from ._frameworks import release_django_connections
 from ._nesting import Nesting
 from ._outbox_chain import Row
 from ._outbox_event import OutboxEvent
+
+_log = logging.getLogger("kvonce")
 
 
 @dataclass(frozen=True)
@@ -46,15 +49,8 @@ def attempt(publish: Callable[[OutboxEvent], object], row: Row) -> tuple[str | N
         summary = "".join(traceback.format_exception_only(error)).strip()
         return summary, isinstance(error, GiveUp) and not nesting.is_nested(error)
     finally:
-        _release_django_connections()
+        release_django_connections()
     return None, False
-
-
-def _release_django_connections() -> None:
-    """Do what Django does after a request, or each thread would keep a connection, even a broken one."""
-    if django := sys.modules.get("django.db"):
-        with suppress(Exception):
-            django.close_old_connections()
 
 
 def _check_confirmed(result: object) -> None:
@@ -65,3 +61,14 @@ def _check_confirmed(result: object) -> None:
     is_refusal = result is False or (isinstance(status, int) and status >= 300)
     if is_future or is_refusal or isinstance(result, Awaitable | Generator | AsyncGenerator):
         raise TypeError(f"the publisher returned {result!r:.200}; it must wait for a confirmation, or raise an error")
+    if result is not None and not isinstance(status, int):
+        _warn_of_result(type(result).__name__)
+
+
+@functools.lru_cache(maxsize=1024)  # once for each type
+def _warn_of_result(kind: str) -> None:
+    _log.warning(
+        "the publisher returned a value of type %s, which the relay ignores, so the event is deleted; raise an "
+        "error unless the destination has confirmed it and return None, or use KafkaPublisher or RabbitPublisher",
+        kind,
+    )

@@ -18,6 +18,7 @@ from ._errors import (
     KvonceError,
     ResultUnavailableError,
     UncertainError,
+    checking_key,
     invalid,
 )
 from ._fingerprint import RawFingerprint
@@ -154,6 +155,15 @@ class SqlInbox(SqlTables):
             raise _stale()
         return codec.decode(stored, replayed=True) if stored else None  # A Go handler may return no result.
 
+    async def _reject(self, session: Session, record: "_Record", reason: str) -> bool:
+        """Mark the message as dead, unless its row has been decided. Report whether it did."""
+        try:
+            await self._claim(session, record)
+        except (_DuplicateError, _RejectedError):
+            return False
+        await session.execute(self._sql["reject"], reason.encode(), record.id)
+        return True
+
     async def _cleanup(self, session: Session) -> int:
         self._warn_of_commit(session, "cleanup")
         if not self._checked:
@@ -250,7 +260,8 @@ class _Record:
     ) -> None:
         if (entity is None) != (sequence is None):
             raise invalid("pass both entity and sequence, or neither")
-        self.key = _to_name("key", key, 4096)
+        with checking_key():
+            self.key = _to_name("key", key, 4096)
         self.id = _row_id(consumer, self.key)
         self.fingerprint = _to_fingerprint(body, fingerprint)
         self.entity = b"" if entity is None else _to_name("entity", entity, 4096)

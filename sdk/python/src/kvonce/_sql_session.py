@@ -96,6 +96,19 @@ class Session:
     def transaction(self) -> AbstractAsyncContextManager[None]:
         return self._atomic() if self._is_django else self._transaction()
 
+    @asynccontextmanager
+    async def own_transaction(self) -> AsyncIterator[None]:
+        """Like `transaction`, but begin one where the driver does not, and never join the caller's."""
+        connection = self._connection
+        if self._is_django:
+            callers = [block for block in connection.atomic_blocks if not getattr(block, "_from_testcase", False)]
+            if callers or not (connection.in_atomic_block or connection.get_autocommit()):
+                raise invalid("a consumer must commit each message, so it cannot run inside a Django transaction")
+        async with self.transaction():
+            if self._dialect == "sqlite" and getattr(connection, "in_transaction", None) is False:
+                await self.execute("BEGIN IMMEDIATE")
+            yield
+
     def would_commit_callers_work(self) -> bool:
         """Report whether `transaction` would commit a transaction that the caller has begun."""
         if not self._is_sqlalchemy:

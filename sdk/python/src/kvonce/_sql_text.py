@@ -83,6 +83,15 @@ ORDER BY nspname""",
         "has_keys": """SELECT COUNT(*) FROM (
   SELECT 1 FROM {schema}.kvonce_inbox_messages
   WHERE consumer = decode('{hex_name}', 'hex') AND (expires_at > CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) OR state = 'pending') LIMIT 1) AS found""",
+        "lock_failures": """INSERT INTO kvonce_inbox_failures (id, consumer, message_key, expires_at) VALUES (?, ?, ?, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ?)
+ON CONFLICT (id) DO UPDATE SET expires_at = excluded.expires_at
+RETURNING failures, lost, crashes, running, alone, last_error""",
+        "count_failure": """UPDATE kvonce_inbox_failures SET failures = failures + 1, last_error = ? WHERE id = ?""",
+        "delete_failures": """DELETE FROM kvonce_inbox_failures WHERE id = ?""",
+        "reject": """UPDATE kvonce_inbox_messages SET state = 'dead', result = ?, expires_at = NULL WHERE id = ?""",
+        "readmit": """UPDATE kvonce_inbox_messages SET state = 'released' WHERE id = ? AND fingerprint = ? AND state = 'dead'""",
+        "count_retained": """SELECT COUNT(*) FROM kvonce_inbox_messages
+WHERE id = ? AND (state NOT IN ('done', 'stale') OR expires_at > CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ?)""",
     },
     "mysql": {
         "schema": """-- The kvonce SQL inbox for MySQL and MariaDB, schema version 1. Times are Unix times in milliseconds.
@@ -165,6 +174,15 @@ WHERE table_name = 'kvonce_inbox_messages' AND (table_schema = DATABASE()) IS NO
         "has_keys": """SELECT COUNT(*) FROM (
   SELECT 1 FROM {schema}.kvonce_inbox_messages
   WHERE consumer = X'{hex_name}' AND (expires_at > (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) OR state = 'pending') LIMIT 1) AS found""",
+        "lock_failures": """INSERT INTO kvonce_inbox_failures (id, consumer, message_key, expires_at) VALUES (?, ?, ?, (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + ?)
+ON DUPLICATE KEY UPDATE expires_at = VALUES(expires_at)""",
+        "lock_failures_read": """SELECT failures, lost, crashes, running, alone, last_error FROM kvonce_inbox_failures WHERE id = ? FOR UPDATE""",
+        "count_failure": """UPDATE kvonce_inbox_failures SET failures = failures + 1, last_error = ? WHERE id = ?""",
+        "delete_failures": """DELETE FROM kvonce_inbox_failures WHERE id = ?""",
+        "reject": """UPDATE kvonce_inbox_messages SET state = 'dead', result = ?, expires_at = NULL WHERE id = ?""",
+        "readmit": """UPDATE kvonce_inbox_messages SET state = 'released' WHERE id = ? AND fingerprint = ? AND state = 'dead'""",
+        "count_retained": """SELECT COUNT(*) FROM kvonce_inbox_messages
+WHERE id = ? AND (state NOT IN ('done', 'stale') OR expires_at > (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + ?)""",
     },
     "sqlite": {
         "schema": """-- The kvonce SQL inbox for SQLite, schema version 1. Times are Unix times in milliseconds.
@@ -235,5 +253,14 @@ WHERE name = 'main' AND journal_mode <> 'off' AND (journal_mode <> 'memory' OR f
   WHEN journal_mode = 'delete' AND synchronous < 3 THEN 'PRAGMA synchronous = EXTRA'
   WHEN synchronous < 2 THEN 'PRAGMA synchronous = FULL' ELSE '' END
 FROM pragma_synchronous, pragma_journal_mode, pragma_database_list WHERE name = 'main'""",
+        "lock_failures": """INSERT INTO kvonce_inbox_failures (id, consumer, message_key, expires_at) VALUES (?, ?, ?, CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + ?)
+ON CONFLICT (id) DO UPDATE SET expires_at = excluded.expires_at
+RETURNING failures, lost, crashes, running, alone, last_error""",
+        "count_failure": """UPDATE kvonce_inbox_failures SET failures = failures + 1, last_error = ? WHERE id = ?""",
+        "delete_failures": """DELETE FROM kvonce_inbox_failures WHERE id = ?""",
+        "reject": """UPDATE kvonce_inbox_messages SET state = 'dead', result = ?, expires_at = NULL WHERE id = ?""",
+        "readmit": """UPDATE kvonce_inbox_messages SET state = 'released' WHERE id = ? AND fingerprint = ? AND state = 'dead'""",
+        "count_retained": """SELECT COUNT(*) FROM kvonce_inbox_messages
+WHERE id = ? AND (state NOT IN ('done', 'stale') OR expires_at > CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + ?)""",
     },
 }

@@ -1,0 +1,220 @@
+"""The consumer whose handler runs in a transaction with the SQL inbox."""
+
+import inspect
+import os
+import re
+import threading
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, TypeVar, Unpack
+
+from ._consumer import Consumer, ConsumerOptions, History, Job, KeyFunction
+from ._consumer_message import BrokerMessage, Decision, describe_error, header_value
+from ._encoding import Data
+from ._errors import AuthError, InvalidArgumentError, KvonceError, RetryLater, invalid
+from ._frameworks import release_django_connections
+from ._result import Codec
+from ._sql import SqlInbox, _Record
+from ._sql_async import run_async
+from ._sql_session import Session, describe, run_blocking
+
+T = TypeVar("T")
+
+# Connections, deadlocks, serialization failures, resources, shutdowns, lock timeouts and standbys.
+_TRANSIENT = re.compile(r"\[(08...|40...|53...|57P0.|55P03|25006)\]")
+# The database accepted the key before each of these errors, so it is no outage if they continue.
+_MAX_TRANSIENT_ERRORS = 10
+_FOREVER_MS = 1 << 62
+_NO_RESULT = Codec(lambda: None, None, None)
+
+
+class SqlConsumer(Consumer):
+    """Commits each message's key together with the changes of `handler(connection, message)`.
+
+    Args:
+        connect: Opens a connection, such as `psycopg.connect`, SQLAlchemy's `sessionmaker` or
+            `lambda: django.db.connection`. The consumer commits and closes it.
+        key: Returns the message's business key. If it fails, the message is dead-lettered.
+        handler: It must not commit. A coroutine function needs an asyncio connection.
+        entity: Returns what the message changes, and its sequence.
+    """
+
+    def __init__(
+        self,
+        inbox: SqlInbox,
+        connect: Callable[[], Any],
+        *,
+        key: KeyFunction,
+        handler: Callable[[Any, BrokerMessage], object],
+        entity: Callable[[BrokerMessage], tuple[Data, int]] | None = None,
+        **options: Unpack[ConsumerOptions],
+    ) -> None:
+        if not isinstance(inbox, SqlInbox) or not callable(connect) or hasattr(connect, "cursor"):
+            raise invalid("pass a SqlInbox, and a function that opens a connection")
+        is_async = any(inspect.iscoroutinefunction(each) for each in (handler, type(handler).__call__))
+        super().__init__(inbox._consumer, key, handler, options, is_async)
+        self._inbox = inbox
+        self._sql = inbox._sql
+        self._entity = entity
+        self._database = _Database(connect, inbox._dialect, is_async)
+
+    def _new_job(self, message: BrokerMessage) -> "_SqlJob":
+        job = super()._new_job(message)
+        entity, sequence = self._entity(message) if self._entity else (None, None)
+        return _SqlJob(job, _Record(self._inbox._consumer, job.key, message.body, job.fingerprint, entity, sequence))
+
+    async def _apply(self, job: Any) -> Decision:
+        try:
+            return await self._database.transact(partial(self._once, job))
+        except Exception as error:
+            if not job.started and isinstance(error, InvalidArgumentError | AuthError):
+                raise
+            if not job.started or isinstance(error, RetryLater) or _excuses(job, error):
+                return Decision("waiting", error)
+            try:
+                return await self._database.transact(partial(self._record_failure, job, error))
+            except Exception as outage:
+                return Decision("waiting", outage)
+
+    async def _once(self, job: "_SqlJob", connection: object, session: Session) -> Decision:
+        try:
+            await self._inbox._once(job.record, partial(self._run_handler, job, connection), _NO_RESULT, session)
+        except KvonceError as error:
+            if job.started or not (decision := await self._decided(job, session, error)):
+                raise
+            return decision
+        if job.history:
+            await session.execute(self._sql["delete_failures"], job.record.id)
+        return Decision("applied" if job.started else "duplicate")
+
+    async def _decided(self, job: "_SqlJob", session: Session, error: KvonceError) -> Decision | None:
+        """The caller commits after a decision, because that waits for any synchronous replica."""
+        if error.code == "UNCERTAIN":
+            await self._pin_entity(session, job.record)
+        if error.needs_dead_letter:
+            return Decision("dead_letter", error)
+        if error.action == "ack":
+            return Decision("stale", error) if error.code == "STALE" else Decision("duplicate")
+        return None
+
+    async def _record_failure(self, job: "_SqlJob", error: Exception, _: object, session: Session) -> Decision:
+        inbox, record, reason = self._inbox, job.record, header_value(describe_error(error))
+        if not job.gave_up:
+            values = record.id, inbox._consumer, record.key, inbox._retention_ms
+            if inbox._dialect == "mysql":
+                await session.execute(self._sql["lock_failures"], *values)
+                failures, *_rest = await session.query(self._sql["lock_failures_read"], record.id)
+            else:
+                failures, *_rest = await session.query(self._sql["lock_failures"], *values)
+            if not 0 < self._max_attempts <= failures + 1:
+                await session.execute(self._sql["count_failure"], reason.encode(), record.id)
+                return Decision("failed", error)
+            reason = f"attempts exhausted (limit {self._max_attempts}): {reason}"
+        await session.execute(self._sql["delete_failures"], record.id)
+        if not await inbox._reject(session, record, reason):  # The next attempt finds what has happened.
+            return Decision("waiting", error)
+        await self._pin_entity(session, record)
+        dead = KvonceError(f"the message was rejected: {reason}", "DEAD", "not_applied", action="dead_letter")
+        dead.__cause__ = error
+        return Decision("dead_letter", dead)
+
+    async def _pin_entity(self, session: Session, record: _Record) -> None:
+        """Retain the entity's sequence for as long as the message can be replayed."""
+        if record.entity:
+            values = self._inbox._consumer, record.entity, "", record.token, _FOREVER_MS
+            await self._inbox._upsert(session, "advance", record.entity_id, *values)
+
+    async def _readmit(self, job: Any) -> None:
+        values = job.record.id, job.record.fingerprint
+        await self._database.transact(lambda _, session: session.execute(self._sql["readmit"], *values))
+
+    async def _can_replay(self, job: Any, age: float) -> bool:
+        if age * 1000 < self._inbox._retention_ms:
+            return True
+        values = job.record.id, self._inbox._retention_ms // 2  # The row must not expire before the attempt.
+        [rows] = await self._database.transact(lambda _, session: session.query(self._sql["count_retained"], *values))
+        return bool(rows)
+
+    async def _release(self, _: object) -> None:
+        await self._database.close()
+
+    def _clean(self) -> None:
+        connection = self._database.connect()
+        try:
+            self._inbox.cleanup(connection)
+        finally:
+            connection.close()
+
+
+class _SqlJob(Job):
+    def __init__(self, job: Job, record: _Record) -> None:
+        super().__init__(job.message, job.key, job.fingerprint)
+        self.record = record
+
+
+def _excuses(job: Job, error: BaseException) -> bool:
+    if not _is_transient(error):
+        return False
+    job.history = job.history or History()
+    job.history.transient_errors += 1
+    return job.history.transient_errors <= _MAX_TRANSIENT_ERRORS
+
+
+def _is_transient(error: BaseException) -> bool:
+    if isinstance(error, KvonceError):
+        return error.code == "UNAVAILABLE"
+    # Drivers report a lost connection without a code, and only PostgreSQL's have an SQLSTATE.
+    named = any(kind.__name__ in ("OperationalError", "InterfaceError") for kind in type(error).__mro__)
+    return named or getattr(error, "connection_invalidated", False) or bool(_TRANSIENT.match(describe(error)))
+
+
+class _Database:
+    """Runs transactions. It reuses connections that have no pool, until they have an error."""
+
+    def __init__(self, connect: Callable[[], Any], dialect: str, is_async: bool) -> None:
+        self.connect = connect
+        self._dialect = dialect
+        self._is_async = is_async
+        self._idle: dict[tuple[int, int], list[Any]] = {}  # by process, and for SQLite by thread
+
+    async def transact(self, work: Callable[[Any, Session], Awaitable[T]]) -> T:
+        idle = self._idle.setdefault((os.getpid(), threading.get_ident() if self._dialect == "sqlite" else 0), [])
+        connection = None
+        with suppress(IndexError):
+            connection = idle.pop()
+        if connection is None:
+            connection = await _resolve(self.connect(), self._is_async)
+
+        async def in_transaction(session: Session) -> T:
+            async with session.own_transaction():
+                return await work(connection, session)
+
+        try:
+            if self._is_async:
+                result = await run_async(connection, self._dialect, in_transaction)
+            else:
+                result = run_blocking(connection, self._dialect, in_transaction)
+        except BaseException:
+            await self._close(connection)
+            release_django_connections()
+            raise
+        if hasattr(connection, "begin_nested"):  # SQLAlchemy has a pool, and a session would keep its objects.
+            await self._close(connection)
+        elif not hasattr(connection, "in_atomic_block"):  # Django keeps its own.
+            idle.append(connection)
+        return result
+
+    async def close(self) -> None:
+        for key in [key for key in self._idle if key[0] == os.getpid()]:  # A child must not end its parent's.
+            for connection in self._idle.pop(key):
+                await self._close(connection)
+
+    async def _close(self, connection: Any) -> None:
+        if not getattr(connection, "in_atomic_block", False):
+            with suppress(Exception):
+                await _resolve(connection.close(), self._is_async)
+
+
+async def _resolve(value: Any, is_async: bool) -> Any:
+    return await value if is_async and inspect.isawaitable(value) else value

@@ -1,0 +1,206 @@
+// Runs a source's messages through a consumer, in order within each lane.
+
+import type { Consumer, Logger } from "./consumer.js";
+import { type BrokerMessage, type Decision, describe, type Labels } from "./consumermessage.js";
+import type { Letter } from "./consumerreplay.js";
+import { invalid } from "./errors.js";
+import { onAbort, settleBy, sleepUntil } from "./timing.js";
+import { checkDurationOrZero, checkFields, checkSignal, checkUint64, optional } from "./validate.js";
+
+const WARN_MS = 30_000;
+const CLEAN_MS = 60_000;
+/** How long a stop continues to copy dead letters. */
+const COPY_MS = 5000;
+const CLOSE_MS = 10_000;
+
+export interface RunOptions {
+  signal?: AbortSignal | undefined;
+  /** The number of handlers that run at once. Default: 1. */
+  concurrency?: number | undefined;
+  /** How long a stop waits for the running handlers. Default: 20,000. */
+  drainTimeoutMs?: number | undefined;
+}
+
+/** A `KafkaSource` or a `RabbitSource`. */
+export abstract class Source {
+  declare private readonly nominal: never;
+  /** @internal Adds deliveries until `loop.closing` aborts. Throws only errors that a retry would repeat. */
+  abstract receive(loop: Loop): Promise<void>;
+  /** @internal Yields the dead letters that exist at the start. */
+  abstract letters(consumer: string): AsyncGenerator<Letter>;
+}
+
+export interface Delivery {
+  message: BrokerMessage;
+  acknowledge(): void;
+  /** Resolves once the broker has confirmed the dead letter. */
+  copy(labels: Labels): Promise<void>;
+  rejection?: Decision | undefined;
+}
+
+/** The deliveries of a partition or subscription. Set `lost` when the broker takes them back. */
+export class Lane {
+  readonly deliveries: Delivery[] = [];
+  /** The size of the bodies. */
+  size = 0;
+  lost = false;
+}
+
+export class Throttle {
+  readonly #due = new Map<string, number>();
+
+  constructor(
+    private readonly logger: Logger,
+    private readonly consumer: string,
+  ) {}
+
+  write(level: keyof Logger, text: string): void {
+    this.logger[level](`kvonce: consumer ${JSON.stringify(this.consumer)}: ${text}`);
+  }
+
+  /** Logs each kind of warning at most twice a minute. */
+  warn(kind: string, detail: string): void {
+    if (performance.now() < (this.#due.get(kind) ?? 0)) return;
+    this.#due.set(kind, performance.now() + WARN_MS);
+    this.write("warn", `${kind}: ${detail}`);
+  }
+}
+
+/** One call of `Consumer.run`. */
+export class Loop {
+  readonly concurrency: number;
+  readonly #signal: AbortSignal | undefined;
+  readonly #drainTimeoutMs: number;
+  readonly #stopping = new AbortController();
+  readonly #abandoning = new AbortController();
+  readonly #closing = new AbortController();
+  readonly #errors: unknown[] = [];
+  readonly #tasks = new Set<Promise<void>>();
+  readonly #attempts = new Set<Promise<unknown>>();
+  /** The lanes that wait for a handler to finish, in order. */
+  readonly #waiting: (() => void)[] = [];
+  #handlers = 0;
+
+  constructor(
+    readonly consumer: Consumer,
+    options: RunOptions,
+  ) {
+    checkFields("options", options, ["signal", "concurrency", "drainTimeoutMs"]);
+    this.concurrency = Number(optional("concurrency", options.concurrency, checkUint64) ?? 1);
+    if (this.concurrency < 1 || this.concurrency > 1000) throw invalid("concurrency must be from 1 to 1000");
+    consumer.checkConcurrency?.(this.concurrency);
+    this.#signal = optional("signal", options.signal, checkSignal);
+    this.#drainTimeoutMs = optional("drainTimeoutMs", options.drainTimeoutMs, checkDurationOrZero) ?? 20_000;
+  }
+
+  get closing(): AbortSignal {
+    return this.#closing.signal;
+  }
+
+  add(lane: Lane, delivery: Delivery): void {
+    lane.size += delivery.message.body.length;
+    if (lane.deliveries.push(delivery) > 1) return;
+    const task = this.#guard(this.#serve(lane)).finally(() => this.#tasks.delete(task));
+    this.#tasks.add(task);
+  }
+
+  /** Waits before the next try of something that has failed this often. */
+  pause(failures: number): Promise<void> {
+    return sleepUntil(performance.now() + Math.min(5000, 100 * 2 ** failures), this.closing);
+  }
+
+  async run(source: Source): Promise<void> {
+    checkSource(source);
+    const stopListening = this.#listen();
+    const receiving = this.#guard(source.receive(this)).then(() => true);
+    void this.#keepClean();
+    await sleepUntil(Infinity, this.#stopping.signal);
+    if (!(await settleBy(Promise.allSettled(this.#attempts), performance.now() + this.#drainTimeoutMs))) {
+      this.consumer.log.write("warn", "stopping although a handler is still running");
+      this.#abandoning.abort();
+    }
+    await settleBy(Promise.all(this.#tasks), performance.now() + COPY_MS);
+    this.#closing.abort();
+    if (!(await settleBy(receiving, performance.now() + CLOSE_MS))) {
+      this.consumer.log.write("warn", "stopping although the broker has not responded");
+    }
+    stopListening();
+    if (this.#errors.length > 0) throw this.#errors[0];
+  }
+
+  #listen(): () => void {
+    const stop = (): void => {
+      this.#stopping.abort();
+    };
+    if (this.#signal) return onAbort(this.#signal, stop);
+    process.on("SIGTERM", stop).on("SIGINT", stop);
+    return () => process.off("SIGTERM", stop).off("SIGINT", stop);
+  }
+
+  #guard(work: Promise<void>): Promise<void> {
+    return work.catch((error: unknown) => {
+      this.#errors.push(error);
+      this.#stopping.abort();
+    });
+  }
+
+  async #serve(lane: Lane): Promise<void> {
+    for (let delivery = lane.deliveries[0]; delivery; delivery = lane.deliveries[0]) {
+      const decision = delivery.rejection ?? (await this.#decide(lane, delivery.message));
+      if (!decision || (decision.needsDeadLetter && !(await this.#copy(lane, delivery, decision)))) return;
+      lane.deliveries.shift();
+      lane.size -= delivery.message.body.length;
+      delivery.acknowledge();
+    }
+  }
+
+  /** A message that waits for a retry occupies no handler. */
+  async #decide(lane: Lane, message: BrokerMessage): Promise<Decision | undefined> {
+    for (;;) {
+      if (this.#handlers < this.concurrency) this.#handlers++;
+      else await new Promise<void>((resolve) => this.#waiting.push(resolve));
+      const decision = await this.#attempt(lane, message).finally(() => {
+        if (this.#waiting.length === 0) this.#handlers--;
+        this.#waiting.shift()?.();
+      });
+      if (!decision?.retry) return decision;
+      await sleepUntil(performance.now() + decision.delayMs, this.#stopping.signal);
+    }
+  }
+
+  async #attempt(lane: Lane, message: BrokerMessage): Promise<Decision | undefined> {
+    if (lane.lost || this.#stopping.signal.aborted) return undefined;
+    const attempt = this.consumer.attempt(message, { signal: this.#abandoning.signal });
+    this.#attempts.add(attempt);
+    return attempt.finally(() => this.#attempts.delete(attempt));
+  }
+
+  async #copy(lane: Lane, delivery: Delivery, { headers, key }: Decision): Promise<boolean> {
+    for (let failures = 0; !lane.lost && !this.closing.aborted; failures++) {
+      try {
+        await delivery.copy(headers);
+        return true;
+      } catch (error) {
+        const detail = `message ${JSON.stringify(key)}: ${describe(error)}`;
+        this.consumer.log.warn("cannot publish a dead letter, so the message is kept", detail);
+        await this.pause(failures);
+      }
+    }
+    return false;
+  }
+
+  async #keepClean(): Promise<void> {
+    const { signal } = this.#stopping;
+    for (;;) {
+      await sleepUntil(performance.now() + CLEAN_MS * (0.5 + Math.random()), signal);
+      if (signal.aborted) return;
+      await this.consumer.clean?.(signal).catch((error: unknown) => {
+        this.consumer.log.warn("cannot delete expired rows", describe(error));
+      });
+    }
+  }
+}
+
+export function checkSource(source: unknown): void {
+  if (!(source instanceof Source)) throw invalid("source must be a KafkaSource or a RabbitSource");
+}

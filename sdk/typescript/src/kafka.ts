@@ -1,0 +1,261 @@
+// The source and the outbox publisher for Kafka. They need KafkaJS.
+
+import { Buffer } from "node:buffer";
+
+import kafkajs, { type ConsumerConfig, type KafkaConfig, type KafkaMessage, type Message } from "kafkajs";
+
+import { type Loop, Source } from "./consumerloop.js";
+import { BrokerMessage, CODE_HEADER, CONSUMER_HEADER, describe, type Labels, pick } from "./consumermessage.js";
+import { REASON_HEADER, textHeaders, TIMESTAMP_HEADER } from "./consumermessage.js";
+import type { Letter } from "./consumerreplay.js";
+import { errorFor, invalid, KvonceError } from "./errors.js";
+import { Member, type Origin } from "./kafkamember.js";
+import { type Entry, Reader } from "./kafkareader.js";
+import type { Publisher } from "./outboxevent.js";
+import { misconfigured } from "./sqltables.js";
+import { checkFields } from "./validate.js";
+
+const ORIGIN = ["kvonce-topic", "kvonce-partition", "kvonce-offset", TIMESTAMP_HEADER];
+/** A dead letter that is too large gets fewer of these, from the end. */
+const LABELS = [CONSUMER_HEADER, ...ORIGIN, REASON_HEADER, CODE_HEADER];
+const LABEL_COUNTS = [7, 5, 1, 0];
+
+export interface KafkaSourceOptions {
+  groupId: string;
+  topics: string[];
+  /** An existing topic that is not compacted. */
+  deadLetterTopic: string;
+  /** Where a group without offsets starts. Default: true. */
+  fromBeginning?: boolean | undefined;
+  /** Further settings of KafkaJS's consumer. Commits are always manual. */
+  consumer?: Omit<ConsumerConfig, "groupId"> | undefined;
+}
+
+/** Topics for `Consumer.run` and `Consumer.replay`. */
+export class KafkaSource extends Source {
+  readonly #kafka: kafkajs.Kafka;
+  readonly #options: KafkaSourceOptions;
+
+  /** `config` is what you would pass to `new Kafka`. */
+  constructor(config: KafkaConfig, options: KafkaSourceOptions) {
+    super();
+    checkFields("options", options, ["groupId", "topics", "deadLetterTopic", "fromBeginning", "consumer"]);
+    const { groupId, topics, deadLetterTopic } = options;
+    if (!groupId) throw invalid("groupId is required");
+    if (!Array.isArray(topics) || topics.length === 0 || topics.includes(deadLetterTopic)) {
+      throw invalid("topics must be an array that is not empty, and lacks the dead-letter topic");
+    }
+    [...topics, deadLetterTopic].forEach(checkTopic);
+    this.#kafka = toKafka(config);
+    this.#options = options;
+  }
+
+  /** @internal */
+  async receive(loop: Loop): Promise<void> {
+    const { groupId, topics, fromBeginning = true } = this.#options;
+    const producer = new Producer(this.#kafka);
+    const toDelivery = (origin: Origin, record: KafkaMessage) => ({
+      message: toMessage(origin, record),
+      copy: (labels: Labels) => this.#copy(producer, origin, record, labels),
+    });
+    try {
+      for (let failures = 0, isChecked = false; !loop.closing.aborted; failures++) {
+        try {
+          isChecked ||= await this.#checkTopics(loop);
+          await new Member(loop, this.#consumer(groupId), toDelivery).run(topics, fromBeginning);
+        } catch (error) {
+          throwIfLasting(error, isChecked);
+          loop.consumer.log.warn("reconnecting to Kafka", describe(error));
+          await loop.pause(failures);
+        }
+      }
+    } finally {
+      await producer.close();
+    }
+  }
+
+  /** @internal */
+  async *letters(consumer: string): AsyncGenerator<Letter> {
+    const groupId = `${this.#options.groupId}.replay.${pathEscape(consumer)}`;
+    const reader = new Reader(this.#consumer(groupId), this.#options.deadLetterTopic);
+    await this.#withAdmin([this.#options.deadLetterTopic], (admin) => reader.findEnds(admin, groupId));
+    for await (const entry of reader.read()) yield this.#letter(entry);
+  }
+
+  #consumer(groupId: string): kafkajs.Consumer {
+    const own = this.#options.consumer;
+    return this.#kafka.consumer({
+      maxWaitTimeInMs: 200, // A paused partition resumes only after the current fetch.
+      ...own,
+      groupId,
+      allowAutoTopicCreation: false,
+      retry: { retries: 5, ...own?.retry, restartOnFailure: () => Promise.resolve(false) },
+    });
+  }
+
+  /** Lists all topics, because a request for a missing one could create it. */
+  async #withAdmin(topics: string[], work: (admin: kafkajs.Admin) => Promise<void>): Promise<void> {
+    const admin = this.#kafka.admin({ retry: { retries: 2 } });
+    try {
+      await admin.connect();
+      const existing = await admin.listTopics();
+      const missing = topics.find((topic) => !existing.includes(topic));
+      if (missing) throw misconfigured(`the Kafka topic "${missing}" does not exist, or this user cannot see it`);
+      await work(admin);
+    } finally {
+      await admin.disconnect();
+    }
+  }
+
+  async #checkTopics(loop: Loop): Promise<true> {
+    const { topics, deadLetterTopic: name } = this.#options;
+    const resources = [{ type: kafkajs.ConfigResourceTypes.TOPIC, name, configNames: ["cleanup.policy"] }];
+    await this.#withAdmin([...topics, name], async (admin) => {
+      const response = await admin.describeConfigs({ resources, includeSynonyms: false }).catch((error: unknown) => {
+        loop.consumer.log.warn(`cannot check that the topic "${name}" is not compacted`, describe(error));
+      });
+      if (response?.resources[0]?.configEntries[0]?.configValue.includes("compact")) {
+        throw misconfigured(`the topic "${name}" is compacted, which would delete dead letters`);
+      }
+    });
+    return true;
+  }
+
+  async #copy(producer: Producer, { topic, partition }: Origin, record: KafkaMessage, labels: Labels): Promise<void> {
+    const origin = [topic, `${partition}`, record.offset, (timestampOf(record) ?? new Date()).toISOString()];
+    const values = { ...labels, ...Object.fromEntries(ORIGIN.map((name, i) => [name, origin[i]])) };
+    for (const count of LABEL_COUNTS) {
+      const headers = { ...ownHeaders(record), ...pick(values, (name) => LABELS.slice(0, count).includes(name)) };
+      try {
+        await producer.send(this.#options.deadLetterTopic, { key: record.key, value: record.value, headers });
+        return;
+      } catch (error) {
+        if (count === 0 || !kindOf(error).includes("MESSAGE_TOO_LARGE")) throw error;
+      }
+    }
+  }
+
+  #letter({ record, settle }: Entry): Letter {
+    const { topics } = this.#options;
+    const labels = textHeaders(pick(record.headers, (name) => LABELS.includes(name)));
+    const [topic = "", partition = "", offset = "", time = ""] = ORIGIN.map((name) => labels[name]);
+    const restore = (topic: string, partition: number, offset: string, time: number) =>
+      toMessage({ topic, partition }, { ...record, headers: ownHeaders(record), offset, timestamp: `${time}` } as never);
+    const times = [Date.parse(time), Number(record.timestamp)];
+    const hasOrigin = topic && /^\d+ \d+$/.test(`${partition} ${offset}`) && Number.isFinite(times[0]);
+    const message = hasOrigin
+      ? restore(topic, Number(partition), offset, Date.parse(time))
+      : restore(topics[0] ?? "", -1, "-1", Number(record.timestamp));
+    const variant = hasOrigin ? undefined : restore(topics.at(-1) ?? "", 0, "1", 1);
+    return { message, variant, labels, times, isForeign: topic !== "" && !topics.includes(topic), settle };
+  }
+}
+
+/**
+ * Pass `publish` to `SqlOutbox.relay`. It waits until all in-sync replicas have an event. The record's key
+ * is the event's order key, or else its key.
+ */
+export class KafkaPublisher {
+  readonly #producer: Producer;
+
+  /** `config` is what you would pass to `new Kafka`. */
+  constructor(config: KafkaConfig) {
+    this.#producer = new Producer(toKafka(config));
+  }
+
+  readonly publish: Publisher = async ({ topic, key, orderKey = "", body, allHeaders }) => {
+    checkTopic(topic);
+    await this.#producer.send(topic, { key: orderKey || key, value: Buffer.from(body), headers: allHeaders });
+  };
+
+  /** Call this after the relay has returned. */
+  close(): Promise<void> {
+    return this.#producer.close();
+  }
+}
+
+class Producer {
+  readonly #producer: kafkajs.Producer;
+  #connected: Promise<void> | undefined;
+  #closed = false;
+
+  constructor(kafka: kafkajs.Kafka) {
+    this.#producer = kafka.producer({
+      createPartitioner: kafkajs.Partitioners.DefaultPartitioner, // as in Go and Java
+      allowAutoTopicCreation: false,
+      retry: { retries: 2 }, // The callers retry too.
+    });
+  }
+
+  async send(topic: string, message: Message): Promise<void> {
+    if (this.#closed) throw invalid("the publisher is closed");
+    await (this.#connected ??= this.#producer.connect().catch((error: unknown) => {
+      this.#connected = undefined;
+      throw error;
+    }));
+    const confirmations = await this.#producer.send({ topic, messages: [message], acks: -1, timeout: 15_000 });
+    if (confirmations.length === 0) throw new Error("no broker has confirmed the record");
+  }
+
+  async close(): Promise<void> {
+    this.#closed = true;
+    await this.#connected?.catch(() => undefined);
+    await this.#producer.disconnect();
+  }
+}
+
+function toKafka(config: KafkaConfig): kafkajs.Kafka {
+  const { brokers } = config as Partial<KafkaConfig>;
+  if (typeof brokers !== "function" && !(Array.isArray(brokers) && brokers.length > 0 && brokers.every(Boolean))) {
+    throw invalid("config must be the settings of KafkaJS, with an array of brokers");
+  }
+  return new kafkajs.Kafka({ logLevel: kafkajs.logLevel.ERROR, ...config });
+}
+
+function checkTopic(topic: unknown): void {
+  if (typeof topic === "string" && /^(?!\.\.?$)[\w.-]{1,249}$/.test(topic)) return;
+  throw invalid(`the Kafka topic "${String(topic)}" must have 1 to 249 letters, digits or "._-"`);
+}
+
+/** Returns the names and the protocol's codes of an error and its causes. */
+function kindOf(error: unknown): string {
+  if (!(error instanceof Error)) return "";
+  return `${error.name} ${"type" in error ? String(error.type) : ""} ${kindOf(error.cause)}`;
+}
+
+/** Some services briefly reject valid credentials, so that ends only a consumer that is starting. */
+function throwIfLasting(error: unknown, hasConnected: boolean): void {
+  const kind = kindOf(error);
+  if (error instanceof KvonceError) throw error;
+  if (kind.includes("KafkaJSNotImplemented")) throw misconfigured(`register a codec: ${describe(error)}`, error);
+  if (kind.includes("AUTHORIZATION_FAILED") || (!hasConnected && kind.includes("KafkaJSSASLAuthenticationError"))) {
+    const details = { code: "NOT_ALLOWED", outcome: "not_applied", cause: error } as const;
+    throw errorFor(`Kafka denies access: ${describe(error)}`, details);
+  }
+}
+
+/** Matches Go's url.PathEscape, so that all languages share the progress of a replay. */
+function pathEscape(text: string): string {
+  return text.replace(/[^\w.~$&+=:@-]/gu, (c) => Buffer.from(c).toString("hex").toUpperCase().replace(/../g, "%$&"));
+}
+
+function ownHeaders(record: KafkaMessage): kafkajs.IHeaders {
+  return pick(record.headers, (name) => !LABELS.includes(name));
+}
+
+function timestampOf(record: KafkaMessage): Date | undefined {
+  const date = new Date(Number(record.timestamp));
+  return date.getTime() >= 0 ? date : undefined; // A producer can send any number.
+}
+
+function toMessage(origin: Origin, record: KafkaMessage): BrokerMessage {
+  return new BrokerMessage({
+    ...origin,
+    body: record.value ?? "",
+    headers: textHeaders(record.headers),
+    recordKey: record.key ?? undefined,
+    offset: record.offset,
+    timestamp: timestampOf(record),
+    properties: { headers: record.headers },
+  });
+}

@@ -5,6 +5,7 @@ brokers=${KVONCE_TEST_BROKERS:-$HOME/.cache/kvonce-brokers}
 
 requirements=$PWD/.ci/requirements
 kafka_pom=$PWD/.ci/kafka/pom.xml
+orms=$PWD/.ci/orms
 
 # install_once NAME CONTENTS COMMAND... runs a command that installs $brokers/NAME, unless that
 # directory already has these contents. It first removes any other or incomplete installation.
@@ -51,6 +52,14 @@ install_kafka() {
 	install_once kafka "$(cat "$kafka_pom")" mvn --batch-mode --quiet --strict-checksums --file "$kafka_pom" \
 		org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies \
 		-DoutputDirectory="$brokers/kafka/kafka-jars"
+}
+
+# The ORMs are not in the TypeScript SDK's package.json, because an installation from Git would fetch them.
+install_orms() { install_once orms "$(cat "$orms/package-lock.json")" create_orms; }
+
+create_orms() {
+	mkdir -p "$brokers/orms" && cp "$orms"/package{,-lock}.json "$brokers/orms" &&
+		(cd "$brokers/orms" && npm ci --prefer-offline --ignore-scripts --no-audit --no-fund --loglevel=error)
 }
 
 # failures LOG shows the output of go test -v without the tests that passed or were skipped, which

@@ -3,13 +3,14 @@
 package conformance
 
 import (
+	"path/filepath"
 	"testing"
 
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
 
-// TestSQLDrivers covers the inbox and the outbox with asyncio, Knex and Drizzle.
+// TestSQLDrivers covers the inbox and the outbox with asyncio, and with Node.js's query builders and ORMs.
 func TestSQLDrivers(t *testing.T) {
 	in := installed(t)
 	env := postgresEnv(startDatabase(t, sqlserver.StartPostgres))
@@ -30,5 +31,40 @@ func TestSQLDrivers(t *testing.T) {
 			p.write("all.mjs", doctest.Read(t, "sdk/typescript/test/sqlbuilders.mjs"))
 			p.nodeTest("all.mjs")
 		})
+		t.Run("typescript orms", func(t *testing.T) {
+			t.Parallel()
+			// The samples use the default tables, which the other tests must not find.
+			testTypeScriptORMs(t, in.nodeDir, postgresEnv(startDatabase(t, sqlserver.StartPostgres)))
+		})
 	}
+}
+
+const prismaSchema = `generator client {
+  provider = "prisma-client-js"
+  output   = "./generated"
+}
+datasource db {
+  provider = "postgresql"
+}
+model Credit {
+  id     Int @id @default(autoincrement())
+  amount Int
+  @@map("credits")
+}
+`
+
+func testTypeScriptORMs(t *testing.T, nodeDir string, env []string) {
+	// Prisma would otherwise look for updates, and download an engine that only migrations need.
+	p := nodeProject(t, nodeDir, append(env, "CHECKPOINT_DISABLE=1", "PRISMA_SCHEMA_ENGINE_BINARY=/bin/false"))
+	p.write("schema.prisma", prismaSchema)
+	p.run("node", filepath.Join(nodeDir, "node_modules/prisma/build/index.js"), "generate")
+	p.writeRecipe(typescriptSQLGuide, "orm")
+
+	p.write("types.mts", doctest.Read(t, "sdk/typescript/test/sqlormtypes.mts"))
+	p.write("tsconfig.json", `{"include": ["*.mjs", "*.mts"], "compilerOptions": {"strict": true, "noImplicitAny": false,
+		"checkJs": true, "noEmit": true, "skipLibCheck": true, "module": "nodenext", "types": ["node"]}}`)
+	p.run(filepath.Join(nodeDir, "node_modules/.bin/tsc"))
+
+	p.write("all.mjs", doctest.Read(t, "sdk/typescript/test/sqlorms.mjs"))
+	p.nodeTest("all.mjs")
 }

@@ -119,7 +119,7 @@ var sqlInbox = section{
 		row("The inbox shares a transaction with an ORM, such as GORM, SQLAlchemy or JPA.",
 			passes("examples/drivers", "TestRowKeyAndEventCommitTogether"),
 			pytest("test_a_session_keeps_each_key_with_its_rows"),
-			no("The SDK accepts Knex and Drizzle, but has no adapter for TypeORM, Sequelize, Kysely or Prisma."),
+			node("${name}: an ORM's transaction commits a key, an effect and an event together"),
 			untested("The inbox takes a JDBC connection, which you must get from your ORM."),
 			junit("sharesTheConnectionWithJpaAndNoticesFlushErrors")),
 		row("Existing code keeps its isolation level and data source, or the difference is reported.",

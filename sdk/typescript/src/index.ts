@@ -41,7 +41,15 @@ export type { Fetch } from "./request.js";
 export type { Receipt, Serializer, Stored } from "./result.js";
 export type { Lock, LockOptions, Session, SessionOptions } from "./session.js";
 export { SqlInbox, type SqlInboxOptions, type SqlOnceOptions } from "./sql.js";
-export type { SqlBuilder, SqlBuilderTransaction, SqlClient, SqlPool } from "./sqlclient.js";
+export type {
+  SqlAdapter,
+  SqlBuilder,
+  SqlBuilderTransaction,
+  SqlClient,
+  SqlDatabase,
+  SqlPool,
+  SqlTransaction,
+} from "./sqlclient.js";
 export { SqlConsumer, type SqlConsumerOptions, type Transact } from "./sqlconsumer.js";
 export type { Compare, Integer, MessageTxn, Operation, OperationResult, Relation, Txn, TxnResult } from "./txn.js";
 export { VERSION } from "./version.js";

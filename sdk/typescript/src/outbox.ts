@@ -8,8 +8,8 @@ import { checkText, type NewOutboxEvent, type OutboxStatus, type Publisher, toCo
 import { Relay } from "./outboxrelay.js";
 import { Rows } from "./outboxrows.js";
 import { Sender } from "./outboxsender.js";
-import type { SqlBuilder, SqlBuilderTransaction, SqlClient, SqlPool } from "./sqlclient.js";
-import { explainNoTransaction, toClient, toTransaction } from "./sqlclient.js";
+import type { SqlClient, SqlDatabase, SqlPool, SqlTransaction } from "./sqlclient.js";
+import { explainNoTransaction, sqlState, toClient, toTransaction } from "./sqlclient.js";
 import { unlessBusy } from "./sqloverlap.js";
 import { checkSchema } from "./sqlschemas.js";
 import { checkPrefix, createTables, warnIfSlow } from "./sqltables.js";
@@ -66,12 +66,12 @@ export class SqlOutbox {
   }
 
   /** Creates the tables unless they exist. */
-  async createSchema(db: SqlClient | SqlBuilder): Promise<void> {
+  async createSchema(db: SqlDatabase): Promise<void> {
     await warnIfSlow(createTables(toClient(db), this.#rows.sql));
   }
 
   /** Checks the tables and the permissions. Call it at startup to fail early. */
-  async check(db: SqlClient | SqlBuilder): Promise<void> {
+  async check(db: SqlDatabase): Promise<void> {
     await warnIfSlow(this.#rows.check(toClient(db)));
   }
 
@@ -79,7 +79,7 @@ export class SqlOutbox {
    * Stores an event in the open transaction. Roll back after any error. An invalid argument throws
    * synchronously, so that it prevents the commit even if the call is not awaited.
    */
-  add(transaction: (SqlClient & { totalCount?: never }) | SqlBuilderTransaction, event: NewOutboxEvent): Promise<void> {
+  add(transaction: SqlTransaction, event: NewOutboxEvent): Promise<void> {
     const client = toTransaction(transaction);
     const values = [this.#rows.name, ...toColumns(event, this.#maxEventBytes)];
     const insert = this.#rows.sql("add").replace(/\$(\d)/g, (_, n: string) => literal(values[Number(n) - 1]));
@@ -89,13 +89,24 @@ export class SqlOutbox {
       const { durability, sql } = this.#rows;
       const statements = ["SAVEPOINT kvonce_probe", "RELEASE kvonce_probe", insert];
       if (!durability.checked) statements.push(sql("check_durability"));
-      durability.report(await client.query(statements.join("; ")).catch(explainNoTransaction));
+      const result = await client.query(statements.join("; ")).catch(explainNoTransaction);
+      if (Array.isArray(result)) durability.report(result);
+      else if (!durability.checked) await this.#checkDurability(client);
     };
     return warnIfSlow(unlessBusy(client, send));
   }
 
+  /** Kysely and Prisma return no rows for several statements. */
+  async #checkDurability(client: SqlClient): Promise<void> {
+    try {
+      this.#rows.durability.report(await client.query(this.#rows.sql("check_durability")));
+    } catch (error) {
+      if (sqlState(error) !== "25P01") throw error; // The transaction can end first if add is not awaited.
+    }
+  }
+
   /** Describes the unpublished events. It also works if no relay is running. */
-  async status(db: SqlClient | SqlBuilder): Promise<OutboxStatus> {
+  async status(db: SqlDatabase): Promise<OutboxStatus> {
     return warnIfSlow(this.#rows.status(toClient(db)));
   }
 
@@ -104,7 +115,9 @@ export class SqlOutbox {
    * active. It waits while the database is unavailable, and rejects if a table or permission is missing.
    */
   async relay(pool: SqlPool, publish: Publisher, options: RelayOptions = {}): Promise<void> {
-    if (toClient(pool) !== pool || !("totalCount" in pool)) throw invalid("the relay needs a node-postgres Pool");
+    if (toClient(pool) !== pool || !("totalCount" in pool)) {
+      throw invalid("the relay needs a node-postgres Pool; with an ORM, create one for the primary database");
+    }
     checkFunction("publish", publish);
     checkFields("options", options, ["signal", "concurrency", "publishTimeoutMs", "pollIntervalMs", "destination"]);
     const signal = optional("signal", options.signal, checkSignal);

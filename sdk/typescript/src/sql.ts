@@ -9,12 +9,14 @@ import { checkingKey, Declined, errorFor, HandlerError, invalid, KvonceError, me
 import { RawFingerprint } from "./fingerprint.js";
 import { handlerError, markHandled, Nesting } from "./nesting.js";
 import { checkFinished, checkSerializer, decodeResult, serialize, type Serializer, type Stored } from "./result.js";
-import type { SqlBuilder, SqlBuilderTransaction, SqlClient } from "./sqlclient.js";
+import { adapterOf } from "./sqladapter.js";
+import type { SqlClient, SqlDatabase, SqlTransaction } from "./sqlclient.js";
 import { explainNoTransaction, hasTransaction, queryNumber, queryRow, sqlState } from "./sqlclient.js";
 import { toClient, toTransaction } from "./sqlclient.js";
 import { Durability } from "./sqldurability.js";
 import { exclusively } from "./sqloverlap.js";
 import { applyNames, checkSchema, inSchema, otherSchemas, qualify, queryNumberAndUnlock } from "./sqlschemas.js";
+import { isDatabaseError, TRANSACTION_TIMEOUT } from "./sqlstate.js";
 import { checkPrefix, checkTable, checkVersion, createTables, misconfigured, warnIfSlow } from "./sqltables.js";
 import { STATEMENTS } from "./sqltext.js";
 import type { Integer } from "./txn.js";
@@ -107,7 +109,7 @@ export class SqlInbox {
   }
 
   /** Creates the tables unless they exist. */
-  async createSchema(db: SqlClient | SqlBuilder): Promise<void> {
+  async createSchema(db: SqlDatabase): Promise<void> {
     await warnIfSlow(createTables(toClient(db), (name) => this.#sql(name)));
   }
 
@@ -115,7 +117,7 @@ export class SqlInbox {
    * Checks the tables and the permissions. Call it at startup to fail early. Otherwise the first
    * `once` or `cleanup` runs the checks.
    */
-  async check(db: SqlClient | SqlBuilder): Promise<void> {
+  async check(db: SqlDatabase): Promise<void> {
     await warnIfSlow(this.#check(toClient(db)));
   }
 
@@ -149,33 +151,20 @@ export class SqlInbox {
   }
 
   /**
-   * Runs `fn(client)` in the client's open transaction, unless the key is recorded. The first call
+   * Runs `fn(transaction)` in the open transaction, unless the key is recorded. The first call
    * and its duplicates return the result as it was stored in JSON.
    *
    * The key and the function's changes share a savepoint, so an error rolls back both. The call never
    * commits or retries. Acknowledge or dead-letter the message only after your commit succeeds, even
    * if `fn` did not run: that commit waits for any synchronous replica.
    */
-  once<C extends SqlClient & { totalCount?: never }, T>(
-    client: C,
-    key: Data,
-    fn: (client: C) => T | Promise<T>,
-    options: SqlOnceOptions & { serializer: Serializer<T> },
-  ): Promise<T>;
-  once<C extends SqlClient & { totalCount?: never }, T>(
-    client: C,
-    key: Data,
-    fn: (client: C) => T,
-    options?: SqlOnceOptions,
-  ): Promise<Stored<Awaited<T>>>;
-  /** The same, in a transaction of Knex or Drizzle. */
-  once<C extends SqlBuilderTransaction, T>(
+  once<C extends SqlTransaction, T>(
     transaction: C,
     key: Data,
     fn: (transaction: C) => T | Promise<T>,
     options: SqlOnceOptions & { serializer: Serializer<T> },
   ): Promise<T>;
-  once<C extends SqlBuilderTransaction, T>(
+  once<C extends SqlTransaction, T>(
     transaction: C,
     key: Data,
     fn: (transaction: C) => T,
@@ -192,15 +181,25 @@ export class SqlInbox {
     const message = toMessage(this.#consumer, key, options);
     const serializer = optional("serializer", options.serializer, checkSerializer);
     const savepoint = "kvonce_" + message.token.toString("hex", 0, 8);
+    let forgetChanges: (() => void) | undefined;
+    const runHandler = () => {
+      forgetChanges = adapterOf(client)?.beforeHandler?.();
+      return run(fn, transaction, serializer);
+    };
     const work = async () => {
       if (!this.#checked) await this.#check(client);
       const stored = await this.#claim(client, message);
       if (stored) return { result: stored, keep: false };
-      const result = (await this.#advance(client, message)) ? await run(fn, transaction, serializer) : null;
+      const result = (await this.#advance(client, message)) ? await runHandler() : null;
       await this.#finish(client, message, result ? "done" : "stale", result);
       return { result, keep: true, value: result && readBack(result, serializer) };
     };
-    const { result, keep, value } = await warnIfSlow(exclusively(client, () => inSavepoint(client, savepoint, work)));
+    const attempt = () =>
+      inSavepoint(client, savepoint, work).catch((error: unknown) => {
+        forgetChanges?.();
+        throw error;
+      });
+    const { result, keep, value } = await warnIfSlow(exclusively(client, attempt));
     if (!result) throw stale(); // This is outside the savepoint, so that the caller can commit the record.
     if (keep) return value;
     // A Go handler may return no result.
@@ -211,7 +210,7 @@ export class SqlInbox {
    * Deletes the expired rows of all consumers in batches, and returns their number. Pass a pool, or a
    * client outside a transaction, so that each batch commits.
    */
-  async cleanup(db: SqlClient | SqlBuilder): Promise<number> {
+  async cleanup(db: SqlDatabase): Promise<number> {
     const client = toClient(db);
     if (!this.#checked) await this.check(db);
     let deleted = 0;
@@ -288,10 +287,10 @@ async function inSavepoint<T extends { keep: boolean }>(client: SqlClient, name:
   } catch (error) {
     await client.query(undo).catch((undoError: unknown) => {
       // The transaction has ended or is aborted, so it cannot commit any part of the work.
-      if (/^40(001|P01)$/.test(sqlState(error))) return;
+      if (/^40(001|P01)$/.test(sqlState(error)) || sqlState(undoError) === TRANSACTION_TIMEOUT) return;
       if (/^(25P01|3B001)$/.test(sqlState(undoError))) {
         if (error instanceof HandlerError && error.outcome === "unknown") return;
-        if (error instanceof Error && "severity" in error) return; // an error of the database
+        if (isDatabaseError(error)) return;
         throw ended(error); // The error itself would suggest that only this call was undone.
       }
       const text = `cannot undo a failed call (${messageOf(undoError)}); roll back the transaction`;

@@ -1,8 +1,17 @@
-// Finds the node-postgres client behind what the caller passes to the SQL inbox or outbox.
+// Finds the client behind what the caller passes to the SQL inbox or outbox.
 
 import { errorFor, invalid } from "./errors.js";
+import { AdaptedClient, adapterOf, connectionOf, property, type SqlAdapter, unsupported } from "./sqladapter.js";
 import { type Drizzle, DrizzleClient } from "./sqldrizzle.js";
+import { fromKysely } from "./sqlkysely.js";
+import { fromPrisma } from "./sqlprisma.js";
+import { fromSequelize } from "./sqlsequelize.js";
+import { sqlState } from "./sqlstate.js";
+import { fromTypeorm } from "./sqltypeorm.js";
 import { typeName } from "./validate.js";
+
+export type { SqlAdapter };
+export { connectionOf, sqlState };
 
 /** The part of a node-postgres client or pool that the inbox and outbox use. */
 export interface SqlClient {
@@ -31,6 +40,27 @@ export interface SqlBuilderTransaction extends SqlBuilder {
   rollback: unknown;
 }
 
+/**
+ * An open transaction: a node-postgres client, a SqlAdapter, or what Knex, Drizzle, TypeORM, Sequelize,
+ * Kysely or Prisma provides for one. The properties of type `never` exclude pools and root objects.
+ */
+export type SqlTransaction =
+  | (SqlClient & { totalCount?: never; createQueryRunner?: never; getQueryInterface?: never })
+  | SqlAdapter
+  | SqlBuilderTransaction
+  | { afterCommit: unknown }
+  | { selectFrom: unknown; isTransaction: true }
+  | { $queryRawUnsafe: unknown; $connect?: never };
+
+/** A transaction, a node-postgres pool, or the root object of a supported library. */
+export type SqlDatabase =
+  | SqlTransaction
+  | SqlClient
+  | SqlBuilder
+  | { getQueryInterface: unknown }
+  | { selectFrom: unknown }
+  | { $queryRawUnsafe: unknown };
+
 interface Knex {
   isCompleted?: () => boolean;
   client: {
@@ -42,34 +72,33 @@ interface Knex {
 
 /** A property that identifies each library. Some have a `query` method, which behaves differently. */
 const UNSUPPORTED = Object.entries({
-  $queryRaw: "Prisma",
   unsafe: "postgres.js",
   escapeId: "mysql2 or another MySQL driver",
   pragma: "better-sqlite3",
-  selectFrom: "Kysely",
-  getQueryInterface: "Sequelize",
-  sequelize: "Sequelize",
-  "@instanceof": "TypeORM",
+  sequelize: "This Sequelize object",
 });
 
 /** `once` recognizes concurrent calls by their client, so each transaction must have only one. */
 const knexClients = new WeakMap<Knex, SqlClient>();
 
 export function toClient(db: unknown): SqlClient {
+  if (db instanceof AdaptedClient) return db;
+  const adapter = isAdapter(db) ? db : (fromPrisma(db) ?? fromKysely(db) ?? fromSequelize(db) ?? fromTypeorm(db));
+  if (adapter) return new AdaptedClient(adapter);
   if (isKnex(db)) return fromKnex(db);
   const drizzle = drizzleDriver(db);
   if (drizzle === "NodePg") return new DrizzleClient(db as Drizzle);
   if (drizzle) throw unsupported(`Drizzle's ${drizzle} driver`);
   for (const [name, library] of UNSUPPORTED) if (property(db, name)) throw unsupported(library);
   if (typeof property(db, "query") === "function") return db as SqlClient;
-  throw unsupported((property(property(db, "constructor"), "name") as string | undefined) ?? typeName(db));
+  throw unsupported((property(db, "constructor", "name") as string | undefined) ?? typeName(db));
 }
 
 /** Rejects an object that could run each query on a different connection. */
 export function toTransaction(db: unknown): SqlClient {
   const client = toClient(db);
-  if (client !== db && !property(db, "rollback")) {
-    const kind = isKnex(db) ? "Knex instance" : "Drizzle database";
+  const kind = rootKind(db, client);
+  if (kind) {
     throw invalid(`a ${kind} is not a transaction; pass the object that its transaction method provides`);
   }
   if ("totalCount" in connectionOf(client)) {
@@ -78,13 +107,17 @@ export function toTransaction(db: unknown): SqlClient {
   return client;
 }
 
-/** Returns an object that is the same for all calls in one transaction. */
-export function connectionOf(client: SqlClient): SqlClient {
-  return client instanceof DrizzleClient ? client.connection : client;
+/** Names a library's object, unless it is a transaction. */
+function rootKind(db: unknown, client: SqlClient): string | undefined {
+  const adapter = adapterOf(client);
+  if (adapter) return adapter.transaction ? undefined : "database object or global manager";
+  if (client === db || property(db, "rollback")) return undefined;
+  return isKnex(db) ? "Knex instance" : "Drizzle database";
 }
 
 export async function hasTransaction(db: SqlClient): Promise<boolean> {
   if ("totalCount" in connectionOf(db)) return false; // A pool would close a connection after the error.
+  if (db instanceof AdaptedClient && !db.adapter.transaction) return false;
   try {
     await db.query("SAVEPOINT kvonce_probe; RELEASE kvonce_probe");
     return true;
@@ -98,8 +131,12 @@ export function explainNoTransaction(error: unknown): never {
   throw sqlState(error) === "25P01" ? invalid("the client is not in a transaction; begin one first") : error;
 }
 
+function isAdapter(db: unknown): db is SqlAdapter {
+  return typeof property(db, "hasEnded") === "function" && typeof property(db, "query") === "function";
+}
+
 function isKnex(db: unknown): db is Knex {
-  return typeof db === "function" && Boolean(property(property(db, "client"), "acquireConnection"));
+  return typeof db === "function" && Boolean(property(db, "client", "acquireConnection"));
 }
 
 /** Avoids `raw`, whose results the application's `postProcessResponse` may change. */
@@ -122,16 +159,8 @@ function fromKnex(knex: Knex): SqlClient {
 }
 
 function drizzleDriver(db: unknown): string | undefined {
-  const kind = property(property(property(db, "session"), "constructor"), Symbol.for("drizzle:entityKind"));
+  const kind = property(db, "session", "constructor", Symbol.for("drizzle:entityKind"));
   return typeof kind === "string" ? kind.replace(/Session$/, "") : undefined;
-}
-
-function property(value: unknown, name: PropertyKey): unknown {
-  return (value as Record<PropertyKey, unknown> | null | undefined)?.[name];
-}
-
-function unsupported(name: string): Error {
-  return invalid(`${name} is not supported; use node-postgres (pg), directly or through Knex or Drizzle`);
 }
 
 /** Returns the columns of the statement's only row. */
@@ -143,8 +172,4 @@ export async function queryRow(db: SqlClient, statement: string, values: unknown
 
 export async function queryNumber(db: SqlClient, statement: string): Promise<number> {
   return Number((await queryRow(db, statement))[0]);
-}
-
-export function sqlState(error: unknown): string {
-  return error instanceof Error && "code" in error ? String(error.code) : "";
 }

@@ -1,0 +1,354 @@
+// Tests of the SQL inbox and outbox with TypeORM, Sequelize, Kysely, Prisma and a custom adapter.
+// TestSQLDrivers in sdk/conformance starts PostgreSQL, and runs this file next to the code in the guide.
+
+import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
+import { after, beforeEach, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
+
+import { PrismaPg } from "@prisma/adapter-pg";
+import { SqlInbox, SqlOutbox } from "kvonce";
+import { CamelCasePlugin, DummyDriver, Kysely, MysqlDialect, ParseJSONResultsPlugin, sql } from "kysely";
+import pg from "pg";
+import { Sequelize } from "sequelize";
+import { DataSource } from "typeorm";
+
+import { adapt } from "./adapter.mjs";
+import { PrismaClient } from "./generated/client.js";
+import * as kysely from "./kysely.mjs";
+import * as prisma from "./prisma.mjs";
+import * as sequelize from "./sequelize.mjs";
+import * as typeorm from "./typeorm.mjs";
+
+const { sqlState, toClient, toTransaction } = await import(new URL("sqlclient.js", import.meta.resolve("kvonce")));
+
+const pool = new pg.Pool();
+after(() =>
+  Promise.all([pool.end(), typeorm.db.destroy(), sequelize.db.close(), kysely.db.destroy(), prisma.db.$disconnect()]),
+);
+
+const inbox = new SqlInbox("postgres", "payments", { tablePrefix: "orms" });
+const outbox = new SqlOutbox("postgres", "events", { tablePrefix: "orms_out" });
+await inbox.createSchema(pool);
+await outbox.createSchema(pool);
+await pool.query(`CREATE TABLE credits (id serial PRIMARY KEY, amount integer);
+  CREATE TABLE deferred (n integer UNIQUE DEFERRABLE INITIALLY DEFERRED)`);
+beforeEach(() => pool.query("TRUNCATE orms_messages, orms_entities, orms_out_events, credits"));
+
+const column = async (text) => (await pool.query({ text, rowMode: "array" })).rows.flat();
+const effects = () => column("SELECT amount FROM credits ORDER BY 1");
+const events = () => column("SELECT event_key FROM orms_out_events ORDER BY id");
+const invalid = (message) => ({ name: "InvalidArgumentError", message });
+const insert = (n) => `INSERT INTO credits (amount) VALUES (${n})`;
+const event = (key) => ({ key, topic: "t" });
+const fail = () => assert.fail("undone");
+
+function watchWarnings(t, pattern) {
+  const { mock } = t.mock.method(process, "emitWarning", () => {});
+  return () => mock.calls.filter((call) => pattern.test(call.arguments[0])).length;
+}
+
+const kyselyWithPlugins = kysely.db
+  .withPlugin(new CamelCasePlugin({ upperCase: true }))
+  .withPlugin(new ParseJSONResultsPlugin());
+const extendedPrisma = prisma.db.$extends({ client: { $version: () => 1 } });
+const orms = {
+  typeorm: {
+    ...typeorm,
+    transact: (work) => typeorm.db.transaction(work),
+    nest: (tx, work) => tx.transaction(work),
+    run: (tx, text) => tx.query(text),
+  },
+  sequelize: {
+    ...sequelize,
+    transact: (work) => sequelize.db.transaction(work),
+    nest: (transaction, work) => sequelize.db.transaction({ transaction }, work),
+    run: (transaction, text) => sequelize.db.query(text, { transaction }),
+  },
+  kysely: {
+    ...kysely,
+    db: kyselyWithPlugins,
+    transact: (work) => kyselyWithPlugins.transaction().execute(work),
+    nest: (tx, work) => work(tx.withSchema("public")), // Kysely has only manual savepoints.
+    run: (tx, text) => sql.raw(text).execute(tx),
+  },
+  prisma: {
+    ...prisma,
+    db: extendedPrisma,
+    transact: (work) => extendedPrisma.$transaction(work, { maxWait: 60_000, timeout: 60_000 }),
+    nest: (tx, work) => tx.$transaction(work),
+    run: (tx, text) => tx.$executeRawUnsafe(text),
+  },
+};
+
+for (const [name, { db, receive, transact, nest, run }] of Object.entries(orms)) {
+  const effect = (n) => (tx) => run(tx, insert(n)).then(() => n);
+
+  test(`${name}: the recipe applies concurrent copies once`, async () => {
+    await Promise.all([1, 2, 3].map(() => receive(JSON.stringify({ id: name, amount: 5 }))));
+    await assert.rejects(receive(JSON.stringify({ id: name, amount: 6 })), { code: "CONFLICT" });
+    assert.deepEqual(await effects(), [5]);
+  });
+
+  test(`${name}: an ORM's transaction commits a key, an effect and an event together`, async () => {
+    const handle = (n) => async (tx) => {
+      await outbox.add(tx, event(`${n}`));
+      return effect(n)(tx);
+    };
+    await assert.rejects(transact((tx) => inbox.once(tx, "a", handle(1)).then(fail)), /undone/);
+    await transact(async (tx) => {
+      await nest(tx, (nested) => inbox.once(nested, "a", handle(2)));
+      const error = await inbox.once(tx, "b", handle("1 / 0")).then(fail, (error) => error);
+      assert.equal(sqlState(error), "22012");
+      await inbox.once(tx, "b", (same) => assert.equal(same, tx) ?? nest(tx, handle(3)));
+      assert.equal(await inbox.once(tx, "a", handle(4)), 2);
+    });
+    assert.deepEqual([await effects(), await events()], [[2, 3], ["2", "3"]]);
+  });
+
+  test(`${name}: binary keys, results and large sequences are stored exactly`, async () => {
+    const result = { snake_case: '{"a": "é"}' };
+    const deliver = (key, sequence) =>
+      transact((tx) => inbox.once(tx, Uint8Array.of(0, 255, key), () => result, { entity: "e", sequence }));
+    assert.deepEqual([await deliver(1, 2n ** 64n - 1n), await deliver(1, 2n ** 64n - 1n)], [result, result]);
+    await assert.rejects(deliver(2, 2n ** 64n - 2n), { code: "STALE" });
+    const select = "SELECT $1::bytea AS some_bytes, 9007199254740993 AS big";
+    const { rows } = await transact((tx) => toTransaction(tx).query(select, [Buffer.of(0, 255)]));
+    assert.deepEqual(rows, [{ some_bytes: Buffer.of(0, 255), big: "9007199254740993" }]);
+  });
+
+  test(`${name}: the root object creates, checks, cleans and describes the tables`, async () => {
+    await pool.query(`CREATE SCHEMA ${name}`);
+    const ownInbox = new SqlInbox("postgres", name, { schema: name, retentionMs: 1 });
+    const ownOutbox = new SqlOutbox("postgres", name, { schema: name });
+    await assert.rejects(ownOutbox.check(db), { code: "INVALID_OPTION" });
+    for (const box of [ownInbox, ownOutbox]) await box.createSchema(db);
+    await transact((tx) => ownInbox.once(tx, "k", () => ownOutbox.add(tx, event("k"))));
+    for (const box of [ownInbox, ownOutbox]) await box.check(db);
+    await pool.query(`UPDATE ${name}.kvonce_inbox_messages SET expires_at = 0`);
+    assert.equal(await ownInbox.cleanup(db), 1);
+    assert.equal((await ownOutbox.status(db)).events, 1);
+    await assert.rejects(outbox.relay(db, fail), invalid(/needs a node-postgres Pool/));
+  });
+
+  test(`${name}: a root object and an ended transaction are rejected`, async () => {
+    await assert.rejects(inbox.once(db, "k", effect(1)), invalid(/not a transaction/));
+    assert.throws(() => outbox.add(db, event("root")), invalid(/not a transaction/));
+    const late = await transact(async (tx) => [tx, ...(await nest(tx, async (nested) => [nested]))]);
+    await assert.rejects(transact(async (tx) => late.push(tx) && fail()), /undone/);
+    await transact(async (next) => {
+      for (const tx of late) {
+        await assert.rejects(outbox.add(tx, event("late")), invalid(/not in a transaction/));
+        await assert.rejects(inbox.once(tx, "late", effect(1)), invalid(/not in a transaction/));
+      }
+      await outbox.add(next, event("next"));
+    });
+    assert.deepEqual([await effects(), await events()], [[], ["next"]]);
+  });
+
+  test(`${name}: a function that outlives its transaction does not affect the next one`, async () => {
+    let call;
+    const finish = await transact(
+      (tx) => new Promise((started) => (call = inbox.once(tx, "k", () => new Promise(started)))),
+    );
+    await transact(async (next) => {
+      await inbox.once(next, "other", effect(1));
+      finish();
+      await assert.rejects(call, { code: "HANDLER_FAILED", outcome: "unknown" });
+    });
+    assert.deepEqual(await effects(), [1]);
+  });
+
+  test(`${name}: overlapping calls are rejected, even through a derived transaction`, async () => {
+    await transact((tx) =>
+      nest(tx, async (nested) => {
+        const first = inbox.once(tx, "a", effect(1));
+        await assert.rejects(inbox.once(nested, "b", effect(2)), invalid(/await it first/));
+        await first;
+      }),
+    );
+    assert.deepEqual(await effects(), [1]);
+  });
+
+  test(`${name}: an event that is not awaited commits, or its call rejects`, async () => {
+    let outcome;
+    await transact(async (tx) => void (outcome = Promise.allSettled([outbox.add(tx, event("k"))])));
+    const [{ status }] = await outcome;
+    assert.deepEqual(await events(), status === "fulfilled" ? ["k"] : []);
+    if (name !== "prisma") assert.equal(status, "fulfilled");
+  });
+
+  test(`${name}: add warns once of unsafe durability settings`, async (t) => {
+    const warnings = watchWarnings(t, /set fsync = on$/);
+    const box = new SqlOutbox("postgres", "events", { tablePrefix: "orms_out" });
+    for (const key of ["a", "b"]) await transact((tx) => box.add(tx, event(key)));
+    assert.equal(warnings(), 1);
+  });
+
+  test(`${name}: the SQLSTATE of a failed statement or commit is found`, async (t) => {
+    t.mock.method(console, "warn", () => {}); // Sequelize logs a failed commit.
+    const stateOf = (text) => transact((tx) => run(tx, text)).then(fail, sqlState);
+    assert.equal(await stateOf("DO $x$ BEGIN RAISE serialization_failure; END $x$"), "40001");
+    assert.equal(await stateOf("INSERT INTO credits (id) VALUES (0), (0)"), "23505");
+    assert.equal(await stateOf("INSERT INTO deferred VALUES (0), (0)"), "23505");
+  });
+}
+
+test("typeorm: a query runner is accepted only during its transaction, and the global manager never", async () => {
+  for (const root of [typeorm.db.manager, typeorm.db.getRepository(typeorm.Credit)]) {
+    await assert.rejects(inbox.once(root, "k", fail), invalid(/not a transaction/));
+  }
+  const runner = typeorm.db.createQueryRunner();
+  await assert.rejects(inbox.once(runner, "k", fail), invalid(/not in a transaction/));
+  await runner.startTransaction();
+  await inbox.once(runner, "k", () => runner.query(insert(1)));
+  await runner.commitTransaction();
+  await runner.release();
+  assert.deepEqual(await effects(), [1]);
+});
+
+test("typeorm: a write through a global repository causes one warning", async (t) => {
+  const warnings = watchWarnings(t, /writes outside its transaction/);
+  const credits = typeorm.db.getRepository(typeorm.Credit);
+  const deliver = (key, fn) => typeorm.db.transaction((tx) => inbox.once(tx, key, fn));
+  await deliver("a", (tx) => tx.withRepository(credits).save({ amount: 1 }).then(() => credits.count()));
+  await credits.save({ amount: 2 });
+  assert.equal(warnings(), 0);
+  for (const key of ["b", "c"]) await deliver(key, () => credits.save({ amount: 3 }));
+  assert.equal(warnings(), 1);
+});
+
+test("typeorm: a subscriber that sees a commit after a failed function causes a warning", async (t) => {
+  const warnings = watchWarnings(t, /subscriber saw a commit/);
+  const subscriber = { afterTransactionCommit() {} };
+  typeorm.db.subscribers.push(subscriber);
+  t.after(() => typeorm.db.subscribers.splice(typeorm.db.subscribers.indexOf(subscriber), 1));
+  await assert.rejects(typeorm.db.transaction((tx) => inbox.once(tx, "k", fail)), /undone/);
+  for (const fn of [() => 1, fail]) await typeorm.db.transaction((tx) => inbox.once(tx, "k", fn));
+  assert.equal(warnings(), 0);
+  await typeorm.db.transaction((tx) => assert.rejects(inbox.once(tx, "other", fail), /undone/));
+  assert.equal(warnings(), 1);
+});
+
+/** Has the methods of a cls-hooked namespace that Sequelize uses. */
+function namespace() {
+  const storage = new AsyncLocalStorage();
+  return {
+    run: (fn) => storage.run(new Map(storage.getStore()), fn),
+    bind: AsyncLocalStorage.bind,
+    get: (name) => storage.getStore()?.get(name),
+    set: (name, value) => storage.getStore().set(name, value),
+  };
+}
+
+for (const mode of ["with", "without"]) {
+  test(`sequelize: queries that omit the transaction join it, ${mode} CLS`, async (t) => {
+    if (mode === "with") Sequelize.useCLS(namespace());
+    t.after(() => delete Sequelize._cls);
+    const { db, Credit } = sequelize;
+    const trigger = {};
+    trigger.promise = new Promise((resolve) => (trigger.resolve = resolve));
+    let later;
+    async function handle() {
+      await Credit.create({ amount: 1 });
+      assert.equal(await Credit.count(), 1);
+      await Credit.create({ amount: 2 }, { transaction: null });
+      later = trigger.promise.then(() => Credit.create({ amount: 3 }));
+      fail();
+    }
+    await assert.rejects(db.transaction((tx) => inbox.once(tx, "k", handle)), /undone/);
+    trigger.resolve();
+    await later;
+    const unmanaged = await db.transaction();
+    await inbox.once(unmanaged, "k", () => Credit.create({ amount: 4 }));
+    await unmanaged.rollback();
+    assert.deepEqual(await effects(), [2, 3]);
+  });
+}
+
+test("sequelize: a write in another transaction causes a warning", async (t) => {
+  const warnings = watchWarnings(t, /writes outside its transaction/);
+  const { db, Credit } = sequelize;
+  const deliver = (key, fn) => db.transaction((tx) => inbox.once(tx, key, fn));
+  await deliver("a", (transaction) => Credit.findOrCreate({ where: { amount: 1 }, transaction }));
+  assert.equal(warnings(), 0);
+  await deliver("b", () => Credit.findOrCreate({ where: { amount: 2 } }));
+  assert.equal(warnings(), 1);
+});
+
+test("sequelize: the afterCommit hooks of a failed function do not run", async () => {
+  const ran = [];
+  const hook = (name) => (tx) => tx.afterCommit(() => ran.push(name));
+  await sequelize.db.transaction(async (tx) => {
+    await inbox.once(tx, "a", hook("before"));
+    await assert.rejects(inbox.once(tx, "b", () => hook("failed")(tx) ?? fail()), /undone/);
+    await inbox.once(tx, "b", hook("after"));
+  });
+  assert.deepEqual(ran, ["before", "after"]);
+});
+
+test("the root object uses the primary database", async (t) => {
+  await pool.query("CREATE DATABASE replica");
+  const [primary, replica] = ["postgres", "replica"].map((database) => ({ host: process.env.PGHOST, database }));
+  const replication = { master: primary, slaves: [replica], defaultMode: "slave" };
+  const dataSource = await new DataSource({ type: "postgres", replication }).initialize();
+  const instance = new Sequelize({ dialect: "postgres", replication: { write: primary, read: [replica] } });
+  t.after(() => Promise.all([dataSource.destroy(), instance.close()]));
+  await orms.typeorm.transact((tx) => outbox.add(tx, event("k")));
+  for (const db of [dataSource, instance]) assert.equal((await outbox.status(db)).events, 1);
+});
+
+test("kysely: a controlled transaction is accepted until it commits", async () => {
+  const tx = await kysely.db.startTransaction().execute();
+  await inbox.once(tx, "k", () => outbox.add(tx, event("k")));
+  await tx.commit().execute();
+  await assert.rejects(outbox.add(tx, event("late")), invalid(/not in a transaction/));
+  assert.deepEqual(await events(), ["k"]);
+});
+
+test("prisma: a timeout undoes the message, and is reported as Prisma's error", async () => {
+  async function outlast(tx) {
+    await tx.credit.create({ data: { amount: 1 } });
+    while (await tx.credit.count().catch(() => 0)) await setTimeout(20);
+  }
+  const delivery = prisma.db.$transaction((tx) => inbox.once(tx, "k", outlast), { maxWait: 60_000, timeout: 500 });
+  const error = await delivery.then(fail, (error) => error);
+  assert.deepEqual([error.code, sqlState(error)], ["P2028", "25P04"]);
+  assert.deepEqual([await effects(), await column("SELECT state FROM orms_messages")], [[], []]);
+});
+
+test("prisma: a nested transaction that has rolled back is rejected", async () => {
+  await orms.prisma.transact(async (tx) => {
+    let late;
+    await assert.rejects(tx.$transaction(async (nested) => (late = nested) && fail()), /undone/);
+    await assert.rejects(outbox.add(late, event("late")), invalid(/not in a transaction/));
+  });
+});
+
+test("an ORM's unsupported configuration is named", () => {
+  const mysql = Object.assign(new MysqlDialect({}), { createDriver: () => new DummyDriver() });
+  assert.throws(() => toClient(new Kysely({ dialect: mysql })), invalid(/^This Kysely dialect/));
+  const adapter = new PrismaPg({}, { statementNameGenerator: () => "name" });
+  assert.throws(() => toClient(new PrismaClient({ adapter })), invalid(/statementNameGenerator/));
+});
+
+test("a custom adapter gets the same checks, and learns of undone changes", async (t) => {
+  const unit = { client: await pool.connect(), closed: false };
+  t.after(() => unit.client.release());
+  await unit.client.query("BEGIN");
+  const first = inbox.once(adapt(unit), "a", (adapter) => adapter.query(insert(1)).then(() => 1));
+  await assert.rejects(inbox.once(adapt(unit), "b", fail), invalid(/await it first/));
+  await first;
+
+  const forget = t.mock.fn();
+  const buffering = { ...adapt(unit), beforeHandler: () => forget };
+  await inbox.once(buffering, "b", () => outbox.add(buffering, event("b")));
+  await assert.rejects(inbox.once(buffering, "c", fail), /undone/);
+  assert.equal(forget.mock.callCount(), 1);
+
+  unit.closed = true;
+  await assert.rejects(outbox.add(adapt(unit), event("late")), invalid(/not in a transaction/));
+  await assert.rejects(inbox.once({ ...adapt(unit), transaction: undefined }, "d", fail), invalid(/not a transaction/));
+  await unit.client.query("COMMIT");
+  assert.deepEqual([await effects(), await events()], [[1], ["b"]]);
+});

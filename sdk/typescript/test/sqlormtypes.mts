@@ -1,0 +1,41 @@
+// Tests of the types with each ORM. TestSQLDrivers compiles this file and the code in the guide.
+
+import type { SqlInbox, SqlOutbox } from "kvonce";
+import type { Kysely } from "kysely";
+import type { Sequelize, Transaction } from "sequelize";
+import type { DataSource, EntityManager } from "typeorm";
+
+import type { PrismaClient } from "./generated/client.js";
+
+declare const inbox: SqlInbox;
+declare const outbox: SqlOutbox;
+declare const typeorm: DataSource;
+declare const sequelize: Sequelize;
+declare const kysely: Kysely<{ credits: { amount: number } }>;
+declare const prisma: PrismaClient;
+const event = { key: "k", topic: "t" };
+
+for (const db of [typeorm, typeorm.manager, sequelize, kysely, prisma]) {
+  await Promise.all([inbox.createSchema(db), inbox.check(db), inbox.cleanup(db), outbox.status(db)]);
+}
+
+await typeorm.transaction((tx) => inbox.once(tx, "k", (same) => outbox.add(same satisfies EntityManager, event)));
+await inbox.once(typeorm.createQueryRunner(), "k", (runner) => runner.isTransactionActive);
+await sequelize.transaction((tx) => inbox.once(tx, "k", (same) => outbox.add(same satisfies Transaction, event)));
+await kysely.transaction().execute(async (tx) => {
+  (await inbox.once(tx, "k", (same) => same.selectFrom("credits").selectAll().execute())) satisfies { amount: number }[];
+  await outbox.add(tx, event);
+});
+await prisma.$transaction(async (tx) => {
+  (await inbox.once(tx, "k", (same) => same.credit.count())) satisfies number;
+  await outbox.add(tx, event);
+});
+
+// @ts-expect-error A DataSource is not a transaction.
+await outbox.add(typeorm, event);
+// @ts-expect-error A Sequelize instance is not a transaction.
+await outbox.add(sequelize, event);
+// @ts-expect-error A Kysely instance is not a transaction.
+await inbox.once(kysely, "k", () => null);
+// @ts-expect-error A Prisma client is not a transaction.
+await inbox.once(prisma, "k", () => null);

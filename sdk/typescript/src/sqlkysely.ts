@@ -8,12 +8,19 @@ interface Connection {
   executeQuery(query: object): Promise<{ rows: object[]; numAffectedRows?: bigint }>;
 }
 
+interface ConnectionProvider {
+  provideConnection<T>(use: (connection: Connection) => Promise<T>): Promise<T>;
+}
+
+interface Executor extends ConnectionProvider {
+  adapter: { supportsReturning: boolean; supportsTransactionalDdl: boolean };
+  executeQuery(query: object): Promise<unknown>;
+  withConnectionProvider(provider: ConnectionProvider): Executor;
+}
+
 interface Kysely {
   isTransaction: boolean;
-  getExecutor(): {
-    adapter: { supportsReturning: boolean; supportsTransactionalDdl: boolean };
-    provideConnection<T>(use: (connection: Connection) => Promise<T>): Promise<T>;
-  };
+  getExecutor(): Executor;
 }
 
 export function fromKysely(db: unknown): SqlAdapter | undefined {
@@ -31,11 +38,11 @@ class KyselyAdapter implements SqlAdapter {
     const { supportsReturning, supportsTransactionalDdl } = db.getExecutor().adapter;
     if (!supportsReturning || !supportsTransactionalDdl) throw unsupported("This Kysely dialect");
     this.transaction = db.isTransaction ? db : undefined;
+    if (this.transaction) warnIfUnguarded(db.getExecutor());
   }
 
-  /** Kysely reports the end only by refusing its connection, which `query` notices. */
   hasEnded(): boolean {
-    return false;
+    return this.transaction ? refusesQueries(this.transaction) : false;
   }
 
   /** Uses the connection directly, because plugins can rename columns and replace values. */
@@ -59,16 +66,28 @@ class KyselyAdapter implements SqlAdapter {
 function takeOver(connection: Connection, transaction: Kysely): void {
   const owner = owners.get(connection) ?? transaction;
   const calls = owner === transaction ? [] : runningCallsOf(owner);
-  if (calls.length === 0 || refusesConnection(owner)) owners.set(connection, transaction);
+  if (calls.length === 0 || refusesQueries(owner)) owners.set(connection, transaction);
   else if (calls.some(({ encloses }) => !encloses)) throw overlapError();
 }
 
-function refusesConnection(transaction: Kysely): boolean {
+/** Kysely reports the end only by throwing, from a method that depends on its version. This sends nothing. */
+function refusesQueries(transaction: Kysely): boolean {
+  const never = () => new Promise<never>(() => undefined);
+  const detached = transaction.getExecutor().withConnectionProvider({ provideConnection: never });
   try {
-    const probe = transaction.getExecutor().provideConnection(() => Promise.resolve());
-    probe.catch(() => undefined);
+    for (const probe of [detached.provideConnection(never), detached.executeQuery({})]) probe.catch(() => undefined);
     return false;
   } catch {
     return true;
   }
+}
+
+let warnedOfVersion = false;
+
+/** The executor that guards a transaction has no base class, unlike the ordinary one. */
+function warnIfUnguarded(executor: Executor): void {
+  if (warnedOfVersion || Object.getPrototypeOf(executor.constructor) === Function.prototype) return;
+  warnedOfVersion = true;
+  const problem = "a call that outlives its transaction can join another one, because Kysely does not report the end";
+  process.emitWarning(`${problem}; upgrade Kysely to 0.28.17 or later`, "KvonceWarning");
 }

@@ -306,6 +306,29 @@ test("kysely: a controlled transaction is accepted until it commits", async () =
   assert.deepEqual(await events(), ["k"]);
 });
 
+async function openKysely(t, version) {
+  const { Kysely, PostgresDialect } = await import(`kysely-${version}`);
+  const db = new Kysely({ dialect: new PostgresDialect({ pool: new pg.Pool({ max: 1 }) }) });
+  t.after(() => db.destroy());
+  return (work) => db.transaction().execute(work);
+}
+
+test("kysely: version 0.28.17, which still provides an ended transaction's connection, is guarded", async (t) => {
+  const transact = await openKysely(t, "0.28.17");
+  const late = await transact((tx) => inbox.once(tx, "k", () => outbox.add(tx, event("k"))).then(() => tx));
+  await transact(() => assert.rejects(outbox.add(late, event("late")), invalid(/not in a transaction/)));
+  assert.deepEqual(await events(), ["k"]);
+});
+
+test("kysely: a version that does not report the end of a transaction causes one warning", async (t) => {
+  const warnings = watchWarnings(t, /upgrade Kysely/);
+  await orms.kysely.transact((tx) => outbox.add(tx, event("new")));
+  assert.equal(warnings(), 0);
+  const transact = await openKysely(t, "0.27");
+  for (const key of ["a", "b"]) await transact((tx) => inbox.once(tx, key, () => outbox.add(tx, event(key))));
+  assert.deepEqual([warnings(), await events()], [1, ["new", "a", "b"]]);
+});
+
 test("prisma: a timeout undoes the message, and is reported as Prisma's error", async () => {
   async function outlast(tx) {
     await tx.credit.create({ data: { amount: 1 } });

@@ -23,7 +23,8 @@ await typeorm.transaction((tx) => inbox.once(tx, "k", (same) => outbox.add(same 
 await inbox.once(typeorm.createQueryRunner(), "k", (runner) => runner.isTransactionActive);
 await sequelize.transaction((tx) => inbox.once(tx, "k", (same) => outbox.add(same satisfies Transaction, event)));
 await kysely.transaction().execute(async (tx) => {
-  (await inbox.once(tx, "k", (same) => same.selectFrom("credits").selectAll().execute())) satisfies { amount: number }[];
+  const rows = await inbox.once(tx, "k", (same) => same.selectFrom("credits").selectAll().execute());
+  rows satisfies { amount: number }[];
   await outbox.add(tx, event);
 });
 await prisma.$transaction(async (tx) => {

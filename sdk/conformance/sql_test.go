@@ -86,6 +86,7 @@ class Payment(models.Model):
 		p.write("payments/"+name, text)
 	}
 	p.write("test_sql.py", doctest.Read(t, "sdk/python/tests/sql_cases.py"))
+	p.write("test_sql_consumer.py", doctest.Read(t, "sdk/python/tests/sql_consumer_cases.py"))
 	p.pytest(python)
 	testKilledDjangoWorker(t, p, python) // uses the tables and the account that those tests created
 }
@@ -117,6 +118,8 @@ func testTypeScriptSQL(t *testing.T, nodeDir string, env []string) {
 	p.write("recipe.mjs", doctest.Blocks(t, typescriptSQLGuide, "node-postgres")[0].Text)
 	p.write("sql.mjs", doctest.Read(t, "sdk/typescript/test/sql.mjs"))
 	p.nodeTest("sql.mjs")
+	p.write("sqlconsumer.mjs", doctest.Read(t, "sdk/typescript/test/sqlconsumer.mjs"))
+	p.nodeTest("sqlconsumer.mjs")
 }
 
 // deliverer is a program that passes messages to one language's SQL inbox. Its function returns

@@ -99,7 +99,6 @@ export class ConfirmedPublisher {
   async publish(exchange: string, key: string, body: Buffer, options: Options.Publish): Promise<void> {
     const slot = await this.#take();
     const { channel, ending } = slot;
-    slot.returned = false as boolean;
     try {
       const refusal = await inTime(new Promise((resolve) => channel.publish(exchange, key, body, options, resolve)));
       if (refusal) await Promise.resolve(); // A closing channel reports its error after the callbacks.
@@ -108,9 +107,10 @@ export class ConfirmedPublisher {
       channel.close().catch(() => undefined); // A late return would be taken for that of the next message.
       throw error;
     }
-    this.#idle.push(slot);
+    const { returned } = slot;
+    this.#idle.push(Object.assign(slot, { returned: false }));
     // The broker also confirms an unroutable message, but only after returning it.
-    if (slot.returned) throw new Error("the broker returned the message (NO_ROUTE); declare and bind a queue");
+    if (returned) throw new Error("the broker returned the message (NO_ROUTE); declare and bind a queue");
   }
 
   async close(): Promise<void> {

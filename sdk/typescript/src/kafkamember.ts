@@ -75,9 +75,10 @@ export class Member {
     }
   }
 
-  #add({ batch, pause }: EachBatchPayload): void {
+  #add(payload: EachBatchPayload): void {
+    const { batch } = payload;
     if (this.#failure) {
-      pause();
+      payload.pause();
       return;
     }
     const origin = { topic: batch.topic, partition: batch.partition };
@@ -91,7 +92,7 @@ export class Member {
       };
       this.loop.add(partition, { ...this.toDelivery(origin, record), acknowledge });
     }
-    if (this.#load(partition) >= 1) partition.resume ??= pause();
+    if (this.#load(partition) >= 1) partition.resume ??= payload.pause();
   }
 
   /** Returns how much of its share of the buffer the partition uses. */

@@ -65,9 +65,10 @@ export class Reader {
     await consumer.subscribe({ topics: [topic], fromBeginning: true });
     await consumer.run({
       autoCommit: false,
-      eachBatch: ({ batch: { partition, messages }, pause }) => {
+      eachBatch: (payload) => {
+        const { partition, messages } = payload.batch;
         const records = messages.filter(({ offset }) => BigInt(offset) < (this.#ends.get(partition) ?? 0n));
-        this.#batches.push({ partition, records, resume: pause() });
+        this.#batches.push({ partition, records, resume: payload.pause() });
         return Promise.resolve();
       },
     });

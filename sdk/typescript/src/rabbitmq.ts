@@ -199,7 +199,7 @@ export class RabbitSource extends Source {
     const deaths = Array.isArray(headers["x-death"]) ? (properties.headers?.["x-death"] ?? []) : [];
     const death = deaths.find((each) => each.queue === this.#queue) ?? deaths[0];
     if (death && !(CONSUMER_HEADER in labels)) { // RabbitMQ has moved it.
-      const time = Number(death.time.value) * 1000;
+      const time = death.time.value * 1000;
       origin = { exchange: death.exchange, key: death["routing-keys"][0], queue: death.queue, time };
     }
     const original = {

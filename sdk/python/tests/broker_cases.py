@@ -1,0 +1,433 @@
+"""Tests of the sources, the publishers and ClusterConsumer against real servers.
+
+TestSDKCases in client/sqlinbox/integration/brokers starts the servers. Faults are in the conformance suite.
+"""
+
+import contextlib
+import json
+import os
+import socket
+import subprocess
+import sys
+import threading
+import time
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+
+import confluent_kafka
+import kvonce
+import pika
+import psycopg
+import pytest
+from confluent_kafka.admin import AdminClient, NewTopic
+from kvonce.kafka import KafkaPublisher, KafkaSource
+from kvonce.rabbitmq import RabbitPublisher, RabbitSource
+
+pytestmark = pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated")
+
+KAFKA = {"bootstrap.servers": os.environ["KVONCE_TEST_KAFKA"]}
+AMQP = f"amqp://admin:admin@{os.environ['KVONCE_TEST_RABBITMQ']}"
+WORKER = AMQP.replace("admin", "worker")
+CLUSTER = os.environ["KVONCE_TEST_HTTP"]
+MONTH = 30 * 86400
+
+
+def eventually(condition):
+    deadline = time.monotonic() + 120
+    while not (result := condition()):
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+    return result
+
+
+class Kafka:
+    def __init__(self, partitions=1, dead=None):
+        self.name = f"py-{uuid.uuid4().hex[:12]}"
+        self.dead = f"{self.name}-dead"
+        admin = AdminClient(KAFKA)
+        topics = [NewTopic(self.name, partitions, 1), NewTopic(self.dead, 1, 1, config=dead or {})]
+        for created in admin.create_topics(topics).values():
+            created.result()
+        eventually(lambda: {self.name, self.dead} <= admin.list_topics(timeout=60).topics.keys())
+
+    def source(self, config=None):
+        return KafkaSource(KAFKA | {"group.id": self.name} | (config or {}), self.name, dead_letter_topic=self.dead)
+
+    def publish(self, bodies, headers=None, to=None, age=0, partition=0):
+        producer = confluent_kafka.Producer(KAFKA)
+        timestamp = int((time.time() - age) * 1000)
+        for body in bodies:
+            producer.produce(to or self.name, body, "account", partition, headers=headers or {}, timestamp=timestamp)
+        assert producer.flush(60) == 0
+
+    def read(self, topic, partitions=1):
+        config = KAFKA | {"group.id": "reader", "enable.auto.commit": False, "enable.partition.eof": True}
+        with contextlib.closing(confluent_kafka.Consumer(config)) as reader:
+            reader.assign([confluent_kafka.TopicPartition(topic, n, 0) for n in range(partitions)])
+            records = []
+            while partitions:
+                record = reader.poll(60)
+                partitions -= record.error() is not None
+                records += [] if record.error() else [record]
+            return records
+
+    def letters(self):
+        return [(r.value(), {k: v.decode() for k, v in r.headers() or ()}) for r in self.read(self.dead)]
+
+
+@contextlib.contextmanager
+def channel():
+    with pika.BlockingConnection(pika.URLParameters(AMQP)) as connection:
+        opened = connection.channel()
+        opened.confirm_delivery()
+        yield opened
+
+
+class Rabbit:
+    def __init__(self, arguments=None, dead=None):
+        self.name = f"py-{uuid.uuid4().hex[:12]}"
+        self.dead = f"{self.name}-dead"
+        with channel() as admin:
+            admin.queue_declare(self.name, durable=True, arguments={"x-queue-type": "quorum"} | (arguments or {}))
+            admin.queue_declare(self.dead, durable=True, arguments=dead)
+
+    def source(self, **options):
+        return RabbitSource(WORKER, self.name, dead_letter_queue=self.dead, **options)
+
+    def publish(self, bodies, headers=None, to=None, age=0, **properties):
+        properties = pika.BasicProperties(headers=headers, timestamp=int(time.time() - age), **properties)
+        with channel() as admin:
+            for body in bodies:
+                admin.basic_publish("", to or self.name, body, properties)
+
+    def read(self, queue):
+        with channel() as admin:
+            return list(iter(lambda: admin.basic_get(queue), (None, None, None)))
+
+    def letters(self):
+        return [(body, properties.headers) for _, properties, body in self.read(self.dead)]
+
+
+@pytest.fixture(params=[Kafka, Rabbit])
+def broker(request):
+    return request.param()
+
+
+@pytest.fixture(params=["sql", "cluster"])
+def store(request):
+    return request.param
+
+
+class Worker:
+    """The body of a message is its key. `errors` has the exceptions to raise, by body."""
+
+    def __init__(self, name, store="sql", **options):
+        self.errors, self.handled, self.decisions = {}, [], []
+        options = {
+            "key": lambda message: message.body,
+            "handler": self.handle,
+            "backoff": (0.01, 0.1),
+            "observer": lambda _, decision: self.decisions.append(decision),
+        } | options
+        if store == "cluster":
+            choice = {} if "idempotency_window" in options else {"rerunnable": True}
+            self.consumer = kvonce.ClusterConsumer(client, name, **choice | options)
+        else:
+            inbox = kvonce.SqlInbox("postgres", name)
+            with psycopg.connect() as connection:
+                inbox.create_schema(connection)
+            self.consumer = kvonce.SqlConsumer(inbox, psycopg.connect, **options)
+
+    def handle(self, _, message):
+        if error := self.errors.get(message.body):
+            raise error
+        self.handled.append(message)
+
+    def bodies(self):
+        return [message.body for message in self.handled]
+
+    @contextlib.contextmanager
+    def running(self, source, **options):
+        stop = threading.Event()
+        with ThreadPoolExecutor(1) as pool:
+            run = pool.submit(self.consumer.run, source, stop, **options)
+            try:
+                yield lambda condition: eventually(lambda: (run.done() and run.result()) or condition())
+            finally:
+                stop.set()
+            run.result()
+
+    def run_until(self, source, body):
+        with self.running(source) as wait:
+            wait(lambda: body in self.bodies())
+
+    def replay(self, source, **options):
+        with contextlib.closing(self.consumer):
+            return str(self.consumer.replay(source, **options))
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _cluster_client():
+    global client
+    with kvonce.Client(CLUSTER, timeout=60) as client:
+        yield
+
+
+def test_a_dead_letter_is_labeled_and_replayed_under_its_original_key(broker, store):
+    worker = Worker(broker.name, store, key=lambda m: m.body and f"{m.topic}/{m.offset}/{m.body.decode()}")
+    worker.errors[b"bad"] = kvonce.GiveUp("line\nbreak")
+    broker.publish([b"first", b"bad", b"", b"last"], {"trace": "t", "kvonce-code": "OLD"})
+    worker.run_until(broker.source(), b"last")
+    [(body, headers), (_, keyless)] = broker.letters()
+    assert (body, headers["trace"], headers["kvonce-consumer"]) == (b"bad", "t", broker.name)
+    assert (headers["kvonce-code"], keyless["kvonce-code"]) == ("DEAD", "INVALID_ARGUMENT")
+    assert "GiveUp: line break" in headers["kvonce-reason"]
+
+    worker.errors.clear()
+    assert worker.replay(broker.source()) == "applied 0, duplicates 0, skipped 2 (invalid 1, rejected 1)"
+    assert worker.replay(broker.source(), readmit=True) == "applied 1, duplicates 0, skipped 1 (invalid 1)"
+    assert worker.replay(broker.source()) == "applied 0, duplicates 0, skipped 1 (invalid 1)"
+    assert worker.handled[-1].headers == {"trace": "t"}
+    assert len({each.key for each in worker.decisions if each.key.endswith("bad")}) == 1
+
+
+def test_a_replay_skips_foreign_unlabeled_and_old_letters(broker, store):
+    worker = Worker(broker.name, store)
+    worker.consumer.attempt(kvonce.BrokerMessage(b"known"))
+    own = {"kvonce-consumer": broker.name, "kvonce-reason": "failed"}
+    broker.publish([b"foreign"], own | {"kvonce-consumer": "other"}, broker.dead)
+    broker.publish([b"elsewhere"], own | {"kvonce-topic": "other", "kvonce-queue": "other"}, broker.dead)
+    broker.publish([b"unlabeled"], None, broker.dead)
+    broker.publish([b"old", b"known"], own, broker.dead, age=MONTH)
+    broker.publish([b"expired"], own | {"kvonce-code": "CONFLICT"}, broker.dead)
+    report = worker.replay(broker.source())
+    assert report == "applied 0, duplicates 1, skipped 5 (other_consumer 2, too_old 2, unlabeled 1)"
+    assert worker.replay(broker.source(), unlabeled=True).startswith("applied 1,")
+    assert worker.bodies() == [b"known", b"unlabeled"]
+
+
+def test_a_replay_does_not_guess_a_key_that_depends_on_the_origin(broker):
+    worker = Worker(broker.name, key=lambda m: f"{m.topic}/{m.offset}")
+    broker.publish([b"a"], None, broker.dead)
+    assert worker.replay(broker.source(), unlabeled=True) == "applied 0, duplicates 0, skipped 1 (invalid 1)"
+
+
+def test_an_uncertain_message_is_dead_lettered_and_not_replayed(broker):
+    worker = Worker(broker.name, "cluster", idempotency_window=0)
+    worker.errors[b"unknown"] = kvonce.RetryLater("timed out")
+    broker.publish([b"unknown", b"last"])
+    worker.run_until(broker.source(), b"last")
+    worker.errors.clear()
+    assert worker.replay(broker.source(), readmit=True) == "applied 0, duplicates 0, skipped 1 (uncertain 1)"
+
+
+def test_a_stop_acknowledges_only_what_is_finished(broker):
+    worker = Worker(broker.name, max_attempts=1)
+    worker.errors[b"b"] = kvonce.RetryLater()
+    broker.publish([b"a", b"b", b"c"])
+    source = broker.source({"enable.auto.commit": True}) if isinstance(broker, Kafka) else broker.source()
+    with worker.running(source) as wait:
+        wait(lambda: len(worker.decisions) > 25)  # more than RabbitMQ's delivery limit
+    successor = Worker(broker.name)
+    successor.run_until(source, b"c")
+    assert (worker.bodies(), [each.key for each in successor.decisions]) == ([b"a"], ["b", "c"])
+
+
+def test_a_missing_source_or_target_is_a_configuration_error(broker):
+    for attribute in ("name", "dead"):
+        setattr(broker, attribute, (existing := getattr(broker, attribute)) + "-missing")
+        with pytest.raises(kvonce.InvalidArgumentError, match="does not exist"):
+            Worker(existing).consumer.run(broker.source(), threading.Event())
+        setattr(broker, attribute, existing)
+
+
+def test_sources_that_would_lose_messages_are_rejected():
+    for broker, cause in (
+        (Kafka(dead={"cleanup.policy": "compact"}), "compacted"),
+        (
+            Rabbit({"x-queue-type": "stream"}),
+            "stream",
+        ),
+    ):
+        with pytest.raises(kvonce.InvalidArgumentError, match=cause):
+            Worker(broker.name).consumer.run(broker.source(), threading.Event())
+
+
+def test_a_failing_partition_does_not_delay_another(monkeypatch):
+    monkeypatch.setattr("kvonce.kafka._MAX_BUFFERED", 80)  # so that both partitions pause
+    broker, bodies = Kafka(2), [[b"%d-%d" % (partition, n) for n in range(100)] for partition in range(2)]
+    worker = Worker(broker.name)
+    worker.errors[b"0-0"] = kvonce.RetryLater()
+    for partition in range(2):
+        broker.publish(bodies[partition], partition=partition)
+    with worker.running(broker.source()) as wait:
+        wait(lambda: len(worker.handled) == 100)
+        worker.errors.clear()
+        wait(lambda: len(worker.handled) == 200)
+    assert worker.bodies() == bodies[1] + bodies[0]
+
+
+def test_aborted_records_are_skipped():
+    broker = Kafka()
+    producer = confluent_kafka.Producer(KAFKA | {"transactional.id": broker.name})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce(broker.name, b"aborted")
+    producer.flush(60)
+    producer.abort_transaction(60)
+    broker.publish([b"last"])
+    worker = Worker(broker.name)
+    worker.run_until(broker.source(), b"last")
+    assert worker.bodies() == [b"last"]
+
+
+def test_a_dead_letter_near_the_size_limit_loses_labels():
+    broker = Kafka(dead={"max.message.bytes": "5200"})
+    broker.publish([b"x" * 5000, b"last"])
+    Worker(broker.name).run_until(broker.source(), b"last")
+    assert broker.letters() == [(b"x" * 5000, {"kvonce-consumer": broker.name})]
+
+
+def test_a_message_is_kept_until_its_dead_letter_is_confirmed(caplog):
+    broker = Rabbit(dead={"x-max-length": 1, "x-overflow": "reject-publish"})
+    broker.publish([b"full"], to=broker.dead)
+    broker.publish([b"", b"last"], expiration="600000", user_id="admin")
+    worker = Worker(broker.name)
+    with worker.running(broker.source()) as wait:
+        wait(lambda: "length limit" in caplog.text)
+        assert worker.handled == []
+        with channel() as admin:
+            admin.basic_get(broker.dead, auto_ack=True)
+        wait(lambda: worker.handled)
+    [(_, properties, _)] = broker.read(broker.dead)
+    assert (properties.expiration, properties.headers["kvonce-user-id"]) == (None, "admin")
+
+
+def test_the_source_reconnects_after_the_consumer_timeout(caplog):
+    broker = Rabbit({"x-consumer-timeout": 1000})
+    worker = Worker(broker.name)
+    worker.errors[b"a"] = kvonce.RetryLater()
+    broker.publish([b"a", b"b"])
+    with worker.running(broker.source(max_redeliveries=None)) as wait:
+        wait(lambda: "reconnecting to RabbitMQ" in caplog.text)
+        worker.errors.clear()
+        wait(lambda: len(worker.handled) == 2)
+    assert worker.bodies() == [b"a", b"b"]
+
+
+def test_restarts_do_not_reach_the_delivery_limit():
+    broker = Rabbit({"x-delivery-limit": 4})
+    worker = Worker(broker.name)
+    worker.errors[b"a"] = kvonce.RetryLater()
+    broker.publish([b"a", b"b", b"c"])
+    for _ in range(2):
+        worker.decisions.clear()
+        with worker.running(broker.source(max_redeliveries=1)) as wait:
+            wait(lambda: len(worker.decisions) > 2)
+    with worker.running(broker.source(max_redeliveries=1)) as wait:
+        wait(lambda: len(broker.letters()) == 3)
+    worker.errors.clear()
+    assert worker.replay(broker.source()) == "applied 3, duplicates 0, skipped 0"
+
+
+def test_a_letter_that_rabbitmq_moved_has_its_original_route():
+    broker = Rabbit()
+    arguments = {"x-message-ttl": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": broker.dead}
+    broker.name += "-expiring"
+    with channel() as admin:
+        admin.queue_declare(broker.name, durable=True, arguments=arguments)
+    broker.publish([b"a"])
+    eventually(broker.letters)
+    worker = Worker(broker.name, key=lambda m: m.topic)
+    assert worker.replay(broker.source()) == "applied 0, duplicates 0, skipped 1 (unlabeled 1)"
+    assert worker.replay(broker.source(), unlabeled=True) == "applied 1, duplicates 0, skipped 0"
+    assert worker.decisions[0].key == broker.name
+
+
+def event(topic, key="k", order_key=None):
+    return kvonce.OutboxEvent(key, topic, b"", order_key, {"Content-Type": "text/plain"})
+
+
+def test_the_kafka_publisher_partitions_as_go_does():
+    broker, expected = Kafka(7), json.loads(os.environ["KVONCE_TEST_PARTITIONS"])
+    with KafkaPublisher(KAFKA | {"acks": 0}) as publish, ThreadPoolExecutor(8) as pool:
+        list(pool.map(publish, [event(broker.name, "k", key) for key in expected]))
+        with pytest.raises(confluent_kafka.KafkaException):
+            publish(event(broker.name + "-missing"))
+    records = broker.read(broker.name, 7)
+    assert {record.key().decode(): record.partition() for record in records} == expected
+    assert (records[0].value(), dict(records[0].headers())["Idempotency-Key"]) == (b"", b"k")
+
+
+def test_the_rabbitmq_publisher_needs_a_queue():
+    broker = Rabbit()
+    with RabbitPublisher(WORKER, "", allow_unroutable=lambda e: e.topic == "optional") as publish:
+        with pytest.raises(ConnectionError, match="NO_ROUTE"):
+            publish(event("missing"))
+        publish(event("optional"))
+        publish(event(broker.name, order_key="o"))
+    [(_, sent, _)] = broker.read(broker.name)
+    assert (sent.message_id, sent.content_type, sent.delivery_mode) == ("k", "text/plain", 2)
+    assert sent.headers["Order-Key"] == "o"
+
+
+@pytest.mark.parametrize("kind", ["kafka", "rabbitmq", "flush"])
+def test_a_relay_keeps_its_events_while_the_broker_is_down(kind, caplog):
+    outbox, stop = kvonce.SqlOutbox("postgres", f"py-{uuid.uuid4().hex}"), threading.Event()
+    with socket.socket() as unused, psycopg.connect() as connection, ThreadPoolExecutor(1) as pool:
+        unused.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{unused.getsockname()[1]}"
+        outbox.create_schema(connection)
+        outbox.add(connection, key="k", topic="t")
+        connection.commit()
+        publisher = {
+            "kafka": lambda: KafkaPublisher({"bootstrap.servers": address, "message.timeout.ms": 300}),
+            "rabbitmq": lambda: RabbitPublisher(f"amqp://{address}", ""),
+            "flush": lambda: contextlib.nullcontext(lambda _: 1),  # the number of unsent records
+        }[kind]()
+        with publisher as publish:
+            relay = pool.submit(outbox.relay, psycopg.connect, publish, stop)
+            try:
+                eventually(lambda: "type int" in caplog.text if kind == "flush" else outbox.status(connection).failing)
+            finally:
+                stop.set()
+            relay.result()
+        assert outbox.status(connection).events == (kind != "flush")
+
+
+@pytest.mark.parametrize("options", [{"rerunnable": True}, {"idempotency_window": 0}, {"idempotency_window": 3600}])
+def test_retry_later_does_not_count_in_the_cluster(options):
+    worker, message = Worker(f"py-{uuid.uuid4()}", "cluster", max_attempts=2, **options), kvonce.BrokerMessage(b"a")
+    worker.errors[b"a"] = kvonce.RetryLater(not_sent=True)
+    assert {worker.consumer.attempt(message).status for _ in range(3)} == {"waiting"}
+    worker.errors[b"a"] = kvonce.NotSent()
+    assert [worker.consumer.attempt(message).status for _ in range(2)] == ["failed", "dead_letter"]
+
+
+CRASH = """
+import os, sys, kvonce
+kvonce.Client(sys.argv[1]).once(sys.argv[2], "a", lambda _: os._exit(9), body="a", rerunnable=True, lease=1, wait=60,
+                                max_crashes=2)
+"""
+
+
+def test_a_message_that_crashes_its_worker_is_dead_lettered():
+    name = f"py-{uuid.uuid4()}"
+    for _ in range(2):
+        assert subprocess.run([sys.executable, "-c", CRASH, CLUSTER, name], check=False).returncode == 9
+    worker = Worker(name, "cluster", max_crashes=2)
+    eventually(lambda: not worker.consumer.attempt(kvonce.BrokerMessage(b"a")).retry)
+    assert "crashes exhausted (limit 2)" in worker.decisions[-1].headers["kvonce-reason"]
+    worker.consumer.readmit(kvonce.BrokerMessage(b"a"))
+    assert worker.consumer.attempt(kvonce.BrokerMessage(b"a")).status == "applied"
+
+
+def test_the_crash_limit_needs_one_message_at_a_time():
+    name = f"py-{uuid.uuid4()}"
+    consumer = Worker(name, "cluster", max_crashes=1).consumer
+    with pytest.raises(kvonce.InvalidArgumentError, match="concurrency of 1"):
+        consumer.run(None, concurrency=2)
+    with pytest.raises(kvonce.HandlerError, match="one message at a time"):
+        client.once(name, "a", lambda _: consumer.attempt(kvonce.BrokerMessage(b"b")), rerunnable=True, max_crashes=1)
+    with pytest.raises(kvonce.InvalidArgumentError, match="rerunnable"):
+        kvonce.ClusterConsumer(client, name, key=len, handler=max)

@@ -1,0 +1,199 @@
+"""Tests of SqlConsumer's decisions against real databases. They run beside sql_cases.py, as test_sql."""
+
+import asyncio
+import contextlib
+import json
+
+import kvonce
+import psycopg
+import pytest
+import sqlalchemy
+from django.db import connections, transaction
+from sqlalchemy import orm
+from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
+from test_sql import DRIVERS, Database, execute
+
+every_driver = pytest.mark.parametrize("db", DRIVERS, indirect=True)
+on_postgres = pytest.mark.parametrize("db", ["psycopg", "django-postgres"], indirect=True)
+
+
+@pytest.fixture
+def db(request):
+    db = Database(getattr(request, "param", "psycopg"))
+    with contextlib.ExitStack() as db.cleanup:
+        yield db
+
+
+def message(key="a", **fields):
+    return kvonce.BrokerMessage(json.dumps({"id": key} | fields).encode())
+
+
+def consumer(db, then=None, connect=None, **options):
+    """Return a consumer whose handler writes a row, and then raises or calls `then`."""
+
+    def handler(connection, _):
+        db.effect(1)(connection)
+        if isinstance(then, BaseException):
+            raise then
+        return then(connection) if then else object()  # The result need not be storable.
+
+    connect = connect or ((lambda: connections[db._open]) if db.is_django else (lambda: db._open(False)))
+    made = kvonce.SqlConsumer(db.inbox, connect, **{"key": lambda m: m.json()["id"], "handler": handler} | options)
+    db.cleanup.callback(made.close)
+    return made
+
+
+def count(db, table="effects"):
+    return db.execute(f"SELECT COUNT(*) FROM {{}}_{table}")[0][0]
+
+
+@every_driver
+def test_a_message_is_committed_once(db):
+    worker = consumer(db)
+    assert [worker.attempt(message()).status for _ in range(2)] == ["applied", "duplicate"]
+    conflict = worker.attempt(message(other=1))
+    assert (conflict.needs_dead_letter, conflict.headers["kvonce-code"]) == (True, "CONFLICT")
+    assert count(db) == 1
+
+
+@every_driver
+def test_failure_counts_survive_a_restart(db):
+    decisions = [consumer(db, ValueError("bad\nvalue"), max_attempts=3).attempt(message()) for _ in range(3)]
+    assert [each.status for each in decisions] == ["failed", "failed", "dead_letter"]
+    assert "attempts exhausted (limit 3): ValueError: bad value" in decisions[2].headers["kvonce-reason"]
+    assert (count(db), count(db, "failures")) == (0, 0)
+    fixed = consumer(db)
+    fixed.readmit(message(other=1))
+    assert fixed.attempt(message()).code == "DEAD"
+    fixed.readmit(message())
+    assert (fixed.attempt(message()).status, count(db)) == ("applied", 1)
+
+
+@every_driver
+def test_retry_later_does_not_count(db):
+    worker = consumer(db, kvonce.RetryLater("down"), max_attempts=1, backoff=(1, 4))
+    decisions = [worker.attempt(message()) for _ in range(4)]
+    assert {each.status for each in decisions} == {"waiting"}
+    assert decisions[0].delay <= 1 < 2 <= decisions[3].delay <= 4
+    assert count(db) == 0
+
+
+@every_driver
+def test_give_up_dead_letters_at_once(db):
+    assert consumer(db, kvonce.GiveUp("no")).attempt(message()).code == "DEAD"
+    assert (consumer(db).attempt(message()).code, count(db)) == ("DEAD", 0)
+
+
+@pytest.mark.parametrize("body", [b'{"id": ""}', b'{"id": null}', b'{"id": 1.5}', b'{"id": true}', b"{}", b"\xff"])
+def test_a_message_without_a_key_is_dead_lettered(db, body):
+    assert consumer(db).attempt(kvonce.BrokerMessage(body)).headers["kvonce-code"] == "INVALID_ARGUMENT"
+
+
+def test_once_tells_a_hand_written_loop_to_dead_letter(db):
+    def give_up(_):
+        raise kvonce.GiveUp
+
+    with db.transaction() as connection:
+        with pytest.raises(kvonce.InvalidArgumentError) as keyless:
+            db.inbox.once(connection, "", db.effect(1))
+        with pytest.raises(kvonce.InvalidArgumentError) as mistake:
+            db.inbox.once(connection, "a", db.effect(1), entity="e")
+        with pytest.raises(kvonce.GiveUp) as rejected:
+            db.inbox.once(connection, "a", give_up)
+    assert (keyless.value.action, keyless.value.needs_dead_letter) == ("retry", True)
+    assert (mistake.value.needs_dead_letter, rejected.value.needs_dead_letter) == (False, True)
+
+
+def test_a_nested_give_up_is_an_ordinary_failure(db):
+    def give_up(_):
+        raise kvonce.GiveUp
+
+    assert (
+        consumer(db, lambda connection: db.inbox.once(connection, "b", give_up)).attempt(message()).status == "failed"
+    )
+
+
+def test_a_handler_that_commits_makes_its_message_uncertain(db):
+    def commit_and_fail(connection):
+        connection.commit()
+        raise ValueError
+
+    worker = consumer(db, commit_and_fail, max_attempts=1)
+    assert worker.attempt(message()).retry
+    uncertain = worker.attempt(message())
+    assert (uncertain.needs_dead_letter, uncertain.code, uncertain.error.action) == (True, "UNCERTAIN", "retry")
+    assert count(db) == 1
+
+
+def test_an_outage_does_not_count(db, caplog):
+    down = consumer(db, connect=lambda: psycopg.connect(host="/nonexistent"), max_attempts=1)
+    assert {down.attempt(message()).status for _ in range(30)} == {"waiting"}
+    assert caplog.text.count("is waiting") == 1
+
+
+@on_postgres
+def test_a_message_that_always_loses_its_connection_reaches_its_limit(db):
+    worker = consumer(db, lambda c: execute(c, "SELECT pg_terminate_backend(pg_backend_pid())"), max_attempts=1)
+    assert [worker.attempt(message()).status for _ in range(11)] == ["waiting"] * 10 + ["dead_letter"]
+
+
+@on_postgres
+def test_a_failed_commit_is_a_failure(db):
+    db.execute("ALTER TABLE {}_effects ADD UNIQUE (n) DEFERRABLE INITIALLY DEFERRED")
+    assert (consumer(db, db.effect(1)).attempt(message()).status, count(db)) == ("failed", 0)
+
+
+def test_a_stale_message_is_acknowledged(db):
+    worker = consumer(db, entity=lambda m: ("account", m.json()["version"]))
+    assert worker.attempt(message("a", version=2)).status == "applied"
+    stale = worker.attempt(message("b", version=1))
+    assert (stale.status, stale.retry, stale.needs_dead_letter, count(db)) == ("stale", False, False, 1)
+
+
+def test_configuration_errors_are_raised(db):
+    with pytest.raises(kvonce.InvalidArgumentError, match="takes its connection"):
+        consumer(db, handler=lambda message: None)
+    with pytest.raises(kvonce.InvalidArgumentError, match="not in a transaction"):
+        consumer(db, connect=lambda: db._open(True)).attempt(message())
+    db.inbox = db.new_inbox(table_prefix="missing")
+    with pytest.raises(kvonce.InvalidArgumentError, match="create the tables"):
+        consumer(db).attempt(message())
+
+
+@pytest.mark.parametrize("db", ["django-postgres"], indirect=True)
+def test_a_consumer_does_not_join_a_django_transaction(db):
+    with transaction.atomic(), pytest.raises(kvonce.InvalidArgumentError, match="Django transaction"):
+        consumer(db).attempt(message())
+
+
+@pytest.mark.parametrize("kind", ["session", "connection"])
+def test_sqlalchemy(db, kind):
+    engine = sqlalchemy.create_engine("postgresql+psycopg://")
+    db.cleanup.callback(engine.dispose)
+
+    def handler(owner, m):
+        owner.execute(sqlalchemy.text(f"INSERT INTO {db.prefix}_effects VALUES (1 / {m.json()['n']})"))
+
+    worker = consumer(db, connect=orm.sessionmaker(engine) if kind == "session" else engine.connect, handler=handler)
+    statuses = [worker.attempt(each).status for each in (message(n=1), message("b", n=0), message(n=1))]
+    assert (statuses, count(db), engine.pool.checkedout()) == (["applied", "failed", "duplicate"], 1, 0)
+
+
+@pytest.mark.parametrize("kind", ["asyncpg", "psycopg"])
+def test_asyncio(db, kind):
+    async def handler(owner, m):
+        statement = f"INSERT INTO {db.prefix}_effects VALUES (1 / {m.json()['n']})"
+        await owner.execute(statement if kind == "psycopg" else sqlalchemy.text(statement))
+
+    async def main():
+        engine = create_async_engine("postgresql+asyncpg://")
+        connect = psycopg.AsyncConnection.connect if kind == "psycopg" else async_sessionmaker(engine)
+        worker = kvonce.SqlConsumer(db.inbox, connect, key=lambda m: m.json()["id"], handler=handler, max_attempts=1)
+        with pytest.raises(kvonce.InvalidArgumentError, match="_async"):
+            worker.attempt(message())
+        decisions = await asyncio.gather(*map(worker.attempt_async, [message(n=1), message("b", n=0), message(n=1)]))
+        await worker.close_async()
+        await engine.dispose()
+        return sorted(each.status for each in decisions)
+
+    assert (asyncio.run(main()), count(db)) == (["applied", "dead_letter", "duplicate"], 1)

@@ -1,0 +1,141 @@
+// Tests of SqlConsumer's decisions against PostgreSQL. TestSQLInbox in sdk/conformance starts it.
+
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+
+import { sql } from "drizzle-orm";
+import { drizzle } from "drizzle-orm/node-postgres";
+import knex from "knex";
+import { GiveUp, RetryLater, SqlConsumer, SqlInbox } from "kvonce";
+import pg from "pg";
+
+const pool = new pg.Pool();
+const builder = knex({ client: "pg", connection: {} });
+after(() => Promise.all([pool.end(), builder.destroy()]));
+const logger = { info() {}, warn() {}, error() {} };
+const message = (id = "a", fields = {}) => ({ body: JSON.stringify({ id, ...fields }) });
+const throwing = (error) => () => Promise.reject(error);
+const LIBRARIES = {
+  pg: [pool, (client, text) => client.query(text)],
+  knex: [(work) => builder.transaction(work), (transaction, text) => transaction.raw(text)],
+  drizzle: [(work) => drizzle(pool).transaction(work), (transaction, text) => transaction.execute(sql.raw(text))],
+};
+let prefixes = 0;
+
+/** Each consumer's handler writes a row, and then calls `then` with a function that runs a statement. */
+async function setUp(library = "pg") {
+  const [db, run] = LIBRARIES[library];
+  const tablePrefix = `consumer${process.pid}_${prefixes++}`;
+  const inbox = new SqlInbox("postgres", "payments", { tablePrefix });
+  await inbox.createSchema(pool);
+  await pool.query(`CREATE TABLE ${tablePrefix}_effects (n integer UNIQUE DEFERRABLE INITIALLY DEFERRED)`);
+  const insert = `INSERT INTO ${tablePrefix}_effects VALUES (1)`;
+  const consumer = (then, options, source = db) => {
+    const handler = async (transaction) => {
+      await run(transaction, insert);
+      return then ? then((text) => run(transaction, text), transaction) : new Map(); // It need not be storable.
+    };
+    return new SqlConsumer(inbox, source, { key: (m) => m.json().id, handler, logger, ...options });
+  };
+  const count = async (table = "effects") => (await pool.query(`SELECT 1 FROM ${tablePrefix}_${table}`)).rowCount;
+  return { inbox, consumer, count, insert };
+}
+
+async function statuses(times, attempt) {
+  const list = [];
+  while (list.length < times) list.push((await attempt()).status);
+  return list;
+}
+
+for (const library of Object.keys(LIBRARIES)) {
+  test(`a consumer commits a message once with ${library}`, async () => {
+    const { consumer, count } = await setUp(library);
+    assert.deepEqual(await statuses(2, () => consumer().attempt(message())), ["applied", "duplicate"]);
+    const conflict = await consumer().attempt(message("a", { other: 1 }));
+    assert.deepEqual([conflict.needsDeadLetter, conflict.headers["kvonce-code"], await count()], [true, "CONFLICT", 1]);
+  });
+
+  test(`failure counts survive a restart with ${library}`, async () => {
+    const { consumer, count } = await setUp(library);
+    const attempt = () => consumer(throwing(new RangeError("bad\nvalue")), { maxAttempts: 3 }).attempt(message());
+    assert.deepEqual(await statuses(2, attempt), ["failed", "failed"]);
+    assert.match((await attempt()).headers["kvonce-reason"], /attempts exhausted \(limit 3\): RangeError: bad value/);
+    assert.deepEqual([await count(), await count("failures")], [0, 0]);
+    await consumer().readmit(message("a", { other: 1 }));
+    assert.equal((await consumer().attempt(message())).code, "DEAD");
+    await consumer().readmit(message());
+    assert.deepEqual([(await consumer().attempt(message())).status, await count()], ["applied", 1]);
+  });
+
+  test(`a message that always loses its connection reaches its limit with ${library}`, async () => {
+    const { consumer } = await setUp(library);
+    const worker = consumer((run) => run("SELECT pg_terminate_backend(pg_backend_pid())"), { maxAttempts: 1 });
+    assert.deepEqual(await statuses(11, () => worker.attempt(message())), [...Array(10).fill("waiting"), "dead_letter"]);
+  });
+
+  test(`a failed commit is a failure with ${library}`, async () => {
+    const { consumer, count, insert } = await setUp(library);
+    assert.deepEqual([(await consumer((run) => run(insert)).attempt(message())).status, await count()], ["failed", 0]);
+  });
+}
+
+test("RetryLater and an outage do not count", async () => {
+  const { consumer, count } = await setUp();
+  const later = consumer(throwing(new RetryLater("down")), { maxAttempts: 1 });
+  const down = consumer(undefined, { maxAttempts: 1 }, new pg.Pool({ host: "/nonexistent" }));
+  for (const worker of [later, down]) {
+    assert.deepEqual(new Set(await statuses(12, () => worker.attempt(message()))), new Set(["waiting"]));
+  }
+  assert.equal(await count(), 0);
+});
+
+test("GiveUp dead-letters at once, unless a nested call threw it", async () => {
+  const { inbox, consumer } = await setUp();
+  const nested = consumer((_, client) => inbox.once(client, "b", throwing(new GiveUp())));
+  assert.equal((await nested.attempt(message())).status, "failed");
+  assert.equal((await consumer(throwing(new GiveUp("no"))).attempt(message())).code, "DEAD");
+  assert.equal((await consumer().attempt(message())).code, "DEAD");
+});
+
+test("a message without a usable key is dead-lettered", async () => {
+  const { consumer } = await setUp();
+  const binary = Buffer.from('{"id": "\xff"}', "latin1");
+  for (const body of ['{"id": ""}', '{"id": null}', '{"id": 9007199254740993}', '{"id": true}', "{}", "", binary]) {
+    assert.equal((await consumer().attempt({ body })).headers["kvonce-code"], "INVALID_ARGUMENT", String(body));
+  }
+});
+
+test("once tells a hand-written loop to dead-letter", async (t) => {
+  const { inbox } = await setUp();
+  const client = await pool.connect();
+  t.after(() => client.release(true));
+  await client.query("BEGIN");
+  await assert.rejects(inbox.once(client, "", assert.fail), { action: "retry", needsDeadLetter: true });
+  await assert.rejects(inbox.once(client, "a", assert.fail, { entity: "e" }), { needsDeadLetter: false });
+  await assert.rejects(inbox.once(client, "a", throwing(new GiveUp())), { needsDeadLetter: true });
+});
+
+test("a handler that commits makes its message uncertain", async () => {
+  const { consumer, count } = await setUp();
+  const worker = consumer((run) => run("COMMIT").then(throwing(new Error("late"))), { maxAttempts: 1 });
+  assert.ok((await worker.attempt(message())).retry);
+  const { needsDeadLetter, code, error } = await worker.attempt(message());
+  assert.deepEqual([needsDeadLetter, code, error.action, await count()], [true, "UNCERTAIN", "retry", 1]);
+});
+
+test("a stale message is acknowledged", async () => {
+  const { consumer, count } = await setUp();
+  const worker = consumer(undefined, { entity: (m) => ["account", m.json().version] });
+  assert.equal((await worker.attempt(message("a", { version: 2 }))).status, "applied");
+  const { status, retry, needsDeadLetter } = await worker.attempt(message("b", { version: 1 }));
+  assert.deepEqual([status, retry, needsDeadLetter, await count()], ["stale", false, false, 1]);
+});
+
+test("configuration errors are thrown", async () => {
+  const { consumer } = await setUp();
+  for (const db of [builder, drizzle(pool), new pg.Client()]) assert.throws(() => consumer(undefined, {}, db), /Pool/);
+  await assert.rejects(consumer(undefined, {}, () => Promise.resolve()).attempt(message()), /Pool/);
+  const missing = new SqlInbox("postgres", "payments", { tablePrefix: "missing" });
+  const worker = new SqlConsumer(missing, pool, { key: () => "a", handler: assert.fail });
+  await assert.rejects(worker.attempt(message()), { code: "INVALID_OPTION" });
+});

@@ -288,6 +288,14 @@ def test_a_dead_letter_near_the_size_limit_loses_labels():
     assert broker.letters() == [(b"x" * 5000, {"kvonce-consumer": broker.name})]
 
 
+def test_a_record_with_unreadable_headers_is_dead_lettered():
+    broker = Kafka()
+    broker.publish([b"a"], [(b"caf\xe9", b"1")])
+    broker.publish([b"last"])
+    Worker(broker.name).run_until(broker.source(), b"last")
+    assert "not UTF-8" in broker.letters()[0][1]["kvonce-reason"]
+
+
 def test_a_message_is_kept_until_its_dead_letter_is_confirmed(caplog):
     broker = Rabbit(dead={"x-max-length": 1, "x-overflow": "reject-publish"})
     broker.publish([b"full"], to=broker.dead)

@@ -144,7 +144,7 @@ def test_a_failed_commit_is_a_failure(db):
 
 
 def test_a_stale_message_is_acknowledged(db):
-    worker = consumer(db, entity=lambda m: ("account", m.json()["version"]))
+    worker = consumer(db, entity=lambda m: (42, m.json()["version"]))
     assert worker.attempt(message("a", version=2)).status == "applied"
     stale = worker.attempt(message("b", version=1))
     assert (stale.status, stale.retry, stale.needs_dead_letter, count(db)) == ("stale", False, False, 1)
@@ -155,6 +155,10 @@ def test_configuration_errors_are_raised(db):
         consumer(db, handler=lambda message: None)
     with pytest.raises(kvonce.InvalidArgumentError, match="not in a transaction"):
         consumer(db, connect=lambda: db._open(True)).attempt(message())
+    with pytest.raises(kvonce.InvalidArgumentError, match="KeyError"):
+        consumer(db, connect=lambda: {}["DATABASE_URL"]).attempt(message())
+    with pytest.raises(kvonce.InvalidArgumentError, match="entity must be a function"):
+        consumer(db, entity="account")
     db.inbox = db.new_inbox(table_prefix="missing")
     with pytest.raises(kvonce.InvalidArgumentError, match="create the tables"):
         consumer(db).attempt(message())

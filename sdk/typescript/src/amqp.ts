@@ -19,7 +19,7 @@ export interface RabbitConnection {
   socketOptions?: object | undefined;
 }
 
-/** The nodes of one broker. Each connection goes to the next one. */
+/** The nodes of one broker. A connection goes to the next one that responds. */
 export class Brokers {
   readonly #urls: (string | Options.Connect)[];
   readonly #socketOptions: object;
@@ -36,9 +36,14 @@ export class Brokers {
     this.#socketOptions = { noDelay: true, timeout: TIMEOUT_MS, ...socketOptions };
   }
 
-  async connect(): Promise<Connection> {
+  async connect(tries = this.#urls.length): Promise<Connection> {
     const url = this.#urls[this.#connections++ % this.#urls.length] ?? "";
-    return new Connection(await amqplib.connect(url, this.#socketOptions));
+    try {
+      return new Connection(await amqplib.connect(url, this.#socketOptions));
+    } catch (error) {
+      if (tries > 1) return this.connect(tries - 1);
+      throw error;
+    }
   }
 }
 

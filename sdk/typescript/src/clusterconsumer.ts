@@ -98,7 +98,8 @@ function verdictOf(job: Job, error: KvonceError): Verdict {
   if (error.needsDeadLetter) return ["dead_letter", error];
   if (error.action === "ack") return error.code === "STALE" ? ["stale", error] : ["duplicate"];
   if (error instanceof HandlerError) {
-    const isBlocked = error.cause instanceof KvonceError && TXN_BLOCKED.includes(error.cause.status ?? 0);
+    const { cause } = error;
+    const isBlocked = job.returned && cause instanceof KvonceError && TXN_BLOCKED.includes(cause.status ?? 0);
     return [isBlocked ? "waiting" : "failed", error];
   }
   const lasts = error instanceof InvalidArgumentError || error instanceof AuthError || error.code === "CLIENT_CLOSED";

@@ -21,7 +21,7 @@ const QUIET_WAITS = 3;
 const SLOW_MS = 30_000;
 const OPTIONS = ["key", "handler", "maxAttempts", "backoffMs", "fingerprint", "observer", "logger"];
 
-type Key = Data | number | bigint | null | undefined;
+export type Key = Data | number | bigint | null | undefined;
 
 export interface Logger {
   info(text: string): unknown;
@@ -62,6 +62,7 @@ export interface Job {
   history: History;
   /** Whether the handler was called. */
   started?: boolean;
+  returned?: boolean;
   /** Whether it threw GiveUp, and not a call that it made. */
   gaveUp?: boolean;
 }
@@ -142,7 +143,7 @@ export abstract class Consumer<C = never> {
   /** @internal Throws a KvonceError if the message can never be applied. */
   async identify(message: BrokerMessage): Promise<Job> {
     try {
-      const key = toKey(await this.#options.key(message));
+      const key = toName("key", await this.#options.key(message));
       const fingerprint = toFingerprint(this.#options.fingerprint?.(message), message.body);
       return this.extend({ message, key, label: key.toString("utf8", 0, 200), fingerprint, history: newHistory() });
     } catch (error) {
@@ -157,6 +158,7 @@ export abstract class Consumer<C = never> {
     const nesting = new Nesting();
     try {
       checkFinished(await this.#options.handler(context, job.message));
+      job.returned = true;
     } catch (error) {
       job.gaveUp = error instanceof GiveUp && !nesting.isNested(error);
       throw error;
@@ -174,8 +176,8 @@ export abstract class Consumer<C = never> {
   abstract readmitJob(job: Job): Promise<void>;
   /** @internal Reports whether the store would still know if the message was applied that long ago. */
   abstract canReplay(job: Job, ageMs: number): Promise<boolean>;
-  /** @internal Deletes expired records, if the store needs that. */
-  clean?(signal: AbortSignal): Promise<void>;
+  /** @internal Deletes a batch of expired records, if the store needs that. Reports whether more remain. */
+  clean?(): Promise<boolean>;
   /** @internal */
   checkConcurrency?(concurrency: number): void;
   /** @internal Reports whether a failed attempt may have had a side effect. */
@@ -223,17 +225,18 @@ function toMessage(message: BrokerMessageInit): BrokerMessage {
   return message instanceof BrokerMessage ? message : new BrokerMessage(message);
 }
 
-function toKey(key: Key): Buffer {
-  if (key === undefined || key === null) throw invalid("it has no key");
+export function toName(kind: string, key: Key): Buffer {
+  if (key === undefined || key === null) throw invalid(`it has no ${kind}`);
   if (typeof key === "number" && !Number.isSafeInteger(key)) {
-    throw invalid(`the key ${key} is not a safe integer, so it may have been rounded; read it as text`);
+    throw invalid(`the ${kind} ${key} is not a safe integer, so it may have been rounded; read it as text`);
   }
   if (typeof key === "string" && key.includes("\uFFFD")) {
-    throw invalid("its key contains U+FFFD, which replaces bytes that are not UTF-8; return the key as bytes");
+    throw invalid(`its ${kind} contains U+FFFD, which replaces bytes that are not UTF-8; return it as bytes`);
   }
-  const bytes = Buffer.from(toBytes("the key", typeof key === "number" || typeof key === "bigint" ? `${key}` : key));
+  const isNumber = typeof key === "number" || typeof key === "bigint";
+  const bytes = Buffer.from(toBytes(`the ${kind}`, isNumber ? `${key}` : key));
   if (bytes.length >= 1 && bytes.length <= MAX_KEY_BYTES) return bytes;
-  throw invalid(`its key has ${bytes.length} bytes, but must have 1 to ${MAX_KEY_BYTES}`);
+  throw invalid(`its ${kind} has ${bytes.length} bytes, but must have 1 to ${MAX_KEY_BYTES}`);
 }
 
 /** Returns the fingerprint that both stores derive from these options of `once`. */

@@ -157,14 +157,20 @@ export class Loop {
   /** A message that waits for a retry occupies no handler. */
   async #decide(lane: Lane, message: BrokerMessage): Promise<Decision | undefined> {
     for (;;) {
-      if (this.#handlers < this.concurrency) this.#handlers++;
-      else await new Promise<void>((resolve) => this.#waiting.push(resolve));
-      const decision = await this.#attempt(lane, message).finally(() => {
-        if (this.#waiting.length === 0) this.#handlers--;
-        this.#waiting.shift()?.();
-      });
+      const decision = await this.#inTurn(() => this.#attempt(lane, message));
       if (!decision?.retry) return decision;
       await sleepUntil(performance.now() + decision.delayMs, this.#stopping.signal);
+    }
+  }
+
+  async #inTurn<T>(work: () => Promise<T>): Promise<T> {
+    if (this.#handlers < this.concurrency) this.#handlers++;
+    else await new Promise<void>((resolve) => this.#waiting.push(resolve));
+    try {
+      return await work();
+    } finally {
+      if (this.#waiting.length === 0) this.#handlers--;
+      this.#waiting.shift()?.();
     }
   }
 
@@ -189,13 +195,15 @@ export class Loop {
     return false;
   }
 
+  /** It takes a handler's turn, because the application may have only one connection. */
   async #keepClean(): Promise<void> {
     const { signal } = this.#stopping;
-    for (;;) {
-      await sleepUntil(performance.now() + CLEAN_MS * (0.5 + Math.random()), signal);
+    for (let hasMore = false; this.consumer.clean; ) {
+      await sleepUntil(performance.now() + (hasMore ? 20 : CLEAN_MS * (0.5 + Math.random())), signal);
       if (signal.aborted) return;
-      await this.consumer.clean?.(signal).catch((error: unknown) => {
+      hasMore = await this.#inTurn(async () => (await this.consumer.clean?.()) ?? false).catch((error: unknown) => {
         this.consumer.log.warn("cannot delete expired rows", describe(error));
+        return false;
       });
     }
   }

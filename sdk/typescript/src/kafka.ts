@@ -9,6 +9,7 @@ import { BrokerMessage, CODE_HEADER, CONSUMER_HEADER, describe, type Labels, pic
 import { REASON_HEADER, textHeaders, TIMESTAMP_HEADER } from "./consumermessage.js";
 import type { Letter } from "./consumerreplay.js";
 import { errorFor, invalid, KvonceError } from "./errors.js";
+import { type Cluster, forgetTopics, skipAbortedRecords, withCluster } from "./kafkafixes.js";
 import { Member, type Origin } from "./kafkamember.js";
 import { type Entry, Reader } from "./kafkareader.js";
 import type { Publisher } from "./outboxevent.js";
@@ -53,6 +54,9 @@ export class KafkaSource extends Source {
   /** @internal */
   async receive(loop: Loop): Promise<void> {
     const { groupId, topics, fromBeginning = true } = this.#options;
+    if (!fromBeginning) {
+      loop.consumer.log.write("warn", "without fromBeginning, a partition skips records whenever it has no valid offset");
+    }
     const producer = new Producer(this.#kafka);
     const toDelivery = (origin: Origin, record: KafkaMessage) => ({
       message: toMessage(origin, record),
@@ -84,13 +88,16 @@ export class KafkaSource extends Source {
 
   #consumer(groupId: string): kafkajs.Consumer {
     const own = this.#options.consumer;
-    return this.#kafka.consumer({
+    const config = {
       maxWaitTimeInMs: 200, // A paused partition resumes only after the current fetch.
       ...own,
       groupId,
       allowAutoTopicCreation: false,
       retry: { retries: 5, ...own?.retry, restartOnFailure: () => Promise.resolve(false) },
-    });
+    };
+    const [consumer, cluster] = withCluster(this.#kafka, () => this.#kafka.consumer(config));
+    skipAbortedRecords(cluster);
+    return consumer;
   }
 
   /** Lists all topics, because a request for a missing one could create it. */
@@ -176,15 +183,17 @@ export class KafkaPublisher {
 
 class Producer {
   readonly #producer: kafkajs.Producer;
+  readonly #cluster: Cluster;
   #connected: Promise<void> | undefined;
   #closed = false;
 
   constructor(kafka: kafkajs.Kafka) {
-    this.#producer = kafka.producer({
+    const config = {
       createPartitioner: kafkajs.Partitioners.DefaultPartitioner, // as in Go and Java
       allowAutoTopicCreation: false,
       retry: { retries: 2 }, // The callers retry too.
-    });
+    };
+    [this.#producer, this.#cluster] = withCluster(kafka, () => kafka.producer(config));
   }
 
   async send(topic: string, message: Message): Promise<void> {
@@ -193,8 +202,13 @@ class Producer {
       this.#connected = undefined;
       throw error;
     }));
-    const confirmations = await this.#producer.send({ topic, messages: [message], acks: -1, timeout: 15_000 });
-    if (confirmations.length === 0) throw new Error("no broker has confirmed the record");
+    try {
+      const confirmations = await this.#producer.send({ topic, messages: [message], acks: -1, timeout: 15_000 });
+      if (confirmations.length === 0) throw new Error("no broker has confirmed the record");
+    } catch (error) {
+      if (/UNKNOWN_TOPIC|TOPIC_AUTHORIZATION/.test(kindOf(error))) forgetTopics(this.#cluster, topic);
+      throw error;
+    }
   }
 
   async close(): Promise<void> {
@@ -239,8 +253,14 @@ function pathEscape(text: string): string {
   return text.replace(/[^\w.~$&+=:@-]/gu, (c) => Buffer.from(c).toString("hex").toUpperCase().replace(/../g, "%$&"));
 }
 
+/** KafkaJS cannot encode a null value, nor the inherited one that it decodes for a name such as "constructor". */
 function ownHeaders(record: KafkaMessage): kafkajs.IHeaders {
-  return pick(record.headers, (name) => !LABELS.includes(name));
+  const own = Object.entries(pick(record.headers, (name) => !LABELS.includes(name)));
+  const encodable = (value: unknown): Buffer | Buffer[] => {
+    if (Array.isArray(value)) return value.filter((each) => typeof each !== "function").flatMap(encodable);
+    return Buffer.isBuffer(value) ? value : Buffer.of();
+  };
+  return Object.fromEntries(own.map(([name, value]) => [name, encodable(value)]));
 }
 
 function timestampOf(record: KafkaMessage): Date | undefined {

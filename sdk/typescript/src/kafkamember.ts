@@ -17,7 +17,7 @@ export interface Origin {
 }
 
 class Partition extends Lane {
-  /** The offset after the last acknowledged record. */
+  /** The offset of the first record that is not acknowledged. */
   offset: string | undefined;
   committed: string | undefined;
   resume: (() => void) | undefined;
@@ -86,6 +86,7 @@ export class Member {
     const partition = this.#partitions.get(name) ?? new Partition(origin);
     this.#partitions.set(name, partition);
     for (const record of batch.messages) {
+      partition.offset ??= record.offset;
       const acknowledge = (): void => {
         partition.offset = `${BigInt(record.offset) + 1n}`;
         if (this.#load(partition) <= 0.5) resume(partition);

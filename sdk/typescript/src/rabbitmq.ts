@@ -25,7 +25,7 @@ const DISPLACED = ["kvonce-exchange", "kvonce-routing-key", "kvonce-expiration",
 const DELIVERY_COUNT = "x-delivery-count";
 const ADDED = [...REASONS, ...DISPLACED, REPLAY, DELIVERY_COUNT];
 /** amqplib cannot encode more than 64 KiB of headers. */
-const MAX_LABELED_HEADERS = 56 << 10;
+const MAX_OWN_HEADERS = 60 << 10;
 const MAX_PREFETCH = 2000;
 
 type Properties = Record<string, unknown> & { headers?: Record<string, unknown> | undefined };
@@ -186,8 +186,7 @@ export class RabbitSource extends Source {
     const values = [message.exchange, message.topic, expiration, userId, headers?.CC];
     const displaced = Object.fromEntries(DISPLACED.map((name, i) => [name, values[i]] as const).filter(([, v]) => v));
     const own = pick(headers, (name) => ![...ADDED, "CC", "BCC"].includes(name));
-    const fits = Buffer.byteLength(JSON.stringify(own)) < MAX_LABELED_HEADERS;
-    const options = { ...properties, headers: fits ? { ...own, ...displaced, ...labels } : own };
+    const options = { ...properties, headers: { ...withoutOversized(own), ...displaced, ...labels } };
     return publisher.publish("", this.#deadLetterQueue, message.body, { ...options, persistent: true, mandatory: true });
   }
 
@@ -264,6 +263,15 @@ function tryToAcknowledge(channel: Channel, message: ConsumeMessage): void {
   } catch {
     // The channel is closed, so the broker delivers the message again.
   }
+}
+
+/** Omits the largest headers if the copy would otherwise be impossible, and block the queue. */
+function withoutOversized(headers: Record<string, unknown>): Record<string, unknown> {
+  const size = ([name, value]: [string, unknown]) =>
+    Buffer.byteLength(name) + 16 + Buffer.byteLength(Buffer.isBuffer(value) ? value : JSON.stringify([value]));
+  const bySize = Object.entries(headers).sort((a, b) => size(a) - size(b));
+  let total = 0;
+  return Object.fromEntries(bySize.filter((entry) => (total += size(entry)) < MAX_OWN_HEADERS));
 }
 
 function timestampLabel(): Labels {

@@ -2,10 +2,8 @@
 
 import { Buffer } from "node:buffer";
 import { randomBytes } from "node:crypto";
-import { setTimeout } from "node:timers/promises";
 
-import { type Data, toBytes } from "./bytes.js";
-import { Consumer, type ConsumerOptions, type Job, type Verdict } from "./consumer.js";
+import { Consumer, type ConsumerOptions, type Job, type Key, toName, type Verdict } from "./consumer.js";
 import { type BrokerMessage, describe, headerValue } from "./consumermessage.js";
 import { AuthError, invalid, InvalidArgumentError, KvonceError, RetryLater } from "./errors.js";
 import { CLEANUP_BATCH, type InboxTables, SqlInbox, TABLES } from "./sql.js";
@@ -24,11 +22,11 @@ export type Transact<C> = (work: (transaction: C) => Promise<void>) => PromiseLi
 
 export interface SqlConsumerOptions<C> extends ConsumerOptions<C> {
   /** Returns what the message changes, and its sequence. */
-  entity?: ((message: BrokerMessage) => readonly [entity: Data, sequence: Integer]) | undefined;
+  entity?: ((message: BrokerMessage) => readonly [entity: Key, sequence: Integer]) | undefined;
 }
 
 interface SqlJob extends Job {
-  order?: { entity: Uint8Array; sequence: bigint };
+  order?: { entity: Buffer; sequence: bigint };
 }
 
 /** Commits each message's key together with the changes of `handler(transaction, message)`. */
@@ -53,9 +51,7 @@ export class SqlConsumer<C = SqlClient> extends Consumer<C> {
   protected override extend(job: Job): SqlJob {
     if (!this.#entity) return job;
     const [name, sequence] = this.#entity(job.message);
-    const entity = toBytes("the entity", name);
-    if (entity.length < 1 || entity.length > 4096) throw invalid("its entity must have 1 to 4096 bytes");
-    return { ...job, order: { entity, sequence: checkUint64("the sequence", sequence) } };
+    return { ...job, order: { entity: toName("entity", name), sequence: checkUint64("the sequence", sequence) } };
   }
 
   /** @internal */
@@ -87,15 +83,12 @@ export class SqlConsumer<C = SqlClient> extends Consumer<C> {
   }
 
   /** @internal */
-  override async clean(signal: AbortSignal): Promise<void> {
+  override async clean(): Promise<boolean> {
     for (const table of TABLES) {
-      while (!signal.aborted) {
-        const start = performance.now();
-        const { rowCount } = await this.#inTransaction((client) => client.query(this.#tables.sql("cleanup", table)));
-        if ((rowCount ?? 0) < CLEANUP_BATCH) break;
-        await setTimeout(performance.now() - start); // A backlog must not starve other transactions.
-      }
+      const { rowCount } = await this.#inTransaction((client) => client.query(this.#tables.sql("cleanup", table)));
+      if (rowCount === CLEANUP_BATCH) return true;
     }
+    return false;
   }
 
   /** The caller commits after every verdict, because that waits for any synchronous replica. */
@@ -142,7 +135,7 @@ export class SqlConsumer<C = SqlClient> extends Consumer<C> {
   async #pinEntity({ order }: SqlJob, client: SqlClient): Promise<void> {
     if (!order) return;
     const { consumer, rowId, sql } = this.#tables;
-    const values = [rowId(order.entity), consumer, Buffer.from(order.entity), "", randomBytes(16), `${FOREVER_MS}`];
+    const values = [rowId(order.entity), consumer, order.entity, "", randomBytes(16), `${FOREVER_MS}`];
     await client.query(sql("advance"), values);
   }
 

@@ -207,16 +207,22 @@ test("a failing partition does not delay another", async () => {
 
 test("aborted records are skipped", async (t) => {
   const { name, publish, source } = await newKafka();
-  const own = kafka.producer({ transactionalId: name, maxInFlightRequests: 1, idempotent: true, createPartitioner });
-  t.after(() => own.disconnect());
-  await own.connect();
-  const transaction = await own.transaction();
-  await transaction.send({ topic: name, messages: [{ value: "aborted" }] });
-  await transaction.abort();
+  const begin = async (value, key) => {
+    const own = kafka.producer({ transactionalId: newName(), idempotent: true, createPartitioner });
+    t.after(() => own.disconnect());
+    await own.connect();
+    const transaction = await own.transaction();
+    await transaction.send({ topic: name, messages: [{ key, value }] });
+    return transaction;
+  };
+  const [outer, inner, committed] = [await begin("outer"), await begin("inner", Buffer.alloc(4)), await begin("kept")];
+  await inner.abort();
+  await outer.abort();
+  await committed.commit();
   await publish(["last"]);
   const worker = newWorker(name);
   await worker.runUntil(source(), "last");
-  assert.deepEqual(worker.bodies(), ["last"]);
+  assert.deepEqual(worker.bodies(), ["kept", "last"]);
 });
 
 test("a dead letter near the size limit loses labels", async () => {
@@ -224,6 +230,13 @@ test("a dead letter near the size limit loses labels", async () => {
   await publish(["x".repeat(5000), "last"]);
   await newWorker(name).runUntil(source(), "last");
   assert.deepEqual(await letters(), [["x".repeat(5000), { "kvonce-consumer": name }]]);
+});
+
+test("a header that KafkaJS cannot encode again does not block its partition", async () => {
+  const { name, publish, source, letters } = await newKafka();
+  await publish(["", "last"], { headers: { constructor: "c" } });
+  await newWorker(name).runUntil(source(), "last");
+  assert.equal((await letters()).length, 1);
 });
 
 test("a message is kept until its dead letter is confirmed", async () => {
@@ -293,6 +306,15 @@ test("the Kafka publisher partitions as Go does", async (t) => {
   const records = await read(name);
   assert.deepEqual(Object.fromEntries(records.map(({ key, partition }) => [key, partition])), expected);
   assert.deepEqual([records[0].value, text(records[0].headers)["Idempotency-Key"]], [Buffer.of(), "k"]);
+});
+
+test("a deleted topic does not stop the Kafka publisher", async (t) => {
+  const [{ name, dead }, publisher] = [await newKafka(), new KafkaPublisher(KAFKA)];
+  t.after(() => publisher.close());
+  await publisher.publish(event(dead));
+  await admin.deleteTopics({ topics: [dead] });
+  await eventually(() => publisher.publish(event(dead)).then(() => false, () => true));
+  await eventually(() => publisher.publish(event(name)).then(() => true, () => false));
 });
 
 test("the RabbitMQ publisher needs a queue", async (t) => {

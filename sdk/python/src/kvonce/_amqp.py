@@ -21,7 +21,7 @@ _CLOSE_SECONDS = 3.0
 
 
 class Brokers:
-    """The nodes of one broker. Each connection goes to the next one."""
+    """The nodes of one broker. A connection goes to the next one that responds."""
 
     def __init__(self, parameters: Parameters) -> None:
         given = parameters if isinstance(parameters, list | tuple) else [parameters]
@@ -32,8 +32,12 @@ class Brokers:
         if not nodes or not all(isinstance(each, pika.connection.Parameters) for each in nodes):
             raise invalid("pass a URL or pika's connection parameters, or a list of them")
         self._nodes = itertools.cycle(nodes)
+        self._count = len(nodes)
 
     def connect(self) -> "Connection":
+        for _ in range(self._count - 1):
+            with suppress(Exception):
+                return Connection(next(self._nodes))
         return Connection(next(self._nodes))
 
 

@@ -68,6 +68,7 @@ class Job:
     fingerprint: bytes | None
     history: History | None = None
     started: bool = False  # whether the handler was called
+    returned: bool = False
     gave_up: bool = False  # whether it raised GiveUp, and not a call that it made
     since: float = field(default_factory=time.monotonic)
 
@@ -84,9 +85,10 @@ class Consumer(ABC):
     ) -> None:
         for option in options.keys() - ConsumerOptions.__annotations__.keys():
             raise TypeError(f"{type(self).__name__}() got an unexpected keyword argument {option!r}")
-        _check_arguments("key", key, "the message")
+        check_extractor("key", key)
+        if "fingerprint" in options:
+            check_extractor("fingerprint", options["fingerprint"])
         _check_arguments("handler", handler, "its connection or attempt", "the message")
-        check_function(key, allow_async=False)
         check_function(handler, allow_async=is_async)
         first, longest = options.get("backoff", (1, 60))
         self.name = name.decode(errors="replace")
@@ -240,7 +242,7 @@ class Consumer(ABC):
             raise invalid(f"cannot identify the message: {reason}") from error
 
     def _new_job(self, message: BrokerMessage) -> Job:
-        key, fingerprint = _to_key(self._key(message)), self._options.get("fingerprint")
+        key, fingerprint = to_name("key", self._key(message)), self._options.get("fingerprint")
         if fingerprint is None:
             return Job(message, key, None)
         data = fingerprint(message)
@@ -256,6 +258,7 @@ class Consumer(ABC):
         try:
             result = self._handler(context, job.message)
             check_finished(await result if self._is_async and inspect.isawaitable(result) else result)
+            job.returned = True
         except GiveUp as error:
             job.gave_up = not nesting.is_nested(error)
             raise
@@ -283,15 +286,21 @@ class Consumer(ABC):
         """Report whether the store would still know if the message was applied `age` seconds ago."""
 
 
-def _to_key(key: object) -> bytes:
+def to_name(kind: str, key: object) -> bytes:
     if isinstance(key, int | uuid.UUID) and not isinstance(key, bool):
         key = str(key)
     if key is None:
-        raise invalid("it has no key")
-    data = key.encode(errors="surrogateescape") if isinstance(key, str) else to_bytes("the key", key)
+        raise invalid(f"it has no {kind}")
+    data = key.encode(errors="surrogateescape") if isinstance(key, str) else to_bytes(f"the {kind}", key)
     if not 1 <= len(data) <= _MAX_KEY_BYTES:
-        raise invalid(f"its key has {len(data)} bytes, but must have 1 to {_MAX_KEY_BYTES}")
+        raise invalid(f"its {kind} has {len(data)} bytes, but must have 1 to {_MAX_KEY_BYTES}")
     return data
+
+
+def check_extractor(name: str, function: object) -> None:
+    _check_arguments(name, function, "the message")
+    if inspect.iscoroutinefunction(function):
+        raise invalid(f"{name} must not be a coroutine function")
 
 
 def _check_arguments(name: str, function: object, *arguments: str) -> None:

@@ -14,6 +14,7 @@ from ._consumer import Consumer, ConsumerOptions, Job, KeyFunction
 from ._consumer_message import BrokerMessage, Decision
 from ._encoding import Data, Duration, Json, dump_json, escape
 from ._errors import AuthError, Declined, HandlerError, InvalidArgumentError, KvonceError, NotSent, RetryLater, invalid
+from ._frameworks import release_django_connections
 from ._lease import Attempt
 from ._message import Message, OnceOptions, Policy
 
@@ -78,6 +79,9 @@ class ClusterConsumer(Consumer):
             return _decide(job, error)
         except Exception as error:  # The next attempt finds out if the message has become uncertain.
             return Decision("failed" if job.started and not isinstance(error, RetryLater) else "waiting", error)
+        finally:
+            if job.started and not job.returned:
+                release_django_connections()
         return Decision("applied" if job.started else "duplicate")
 
     def _may_have_sent(self, decision: Decision) -> bool:
@@ -127,7 +131,8 @@ def _decide(job: Job, error: KvonceError) -> Decision:
     if error.action == "ack":
         return Decision("stale", error) if error.code == "STALE" else Decision("duplicate")
     if isinstance(error, HandlerError):
-        return Decision("waiting" if getattr(error.__cause__, "status", None) in _TXN_BLOCKED else "failed", error)
+        is_blocked = job.returned and getattr(error.__cause__, "status", None) in _TXN_BLOCKED
+        return Decision("waiting" if is_blocked else "failed", error)
     if not job.started and (isinstance(error, InvalidArgumentError | AuthError) or error.code == "CLIENT_CLOSED"):
         raise error
     return Decision("waiting", error)

@@ -8,8 +8,9 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar, Unpack
+from uuid import UUID
 
-from ._consumer import Consumer, ConsumerOptions, History, Job, KeyFunction
+from ._consumer import Consumer, ConsumerOptions, History, Job, KeyFunction, check_extractor, to_name
 from ._consumer_message import BrokerMessage, Decision, describe_error, header_value
 from ._encoding import Data
 from ._errors import AuthError, InvalidArgumentError, KvonceError, RetryLater, invalid
@@ -18,6 +19,7 @@ from ._result import Codec
 from ._sql import SqlInbox, _Record
 from ._sql_async import run_async
 from ._sql_session import Session, describe, run_blocking
+from ._sql_tables import misconfigured
 
 T = TypeVar("T")
 
@@ -47,13 +49,15 @@ class SqlConsumer(Consumer):
         *,
         key: KeyFunction,
         handler: Callable[[Any, BrokerMessage], object],
-        entity: Callable[[BrokerMessage], tuple[Data, int]] | None = None,
+        entity: Callable[[BrokerMessage], tuple[Data | int | UUID, int]] | None = None,
         **options: Unpack[ConsumerOptions],
     ) -> None:
         if not isinstance(inbox, SqlInbox) or not callable(connect) or hasattr(connect, "cursor"):
             raise invalid("pass a SqlInbox, and a function that opens a connection")
         is_async = any(inspect.iscoroutinefunction(each) for each in (handler, type(handler).__call__))
         super().__init__(inbox._consumer, key, handler, options, is_async)
+        if entity is not None:
+            check_extractor("entity", entity)
         self._inbox = inbox
         self._sql = inbox._sql
         self._entity = entity
@@ -62,6 +66,7 @@ class SqlConsumer(Consumer):
     def _new_job(self, message: BrokerMessage) -> "_SqlJob":
         job = super()._new_job(message)
         entity, sequence = self._entity(message) if self._entity else (None, None)
+        entity = None if entity is None else to_name("entity", entity)
         return _SqlJob(job, _Record(self._inbox._consumer, job.key, message.body, job.fingerprint, entity, sequence))
 
     async def _apply(self, job: Any) -> Decision:
@@ -184,7 +189,7 @@ class _Database:
         with suppress(IndexError):
             connection = idle.pop()
         if connection is None:
-            connection = await _resolve(self.connect(), self._is_async)
+            connection = await self._open()
 
         async def in_transaction(session: Session) -> T:
             async with session.own_transaction():
@@ -209,6 +214,12 @@ class _Database:
         for key in [key for key in self._idle if key[0] == os.getpid()]:  # A child must not end its parent's.
             for connection in self._idle.pop(key):
                 await self._close(connection)
+
+    async def _open(self) -> Any:
+        try:
+            return await _resolve(self.connect(), self._is_async)
+        except (KeyError, TypeError, NameError, AttributeError, ImportError) as error:  # No outage causes these.
+            raise misconfigured(f"connect has failed: {describe_error(error)}") from error
 
     async def _close(self, connection: Any) -> None:
         if not getattr(connection, "in_atomic_block", False):

@@ -44,7 +44,9 @@ def release_django_connections() -> None:
     """Do what Django does after a request, or each thread would keep a connection, even a broken one."""
     if django := sys.modules.get("django.db"):
         with suppress(Exception):
-            django.close_old_connections()
+            for connection in django.connections.all():
+                if not connection.in_atomic_block:
+                    connection.close_if_unusable_or_obsolete()
 
 
 def warn_of_hard_time_limit() -> None:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Generator, Iterable, Mapping
 from concurrent.futures import Future
 from contextlib import closing, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Self
@@ -25,6 +25,7 @@ from ._consumer_message import (
     TIMESTAMP_HEADER,
     BrokerMessage,
     as_text,
+    dead_letter,
 )
 from ._consumer_replay import Letter, parse_time
 from ._errors import AuthError, invalid
@@ -42,8 +43,10 @@ _LABEL_COUNTS = (7, 5, 1, 0)
 
 _REQUEST_SECONDS = 10
 _COMMIT_SECONDS = 1.0
+_RENEW_SECONDS = 600.0
 _MAX_BUFFERED = 10_000  # records of all partitions
 _MAX_BUFFERED_BYTES = 32 << 20
+_UNREADABLE = "the name of a header is not UTF-8, so the dead letter lacks the record's headers"
 _DENIED = (KafkaError.TOPIC_AUTHORIZATION_FAILED, KafkaError.GROUP_AUTHORIZATION_FAILED)
 
 _CONSUMER_DEFAULTS = {
@@ -98,6 +101,8 @@ class KafkaSource:
             raise invalid("topics must not be empty, or contain the dead-letter topic")
 
     def _receive(self, loop: Loop) -> None:
+        if self._config.get("auto.offset.reset") in ("latest", "largest", "end"):
+            _log.warning("with auto.offset.reset=latest, a partition skips records whenever it has no valid offset")
         with closing(_Producer({k: v for k, v in self._config.items() if not _CONSUMER_ONLY.match(k)})) as producer:
             member = _Member(loop, partial(self._copy, producer))
             with closing(self._consumer({"on_commit": member.on_commit, "enable.partition.eof": False})) as consumer:
@@ -164,7 +169,7 @@ class KafkaSource:
                         reader.commit(offsets=[done], asynchronous=False)
 
     def _letter(self, record: Any, settle: Any) -> Letter:
-        labels = {name: as_text(value) for name, value in record.headers() or () if name in _LABELS}
+        labels = {name: as_text(value) for name, value in _headers(record) or () if name in _LABELS}
         copy, only_topic = _to_message(record, _own_headers(record)), self._topics[0]
         topic, partition, offset, time_text = (labels.get(name, "") for name in _ORIGIN)
         if topic and partition.isdecimal() and offset.isdecimal() and (published := parse_time(time_text)):
@@ -203,11 +208,12 @@ class KafkaPublisher:
         self._producer.close()
 
 
-@dataclass(eq=False)
 class _Partition(Lane):
-    next_offset: int | None = None  # after the last acknowledged record
-    committed: int | None = None
-    paused: bool = False
+    def __init__(self, start: int) -> None:
+        super().__init__()
+        self.next_offset = start  # of the first record that is not acknowledged
+        self.committed: int | None = None
+        self.paused = False
 
     def acknowledge(self, offset: int) -> None:
         self.next_offset = offset + 1
@@ -224,6 +230,7 @@ class _Member:
     def run(self, consumer: Any, topics: list[str]) -> None:
         consumer.subscribe(topics, on_revoke=self._on_revoke, on_lost=self._on_lost)
         commit_at = resume_at = 0.0
+        renew_at = time.monotonic() + _RENEW_SECONDS
         try:
             while not self._loop.closing.is_set():
                 if record := _checked(consumer.poll(0.02), self._loop.warnings):
@@ -234,6 +241,9 @@ class _Member:
                 if now >= commit_at:
                     commit_at = now + _COMMIT_SECONDS
                     self._commit(consumer, self._partitions, asynchronous=True)
+                if now >= renew_at:
+                    renew_at = now + _RENEW_SECONDS
+                    _renew_commits(consumer)
         finally:
             self._on_revoke(consumer, [TopicPartition(*name) for name in self._partitions])
 
@@ -246,11 +256,14 @@ class _Member:
 
     def _add(self, consumer: Any, record: Any) -> None:
         name = record.topic(), record.partition()
-        partition = self._partitions.get(name) or self._partitions.setdefault(name, _Partition())
-        acknowledge = partial(partition.acknowledge, record.offset())
-        self._loop.add(
-            partition, Delivery(_to_message(record, record.headers()), acknowledge, partial(self._copy, record))
-        )
+        partition = self._partitions.get(name) or self._partitions.setdefault(name, _Partition(record.offset()))
+        acknowledge, headers = partial(partition.acknowledge, record.offset()), _headers(record)
+        delivery = Delivery(_to_message(record, headers), acknowledge, partial(self._copy, record))
+        if headers is None:
+            where = f"{record.topic()}/{record.partition()}/{record.offset()}"
+            _log.error("consumer %r: dead-lettering the record %s: %s", self._loop.name, where, _UNREADABLE)
+            delivery.rejection = dead_letter(self._loop.name, invalid(_UNREADABLE), where)
+        self._loop.add(partition, delivery)
         if not partition.paused and self._load(partition) >= 1:
             partition.paused = True
             consumer.pause([TopicPartition(*name)])
@@ -270,7 +283,7 @@ class _Member:
         offsets = [
             TopicPartition(*name, each.next_offset)
             for name, each in partitions.items()
-            if each.next_offset is not None and each.next_offset != each.committed
+            if each.next_offset != each.committed
         ]
         with suppress(KafkaException):  # on_commit logs it, and the inbox recognizes what is read again.
             if offsets:
@@ -347,6 +360,14 @@ class _Producer:
             producer.poll(0)
 
 
+def _renew_commits(consumer: Any) -> None:
+    """Under KIP-848, an idle partition's offset would expire, and the group would read it from the start."""
+    with suppress(KafkaException):
+        commits = consumer.committed(consumer.assignment(), timeout=_REQUEST_SECONDS / 2)
+        if valid := [each for each in commits if each.offset >= 0]:
+            consumer.commit(offsets=valid, asynchronous=True)
+
+
 def _create(kind: Any, config: dict[str, Any]) -> Any:
     if not (config.get("bootstrap.servers") or config.get("metadata.broker.list")):
         raise invalid("config must have bootstrap.servers")
@@ -408,8 +429,16 @@ def _log_error(warnings: Throttle, error: Any) -> None:
     warnings.warn(f"Kafka reports {error.name()}: %s", error.str())
 
 
+def _headers(record: Any) -> _Headers | None:
+    """Return None if a name is not UTF-8, because confluent-kafka can then read none of the headers."""
+    try:
+        return list(record.headers() or ())
+    except (SystemError, UnicodeDecodeError):
+        return None
+
+
 def _own_headers(record: Any) -> _Headers:
-    return [(name, value) for name, value in record.headers() or () if name not in _LABELS]
+    return [(name, value) for name, value in _headers(record) or () if name not in _LABELS]
 
 
 def _timestamp(record: Any) -> datetime | None:

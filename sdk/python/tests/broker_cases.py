@@ -290,8 +290,7 @@ def test_a_dead_letter_near_the_size_limit_loses_labels():
 
 def test_a_record_with_unreadable_headers_is_dead_lettered():
     broker = Kafka()
-    broker.publish([b"a"], [(b"caf\xe9", b"1")])
-    broker.publish([b"last"])
+    broker.name = "name-not-utf8"
     Worker(broker.name).run_until(broker.source(), b"last")
     assert "not UTF-8" in broker.letters()[0][1]["kvonce-reason"]
 

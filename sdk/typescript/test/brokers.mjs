@@ -236,7 +236,8 @@ test("a header that KafkaJS cannot encode again does not block its partition", a
   const { name, publish, source, letters } = await newKafka();
   await publish(["", "last"], { headers: { constructor: "c" } });
   await newWorker(name).runUntil(source(), "last");
-  assert.equal((await letters()).length, 1);
+  await newWorker(newName()).runUntil(source("null-value"), "last");
+  assert.equal((await letters()).length, 2);
 });
 
 test("a message is kept until its dead letter is confirmed", async () => {

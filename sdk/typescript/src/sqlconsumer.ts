@@ -5,7 +5,7 @@ import { randomBytes } from "node:crypto";
 
 import { Consumer, type ConsumerOptions, type Job, type Key, toName, type Verdict } from "./consumer.js";
 import { type BrokerMessage, describe, headerValue } from "./consumermessage.js";
-import { AuthError, invalid, InvalidArgumentError, KvonceError, RetryLater } from "./errors.js";
+import { AuthError, invalid, InvalidArgumentError, KvonceError, messageOf, RetryLater } from "./errors.js";
 import { CLEANUP_BATCH, type InboxTables, SqlInbox, TABLES } from "./sql.js";
 import { connectionOf, queryRow, type SqlClient, type SqlPool, sqlState, toTransaction } from "./sqlclient.js";
 import type { Integer } from "./txn.js";
@@ -13,6 +13,8 @@ import { checkFunction, checkUint64, optional } from "./validate.js";
 
 /** Connections, deadlocks, serialization failures, resources, shutdowns, lock timeouts and standbys. */
 const TRANSIENT = /^(08...|40...|53...|57P0.|55P03|25006|UNAVAILABLE)$/;
+/** node-postgres reports a lost connection without a code. */
+const LOST = /Connection terminated|connection error and is not queryable|ECONNRESET|EPIPE/;
 /** The database accepted the key before each of these errors, so it is no outage if they continue. */
 const MAX_TRANSIENT_ERRORS = 10;
 const FOREVER_MS = 2n ** 62n;
@@ -195,7 +197,7 @@ function survive(connection: object): void {
 
 function isTransient(error: unknown): boolean {
   const cause = error instanceof Error && !(error instanceof KvonceError) ? error.cause : undefined;
-  return TRANSIENT.test(sqlState(error)) || TRANSIENT.test(sqlState(cause));
+  return TRANSIENT.test(sqlState(error)) || TRANSIENT.test(sqlState(cause)) || LOST.test(messageOf(error));
 }
 
 function notTransact(): InvalidArgumentError {

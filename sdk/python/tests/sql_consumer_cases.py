@@ -150,6 +150,23 @@ def test_a_stale_message_is_acknowledged(db):
     assert (stale.status, stale.retry, stale.needs_dead_letter, count(db)) == ("stale", False, False, 1)
 
 
+def test_a_shared_connection_is_rejected(db):
+    with db.connect() as shared:
+        worker = consumer(db, lambda _: worker.attempt(message("b")), connect=lambda: shared)
+        with pytest.raises(kvonce.InvalidArgumentError, match="new connection"):
+            [worker.attempt(message()) for _ in range(2)]
+    assert count(db) == 0
+
+
+@every_driver
+def test_expired_rows_are_deleted(db):
+    worker = consumer(db)
+    worker.attempt(message())
+    db.execute("UPDATE {}_messages SET expires_at = 1")
+    worker._clean()
+    assert count(db, "messages") == 0
+
+
 def test_configuration_errors_are_raised(db):
     with pytest.raises(kvonce.InvalidArgumentError, match="takes its connection"):
         consumer(db, handler=lambda message: None)

@@ -73,6 +73,13 @@ for (const library of Object.keys(LIBRARIES)) {
     assert.deepEqual(await statuses(11, () => worker.attempt(message())), [...Array(10).fill("waiting"), "dead_letter"]);
   });
 
+  test(`expired rows are deleted with ${library}`, async () => {
+    const { consumer, count, insert } = await setUp(library);
+    await consumer().attempt(message());
+    await pool.query(`UPDATE ${insert.split(" ")[2].replace("effects", "messages")} SET expires_at = 1`);
+    assert.deepEqual([await consumer().clean(), await count("messages")], [false, 0]);
+  });
+
   test(`a failed commit is a failure with ${library}`, async () => {
     const { consumer, count, insert } = await setUp(library);
     assert.deepEqual([(await consumer((run) => run(insert)).attempt(message())).status, await count()], ["failed", 0]);

@@ -1,27 +1,20 @@
 """The consumer whose handler runs in a transaction with the SQL inbox."""
 
 import inspect
-import os
 import re
-import threading
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar, Unpack
+from typing import Any, Unpack
 from uuid import UUID
 
 from ._consumer import Consumer, ConsumerOptions, History, Job, KeyFunction, check_extractor, to_name
+from ._consumer_database import Database
 from ._consumer_message import BrokerMessage, Decision, describe_error, header_value
 from ._encoding import Data
 from ._errors import AuthError, InvalidArgumentError, KvonceError, RetryLater, invalid
-from ._frameworks import release_django_connections
 from ._result import Codec
 from ._sql import SqlInbox, _Record
-from ._sql_async import run_async
-from ._sql_session import Session, describe, run_blocking
-from ._sql_tables import misconfigured
-
-T = TypeVar("T")
+from ._sql_session import Session, complete, describe
 
 # Connections, deadlocks, serialization failures, resources, shutdowns, lock timeouts and standbys.
 _TRANSIENT = re.compile(r"\[(08...|40...|53...|57P0.|55P03|25006)\]")
@@ -61,7 +54,7 @@ class SqlConsumer(Consumer):
         self._inbox = inbox
         self._sql = inbox._sql
         self._entity = entity
-        self._database = _Database(connect, inbox._dialect, is_async)
+        self._database = Database(connect, inbox._dialect, is_async)
 
     def _new_job(self, message: BrokerMessage) -> "_SqlJob":
         job = super()._new_job(message)
@@ -145,11 +138,7 @@ class SqlConsumer(Consumer):
         await self._database.close()
 
     def _clean(self) -> None:
-        connection = self._database.connect()
-        try:
-            self._inbox.cleanup(connection)
-        finally:
-            connection.close()
+        complete(self._database.use(lambda _, session: self._inbox._cleanup(session)))
 
 
 class _SqlJob(Job):
@@ -172,60 +161,3 @@ def _is_transient(error: BaseException) -> bool:
     # Drivers report a lost connection without a code, and only PostgreSQL's have an SQLSTATE.
     named = any(kind.__name__ in ("OperationalError", "InterfaceError") for kind in type(error).__mro__)
     return named or getattr(error, "connection_invalidated", False) or bool(_TRANSIENT.match(describe(error)))
-
-
-class _Database:
-    """Runs transactions. It reuses connections that have no pool, until they have an error."""
-
-    def __init__(self, connect: Callable[[], Any], dialect: str, is_async: bool) -> None:
-        self.connect = connect
-        self._dialect = dialect
-        self._is_async = is_async
-        self._idle: dict[tuple[int, int], list[Any]] = {}  # by process, and for SQLite by thread
-
-    async def transact(self, work: Callable[[Any, Session], Awaitable[T]]) -> T:
-        idle = self._idle.setdefault((os.getpid(), threading.get_ident() if self._dialect == "sqlite" else 0), [])
-        connection = None
-        with suppress(IndexError):
-            connection = idle.pop()
-        if connection is None:
-            connection = await self._open()
-
-        async def in_transaction(session: Session) -> T:
-            async with session.own_transaction():
-                return await work(connection, session)
-
-        try:
-            if self._is_async:
-                result = await run_async(connection, self._dialect, in_transaction)
-            else:
-                result = run_blocking(connection, self._dialect, in_transaction)
-        except BaseException:
-            await self._close(connection)
-            release_django_connections()
-            raise
-        if hasattr(connection, "begin_nested"):  # SQLAlchemy has a pool, and a session would keep its objects.
-            await self._close(connection)
-        elif not hasattr(connection, "in_atomic_block"):  # Django keeps its own.
-            idle.append(connection)
-        return result
-
-    async def close(self) -> None:
-        for key in [key for key in self._idle if key[0] == os.getpid()]:  # A child must not end its parent's.
-            for connection in self._idle.pop(key):
-                await self._close(connection)
-
-    async def _open(self) -> Any:
-        try:
-            return await _resolve(self.connect(), self._is_async)
-        except (KeyError, TypeError, NameError, AttributeError, ImportError) as error:  # No outage causes these.
-            raise misconfigured(f"connect has failed: {describe_error(error)}") from error
-
-    async def _close(self, connection: Any) -> None:
-        if not getattr(connection, "in_atomic_block", False):
-            with suppress(Exception):
-                await _resolve(connection.close(), self._is_async)
-
-
-async def _resolve(value: Any, is_async: bool) -> Any:
-    return await value if is_async and inspect.isawaitable(value) else value

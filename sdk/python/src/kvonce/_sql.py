@@ -157,6 +157,7 @@ class SqlInbox(SqlTables):
 
     async def _reject(self, session: Session, record: "_Record", reason: str) -> bool:
         """Mark the message as dead, unless its row has been decided. Report whether it did."""
+        record.token = secrets.token_bytes(16)  # The handler may have committed a row with the old one.
         try:
             await self._claim(session, record)
         except (_DuplicateError, _RejectedError):

@@ -8,6 +8,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -200,14 +201,18 @@ func testShopify(r *recipe) {
 // Both kills cause a redelivery while the dead worker still holds the lease.
 func testCelery(r *recipe) {
 	r.env = append(r.env, "CELERY_BROKER_URL="+brokerserver.RabbitMQURL(brokerserver.StartRabbitMQ(r.T).Addr, "admin"))
-	r.writeRecipe(frameworksGuide, "celery")
+	r.writeRecipe(taskQueuesGuide, "celery")
+	r.copyFixtures("debits.py")
 	worker := []string{r.python, "-m", "celery", "--app=tasks", "worker", "--concurrency=3", "--without-mingle",
 		"--without-gossip", "--loglevel=info"}
-	want := map[string]int{"child-killed": 2, "worker-killed": 2, "fails-once": 2}
+	// The consumer allows three failures and three crashes. The outage lasts for five attempts.
+	want := map[string]int{"child-killed": 2, "worker-killed": 2, "fails-once": 2, "outage": 6, "too-slow": 2}
 	for i := range 20 {
 		want[fmt.Sprint("order-", i)] = 1
 	}
-	publish := []string{"-c", "import sys, tasks\nfor order in sys.argv[1:]: tasks.invoice.delay(order)"}
+	publish := []string{"-c", `import sys, tasks
+for order in sys.argv[1:]: tasks.debit.apply_async([order], time_limit=10 if order == "too-slow" else None)`}
+	others := map[string]int{"always-fails": 3, "crashes": 3, "declined": 1}
 	for order, runs := range want {
 		publish = append(publish, order)
 		if runs == 1 { // The others have no duplicate, which would hide the loss of their task.
@@ -216,8 +221,9 @@ func testCelery(r *recipe) {
 	}
 	r.hold("child-killed")
 	r.hold("worker-killed")
+	r.hold("too-slow")
 	kill := r.start(nil, worker...)
-	r.run(r.python, publish...)
+	r.run(r.python, append(publish, "always-fails", "crashes", "declined", "declined")...)
 
 	r.killWorker(r.T, "child-killed")
 	r.await(r.T, "worker-killed")
@@ -226,14 +232,13 @@ func testCelery(r *recipe) {
 			r.awaitInvoice(order)
 		}
 	}
+	const deadTasks = "import tasks\nprint(tasks.app.connection().SimpleQueue('debits-dead').qsize())"
+	eventually(r.T, "two tasks are dead", func() bool { return strings.TrimSpace(r.run(r.python, "-c", deadTasks)) == "2" })
 	kill()
 	r.start(nil, worker...)
 	r.awaitInvoice("worker-killed")
 
-	// A worker acknowledges a task that succeeds. The second task gets the stored rejection.
-	const decline = "import tasks\nfor _ in range(2): print(tasks.invoice.apply(['declined']).state)"
-	require.Equal(r, []string{"SUCCESS", "SUCCESS"}, strings.Fields(r.run(r.python, "-c", decline)))
-	want["declined"] = 1
+	maps.Copy(want, others)
 	require.Equal(r, want, r.counts())
 	for order := range want {
 		r.requireOneKey(order)

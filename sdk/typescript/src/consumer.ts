@@ -115,7 +115,10 @@ export abstract class Consumer<C = never> {
 
   /** Lets a rejected message run again. Any other message is unaffected. */
   async readmit(message: BrokerMessageInit): Promise<void> {
-    await this.readmitJob(await this.identify(toMessage(message)));
+    const job = await this.identify(toMessage(message)).catch((error: unknown) => {
+      if (error instanceof RetryLater) throw error; // Otherwise the message has no key, and so no record.
+    });
+    if (job) await this.readmitJob(job);
   }
 
   /** Runs the source's dead letters through the handler. It is safe to interrupt and to repeat. */

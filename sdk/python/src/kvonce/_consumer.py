@@ -16,7 +16,7 @@ from ._consumer_loop import Loop, Source, Throttle
 from ._consumer_message import BrokerMessage, Decision, dead_letter, describe_error
 from ._consumer_replay import Replay, ReplayReport
 from ._encoding import Data, Duration, to_bytes, to_integer, to_seconds
-from ._errors import GiveUp, KvonceError, RetryLater, invalid
+from ._errors import GiveUp, InvalidArgumentError, KvonceError, RetryLater, invalid
 from ._fingerprint import RawFingerprint
 from ._handler import check_finished, check_function
 from ._nesting import Nesting
@@ -130,11 +130,11 @@ class Consumer(ABC):
 
     def readmit(self, message: BrokerMessage) -> None:
         """Let a rejected message run again. Any other message is unaffected."""
-        self._block(self._readmit, self._identify(message))
+        self._block(self._readmit_if_valid, message)
 
     async def readmit_async(self, message: BrokerMessage) -> None:
         """Like `readmit`, for asyncio."""
-        await self._await(self._readmit, self._identify(message))
+        await self._await(self._readmit_if_valid, message)
 
     def replay(self, source: Source, *, readmit: bool = False, unlabeled: bool = False) -> ReplayReport:
         """Run the source's dead letters through the handler. It is safe to interrupt and to repeat.
@@ -172,6 +172,13 @@ class Consumer(ABC):
 
     async def _sleep(self, seconds: float) -> None:
         await self._call(time.sleep, seconds)
+
+    async def _readmit_if_valid(self, message: BrokerMessage) -> None:
+        try:
+            job = self._identify(message)
+        except InvalidArgumentError:  # A message without a key has no record.
+            return
+        await self._readmit(job)
 
     async def _attempt_and_log(self, message: BrokerMessage) -> Decision:
         decision = await self._attempt(message)

@@ -160,10 +160,13 @@ on_mysql() {
 }
 
 sql_inbox_with_brokers() {
+	local -x KVONCE_TEST_PYTHON=$sdks/python/bin/python KVONCE_TEST_NODE_DIR=$sdks/node
 	cd "$sql_tests"
-	full_run -skip '^TestSpring' ./brokers # .ci/spring runs those tests
+	full_run -timeout 60m -parallel 3 -skip '^TestSpring' ./brokers # .ci/spring runs those tests
 	only_full_tests_skipped
-	passed TestConformance/{kafka,rabbitmq}
+	passed TestConformance/{kafka,rabbitmq} TestSDKs/kafka/{python/cluster,typescript/sql}
+	[ -z "${KVONCE_FULL_TESTS:-}" ] ||
+		passed TestSDKs/{kafka,rabbitmq}/{python,typescript}/{sql,cluster,mixed-{sql,cluster,external}}
 }
 
 examples() {

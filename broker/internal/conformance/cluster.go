@@ -56,6 +56,13 @@ func (c *cluster) NewConsumer(ctx context.Context, consumer string) (string, err
 	return token + " " + strings.Join(c.nodes.Endpoints(), " "), err
 }
 
+func (c *cluster) httpEndpoints() (urls []string) {
+	for _, node := range c.nodes.Nodes() {
+		urls = append(urls, "http://"+node.HTTPAddress())
+	}
+	return urls
+}
+
 func (c *cluster) Applied(ctx context.Context, consumer string) ([]string, error) {
 	result, err := c.admin.Get(ctx, appliedKey(consumer))
 	if errors.Is(err, client.ErrNotFound) {

@@ -61,6 +61,9 @@ func newScenario(t *testing.T, store Store, driver Driver, name string, m mode) 
 		Downstream: server.URL, External: m == external, Lease: lease, DrainTimeout: caseTimeout,
 		Concurrency: concurrency, MaxAttempts: MaxAttempts,
 	}
+	if c != nil {
+		s.config.HTTPEndpoints = c.httpEndpoints()
+	}
 	return s
 }
 

@@ -72,10 +72,10 @@ func Run(t *testing.T, driver Driver) {
 	slow.Test(t)
 	c := startCluster(t)
 	if driver.Costly && !slow.Full() {
-		runConcurrently(t, driver, c, append(slices.Clone(portableCases), pauseCase))
+		runConcurrently(t, driver, c, append(slices.Clone(portableCases), pauseCase), 0)
 		return
 	}
-	runConcurrently(t, driver, c, slices.Concat(portableCases, inboxCases))
+	runConcurrently(t, driver, c, slices.Concat(portableCases, inboxCases), 0)
 	for _, test := range clusterCases {
 		test.runWith(t, driver, c)
 	}
@@ -91,7 +91,7 @@ func RunWithStore(t *testing.T, driver Driver, store Store) {
 type Subject struct {
 	// Store is where they record their keys. If it is nil, a cluster is started.
 	Store Store
-	// External makes their downstream call a side effect. It needs the cluster.
+	// External makes their downstream call a side effect in a mixed run. It needs the cluster.
 	External bool
 	// Command starts a worker in any language, which must follow README.md. If it is nil, the test
 	// binary is the worker.
@@ -118,31 +118,49 @@ func (w Subject) mode() mode {
 	return transactional
 }
 
-// RunWith runs the cases that do not concern the cluster. It is a slow test.
+// cases returns those of the given cases that the workers must pass.
+func (w Subject) cases(all []testCase) (cases []testCase) {
+	for _, c := range all {
+		if slices.Contains(w.Lacks, c.name) || w.Selects != nil && !w.Selects(c.name) {
+			continue
+		}
+		if w.Store != nil {
+			c.mode = transactional
+		}
+		cases = append(cases, testCase{c.name, c.mode, func(s *scenario) {
+			s.command = w.Command
+			c.run(s)
+		}})
+	}
+	return cases
+}
+
+// RunWith runs the cases that apply to the subject's store. It is a slow test.
 func RunWith(t *testing.T, driver Driver, subject Subject) {
 	slow.Test(t)
-	var cases []testCase
-	for _, c := range portableCases {
-		if !slices.Contains(subject.Lacks, c.name) && (subject.Selects == nil || subject.Selects(c.name)) {
-			cases = append(cases, testCase{c.name, subject.mode(), func(s *scenario) {
-				s.command = subject.Command
-				c.run(s)
-			}})
-		}
+	concurrent, sequential := subject.cases(portableCases), []testCase(nil)
+	if subject.Store == nil {
+		concurrent, sequential = append(concurrent, subject.cases(inboxCases)...), subject.cases(clusterCases)
 	}
-	require.NotEmpty(t, cases)
+	require.NotEmpty(t, concurrent)
 	store := subject.store(t)
-	for group := range slices.Chunk(cases, cmp.Or(subject.Parallel, len(cases))) {
-		runConcurrently(t, driver, store, group)
+	runConcurrently(t, driver, store, concurrent, subject.Parallel)
+	for _, test := range sequential {
+		test.runWith(t, driver, store)
 	}
 }
 
 // runConcurrently uses goroutines instead of t.Parallel, which would run only one case per CPU
-// although the cases spend most of their time waiting.
-func runConcurrently(t *testing.T, driver Driver, store Store, cases []testCase) {
+// although the cases spend most of their time waiting. A limit of 0 runs all cases at once.
+func runConcurrently(t *testing.T, driver Driver, store Store, cases []testCase, limit int) {
 	var running sync.WaitGroup
+	slots := make(chan struct{}, cmp.Or(limit, len(cases)))
 	for _, test := range cases {
-		running.Go(func() { test.runWith(t, driver, store) })
+		slots <- struct{}{}
+		running.Go(func() {
+			defer func() { <-slots }()
+			test.runWith(t, driver, store)
+		})
 	}
 	running.Wait()
 }

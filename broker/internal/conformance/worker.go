@@ -34,20 +34,21 @@ const (
 // workerConfig configures a worker process. The consumer has the same name as the queue. README.md
 // describes its JSON form for workers in other languages.
 type workerConfig struct {
-	Endpoint     Endpoint
-	Settings     string // from Store.NewConsumer
-	Downstream   string // URL
-	External     bool
-	ReadFirst    bool // append by calling Work.Get and then writing the key
-	AckEarly     bool
-	Breaker      bool
-	Concurrency  int
-	MaxAttempts  int
-	MaxPending   int // 0 for the default
-	MaxCrashes   int // 0 for the default
-	Lease        time.Duration
-	DrainTimeout time.Duration
-	ReportFile   string // if set, the worker replays the dead letters and writes its report there
+	Endpoint      Endpoint
+	Settings      string   // from Store.NewConsumer
+	HTTPEndpoints []string // the cluster's URLs; nil with another store
+	Downstream    string   // URL
+	External      bool
+	ReadFirst     bool // append by calling Work.Get and then writing the key
+	AckEarly      bool
+	Breaker       bool
+	Concurrency   int
+	MaxAttempts   int
+	MaxPending    int // 0 for the default
+	MaxCrashes    int // 0 for the default
+	Lease         time.Duration
+	DrainTimeout  time.Duration
+	ReportFile    string // if set, the worker replays the dead letters and writes its report there
 }
 
 // Main runs a package's tests and returns. In a worker process, it runs the worker and exits.

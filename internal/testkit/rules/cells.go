@@ -125,3 +125,9 @@ func goConsumers(name string) []cell {
 func springConsumer(name string) []cell {
 	return passes(sqlSuite+"/brokers", "TestSpringWithKafka/boot4/"+name, "TestSpringWithRabbitMQ/boot4/"+name)
 }
+
+// sdkConsumers returns the cells of Python and TypeScript, for the combinations that every commit runs.
+func sdkConsumers(name string) []cell {
+	return slices.Concat(passes(sqlSuite+"/brokers", "TestSDKs/kafka/python/cluster/"+name),
+		passes(sqlSuite+"/brokers", "TestSDKs/kafka/typescript/sql/"+name))
+}

@@ -11,8 +11,8 @@ var (
 var (
 	javaHasNoWatches = no("The Java client has no watches, locks or consistent listings.")
 	noImport         = times(5, no("There is no import or export. Keep the old deduplicator until its keys expire."))
-	noLoop           = no("These SDKs have no consumer loop. Your own loop decides when to retry, acknowledge " +
-		"or dead-letter a message, so turn off your library's automatic commits.")
+	noLoop           = no("Without Spring, the Java client has no consumer loop. Your own loop decides when to retry, " +
+		"acknowledge or dead-letter a message, so turn off your library's automatic commits.")
 	springUsesJava       = untested("The starter leaves this to the Java client, and no test checks it through a listener.")
 	noAmbientTransaction = no("The client cannot see your database transactions. " +
 		"Use the [SQL inbox](../sql/inbox.md) for work that must commit with one.")
@@ -168,33 +168,40 @@ var outbox = section{
 
 var consumers = section{
 	"Consumers",
-	"These rules describe [Go's consumer loop](../brokers/consume.md), and Spring's listeners in SQL mode.",
-	[]string{"Go with the cluster", "Go with SQL", "Spring", "Python, TypeScript and Java"},
+	"These rules describe [Go's consumer loop](../brokers/consume.md), Spring's listeners in SQL mode, and the\n" +
+		"[consumers in Python and TypeScript](../brokers/sdks.md).",
+	[]string{"Go with the cluster", "Go with SQL", "Spring", "Python", "TypeScript", "Java"},
 	[]rule{
 		row("Killing a worker neither loses a message nor applies one twice.",
-			goConsumers("random-kills"), springConsumer("random-kills"), noLoop),
+			goConsumers("random-kills"), springConsumer("random-kills"), sdkConsumers("random-kills"), noLoop),
 		row("A rebalance neither loses a message nor applies one twice.",
-			goConsumers("rebalance"), junit("skipsNoRecordIfADeferredCommitFails"), noLoop),
+			goConsumers("rebalance"), junit("skipsNoRecordIfADeferredCommitFails"), sdkConsumers("rebalance"), noLoop),
 		row("A message that cannot be applied is dead-lettered, and the others continue.",
-			goConsumers("poison"), springConsumer("poison"), noLoop),
+			goConsumers("poison"), springConsumer("poison"), sdkConsumers("poison"), noLoop),
 		row("An entity without a sequence is reported, so its messages are not dropped as stale.",
 			goClient("TestRunDeadLettersMessagesWithoutSequence"), goSQL("TestForgottenSequenceIsDeadLetteredAndReplayed"),
-			junit("refusesDeclaration"), notApplicable("These SDKs require a sequence with every entity.")),
+			junit("refusesDeclaration"), times(3, notApplicable("These SDKs require a sequence with every entity."))),
 		row("A message with an oversized fingerprint does not stop its worker.",
 			goClient("TestRunDeadLettersMessageWithOversizedFingerprint"),
 			passes("client/consume", "TestStoreNeverSeesAnInvalidMessage"),
-			notApplicable("The starter hashes every fingerprint."), noLoop),
-		row("You can replay dead letters after a repair.", goConsumers("replay"), springDeadLetters, noLoop),
+			notApplicable("The starter hashes every fingerprint."),
+			times(2, untested("The consumers hash a fingerprint, and dead-letter a message whose raw one is invalid.")), noLoop),
+		row("You can replay dead letters after a repair.", goConsumers("replay"), springDeadLetters,
+			times(2, nightly("The broker conformance suite runs this case in its full matrix.")), noLoop),
 		row("`RetryLater` waits for a dependency without using up a message's attempts.",
-			goConsumers("outage-retry-later"), springConsumer("outage-retry-later"), noLoop),
+			goConsumers("outage-retry-later"), springConsumer("outage-retry-later"), sdkConsumers("outage-retry-later"), noLoop),
 		row("When every message fails, a breaker treats that as an outage.",
 			goConsumers("outage-breaker"),
-			no("The starter recognizes an outage only by its [exception](../sql/spring.md#failures)."), noLoop),
+			no("The starter recognizes an outage only by its [exception](../sql/spring.md#failures)."),
+			times(2, no("These consumers have no breaker. Raise `RetryLater` when a dependency is down.")), noLoop),
 		row("Failure counts survive a restart.",
 			goClient("TestTaskFailureCountSurvivesARestart"), goSQL("TestFailuresAreCountedAcrossWorkers"),
-			junit("keepsFailureCountsAcrossARestart"), noLoop),
+			junit("keepsFailureCountsAcrossARestart"),
+			times(2, untested("The store has the counts, but no test restarts these consumers between failures.")), noLoop),
 		row("A message that crashes its worker is isolated.", goConsumers("crash-loop"),
-			no("The starter counts only the attempts that end with an exception."), noLoop),
+			no("The starter counts only the attempts that end with an exception."),
+			times(2, no("With a cluster and one handler, you can set a [crash limit](../brokers/sdks.md#with-a-cluster).")),
+			noLoop),
 	},
 }
 

@@ -72,7 +72,8 @@ func (a *Apache) SpreadDriver() conformance.Driver {
 	driver := a.Driver()
 	driver.NewQueue = func(t *testing.T, name string) conformance.Queue {
 		partitioner := kgo.RecordPartitioner(kgo.BasicConsistentPartitioner(evenPartitioner))
-		return newQueue(t, a.Admin, name, conformance.Concurrency, partitioner)
+		compression := kgo.ProducerBatchCompression(kgo.GzipCompression()) // KafkaJS has no codec for Snappy.
+		return newQueue(t, a.Admin, name, conformance.Concurrency, partitioner, compression)
 	}
 	return driver
 }

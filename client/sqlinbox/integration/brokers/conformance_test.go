@@ -42,14 +42,8 @@ func TestConformance(t *testing.T) {
 			conformance.RunWithStore(t, kafkadriver.Start(t), newStore(t, server.PostgresDSN(), "kafka"))
 		})
 	})
-	rabbit := rabbitdriver.Start(t)
-	running.Go(func() {
-		t.Run("python", func(t *testing.T) {
-			conformance.RunWith(t, rabbit, pythonWorker(t, newStore(t, server.PostgresDSN(), "python")))
-		})
-	})
 	t.Run("rabbitmq", func(t *testing.T) {
-		conformance.RunWithStore(t, rabbit, newStore(t, server.PostgresDSN(), "rabbitmq"))
+		conformance.RunWithStore(t, rabbitdriver.Start(t), newStore(t, server.PostgresDSN(), "rabbitmq"))
 	})
 	running.Wait()
 }
@@ -80,7 +74,7 @@ type store struct {
 	dsn string
 }
 
-func newStore(t *testing.T, server, schema string) store {
+func newStore(t testing.TB, server, schema string) store {
 	dsn := server + " options=-csearch_path=" + schema
 	db, err := sql.Open("pgx", dsn)
 	require.NoError(t, err)

@@ -2,9 +2,6 @@ package brokers
 
 import (
 	"errors"
-	"os"
-	"path/filepath"
-	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -36,21 +33,6 @@ func startReplicated(t *testing.T) replicatedStore {
 	return replicatedStore{s, pair}
 }
 
-// pythonWorker uses the SDK's source, and the packages that CI installs for its tests.
-func pythonWorker(t *testing.T, s conformance.Store) conformance.Subject {
-	python := filepath.Join(os.Getenv("KVONCE_TEST_BROKERS"), "python/bin/python")
-	if _, err := os.Stat(python); err != nil {
-		t.Skip("KVONCE_TEST_BROKERS has no Python environment; .ci/run installs it")
-	}
-	return conformance.Subject{
-		Store:   s,
-		Command: []string{"env", "PYTHONPATH=../../../../sdk/python/src", python, "-B", "testdata/worker.py"},
-		// These need dead letters, a drain timeout or warnings, which Python leaves to the application.
-		Lacks: []string{"poison", "sigterm-drain-timeout", "broker-disconnect", "crash-loop", "outage-breaker",
-			"outage-retry-later", "replay", "detects-early-ack", "failing-share", "hung-handler"},
-	}
-}
-
 func TestMixedRunWithKafka(t *testing.T) {
 	slow.FullOnly(t)
 	driver := kafkadriver.StartApache(t, 3, kafkadriver.ServerSideGroups)
@@ -61,10 +43,5 @@ func TestMixedRun(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	driver := rabbitdriver.InOrder(rabbitdriver.Start(t))
-	var running sync.WaitGroup
-	running.Go(func() {
-		t.Run("python", func(t *testing.T) { conformance.RunMixed(t, driver, pythonWorker(t, startReplicated(t))) })
-	})
-	t.Run("go", func(t *testing.T) { conformance.RunMixed(t, driver, conformance.Subject{Store: startReplicated(t)}) })
-	running.Wait()
+	conformance.RunMixed(t, driver, conformance.Subject{Store: startReplicated(t)})
 }

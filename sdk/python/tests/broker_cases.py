@@ -241,6 +241,15 @@ def test_a_missing_source_or_target_is_a_configuration_error(broker):
         setattr(broker, attribute, existing)
 
 
+def test_a_deleted_topic_stops_the_consumer():
+    broker, admin = Kafka(), AdminClient(KAFKA)
+    broker.publish([b"a"])
+    worker = Worker(broker.name, observer=lambda *_: admin.delete_topics([broker.name])[broker.name].result())
+    source = broker.source({"topic.metadata.propagation.max.ms": 100, "topic.metadata.refresh.interval.ms": 500})
+    with pytest.raises(kvonce.InvalidArgumentError, match="deleted"), worker.running(source) as wait:
+        wait(lambda: False)
+
+
 def test_sources_that_would_lose_messages_are_rejected():
     for broker, cause in (
         (Kafka(dead={"cleanup.policy": "compact"}), "compacted"),

@@ -3,6 +3,8 @@
 import asyncio
 import contextlib
 import json
+import threading
+import types
 
 import kvonce
 import psycopg
@@ -13,6 +15,7 @@ from sqlalchemy import orm
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from test_sql import DRIVERS, Database, execute
 
+UNUSED_SOURCE = types.SimpleNamespace(_receive=lambda _: pytest.fail("the consumer subscribed"))
 every_driver = pytest.mark.parametrize("db", DRIVERS, indirect=True)
 on_postgres = pytest.mark.parametrize("db", ["psycopg", "django-postgres"], indirect=True)
 
@@ -150,6 +153,27 @@ def test_a_stale_message_is_acknowledged(db):
     assert (stale.status, stale.retry, stale.needs_dead_letter, count(db)) == ("stale", False, False, 1)
 
 
+@pytest.mark.parametrize("db", ["psycopg", "psycopg2", "pymysql", "sqlite3"], indirect=True)
+@pytest.mark.parametrize("lent", [False, True])
+def test_a_connection_can_have_autocommit_or_come_from_a_pool(db, lent):
+    entered = []
+    options = {
+        "connect": (lambda: db.connect(autocommit=True)) if lent else (lambda: db._open(True)),
+        "context": lambda: contextlib.nullcontext(entered.append(1)),
+    }
+    assert (consumer(db, ValueError(), **options).attempt(message()).status, count(db)) == ("failed", 0)
+    assert (consumer(db, **options).attempt(message()).status, count(db), len(entered)) == ("applied", 1, 3)
+
+
+def test_a_pool_does_not_keep_a_connection_to_a_former_primary(db):
+    engine = sqlalchemy.create_engine("postgresql+psycopg://")
+    db.cleanup.callback(engine.dispose)
+    with engine.begin() as connection:
+        connection.exec_driver_sql("SET default_transaction_read_only = on")
+    worker = consumer(db, connect=orm.sessionmaker(engine), handler=lambda *_: None)
+    assert [worker.attempt(message()).status for _ in range(2)] == ["waiting", "applied"]
+
+
 def test_a_shared_connection_is_rejected(db):
     with db.connect() as shared:
         worker = consumer(db, lambda _: worker.attempt(message("b")), connect=lambda: shared)
@@ -170,15 +194,15 @@ def test_expired_rows_are_deleted(db):
 def test_configuration_errors_are_raised(db):
     with pytest.raises(kvonce.InvalidArgumentError, match="takes its connection"):
         consumer(db, handler=lambda message: None)
-    with pytest.raises(kvonce.InvalidArgumentError, match="not in a transaction"):
-        consumer(db, connect=lambda: db._open(True)).attempt(message())
+    with pytest.raises(kvonce.InvalidArgumentError, match="does not exist"):
+        consumer(db, connect=lambda: psycopg.connect(dbname="missing")).run(UNUSED_SOURCE, threading.Event())
     with pytest.raises(kvonce.InvalidArgumentError, match="KeyError"):
         consumer(db, connect=lambda: {}["DATABASE_URL"]).attempt(message())
     with pytest.raises(kvonce.InvalidArgumentError, match="entity must be a function"):
         consumer(db, entity="account")
     db.inbox = db.new_inbox(table_prefix="missing")
     with pytest.raises(kvonce.InvalidArgumentError, match="create the tables"):
-        consumer(db).attempt(message())
+        consumer(db).run(UNUSED_SOURCE, threading.Event())
 
 
 @pytest.mark.parametrize("db", ["django-postgres"], indirect=True)

@@ -60,6 +60,8 @@ export class ClusterConsumer extends Consumer<Attempt> {
     try {
       await this.#client.handle(this.#consumer, job.key, (attempt) => this.runHandler(job, attempt), options);
     } catch (error) {
+      // Every later message would become uncertain too.
+      if (isBlocked(job, error) && this.#once.idempotencyWindowMs === 0) throw error;
       if (error instanceof KvonceError) return verdictOf(job, error);
       // The next attempt finds out if the message has become uncertain.
       const counts = job.started && !(error instanceof RetryLater) && !signal?.aborted;
@@ -94,14 +96,16 @@ export class ClusterConsumer extends Consumer<Attempt> {
   }
 }
 
+/** Reports whether a permission, the feature level or a quota has rejected the staged transaction. */
+function isBlocked(job: Job, error: unknown): boolean {
+  const cause = job.returned && error instanceof HandlerError ? error.cause : undefined;
+  return cause instanceof KvonceError && TXN_BLOCKED.includes(cause.status ?? 0);
+}
+
 function verdictOf(job: Job, error: KvonceError): Verdict {
   if (error.needsDeadLetter) return ["dead_letter", error];
   if (error.action === "ack") return error.code === "STALE" ? ["stale", error] : ["duplicate"];
-  if (error instanceof HandlerError) {
-    const { cause } = error;
-    const isBlocked = job.returned && cause instanceof KvonceError && TXN_BLOCKED.includes(cause.status ?? 0);
-    return [isBlocked ? "waiting" : "failed", error];
-  }
+  if (error instanceof HandlerError) return [isBlocked(job, error) ? "waiting" : "failed", error];
   const lasts = error instanceof InvalidArgumentError || error instanceof AuthError || error.code === "CLIENT_CLOSED";
   if (lasts && !job.started) throw error;
   return ["waiting", error];

@@ -101,7 +101,7 @@ export abstract class Consumer<C = never> {
 
   /**
    * Attempts a message once, for a framework that owns the loop. Throws only configuration errors.
-   * With a cluster, `signal` aborts the calls and the attempt's signal.
+   * `signal` aborts a cluster's calls and its attempt's signal, or closes a pool's connection.
    */
   async attempt(message: BrokerMessageInit, options: { signal?: AbortSignal | undefined } = {}): Promise<Decision> {
     const decision = await this.attemptQuietly(toMessage(message), options.signal);
@@ -181,6 +181,8 @@ export abstract class Consumer<C = never> {
   abstract canReplay(job: Job, ageMs: number): Promise<boolean>;
   /** @internal Deletes a batch of expired records, if the store needs that. Reports whether more remain. */
   clean?(): Promise<boolean>;
+  /** @internal Throws InvalidArgumentError or AuthError for a wrong configuration, and any other error in an outage. */
+  check?(): Promise<void>;
   /** @internal */
   checkConcurrency?(concurrency: number): void;
   /** @internal Reports whether a failed attempt may have had a side effect. */

@@ -3,7 +3,7 @@
 import type { Consumer, Logger } from "./consumer.js";
 import { type BrokerMessage, type Decision, describe, type Labels } from "./consumermessage.js";
 import type { Letter } from "./consumerreplay.js";
-import { invalid } from "./errors.js";
+import { AuthError, invalid, InvalidArgumentError } from "./errors.js";
 import { onAbort, settleBy, sleepUntil } from "./timing.js";
 import { checkDurationOrZero, checkFields, checkSignal, checkUint64, optional } from "./validate.js";
 
@@ -112,7 +112,7 @@ export class Loop {
   async run(source: Source): Promise<void> {
     checkSource(source);
     const stopListening = this.#listen();
-    const receiving = this.#guard(source.receive(this)).then(() => true);
+    const receiving = this.#guard(this.#receive(source)).then(() => true);
     void this.#keepClean();
     await sleepUntil(Infinity, this.#stopping.signal);
     if (!(await settleBy(Promise.allSettled(this.#attempts), performance.now() + this.#drainTimeoutMs))) {
@@ -126,6 +126,21 @@ export class Loop {
     }
     stopListening();
     if (this.#errors.length > 0) throw this.#errors[0];
+  }
+
+  /** Checks the store first, because each start that fails would count as a delivery of many messages. */
+  async #receive(source: Source): Promise<void> {
+    for (let failures = 0; !this.closing.aborted; failures++) {
+      try {
+        await this.consumer.check?.();
+        break;
+      } catch (error) {
+        if (error instanceof InvalidArgumentError || error instanceof AuthError) throw error;
+        this.consumer.log.warn("waiting for the database", describe(error));
+        await this.pause(failures);
+      }
+    }
+    await source.receive(this);
   }
 
   #listen(): () => void {

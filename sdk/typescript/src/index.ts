@@ -50,7 +50,8 @@ export type {
   SqlPool,
   SqlTransaction,
 } from "./sqlclient.js";
-export { SqlConsumer, type SqlConsumerOptions, type Transact } from "./sqlconsumer.js";
+export { SqlConsumer, type SqlConsumerOptions } from "./sqlconsumer.js";
+export type { Transact } from "./sqlconsumerdatabase.js";
 export type { Compare, Integer, MessageTxn, Operation, OperationResult, Relation, Txn, TxnResult } from "./txn.js";
 export { VERSION } from "./version.js";
 export type { RangeOptions, WatchOptions } from "./watchoptions.js";

@@ -30,6 +30,13 @@ const MAX_PREFETCH = 2000;
 
 type Properties = Record<string, unknown> & { headers?: Record<string, unknown> | undefined };
 
+/** What the subscriptions of one run share. */
+interface Receiver {
+  publisher: ConfirmedPublisher;
+  overLimit: Lane;
+  subscribed: () => void;
+}
+
 export interface RabbitSourceOptions extends RabbitConnection {
   /** A quorum or classic queue. */
   queue: string;
@@ -73,13 +80,19 @@ export class RabbitSource extends Source {
     // An alarm blocks a connection that publishes, so acknowledgments have another one.
     const publisher = new ConfirmedPublisher(this.#brokers);
     const state = { failures: 0, hasSubscribed: false };
+    // These must not wait behind a stuck message. They outlast a subscription, which may be their last.
+    const overLimit = new Lane();
     try {
       while (!loop.closing.aborted) {
+        if (overLimit.deliveries.length > 0) {
+          await loop.pause(0);
+          continue;
+        }
         let connection: Connection | undefined;
         try {
           connection = await this.#brokers.connect();
           const subscribed = () => Object.assign(state, { failures: 0, hasSubscribed: true });
-          await this.#subscribe(loop, connection, publisher, subscribed);
+          await this.#subscribe(loop, connection, { publisher, overLimit, subscribed });
         } catch (error) {
           if (!state.hasSubscribed) throwIfMisconfigured(error);
           loop.consumer.log.warn("reconnecting to RabbitMQ", describe(error));
@@ -133,10 +146,9 @@ export class RabbitSource extends Source {
   }
 
   /** One AMQP consumer serves all handlers. Several would pass their messages to each other in a stop. */
-  async #subscribe(loop: Loop, connection: Connection, publisher: ConfirmedPublisher, subscribed: () => void) {
+  async #subscribe(loop: Loop, connection: Connection, { publisher, overLimit, subscribed }: Receiver) {
     const { channel, ending } = await this.#open(connection);
     const lanes = Array.from({ length: loop.concurrency }, () => new Lane());
-    const overLimit = new Lane(); // These must not wait behind a message that is stuck.
     const onMessage = (raw: ConsumeMessage): void => {
       const message = toMessage(raw.fields.exchange, raw.fields.routingKey, { ...raw.properties }, raw.content);
       const rejection = this.#checkRedeliveries(loop, raw);
@@ -167,7 +179,7 @@ export class RabbitSource extends Source {
       await inTime(channel.checkQueue(this.#queue)); // The response follows the last acknowledgments.
     } finally {
       stopListening();
-      for (const lane of [...lanes, overLimit]) lane.lost = true;
+      for (const lane of lanes) lane.lost = true;
     }
   }
 
@@ -177,7 +189,7 @@ export class RabbitSource extends Source {
     if (!(count > this.#limit)) return undefined;
     const reason = `redelivered ${count} times (maxRedeliveries is ${this.#limit}); replay it to retry`;
     consumer.log.warn("dead-lettering messages that exceed maxRedeliveries", reason);
-    return decide(consumer.name, "dead_letter", reason);
+    return decide(consumer.name, "dead_letter", reason, properties.messageId as string | undefined);
   }
 
   /** Publishes without the fields that would make RabbitMQ expire, reject or reroute the copy. */
@@ -283,6 +295,7 @@ function throwIfMisconfigured(cause: unknown): void {
   if (/ACCESS.REFUSED|NOT.ALLOWED/.test(text)) {
     throw errorFor(`RabbitMQ denies access: ${text}`, { code: "NOT_ALLOWED", outcome: "not_applied", cause });
   }
+  if (text.includes("Expected ConnectionOpenOk")) throw misconfigured("RabbitMQ has rejected the virtual host", cause);
   if (text.includes("rabbit_stream_queue")) {
     throw misconfigured("the queue is a stream, so a restart would skip its messages; use a quorum queue", cause);
   }

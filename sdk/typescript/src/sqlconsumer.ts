@@ -7,20 +7,21 @@ import { Consumer, type ConsumerOptions, type Job, type Key, toName, type Verdic
 import { type BrokerMessage, describe, headerValue } from "./consumermessage.js";
 import { AuthError, invalid, InvalidArgumentError, KvonceError, messageOf, RetryLater } from "./errors.js";
 import { CLEANUP_BATCH, type InboxTables, SqlInbox, TABLES } from "./sql.js";
-import { connectionOf, queryRow, type SqlClient, type SqlPool, sqlState, toTransaction } from "./sqlclient.js";
+import { queryRow, type SqlClient, type SqlPool, sqlState } from "./sqlclient.js";
+import { Database, type Transact } from "./sqlconsumerdatabase.js";
+import { misconfigured } from "./sqltables.js";
 import type { Integer } from "./txn.js";
 import { checkFunction, checkUint64, optional } from "./validate.js";
 
 /** Connections, deadlocks, serialization failures, resources, shutdowns, lock timeouts and standbys. */
 const TRANSIENT = /^(08...|40...|53...|57P0.|55P03|25006|UNAVAILABLE)$/;
-/** node-postgres reports a lost connection without a code. */
-const LOST = /Connection terminated|connection error and is not queryable|ECONNRESET|EPIPE/;
+/** node-postgres reports a lost connection without a code, and TypeORM as the end of its transaction. */
+const LOST = /Connection terminated|connection error and is not queryable|ECONNRESET|EPIPE|transaction ended before/;
+/** A wrong database, user or password. */
+const LOGIN_REJECTED = /^(3D000|28...)$/;
 /** The database accepted the key before each of these errors, so it is no outage if they continue. */
 const MAX_TRANSIENT_ERRORS = 10;
 const FOREVER_MS = 2n ** 62n;
-
-/** Runs `work` in a new transaction, and resolves after its commit: `(work) => db.transaction(work)`. */
-export type Transact<C> = (work: (transaction: C) => Promise<void>) => PromiseLike<unknown>;
 
 export interface SqlConsumerOptions<C> extends ConsumerOptions<C> {
   /** Returns what the message changes, and its sequence. */
@@ -32,10 +33,11 @@ interface SqlJob extends Job {
 }
 
 /** Commits each message's key together with the changes of `handler(transaction, message)`. */
-export class SqlConsumer<C = SqlClient> extends Consumer<C> {
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- C cannot be inferred from a pool or a function
+export class SqlConsumer<C = any> extends Consumer<C> {
   readonly #inbox: SqlInbox;
   readonly #tables: InboxTables;
-  readonly #transact: Transact<C>;
+  readonly #database: Database<C>;
   readonly #entity: SqlConsumerOptions<C>["entity"];
 
   /** `db` is a node-postgres pool, or a function that runs a transaction of another library. */
@@ -45,7 +47,7 @@ export class SqlConsumer<C = SqlClient> extends Consumer<C> {
     optional("entity", options.entity, checkFunction);
     this.#inbox = inbox;
     this.#tables = inbox.tables;
-    this.#transact = toTransact(db);
+    this.#database = new Database(db);
     this.#entity = options.entity;
   }
 
@@ -57,22 +59,22 @@ export class SqlConsumer<C = SqlClient> extends Consumer<C> {
   }
 
   /** @internal */
-  protected async apply(job: SqlJob): Promise<Verdict> {
+  protected async apply(job: SqlJob, signal: AbortSignal | undefined): Promise<Verdict> {
     try {
-      return await this.#inTransaction((client, transaction) => this.#once(job, client, transaction));
+      return await this.#database.transact((client, transaction) => this.#once(job, client, transaction), signal);
     } catch (error) {
       if (!job.started && (error instanceof InvalidArgumentError || error instanceof AuthError)) throw error;
-      if (!job.started || error instanceof RetryLater) return ["waiting", error];
+      if (!job.started || error instanceof RetryLater || signal?.aborted) return ["waiting", error];
       if (isTransient(error) && ++job.history.transientErrors <= MAX_TRANSIENT_ERRORS) return ["waiting", error];
       const record = (client: SqlClient) => this.#recordFailure(job, client, error);
-      return this.#inTransaction(record).catch((outage: unknown) => ["waiting", outage]);
+      return this.#database.transact(record).catch((outage: unknown) => ["waiting", outage]);
     }
   }
 
   /** @internal */
   async readmitJob({ key, fingerprint }: Job): Promise<void> {
     const values = [this.#tables.rowId(key), Buffer.from(fingerprint)];
-    await this.#inTransaction((client) => client.query(this.#tables.sql("readmit"), values));
+    await this.#database.transact((client) => client.query(this.#tables.sql("readmit"), values));
   }
 
   /** @internal */
@@ -80,14 +82,24 @@ export class SqlConsumer<C = SqlClient> extends Consumer<C> {
     const { retentionMs, rowId, sql } = this.#tables;
     if (ageMs < retentionMs) return true;
     const values = [rowId(key), Math.floor(retentionMs / 2)]; // The row must not expire before the attempt.
-    const [rows] = await this.#inTransaction((client) => queryRow(client, sql("count_retained"), values));
+    const [rows] = await this.#database.transact((client) => queryRow(client, sql("count_retained"), values));
     return Number(rows) > 0;
+  }
+
+  /** @internal */
+  override async check(): Promise<void> {
+    try {
+      await this.#database.transact((_, transaction) => this.#inbox.check(transaction as SqlClient));
+    } catch (error) {
+      if (!LOGIN_REJECTED.test(sqlState(error))) throw error;
+      throw misconfigured(`cannot use the database: ${describe(error)}`, error);
+    }
   }
 
   /** @internal */
   override async clean(): Promise<boolean> {
     for (const table of TABLES) {
-      const { rowCount } = await this.#inTransaction((client) => client.query(this.#tables.sql("cleanup", table)));
+      const { rowCount } = await this.#database.transact((client) => client.query(this.#tables.sql("cleanup", table)));
       if (rowCount === CLEANUP_BATCH) return true;
     }
     return false;
@@ -140,66 +152,9 @@ export class SqlConsumer<C = SqlClient> extends Consumer<C> {
     const values = [rowId(order.entity), consumer, order.entity, "", randomBytes(16), `${FOREVER_MS}`];
     await client.query(sql("advance"), values);
   }
-
-  async #inTransaction<T>(work: (client: SqlClient, transaction: C) => Promise<T>): Promise<T> {
-    let end = undefined as { result: T } | { error: unknown } | undefined;
-    const commit = this.#transact(async (transaction) => {
-      try {
-        const client = toTransaction(transaction);
-        survive(connectionOf(client));
-        end = { result: await work(client, transaction) };
-      } catch (error) {
-        end = { error };
-        throw error;
-      }
-    });
-    await Promise.resolve(commit).catch((error: unknown) => {
-      if (!end || "result" in end) end = { error }; // Otherwise this may be the error of the rollback.
-    });
-    if (!end) throw notTransact();
-    if ("error" in end) throw end.error;
-    return end.result;
-  }
-}
-
-function toTransact<C>(db: SqlPool | Transact<C>): Transact<C> {
-  if (typeof db === "function" && !("transaction" in db)) return db;
-  if (typeof db !== "object" || !("totalCount" in db)) throw notTransact();
-  survive(db);
-  return async (work) => {
-    const client = await db.connect();
-    let isBroken = false;
-    try {
-      survive(client);
-      await client.query("BEGIN");
-      await work(client as C);
-      // PostgreSQL reports no error if it rolls back instead, after a query that nobody awaited.
-      const { command } = (await client.query("COMMIT")) as { command?: string };
-      if (command === "ROLLBACK") throw new Error("the transaction was rolled back; await every query");
-    } catch (error) {
-      isBroken = isTransient(error); // The server may have become a standby.
-      await client.query("ROLLBACK").catch(() => (isBroken = true));
-      throw error;
-    } finally {
-      client.release(isBroken);
-    }
-  };
-}
-
-const survivors = new WeakSet<object>();
-
-/** Without a listener, node-postgres ends the process when a connection is lost. */
-function survive(connection: object): void {
-  if (survivors.has(connection)) return;
-  survivors.add(connection);
-  (connection as Partial<SqlPool>).on?.("error", () => undefined);
 }
 
 function isTransient(error: unknown): boolean {
   const cause = error instanceof Error && !(error instanceof KvonceError) ? error.cause : undefined;
   return TRANSIENT.test(sqlState(error)) || TRANSIENT.test(sqlState(cause)) || LOST.test(messageOf(error));
-}
-
-function notTransact(): InvalidArgumentError {
-  return invalid("pass a node-postgres Pool, or a function such as (work) => db.transaction(work)");
 }

@@ -184,6 +184,13 @@ for (const [kind, newBroker] of Object.entries({ Kafka: newKafka, RabbitMQ: newR
   });
 }
 
+test("a wrong database or virtual host is a configuration error", async () => {
+  const { name, dead, source } = await newRabbit();
+  await assert.rejects(newWorker(name).consumer.run(source(name, dead, { url: `${WORKER}/missing` })), /virtual host/);
+  const [inbox, missing] = [new SqlInbox("postgres", name), new pg.Pool({ database: "missing" })];
+  await assert.rejects(new SqlConsumer(inbox, missing, { key: String, handler: String }).run(source()), /"missing"/);
+});
+
 test("sources that would lose messages are rejected", async () => {
   const compacted = await newKafka(1, [{ name: "cleanup.policy", value: "compact" }]);
   await assert.rejects(newWorker("any").consumer.run(compacted.source()), /compacted/);

@@ -130,6 +130,21 @@ test("a handler that commits makes its message uncertain", async () => {
   assert.deepEqual([needsDeadLetter, code, error.action, await count()], [true, "UNCERTAIN", "retry", 1]);
 });
 
+test("a late query of a failed handler is not committed, and a write through the pool causes a warning", async (t) => {
+  const { consumer, count, insert } = await setUp();
+  const { mock } = t.mock.method(process, "emitWarning", () => undefined);
+  let late;
+  const worker = consumer(async (run) => {
+    late = () => run(insert);
+    await pool.query(insert.replace("VALUES (1)", "SELECT 1 WHERE false"));
+    throw new Error("failed");
+  });
+  assert.equal((await worker.attempt(message())).status, "failed");
+  await assert.rejects(late());
+  assert.equal(await count(), 0);
+  assert.ok(mock.calls.some((call) => /not the pool/.test(call.arguments[0])));
+});
+
 test("a stale message is acknowledged", async () => {
   const { consumer, count } = await setUp();
   const worker = consumer(undefined, { entity: (m) => ["account", m.json().version] });

@@ -7,7 +7,7 @@ import { after, beforeEach, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 
 import { PrismaPg } from "@prisma/adapter-pg";
-import { SqlInbox, SqlOutbox } from "kvonce";
+import { SqlConsumer, SqlInbox, SqlOutbox } from "kvonce";
 import { CamelCasePlugin, DummyDriver, Kysely, MysqlDialect, ParseJSONResultsPlugin, sql } from "kysely";
 import pg from "pg";
 import { Sequelize } from "sequelize";
@@ -104,6 +104,24 @@ for (const [name, { db, receive, transact, nest, run }] of Object.entries(orms))
       assert.equal(await inbox.once(tx, "a", handle(4)), 2);
     });
     assert.deepEqual([await effects(), await events()], [[2, 3], ["2", "3"]]);
+  });
+
+  test(`${name}: a consumer excuses a lost connection, and discards a read-only one`, async () => {
+    const pids = [];
+    const isOpen = async (pid) => (await column(`SELECT 1 FROM pg_stat_activity WHERE pid = ${pid}`)).length > 0;
+    const begin = async (tx) => {
+      pids.push((await toTransaction(tx).query("SELECT pg_backend_pid() AS pid")).rows[0].pid);
+      if (pids.length === 1) await run(tx, "SET TRANSACTION READ ONLY");
+    };
+    const handler = async (tx) => {
+      await effect(pids.length)(tx);
+      if (pids.length === 2) await pool.query(`SELECT pg_terminate_backend(${pids[1]}, 60000)`);
+    };
+    const logger = { warn() {}, error() {} };
+    const options = { key: () => "a", handler, maxAttempts: 1, logger };
+    const consumer = new SqlConsumer(inbox, (work) => transact((tx) => begin(tx).then(() => work(tx))), options);
+    for (let tries = 0; tries < 10 && (await consumer.attempt({ body: "" })).retry; tries++) await setTimeout(10);
+    assert.deepEqual([await effects(), await isOpen(pids[0])], [[3], false]);
   });
 
   test(`${name}: binary keys, results and large sequences are stored exactly`, async () => {

@@ -276,6 +276,9 @@ class Consumer(ABC):
     async def _release(self, _: object) -> None:  # noqa: B027
         pass
 
+    def _check(self) -> None:  # noqa: B027
+        """Raise InvalidArgumentError or AuthError for a wrong configuration, and any other error in an outage."""
+
     def _clean(self) -> None:  # noqa: B027
         """Delete expired records, if the store needs that."""
 

@@ -76,6 +76,8 @@ class ClusterConsumer(Consumer):
         except Declined:
             pass
         except KvonceError as error:
+            if _is_blocked(job, error) and not (self._policy.rerunnable or self._policy.window_ms):
+                raise  # Every later message would become uncertain too.
             return _decide(job, error)
         except Exception as error:  # The next attempt finds out if the message has become uncertain.
             return Decision("failed" if job.started and not isinstance(error, RetryLater) else "waiting", error)
@@ -125,14 +127,18 @@ class ClusterConsumer(Consumer):
         return await value if self._is_async else value
 
 
+def _is_blocked(job: Job, error: KvonceError) -> bool:
+    """Report whether a permission, the feature level or a quota has rejected the staged transaction."""
+    return job.returned and isinstance(error, HandlerError) and getattr(error.__cause__, "status", None) in _TXN_BLOCKED
+
+
 def _decide(job: Job, error: KvonceError) -> Decision:
     if error.needs_dead_letter:
         return Decision("dead_letter", error)
     if error.action == "ack":
         return Decision("stale", error) if error.code == "STALE" else Decision("duplicate")
     if isinstance(error, HandlerError):
-        is_blocked = job.returned and getattr(error.__cause__, "status", None) in _TXN_BLOCKED
-        return Decision("waiting" if is_blocked else "failed", error)
+        return Decision("waiting" if _is_blocked(job, error) else "failed", error)
     if not job.started and (isinstance(error, InvalidArgumentError | AuthError) or error.code == "CLIENT_CLOSED"):
         raise error
     return Decision("waiting", error)

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
 from ._consumer_message import BrokerMessage, Decision, describe_error
-from ._errors import invalid
+from ._errors import AuthError, InvalidArgumentError, invalid
 
 if TYPE_CHECKING:
     from ._consumer import Consumer
@@ -128,7 +128,7 @@ class Loop:
         if not hasattr(source, "_receive"):
             raise invalid(f"source must be a KafkaSource or a RabbitSource, not {type(source).__name__}")
         with self._stopped_by(stop):
-            receiver = self._start("source", source._receive, self)
+            receiver = self._start("source", self._receive, source)
             copier = self._start("dead-letters", self._serve, self._copies, self._copy)
             handlers = [
                 self._start("handler", self._serve, self._attempts, self._handle) for _ in range(self.concurrency)
@@ -179,6 +179,19 @@ class Loop:
         thread = threading.Thread(target=guarded, name=f"kvonce-{name}", daemon=True)
         thread.start()
         return thread
+
+    def _receive(self, source: Source) -> None:
+        """Check the store first, because each start that fails would count as a delivery of many messages."""
+        while not self.closing.is_set():
+            try:
+                self._consumer._check()
+            except (InvalidArgumentError, AuthError):
+                raise
+            except Exception as error:
+                self.warnings.warn("consumer %r: waiting for the database: %s", self.name, describe_error(error))
+                self.closing.wait(1)
+            else:
+                source._receive(self)
 
     def _serve(self, schedule: _Schedule, step: Callable[[Lane, Delivery], None]) -> None:
         while lane := schedule.take():

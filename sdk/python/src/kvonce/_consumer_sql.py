@@ -3,23 +3,27 @@
 import inspect
 import re
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import partial
 from typing import Any, Unpack
 from uuid import UUID
 
 from ._consumer import Consumer, ConsumerOptions, History, Job, KeyFunction, check_extractor, to_name
-from ._consumer_database import Database
+from ._consumer_database import Context, Database
 from ._consumer_message import BrokerMessage, Decision, describe_error, header_value
 from ._encoding import Data
 from ._errors import AuthError, InvalidArgumentError, KvonceError, RetryLater, invalid
 from ._result import Codec
 from ._sql import SqlInbox, _Record
 from ._sql_session import Session, complete, describe
+from ._sql_tables import misconfigured
 
 # Connections, deadlocks, serialization failures, resources, shutdowns, lock timeouts and standbys.
 _TRANSIENT = re.compile(r"\[(08...|40...|53...|57P0.|55P03|25006)\]")
 # The database accepted the key before each of these errors, so it is no outage if they continue.
 _MAX_TRANSIENT_ERRORS = 10
+# A wrong database, user or password. A failed login has no SQLSTATE in psycopg.
+_LOGIN_REJECTED = re.compile(r'\[(1044|1045|1049|1698)\]|(database|role) ".*" does not exist|authentication failed')
 _FOREVER_MS = 1 << 62
 _NO_RESULT = Codec(lambda: None, None, None)
 
@@ -33,6 +37,7 @@ class SqlConsumer(Consumer):
         key: Returns the message's business key. If it fails, the message is dead-lettered.
         handler: It must not commit. A coroutine function needs an asyncio connection.
         entity: Returns what the message changes, and its sequence.
+        context: Returns a context manager to enter around each transaction, such as Flask's `app.app_context`.
     """
 
     def __init__(
@@ -43,6 +48,7 @@ class SqlConsumer(Consumer):
         key: KeyFunction,
         handler: Callable[[Any, BrokerMessage], object],
         entity: Callable[[BrokerMessage], tuple[Data | int | UUID, int]] | None = None,
+        context: Context = nullcontext,
         **options: Unpack[ConsumerOptions],
     ) -> None:
         if not isinstance(inbox, SqlInbox) or not callable(connect) or hasattr(connect, "cursor"):
@@ -54,7 +60,7 @@ class SqlConsumer(Consumer):
         self._inbox = inbox
         self._sql = inbox._sql
         self._entity = entity
-        self._database = Database(connect, inbox._dialect, is_async)
+        self._database = Database(connect, context, inbox._dialect, is_async)
 
     def _new_job(self, message: BrokerMessage) -> "_SqlJob":
         job = super()._new_job(message)
@@ -136,6 +142,14 @@ class SqlConsumer(Consumer):
 
     async def _release(self, _: object) -> None:
         await self._database.close()
+
+    def _check(self) -> None:
+        try:
+            complete(self._database.transact(lambda _, session: self._inbox._check(session)))
+        except Exception as error:
+            if isinstance(error, RuntimeError) or _LOGIN_REJECTED.search(describe(error)):
+                raise misconfigured(f"cannot use the database: {describe_error(error)}") from error
+            raise
 
     def _clean(self) -> None:
         complete(self._database.use(lambda _, session: self._inbox._cleanup(session)))

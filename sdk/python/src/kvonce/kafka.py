@@ -28,7 +28,7 @@ from ._consumer_message import (
     dead_letter,
 )
 from ._consumer_replay import Letter, parse_time
-from ._errors import AuthError, invalid
+from ._errors import AuthError, InvalidArgumentError, invalid
 from ._outbox_event import OutboxEvent
 from ._sql_tables import misconfigured
 
@@ -47,6 +47,7 @@ _RENEW_SECONDS = 600.0
 _MAX_BUFFERED = 10_000  # records of all partitions
 _MAX_BUFFERED_BYTES = 32 << 20
 _UNREADABLE = "the name of a header is not UTF-8, so the dead letter lacks the record's headers"
+_DELETED = (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError._UNKNOWN_TOPIC, KafkaError._UNKNOWN_PARTITION)
 _DENIED = (KafkaError.TOPIC_AUTHORIZATION_FAILED, KafkaError.GROUP_AUTHORIZATION_FAILED)
 
 _CONSUMER_DEFAULTS = {
@@ -244,6 +245,9 @@ class _Member:
                 if now >= renew_at:
                     renew_at = now + _RENEW_SECONDS
                     _renew_commits(consumer)
+        except InvalidArgumentError:  # A commit could apply to a new topic of the same name.
+            self._on_lost(consumer, [TopicPartition(*name) for name in self._partitions])
+            raise
         finally:
             self._on_revoke(consumer, [TopicPartition(*name) for name in self._partitions])
 
@@ -414,6 +418,8 @@ def _checked(record: Any, warnings: Throttle) -> list[Any]:
     if not (error := record.error()):
         return [record]
     _raise_if_denied(error)
+    if error.code() in _DELETED:  # If it were created again, this client would continue at its old offsets.
+        raise misconfigured(f"a Kafka topic has been deleted: {error.str()}")
     if error.fatal() or error.code() == KafkaError._FATAL:
         raise KafkaException(error)
     _log_error(warnings, error)

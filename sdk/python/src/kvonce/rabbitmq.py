@@ -70,12 +70,16 @@ class RabbitSource:
         # An alarm blocks a connection that publishes, so acknowledgments have another one.
         with closing(Publisher(self._brokers)) as publisher:
             failures, has_subscribed = 0, False
+            over_limit = Lane()  # It outlasts a subscription, because the next delivery may be the last.
             while not loop.closing.is_set():
+                if over_limit.deliveries:
+                    loop.closing.wait(0.05)
+                    continue
                 try:
                     with closing(self._brokers.connect()) as connection:
                         channel = Channel(connection)
                         channel.call("queue_declare", self._dead_letter_queue, passive=True)
-                        with closing(_Subscription(self, loop, channel, publisher)) as subscription:
+                        with closing(_Subscription(self, loop, channel, publisher, over_limit)) as subscription:
                             subscription.start()
                             failures, has_subscribed = 0, True
                             subscription.wait()
@@ -200,13 +204,15 @@ class RabbitPublisher:
 class _Subscription:
     """One AMQP consumer serves all handlers. Several would pass their messages to each other in a stop."""
 
-    def __init__(self, source: RabbitSource, loop: Loop, channel: Channel, publisher: Publisher) -> None:
+    def __init__(
+        self, source: RabbitSource, loop: Loop, channel: Channel, publisher: Publisher, over_limit: Lane
+    ) -> None:
         self._source = source
         self._loop = loop
         self._channel = channel
         self._publisher = publisher
         self._lanes = [Lane() for _ in range(loop.concurrency)]
-        self._over_limit = Lane()  # These must not wait behind a message that is stuck.
+        self._over_limit = over_limit  # These must not wait behind a message that is stuck.
 
     def start(self) -> None:
         channel, cancelled = self._channel, ConnectionError("the broker cancelled the subscription")
@@ -223,7 +229,7 @@ class _Subscription:
             self._channel.call("queue_declare", self._source._queue, passive=True)
 
     def close(self) -> None:
-        for lane in (*self._lanes, self._over_limit):
+        for lane in self._lanes:
             lane.lost = True
         self._channel.close()
 
@@ -239,7 +245,7 @@ class _Subscription:
                 "consumer %r: dead-lettering messages that exceed max_redeliveries", self._loop.name
             )
             reason = RuntimeError(f"redelivered {int(count)} times (max_redeliveries is {limit}); replay it to retry")
-            delivery.rejection = dead_letter(self._loop.name, reason)
+            delivery.rejection = dead_letter(self._loop.name, reason, message.id or "")
             self._loop.add(self._over_limit, delivery)
         else:
             self._loop.add(min(self._lanes, key=lambda lane: len(lane.deliveries)), delivery)

@@ -169,6 +169,14 @@ sql_inbox_with_brokers() {
 		passed TestSDKs/{kafka,rabbitmq}/{python,typescript}/{sql,cluster,mixed-{sql,cluster,external}}
 }
 
+printed_consumers() {
+	local -x KVONCE_TEST_PYTHON=$sdks/python/bin/python KVONCE_TEST_NODE_DIR=$sdks/node
+	cd "$sql_tests"
+	full_run -count=1 ./manual
+	none_skipped ''
+	passed TestPrintedConsumers
+}
+
 examples() {
 	local -x KVONCE_TEST_PYTHON=$sdks/python/bin/python KVONCE_TEST_NODE_DIR=$sdks/node
 	cd examples

@@ -29,6 +29,7 @@ tools() {
 	[ -z "${KVONCE_FULL_TESTS:-}" ] || install_mysql
 	install_servicebus_sdks
 	install_pypi moto
+	install_bullmq
 	install_smq_sdks
 	install_pypi ruff
 	install_pypi python
@@ -37,12 +38,19 @@ tools() {
 
 install_servicebus_sdks() {
 	install_pypi servicebus
-	install_once servicebus-node "$(cat .ci/servicebus/package-lock.json)" install_servicebus_node
+	install_once servicebus-node "$(cat .ci/servicebus/package-lock.json)" install_npm servicebus-node servicebus
 }
 
-install_servicebus_node() {
-	local prefix=$brokers/servicebus-node
-	mkdir -p "$prefix" && cp .ci/servicebus/package*.json "$prefix" &&
+# The lock file also has the SQS client of the Lambda recipe.
+install_bullmq() {
+	install_conda valkey valkey-server=9.1.0
+	install_once bullmq "$(cat .ci/bullmq/package-lock.json)" install_npm bullmq bullmq
+}
+
+# install_npm NAME DIRECTORY installs the packages of .ci/DIRECTORY into $brokers/NAME.
+install_npm() {
+	local prefix=$brokers/$1
+	mkdir -p "$prefix" && cp ".ci/$2"/package*.json "$prefix" &&
 		(cd "$prefix" && npm ci --prefer-offline --ignore-scripts --no-audit --no-fund --loglevel=error)
 }
 

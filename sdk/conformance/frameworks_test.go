@@ -233,7 +233,9 @@ for order in sys.argv[1:]: tasks.debit.apply_async([order], time_limit=10 if ord
 		}
 	}
 	const deadTasks = "import tasks\nprint(tasks.app.connection().SimpleQueue('debits-dead').qsize())"
-	eventually(r.T, "two tasks are dead", func() bool { return strings.TrimSpace(r.run(r.python, "-c", deadTasks)) == "2" })
+	eventually(r.T, "two tasks are dead", func() bool {
+		return strings.TrimSpace(r.run(r.python, "-c", deadTasks)) == "2"
+	})
 	kill()
 	r.start(nil, worker...)
 	r.awaitInvoice("worker-killed")

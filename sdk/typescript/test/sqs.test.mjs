@@ -46,7 +46,8 @@ class LambdaFunction extends Consumer {
     const record = (body) => ({ messageId: body, receiptHandle: body, body, attributes: { MessageGroupId: body[0] } });
     const options = { deadLetterQueueUrl: `${QUEUES}dead${suffix}`, reportBatchItemFailures: report };
     const event = { Records: bodies.map((body) => ({ ...record(body), ...fields })) };
-    const response = await lambdaHandler(this, this, options)(event, { getRemainingTimeInMillis: () => this.remaining });
+    const context = { getRemainingTimeInMillis: () => this.remaining };
+    const response = await lambdaHandler(this, this, options)(event, context);
     return response.batchItemFailures.map((each) => each.itemIdentifier);
   }
 }

@@ -20,6 +20,8 @@ UPDATE kvonce_inbox_failures SET failures = failures + 1, last_error = ? WHERE i
 -- name: delete_failures
 DELETE FROM kvonce_inbox_failures WHERE id = ?
 
+-- name: count_done
+SELECT COUNT(*) FROM kvonce_inbox_messages WHERE id = ? AND state = 'done'
 -- name: count_retained
 SELECT COUNT(*) FROM kvonce_inbox_messages
 WHERE id = ? AND (state NOT IN ('done', 'stale') OR expires_at > {now} + ?)

@@ -292,9 +292,10 @@ def test_aborted_records_are_skipped():
 
 def test_a_dead_letter_near_the_size_limit_loses_labels():
     broker = Kafka(dead={"max.message.bytes": "5200"})
-    broker.publish([b"x" * 5000, b"last"])
+    bodies = [os.urandom(5000), b"x" * 50_000]  # The second one fits only if it is compressed.
+    broker.publish([*bodies, b"last"])
     Worker(broker.name).run_until(broker.source(), b"last")
-    assert broker.letters() == [(b"x" * 5000, {"kvonce-consumer": broker.name})]
+    assert [(body, len(headers)) for body, headers in broker.letters()] == [(bodies[0], 1), (bodies[1], 7)]
 
 
 def test_a_record_with_unreadable_headers_is_dead_lettered():

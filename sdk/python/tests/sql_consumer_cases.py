@@ -74,7 +74,9 @@ def test_failure_counts_survive_a_restart(db):
 
 @every_driver
 def test_retry_later_does_not_count(db):
-    worker = consumer(db, kvonce.RetryLater("down"), max_attempts=1, backoff=(1, 4))
+    wrapped = ValueError("the service failed")
+    wrapped.__cause__ = kvonce.RetryLater("down")
+    worker = consumer(db, wrapped, max_attempts=1, backoff=(1, 4))
     decisions = [worker.attempt(message()) for _ in range(4)]
     assert {each.status for each in decisions} == {"waiting"}
     assert decisions[0].delay <= 1 < 2 <= decisions[3].delay <= 4
@@ -118,7 +120,7 @@ def test_a_nested_give_up_is_an_ordinary_failure(db):
 
 def test_a_handler_that_commits_makes_its_message_uncertain(db):
     def commit_and_fail(connection):
-        connection.commit()
+        execute(connection, "COMMIT")
         raise ValueError
 
     worker = consumer(db, commit_and_fail, max_attempts=1)
@@ -126,6 +128,15 @@ def test_a_handler_that_commits_makes_its_message_uncertain(db):
     uncertain = worker.attempt(message())
     assert (uncertain.needs_dead_letter, uncertain.code, uncertain.error.action) == (True, "UNCERTAIN", "retry")
     assert count(db) == 1
+    with pytest.raises(kvonce.InvalidArgumentError, match="must not commit"):
+        [worker.attempt(message(key)) for key in "bbcc"]
+
+
+@pytest.mark.parametrize("db", ["psycopg", "pymysql"], indirect=True)
+def test_a_handlers_commit_waits_for_the_consumers(db):
+    failing = consumer(db, lambda connection: (connection.commit(), 1 / 0))
+    assert (failing.attempt(message()).status, count(db)) == ("failed", 0)
+    assert (consumer(db, lambda connection: connection.commit()).attempt(message()).status, count(db)) == ("applied", 1)
 
 
 def test_an_outage_does_not_count(db, caplog):
@@ -217,7 +228,9 @@ def test_sqlalchemy(db, kind):
     db.cleanup.callback(engine.dispose)
 
     def handler(owner, m):
-        owner.execute(sqlalchemy.text(f"INSERT INTO {db.prefix}_effects VALUES (1 / {m.json()['n']})"))
+        owner.execute(sqlalchemy.text(f"INSERT INTO {db.prefix}_effects VALUES (1)"))
+        owner.commit()
+        assert m.json()["n"]
 
     worker = consumer(db, connect=orm.sessionmaker(engine) if kind == "session" else engine.connect, handler=handler)
     statuses = [worker.attempt(each).status for each in (message(n=1), message("b", n=0), message(n=1))]

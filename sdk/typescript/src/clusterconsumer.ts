@@ -6,7 +6,7 @@ import { type Data, toKey } from "./bytes.js";
 import { Client } from "./client.js";
 import { Consumer, type ConsumerOptions, type Job, type Verdict } from "./consumer.js";
 import { AuthError, Declined, GiveUp, HandlerError, invalid, InvalidArgumentError } from "./errors.js";
-import { KvonceError, NotSent, RetryLater } from "./errors.js";
+import { isRetryLater, KvonceError, NotSent } from "./errors.js";
 import { readInteger, readObjects } from "./json.js";
 import type { Attempt } from "./once.js";
 import type { OnceOptions } from "./options.js";
@@ -64,7 +64,7 @@ export class ClusterConsumer extends Consumer<Attempt> {
       if (isBlocked(job, error) && this.#once.idempotencyWindowMs === 0) throw error;
       if (error instanceof KvonceError) return verdictOf(job, error);
       // The next attempt finds out if the message has become uncertain.
-      const counts = job.started && !(error instanceof RetryLater) && !signal?.aborted;
+      const counts = job.started && !isRetryLater(error) && !signal?.aborted;
       if (!(error instanceof Declined)) return [counts ? "failed" : "waiting", error];
     }
     return [job.started ? "applied" : "duplicate"];
@@ -105,7 +105,7 @@ function isBlocked(job: Job, error: unknown): boolean {
 function verdictOf(job: Job, error: KvonceError): Verdict {
   if (error.needsDeadLetter) return ["dead_letter", error];
   if (error.action === "ack") return error.code === "STALE" ? ["stale", error] : ["duplicate"];
-  if (error instanceof HandlerError) return [isBlocked(job, error) ? "waiting" : "failed", error];
+  if (error instanceof HandlerError) return [isBlocked(job, error) || isRetryLater(error) ? "waiting" : "failed", error];
   const lasts = error instanceof InvalidArgumentError || error instanceof AuthError || error.code === "CLIENT_CLOSED";
   if (lasts && !job.started) throw error;
   return ["waiting", error];

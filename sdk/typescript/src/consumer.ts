@@ -7,7 +7,7 @@ import { type Data, toBytes } from "./bytes.js";
 import { Loop, type RunOptions, type Source, Throttle } from "./consumerloop.js";
 import { BrokerMessage, type BrokerMessageInit, decide, type Decision, describe } from "./consumermessage.js";
 import { Replay, type ReplayOptions, type ReplayReport } from "./consumerreplay.js";
-import { GiveUp, invalid, KvonceError, RetryLater } from "./errors.js";
+import { GiveUp, invalid, isRetryLater, KvonceError, RetryLater } from "./errors.js";
 import { RawFingerprint } from "./fingerprint.js";
 import { Nesting } from "./nesting.js";
 import { checkFinished } from "./result.js";
@@ -51,6 +51,7 @@ export interface History {
   failures: number;
   waits: number;
   transientErrors: number;
+  hasRun?: boolean;
 }
 
 /** One attempt at a message with a valid key. */
@@ -203,6 +204,7 @@ export abstract class Consumer<C = never> {
       return decide(this.name, status, error, job.label);
     }
     if (this.#histories.size >= MAX_HISTORIES) this.#histories.clear(); // Other workers have finished most.
+    if (job.started) job.history.hasRun = true;
     this.#histories.set(name, job.history);
     return this.#postpone(verdict, job.label, job.history);
   }
@@ -215,7 +217,7 @@ export abstract class Consumer<C = never> {
     } else if (history.waits >= QUIET_WAITS || !(error instanceof KvonceError && error.code === "IN_PROGRESS")) {
       this.log.warn("a message is waiting", `${text}: ${describe(error)}`);
     }
-    const isFailure = status === "failed" || error instanceof RetryLater;
+    const isFailure = status === "failed" || isRetryLater(error);
     const [first, longest] = isFailure ? this.#backoffMs : WAIT_BACKOFF_MS;
     const delayMs = Math.min(longest, first * 2 ** (isFailure ? history.failures++ : history.waits++));
     return decide(this.name, status, error, key, Math.ceil(delayMs * (0.5 + Math.random() / 2)));

@@ -216,6 +216,11 @@ export function invalid(message: string): InvalidArgumentError {
   return new InvalidArgumentError(message, { code: "INVALID_ARGUMENT", outcome: "not_applied" });
 }
 
+/** Reports whether the error is RetryLater, or has it as a cause. */
+export function isRetryLater(error: unknown, depth = 10): boolean {
+  return error instanceof RetryLater || (depth > 0 && error instanceof Error && isRetryLater(error.cause, depth - 1));
+}
+
 /** Marks the rejection of a message's key, which every redelivery would repeat. */
 export function checkingKey<T>(check: () => T): T {
   try {

@@ -5,6 +5,7 @@ import {
   errorFor,
   GiveUp,
   HandlerError,
+  isRetryLater,
   KvonceError,
   LeaseLostError,
   messageOf,
@@ -102,7 +103,7 @@ export class HeldGrant {
     const { notSent, giveUp } = this.#declarations(error);
     const reason = reasonFor(error) || "unspecified error";
     // The cluster counts every failure that has a reason.
-    const counted = !(error instanceof RetryLater) && (counts || maxAttempts === 0) ? reason : undefined;
+    const counted = !isRetryLater(error) && (counts || maxAttempts === 0) ? reason : undefined;
     const exhausted = counted !== undefined && maxAttempts > 0 && failures + 1 >= maxAttempts && !this.maybeSent;
     if (!notSent && spanMs !== undefined) {
       if (spanMs > 0 && !giveUp) await this.#end((limits) => this.#message.release(fence, counted, limits));
@@ -157,6 +158,7 @@ export class HeldGrant {
       return await this.#message.giveUp(this.#grant.fence, reason, limits);
     } catch (error) {
       if (!(error instanceof KvonceError) || error.code !== "INBOX_FULL") throw error;
+      process.emitWarning(`cannot dead-letter a message, so it will be retried: ${error.message}`, "KvonceWarning");
       await this.#message.abandon(this.#grant.fence, true, reason, limits);
       return false;
     }

@@ -16,6 +16,7 @@ import type { Publisher } from "./outboxevent.js";
 import { misconfigured } from "./sqltables.js";
 import { checkFields } from "./validate.js";
 
+const { None, GZIP } = kafkajs.CompressionTypes;
 const ORIGIN = ["kvonce-topic", "kvonce-partition", "kvonce-offset", TIMESTAMP_HEADER];
 /** A dead letter that is too large gets fewer of these, from the end. */
 const LABELS = [CONSUMER_HEADER, ...ORIGIN, REASON_HEADER, CODE_HEADER];
@@ -133,13 +134,17 @@ export class KafkaSource extends Source {
     const values = { ...labels, ...Object.fromEntries(ORIGIN.map((name, i) => [name, origin[i]])) };
     for (const count of LABEL_COUNTS) {
       const headers = { ...ownHeaders(record), ...pick(values, (name) => LABELS.slice(0, count).includes(name)) };
-      try {
-        await producer.send(this.#options.deadLetterTopic, { key: record.key, value: record.value, headers });
-        return;
-      } catch (error) {
-        if (count === 0 || !kindOf(error).includes("MESSAGE_TOO_LARGE")) throw error;
+      const letter = { key: record.key, value: record.value, headers };
+      for (const compression of [None, GZIP]) { // The original may have been compressed.
+        try {
+          await producer.send(this.#options.deadLetterTopic, letter, compression);
+          return;
+        } catch (error) {
+          if (!kindOf(error).includes("MESSAGE_TOO_LARGE")) throw error;
+        }
       }
     }
+    throw new Error(`the record is too large; raise max.message.bytes of the topic "${this.#options.deadLetterTopic}"`);
   }
 
   #letter({ record, settle }: Entry): Letter {
@@ -196,14 +201,15 @@ class Producer {
     [this.#producer, this.#cluster] = withCluster(kafka, () => kafka.producer(config));
   }
 
-  async send(topic: string, message: Message): Promise<void> {
+  async send(topic: string, message: Message, compression = None): Promise<void> {
     if (this.#closed) throw invalid("the publisher is closed");
     await (this.#connected ??= this.#producer.connect().catch((error: unknown) => {
       this.#connected = undefined;
       throw error;
     }));
     try {
-      const confirmations = await this.#producer.send({ topic, messages: [message], acks: -1, timeout: 15_000 });
+      const request = { topic, messages: [message], compression, acks: -1, timeout: 15_000 };
+      const confirmations = await this.#producer.send(request);
       if (confirmations.length === 0) throw new Error("no broker has confirmed the record");
     } catch (error) {
       if (/UNKNOWN_TOPIC|TOPIC_AUTHORIZATION/.test(kindOf(error))) forgetTopics(this.#cluster, topic);

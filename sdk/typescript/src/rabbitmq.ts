@@ -90,6 +90,8 @@ export class RabbitSource extends Source {
         }
         let connection: Connection | undefined;
         try {
+          // Other errors are ignored, because an alarm must not keep the consumer from draining its queue.
+          if (!state.hasSubscribed) await publisher.publish("", "", Buffer.of(), {}).catch(throwIfMisconfigured);
           connection = await this.#brokers.connect();
           const subscribed = () => Object.assign(state, { failures: 0, hasSubscribed: true });
           await this.#subscribe(loop, connection, { publisher, overLimit, subscribed });

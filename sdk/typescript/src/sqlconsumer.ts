@@ -5,7 +5,7 @@ import { randomBytes } from "node:crypto";
 
 import { Consumer, type ConsumerOptions, type Job, type Key, toName, type Verdict } from "./consumer.js";
 import { type BrokerMessage, describe, headerValue } from "./consumermessage.js";
-import { AuthError, invalid, InvalidArgumentError, KvonceError, messageOf, RetryLater } from "./errors.js";
+import { AuthError, invalid, InvalidArgumentError, isRetryLater, KvonceError, messageOf } from "./errors.js";
 import { CLEANUP_BATCH, type InboxTables, SqlInbox, TABLES } from "./sql.js";
 import { queryRow, type SqlClient, type SqlPool, sqlState } from "./sqlclient.js";
 import { Database, type Transact } from "./sqlconsumerdatabase.js";
@@ -21,6 +21,7 @@ const LOST = /Connection terminated|connection error and is not queryable|ECONNR
 const LOGIN_REJECTED = /^(3D000|28...)$/;
 /** The database accepted the key before each of these errors, so it is no outage if they continue. */
 const MAX_TRANSIENT_ERRORS = 10;
+const MAX_COMMITS = 3;
 const FOREVER_MS = 2n ** 62n;
 
 export interface SqlConsumerOptions<C> extends ConsumerOptions<C> {
@@ -39,6 +40,7 @@ export class SqlConsumer<C = any> extends Consumer<C> {
   readonly #tables: InboxTables;
   readonly #database: Database<C>;
   readonly #entity: SqlConsumerOptions<C>["entity"];
+  #commits = 0;
 
   /** `db` is a node-postgres pool, or a function that runs a transaction of another library. */
   constructor(inbox: SqlInbox, db: SqlPool | Transact<C>, options: SqlConsumerOptions<C>) {
@@ -60,15 +62,19 @@ export class SqlConsumer<C = any> extends Consumer<C> {
 
   /** @internal */
   protected async apply(job: SqlJob, signal: AbortSignal | undefined): Promise<Verdict> {
+    let verdict: Verdict;
     try {
-      return await this.#database.transact((client, transaction) => this.#once(job, client, transaction), signal);
+      verdict = await this.#database.transact((client, transaction) => this.#once(job, client, transaction), signal);
+      if (verdict[0] === "applied" && !this.#database.confirmsCommits) await this.#confirmCommit(job);
     } catch (error) {
       if (!job.started && (error instanceof InvalidArgumentError || error instanceof AuthError)) throw error;
-      if (!job.started || error instanceof RetryLater || signal?.aborted) return ["waiting", error];
+      if (!job.started || isRetryLater(error) || signal?.aborted) return ["waiting", error];
       if (isTransient(error) && ++job.history.transientErrors <= MAX_TRANSIENT_ERRORS) return ["waiting", error];
       const record = (client: SqlClient) => this.#recordFailure(job, client, error);
       return this.#database.transact(record).catch((outage: unknown) => ["waiting", outage]);
     }
+    this.#watchForCommits(job, verdict);
+    return verdict;
   }
 
   /** @internal */
@@ -119,6 +125,21 @@ export class SqlConsumer<C = any> extends Consumer<C> {
     }
     if (job.history.failures > 0) await client.query(this.#tables.sql("delete_failures"), [this.#tables.rowId(job.key)]);
     return [job.started ? "applied" : "duplicate"];
+  }
+
+  /** If a query that nobody awaits fails just before the commit, PostgreSQL rolls back without an error. */
+  async #confirmCommit({ key }: Job): Promise<void> {
+    const { rowId, sql } = this.#tables;
+    const [rows] = await this.#database.transact((client) => queryRow(client, sql("count_done"), [rowId(key)]));
+    if (Number(rows) === 0) throw new Error("the transaction was rolled back; await every query");
+  }
+
+  /** A handler that always commits would make the whole backlog uncertain. */
+  #watchForCommits({ history }: Job, [status, error]: Verdict): void {
+    if (status === "applied") this.#commits = 0;
+    if (history.hasRun && error instanceof KvonceError && error.code === "UNCERTAIN" && ++this.#commits >= MAX_COMMITS) {
+      throw misconfigured(`the handler must not commit, but did so for ${this.#commits} messages in a row`);
+    }
   }
 
   async #recordFailure(job: SqlJob, client: SqlClient, cause: unknown): Promise<Verdict> {

@@ -2,6 +2,7 @@
 
 import { invalid, type InvalidArgumentError } from "./errors.js";
 import { connectionOf, type SqlClient, type SqlPool, sqlState, toTransaction } from "./sqlclient.js";
+import { lend } from "./sqlconsumerclient.js";
 import { enclosingClients } from "./sqloverlap.js";
 import { warnOfStrayWrite } from "./sqlstray.js";
 import { onAbort, settleBy } from "./timing.js";
@@ -14,9 +15,12 @@ const READ_ONLY = "25006";
 export type Transact<C> = (work: (transaction: C) => Promise<void>) => PromiseLike<unknown>;
 
 export class Database<C> {
+  /** An ORM does not notice if PostgreSQL responds to COMMIT by rolling back. */
+  readonly confirmsCommits: boolean;
   readonly #transact: (work: Parameters<Transact<C>>[0], signal?: AbortSignal) => PromiseLike<unknown>;
 
   constructor(db: SqlPool | Transact<C>) {
+    this.confirmsCommits = typeof db !== "function";
     if (typeof db === "function" && !("transaction" in db)) {
       this.#transact = (work) => db(work);
     } else if (typeof db === "object" && "totalCount" in db) {
@@ -33,6 +37,7 @@ export class Database<C> {
     let end = undefined as { result: T } | { error: unknown } | undefined;
     const commit = this.#transact(async (transaction) => {
       let client: SqlClient | undefined;
+      end = { error: new Error("the transaction ended early; the handler must not commit or roll back") };
       try {
         client = toTransaction(transaction);
         survive(connectionOf(client));
@@ -61,10 +66,7 @@ async function disconnect(client: SqlClient): Promise<void> {
 
 const poolOf = new WeakMap<SqlClient, SqlPool>();
 
-/**
- * After an error, this closes the connection instead of rolling back. A failed handler may still send a
- * query, as from another branch of Promise.all, which would commit alone or join another message.
- */
+/** After an error, this closes the connection, on which the handler may still have a query. */
 async function inPoolTransaction(pool: SqlPool, work: (client: SqlClient) => Promise<void>, signal?: AbortSignal) {
   const client = await pool.connect();
   let isReleased = false;
@@ -72,14 +74,16 @@ async function inPoolTransaction(pool: SqlPool, work: (client: SqlClient) => Pro
     if (!isReleased) client.release(destroy);
     isReleased = true;
   };
-  poolOf.set(client, pool);
+  const [lent, endLoan] = lend(client);
+  poolOf.set(lent, pool);
+  survivors.add(lent);
   survive(client);
   const stopListening = onAbort(signal, release.bind(null, true));
   try {
     if (!(await settleBy(client.query("BEGIN"), performance.now() + BEGIN_MS))) {
       throw new Error(`the database has not responded for ${BEGIN_MS / 1000} s`);
     }
-    await work(client);
+    await work(lent).finally(endLoan);
     // PostgreSQL reports no error if it rolls back instead, after a query that nobody awaited.
     const { command } = (await client.query("COMMIT")) as { command?: string };
     if (command === "ROLLBACK") throw new Error("the transaction was rolled back; await every query");

@@ -88,6 +88,7 @@ RETURNING failures, lost, crashes, running, alone, last_error`,
   delete_failures: `DELETE FROM kvonce_inbox_failures WHERE id = $1`,
   reject: `UPDATE kvonce_inbox_messages SET state = 'dead', result = $1, expires_at = NULL WHERE id = $2`,
   readmit: `UPDATE kvonce_inbox_messages SET state = 'released' WHERE id = $1 AND fingerprint = $2 AND state = 'dead'`,
+  count_done: `SELECT COUNT(*) FROM kvonce_inbox_messages WHERE id = $1 AND state = 'done'`,
   count_retained: `SELECT COUNT(*) FROM kvonce_inbox_messages
 WHERE id = $1 AND (state NOT IN ('done', 'stale') OR expires_at > CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $2)`,
 };

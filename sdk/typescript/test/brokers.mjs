@@ -3,7 +3,7 @@
 
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { randomUUID } from "node:crypto";
+import { randomBytes, randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:net";
 import { after, test } from "node:test";
@@ -234,9 +234,9 @@ test("aborted records are skipped", async (t) => {
 
 test("a dead letter near the size limit loses labels", async () => {
   const { name, publish, source, letters } = await newKafka(1, [{ name: "max.message.bytes", value: "5200" }]);
-  await publish(["x".repeat(5000), "last"]);
+  await publish([randomBytes(5000), "x".repeat(50_000), "last"]); // The second one fits only if it is compressed.
   await newWorker(name).runUntil(source(), "last");
-  assert.deepEqual(await letters(), [["x".repeat(5000), { "kvonce-consumer": name }]]);
+  assert.deepEqual((await letters()).map(([, headers]) => Object.keys(headers).length), [1, 7]);
 });
 
 test("a header that KafkaJS cannot encode again does not block its partition", async () => {

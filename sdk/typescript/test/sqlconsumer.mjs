@@ -88,7 +88,7 @@ for (const library of Object.keys(LIBRARIES)) {
 
 test("RetryLater and an outage do not count", async () => {
   const { consumer, count } = await setUp();
-  const later = consumer(throwing(new RetryLater("down")), { maxAttempts: 1 });
+  const later = consumer(throwing(new Error("the service failed", { cause: new RetryLater("down") })), { maxAttempts: 1 });
   const down = consumer(undefined, { maxAttempts: 1 }, new pg.Pool({ host: "/nonexistent" }));
   for (const worker of [later, down]) {
     assert.deepEqual(new Set(await statuses(12, () => worker.attempt(message()))), new Set(["waiting"]));
@@ -123,11 +123,33 @@ test("once tells a hand-written loop to dead-letter", async (t) => {
 });
 
 test("a handler that commits makes its message uncertain", async () => {
-  const { consumer, count } = await setUp();
+  const { consumer, count, insert } = await setUp("knex");
+  await pool.query(`ALTER TABLE ${insert.split(" ")[2]} DROP CONSTRAINT ${insert.split(" ")[2]}_n_key`);
   const worker = consumer((run) => run("COMMIT").then(throwing(new Error("late"))), { maxAttempts: 1 });
   assert.ok((await worker.attempt(message())).retry);
   const { needsDeadLetter, code, error } = await worker.attempt(message());
   assert.deepEqual([needsDeadLetter, code, error.action, await count()], [true, "UNCERTAIN", "retry", 1]);
+  for (const key of "bbc") await worker.attempt(message(key));
+  await assert.rejects(worker.attempt(message("c")), /must not commit/);
+});
+
+test("a handler's own transactions become savepoints, and it cannot end the consumer's", async () => {
+  const { consumer, count, insert } = await setUp();
+  const service = async (_, client) => {
+    await drizzle(client).transaction((tx) => tx.execute(sql.raw(insert)).then(throwing(new Error()))).catch(String);
+    await drizzle(client).transaction((tx) => tx.execute(sql.raw(insert.replace("(1)", "(2)"))));
+  };
+  for (const then of [(run) => run("COMMIT"), (...args) => service(...args).then(throwing(new Error()))]) {
+    assert.deepEqual([(await consumer(then).attempt(message())).status, await count()], ["failed", 0]);
+  }
+  assert.deepEqual([(await consumer(service).attempt(message())).status, await count()], ["applied", 2]);
+});
+
+test("a commit that PostgreSQL turns into a rollback is a failure", async () => {
+  const { consumer, count } = await setUp("knex");
+  const late = (work) => builder.transaction((tx) => work(tx).then(() => tx.raw("SELECT 1 / 0").catch(String)));
+  const { status } = await consumer(undefined, {}, late).attempt(message());
+  assert.deepEqual([status, await count()], ["failed", 0]);
 });
 
 test("a late query of a failed handler is not committed, and a write through the pool causes a warning", async (t) => {

@@ -16,7 +16,7 @@ from ._consumer_loop import Loop, Source, Throttle
 from ._consumer_message import BrokerMessage, Decision, dead_letter, describe_error
 from ._consumer_replay import Replay, ReplayReport
 from ._encoding import Data, Duration, to_bytes, to_integer, to_seconds
-from ._errors import GiveUp, InvalidArgumentError, KvonceError, RetryLater, invalid
+from ._errors import GiveUp, InvalidArgumentError, KvonceError, RetryLater, invalid, is_retry_later
 from ._fingerprint import RawFingerprint
 from ._handler import check_finished, check_function
 from ._nesting import Nesting
@@ -57,6 +57,7 @@ class History:
     failures: int = 0
     waits: int = 0
     transient_errors: int = 0
+    has_run: bool = False
 
 
 @dataclass
@@ -218,6 +219,7 @@ class Consumer(ABC):
         if len(self._histories) >= _MAX_HISTORIES:  # Other workers have finished most of these messages.
             self._histories.clear()
         history = self._histories[job.key] = job.history or History()
+        history.has_run |= job.started
         return self._postpone(replace(decision, key=label), history)
 
     def _postpone(self, decision: Decision, history: History) -> Decision:
@@ -228,7 +230,7 @@ class Consumer(ABC):
             _log.warning("consumer %r: message %r failed: %s", self.name, decision.key, reason, exc_info=trace)
         elif history.waits >= _QUIET_WAITS or decision.code != "IN_PROGRESS":
             self._warnings.warn("consumer %r: message %r is waiting: %s", self.name, decision.key, reason)
-        if decision.status == "failed" or isinstance(decision.error, RetryLater):
+        if decision.status == "failed" or is_retry_later(decision.error):
             (first, longest), retries = self._backoff, history.failures
             history.failures += 1
         else:

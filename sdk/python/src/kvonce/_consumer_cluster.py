@@ -13,7 +13,16 @@ from ._cluster import Request
 from ._consumer import Consumer, ConsumerOptions, Job, KeyFunction
 from ._consumer_message import BrokerMessage, Decision
 from ._encoding import Data, Duration, Json, dump_json, escape
-from ._errors import AuthError, Declined, HandlerError, InvalidArgumentError, KvonceError, NotSent, RetryLater, invalid
+from ._errors import (
+    AuthError,
+    Declined,
+    HandlerError,
+    InvalidArgumentError,
+    KvonceError,
+    NotSent,
+    invalid,
+    is_retry_later,
+)
 from ._frameworks import release_django_connections
 from ._lease import Attempt
 from ._message import Message, OnceOptions, Policy
@@ -80,7 +89,7 @@ class ClusterConsumer(Consumer):
                 raise  # Every later message would become uncertain too.
             return _decide(job, error)
         except Exception as error:  # The next attempt finds out if the message has become uncertain.
-            return Decision("failed" if job.started and not isinstance(error, RetryLater) else "waiting", error)
+            return Decision("failed" if job.started and not is_retry_later(error) else "waiting", error)
         finally:
             if job.started and not job.returned:
                 release_django_connections()
@@ -138,7 +147,7 @@ def _decide(job: Job, error: KvonceError) -> Decision:
     if error.action == "ack":
         return Decision("stale", error) if error.code == "STALE" else Decision("duplicate")
     if isinstance(error, HandlerError):
-        return Decision("waiting" if _is_blocked(job, error) else "failed", error)
+        return Decision("waiting" if _is_blocked(job, error) or is_retry_later(error) else "failed", error)
     if not job.started and (isinstance(error, InvalidArgumentError | AuthError) or error.code == "CLIENT_CLOSED"):
         raise error
     return Decision("waiting", error)

@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanag
 from typing import Any, TypeVar
 
 from ._consumer_message import describe_error
+from ._consumer_transaction import own_transaction
 from ._frameworks import release_django_connections
 from ._sql_async import run_async
 from ._sql_session import Session, run_blocking, type_name
@@ -31,7 +32,7 @@ class Database:
 
     async def transact(self, work: Work[T]) -> T:
         async def in_transaction(connection: Any, session: Session) -> T:
-            async with session.own_transaction():
+            async with own_transaction(session):
                 return await work(connection, session)
 
         return await self.use(in_transaction)

@@ -12,7 +12,7 @@ from ._consumer import Consumer, ConsumerOptions, History, Job, KeyFunction, che
 from ._consumer_database import Context, Database
 from ._consumer_message import BrokerMessage, Decision, describe_error, header_value
 from ._encoding import Data
-from ._errors import AuthError, InvalidArgumentError, KvonceError, RetryLater, invalid
+from ._errors import AuthError, InvalidArgumentError, KvonceError, invalid, is_retry_later
 from ._result import Codec
 from ._sql import SqlInbox, _Record
 from ._sql_session import Session, complete, describe
@@ -24,6 +24,7 @@ _TRANSIENT = re.compile(r"\[(08...|40...|53...|57P0.|55P03|25006)\]")
 _MAX_TRANSIENT_ERRORS = 10
 # A wrong database, user or password. A failed login has no SQLSTATE in psycopg.
 _LOGIN_REJECTED = re.compile(r'\[(1044|1045|1049|1698)\]|(database|role) ".*" does not exist|authentication failed')
+_MAX_COMMITS = 3
 _FOREVER_MS = 1 << 62
 _NO_RESULT = Codec(lambda: None, None, None)
 
@@ -35,7 +36,7 @@ class SqlConsumer(Consumer):
         connect: Opens a connection, such as `psycopg.connect`, SQLAlchemy's `sessionmaker` or
             `lambda: django.db.connection`. The consumer commits and closes it.
         key: Returns the message's business key. If it fails, the message is dead-lettered.
-        handler: It must not commit. A coroutine function needs an asyncio connection.
+        handler: It must leave the commit to the consumer. A coroutine function needs an asyncio connection.
         entity: Returns what the message changes, and its sequence.
         context: Returns a context manager to enter around each transaction, such as Flask's `app.app_context`.
     """
@@ -60,6 +61,7 @@ class SqlConsumer(Consumer):
         self._inbox = inbox
         self._sql = inbox._sql
         self._entity = entity
+        self._commits = 0
         self._database = Database(connect, context, inbox._dialect, is_async)
 
     def _new_job(self, message: BrokerMessage) -> "_SqlJob":
@@ -70,16 +72,34 @@ class SqlConsumer(Consumer):
 
     async def _apply(self, job: Any) -> Decision:
         try:
-            return await self._database.transact(partial(self._once, job))
+            decision = await self._database.transact(partial(self._once, job))
+            if decision.status == "applied" and self._is_async:
+                await self._database.transact(partial(self._confirm_commit, job))
         except Exception as error:
             if not job.started and isinstance(error, InvalidArgumentError | AuthError):
                 raise
-            if not job.started or isinstance(error, RetryLater) or _excuses(job, error):
+            if not job.started or is_retry_later(error) or _excuses(job, error):
                 return Decision("waiting", error)
             try:
                 return await self._database.transact(partial(self._record_failure, job, error))
             except Exception as outage:
                 return Decision("waiting", outage)
+        self._watch_for_commits(job, decision)
+        return decision
+
+    async def _confirm_commit(self, job: "_SqlJob", _: object, session: Session) -> None:
+        """If another task's statement fails just before the commit, PostgreSQL rolls back without an error."""
+        if (await session.query(self._sql["count_done"], job.record.id))[0] == 0:
+            raise RuntimeError("the transaction was rolled back; await every statement")
+
+    def _watch_for_commits(self, job: Job, decision: Decision) -> None:
+        """A handler that always commits would make the whole backlog uncertain."""
+        if decision.status == "applied":
+            self._commits = 0
+        elif decision.code == "UNCERTAIN" and job.history and job.history.has_run:
+            self._commits += 1
+            if self._commits >= _MAX_COMMITS:
+                raise misconfigured(f"the handler must not commit, but did so for {self._commits} messages in a row")
 
     async def _once(self, job: "_SqlJob", connection: object, session: Session) -> Decision:
         try:

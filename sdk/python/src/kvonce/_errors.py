@@ -143,6 +143,7 @@ class RetryLater(Exception):  # noqa: N818 - named as in the other clients
     """
 
     _handled_at = -1
+    _retry_later = True
 
     def __init__(self, *args: object, not_sent: bool = False) -> None:
         super().__init__(*args)
@@ -188,6 +189,11 @@ def idempotency_key_of(error: BaseException) -> str | None:
     one, such as the TimeoutError of `asyncio.timeout`.
     """
     return find_attribute(error, "idempotency_key", str)
+
+
+def is_retry_later(error: BaseException | None) -> bool:
+    """Report whether the error is RetryLater, or was raised from it."""
+    return error is not None and find_attribute(error, "_retry_later", bool) is True
 
 
 def find_attribute(error: BaseException, name: str, kind: type[T]) -> T | None:

@@ -17,6 +17,7 @@ from ._errors import (
     RetryLater,
     UnavailableError,
     UncertainError,
+    is_retry_later,
 )
 from ._flow import Flow, Sleep, Spawn
 from ._lease import Attempt, Lease
@@ -172,7 +173,7 @@ class Grant:
         policy, reason = self._policy, _reason(error)
         not_sent, give_up = self._declarations(error)
         # The cluster counts every failure that has a reason.
-        excused = isinstance(error, RetryLater)
+        excused = is_retry_later(error)
         counts = counts and not excused
         counted = {"reason": reason if counts or not (policy.max_attempts or excused) else ""}
         exhausted = counts and 0 < policy.max_attempts <= self._failures + 1 and not self.attempt.maybe_sent

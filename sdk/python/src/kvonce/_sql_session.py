@@ -21,7 +21,6 @@ Work = Callable[["Session"], Coroutine[Any, Any, T]]
 
 # After a deadlock, a serialization failure or the loss of its savepoint, a call's changes can no longer be committed.
 _ENDED = re.compile(r"\[(40001|40P01|1213|25P01|3B001|1305)\]|\[None\] no such savepoint")
-_READ_ONLY = re.compile(r"\[(25006|1290|1792|1836)\]")
 _MYSQL_IN_TRANSACTION = 1
 _LIBPQ_IN_TRANSACTION = 2
 
@@ -96,27 +95,6 @@ class Session:
 
     def transaction(self) -> AbstractAsyncContextManager[None]:
         return self._atomic() if self._is_django else self._transaction()
-
-    @asynccontextmanager
-    async def own_transaction(self) -> AsyncIterator[None]:
-        """Like `transaction`, but begin one where the driver does not, and never join the caller's."""
-        connection = self._connection
-        if self._is_django:
-            callers = [block for block in connection.atomic_blocks if not getattr(block, "_from_testcase", False)]
-            if callers or not (connection.in_atomic_block or connection.get_autocommit()):
-                raise invalid("a consumer must commit each message, so it cannot run inside a Django transaction")
-        is_raw = not (self._is_django or self._is_sqlalchemy)
-        async with self.transaction():
-            if is_raw and not _in_transaction(connection) and (begin := _explicit_begin(connection, self._dialect)):
-                await self.execute(begin)
-            try:
-                yield
-            except Exception as error:
-                if self._is_sqlalchemy and _READ_ONLY.match(describe(error)):  # The pool would keep a former primary.
-                    self._cursor.connection().invalidate()
-                raise
-            if is_raw and getattr(connection, "autocommit", None) is True:  # Some drivers then ignore commit().
-                await self.execute("COMMIT")
 
     def would_commit_callers_work(self) -> bool:
         """Report whether `transaction` would commit a transaction that the caller has begun."""
@@ -248,13 +226,6 @@ def _in_transaction(driver: Any) -> bool:
     if hasattr(driver, "total_changes"):  # With autocommit=False, sqlite3 always has a transaction.
         return bool(getattr(driver, "in_transaction", False)) and getattr(driver, "autocommit", None) is not False
     return getattr(getattr(driver, "info", None), "transaction_status", None) == _LIBPQ_IN_TRANSACTION
-
-
-def _explicit_begin(driver: Any, dialect: str) -> str | None:
-    autocommit = driver.get_autocommit() if hasattr(driver, "get_autocommit") else getattr(driver, "autocommit", None)
-    if dialect == "sqlite":  # With autocommit=False, sqlite3 always has a transaction.
-        return None if autocommit is False else "BEGIN IMMEDIATE"
-    return "BEGIN" if autocommit is True else None
 
 
 def run_blocking(connection: Any, dialect: str, work: Work[T]) -> T:

@@ -74,6 +74,7 @@ _CONSUMER_ONLY = re.compile(
 )
 _PRODUCER_ONLY = re.compile(r"(compression|linger|batch|delivery|queue\.buffering)\.|acks|partitioner")
 _ALIASES = {
+    "compression.type": "compression.codec",
     "request.required.acks": "acks",
     "message.timeout.ms": "delivery.timeout.ms",
     "queue.buffering.max.ms": "linger.ms",
@@ -104,7 +105,10 @@ class KafkaSource:
     def _receive(self, loop: Loop) -> None:
         if self._config.get("auto.offset.reset") in ("latest", "largest", "end"):
             _log.warning("with auto.offset.reset=latest, a partition skips records whenever it has no valid offset")
-        with closing(_Producer({k: v for k, v in self._config.items() if not _CONSUMER_ONLY.match(k)})) as producer:
+        settings = {name: value for name, value in self._config.items() if not _CONSUMER_ONLY.match(name)}
+        with closing(
+            _Producer({"compression.codec": "gzip"} | settings)
+        ) as producer:  # The original may be compressed.
             member = _Member(loop, partial(self._copy, producer))
             with closing(self._consumer({"on_commit": member.on_commit, "enable.partition.eof": False})) as consumer:
                 while not loop.closing.is_set():

@@ -76,6 +76,8 @@ class RabbitSource:
                     loop.closing.wait(0.05)
                     continue
                 try:
+                    if not has_subscribed:
+                        _check_can_publish(publisher)
                     with closing(self._brokers.connect()) as connection:
                         channel = Channel(connection)
                         channel.call("queue_declare", self._dead_letter_queue, passive=True)
@@ -253,6 +255,11 @@ class _Subscription:
     def _copy(self, message: BrokerMessage, labels: Mapping[str, str]) -> None:
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         self._source._copy(self._publisher, message, {**labels, _QUEUE: self._source._queue, TIMESTAMP_HEADER: now})
+
+
+def _check_can_publish(publisher: Publisher) -> None:
+    with suppress(TimeoutError, ConnectionError):  # An alarm must not keep the consumer from draining its queue.
+        publisher.publish("", "", b"", None, mandatory=False)
 
 
 def _raise_if_misconfigured(error: BaseException) -> None:

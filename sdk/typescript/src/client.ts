@@ -269,6 +269,11 @@ export class Client {
     );
   }
 
+  /** @internal Waits for the outcomes that the client is recording in the background. */
+  reportsSettled(): Promise<unknown> {
+    return this.#pending.settled();
+  }
+
   /** @internal Sends a consumer's request about its records. Returns {} if there is nothing to read or change. */
   async inboxRequest(route: string, names: Uint8Array[], body?: JsonObject): Promise<JsonObject> {
     const path = `/v1/inbox/${route}/${names.map(percentEncode).join("/")}`;

@@ -50,6 +50,11 @@ export class ClusterConsumer extends Consumer<Attempt> {
   }
 
   /** @internal */
+  override flush(): Promise<unknown> {
+    return this.#client.reportsSettled();
+  }
+
+  /** @internal */
   override mayHaveSent(error: unknown): boolean {
     return !(this.#once.rerunnable === true || error instanceof NotSent || (error instanceof GiveUp && error.notSent));
   }

@@ -184,6 +184,8 @@ export abstract class Consumer<C = never> {
   clean?(): Promise<boolean>;
   /** @internal Throws InvalidArgumentError or AuthError for a wrong configuration, and any other error in an outage. */
   check?(): Promise<void>;
+  /** @internal Waits for what the store still has to record, because the process may exit after `run`. */
+  flush?(): Promise<unknown>;
   /** @internal */
   checkConcurrency?(concurrency: number): void;
   /** @internal Reports whether a failed attempt may have had a side effect. */

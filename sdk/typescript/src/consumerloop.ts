@@ -112,7 +112,7 @@ export class Loop {
   async run(source: Source): Promise<void> {
     checkSource(source);
     const stopListening = this.#listen();
-    const receiving = this.#guard(this.#receive(source)).then(() => true);
+    const receiving = this.#guard(this.#receive(source));
     void this.#keepClean();
     await sleepUntil(Infinity, this.#stopping.signal);
     if (!(await settleBy(Promise.allSettled(this.#attempts), performance.now() + this.#drainTimeoutMs))) {
@@ -121,8 +121,8 @@ export class Loop {
     }
     await settleBy(Promise.all(this.#tasks), performance.now() + COPY_MS);
     this.#closing.abort();
-    if (!(await settleBy(receiving, performance.now() + CLOSE_MS))) {
-      this.consumer.log.write("warn", "stopping although the broker has not responded");
+    if (!(await settleBy(Promise.all([receiving, this.consumer.flush?.()]), performance.now() + CLOSE_MS))) {
+      this.consumer.log.write("warn", "stopping although the broker or the store has not responded");
     }
     stopListening();
     if (this.#errors.length > 0) throw this.#errors[0];

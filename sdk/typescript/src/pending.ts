@@ -33,9 +33,13 @@ export class PendingReports {
     }
   }
 
+  settled(): Promise<unknown> {
+    return Promise.all(this.#pending);
+  }
+
   /** Waits for the pending reports, and cancels those that remain after the timeout. */
   async close(timeoutMs: number): Promise<void> {
-    await Promise.race([Promise.all(this.#pending), sleepUntil(performance.now() + timeoutMs, this.#closed.signal)]);
+    await Promise.race([this.settled(), sleepUntil(performance.now() + timeoutMs, this.#closed.signal)]);
     this.#closed.abort();
   }
 

@@ -24,6 +24,7 @@ _ERROR_DELAY = 5.0
 _DEFAULTS: dict[str, Any] = {"auto_offset_reset": "earliest", "isolation_level": "read_committed"}
 _PRODUCER_FORCED = {
     "acks": "all",
+    "compression_type": "gzip",  # The original may have been compressed.
     "key_serializer": None,
     "value_serializer": None,
     "transactional_id": None,

@@ -172,7 +172,8 @@ def test_a_connection_can_have_autocommit_or_come_from_a_pool(db, lent):
         "connect": (lambda: db.connect(autocommit=True)) if lent else (lambda: db._open(True)),
         "context": lambda: contextlib.nullcontext(entered.append(1)),
     }
-    assert (consumer(db, ValueError(), **options).attempt(message()).status, count(db)) == ("failed", 0)
+    failing = consumer(db, lambda connection: (connection.rollback(), db.effect(2)(connection)), **options)
+    assert (failing.attempt(message()).status, count(db)) == ("failed", 0)
     assert (consumer(db, **options).attempt(message()).status, count(db), len(entered)) == ("applied", 1, 3)
 
 

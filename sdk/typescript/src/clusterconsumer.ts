@@ -25,6 +25,8 @@ export class ClusterConsumer extends Consumer<Attempt> {
   readonly #client: Client;
   readonly #consumer: Uint8Array;
   readonly #once: OnceOptions;
+  /** The rejection that would make every later message uncertain too. */
+  #blocked: KvonceError | undefined;
 
   /** All processes that handle the same messages must use the same `consumer`. */
   constructor(client: Client, consumer: Data, options: ClusterConsumerOptions) {
@@ -61,13 +63,15 @@ export class ClusterConsumer extends Consumer<Attempt> {
 
   /** @internal */
   protected async apply(job: Job, signal: AbortSignal | undefined): Promise<Verdict> {
+    if (this.#blocked) throw this.#blocked;
     const options = { ...this.#once, body: job.message.body, fingerprint: job.fingerprint, signal };
     try {
       await this.#client.handle(this.#consumer, job.key, (attempt) => this.runHandler(job, attempt), options);
     } catch (error) {
-      // Every later message would become uncertain too.
-      if (isBlocked(job, error) && this.#once.idempotencyWindowMs === 0) throw error;
-      if (error instanceof KvonceError) return verdictOf(job, error);
+      if (error instanceof KvonceError) {
+        if (isBlocked(job, error) && this.#once.idempotencyWindowMs === 0) throw (this.#blocked = error);
+        return verdictOf(job, error);
+      }
       // The next attempt finds out if the message has become uncertain.
       const counts = job.started && !isRetryLater(error) && !signal?.aborted;
       if (!(error instanceof Declined)) return [counts ? "failed" : "waiting", error];

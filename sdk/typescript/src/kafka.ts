@@ -91,6 +91,7 @@ export class KafkaSource extends Source {
     const own = this.#options.consumer;
     const config = {
       maxWaitTimeInMs: 200, // A paused partition resumes only after the current fetch.
+      metadataMaxAge: 30_000, // finds new partitions
       ...own,
       groupId,
       allowAutoTopicCreation: false,

@@ -15,8 +15,9 @@ import { checkFunction, checkUint64, optional } from "./validate.js";
 
 /** Connections, deadlocks, serialization failures, resources, shutdowns, lock timeouts and standbys. */
 const TRANSIENT = /^(08...|40...|53...|57P0.|55P03|25006|UNAVAILABLE)$/;
+const ENDED = "the transaction ended before fn returned";
 /** node-postgres reports a lost connection without a code, and TypeORM as the end of its transaction. */
-const LOST = /Connection terminated|connection error and is not queryable|ECONNRESET|EPIPE|transaction ended before/;
+const LOST = new RegExp(`Connection terminated|connection error and is not queryable|ECONNRESET|EPIPE|^${ENDED}`);
 /** A wrong database, user or password. */
 const LOGIN_REJECTED = /^(3D000|28...)$/;
 /** The database accepted the key before each of these errors, so it is no outage if they continue. */
@@ -117,6 +118,7 @@ export class SqlConsumer<C = any> extends Consumer<C> {
     try {
       await this.#inbox.once(transaction as SqlClient, job.key, () => this.runHandler(job, transaction), options);
     } catch (error) {
+      if (messageOf(error).startsWith(ENDED) && (await this.#markUncertain(job, client))) return ["waiting", error];
       if (job.started || !(error instanceof KvonceError)) throw error;
       if (error.code === "UNCERTAIN") await this.#pinEntity(job, client);
       if (error.needsDeadLetter) return ["dead_letter", error];
@@ -134,11 +136,35 @@ export class SqlConsumer<C = any> extends Consumer<C> {
     if (Number(rows) === 0) throw new Error("the transaction was rolled back; await every query");
   }
 
+  /**
+   * Reports whether the connection works although the handler has ended its transaction. Each of the
+   * handler's later statements has then committed, so it must not run again.
+   */
+  async #markUncertain(job: Job, client: SqlClient): Promise<boolean> {
+    const { retentionMs, rowId, sql } = this.#tables;
+    try {
+      const token = randomBytes(16);
+      if ((await this.#claim(job, client, token)).isUndecided) {
+        await client.query(sql("reclaim"), [token, retentionMs, rowId(job.key)]);
+      }
+      return true;
+    } catch {
+      return false;
+    }
+  }
+
+  async #claim({ key, fingerprint }: Job, client: SqlClient, token: Buffer): Promise<{ isUndecided: boolean }> {
+    const { consumer, retentionMs, rowId, sql } = this.#tables;
+    const values = [rowId(key), consumer, key, Buffer.from(fingerprint), token, retentionMs];
+    const [holder, state, stored] = (await queryRow(client, sql("claim"), values)) as [Buffer, string, Buffer];
+    return { isUndecided: token.equals(holder) || (state === "released" && stored.equals(fingerprint)) };
+  }
+
   /** A handler that always commits would make the whole backlog uncertain. */
   #watchForCommits({ history }: Job, [status, error]: Verdict): void {
     if (status === "applied") this.#commits = 0;
     if (history.hasRun && error instanceof KvonceError && error.code === "UNCERTAIN" && ++this.#commits >= MAX_COMMITS) {
-      throw misconfigured(`the handler must not commit, but did so for ${this.#commits} messages in a row`);
+      throw misconfigured(`the handler must not commit or roll back, but did so for ${this.#commits} messages in a row`);
     }
   }
 
@@ -155,10 +181,7 @@ export class SqlConsumer<C = any> extends Consumer<C> {
       reason = `attempts exhausted (limit ${this.maxAttempts}): ${reason}`;
     }
     await client.query(sql("delete_failures"), [id]);
-    const token = randomBytes(16);
-    const claim = [id, consumer, job.key, Buffer.from(job.fingerprint), token, retentionMs];
-    const [holder, state, fingerprint] = (await queryRow(client, sql("claim"), claim)) as [Buffer, string, Buffer];
-    const isUndecided = token.equals(holder) || (state === "released" && fingerprint.equals(job.fingerprint));
+    const { isUndecided } = await this.#claim(job, client, randomBytes(16));
     if (!isUndecided) return ["waiting", cause]; // The next attempt finds what has happened.
     await client.query(sql("reject"), [Buffer.from(reason), id]);
     await this.#pinEntity(job, client);

@@ -133,6 +133,12 @@ test("a handler that commits makes its message uncertain", async () => {
   await assert.rejects(worker.attempt(message("c")), /must not commit/);
 });
 
+test("a handler that writes after its own rollback does not run again", async () => {
+  const { consumer, count, insert } = await setUp("knex");
+  const worker = consumer((run) => run("ROLLBACK").then(() => run(insert)));
+  assert.deepEqual([await statuses(2, () => worker.attempt(message())), await count()], [["waiting", "dead_letter"], 1]);
+});
+
 test("a handler's own transactions become savepoints, and it cannot end the consumer's", async () => {
   const { consumer, count, insert } = await setUp();
   const service = async (_, client) => {

@@ -69,12 +69,15 @@ class ClusterConsumer(Consumer):
         self._policy = Policy(client._cluster, consumer, self._once)
         super().__init__(self._policy.consumer, key, handler, options, isinstance(client, AsyncClient))
         self._once["max_attempts"] = self._max_attempts
+        self._blocked: KvonceError | None = None
 
     def _check_concurrency(self, concurrency: int) -> None:
         if self._policy.max_crashes and concurrency > 1:
             raise invalid("max_crashes requires a concurrency of 1, or a crash would count against other messages")
 
     async def _apply(self, job: Job) -> Decision:
+        if self._blocked:
+            raise self._blocked.with_traceback(None)
         content = {"body": job.message.body, "fingerprint": job.fingerprint}
         try:
             await self._resolve(
@@ -86,7 +89,8 @@ class ClusterConsumer(Consumer):
             pass
         except KvonceError as error:
             if _is_blocked(job, error) and not (self._policy.rerunnable or self._policy.window_ms):
-                raise  # Every later message would become uncertain too.
+                self._blocked = error  # Every later message would become uncertain too.
+                raise
             return _decide(job, error)
         except Exception as error:  # The next attempt finds out if the message has become uncertain.
             return Decision("failed" if job.started and not is_retry_later(error) else "waiting", error)

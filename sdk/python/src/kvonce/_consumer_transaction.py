@@ -2,28 +2,28 @@
 
 import inspect
 import re
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from functools import partial
 from typing import Any
 
 from ._errors import invalid
-from ._sql_session import Session, _in_transaction, describe
+from ._sql_session import Session, describe
 
 _READ_ONLY = re.compile(r"\[(25006|1290|1792|1836)\]")
 
 
 @asynccontextmanager
 async def own_transaction(session: Session) -> AsyncIterator[None]:
-    """Like `Session.transaction`, but begin one where the driver does not, and never join the caller's."""
+    """Like `Session.transaction`, but also where the driver would not begin one, and never join the caller's."""
     connection = session._connection
     if session._is_django:
         callers = [block for block in connection.atomic_blocks if not getattr(block, "_from_testcase", False)]
         if callers or not (connection.in_atomic_block or connection.get_autocommit()):
             raise invalid("a consumer must commit each message, so it cannot run inside a Django transaction")
-    is_raw = not (session._is_django or session._is_sqlalchemy)
-    async with session.transaction():
-        if is_raw and not _in_transaction(connection) and (begin := _explicit_begin(connection, session._dialect)):
-            await session.execute(begin)
+    async with _without_autocommit(session), session.transaction():
+        if session._dialect == "sqlite" and getattr(connection, "in_transaction", None) is False:
+            await session.execute("BEGIN IMMEDIATE")
         try:
             with _deferring_commits(connection):
                 yield
@@ -31,8 +31,31 @@ async def own_transaction(session: Session) -> AsyncIterator[None]:
             if session._is_sqlalchemy and _READ_ONLY.match(describe(error)):  # The pool would keep a former primary.
                 session._cursor.connection().invalidate()
             raise
-        if is_raw and getattr(connection, "autocommit", None) is True:  # Some drivers then ignore commit().
-            await session.execute("COMMIT")
+
+
+@asynccontextmanager
+async def _without_autocommit(session: Session) -> AsyncIterator[None]:
+    """Sending BEGIN would not be enough, because after a handler's rollback its statements would commit."""
+    switch = None if session._is_django or session._is_sqlalchemy else _autocommit_switch(session._connection)
+    if switch:
+        await session.resolve(switch(False))
+    try:
+        yield
+    finally:
+        if switch:  # A pool may lend the connection to other code.
+            with suppress(Exception):
+                await session.resolve(switch(True))
+
+
+def _autocommit_switch(driver: Any) -> Callable[[bool], object] | None:
+    """Return a function that sets autocommit, if that is on."""
+    if hasattr(driver, "get_autocommit"):  # PyMySQL
+        return driver.autocommit if driver.get_autocommit() else None
+    if getattr(driver, "autocommit", None) is True:
+        return getattr(driver, "set_autocommit", partial(setattr, driver, "autocommit"))
+    if hasattr(driver, "total_changes") and driver.isolation_level is None:  # sqlite3
+        return lambda on: setattr(driver, "isolation_level", None if on else "IMMEDIATE")
+    return None
 
 
 @contextmanager
@@ -48,10 +71,3 @@ def _deferring_commits(connection: Any) -> Iterator[None]:
         yield
     finally:
         del owner.commit
-
-
-def _explicit_begin(driver: Any, dialect: str) -> str | None:
-    autocommit = driver.get_autocommit() if hasattr(driver, "get_autocommit") else getattr(driver, "autocommit", None)
-    if dialect == "sqlite":  # With autocommit=False, sqlite3 always has a transaction.
-        return None if autocommit is False else "BEGIN IMMEDIATE"
-    return "BEGIN" if autocommit is True else None

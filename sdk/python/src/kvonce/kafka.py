@@ -53,6 +53,7 @@ _DENIED = (KafkaError.TOPIC_AUTHORIZATION_FAILED, KafkaError.GROUP_AUTHORIZATION
 _CONSUMER_DEFAULTS = {
     "auto.offset.reset": "earliest",
     "isolation.level": "read_committed",
+    "topic.metadata.refresh.interval.ms": 30_000,  # finds new partitions
     # Pausing a partition discards what was prefetched, and resuming it waits for the current fetch.
     "queued.max.messages.kbytes": 8192,
     "fetch.queue.backoff.ms": 50,

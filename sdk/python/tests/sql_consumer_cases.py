@@ -238,6 +238,27 @@ def test_sqlalchemy(db, kind):
     assert (statuses, count(db), engine.pool.checkedout()) == (["applied", "failed", "duplicate"], 1, 0)
 
 
+def test_a_sessions_commit_still_expires_its_objects(db):
+    engine, seen = sqlalchemy.create_engine("postgresql+psycopg://"), []
+    db.cleanup.callback(engine.dispose)
+    db.execute("CREATE TABLE {}_accounts (id integer PRIMARY KEY, cents integer)")
+
+    class Account(orm.declarative_base()):
+        __tablename__ = f"{db.prefix}_accounts"
+        id = sqlalchemy.Column(sqlalchemy.Integer, primary_key=True)
+        cents = sqlalchemy.Column(sqlalchemy.Integer)
+
+    def handler(session, _):
+        session.add(account := Account(id=1, cents=0))
+        session.commit()
+        session.execute(sqlalchemy.text(f"UPDATE {db.prefix}_accounts SET cents = 100"))
+        session.commit()
+        seen.append(account.cents)
+
+    assert consumer(db, connect=orm.sessionmaker(engine), handler=handler).attempt(message()).status == "applied"
+    assert seen == [100]
+
+
 @pytest.mark.parametrize("kind", ["asyncpg", "psycopg"])
 def test_asyncio(db, kind):
     async def handler(owner, m):

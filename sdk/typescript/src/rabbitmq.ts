@@ -10,7 +10,7 @@ import { Lane, type Loop, Source } from "./consumerloop.js";
 import { BrokerMessage, CODE_HEADER, CONSUMER_HEADER, decide, describe, type Labels } from "./consumermessage.js";
 import { pick, REASON_HEADER, textHeaders, TIMESTAMP_HEADER } from "./consumermessage.js";
 import type { Letter } from "./consumerreplay.js";
-import { errorFor, invalid } from "./errors.js";
+import { errorFor, invalid, KvonceError } from "./errors.js";
 import type { OutboxEvent, Publisher } from "./outboxevent.js";
 import { misconfigured } from "./sqltables.js";
 import { onAbort } from "./timing.js";
@@ -293,6 +293,7 @@ function timestampLabel(): Labels {
 }
 
 function throwIfMisconfigured(cause: unknown): void {
+  if (cause instanceof KvonceError) throw cause;
   const text = describe(cause);
   if (/ACCESS.REFUSED|NOT.ALLOWED/.test(text)) {
     throw errorFor(`RabbitMQ denies access: ${text}`, { code: "NOT_ALLOWED", outcome: "not_applied", cause });

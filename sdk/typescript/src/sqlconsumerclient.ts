@@ -3,39 +3,37 @@
 import { invalid } from "./errors.js";
 import type { SqlClient } from "./sqlclient.js";
 
-/** Existing code often has transactions of its own, as through Drizzle. They become savepoints. */
-const BEGIN = /^\s*(begin|start\s+transaction)\b(?:\s+(?:work|transaction))?(.*?)[\s;]*$/is;
-const END = /^\s*(commit|end|rollback|abort)(?:\s+(?:work|transaction))?[\s;]*$/i;
-const SAVEPOINT = "SAVEPOINT kvonce_handler";
+const BEGIN = /^\s*(?:begin|start\s+transaction)\b(?:\s+(?:work|transaction))?(.*?)[\s;]*$/is;
+const COMMIT = /^\s*(commit|end)(\s+(work|transaction))?[\s;]*$/i;
+const ROLLBACK = /^\s*(rollback|abort)(\s+(work|transaction))?[\s;]*$/i;
 
 type Query = string | { text?: string } | undefined;
 
-/** Returns the client for one transaction, and a function that ends its use. */
-export function lend(client: SqlClient): [SqlClient, () => void] {
-  let depth = 0;
-  let hasEnded = false;
-  const translate = (text: string): string => {
-    const [begin, end] = [BEGIN.exec(text), END.exec(text)];
-    if (begin?.[2]) throw invalid("a transaction inside a handler cannot have its own settings");
-    if (end && depth === 0) throw invalid("the handler must not end its transaction; return or throw instead");
-    if (!begin && !end) return text;
-    depth += begin ? 1 : -1;
-    if (begin) return SAVEPOINT;
-    return /commit|end/i.test(text) ? `RELEASE ${SAVEPOINT}` : `ROLLBACK TO ${SAVEPOINT}; RELEASE ${SAVEPOINT}`;
-  };
+/**
+ * Existing code often has transactions of its own, as through Drizzle. They join the message's. A savepoint
+ * would not do for a rollback, because it would also undo the queries that run concurrently.
+ */
+export async function lend(client: SqlClient, work: (lent: SqlClient) => Promise<void>): Promise<void> {
+  const state = { hasEnded: false, hasRolledBack: false };
   const send = client.query.bind(client) as (...args: unknown[]) => unknown;
   const query = (statement: Query, ...rest: unknown[]): unknown => {
-    try {
-      // As from another branch of Promise.all. It would commit alone, or join another message.
-      if (hasEnded) throw invalid("the handler's transaction has ended; await every query");
-      const text = typeof statement === "string" ? statement : (statement?.text ?? "");
-      const translated = translate(text);
-      return send(translated === text ? statement : translated, ...rest);
-    } catch (error) {
-      if (typeof rest.at(-1) === "function") throw error;
-      return Promise.reject(error as Error);
-    }
+    const text = typeof statement === "string" ? statement : (statement?.text ?? "");
+    // A late query, as from another branch of Promise.all, would commit alone or join another message.
+    if (state.hasEnded) return refuse("the handler's transaction has ended; await every query", rest);
+    if (BEGIN.exec(text)?.[1]) return refuse("a transaction inside a handler cannot have its own settings", rest);
+    state.hasRolledBack ||= ROLLBACK.test(text);
+    return send([BEGIN, COMMIT, ROLLBACK].some((control) => control.test(text)) ? "" : statement, ...rest);
   };
-  const lent = Object.assign(Object.create(client) as SqlClient, { query, release: () => undefined });
-  return [lent, () => (hasEnded = true)];
+  try {
+    await work(Object.assign(Object.create(client) as SqlClient, { query, release: () => undefined }));
+  } finally {
+    state.hasEnded = true;
+  }
+  if (!state.hasRolledBack) return;
+  throw new Error("a transaction inside the handler rolled back, which fails the message; use a savepoint instead");
+}
+
+function refuse(problem: string, args: unknown[]): Promise<never> {
+  if (typeof args.at(-1) === "function") throw invalid(problem);
+  return Promise.reject(invalid(problem));
 }

@@ -74,16 +74,17 @@ async function inPoolTransaction(pool: SqlPool, work: (client: SqlClient) => Pro
     if (!isReleased) client.release(destroy);
     isReleased = true;
   };
-  const [lent, endLoan] = lend(client);
-  poolOf.set(lent, pool);
-  survivors.add(lent);
   survive(client);
   const stopListening = onAbort(signal, release.bind(null, true));
   try {
     if (!(await settleBy(client.query("BEGIN"), performance.now() + BEGIN_MS))) {
       throw new Error(`the database has not responded for ${BEGIN_MS / 1000} s`);
     }
-    await work(lent).finally(endLoan);
+    await lend(client, (lent) => {
+      poolOf.set(lent, pool);
+      survivors.add(lent);
+      return work(lent);
+    });
     // PostgreSQL reports no error if it rolls back instead, after a query that nobody awaited.
     const { command } = (await client.query("COMMIT")) as { command?: string };
     if (command === "ROLLBACK") throw new Error("the transaction was rolled back; await every query");

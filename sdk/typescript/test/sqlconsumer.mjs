@@ -139,16 +139,17 @@ test("a handler that writes after its own rollback does not run again", async ()
   assert.deepEqual([await statuses(2, () => worker.attempt(message())), await count()], [["waiting", "dead_letter"], 1]);
 });
 
-test("a handler's own transactions become savepoints, and it cannot end the consumer's", async () => {
+test("a handler's own transactions join the consumer's, and their rollback fails it", async () => {
   const { consumer, count, insert } = await setUp();
-  const service = async (_, client) => {
-    await drizzle(client).transaction((tx) => tx.execute(sql.raw(insert)).then(throwing(new Error()))).catch(String);
-    await drizzle(client).transaction((tx) => tx.execute(sql.raw(insert.replace("(1)", "(2)"))));
-  };
-  for (const then of [(run) => run("COMMIT"), (...args) => service(...args).then(throwing(new Error()))]) {
+  const write = (client) => drizzle(client).transaction((tx) => tx.execute(sql.raw(insert.replace("(1)", "(2)"))));
+  const optional = (client) => drizzle(client).transaction(throwing(new Error())).catch(String);
+  for (const then of [
+    (_, client) => write(client).then(throwing(new Error())),
+    (_, client) => Promise.all([optional(client), write(client)]),
+  ]) {
     assert.deepEqual([(await consumer(then).attempt(message())).status, await count()], ["failed", 0]);
   }
-  assert.deepEqual([(await consumer(service).attempt(message())).status, await count()], ["applied", 2]);
+  assert.deepEqual([(await consumer((_, c) => write(c)).attempt(message())).status, await count()], ["applied", 2]);
 });
 
 test("a commit that PostgreSQL turns into a rollback is a failure", async () => {

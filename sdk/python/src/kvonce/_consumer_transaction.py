@@ -66,8 +66,16 @@ def _deferring_commits(connection: Any) -> Iterator[None]:
     if not can_defer or inspect.iscoroutinefunction(owner.commit):
         yield
         return
-    owner.commit = getattr(owner, "flush", lambda: None)
+    owner.commit = partial(_flush, owner)
     try:
         yield
     finally:
         del owner.commit
+
+
+def _flush(owner: Any) -> None:
+    """Give a session what a commit would, except for the commit itself."""
+    if hasattr(owner, "expire_all"):
+        owner.flush()
+        if owner.expire_on_commit:
+            owner.expire_all()

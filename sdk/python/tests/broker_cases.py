@@ -250,6 +250,20 @@ def test_a_deleted_topic_stops_the_consumer():
         wait(lambda: False)
 
 
+def test_a_topic_that_is_created_again_is_read_from_the_start():
+    broker, admin = Kafka(), AdminClient(KAFKA)
+    worker, new = Worker(broker.name), [b"new-%d" % n for n in range(5)]
+    broker.publish([b"a", b"b"])
+    with contextlib.suppress(kvonce.InvalidArgumentError), worker.running(broker.source()) as wait:
+        wait(lambda: len(worker.handled) == 2)
+        admin.delete_topics([broker.name])[broker.name].result()
+        eventually(lambda: not admin.create_topics([NewTopic(broker.name, 1, 1)])[broker.name].exception())
+        broker.publish(new)
+        wait(lambda: new[-1] in worker.bodies())
+    with worker.running(broker.source()) as wait:
+        wait(lambda: set(new) <= set(worker.bodies()))
+
+
 def test_sources_that_would_lose_messages_are_rejected():
     for broker, cause in (
         (Kafka(dead={"cleanup.policy": "compact"}), "compacted"),
@@ -263,7 +277,7 @@ def test_sources_that_would_lose_messages_are_rejected():
 
 
 def test_a_failing_partition_does_not_delay_another(monkeypatch):
-    monkeypatch.setattr("kvonce.kafka._MAX_BUFFERED", 80)  # so that both partitions pause
+    monkeypatch.setattr("kvonce._kafka_member._MAX_BUFFERED", 80)  # so that both partitions pause
     broker, bodies = Kafka(2), [[b"%d-%d" % (partition, n) for n in range(100)] for partition in range(2)]
     worker = Worker(broker.name)
     worker.errors[b"0-0"] = kvonce.RetryLater()

@@ -132,6 +132,12 @@ def test_a_handler_that_commits_makes_its_message_uncertain(db):
         [worker.attempt(message(key)) for key in "bbcc"]
 
 
+@pytest.mark.parametrize("db", ["psycopg2", "sqlite3"], indirect=True)
+def test_a_handler_that_commits_after_its_own_rollback_does_not_run_again(db):
+    worker = consumer(db, lambda connection: (connection.rollback(), db.effect(2)(connection), connection.commit()))
+    assert ([worker.attempt(message()).code for _ in range(2)], count(db)) == (["HANDLER_FAILED", "UNCERTAIN"], 1)
+
+
 @pytest.mark.parametrize("db", ["psycopg", "pymysql"], indirect=True)
 def test_a_handlers_commit_waits_for_the_consumers(db):
     failing = consumer(db, lambda connection: (connection.commit(), 1 / 0))
@@ -173,7 +179,7 @@ def test_a_connection_can_have_autocommit_or_come_from_a_pool(db, lent):
         "context": lambda: contextlib.nullcontext(entered.append(1)),
     }
     failing = consumer(db, lambda connection: (connection.rollback(), db.effect(2)(connection)), **options)
-    assert (failing.attempt(message()).status, count(db)) == ("failed", 0)
+    assert (failing.attempt(message("b")).retry, count(db)) == (True, 0)
     assert (consumer(db, **options).attempt(message()).status, count(db), len(entered)) == ("applied", 1, 3)
 
 

@@ -1,4 +1,4 @@
-// Corrects two faults of KafkaJS 2.2, which is no longer maintained. This uses its internals, and changes
+// Corrects faults of KafkaJS 2.2, which is no longer maintained. This uses its internals, and changes
 // only the instances that the SDK creates.
 
 import type { Kafka } from "kafkajs";
@@ -37,8 +37,11 @@ export function withCluster<T>(kafka: Kafka, create: () => T): [T, Cluster] {
   throw misconfigured("this version of KafkaJS is not supported; install 2.2");
 }
 
-/** KafkaJS delivers aborted records if transactions overlap, or if a record's key is four zero bytes. */
-export function skipAbortedRecords(cluster: Cluster): void {
+/**
+ * KafkaJS delivers aborted records if transactions overlap, or if a record's key is four zero bytes. It
+ * also continues at its old offsets if a topic is deleted and soon created again.
+ */
+export function correctFetches(cluster: Cluster, onUnknownTopic?: (error: Error) => void): void {
   const findBroker = cluster.findBroker.bind(cluster);
   const patched = new WeakSet<Broker>();
   cluster.findBroker = async (node) => {
@@ -46,7 +49,12 @@ export function skipAbortedRecords(cluster: Cluster): void {
     if (patched.has(broker)) return broker;
     const fetch = broker.fetch.bind(broker);
     broker.fetch = async (request) => {
-      const response = await fetch(request);
+      const response = await fetch(request).catch((error: unknown) => {
+        if (error instanceof Error && "type" in error && error.type === "UNKNOWN_TOPIC_OR_PARTITION") {
+          onUnknownTopic?.(error);
+        }
+        throw error;
+      });
       for (const { partitions } of response.responses) partitions.forEach(hideAborted);
       return response;
     };

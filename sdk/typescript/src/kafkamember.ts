@@ -29,15 +29,20 @@ class Partition extends Lane {
 
 /** It only buffers each batch, so that KafkaJS sends heartbeats however long a message takes. */
 export class Member {
+  private readonly consumer: Consumer;
   readonly #partitions = new Map<string, Partition>();
   readonly #fetching = new Set<number>();
   #failure: Error | undefined;
 
   constructor(
     private readonly loop: Loop,
-    private readonly consumer: Consumer,
+    create: (fail: (error: Error) => void) => Consumer,
     private readonly toDelivery: (origin: Origin, record: KafkaMessage) => Omit<Delivery, "acknowledge">,
   ) {
+    const consumer = (this.consumer = create((error) => {
+      this.#failure ??= error;
+      this.#drop();
+    }));
     const { CRASH, FETCH, FETCH_START, GROUP_JOIN, REBALANCING } = consumer.events;
     consumer.on(CRASH, ({ payload }) => (this.#failure ??= payload.error));
     consumer.on(FETCH_START, ({ payload }) => this.#fetching.add(nodeOf(payload)));

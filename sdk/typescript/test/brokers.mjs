@@ -191,6 +191,19 @@ test("a wrong database or virtual host is a configuration error", async () => {
   await assert.rejects(new SqlConsumer(inbox, missing, { key: String, handler: String }).run(source()), /"missing"/);
 });
 
+test("a topic that is created again is read from the start", async () => {
+  const { name, publish, source } = await newKafka();
+  const [worker, bodies] = [newWorker(name), ["c", "d", "e", "f"]];
+  await publish(["a", "b"]);
+  await worker.runWhile(source(), async () => {
+    await eventually(() => worker.handled.length === 2);
+    await admin.deleteTopics({ topics: [name] });
+    await eventually(() => admin.createTopics({ topics: [{ topic: name }], waitForLeaders: false }).catch(() => false));
+    await eventually(() => publish(bodies).catch(() => false));
+    await eventually(() => bodies.every((body) => worker.bodies().includes(body)));
+  });
+});
+
 test("sources that would lose messages are rejected", async () => {
   const compacted = await newKafka(1, [{ name: "cleanup.policy", value: "compact" }]);
   await assert.rejects(newWorker("any").consumer.run(compacted.source()), /compacted/);

@@ -11,6 +11,7 @@ from uuid import UUID
 from ._consumer import Consumer, ConsumerOptions, History, Job, KeyFunction, check_extractor, to_name
 from ._consumer_database import Context, Database
 from ._consumer_message import BrokerMessage, Decision, describe_error, header_value
+from ._consumer_transaction import prevents_commits
 from ._encoding import Data
 from ._errors import AuthError, InvalidArgumentError, KvonceError, invalid, is_retry_later
 from ._result import Codec
@@ -24,6 +25,7 @@ _TRANSIENT = re.compile(r"\[(08...|40...|53...|57P0.|55P03|25006)\]")
 _MAX_TRANSIENT_ERRORS = 10
 # A wrong database, user or password. A failed login has no SQLSTATE in psycopg.
 _LOGIN_REJECTED = re.compile(r'\[(1044|1045|1049|1698)\]|(database|role) ".*" does not exist|authentication failed')
+_ENDED = "the transaction ended before fn returned"
 _MAX_COMMITS = 3
 _FOREVER_MS = 1 << 62
 _NO_RESULT = Codec(lambda: None, None, None)
@@ -124,6 +126,9 @@ class SqlConsumer(Consumer):
 
     async def _record_failure(self, job: "_SqlJob", error: Exception, _: object, session: Session) -> Decision:
         inbox, record, reason = self._inbox, job.record, header_value(describe_error(error))
+        if str(error).startswith(_ENDED) and not prevents_commits(session._connection):
+            await inbox._claim_anew(session, record)  # It may have committed, so its row stays pending.
+            return Decision("waiting", error)
         if not job.gave_up:
             values = record.id, inbox._consumer, record.key, inbox._retention_ms
             if inbox._dialect == "mysql":
@@ -136,8 +141,9 @@ class SqlConsumer(Consumer):
                 return Decision("failed", error)
             reason = f"attempts exhausted (limit {self._max_attempts}): {reason}"
         await session.execute(self._sql["delete_failures"], record.id)
-        if not await inbox._reject(session, record, reason):  # The next attempt finds what has happened.
+        if not await inbox._claim_anew(session, record):  # The next attempt finds what has happened.
             return Decision("waiting", error)
+        await session.execute(self._sql["reject"], reason.encode(), record.id)
         await self._pin_entity(session, record)
         dead = KvonceError(f"the message was rejected: {reason}", "DEAD", "not_applied", action="dead_letter")
         dead.__cause__ = error

@@ -61,7 +61,7 @@ def _autocommit_switch(driver: Any) -> Callable[[bool], object] | None:
 @contextmanager
 def _deferring_commits(connection: Any) -> Iterator[None]:
     """Existing code often ends with commit(), which would leave its message uncertain. Django rejects that itself."""
-    owner = connection() if hasattr(connection, "session_factory") else connection
+    owner = _owner(connection)
     can_defer = hasattr(owner, "__dict__") and not hasattr(owner, "in_atomic_block") and "commit" not in vars(owner)
     if not can_defer or inspect.iscoroutinefunction(owner.commit):
         yield
@@ -71,6 +71,15 @@ def _deferring_commits(connection: Any) -> Iterator[None]:
         yield
     finally:
         del owner.commit
+
+
+def prevents_commits(connection: Any) -> bool:
+    """Report whether a handler's commit() would be deferred or rejected in the open transaction."""
+    return hasattr(connection, "in_atomic_block") or "commit" in getattr(_owner(connection), "__dict__", ())
+
+
+def _owner(connection: Any) -> Any:
+    return connection() if hasattr(connection, "session_factory") else connection
 
 
 def _flush(owner: Any) -> None:

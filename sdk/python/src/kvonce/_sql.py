@@ -155,14 +155,13 @@ class SqlInbox(SqlTables):
             raise _stale()
         return codec.decode(stored, replayed=True) if stored else None  # A Go handler may return no result.
 
-    async def _reject(self, session: Session, record: "_Record", reason: str) -> bool:
-        """Mark the message as dead, unless its row has been decided. Report whether it did."""
+    async def _claim_anew(self, session: Session, record: "_Record") -> bool:
+        """Make a failed message's row pending, unless it has been decided. Report whether it did."""
         record.token = secrets.token_bytes(16)  # The handler may have committed a row with the old one.
         try:
             await self._claim(session, record)
         except (_DuplicateError, _RejectedError):
             return False
-        await session.execute(self._sql["reject"], reason.encode(), record.id)
         return True
 
     async def _cleanup(self, session: Session) -> int:

@@ -3,9 +3,9 @@
 
 brokers=${KVONCE_TEST_BROKERS:-$HOME/.cache/kvonce-brokers}
 
-requirements=$PWD/.ci/requirements
-kafka_pom=$PWD/.ci/kafka/pom.xml
-orms=$PWD/.ci/orms
+ci=$PWD/.ci
+requirements=$ci/requirements
+kafka_pom=$ci/kafka/pom.xml
 
 # install_once NAME CONTENTS COMMAND... runs a command that installs $brokers/NAME, unless that
 # directory already has these contents. It first removes any other or incomplete installation.
@@ -55,11 +55,13 @@ install_kafka() {
 }
 
 # The ORMs are not in the TypeScript SDK's package.json, because an installation from Git would fetch them.
-install_orms() { install_once orms "$(cat "$orms/package-lock.json")" create_orms; }
+install_orms() { install_once orms "$(cat "$ci/orms/package-lock.json")" install_npm orms orms; }
 
-create_orms() {
-	mkdir -p "$brokers/orms" && cp "$orms"/package{,-lock}.json "$brokers/orms" &&
-		(cd "$brokers/orms" && npm ci --prefer-offline --ignore-scripts --no-audit --no-fund --loglevel=error)
+# install_npm NAME DIRECTORY installs the packages of .ci/DIRECTORY into $brokers/NAME.
+install_npm() {
+	local prefix=$brokers/$1
+	mkdir -p "$prefix" && cp "$ci/$2"/package*.json "$prefix" &&
+		(cd "$prefix" && npm ci --prefer-offline --ignore-scripts --no-audit --no-fund --loglevel=error)
 }
 
 # failures LOG shows the output of go test -v without the tests that passed or were skipped, which

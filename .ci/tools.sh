@@ -47,13 +47,6 @@ install_bullmq() {
 	install_once bullmq "$(cat .ci/bullmq/package-lock.json)" install_npm bullmq bullmq
 }
 
-# install_npm NAME DIRECTORY installs the packages of .ci/DIRECTORY into $brokers/NAME.
-install_npm() {
-	local prefix=$brokers/$1
-	mkdir -p "$prefix" && cp ".ci/$2"/package*.json "$prefix" &&
-		(cd "$prefix" && npm ci --prefer-offline --ignore-scripts --no-audit --no-fund --loglevel=error)
-}
-
 # Installing the whole package would start a Prometheus server.
 install_promtool() {
 	apt-get update -qq

@@ -136,6 +136,8 @@ def test_a_handler_that_commits_makes_its_message_uncertain(db):
 def test_a_handler_that_commits_after_its_own_rollback_does_not_run_again(db):
     worker = consumer(db, lambda connection: (connection.rollback(), db.effect(2)(connection), connection.commit()))
     assert ([worker.attempt(message()).code for _ in range(2)], count(db)) == (["HANDLER_FAILED", "UNCERTAIN"], 1)
+    failing = consumer(db, lambda connection: (connection.rollback(), 1 / 0))
+    assert [failing.attempt(message("b")).status for _ in range(2)] == ["failed", "failed"]
 
 
 @pytest.mark.parametrize("db", ["psycopg", "pymysql"], indirect=True)

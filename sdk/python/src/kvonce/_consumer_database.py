@@ -82,7 +82,8 @@ class Database:
             raise misconfigured(f"connect has failed: {describe_error(error)}") from error
         if is_lent := not hasattr(connection, "commit"):
             connection = await self._borrow(connection, loan)
-        if not is_lent and (pool := getattr(connection, "_pool", None)) and hasattr(pool, "putconn"):
+        pool: Any = getattr(connection, "_pool", None)
+        if not is_lent and hasattr(pool, "putconn") and not getattr(pool, "close_returns", False):
             await self._resolve(pool.putconn(connection))
             raise misconfigured("pass pool.connection instead of pool.getconn, whose connections would never return")
         if _is_django(connection) or hasattr(connection, "session_factory"):  # These are separate in each thread.

@@ -126,7 +126,8 @@ class SqlConsumer(Consumer):
 
     async def _record_failure(self, job: "_SqlJob", error: Exception, _: object, session: Session) -> Decision:
         inbox, record, reason = self._inbox, job.record, header_value(describe_error(error))
-        if str(error).startswith(_ENDED) and not prevents_commits(session._connection):
+        # A handler that raises after its rollback is an ordinary failure.
+        if job.returned and str(error).startswith(_ENDED) and not prevents_commits(session._connection):
             await inbox._claim_anew(session, record)  # It may have committed, so its row stays pending.
             return Decision("waiting", error)
         if not job.gave_up:

@@ -149,6 +149,9 @@ func failAfterEffects(m *mixedRun) {
 }
 
 func pauseConsumer(m *mixedRun) {
+	if m.command != nil { // Such a worker may never reach the batch while an earlier message waits.
+		m.waitForApplied(ids(m.ledger.healthy))
+	}
 	_, err := m.admin.Inbox().Pause(m.ctx, m.name)
 	require.NoError(m.t, err)
 	batch := m.compose(mixedBurst)

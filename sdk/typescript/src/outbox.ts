@@ -8,7 +8,8 @@ import { checkText, type NewOutboxEvent, type OutboxStatus, type Publisher, toCo
 import { Relay } from "./outboxrelay.js";
 import { Rows } from "./outboxrows.js";
 import { Sender } from "./outboxsender.js";
-import type { SqlClient, SqlDatabase, SqlPool, SqlTransaction } from "./sqlclient.js";
+import type { SqlBuilder, SqlBuilderTransaction, SqlClient, SqlPool } from "./sqlclient.js";
+import type { SqlDatabase, SqlTransaction } from "./sqlclient.js";
 import { explainNoTransaction, sqlState, toClient, toTransaction } from "./sqlclient.js";
 import { unlessBusy } from "./sqloverlap.js";
 import { checkSchema } from "./sqlschemas.js";
@@ -66,12 +67,12 @@ export class SqlOutbox {
   }
 
   /** Creates the tables unless they exist. */
-  async createSchema(db: SqlDatabase): Promise<void> {
+  async createSchema(db: SqlClient | SqlBuilder | SqlDatabase): Promise<void> {
     await warnIfSlow(createTables(toClient(db), this.#rows.sql));
   }
 
   /** Checks the tables and the permissions. Call it at startup to fail early. */
-  async check(db: SqlDatabase): Promise<void> {
+  async check(db: SqlClient | SqlBuilder | SqlDatabase): Promise<void> {
     await warnIfSlow(this.#rows.check(toClient(db)));
   }
 
@@ -79,7 +80,10 @@ export class SqlOutbox {
    * Stores an event in the open transaction. Roll back after any error. An invalid argument throws
    * synchronously, so that it prevents the commit even if the call is not awaited.
    */
-  add(transaction: SqlTransaction, event: NewOutboxEvent): Promise<void> {
+  add(
+    transaction: (SqlClient & { totalCount?: never }) | SqlBuilderTransaction | SqlTransaction,
+    event: NewOutboxEvent,
+  ): Promise<void> {
     const client = toTransaction(transaction);
     const values = [this.#rows.name, ...toColumns(event, this.#maxEventBytes)];
     const insert = this.#rows.sql("add").replace(/\$(\d)/g, (_, n: string) => literal(values[Number(n) - 1]));
@@ -106,7 +110,7 @@ export class SqlOutbox {
   }
 
   /** Describes the unpublished events. It also works if no relay is running. */
-  async status(db: SqlDatabase): Promise<OutboxStatus> {
+  async status(db: SqlClient | SqlBuilder | SqlDatabase): Promise<OutboxStatus> {
     return warnIfSlow(this.#rows.status(toClient(db)));
   }
 

@@ -10,7 +10,7 @@ import { RawFingerprint } from "./fingerprint.js";
 import { handlerError, markHandled, Nesting } from "./nesting.js";
 import { checkFinished, checkSerializer, decodeResult, serialize, type Serializer, type Stored } from "./result.js";
 import { adapterOf } from "./sqladapter.js";
-import type { SqlClient, SqlDatabase, SqlTransaction } from "./sqlclient.js";
+import type { SqlBuilder, SqlBuilderTransaction, SqlClient, SqlDatabase, SqlTransaction } from "./sqlclient.js";
 import { explainNoTransaction, hasTransaction, queryNumber, queryRow, sqlState } from "./sqlclient.js";
 import { toClient, toTransaction } from "./sqlclient.js";
 import { Durability } from "./sqldurability.js";
@@ -109,7 +109,7 @@ export class SqlInbox {
   }
 
   /** Creates the tables unless they exist. */
-  async createSchema(db: SqlDatabase): Promise<void> {
+  async createSchema(db: SqlClient | SqlBuilder | SqlDatabase): Promise<void> {
     await warnIfSlow(createTables(toClient(db), (name) => this.#sql(name)));
   }
 
@@ -117,7 +117,7 @@ export class SqlInbox {
    * Checks the tables and the permissions. Call it at startup to fail early. Otherwise the first
    * `once` or `cleanup` runs the checks.
    */
-  async check(db: SqlDatabase): Promise<void> {
+  async check(db: SqlClient | SqlBuilder | SqlDatabase): Promise<void> {
     await warnIfSlow(this.#check(toClient(db)));
   }
 
@@ -158,6 +158,32 @@ export class SqlInbox {
    * commits or retries. Acknowledge or dead-letter the message only after your commit succeeds, even
    * if `fn` did not run: that commit waits for any synchronous replica.
    */
+  once<C extends SqlClient & { totalCount?: never }, T>(
+    client: C,
+    key: Data,
+    fn: (client: C) => T | Promise<T>,
+    options: SqlOnceOptions & { serializer: Serializer<T> },
+  ): Promise<T>;
+  once<C extends SqlClient & { totalCount?: never }, T>(
+    client: C,
+    key: Data,
+    fn: (client: C) => T,
+    options?: SqlOnceOptions,
+  ): Promise<Stored<Awaited<T>>>;
+  /** The same, in a transaction of Knex or Drizzle. */
+  once<C extends SqlBuilderTransaction, T>(
+    transaction: C,
+    key: Data,
+    fn: (transaction: C) => T | Promise<T>,
+    options: SqlOnceOptions & { serializer: Serializer<T> },
+  ): Promise<T>;
+  once<C extends SqlBuilderTransaction, T>(
+    transaction: C,
+    key: Data,
+    fn: (transaction: C) => T,
+    options?: SqlOnceOptions,
+  ): Promise<Stored<Awaited<T>>>;
+  /** The same, in a transaction of another ORM or of an adapter. */
   once<C extends SqlTransaction, T>(
     transaction: C,
     key: Data,
@@ -210,7 +236,7 @@ export class SqlInbox {
    * Deletes the expired rows of all consumers in batches, and returns their number. Pass a pool, or a
    * client outside a transaction, so that each batch commits.
    */
-  async cleanup(db: SqlDatabase): Promise<number> {
+  async cleanup(db: SqlClient | SqlBuilder | SqlDatabase): Promise<number> {
     const client = toClient(db);
     if (!this.#checked) await this.check(db);
     let deleted = 0;

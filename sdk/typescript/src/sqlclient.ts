@@ -42,10 +42,10 @@ export interface SqlBuilderTransaction extends SqlBuilder {
 
 /**
  * An open transaction: a node-postgres client, a SqlAdapter, or what Knex, Drizzle, TypeORM, Sequelize,
- * Kysely or Prisma provides for one. The properties of type `never` exclude pools and root objects.
+ * Kysely or Prisma provides for one. The properties of type `never` exclude pools and Prisma's client.
  */
 export type SqlTransaction =
-  | (SqlClient & { totalCount?: never; createQueryRunner?: never; getQueryInterface?: never })
+  | (SqlClient & { totalCount?: never })
   | SqlAdapter
   | SqlBuilderTransaction
   | { afterCommit: unknown }

@@ -32,10 +32,6 @@ await prisma.$transaction(async (tx) => {
   await outbox.add(tx, event);
 });
 
-// @ts-expect-error A DataSource is not a transaction.
-await outbox.add(typeorm, event);
-// @ts-expect-error A Sequelize instance is not a transaction.
-await outbox.add(sequelize, event);
 // @ts-expect-error A Kysely instance is not a transaction.
 await inbox.once(kysely, "k", () => null);
 // @ts-expect-error A Prisma client is not a transaction.

@@ -158,8 +158,10 @@ def log_error(warnings: Throttle, error: Any) -> None:
 def headers_of(record: Any) -> Headers | None:
     """Return None if a name is not UTF-8, because confluent-kafka can then read none of the headers."""
     try:
-        return list(record.headers() or ())
+        # It then returns a corrupt list with an error pending, which an optimized direct call would miss.
+        return list(partial(record.headers)() or ())
     except (SystemError, UnicodeDecodeError):
+        record.set_headers([])  # It would return the corrupt list again.
         return None
 
 

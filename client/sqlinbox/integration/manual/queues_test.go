@@ -42,9 +42,11 @@ func fastStreamWorker(a *application, s *servers) queue {
 	return q
 }
 
-// replayer puts the manual's call of replay in the place of a worker's last line.
+// replayer puts the manual's call of replay in the place of a worker's call of run.
 func (a *application) replayer(worker string) func() {
-	setUp := worker[:strings.LastIndex(strings.TrimSpace(worker), "\n")+1]
+	before, _, found := strings.Cut(worker, "consumer.run(source)")
+	require.True(a.t, found, "the worker has no call of run")
+	setUp := strings.TrimSuffix(before, "await ")
 	a.write("replay"+a.extension, setUp+a.printed(consumersGuide, "replay"))
 	return func() { require.Regexp(a.t, `applied:? 1\b`, a.run(a.script("replay")...)) }
 }

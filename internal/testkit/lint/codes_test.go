@@ -57,12 +57,15 @@ func sdkCodes(t *testing.T, pattern string) (list []string) {
 	files, err := filepath.Glob("../../../sdk/" + pattern)
 	require.NoError(t, err)
 	literal := regexp.MustCompile(`"([A-Z]+(?:_[A-Z]+)+)"`)
-	tlsOrSocket := []string{"UNKNOWN_CA", "WRONG_VERSION", "PROTOCOL_VERSION", "UND_ERR_CONNECT_TIMEOUT"}
+	foreign := []string{
+		"UNKNOWN_CA", "WRONG_VERSION", "PROTOCOL_VERSION", "UND_ERR_CONNECT_TIMEOUT", // TLS and sockets
+		"ACCESS_REFUSED", "AUTHORIZATION_FAILED", "MESSAGE_TOO_LARGE", "UNKNOWN_TOPIC_OR_PARTITION", // brokers
+	}
 	for _, file := range files {
 		source, err := os.ReadFile(file)
 		require.NoError(t, err)
 		for _, match := range literal.FindAllStringSubmatch(string(source), -1) {
-			if !slices.Contains(tlsOrSocket, match[1]) {
+			if !slices.Contains(foreign, match[1]) {
 				list = append(list, match[1])
 			}
 		}

@@ -56,6 +56,7 @@ var allowedImports = map[string][]string{
 	"client/internal/journal":               {"internal/sys/durable", "transport/kvoncev1"},
 	"client/consume":                        {"client/internal/grace", "client/internal/label", "internal/sys/backoff", "internal/state/inboxlimits", "internal/sys/logthrottle", "internal/wire/codes"},
 	"client/internal/grace":                 {},
+	"client/internal/keyfile":               {"internal/state/inboxlimits"},
 	"client/internal/label":                 {"internal/state/inboxlimits"},
 	"client/internal/sourcetest":            {"client/consume"},
 	"client/sqlinbox":                       {"client/consume", "client/internal/grace", "client/internal/label", "client/internal/sqldb", "internal/sys/backoff", "internal/state/inboxlimits"},

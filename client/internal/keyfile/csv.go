@@ -89,7 +89,7 @@ func (p *parser) findHeader() error {
 	var titles []Key
 	for separators := ",;\t"; len(titles) < maxTitles; {
 		line, err := p.nextLine()
-		if err == io.EOF && len(titles) > 0 { //nolint:errorlint // a wrapped EOF is a failed read
+		if err == io.EOF && len(titles) > 0 {
 			break
 		} else if err != nil {
 			return err

@@ -39,7 +39,7 @@ func Read(r io.Reader, o Options) iter.Seq2[Key, error] {
 		p := &parser{Options: o, in: bufio.NewReaderSize(&stickyReader{r: r}, maxLine)}
 		for {
 			text, err := p.next()
-			if err == io.EOF { //nolint:errorlint // a wrapped EOF is a failed read
+			if err == io.EOF {
 				if err = p.numbers.check(); err != nil {
 					yield(Key{}, err)
 				}
@@ -100,7 +100,7 @@ func (p *parser) nextLine() (string, error) {
 			return "", fmt.Errorf("the line that starts with %.60q exceeds %d bytes; "+
 				"write one key per line, with LF or CRLF line endings", b, maxLine)
 		}
-		if err != nil && (err != io.EOF || len(b) == 0) { //nolint:errorlint // a wrapped EOF is a failed read
+		if err != nil && (err != io.EOF || len(b) == 0) {
 			return "", err
 		}
 		if line := strings.TrimSuffix(strings.TrimSuffix(string(b), "\n"), "\r"); line != "" {

@@ -89,5 +89,10 @@ func MessageKeys(entry []byte) (keys []inbox.Key) {
 			keys = append(keys, c.Key)
 		}
 	})
+	e.forEachImportedItem(func(encoded []byte) {
+		if item, err := inbox.DecodeItem(encoded); err == nil && item.Entity == nil {
+			keys = append(keys, item.Key())
+		}
+	})
 	return keys
 }

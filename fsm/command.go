@@ -57,6 +57,8 @@ const (
 	ResetClockMark Kind = 36
 	// ProcessBatch runs the calls in Command.Calls in order. Each commits or fails on its own.
 	ProcessBatch Kind = 37
+	// ImportItems adds each item in Command.Calls to the inbox, unless it is present.
+	ImportItems Kind = 38
 )
 
 // Op is one operation on the key space. Fields that its kind does not use must be zero.
@@ -278,7 +280,7 @@ type Command struct {
 	Access  []access.Change // for SetAccess
 	Clients []uint64        // for ExpireClients
 	Wall    uint64          // for ResetClockMark, in Unix milliseconds
-	Calls   [][]byte        // for ProcessBatch: encoded commands of the kind [inbox.Process]
+	Calls   [][]byte        // encoded [inbox.Process] commands for ProcessBatch, or items for ImportItems
 }
 
 // sizeHint returns a buffer capacity that fits the encoding of most commands of this kind.
@@ -309,7 +311,7 @@ func (c *Command) Encode() []byte {
 		return canon.AppendList(append(b, byte(c.Kind)), c.Clients, func(id *uint64, b []byte) []byte { return canon.AppendUint(b, *id) })
 	case ResetClockMark:
 		return canon.AppendUint(append(b, byte(c.Kind)), c.Wall)
-	case ProcessBatch:
+	case ProcessBatch, ImportItems:
 		return appendBatch(append(b, byte(c.Kind)), c.Calls)
 	}
 	if call := inbox.Kind(c.Kind); call.Valid() {
@@ -374,6 +376,9 @@ func (l atLevel) decodeCommand(b []byte, r *canon.Reader, call *inbox.Call) (c C
 	case c.Kind == ProcessBatch && c.Kind.minLevel() <= l:
 		r.Byte()
 		c.Calls = decodeBatchCalls(r)
+	case c.Kind == ImportItems && c.Kind.minLevel() <= l:
+		r.Byte()
+		c.Calls = decodeBatch(r)
 	case c.Kind == Get, c.Kind == ReadRange:
 		return Command{}, errUnknownKind // standalone reads do not go through the log
 	default:

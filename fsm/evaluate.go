@@ -97,6 +97,8 @@ func (s *State) evaluate(command []byte) *Answer {
 	switch {
 	case err == nil && inbox.Kind(c.Kind).Valid():
 		return s.inboxCall(&c, tooLarge)
+	case err == nil && c.Kind == ImportItems: // A stored response can be larger than any request.
+		return s.importItems(c.Calls)
 	case tooLarge:
 		return failed(CommandTooLarge, limit, "command")
 	case err == errUnknownKind:

@@ -59,6 +59,9 @@ func (s *State) scaledBudget(e *Entry) uint64 {
 	if s.Level() >= BatchLevel {
 		e.forEachInboxCall(func([]byte) { messages++ })
 	}
+	if s.Level() >= ImportLevel {
+		e.forEachImportedItem(func([]byte) { messages++ })
+	}
 	return min(s.settings[RemovalsPerEntry]*(1+messages/messagesPerBudget), maxBudget)
 }
 

@@ -31,7 +31,7 @@ import (
 //	   higher maxima for the inbox's quotas; ProcessBatch; a removal budget that grows with the
 //	   messages in an entry
 //	6  retention periods that persist when omitted; inbox calls with an unset sequence or for an else
-//	   branch; duplicates that report an operator's verdict
+//	   branch; duplicates that report an operator's verdict; ImportItems
 const FeatureLevel = 6
 
 // GenerationsLevel is the feature level from which the archive and the continuous backup may use
@@ -77,6 +77,9 @@ type atLevel uint64
 
 // minLevel returns the feature level that introduced the kind.
 func (k Kind) minLevel() atLevel {
+	if k == ImportItems {
+		return ImportLevel
+	}
 	if k == ProcessBatch {
 		return BatchLevel
 	}
@@ -110,7 +113,7 @@ func (t Target) minLevel() atLevel {
 // cluster is at a lower level.
 func (c *Command) Level() uint64 {
 	level := max(c.Kind.minLevel(), callLevel(c.Inbox))
-	if slices.ContainsFunc(c.Calls, inbox.EncodesIntent) {
+	if c.Kind == ProcessBatch && slices.ContainsFunc(c.Calls, inbox.EncodesIntent) {
 		level = max(level, intentLevel)
 	}
 	for _, change := range c.Changes {

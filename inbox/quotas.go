@@ -1,5 +1,7 @@
 package inbox
 
+import "math"
+
 // quota pairs a limit with the usage that a call would cause. The quota's name is stored in
 // responses.
 type quota struct {
@@ -77,4 +79,44 @@ func (x *call) checkShared(q quota, own func(Usage) uint64) *Problem {
 		return &Problem{Full, share, DetailShareOf + q.name}
 	}
 	return nil
+}
+
+// Demand compares what an import needs of a quota with what its consumer may still use.
+type Demand struct {
+	Quota        string
+	Needed, Free uint64
+}
+
+// Demands returns the demand on each quota if a consumer's usage grew by the given amount.
+func (b *Inbox) Demands(lim *Limits, c ConsumerKey, growth Usage) [9]Demand {
+	own := b.ConsumerUsage(c)
+	var newConsumers uint64
+	if _, known := b.Consumer(c); !known {
+		newConsumers = 1
+	}
+	shared := func(limit, used, own uint64) uint64 {
+		if available := free(limit, used-own); lim.Shares && available > 0 {
+			return free(available-available/reservedPart, own)
+		}
+		return free(limit, used)
+	}
+	return [...]Demand{
+		{"inbox_records", growth.Records, free(lim.Records, b.recordCount())},
+		{"inbox_bytes", growth.Bytes, free(lim.Bytes, b.bytes)},
+		{"inbox_consumer_records", growth.Records, free(lim.ConsumerRecords, own.Records)},
+		{"inbox_consumer_bytes", growth.Bytes, free(lim.ConsumerBytes, own.Bytes)},
+		{"inbox_memory_bytes", growth.MemoryBytes, shared(lim.MemoryBytes, b.MemoryBytes(), own.MemoryBytes)},
+		{"inbox_dead_letters", growth.Letters, shared(lim.Letters, uint64(b.letters.Len()), own.Letters)},
+		{"inbox_entities", growth.Entities, shared(lim.Entities, uint64(b.entities.Len()), own.Entities)},
+		{DetailStops, growth.Stopped, free(MaxStops, uint64(b.stops.Len()))},
+		{"inbox_consumers", newConsumers, free(lim.Consumers, uint64(b.consumers.Len()))},
+	}
+}
+
+// free returns what is left of a quota. A limit of 0 means none.
+func free(limit, used uint64) uint64 {
+	if limit == 0 {
+		return math.MaxUint64
+	}
+	return limit - min(limit, used)
 }

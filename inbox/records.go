@@ -159,8 +159,8 @@ type Record struct {
 	ResultGone bool
 	// Alone reports that the current grant was requested with [Call.Alone].
 	Alone bool
-	// AnyFingerprint reports that an operator resolved the message before it had a record, so that
-	// the verdict applies to every fingerprint.
+	// AnyFingerprint reports that an operator imported the key, or resolved the message before it had
+	// a record, so that the state applies to every fingerprint.
 	AnyFingerprint bool
 	// Fingerprint distinguishes this message from others with the same key.
 	Fingerprint string
@@ -293,7 +293,7 @@ type Entity struct {
 	ConsumerKey
 	Entity   string
 	Sequence uint64
-	// Message is the key of the last applied message.
+	// Message is the key of the last applied message. An imported entity may have none.
 	Message string
 	// Since is the cluster time at which that message was applied.
 	Since uint64

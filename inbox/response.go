@@ -115,7 +115,7 @@ type Answer struct {
 	LostGrants, Crashes uint64
 	// Stopped accompanies InProgressMessage and NotExtended if an operator has stopped the message.
 	Stopped bool
-	// Resolved accompanies Duplicate if the result comes from an operator's verdict.
+	// Resolved accompanies Duplicate if the result comes from an operator's verdict or import.
 	Resolved bool
 }
 

@@ -187,8 +187,8 @@ func (b *Inbox) loadEntity(e *Entity) error {
 	if err := b.bindConsumer(&e.ConsumerKey, e.Since); err != nil {
 		return err
 	}
-	if e.Entity == "" || e.Message == "" {
-		return fmt.Errorf("an entity of consumer %q has no name or no message key", e.Name)
+	if e.Entity == "" {
+		return fmt.Errorf("an entity of consumer %q has no name", e.Name)
 	}
 	if !b.entities.Push(entityKey{e.ConsumerKey, e.Entity}, e) {
 		return fmt.Errorf("entity %q of consumer %q is duplicated or out of order", e.Entity, e.Name)

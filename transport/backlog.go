@@ -47,7 +47,7 @@ func (l *limits) sizeResponse(tag uint64, r *kvoncev1.Response) sizedResponse {
 func (r sizedResponse) charge() int {
 	read := r.response.GetRead()
 	parts := len(read.GetKvs()) + len(read.GetInbox().GetMessages()) + len(read.GetInbox().GetDeadLetters()) + len(read.GetInbox().GetConsumers())
-	parts += partsOf(r.response.GetCommand())
+	parts += partsOf(r.response.GetCommand()) + 2*len(read.GetInbox().GetExport().GetItems()) // an item has many fields
 	for _, one := range r.response.GetBatch() {
 		parts += 3 + partsOf(one.GetCommand()) // a BatchResponse, its CommandResult and its InboxResult
 	}

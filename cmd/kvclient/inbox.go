@@ -23,6 +23,7 @@ var inboxCommands = []*command{
 	inboxDeadLettersCommand, inboxDeadLetterCommand,
 	inboxRetryCommand, inboxRedriveCommand, inboxDiscardCommand, inboxPauseCommand, inboxResumeCommand,
 	inboxConsumersCommand, inboxConsumerCommand, inboxStatsCommand, inboxProcessCommand,
+	inboxImportCommand, inboxExportCommand,
 }
 
 // withInbox checks that no argument is empty and calls f with the inbox administration API.

@@ -13,7 +13,7 @@ func NewAdministrator(user string, tokenHash []byte) []*AccessChange {
 // Privileged reports whether the command is an operator's or administrator's action.
 func (x *Command) Privileged() bool {
 	switch k := x.GetKind().(type) {
-	case *Command_SetSettings, *Command_ChangeAccess, *Command_ExpireClients, *Command_ResetClockMark:
+	case *Command_SetSettings, *Command_ChangeAccess, *Command_ExpireClients, *Command_ResetClockMark, *Command_ImportItems:
 		return true
 	case *Command_Inbox:
 		return k.Inbox.GetResolve() != nil || k.Inbox.GetRedrive() != nil || k.Inbox.GetDiscard() != nil ||

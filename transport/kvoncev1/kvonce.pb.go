@@ -983,6 +983,135 @@ func (DeadLetter_Reason) EnumDescriptor() ([]byte, []int) {
 	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{87, 0}
 }
 
+type InboxItem_Type int32
+
+const (
+	InboxItem_TYPE_UNSPECIFIED InboxItem_Type = 0
+	InboxItem_ENTITY           InboxItem_Type = 1
+	InboxItem_MESSAGE          InboxItem_Type = 2
+	InboxItem_DEAD_LETTER      InboxItem_Type = 3
+	InboxItem_STOP             InboxItem_Type = 4
+)
+
+// Enum value maps for InboxItem_Type.
+var (
+	InboxItem_Type_name = map[int32]string{
+		0: "TYPE_UNSPECIFIED",
+		1: "ENTITY",
+		2: "MESSAGE",
+		3: "DEAD_LETTER",
+		4: "STOP",
+	}
+	InboxItem_Type_value = map[string]int32{
+		"TYPE_UNSPECIFIED": 0,
+		"ENTITY":           1,
+		"MESSAGE":          2,
+		"DEAD_LETTER":      3,
+		"STOP":             4,
+	}
+)
+
+func (x InboxItem_Type) Enum() *InboxItem_Type {
+	p := new(InboxItem_Type)
+	*p = x
+	return p
+}
+
+func (x InboxItem_Type) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (InboxItem_Type) Descriptor() protoreflect.EnumDescriptor {
+	return file_kvonce_v1_kvonce_proto_enumTypes[12].Descriptor()
+}
+
+func (InboxItem_Type) Type() protoreflect.EnumType {
+	return &file_kvonce_v1_kvonce_proto_enumTypes[12]
+}
+
+func (x InboxItem_Type) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use InboxItem_Type.Descriptor instead.
+func (InboxItem_Type) EnumDescriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{118, 0}
+}
+
+// With any status but IMPORTED, the item changed nothing.
+type ImportItems_Status int32
+
+const (
+	ImportItems_STATUS_UNSPECIFIED ImportItems_Status = 0
+	ImportItems_IMPORTED           ImportItems_Status = 1
+	ImportItems_FOUND              ImportItems_Status = 2
+	// These four describe what the inbox has under the item's key.
+	ImportItems_UNFINISHED ImportItems_Status = 3
+	ImportItems_STOPPED    ImportItems_Status = 4
+	ImportItems_DEAD       ImportItems_Status = 5
+	ImportItems_CONFLICT   ImportItems_Status = 6
+	// The result exceeds inbox_result_bytes.
+	ImportItems_TOO_LARGE ImportItems_Status = 7
+	ImportItems_INVALID   ImportItems_Status = 8
+	// A quota is exhausted.
+	ImportItems_FULL ImportItems_Status = 9
+)
+
+// Enum value maps for ImportItems_Status.
+var (
+	ImportItems_Status_name = map[int32]string{
+		0: "STATUS_UNSPECIFIED",
+		1: "IMPORTED",
+		2: "FOUND",
+		3: "UNFINISHED",
+		4: "STOPPED",
+		5: "DEAD",
+		6: "CONFLICT",
+		7: "TOO_LARGE",
+		8: "INVALID",
+		9: "FULL",
+	}
+	ImportItems_Status_value = map[string]int32{
+		"STATUS_UNSPECIFIED": 0,
+		"IMPORTED":           1,
+		"FOUND":              2,
+		"UNFINISHED":         3,
+		"STOPPED":            4,
+		"DEAD":               5,
+		"CONFLICT":           6,
+		"TOO_LARGE":          7,
+		"INVALID":            8,
+		"FULL":               9,
+	}
+)
+
+func (x ImportItems_Status) Enum() *ImportItems_Status {
+	p := new(ImportItems_Status)
+	*p = x
+	return p
+}
+
+func (x ImportItems_Status) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ImportItems_Status) Descriptor() protoreflect.EnumDescriptor {
+	return file_kvonce_v1_kvonce_proto_enumTypes[13].Descriptor()
+}
+
+func (ImportItems_Status) Type() protoreflect.EnumType {
+	return &file_kvonce_v1_kvonce_proto_enumTypes[13]
+}
+
+func (x ImportItems_Status) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ImportItems_Status.Descriptor instead.
+func (ImportItems_Status) EnumDescriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{119, 0}
+}
+
 // SessionRequest is one frame from the client.
 type SessionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2135,6 +2264,7 @@ type Command struct {
 	//	*Command_ExpireClients
 	//	*Command_ResetClockMark
 	//	*Command_ProcessBatch
+	//	*Command_ImportItems
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2303,6 +2433,15 @@ func (x *Command) GetProcessBatch() *ProcessBatch {
 	return nil
 }
 
+func (x *Command) GetImportItems() *ImportItems {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ImportItems); ok {
+			return x.ImportItems
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -2368,6 +2507,10 @@ type Command_ProcessBatch struct {
 	ProcessBatch *ProcessBatch `protobuf:"bytes,14,opt,name=process_batch,json=processBatch,proto3,oneof"`
 }
 
+type Command_ImportItems struct {
+	ImportItems *ImportItems `protobuf:"bytes,15,opt,name=import_items,json=importItems,proto3,oneof"`
+}
+
 func (*Command_Put) isCommand_Kind() {}
 
 func (*Command_Delete) isCommand_Kind() {}
@@ -2395,6 +2538,8 @@ func (*Command_ExpireClients) isCommand_Kind() {}
 func (*Command_ResetClockMark) isCommand_Kind() {}
 
 func (*Command_ProcessBatch) isCommand_Kind() {}
+
+func (*Command_ImportItems) isCommand_Kind() {}
 
 // ExpireClients expires clients as if their TTLs had passed. This deletes their ephemeral keys and
 // force-releases their locks. It requires the OPERATE permission.
@@ -7315,6 +7460,8 @@ type InboxRead struct {
 	//	*InboxRead_Consumers
 	//	*InboxRead_Stats
 	//	*InboxRead_Stopped
+	//	*InboxRead_Export
+	//	*InboxRead_CheckImport
 	Kind          isInboxRead_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7418,6 +7565,24 @@ func (x *InboxRead) GetStopped() *ListStopped {
 	return nil
 }
 
+func (x *InboxRead) GetExport() *ExportItems {
+	if x != nil {
+		if x, ok := x.Kind.(*InboxRead_Export); ok {
+			return x.Export
+		}
+	}
+	return nil
+}
+
+func (x *InboxRead) GetCheckImport() *CheckImport {
+	if x != nil {
+		if x, ok := x.Kind.(*InboxRead_CheckImport); ok {
+			return x.CheckImport
+		}
+	}
+	return nil
+}
+
 type isInboxRead_Kind interface {
 	isInboxRead_Kind()
 }
@@ -7449,6 +7614,15 @@ type InboxRead_Stopped struct {
 	Stopped *ListStopped `protobuf:"bytes,7,opt,name=stopped,proto3,oneof"`
 }
 
+type InboxRead_Export struct {
+	// These two queries require the operate permission. Nodes running 0.5.0 or older reject them.
+	Export *ExportItems `protobuf:"bytes,8,opt,name=export,proto3,oneof"`
+}
+
+type InboxRead_CheckImport struct {
+	CheckImport *CheckImport `protobuf:"bytes,9,opt,name=check_import,json=checkImport,proto3,oneof"`
+}
+
 func (*InboxRead_Message) isInboxRead_Kind() {}
 
 func (*InboxRead_Messages) isInboxRead_Kind() {}
@@ -7460,6 +7634,10 @@ func (*InboxRead_Consumers) isInboxRead_Kind() {}
 func (*InboxRead_Stats) isInboxRead_Kind() {}
 
 func (*InboxRead_Stopped) isInboxRead_Kind() {}
+
+func (*InboxRead_Export) isInboxRead_Kind() {}
+
+func (*InboxRead_CheckImport) isInboxRead_Kind() {}
 
 // GetMessage reads the record of one message.
 type GetMessage struct {
@@ -8009,7 +8187,9 @@ type InboxView struct {
 	// The cursor for the next page of a filtered listing. Not set on the last page.
 	Next *InboxCursor `protobuf:"bytes,11,opt,name=next,proto3" json:"next,omitempty"`
 	// With a query for consumers: the cluster's feature level. Nodes running 0.5.0 or older omit it.
-	FeatureLevel  uint32 `protobuf:"varint,12,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	FeatureLevel  uint32       `protobuf:"varint,12,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	Export        *ExportPage  `protobuf:"bytes,13,opt,name=export,proto3" json:"export,omitempty"`
+	ImportCheck   *ImportCheck `protobuf:"bytes,14,opt,name=import_check,json=importCheck,proto3" json:"import_check,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8105,6 +8285,20 @@ func (x *InboxView) GetFeatureLevel() uint32 {
 		return x.FeatureLevel
 	}
 	return 0
+}
+
+func (x *InboxView) GetExport() *ExportPage {
+	if x != nil {
+		return x.Export
+	}
+	return nil
+}
+
+func (x *InboxView) GetImportCheck() *ImportCheck {
+	if x != nil {
+		return x.ImportCheck
+	}
+	return nil
 }
 
 // MessageRecord is the inbox's record of one message.
@@ -11011,6 +11205,637 @@ func (x *TransferLeaderResponse) GetLeader() *Leader {
 	return nil
 }
 
+// InboxItem is a part of a consumer's history. Its fields are those of a line in an inbox export,
+// which docs/reference/stored-formats.md specifies.
+type InboxItem struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Type          InboxItem_Type         `protobuf:"varint,1,opt,name=type,proto3,enum=kvonce.v1.InboxItem_Type" json:"type,omitempty"`
+	MessageKey    []byte                 `protobuf:"bytes,2,opt,name=message_key,json=messageKey,proto3" json:"message_key,omitempty"`
+	Fingerprint   []byte                 `protobuf:"bytes,3,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	Entity        []byte                 `protobuf:"bytes,4,opt,name=entity,proto3" json:"entity,omitempty"`
+	Sequence      uint64                 `protobuf:"varint,5,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	CorrelationId string                 `protobuf:"bytes,6,opt,name=correlation_id,json=correlationId,proto3" json:"correlation_id,omitempty"`
+	Text          string                 `protobuf:"bytes,7,opt,name=text,proto3" json:"text,omitempty"`
+	// These fields belong to a message. Its state is never IN_PROGRESS.
+	State          MessageRecord_State `protobuf:"varint,8,opt,name=state,proto3,enum=kvonce.v1.MessageRecord_State" json:"state,omitempty"`
+	AnyFingerprint bool                `protobuf:"varint,9,opt,name=any_fingerprint,json=anyFingerprint,proto3" json:"any_fingerprint,omitempty"`
+	Result         []byte              `protobuf:"bytes,10,opt,name=result,proto3" json:"result,omitempty"`
+	ResultGone     bool                `protobuf:"varint,11,opt,name=result_gone,json=resultGone,proto3" json:"result_gone,omitempty"`
+	Response       []byte              `protobuf:"bytes,12,opt,name=response,proto3" json:"response,omitempty"`
+	CompareFailed  bool                `protobuf:"varint,13,opt,name=compare_failed,json=compareFailed,proto3" json:"compare_failed,omitempty"`
+	Final          bool                `protobuf:"varint,14,opt,name=final,proto3" json:"final,omitempty"`
+	Attempts       uint64              `protobuf:"varint,15,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	Failures       uint64              `protobuf:"varint,16,opt,name=failures,proto3" json:"failures,omitempty"`
+	LostGrants     uint64              `protobuf:"varint,17,opt,name=lost_grants,json=lostGrants,proto3" json:"lost_grants,omitempty"`
+	Crashes        uint64              `protobuf:"varint,18,opt,name=crashes,proto3" json:"crashes,omitempty"`
+	// These fields belong to a dead letter.
+	Reason              DeadLetter_Reason `protobuf:"varint,19,opt,name=reason,proto3,enum=kvonce.v1.DeadLetter_Reason" json:"reason,omitempty"`
+	OriginalFingerprint []byte            `protobuf:"bytes,20,opt,name=original_fingerprint,json=originalFingerprint,proto3" json:"original_fingerprint,omitempty"`
+	Deliveries          uint64            `protobuf:"varint,21,opt,name=deliveries,proto3" json:"deliveries,omitempty"`
+	Payload             []byte            `protobuf:"bytes,22,opt,name=payload,proto3" json:"payload,omitempty"`
+	PayloadBytes        uint64            `protobuf:"varint,23,opt,name=payload_bytes,json=payloadBytes,proto3" json:"payload_bytes,omitempty"`
+	Retried             bool              `protobuf:"varint,24,opt,name=retried,proto3" json:"retried,omitempty"`
+	NeverSent           bool              `protobuf:"varint,25,opt,name=never_sent,json=neverSent,proto3" json:"never_sent,omitempty"`
+	RedrivenAs          []byte            `protobuf:"bytes,26,opt,name=redriven_as,json=redrivenAs,proto3" json:"redriven_as,omitempty"`
+	RedriveKey          string            `protobuf:"bytes,27,opt,name=redrive_key,json=redriveKey,proto3" json:"redrive_key,omitempty"`
+	ReplacedBy          []byte            `protobuf:"bytes,28,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
+}
+
+func (x *InboxItem) Reset() {
+	*x = InboxItem{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[118]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InboxItem) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InboxItem) ProtoMessage() {}
+
+func (x *InboxItem) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[118]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InboxItem.ProtoReflect.Descriptor instead.
+func (*InboxItem) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{118}
+}
+
+func (x *InboxItem) GetType() InboxItem_Type {
+	if x != nil {
+		return x.Type
+	}
+	return InboxItem_TYPE_UNSPECIFIED
+}
+
+func (x *InboxItem) GetMessageKey() []byte {
+	if x != nil {
+		return x.MessageKey
+	}
+	return nil
+}
+
+func (x *InboxItem) GetFingerprint() []byte {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return nil
+}
+
+func (x *InboxItem) GetEntity() []byte {
+	if x != nil {
+		return x.Entity
+	}
+	return nil
+}
+
+func (x *InboxItem) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *InboxItem) GetCorrelationId() string {
+	if x != nil {
+		return x.CorrelationId
+	}
+	return ""
+}
+
+func (x *InboxItem) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *InboxItem) GetState() MessageRecord_State {
+	if x != nil {
+		return x.State
+	}
+	return MessageRecord_STATE_UNSPECIFIED
+}
+
+func (x *InboxItem) GetAnyFingerprint() bool {
+	if x != nil {
+		return x.AnyFingerprint
+	}
+	return false
+}
+
+func (x *InboxItem) GetResult() []byte {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
+func (x *InboxItem) GetResultGone() bool {
+	if x != nil {
+		return x.ResultGone
+	}
+	return false
+}
+
+func (x *InboxItem) GetResponse() []byte {
+	if x != nil {
+		return x.Response
+	}
+	return nil
+}
+
+func (x *InboxItem) GetCompareFailed() bool {
+	if x != nil {
+		return x.CompareFailed
+	}
+	return false
+}
+
+func (x *InboxItem) GetFinal() bool {
+	if x != nil {
+		return x.Final
+	}
+	return false
+}
+
+func (x *InboxItem) GetAttempts() uint64 {
+	if x != nil {
+		return x.Attempts
+	}
+	return 0
+}
+
+func (x *InboxItem) GetFailures() uint64 {
+	if x != nil {
+		return x.Failures
+	}
+	return 0
+}
+
+func (x *InboxItem) GetLostGrants() uint64 {
+	if x != nil {
+		return x.LostGrants
+	}
+	return 0
+}
+
+func (x *InboxItem) GetCrashes() uint64 {
+	if x != nil {
+		return x.Crashes
+	}
+	return 0
+}
+
+func (x *InboxItem) GetReason() DeadLetter_Reason {
+	if x != nil {
+		return x.Reason
+	}
+	return DeadLetter_REASON_UNSPECIFIED
+}
+
+func (x *InboxItem) GetOriginalFingerprint() []byte {
+	if x != nil {
+		return x.OriginalFingerprint
+	}
+	return nil
+}
+
+func (x *InboxItem) GetDeliveries() uint64 {
+	if x != nil {
+		return x.Deliveries
+	}
+	return 0
+}
+
+func (x *InboxItem) GetPayload() []byte {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
+func (x *InboxItem) GetPayloadBytes() uint64 {
+	if x != nil {
+		return x.PayloadBytes
+	}
+	return 0
+}
+
+func (x *InboxItem) GetRetried() bool {
+	if x != nil {
+		return x.Retried
+	}
+	return false
+}
+
+func (x *InboxItem) GetNeverSent() bool {
+	if x != nil {
+		return x.NeverSent
+	}
+	return false
+}
+
+func (x *InboxItem) GetRedrivenAs() []byte {
+	if x != nil {
+		return x.RedrivenAs
+	}
+	return nil
+}
+
+func (x *InboxItem) GetRedriveKey() string {
+	if x != nil {
+		return x.RedriveKey
+	}
+	return ""
+}
+
+func (x *InboxItem) GetReplacedBy() []byte {
+	if x != nil {
+		return x.ReplacedBy
+	}
+	return nil
+}
+
+// ImportItems inserts each item unless the inbox has it, and raises the sequences of entities. It is
+// idempotent, and is accepted only as Request.unregistered. InboxResult.result has one byte for each
+// item, which is its Status. Requires feature level 6 and the operate permission.
+type ImportItems struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Consumer []byte                 `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	// 1 to 1,000 items. Import a message before its dead letters and its stop.
+	Items         []*InboxItem `protobuf:"bytes,2,rep,name=items,proto3" json:"items,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportItems) Reset() {
+	*x = ImportItems{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[119]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportItems) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportItems) ProtoMessage() {}
+
+func (x *ImportItems) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[119]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportItems.ProtoReflect.Descriptor instead.
+func (*ImportItems) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{119}
+}
+
+func (x *ImportItems) GetConsumer() []byte {
+	if x != nil {
+		return x.Consumer
+	}
+	return nil
+}
+
+func (x *ImportItems) GetItems() []*InboxItem {
+	if x != nil {
+		return x.Items
+	}
+	return nil
+}
+
+// CheckImport queries what ImportItems would do with up to 1,000 items.
+type CheckImport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Items         []*InboxItem           `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckImport) Reset() {
+	*x = CheckImport{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[120]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckImport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckImport) ProtoMessage() {}
+
+func (x *CheckImport) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[120]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckImport.ProtoReflect.Descriptor instead.
+func (*CheckImport) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{120}
+}
+
+func (x *CheckImport) GetItems() []*InboxItem {
+	if x != nil {
+		return x.Items
+	}
+	return nil
+}
+
+// ImportCheck is the result of CheckImport.
+type ImportCheck struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One ImportItems.Status for each item, as if there were no quotas.
+	Statuses []byte                `protobuf:"bytes,1,opt,name=statuses,proto3" json:"statuses,omitempty"`
+	Demands  []*ImportCheck_Demand `protobuf:"bytes,2,rep,name=demands,proto3" json:"demands,omitempty"`
+	// The retention periods that the items would get.
+	Spans         *Spans `protobuf:"bytes,3,opt,name=spans,proto3" json:"spans,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportCheck) Reset() {
+	*x = ImportCheck{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[121]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportCheck) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportCheck) ProtoMessage() {}
+
+func (x *ImportCheck) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[121]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportCheck.ProtoReflect.Descriptor instead.
+func (*ImportCheck) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{121}
+}
+
+func (x *ImportCheck) GetStatuses() []byte {
+	if x != nil {
+		return x.Statuses
+	}
+	return nil
+}
+
+func (x *ImportCheck) GetDemands() []*ImportCheck_Demand {
+	if x != nil {
+		return x.Demands
+	}
+	return nil
+}
+
+func (x *ImportCheck) GetSpans() *Spans {
+	if x != nil {
+		return x.Spans
+	}
+	return nil
+}
+
+// ExportItems queries a page of a consumer's items.
+type ExportItems struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Not set for the first page.
+	After         *ExportCursor `protobuf:"bytes,1,opt,name=after,proto3" json:"after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportItems) Reset() {
+	*x = ExportItems{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[122]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportItems) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportItems) ProtoMessage() {}
+
+func (x *ExportItems) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[122]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportItems.ProtoReflect.Descriptor instead.
+func (*ExportItems) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{122}
+}
+
+func (x *ExportItems) GetAfter() *ExportCursor {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+// ExportCursor is a position in an export. Send it back unchanged.
+type ExportCursor struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Incarnation   []byte                 `protobuf:"bytes,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	StartMs       uint64                 `protobuf:"varint,2,opt,name=start_ms,json=startMs,proto3" json:"start_ms,omitempty"`
+	Section       uint64                 `protobuf:"varint,3,opt,name=section,proto3" json:"section,omitempty"`
+	SinceMs       uint64                 `protobuf:"varint,4,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	Name          []byte                 `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
+	Fingerprint   []byte                 `protobuf:"bytes,6,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportCursor) Reset() {
+	*x = ExportCursor{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[123]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportCursor) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportCursor) ProtoMessage() {}
+
+func (x *ExportCursor) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[123]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportCursor.ProtoReflect.Descriptor instead.
+func (*ExportCursor) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{123}
+}
+
+func (x *ExportCursor) GetIncarnation() []byte {
+	if x != nil {
+		return x.Incarnation
+	}
+	return nil
+}
+
+func (x *ExportCursor) GetStartMs() uint64 {
+	if x != nil {
+		return x.StartMs
+	}
+	return 0
+}
+
+func (x *ExportCursor) GetSection() uint64 {
+	if x != nil {
+		return x.Section
+	}
+	return 0
+}
+
+func (x *ExportCursor) GetSinceMs() uint64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+func (x *ExportCursor) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *ExportCursor) GetFingerprint() []byte {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return nil
+}
+
+// ExportPage is the result of ExportItems.
+type ExportPage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Items []*InboxItem           `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
+	// Not set on the last page.
+	Next *ExportCursor `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
+	// Not set if the consumer does not exist.
+	Spans *Spans `protobuf:"bytes,3,opt,name=spans,proto3" json:"spans,omitempty"`
+	// If set, this describes a sign of a running worker, and the export may be incomplete.
+	Activity      string `protobuf:"bytes,4,opt,name=activity,proto3" json:"activity,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportPage) Reset() {
+	*x = ExportPage{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[124]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportPage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportPage) ProtoMessage() {}
+
+func (x *ExportPage) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[124]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportPage.ProtoReflect.Descriptor instead.
+func (*ExportPage) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{124}
+}
+
+func (x *ExportPage) GetItems() []*InboxItem {
+	if x != nil {
+		return x.Items
+	}
+	return nil
+}
+
+func (x *ExportPage) GetNext() *ExportCursor {
+	if x != nil {
+		return x.Next
+	}
+	return nil
+}
+
+func (x *ExportPage) GetSpans() *Spans {
+	if x != nil {
+		return x.Spans
+	}
+	return nil
+}
+
+func (x *ExportPage) GetActivity() string {
+	if x != nil {
+		return x.Activity
+	}
+	return ""
+}
+
 type SetSettings_Setting struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -11021,7 +11846,7 @@ type SetSettings_Setting struct {
 
 func (x *SetSettings_Setting) Reset() {
 	*x = SetSettings_Setting{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[118]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11033,7 +11858,7 @@ func (x *SetSettings_Setting) String() string {
 func (*SetSettings_Setting) ProtoMessage() {}
 
 func (x *SetSettings_Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[118]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11059,6 +11884,67 @@ func (x *SetSettings_Setting) GetName() string {
 func (x *SetSettings_Setting) GetValue() uint64 {
 	if x != nil {
 		return x.Value
+	}
+	return 0
+}
+
+// Demand compares what the new items need of a quota with what the consumer may still use.
+type ImportCheck_Demand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Quota         string                 `protobuf:"bytes,1,opt,name=quota,proto3" json:"quota,omitempty"`
+	Needed        uint64                 `protobuf:"varint,2,opt,name=needed,proto3" json:"needed,omitempty"`
+	Free          uint64                 `protobuf:"varint,3,opt,name=free,proto3" json:"free,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportCheck_Demand) Reset() {
+	*x = ImportCheck_Demand{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[126]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportCheck_Demand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportCheck_Demand) ProtoMessage() {}
+
+func (x *ImportCheck_Demand) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[126]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportCheck_Demand.ProtoReflect.Descriptor instead.
+func (*ImportCheck_Demand) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{121, 0}
+}
+
+func (x *ImportCheck_Demand) GetQuota() string {
+	if x != nil {
+		return x.Quota
+	}
+	return ""
+}
+
+func (x *ImportCheck_Demand) GetNeeded() uint64 {
+	if x != nil {
+		return x.Needed
+	}
+	return 0
+}
+
+func (x *ImportCheck_Demand) GetFree() uint64 {
+	if x != nil {
+		return x.Free
 	}
 	return 0
 }
@@ -11144,7 +12030,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x11first_outstanding\x18\x01 \x01(\x04R\x10firstOutstanding\x12\x1e\n" +
 	"\n" +
 	"unresolved\x18\x02 \x01(\bR\n" +
-	"unresolved\"\x9f\x06\n" +
+	"unresolved\"\xdc\x06\n" +
 	"\aCommand\x12\"\n" +
 	"\x03put\x18\x01 \x01(\v2\x0e.kvonce.v1.PutH\x00R\x03put\x12+\n" +
 	"\x06delete\x18\x02 \x01(\v2\x11.kvonce.v1.DeleteH\x00R\x06delete\x12;\n" +
@@ -11160,7 +12046,8 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\rput_ephemeral\x18\v \x01(\v2\x0e.kvonce.v1.PutH\x00R\fputEphemeral\x12A\n" +
 	"\x0eexpire_clients\x18\f \x01(\v2\x18.kvonce.v1.ExpireClientsH\x00R\rexpireClients\x12E\n" +
 	"\x10reset_clock_mark\x18\r \x01(\v2\x19.kvonce.v1.ResetClockMarkH\x00R\x0eresetClockMark\x12>\n" +
-	"\rprocess_batch\x18\x0e \x01(\v2\x17.kvonce.v1.ProcessBatchH\x00R\fprocessBatchB\x06\n" +
+	"\rprocess_batch\x18\x0e \x01(\v2\x17.kvonce.v1.ProcessBatchH\x00R\fprocessBatch\x12;\n" +
+	"\fimport_items\x18\x0f \x01(\v2\x16.kvonce.v1.ImportItemsH\x00R\vimportItemsB\x06\n" +
 	"\x04kind\"!\n" +
 	"\rExpireClients\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\x04R\x03ids\"\x10\n" +
@@ -11556,7 +12443,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\tABANDONED\x10\f\x12\b\n" +
 	"\x04DEAD\x10\r\x12\v\n" +
 	"\aCHANGED\x10\x0eB\x10\n" +
-	"\x0e_payload_limit\"\xfa\x02\n" +
+	"\x0e_payload_limit\"\xe9\x03\n" +
 	"\tInboxRead\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\fR\bconsumer\x121\n" +
 	"\amessage\x18\x02 \x01(\v2\x15.kvonce.v1.GetMessageH\x00R\amessage\x125\n" +
@@ -11564,7 +12451,9 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\fdead_letters\x18\x04 \x01(\v2\x1a.kvonce.v1.ListDeadLettersH\x00R\vdeadLetters\x128\n" +
 	"\tconsumers\x18\x05 \x01(\v2\x18.kvonce.v1.ListConsumersH\x00R\tconsumers\x120\n" +
 	"\x05stats\x18\x06 \x01(\v2\x18.kvonce.v1.GetInboxStatsH\x00R\x05stats\x122\n" +
-	"\astopped\x18\a \x01(\v2\x16.kvonce.v1.ListStoppedH\x00R\astoppedB\x06\n" +
+	"\astopped\x18\a \x01(\v2\x16.kvonce.v1.ListStoppedH\x00R\astopped\x120\n" +
+	"\x06export\x18\b \x01(\v2\x16.kvonce.v1.ExportItemsH\x00R\x06export\x12;\n" +
+	"\fcheck_import\x18\t \x01(\v2\x16.kvonce.v1.CheckImportH\x00R\vcheckImportB\x06\n" +
 	"\x04kind\"-\n" +
 	"\n" +
 	"GetMessage\x12\x1f\n" +
@@ -11608,7 +12497,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\rListConsumers\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\x04R\x05limit\x12\x12\n" +
 	"\x04only\x18\x02 \x01(\bR\x04only\"\x0f\n" +
-	"\rGetInboxStats\"\x9b\x03\n" +
+	"\rGetInboxStats\"\x85\x04\n" +
 	"\tInboxView\x124\n" +
 	"\bmessages\x18\x01 \x03(\v2\x18.kvonce.v1.MessageRecordR\bmessages\x128\n" +
 	"\fdead_letters\x18\x02 \x03(\v2\x15.kvonce.v1.DeadLetterR\vdeadLetters\x121\n" +
@@ -11620,7 +12509,9 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\bfiltered\x18\n" +
 	" \x01(\bR\bfiltered\x12*\n" +
 	"\x04next\x18\v \x01(\v2\x16.kvonce.v1.InboxCursorR\x04next\x12#\n" +
-	"\rfeature_level\x18\f \x01(\rR\ffeatureLevel\"\xe0\a\n" +
+	"\rfeature_level\x18\f \x01(\rR\ffeatureLevel\x12-\n" +
+	"\x06export\x18\r \x01(\v2\x15.kvonce.v1.ExportPageR\x06export\x129\n" +
+	"\fimport_check\x18\x0e \x01(\v2\x16.kvonce.v1.ImportCheckR\vimportCheck\"\xe0\a\n" +
 	"\rMessageRecord\x12\x1f\n" +
 	"\vmessage_key\x18\x01 \x01(\fR\n" +
 	"messageKey\x124\n" +
@@ -11906,7 +12797,93 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\aforward\x18\x02 \x01(\bR\aforward\"C\n" +
 	"\x16TransferLeaderResponse\x12)\n" +
-	"\x06leader\x18\x01 \x01(\v2\x11.kvonce.v1.LeaderR\x06leader*1\n" +
+	"\x06leader\x18\x01 \x01(\v2\x11.kvonce.v1.LeaderR\x06leader\"\x86\b\n" +
+	"\tInboxItem\x12-\n" +
+	"\x04type\x18\x01 \x01(\x0e2\x19.kvonce.v1.InboxItem.TypeR\x04type\x12\x1f\n" +
+	"\vmessage_key\x18\x02 \x01(\fR\n" +
+	"messageKey\x12 \n" +
+	"\vfingerprint\x18\x03 \x01(\fR\vfingerprint\x12\x16\n" +
+	"\x06entity\x18\x04 \x01(\fR\x06entity\x12\x1a\n" +
+	"\bsequence\x18\x05 \x01(\x04R\bsequence\x12%\n" +
+	"\x0ecorrelation_id\x18\x06 \x01(\tR\rcorrelationId\x12\x12\n" +
+	"\x04text\x18\a \x01(\tR\x04text\x124\n" +
+	"\x05state\x18\b \x01(\x0e2\x1e.kvonce.v1.MessageRecord.StateR\x05state\x12'\n" +
+	"\x0fany_fingerprint\x18\t \x01(\bR\x0eanyFingerprint\x12\x16\n" +
+	"\x06result\x18\n" +
+	" \x01(\fR\x06result\x12\x1f\n" +
+	"\vresult_gone\x18\v \x01(\bR\n" +
+	"resultGone\x12\x1a\n" +
+	"\bresponse\x18\f \x01(\fR\bresponse\x12%\n" +
+	"\x0ecompare_failed\x18\r \x01(\bR\rcompareFailed\x12\x14\n" +
+	"\x05final\x18\x0e \x01(\bR\x05final\x12\x1a\n" +
+	"\battempts\x18\x0f \x01(\x04R\battempts\x12\x1a\n" +
+	"\bfailures\x18\x10 \x01(\x04R\bfailures\x12\x1f\n" +
+	"\vlost_grants\x18\x11 \x01(\x04R\n" +
+	"lostGrants\x12\x18\n" +
+	"\acrashes\x18\x12 \x01(\x04R\acrashes\x124\n" +
+	"\x06reason\x18\x13 \x01(\x0e2\x1c.kvonce.v1.DeadLetter.ReasonR\x06reason\x121\n" +
+	"\x14original_fingerprint\x18\x14 \x01(\fR\x13originalFingerprint\x12\x1e\n" +
+	"\n" +
+	"deliveries\x18\x15 \x01(\x04R\n" +
+	"deliveries\x12\x18\n" +
+	"\apayload\x18\x16 \x01(\fR\apayload\x12#\n" +
+	"\rpayload_bytes\x18\x17 \x01(\x04R\fpayloadBytes\x12\x18\n" +
+	"\aretried\x18\x18 \x01(\bR\aretried\x12\x1d\n" +
+	"\n" +
+	"never_sent\x18\x19 \x01(\bR\tneverSent\x12\x1f\n" +
+	"\vredriven_as\x18\x1a \x01(\fR\n" +
+	"redrivenAs\x12\x1f\n" +
+	"\vredrive_key\x18\x1b \x01(\tR\n" +
+	"redriveKey\x12\x1f\n" +
+	"\vreplaced_by\x18\x1c \x01(\fR\n" +
+	"replacedBy\"P\n" +
+	"\x04Type\x12\x14\n" +
+	"\x10TYPE_UNSPECIFIED\x10\x00\x12\n" +
+	"\n" +
+	"\x06ENTITY\x10\x01\x12\v\n" +
+	"\aMESSAGE\x10\x02\x12\x0f\n" +
+	"\vDEAD_LETTER\x10\x03\x12\b\n" +
+	"\x04STOP\x10\x04\"\xec\x01\n" +
+	"\vImportItems\x12\x1a\n" +
+	"\bconsumer\x18\x01 \x01(\fR\bconsumer\x12*\n" +
+	"\x05items\x18\x02 \x03(\v2\x14.kvonce.v1.InboxItemR\x05items\"\x94\x01\n" +
+	"\x06Status\x12\x16\n" +
+	"\x12STATUS_UNSPECIFIED\x10\x00\x12\f\n" +
+	"\bIMPORTED\x10\x01\x12\t\n" +
+	"\x05FOUND\x10\x02\x12\x0e\n" +
+	"\n" +
+	"UNFINISHED\x10\x03\x12\v\n" +
+	"\aSTOPPED\x10\x04\x12\b\n" +
+	"\x04DEAD\x10\x05\x12\f\n" +
+	"\bCONFLICT\x10\x06\x12\r\n" +
+	"\tTOO_LARGE\x10\a\x12\v\n" +
+	"\aINVALID\x10\b\x12\b\n" +
+	"\x04FULL\x10\t\"9\n" +
+	"\vCheckImport\x12*\n" +
+	"\x05items\x18\x01 \x03(\v2\x14.kvonce.v1.InboxItemR\x05items\"\xd6\x01\n" +
+	"\vImportCheck\x12\x1a\n" +
+	"\bstatuses\x18\x01 \x01(\fR\bstatuses\x127\n" +
+	"\ademands\x18\x02 \x03(\v2\x1d.kvonce.v1.ImportCheck.DemandR\ademands\x12&\n" +
+	"\x05spans\x18\x03 \x01(\v2\x10.kvonce.v1.SpansR\x05spans\x1aJ\n" +
+	"\x06Demand\x12\x14\n" +
+	"\x05quota\x18\x01 \x01(\tR\x05quota\x12\x16\n" +
+	"\x06needed\x18\x02 \x01(\x04R\x06needed\x12\x12\n" +
+	"\x04free\x18\x03 \x01(\x04R\x04free\"<\n" +
+	"\vExportItems\x12-\n" +
+	"\x05after\x18\x01 \x01(\v2\x17.kvonce.v1.ExportCursorR\x05after\"\xb6\x01\n" +
+	"\fExportCursor\x12 \n" +
+	"\vincarnation\x18\x01 \x01(\fR\vincarnation\x12\x19\n" +
+	"\bstart_ms\x18\x02 \x01(\x04R\astartMs\x12\x18\n" +
+	"\asection\x18\x03 \x01(\x04R\asection\x12\x19\n" +
+	"\bsince_ms\x18\x04 \x01(\x04R\asinceMs\x12\x12\n" +
+	"\x04name\x18\x05 \x01(\fR\x04name\x12 \n" +
+	"\vfingerprint\x18\x06 \x01(\fR\vfingerprint\"\xa9\x01\n" +
+	"\n" +
+	"ExportPage\x12*\n" +
+	"\x05items\x18\x01 \x03(\v2\x14.kvonce.v1.InboxItemR\x05items\x12+\n" +
+	"\x04next\x18\x02 \x01(\v2\x17.kvonce.v1.ExportCursorR\x04next\x12&\n" +
+	"\x05spans\x18\x03 \x01(\v2\x10.kvonce.v1.SpansR\x05spans\x12\x1a\n" +
+	"\bactivity\x18\x04 \x01(\tR\bactivity*1\n" +
 	"\vConsistency\x12\x10\n" +
 	"\fLINEARIZABLE\x10\x00\x12\x10\n" +
 	"\fSERIALIZABLE\x10\x01*Z\n" +
@@ -12005,8 +12982,8 @@ func file_kvonce_v1_kvonce_proto_rawDescGZIP() []byte {
 	return file_kvonce_v1_kvonce_proto_rawDescData
 }
 
-var file_kvonce_v1_kvonce_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 119)
+var file_kvonce_v1_kvonce_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
+var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 127)
 var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(Consistency)(0),               // 0: kvonce.v1.Consistency
 	(Outcome)(0),                   // 1: kvonce.v1.Outcome
@@ -12020,315 +12997,341 @@ var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(InboxResult_Status)(0),        // 9: kvonce.v1.InboxResult.Status
 	(MessageRecord_State)(0),       // 10: kvonce.v1.MessageRecord.State
 	(DeadLetter_Reason)(0),         // 11: kvonce.v1.DeadLetter.Reason
-	(*SessionRequest)(nil),         // 12: kvonce.v1.SessionRequest
-	(*SessionResponse)(nil),        // 13: kvonce.v1.SessionResponse
-	(*Hello)(nil),                  // 14: kvonce.v1.Hello
-	(*Welcome)(nil),                // 15: kvonce.v1.Welcome
-	(*Succession)(nil),             // 16: kvonce.v1.Succession
-	(*CallRequest)(nil),            // 17: kvonce.v1.CallRequest
-	(*CallResponse)(nil),           // 18: kvonce.v1.CallResponse
-	(*Leader)(nil),                 // 19: kvonce.v1.Leader
-	(*Request)(nil),                // 20: kvonce.v1.Request
-	(*SequenceRange)(nil),          // 21: kvonce.v1.SequenceRange
-	(*Progress)(nil),               // 22: kvonce.v1.Progress
-	(*Write)(nil),                  // 23: kvonce.v1.Write
-	(*Cancel)(nil),                 // 24: kvonce.v1.Cancel
-	(*Touch)(nil),                  // 25: kvonce.v1.Touch
-	(*Register)(nil),               // 26: kvonce.v1.Register
-	(*Close)(nil),                  // 27: kvonce.v1.Close
-	(*Command)(nil),                // 28: kvonce.v1.Command
-	(*ExpireClients)(nil),          // 29: kvonce.v1.ExpireClients
-	(*ResetClockMark)(nil),         // 30: kvonce.v1.ResetClockMark
-	(*ChangeAccess)(nil),           // 31: kvonce.v1.ChangeAccess
-	(*AccessChange)(nil),           // 32: kvonce.v1.AccessChange
-	(*Role)(nil),                   // 33: kvonce.v1.Role
-	(*Grant)(nil),                  // 34: kvonce.v1.Grant
-	(*User)(nil),                   // 35: kvonce.v1.User
-	(*Token)(nil),                  // 36: kvonce.v1.Token
-	(*Put)(nil),                    // 37: kvonce.v1.Put
-	(*Delete)(nil),                 // 38: kvonce.v1.Delete
-	(*DeleteRange)(nil),            // 39: kvonce.v1.DeleteRange
-	(*Increment)(nil),              // 40: kvonce.v1.Increment
-	(*IncrementWithMin)(nil),       // 41: kvonce.v1.IncrementWithMin
-	(*Append)(nil),                 // 42: kvonce.v1.Append
-	(*Get)(nil),                    // 43: kvonce.v1.Get
-	(*JoinLock)(nil),               // 44: kvonce.v1.JoinLock
-	(*CheckLock)(nil),              // 45: kvonce.v1.CheckLock
-	(*WatchRequest)(nil),           // 46: kvonce.v1.WatchRequest
-	(*WatchResponse)(nil),          // 47: kvonce.v1.WatchResponse
-	(*Event)(nil),                  // 48: kvonce.v1.Event
-	(*Txn)(nil),                    // 49: kvonce.v1.Txn
-	(*Op)(nil),                     // 50: kvonce.v1.Op
-	(*Compare)(nil),                // 51: kvonce.v1.Compare
-	(*SetSettings)(nil),            // 52: kvonce.v1.SetSettings
-	(*Read)(nil),                   // 53: kvonce.v1.Read
-	(*AccessRead)(nil),             // 54: kvonce.v1.AccessRead
-	(*Access)(nil),                 // 55: kvonce.v1.Access
-	(*Range)(nil),                  // 56: kvonce.v1.Range
-	(*Response)(nil),               // 57: kvonce.v1.Response
-	(*BatchResponse)(nil),          // 58: kvonce.v1.BatchResponse
-	(*CommandResult)(nil),          // 59: kvonce.v1.CommandResult
-	(*OpResult)(nil),               // 60: kvonce.v1.OpResult
-	(*KeyValue)(nil),               // 61: kvonce.v1.KeyValue
-	(*Registered)(nil),             // 62: kvonce.v1.Registered
-	(*ReadResult)(nil),             // 63: kvonce.v1.ReadResult
-	(*InboxCall)(nil),              // 64: kvonce.v1.InboxCall
-	(*ProcessBatch)(nil),           // 65: kvonce.v1.ProcessBatch
-	(*BatchMessage)(nil),           // 66: kvonce.v1.BatchMessage
-	(*Delivery)(nil),               // 67: kvonce.v1.Delivery
-	(*Process)(nil),                // 68: kvonce.v1.Process
-	(*Begin)(nil),                  // 69: kvonce.v1.Begin
-	(*Extend)(nil),                 // 70: kvonce.v1.Extend
-	(*Complete)(nil),               // 71: kvonce.v1.Complete
-	(*Abandon)(nil),                // 72: kvonce.v1.Abandon
-	(*Release)(nil),                // 73: kvonce.v1.Release
-	(*Resolve)(nil),                // 74: kvonce.v1.Resolve
-	(*Spans)(nil),                  // 75: kvonce.v1.Spans
-	(*SetConsumer)(nil),            // 76: kvonce.v1.SetConsumer
-	(*Redrive)(nil),                // 77: kvonce.v1.Redrive
-	(*Discard)(nil),                // 78: kvonce.v1.Discard
-	(*Attach)(nil),                 // 79: kvonce.v1.Attach
-	(*Retry)(nil),                  // 80: kvonce.v1.Retry
-	(*Pause)(nil),                  // 81: kvonce.v1.Pause
-	(*Resume)(nil),                 // 82: kvonce.v1.Resume
-	(*Stop)(nil),                   // 83: kvonce.v1.Stop
-	(*Unstop)(nil),                 // 84: kvonce.v1.Unstop
-	(*RetryCorrected)(nil),         // 85: kvonce.v1.RetryCorrected
-	(*IfVersion)(nil),              // 86: kvonce.v1.IfVersion
-	(*InboxResult)(nil),            // 87: kvonce.v1.InboxResult
-	(*InboxRead)(nil),              // 88: kvonce.v1.InboxRead
-	(*GetMessage)(nil),             // 89: kvonce.v1.GetMessage
-	(*ListMessages)(nil),           // 90: kvonce.v1.ListMessages
-	(*ListDeadLetters)(nil),        // 91: kvonce.v1.ListDeadLetters
-	(*InboxFilter)(nil),            // 92: kvonce.v1.InboxFilter
-	(*InboxCursor)(nil),            // 93: kvonce.v1.InboxCursor
-	(*ListStopped)(nil),            // 94: kvonce.v1.ListStopped
-	(*ListConsumers)(nil),          // 95: kvonce.v1.ListConsumers
-	(*GetInboxStats)(nil),          // 96: kvonce.v1.GetInboxStats
-	(*InboxView)(nil),              // 97: kvonce.v1.InboxView
-	(*MessageRecord)(nil),          // 98: kvonce.v1.MessageRecord
-	(*DeadLetter)(nil),             // 99: kvonce.v1.DeadLetter
-	(*Consumer)(nil),               // 100: kvonce.v1.Consumer
-	(*ConsumerCounts)(nil),         // 101: kvonce.v1.ConsumerCounts
-	(*InboxStats)(nil),             // 102: kvonce.v1.InboxStats
-	(*StatusRequest)(nil),          // 103: kvonce.v1.StatusRequest
-	(*Member)(nil),                 // 104: kvonce.v1.Member
-	(*StatusResponse)(nil),         // 105: kvonce.v1.StatusResponse
-	(*Sizing)(nil),                 // 106: kvonce.v1.Sizing
-	(*QuotaUsage)(nil),             // 107: kvonce.v1.QuotaUsage
-	(*BackupAgreement)(nil),        // 108: kvonce.v1.BackupAgreement
-	(*ContinuousBackup)(nil),       // 109: kvonce.v1.ContinuousBackup
-	(*Storage)(nil),                // 110: kvonce.v1.Storage
-	(*Warning)(nil),                // 111: kvonce.v1.Warning
-	(*Times)(nil),                  // 112: kvonce.v1.Times
-	(*TimeBound)(nil),              // 113: kvonce.v1.TimeBound
-	(*AddMemberRequest)(nil),       // 114: kvonce.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),      // 115: kvonce.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),   // 116: kvonce.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),  // 117: kvonce.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),    // 118: kvonce.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),   // 119: kvonce.v1.RemoveMemberResponse
-	(*SaveSnapshotRequest)(nil),    // 120: kvonce.v1.SaveSnapshotRequest
-	(*SaveSnapshotResponse)(nil),   // 121: kvonce.v1.SaveSnapshotResponse
-	(*ListClientsRequest)(nil),     // 122: kvonce.v1.ListClientsRequest
-	(*ClientInfo)(nil),             // 123: kvonce.v1.ClientInfo
-	(*ListClientsResponse)(nil),    // 124: kvonce.v1.ListClientsResponse
-	(*GetSettingsRequest)(nil),     // 125: kvonce.v1.GetSettingsRequest
-	(*SettingInfo)(nil),            // 126: kvonce.v1.SettingInfo
-	(*GetSettingsResponse)(nil),    // 127: kvonce.v1.GetSettingsResponse
-	(*TransferLeaderRequest)(nil),  // 128: kvonce.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil), // 129: kvonce.v1.TransferLeaderResponse
-	(*SetSettings_Setting)(nil),    // 130: kvonce.v1.SetSettings.Setting
+	(InboxItem_Type)(0),            // 12: kvonce.v1.InboxItem.Type
+	(ImportItems_Status)(0),        // 13: kvonce.v1.ImportItems.Status
+	(*SessionRequest)(nil),         // 14: kvonce.v1.SessionRequest
+	(*SessionResponse)(nil),        // 15: kvonce.v1.SessionResponse
+	(*Hello)(nil),                  // 16: kvonce.v1.Hello
+	(*Welcome)(nil),                // 17: kvonce.v1.Welcome
+	(*Succession)(nil),             // 18: kvonce.v1.Succession
+	(*CallRequest)(nil),            // 19: kvonce.v1.CallRequest
+	(*CallResponse)(nil),           // 20: kvonce.v1.CallResponse
+	(*Leader)(nil),                 // 21: kvonce.v1.Leader
+	(*Request)(nil),                // 22: kvonce.v1.Request
+	(*SequenceRange)(nil),          // 23: kvonce.v1.SequenceRange
+	(*Progress)(nil),               // 24: kvonce.v1.Progress
+	(*Write)(nil),                  // 25: kvonce.v1.Write
+	(*Cancel)(nil),                 // 26: kvonce.v1.Cancel
+	(*Touch)(nil),                  // 27: kvonce.v1.Touch
+	(*Register)(nil),               // 28: kvonce.v1.Register
+	(*Close)(nil),                  // 29: kvonce.v1.Close
+	(*Command)(nil),                // 30: kvonce.v1.Command
+	(*ExpireClients)(nil),          // 31: kvonce.v1.ExpireClients
+	(*ResetClockMark)(nil),         // 32: kvonce.v1.ResetClockMark
+	(*ChangeAccess)(nil),           // 33: kvonce.v1.ChangeAccess
+	(*AccessChange)(nil),           // 34: kvonce.v1.AccessChange
+	(*Role)(nil),                   // 35: kvonce.v1.Role
+	(*Grant)(nil),                  // 36: kvonce.v1.Grant
+	(*User)(nil),                   // 37: kvonce.v1.User
+	(*Token)(nil),                  // 38: kvonce.v1.Token
+	(*Put)(nil),                    // 39: kvonce.v1.Put
+	(*Delete)(nil),                 // 40: kvonce.v1.Delete
+	(*DeleteRange)(nil),            // 41: kvonce.v1.DeleteRange
+	(*Increment)(nil),              // 42: kvonce.v1.Increment
+	(*IncrementWithMin)(nil),       // 43: kvonce.v1.IncrementWithMin
+	(*Append)(nil),                 // 44: kvonce.v1.Append
+	(*Get)(nil),                    // 45: kvonce.v1.Get
+	(*JoinLock)(nil),               // 46: kvonce.v1.JoinLock
+	(*CheckLock)(nil),              // 47: kvonce.v1.CheckLock
+	(*WatchRequest)(nil),           // 48: kvonce.v1.WatchRequest
+	(*WatchResponse)(nil),          // 49: kvonce.v1.WatchResponse
+	(*Event)(nil),                  // 50: kvonce.v1.Event
+	(*Txn)(nil),                    // 51: kvonce.v1.Txn
+	(*Op)(nil),                     // 52: kvonce.v1.Op
+	(*Compare)(nil),                // 53: kvonce.v1.Compare
+	(*SetSettings)(nil),            // 54: kvonce.v1.SetSettings
+	(*Read)(nil),                   // 55: kvonce.v1.Read
+	(*AccessRead)(nil),             // 56: kvonce.v1.AccessRead
+	(*Access)(nil),                 // 57: kvonce.v1.Access
+	(*Range)(nil),                  // 58: kvonce.v1.Range
+	(*Response)(nil),               // 59: kvonce.v1.Response
+	(*BatchResponse)(nil),          // 60: kvonce.v1.BatchResponse
+	(*CommandResult)(nil),          // 61: kvonce.v1.CommandResult
+	(*OpResult)(nil),               // 62: kvonce.v1.OpResult
+	(*KeyValue)(nil),               // 63: kvonce.v1.KeyValue
+	(*Registered)(nil),             // 64: kvonce.v1.Registered
+	(*ReadResult)(nil),             // 65: kvonce.v1.ReadResult
+	(*InboxCall)(nil),              // 66: kvonce.v1.InboxCall
+	(*ProcessBatch)(nil),           // 67: kvonce.v1.ProcessBatch
+	(*BatchMessage)(nil),           // 68: kvonce.v1.BatchMessage
+	(*Delivery)(nil),               // 69: kvonce.v1.Delivery
+	(*Process)(nil),                // 70: kvonce.v1.Process
+	(*Begin)(nil),                  // 71: kvonce.v1.Begin
+	(*Extend)(nil),                 // 72: kvonce.v1.Extend
+	(*Complete)(nil),               // 73: kvonce.v1.Complete
+	(*Abandon)(nil),                // 74: kvonce.v1.Abandon
+	(*Release)(nil),                // 75: kvonce.v1.Release
+	(*Resolve)(nil),                // 76: kvonce.v1.Resolve
+	(*Spans)(nil),                  // 77: kvonce.v1.Spans
+	(*SetConsumer)(nil),            // 78: kvonce.v1.SetConsumer
+	(*Redrive)(nil),                // 79: kvonce.v1.Redrive
+	(*Discard)(nil),                // 80: kvonce.v1.Discard
+	(*Attach)(nil),                 // 81: kvonce.v1.Attach
+	(*Retry)(nil),                  // 82: kvonce.v1.Retry
+	(*Pause)(nil),                  // 83: kvonce.v1.Pause
+	(*Resume)(nil),                 // 84: kvonce.v1.Resume
+	(*Stop)(nil),                   // 85: kvonce.v1.Stop
+	(*Unstop)(nil),                 // 86: kvonce.v1.Unstop
+	(*RetryCorrected)(nil),         // 87: kvonce.v1.RetryCorrected
+	(*IfVersion)(nil),              // 88: kvonce.v1.IfVersion
+	(*InboxResult)(nil),            // 89: kvonce.v1.InboxResult
+	(*InboxRead)(nil),              // 90: kvonce.v1.InboxRead
+	(*GetMessage)(nil),             // 91: kvonce.v1.GetMessage
+	(*ListMessages)(nil),           // 92: kvonce.v1.ListMessages
+	(*ListDeadLetters)(nil),        // 93: kvonce.v1.ListDeadLetters
+	(*InboxFilter)(nil),            // 94: kvonce.v1.InboxFilter
+	(*InboxCursor)(nil),            // 95: kvonce.v1.InboxCursor
+	(*ListStopped)(nil),            // 96: kvonce.v1.ListStopped
+	(*ListConsumers)(nil),          // 97: kvonce.v1.ListConsumers
+	(*GetInboxStats)(nil),          // 98: kvonce.v1.GetInboxStats
+	(*InboxView)(nil),              // 99: kvonce.v1.InboxView
+	(*MessageRecord)(nil),          // 100: kvonce.v1.MessageRecord
+	(*DeadLetter)(nil),             // 101: kvonce.v1.DeadLetter
+	(*Consumer)(nil),               // 102: kvonce.v1.Consumer
+	(*ConsumerCounts)(nil),         // 103: kvonce.v1.ConsumerCounts
+	(*InboxStats)(nil),             // 104: kvonce.v1.InboxStats
+	(*StatusRequest)(nil),          // 105: kvonce.v1.StatusRequest
+	(*Member)(nil),                 // 106: kvonce.v1.Member
+	(*StatusResponse)(nil),         // 107: kvonce.v1.StatusResponse
+	(*Sizing)(nil),                 // 108: kvonce.v1.Sizing
+	(*QuotaUsage)(nil),             // 109: kvonce.v1.QuotaUsage
+	(*BackupAgreement)(nil),        // 110: kvonce.v1.BackupAgreement
+	(*ContinuousBackup)(nil),       // 111: kvonce.v1.ContinuousBackup
+	(*Storage)(nil),                // 112: kvonce.v1.Storage
+	(*Warning)(nil),                // 113: kvonce.v1.Warning
+	(*Times)(nil),                  // 114: kvonce.v1.Times
+	(*TimeBound)(nil),              // 115: kvonce.v1.TimeBound
+	(*AddMemberRequest)(nil),       // 116: kvonce.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),      // 117: kvonce.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),   // 118: kvonce.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),  // 119: kvonce.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),    // 120: kvonce.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),   // 121: kvonce.v1.RemoveMemberResponse
+	(*SaveSnapshotRequest)(nil),    // 122: kvonce.v1.SaveSnapshotRequest
+	(*SaveSnapshotResponse)(nil),   // 123: kvonce.v1.SaveSnapshotResponse
+	(*ListClientsRequest)(nil),     // 124: kvonce.v1.ListClientsRequest
+	(*ClientInfo)(nil),             // 125: kvonce.v1.ClientInfo
+	(*ListClientsResponse)(nil),    // 126: kvonce.v1.ListClientsResponse
+	(*GetSettingsRequest)(nil),     // 127: kvonce.v1.GetSettingsRequest
+	(*SettingInfo)(nil),            // 128: kvonce.v1.SettingInfo
+	(*GetSettingsResponse)(nil),    // 129: kvonce.v1.GetSettingsResponse
+	(*TransferLeaderRequest)(nil),  // 130: kvonce.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil), // 131: kvonce.v1.TransferLeaderResponse
+	(*InboxItem)(nil),              // 132: kvonce.v1.InboxItem
+	(*ImportItems)(nil),            // 133: kvonce.v1.ImportItems
+	(*CheckImport)(nil),            // 134: kvonce.v1.CheckImport
+	(*ImportCheck)(nil),            // 135: kvonce.v1.ImportCheck
+	(*ExportItems)(nil),            // 136: kvonce.v1.ExportItems
+	(*ExportCursor)(nil),           // 137: kvonce.v1.ExportCursor
+	(*ExportPage)(nil),             // 138: kvonce.v1.ExportPage
+	(*SetSettings_Setting)(nil),    // 139: kvonce.v1.SetSettings.Setting
+	(*ImportCheck_Demand)(nil),     // 140: kvonce.v1.ImportCheck.Demand
 }
 var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
-	14,  // 0: kvonce.v1.SessionRequest.hello:type_name -> kvonce.v1.Hello
-	20,  // 1: kvonce.v1.SessionRequest.requests:type_name -> kvonce.v1.Request
-	15,  // 2: kvonce.v1.SessionResponse.welcome:type_name -> kvonce.v1.Welcome
-	57,  // 3: kvonce.v1.SessionResponse.responses:type_name -> kvonce.v1.Response
+	16,  // 0: kvonce.v1.SessionRequest.hello:type_name -> kvonce.v1.Hello
+	22,  // 1: kvonce.v1.SessionRequest.requests:type_name -> kvonce.v1.Request
+	17,  // 2: kvonce.v1.SessionResponse.welcome:type_name -> kvonce.v1.Welcome
+	59,  // 3: kvonce.v1.SessionResponse.responses:type_name -> kvonce.v1.Response
 	2,   // 4: kvonce.v1.Welcome.code:type_name -> kvonce.v1.Code
-	19,  // 5: kvonce.v1.Welcome.leader:type_name -> kvonce.v1.Leader
-	16,  // 6: kvonce.v1.Welcome.succession:type_name -> kvonce.v1.Succession
-	14,  // 7: kvonce.v1.CallRequest.hello:type_name -> kvonce.v1.Hello
-	20,  // 8: kvonce.v1.CallRequest.request:type_name -> kvonce.v1.Request
-	15,  // 9: kvonce.v1.CallResponse.welcome:type_name -> kvonce.v1.Welcome
-	57,  // 10: kvonce.v1.CallResponse.response:type_name -> kvonce.v1.Response
-	23,  // 11: kvonce.v1.Request.write:type_name -> kvonce.v1.Write
-	24,  // 12: kvonce.v1.Request.cancel:type_name -> kvonce.v1.Cancel
-	25,  // 13: kvonce.v1.Request.touch:type_name -> kvonce.v1.Touch
-	26,  // 14: kvonce.v1.Request.register:type_name -> kvonce.v1.Register
-	27,  // 15: kvonce.v1.Request.close:type_name -> kvonce.v1.Close
-	28,  // 16: kvonce.v1.Request.unregistered:type_name -> kvonce.v1.Command
-	53,  // 17: kvonce.v1.Request.read:type_name -> kvonce.v1.Read
-	21,  // 18: kvonce.v1.Progress.received:type_name -> kvonce.v1.SequenceRange
-	22,  // 19: kvonce.v1.Write.progress:type_name -> kvonce.v1.Progress
-	28,  // 20: kvonce.v1.Write.command:type_name -> kvonce.v1.Command
-	22,  // 21: kvonce.v1.Cancel.progress:type_name -> kvonce.v1.Progress
-	28,  // 22: kvonce.v1.Cancel.command:type_name -> kvonce.v1.Command
-	22,  // 23: kvonce.v1.Touch.progress:type_name -> kvonce.v1.Progress
-	37,  // 24: kvonce.v1.Command.put:type_name -> kvonce.v1.Put
-	38,  // 25: kvonce.v1.Command.delete:type_name -> kvonce.v1.Delete
-	39,  // 26: kvonce.v1.Command.delete_range:type_name -> kvonce.v1.DeleteRange
-	40,  // 27: kvonce.v1.Command.increment:type_name -> kvonce.v1.Increment
-	42,  // 28: kvonce.v1.Command.append:type_name -> kvonce.v1.Append
-	49,  // 29: kvonce.v1.Command.txn:type_name -> kvonce.v1.Txn
-	52,  // 30: kvonce.v1.Command.set_settings:type_name -> kvonce.v1.SetSettings
-	64,  // 31: kvonce.v1.Command.inbox:type_name -> kvonce.v1.InboxCall
-	41,  // 32: kvonce.v1.Command.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
-	31,  // 33: kvonce.v1.Command.change_access:type_name -> kvonce.v1.ChangeAccess
-	37,  // 34: kvonce.v1.Command.put_ephemeral:type_name -> kvonce.v1.Put
-	29,  // 35: kvonce.v1.Command.expire_clients:type_name -> kvonce.v1.ExpireClients
-	30,  // 36: kvonce.v1.Command.reset_clock_mark:type_name -> kvonce.v1.ResetClockMark
-	65,  // 37: kvonce.v1.Command.process_batch:type_name -> kvonce.v1.ProcessBatch
-	32,  // 38: kvonce.v1.ChangeAccess.changes:type_name -> kvonce.v1.AccessChange
-	33,  // 39: kvonce.v1.AccessChange.set_role:type_name -> kvonce.v1.Role
-	35,  // 40: kvonce.v1.AccessChange.set_user:type_name -> kvonce.v1.User
-	36,  // 41: kvonce.v1.AccessChange.add_token:type_name -> kvonce.v1.Token
-	34,  // 42: kvonce.v1.Role.grants:type_name -> kvonce.v1.Grant
-	3,   // 43: kvonce.v1.Grant.right:type_name -> kvonce.v1.Grant.Right
-	4,   // 44: kvonce.v1.Grant.space:type_name -> kvonce.v1.Grant.Space
-	14,  // 45: kvonce.v1.WatchRequest.hello:type_name -> kvonce.v1.Hello
-	5,   // 46: kvonce.v1.WatchRequest.mode:type_name -> kvonce.v1.WatchRequest.Mode
-	15,  // 47: kvonce.v1.WatchResponse.welcome:type_name -> kvonce.v1.Welcome
-	48,  // 48: kvonce.v1.WatchResponse.events:type_name -> kvonce.v1.Event
-	57,  // 49: kvonce.v1.WatchResponse.error:type_name -> kvonce.v1.Response
-	6,   // 50: kvonce.v1.Event.type:type_name -> kvonce.v1.Event.Type
-	61,  // 51: kvonce.v1.Event.kv:type_name -> kvonce.v1.KeyValue
-	51,  // 52: kvonce.v1.Txn.compares:type_name -> kvonce.v1.Compare
-	50,  // 53: kvonce.v1.Txn.then_ops:type_name -> kvonce.v1.Op
-	50,  // 54: kvonce.v1.Txn.else_ops:type_name -> kvonce.v1.Op
-	37,  // 55: kvonce.v1.Op.put:type_name -> kvonce.v1.Put
-	38,  // 56: kvonce.v1.Op.delete:type_name -> kvonce.v1.Delete
-	39,  // 57: kvonce.v1.Op.delete_range:type_name -> kvonce.v1.DeleteRange
-	40,  // 58: kvonce.v1.Op.increment:type_name -> kvonce.v1.Increment
-	42,  // 59: kvonce.v1.Op.append:type_name -> kvonce.v1.Append
-	43,  // 60: kvonce.v1.Op.get:type_name -> kvonce.v1.Get
-	56,  // 61: kvonce.v1.Op.range:type_name -> kvonce.v1.Range
-	41,  // 62: kvonce.v1.Op.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
-	37,  // 63: kvonce.v1.Op.put_ephemeral:type_name -> kvonce.v1.Put
-	44,  // 64: kvonce.v1.Op.join_lock:type_name -> kvonce.v1.JoinLock
-	45,  // 65: kvonce.v1.Op.check_lock:type_name -> kvonce.v1.CheckLock
-	7,   // 66: kvonce.v1.Compare.relation:type_name -> kvonce.v1.Compare.Relation
-	130, // 67: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
-	0,   // 68: kvonce.v1.Read.consistency:type_name -> kvonce.v1.Consistency
-	43,  // 69: kvonce.v1.Read.get:type_name -> kvonce.v1.Get
-	56,  // 70: kvonce.v1.Read.range:type_name -> kvonce.v1.Range
-	88,  // 71: kvonce.v1.Read.inbox:type_name -> kvonce.v1.InboxRead
-	54,  // 72: kvonce.v1.Read.access:type_name -> kvonce.v1.AccessRead
-	33,  // 73: kvonce.v1.Access.roles:type_name -> kvonce.v1.Role
-	35,  // 74: kvonce.v1.Access.users:type_name -> kvonce.v1.User
-	36,  // 75: kvonce.v1.Access.tokens:type_name -> kvonce.v1.Token
-	2,   // 76: kvonce.v1.Response.code:type_name -> kvonce.v1.Code
-	1,   // 77: kvonce.v1.Response.outcome:type_name -> kvonce.v1.Outcome
-	19,  // 78: kvonce.v1.Response.leader:type_name -> kvonce.v1.Leader
-	59,  // 79: kvonce.v1.Response.command:type_name -> kvonce.v1.CommandResult
-	62,  // 80: kvonce.v1.Response.registered:type_name -> kvonce.v1.Registered
-	63,  // 81: kvonce.v1.Response.read:type_name -> kvonce.v1.ReadResult
-	58,  // 82: kvonce.v1.Response.batch:type_name -> kvonce.v1.BatchResponse
-	2,   // 83: kvonce.v1.BatchResponse.code:type_name -> kvonce.v1.Code
-	1,   // 84: kvonce.v1.BatchResponse.outcome:type_name -> kvonce.v1.Outcome
-	59,  // 85: kvonce.v1.BatchResponse.command:type_name -> kvonce.v1.CommandResult
-	60,  // 86: kvonce.v1.CommandResult.ops:type_name -> kvonce.v1.OpResult
-	87,  // 87: kvonce.v1.CommandResult.inbox:type_name -> kvonce.v1.InboxResult
-	61,  // 88: kvonce.v1.OpResult.previous:type_name -> kvonce.v1.KeyValue
-	61,  // 89: kvonce.v1.OpResult.kvs:type_name -> kvonce.v1.KeyValue
-	61,  // 90: kvonce.v1.ReadResult.kvs:type_name -> kvonce.v1.KeyValue
-	97,  // 91: kvonce.v1.ReadResult.inbox:type_name -> kvonce.v1.InboxView
-	55,  // 92: kvonce.v1.ReadResult.access:type_name -> kvonce.v1.Access
-	68,  // 93: kvonce.v1.InboxCall.process:type_name -> kvonce.v1.Process
-	69,  // 94: kvonce.v1.InboxCall.begin:type_name -> kvonce.v1.Begin
-	70,  // 95: kvonce.v1.InboxCall.extend:type_name -> kvonce.v1.Extend
-	71,  // 96: kvonce.v1.InboxCall.complete:type_name -> kvonce.v1.Complete
-	72,  // 97: kvonce.v1.InboxCall.abandon:type_name -> kvonce.v1.Abandon
-	74,  // 98: kvonce.v1.InboxCall.resolve:type_name -> kvonce.v1.Resolve
-	76,  // 99: kvonce.v1.InboxCall.set_consumer:type_name -> kvonce.v1.SetConsumer
-	77,  // 100: kvonce.v1.InboxCall.redrive:type_name -> kvonce.v1.Redrive
-	78,  // 101: kvonce.v1.InboxCall.discard:type_name -> kvonce.v1.Discard
-	79,  // 102: kvonce.v1.InboxCall.attach:type_name -> kvonce.v1.Attach
-	73,  // 103: kvonce.v1.InboxCall.release:type_name -> kvonce.v1.Release
-	80,  // 104: kvonce.v1.InboxCall.retry:type_name -> kvonce.v1.Retry
-	81,  // 105: kvonce.v1.InboxCall.pause:type_name -> kvonce.v1.Pause
-	82,  // 106: kvonce.v1.InboxCall.resume:type_name -> kvonce.v1.Resume
-	83,  // 107: kvonce.v1.InboxCall.stop:type_name -> kvonce.v1.Stop
-	84,  // 108: kvonce.v1.InboxCall.unstop:type_name -> kvonce.v1.Unstop
-	85,  // 109: kvonce.v1.InboxCall.retry_corrected:type_name -> kvonce.v1.RetryCorrected
-	86,  // 110: kvonce.v1.InboxCall.if_version:type_name -> kvonce.v1.IfVersion
-	66,  // 111: kvonce.v1.ProcessBatch.messages:type_name -> kvonce.v1.BatchMessage
-	68,  // 112: kvonce.v1.BatchMessage.process:type_name -> kvonce.v1.Process
-	67,  // 113: kvonce.v1.Process.delivery:type_name -> kvonce.v1.Delivery
-	49,  // 114: kvonce.v1.Process.txn:type_name -> kvonce.v1.Txn
-	67,  // 115: kvonce.v1.Begin.delivery:type_name -> kvonce.v1.Delivery
-	49,  // 116: kvonce.v1.Complete.txn:type_name -> kvonce.v1.Txn
-	8,   // 117: kvonce.v1.Resolve.verdict:type_name -> kvonce.v1.Resolve.Verdict
-	75,  // 118: kvonce.v1.SetConsumer.spans:type_name -> kvonce.v1.Spans
-	74,  // 119: kvonce.v1.IfVersion.resolve:type_name -> kvonce.v1.Resolve
-	77,  // 120: kvonce.v1.IfVersion.redrive:type_name -> kvonce.v1.Redrive
-	78,  // 121: kvonce.v1.IfVersion.discard:type_name -> kvonce.v1.Discard
-	80,  // 122: kvonce.v1.IfVersion.retry:type_name -> kvonce.v1.Retry
-	83,  // 123: kvonce.v1.IfVersion.stop:type_name -> kvonce.v1.Stop
-	84,  // 124: kvonce.v1.IfVersion.unstop:type_name -> kvonce.v1.Unstop
-	85,  // 125: kvonce.v1.IfVersion.retry_corrected:type_name -> kvonce.v1.RetryCorrected
-	9,   // 126: kvonce.v1.InboxResult.status:type_name -> kvonce.v1.InboxResult.Status
-	89,  // 127: kvonce.v1.InboxRead.message:type_name -> kvonce.v1.GetMessage
-	90,  // 128: kvonce.v1.InboxRead.messages:type_name -> kvonce.v1.ListMessages
-	91,  // 129: kvonce.v1.InboxRead.dead_letters:type_name -> kvonce.v1.ListDeadLetters
-	95,  // 130: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
-	96,  // 131: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
-	94,  // 132: kvonce.v1.InboxRead.stopped:type_name -> kvonce.v1.ListStopped
-	10,  // 133: kvonce.v1.ListMessages.state:type_name -> kvonce.v1.MessageRecord.State
-	92,  // 134: kvonce.v1.ListMessages.filter:type_name -> kvonce.v1.InboxFilter
-	92,  // 135: kvonce.v1.ListDeadLetters.filter:type_name -> kvonce.v1.InboxFilter
-	11,  // 136: kvonce.v1.InboxFilter.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	98,  // 137: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
-	99,  // 138: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
-	100, // 139: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
-	102, // 140: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
-	98,  // 141: kvonce.v1.InboxView.stopped:type_name -> kvonce.v1.MessageRecord
-	93,  // 142: kvonce.v1.InboxView.next:type_name -> kvonce.v1.InboxCursor
-	10,  // 143: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
-	11,  // 144: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	75,  // 145: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
-	101, // 146: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
-	19,  // 147: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
-	104, // 148: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
-	112, // 149: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
-	111, // 150: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
-	110, // 151: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
-	109, // 152: kvonce.v1.StatusResponse.continuous_backup:type_name -> kvonce.v1.ContinuousBackup
-	108, // 153: kvonce.v1.StatusResponse.backup_agreement:type_name -> kvonce.v1.BackupAgreement
-	106, // 154: kvonce.v1.StatusResponse.sizing:type_name -> kvonce.v1.Sizing
-	107, // 155: kvonce.v1.Sizing.quotas:type_name -> kvonce.v1.QuotaUsage
-	113, // 156: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
-	0,   // 157: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
-	123, // 158: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
-	126, // 159: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
-	19,  // 160: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
-	12,  // 161: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
-	17,  // 162: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
-	46,  // 163: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
-	103, // 164: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
-	122, // 165: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
-	125, // 166: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
-	128, // 167: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
-	114, // 168: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
-	116, // 169: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
-	118, // 170: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
-	120, // 171: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
-	13,  // 172: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
-	18,  // 173: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
-	47,  // 174: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
-	105, // 175: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
-	124, // 176: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
-	127, // 177: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
-	129, // 178: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
-	115, // 179: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
-	117, // 180: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
-	119, // 181: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
-	121, // 182: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
-	172, // [172:183] is the sub-list for method output_type
-	161, // [161:172] is the sub-list for method input_type
-	161, // [161:161] is the sub-list for extension type_name
-	161, // [161:161] is the sub-list for extension extendee
-	0,   // [0:161] is the sub-list for field type_name
+	21,  // 5: kvonce.v1.Welcome.leader:type_name -> kvonce.v1.Leader
+	18,  // 6: kvonce.v1.Welcome.succession:type_name -> kvonce.v1.Succession
+	16,  // 7: kvonce.v1.CallRequest.hello:type_name -> kvonce.v1.Hello
+	22,  // 8: kvonce.v1.CallRequest.request:type_name -> kvonce.v1.Request
+	17,  // 9: kvonce.v1.CallResponse.welcome:type_name -> kvonce.v1.Welcome
+	59,  // 10: kvonce.v1.CallResponse.response:type_name -> kvonce.v1.Response
+	25,  // 11: kvonce.v1.Request.write:type_name -> kvonce.v1.Write
+	26,  // 12: kvonce.v1.Request.cancel:type_name -> kvonce.v1.Cancel
+	27,  // 13: kvonce.v1.Request.touch:type_name -> kvonce.v1.Touch
+	28,  // 14: kvonce.v1.Request.register:type_name -> kvonce.v1.Register
+	29,  // 15: kvonce.v1.Request.close:type_name -> kvonce.v1.Close
+	30,  // 16: kvonce.v1.Request.unregistered:type_name -> kvonce.v1.Command
+	55,  // 17: kvonce.v1.Request.read:type_name -> kvonce.v1.Read
+	23,  // 18: kvonce.v1.Progress.received:type_name -> kvonce.v1.SequenceRange
+	24,  // 19: kvonce.v1.Write.progress:type_name -> kvonce.v1.Progress
+	30,  // 20: kvonce.v1.Write.command:type_name -> kvonce.v1.Command
+	24,  // 21: kvonce.v1.Cancel.progress:type_name -> kvonce.v1.Progress
+	30,  // 22: kvonce.v1.Cancel.command:type_name -> kvonce.v1.Command
+	24,  // 23: kvonce.v1.Touch.progress:type_name -> kvonce.v1.Progress
+	39,  // 24: kvonce.v1.Command.put:type_name -> kvonce.v1.Put
+	40,  // 25: kvonce.v1.Command.delete:type_name -> kvonce.v1.Delete
+	41,  // 26: kvonce.v1.Command.delete_range:type_name -> kvonce.v1.DeleteRange
+	42,  // 27: kvonce.v1.Command.increment:type_name -> kvonce.v1.Increment
+	44,  // 28: kvonce.v1.Command.append:type_name -> kvonce.v1.Append
+	51,  // 29: kvonce.v1.Command.txn:type_name -> kvonce.v1.Txn
+	54,  // 30: kvonce.v1.Command.set_settings:type_name -> kvonce.v1.SetSettings
+	66,  // 31: kvonce.v1.Command.inbox:type_name -> kvonce.v1.InboxCall
+	43,  // 32: kvonce.v1.Command.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
+	33,  // 33: kvonce.v1.Command.change_access:type_name -> kvonce.v1.ChangeAccess
+	39,  // 34: kvonce.v1.Command.put_ephemeral:type_name -> kvonce.v1.Put
+	31,  // 35: kvonce.v1.Command.expire_clients:type_name -> kvonce.v1.ExpireClients
+	32,  // 36: kvonce.v1.Command.reset_clock_mark:type_name -> kvonce.v1.ResetClockMark
+	67,  // 37: kvonce.v1.Command.process_batch:type_name -> kvonce.v1.ProcessBatch
+	133, // 38: kvonce.v1.Command.import_items:type_name -> kvonce.v1.ImportItems
+	34,  // 39: kvonce.v1.ChangeAccess.changes:type_name -> kvonce.v1.AccessChange
+	35,  // 40: kvonce.v1.AccessChange.set_role:type_name -> kvonce.v1.Role
+	37,  // 41: kvonce.v1.AccessChange.set_user:type_name -> kvonce.v1.User
+	38,  // 42: kvonce.v1.AccessChange.add_token:type_name -> kvonce.v1.Token
+	36,  // 43: kvonce.v1.Role.grants:type_name -> kvonce.v1.Grant
+	3,   // 44: kvonce.v1.Grant.right:type_name -> kvonce.v1.Grant.Right
+	4,   // 45: kvonce.v1.Grant.space:type_name -> kvonce.v1.Grant.Space
+	16,  // 46: kvonce.v1.WatchRequest.hello:type_name -> kvonce.v1.Hello
+	5,   // 47: kvonce.v1.WatchRequest.mode:type_name -> kvonce.v1.WatchRequest.Mode
+	17,  // 48: kvonce.v1.WatchResponse.welcome:type_name -> kvonce.v1.Welcome
+	50,  // 49: kvonce.v1.WatchResponse.events:type_name -> kvonce.v1.Event
+	59,  // 50: kvonce.v1.WatchResponse.error:type_name -> kvonce.v1.Response
+	6,   // 51: kvonce.v1.Event.type:type_name -> kvonce.v1.Event.Type
+	63,  // 52: kvonce.v1.Event.kv:type_name -> kvonce.v1.KeyValue
+	53,  // 53: kvonce.v1.Txn.compares:type_name -> kvonce.v1.Compare
+	52,  // 54: kvonce.v1.Txn.then_ops:type_name -> kvonce.v1.Op
+	52,  // 55: kvonce.v1.Txn.else_ops:type_name -> kvonce.v1.Op
+	39,  // 56: kvonce.v1.Op.put:type_name -> kvonce.v1.Put
+	40,  // 57: kvonce.v1.Op.delete:type_name -> kvonce.v1.Delete
+	41,  // 58: kvonce.v1.Op.delete_range:type_name -> kvonce.v1.DeleteRange
+	42,  // 59: kvonce.v1.Op.increment:type_name -> kvonce.v1.Increment
+	44,  // 60: kvonce.v1.Op.append:type_name -> kvonce.v1.Append
+	45,  // 61: kvonce.v1.Op.get:type_name -> kvonce.v1.Get
+	58,  // 62: kvonce.v1.Op.range:type_name -> kvonce.v1.Range
+	43,  // 63: kvonce.v1.Op.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
+	39,  // 64: kvonce.v1.Op.put_ephemeral:type_name -> kvonce.v1.Put
+	46,  // 65: kvonce.v1.Op.join_lock:type_name -> kvonce.v1.JoinLock
+	47,  // 66: kvonce.v1.Op.check_lock:type_name -> kvonce.v1.CheckLock
+	7,   // 67: kvonce.v1.Compare.relation:type_name -> kvonce.v1.Compare.Relation
+	139, // 68: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
+	0,   // 69: kvonce.v1.Read.consistency:type_name -> kvonce.v1.Consistency
+	45,  // 70: kvonce.v1.Read.get:type_name -> kvonce.v1.Get
+	58,  // 71: kvonce.v1.Read.range:type_name -> kvonce.v1.Range
+	90,  // 72: kvonce.v1.Read.inbox:type_name -> kvonce.v1.InboxRead
+	56,  // 73: kvonce.v1.Read.access:type_name -> kvonce.v1.AccessRead
+	35,  // 74: kvonce.v1.Access.roles:type_name -> kvonce.v1.Role
+	37,  // 75: kvonce.v1.Access.users:type_name -> kvonce.v1.User
+	38,  // 76: kvonce.v1.Access.tokens:type_name -> kvonce.v1.Token
+	2,   // 77: kvonce.v1.Response.code:type_name -> kvonce.v1.Code
+	1,   // 78: kvonce.v1.Response.outcome:type_name -> kvonce.v1.Outcome
+	21,  // 79: kvonce.v1.Response.leader:type_name -> kvonce.v1.Leader
+	61,  // 80: kvonce.v1.Response.command:type_name -> kvonce.v1.CommandResult
+	64,  // 81: kvonce.v1.Response.registered:type_name -> kvonce.v1.Registered
+	65,  // 82: kvonce.v1.Response.read:type_name -> kvonce.v1.ReadResult
+	60,  // 83: kvonce.v1.Response.batch:type_name -> kvonce.v1.BatchResponse
+	2,   // 84: kvonce.v1.BatchResponse.code:type_name -> kvonce.v1.Code
+	1,   // 85: kvonce.v1.BatchResponse.outcome:type_name -> kvonce.v1.Outcome
+	61,  // 86: kvonce.v1.BatchResponse.command:type_name -> kvonce.v1.CommandResult
+	62,  // 87: kvonce.v1.CommandResult.ops:type_name -> kvonce.v1.OpResult
+	89,  // 88: kvonce.v1.CommandResult.inbox:type_name -> kvonce.v1.InboxResult
+	63,  // 89: kvonce.v1.OpResult.previous:type_name -> kvonce.v1.KeyValue
+	63,  // 90: kvonce.v1.OpResult.kvs:type_name -> kvonce.v1.KeyValue
+	63,  // 91: kvonce.v1.ReadResult.kvs:type_name -> kvonce.v1.KeyValue
+	99,  // 92: kvonce.v1.ReadResult.inbox:type_name -> kvonce.v1.InboxView
+	57,  // 93: kvonce.v1.ReadResult.access:type_name -> kvonce.v1.Access
+	70,  // 94: kvonce.v1.InboxCall.process:type_name -> kvonce.v1.Process
+	71,  // 95: kvonce.v1.InboxCall.begin:type_name -> kvonce.v1.Begin
+	72,  // 96: kvonce.v1.InboxCall.extend:type_name -> kvonce.v1.Extend
+	73,  // 97: kvonce.v1.InboxCall.complete:type_name -> kvonce.v1.Complete
+	74,  // 98: kvonce.v1.InboxCall.abandon:type_name -> kvonce.v1.Abandon
+	76,  // 99: kvonce.v1.InboxCall.resolve:type_name -> kvonce.v1.Resolve
+	78,  // 100: kvonce.v1.InboxCall.set_consumer:type_name -> kvonce.v1.SetConsumer
+	79,  // 101: kvonce.v1.InboxCall.redrive:type_name -> kvonce.v1.Redrive
+	80,  // 102: kvonce.v1.InboxCall.discard:type_name -> kvonce.v1.Discard
+	81,  // 103: kvonce.v1.InboxCall.attach:type_name -> kvonce.v1.Attach
+	75,  // 104: kvonce.v1.InboxCall.release:type_name -> kvonce.v1.Release
+	82,  // 105: kvonce.v1.InboxCall.retry:type_name -> kvonce.v1.Retry
+	83,  // 106: kvonce.v1.InboxCall.pause:type_name -> kvonce.v1.Pause
+	84,  // 107: kvonce.v1.InboxCall.resume:type_name -> kvonce.v1.Resume
+	85,  // 108: kvonce.v1.InboxCall.stop:type_name -> kvonce.v1.Stop
+	86,  // 109: kvonce.v1.InboxCall.unstop:type_name -> kvonce.v1.Unstop
+	87,  // 110: kvonce.v1.InboxCall.retry_corrected:type_name -> kvonce.v1.RetryCorrected
+	88,  // 111: kvonce.v1.InboxCall.if_version:type_name -> kvonce.v1.IfVersion
+	68,  // 112: kvonce.v1.ProcessBatch.messages:type_name -> kvonce.v1.BatchMessage
+	70,  // 113: kvonce.v1.BatchMessage.process:type_name -> kvonce.v1.Process
+	69,  // 114: kvonce.v1.Process.delivery:type_name -> kvonce.v1.Delivery
+	51,  // 115: kvonce.v1.Process.txn:type_name -> kvonce.v1.Txn
+	69,  // 116: kvonce.v1.Begin.delivery:type_name -> kvonce.v1.Delivery
+	51,  // 117: kvonce.v1.Complete.txn:type_name -> kvonce.v1.Txn
+	8,   // 118: kvonce.v1.Resolve.verdict:type_name -> kvonce.v1.Resolve.Verdict
+	77,  // 119: kvonce.v1.SetConsumer.spans:type_name -> kvonce.v1.Spans
+	76,  // 120: kvonce.v1.IfVersion.resolve:type_name -> kvonce.v1.Resolve
+	79,  // 121: kvonce.v1.IfVersion.redrive:type_name -> kvonce.v1.Redrive
+	80,  // 122: kvonce.v1.IfVersion.discard:type_name -> kvonce.v1.Discard
+	82,  // 123: kvonce.v1.IfVersion.retry:type_name -> kvonce.v1.Retry
+	85,  // 124: kvonce.v1.IfVersion.stop:type_name -> kvonce.v1.Stop
+	86,  // 125: kvonce.v1.IfVersion.unstop:type_name -> kvonce.v1.Unstop
+	87,  // 126: kvonce.v1.IfVersion.retry_corrected:type_name -> kvonce.v1.RetryCorrected
+	9,   // 127: kvonce.v1.InboxResult.status:type_name -> kvonce.v1.InboxResult.Status
+	91,  // 128: kvonce.v1.InboxRead.message:type_name -> kvonce.v1.GetMessage
+	92,  // 129: kvonce.v1.InboxRead.messages:type_name -> kvonce.v1.ListMessages
+	93,  // 130: kvonce.v1.InboxRead.dead_letters:type_name -> kvonce.v1.ListDeadLetters
+	97,  // 131: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
+	98,  // 132: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
+	96,  // 133: kvonce.v1.InboxRead.stopped:type_name -> kvonce.v1.ListStopped
+	136, // 134: kvonce.v1.InboxRead.export:type_name -> kvonce.v1.ExportItems
+	134, // 135: kvonce.v1.InboxRead.check_import:type_name -> kvonce.v1.CheckImport
+	10,  // 136: kvonce.v1.ListMessages.state:type_name -> kvonce.v1.MessageRecord.State
+	94,  // 137: kvonce.v1.ListMessages.filter:type_name -> kvonce.v1.InboxFilter
+	94,  // 138: kvonce.v1.ListDeadLetters.filter:type_name -> kvonce.v1.InboxFilter
+	11,  // 139: kvonce.v1.InboxFilter.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	100, // 140: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
+	101, // 141: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
+	102, // 142: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
+	104, // 143: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
+	100, // 144: kvonce.v1.InboxView.stopped:type_name -> kvonce.v1.MessageRecord
+	95,  // 145: kvonce.v1.InboxView.next:type_name -> kvonce.v1.InboxCursor
+	138, // 146: kvonce.v1.InboxView.export:type_name -> kvonce.v1.ExportPage
+	135, // 147: kvonce.v1.InboxView.import_check:type_name -> kvonce.v1.ImportCheck
+	10,  // 148: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
+	11,  // 149: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	77,  // 150: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
+	103, // 151: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
+	21,  // 152: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
+	106, // 153: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
+	114, // 154: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
+	113, // 155: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
+	112, // 156: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
+	111, // 157: kvonce.v1.StatusResponse.continuous_backup:type_name -> kvonce.v1.ContinuousBackup
+	110, // 158: kvonce.v1.StatusResponse.backup_agreement:type_name -> kvonce.v1.BackupAgreement
+	108, // 159: kvonce.v1.StatusResponse.sizing:type_name -> kvonce.v1.Sizing
+	109, // 160: kvonce.v1.Sizing.quotas:type_name -> kvonce.v1.QuotaUsage
+	115, // 161: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
+	0,   // 162: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
+	125, // 163: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
+	128, // 164: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
+	21,  // 165: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
+	12,  // 166: kvonce.v1.InboxItem.type:type_name -> kvonce.v1.InboxItem.Type
+	10,  // 167: kvonce.v1.InboxItem.state:type_name -> kvonce.v1.MessageRecord.State
+	11,  // 168: kvonce.v1.InboxItem.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	132, // 169: kvonce.v1.ImportItems.items:type_name -> kvonce.v1.InboxItem
+	132, // 170: kvonce.v1.CheckImport.items:type_name -> kvonce.v1.InboxItem
+	140, // 171: kvonce.v1.ImportCheck.demands:type_name -> kvonce.v1.ImportCheck.Demand
+	77,  // 172: kvonce.v1.ImportCheck.spans:type_name -> kvonce.v1.Spans
+	137, // 173: kvonce.v1.ExportItems.after:type_name -> kvonce.v1.ExportCursor
+	132, // 174: kvonce.v1.ExportPage.items:type_name -> kvonce.v1.InboxItem
+	137, // 175: kvonce.v1.ExportPage.next:type_name -> kvonce.v1.ExportCursor
+	77,  // 176: kvonce.v1.ExportPage.spans:type_name -> kvonce.v1.Spans
+	14,  // 177: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
+	19,  // 178: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
+	48,  // 179: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
+	105, // 180: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
+	124, // 181: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
+	127, // 182: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
+	130, // 183: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
+	116, // 184: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
+	118, // 185: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
+	120, // 186: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
+	122, // 187: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
+	15,  // 188: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
+	20,  // 189: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
+	49,  // 190: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
+	107, // 191: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
+	126, // 192: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
+	129, // 193: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
+	131, // 194: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
+	117, // 195: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
+	119, // 196: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
+	121, // 197: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
+	123, // 198: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
+	188, // [188:199] is the sub-list for method output_type
+	177, // [177:188] is the sub-list for method input_type
+	177, // [177:177] is the sub-list for extension type_name
+	177, // [177:177] is the sub-list for extension extendee
+	0,   // [0:177] is the sub-list for field type_name
 }
 
 func init() { file_kvonce_v1_kvonce_proto_init() }
@@ -12360,6 +13363,7 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*Command_ExpireClients)(nil),
 		(*Command_ResetClockMark)(nil),
 		(*Command_ProcessBatch)(nil),
+		(*Command_ImportItems)(nil),
 	}
 	file_kvonce_v1_kvonce_proto_msgTypes[20].OneofWrappers = []any{
 		(*AccessChange_SetRole)(nil),
@@ -12440,14 +13444,16 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*InboxRead_Consumers)(nil),
 		(*InboxRead_Stats)(nil),
 		(*InboxRead_Stopped)(nil),
+		(*InboxRead_Export)(nil),
+		(*InboxRead_CheckImport)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvonce_v1_kvonce_proto_rawDesc), len(file_kvonce_v1_kvonce_proto_rawDesc)),
-			NumEnums:      12,
-			NumMessages:   119,
+			NumEnums:      14,
+			NumMessages:   127,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -66,6 +66,12 @@ func (q *requestHandler) auditEvents(r *kvoncev1.Request, out *kvoncev1.Response
 	m := commandIn(r)
 	denied := slices.Contains([]kvoncev1.Code{kvoncev1.Code_UNAUTHENTICATED, kvoncev1.Code_NOT_ALLOWED, kvoncev1.Code_WRONG_SECRET}, out.GetCode())
 	switch {
+	case m.GetImportItems() != nil:
+		return []audit.Event{eventOfImport(m.GetImportItems(), out)}
+	case r.GetRead().GetInbox().GetExport() != nil:
+		return []audit.Event{eventOfExport(r.GetRead().GetInbox(), out)}
+	case denied && r.GetRead().GetInbox().GetCheckImport() != nil: // This is where an import is denied first.
+		return []audit.Event{eventOfImport(&kvoncev1.ImportItems{Consumer: r.GetRead().GetInbox().GetConsumer()}, out)}
 	case !denied && (m == nil || !q.audit.Writes() && !m.Privileged()):
 		return nil
 	case m != nil:

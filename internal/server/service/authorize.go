@@ -177,7 +177,7 @@ func needsOf(c *fsm.Command) (needs []access.Need) {
 	switch {
 	case c.Kind == fsm.SetSettings || c.Kind == fsm.SetAccess || c.Kind == fsm.ResetClockMark:
 		return []access.Need{{Right: access.Administer}}
-	case c.Kind == fsm.ExpireClients:
+	case c.Kind == fsm.ExpireClients || c.Kind == fsm.ImportItems:
 		return []access.Need{{Right: access.Operate}}
 	case c.Kind == fsm.ProcessBatch:
 		for i := range c.Calls {
@@ -261,6 +261,8 @@ func needOfRead(m *kvoncev1.Read) access.Need {
 		// Statistics cover all consumers, regardless of which consumer the request names.
 		case *kvoncev1.InboxRead_Stats:
 			n.Name, n.Range = "", true
+		case *kvoncev1.InboxRead_Export, *kvoncev1.InboxRead_CheckImport:
+			return access.Need{Right: access.Operate}
 		}
 	default:
 		return access.Need{Right: access.Administer}

@@ -69,7 +69,8 @@ func (q *requestHandler) take(claim access.Claim, r *kvoncev1.Request) (budget.A
 		}
 		user.Control = control
 		// Each message of a batch counts as a write, so that batches cannot make the queue longer.
-		writes := min(max(1, len(commandIn(r).GetProcessBatch().GetMessages())), inboxlimits.BatchMessages)
+		c := commandIn(r)
+		writes := min(max(1, len(c.GetProcessBatch().GetMessages()), len(c.GetImportItems().GetItems())), inboxlimits.BatchMessages)
 		account, size, busy = q.budgets.WriteBytes.For(user), int64(max(r.SizeVT(), writes*budget.MinWriteBytes)), errTooManyWrites
 	}
 	if !account.Take(size) {

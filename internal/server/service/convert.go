@@ -82,6 +82,8 @@ func commandOf(m *kvoncev1.Command) (c fsm.Command, err error) {
 		return fsm.Command{Kind: fsm.ResetClockMark}, nil // the leader adds the time
 	case *kvoncev1.Command_ProcessBatch:
 		return batchOf(k.ProcessBatch)
+	case *kvoncev1.Command_ImportItems:
+		return importOf(k.ImportItems)
 	case *kvoncev1.Command_Inbox:
 		return inboxCallOf(k.Inbox)
 	default:

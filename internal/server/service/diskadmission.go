@@ -24,6 +24,9 @@ func (q *requestHandler) proposeIfSpace(c *fsm.Command, p replica.Proposal, repl
 		q.replica.Propose(p)
 	case c.Kind == fsm.ProcessBatch: // Its duplicates succeed when the client sends them singly.
 		q.rejectGrowth(full.response(kvoncev1.Code_INBOX_FULL), p, reply)
+	case c.Kind == fsm.ImportItems && p.Request == nil: // An operator must see this, so the client must not retry.
+		q.budgets.Disk.Add(1)
+		reply(full.response(kvoncev1.Code_INBOX_FULL))
 	case c.Inbox == nil:
 		q.rejectGrowth(full.response(kvoncev1.Code_KEY_SPACE_FULL), p, reply)
 	default:
@@ -82,7 +85,7 @@ func addsData(c *fsm.Command) bool {
 	stores := slices.ContainsFunc(ops, storesValue)
 	switch {
 	case c.Inbox == nil:
-		return stores || c.Kind == fsm.ProcessBatch
+		return stores || c.Kind == fsm.ProcessBatch || c.Kind == fsm.ImportItems
 	case c.Inbox.Scope == inbox.ScopeHTTP: // The SDKs send an Idempotency-Key with every delete.
 		return stores || !slices.ContainsFunc(ops, func(o fsm.Op) bool { return o.Kind == fsm.Delete || o.Kind == fsm.DeleteRange })
 	}

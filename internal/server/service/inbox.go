@@ -179,6 +179,10 @@ func inboxView(view *fsm.State, m *kvoncev1.InboxRead) (out *kvoncev1.InboxView,
 	case *kvoncev1.InboxRead_Consumers:
 		out.Consumers, more = listConsumers(box, consumer, k.Consumers)
 		out.AllPaused, out.FeatureLevel = box.AllPaused(), uint32(view.Level())
+	case *kvoncev1.InboxRead_Export:
+		out.Export, err = exportPage(view, consumer, k.Export)
+	case *kvoncev1.InboxRead_CheckImport:
+		out.ImportCheck, err = checkImport(view, consumer, k.CheckImport)
 	case *kvoncev1.InboxRead_Stats:
 		out.Stats, out.AllPaused = statsTo(box.Stats()), box.AllPaused()
 	default:
@@ -186,7 +190,7 @@ func inboxView(view *fsm.State, m *kvoncev1.InboxRead) (out *kvoncev1.InboxView,
 	}
 	addStops(view, consumer, out)
 	addWallTimes(view, out)
-	return out, more, nil
+	return out, more, err
 }
 
 func listConsumers(box *inbox.Inbox, c inbox.ConsumerKey, m *kvoncev1.ListConsumers) ([]*kvoncev1.Consumer, bool) {

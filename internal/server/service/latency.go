@@ -101,7 +101,7 @@ func methodOf(r *kvoncev1.Request) string {
 	case *kvoncev1.Request_Close:
 		return "close"
 	}
-	if command.GetProcessBatch() != nil {
+	if command.GetProcessBatch() != nil || command.GetImportItems() != nil {
 		return "batch"
 	}
 	if command.GetInbox() != nil {

@@ -27,6 +27,9 @@ type BulkOptions struct {
 	DryRun bool
 	// Report, if set, receives every selected item in order, on the caller's goroutine.
 	Report func(BulkItem)
+	// OnPage, if set, is called on the caller's goroutine after each page that a filter searches. It
+	// shows progress even while nothing matches.
+	OnPage func()
 }
 
 // BulkItem is the result of a bulk operation for one message or dead letter. If Skipped and Err are

@@ -103,10 +103,13 @@ func (v letterVerdict) all(
 	ctx context.Context, x Inbox, consumer string, f InboxFilter, o BulkOptions,
 ) (BulkSummary, error) {
 	var start, now uint64 // the cluster times of the first and the current page
-	clock := func(o *readOptions) {
-		o.onPage = func(clusterTime uint64) {
+	clock := func(read *readOptions) {
+		read.onPage = func(clusterTime uint64) {
 			if now = clusterTime; start == 0 {
 				start = now
+			}
+			if o.OnPage != nil {
+				o.OnPage()
 			}
 		}
 	}

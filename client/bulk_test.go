@@ -171,3 +171,11 @@ func TestKeyListDiscardsProtectiveLettersButKeepsOperatorsRejections(t *testing.
 	require.NoError(t, err)
 	require.EqualValues(t, 1, s.Applied)
 }
+
+func TestBulkReportsAPageWithoutMatches(t *testing.T) {
+	pages := 0
+	o := BulkOptions{OnPage: func() { pages++ }}
+	_, err := newBulkCluster(t).open().Inbox().RetryAll(testCtx(t), "payments", InboxFilter{ErrorText: "rare"}, o)
+	require.NoError(t, err)
+	require.Equal(t, 1, pages)
+}

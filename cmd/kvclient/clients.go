@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"iter"
 	"slices"
 	"strconv"
 
@@ -25,11 +26,7 @@ var clientsCommand = &command{
 		limit, filter := fs.Uint64("limit", 0, "maximum number of clients to list; 0 for all"), clientFilterFlags(fs)
 		return func(ctx context.Context, a *app, _ []string) error {
 			return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
-				all, err := a.listClients(ctx, c, filter, *limit)
-				if err != nil {
-					return err
-				}
-				return a.showClients(all)
+				return a.showClients(a.listClients(ctx, c, filter, *limit))
 			})
 		}
 	},
@@ -62,44 +59,47 @@ func (f *clientFilter) matches(c *kvoncev1.ClientInfo) bool {
 	return (f.user == "" || f.user == c.GetUser()) && (f.name == "" || f.name == c.GetName())
 }
 
-// listClients returns the matching clients, up to the limit unless that is 0.
-func (a *app) listClients(ctx context.Context, c *client.Client, f *clientFilter, limit uint64) (all []*kvoncev1.ClientInfo, err error) {
-	for after, more := uint64(0), true; more; {
-		page, err := c.ListClients(ctx, after, 0)
-		if err != nil {
-			return nil, err
-		}
-		for _, x := range page.GetClients() {
-			if after = x.GetId(); !f.matches(x) {
-				continue
+type clientInfo = *kvoncev1.ClientInfo
+
+// listClients iterates over the matching clients, up to the limit unless that is 0.
+func (a *app) listClients(ctx context.Context, c *client.Client, f *clientFilter, limit uint64) iter.Seq2[clientInfo, error] {
+	return func(yield func(clientInfo, error) bool) {
+		var after, count uint64
+		for more := true; more; {
+			page, err := c.ListClients(ctx, after, 0)
+			if err != nil {
+				yield(nil, err)
+				return
 			}
-			if all = append(all, x); uint64(len(all)) == limit {
-				return all, nil
+			a.watchdog.Renew()
+			for _, x := range page.GetClients() {
+				if after = x.GetId(); !f.matches(x) {
+					continue
+				}
+				if count++; !yield(x, nil) || count == limit {
+					return
+				}
 			}
+			more = page.GetMore() && len(page.GetClients()) > 0
 		}
-		more = page.GetMore() && len(page.GetClients()) > 0
-		a.watchdog.Renew()
 	}
-	return all, nil
 }
 
 // showClients prints the clients. Scripts parse the plain output, so it has no USER column.
-func (a *app) showClients(all []*kvoncev1.ClientInfo) error {
-	heading, withUser := "ID NAME TTL IDLE FIRST-OUTSTANDING ANSWERS BYTES", a.output == "table"
-	if withUser {
+func (a *app) showClients(all iter.Seq2[clientInfo, error]) error {
+	heading := "ID NAME TTL IDLE FIRST-OUTSTANDING ANSWERS BYTES"
+	switch a.output {
+	case "json":
+		return printJSON(a, envelope{name: "clients"}, all, func(x *clientInfo) fields { return fields(kvjson.Client(*x)) })
+	case "table":
 		heading += " USER"
 	}
-	list, rows := []fields{}, [][]string{}
-	for _, x := range all {
-		list = append(list, fields(kvjson.Client(x)))
-		row := []string{number(x.GetId()), cmp.Or(quoted(x.GetName()), "-"), ms(x.GetTtlMs()), ms(x.GetIdleMs()),
-			number(x.GetFirstOutstanding()), number(x.GetAnswers()), number(x.GetAnswerBytes())}
-		if withUser {
-			row = append(row, cmp.Or(quoted(x.GetUser()), "-"))
-		}
-		rows = append(rows, row)
-	}
-	return a.printList("clients", list, heading, rows)
+	return printTable(a, heading, all, func(x *clientInfo) []string { return clientRow(*x) })
+}
+
+func clientRow(x clientInfo) []string {
+	return []string{number(x.GetId()), cmp.Or(quoted(x.GetName()), "-"), ms(x.GetTtlMs()), ms(x.GetIdleMs()),
+		number(x.GetFirstOutstanding()), number(x.GetAnswers()), number(x.GetAnswerBytes()), cmp.Or(quoted(x.GetUser()), "-")}
 }
 
 // expireClients expires the clients with the given IDs, or those that match the filter. It requires
@@ -118,11 +118,10 @@ func (a *app) expireClients(ctx context.Context, f *clientFilter, args []string)
 	}
 	return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		if len(args) == 0 {
-			matching, err := a.listClients(ctx, c, f, 0)
-			if err != nil {
-				return err
-			}
-			for _, x := range matching {
+			for x, err := range a.listClients(ctx, c, f, 0) {
+				if err != nil {
+					return err
+				}
 				ids = append(ids, x.GetId())
 			}
 		}

@@ -94,7 +94,7 @@ func (b *bulkFlags) run(ctx context.Context, a *app, consumer, verb string, s se
 	// The client gets the cluster's default TTL, so that withClient never starts over.
 	err := a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
 		a.hintIfUnknown(ctx, c.Inbox(), consumer)
-		summary, err := call(ctx, c.Inbox(), client.BulkOptions{DryRun: b.dryRun, Report: report.item})
+		summary, err := call(ctx, c.Inbox(), client.BulkOptions{DryRun: b.dryRun, Report: report.item, OnPage: a.watchdog.Renew})
 		return cmp.Or(report.finish(&summary, err), a.outputErr())
 	}, client.WithTTL(0))
 	if err != nil && ctx.Err() != nil && exitCode(err) != exitUnknown {

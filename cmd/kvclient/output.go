@@ -92,10 +92,13 @@ func (a *app) printResult(plain string, f fields, m client.Meta) error {
 	return nil
 }
 
-// table prints rows in aligned columns under a heading.
+// columnGap is the number of spaces between the columns of a table.
+const columnGap = 2
+
+// table prints rows in aligned columns under a heading. For a paged listing, use printTable.
 func (a *app) table(heading string, rows [][]string) error {
 	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	w := tabwriter.NewWriter(&b, 0, 0, columnGap, ' ', 0)
 	_, _ = fmt.Fprintln(w, strings.ReplaceAll(heading, " ", "\t")) // Flush reports any write error
 	for _, r := range rows {
 		_, _ = fmt.Fprintln(w, strings.Join(r, "\t"))

@@ -1,8 +1,8 @@
 package main
 
 import (
-	"cmp"
 	"context"
+	"iter"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -122,64 +122,59 @@ func (a *app) list(ctx context.Context, prefix string, values bool, limit uint64
 		options = append(options, client.Limit(limit))
 	}
 	return a.withReadClient(ctx, func(ctx context.Context, c *client.Client) error {
-		l := listing{app: a, values: values, limit: limit, keys: []fields{}}
-		for page, err := range c.Pages(ctx, prefix, string(kvoncev1.PrefixEnd([]byte(prefix))), options...) {
-			if err = cmp.Or(err, a.outputErr()); err != nil {
-				return err
-			}
-			if !l.add(page) {
-				break
-			}
-		}
-		return l.end()
+		l := listing{app: a, values: values, limit: limit, flags: r}
+		return l.printPages(c.Pages(ctx, prefix, string(kvoncev1.PrefixEnd([]byte(prefix))), options...))
 	})
 }
 
-// listing prints a list of keys. Plain output is streamed; JSON and table output is buffered until
-// the end.
+// listing prints a list of keys.
 type listing struct {
 	*app
-	values       bool
-	limit, count uint64
-	keys         []fields
-	rows         [][]string
-	oldest       client.Page // the page with the lowest log index
+	values bool
+	limit  uint64
+	flags  readFlags
+	oldest client.Page // the page with the lowest log index
 }
 
-// add processes a page and reports whether the limit allows more keys.
-func (l *listing) add(p client.Page) (more bool) {
-	if l.oldest.Node == "" || p.Index < l.oldest.Index {
-		l.oldest = p
-	}
-	for _, kv := range p.KeyValues {
-		if l.limit > 0 && l.count == l.limit {
-			return false
-		}
-		l.count++
-		l.addKey(kv)
-	}
-	return l.limit == 0 || l.count < l.limit
-}
-
-func (l *listing) addKey(kv client.KeyValue) {
-	switch {
-	case l.output == "json":
-		l.keys = append(l.keys, keyValue(kv, l.values))
-	case l.output == "table":
-		l.rows = append(l.rows, []string{quoted(kv.Key), number(kv.ModRevision), number(kv.Version), quoted(string(kv.Value))})
-	case l.values:
-		l.printf("%s\t%s\n", quoted(kv.Key), quoted(string(kv.Value)))
-	default:
-		l.printf("%s\n", quoted(kv.Key))
-	}
-}
-
-func (l *listing) end() error {
+func (l *listing) printPages(pages iter.Seq2[client.Page, error]) error {
 	switch l.output {
 	case "json":
-		return l.json(fields{"keys": l.keys}.age(l.oldest.Age).meta(l.oldest.Meta))
+		// The oldest page's metadata precedes the keys, and any serializable page can be the oldest.
+		// A consistent listing holds a snapshot on the node, so it should not wait for a slow reader.
+		e := envelope{name: "keys", deferred: l.flags.consistency == "serializable" || l.flags.consistent,
+			others: func() fields { return fields{}.age(l.oldest.Age).meta(l.oldest.Meta) }}
+		return printJSON(l.app, e, l.keys(pages), func(kv *client.KeyValue) fields { return keyValue(*kv, l.values) })
 	case "table":
-		return l.table("KEY REVISION VERSION VALUE", l.rows)
+		return printTable(l.app, "KEY REVISION VERSION VALUE", l.keys(pages), func(kv *client.KeyValue) []string {
+			return []string{quoted(kv.Key), number(kv.ModRevision), number(kv.Version), quoted(string(kv.Value))}
+		})
 	}
-	return nil
+	return printLines(l.app, l.keys(pages), func(kv *client.KeyValue) []string {
+		if l.values {
+			return []string{quoted(kv.Key), quoted(string(kv.Value))}
+		}
+		return []string{quoted(kv.Key)}
+	})
+}
+
+// keys iterates over the keys up to the limit, and applies --timeout to each page.
+func (l *listing) keys(pages iter.Seq2[client.Page, error]) iter.Seq2[client.KeyValue, error] {
+	return func(yield func(client.KeyValue, error) bool) {
+		var count uint64
+		for p, err := range pages {
+			if err != nil {
+				yield(client.KeyValue{}, err)
+				return
+			}
+			if l.oldest.Node == "" || p.Index < l.oldest.Index {
+				l.oldest = p
+			}
+			l.watchdog.Renew()
+			for _, kv := range p.KeyValues {
+				if count++; !yield(kv, nil) || count == l.limit {
+					return
+				}
+			}
+		}
+	}
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"iter"
 	"slices"
 	"strings"
@@ -43,25 +42,12 @@ func listColumns[T any](a *app, heading, extra, details string, row func(*T) []s
 // object that holds an array under the given name. Plain and table output show only as many columns
 // as the heading has.
 func printRecords[T any](a *app, name, heading string, all iter.Seq2[T, error], row func(*T) []string, object func(*T) fields) error {
-	objects, rows, columns := []fields{}, [][]string{}, len(strings.Fields(heading))
-	for x, err := range all {
-		if err = cmp.Or(err, a.outputErr()); err != nil {
-			return err
-		}
-		switch a.output {
-		case "json":
-			objects = append(objects, object(&x))
-		case "table":
-			rows = append(rows, row(&x)[:columns])
-		default:
-			a.printf("%s\n", strings.Join(row(&x)[:columns], "\t"))
-		}
-	}
 	switch a.output {
 	case "json":
-		return a.json(fields{name: objects})
+		return printJSON(a, envelope{name: name}, all, object)
 	case "table":
-		return a.table(heading, rows)
+		return printTable(a, heading, all, row)
 	}
-	return nil
+	columns := len(strings.Fields(heading))
+	return printLines(a, all, func(x *T) []string { return row(x)[:columns] })
 }

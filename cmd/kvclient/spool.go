@@ -1,0 +1,58 @@
+package main
+
+import (
+	"bytes"
+	"io"
+	"os"
+)
+
+// listBuffer is how much of a listing is kept in memory.
+const listBuffer = 1 << 20
+
+// spool holds output that cannot be printed yet, and moves it to a temporary file as it grows.
+type spool struct {
+	bytes.Buffer // what follows the contents of the file
+	file         *os.File
+	size         int64 // of the file
+	failed       bool
+}
+
+// spill moves a full buffer to the file. If that fails, as in a container without a temporary
+// directory, the rest stays in memory, because the listing may well fit there.
+func (s *spool) spill(a *app) {
+	if s.Len() < listBuffer || s.failed {
+		return
+	}
+	defer a.watchdog.Pause()()
+	if err := s.writeFile(); err != nil {
+		s.failed = true
+		a.hint("keeping the listing in memory: %v; set TMPDIR to a writable directory with free space", err)
+	}
+}
+
+func (s *spool) writeFile() (err error) {
+	if s.file == nil {
+		if s.file, err = os.CreateTemp("", "kvclient-"); err != nil {
+			return err
+		}
+		_ = os.Remove(s.file.Name()) // so that a kill leaves no data behind
+	}
+	n, err := s.WriteTo(s.file)
+	s.size += n
+	return err
+}
+
+// reader returns everything that was written, and consumes the buffer.
+func (s *spool) reader() io.Reader {
+	if s.file == nil {
+		return &s.Buffer
+	}
+	return io.MultiReader(io.NewSectionReader(s.file, 0, s.size), &s.Buffer)
+}
+
+func (s *spool) close() {
+	if s.file != nil {
+		_ = s.file.Close()           // its contents are no longer needed
+		_ = os.Remove(s.file.Name()) // Windows cannot remove an open file
+	}
+}

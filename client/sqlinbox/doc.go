@@ -5,6 +5,8 @@
 // [Inbox.Run] consumes from a broker, with the loop of [consume.Run]. [Inbox.Once] runs a
 // function inside a transaction that the caller owns. Errors are of type [*consume.Error].
 //
+// [Inbox.Import] and [Inbox.Export] move a consumer's history into and out of the inbox.
+//
 // Only changes that are made through the transaction are covered. For calls to other services, use
 // the cluster's inbox with client.WithExternal.
 package sqlinbox

@@ -26,6 +26,9 @@ const (
 	stateReleased = "released" // readmitted by an operator
 )
 
+// pinnedMs is the retention of an entity that never expires.
+const pinnedMs int64 = 1 << 62
+
 var (
 	// errDuplicate ends an attempt that found its message done.
 	errDuplicate = errors.New("the message is a duplicate")
@@ -113,7 +116,7 @@ func (s session) claim(r *record) error {
 	}
 	var found error
 	switch {
-	case !bytes.Equal(recorded, fingerprint):
+	case !sameMessage(recorded, fingerprint):
 		found = failure(codeConflict, "a different message has the same key")
 	case state == stateReleased:
 		return s.reclaim(r, token)
@@ -129,6 +132,9 @@ func (s session) claim(r *record) error {
 	}
 	return cmp.Or(s.confirm(r, token, found), found)
 }
+
+// sameMessage compares two fingerprints. An imported key has an empty one, which matches all others.
+func sameMessage(a, b []byte) bool { return len(a) == 0 || len(b) == 0 || bytes.Equal(a, b) }
 
 // confirm makes the transaction's commit wait for replication. On PostgreSQL the claim does that.
 func (s session) confirm(r *record, token []byte, found error) error {
@@ -195,7 +201,7 @@ func (s session) pinEntity(m *consume.Message) error {
 	if m.Entity == "" {
 		return nil
 	}
-	args := []any{s.rowID(m.Entity), []byte(s.consumer), []byte(m.Entity), "", newToken(), int64(1) << 62}
+	args := []any{s.rowID(m.Entity), []byte(s.consumer), []byte(m.Entity), "", newToken(), pinnedMs}
 	return s.upsert("advance", args, new([]byte), new(string))
 }
 

@@ -64,6 +64,8 @@ func (p *parser) nextCell() (string, error) {
 		return cell, nil
 	case cell == p.Column:
 		return "", suspect(cell, "repeats the header; remove the row")
+	case strings.EqualFold(cell, "total"), strings.EqualFold(cell, "grand total"):
+		return "", suspect(cell, "looks like a row of totals; remove the row")
 	default:
 		return cell, cmp.Or(checkText(cell), checkValue(cell))
 	}
@@ -93,6 +95,9 @@ func (p *parser) findHeader() error {
 			break
 		} else if err != nil {
 			return err
+		}
+		if strings.Contains(line, "\r") { // With CR line endings, the whole file would pass as a header.
+			return checkFormat(line)
 		}
 		if s, ok := strings.CutPrefix(strings.Trim(line, `"`), "sep="); ok && len(s) == 1 && p.line == 1 {
 			separators = s

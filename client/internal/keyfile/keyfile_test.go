@@ -130,6 +130,8 @@ var rejected = []struct {
 	{"p:a\nP:b", Options{TrimPrefix: "p:"}, "2: .*does not start"},
 	{"p:", Options{TrimPrefix: "p:"}, "1: .*nothing after"},
 	{" id \n----\n a\n", byID, "1: no CSV header"},
+	{"id,n\ra,1\r", byID, "1: .*carriage return"},
+	{"id,n\na,1\nTotal,1\n", byID, "3: .*totals"},
 	{"id,id\n", byID, "1: .*more than one"},
 	{"a\nid\nz\n", byID, "1: .*could be data"},
 	{"id\na\nid\n", byID, "3: .*repeats"},

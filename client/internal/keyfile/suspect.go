@@ -37,7 +37,7 @@ var artifacts = []struct {
 }
 
 var (
-	columnName = regexp.MustCompile(`^((?i:([a-z_ ]+[_ ]|(message|msg|event|idempotency)-?)?(id|key|uuid|guid)s?)|` +
+	columnName = regexp.MustCompile(`^((?i:([a-z_ ]+[_ ]|(message|msg|event|idempotency)-?)?(id|key|uuid|guid|ref|reference|hash)s?)|` +
 		`([A-Z]?[a-z]{2,})+(Id|ID|Key)|\?column\?)$`)
 	// COPY and mysql double each backslash, so text with any other escape does not come from them.
 	escaped     = regexp.MustCompile(`^[^\\]*(\\[\\0bfnrtv][^\\]*)+$`)
@@ -120,7 +120,7 @@ func checkValue(text string) error {
 	case strings.TrimSpace(text) != text:
 		return suspect(text, "starts or ends with a space; export without padding (psql -At, and cast char(n) to text)")
 	case strings.Contains(text, `\`) && escaped.MatchString(text) && !windowsPath.MatchString(text):
-		return suspect(text, "may have the backslash escapes of COPY or mysql; export with psql -At or mysql -NBr and add --raw")
+		return suspect(text, "may have the backslash escapes of COPY or mysql; export with psql -At or mysql -NBr and import that with --raw")
 	}
 	return nil
 }

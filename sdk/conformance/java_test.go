@@ -13,6 +13,7 @@ import (
 
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
+	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
 
@@ -44,6 +45,7 @@ func testJavaSQL(t *testing.T, in installation) {
 		both := deliverers(dialect, dsn, url)
 		testSharedKeys(t, both, both)
 		t.Run("raw fingerprints", func(t *testing.T) { testRawFingerprints(t, both) })
+		t.Run("imported keys", func(t *testing.T) { testImportedSQLKeys(t, both) })
 		t.Run("durability warning", func(t *testing.T) { testDurabilityWarning(t, both, 1) })
 	}
 	junit := func(t *testing.T, url string, more ...string) {
@@ -80,6 +82,9 @@ func testJavaSQL(t *testing.T, in installation) {
 		"sqlite": func(t *testing.T, _ int) {
 			file := filepath.Join(t.TempDir(), "inbox.db")
 			share(t, "sqlite", file, "jdbc:sqlite:"+file)
+			current := deliverers("sqlite", file, "jdbc:sqlite:"+file)
+			old := deliverer{current["java"].project, in.installJavaRelease(t, released.V050, "Deliver").java("io.kvonce.Deliver")}
+			testImportedKeyConflicts(t, current, map[string]deliverer{"java": old})
 			settings := regexp.MustCompile(`shop\.db([^"]*)`).FindStringSubmatch(doctest.Read(t, javaSQLGuide))[1]
 			testDurabilityWarning(t, deliverers("sqlite", file+"?_sync=EXTRA", "jdbc:sqlite:"+file+settings), 0)
 		},

@@ -40,6 +40,18 @@ func (in installation) installRelease(t *testing.T, version string) installation
 	return old
 }
 
+// installJavaRelease compiles one of a release's test programs, with the classes that it uses. They
+// precede the current ones on the class path.
+func (in installation) installJavaRelease(t *testing.T, version, program string) installation {
+	source, classes := t.TempDir(), t.TempDir()
+	require.NoError(t, released.Source(t.Context(), version, source))
+	require.NoError(t, os.CopyFS(classes+"/io/kvonce/sql/inbox", os.DirFS(source+"/client/sqlinbox/sql")))
+	project{t: t, dir: source + "/sdk/java/client/src"}.run("javac", "-J-XX:TieredStopAtLevel=1", "-encoding", "UTF-8",
+		"-proc:none", "-Xprefer:source", "-sourcepath", "main/java:test/java", "-cp", in.classpath, "-d", classes,
+		"test/java/io/kvonce/"+program+".java")
+	return installation{classpath: classes + ":" + in.classpath}
+}
+
 // Like TestConformance, this test is not parallel.
 func TestAcrossVersions(t *testing.T) {
 	current := installed(t)

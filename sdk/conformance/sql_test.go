@@ -41,6 +41,7 @@ func TestSQLInbox(t *testing.T) {
 	}
 	t.Run("shared keys", func(t *testing.T) { testSharedKeys(t, in.deliverers(t, env), in.deliverers(t, env)) })
 	t.Run("raw fingerprints", func(t *testing.T) { testRawFingerprints(t, in.deliverers(t, env)) })
+	t.Run("imported keys", func(t *testing.T) { testImportedSQLKeys(t, in.deliverers(t, env)) })
 	t.Run("durability warning", func(t *testing.T) {
 		durable := postgresEnv(startDatabase(t, func(...string) (*sqlserver.Server, error) {
 			return sqlserver.StartPostgres("fsync=on")
@@ -72,6 +73,7 @@ func testPythonSQL(t *testing.T, python string, env []string) {
 	p.writeRecipe(pythonSQLGuide, "django")
 	p.writeRecipe(pythonSQLGuide, "sqlalchemy")
 	p.writeRecipe(pythonSQLGuide, "alembic")
+	p.writeRecipe(pythonSQLGuide, "import")
 	for name, text := range map[string]string{
 		"__init__.py":            "",
 		"migrations/__init__.py": "",
@@ -87,6 +89,7 @@ class Payment(models.Model):
 	}
 	p.write("test_sql.py", doctest.Read(t, "sdk/python/tests/sql_cases.py"))
 	p.write("test_sql_consumer.py", doctest.Read(t, "sdk/python/tests/sql_consumer_cases.py"))
+	p.write("test_sql_import.py", doctest.Read(t, "sdk/python/tests/sql_import_cases.py"))
 	p.pytest(python)
 	testKilledDjangoWorker(t, p, python) // uses the tables and the account that those tests created
 }
@@ -116,6 +119,7 @@ func testKilledDjangoWorker(t *testing.T, p project, python string) {
 func testTypeScriptSQL(t *testing.T, nodeDir string, env []string) {
 	p := nodeProject(t, nodeDir, env)
 	p.write("recipe.mjs", doctest.Blocks(t, typescriptSQLGuide, "node-postgres")[0].Text)
+	p.writeRecipe(typescriptSQLGuide, "import")
 	p.write("sql.mjs", doctest.Read(t, "sdk/typescript/test/sql.mjs"))
 	p.nodeTest("sql.mjs")
 	p.write("sqlconsumer.mjs", doctest.Read(t, "sdk/typescript/test/sqlconsumer.mjs"))

@@ -61,6 +61,27 @@ SELECT token, last_sequence FROM kvonce_inbox_entities WHERE id = ? FOR UPDATE
 -- name: finish
 UPDATE kvonce_inbox_messages SET state = ?, result = ? WHERE id = ? AND token = ? AND state = 'pending'
 
+-- {rows} repeats import_keys_row for distinct keys, in the order of their IDs so that two imports cannot
+-- deadlock. As in the claim, the update changes nothing, and the token shows which rows are new.
+-- name: import_keys postgres sqlite
+INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, state, token, result, expires_at)
+VALUES {rows}
+ON CONFLICT (id) DO UPDATE SET token = m.token
+RETURNING id, token, state
+-- name: import_keys mysql
+INSERT INTO kvonce_inbox_messages (id, consumer, message_key, fingerprint, state, token, result, expires_at)
+VALUES {rows}
+ON DUPLICATE KEY UPDATE token = token
+-- The insert has locked these rows. FOR UPDATE could scan a small table, and wait for unrelated ones.
+-- name: import_keys_read mysql
+SELECT id, token, state FROM kvonce_inbox_messages WHERE id IN ({ids})
+
+-- The empty fingerprint matches every message.
+-- name: import_keys_row postgres
+(?, ?, ?, '', 'done', ?, ?, {now} + ?)
+-- name: import_keys_row mysql sqlite
+(?, ?, ?, X'', 'done', ?, ?, {now} + ?)
+
 -- {keep} is "AND state <> 'pending'" for the messages table, and empty for the others.
 -- name: cleanup postgres
 DELETE FROM {table} WHERE id = ANY (ARRAY(

@@ -260,3 +260,16 @@ async def test_the_recipe(monkeypatch, caplog):
     await scoped.remove()
     await credits.engine.dispose()
     assert column("SELECT amount FROM credits") == [5]
+
+
+async def test_an_import_commits_keys_from_either_kind_of_iterable(transaction):
+    async def keys():
+        for key in ("a", "b"):
+            await asyncio.sleep(0)
+            yield key
+
+    async with transaction() as connection:
+        assert await inbox.import_keys_async(connection, ["a"]) == kvonce.ImportReport(1, 0)
+        assert await inbox.import_keys_async(connection, keys(), result=7) == kvonce.ImportReport(1, 1)
+        assert committed() == ([b"a", b"b"], [])
+        assert [await inbox.once_async(connection, key, effect(1), body="any") for key in "ab"] == [None, 7]

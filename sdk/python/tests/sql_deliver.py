@@ -29,6 +29,10 @@ inbox = kvonce.SqlInbox(dialect, "payments", table_prefix="shared")
 connection = connect(dialect)
 inbox.create_schema(connection)
 for message in json.loads(sys.argv[1]):
+    if "import" in message:
+        report = inbox.import_keys(connection, iter(message.pop("import")), **message)
+        print(f"{report.imported} imported, {report.found} found")
+        continue
     if dialect == "sqlite":
         connection.execute("BEGIN IMMEDIATE")
     if "raw" in message:

@@ -52,6 +52,7 @@ export type {
 } from "./sqlclient.js";
 export { SqlConsumer, type SqlConsumerOptions } from "./sqlconsumer.js";
 export type { Transact } from "./sqlconsumerdatabase.js";
+export type { ImportOptions, ImportReport } from "./sqlimport.js";
 export type { Compare, Integer, MessageTxn, Operation, OperationResult, Relation, Txn, TxnResult } from "./txn.js";
 export { VERSION } from "./version.js";
 export type { RangeOptions, WatchOptions } from "./watchoptions.js";

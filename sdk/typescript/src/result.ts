@@ -111,6 +111,8 @@ export function decodeResult(
     if (serializer && !declined) return serializer.decode(result);
     value = parse(toText(result.subarray(declined ? DECLINED.length : 0)));
   } catch (error) {
+    // An import stores null without knowing the serializer's format.
+    if (replayed && Buffer.from("null").equals(result)) return null;
     throw unavailable("RESULT_NOT_JSON", serializer ? "cannot be read by the serializer" : "is not JSON", error);
   }
   if (declined) throw markHandled(Object.assign(new Declined(value), { replayed }));

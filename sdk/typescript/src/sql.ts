@@ -14,6 +14,7 @@ import type { SqlBuilder, SqlBuilderTransaction, SqlClient, SqlDatabase, SqlTran
 import { explainNoTransaction, hasTransaction, queryNumber, queryRow, sqlState } from "./sqlclient.js";
 import { toClient, toTransaction } from "./sqlclient.js";
 import { Durability } from "./sqldurability.js";
+import { checkKeys, type ImportOptions, type ImportReport, KeyImport } from "./sqlimport.js";
 import { exclusively } from "./sqloverlap.js";
 import { applyNames, checkSchema, inSchema, otherSchemas, qualify, queryNumberAndUnlock } from "./sqlschemas.js";
 import { isDatabaseError, TRANSACTION_TIMEOUT } from "./sqlstate.js";
@@ -56,12 +57,13 @@ interface Message {
 
 type Statement = keyof typeof STATEMENTS;
 
-/** What a consumer needs for its own statements. */
+/** What a consumer or an import needs for its own statements. */
 export interface InboxTables {
   consumer: Buffer;
   retentionMs: number;
   sql: (name: Statement, table?: string) => string;
   rowId: (name: Uint8Array) => Buffer;
+  toKey: (key: unknown) => Buffer;
 }
 
 export const TABLES = ["messages", "entities", "failures"];
@@ -105,6 +107,7 @@ export class SqlInbox {
       retentionMs: this.#retentionMs,
       sql: (name, table) => this.#sql(name, table),
       rowId: (name) => rowId(this.#consumer, Buffer.from(name)),
+      toKey: (key) => toName("key", key),
     };
   }
 
@@ -233,6 +236,26 @@ export class SqlInbox {
   }
 
   /**
+   * Records keys as done, so that a message with one of them is a duplicate whatever its body. Pass a
+   * pool, or a client outside a transaction. It commits each batch and changes no existing record, so
+   * repeat it after an error.
+   */
+  async importKeys<T>(
+    db: SqlClient | SqlBuilder | SqlDatabase,
+    keys: (Iterable<Data> | AsyncIterable<Data>) & object,
+    options: ImportOptions<T> = {},
+  ): Promise<ImportReport> {
+    const client = toClient(db);
+    checkKeys(keys);
+    return new KeyImport(client, this.tables, importedResult(options)).run(keys, async () => {
+      if (await warnIfSlow(hasTransaction(client))) {
+        throw invalid("importKeys commits each batch, which a transaction prevents; pass the pool or database object");
+      }
+      await this.check(db);
+    });
+  }
+
+  /**
    * Deletes the expired rows of all consumers in batches, and returns their number. Pass a pool, or a
    * client outside a transaction, so that each batch commits.
    */
@@ -262,7 +285,7 @@ export class SqlInbox {
     const [token, state, fingerprint, result] = row as [Buffer, string, Buffer, Buffer | null];
     if (m.token.equals(token)) return undefined;
     const rejected = { outcome: "not_applied", action: "dead_letter" } as const;
-    if (!m.fingerprint.equals(fingerprint)) {
+    if (!matchesFingerprint(fingerprint, m.fingerprint)) {
       throw errorFor("a different message has the same key", { code: "CONFLICT", ...rejected });
     }
     if (state === "done") return result ?? Buffer.alloc(0);
@@ -358,6 +381,22 @@ function readBack(result: Buffer, serializer?: Serializer<unknown>): unknown {
     const text = `the result cannot be decoded after it was encoded: ${messageOf(cause)}`;
     throw new KvonceError(text, { code: "RESULT_NOT_JSON", outcome: "not_applied", cause });
   }
+}
+
+function importedResult(options: unknown): Buffer {
+  const { result, ...fields } = checkFields("options", options, ["result", "serializer"]);
+  const serializer = optional("serializer", fields.serializer, checkSerializer);
+  if (result instanceof Declined) throw invalid("the SQL inbox cannot store Declined; pass an ordinary result");
+  try {
+    return toName("it", serialize(result, result === undefined ? undefined : serializer), MAX_RESULT_BYTES);
+  } catch (error) {
+    throw invalid(`result cannot be stored: ${messageOf(error)}`);
+  }
+}
+
+/** An imported key has an empty fingerprint, which matches every message. */
+export function matchesFingerprint(stored: Buffer, fingerprint: Uint8Array): boolean {
+  return stored.length === 0 || Buffer.compare(stored, fingerprint) === 0;
 }
 
 function toMessage(consumer: Buffer, key: unknown, options: unknown): Message {

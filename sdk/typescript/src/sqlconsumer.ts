@@ -6,7 +6,7 @@ import { randomBytes } from "node:crypto";
 import { Consumer, type ConsumerOptions, type Job, type Key, toName, type Verdict } from "./consumer.js";
 import { type BrokerMessage, describe, headerValue } from "./consumermessage.js";
 import { AuthError, invalid, InvalidArgumentError, isRetryLater, KvonceError, messageOf } from "./errors.js";
-import { CLEANUP_BATCH, type InboxTables, SqlInbox, TABLES } from "./sql.js";
+import { CLEANUP_BATCH, type InboxTables, matchesFingerprint, SqlInbox, TABLES } from "./sql.js";
 import { queryRow, type SqlClient, type SqlPool, sqlState } from "./sqlclient.js";
 import { Database, type Transact } from "./sqlconsumerdatabase.js";
 import { misconfigured } from "./sqltables.js";
@@ -157,7 +157,7 @@ export class SqlConsumer<C = any> extends Consumer<C> {
     const { consumer, retentionMs, rowId, sql } = this.#tables;
     const values = [rowId(key), consumer, key, Buffer.from(fingerprint), token, retentionMs];
     const [holder, state, stored] = (await queryRow(client, sql("claim"), values)) as [Buffer, string, Buffer];
-    return { isUndecided: token.equals(holder) || (state === "released" && stored.equals(fingerprint)) };
+    return { isUndecided: token.equals(holder) || (state === "released" && matchesFingerprint(stored, fingerprint)) };
   }
 
   /** A handler that always commits would make the whole backlog uncertain. */

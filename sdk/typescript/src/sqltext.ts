@@ -91,4 +91,9 @@ RETURNING failures, lost, crashes, running, alone, last_error`,
   count_done: `SELECT COUNT(*) FROM kvonce_inbox_messages WHERE id = $1 AND state = 'done'`,
   count_retained: `SELECT COUNT(*) FROM kvonce_inbox_messages
 WHERE id = $1 AND (state NOT IN ('done', 'stale') OR expires_at > CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $2)`,
+  import_keys: `INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, state, token, result, expires_at)
+VALUES {rows}
+ON CONFLICT (id) DO UPDATE SET token = m.token
+RETURNING id, token, state`,
+  import_keys_row: `($1, $2, $3, '', 'done', $4, $5, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $6)`,
 };

@@ -2,6 +2,8 @@
 // sdk/conformance starts it, and runs this file next to recipe.mjs, which is the code in the guide.
 
 import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
+import { PassThrough } from "node:stream";
 import { after, beforeEach, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 
@@ -320,4 +322,48 @@ test("the recipe", async (t) => {
   });
   await receive("ts-3");
   assert.deepEqual(await column("SELECT account FROM payments ORDER BY id"), [1, 2, 1]);
+});
+
+test("an import reports existing rows and leaves them unchanged", async (t) => {
+  const states = ["dead", "pending", "released", "stale", "done"];
+  for (const state of states) await deliver(state, 1);
+  await pool.query("UPDATE ts_messages SET state = encode(message_key, 'escape')");
+  const existing = () => column("SELECT m::text FROM ts_messages m WHERE fingerprint <> '' ORDER BY id");
+  const before = await existing();
+  const { mock } = t.mock.method(process, "emitWarning", () => {});
+  const rejected = states.slice(0, 3).map((key) => ({ key, reason: key === "dead" ? "dead" : "unfinished" }));
+  assert.deepEqual(await inbox.importKeys(pool, new Set([...states, "new"])), { imported: 1, found: 2, rejected });
+  assert.deepEqual([await existing(), mock.callCount()], [before, 1]);
+});
+
+test("an import rejects a transaction, and what is not keys", async () => {
+  await transaction((client) => assert.rejects(inbox.importKeys(client, ["k"]), invalid(/commits each batch/)));
+  for (const keys of ["abc", Buffer.from("abc"), 7, undefined, [7], [{ id: "row" }], [""], new PassThrough()]) {
+    await assert.rejects(inbox.importKeys(pool, keys), invalid(/^keys/));
+  }
+  await assert.rejects(inbox.importKeys(pool, ["k"], { result: "x".repeat(1 << 20) }), invalid(/^result/));
+});
+
+test("an import retries a deadlock, and logs its progress", async (t) => {
+  const { mock } = t.mock.method(console, "warn", () => {});
+  let attempts = 0;
+  t.mock.method(performance, "now", () => attempts * 10_000);
+  const deadlock = "DO $$ BEGIN RAISE deadlock_detected; END $$";
+  const query = (text, values) => (values?.length && attempts++ === 0 ? pool.query(deadlock) : pool.query(text, values));
+  assert.deepEqual([(await inbox.importKeys({ query }, ["k"])).imported, attempts], [1, 2]);
+  assert.match(mock.calls[0].arguments[0], /1 imported, 0 found/);
+});
+
+test("an imported key suits every serializer", async () => {
+  const serializer = { encode: String, decode: (bytes) => BigInt(Buffer.from(bytes).toString()) };
+  await inbox.importKeys(pool, ["bare"]);
+  await inbox.importKeys(pool, ["given"], { result: 7n, serializer });
+  assert.deepEqual([await deliver("given", 1, { serializer }), await deliver("bare", 1, { serializer })], [7n, null]);
+});
+
+test("the guide imports every line of a file", async () => {
+  writeFileSync("processed.txt", Array.from({ length: 2500 }, (_, n) => `imported-${n}\r\n`).join(""));
+  await import("./import-keys.mjs");
+  const keys = "SELECT 1 FROM kvonce_inbox_messages WHERE encode(message_key, 'escape') ~ '^imported-[0-9]+$'";
+  assert.equal((await column(keys)).length, 2500);
 });

@@ -39,6 +39,12 @@ for (const [name, db] of Object.entries({ knex, drizzle: drizzle(pool) })) {
     assert.match(queries.mock.calls.at(-1).arguments[0].text, /^commit/i);
   });
 
+  test(`${name}: the root object imports keys, and a transaction is rejected`, async () => {
+    await db.transaction((tx) => assert.rejects(inbox.importKeys(tx, ["a"]), invalid(/commits each batch/)));
+    assert.deepEqual(await inbox.importKeys(db, ["a", "b", "a"]), { imported: 2, found: 1, rejected: [] });
+    assert.equal(await db.transaction((tx) => inbox.once(tx, "a", effect(1), { body: "any" })), null);
+  });
+
   test(`${name}: a late call does not join the connection's next transaction`, async () => {
     const late = await db.transaction(async (tx) => [tx, ...(await tx.transaction(async (nested) => [nested]))]);
     await assert.rejects(db.transaction(async (tx) => late.push(tx) && assert.fail("undone")), /undone/);

@@ -190,3 +190,10 @@ test("configuration errors are thrown", async () => {
   const worker = new SqlConsumer(missing, pool, { key: () => "a", handler: assert.fail });
   await assert.rejects(worker.attempt(message()), { code: "INVALID_OPTION" });
 });
+
+test("a consumer skips an imported key, also in a replay", async () => {
+  const { inbox, consumer, count } = await setUp();
+  await inbox.importKeys(pool, ["a"]);
+  await consumer().readmit(message());
+  assert.deepEqual([(await consumer().attempt(message())).status, await count()], ["duplicate", 0]);
+});

@@ -7,6 +7,11 @@ const inbox = new kvonce.SqlInbox("postgres", "payments", { tablePrefix: "shared
 const client = new pg.Client();
 await client.connect();
 for (const { key, raw, ...options } of JSON.parse(process.argv.at(-1))) {
+  if (options.import) {
+    const report = await inbox.importKeys(client, options.import, { result: options.result });
+    console.log(`${report.imported} imported, ${report.found} found`);
+    continue;
+  }
   if (raw) options.fingerprint = new kvonce.RawFingerprint(raw);
   await client.query("BEGIN");
   const delivery = inbox.once(client, key, () => ({ by: "typescript é" }), options);

@@ -124,6 +124,12 @@ for (const [name, { db, receive, transact, nest, run }] of Object.entries(orms))
     assert.deepEqual([await effects(), await isOpen(pids[0])], [[3], false]);
   });
 
+  test(`${name}: the root object imports keys, and a transaction is rejected`, async () => {
+    await transact((tx) => assert.rejects(inbox.importKeys(tx, ["a"]), invalid(/commits each batch/)));
+    assert.deepEqual(await inbox.importKeys(db, ["a", "b", "a"]), { imported: 2, found: 1, rejected: [] });
+    assert.equal(await transact((tx) => inbox.once(tx, "a", effect(1), { body: "any" })), null);
+  });
+
   test(`${name}: binary keys, results and large sequences are stored exactly`, async () => {
     const result = { snake_case: '{"a": "é"}' };
     const deliver = (key, sequence) =>

@@ -44,6 +44,7 @@ from ._outbox_event import OutboxEvent, OutboxStatus
 from ._result import Receipt, Serializer
 from ._session import Lock, Session
 from ._sql import SqlInbox
+from ._sql_import import ImportReport, RejectedKey
 from ._sql_session import SqlConnection
 from ._sql_tables import SqlDialect
 from ._sync_watch import Watch
@@ -77,6 +78,7 @@ __all__ = [
     "EventType",
     "GiveUp",
     "HandlerError",
+    "ImportReport",
     "InProgressError",
     "InvalidArgumentError",
     "KvonceError",
@@ -96,6 +98,7 @@ __all__ = [
     "OutcomeUnknownError",
     "RawFingerprint",
     "Receipt",
+    "RejectedKey",
     "ReplayReport",
     "ResultUnavailableError",
     "RetryLater",

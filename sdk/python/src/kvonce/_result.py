@@ -77,10 +77,13 @@ class Codec:
     def decode(self, stored: bytes, *, replayed: bool) -> Any:
         """Return the result, or raise Declined."""
         declined = stored.startswith(_DECLINED)
+        is_bare = replayed and stored == b"null"  # An import stores this without knowing the result's format.
         loads = json.loads if declined or self._serializer is None else self._serializer.loads
         try:
             data = loads(stored.removeprefix(_DECLINED))
         except Exception as error:
+            if is_bare:
+                return None
             why = "is not JSON" if loads is json.loads else f"cannot be read by the serializer: {error}"
             raise no_result(f"its stored result {why}", "RESULT_NOT_JSON") from error
         if declined:
@@ -93,7 +96,8 @@ class Codec:
         try:
             return _typed.load(data, self._type)
         except Exception as error:  # Python does not enforce annotations, so a program may rely on this.
-            _log.warning("returning a result as plain JSON, because it does not fit %s: %r", self._type, error)
+            if not is_bare:
+                _log.warning("returning a result as plain JSON, because it does not fit %s: %r", self._type, error)
             return data
 
     def replay(self, response: Json) -> Receipt[Any]:

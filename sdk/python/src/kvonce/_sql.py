@@ -4,7 +4,7 @@ import hashlib
 import inspect
 import secrets
 import time
-from collections.abc import Callable
+from collections.abc import AsyncIterable, Callable, Iterable
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
@@ -26,6 +26,7 @@ from ._handler import check_finished, check_function
 from ._nesting import Nesting, handler_error, mark_handled
 from ._result import Codec, Serializer
 from ._sql_async import AsyncSqlConnection, run_async
+from ._sql_import import ImportReport, KeyImport, Keys, iterate
 from ._sql_session import Session, SqlAlchemyConnection, SqlConnection, ended, run_blocking
 from ._sql_tables import SqlDialect, SqlTables, misconfigured
 from ._sql_text import STATEMENTS
@@ -121,6 +122,38 @@ class SqlInbox(SqlTables):
         work = partial(self._once, record, partial(fn, connection), Codec(fn, result_type, serializer))
         return await run_async(connection, self._dialect, work)
 
+    def import_keys(
+        self,
+        connection: SqlConnection | SqlAlchemyConnection,
+        keys: Iterable[Data],
+        *,
+        result: object = None,
+        serializer: Serializer | None = None,
+    ) -> ImportReport:
+        """Record keys as done, so that a message with one of them is a duplicate whatever its body.
+
+        It commits each batch and changes no existing record, so repeat it after an error.
+
+        Args:
+            keys: The keys, exactly as `once` gets them. If they come from a query, run it on another connection.
+            result: What a duplicate of each imported key returns.
+            serializer: Stores `result` in a format of your choice, in place of JSON.
+        """
+        work = partial(self._import, iterate(keys, allow_async=False), _imported_result(result, serializer))
+        return run_blocking(connection, self._dialect, work)
+
+    async def import_keys_async(
+        self,
+        connection: AsyncSqlConnection,
+        keys: Iterable[Data] | AsyncIterable[Data],
+        *,
+        result: object = None,
+        serializer: Serializer | None = None,
+    ) -> ImportReport:
+        """Like `import_keys`, for asyncio."""
+        work = partial(self._import, iterate(keys, allow_async=True), _imported_result(result, serializer))
+        return await run_async(connection, self._dialect, work)
+
     def cleanup(self, connection: SqlConnection | SqlAlchemyConnection) -> int:
         """Delete the expired rows of all consumers, commit each batch, and return their number."""
         return run_blocking(connection, self._dialect, self._cleanup)
@@ -164,6 +197,22 @@ class SqlInbox(SqlTables):
             return False
         return True
 
+    async def _import(self, keys: Keys, result: bytes, session: Session) -> ImportReport:
+        session.require_no_stream()
+        self._warn_of_commit(session, "import_keys")
+        async with session.transaction():
+            await self._check(session)
+        if session.is_enclosed():
+            raise invalid(
+                "import_keys commits each batch, which an enclosing transaction prevents; "
+                "call it outside that transaction, or set atomic = False in a Django migration"
+            )
+        return await KeyImport(session, self._dialect, self._sql, self._identify, result, self._retention_ms).run(keys)
+
+    def _identify(self, key: object) -> tuple[bytes, bytes, bytes]:
+        name = _to_name("key", key, 4096)
+        return _row_id(self._consumer, name), self._consumer, name
+
     async def _cleanup(self, session: Session) -> int:
         self._warn_of_commit(session, "cleanup")
         if not self._checked:
@@ -191,7 +240,7 @@ class SqlInbox(SqlTables):
         record.database = database[0] if database else b""
         if token == record.token:
             return
-        if fingerprint != record.fingerprint:
+        if fingerprint and fingerprint != record.fingerprint:  # An imported key has none.
             text = "a different message has the same key"
             raise _RejectedError(ConflictError(text, "CONFLICT", "not_applied", action="dead_letter"))
         if state in (b"done", b"stale"):
@@ -326,6 +375,17 @@ async def _run(session: Session, call: Callable[[], object], codec: Codec) -> by
         text = f"the result has {len(result)} bytes, but the limit is {_MAX_RESULT_BYTES}"
         raise KvonceError(text, "RESULT_TOO_LARGE", "not_applied")
     return result
+
+
+def _imported_result(value: object, serializer: Serializer | None) -> bytes:
+    if isinstance(value, Declined):
+        raise invalid("the SQL inbox cannot store Declined; pass an ordinary result")
+    codec = Codec(lambda: None, None, None if value is None else serializer)
+    try:
+        stored = codec.encode(value)
+    except Exception as error:
+        raise invalid(f"result cannot be stored: {error}") from error
+    return _to_name("result", stored, _MAX_RESULT_BYTES)
 
 
 async def _restore_database(session: Session, name: bytes) -> None:

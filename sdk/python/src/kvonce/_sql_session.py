@@ -104,6 +104,21 @@ class Session:
             return True
         return has_begun(self._connection) and _in_transaction(self._cursor.connection().connection.driver_connection)
 
+    def is_enclosed(self) -> bool:
+        """After `transaction`, report whether its work still depends on the commit of an outer one."""
+        if self._is_django:
+            return bool(self._connection.in_atomic_block or not self._connection.get_autocommit())
+        bind: Any = getattr(self._connection, "bind", None)  # A Session can join a Connection's transaction.
+        return self._is_sqlalchemy and hasattr(bind, "in_transaction") and bool(bind.in_transaction())
+
+    def require_no_stream(self) -> None:
+        """At its next statement, PyMySQL discards the rest of a streamed result, which then ends without an error."""
+        driver = self._connection
+        if self._is_sqlalchemy and has_begun(driver):
+            driver = self._cursor.connection().connection
+        if getattr(getattr(driver, "_result", None), "unbuffered_active", False):
+            raise invalid("the connection is streaming the result of a query; run that query on another connection")
+
     async def use_read_committed(self) -> None:
         """Set the level of MySQL's next transaction, which is possible only between transactions."""
         if not self._is_django:

@@ -93,6 +93,11 @@ RETURNING failures, lost, crashes, running, alone, last_error""",
         "count_done": """SELECT COUNT(*) FROM kvonce_inbox_messages WHERE id = ? AND state = 'done'""",
         "count_retained": """SELECT COUNT(*) FROM kvonce_inbox_messages
 WHERE id = ? AND (state NOT IN ('done', 'stale') OR expires_at > CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ?)""",
+        "import_keys": """INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, state, token, result, expires_at)
+VALUES {rows}
+ON CONFLICT (id) DO UPDATE SET token = m.token
+RETURNING id, token, state""",
+        "import_keys_row": """(?, ?, ?, '', 'done', ?, ?, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ?)""",
     },
     "mysql": {
         "schema": """-- The kvonce SQL inbox for MySQL and MariaDB, schema version 1. Times are Unix times in milliseconds.
@@ -185,6 +190,11 @@ ON DUPLICATE KEY UPDATE expires_at = VALUES(expires_at)""",
         "count_done": """SELECT COUNT(*) FROM kvonce_inbox_messages WHERE id = ? AND state = 'done'""",
         "count_retained": """SELECT COUNT(*) FROM kvonce_inbox_messages
 WHERE id = ? AND (state NOT IN ('done', 'stale') OR expires_at > (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + ?)""",
+        "import_keys": """INSERT INTO kvonce_inbox_messages (id, consumer, message_key, fingerprint, state, token, result, expires_at)
+VALUES {rows}
+ON DUPLICATE KEY UPDATE token = token""",
+        "import_keys_read": """SELECT id, token, state FROM kvonce_inbox_messages WHERE id IN ({ids})""",
+        "import_keys_row": """(?, ?, ?, X'', 'done', ?, ?, (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + ?)""",
     },
     "sqlite": {
         "schema": """-- The kvonce SQL inbox for SQLite, schema version 1. Times are Unix times in milliseconds.
@@ -265,5 +275,10 @@ RETURNING failures, lost, crashes, running, alone, last_error""",
         "count_done": """SELECT COUNT(*) FROM kvonce_inbox_messages WHERE id = ? AND state = 'done'""",
         "count_retained": """SELECT COUNT(*) FROM kvonce_inbox_messages
 WHERE id = ? AND (state NOT IN ('done', 'stale') OR expires_at > CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + ?)""",
+        "import_keys": """INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, state, token, result, expires_at)
+VALUES {rows}
+ON CONFLICT (id) DO UPDATE SET token = m.token
+RETURNING id, token, state""",
+        "import_keys_row": """(?, ?, ?, X'', 'done', ?, ?, CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + ?)""",
     },
 }

@@ -69,6 +69,9 @@ final class Results {
             }
             rejection = JsonParser.parse(Arrays.copyOfRange(stored, DECLINED.length, stored.length));
         } catch (IOException | RuntimeException e) {
+            if (replayed && Arrays.equals(stored, "null".getBytes(UTF_8))) {
+                return null; // An import stores this without knowing the serializer's format.
+            }
             throw unavailable("RESULT_NOT_JSON", "its stored result cannot be read: " + e.getMessage(), e);
         }
         Declined declined = new Declined(rejection, replayed);

@@ -14,7 +14,7 @@ import org.jspecify.annotations.Nullable;
 
 /** One call of the SQL inbox: it claims the message's row, runs the handler and finishes the row. */
 final class SqlAttempt {
-    private static final int MAX_RESULT_BYTES = 1 << 20;
+    static final int MAX_RESULT_BYTES = 1 << 20;
     private static final String ENDED = "the transaction ended or failed before the handler returned, so roll it back; "
             + "a handler must not commit, roll back, switch the schema or ignore an error of the database";
 
@@ -28,6 +28,10 @@ final class SqlAttempt {
     private @Nullable String database; // MySQL's current database at the time of the claim
 
     private record Row(byte[] token, String state, byte[] fingerprint, byte[] result) {
+        /** An imported key has an empty fingerprint, which matches every message. */
+        boolean matches(byte[] other) {
+            return fingerprint.length == 0 || Arrays.equals(fingerprint, other);
+        }
     }
 
     SqlAttempt(SqlInbox inbox, Connection connection, Message message) {
@@ -135,7 +139,7 @@ final class SqlAttempt {
         if (Arrays.equals(row.token, token)) {
             return null;
         }
-        if (row.state.equals("released") && Arrays.equals(row.fingerprint, fingerprint)) {
+        if (row.state.equals("released") && row.matches(fingerprint)) {
             jdbc.update(sql.get("reclaim"), token, inbox.retentionMillis, id);
             if (message.entity.length > 0) { // An uncertain attempt must not make its own message stale.
                 jdbc.update(sql.get("reclaim_entity"), token, inbox.rowId(message.entity), row.token);
@@ -163,7 +167,7 @@ final class SqlAttempt {
     }
 
     private <T> Receipt<T> replay(Row row, Serializer<T> serializer) {
-        if (!Arrays.equals(row.fingerprint, message.fingerprint())) {
+        if (!row.matches(message.fingerprint())) {
             throw rejected("CONFLICT", "a different message has the same key");
         }
         return switch (row.state) {

@@ -142,6 +142,22 @@ public final class SqlInbox {
     }
 
     /**
+     * Records keys as done with a null result, so that a message with one of them is a duplicate
+     * whatever its body. It commits each batch and changes no existing record, so repeat it after an error.
+     *
+     * @param keys strings or byte arrays, as for {@link Message#of}. For a stream, pass {@code stream::iterator}.
+     */
+    public <K> ImportReport<K> importKeys(DataSource source, Iterable<K> keys) {
+        return importKeys(source, keys, Results.NONE, null);
+    }
+
+    /** Like {@link #importKeys(DataSource, Iterable)}, with the result that each key's duplicates get. */
+    public <K, T> ImportReport<K> importKeys(
+            DataSource source, Iterable<K> keys, Serializer<T> serializer, @Nullable T result) {
+        return new SqlImport<K>(this, source, serializer, result).run(keys);
+    }
+
+    /**
      * Returns whether a dead letter can be delivered again without the risk of applying it twice: it
      * is within the retention, or has a row that is not about to expire.
      *

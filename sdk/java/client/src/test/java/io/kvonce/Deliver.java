@@ -3,19 +3,34 @@ package io.kvonce;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.PrintStream;
+import java.lang.reflect.Proxy;
 import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
+import java.util.List;
 import java.util.Map;
+import javax.sql.DataSource;
 
 /** Passes the messages in its argument to the SQL inbox, and prints each result or error code. */
 final class Deliver {
+    private static DataSource source() {
+        return (DataSource) Proxy.newProxyInstance(Deliver.class.getClassLoader(), new Class<?>[] {DataSource.class},
+                (proxy, method, args) -> DriverManager.getConnection(System.getenv("KVONCE_TEST_JDBC_URL")));
+    }
+
     public static void main(String[] args) throws SQLException {
         PrintStream out = new PrintStream(System.out, true, UTF_8);
-        try (Connection connection = DriverManager.getConnection(System.getenv("KVONCE_TEST_JDBC_URL"))) {
+        try (Connection connection = source().getConnection()) {
             SqlInbox inbox = SqlInbox.of(Dialect.of(connection), "payments").withTablePrefix("shared");
             connection.setAutoCommit(false);
-            for (Json m : Json.of("all", JsonParser.parse(args[0].getBytes(UTF_8))).objects("all").toList()) {
+            for (Object item : (List<?>) JsonParser.parse(args[0].getBytes(UTF_8))) {
+                Json m = Json.parse(Json.write(item));
+                if (m.has("import")) {
+                    var report = inbox.importKeys(source(), (List<?>) ((Map<?, ?>) item).get("import"),
+                            Serializer.string(), m.has("result") ? m.string("result") : null);
+                    out.println(report.imported() + " imported, " + report.found() + " found");
+                    continue;
+                }
                 Message message = Message.of(m.string("key")).withBody(m.string("body"))
                         .withEntity(m.string("entity"), m.number("sequence"));
                 if (m.has("raw")) {
@@ -23,8 +38,8 @@ final class Deliver {
                 }
                 try {
                     var receipt = inbox.once(connection, message, Serializer.json(), c -> Map.of("by", "java é"));
-                    Object result = receipt.result();
-                    out.println(result == null ? receipt.status() : new String(Json.write(result), UTF_8));
+                    boolean stale = receipt.status() == Receipt.Status.STALE;
+                    out.println(stale ? receipt.status() : new String(Json.write(receipt.result()), UTF_8));
                 } catch (KvonceException e) {
                     out.println(e.code());
                 }

@@ -15,6 +15,7 @@ import java.util.HexFormat;
 import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.Future;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
@@ -54,6 +55,43 @@ class SqlInboxTest extends Database {
         assertEquals(new Receipt<>(Receipt.Status.DUPLICATE, "é"),
                 inbox.once(tx, retry, Serializer.string(), c -> "again"));
         assertEquals(Action.DEAD_LETTER, Checks.failsWith("CONFLICT", () -> deliver(MESSAGE.withBody("6"))).action());
+    }
+
+    @Test
+    void importReportsExistingRowsAndLeavesThemUnchanged() throws Exception {
+        List<String> states = List.of("dead", "pending", "released", "stale", "done");
+        for (String state : states) {
+            deliver(Message.of(state));
+            commit("UPDATE $_messages SET expires_at = 7, state = '" + state + "' WHERE state = 'done'");
+        }
+        var rejected = List.of(new ImportReport.Rejected<>("dead", "dead"),
+                new ImportReport.Rejected<>("pending", "unfinished"),
+                new ImportReport.Rejected<>("released", "unfinished"));
+        assertEquals(new ImportReport<>(1, 2, rejected),
+                inbox.importKeys(source, Stream.concat(states.stream(), Stream.of("payment-1"))::iterator));
+        assertEquals(5, count("(SELECT DISTINCT state FROM $_messages WHERE expires_at = 7) AS unchanged"));
+        assertEquals(Receipt.Status.DUPLICATE, deliver(MESSAGE));
+        for (Object key : new Object[] {7L, "", null}) {
+            Checks.failsWith("INVALID_ARGUMENT", () -> inbox.importKeys(source, Collections.singleton(key)));
+        }
+    }
+
+    @Test
+    void importedKeySuitsEverySerializer() {
+        Serializer<Long> decimal = new Serializer<>() {
+            @Override
+            public byte[] encode(Long value) {
+                return Bytes.utf8("result", value.toString());
+            }
+
+            @Override
+            public Long decode(byte[] stored) {
+                return Long.valueOf(Bytes.text(stored));
+            }
+        };
+        byte[] key = {0, -1};
+        inbox.importKeys(source, List.of(key));
+        assertEquals(new Receipt<>(Receipt.Status.DUPLICATE, null), inbox.once(tx, Message.of(key), decimal, c -> 1L));
     }
 
     @Test

@@ -76,6 +76,15 @@ class SqlModeTest extends WithBroker<RabbitBroker> {
     }
 
     @Test
+    void skipsAnImportedKey() throws Exception {
+        start(RabbitTest.Plain.class);
+        SqlInbox.of(Dialect.POSTGRES, name).importKeys(database.getDataSource(), List.of("a"));
+        send("a");
+        awaitCount("duplicate", 1);
+        assertThat(script.calls).isEmpty();
+    }
+
+    @Test
     void limitsTheWaitForALockedKey() throws Exception {
         start(RabbitTest.Plain.class, "kvonce.sql.claim-timeout=1s", "kvonce.retry.max-attempts=1");
         try (Connection other = database.getDataSource().getConnection()) {

@@ -1,0 +1,143 @@
+"""Records the keys that another deduplicator has processed as done in the SQL inbox."""
+
+import io
+import logging
+import secrets
+import time
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator
+from dataclasses import dataclass, field
+from typing import Any, Literal
+
+from ._encoding import Data, to_bytes
+from ._errors import InvalidArgumentError, invalid
+from ._sql_session import Session, describe
+from ._sql_watcher import calls
+
+_log = logging.getLogger("kvonce")
+
+_BATCH_KEYS = 500
+_BATCH_RESULT_BYTES = 1 << 20  # Each row repeats the result, and MySQL limits a statement's size.
+_RETRIES = 9
+_PROGRESS_SECONDS = 10.0
+_REJECTED = "%d keys were not imported, because their messages are unfinished or dead; see the report, and resolve them"
+_END = object()
+
+Keys = Iterator[Any] | AsyncIterator[Any]
+
+
+@dataclass(frozen=True)
+class RejectedKey:
+    """A key, as it was passed, whose message needs an operator's decision."""
+
+    key: Data
+    reason: Literal["unfinished", "dead"]
+
+
+@dataclass
+class ImportReport:
+    """The outcome of `SqlInbox.import_keys`.
+
+    Attributes:
+        imported: The number of new keys.
+        found: The number of keys that were already done or stale, including repetitions in the input.
+        rejected: The other keys, whose records are unchanged.
+    """
+
+    imported: int = 0
+    found: int = 0
+    rejected: list[RejectedKey] = field(default_factory=list)
+
+
+def iterate(keys: object, *, allow_async: bool) -> Keys:
+    if isinstance(keys, io.IOBase):
+        raise invalid("keys is a file, whose line endings would become part of the keys; remove them from each line")
+    if allow_async and isinstance(keys, AsyncIterable):
+        return aiter(keys)
+    if isinstance(keys, str | bytes | bytearray | memoryview) or not isinstance(keys, Iterable):
+        raise invalid(f"keys must be an iterable of keys, such as a list, not {type(keys).__name__}")
+    return iter(keys)
+
+
+@dataclass
+class KeyImport:
+    """One call's import. `identify` validates a key, and returns its row's ID, consumer and key."""
+
+    session: Session
+    dialect: str
+    sql: dict[str, str]
+    identify: Callable[[object], tuple[bytes, bytes, bytes]]
+    result: bytes
+    retention_ms: int
+    report: ImportReport = field(default_factory=ImportReport)
+
+    async def run(self, keys: Keys) -> ImportReport:
+        report, logged = self.report, time.monotonic()
+        while batch := await self._read(keys):
+            start = calls[self.session] = time.monotonic()  # Only a slow batch deserves the watcher's warning.
+            await self._import(batch)
+            if self.dialect == "sqlite":  # There, a batch blocks all writers.
+                await self.session.sleep(time.monotonic() - start)
+            if start - logged >= _PROGRESS_SECONDS:
+                logged = start
+                counts = report.imported, report.found, len(report.rejected)
+                _log.info("importing keys: %d imported, %d found and %d rejected so far", *counts)
+        if report.rejected:
+            _log.warning(_REJECTED, len(report.rejected))
+        return report
+
+    async def _read(self, keys: Keys) -> list[Any]:
+        batch = []
+        for _ in range(min(_BATCH_KEYS, _BATCH_RESULT_BYTES // len(self.result))):
+            key = await self.session.resolve(anext(keys, _END)) if isinstance(keys, AsyncIterator) else next(keys, _END)
+            if key is _END:
+                break
+            batch.append(bytes(key) if isinstance(key, bytearray | memoryview) else key)  # It may be reused.
+        self.session.require_no_stream()  # A generator runs its query only now.
+        return batch
+
+    async def _import(self, batch: list[Any]) -> None:
+        rows, token = [self._to_row(key, index) for index, key in enumerate(batch)], secrets.token_bytes(16)
+        stored = await self._insert_with_retries(sorted(set(rows)), token)
+        states = {bytes(row_id): to_bytes("a column", state) for row_id, _, state in stored}
+        imported = sum(bytes(holder) == token for _, holder, _ in stored)
+        rejected = [
+            RejectedKey(key, "dead" if state == b"dead" else "unfinished")
+            for key, row in zip(batch, rows, strict=True)
+            # With autocommit on MySQL, cleanup can delete a finished row before it is read.
+            if (state := states.get(row[0], b"done")) not in (b"done", b"stale")
+        ]
+        self.report.imported += imported
+        self.report.found += len(batch) - imported - len(rejected)
+        self.report.rejected += rejected
+
+    def _to_row(self, key: object, index: int) -> tuple[bytes, ...]:
+        try:
+            return self.identify(key)
+        except InvalidArgumentError as error:
+            imported = self.report.imported
+            index += imported + self.report.found + len(self.report.rejected)
+            text = f"keys[{index}]: {error.message}; {imported} keys were imported, so correct it and repeat the import"
+            raise InvalidArgumentError(text, error.code, "unknown" if imported else "not_applied") from None
+
+    async def _insert_with_retries(self, rows: list[tuple[bytes, ...]], token: bytes) -> list[list[Any]]:
+        """A worker that handles several messages in one transaction can deadlock with a batch."""
+        for _ in range(_RETRIES):
+            try:
+                return await self._insert(rows, token)
+            except Exception as error:
+                if not describe(error).startswith(("[40001]", "[40P01]", "[1213]")):
+                    raise
+        return await self._insert(rows, token)
+
+    async def _insert(self, rows: list[tuple[bytes, ...]], token: bytes) -> list[list[Any]]:
+        """Return the ID, token and state of each row, whether it is new or not."""
+        insert = self.sql["import_keys"].replace("{rows}", ", ".join([self.sql["import_keys_row"]] * len(rows)))
+        values = [value for row in rows for value in (*row, token, self.result, self.retention_ms)]
+        if self.dialect != "mysql":
+            async with self.session.transaction():
+                return await self.session.rows(insert, *values)
+        await self.session.use_read_committed()
+        async with self.session.transaction():
+            await self.session.execute(insert, *values)
+            read = self.sql["import_keys_read"].replace("{ids}", ", ".join("?" * len(rows)))
+            return await self.session.rows(read, *(row[0] for row in rows))

@@ -1,0 +1,134 @@
+// Records the keys that another deduplicator has processed as done in the SQL inbox.
+
+import { Buffer } from "node:buffer";
+import { randomBytes } from "node:crypto";
+
+import type { Data } from "./bytes.js";
+import { invalid, InvalidArgumentError, messageOf } from "./errors.js";
+import type { Serializer } from "./result.js";
+import type { InboxTables } from "./sql.js";
+import { property } from "./sqladapter.js";
+import { type SqlClient, sqlState } from "./sqlclient.js";
+import { warnIfSlow } from "./sqltables.js";
+import { typeName } from "./validate.js";
+
+export interface ImportOptions<T = unknown> {
+  /** What a duplicate of each imported key returns. Default: null. */
+  result?: T | undefined;
+  /** Stores `result` in a format of your choice, in place of JSON. */
+  serializer?: Serializer<T> | undefined;
+}
+
+/** The outcome of `SqlInbox.importKeys`. */
+export interface ImportReport {
+  /** The number of new keys. */
+  imported: number;
+  /** The number of keys that were already done or stale, including repetitions in the input. */
+  found: number;
+  /** The other keys, whose records are unchanged and need an operator's decision. */
+  rejected: { key: Data; reason: "unfinished" | "dead" }[];
+}
+
+interface Row {
+  id: Buffer;
+  name: Buffer;
+  key: Data;
+}
+
+const BATCH_KEYS = 500;
+/** Each row of a statement repeats the result. */
+const BATCH_RESULT_BYTES = 1 << 20;
+const MAX_ATTEMPTS = 10;
+const PROGRESS_MS = 10_000;
+
+export function checkKeys(keys: unknown): void {
+  if (property(keys, "readableObjectMode") === false) {
+    throw invalid("keys is a stream of bytes, whose chunks are not keys; split it into lines with node:readline");
+  }
+  const isIterable = property(keys, Symbol.iterator) ?? property(keys, Symbol.asyncIterator);
+  if (!isIterable || typeof keys === "string" || ArrayBuffer.isView(keys)) {
+    throw invalid(`keys must be an iterable of keys, such as an array, not ${typeName(keys)}`);
+  }
+}
+
+/** One call's import. Each batch is one statement, which commits by itself. */
+export class KeyImport {
+  readonly #report: ImportReport = { imported: 0, found: 0, rejected: [] };
+  #loggedAt = performance.now();
+
+  constructor(
+    private readonly client: SqlClient,
+    private readonly tables: InboxTables,
+    private readonly result: Buffer,
+  ) {}
+
+  /** Starts to iterate before it awaits `prepare`, because readline drops the lines that arrive earlier. */
+  async run(keys: Iterable<Data> | AsyncIterable<Data>, prepare: () => Promise<void>): Promise<ImportReport> {
+    const size = Math.min(BATCH_KEYS, Math.floor(BATCH_RESULT_BYTES / this.result.length));
+    const batch: Row[] = [];
+    let index = 0;
+    for await (const key of keys) {
+      if (index === 0) await prepare();
+      batch.push(this.#toRow(key, index++));
+      if (batch.length >= size) await this.#import(batch.splice(0));
+    }
+    if (batch.length > 0) await this.#import(batch);
+    const { length } = this.#report.rejected;
+    const problem = `${length} keys were not imported, because their messages are unfinished or dead`;
+    if (length > 0) process.emitWarning(`${problem}; see the report, and resolve them`, "KvonceWarning");
+    return this.#report;
+  }
+
+  #toRow(key: Data, index: number): Row {
+    try {
+      const name = this.tables.toKey(key);
+      return { id: this.tables.rowId(name), name, key: typeof key === "string" ? key : name };
+    } catch (error) {
+      const { imported } = this.#report;
+      throw new InvalidArgumentError(
+        `keys[${index}]: ${messageOf(error)}; ${imported} keys were imported, so correct it and repeat the import`,
+        { code: "INVALID_ARGUMENT", outcome: imported > 0 ? "unknown" : "not_applied" },
+      );
+    }
+  }
+
+  async #import(batch: Row[]): Promise<void> {
+    const token = randomBytes(16);
+    const distinct = [...new Map(batch.map((row) => [row.id.toString("hex"), row])).values()];
+    distinct.sort((a, b) => Buffer.compare(a.id, b.id));
+    const stored = await warnIfSlow(this.#insert(distinct, token));
+    const states = new Map(stored.map(([id, , state]) => [id.toString("hex"), state]));
+    const added = new Set(stored.filter(([, holder]) => token.equals(holder)).map(([id]) => id.toString("hex")));
+    for (const { id, key } of batch) {
+      const state = states.get(id.toString("hex"));
+      if (added.delete(id.toString("hex"))) this.#report.imported++;
+      else if (state === "done" || state === "stale") this.#report.found++;
+      else this.#report.rejected.push({ key, reason: state === "dead" ? "dead" : "unfinished" });
+    }
+    this.#logProgress();
+  }
+
+  /** Returns each row, whether it is new or not. */
+  async #insert(rows: Row[], token: Buffer): Promise<[id: Buffer, token: Buffer, state: string][]> {
+    const { consumer, retentionMs, sql } = this.tables;
+    const tuples = Array<string>(rows.length).fill(sql("import_keys_row")).join(", ");
+    let parameter = 0;
+    const text = sql("import_keys").replace("{rows}", () => tuples.replace(/\$\d+/g, () => `$${++parameter}`));
+    const values = rows.flatMap(({ id, name }) => [id, consumer, name, token, this.result, retentionMs]);
+    for (let attempt = 1; ; attempt++) {
+      try {
+        return (await this.client.query(text, values)).rows.map(Object.values) as [Buffer, Buffer, string][];
+      } catch (error) {
+        // A worker that handles several messages in one transaction can deadlock with a batch.
+        if (attempt === MAX_ATTEMPTS || !/^40(001|P01)$/.test(sqlState(error))) throw error;
+      }
+    }
+  }
+
+  #logProgress(): void {
+    if (performance.now() - this.#loggedAt < PROGRESS_MS) return;
+    this.#loggedAt = performance.now();
+    const { imported, found, rejected } = this.#report;
+    console.warn(`kvonce: importing keys: ${imported} imported, ${found} found and ${rejected.length} rejected so far`);
+  }
+}

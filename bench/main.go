@@ -4,6 +4,7 @@
 //	go run -C bench . dedup   # deduplicating messages: etcd, PostgreSQL and Valkey
 //	go run -C bench . batch   # batches: the last release without them
 //	go run -C bench . forward # forwarded and direct writes: the last release without forwarding
+//	go run -C bench . import  # importing and exporting keys: batches
 //	go run -C bench .         # keys, watches, locks and failover: etcd
 package main
 
@@ -59,6 +60,13 @@ func runCommand(ctx context.Context) error {
 		}
 		return inWorkspace(o.dir, func(dir string, port int) error { return runForward(ctx, o, dir, port) })
 	}
+	if len(os.Args) > 1 && os.Args[1] == "import" {
+		o, err := parseImport(os.Args[2:])
+		if err != nil {
+			return err
+		}
+		return inWorkspace(o.dir, func(dir string, port int) error { return runImport(ctx, o, dir, port) })
+	}
 	if len(os.Args) < 2 || os.Args[1] != "dedup" {
 		o := parseOptions()
 		return inWorkspace(o.dir, func(dir string, port int) error { return run(ctx, o, dir, port) })
@@ -83,6 +91,7 @@ func parseOptions() (o options) {
 		logf("Usage:\n  bench dedup [flags]   deduplicate messages; see bench dedup -help\n" +
 			"  bench batch [flags]   compare batches with the last release without them; see bench batch -help\n" +
 			"  bench forward [flags] compare forwarded and direct writes; see bench forward -help\n" +
+			"  bench import [flags]  compare an import and an export with batches; see bench import -help\n" +
 			"  bench [flags]         compare keys, watches, locks and failover with etcd\n\nFlags:")
 		flag.PrintDefaults()
 	}

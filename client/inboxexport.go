@@ -14,7 +14,7 @@ import (
 //
 // Stop the consumer's workers first. Unless the Live option is set, Export returns [ErrRefused] if a
 // message is leased or changes meanwhile. It returns [ErrNotFound] for an unknown consumer. It requires
-// the operate permission, and permission to read the keys whose values are in stored responses.
+// the operate permission, because stored responses can contain the value of any key.
 func (x Inbox) Export(ctx context.Context, consumer string, w io.Writer, o inboxfile.ExportOptions) (uint64, error) {
 	read := func(after *kvoncev1.ExportCursor) (*kvoncev1.ExportPage, error) {
 		r, err := x.query(ctx, transfer.ExportOp, nil, &kvoncev1.InboxRead{Consumer: []byte(consumer),

@@ -140,7 +140,6 @@ func TestLoadRejectsInvalidRecords(t *testing.T) {
 		"wall out of range":               message(func(r *Record) { r.FirstWall = MaxTime + 1 }),
 		"entity with unknown consumer":    entity(func(e *Entity) { e.Name = "nobody" }),
 		"entity without name":             entity(func(e *Entity) { e.Entity = "" }),
-		"entity without message":          entity(func(e *Entity) { e.Message = "" }),
 		"letter with unknown consumer":    letter(func(d *DeadLetter) { d.Name = "nobody" }),
 		"letter with zero deliveries":     letter(func(d *DeadLetter) { d.Count = 0 }),
 		"letter without reason":           letter(func(d *DeadLetter) { d.Reason = 0 }),

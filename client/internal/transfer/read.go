@@ -27,7 +27,8 @@ type exportReader struct {
 
 func isExport(start []byte) bool {
 	start = bytes.TrimSpace(start)
-	return bytes.HasPrefix(start, []byte("{")) && bytes.Contains(start, []byte(`"`+formatName+`"`))
+	truncated := bytes.HasPrefix([]byte(`{"format":"`+formatName), start)
+	return bytes.HasPrefix(start, []byte("{")) && (truncated || bytes.Contains(start, []byte(`"`+formatName+`"`)))
 }
 
 func newExportReader(in io.Reader) (*exportReader, error) {

@@ -8,7 +8,6 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/server/audit"
-	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -48,26 +47,6 @@ func exportPage(view *fsm.State, c inbox.ConsumerKey, m *kvoncev1.ExportItems) (
 		out.Activity = fmt.Sprintf("the message %.100q changed during the export", r.Message)
 	}
 	return out, nil
-}
-
-// guardExport replaces a page by a denial unless the caller may read the keys that its stored
-// responses reveal. Withholding them would silently produce an incomplete export.
-func guardExport(view *fsm.State, claim access.Claim, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
-	return func(out *kvoncev1.Response) {
-		var needs []access.Need
-		for _, item := range out.GetRead().GetInbox().GetExport().GetItems() {
-			if len(item.Response) == 0 {
-				continue
-			}
-			if a, err := fsm.DecodeAnswer(item.Response); err == nil {
-				needs = append(needs, needsToSee(a)...)
-			}
-		}
-		if err := authorize(view, claim, needs...); err != nil {
-			out = responseToError(fmt.Errorf("%w, because the export contains results of operations on it", err))
-		}
-		reply(out)
-	}
 }
 
 func eventOfExport(m *kvoncev1.InboxRead, out *kvoncev1.Response) audit.Event {

@@ -373,7 +373,7 @@ func (q *requestHandler) read(claim access.Claim, m *kvoncev1.Read, reply func(*
 			reply(q.rejection(err))
 			return
 		}
-		q.respondToRead(view, claim, m, reply)
+		q.respondToRead(view, m, reply)
 	})
 	return nil
 }
@@ -400,7 +400,7 @@ func (q *requestHandler) readLocal(claim access.Claim, m *kvoncev1.Read, reply f
 	if err := authorize(view, claim, needOfRead(m)); err != nil {
 		return err
 	}
-	q.respondToRead(view, claim, m, func(out *kvoncev1.Response) {
+	q.respondToRead(view, m, func(out *kvoncev1.Response) {
 		if r := out.GetRead(); r != nil && known {
 			r.AgeMs = new(uint64(age.Milliseconds()))
 		}
@@ -411,11 +411,8 @@ func (q *requestHandler) readLocal(claim access.Claim, m *kvoncev1.Read, reply f
 
 // respondToRead replies to a read without blocking. A read that may have to wait for the archive,
 // or that examines many messages, runs in its own goroutine.
-func (q *requestHandler) respondToRead(view *fsm.State, claim access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
+func (q *requestHandler) respondToRead(view *fsm.State, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
 	i := m.GetInbox()
-	if i.GetExport() != nil && view.Access().Enabled {
-		reply = guardExport(view, claim, reply)
-	}
 	bulk := i.GetExport() != nil || i.GetCheckImport() != nil
 	if !bulk && i.GetMessage() == nil && i.GetMessages() == nil && i.GetStopped() == nil || view.Inbox().Extent().Len() == 0 {
 		if !bulk && filterOf(i) == nil {

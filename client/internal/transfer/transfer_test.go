@@ -1,0 +1,157 @@
+package transfer
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"math"
+	"strings"
+	"testing"
+	"unicode/utf16"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/inboxfile"
+	"github.com/kvonce/kvonce/internal/testkit/doctest"
+)
+
+var (
+	header  = Header{Store: Cluster, Consumer: "c", RetentionMs: 10, ResultRetentionMs: 10, EntityRetentionMs: 20}
+	samples = []Item{
+		{Type: Entity, Entity: "é", Sequence: math.MaxUint64},
+		{Type: Message, Key: "\xff\n", State: Completed, Fingerprint: Hex{1}, Result: `"<\u0000>"`, Response: []byte{0}},
+		{Type: Message, Key: "007", State: Uncertain},
+		{Type: DeadLetter, Key: "d", Reason: Rejected, Payload: "\x00", PayloadBytes: 9},
+		{Type: Stop, Key: "s"},
+	}
+)
+
+type recorder struct {
+	Header
+	inserted []Item
+	err      error
+}
+
+func (r *recorder) Describe(context.Context) (Header, error) { return r.Header, nil }
+func (r *recorder) RetentionRemedy(Header) string            { return "raise it" }
+func (r *recorder) Concurrency() int                         { return 1 }
+func (r *recorder) CheckQuotas() error                       { return nil }
+
+func (r *recorder) Check(_ context.Context, items []Item) ([]Decision, error) {
+	return make([]Decision, len(items)), nil
+}
+
+func (r *recorder) Insert(_ context.Context, items []Item) ([]Decision, error) {
+	for _, item := range items {
+		item.Line = 0
+		r.inserted = append(r.inserted, item)
+	}
+	return make([]Decision, len(items)), r.err
+}
+
+func exported(t testing.TB, items ...Item) string {
+	var file strings.Builder
+	_, err := Export(&file, header, func(yield func(Item, error) bool) {
+		for _, item := range items {
+			yield(item, nil)
+		}
+	}, inboxfile.ExportOptions{})
+	require.NoError(t, err)
+	return file.String()
+}
+
+func imported(t testing.TB, into Header, file string) ([]Item, error) {
+	target := &recorder{Header: into}
+	_, err := Import(t.Context(), target, strings.NewReader(file), inboxfile.ImportOptions{})
+	if err != nil {
+		require.Empty(t, target.inserted)
+		require.Equal(t, consume.NotApplied, consume.OutcomeOf(err))
+	}
+	return target.inserted, err
+}
+
+func TestExportSurvivesWindows(t *testing.T) {
+	file := exported(t, samples...)
+	windows := "\ufeff" + strings.ReplaceAll(file, "\n", "\r\n") + "\r\n"
+	var wide []byte
+	for _, unit := range utf16.Encode([]rune(windows)) {
+		wide = append(wide, byte(unit), byte(unit>>8))
+	}
+	for _, form := range []string{file, strings.TrimSpace(file), windows, string(wide)} {
+		items, err := imported(t, header, form)
+		require.NoError(t, err)
+		require.Equal(t, samples, items)
+	}
+}
+
+func TestIncompleteOrEditedExportImportsNothing(t *testing.T) {
+	file := exported(t, samples...)
+	for length := range len(file) - 1 {
+		_, err := imported(t, header, file[:length])
+		require.ErrorIs(t, err, consume.ErrInvalid, "%q", file[:length])
+	}
+	lines := strings.SplitAfter(file, "\n")
+	for edited, want := range map[string]string{
+		strings.Join(lines[:3], ""):                            "line 4: the export is truncated",
+		strings.Join(lines[1:], ""):                            "line 1",
+		strings.Replace(file, lines[2], "", 1):                 "has 4 items, but was written with 5",
+		strings.Replace(file, "é", "?", 1):                     "checksum",
+		strings.Replace(file, `"version":1`, `"version":2`, 1): "version 2",
+		exported(t, samples[3], samples[1]):                    "line 3: the export was reordered",
+		file + file:                                            "one file at a time",
+	} {
+		_, err := imported(t, header, edited)
+		require.ErrorContains(t, err, want)
+	}
+}
+
+func TestTargetMustSuitTheExport(t *testing.T) {
+	for _, x := range []struct {
+		change func(*Header)
+		want   string
+	}{
+		{func(h *Header) { h.RetentionMs-- }, "raise it"},
+		{func(h *Header) { h.ResultRetentionMs-- }, "raise it"},
+		{func(h *Header) { h.EntityRetentionMs-- }, "raise it"},
+		{func(h *Header) { h.Consumer = "renamed" }, `"007" in line 4`},
+		{func(h *Header) { h.Store = SQL }, `"007" in line 4`},
+	} {
+		into := header
+		x.change(&into)
+		_, err := imported(t, into, exported(t, samples...))
+		require.ErrorContains(t, err, x.want)
+	}
+	_, err := imported(t, Header{RetentionMs: 10, ResultRetentionMs: 10}, exported(t, samples[1]))
+	require.NoError(t, err, "the file has no entities and no uncertain messages")
+}
+
+func TestInterruptedImportOfAPipeHasAnUnknownOutcome(t *testing.T) {
+	target := &recorder{err: errors.New("lost")}
+	_, err := Import(t.Context(), target, io.MultiReader(strings.NewReader("k1\n")), inboxfile.ImportOptions{})
+	require.ErrorIs(t, err, target.err)
+	require.Equal(t, consume.Unknown, consume.OutcomeOf(err))
+	require.Equal(t, []Item{{Type: Message, Key: "k1", State: Completed, AnyFingerprint: true, Result: "null"}}, target.inserted)
+}
+
+func TestDocumentedExport(t *testing.T) {
+	page := doctest.Read(t, "docs/reference/stored-formats.md")
+	file, _, _ := strings.Cut(page[strings.Index(page, `{"format"`):], "```")
+	items, err := imported(t, Header{RetentionMs: 1 << 40, ResultRetentionMs: 1 << 40, EntityRetentionMs: 1 << 40}, file)
+	require.NoError(t, err)
+	require.Len(t, items, 2)
+}
+
+func FuzzExportFile(f *testing.F) {
+	f.Add([]byte(exported(f, samples...)))
+	f.Fuzz(func(t *testing.T, input []byte) {
+		if items, err := imported(t, header, string(input)); err == nil && bytes.HasPrefix(input, []byte(`{"format"`)) {
+			require.Equal(t, samples, items, "the checksum allows no other content")
+		}
+		item := Item{Type: Message, State: Completed, Key: "k" + Text(input[:min(len(input), 100)]), Result: Text(input)}
+		items, err := imported(t, header, exported(t, item))
+		require.NoError(t, err)
+		require.Equal(t, []Item{item}, items)
+	})
+}

@@ -1,0 +1,49 @@
+package main
+
+import (
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestImportedRecordsLast(t *testing.T) {
+	testRemedies(t, map[string]func(*testing.T, *site){
+		"through sealing, a member replacement and a restore": func(t *testing.T, s *site) {
+			hosts := s.cluster(3, "--archive-records=100")
+			s.shell("seq -f 'order-%g' 9000 >keys")
+			s.works("inbox import payments @keys")
+			s.eventually(func(t *assert.CollectT) {
+				seals, _ := filepath.Glob(s.path("n2/raft/archive.*/seal"))
+				require.NotEmpty(t, seals)
+			})
+			s.works("inbox export payments --file @before")
+
+			h := hosts[0].replace("n4")
+			s.works("snapshot save @backup --endpoints " + h.client)
+			for _, old := range append(hosts, h) {
+				old.wipe()
+			}
+			h.flags, s.endpoints = "--initial-cluster=n4="+h.raft, []string{h.client}
+			s.kvnode("restore @backup --id=n4 --data-dir=@n4 " + h.flags)
+			h.start("")
+			require.Equal(t, "0 to import, 9000 found, 0 rejected\n", s.works("inbox import payments @keys --dry-run"))
+			s.shell("kvclient inbox export payments | cmp - before && kvclient once payments order-1 -- false")
+		},
+		"and are audited": func(t *testing.T, s *site) {
+			s.cluster(1, "--audit-log=@audit")
+			s.shell(`printf 'n;id\r\n1;p:a1\r\n2;p:a2\r\n' >keys.csv`)
+			const load = "inbox import payments @keys.csv --column id --trim-prefix p: --timeout 1m"
+			s.works(load + " --dry-run")
+			s.works("inbox stop payments a2")
+			r := s.try(load)
+			require.Equal(t, exitRejected, r.code, r.stderr)
+			require.Equal(t, "a2\tstopped\tline 3\n1 imported, 0 found, 1 rejected\n", r.stdout)
+			s.shell("kvclient inbox export payments | kvclient inbox import billing - --json | grep '\"imported\":2'")
+			s.awaitFile("audit", `(?s)inbox import[^\n]*payments[^\n]*imported=1.*inbox export[^\n]*items=2`)
+			require.Equal(t, exitNotFound, s.try("inbox export typo --file @missing --timeout 1m").code)
+			require.NoFileExists(t, s.path("missing"))
+		},
+	})
+}

@@ -52,7 +52,7 @@ func nullIfEmpty(text string) []byte { return append([]byte(nil), text...) }
 
 func unsupportedItem(item *transfer.Item) string {
 	const (
-		finishKey = "keep it from running with 'kvclient inbox stop' and 'kvclient inbox resolve --applied'"
+		finishKey = "keep it from running with 'kvclient inbox stop --wait-lease' and 'kvclient inbox resolve --applied'"
 		discard   = "run 'kvclient inbox discard', and export again"
 	)
 	isLetter := item.Type == transfer.DeadLetter

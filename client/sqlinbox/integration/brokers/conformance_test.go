@@ -5,6 +5,8 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"log"
+	"os"
 	"sync"
 	"testing"
 
@@ -25,7 +27,12 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
 
-func TestMain(m *testing.M) { conformance.MainWithStore(m, connect, openConsumer) }
+func TestMain(m *testing.M) {
+	if target := os.Getenv(importerVariable); target != "" {
+		log.Fatal("the importer was not killed: ", runImporter(target, os.Args[1]))
+	}
+	conformance.MainWithStore(m, connect, openConsumer)
+}
 
 func TestConformance(t *testing.T) {
 	slow.Test(t)

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
+	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
 // testCase runs once for each SDK.
@@ -92,6 +93,7 @@ var cases = []testCase{
 	{name: "once transaction without result", run: testTransactionWithoutResult},
 	{name: "once transaction rejected", run: testRejectedTransaction},
 	{name: "stopped message", run: testStoppedMessage},
+	{name: "imported keys", run: testImportedKeys},
 
 	{name: "batch", run: testBatch, released: true},
 	{name: "batch splitting", run: testBatchSplitting},
@@ -233,6 +235,12 @@ func TestConformance(t *testing.T) {
 	runCases(t, c, drivers, slices.Concat(cases, sessionCases), false)
 	if python := os.Getenv(pythonVariable); python != "" {
 		t.Run("forked session", func(t *testing.T) { testForkedSession(t, c, python) })
+	}
+	if in := installedWithJava(t); in.classpath != "" { // TestAcrossVersions has the other SDKs.
+		t.Run("imported keys with released Java", func(t *testing.T) {
+			old := startDrivers(t, in.installJavaRelease(t, released.V050, "Driver").sdks(t), c)
+			testImportedKeys(newEnv(t, c, old[0], false))
+		})
 	}
 	t.Run("concurrent duplicates", func(t *testing.T) { testConcurrentDuplicates(t, c, drivers) })
 	t.Run("shared messages", func(t *testing.T) { testSharedMessages(t, c, drivers) })

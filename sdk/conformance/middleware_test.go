@@ -43,6 +43,7 @@ var middlewareCases = map[string]func(*order){
 	"mounted twice":         testMountedTwice,
 	"legacy keys":           testLegacyKeys,
 	"custom key":            testCustomKey,
+	"imported key":          testImportedWebhook,
 	"custom fingerprint":    testCustomFingerprint,
 	"error format":          testErrorFormat,
 	"guide":                 testMiddlewareGuide,

@@ -58,7 +58,11 @@ func TestAcrossVersions(t *testing.T) {
 	for _, version := range withSDKs {
 		number, old := released.Numbers[version], current.installRelease(t, version)
 		t.Run("SDKs "+number+" with current nodes", func(t *testing.T) {
-			runCrossVersionCases(t, onePerLanguage(old.sdks(t), "python-async"), currentVersion(t))
+			var more []string
+			if released.Levels[version] >= 5 { // The case needs batches.
+				more = []string{"imported keys"}
+			}
+			runCrossVersionCases(t, onePerLanguage(old.sdks(t), "python-async"), currentVersion(t), more...)
 		})
 		t.Run("current SDKs with nodes "+number, func(t *testing.T) {
 			programs, err := released.Build(t.Context(), version, clustertest.TempDir(t))

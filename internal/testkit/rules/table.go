@@ -10,7 +10,6 @@ var (
 // These cells apply to several rules.
 var (
 	javaHasNoWatches = no("The Java client has no watches, locks or consistent listings.")
-	noImport         = times(5, no("There is no import or export. Keep the old deduplicator until its keys expire."))
 	noLoop           = no("Without Spring, the Java client has no consumer loop. Your own loop decides when to retry, " +
 		"acknowledge or dead-letter a message, so turn off your library's automatic commits.")
 	springUsesJava       = untested("The starter leaves this to the Java client, and no test checks it through a listener.")
@@ -84,7 +83,11 @@ var clusterInbox = section{
 			pytest("test_an_operators_result_need_not_be_json"), node("an operator's result need not be JSON"),
 			junit("operatorsResultNeedNotBeJson"),
 			springUsesJava),
-		row("You can import and export processed keys.", noImport),
+		row("A message with an imported key is a duplicate, whatever its content.",
+			goClient("TestImportedKeysAreDuplicates"), allSDKs("imported keys"), junit("skipsAKeyImportedIntoTheCluster")),
+		row("The client can import and export a consumer's records.",
+			goClient("TestImportAndExportRespectPermissions"),
+			times(4, no("Use [`kvclient inbox import` and `export`](../operations/migration.md)."))),
 	},
 }
 
@@ -129,7 +132,15 @@ var sqlInbox = section{
 			goSQL("TestInboxWithSchemaDoesNotForgetKeys"), pytest("test_inbox_with_schema_does_not_forget_keys"),
 			node("an inbox with a schema does not forget keys"), passes(sharedSuite, "TestSQLInbox/java/postgres"),
 			junit("keepsKeysInTheConfiguredSchema")),
-		row("You can import and export processed keys.", noImport),
+		row("You can import keys, and their messages are then duplicates, whatever their content.",
+			goSQL("TestImportedKeysAreDuplicates"), allSQLInboxes("imported keys")[1:], junit("skipsAnImportedKey")),
+		row("An import reports unfinished and dead messages, and leaves them unchanged.",
+			goSQL("TestImportReportsUnfinishedKeysAndKeepsThem"),
+			pytest("test_an_import_reports_existing_rows_and_leaves_them_unchanged"),
+			node("an import reports existing rows and leaves them unchanged"),
+			times(2, junit("importReportsExistingRowsAndLeavesThemUnchanged"))),
+		row("You can export a consumer's records, and import that file.", goSQL("TestExportMovesEveryDecision"),
+			times(4, no("The SDKs import only keys. A [Go program](../operations/migration.md) can move any SDK's records."))),
 	},
 }
 
@@ -223,6 +234,7 @@ var middleware = section{
 		row("A dependency that could commit after the response causes a warning.",
 			onlyFastAPI, pytest("test_a_dependency_that_ends_after_the_response_causes_one_warning_per_route"),
 			onlyFastAPI),
+		row("A webhook with an imported key gets status 200, and does not run the handler.", allMiddlewares("imported key")),
 		row("A middleware that is mounted twice acts as one.", allMiddlewares("mounted twice")),
 		row("If the cluster rejects the service's token, the response is stored once access is restored.",
 			passes("client/idempotent", "TestResponseIsStoredAfterAccessIsRestored"),

@@ -15,6 +15,8 @@ import java.io.UncheckedIOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.SocketTimeoutException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -23,6 +25,7 @@ import org.aspectj.lang.ProceedingJoinPoint;
 import org.aspectj.lang.annotation.Around;
 import org.aspectj.lang.annotation.Aspect;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 import org.springframework.amqp.rabbit.annotation.RabbitListener;
 import org.springframework.transaction.TransactionException;
 import org.springframework.transaction.annotation.Transactional;
@@ -61,6 +64,15 @@ class ClusterModeTest extends WithBroker<RabbitBroker> {
         Process process = command.start();
         String output = new String(process.getInputStream().readAllBytes(), UTF_8);
         assertThat(process.waitFor()).as(output).isZero();
+    }
+
+    @Test
+    void skipsAKeyImportedIntoTheCluster(@TempDir Path dir) throws Exception {
+        inbox("import", name, Files.writeString(dir.resolve("keys.txt"), "a\n").toString());
+        start(Charge.class, CLUSTER);
+        send("a 1", "a 2");
+        awaitCount("duplicate", 2);
+        assertThat(script.calls).isEmpty();
     }
 
     @Test

@@ -3,6 +3,7 @@
 TestSDKCases in client/sqlinbox/integration/brokers starts the servers. Faults are in the conformance suite.
 """
 
+import asyncio
 import contextlib
 import json
 import os
@@ -14,12 +15,15 @@ import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
+import aiokafka
 import confluent_kafka
 import kvonce
 import pika
 import psycopg
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
+from faststream.kafka import KafkaBroker, TestKafkaBroker
+from kvonce.faststream import subscribe
 from kvonce.kafka import KafkaPublisher, KafkaSource
 from kvonce.rabbitmq import RabbitPublisher, RabbitSource
 
@@ -53,12 +57,17 @@ class Kafka:
     def source(self, config=None):
         return KafkaSource(KAFKA | {"group.id": self.name} | (config or {}), self.name, dead_letter_topic=self.dead)
 
-    def publish(self, bodies, headers=None, to=None, age=0, partition=0):
+    def publish(self, bodies, headers=None, to=None, age=0, partition=0, key="account"):
         producer = confluent_kafka.Producer(KAFKA)
         timestamp = int((time.time() - age) * 1000)
         for body in bodies:
-            producer.produce(to or self.name, body, "account", partition, headers=headers or {}, timestamp=timestamp)
+            producer.produce(to or self.name, body, key, partition, headers=headers or {}, timestamp=timestamp)
         assert producer.flush(60) == 0
+
+    def recreate(self):
+        admin = AdminClient(KAFKA)
+        admin.delete_topics([self.name])[self.name].result()
+        eventually(lambda: not admin.create_topics([NewTopic(self.name, 1, 1)])[self.name].exception())
 
     def read(self, topic, partitions=1):
         config = KAFKA | {"group.id": "reader", "enable.auto.commit": False, "enable.partition.eof": True}
@@ -251,17 +260,97 @@ def test_a_deleted_topic_stops_the_consumer():
 
 
 def test_a_topic_that_is_created_again_is_read_from_the_start():
-    broker, admin = Kafka(), AdminClient(KAFKA)
+    broker = Kafka()
     worker, new = Worker(broker.name), [b"new-%d" % n for n in range(5)]
     broker.publish([b"a", b"b"])
     with contextlib.suppress(kvonce.InvalidArgumentError), worker.running(broker.source()) as wait:
         wait(lambda: len(worker.handled) == 2)
-        admin.delete_topics([broker.name])[broker.name].result()
-        eventually(lambda: not admin.create_topics([NewTopic(broker.name, 1, 1)])[broker.name].exception())
+        broker.recreate()
         broker.publish(new)
         wait(lambda: new[-1] in worker.bodies())
     with worker.running(broker.source()) as wait:
         wait(lambda: set(new) <= set(worker.bodies()))
+
+
+@pytest.mark.parametrize(("code", "warning"), [("_TIMED_OUT", "waiting for"), ("_UNSUPPORTED_FEATURE", "no topic IDs")])
+def test_only_an_old_broker_turns_off_the_check_of_topic_ids(code, warning, monkeypatch, caplog):
+    broker, lookups, describe = Kafka(), [], AdminClient.describe_topics
+
+    def fail_once(*args, **options):
+        lookups.append(None)
+        if len(lookups) == 1:
+            raise confluent_kafka.KafkaException(confluent_kafka.KafkaError(getattr(confluent_kafka.KafkaError, code)))
+        return describe(*args, **options)
+
+    monkeypatch.setattr(AdminClient, "describe_topics", fail_once)
+    broker.publish([b"a"])
+    Worker(broker.name).run_until(broker.source(), b"a")
+    assert (len(lookups) > 2) == (code == "_TIMED_OUT")
+    assert warning in caplog.text
+
+
+def run_faststream(broker, worker, until):
+    async def run():
+        async with KafkaBroker(KAFKA["bootstrap.servers"]) as app:
+            subscribe(app, worker.consumer, broker.name, group_id=broker.name, dead_letter_topic=broker.dead)
+            await app.start()
+            await asyncio.to_thread(eventually, until)
+
+    with contextlib.closing(worker.consumer):
+        asyncio.run(run())
+
+
+def test_faststream_copies_tombstones_with_one_producer(monkeypatch):
+    broker, senders, send = Kafka(), set(), aiokafka.AIOKafkaProducer.send
+    monkeypatch.setattr(aiokafka.AIOKafkaProducer, "send", lambda p, *a, **k: senders.add(p) or send(p, *a, **k))
+    worker = Worker(broker.name)
+    broker.publish([None], key=None)
+    broker.publish([None, b"", b"last"])
+    run_faststream(broker, worker, worker.bodies)
+    assert ([body for body, _ in broker.letters()], len(senders)) == ([None, None, b""], 1)
+    assert senders.pop()._closed
+
+
+def test_faststream_drops_labels_as_the_source_does():
+    broker = Kafka(dead={"max.message.bytes": "5200"})
+    worker = Worker(broker.name)
+    broker.publish([os.urandom(5000), b"x" * 50_000, b"last"])
+    run_faststream(broker, worker, worker.bodies)
+    assert [len(headers) for _, headers in broker.letters()] == [1, 7]
+
+
+def test_faststream_rejects_a_compacted_dead_letter_topic():
+    broker = Kafka(dead={"cleanup.policy": "compact"})
+    with pytest.raises(kvonce.InvalidArgumentError, match="compacted"):
+        run_faststream(broker, Worker(broker.name), lambda: True)
+
+
+def test_faststream_reads_a_recreated_topic_from_the_start():
+    broker, new = Kafka(), [b"new-%d" % n for n in range(5)]
+
+    def handle(_, message):
+        if message.body == b"old":
+            broker.recreate()
+            broker.publish(new)
+        worker.handled.append(message)
+
+    worker = Worker(broker.name, handler=handle)
+    broker.publish([b"old", b"prefetched"])
+    run_faststream(broker, worker, lambda: new[-1] in worker.bodies())
+    assert worker.bodies()[-5:] == new
+
+
+def test_faststream_works_with_its_test_broker():
+    worker, app = Worker(f"py-{uuid.uuid4()}"), KafkaBroker(KAFKA["bootstrap.servers"])
+    subscribe(app, worker.consumer, "topic", group_id="group", dead_letter_topic="dead")
+
+    async def run():
+        async with TestKafkaBroker(app):
+            await app.publish(b"a", "topic")
+
+    with contextlib.closing(worker.consumer):
+        asyncio.run(run())
+    assert worker.bodies() == [b"a"]
 
 
 def test_sources_that_would_lose_messages_are_rejected():

@@ -1,11 +1,9 @@
 """The calls of confluent-kafka that the source and the publisher share."""
 
-import logging
 import threading
 from collections.abc import Mapping
 from concurrent.futures import Future
 from contextlib import suppress
-from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
@@ -14,18 +12,15 @@ from confluent_kafka import KafkaError, KafkaException, TopicCollection
 from confluent_kafka.admin import AdminClient, ConfigResource  # type: ignore[attr-defined]
 
 from ._consumer_loop import Throttle
-from ._consumer_message import (
-    BrokerMessage,
-    as_text,
-)
 from ._errors import AuthError, invalid
+from ._kafka_record import Headers, Record, check_cleanup_policy, warn_of_missing_topic_ids, warn_of_unknown_policy
 from ._sql_tables import misconfigured
-
-_log = logging.getLogger("kvonce")
 
 REQUEST_SECONDS = 10
 _DELETED = (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError._UNKNOWN_TOPIC, KafkaError._UNKNOWN_PARTITION)
 _DENIED = (KafkaError.TOPIC_AUTHORIZATION_FAILED, KafkaError.GROUP_AUTHORIZATION_FAILED)
+_UNSUPPORTED = (KafkaError._UNSUPPORTED_FEATURE, KafkaError.UNSUPPORTED_VERSION)
+_NO_TOPIC_ID = str(confluent_kafka.Uuid(0, 0))
 _PRODUCER_DEFAULTS = {
     "partitioner": "murmur2_random",  # as in Go and Java
     "linger.ms": 1,
@@ -42,8 +37,6 @@ _ALIASES = {
     "queue.buffering.max.ms": "linger.ms",
 }
 
-Headers = list[tuple[str, Any]]
-
 
 class Admin:
     def __init__(self, config: dict[str, Any]) -> None:
@@ -56,10 +49,19 @@ class Admin:
             [response] = self._admin.describe_configs([resource], request_timeout=REQUEST_SECONDS).values()
             policy = response.result()["cleanup.policy"].value
         except (KafkaException, KeyError) as error:
-            _log.warning("cannot check that the topic %r is not compacted: %s", topic, error)
-            return
-        if "compact" in policy:
-            raise misconfigured(f"the topic {topic!r} is compacted, which would delete dead letters")
+            warn_of_unknown_policy(topic, error)
+        else:
+            check_cleanup_policy(topic, policy)
+
+    def topic_ids_if_supported(self, topics: list[str]) -> dict[str, str]:
+        try:
+            if _NO_TOPIC_ID not in (ids := self.topic_ids(topics)).values():
+                return ids
+        except KafkaException as error:
+            if error.args[0].code() not in _UNSUPPORTED:
+                raise
+        warn_of_missing_topic_ids()
+        return {}
 
     def topic_ids(self, topics: list[str]) -> dict[str, str]:
         self._admin.poll(0)
@@ -165,20 +167,5 @@ def headers_of(record: Any) -> Headers | None:
         return None
 
 
-def timestamp_of(record: Any) -> datetime | None:
-    with suppress(ValueError, OverflowError, OSError):  # A producer can send any number.
-        if (milliseconds := record.timestamp()[1]) >= 0:
-            return datetime.fromtimestamp(milliseconds / 1000, UTC)
-    return None
-
-
-def to_message(record: Any, headers: Headers | None) -> BrokerMessage:
-    return BrokerMessage(
-        record.value() or b"",
-        {name: as_text(value) for name, value in headers or ()},
-        record.topic(),
-        record_key=record.key(),
-        partition=record.partition(),
-        offset=record.offset(),
-        timestamp=timestamp_of(record),
-    )
+def to_record(raw: Any, headers: Headers | None) -> Record:
+    return Record(raw.topic(), raw.partition(), raw.offset(), raw.timestamp()[1], raw.key(), raw.value(), headers or [])

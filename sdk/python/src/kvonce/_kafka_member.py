@@ -19,7 +19,7 @@ from ._kafka_client import (
     Admin,
     checked,
     headers_of,
-    to_message,
+    to_record,
 )
 from ._sql_tables import misconfigured
 
@@ -54,9 +54,8 @@ class Member:
         self._copy = copy
         self._partitions: dict[tuple[str, int], _Partition] = {}
 
-    def run(self, consumer: Any) -> None:
-        with suppress(KafkaException):  # An old broker has none.
-            self._topic_ids = self._admin.topic_ids(self._topics)
+    def run(self, consumer: Any, topic_ids: dict[str, str]) -> None:
+        self._topic_ids = topic_ids
         consumer.subscribe(self._topics, on_revoke=self._on_revoke, on_lost=self._on_lost)
         commit_at = resume_at = 0.0
         renew_at = time.monotonic() + _RENEW_SECONDS
@@ -89,7 +88,8 @@ class Member:
         name = record.topic(), record.partition()
         partition = self._partitions.get(name) or self._partitions.setdefault(name, _Partition(record.offset()))
         acknowledge, headers = partial(partition.acknowledge, record.offset()), headers_of(record)
-        delivery = Delivery(to_message(record, headers), acknowledge, partial(self._copy, record))
+        converted = to_record(record, headers)
+        delivery = Delivery(converted.to_message(), acknowledge, partial(self._copy, converted))
         if headers is None:
             where = f"{record.topic()}/{record.partition()}/{record.offset()}"
             _log.error("consumer %r: dead-lettering the record %s: %s", self._loop.name, where, _UNREADABLE)

@@ -1,20 +1,22 @@
-"""Connects a consumer to FastStream's KafkaBroker. It needs faststream[kafka]."""
+"""Connects a consumer to FastStream's KafkaBroker. It needs faststream[kafka], with aiokafka 0.14 or later."""
 
 import asyncio
 import logging
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
-from datetime import UTC, datetime
 from typing import Any
 
-from aiokafka import AIOKafkaProducer, TopicPartition  # type: ignore[import-untyped]
-from aiokafka.errors import IllegalStateError, MessageSizeTooLargeError  # type: ignore[import-untyped]
+from aiokafka import TopicPartition  # type: ignore[import-untyped]
+from aiokafka.errors import IllegalStateError  # type: ignore[import-untyped]
 from faststream import AckPolicy
 from faststream.kafka import KafkaBroker, KafkaMessage
 
+from ._aiokafka_client import Connection, TopicId
 from ._consumer import Consumer
-from ._consumer_message import TIMESTAMP_HEADER, BrokerMessage, Decision, as_text, describe_error
+from ._consumer_message import Decision, describe_error
 from ._errors import invalid
+from ._kafka_record import Record
 
 __all__ = ["subscribe"]
 
@@ -22,14 +24,6 @@ _log = logging.getLogger("kvonce")
 
 _ERROR_DELAY = 5.0
 _DEFAULTS: dict[str, Any] = {"auto_offset_reset": "earliest", "isolation_level": "read_committed"}
-_PRODUCER_FORCED = {
-    "acks": "all",
-    "compression_type": "gzip",  # The original may have been compressed.
-    "key_serializer": None,
-    "value_serializer": None,
-    "transactional_id": None,
-    "max_request_size": 1_000_000_000,  # The topic has the limit that matters.
-}
 
 
 def subscribe(
@@ -42,14 +36,39 @@ def subscribe(
         raise invalid("pass a group_id, and a dead_letter_topic that is not one of the topics")
     for name in options.keys() & {"batch", "max_workers", "ack_policy", "key_deserializer", "value_deserializer"}:
         raise invalid(f"remove {name}, because the subscriber must see and commit each record itself")
-    subscriber = _Subscriber(consumer, dead_letter_topic, broker._connection_kwargs | _PRODUCER_FORCED)
+    subscriber = _Subscriber(consumer, topics, dead_letter_topic, broker._connection_kwargs)
 
     async def handle(message: KafkaMessage) -> None:
         await subscriber.handle(message)
 
     # With AckPolicy.MANUAL, a middleware's exception would skip a record, and the next commit would lose it.
-    policy, settings = AckPolicy.NACK_ON_ERROR, _DEFAULTS | options
-    broker.subscriber(*topics, group_id=group_id, ack_policy=policy, parser=_parse, decoder=_decode, **settings)(handle)
+    settings = _DEFAULTS | options | {"ack_policy": AckPolicy.NACK_ON_ERROR}
+    subscription = broker.subscriber(*topics, group_id=group_id, parser=_parse, decoder=_decode, **settings)
+    subscription(handle)
+    _share_lifetime(subscription, subscriber)
+
+
+def _share_lifetime(subscription: Any, subscriber: "_Subscriber") -> None:
+    """Only an application has hooks for its start and stop, and `subscribe` knows only the broker."""
+
+    class Subscription(type(subscription)):  # type: ignore[misc]
+        __slots__ = ()
+
+        async def start(self) -> None:
+            try:
+                await subscriber.start()
+                await super().start()
+            except BaseException:
+                await subscriber.stop()
+                raise
+
+        async def stop(self) -> None:
+            try:
+                await super().stop()
+            finally:
+                await subscriber.stop()
+
+    subscription.__class__ = Subscription
 
 
 async def _parse(record: Any, parse: Any) -> Any:
@@ -66,18 +85,37 @@ async def _decode(message: Any) -> Any:
 
 
 class _Subscriber:
-    def __init__(self, consumer: Consumer, dead_letter_topic: str, producer_settings: dict[str, Any]) -> None:
+    def __init__(
+        self, consumer: Consumer, topics: Sequence[str], dead_letter_topic: str, settings: dict[str, Any]
+    ) -> None:
         self._consumer = consumer
+        self._topics = topics
         self._dead_letter_topic = dead_letter_topic
-        self._producer_settings = producer_settings
+        self._settings = settings
+        self._connection: Connection | None = None  # FastStream's test broker never starts a subscriber.
+        self._topic_ids: dict[str, TopicId] = {}
+
+    async def start(self) -> None:
+        self._connection = connection = Connection(self._settings)
+        await connection.producer.start()
+        await connection.check_not_compacted(self._dead_letter_topic)
+        self._topic_ids = await connection.topic_ids(self._topics)
+
+    async def stop(self) -> None:
+        if self._connection:
+            await self._connection.producer.stop()
 
     async def handle(self, message: Any) -> None:
         """FastStream commits the record when this returns, unless it was rewound."""
-        record = message.raw_message
+        raw = message.raw_message
+        record = Record(raw.topic, raw.partition, raw.offset, raw.timestamp, raw.key, raw.value, list(raw.headers))
         try:
-            decision = await self._consumer.attempt_async(_to_message(record))
+            decision = await self._consumer.attempt_async(record.to_message())
             if decision.needs_dead_letter:
-                await self._copy(record, decision)
+                if not self._connection:
+                    raise invalid("a dead letter needs a real Kafka; start the broker")
+                await self._connection.copy(self._dead_letter_topic, record, decision.headers)
+            await self._rewind_recreated_topics(message)
         except Exception as error:
             text = "consumer %r: partition %d of %r is blocked: %s"
             _log.error(text, self._consumer.name, record.partition, record.topic, describe_error(error))
@@ -85,22 +123,20 @@ class _Subscriber:
         if decision.retry:
             await _retry_later(message, decision.delay)
 
-    async def _copy(self, record: Any, decision: Decision) -> None:
-        """The broker's own producer waits for only one replica, and cannot send binary headers."""
-        time_text = (_timestamp(record) or datetime.now(UTC)).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-        origin = {"kvonce-topic": record.topic, "kvonce-partition": record.partition, "kvonce-offset": record.offset}
-        labels = {**decision.headers, **origin, TIMESTAMP_HEADER: time_text}
-        own = [(name, value) for name, value in record.headers if name not in labels]
-        labeled = own + [(name, str(value).encode()) for name, value in labels.items()]
-        producer = AIOKafkaProducer(**self._producer_settings)
-        try:
-            await producer.start()
-            try:
-                await producer.send_and_wait(self._dead_letter_topic, record.value or b"", record.key, headers=labeled)
-            except MessageSizeTooLargeError:
-                await producer.send_and_wait(self._dead_letter_topic, record.value or b"", record.key, headers=own)
-        finally:
-            await producer.stop()
+    async def _rewind_recreated_topics(self, message: Any) -> None:
+        """aiokafka continues at its old offsets in a new topic of the same name, and a commit would make that final."""
+        if not self._connection:
+            return
+        reader = message.consumer
+        ids = await self._connection.topic_ids({each.topic for each in reader.assignment()})
+        for topic in (topic for topic, new in ids.items() if self._topic_ids.get(topic, new) != new):
+            text = "consumer %r: the topic %r has been deleted and created again; rewinding to read all of it"
+            _log.warning(text, self._consumer.name, topic)
+            await message.nack()
+            for partition in (each for each in reader.assignment() if each.topic == topic):
+                # Kafka deletes a topic's commits with it, so any commit belongs to the new topic.
+                reader.seek(partition, await reader.committed(partition) or 0)
+        self._topic_ids |= ids
 
 
 async def _retry_later(message: Any, delay: float) -> None:
@@ -114,22 +150,3 @@ async def _retry_later(message: Any, delay: float) -> None:
     await message.nack()
     message.consumer.pause(partition)
     asyncio.get_running_loop().call_later(delay, resume)
-
-
-def _timestamp(record: Any) -> datetime | None:
-    with suppress(ValueError, OverflowError, OSError, TypeError):  # A producer can send any number, or none.
-        if record.timestamp >= 0:
-            return datetime.fromtimestamp(record.timestamp / 1000, UTC)
-    return None
-
-
-def _to_message(record: Any) -> BrokerMessage:
-    return BrokerMessage(
-        record.value or b"",
-        {name: as_text(value) for name, value in record.headers},
-        record.topic,
-        record_key=record.key,
-        partition=record.partition,
-        offset=record.offset,
-        timestamp=_timestamp(record),
-    )

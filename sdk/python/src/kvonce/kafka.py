@@ -14,39 +14,27 @@ import confluent_kafka
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
 
 from ._consumer_loop import Loop, Throttle
-from ._consumer_message import (
-    CODE_HEADER,
-    CONSUMER_HEADER,
-    REASON_HEADER,
-    TIMESTAMP_HEADER,
-    as_text,
-)
+from ._consumer_message import as_text
 from ._consumer_replay import Letter, parse_time
 from ._errors import invalid
 from ._kafka_client import (
     REQUEST_SECONDS,
     Admin,
-    Headers,
     Producer,
     checked,
     create,
     headers_of,
     log_error,
     partitions_of,
-    timestamp_of,
-    to_message,
+    to_record,
 )
 from ._kafka_member import Member
+from ._kafka_record import LABELS, ORIGIN, Record, without_labels
 from ._outbox_event import OutboxEvent
 
 __all__ = ["KafkaPublisher", "KafkaSource"]
 
 _log = logging.getLogger("kvonce")
-
-_ORIGIN = ("kvonce-topic", "kvonce-partition", "kvonce-offset", TIMESTAMP_HEADER)
-# A dead letter that is too large gets fewer of these, from the end.
-_LABELS = (CONSUMER_HEADER, *_ORIGIN, REASON_HEADER, CODE_HEADER)
-_LABEL_COUNTS = (7, 5, 1, 0)
 
 _CONSUMER_DEFAULTS = {
     "auto.offset.reset": "earliest",
@@ -97,31 +85,27 @@ class KafkaSource:
                     try:
                         for topic in (*self._topics, self._dead_letter_topic):
                             partitions_of(consumer, topic)
+                        topic_ids = admin.topic_ids_if_supported(self._topics)
                     except KafkaException as error:
                         loop.warnings.warn("consumer %r: waiting for Kafka: %s", loop.name, error)
                         loop.closing.wait(1)
                     else:
                         admin.check_not_compacted(self._dead_letter_topic)
-                        member.run(consumer)
+                        member.run(consumer, topic_ids)
 
     def _consumer(self, forced: dict[str, Any]) -> Any:
         own = {name: value for name, value in self._config.items() if not _PRODUCER_ONLY.match(name)}
         config = {"error_cb": partial(log_error, Throttle())} | _CONSUMER_DEFAULTS | own | _CONSUMER_FORCED | forced
         return create(confluent_kafka.Consumer, {name: value for name, value in config.items() if value is not None})
 
-    def _copy(self, producer: "Producer", record: Any, labels: Mapping[str, str]) -> None:
-        time_text = (
-            (timestamp_of(record) or datetime.now(UTC)).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-        )
-        origin = record.topic(), str(record.partition()), str(record.offset()), time_text
-        values = {**labels, **dict(zip(_ORIGIN, origin, strict=True))}
-        for count in _LABEL_COUNTS:
-            headers = _own_headers(record) + [(name, values[name]) for name in _LABELS[:count] if name in values]
+    def _copy(self, producer: Producer, record: Record, labels: Mapping[str, str]) -> None:
+        choices = record.letter_headers(labels)
+        for headers in choices:
             try:
-                producer.send(self._dead_letter_topic, record.key(), record.value(), headers)
+                producer.send(self._dead_letter_topic, record.key, record.value, headers)
                 return
             except KafkaException as error:
-                if count == 0 or error.args[0].code() != KafkaError.MSG_SIZE_TOO_LARGE:
+                if headers is choices[-1] or error.args[0].code() != KafkaError.MSG_SIZE_TOO_LARGE:
                     raise
 
     def _letters(self, consumer: str) -> Generator[Letter, None, None]:
@@ -145,9 +129,10 @@ class KafkaSource:
                         reader.commit(offsets=[done], asynchronous=False)
 
     def _letter(self, record: Any, settle: Any) -> Letter:
-        labels = {name: as_text(value) for name, value in headers_of(record) or () if name in _LABELS}
-        copy, only_topic = to_message(record, _own_headers(record)), self._topics[0]
-        topic, partition, offset, time_text = (labels.get(name, "") for name in _ORIGIN)
+        headers = headers_of(record) or []
+        labels = {name: as_text(value) for name, value in headers if name in LABELS}
+        copy, only_topic = to_record(record, without_labels(headers)).to_message(), self._topics[0]
+        topic, partition, offset, time_text = (labels.get(name, "") for name in ORIGIN)
         if topic and partition.isdecimal() and offset.isdecimal() and (published := parse_time(time_text)):
             message = replace(copy, topic=topic, partition=int(partition), offset=int(offset), timestamp=published)
             variant = None
@@ -213,7 +198,3 @@ def _read(reader: Any, partition: Any, end: int) -> Generator[Any, None, None]:
             if each.offset() >= end:
                 return
             yield each
-
-
-def _own_headers(record: Any) -> Headers:
-    return [(name, value) for name, value in headers_of(record) or () if name not in _LABELS]

@@ -105,9 +105,9 @@ export class ConfirmedPublisher {
     const slot = await this.#take();
     const { channel, ending } = slot;
     try {
-      const refusal = await inTime(new Promise((resolve) => channel.publish(exchange, key, body, options, resolve)));
-      if (refusal) await Promise.resolve(); // A closing channel reports its error after the callbacks.
-      if (refusal) throw ending.error ?? new Error("the broker rejected the message; check the queue's length limit");
+      const rejection = await inTime(new Promise((resolve) => channel.publish(exchange, key, body, options, resolve)));
+      if (rejection) await Promise.resolve(); // A closing channel reports its error after the callbacks.
+      if (rejection) throw ending.error ?? new Error("the broker rejected the message; check the queue's length limit");
     } catch (error) {
       channel.close().catch(() => undefined); // A late return would be taken for that of the next message.
       throw error;

@@ -4,6 +4,7 @@ import type { Consumer, Logger } from "./consumer.js";
 import { type BrokerMessage, type Decision, describe, type Labels } from "./consumermessage.js";
 import type { Letter } from "./consumerreplay.js";
 import { AuthError, invalid, InvalidArgumentError } from "./errors.js";
+import { Limiter } from "./limiter.js";
 import { onAbort, settleBy, sleepUntil } from "./timing.js";
 import { checkDurationOrZero, checkFields, checkSignal, checkUint64, optional } from "./validate.js";
 
@@ -77,9 +78,7 @@ export class Loop {
   readonly #errors: unknown[] = [];
   readonly #tasks = new Set<Promise<void>>();
   readonly #attempts = new Set<Promise<unknown>>();
-  /** The lanes that wait for a handler to finish, in order. */
-  readonly #waiting: (() => void)[] = [];
-  #handlers = 0;
+  readonly #handlers: Limiter;
 
   constructor(
     readonly consumer: Consumer,
@@ -89,6 +88,7 @@ export class Loop {
     this.concurrency = Number(optional("concurrency", options.concurrency, checkUint64) ?? 1);
     if (this.concurrency < 1 || this.concurrency > 1000) throw invalid("concurrency must be from 1 to 1000");
     consumer.checkConcurrency?.(this.concurrency);
+    this.#handlers = new Limiter(this.concurrency);
     this.#signal = optional("signal", options.signal, checkSignal);
     this.#drainTimeoutMs = optional("drainTimeoutMs", options.drainTimeoutMs, checkDurationOrZero) ?? 20_000;
   }
@@ -179,13 +179,11 @@ export class Loop {
   }
 
   async #inTurn<T>(work: () => Promise<T>): Promise<T> {
-    if (this.#handlers < this.concurrency) this.#handlers++;
-    else await new Promise<void>((resolve) => this.#waiting.push(resolve));
+    await this.#handlers.acquire(Infinity, undefined);
     try {
       return await work();
     } finally {
-      if (this.#waiting.length === 0) this.#handlers--;
-      this.#waiting.shift()?.();
+      this.#handlers.release();
     }
   }
 

@@ -21,6 +21,7 @@ export class Limiter {
         resolve(true);
       };
       this.#waiters.add(admit);
+      if (deadline === Infinity && !signal) return; // A timer would keep the process alive after a stop.
       cancel = onDeadlineOrAbort(deadline, signal, () => {
         this.#waiters.delete(admit);
         resolve(false);

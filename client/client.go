@@ -190,7 +190,7 @@ func (c *Client) warnOfEndlessCall(x *call) {
 }
 
 func (c *Client) begin(ctx context.Context, x *call) *Error {
-	if x.size > MaxRequestBytes {
+	if x.size > MaxRequestBytes && !x.fitsAsImport() {
 		err := x.fail(wireCode(kvoncev1.Code_REQUEST_TOO_LARGE), NotApplied, "the request exceeds the limit of 2097152 bytes")
 		err.Limit = MaxRequestBytes
 		return err

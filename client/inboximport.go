@@ -21,12 +21,16 @@ const importLevel = 6
 // completed message, whatever body arrives later. Retention starts at the import.
 //
 // Import checks the whole input and the quotas first. It then inserts each item unless the inbox
-// has it, so it is safe to repeat. If the inbox has a key as unfinished, stopped, dead or another
-// message, Import adds all other items, and returns [ErrConflict] with the report.
+// has it, so it is safe to repeat during a cut-over. Later, it would restore discarded dead letters.
+// If the inbox has a key as unfinished, stopped, dead or another message, Import adds all other
+// items, and returns [ErrConflict] with the report.
 //
 // It requires feature level 6 and the operate permission. If r cannot seek, it is copied to a
 // temporary file.
 func (x Inbox) Import(ctx context.Context, consumer string, r io.Reader, o inboxfile.ImportOptions) (inboxfile.Report, error) {
+	if o.OnWarning == nil {
+		o.OnWarning = func(warning string) { x.client.config.log.Warn(warning, "consumer", consumer) }
+	}
 	return transfer.Import(ctx, x.newImportTarget(consumer), r, o)
 }
 
@@ -49,6 +53,9 @@ type importTarget struct {
 func (x Inbox) newImportTarget(consumer string) *importTarget {
 	return &importTarget{inbox: x, consumer: consumer, demands: map[string]*kvoncev1.ImportCheck_Demand{}}
 }
+
+// fitsAsImport lets an import exceed MaxRequestBytes, because a stored result can have twice that size.
+func (c *call) fitsAsImport() bool { return c.op == transfer.ImportOp && c.size <= 3*MaxRequestBytes }
 
 // Concurrency keeps the leader's two entries in flight full.
 func (t *importTarget) Concurrency() int { return 4 }
@@ -88,6 +95,19 @@ func (t *importTarget) Check(ctx context.Context, items []transfer.Item) ([]tran
 		}
 		return check.GetStatuses(), err
 	})
+}
+
+func (t *importTarget) Unsettled(ctx context.Context) (map[transfer.Text]bool, error) {
+	keys := map[transfer.Text]bool{}
+	for d, err := range t.inbox.DeadLetters(ctx, t.consumer) {
+		if err != nil {
+			return nil, err
+		}
+		if d.RedrivenAs == "" && len(d.ReplacedBy) == 0 {
+			keys[transfer.Text(d.Key)] = true
+		}
+	}
+	return keys, nil
 }
 
 func (t *importTarget) CheckQuotas() error {

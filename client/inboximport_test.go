@@ -120,6 +120,35 @@ func TestRenamedConsumerKeepsItsHistory(t *testing.T) {
 	})
 }
 
+func TestImportReportsDeadLettersThatTheExportLacks(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		f.reject(f.Consumer("old"), "both", "settled")
+		f.reject(f.Consumer("new"), "both")
+		report, err := f.importText("old", f.export("new"))
+		require.ErrorIs(t, err, ErrConflict)
+		require.ErrorContains(t, err, `"settled"`)
+		require.Equal(t, inboxfile.Report{Found: 2, Rejected: 1}, report)
+
+		file := f.export("new")
+		succeeds(t)(f.Inbox().Discard(t.Context(), f.lettersOf("new", "both")[0]))
+		_, err = f.importText("new", file)
+		require.NoError(t, err)
+		require.Contains(t, f.log.String(), "discard them again")
+	})
+}
+
+func TestImportAcceptsTheLargestResult(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		options := inboxfile.ImportOptions{Result: bytes.Repeat([]byte("7"), 4<<20)}
+		_, err := f.Inbox().ImportKeys(t.Context(), "c", []string{"k"}, options)
+		require.ErrorContains(t, err, "inbox_result_bytes")
+		f.set("inbox_result_bytes", 4<<20)
+		_, err = f.Inbox().ImportKeys(t.Context(), "c", []string{"k"}, options)
+		require.NoError(t, err)
+		require.Greater(t, len(f.export("c")), 4<<20)
+	})
+}
+
 func TestExportDetectsRunningWorkers(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		ctx, x, c := t.Context(), f.Inbox(), f.Consumer("c")

@@ -44,7 +44,7 @@ func (i Item) change(at Moment, c ConsumerKey, fence uint64) Change {
 	case i.Record != nil:
 		i.Record.ConsumerKey = c
 		i.Record.restart(at.Time, fence)
-		return Change{record: i.Record, fence: i.Record.Fence}
+		return Change{record: i.Record, fence: i.Record.Fence, imported: true}
 	case i.Letter != nil:
 		d := i.Letter
 		if d.ConsumerKey, d.First, d.Last, d.Serial = c, at.Time, at.Time, at.Index; d.Redrive != "" {
@@ -114,7 +114,7 @@ func (b *Inbox) checkImportedRecord(lim *Limits, item Item) ImportStatus {
 func (b *Inbox) checkImportedLetter(d *DeadLetter) ImportStatus {
 	if old, ok := b.DeadLetter(d.Key, d.Fingerprint); ok {
 		if d.Redrive != "" && d.Redriven != old.Redriven || d.ReplacedBy != "" && d.ReplacedBy != old.ReplacedBy ||
-			old.open() && !d.pending() {
+			old.pending() && !d.pending() {
 			return ImportConflict
 		}
 		return ImportFound

@@ -162,9 +162,26 @@ func TestImportOnlyRaisesEntitiesAndRespectsShares(t *testing.T) {
 	require.EqualValues(t, 9, e.Sequence)
 }
 
+func TestSnapshotKeepsTheSizeOfAnImportedRejection(t *testing.T) {
+	source, target, lim, key := New(), New(), currentLimits(), Key{sampleConsumer, "m"}
+	apply(source, Moment{}, lim, &Call{Kind: Stop, Key: key}, effect{})
+	apply(source, Moment{}, lim, &Call{Kind: Resolve, Key: key, Verdict: GivenUp, Reason: "fraud"}, effect{})
+	importAll(t, target, 0, lim, exportAll(source)...)
+	apply(target, Moment{}, lim, &Call{Kind: Process, Key: key, Fingerprint: "x"}, effect{})
+	require.Equal(t, target.Bytes(), reload(t, target).Bytes())
+}
+
+func TestClosedDeadLetterConflictsWithARetriedOne(t *testing.T) {
+	retried := DeadLetter{Key: Key{sampleConsumer, "m"}, Count: 1, Reason: ReasonRejected, Retried: true}
+	closed := DeadLetter{Key: retried.Key, Count: 1, Reason: ReasonResolved}
+	require.Equal(t, []ImportStatus{Imported, ImportConflict},
+		importAll(t, New(), 0, currentLimits(), Item{Letter: &retried}.Append(nil), Item{Letter: &closed}.Append(nil)))
+}
+
 func TestRetentionStartsAtTheImport(t *testing.T) {
 	b, lim := New(), currentLimits()
 	importAll(t, b, 5000, lim, bareKey("m"))
+	require.Zero(t, b.ScopeUsage(ScopeUser).RecordTime, "an import must not raise the projected usage")
 	require.Zero(t, removeDue(b, 5000+lim.Retention-1, 10))
 	require.Equal(t, 1, removeDue(b, 5000+lim.Retention, 10))
 	require.Zero(t, b.Digest())

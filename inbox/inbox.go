@@ -120,6 +120,7 @@ type Change struct {
 	stop, unstop *StopRecord
 	pause        *pauseChange
 	fence        uint64 // new value of the fencing token counter, or 0 if unchanged
+	imported     bool   // the record says nothing about the rate of messages
 }
 
 // Commit applies a change. The inbox must not have been modified since Decide returned the change.
@@ -131,7 +132,7 @@ func (b *Inbox) Commit(c *Change) {
 		b.fence = c.fence
 	}
 	if c.record != nil {
-		b.commitRecord(c.record)
+		b.commitRecord(c.record, c.imported)
 	}
 	if c.entity != nil {
 		b.setEntity(c.entity)
@@ -174,19 +175,19 @@ func (b *Inbox) commitRemovals(c *Change) {
 
 // commitRecord stores the record from a change. It drops the error text and the crash counts from
 // completed and stale records, because the inbox retains very many of them.
-func (b *Inbox) commitRecord(r *Record) {
+func (b *Inbox) commitRecord(r *Record, imported bool) {
 	if r.State.finished() {
 		r.LastError, r.LostGrants, r.Crashes, r.Alone = "", 0, 0, false
 		b.finishRetry(r)
 		b.removeStop(r.Key)
 		if b.tail.sink != nil {
-			b.commitToTail(r)
+			b.commitToTail(r, imported)
 			return
 		}
 		b.stopTail() // a copy of the inbox may have inherited records
 	}
 	b.setRecord(r)
-	if r.State.terminal() {
+	if r.State.terminal() && !imported {
 		b.addUsage(r.ConsumerKey, b.retentionUsage(r))
 	}
 }

@@ -73,7 +73,7 @@ func DecodeItem(b []byte) (i Item, _ error) {
 func (r *Record) importable() bool {
 	stored := *r
 	stored.restart(0, 1)
-	anyAllowed := r.Fingerprint == "" && (r.State == Completed || r.State == Dead)
+	anyAllowed := r.Fingerprint == "" && r.State.terminal()
 	return r.State != InProgress && stored.valid() && (!r.AnyFingerprint || anyAllowed)
 }
 
@@ -83,6 +83,9 @@ func (r *Record) restart(now, fence uint64) {
 	r.clearExternal()
 	r.Created, r.Since, r.Lease, r.Fence, r.Owner, r.Alone = now, now, 0, 0, [16]byte{}, false
 	r.External = r.State == Uncertain
+	if r.Failures == 0 { // The encoding can omit the text, so a snapshot would change the record's size.
+		r.LastError = ""
+	}
 	if !r.State.terminal() {
 		r.Fence = fence
 	}

@@ -149,12 +149,14 @@ func (b *Inbox) stopTail() {
 }
 
 // commitToTail stores a record that has just finished.
-func (b *Inbox) commitToTail(r *Record) {
+func (b *Inbox) commitToTail(r *Record, imported bool) {
 	if _, ok := b.records.Get(r.Key); ok { // deleting a missing key would copy part of the table
 		b.removeRecord(r.Key)
 	}
 	usage := b.tally(r.Queue(), 1, int64(r.size()))
-	usage.add(b.retentionUsage(r))
+	if !imported {
+		usage.add(b.retentionUsage(r))
+	}
 	b.addUsage(r.ConsumerKey, usage)
 	b.addToTail(r)
 }

@@ -15,10 +15,15 @@ type ImportOptions struct {
 	// DropUnsupportedResults lets a SQL inbox import a message with a null result if it cannot
 	// represent the real one: an expired result, a stored rejection or a failed comparison.
 	DropUnsupportedResults bool
+	// ClosedAsStale lets a SQL inbox import a message that must never be retried, such as a redriven
+	// one, as stale. Its redeliveries are then acknowledged instead of dead-lettered.
+	ClosedAsStale bool
 	// DryRun checks the file and the quotas, and reports what an import would do.
 	DryRun bool
 	// OnRejected is called for each item that is rejected or that prevents the import.
 	OnRejected func(Rejection)
+	// OnWarning receives warnings, such as of details that the inbox omits. The default logs them.
+	OnWarning func(string)
 	// OnProgress is called frequently. No two callbacks run at the same time.
 	OnProgress func(Progress)
 }
@@ -62,20 +67,21 @@ type Report struct {
 // Reason is why an item was not imported.
 type Reason string
 
-// The first four reasons describe what the inbox has under the item's key. The other two describe
+// The first five reasons describe what the inbox has under the item's key. The other two describe
 // the item, and prevent the whole import.
 const (
 	Unfinished  Reason = "unfinished"  // a message that is running, waiting or uncertain
 	Stopped     Reason = "stopped"     // a message that an operator has stopped
 	Dead        Reason = "dead"        // a rejected message or a dead letter
 	Conflict    Reason = "conflict"    // a different message, or a dead letter that was handled differently
+	Leftover    Reason = "leftover"    // a dead letter that the export lacks, perhaps because it was applied there
 	External    Reason = "external"    // its side effect is unknown, and the consumer or the store changes
 	Unsupported Reason = "unsupported" // the inbox cannot represent it
 )
 
 // Rejection describes an item that was not imported.
 type Rejection struct {
-	Line   int
+	Line   int // 0 for a Leftover
 	Key    string
 	Reason Reason
 	// Detail explains the reason and its remedy to a person.

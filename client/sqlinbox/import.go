@@ -2,6 +2,7 @@ package sqlinbox
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"io"
 	"time"
@@ -15,8 +16,9 @@ import (
 // done, so that a message with that key is a duplicate, whatever its body. Retention starts at the
 // import. Stop the old workers before you write the file, and start the new ones after Import returns.
 //
-// Import checks all of its input before it changes anything. It never changes a message that the
-// inbox has, and only raises an entity's sequence, so it is safe to repeat. If the inbox has a key in
+// Import checks all of its input before it changes anything. It never changes the state of a message
+// that the inbox has, and only raises an entity's sequence, so it is safe to repeat during a cut-over.
+// Later, it would restore the rejected messages that an operator has discarded. If the inbox has a key in
 // another state, Import adds the other items and returns an error that matches consume.ErrConflict.
 // It waits for an unavailable database for about a minute.
 func (x *Inbox) Import(ctx context.Context, r io.Reader, options inboxfile.ImportOptions) (inboxfile.Report, error) {
@@ -24,6 +26,9 @@ func (x *Inbox) Import(ctx context.Context, r io.Reader, options inboxfile.Impor
 		return inboxfile.Report{}, failure(codeInvalidArgument, "the reader must not be nil")
 	}
 	options.OnProgress = x.orLogProgress(options.OnProgress)
+	if options.OnWarning == nil {
+		options.OnWarning = func(warning string) { x.logger.Warn(warning, "consumer", x.consumer) }
+	}
 	return transfer.Import(ctx, x.newImporter(options), r, options)
 }
 
@@ -36,14 +41,15 @@ func (x *Inbox) ImportKeys(ctx context.Context, keys []string, options inboxfile
 // importer is the [transfer.Target] of one import.
 type importer struct {
 	*Inbox
-	dropResults bool
+	dropResults, closedAsStale bool
 	// added holds the IDs of the dead and released rows that this import has added. Their dead letters
 	// need no further row, but count as imported, as they do in a dry run.
 	added map[string]bool
 }
 
 func (x *Inbox) newImporter(options inboxfile.ImportOptions) *importer {
-	return &importer{Inbox: x, dropResults: options.DropUnsupportedResults, added: map[string]bool{}}
+	return &importer{Inbox: x, dropResults: options.DropUnsupportedResults, closedAsStale: options.ClosedAsStale,
+		added: map[string]bool{}}
 }
 
 func (x *Inbox) header(retentionMs int64) transfer.Header {
@@ -66,6 +72,18 @@ func (*importer) RetentionRemedy(h transfer.Header) string {
 func (*importer) Concurrency() int { return 1 }
 
 func (*importer) CheckQuotas() error { return nil }
+
+func (im *importer) Unsettled(ctx context.Context) (map[transfer.Text]bool, error) {
+	keys := map[transfer.Text]bool{}
+	return keys, im.housekeepWithRetries(ctx, "Import", func(s session) error {
+		return s.eachRow(s.statements["find_unsettled"], []any{[]byte(s.consumer)}, func(rows *sql.Rows) error {
+			var key string
+			err := rows.Scan(&key)
+			keys[transfer.Text(key)] = true
+			return err
+		})
+	})
+}
 
 func (im *importer) Check(ctx context.Context, items []transfer.Item) ([]transfer.Decision, error) {
 	decisions, _, err := im.check(ctx, im.newBatch(items))

@@ -65,9 +65,14 @@ func (b messageBatch) write(s session, decisions []transfer.Decision, now int64)
 	expiry := now + s.retention.Milliseconds()
 	var positions []int
 	var ids, values [][]any
+	written := map[string]bool{} // PostgreSQL cannot change a row twice in one statement.
 	for i, r := range b.rows {
-		if decisions[i] == (transfer.Decision{}) {
+		isNew := decisions[i] == transfer.Decision{}
+		if isNew {
 			positions, ids = append(positions, i), append(ids, []any{r.id})
+		}
+		if (isNew || decisions[i].Found && r.finished()) && !written[string(r.id)] {
+			written[string(r.id)] = true
 			values = append(values, []any{r.id, []byte(s.consumer), []byte(r.item.Key), r.fingerprint, r.state, r.token,
 				r.result, sql.NullInt64{Int64: expiry, Valid: r.finished() || r.state == statePending}})
 		}

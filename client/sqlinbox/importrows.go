@@ -25,9 +25,9 @@ var importedStates = map[string]string{transfer.Completed: stateDone, transfer.S
 func (im *importer) rowOf(item *transfer.Item) messageRow {
 	id := im.rowID(string(item.Key))
 	r := messageRow{id: id, token: importedToken(id), fingerprint: []byte{}, state: importedStates[item.State],
-		item: item, unsupported: unsupportedItem(item)}
+		item: item, unsupported: im.unsupportedItem(item)}
 	if !item.AnyFingerprint {
-		r.fingerprint = item.Fingerprint
+		r.fingerprint = append(r.fingerprint, item.Fingerprint...)
 	}
 	if item.Type == transfer.DeadLetter {
 		if r.state = stateDead; item.Retried {
@@ -35,6 +35,8 @@ func (im *importer) rowOf(item *transfer.Item) messageRow {
 		}
 	}
 	switch problem := unsupportedResult(item); {
+	case isClosed(item):
+		r.state = stateStale
 	case r.state == stateDead || r.state == stateReleased:
 		r.result = nullIfEmpty(label.Text(item.Text))
 	case r.state != stateDone || r.unsupported != "":
@@ -50,22 +52,25 @@ func (im *importer) rowOf(item *transfer.Item) messageRow {
 
 func nullIfEmpty(text string) []byte { return append([]byte(nil), text...) }
 
-func unsupportedItem(item *transfer.Item) string {
-	const (
-		finishKey = "keep it from running with 'kvclient inbox stop --wait-lease' and 'kvclient inbox resolve --applied'"
-		discard   = "run 'kvclient inbox discard', and export again"
-	)
-	isLetter := item.Type == transfer.DeadLetter
-	retryable := item.RedriveKey == "" && item.RedrivenAs == "" && (item.Reason == transfer.Rejected || item.NeverSent)
+// isClosed reports whether an item is a rejection that no retry may undo. A dead row would allow one.
+func isClosed(item *transfer.Item) bool {
+	if item.Type != transfer.DeadLetter {
+		return item.State == transfer.Dead && (item.Final || item.AnyFingerprint)
+	}
+	return item.RedrivenAs != "" || item.RedriveKey != "" || len(item.Fingerprint) == 0 ||
+		item.Reason != transfer.Rejected && !item.NeverSent
+}
+
+func (im *importer) unsupportedItem(item *transfer.Item) string {
 	switch {
 	case item.Type == transfer.Stop:
 		return "a SQL inbox has no stops; run 'kvclient inbox resolve' or 'kvclient inbox unstop', and export again"
-	case isLetter && (item.Reason == transfer.KeyConflict || len(item.ReplacedBy) > 0):
-		return "a SQL inbox has no dead letter for a key's second body; save its payload if you need it, " + discard
-	case isLetter && (!retryable || len(item.Fingerprint) == 0):
-		return "a SQL inbox could retry this closed dead letter; " + finishKey + ", then " + discard
-	case item.State == transfer.Dead && (item.Final || item.AnyFingerprint):
-		return "a SQL inbox could retry this permanently rejected message; " + finishKey + ", and export again"
+	case item.Reason == transfer.KeyConflict || len(item.ReplacedBy) > 0:
+		return "a SQL inbox has no dead letter for a key's second body; save its payload if you need it, " +
+			"run 'kvclient inbox discard', and export again"
+	case isClosed(item) && !im.closedAsStale:
+		return "a SQL inbox could retry this permanently rejected message; set ClosedAsStale to skip its redeliveries"
+	case item.Type == transfer.DeadLetter && item.Deliveries == 0: // An operator has rejected every body.
 	case len(item.Fingerprint) == 0 && !item.AnyFingerprint:
 		return "its empty fingerprint would match every body in a SQL inbox; " +
 			"export again after it has finished and expired, or import a list of keys instead"

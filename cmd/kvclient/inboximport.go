@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"strconv"
 
 	"github.com/spf13/pflag"
 
@@ -19,7 +20,7 @@ var inboxImportCommand = &command{
 	name: "inbox import", args: "CONSUMER FILE", minArgs: 2, maxArgs: 2,
 	summary: "Mark keys as done, or load an export. Use - for standard input.",
 	details: `FILE has one key per line, is CSV with --column, or comes from 'kvclient inbox export'. The whole
-file and the quotas are checked first. Existing messages never change, so you can repeat an import.
+file and the quotas are checked first. Existing messages never change, so repeat an interrupted import.
 A key that is unfinished, stopped, dead or in conflict is listed with its line, and the command exits
 with 4 after importing all others. -o json prints one object for each such key, and then the totals.`,
 	examples: "kvclient inbox import payments keys.txt --dry-run\nkvclient inbox import payments processed.csv --column message_id\n" +
@@ -57,6 +58,7 @@ func (a *app) importFile(ctx context.Context, consumer, name string, o inboxfile
 		return usagef("the input is a terminal; supply it through a pipe or a file")
 	}
 	o.OnProgress, o.OnRejected = a.transferProgress(), a.printRejection
+	o.OnWarning = func(warning string) { a.hint("%s", warning) }
 	return a.withInbox(ctx, []string{consumer}, func(ctx context.Context, x client.Inbox) error {
 		_, lookup := x.Consumer(ctx, consumer)
 		report, err := x.Import(ctx, consumer, patientInput(in, a.watchdog), o)
@@ -112,7 +114,11 @@ func (a *app) transferProgress() func(inboxfile.Progress) {
 
 func (a *app) printRejection(r inboxfile.Rejection) {
 	if a.output != "json" {
-		a.printf("%s\t%s\tline %d\n", quoted(r.Key), r.Reason, r.Line)
+		line := emptyPlaceholder
+		if r.Line > 0 {
+			line = "line " + strconv.Itoa(r.Line)
+		}
+		a.printf("%s\t%s\t%s\n", quoted(r.Key), r.Reason, line)
 		return
 	}
 	f := fields{"line": r.Line, "reason": r.Reason, "detail": r.Detail}

@@ -71,6 +71,8 @@ func (p *parser) next() (text string, err error) {
 		text, err = p.nextCell()
 	} else if text, err = p.nextLine(); err == nil && !p.Raw {
 		text, err = parseLine(text, !p.started)
+	} else if err == nil && !p.started {
+		err = checkArchive(text)
 	}
 	if err != nil {
 		return "", err

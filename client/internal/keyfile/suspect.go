@@ -82,17 +82,27 @@ func checkColumns(line string) error {
 // checkFormat recognizes files that are not lines of UTF-8. It does not suggest --raw, which would
 // import garbage.
 func checkFormat(text string) error {
+	if err := checkArchive(text); err != nil {
+		return err
+	}
 	switch {
-	case strings.HasPrefix(text, "\x1f\x8b"):
-		return errors.New("the file is compressed with gzip; decompress it first")
-	case strings.HasPrefix(text, "PK\x03\x04"), strings.HasPrefix(text, "\xd0\xcf\x11\xe0"):
-		return errors.New("the file is an Excel workbook or a ZIP archive; save it as CSV UTF-8, or extract it")
 	case strings.Contains(text, "\x00"):
 		return errors.New("the file has NUL bytes, so it is binary, or UTF-16 without a byte order mark; save it as UTF-8 text")
 	case !utf8.ValidString(text):
 		return fmt.Errorf("%.60q is not UTF-8; convert the file, for example with iconv -f WINDOWS-1252 -t UTF-8", text)
 	case strings.Contains(text, "\r"):
 		return fmt.Errorf("%.60q has a stray carriage return; save the file with LF or CRLF line endings", text)
+	}
+	return nil
+}
+
+// checkArchive recognizes the start of a file whose lines cannot be keys, even with Options.Raw.
+func checkArchive(text string) error {
+	switch {
+	case strings.HasPrefix(text, "\x1f\x8b"):
+		return errors.New("the file is compressed with gzip; decompress it first")
+	case strings.HasPrefix(text, "PK\x03\x04"), strings.HasPrefix(text, "\xd0\xcf\x11\xe0"):
+		return errors.New("the file is an Excel workbook or a ZIP archive; save it as CSV UTF-8, or extract it")
 	}
 	return nil
 }

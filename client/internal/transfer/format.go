@@ -125,7 +125,7 @@ func (i *Item) size() int {
 func (i *Item) validate() error {
 	switch {
 	case !slices.Contains(types, i.Type):
-		return fmt.Errorf("the type %.40q is unknown", i.Type)
+		return fmt.Errorf("the export was modified: the type %.40q is not that of an item", i.Type)
 	case i.Type == Entity && i.Entity == "", i.Type != Entity && i.Key == "":
 		return errors.New("the key or entity is empty")
 	case max(len(i.Key), len(i.Entity)) > inboxlimits.MessageKeyBytes:

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/kvonce/kvonce/client/consume"
@@ -23,6 +25,8 @@ type Target interface {
 	Concurrency() int
 	// Check returns what Insert would decide about each item. The items of a call have one type.
 	Check(context.Context, []Item) ([]Decision, error)
+	// Unsettled returns the keys that never expire, and that an operator could still run.
+	Unsettled(context.Context) (map[Text]bool, error)
 	// CheckQuotas returns an error unless the store has space for all items that it has checked.
 	CheckQuotas() error
 	// Insert adds each item atomically unless it is present. It raises the sequence of an entity.
@@ -39,9 +43,12 @@ type Decision struct {
 var remedies = map[inboxfile.Reason]string{
 	inboxfile.Unfinished: "the inbox has started this message, and may run it again; resolve it",
 	inboxfile.Stopped:    "an operator has stopped this message; resolve or unstop it",
-	inboxfile.Dead:       "the inbox has rejected this message; do not retry it if it was applied elsewhere",
-	inboxfile.Conflict:   "the inbox has another message with this key, or has handled its dead letter differently",
-	inboxfile.External:   "it may have had an effect; finish or resolve it in the old inbox, and export again",
+	inboxfile.Dead: "the inbox has rejected this message, and a retry would run it; if it was applied elsewhere, " +
+		"stop and resolve it in a cluster, or Discard it in SQL and import again",
+	inboxfile.Conflict: "the inbox has another message with this key, or has handled its dead letter differently; " +
+		"discard a dead letter that was settled elsewhere",
+	inboxfile.Leftover: "only this inbox has its dead letter; discard that if it was settled in the exported inbox",
+	inboxfile.External: "it may have had an effect; finish or resolve it in the old inbox, and export again",
 }
 
 // maxExamples is the number of rejected items that an error names.
@@ -55,6 +62,10 @@ type pass struct {
 	from     *Header // nil for a list of keys
 	progress inboxfile.Progress
 	report   inboxfile.Report
+	caveats  caveats
+	// leftovers are the target's unsettled keys that the export has not named. When a consumer returns
+	// to an inbox, the other one may have applied such a message and then expired its key.
+	leftovers map[Text]bool
 	// obstacles are the items that prevent the import, and rejections are the other rejected items.
 	obstacles, rejections examples
 }
@@ -70,6 +81,7 @@ func run(ctx context.Context, t Target, o inboxfile.ImportOptions, in input) (in
 	if err := cmp.Or(check.run(ctx, in, t.Check), t.CheckQuotas()); err != nil {
 		return inboxfile.Report{}, err
 	}
+	check.caveats.warn(o.OnWarning)
 	if o.DryRun {
 		return check.report, check.rejected(consume.NotApplied)
 	}
@@ -103,9 +115,17 @@ func (p *pass) run(ctx context.Context, in input, send sender) (err error) {
 	if p.from != nil && p.from.Live && !p.DryRun {
 		return failure(codeInvalid, "the export was written with --live, so it may lack messages and only allows a dry run")
 	}
+	if p.from != nil {
+		if p.leftovers, err = p.target.Unsettled(ctx); err != nil {
+			return err
+		}
+	}
 	queue := pipeline{send: send, done: p.count, limit: p.target.Concurrency(), overhead: len(p.into.Consumer)}
 	if err := queue.run(ctx, p.withRetentionCheck(items)); err != nil {
 		return err
+	}
+	for _, key := range slices.Sorted(maps.Keys(p.leftovers)) {
+		p.reject(&Item{Key: key}, Decision{Reason: inboxfile.Leftover})
 	}
 	if p.obstacles.count > 0 {
 		return failure(codeRefused, "items that cannot move to this inbox: %v", &p.obstacles)
@@ -146,6 +166,9 @@ func (p *pass) checkRetention(hasEntities bool) error {
 func (p *pass) count(items []Item, decisions []Decision) {
 	moves := p.from != nil && (p.from.Store != p.into.Store || p.from.Consumer != p.into.Consumer)
 	for i, d := range decisions {
+		if p.caveats.add(&items[i], d, p.into.Store); items[i].Type != Entity {
+			delete(p.leftovers, items[i].Key)
+		}
 		switch {
 		case moves && items[i].State == Uncertain:
 			p.reject(&items[i], Decision{Reason: inboxfile.External})
@@ -200,7 +223,10 @@ func (e *examples) add(r inboxfile.Rejection) {
 	if e.count++; e.count > maxExamples {
 		return
 	}
-	text := fmt.Sprintf("%q in line %d", label.Text(r.Key), r.Line)
+	text := fmt.Sprintf("%q", label.Text(r.Key))
+	if r.Line > 0 {
+		text += fmt.Sprintf(" in line %d", r.Line)
+	}
 	if r.Detail != e.last {
 		text += " (" + r.Detail + ")"
 	}

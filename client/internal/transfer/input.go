@@ -17,7 +17,7 @@ import (
 type input func() (*Header, iter.Seq2[Item, error], error)
 
 // Import imports an export or a list of keys. It reads the input twice, so it first copies one that
-// cannot seek to a temporary file.
+// cannot seek to a temporary file. The caller must set o.OnWarning.
 func Import(ctx context.Context, t Target, r io.Reader, o inboxfile.ImportOptions) (inboxfile.Report, error) {
 	file, start := seekable(r)
 	if file == nil {

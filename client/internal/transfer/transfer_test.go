@@ -39,6 +39,8 @@ func (r *recorder) RetentionRemedy(Header) string            { return "raise it"
 func (r *recorder) Concurrency() int                         { return 1 }
 func (r *recorder) CheckQuotas() error                       { return nil }
 
+func (r *recorder) Unsettled(context.Context) (map[Text]bool, error) { return nil, nil }
+
 func (r *recorder) Check(_ context.Context, items []Item) ([]Decision, error) {
 	return make([]Decision, len(items)), nil
 }
@@ -64,7 +66,7 @@ func exported(t testing.TB, items ...Item) string {
 
 func imported(t testing.TB, into Header, file string) ([]Item, error) {
 	target := &recorder{Header: into}
-	_, err := Import(t.Context(), target, strings.NewReader(file), inboxfile.ImportOptions{})
+	_, err := Import(t.Context(), target, strings.NewReader(file), inboxfile.ImportOptions{OnWarning: func(string) {}})
 	if err != nil {
 		require.Empty(t, target.inserted)
 		require.Equal(t, consume.NotApplied, consume.OutcomeOf(err))
@@ -133,6 +135,24 @@ func TestInterruptedImportOfAPipeHasAnUnknownOutcome(t *testing.T) {
 	require.ErrorIs(t, err, target.err)
 	require.Equal(t, consume.Unknown, consume.OutcomeOf(err))
 	require.Equal(t, []Item{{Type: Message, Key: "k1", State: Completed, AnyFingerprint: true, Result: "null"}}, target.inserted)
+}
+
+func TestImportWarnsOfWhatTheTargetOmits(t *testing.T) {
+	file := exported(t, Item{Type: Entity, Entity: "e", Pinned: true}, samples[1], samples[3])
+	for store, want := range map[string]string{Cluster: `^[^|]*1 entities[^|]*$`, SQL: `payloads of 1 .*\|.*key-value responses`} {
+		var warnings []string
+		target := &recorder{Header: header}
+		target.Store = store
+		_, err := Import(t.Context(), target, strings.NewReader(file),
+			inboxfile.ImportOptions{OnWarning: func(w string) { warnings = append(warnings, w) }})
+		require.NoError(t, err)
+		require.Regexp(t, want, strings.Join(warnings, "|"))
+	}
+}
+
+func TestCompressedFileIsNoRawList(t *testing.T) {
+	_, err := Import(t.Context(), &recorder{}, strings.NewReader("\x1f\x8b\x08"), inboxfile.ImportOptions{Raw: true})
+	require.ErrorContains(t, err, "gzip")
 }
 
 func TestDocumentedExport(t *testing.T) {

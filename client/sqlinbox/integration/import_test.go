@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -50,6 +51,9 @@ func TestImportedKeysAreDuplicates(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, inboxfile.Report{Imported: 1107, Found: 1}, report)
 		}
+		b.exec("UPDATE kvonce_inbox_messages SET expires_at = 1") // A key that is found must not be cleaned up.
+		_, err := inbox.ImportKeys(ctx, keys, inboxfile.ImportOptions{})
+		require.NoError(t, err)
 		report, err := inbox.Import(ctx, strings.NewReader("n,id\r\n1,a\r\n2,b\r\n"),
 			inboxfile.ImportOptions{Column: "id", Result: []byte("{}")})
 		require.NoError(t, err)
@@ -74,7 +78,7 @@ func (b *bank) requireFullRetention() {
 
 func TestImportReportsUnfinishedKeysAndKeepsThem(t *testing.T) {
 	onEach(t, allDialects, func(t *testing.T, b *bank) {
-		const others = "SELECT * FROM kvonce_inbox_messages WHERE length(fingerprint) > 0 ORDER BY id"
+		const others = "SELECT * FROM kvonce_inbox_messages WHERE state <> 'done' ORDER BY id"
 		inbox := b.open()
 		b.createStates(inbox)
 		before := b.table(others)
@@ -153,10 +157,11 @@ func TestDocumentedStatementImportsATable(t *testing.T) {
 				_, err := b.db.Exec("INSERT INTO processed_messages VALUES (0, "+choose(postgres, "$1::"+c.postgres, "?")+")", key)
 				require.NoError(t, err)
 			}
-			b.exec(statement, statement, "DROP TABLE processed_messages")
+			b.exec(statement, "UPDATE kvonce_inbox_messages SET expires_at = 1", statement, "DROP TABLE processed_messages")
+			b.requireFullRetention()
 			b.requireDuplicates(inbox, "null", c.keys...)
+			require.EqualValues(t, len(slices.Compact(c.keys)), b.rows("messages"))
+			b.exec("DELETE FROM kvonce_inbox_messages")
 		}
-		require.EqualValues(t, 11, b.rows("messages"))
-		b.requireFullRetention()
 	})
 }

@@ -62,16 +62,18 @@ SELECT token, last_sequence FROM kvonce_inbox_entities WHERE id = ? FOR UPDATE
 UPDATE kvonce_inbox_messages SET state = ?, result = ? WHERE id = ? AND token = ? AND state = 'pending'
 
 -- {rows} repeats import_keys_row for distinct keys, in the order of their IDs so that two imports cannot
--- deadlock. As in the claim, the update changes nothing, and the token shows which rows are new.
+-- deadlock. The update restarts the retention of a finished row, and the token shows which rows are new.
 -- name: import_keys postgres sqlite
 INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, state, token, result, expires_at)
 VALUES {rows}
-ON CONFLICT (id) DO UPDATE SET token = m.token
+ON CONFLICT (id) DO UPDATE SET expires_at = CASE WHEN m.state IN ('done', 'stale') AND m.expires_at < excluded.expires_at
+  THEN excluded.expires_at ELSE m.expires_at END
 RETURNING id, token, state
 -- name: import_keys mysql
 INSERT INTO kvonce_inbox_messages (id, consumer, message_key, fingerprint, state, token, result, expires_at)
 VALUES {rows}
-ON DUPLICATE KEY UPDATE token = token
+ON DUPLICATE KEY UPDATE expires_at = IF(state IN ('done', 'stale') AND expires_at < VALUES(expires_at),
+  VALUES(expires_at), expires_at)
 -- The insert has locked these rows. FOR UPDATE could scan a small table, and wait for unrelated ones.
 -- name: import_keys_read mysql
 SELECT id, token, state FROM kvonce_inbox_messages WHERE id IN ({ids})

@@ -9,12 +9,18 @@ SELECT id, state, fingerprint, token FROM kvonce_inbox_messages WHERE id IN ({ro
 -- name: find_entities
 SELECT entity, last_sequence FROM kvonce_inbox_entities WHERE id IN ({rows})
 
+-- name: find_unsettled
+SELECT message_key FROM kvonce_inbox_messages WHERE expires_at IS NULL AND consumer = ? AND state IN ('dead', 'released')
+
+-- An existing row may have expired while no worker ran its cleanup, so its retention restarts too.
 -- name: add_messages postgres sqlite
-INSERT INTO kvonce_inbox_messages (id, consumer, message_key, fingerprint, state, token, result, expires_at)
-VALUES {rows} ON CONFLICT (id) DO NOTHING
+INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, state, token, result, expires_at)
+VALUES {rows} ON CONFLICT (id) DO UPDATE SET expires_at = CASE WHEN m.state IN ('done', 'stale') AND m.expires_at < excluded.expires_at
+  THEN excluded.expires_at ELSE m.expires_at END
 -- name: add_messages mysql
 INSERT INTO kvonce_inbox_messages (id, consumer, message_key, fingerprint, state, token, result, expires_at)
-VALUES {rows} ON DUPLICATE KEY UPDATE token = token
+VALUES {rows} ON DUPLICATE KEY UPDATE expires_at = IF(state IN ('done', 'stale') AND expires_at < VALUES(expires_at),
+  VALUES(expires_at), expires_at)
 
 -- name: add_failures postgres sqlite
 INSERT INTO kvonce_inbox_failures (id, consumer, message_key, failures, lost, crashes, last_error, expires_at)

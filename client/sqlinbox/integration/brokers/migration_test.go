@@ -121,35 +121,34 @@ func (m *migration) operate(commands ...string) {
 func testDeadLettersMove(t *testing.T, m *migration) {
 	ctx := t.Context()
 	m.createDeadLetters()
+	options := inboxfile.ImportOptions{ClosedAsStale: true}
 	for _, obstacle := range []struct {
 		key      string
 		remedies []string
 	}{
-		{"discarded", []string{"stop discarded --wait-lease", "resolve discarded --applied"}},
-		{"redriven", []string{"stop redriven --wait-lease", "resolve redriven --applied", "discard redriven"}},
-		{"unseen", []string{"stop unseen", "resolve unseen --applied"}},
 		{"conflict", []string{"discard conflict"}},
 		{"stopped", []string{"unstop stopped"}},
 	} {
 		m.shell(m.guide("migrate-export"))
-		require.ErrorContains(t, importFile(ctx, m.inbox, m.exportPath(), inboxfile.ImportOptions{}), `"`+obstacle.key+`"`)
+		require.ErrorContains(t, importFile(ctx, m.inbox, m.exportPath(), options), `"`+obstacle.key+`"`)
 		m.operate(obstacle.remedies...)
 	}
 	m.shell(m.guide("migrate-export"))
-	require.NoError(t, importFile(ctx, m.inbox, m.exportPath(), inboxfile.ImportOptions{}))
+	require.ErrorContains(t, importFile(ctx, m.inbox, m.exportPath(), inboxfile.ImportOptions{}), "ClosedAsStale")
+	require.NoError(t, importFile(ctx, m.inbox, m.exportPath(), options))
 	rows, err := m.list(ctx, `SELECT encode(message_key, 'escape') || ' ' || state || CASE state WHEN 'dead'
 		THEN ': ' || encode(result, 'escape') ELSE '' END FROM kvonce_inbox_messages WHERE consumer = $1`, []byte(m.name))
 	require.NoError(t, err)
-	require.ElementsMatch(t, []string{"open dead: bad amount", "retried released", "redriven done", "discarded done",
-		"conflict done", "unseen done"}, rows)
+	require.ElementsMatch(t, []string{"open dead: bad amount", "retried released", "redriven stale", "discarded stale",
+		"conflict done", "unseen stale"}, rows)
 
 	require.NoError(t, exportFile(ctx, m.inbox, m.exportPath()))
 	m.shell(fmt.Sprintf("kvclient inbox import returned %s.jsonl; kvclient inbox retry returned open", m.name))
-	for key, duplicate := range map[string]bool{"open": false, "retried": false, "redriven": true, "unseen": true} {
+	for key, want := range map[string]error{"open": nil, "retried": nil, "redriven": client.ErrStale, "unseen": client.ErrStale} {
 		receipt, err := m.cluster.Consumer("returned").Handle(ctx, client.Message{Key: key, Body: []byte("body")},
 			func(context.Context, *client.Work) ([]byte, error) { return nil, nil })
-		require.NoError(t, err, key)
-		require.Equal(t, duplicate, receipt.Duplicate, key)
+		require.ErrorIs(t, err, want, key)
+		require.False(t, receipt.Duplicate, key)
 	}
 }
 

@@ -16,6 +16,7 @@ func redelivery(key, body string) object {
 }
 
 // testImportedSQLKeys imports keys with each SDK, and delivers them in every language. The tables must exist.
+// The importers pass a key that contains a space as bytes.
 func testImportedSQLKeys(t *testing.T, languages map[string]deliverer) {
 	var messages []object
 	var want []string
@@ -23,7 +24,7 @@ func testImportedSQLKeys(t *testing.T, languages map[string]deliverer) {
 		if name == "go" { // Its own tests cover its import.
 			continue
 		}
-		odd, given, known := name+" \x00é🔑'%s?$1", name+" given", name+" known"
+		odd, given, known := name+" \x00é🔑'%s?$1", name+"-given-é🔑", name+" known"
 		keys := []string{odd, odd, known, name + "a", name + "A", name + "a "}
 		for i := range 600 { // more than one batch
 			keys = append(keys, fmt.Sprint(name, i))

@@ -30,7 +30,8 @@ connection = connect(dialect)
 inbox.create_schema(connection)
 for message in json.loads(sys.argv[1]):
     if "import" in message:
-        report = inbox.import_keys(connection, iter(message.pop("import")), **message)
+        keys = (key.encode() if " " in key else key for key in message.pop("import"))
+        report = inbox.import_keys(connection, keys, **message)
         print(f"{report.imported} imported, {report.found} found")
         continue
     if dialect == "sqlite":

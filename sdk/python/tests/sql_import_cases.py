@@ -11,6 +11,7 @@ from decimal import Decimal
 
 import kvonce
 import pymysql.cursors
+import pytest
 from kvonce import ImportReport, RejectedKey
 from sqlalchemy import orm
 from test_sql import ENGINES, concurrently, db, engine, only, raises, tables
@@ -32,6 +33,7 @@ def test_an_import_reports_existing_rows_and_leaves_them_unchanged(db, caplog):
     for state in reversed(states):
         db.deliver(state, 1)
         db.execute(f"UPDATE {{}}_messages SET state = '{state}' WHERE state = 'done'")
+    db.execute(f"UPDATE {{}}_messages SET expires_at = {2**60}")
     existing = "SELECT * FROM {}_messages WHERE LENGTH(fingerprint) > 0 ORDER BY id"
     before = db.execute(existing)
     rejected = [*(RejectedKey(key, "unfinished") for key in ("pending", "released")), RejectedKey("dead", "dead")]
@@ -41,6 +43,31 @@ def test_an_import_reports_existing_rows_and_leaves_them_unchanged(db, caplog):
     assert db.deliver(b"\xff\0", 2, body="any") is None
     [(expires_at,)] = db.execute("SELECT expires_at FROM {}_messages WHERE LENGTH(fingerprint) = 0")
     assert round((expires_at / 1000 - time.time()) / 86400) == 14
+
+
+def test_an_import_extends_the_retention_of_finished_keys(db):
+    states = ["dead", "pending", "released", "stale", "done"]
+    for state in states:
+        db.deliver(state, 1)
+        db.execute(f"UPDATE {{}}_messages SET expires_at = 7, state = '{state}' WHERE state = 'done'")
+    load(db, states)
+    rows = db.execute("SELECT state, expires_at FROM {}_messages WHERE expires_at <> 7")
+    assert {state: round((at / 1000 - time.time()) / 86400) for state, at in rows} == {"done": 14, "stale": 14}
+
+
+@only("sqlite3")
+@pytest.mark.parametrize("key", [" a", "a\t", "a\xa0", "a\n", "a\rb", "a\0b", "\ufeffa", "a\ufffdb"])
+def test_an_import_rejects_a_misread_string_but_not_its_bytes(db, key):
+    with refused(r"^keys\[1\]: key (contains|starts).*as bytes"):
+        load(db, ["a b", key])
+    assert load(db, ["a b", key.encode()]) == ImportReport(2)
+
+
+@only("sqlite3")
+def test_an_import_warns_of_an_empty_input(db, caplog):
+    for keys in (["a"], ["a"], []):
+        load(db, keys)
+        assert ("has no keys" in caplog.text) == (not keys)
 
 
 @only("psycopg", "pymysql", "sqlite3")
@@ -91,6 +118,47 @@ def test_an_import_commits_a_session_or_rejects_it(db, engine):
             assert db.inbox.import_keys(connection, [key]) == ImportReport(1)
             assert not connection.in_transaction()
         assert db.deliver(key, 1) is None
+
+
+@only(*ENGINES)
+def test_an_import_rejects_a_block_of_sqlalchemy(db, engine):
+    factory = orm.sessionmaker(engine)
+    for begin in (engine.begin, factory.begin):
+        with begin() as connection:
+            with refused("enclosing transaction"):
+                db.inbox.import_keys(connection, ["k"])
+            assert connection.in_transaction()
+    scoped = orm.scoped_session(factory)
+    with scoped.begin(), refused("enclosing transaction"):
+        db.inbox.import_keys(scoped, ["k"])
+
+
+@only("psycopg")
+def test_an_import_rejects_a_block_of_psycopg(db):
+    with db.connect() as connection, connection.transaction(), refused("enclosing transaction"):
+        db.inbox.import_keys(connection, ["k"])
+
+
+@only("psycopg")
+def test_an_import_does_not_hang_behind_a_stream_on_its_connection(db):
+    with db.connect() as connection:
+        rows = connection.cursor().stream("SELECT generate_series(1, 600)::text")
+        with refused("streaming"):
+            db.inbox.import_keys(connection, (key for (key,) in rows))
+        assert not connection.lock.locked()  # A rollback needs this lock.
+
+
+@only("sqlite3")
+def test_an_import_explains_a_lock_of_its_source(db):
+    db.execute("INSERT INTO {}_effects VALUES " + ", ".join(f"({n})" for n in range(600)))
+    query = f"SELECT n FROM {db.prefix}_effects"
+    with db.connect() as source, db.connect() as connection:
+        connection.execute("PRAGMA busy_timeout = 0")
+        rows = source.execute(query)
+        with raises(kvonce.UnavailableError, "UNAVAILABLE", match="on the import's connection"):
+            db.inbox.import_keys(connection, (str(n) for (n,) in rows))
+        rows.close()
+        assert db.inbox.import_keys(connection, (str(n) for (n,) in connection.execute(query))) == ImportReport(600)
 
 
 @only("pymysql")

@@ -237,8 +237,8 @@ export class SqlInbox {
 
   /**
    * Records keys as done, so that a message with one of them is a duplicate whatever its body. Pass a
-   * pool, or a client outside a transaction. It commits each batch and changes no existing record, so
-   * repeat it after an error.
+   * pool, or a client outside a transaction. It commits each batch and only extends the retention of
+   * finished keys, so repeat it after an error. A string that looks like a misread line is rejected.
    */
   async importKeys<T>(
     db: SqlClient | SqlBuilder | SqlDatabase,

@@ -41,6 +41,20 @@ const BATCH_RESULT_BYTES = 1 << 20;
 const MAX_ATTEMPTS = 10;
 const PROGRESS_MS = 10_000;
 
+/** Such a key would match no message, so its redelivery would be applied again. */
+const MISREAD: [RegExp, string][] = [
+  [/[\0\uFFFD]/, "contains NUL or U+FFFD, which suggests that it was read in the wrong encoding"],
+  [/\uFEFF/, "contains a byte order mark"],
+  [/[\r\n]/, "contains a line ending"],
+  [/^\p{White_Space}|\p{White_Space}$/u, "starts or ends with white space"],
+];
+
+function checkText(key: string): void {
+  for (const [pattern, problem] of MISREAD) {
+    if (pattern.test(key)) throw invalid(`key ${problem} (if the message's key really does, pass it as bytes)`);
+  }
+}
+
 export function checkKeys(keys: unknown): void {
   if (property(keys, "readableObjectMode") === false) {
     throw invalid("keys is a stream of bytes, whose chunks are not keys; split it into lines with node:readline");
@@ -73,6 +87,9 @@ export class KeyImport {
       if (batch.length >= size) await this.#import(batch.splice(0));
     }
     if (batch.length > 0) await this.#import(batch);
+    if (index === 0) {
+      process.emitWarning("nothing was imported, because the input has no keys; check its source", "KvonceWarning");
+    }
     const { length } = this.#report.rejected;
     const problem = `${length} keys were not imported, because their messages are unfinished or dead`;
     if (length > 0) process.emitWarning(`${problem}; see the report, and resolve them`, "KvonceWarning");
@@ -81,6 +98,7 @@ export class KeyImport {
 
   #toRow(key: Data, index: number): Row {
     try {
+      if (typeof key === "string") checkText(key);
       const name = this.tables.toKey(key);
       return { id: this.tables.rowId(name), name, key: typeof key === "string" ? key : name };
     } catch (error) {

@@ -93,7 +93,8 @@ RETURNING failures, lost, crashes, running, alone, last_error`,
 WHERE id = $1 AND (state NOT IN ('done', 'stale') OR expires_at > CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $2)`,
   import_keys: `INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, state, token, result, expires_at)
 VALUES {rows}
-ON CONFLICT (id) DO UPDATE SET token = m.token
+ON CONFLICT (id) DO UPDATE SET expires_at = CASE WHEN m.state IN ('done', 'stale') AND m.expires_at < excluded.expires_at
+  THEN excluded.expires_at ELSE m.expires_at END
 RETURNING id, token, state`,
   import_keys_row: `($1, $2, $3, '', 'done', $4, $5, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $6)`,
 };

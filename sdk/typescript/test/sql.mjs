@@ -327,13 +327,30 @@ test("the recipe", async (t) => {
 test("an import reports existing rows and leaves them unchanged", async (t) => {
   const states = ["dead", "pending", "released", "stale", "done"];
   for (const state of states) await deliver(state, 1);
-  await pool.query("UPDATE ts_messages SET state = encode(message_key, 'escape')");
+  await pool.query("UPDATE ts_messages SET state = encode(message_key, 'escape'), expires_at = 1e15");
   const existing = () => column("SELECT m::text FROM ts_messages m WHERE fingerprint <> '' ORDER BY id");
   const before = await existing();
   const { mock } = t.mock.method(process, "emitWarning", () => {});
   const rejected = states.slice(0, 3).map((key) => ({ key, reason: key === "dead" ? "dead" : "unfinished" }));
   assert.deepEqual(await inbox.importKeys(pool, new Set([...states, "new"])), { imported: 1, found: 2, rejected });
   assert.deepEqual([await existing(), mock.callCount()], [before, 1]);
+});
+
+test("an import extends the retention of a finished key", async () => {
+  await deliver("k", 1);
+  await pool.query("UPDATE ts_messages SET expires_at = 7");
+  await inbox.importKeys(pool, ["k"]);
+  assert.deepEqual([await inbox.cleanup(pool), await deliver("k", 2)], [0, 1]);
+});
+
+test("an import rejects a misread string but not its bytes, and warns of an empty input", async (t) => {
+  const { mock } = t.mock.method(process, "emitWarning", () => {});
+  for (const key of [" a", "a\t", "a\xa0", "a\n", "a\rb", "a\0b", "\uFEFFa", "a\uFFFDb"]) {
+    await assert.rejects(inbox.importKeys(pool, ["a b", key]), invalid(/^keys\[1\]: key (contains|starts).*as bytes/));
+    assert.equal((await inbox.importKeys(pool, [Buffer.from(key)])).imported, 1);
+  }
+  await inbox.importKeys(pool, []);
+  assert.equal(mock.calls.filter((call) => /has no keys/.test(call.arguments[0])).length, 1);
 });
 
 test("an import rejects a transaction, and what is not keys", async () => {
@@ -362,7 +379,8 @@ test("an imported key suits every serializer", async () => {
 });
 
 test("the guide imports every line of a file", async () => {
-  writeFileSync("processed.txt", Array.from({ length: 2500 }, (_, n) => `imported-${n}\r\n`).join(""));
+  const lines = Array.from({ length: 2500 }, (_, n) => `imported-${n}\r\n`);
+  writeFileSync("processed.txt", `\uFEFF${lines.join("")}\r\n`);
   await import("./import-keys.mjs");
   const keys = "SELECT 1 FROM kvonce_inbox_messages WHERE encode(message_key, 'escape') ~ '^imported-[0-9]+$'";
   assert.equal((await column(keys)).length, 2500);

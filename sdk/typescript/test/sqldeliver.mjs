@@ -8,7 +8,8 @@ const client = new pg.Client();
 await client.connect();
 for (const { key, raw, ...options } of JSON.parse(process.argv.at(-1))) {
   if (options.import) {
-    const report = await inbox.importKeys(client, options.import, { result: options.result });
+    const keys = options.import.map((name) => (name.includes(" ") ? Buffer.from(name) : name));
+    const report = await inbox.importKeys(client, keys, { result: options.result });
     console.log(`${report.imported} imported, ${report.found} found`);
     continue;
   }

@@ -26,7 +26,7 @@ from ._handler import check_finished, check_function
 from ._nesting import Nesting, handler_error, mark_handled
 from ._result import Codec, Serializer
 from ._sql_async import AsyncSqlConnection, run_async
-from ._sql_import import ImportReport, KeyImport, Keys, iterate
+from ._sql_import import ImportReport, KeyImport, Keys, enclosed, iterate, require_no_stream
 from ._sql_session import Session, SqlAlchemyConnection, SqlConnection, ended, run_blocking
 from ._sql_tables import SqlDialect, SqlTables, misconfigured
 from ._sql_text import STATEMENTS
@@ -132,10 +132,11 @@ class SqlInbox(SqlTables):
     ) -> ImportReport:
         """Record keys as done, so that a message with one of them is a duplicate whatever its body.
 
-        It commits each batch and changes no existing record, so repeat it after an error.
+        It commits each batch and only extends the retention of finished keys, so repeat it after an error.
 
         Args:
-            keys: The keys, exactly as `once` gets them. If they come from a query, run it on another connection.
+            keys: The keys, exactly as `once` gets them. If they come from a query, run it on another connection,
+                except on SQLite. A string that looks like a misread line is rejected, and bytes are not checked.
             result: What a duplicate of each imported key returns.
             serializer: Stores `result` in a format of your choice, in place of JSON.
         """
@@ -198,15 +199,14 @@ class SqlInbox(SqlTables):
         return True
 
     async def _import(self, keys: Keys, result: bytes, session: Session) -> ImportReport:
-        session.require_no_stream()
+        await require_no_stream(session, keys)
+        if session.is_in_block():
+            raise enclosed()
         self._warn_of_commit(session, "import_keys")
         async with session.transaction():
             await self._check(session)
         if session.is_enclosed():
-            raise invalid(
-                "import_keys commits each batch, which an enclosing transaction prevents; "
-                "call it outside that transaction, or set atomic = False in a Django migration"
-            )
+            raise enclosed()
         return await KeyImport(session, self._dialect, self._sql, self._identify, result, self._retention_ms).run(keys)
 
     def _identify(self, key: object) -> tuple[bytes, bytes, bytes]:

@@ -2,6 +2,7 @@
 
 import io
 import logging
+import re
 import secrets
 import time
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator
@@ -9,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from ._encoding import Data, to_bytes
-from ._errors import InvalidArgumentError, invalid
+from ._errors import InvalidArgumentError, KvonceError, UnavailableError, invalid
 from ._sql_session import Session, describe
 from ._sql_watcher import calls
 
@@ -20,7 +21,19 @@ _BATCH_RESULT_BYTES = 1 << 20  # Each row repeats the result, and MySQL limits a
 _RETRIES = 9
 _PROGRESS_SECONDS = 10.0
 _REJECTED = "%d keys were not imported, because their messages are unfinished or dead; see the report, and resolve them"
+_LOCKED = (
+    "another connection has locked the SQLite database; if it reads the keys, read them on the import's "
+    "connection instead, and repeat the import"
+)
 _END = object()
+
+# Such a key would match no message, so its redelivery would be applied again.
+_MISREAD = {
+    re.compile(r"[\x00\ufffd]"): "contains NUL or U+FFFD, which suggests that it was read in the wrong encoding",
+    re.compile(r"\ufeff"): "contains a byte order mark, which the encoding utf-8-sig removes",
+    re.compile(r"[\r\n]"): "contains a line ending",
+    re.compile(r"^\s|\s$"): "starts or ends with white space",
+}
 
 Keys = Iterator[Any] | AsyncIterator[Any]
 
@@ -58,6 +71,31 @@ def iterate(keys: object, *, allow_async: bool) -> Keys:
     return iter(keys)
 
 
+def enclosed() -> KvonceError:
+    return invalid(
+        "import_keys commits each batch, which an enclosing transaction prevents; call it outside that "
+        "transaction: use SQLAlchemy's connect() in place of begin(), or set atomic = False in a Django migration"
+    )
+
+
+async def require_no_stream(session: Session, keys: Keys) -> None:
+    if not session.is_streaming():
+        return
+    while session.is_streaming() and await _next(session, keys) is not _END:
+        pass  # psycopg locks the connection until the stream ends, so the caller's rollback would hang.
+    raise invalid("the connection is streaming the result of a query; run that query on another connection")
+
+
+async def _next(session: Session, keys: Keys) -> Any:
+    return await session.resolve(anext(keys, _END)) if isinstance(keys, AsyncIterator) else next(keys, _END)
+
+
+def _check_text(key: str) -> None:
+    for pattern, problem in _MISREAD.items():
+        if pattern.search(key):
+            raise invalid(f"key {problem} (if the message's key really does, pass it as bytes)")
+
+
 @dataclass
 class KeyImport:
     """One call's import. `identify` validates a key, and returns its row's ID, consumer and key."""
@@ -83,16 +121,18 @@ class KeyImport:
                 _log.info("importing keys: %d imported, %d found and %d rejected so far", *counts)
         if report.rejected:
             _log.warning(_REJECTED, len(report.rejected))
+        elif not report.imported and not report.found:
+            _log.warning("nothing was imported, because the input has no keys; check its source")
         return report
 
     async def _read(self, keys: Keys) -> list[Any]:
         batch = []
         for _ in range(min(_BATCH_KEYS, _BATCH_RESULT_BYTES // len(self.result))):
-            key = await self.session.resolve(anext(keys, _END)) if isinstance(keys, AsyncIterator) else next(keys, _END)
+            key = await _next(self.session, keys)
             if key is _END:
                 break
             batch.append(bytes(key) if isinstance(key, bytearray | memoryview) else key)  # It may be reused.
-        self.session.require_no_stream()  # A generator runs its query only now.
+        await require_no_stream(self.session, keys)  # A generator runs its query only now.
         return batch
 
     async def _import(self, batch: list[Any]) -> None:
@@ -112,12 +152,17 @@ class KeyImport:
 
     def _to_row(self, key: object, index: int) -> tuple[bytes, ...]:
         try:
+            if isinstance(key, str):
+                _check_text(key)
             return self.identify(key)
         except InvalidArgumentError as error:
             imported = self.report.imported
             index += imported + self.report.found + len(self.report.rejected)
             text = f"keys[{index}]: {error.message}; {imported} keys were imported, so correct it and repeat the import"
-            raise InvalidArgumentError(text, error.code, "unknown" if imported else "not_applied") from None
+            raise InvalidArgumentError(text, error.code, self._outcome()) from None
+
+    def _outcome(self) -> Literal["unknown", "not_applied"]:
+        return "unknown" if self.report.imported else "not_applied"
 
     async def _insert_with_retries(self, rows: list[tuple[bytes, ...]], token: bytes) -> list[list[Any]]:
         """A worker that handles several messages in one transaction can deadlock with a batch."""
@@ -125,6 +170,9 @@ class KeyImport:
             try:
                 return await self._insert(rows, token)
             except Exception as error:
+                if self.dialect == "sqlite" and "database is locked" in describe(error):
+                    async with self.session.transaction():  # This rolls back, as a failed commit keeps its lock.
+                        raise UnavailableError(_LOCKED, "UNAVAILABLE", self._outcome()) from error
                 if not describe(error).startswith(("[40001]", "[40P01]", "[1213]")):
                     raise
         return await self._insert(rows, token)

@@ -22,6 +22,7 @@ Work = Callable[["Session"], Coroutine[Any, Any, T]]
 # After a deadlock, a serialization failure or the loss of its savepoint, a call's changes can no longer be committed.
 _ENDED = re.compile(r"\[(40001|40P01|1213|25P01|3B001|1305)\]|\[None\] no such savepoint")
 _MYSQL_IN_TRANSACTION = 1
+_LIBPQ_ACTIVE = 1
 _LIBPQ_IN_TRANSACTION = 2
 
 
@@ -111,13 +112,18 @@ class Session:
         bind: Any = getattr(self._connection, "bind", None)  # A Session can join a Connection's transaction.
         return self._is_sqlalchemy and hasattr(bind, "in_transaction") and bool(bind.in_transaction())
 
-    def require_no_stream(self) -> None:
-        """At its next statement, PyMySQL discards the rest of a streamed result, which then ends without an error."""
+    def is_in_block(self) -> bool:
+        """Report whether a `with` block of SQLAlchemy or psycopg owns the transaction, and so forbids a commit."""
+        owner = self._connection() if hasattr(self._connection, "session_factory") else self._connection
+        return bool(getattr(owner, "_trans_context_manager", None) or getattr(owner, "_num_transactions", 0))
+
+    def is_streaming(self) -> bool:
+        """During a stream, another statement blocks psycopg forever, and makes PyMySQL silently discard the rest."""
         driver = self._connection
         if self._is_sqlalchemy and has_begun(driver):
-            driver = self._cursor.connection().connection
-        if getattr(getattr(driver, "_result", None), "unbuffered_active", False):
-            raise invalid("the connection is streaming the result of a query; run that query on another connection")
+            driver = self._cursor.connection().connection.driver_connection
+        is_active = getattr(getattr(driver, "info", None), "transaction_status", None) == _LIBPQ_ACTIVE
+        return is_active or bool(getattr(getattr(driver, "_result", None), "unbuffered_active", False))
 
     async def use_read_committed(self) -> None:
         """Set the level of MySQL's next transaction, which is possible only between transactions."""

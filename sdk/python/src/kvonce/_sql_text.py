@@ -95,7 +95,8 @@ RETURNING failures, lost, crashes, running, alone, last_error""",
 WHERE id = ? AND (state NOT IN ('done', 'stale') OR expires_at > CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ?)""",
         "import_keys": """INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, state, token, result, expires_at)
 VALUES {rows}
-ON CONFLICT (id) DO UPDATE SET token = m.token
+ON CONFLICT (id) DO UPDATE SET expires_at = CASE WHEN m.state IN ('done', 'stale') AND m.expires_at < excluded.expires_at
+  THEN excluded.expires_at ELSE m.expires_at END
 RETURNING id, token, state""",
         "import_keys_row": """(?, ?, ?, '', 'done', ?, ?, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ?)""",
     },
@@ -192,7 +193,8 @@ ON DUPLICATE KEY UPDATE expires_at = VALUES(expires_at)""",
 WHERE id = ? AND (state NOT IN ('done', 'stale') OR expires_at > (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + ?)""",
         "import_keys": """INSERT INTO kvonce_inbox_messages (id, consumer, message_key, fingerprint, state, token, result, expires_at)
 VALUES {rows}
-ON DUPLICATE KEY UPDATE token = token""",
+ON DUPLICATE KEY UPDATE expires_at = IF(state IN ('done', 'stale') AND expires_at < VALUES(expires_at),
+  VALUES(expires_at), expires_at)""",
         "import_keys_read": """SELECT id, token, state FROM kvonce_inbox_messages WHERE id IN ({ids})""",
         "import_keys_row": """(?, ?, ?, X'', 'done', ?, ?, (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + ?)""",
     },
@@ -277,7 +279,8 @@ RETURNING failures, lost, crashes, running, alone, last_error""",
 WHERE id = ? AND (state NOT IN ('done', 'stale') OR expires_at > CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + ?)""",
         "import_keys": """INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, state, token, result, expires_at)
 VALUES {rows}
-ON CONFLICT (id) DO UPDATE SET token = m.token
+ON CONFLICT (id) DO UPDATE SET expires_at = CASE WHEN m.state IN ('done', 'stale') AND m.expires_at < excluded.expires_at
+  THEN excluded.expires_at ELSE m.expires_at END
 RETURNING id, token, state""",
         "import_keys_row": """(?, ?, ?, X'', 'done', ?, ?, CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + ?)""",
     },

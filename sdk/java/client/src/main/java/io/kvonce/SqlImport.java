@@ -11,6 +11,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
+import java.util.regex.Pattern;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 
@@ -20,6 +21,13 @@ final class SqlImport<K> {
     private static final int BATCH_KEYS = 500;
     private static final int MAX_ATTEMPTS = 10;
     private static final long PROGRESS_NANOS = Duration.ofSeconds(10).toNanos();
+    /** Such a key would match no message, so its redelivery would be applied again. */
+    private static final List<Map.Entry<Pattern, String>> MISREAD = List.of(
+            Map.entry(Pattern.compile("[\\x00\\x{FFFD}]"),
+                    "contains NUL or U+FFFD, which suggests that it was read in the wrong encoding"),
+            Map.entry(Pattern.compile("\\x{FEFF}"), "contains a byte order mark"),
+            Map.entry(Pattern.compile("[\\r\\n]"), "contains a line ending"),
+            Map.entry(Pattern.compile("(?U)^\\s|\\s$"), "starts or ends with white space"));
 
     private final SqlInbox inbox;
     private final Statements sql;
@@ -68,6 +76,8 @@ final class SqlImport<K> {
         if (!rejected.isEmpty()) {
             LOG.log(Level.WARNING, rejected.size() + " keys were not imported, because their messages are unfinished "
                     + "or dead; see the report, and resolve them");
+        } else if (imported + found == 0) {
+            LOG.log(Level.WARNING, "nothing was imported, because the input has no keys; check its source");
         }
         return new ImportReport<>(imported, found, List.copyOf(rejected));
     }
@@ -75,6 +85,7 @@ final class SqlImport<K> {
     private byte[] toName(@Nullable Object key) {
         try {
             if (key instanceof String text) {
+                checkText(text);
                 return Message.of(text).key;
             }
             if (key instanceof byte[] bytes) {
@@ -86,6 +97,15 @@ final class SqlImport<K> {
             String text = "keys[" + (imported + found + rejected.size() + batch.size()) + "]: " + e.detail() + "; "
                     + imported + " keys were imported, so correct it and repeat the import";
             throw imported == 0 ? KvonceException.invalid(text) : KvonceException.unknown(e.code(), text, null);
+        }
+    }
+
+    private static void checkText(String key) {
+        for (Map.Entry<Pattern, String> problem : MISREAD) {
+            if (problem.getKey().matcher(key).find()) {
+                throw KvonceException.invalid(
+                        "key " + problem.getValue() + " (if the message's key really does, pass it as bytes)");
+            }
         }
     }
 

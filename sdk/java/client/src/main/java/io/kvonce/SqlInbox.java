@@ -143,9 +143,11 @@ public final class SqlInbox {
 
     /**
      * Records keys as done with a null result, so that a message with one of them is a duplicate
-     * whatever its body. It commits each batch and changes no existing record, so repeat it after an error.
+     * whatever its body. It commits each batch and only extends the retention of finished keys, so
+     * repeat it after an error.
      *
      * @param keys strings or byte arrays, as for {@link Message#of}. For a stream, pass {@code stream::iterator}.
+     *     A string that looks like a misread line is rejected.
      */
     public <K> ImportReport<K> importKeys(DataSource source, Iterable<K> keys) {
         return importKeys(source, keys, Results.NONE, null);

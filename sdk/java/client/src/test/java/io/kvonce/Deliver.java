@@ -26,7 +26,9 @@ final class Deliver {
             for (Object item : (List<?>) JsonParser.parse(args[0].getBytes(UTF_8))) {
                 Json m = Json.parse(Json.write(item));
                 if (m.has("import")) {
-                    var report = inbox.importKeys(source(), (List<?>) ((Map<?, ?>) item).get("import"),
+                    List<?> keys = ((List<?>) ((Map<?, ?>) item).get("import")).stream().map(String.class::cast)
+                            .map(key -> key.contains(" ") ? key.getBytes(UTF_8) : key).toList();
+                    var report = inbox.importKeys(source(), keys,
                             Serializer.string(), m.has("result") ? m.string("result") : null);
                     out.println(report.imported() + " imported, " + report.found() + " found");
                     continue;

@@ -10,11 +10,13 @@ import java.io.IOException;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.Collections;
 import java.util.HexFormat;
 import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.Future;
+import java.util.logging.Logger;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -69,11 +71,35 @@ class SqlInboxTest extends Database {
                 new ImportReport.Rejected<>("released", "unfinished"));
         assertEquals(new ImportReport<>(1, 2, rejected),
                 inbox.importKeys(source, Stream.concat(states.stream(), Stream.of("payment-1"))::iterator));
-        assertEquals(5, count("(SELECT DISTINCT state FROM $_messages WHERE expires_at = 7) AS unchanged"));
+        assertEquals(3, count("(SELECT DISTINCT state FROM $_messages WHERE expires_at = 7) AS unchanged"));
+        assertEquals(3, count("$_messages WHERE state IN ('done', 'stale') AND expires_at > 7")); // retained anew
         assertEquals(Receipt.Status.DUPLICATE, deliver(MESSAGE));
         for (Object key : new Object[] {7L, "", null}) {
             Checks.failsWith("INVALID_ARGUMENT", () -> inbox.importKeys(source, Collections.singleton(key)));
         }
+    }
+
+    @Test
+    void importRejectsAMisreadStringButNotItsBytes() {
+        for (String key : List.of(" a", "a\t", "a\u00A0", "a\n", "a\rb", "a\0b", "\uFEFFa", "a\uFFFDb")) {
+            var error = Checks.failsWith("INVALID_ARGUMENT", () -> inbox.importKeys(source, List.of("a b", key)));
+            assertTrue(error.detail().matches("keys\\[1]: key (contains|starts).*as bytes.*"), error.detail());
+            assertEquals(1, inbox.importKeys(source, List.of(Bytes.utf8("key", key))).imported());
+        }
+    }
+
+    @Test
+    void importWarnsOfAnEmptyInput() {
+        List<String> warnings = new ArrayList<>();
+        Logger log = Logger.getLogger("io.kvonce");
+        log.setFilter(line -> line.getMessage().contains("input has no keys") && warnings.add(line.getMessage()));
+        try {
+            inbox.importKeys(source, List.of("a"));
+            inbox.importKeys(source, List.of());
+        } finally {
+            log.setFilter(null);
+        }
+        assertEquals(1, warnings.size());
     }
 
     @Test

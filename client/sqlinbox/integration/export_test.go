@@ -30,7 +30,7 @@ func (b *bank) importText(inbox *sqlinbox.Inbox, file string) (inboxfile.Report,
 
 // openCopy returns the consumer's inbox in new tables.
 func (b *bank) openCopy(options ...sqlinbox.Option) *sqlinbox.Inbox {
-	options = append(options, sqlinbox.WithTablePrefix("copy"))
+	options = append(options, sqlinbox.WithTablePrefix("copy"+b.Name))
 	if b.Dialect != sqlinbox.SQLite {
 		options = append(options, sqlinbox.WithSchema(b.Name))
 	}

@@ -120,7 +120,8 @@ func (t *importTarget) CheckQuotas() error {
 	if exceeded == nil {
 		return nil
 	}
-	return importFull("the import exceeds " + strings.Join(exceeded, " and ") + "; raise the limit with 'kvclient settings set'")
+	return importFull("the import exceeds " + strings.Join(exceeded, " and ") +
+		"; raise the limit with 'kvclient settings set', or remove repeated keys from a list, because each line counts")
 }
 
 func importFull(message string) error {

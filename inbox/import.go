@@ -97,11 +97,13 @@ func (b *Inbox) checkImportedRecord(lim *Limits, item Item) ImportStatus {
 		return ImportConflict
 	case exists && (old.State.finished() || old.exportedState() == r.State):
 		return ImportFound
+	case r.State == Stale && exists && old.State == Dead && !b.awaitsRetry(old): // SQL stores such a message as stale.
+		return ImportFound
 	case stopped:
 		return ImportStopped
 	case exists && old.State != Dead:
 		return ImportUnfinished
-	case exists || b.hasLetter(r.Key): // A dead letter outlasts its record, and can still be run.
+	case exists || b.hasLetter(r.Key, r.State == Stale): // A dead letter outlasts its record, and can still be run.
 		return ImportDead
 	case uint64(len(r.Result)+len(r.Answer)) > lim.ResultBytes:
 		return ImportTooLarge
@@ -133,9 +135,12 @@ func (b *Inbox) checkImportedLetter(d *DeadLetter) ImportStatus {
 	return Imported
 }
 
-func (b *Inbox) hasLetter(k Key) (found bool) {
+func (b *Inbox) hasLetter(k Key, onlyPending bool) (found bool) {
 	if b.letters.Len() > 0 {
-		b.letters.Ascend(letterKey{Key: k}, func(d *DeadLetter) bool { found = d.Key == k; return false })
+		b.letters.Ascend(letterKey{Key: k}, func(d *DeadLetter) bool {
+			found = d.Key == k && (!onlyPending || d.pending())
+			return d.Key == k && !found
+		})
 	}
 	return found
 }

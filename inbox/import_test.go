@@ -178,6 +178,18 @@ func TestClosedDeadLetterConflictsWithARetriedOne(t *testing.T) {
 		importAll(t, New(), 0, currentLimits(), Item{Letter: &retried}.Append(nil), Item{Letter: &closed}.Append(nil)))
 }
 
+func TestRedrivenMessageCanReturnAsStale(t *testing.T) {
+	b, lim, key := New(), currentLimits(), Key{sampleConsumer, "m"}
+	stale := Item{Record: &Record{Key: key, State: Stale}}.Append(nil)
+	apply(b, Moment{}, lim, &Call{Kind: Begin, Key: key, Owner: [16]byte{1}}, effect{})
+	apply(b, Moment{}, lim, &Call{Kind: Abandon, Key: key, Fence: 1, GiveUp: true}, effect{})
+	require.Equal(t, []ImportStatus{ImportDead}, importAll(t, b, 0, lim, stale))
+	apply(b, Moment{Time: 500}, lim, &Call{Kind: Redrive, Key: key, NewMessage: "n", RedriveKey: "r"}, effect{})
+	require.Equal(t, []ImportStatus{ImportFound}, importAll(t, b, 500, lim, stale))
+	removeDue(b, lim.Retention, 10)
+	require.Equal(t, []ImportStatus{Imported}, importAll(t, b, lim.Retention, lim, stale))
+}
+
 func TestRetentionStartsAtTheImport(t *testing.T) {
 	b, lim := New(), currentLimits()
 	importAll(t, b, 5000, lim, bareKey("m"))

@@ -42,10 +42,10 @@ type Phase string
 
 // An import checks its whole input before it changes anything.
 const (
-	Reading   Phase = "read" // copying input that cannot be read twice to a temporary file
-	Checking  Phase = "checked"
-	Importing Phase = "imported"
-	Exporting Phase = "exported"
+	Reading   Phase = "reading" // copying input that cannot be read twice to a temporary file
+	Checking  Phase = "checking"
+	Importing Phase = "importing"
+	Exporting Phase = "exporting"
 )
 
 // Progress describes how far a phase has come.

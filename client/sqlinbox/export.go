@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"strconv"
+	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/inboxfile"
@@ -40,7 +41,14 @@ func (x *Inbox) Export(ctx context.Context, w io.Writer, options inboxfile.Expor
 	options.OnProgress = x.orLogProgress(options.OnProgress)
 	return transfer.Export(w, x.header(before.retentionMs(x.retention)), func(yield func(transfer.Item, error) bool) {
 		err := x.transact(ctx, sqldb.TxOptions{Isolation: sql.LevelRepeatableRead}, func(s session) error {
-			return s.exportItems(yield)
+			stalled := time.AfterFunc(slowAfter, func() {
+				x.logger.Warn("the export is waiting for the database or its writer", "consumer", x.consumer, "elapsed", slowAfter)
+			})
+			defer stalled.Stop()
+			return s.exportItems(func(item transfer.Item, err error) bool {
+				stalled.Reset(slowAfter)
+				return yield(item, err)
+			})
 		})
 		if err == nil && !options.Live {
 			err = x.checkUnchanged(ctx, before)

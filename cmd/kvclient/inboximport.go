@@ -7,12 +7,12 @@ import (
 	"io"
 	"os"
 	"strconv"
+	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/inboxfile"
-	"github.com/kvonce/kvonce/internal/cli/watchdog"
 	"github.com/kvonce/kvonce/internal/sys/progress"
 )
 
@@ -61,7 +61,7 @@ func (a *app) importFile(ctx context.Context, consumer, name string, o inboxfile
 	o.OnWarning = func(warning string) { a.hint("%s", warning) }
 	return a.withInbox(ctx, []string{consumer}, func(ctx context.Context, x client.Inbox) error {
 		_, lookup := x.Consumer(ctx, consumer)
-		report, err := x.Import(ctx, consumer, patientInput(in, a.watchdog), o)
+		report, err := x.Import(ctx, consumer, a.patientInput(in), o)
 		if err != nil && !errors.Is(err, client.ErrConflict) {
 			return err
 		}
@@ -74,17 +74,20 @@ func (a *app) importFile(ctx context.Context, consumer, name string, o inboxfile
 }
 
 // patientInput lets a pipe be as slow as its producer, but does not wait for it after a signal.
-func patientInput(in io.Reader, w *watchdog.Watchdog) io.Reader {
+func (a *app) patientInput(in io.Reader) io.Reader {
 	if f, ok := in.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
 			return in
 		}
 	}
 	reader, writer := io.Pipe()
+	w := a.watchdog
 	resume := w.Pause()
+	slow := time.AfterFunc(30*time.Second, func() { a.hint("the import starts when its input ends") })
 	context.AfterFunc(w, func() { writer.CloseWithError(context.Cause(w)) })
 	go func() {
 		_, err := io.Copy(writer, in)
+		slow.Stop()
 		resume()
 		writer.CloseWithError(err)
 	}()
@@ -99,9 +102,9 @@ func (a *app) transferProgress() func(inboxfile.Progress) {
 		case p.Phase == inboxfile.Reading:
 			a.hint("read %d bytes", p.Done)
 		case p.Total > 0:
-			a.hint("%s %d of %d items", p.Phase, p.Done, p.Total)
+			a.hint("%s: %d of %d items", p.Phase, p.Done, p.Total)
 		default:
-			a.hint("%s %d items", p.Phase, p.Done)
+			a.hint("%s: %d items", p.Phase, p.Done)
 		}
 	})
 	return func(now inboxfile.Progress) {

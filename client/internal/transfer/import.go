@@ -46,8 +46,8 @@ var remedies = map[inboxfile.Reason]string{
 	inboxfile.Dead: "the inbox has rejected this message, and a retry would run it; if it was applied elsewhere, " +
 		"stop and resolve it in a cluster, or Discard it in SQL and import again",
 	inboxfile.Conflict: "the inbox has another message with this key, or has handled its dead letter differently; " +
-		"discard a dead letter that was settled elsewhere",
-	inboxfile.Leftover: "only this inbox has its dead letter; discard that if it was settled in the exported inbox",
+		"see the migration guide before you retry, redrive or discard it",
+	inboxfile.Leftover: "only this inbox has its dead letter; discard that if the exported inbox applied the message",
 	inboxfile.External: "it may have had an effect; finish or resolve it in the old inbox, and export again",
 }
 

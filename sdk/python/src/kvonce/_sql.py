@@ -203,11 +203,13 @@ class SqlInbox(SqlTables):
         if session.is_in_block():
             raise enclosed()
         self._warn_of_commit(session, "import_keys")
-        async with session.transaction():
-            await self._check(session)
-        if session.is_enclosed():
-            raise enclosed()
-        return await KeyImport(session, self._dialect, self._sql, self._identify, result, self._retention_ms).run(keys)
+        job = KeyImport(session, self._dialect, self._sql, self._identify, result, self._retention_ms)
+        async with job.explain_lock():
+            async with session.transaction():
+                await self._check(session)
+            if session.is_enclosed():
+                raise enclosed()
+            return await job.run(keys)
 
     def _identify(self, key: object) -> tuple[bytes, bytes, bytes]:
         name = _to_name("key", key, 4096)

@@ -6,6 +6,7 @@ import re
 import secrets
 import time
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
@@ -125,6 +126,16 @@ class KeyImport:
             _log.warning("nothing was imported, because the input has no keys; check its source")
         return report
 
+    @asynccontextmanager
+    async def explain_lock(self) -> AsyncIterator[None]:
+        try:
+            yield
+        except Exception as error:
+            if self.dialect != "sqlite" or "database is locked" not in describe(error):
+                raise
+            async with self.session.transaction():  # This rolls back, because a failed commit keeps its lock.
+                raise UnavailableError(_LOCKED, "UNAVAILABLE", self._outcome()) from error
+
     async def _read(self, keys: Keys) -> list[Any]:
         batch = []
         for _ in range(min(_BATCH_KEYS, _BATCH_RESULT_BYTES // len(self.result))):
@@ -170,9 +181,6 @@ class KeyImport:
             try:
                 return await self._insert(rows, token)
             except Exception as error:
-                if self.dialect == "sqlite" and "database is locked" in describe(error):
-                    async with self.session.transaction():  # This rolls back, as a failed commit keeps its lock.
-                        raise UnavailableError(_LOCKED, "UNAVAILABLE", self._outcome()) from error
                 if not describe(error).startswith(("[40001]", "[40P01]", "[1213]")):
                     raise
         return await self._insert(rows, token)

@@ -161,6 +161,24 @@ def test_an_import_explains_a_lock_of_its_source(db):
         assert db.inbox.import_keys(connection, (str(n) for (n,) in connection.execute(query))) == ImportReport(600)
 
 
+@only("psycopg", "psycopg2")
+def test_an_import_explains_a_closed_cursor_and_a_lost_connection(db):
+    def kill(connection):
+        db.execute(f"SELECT pg_terminate_backend({connection.info.backend_pid}, 60000)")
+        yield "k"
+
+    with db.connect() as connection:
+        cursor = connection.cursor("named")
+        cursor.execute("SELECT 'k'")
+        with refused("another connection"):
+            db.inbox.import_keys(connection, (key for (key,) in cursor))
+        connection.rollback()
+        with contextlib.suppress(connection.ProgrammingError):
+            cursor.close()
+        with raises(kvonce.OutcomeUnknownError, "UNAVAILABLE", "unknown", match="repeat it"):
+            db.inbox.import_keys(connection, kill(connection))
+
+
 @only("pymysql")
 def test_an_import_does_not_truncate_a_stream_on_its_connection(db):
     with db.connect() as connection, connection.cursor(pymysql.cursors.SSCursor) as cursor, refused("streaming"):

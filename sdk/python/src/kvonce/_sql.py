@@ -204,7 +204,7 @@ class SqlInbox(SqlTables):
             raise enclosed()
         self._warn_of_commit(session, "import_keys")
         job = KeyImport(session, self._dialect, self._sql, self._identify, result, self._retention_ms)
-        async with job.explain_lock():
+        async with job.explain_errors():
             async with session.transaction():
                 await self._check(session)
             if session.is_enclosed():

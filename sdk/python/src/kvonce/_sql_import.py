@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from ._encoding import Data, to_bytes
-from ._errors import InvalidArgumentError, KvonceError, UnavailableError, invalid
+from ._errors import InvalidArgumentError, KvonceError, OutcomeUnknownError, UnavailableError, invalid
 from ._sql_session import Session, describe
 from ._sql_watcher import calls
 
@@ -127,14 +127,21 @@ class KeyImport:
         return report
 
     @asynccontextmanager
-    async def explain_lock(self) -> AsyncIterator[None]:
+    async def explain_errors(self) -> AsyncIterator[None]:
         try:
             yield
         except Exception as error:
-            if self.dialect != "sqlite" or "database is locked" not in describe(error):
-                raise
-            async with self.session.transaction():  # This rolls back, because a failed commit keeps its lock.
-                raise UnavailableError(_LOCKED, "UNAVAILABLE", self._outcome()) from error
+            cause = describe(error)
+            if self.dialect == "sqlite" and "database is locked" in cause:
+                async with self.session.transaction():  # This rolls back, because a failed commit keeps its lock.
+                    raise UnavailableError(_LOCKED, "UNAVAILABLE", self._outcome()) from error
+            if cause.startswith("[34000]") or "named cursor isn't valid" in cause:
+                text = "a commit closed the cursor that reads the keys; run its query on another connection"
+                raise InvalidArgumentError(text, "INVALID_ARGUMENT", self._outcome()) from error
+            if any(kind.__name__ in ("OperationalError", "InterfaceError") for kind in type(error).__mro__):
+                text = f"the import is incomplete, so repeat it: {error}"
+                raise OutcomeUnknownError(text, "UNAVAILABLE", "unknown") from error
+            raise
 
     async def _read(self, keys: Keys) -> list[Any]:
         batch = []

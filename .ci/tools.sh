@@ -3,13 +3,13 @@
 
 tools() {
 	local tool missing=
-	for tool in protoc strace ip nft nats-server pg_ctl systemd-analyze chromium nginx sqlite3; do
+	for tool in protoc strace ip nft nats-server pg_ctl systemd-analyze chromium nginx sqlite3 jq; do
 		command -v "$tool" /usr/lib/postgresql/*/bin/"$tool" >/dev/null || missing=1
 	done
 	if [ -n "$missing" ]; then
 		apt-get update -qq
 		apt-get install -y -qq protobuf-compiler strace iproute2 nftables nats-server postgresql systemd chromium \
-			nginx-light sqlite3 >/dev/null
+			nginx-light sqlite3 jq >/dev/null
 	fi
 	# This MariaDB package has only the server's program, so no system service starts.
 	if [ ! -x /usr/sbin/mariadbd ] || [ ! -e /usr/include/sqlite3.h ]; then

@@ -175,7 +175,7 @@ func decideItems(items []transfer.Item, send func([]*kvoncev1.InboxItem) ([]byte
 	}
 	statuses, err := send(sent)
 	if slices.Contains(statuses, byte(kvoncev1.ImportItems_FULL)) {
-		return nil, importFull("a quota has filled up since it was checked")
+		return nil, importFull("a quota has filled up since it was checked, and the next attempt names it")
 	}
 	for i, status := range statuses[:min(len(statuses), len(sent))] {
 		if d, known := importDecisions[kvoncev1.ImportItems_Status(status)]; known {

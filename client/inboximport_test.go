@@ -104,6 +104,7 @@ func TestRenamedConsumerKeepsItsHistory(t *testing.T) {
 		report, err := f.importText("new", f.export("old"))
 		require.NoError(t, err)
 		require.Equal(t, inboxfile.Report{Imported: 11}, report)
+		require.Contains(t, f.log.String(), "unless this is a rename")
 		require.ElementsMatch(t, strings.Split(f.export("old"), "\n")[1:12], strings.Split(f.export("new"), "\n")[1:12])
 
 		again, err := renamed.Process(ctx, paid, f.Txn().Then(OpIncrement("balance", 7)))

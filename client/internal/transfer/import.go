@@ -81,6 +81,10 @@ func run(ctx context.Context, t Target, o inboxfile.ImportOptions, in input) (in
 	if err := cmp.Or(check.run(ctx, in, t.Check), t.CheckQuotas()); err != nil {
 		return inboxfile.Report{}, err
 	}
+	if check.from != nil && check.from.Consumer != into.Consumer {
+		o.OnWarning(fmt.Sprintf("the file is the history of the consumer %q, so %q will skip those messages; "+
+			"unless this is a rename, do not start its workers", check.from.Consumer, into.Consumer))
+	}
 	check.caveats.warn(o.OnWarning)
 	if o.DryRun {
 		return check.report, check.rejected(consume.NotApplied)

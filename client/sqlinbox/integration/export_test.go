@@ -165,6 +165,17 @@ func TestImportMergesAClustersItems(t *testing.T) {
 	})
 }
 
+func TestImportReportsRejectedRowsThatTheExportLacks(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		inbox := b.open()
+		b.createStates(inbox)
+		options, reasons := collectReasons()
+		_, err := inbox.Import(t.Context(), strings.NewReader(clusterExport()), options)
+		require.ErrorIs(t, err, client.ErrConflict)
+		require.Equal(t, map[string]inboxfile.Reason{"payment-0": inboxfile.Leftover, "payment-2": inboxfile.Leftover}, reasons)
+	})
+}
+
 func TestImportRefusesWhatSQLCannotRepresent(t *testing.T) {
 	onEach(t, allDialects[:1], func(t *testing.T, b *bank) {
 		const done, drop = `"message","state":"completed",BODY,`, "DropUnsupportedResults"
@@ -192,6 +203,14 @@ func TestImportRefusesWhatSQLCannotRepresent(t *testing.T) {
 			require.Equal(t, c.remedy == drop, err == nil, err)
 			if err == nil {
 				b.requireDuplicates(inbox, "null", "odd")
+				b.exec("DELETE FROM kvonce_inbox_messages")
+			}
+			_, err = inbox.Import(t.Context(), strings.NewReader(file), inboxfile.ImportOptions{ClosedAsStale: true})
+			require.Equal(t, c.remedy == "ClosedAsStale", err == nil, err)
+			if err == nil {
+				require.ErrorIs(t, inbox.Retry(t.Context(), "odd"), client.ErrNotFound)
+				_, err = b.once(inbox, client.Message{Key: "odd", Body: payment(0).Body}, credit)
+				require.ErrorIs(t, err, client.ErrStale)
 				b.exec("DELETE FROM kvonce_inbox_messages")
 			}
 		}

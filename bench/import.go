@@ -40,7 +40,7 @@ func runImport(ctx context.Context, o importOptions, dir string, port int) (err 
 	if _, err := harness.GoBuild(ctx, "..", nil, "-o", dir, "./cmd/kvnode", "./cmd/kvclient"); err != nil {
 		return err
 	}
-	if err := writeKeys(filepath.Join(dir, "keys"), o.keys); err != nil {
+	if err := writeKeyFile(filepath.Join(dir, "keys"), o.keys); err != nil {
 		return err
 	}
 	c, err := start(systems[0], filepath.Join(dir, "kvnode"), filepath.Join(dir, "data"), port+1, nil)
@@ -75,7 +75,7 @@ func runImport(ctx context.Context, o importOptions, dir string, port int) (err 
 	return nil
 }
 
-func writeKeys(path string, count int64) error {
+func writeKeyFile(path string, count int64) error {
 	f, err := os.Create(path)
 	if err != nil {
 		return err

@@ -57,7 +57,7 @@ func runImport(ctx context.Context, o importOptions, dir string, port int) (err 
 	for _, step := range []struct{ title, command, output string }{
 		{"Import a list", "import old keys", fmt.Sprintf("%d imported, 0 found, 0 rejected\n", o.keys)},
 		{"Export", "export old --file export", ""},
-		{"Import the export", "import new export", fmt.Sprintf("%d imported, 0 found, 0 rejected\n", o.keys)},
+		{"Dry run of the export", "import new export --dry-run", fmt.Sprintf("%d to import, 0 found, 0 rejected\n", o.keys)},
 	} {
 		var out strings.Builder
 		args := strings.Fields("inbox " + step.command + " --endpoints " + strings.Join(c.endpoints, ","))

@@ -61,7 +61,7 @@ func (a *app) globalFlags(name string) *pflag.FlagSet {
 	fs.StringVar(&a.tls.Key, "tls-key", "", "private key `file` for --tls-cert")
 	fs.StringVar(&a.caller.token, "token", "", "authentication token; prefer KVCLIENT_TOKEN, since ps shows flags")
 	fs.StringVar(&a.caller.file, "token-file", "", "`file` that contains the authentication token")
-	fs.DurationVar(&a.timeout, "timeout", 5*time.Second, "maximum time to wait for the cluster; long listings, imports and exports renew it as they progress")
+	fs.DurationVar(&a.timeout, "timeout", 5*time.Second, "maximum time to wait for the cluster; a long listing renews it for each page")
 	fs.StringVarP(&a.output, "output", "o", "plain", "output `format`: plain, json or table")
 	cli.Enum(fs, "output", flagValues["--output"]...)
 	fs.Bool("json", false, "same as --output json")

@@ -22,11 +22,12 @@ var inboxExportCommand = &command{
 		var o inboxfile.ExportOptions
 		fs.BoolVar(&o.Live, "live", false, "export while workers run; an import accepts such a file only for a dry run")
 		name := fs.String("file", "-", "file to write, which appears once it is complete; - for standard output")
+		idleTimeout := idleTimeoutFlag(fs)
 		return func(ctx context.Context, a *app, args []string) error {
 			if err := rejectFlagAsValue(fs, "file"); err != nil {
 				return err
 			}
-			o.OnProgress = a.transferProgress()
+			o.OnProgress = a.transferProgress(idleTimeout(a.timeout))
 			var count uint64
 			err := a.writeTo(*name, func(w io.Writer) error {
 				return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) (err error) {

@@ -32,6 +32,7 @@ with 4 after importing all others. -o json prints one object for each such key, 
 		fs.StringVar(&o.TrimPrefix, "trim-prefix", "", "remove this prefix, which every key must have")
 		fs.BoolVar(&o.DryRun, "dry-run", false, "check the file and the quotas, and report what would be imported")
 		result := fs.String("result", "", "result to return for duplicates of the listed keys (default null)")
+		idleTimeout := idleTimeoutFlag(fs)
 		return func(ctx context.Context, a *app, args []string) error {
 			if err := rejectFlagAsValue(fs, "column", "trim-prefix", "result"); err != nil {
 				return err
@@ -39,6 +40,7 @@ with 4 after importing all others. -o json prints one object for each such key, 
 			if o.Result = []byte(*result); *result != "" && !json.Valid(o.Result) {
 				a.hint("--result is not JSON, so older SDKs and the SDKs' SQL inboxes cannot decode it")
 			}
+			o.OnProgress = a.transferProgress(idleTimeout(a.timeout))
 			return a.importFile(ctx, args[0], args[1], o)
 		}
 	},
@@ -57,7 +59,7 @@ func (a *app) importFile(ctx context.Context, consumer, name string, o inboxfile
 	if isTerminal(in) {
 		return usagef("the input is a terminal; supply it through a pipe or a file")
 	}
-	o.OnProgress, o.OnRejected = a.transferProgress(), a.printRejection
+	o.OnRejected = a.printRejection
 	o.OnWarning = func(warning string) { a.hint("%s", warning) }
 	return a.withInbox(ctx, []string{consumer}, func(ctx context.Context, x client.Inbox) error {
 		_, lookup := x.Consumer(ctx, consumer)
@@ -95,7 +97,7 @@ func (a *app) patientInput(in io.Reader) io.Reader {
 }
 
 // transferProgress returns a callback that prints progress, and keeps it from timing out.
-func (a *app) transferProgress() func(inboxfile.Progress) {
+func (a *app) transferProgress(idleTimeout time.Duration) func(inboxfile.Progress) {
 	var p inboxfile.Progress
 	counter := progress.NewCounter(func(uint64) {
 		switch {
@@ -109,7 +111,7 @@ func (a *app) transferProgress() func(inboxfile.Progress) {
 	})
 	return func(now inboxfile.Progress) {
 		if p = now; p.Phase != inboxfile.Reading {
-			a.watchdog.Renew()
+			a.watchdog.RenewFor(idleTimeout)
 		}
 		counter.Add(0)
 	}

@@ -36,7 +36,12 @@ func (t timeoutError) Is(target error) bool {
 func New(ctx context.Context, limit time.Duration) *Watchdog {
 	w := &Watchdog{limit: limit, deadline: time.Now().Add(limit)}
 	w.Context, w.cancel = context.WithCancelCause(ctx)
-	w.timer = time.AfterFunc(limit, func() { w.cancel(timeoutError(limit)) })
+	w.timer = time.AfterFunc(limit, func() {
+		w.mu.Lock()
+		cause := timeoutError(w.limit)
+		w.mu.Unlock()
+		w.cancel(cause)
+	})
 	return w
 }
 
@@ -54,6 +59,14 @@ func (w *Watchdog) Pause() (resume func()) {
 
 // Renew restarts the timeout.
 func (w *Watchdog) Renew() { w.reset(w.limit) }
+
+// RenewFor restarts the timeout with another limit. It must not be called concurrently with Renew.
+func (w *Watchdog) RenewFor(limit time.Duration) {
+	w.mu.Lock()
+	w.limit = limit
+	w.mu.Unlock()
+	w.reset(limit)
+}
 
 func (w *Watchdog) reset(d time.Duration) {
 	w.mu.Lock()

@@ -63,6 +63,9 @@ func (a *app) importFile(ctx context.Context, consumer, name string, o inboxfile
 	o.OnWarning = func(warning string) { a.hint("%s", warning) }
 	return a.withInbox(ctx, []string{consumer}, func(ctx context.Context, x client.Inbox) error {
 		_, lookup := x.Consumer(ctx, consumer)
+		if lookup != nil && ctx.Err() != nil { // Only this error shows why the cluster did not respond.
+			return lookup
+		}
 		report, err := x.Import(ctx, consumer, a.patientInput(in), o)
 		if err != nil && !errors.Is(err, client.ErrConflict) {
 			return err

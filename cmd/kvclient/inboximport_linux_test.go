@@ -6,7 +6,17 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/testkit/freeport"
 )
+
+func TestInboxImportNamesAnUnreachableEndpoint(t *testing.T) {
+	t.Parallel()
+	s := &site{t: t, endpoints: []string{freeport.Address(freeport.Block(t))}}
+	s.eventually(func(t *assert.CollectT) {
+		require.Contains(t, s.try("inbox import payments - --timeout 300ms").stderr, s.endpoints[0])
+	})
+}
 
 func TestImportedRecordsLast(t *testing.T) {
 	testRemedies(t, map[string]func(*testing.T, *site){

@@ -38,7 +38,13 @@ const (
 	missedGenerations = 5
 	// fileHold is how long a slow copy pauses after each file.
 	fileHold = 300 * time.Millisecond
+	// copyAttempts is how often a fault tries to cause the copy that it interrupts.
+	copyAttempts = 3
 )
+
+// errNoCopy is no misbehaviour. The leader sends rows instead of a generation whose records have mostly
+// expired, or that it has merged with others, and a slow machine leaves time for both.
+var errNoCopy = errors.New("the follower caught up without being seen to copy a generation")
 
 func (g GenerationEvent) count(n *cluster.Node) int {
 	log, _ := os.ReadFile(n.LogPath()) // a node without a log has done nothing
@@ -121,7 +127,7 @@ func (e *Env) HoldCopy(ctx context.Context, n *cluster.Node, interrupt func() er
 	if err := startSlowCopy(ctx, e, n); err != nil {
 		return err
 	}
-	err := Received.awaitCount(ctx, n, before+1)
+	err := awaitCopy(ctx, n, func() bool { return Received.count(n) > before })
 	if err == nil {
 		err = errors.Join(pauseTransfers(transferHold)(ctx, e, n), interrupt())
 	}
@@ -134,7 +140,11 @@ func PowerCutDuringCopy() Fault {
 	return thenPowerCut(Fault{
 		Name: "power-cut-copy", Stops: true, Choose: Follower, Confirm: each(confirmExited),
 		Inject: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
-			return errors.Join(inTurn(ctx, e, n, kill, startSlowCopy, awaitPartialCopy, kill), os.RemoveAll(n.PointFile()))
+			err := errNoCopy
+			for i := 0; i < copyAttempts && errors.Is(err, errNoCopy); i++ {
+				err = inTurn(ctx, e, n, kill, startSlowCopy, awaitPartialCopy, kill)
+			}
+			return errors.Join(err, os.RemoveAll(n.PointFile()))
 		}),
 		Heal: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
 			if err := start(ctx, e, n); err != nil {
@@ -146,10 +156,20 @@ func PowerCutDuringCopy() Fault {
 }
 
 func awaitPartialCopy(ctx context.Context, _ *Env, n *cluster.Node) error {
-	return Eventually(ctx, "copy a generation to "+n.ID(), func(context.Context) error {
-		if len(n.Glob(cluster.ArchiveIncoming+"/*/"+Tables)) == 0 {
-			return errors.New("no table has arrived")
+	return awaitCopy(ctx, n, func() bool { return len(n.Glob(cluster.ArchiveIncoming+"/*/"+Tables)) > 0 })
+}
+
+// awaitCopy waits until files have arrived at a restarted follower, or it no longer needs any.
+func awaitCopy(ctx context.Context, n *cluster.Node, arrived func() bool) (result error) {
+	err := Eventually(ctx, "copy a generation to "+n.ID(), func(ctx context.Context) error {
+		if arrived() {
+			return nil
 		}
+		if s, err := n.Details(ctx); err != nil || !s.GetReady() {
+			return errors.Join(errors.New("no generation has arrived, and the node is not ready"), err)
+		}
+		result = errNoCopy
 		return nil
 	})
+	return errors.Join(result, err)
 }

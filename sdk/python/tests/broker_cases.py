@@ -5,6 +5,7 @@ TestSDKCases in client/sqlinbox/integration/brokers starts the servers. Faults a
 
 import asyncio
 import contextlib
+import http.server
 import json
 import os
 import socket
@@ -12,6 +13,7 @@ import subprocess
 import sys
 import threading
 import time
+import types
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
@@ -340,6 +342,41 @@ def test_faststream_reads_a_recreated_topic_from_the_start():
     assert worker.bodies()[-5:] == new
 
 
+def test_faststream_applies_no_record_of_a_recreated_topic_early():
+    broker, new = Kafka(), [b"new-%d" % n for n in range(5)]
+    worker = Worker(broker.name)
+    broker.publish([b"a", b"b"])
+
+    def recreate_once():
+        if len(worker.handled) == 2 and not recreated:
+            eventually(lambda: committed(broker) == 2)
+            recreated.append(broker.recreate())
+            broker.publish(new)
+        return new[-1] in worker.bodies()
+
+    recreated = []
+    run_faststream(broker, worker, recreate_once)
+    assert worker.bodies()[2:] == new
+
+
+def committed(broker):
+    with contextlib.closing(confluent_kafka.Consumer(KAFKA | {"group.id": broker.name})) as reader:
+        return reader.committed([confluent_kafka.TopicPartition(broker.name, 0)], timeout=60)[0].offset
+
+
+def test_faststream_names_a_header_that_it_cannot_read(caplog):
+    worker = Worker(f"py-{uuid.uuid4()}")
+
+    async def run():
+        async with KafkaBroker(KAFKA["bootstrap.servers"]) as app:
+            subscribe(app, worker.consumer, "name-not-utf8", group_id=worker.consumer.name, dead_letter_topic=dead)
+            await app.start()
+            await asyncio.to_thread(eventually, lambda: "run a KafkaSource" in caplog.text)
+
+    dead = Kafka().dead
+    asyncio.run(run())
+
+
 def test_faststream_works_with_its_test_broker():
     worker, app = Worker(f"py-{uuid.uuid4()}"), KafkaBroker(KAFKA["bootstrap.servers"])
     subscribe(app, worker.consumer, "topic", group_id="group", dead_letter_topic="dead")
@@ -448,6 +485,33 @@ def test_restarts_do_not_reach_the_delivery_limit():
         wait(lambda: len(broker.letters()) == 3)
     worker.errors.clear()
     assert worker.replay(broker.source()) == "applied 3, duplicates 0, skipped 0"
+
+
+def test_failed_replays_do_not_reach_the_delivery_limit():
+    broker = Rabbit(dead={"x-queue-type": "quorum"})
+    worker = Worker(broker.name)
+    broker.publish([b"a"], {"kvonce-consumer": broker.name, "kvonce-reason": "failed"}, broker.dead)
+    worker.errors[b"a"] = KeyboardInterrupt()
+    for _ in range(25):
+        eventually(broker.letters)  # This is another delivery, and waits until the letter has returned.
+        with contextlib.suppress(KeyboardInterrupt):
+            worker.replay(broker.source())
+    worker.errors.clear()
+    eventually(lambda: worker.replay(broker.source()) and worker.handled)
+    assert (worker.bodies(), worker.handled[0].headers) == ([b"a"], {})
+
+
+def test_a_rejected_token_stops_the_consumer_before_it_subscribes():
+    class Denier(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            body = b'{"code": "NOT_ALLOWED", "outcome": "not_applied", "message": "denied"}'
+            self.wfile.write(b"HTTP/1.1 403 No\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+
+    source = types.SimpleNamespace(_receive=lambda _: pytest.fail("the consumer subscribed"))
+    with http.server.HTTPServer(("127.0.0.1", 0), Denier) as server:
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        with kvonce.Client(f"http://127.0.0.1:{server.server_port}") as denied, pytest.raises(kvonce.AuthError):
+            kvonce.ClusterConsumer(denied, "c", key=len, handler=max, rerunnable=True).run(source, threading.Event())
 
 
 def test_a_letter_that_rabbitmq_moved_has_its_original_route():

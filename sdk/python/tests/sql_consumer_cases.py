@@ -130,6 +130,24 @@ def test_a_handler_that_commits_makes_its_message_uncertain(db):
     assert count(db) == 1
     with pytest.raises(kvonce.InvalidArgumentError, match="must not commit"):
         [worker.attempt(message(key)) for key in "bbcc"]
+    with pytest.raises(kvonce.InvalidArgumentError, match="must not commit"):
+        worker.attempt(message("d"))
+    assert count(db) == 3
+
+
+@pytest.mark.parametrize("kind", ["psycopg", "session"])
+def test_a_transaction_block_after_a_handlers_rollback_does_not_run_again(db, kind):
+    engine, insert = sqlalchemy.create_engine("postgresql+psycopg://"), f"INSERT INTO {db.prefix}_effects VALUES (1)"
+    db.cleanup.callback(engine.dispose)
+
+    def handler(owner, _):
+        owner.rollback()
+        with owner.transaction() if kind == "psycopg" else owner.begin():
+            owner.execute(insert if kind == "psycopg" else sqlalchemy.text(insert))
+
+    worker = consumer(db, connect=orm.sessionmaker(engine) if kind == "session" else None, handler=handler)
+    codes = [worker.attempt(message()).code for _ in range(3)]
+    assert count(db) <= 1, codes
 
 
 @pytest.mark.parametrize("db", ["psycopg2", "sqlite3"], indirect=True)
@@ -265,6 +283,20 @@ def test_a_sessions_commit_still_expires_its_objects(db):
 
     assert consumer(db, connect=orm.sessionmaker(engine), handler=handler).attempt(message()).status == "applied"
     assert seen == [100]
+
+
+def test_a_handler_that_awaits_a_cancelled_task_fails(db):
+    async def handler(*_):
+        (task := asyncio.create_task(asyncio.sleep(60))).cancel()
+        await task
+
+    async def main():
+        worker = kvonce.SqlConsumer(db.inbox, psycopg.AsyncConnection.connect, key=lambda _: "a", handler=handler)
+        decision = await worker.attempt_async(message())
+        await worker.close_async()
+        return decision.status
+
+    assert asyncio.run(main()) == "failed"
 
 
 @pytest.mark.parametrize("kind", ["asyncpg", "psycopg"])

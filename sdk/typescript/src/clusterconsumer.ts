@@ -52,6 +52,11 @@ export class ClusterConsumer extends Consumer<Attempt> {
   }
 
   /** @internal */
+  override async check(): Promise<void> {
+    await this.#client.inboxRequest("consumer", [this.#consumer]);
+  }
+
+  /** @internal */
   override flush(): Promise<unknown> {
     return this.#client.reportsSettled();
   }

@@ -136,7 +136,7 @@ export class Loop {
         break;
       } catch (error) {
         if (error instanceof InvalidArgumentError || error instanceof AuthError) throw error;
-        this.consumer.log.warn("waiting for the database", describe(error));
+        this.consumer.log.warn("waiting for the inbox", describe(error));
         await this.pause(failures);
       }
     }

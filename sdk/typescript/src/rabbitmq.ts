@@ -27,6 +27,8 @@ const ADDED = [...REASONS, ...DISPLACED, REPLAY, DELIVERY_COUNT];
 /** amqplib cannot encode more than 64 KiB of headers. */
 const MAX_OWN_HEADERS = 60 << 10;
 const MAX_PREFETCH = 2000;
+/** Half of a quorum queue's default delivery limit. */
+const RENEW_AT_DELIVERIES = 10;
 
 type Properties = Record<string, unknown> & { headers?: Record<string, unknown> | undefined };
 
@@ -122,8 +124,14 @@ export class RabbitSource extends Source {
         if (!letter) break;
         if (remaining === Infinity) remaining = letter.fields.messageCount + 1;
         if (letter.properties.headers?.[REPLAY] === replayId) continue; // A priority can put it ahead.
-        remaining--;
         const restored = this.#restore(letter);
+        if (redeliveries(letter) >= RENEW_AT_DELIVERIES) {
+          // Another failure could delete it. The copy comes last, and starts a new count.
+          await this.#copy(publisher, restored.message, restored.labels);
+          channel.ack(letter);
+          continue;
+        }
+        remaining--;
         const settle = async (remove: boolean): Promise<void> => {
           // Requeuing it would count toward a delivery limit.
           if (!remove) await this.#copy(publisher, restored.message, { ...restored.labels, [REPLAY]: replayId });
@@ -185,13 +193,12 @@ export class RabbitSource extends Source {
     }
   }
 
-  #checkRedeliveries({ consumer }: Loop, { fields, properties }: ConsumeMessage) {
-    // On a first delivery, the header can only be left over from another queue.
-    const count = fields.redelivered ? Number(properties.headers?.[DELIVERY_COUNT]) : 0;
-    if (!(count > this.#limit)) return undefined;
+  #checkRedeliveries({ consumer }: Loop, raw: ConsumeMessage) {
+    const count = redeliveries(raw);
+    if (count <= this.#limit) return undefined;
     const reason = `redelivered ${count} times (maxRedeliveries is ${this.#limit}); replay it to retry`;
     consumer.log.warn("dead-lettering messages that exceed maxRedeliveries", reason);
-    return decide(consumer.name, "dead_letter", reason, properties.messageId as string | undefined);
+    return decide(consumer.name, "dead_letter", reason, raw.properties.messageId as string | undefined);
   }
 
   /** Publishes without the fields that would make RabbitMQ expire, reject or reroute the copy. */
@@ -230,6 +237,11 @@ export class RabbitSource extends Source {
       isForeign: origin.queue !== undefined && origin.queue !== this.#queue,
     };
   }
+}
+
+/** On a first delivery, the header can only be left over from another queue. */
+function redeliveries({ fields, properties }: ConsumeMessage | GetMessage): number {
+  return (fields.redelivered && Number(properties.headers?.[DELIVERY_COUNT])) || 0;
 }
 
 export interface RabbitPublisherOptions extends RabbitConnection {

@@ -63,6 +63,7 @@ export class SqlConsumer<C = any> extends Consumer<C> {
 
   /** @internal */
   protected async apply(job: SqlJob, signal: AbortSignal | undefined): Promise<Verdict> {
+    this.#requireNoCommits(); // A framework may catch the error, and continue with other messages.
     let verdict: Verdict;
     try {
       verdict = await this.#database.transact((client, transaction) => this.#once(job, client, transaction), signal);
@@ -163,7 +164,12 @@ export class SqlConsumer<C = any> extends Consumer<C> {
   /** A handler that always commits would make the whole backlog uncertain. */
   #watchForCommits({ history }: Job, [status, error]: Verdict): void {
     if (status === "applied") this.#commits = 0;
-    if (history.hasRun && error instanceof KvonceError && error.code === "UNCERTAIN" && ++this.#commits >= MAX_COMMITS) {
+    if (history.hasRun && error instanceof KvonceError && error.code === "UNCERTAIN") this.#commits++;
+    this.#requireNoCommits();
+  }
+
+  #requireNoCommits(): void {
+    if (this.#commits >= MAX_COMMITS) {
       throw misconfigured(`the handler must not commit or roll back, but did so for ${this.#commits} messages in a row`);
     }
   }

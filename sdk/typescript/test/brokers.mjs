@@ -5,6 +5,7 @@ import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { randomBytes, randomUUID } from "node:crypto";
 import { once } from "node:events";
+import { createServer as createHttpServer } from "node:http";
 import { createServer } from "node:net";
 import { after, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
@@ -286,6 +287,32 @@ test("the source reconnects after the consumer timeout", async () => {
     await eventually(() => worker.handled.length === 2);
   });
   assert.deepEqual(worker.bodies(), ["a", "b"]);
+});
+
+test("failed replays do not reach the delivery limit", async () => {
+  const { name, dead, publish, source, letters } = await newRabbit({}, { "x-queue-type": "quorum" });
+  await publish(["a"], { to: dead, headers: { "kvonce-consumer": name, "kvonce-reason": "failed" } });
+  const down = new SqlConsumer(new SqlInbox("postgres", name), new pg.Pool({ host: "/nonexistent" }), {
+    key: (message) => message.body,
+    handler: String,
+  });
+  for (let i = 0; i < 25; i++) {
+    await eventually(async () => (await letters()).length > 0); // This is another delivery.
+    await down.replay(source(), { readmit: true }).catch(String);
+  }
+  const worker = newWorker(name);
+  await eventually(async () => (await worker.consumer.replay(source())).applied === 1);
+  assert.deepEqual([worker.bodies(), worker.handled[0].headers], [["a"], {}]);
+});
+
+test("a rejected token stops the consumer before it subscribes", async (t) => {
+  const body = JSON.stringify({ code: "NOT_ALLOWED", outcome: "not_applied", message: "denied" });
+  const server = createHttpServer((_, response) => response.writeHead(403).end(body)).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const denied = new Client({ endpoints: `http://127.0.0.1:${server.address().port}` });
+  t.after(() => denied.close().then(() => server.close()));
+  const consumer = new ClusterConsumer(denied, "c", { key: String, handler: String, rerunnable: true });
+  await assert.rejects(consumer.run((await newRabbit()).source("missing")), { code: "NOT_ALLOWED" });
 });
 
 test("restarts do not reach the delivery limit", async () => {

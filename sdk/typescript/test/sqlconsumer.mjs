@@ -130,7 +130,8 @@ test("a handler that commits makes its message uncertain", async () => {
   const { needsDeadLetter, code, error } = await worker.attempt(message());
   assert.deepEqual([needsDeadLetter, code, error.action, await count()], [true, "UNCERTAIN", "retry", 1]);
   for (const key of "bbc") await worker.attempt(message(key));
-  await assert.rejects(worker.attempt(message("c")), /must not commit/);
+  for (const key of "cd") await assert.rejects(worker.attempt(message(key)), /must not commit/);
+  assert.equal(await count(), 3);
 });
 
 test("a handler that writes after its own rollback does not run again", async () => {

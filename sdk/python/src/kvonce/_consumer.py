@@ -271,6 +271,10 @@ class Consumer(ABC):
         except GiveUp as error:
             job.gave_up = not nesting.is_nested(error)
             raise
+        except asyncio.CancelledError as error:  # It would end the framework's loop, although nothing stops that.
+            if self._is_async and (task := asyncio.current_task()) and not task.cancelling():
+                raise RuntimeError("the handler awaited a task that was cancelled") from error
+            raise
 
     def _check_concurrency(self, concurrency: int) -> None:  # noqa: B027
         pass

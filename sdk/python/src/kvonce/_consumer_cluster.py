@@ -26,6 +26,7 @@ from ._errors import (
 from ._frameworks import release_django_connections
 from ._lease import Attempt
 from ._message import Message, OnceOptions, Policy
+from ._sql_session import complete
 
 _TXN_BLOCKED = (403, 501, 507)
 
@@ -74,6 +75,9 @@ class ClusterConsumer(Consumer):
     def _check_concurrency(self, concurrency: int) -> None:
         if self._policy.max_crashes and concurrency > 1:
             raise invalid("max_crashes requires a concurrency of 1, or a crash would count against other messages")
+
+    def _check(self) -> None:
+        complete(self._request("consumer"))
 
     async def _apply(self, job: Job) -> Decision:
         if self._blocked:

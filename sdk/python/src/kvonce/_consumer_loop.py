@@ -188,7 +188,7 @@ class Loop:
             except (InvalidArgumentError, AuthError):
                 raise
             except Exception as error:
-                self.warnings.warn("consumer %r: waiting for the database: %s", self.name, describe_error(error))
+                self.warnings.warn("consumer %r: waiting for the inbox: %s", self.name, describe_error(error))
                 self.closing.wait(1)
             else:
                 source._receive(self)

@@ -11,7 +11,6 @@ from uuid import UUID
 from ._consumer import Consumer, ConsumerOptions, History, Job, KeyFunction, check_extractor, to_name
 from ._consumer_database import Context, Database
 from ._consumer_message import BrokerMessage, Decision, describe_error, header_value
-from ._consumer_transaction import prevents_commits
 from ._encoding import Data
 from ._errors import AuthError, InvalidArgumentError, KvonceError, invalid, is_retry_later
 from ._result import Codec
@@ -73,6 +72,7 @@ class SqlConsumer(Consumer):
         return _SqlJob(job, _Record(self._inbox._consumer, job.key, message.body, job.fingerprint, entity, sequence))
 
     async def _apply(self, job: Any) -> Decision:
+        self._require_no_commits()  # A framework may catch the error, and continue with other messages.
         try:
             decision = await self._database.transact(partial(self._once, job))
             if decision.status == "applied" and self._is_async:
@@ -100,8 +100,11 @@ class SqlConsumer(Consumer):
             self._commits = 0
         elif decision.code == "UNCERTAIN" and job.history and job.history.has_run:
             self._commits += 1
-            if self._commits >= _MAX_COMMITS:
-                raise misconfigured(f"the handler must not commit, but did so for {self._commits} messages in a row")
+            self._require_no_commits()
+
+    def _require_no_commits(self) -> None:
+        if (count := self._commits) >= _MAX_COMMITS:
+            raise misconfigured(f"the handler must not commit or roll back, but did so for {count} messages in a row")
 
     async def _once(self, job: "_SqlJob", connection: object, session: Session) -> Decision:
         try:
@@ -126,8 +129,8 @@ class SqlConsumer(Consumer):
 
     async def _record_failure(self, job: "_SqlJob", error: Exception, _: object, session: Session) -> Decision:
         inbox, record, reason = self._inbox, job.record, header_value(describe_error(error))
-        # A handler that raises after its rollback is an ordinary failure.
-        if job.returned and str(error).startswith(_ENDED) and not prevents_commits(session._connection):
+        # A handler that raises after its rollback is an ordinary failure. Only Django prevents later commits.
+        if job.returned and str(error).startswith(_ENDED) and not session._is_django:
             await inbox._claim_anew(session, record)  # It may have committed, so its row stays pending.
             return Decision("waiting", error)
         if not job.gave_up:

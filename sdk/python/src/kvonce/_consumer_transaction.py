@@ -73,11 +73,6 @@ def _deferring_commits(connection: Any) -> Iterator[None]:
         del owner.commit
 
 
-def prevents_commits(connection: Any) -> bool:
-    """Report whether a handler's commit() would be deferred or rejected in the open transaction."""
-    return hasattr(connection, "in_atomic_block") or "commit" in getattr(_owner(connection), "__dict__", ())
-
-
 def _owner(connection: Any) -> Any:
     return connection() if hasattr(connection, "session_factory") else connection
 

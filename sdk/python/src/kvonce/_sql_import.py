@@ -161,8 +161,8 @@ class KeyImport:
         rejected = [
             RejectedKey(key, "dead" if state == b"dead" else "unfinished")
             for key, row in zip(batch, rows, strict=True)
-            # With autocommit on MySQL, cleanup can delete a finished row before it is read.
-            if (state := states.get(row[0], b"done")) not in (b"done", b"stale")
+            # With autocommit on MySQL, an operator can discard a dead row before it is read.
+            if (state := states.get(row[0], b"dead")) not in (b"done", b"stale")
         ]
         self.report.imported += imported
         self.report.found += len(batch) - imported - len(rejected)

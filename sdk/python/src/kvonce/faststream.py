@@ -23,6 +23,11 @@ __all__ = ["subscribe"]
 _log = logging.getLogger("kvonce")
 
 _ERROR_DELAY = 5.0
+_UNREADABLE_DELAY = 0.1  # The other partitions wait too.
+_UNREADABLE = (
+    "consumer %r: a header's name is not UTF-8, so a partition of %s is blocked; "
+    "run a KafkaSource in this group to dead-letter the record: %s"
+)
 _DEFAULTS: dict[str, Any] = {"auto_offset_reset": "earliest", "isolation_level": "read_committed"}
 
 
@@ -68,6 +73,13 @@ def _share_lifetime(subscription: Any, subscriber: "_Subscriber") -> None:
             finally:
                 await subscriber.stop()
 
+        async def get_msg(self, consumer: Any) -> Any:
+            try:
+                return await super().get_msg(consumer)
+            except UnicodeDecodeError as error:  # FastStream would repeat the call at once, without naming the cause.
+                await subscriber.report_unreadable(error)
+                return None
+
     subscription.__class__ = Subscription
 
 
@@ -110,6 +122,8 @@ class _Subscriber:
         raw = message.raw_message
         record = Record(raw.topic, raw.partition, raw.offset, raw.timestamp, raw.key, raw.value, list(raw.headers))
         try:
+            if await self._rewind_recreated_topics(message):  # The record must not overtake the earlier ones.
+                return
             decision = await self._consumer.attempt_async(record.to_message())
             if decision.needs_dead_letter:
                 if not self._connection:
@@ -123,13 +137,18 @@ class _Subscriber:
         if decision.retry:
             await _retry_later(message, decision.delay)
 
-    async def _rewind_recreated_topics(self, message: Any) -> None:
+    async def report_unreadable(self, error: UnicodeDecodeError) -> None:
+        self._consumer._warnings.warn(_UNREADABLE, self._consumer.name, self._topics, error)
+        await asyncio.sleep(_UNREADABLE_DELAY)
+
+    async def _rewind_recreated_topics(self, message: Any) -> bool:
         """aiokafka continues at its old offsets in a new topic of the same name, and a commit would make that final."""
         if not self._connection:
-            return
+            return False
         reader = message.consumer
         ids = await self._connection.topic_ids({each.topic for each in reader.assignment()})
-        for topic in (topic for topic, new in ids.items() if self._topic_ids.get(topic, new) != new):
+        recreated = [topic for topic, new in ids.items() if self._topic_ids.get(topic, new) != new]
+        for topic in recreated:
             text = "consumer %r: the topic %r has been deleted and created again; rewinding to read all of it"
             _log.warning(text, self._consumer.name, topic)
             await message.nack()
@@ -137,6 +156,7 @@ class _Subscriber:
                 # Kafka deletes a topic's commits with it, so any commit belongs to the new topic.
                 reader.seek(partition, await reader.committed(partition) or 0)
         self._topic_ids |= ids
+        return bool(recreated)
 
 
 async def _retry_later(message: Any, delay: float) -> None:

@@ -36,6 +36,7 @@ _DISPLACED = ("kvonce-exchange", "kvonce-routing-key", "kvonce-expiration", "kvo
 _LABELS = (*_REASONS, *_DISPLACED, _REPLAY)
 _DELIVERY_COUNT = "x-delivery-count"
 _FRAME_OVERHEAD = 20
+_RENEW_AT_DELIVERIES = 10  # half of a quorum queue's default delivery limit
 
 
 class RabbitSource:
@@ -118,9 +119,11 @@ class RabbitSource:
                 while remaining != 0 and (response := channel.call("basic_get", self._dead_letter_queue)):
                     _, method, properties, body = response
                     remaining = method.message_count + 1 if remaining is None else remaining
-                    if (properties.headers or {}).get(_REPLAY) != replay_id:  # A priority can put it ahead.
+                    settle = partial(self._settle, publisher, partial(channel.acknowledge, method.delivery_tag))
+                    if _redeliveries(method, properties) >= _RENEW_AT_DELIVERIES:  # Another failure could delete it.
+                        self._letter(properties, body, "", settle).settle(False)
+                    elif (properties.headers or {}).get(_REPLAY) != replay_id:  # A priority can put it ahead.
                         remaining -= 1
-                        settle = partial(self._settle, publisher, partial(channel.acknowledge, method.delivery_tag))
                         yield self._letter(properties, body, replay_id, settle)
                 channel.call("queue_declare", self._dead_letter_queue, passive=True)  # follows the acknowledgments
         except Exception as error:
@@ -240,13 +243,11 @@ class _Subscription:
         delivery = Delivery(
             message, partial(self._channel.acknowledge, method.delivery_tag), partial(self._copy, message)
         )
-        # On a first delivery, the header can only be left over from another queue.
-        count = (properties.headers or {}).get(_DELIVERY_COUNT) if method.redelivered else None
-        if (limit := self._source._limit) and isinstance(count, int) and count > limit:
+        if (limit := self._source._limit) and (count := _redeliveries(method, properties)) > limit:
             self._loop.warnings.warn(
                 "consumer %r: dead-lettering messages that exceed max_redeliveries", self._loop.name
             )
-            reason = RuntimeError(f"redelivered {int(count)} times (max_redeliveries is {limit}); replay it to retry")
+            reason = RuntimeError(f"redelivered {count} times (max_redeliveries is {limit}); replay it to retry")
             delivery.rejection = dead_letter(self._loop.name, reason, message.id or "")
             self._loop.add(self._over_limit, delivery)
         else:
@@ -255,6 +256,12 @@ class _Subscription:
     def _copy(self, message: BrokerMessage, labels: Mapping[str, str]) -> None:
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         self._source._copy(self._publisher, message, {**labels, _QUEUE: self._source._queue, TIMESTAMP_HEADER: now})
+
+
+def _redeliveries(method: Any, properties: Any) -> int:
+    """On a first delivery, the header can only be left over from another queue."""
+    count = (properties.headers or {}).get(_DELIVERY_COUNT)
+    return int(count) if method.redelivered and isinstance(count, int) else 0
 
 
 def _check_can_publish(publisher: Publisher) -> None:

@@ -28,17 +28,22 @@ const importLevel = 6
 // It requires feature level 6 and the operate permission. If r cannot seek, it is copied to a
 // temporary file.
 func (x Inbox) Import(ctx context.Context, consumer string, r io.Reader, o inboxfile.ImportOptions) (inboxfile.Report, error) {
+	return transfer.Import(ctx, x.newImportTarget(consumer), r, x.orLogWarnings(consumer, o))
+}
+
+func (x Inbox) orLogWarnings(consumer string, o inboxfile.ImportOptions) inboxfile.ImportOptions {
 	if o.OnWarning == nil {
 		o.OnWarning = func(warning string) { x.client.config.log.Warn(warning, "consumer", consumer) }
 	}
-	return transfer.Import(ctx, x.newImportTarget(consumer), r, o)
+	return o
 }
 
-// ImportKeys is like [Inbox.Import] for keys in memory.
+// ImportKeys is like [Inbox.Import] for keys in memory. Unless o.Raw is set, it rejects a key with a
+// line ending, a byte order mark, NUL, U+FFFD or surrounding white space.
 func (x Inbox) ImportKeys(
 	ctx context.Context, consumer string, keys []string, o inboxfile.ImportOptions,
 ) (inboxfile.Report, error) {
-	return transfer.ImportKeys(ctx, x.newImportTarget(consumer), keys, o)
+	return transfer.ImportKeys(ctx, x.newImportTarget(consumer), keys, x.orLogWarnings(consumer, o))
 }
 
 // importTarget implements transfer.Target for a consumer of the cluster.
@@ -65,6 +70,7 @@ func (t *importTarget) Describe(ctx context.Context) (transfer.Header, error) {
 	return headerOf(t.consumer, check.GetSpans()), err
 }
 
+// RetentionRemedy keeps entities at least as long as keys, as the default does.
 func (t *importTarget) RetentionRemedy(h transfer.Header) string {
 	period := func(ms uint64) string {
 		if d := between(0, ms); d%(24*time.Hour) != 0 {
@@ -73,7 +79,7 @@ func (t *importTarget) RetentionRemedy(h transfer.Header) string {
 		return fmt.Sprintf("%dd", between(0, ms)/(24*time.Hour))
 	}
 	return fmt.Sprintf("run 'kvclient inbox consumer %q --retention %s --result-retention %s --entity-retention %s'",
-		t.consumer, period(h.RetentionMs), period(h.ResultRetentionMs), period(h.EntityRetentionMs))
+		t.consumer, period(h.RetentionMs), period(h.ResultRetentionMs), period(max(h.EntityRetentionMs, h.RetentionMs)))
 }
 
 func (t *importTarget) check(ctx context.Context, items []*kvoncev1.InboxItem) (*kvoncev1.ImportCheck, error) {
@@ -97,14 +103,14 @@ func (t *importTarget) Check(ctx context.Context, items []transfer.Item) ([]tran
 	})
 }
 
-func (t *importTarget) Unsettled(ctx context.Context) (map[transfer.Text]bool, error) {
-	keys := map[transfer.Text]bool{}
+func (t *importTarget) Unsettled(ctx context.Context) (map[transfer.Text][]transfer.Hex, error) {
+	keys := map[transfer.Text][]transfer.Hex{}
 	for d, err := range t.inbox.DeadLetters(ctx, t.consumer) {
 		if err != nil {
 			return nil, err
 		}
-		if d.RedrivenAs == "" && len(d.ReplacedBy) == 0 {
-			keys[transfer.Text(d.Key)] = true
+		if key := transfer.Text(d.Key); d.RedrivenAs == "" && len(d.ReplacedBy) == 0 {
+			keys[key] = append(keys[key], d.Fingerprint)
 		}
 	}
 	return keys, nil

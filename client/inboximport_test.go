@@ -138,6 +138,28 @@ func TestImportReportsDeadLettersThatTheExportLacks(t *testing.T) {
 	})
 }
 
+func TestImportReportsTheDeadLetterOfAConflictThatTheExportLacks(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		for _, name := range []string{"old", "new"} {
+			_, err := f.Consumer(name).Handle(t.Context(), Message{Key: "k", Body: []byte("first")}, returning(nil))
+			require.NoError(t, err)
+		}
+		_, err := f.Consumer("old").Handle(t.Context(), Message{Key: "k", Body: []byte("second")}, returning(nil))
+		require.ErrorIs(t, err, ErrConflict)
+		_, err = f.importText("old", f.export("new"))
+		require.ErrorContains(t, err, "only this inbox has its dead letter")
+		require.Contains(t, f.log.String(), "retention does not restart")
+		_, err = f.importText("old", f.export("old"))
+		require.NoError(t, err)
+	})
+}
+
+func TestRetentionRemedyDoesNotLeaveEntitiesShorterThanKeys(t *testing.T) {
+	const day = 24 * 60 * 60 * 1000
+	remedy := new(importTarget).RetentionRemedy(transfer.Header{RetentionMs: 30 * day, ResultRetentionMs: day, EntityRetentionMs: 14 * day})
+	require.Contains(t, remedy, "--retention 30d --result-retention 1d --entity-retention 30d")
+}
+
 func TestImportAcceptsTheLargestResult(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		options := inboxfile.ImportOptions{Result: bytes.Repeat([]byte("7"), 4<<20)}

@@ -6,7 +6,7 @@ package inboxfile
 type ImportOptions struct {
 	// Column names the column of a CSV file that holds the keys.
 	Column string
-	// Raw takes each line or cell as a key, even if it looks like another tool's formatting.
+	// Raw takes each line, cell or string as a key, even if it looks like another tool's formatting.
 	Raw bool
 	// TrimPrefix is removed from each key. A key without it is an error.
 	TrimPrefix string

@@ -24,8 +24,8 @@ var errWriterFailed = errors.New("the export accepts no more items")
 // cluster, and returns the number of items. After an error, no import accepts the file.
 //
 // Stop the workers first. Unless options.Live is set, Export takes at least a second, and fails if the
-// consumer's rows change meanwhile. It cannot detect an idle worker. It returns [consume.ErrNotFound]
-// if the consumer has no rows.
+// consumer's rows change meanwhile or a running handler commits. It cannot detect an idle worker. It
+// returns [consume.ErrNotFound] if the consumer has no rows.
 func (x *Inbox) Export(ctx context.Context, w io.Writer, options inboxfile.ExportOptions) (uint64, error) {
 	if w == nil {
 		return 0, failure(codeInvalidArgument, "the writer must not be nil")

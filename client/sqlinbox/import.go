@@ -25,17 +25,22 @@ func (x *Inbox) Import(ctx context.Context, r io.Reader, options inboxfile.Impor
 	if r == nil {
 		return inboxfile.Report{}, failure(codeInvalidArgument, "the reader must not be nil")
 	}
+	return transfer.Import(ctx, x.newImporter(options), r, x.orLog(options))
+}
+
+// ImportKeys is like [Inbox.Import], for a list of keys in memory. Unless options.Raw is set, it rejects
+// a key with a line ending, a byte order mark, NUL, U+FFFD or surrounding white space.
+func (x *Inbox) ImportKeys(ctx context.Context, keys []string, options inboxfile.ImportOptions) (inboxfile.Report, error) {
+	return transfer.ImportKeys(ctx, x.newImporter(options), keys, x.orLog(options))
+}
+
+// orLog logs the progress and the warnings, unless the options have callbacks for them.
+func (x *Inbox) orLog(options inboxfile.ImportOptions) inboxfile.ImportOptions {
 	options.OnProgress = x.orLogProgress(options.OnProgress)
 	if options.OnWarning == nil {
 		options.OnWarning = func(warning string) { x.logger.Warn(warning, "consumer", x.consumer) }
 	}
-	return transfer.Import(ctx, x.newImporter(options), r, options)
-}
-
-// ImportKeys is like [Inbox.Import], for a list of keys in memory.
-func (x *Inbox) ImportKeys(ctx context.Context, keys []string, options inboxfile.ImportOptions) (inboxfile.Report, error) {
-	options.OnProgress = x.orLogProgress(options.OnProgress)
-	return transfer.ImportKeys(ctx, x.newImporter(options), keys, options)
+	return options
 }
 
 // importer is the [transfer.Target] of one import.
@@ -73,13 +78,13 @@ func (*importer) Concurrency() int { return 1 }
 
 func (*importer) CheckQuotas() error { return nil }
 
-func (im *importer) Unsettled(ctx context.Context) (map[transfer.Text]bool, error) {
-	keys := map[transfer.Text]bool{}
+func (im *importer) Unsettled(ctx context.Context) (map[transfer.Text][]transfer.Hex, error) {
+	keys := map[transfer.Text][]transfer.Hex{}
 	return keys, im.housekeepWithRetries(ctx, "Import", func(s session) error {
 		return s.eachRow(s.statements["find_unsettled"], []any{[]byte(s.consumer)}, func(rows *sql.Rows) error {
 			var key string
 			err := rows.Scan(&key)
-			keys[transfer.Text(key)] = true
+			keys[transfer.Text(key)] = nil
 			return err
 		})
 	})

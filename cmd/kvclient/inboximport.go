@@ -22,7 +22,8 @@ var inboxImportCommand = &command{
 	details: `FILE has one key per line, is CSV with --column, or comes from 'kvclient inbox export'. The whole
 file and the quotas are checked first. Existing messages never change, so repeat an interrupted import.
 A key that is unfinished, stopped, dead or in conflict is listed with its line, and the command exits
-with 4 after importing all others. -o json prints one object for each such key, and then the totals.`,
+with 4 after importing all others. -o json prints one object for each such key, and then the totals
+and the warnings.`,
 	examples: "kvclient inbox import payments keys.txt --dry-run\nkvclient inbox import payments processed.csv --column message_id\n" +
 		"kvclient inbox export payments | kvclient inbox import billing -\n",
 	prepare: func(fs *pflag.FlagSet) runner {
@@ -37,9 +38,7 @@ with 4 after importing all others. -o json prints one object for each such key, 
 			if err := rejectFlagAsValue(fs, "column", "trim-prefix", "result"); err != nil {
 				return err
 			}
-			if o.Result = []byte(*result); *result != "" && !json.Valid(o.Result) {
-				a.hint("--result is not JSON, so older SDKs and the SDKs' SQL inboxes cannot decode it")
-			}
+			o.Result = []byte(*result)
 			o.OnProgress = a.transferProgress(idleTimeout(a.timeout))
 			return a.importFile(ctx, args[0], args[1], o)
 		}
@@ -60,7 +59,14 @@ func (a *app) importFile(ctx context.Context, consumer, name string, o inboxfile
 		return usagef("the input is a terminal; supply it through a pipe or a file")
 	}
 	o.OnRejected = a.printRejection
-	o.OnWarning = func(warning string) { a.hint("%s", warning) }
+	warnings := []string{}
+	o.OnWarning = func(warning string) {
+		warnings = append(warnings, warning)
+		a.hint("%s", warning)
+	}
+	if len(o.Result) > 0 && !json.Valid(o.Result) {
+		o.OnWarning("--result is not JSON, so older SDKs and the SDKs' SQL inboxes cannot decode it")
+	}
 	return a.withInbox(ctx, []string{consumer}, func(ctx context.Context, x client.Inbox) error {
 		_, lookup := x.Consumer(ctx, consumer)
 		if lookup != nil && ctx.Err() != nil { // Only this error shows why the cluster did not respond.
@@ -71,9 +77,10 @@ func (a *app) importFile(ctx context.Context, consumer, name string, o inboxfile
 			return err
 		}
 		if errors.Is(lookup, client.ErrNotFound) {
-			a.hint("the consumer %s is new, and gets the default retention; the workers must use exactly this name", quoted(consumer))
+			o.OnWarning("the consumer " + quoted(consumer) +
+				" is new, and gets the default retention; the workers must use exactly this name")
 		}
-		a.printImportReport(report, o.DryRun)
+		a.printImportReport(report, o.DryRun, warnings)
 		return err
 	})
 }
@@ -134,10 +141,11 @@ func (a *app) printRejection(r inboxfile.Rejection) {
 	_ = a.json(f) // Marshaling strings and numbers cannot fail.
 }
 
-func (a *app) printImportReport(r inboxfile.Report, dryRun bool) {
+func (a *app) printImportReport(r inboxfile.Report, dryRun bool, warnings []string) {
 	switch {
 	case a.output == "json":
-		_ = a.json(fields{"imported": r.Imported, "found": r.Found, "rejected": r.Rejected, "dry_run": dryRun})
+		_ = a.json(fields{"imported": r.Imported, "found": r.Found, "rejected": r.Rejected, "dry_run": dryRun,
+			"warnings": warnings})
 	case dryRun:
 		a.printf("%d to import, %d found, %d rejected\n", r.Imported, r.Found, r.Rejected)
 	default:

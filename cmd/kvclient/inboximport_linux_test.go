@@ -51,6 +51,7 @@ func TestImportedRecordsLast(t *testing.T) {
 			require.Equal(t, exitRejected, r.code, r.stderr)
 			require.Equal(t, "a2\tstopped\tline 3\n1 imported, 0 found, 1 rejected\n", r.stdout)
 			s.shell("kvclient inbox export payments | kvclient inbox import billing - --json | grep '\"imported\":2'")
+			s.shell("kvclient inbox export payments | kvclient inbox import other - --json --dry-run | grep 'warnings.*history of.*is new'")
 			s.awaitFile("audit", `(?s)inbox import[^\n]*payments[^\n]*imported=1.*inbox export[^\n]*items=2`)
 			require.Equal(t, exitNotFound, s.try("inbox export typo --file @missing --timeout 1m").code)
 			require.NoFileExists(t, s.path("missing"))

@@ -55,7 +55,7 @@ func (p *parser) nextCell() (string, error) {
 		return "", fmt.Errorf("the number of cells is %d, but %d in the header; "+
 			"remove the row if it is a footer, or quote the cells that contain %q", len(row), p.table.width, p.table.rows.Comma)
 	}
-	switch cell := row[p.table.index]; {
+	switch cell := strings.Clone(row[p.table.index]); { // The cell would keep its whole row in memory.
 	case cell == "":
 		return "", fmt.Errorf("column %q is empty; fill in the key, or remove the row", p.Column)
 	case strings.Contains(cell, "\n"): // encoding/csv turns CRLF into LF, so not even Raw is exact

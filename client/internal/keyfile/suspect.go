@@ -48,6 +48,21 @@ func suspect(text, advice string) error {
 	return fmt.Errorf("%.60q %s, or use --raw if that is exactly the key", text, advice)
 }
 
+// CheckKey rejects a key that a program has probably misread from a file or a padded column.
+func CheckKey(key string) error {
+	switch {
+	case strings.ContainsAny(key, "\r\n"):
+		return errors.New("contains a line ending")
+	case strings.Contains(key, "\ufeff"):
+		return errors.New("contains a byte order mark")
+	case strings.Contains(key, "\x00") || strings.Contains(key, "\ufffd"):
+		return errors.New("contains NUL or U+FFFD, which suggests that it was read in the wrong encoding")
+	case strings.TrimSpace(key) != key:
+		return errors.New("starts or ends with white space")
+	}
+	return nil
+}
+
 // parseLine returns the key that a line stands for.
 func parseLine(line string, first bool) (string, error) {
 	if first && columnName.MatchString(strings.Trim(line, `"`)) {

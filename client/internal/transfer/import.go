@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -25,8 +26,9 @@ type Target interface {
 	Concurrency() int
 	// Check returns what Insert would decide about each item. The items of a call have one type.
 	Check(context.Context, []Item) ([]Decision, error)
-	// Unsettled returns the keys that never expire, and that an operator could still run.
-	Unsettled(context.Context) (map[Text]bool, error)
+	// Unsettled returns the keys that never expire, and that an operator could still run. If a key can
+	// have several such messages, it also returns their fingerprints.
+	Unsettled(context.Context) (map[Text][]Hex, error)
 	// CheckQuotas returns an error unless the store has space for all items that it has checked.
 	CheckQuotas() error
 	// Insert adds each item atomically unless it is present. It raises the sequence of an entity.
@@ -65,7 +67,7 @@ type pass struct {
 	caveats  caveats
 	// leftovers are the target's unsettled keys that the export has not named. When a consumer returns
 	// to an inbox, the other one may have applied such a message and then expired its key.
-	leftovers map[Text]bool
+	leftovers map[Text][]Hex
 	// obstacles are the items that prevent the import, and rejections are the other rejected items.
 	obstacles, rejections examples
 }
@@ -88,6 +90,10 @@ func run(ctx context.Context, t Target, o inboxfile.ImportOptions, in input) (in
 	check.caveats.warn(o.OnWarning)
 	if o.DryRun {
 		return check.report, check.rejected(consume.NotApplied)
+	}
+	if check.report.Found > 0 && into.Store == Cluster {
+		o.OnWarning(fmt.Sprintf("the inbox already has %d items, whose retention does not restart; "+
+			"if they are from an earlier rehearsal, raise the retention by its age", check.report.Found))
 	}
 	insert.progress = inboxfile.Progress{Phase: inboxfile.Importing, Total: check.progress.Done}
 	err = insert.run(ctx, in, t.Insert)
@@ -171,7 +177,7 @@ func (p *pass) count(items []Item, decisions []Decision) {
 	moves := p.from != nil && (p.from.Store != p.into.Store || p.from.Consumer != p.into.Consumer)
 	for i, d := range decisions {
 		if p.caveats.add(&items[i], d, p.into.Store); items[i].Type != Entity {
-			delete(p.leftovers, items[i].Key)
+			p.clearLeftover(&items[i], d)
 		}
 		switch {
 		case moves && items[i].State == Uncertain:
@@ -186,6 +192,16 @@ func (p *pass) count(items []Item, decisions []Decision) {
 	}
 	if p.progress.Done += uint64(len(items)); p.OnProgress != nil {
 		p.OnProgress(p.progress)
+	}
+}
+
+// clearLeftover records that the export has named a message. A rejection already reports the key.
+func (p *pass) clearLeftover(item *Item, d Decision) {
+	rest := slices.DeleteFunc(p.leftovers[item.Key], func(f Hex) bool { return bytes.Equal(f, item.Fingerprint) })
+	if len(rest) == 0 || d.Reason != "" {
+		delete(p.leftovers, item.Key)
+	} else {
+		p.leftovers[item.Key] = rest
 	}
 }
 

@@ -4,9 +4,11 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"iter"
 	"os"
+	"sync"
 
 	"github.com/kvonce/kvonce/client/inboxfile"
 	"github.com/kvonce/kvonce/client/internal/keyfile"
@@ -34,11 +36,18 @@ func Import(ctx context.Context, t Target, r io.Reader, o inboxfile.ImportOption
 		}
 		file = copied
 	}
+	var warned sync.Once
+	onOpenLine := func(key Text) {
+		warned.Do(func() {
+			o.OnWarning(fmt.Sprintf("the last line, with the key %.60q, has no line ending; "+
+				"if the file was cut short, that key may be incomplete, and belong to another message", key))
+		})
+	}
 	return run(ctx, t, o, func() (*Header, iter.Seq2[Item, error], error) {
 		if _, err := file.Seek(start, io.SeekStart); err != nil {
 			return nil, nil, ioFailure(ImportOp, "cannot read the input", err)
 		}
-		return parse(file, o)
+		return parse(file, o, onOpenLine)
 	})
 }
 
@@ -72,15 +81,35 @@ func copyInput(ctx context.Context, w io.Writer, r io.Reader, onProgress func(in
 	return context.Cause(ctx)
 }
 
-func parse(file io.Reader, o inboxfile.ImportOptions) (*Header, iter.Seq2[Item, error], error) {
-	in := bufio.NewReader(keyfile.Decode(file))
+// tailReader remembers the last byte that it has read.
+type tailReader struct {
+	io.Reader
+	last byte
+}
+
+func (r *tailReader) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	if n > 0 {
+		r.last = p[n-1]
+	}
+	return n, err
+}
+
+// parse calls onOpenLine with the last key of a list that does not end with a line ending.
+func parse(file io.Reader, o inboxfile.ImportOptions, onOpenLine func(Text)) (*Header, iter.Seq2[Item, error], error) {
+	tail := &tailReader{Reader: keyfile.Decode(file)}
+	in := bufio.NewReader(tail)
 	start, err := in.Peek(256)
 	if err != nil && err != io.EOF {
 		return nil, nil, failure(codeInvalid, "cannot read the input: %v", err)
 	}
 	list := keyfile.Options{Column: o.Column, Raw: o.Raw, TrimPrefix: o.TrimPrefix}
 	if !isExport(start) {
-		return nil, listedKeys(keyfile.Read(in, list), o.Result), nil
+		return nil, listedKeys(keyfile.Read(in, list), o.Result, func(last Text) {
+			if tail.last != '\n' {
+				onOpenLine(last)
+			}
+		}), nil
 	}
 	if list != (keyfile.Options{}) || len(o.Result) > 0 {
 		return nil, nil, failure(codeInvalid, "the input is an export, so --column, --raw, --trim-prefix and --result do not apply")
@@ -89,7 +118,7 @@ func parse(file io.Reader, o inboxfile.ImportOptions) (*Header, iter.Seq2[Item, 
 	return &r.header, r.items, err
 }
 
-func listedKeys(keys iter.Seq2[keyfile.Key, error], result []byte) iter.Seq2[Item, error] {
+func listedKeys(keys iter.Seq2[keyfile.Key, error], result []byte, onEnd func(last Text)) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		item := doneMessage(result)
 		for key, err := range keys {
@@ -103,7 +132,9 @@ func listedKeys(keys iter.Seq2[keyfile.Key, error], result []byte) iter.Seq2[Ite
 		}
 		if item.Line == 0 {
 			yield(Item{}, failure(codeInvalid, "the input has no keys; check the command that wrote it"))
+			return
 		}
+		onEnd(item.Key)
 	}
 }
 
@@ -122,6 +153,13 @@ func ImportKeys(ctx context.Context, t Target, keys []string, o inboxfile.Import
 			return inboxfile.Report{}, failure(codeInvalid, "keys[%d] has %d bytes; it must have 1 to %d",
 				i, len(key), inboxlimits.MessageKeyBytes)
 		}
+		if err := keyfile.CheckKey(key); err != nil && !o.Raw {
+			return inboxfile.Report{}, failure(codeInvalid, "keys[%d], %.60q, %v; set Raw if the message's key really does",
+				i, key, err)
+		}
+	}
+	if len(keys) == 0 {
+		o.OnWarning("the input has no keys; check its source")
 	}
 	items := func(yield func(Item, error) bool) {
 		item := doneMessage(o.Result)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"math"
+	"runtime"
 	"strings"
 	"testing"
 	"unicode/utf16"
@@ -39,7 +40,7 @@ func (r *recorder) RetentionRemedy(Header) string            { return "raise it"
 func (r *recorder) Concurrency() int                         { return 1 }
 func (r *recorder) CheckQuotas() error                       { return nil }
 
-func (r *recorder) Unsettled(context.Context) (map[Text]bool, error) { return nil, nil }
+func (r *recorder) Unsettled(context.Context) (map[Text][]Hex, error) { return nil, nil }
 
 func (r *recorder) Check(_ context.Context, items []Item) ([]Decision, error) {
 	return make([]Decision, len(items)), nil
@@ -72,6 +73,49 @@ func imported(t testing.TB, into Header, file string) ([]Item, error) {
 		require.Equal(t, consume.NotApplied, consume.OutcomeOf(err))
 	}
 	return target.inserted, err
+}
+
+func TestMisreadKeysInMemoryNeedRaw(t *testing.T) {
+	for _, key := range []string{"a\r", "\ufeffa", "a  ", "a\x00", "caf\ufffd"} {
+		target := &recorder{Header: header}
+		_, err := ImportKeys(t.Context(), target, []string{"first", key}, inboxfile.ImportOptions{})
+		require.ErrorIs(t, err, consume.ErrInvalid, "%q", key)
+		require.ErrorContains(t, err, "keys[1]")
+		require.Empty(t, target.inserted)
+		_, err = ImportKeys(t.Context(), target, []string{key}, inboxfile.ImportOptions{Raw: true})
+		require.NoError(t, err)
+		require.EqualValues(t, key, target.inserted[0].Key)
+	}
+}
+
+func TestInputThatMayBeIncompleteCausesAWarning(t *testing.T) {
+	var warnings []string
+	o := inboxfile.ImportOptions{OnWarning: func(text string) { warnings = append(warnings, text) }}
+	for _, file := range []string{"a\n", "a\r\n\r\n", "\xff\xfea\x00\n\x00", "pay-1234\npay-12"} {
+		_, err := Import(t.Context(), &recorder{Header: header}, strings.NewReader(file), o)
+		require.NoError(t, err)
+	}
+	_, err := ImportKeys(t.Context(), &recorder{Header: header}, nil, o)
+	require.NoError(t, err)
+	require.Len(t, warnings, 2)
+	require.Contains(t, warnings[0], `"pay-12", has no line ending`)
+	require.Contains(t, warnings[1], "no keys")
+}
+
+func TestKeyDoesNotKeepItsRowInMemory(t *testing.T) {
+	const rows, rowBytes = 200, 100 << 10
+	file := "id,body\n" + strings.Repeat("a,"+strings.Repeat("x", rowBytes)+"\n", rows)
+	live := func() int64 {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int64(stats.HeapAlloc)
+	}
+	target, before := &recorder{Header: header}, live()
+	_, err := Import(t.Context(), target, strings.NewReader(file), inboxfile.ImportOptions{Column: "id"})
+	require.NoError(t, err)
+	require.Less(t, live()-before, int64(rows*rowBytes/4))
+	runtime.KeepAlive([]any{target, file})
 }
 
 func TestExportSurvivesWindows(t *testing.T) {

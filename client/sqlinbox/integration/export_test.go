@@ -115,6 +115,26 @@ func TestExportNoticesARunningWorker(t *testing.T) {
 	})
 }
 
+func TestExportNoticesAHandlerThatHasNotCommitted(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		inbox := b.open()
+		b.consume(inbox, newQueue(payment(0)), credit)
+		tx, done := b.begin(), make(chan error, 1)
+		_, err := inbox.Once(t.Context(), tx, payment(1), credit)
+		require.NoError(t, err)
+		read := make(chan struct{})
+		go func() {
+			hasRead := sync.OnceFunc(func() { close(read) })
+			_, err := inbox.Export(t.Context(), io.Discard, inboxfile.ExportOptions{OnProgress: func(inboxfile.Progress) { hasRead() }})
+			done <- err
+		}()
+		<-read
+		time.Sleep(2 * time.Second) // An export that ignores the transaction ends after 1 s.
+		require.NoError(t, tx.Commit())
+		require.ErrorContains(t, <-done, "stop the workers")
+	})
+}
+
 func TestExportReportsAFailedWrite(t *testing.T) {
 	onEach(t, allDialects, func(t *testing.T, b *bank) {
 		_, err := b.open().ImportKeys(t.Context(), paymentKeys(3), inboxfile.ImportOptions{Result: make([]byte, 100_000)})

@@ -47,12 +47,12 @@ func TestImportedKeysAreDuplicates(t *testing.T) {
 		keys := append(paymentKeys(1100), odd...)
 		for _, dryRun := range []bool{true, false} {
 			require.Zero(t, b.rows("messages"))
-			report, err := inbox.ImportKeys(ctx, keys, inboxfile.ImportOptions{DryRun: dryRun})
+			report, err := inbox.ImportKeys(ctx, keys, inboxfile.ImportOptions{DryRun: dryRun, Raw: true})
 			require.NoError(t, err)
 			require.Equal(t, inboxfile.Report{Imported: 1107, Found: 1}, report)
 		}
 		b.exec("UPDATE kvonce_inbox_messages SET expires_at = 1") // A key that is found must not be cleaned up.
-		_, err := inbox.ImportKeys(ctx, keys, inboxfile.ImportOptions{})
+		_, err := inbox.ImportKeys(ctx, keys, inboxfile.ImportOptions{Raw: true})
 		require.NoError(t, err)
 		report, err := inbox.Import(ctx, strings.NewReader("n,id\r\n1,a\r\n2,b\r\n"),
 			inboxfile.ImportOptions{Column: "id", Result: []byte("{}")})

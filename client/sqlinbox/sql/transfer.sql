@@ -52,6 +52,11 @@ UNION ALL
 SELECT 'entity', COUNT(*), COALESCE(MAX(CASE WHEN expires_at < ? THEN expires_at END), 0)
 FROM kvonce_inbox_entities WHERE consumer = ?
 
+-- name: find_writers postgres
+SELECT COALESCE(string_agg(virtualtransaction, ' '), '') FROM pg_locks
+WHERE relation = to_regclass('kvonce_inbox_messages') AND mode = 'RowExclusiveLock'
+  AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+
 -- name: export_tokens
 SELECT token, message_key FROM kvonce_inbox_messages WHERE consumer = ? AND state NOT IN ('done', 'stale')
 -- name: export_entities

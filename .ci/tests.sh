@@ -164,7 +164,7 @@ sql_inbox_with_brokers() {
 	cd "$sql_tests"
 	full_run -timeout 60m -parallel 3 -skip '^TestSpring' ./brokers # .ci/spring runs those tests
 	only_full_tests_skipped
-	passed TestConformance/{kafka,rabbitmq} TestSDKs/kafka/{python/cluster,typescript/sql} TestSDKCases/{python,typescript}
+	passed TestConformance/{kafka,rabbitmq,kafka-batches} TestSDKs/kafka/{python/cluster,typescript/sql} TestSDKCases/{python,typescript}
 	[ -z "${KVONCE_FULL_TESTS:-}" ] ||
 		passed TestSDKs/{kafka,rabbitmq}/{python,typescript}/{sql,cluster,mixed-{sql,cluster,external}}
 }

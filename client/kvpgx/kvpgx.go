@@ -15,7 +15,6 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/kvonce/kvonce/client/consume"
-	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/client/internal/sqldb"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/client/sqloutbox"
@@ -23,6 +22,9 @@ import (
 
 // Handler is like [sqlinbox.Handler].
 type Handler func(ctx context.Context, tx pgx.Tx, m consume.Message) (result []byte, err error)
+
+// BatchHandler is like [sqlinbox.BatchHandler].
+type BatchHandler func(ctx context.Context, tx pgx.Tx, messages []consume.Message) (results map[string][]byte, err error)
 
 // Add is like [sqloutbox.Outbox.Add].
 func Add(ctx context.Context, outbox *sqloutbox.Outbox, tx pgx.Tx, e sqloutbox.Event) error {
@@ -42,41 +44,50 @@ func Once(ctx context.Context, inbox *sqlinbox.Inbox, tx pgx.Tx, m consume.Messa
 
 // Adapt returns a handler for [sqlinbox.Inbox.Run] and [sqlinbox.Inbox.Replay] that calls h in the
 // message's transaction. If the inbox uses another driver than pgx, they stop with an error.
-func Adapt(h Handler) sqlinbox.Handler {
-	return func(ctx context.Context, tx *sql.Tx, m consume.Message) (result []byte, err error) {
-		conn := sqldb.ConnOf(ctx, tx)
-		if conn == nil {
-			return nil, sqldb.UnsupportedError("kvpgx.Adapt works only in Run and Replay; use kvpgx.Once")
-		}
-		rawErr := conn.Raw(func(driverConn any) error {
-			if native, ok := driverConn.(*stdlib.Conn); ok {
-				result, err = h.join(ctx, native.Conn(), m)
-				return nil // Some errors would make Raw close the connection, which waits for tx.
-			}
-			return sqldb.UnsupportedError(fmt.Sprintf("kvpgx needs the pgx driver, but the inbox's "+
-				"connections are of type %T; open it with stdlib.OpenDBFromPool", driverConn))
+func Adapt(h Handler) sqlinbox.Handler { return adapt(h) }
+
+// AdaptBatch is like [Adapt] for [sqlinbox.Inbox.RunBatch].
+func AdaptBatch(h BatchHandler) sqlinbox.BatchHandler { return adapt(h) }
+
+func adapt[In, Out any](h func(context.Context, pgx.Tx, In) (Out, error)) func(context.Context, *sql.Tx, In) (Out, error) {
+	return func(ctx context.Context, tx *sql.Tx, in In) (out Out, err error) {
+		err = withNative(ctx, tx, func(native pgx.Tx) (err error) {
+			out, err = h(ctx, native, in)
+			return err
 		})
-		return result, cmp.Or(rawErr, err)
+		return out, err
 	}
 }
 
-// join calls h with a pgx.Tx that stands for the transaction that is already open on conn.
-func (h Handler) join(ctx context.Context, conn *pgx.Conn, m consume.Message) (result []byte, err error) {
-	const nothing = "-- the inbox begins and commits"
-	tx, err := conn.BeginTx(ctx, pgx.TxOptions{BeginQuery: nothing, CommitQuery: nothing})
-	if err != nil {
-		return nil, err
+// withNative calls f with a pgx.Tx that stands for tx.
+func withNative(ctx context.Context, tx *sql.Tx, f func(pgx.Tx) error) (err error) {
+	conn := sqldb.ConnOf(ctx, tx)
+	if conn == nil {
+		return sqldb.UnsupportedError("kvpgx.Adapt works only in Run, RunBatch and Replay; use kvpgx.Once")
 	}
+	rawErr := conn.Raw(func(driverConn any) error {
+		if native, ok := driverConn.(*stdlib.Conn); ok {
+			err = callJoined(ctx, native.Conn(), f)
+			return nil // Some errors would make Raw close the connection, which waits for tx.
+		}
+		return sqldb.UnsupportedError(fmt.Sprintf("kvpgx needs the pgx driver, but the inbox's "+
+			"connections are of type %T; open it with stdlib.OpenDBFromPool", driverConn))
+	})
+	return cmp.Or(rawErr, err)
+}
+
+func callJoined(ctx context.Context, conn *pgx.Conn, f func(pgx.Tx) error) (err error) {
+	tx, err := join(ctx, conn)
+	if err != nil {
+		return err
+	}
+	defer tx.leave(ctx)
 	defer func() {
 		if v := recover(); v != nil { // A panic would also make Raw close the connection.
 			err = fmt.Errorf("handler panicked: %v\n%s", v, debug.Stack())
 		}
-		// This only stops further use of tx. The inbox's next statement finds any failure.
-		closing, cancel := grace.Extend(ctx)
-		defer cancel()
-		_ = tx.Commit(closing)
 	}()
-	return h(ctx, tx, m)
+	return f(tx)
 }
 
 type querier struct{ tx pgx.Tx }

@@ -56,6 +56,11 @@ func (t *task) attempt(ctx context.Context) consume.Attempt {
 			result = t.resultOf(err)
 		}
 	}
+	return t.conclude(result, start)
+}
+
+// conclude reports the result of an attempt, and returns it.
+func (t *task) conclude(result consume.Attempt, start time.Time) consume.Attempt {
 	if result.Applied {
 		t.health.Add(1)
 	}
@@ -104,10 +109,8 @@ func (t *task) apply(ctx context.Context) (handled bool, err error) {
 	err = t.transact(lasting, sqldb.TxOptions{Isolation: t.isolation, HasHandler: true}, func(s session) error {
 		s.prepared = t.prepared
 		err := s.process(r, func() ([]byte, error) {
-			for _, interrupt := range t.supervisor.Interrupts() { // The claim may have waited for long.
-				if err := interrupt.Err(); err != nil {
-					return nil, err
-				}
+			if err := t.interrupted(); err != nil { // The claim may have waited for long.
+				return nil, err
 			}
 			handled = true
 			return t.handle(ctx, s)
@@ -125,6 +128,16 @@ func (t *task) apply(ctx context.Context) (handled bool, err error) {
 		e.Code = consume.CodeNotSent
 	}
 	return handled, err
+}
+
+// interrupted returns an error if the worker is stopping, or the broker has taken the message back.
+func (t *task) interrupted() error {
+	for _, interrupt := range t.supervisor.Interrupts() {
+		if err := interrupt.Err(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // handle calls the handler. A panic becomes an error, so that it affects only this message.

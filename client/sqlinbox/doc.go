@@ -2,8 +2,9 @@
 // key in the same transaction as the handler's changes, so it needs no kvonce cluster. It supports
 // PostgreSQL, MySQL, MariaDB and SQLite through [database/sql], and imports no driver.
 //
-// [Inbox.Run] consumes from a broker, with the loop of [consume.Run]. [Inbox.Once] runs a
-// function inside a transaction that the caller owns. Errors are of type [*consume.Error].
+// [Inbox.Run] consumes from a broker, with the loop of [consume.Run], and [Inbox.RunBatch] commits
+// several messages at a time. [Inbox.Once] runs a function inside a transaction that the caller owns.
+// Errors are of type [*consume.Error].
 //
 // [Inbox.Import] and [Inbox.Export] move a consumer's history into and out of the inbox.
 //

@@ -2,7 +2,6 @@ package sqlinbox
 
 import (
 	"database/sql"
-	"fmt"
 
 	"github.com/kvonce/kvonce/client/internal/transfer"
 )
@@ -56,5 +55,5 @@ func sequenceOf(entity *transfer.Item) string {
 	if entity.Unapplied {
 		return ""
 	}
-	return fmt.Sprintf("%020d", entity.Sequence)
+	return sequenceText(entity.Sequence)
 }

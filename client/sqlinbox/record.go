@@ -88,22 +88,35 @@ func (s session) process(r *record, handle func() ([]byte, error)) (err error) {
 		}
 		return handlerFailed(err)
 	}
-	if len(r.result) > MaxResultBytes {
-		e := failure(codeResultTooLarge, "the result has %d bytes, but the limit is %d", len(r.result), MaxResultBytes)
-		e.Limit = MaxResultBytes
-		return e
+	if err := checkResultSize(r.result); err != nil {
+		return err
 	}
 	return s.finish(r, stateDone)
 }
 
+func checkResultSize(result []byte) error {
+	if len(result) <= MaxResultBytes {
+		return nil
+	}
+	e := failure(codeResultTooLarge, "the result has %d bytes, but the limit is %d", len(result), MaxResultBytes)
+	e.Limit = MaxResultBytes
+	return e
+}
+
+func fingerprintOf(m *consume.Message) []byte {
+	if len(m.Fingerprint) > 0 {
+		return m.Fingerprint
+	}
+	sum := sha256.Sum256(m.Body)
+	return sum[:]
+}
+
+func sequenceText(sequence uint64) string { return fmt.Sprintf("%020d", sequence) }
+
 // claim returns nil if the message's row is now pending with this attempt's token. It waits for a
 // concurrent attempt to end.
 func (s session) claim(r *record) error {
-	fingerprint := r.message.Fingerprint
-	if len(fingerprint) == 0 {
-		sum := sha256.Sum256(r.message.Body)
-		fingerprint = sum[:]
-	}
+	fingerprint := fingerprintOf(r.message)
 	var token, recorded, result []byte
 	var state string
 	args := []any{r.id, []byte(s.consumer), []byte(r.message.Key), fingerprint, r.token, s.retention.Milliseconds()}
@@ -174,12 +187,19 @@ func (s session) advanceEntity(r *record) error {
 	}
 	var token []byte
 	var text string
-	args := []any{s.rowID(m.Entity), []byte(s.consumer), []byte(m.Entity), fmt.Sprintf("%020d", m.Sequence),
+	args := []any{s.rowID(m.Entity), []byte(s.consumer), []byte(m.Entity), sequenceText(m.Sequence),
 		r.token, 2 * s.retention.Milliseconds()}
 	if err := s.upsert("advance", args, &token, &text); err != nil || bytes.Equal(token, r.token) {
 		return err
 	}
-	last, _ := strconv.ParseUint(text, 10, 64)
+	return s.markStale(r, text)
+}
+
+// markStale sets r.stale for a message that did not advance its entity, or returns the reason to roll
+// back its claim.
+func (s session) markStale(r *record, lastSequence string) error {
+	m := r.message
+	last, _ := strconv.ParseUint(lastSequence, 10, 64)
 	if last == 0 && r.canDeadLetter { // It gets no row, so that a replay can apply it.
 		return consume.NewUnsetSequenceError()
 	}
@@ -213,10 +233,15 @@ func staleError() error {
 	return failure(codeStale, "a message with the same or a higher sequence was already applied for this entity")
 }
 
-// finish finds no row if the handler has lost the transaction in which the row was claimed.
 func (s session) finish(r *record, state string) error {
 	rows, err := s.exec("finish", state, r.result, r.id, r.token)
-	if err == nil && rows != 1 || errors.Is(err, sql.ErrTxDone) {
+	return checkFinished(rows == 1, err)
+}
+
+// checkFinished explains the result of a statement that finishes claimed rows. It does not find them
+// if the handler has lost the transaction in which they were claimed.
+func checkFinished(found bool, err error) error {
+	if err == nil && !found || errors.Is(err, sql.ErrTxDone) {
 		e := handlerFailed(errEnded)
 		e.Outcome = consume.Unknown
 		return e

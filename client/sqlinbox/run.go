@@ -30,14 +30,17 @@ func (x *Inbox) Run(ctx context.Context, source consume.Source, h Handler, optio
 	if source == nil || h == nil {
 		return misconfigured("the source and the handler must not be nil")
 	}
-	w := x.newWorker(ctx, h)
+	return x.newWorker(ctx, h).run(ctx, source, options)
+}
+
+func (w *worker) run(ctx context.Context, source consume.Source, options []consume.RunOption) error {
 	defer w.close()
 	cleaning, stop := context.WithCancel(ctx)
 	var cleaner sync.WaitGroup
-	cleaner.Go(func() { x.keepClean(cleaning) })
+	cleaner.Go(func() { w.keepClean(cleaning) })
 	defer cleaner.Wait()
 	defer stop()
-	return consume.Run(ctx, w.store(), source, x.runOptions(options)...)
+	return consume.Run(ctx, w.store(), source, w.runOptions(options)...)
 }
 
 // Replay runs h over this consumer's messages in the dead-letter target of source, like
@@ -56,19 +59,24 @@ func (x *Inbox) Replay(
 }
 
 func (x *Inbox) runOptions(options []consume.RunOption) []consume.RunOption {
-	concurrency := defaultConcurrency
-	if x.dialect == SQLite { // It allows only one writer.
-		concurrency = 1
-	} else if limit := x.db.Pool.Stats().MaxOpenConnections; limit > 0 {
-		concurrency = min(concurrency, limit)
-	}
-	return slices.Concat([]consume.RunOption{consume.WithConcurrency(concurrency)}, options)
+	return slices.Concat([]consume.RunOption{consume.WithConcurrency(x.connectionLimit())}, options)
 }
 
-// worker is the state of one Run or Replay call.
+func (x *Inbox) connectionLimit() int {
+	if x.dialect == SQLite { // It allows only one writer.
+		return 1
+	}
+	if limit := x.db.Pool.Stats().MaxOpenConnections; limit > 0 {
+		return min(defaultConcurrency, limit)
+	}
+	return defaultConcurrency
+}
+
+// worker is the state of one Run, RunBatch or Replay call.
 type worker struct {
 	*Inbox
 	handler   Handler
+	batcher   *batcher // nil unless messages share transactions
 	replaying bool
 	prepared  map[string]*sql.Stmt
 	// health is the number of applied messages minus the number of transient errors.
@@ -101,7 +109,11 @@ func (w *worker) store() consume.Store {
 	return consume.Store{
 		Consumer: w.consumer, Logger: w.logger, ExplicitAttemptLimit: w.maxAttemptsSet, CanReplay: w.canReplay,
 		NewTask: func(m consume.Message, s consume.Supervisor) consume.Task {
-			return (&task{worker: w, message: m, supervisor: s}).attempt
+			t := &task{worker: w, message: m, supervisor: s}
+			if w.batcher != nil {
+				return w.batcher.newTask(t)
+			}
+			return t.attempt
 		},
 	}
 }

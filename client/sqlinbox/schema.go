@@ -69,7 +69,8 @@ func (c *config) names() sqldb.Names {
 
 // loadStatements returns the dialect's statements by name. See sql/statements.sql for the format.
 func (c *config) loadStatements() map[string]string {
-	return sqldb.ParseStatements(c.readFile("statements")+c.readFile("worker")+c.readFile("transfer"), string(c.dialect))
+	text := c.readFile("statements") + c.readFile("worker") + c.readFile("batch") + c.readFile("transfer")
+	return sqldb.ParseStatements(text, string(c.dialect))
 }
 
 // forTable returns a statement that applies to any of the tables.

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -67,6 +68,57 @@ func TestPaymentsAreDebitedOnceOrDeadLettered(t *testing.T) {
 	}
 	require.NoError(t, replay(t.Context(), inbox, source, repaired))
 	requireBalance(t, db, -12750)
+}
+
+func debitAll(ctx context.Context, tx *sql.Tx, messages []consume.Message) (map[string][]byte, error) {
+	accounts, cents := make([]string, len(messages)), make([]int64, len(messages))
+	for i, m := range messages {
+		var payment struct {
+			Account string
+			Cents   int64
+		}
+		if err := json.Unmarshal(m.Body, &payment); err != nil {
+			return nil, consume.GiveUp(err) // only this message is dead-lettered
+		}
+		accounts[i], cents[i] = payment.Account, payment.Cents
+	}
+	// All workers lock the accounts in the same order, so they cannot deadlock.
+	_, err := tx.ExecContext(ctx, `INSERT INTO accounts
+		SELECT name, -sum(cents) FROM unnest($1::text[], $2::bigint[]) AS debit (name, cents) GROUP BY name ORDER BY name
+		ON CONFLICT (name) DO UPDATE SET cents = accounts.cents + excluded.cents`, accounts, cents)
+	return nil, err
+}
+
+func TestBatchesDebitEachPaymentOnce(t *testing.T) {
+	ctx, stop := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer stop()
+	js := brokerserver.StartNATS(t).Connect(t)
+	db, _ := startDatabase(t)
+	payments, dead := createStreams(t, js)
+	for i := range 200 {
+		if publish(t, js, fmt.Sprint("payment-", i%100), valid); i == 50 {
+			publish(t, js, "malformed", malformed)
+		}
+	}
+	require.NoError(t, sqlinbox.CreateSchema(ctx, db, sqlinbox.Postgres))
+	inbox, err := sqlinbox.Open(ctx, db, sqlinbox.Postgres, "debits")
+	require.NoError(t, err)
+	source := kvnats.NewSource(kvnats.Config{
+		JetStream: js, Stream: "PAYMENTS", Consumer: "debits", DeadLetterSubject: "payments-dead",
+		Key: func(m jetstream.Msg) (string, error) { return m.Headers().Get("Payment-Id"), nil },
+	})
+	stopped := make(chan error, 1)
+	go func() { stopped <- inbox.RunBatch(ctx, source, debitAll) }()
+	require.Eventually(t, func() bool {
+		info, err := payments.Info(ctx)
+		return len(stopped) > 0 || (err == nil && info.NumPending == 0 && info.NumAckPending == 0)
+	}, 2*time.Minute, 20*time.Millisecond)
+	stop()
+	require.NoError(t, <-stopped)
+	requireBalance(t, db, -12500)
+	info, err := dead.Info(t.Context())
+	require.NoError(t, err)
+	require.EqualValues(t, 1, info.State.Msgs)
 }
 
 func webhook(ctx context.Context, db *sql.DB, inbox *sqlinbox.Inbox, message consume.Message, debit sqlinbox.Handler) error {

@@ -30,7 +30,7 @@ var (
 // be sent or are slow. The variants take turns, and the results are medians of the rounds' ratios.
 // Use -benchtime 1x.
 func BenchmarkScheduling(b *testing.B) {
-	current, old := buildTimedRelays(b)
+	current, old := buildWithBothVersions(b, "timedrelay")
 	for _, dialect := range serverDialects {
 		b.Run(string(dialect), func(b *testing.B) {
 			server := startDurable(b, dialect)
@@ -73,7 +73,7 @@ func compareRelays(now, before, unindexed timedRelay) map[string]float64 {
 // BenchmarkOutage compares the bytes that each version writes to the WAL or the binary log while the
 // destination is down. Each variant has its own server, and all run at once. Use -benchtime 1x.
 func BenchmarkOutage(b *testing.B) {
-	current, old := buildTimedRelays(b)
+	current, old := buildWithBothVersions(b, "timedrelay")
 	for _, dialect := range serverDialects {
 		b.Run(string(dialect), func(b *testing.B) {
 			idle := newTimedRelay(b, dialect, startDurable(b, dialect), current).logDuringOutage(healthyEvents(0))
@@ -98,19 +98,23 @@ func BenchmarkOutage(b *testing.B) {
 	}
 }
 
-// buildTimedRelays builds testdata/timedrelay with the current version and with 0.5.0.
-func buildTimedRelays(b *testing.B) (current, old string) {
+// buildWithBothVersions builds a program of testdata with the current version and with 0.5.0. Only the
+// former gets the files in addition to main.go.
+func buildWithBothVersions(b *testing.B, name string, files ...string) (current, old string) {
 	source := b.TempDir()
 	require.NoError(b, released.Source(b.Context(), released.V050, source))
-	build := func(dir string) string {
-		program := filepath.Join(b.TempDir(), "relay")
-		cmd := exec.Command("go", "build", "-o", program, doctest.Path(b, "client/sqlinbox/integration/testdata/timedrelay/main.go"))
+	build := func(dir string, files ...string) string {
+		program := filepath.Join(b.TempDir(), name)
+		cmd := exec.Command("go", "build", "-o", program)
+		for _, file := range append(files, "main.go") {
+			cmd.Args = append(cmd.Args, doctest.Path(b, "client/sqlinbox/integration/testdata/"+name+"/"+file))
+		}
 		cmd.Dir, cmd.Env = dir, append(cmd.Environ(), "CGO_ENABLED=0")
 		output, err := cmd.CombinedOutput()
 		require.NoError(b, err, "%s", output)
 		return program
 	}
-	return build("."), build(filepath.Join(source, "client/sqlinbox/integration"))
+	return build(".", files...), build(filepath.Join(source, "client/sqlinbox/integration"))
 }
 
 // startDurable starts a server that calls fsync and has a log. MySQL 8.4 keeps its default settings.

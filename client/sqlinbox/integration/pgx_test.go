@@ -3,12 +3,15 @@ package integration
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client/consume"
@@ -91,6 +94,41 @@ func TestPgxRunAppliesEachMessageOnceWhateverItsFirstAttemptDoes(t *testing.T) {
 			_, err := tx.(pgx.Tx).Exec(ctx, "SELECT 1")
 			require.ErrorIs(t, err, pgx.ErrTxClosed)
 		}
+	})
+}
+
+type statementCounter struct{ comments atomic.Int64 }
+
+func (c *statementCounter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, q pgx.TraceQueryStartData) context.Context {
+	if strings.HasPrefix(q.SQL, "-- the inbox") {
+		c.comments.Add(1)
+	}
+	return ctx
+}
+
+func (*statementCounter) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+
+func TestPgxRunSendsNoEmptyStatementsForEachMessage(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		config, counter := b.poolConfig().ConnConfig, new(statementCounter)
+		config.Tracer = counter
+		db := b.closing(stdlib.OpenDB(*config))
+		db.SetMaxOpenConns(1)
+		var earlier []pgx.Tx
+		h := pgxCredit(b.openOutboxOn(db, "events"), func(tx pgx.Tx, m consume.Message) (err error) {
+			for _, old := range earlier {
+				_, err := old.Exec(t.Context(), "SELECT 1")
+				assert.ErrorIs(t, err, pgx.ErrTxClosed)
+			}
+			if m.Key == payment(5).Key {
+				tx, err = tx.Begin(t.Context())
+			}
+			earlier = append(earlier, tx)
+			return err
+		})
+		b.consume(b.openOn(db), newQueue(payments(20)...), kvpgx.Adapt(h))
+		b.requireBalances(payments(20)...)
+		require.LessOrEqual(t, counter.comments.Load(), int64(5))
 	})
 }
 

@@ -39,13 +39,18 @@ func newQueue(messages ...client.Message) *queue {
 }
 
 func (q *queue) publish(messages ...client.Message) {
+	for _, m := range messages {
+		q.publishEnvelope(client.Envelope{Message: m})
+	}
+}
+
+func (q *queue) publishEnvelope(e client.Envelope) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for _, m := range messages {
-		q.published++
-		q.waiting <- client.Envelope{Message: m, Settler: delivery{q, m}, Redelivered: q.redelivered,
-			Copy: client.DeadLetterCopy{Consumer: consumer, Reason: q.reason, Time: time.Now().Add(-q.age)}}
-	}
+	q.published++
+	e.Settler, e.Redelivered = delivery{q, e.Message}, q.redelivered
+	e.Copy = client.DeadLetterCopy{Consumer: consumer, Reason: q.reason, Time: time.Now().Add(-q.age)}
+	q.waiting <- e
 }
 
 func (q *queue) drained() bool {

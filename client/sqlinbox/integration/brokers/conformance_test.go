@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log"
 	"os"
+	"strings"
 	"sync"
 	"testing"
 
@@ -53,6 +54,13 @@ func TestConformance(t *testing.T) {
 		conformance.RunWithStore(t, rabbitdriver.Start(t), newStore(t, server.PostgresDSN(), "rabbitmq"))
 	})
 	running.Wait()
+	t.Run("kafka-batches", func(t *testing.T) {
+		conformance.RunWithStore(t, kafkadriver.Start(t), newStore(t, server.PostgresDSN(), "kafka_batches").withBatches())
+	})
+	t.Run("rabbitmq-batches", func(t *testing.T) {
+		slow.FullOnly(t)
+		conformance.RunWithStore(t, rabbitdriver.Start(t), newStore(t, server.PostgresDSN(), "rabbitmq_batches").withBatches())
+	})
 }
 
 func connect(ctx context.Context, e conformance.Endpoint) (client.Source, func(), error) {
@@ -147,6 +155,9 @@ func openConsumer(ctx context.Context, w conformance.Worker) (conformance.Consum
 }
 
 func (c consumer) Run(ctx context.Context, source client.Source, options ...client.RunOption) error {
+	if strings.HasSuffix(c.Settings, batchSetting) {
+		return c.inbox.RunBatch(ctx, source, c.handleAll, options...)
+	}
 	return c.inbox.Run(ctx, source, c.handle, options...)
 }
 
@@ -161,9 +172,13 @@ func (c consumer) handle(ctx context.Context, tx *sql.Tx, m client.Message) ([]b
 	if err != nil {
 		return nil, err
 	}
-	_, err = tx.ExecContext(ctx, "INSERT INTO changes (consumer, id) VALUES ($1, $2)", c.Consumer, change.ID)
+	return nil, c.apply(ctx, tx, change)
+}
+
+func (c consumer) apply(ctx context.Context, tx *sql.Tx, change conformance.Change) error {
+	_, err := tx.ExecContext(ctx, "INSERT INTO changes (consumer, id) VALUES ($1, $2)", c.Consumer, change.ID)
 	if err == nil && change.Fail {
 		_, err = tx.ExecContext(ctx, "INSERT INTO changes (id) VALUES (NULL)")
 	}
-	return nil, err
+	return err
 }

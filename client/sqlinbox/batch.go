@@ -1,0 +1,196 @@
+package sqlinbox
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"maps"
+	"runtime/debug"
+	"slices"
+
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/sqldb"
+)
+
+// errExcluded rolls back a batch that has claimed a message which it must not keep.
+var errExcluded = errors.New("the batch must be repeated without some of its messages")
+
+// batch is one transaction for several messages. It decides new, duplicate and stale messages, and
+// leaves all others to their own attempts.
+type batch struct {
+	*batcher
+	members  []*member
+	excluded []*member // set with errExcluded
+	handled  bool      // whether the handler was called
+}
+
+// process is like session.process. It returns nil even if all messages are duplicates, because only a
+// commit waits until the standby has their keys.
+func (x *batch) process(ctx context.Context, s session) error {
+	if err := x.claim(s); err != nil {
+		return err
+	}
+	claimed := x.undecided()
+	if len(claimed) == 0 {
+		return nil
+	}
+	if err := x.advanceEntities(s, claimed); err != nil {
+		return err
+	}
+	fresh := x.undecided()
+	for _, m := range fresh { // The claim may have waited for long.
+		if m.task.interrupted() != nil {
+			x.excluded = append(x.excluded, m)
+		}
+	}
+	if len(x.excluded) > 0 {
+		return errExcluded
+	}
+	if err := x.handle(ctx, s, fresh); err != nil {
+		return err
+	}
+	return x.finish(s, claimed)
+}
+
+func (x *batch) undecided() []*member {
+	return slices.DeleteFunc(slices.Clone(x.members), func(m *member) bool { return m.verdict != nil })
+}
+
+// claim gives a verdict to each member that is not new. Of several with one key, it claims the first.
+func (x *batch) claim(s session) error {
+	byID := make(map[string]*member, len(x.members))
+	for _, m := range slices.Backward(x.members) {
+		m.record = s.newRecord(&m.task.message) // A handler may have committed the claim of an earlier token.
+		m.canDeadLetter, m.verdict, byID[string(m.id)] = true, errAlone, m
+	}
+	var state, recorded []byte
+	columns := func(m *member) (key, fingerprint []byte) { return []byte(m.message.Key), fingerprintOf(m.message) }
+	return s.upsertAll("claim_batch", s.retention.Milliseconds(), byID, columns, func(m *member, token []byte) {
+		if bytes.Equal(token, m.token) {
+			m.verdict = nil
+		} else if string(state) == stateDone && sameMessage(recorded, fingerprintOf(m.message)) {
+			m.verdict = errDuplicate
+		}
+	}, &state, &recorded)
+}
+
+// advanceEntities marks the stale messages. The loop runs one message of an entity at a time.
+func (x *batch) advanceEntities(s session, claimed []*member) error {
+	byID := map[string]*member{}
+	for _, m := range claimed {
+		if m.message.Entity != "" {
+			byID[string(s.rowID(m.message.Entity))] = m
+		}
+	}
+	if len(byID) == 0 {
+		return nil
+	}
+	var last string
+	columns := func(m *member) (entity, sequence []byte) {
+		return []byte(m.message.Entity), []byte(sequenceText(m.message.Sequence))
+	}
+	return s.upsertAll("advance_batch", 2*s.retention.Milliseconds(), byID, columns, func(m *member, token []byte) {
+		if bytes.Equal(token, m.token) {
+			return
+		}
+		if m.verdict = s.markStale(m.record, last); m.verdict != nil {
+			x.excluded = append(x.excluded, m)
+		} else {
+			m.verdict = m.stale
+		}
+	}, &last)
+}
+
+// upsertAll locks a row for each member, in the order of the IDs so that workers do not deadlock. The
+// statement gets the IDs, the tokens and two more columns. It returns the ID, the token and then rest.
+func (s session) upsertAll(name string, retentionMs int64, byID map[string]*member,
+	columns func(*member) ([]byte, []byte), found func(m *member, token []byte), rest ...any,
+) error {
+	var ids, tokens, firsts, seconds array
+	for _, id := range slices.Sorted(maps.Keys(byID)) {
+		first, second := columns(byID[id])
+		ids.add([]byte(id))
+		tokens.add(byID[id].token)
+		firsts.add(first)
+		seconds.add(second)
+	}
+	args := []any{[]byte(s.consumer), retentionMs, ids.String(), tokens.String(), firsts.String(), seconds.String()}
+	var id, token sql.RawBytes
+	targets := append([]any{&id, &token}, rest...)
+	return s.eachRow(s.statements[name], args, func(rows *sql.Rows) error {
+		err := rows.Scan(targets...)
+		if err == nil {
+			found(byID[string(id)], token)
+		}
+		return err
+	})
+}
+
+func (x *batch) handle(ctx context.Context, s session, fresh []*member) error {
+	if len(fresh) == 0 {
+		return nil
+	}
+	x.handled = true
+	messages, keys := make([]consume.Message, len(fresh)), make([]string, len(fresh))
+	for i, m := range fresh {
+		messages[i], keys[i] = *m.message, m.message.Key
+		messages[i].Body = bytes.Clone(m.message.Body) // A retry needs the original.
+	}
+	var results map[string][]byte
+	_, err := x.callHandler(sqldb.WithConn(ctx, s.tx, s.conn), func(ctx context.Context) (_ []byte, err error) {
+		defer func() {
+			if v := recover(); v != nil {
+				err = fmt.Errorf("handler panicked: %v\n%s", v, debug.Stack())
+			}
+		}()
+		if results, err = x.batchHandler(ctx, s.tx, messages); err != nil {
+			return nil, err
+		}
+		return nil, checkResults(results, keys)
+	})
+	if err != nil {
+		return handlerFailed(err)
+	}
+	for _, m := range fresh {
+		m.result = results[m.message.Key]
+		if err := checkResultSize(m.result); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (x *batch) finish(s session, claimed []*member) error {
+	var ids, tokens, states, results array
+	for _, m := range claimed {
+		state := stateDone
+		if m.stale != nil {
+			state = stateStale
+		}
+		ids.add(m.id)
+		tokens.add(m.token)
+		states.add([]byte(state))
+		results.add(m.result)
+	}
+	rows, err := s.exec("finish_batch", ids.String(), tokens.String(), states.String(), results.String(), ids.String())
+	return checkFinished(rows == int64(len(claimed)), err)
+}
+
+// array builds a PostgreSQL bytea[] as text, because database/sql has no portable way to pass a slice.
+type array []byte
+
+func (a *array) add(value []byte) {
+	if len(*a) > 0 {
+		*a = append(*a, ',')
+	}
+	if value == nil {
+		*a = append(*a, "NULL"...)
+	} else {
+		*a = hex.AppendEncode(append(*a, `\\x`...), value)
+	}
+}
+
+func (a array) String() string { return "{" + string(a) + "}" }

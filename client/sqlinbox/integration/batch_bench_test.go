@@ -1,0 +1,67 @@
+package integration
+
+import (
+	"fmt"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client/sqlinbox"
+	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
+)
+
+// timedLoad is one way to run testdata/timedinbox.
+type timedLoad struct {
+	program, mode                    string
+	concurrency, messages, failEvery int
+}
+
+// BenchmarkBatches compares RunBatch with the Run of 0.5.0, with Run at the same concurrency, and with
+// a hand-written batch. The results are medians of the rounds' ratios. Use -benchtime 1x.
+func BenchmarkBatches(b *testing.B) {
+	current, old := buildWithBothVersions(b, "timedinbox", "batch.go")
+	server, err := sqlserver.StartPostgres("fsync=on", "shared_buffers=1GB", "max_wal_size=8GB", "max_connections=200")
+	require.NoError(b, err)
+	b.Cleanup(func() { require.NoError(b, server.Close()) })
+	w := newWorkload(b, sqlinbox.Postgres, func() (*sqlserver.Server, error) { return server, nil })
+	w.fill(0, min(*storedKeys, 100_000), 1<<50, 1)
+	w.exec("ANALYZE")
+	few, many := *perRound/2, 2**perRound
+	batch := timedLoad{current, "batch", 128, many, 0}
+	for name, pair := range map[string][2]timedLoad{
+		"batch/0.5.0":        {batch, {old, "run", 16, few, 0}},
+		"failing/0.5.0":      {{current, "batch", 128, *perRound, 100}, {old, "run", 16, few, 100}},
+		"batch/run-128":      {batch, {current, "run", min(128, few), few, 0}},
+		"batch/by-hand":      {batch, {current, "hand", 128, many, 0}},
+		"single-batch/0.5.0": {{current, "batch", 1, few / 5, 0}, {old, "run", 1, few / 5, 0}},
+		"single-run/0.5.0":   {{current, "run", 1, few / 5, 0}, {old, "run", 1, few / 5, 0}},
+	} {
+		var ratios []float64
+		var rates [2][]float64
+		for round := range *rounds {
+			for _, i := range []int{round % 2, 1 - round%2} {
+				rates[i] = append(rates[i], w.rateOf(pair[i]))
+			}
+			ratios = append(ratios, rates[0][round]/rates[1][round])
+		}
+		b.ReportMetric(median(ratios), name)
+		b.Logf("%s: %.2f to %.2f; %.0f / %.0f messages/s", name, slices.Min(ratios), slices.Max(ratios), median(rates[0]), median(rates[1]))
+	}
+	b.ReportMetric(0, "ns/op")
+}
+
+func (w *workload) rateOf(l timedLoad) float64 {
+	const total = "SELECT SUM(balance) FROM accounts"
+	before := w.number(total)
+	output, err := exec.CommandContext(w.t.Context(), l.program, "-dsn", w.server.PostgresDSN()+" search_path="+w.Name, "-mode", l.mode,
+		"-concurrency", fmt.Sprint(l.concurrency), "-messages", fmt.Sprint(l.messages), "-fail", fmt.Sprint(l.failEvery)).CombinedOutput()
+	require.NoError(w.t, err, "%s", output)
+	require.EqualValues(w.t, l.messages, w.number(total)-before)
+	rate, err := strconv.ParseFloat(strings.TrimSpace(string(output)), 64)
+	require.NoError(w.t, err)
+	return rate
+}

@@ -1,0 +1,25 @@
+-- The statements of Go's RunBatch, in the format of statements.sql. Each does for several messages
+-- what the statement without "_batch" does for one. Rows are locked in the order of the arrays.
+
+-- name: claim_batch postgres
+INSERT INTO kvonce_inbox_messages AS m (consumer, expires_at, state, id, token, message_key, fingerprint)
+SELECT CAST(? AS bytea), {now} + ?, 'pending', *
+FROM unnest(CAST(? AS bytea[]), CAST(? AS bytea[]), CAST(? AS bytea[]), CAST(? AS bytea[]))
+ON CONFLICT (id) DO UPDATE SET token = m.token
+RETURNING id, token, state, fingerprint
+
+-- name: advance_batch postgres
+INSERT INTO kvonce_inbox_entities AS e (consumer, expires_at, id, token, entity, last_sequence)
+SELECT CAST(? AS bytea), {now} + ?, id, token, entity, encode(sequence, 'escape')
+FROM unnest(CAST(? AS bytea[]), CAST(? AS bytea[]), CAST(? AS bytea[]), CAST(? AS bytea[])) AS b (id, token, entity, sequence)
+ON CONFLICT (id) DO UPDATE SET
+  token = CASE WHEN e.last_sequence < excluded.last_sequence THEN excluded.token ELSE e.token END,
+  last_sequence = CASE WHEN e.last_sequence < excluded.last_sequence THEN excluded.last_sequence ELSE e.last_sequence END,
+  expires_at = CASE WHEN e.expires_at < excluded.expires_at THEN excluded.expires_at ELSE e.expires_at END
+RETURNING id, token, last_sequence
+
+-- Without ANY, the planner can choose a hash join that reads the whole table.
+-- name: finish_batch postgres
+UPDATE kvonce_inbox_messages AS m SET state = encode(b.state, 'escape'), result = b.result
+FROM unnest(CAST(? AS bytea[]), CAST(? AS bytea[]), CAST(? AS bytea[]), CAST(? AS bytea[])) AS b (id, token, state, result)
+WHERE m.id = b.id AND m.token = b.token AND m.state = 'pending' AND m.id = ANY (CAST(? AS bytea[]))

@@ -190,6 +190,29 @@ func TestRunCombinesHandlersAndCountsNoFailureForARejectedBatch(t *testing.T) {
 	})
 }
 
+func TestCombinerWaitsOnlyWhileMoreMessagesAreInFlight(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		b := f.Consumer("c").forRun().combiner
+		gather := func(messages int) (g *group, waited time.Duration) {
+			for range messages {
+				g, _ = b.join(&kvoncev1.BatchMessage{MessageKey: []byte("k"), Process: &kvoncev1.Process{}})
+			}
+			start := time.Now()
+			b.gather(g)
+			return g, time.Since(start)
+		}
+		first, waited := gather(3)
+		require.Zero(t, waited, "an idle consumer")
+		second, waited := gather(1)
+		require.Equal(t, maxLinger, waited)
+		third, waited := gather(4)
+		require.Zero(t, waited, "as many as are in flight")
+		time.AfterFunc(time.Millisecond, func() { b.finish(first); b.finish(second); b.finish(third) })
+		_, waited = gather(1)
+		require.Equal(t, time.Millisecond, waited)
+	})
+}
+
 func TestCombinedRequestLastsUntilItsLastCallerLeaves(t *testing.T) {
 	for _, allLeave := range []bool{false, true} {
 		withInbox(t, true, func(t *testing.T, f *inboxFixture) {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/internal/sys/backoff"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -41,6 +42,7 @@ type Consumer struct {
 	observe  func(Decision) // set by WithObserver, or nil
 	combiner *combiner      // nil unless holdsMessages is set
 	calls    *clusterCalls  // nil unless holdsMessages is set
+	grace    *grace.Shared  // nil except in Run
 
 	privateKeys   bool // set by WithPrivateKeys
 	sequenceUnset bool // set only in a task's own copy; see task.declareUnsetSequence

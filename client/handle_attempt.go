@@ -56,7 +56,7 @@ func (t *task) attemptWithoutGrant(ctx context.Context, h Handler) disposition {
 		w, t.pauseReports = t.consumer.newWork(&t.message), t.consumer.holds.pauseReports.Load()
 		f = t.runHandler(ctx, w, h)
 	}
-	ctx, cancel := grace.Extend(ctx)
+	ctx, cancel := t.consumer.grace.Extend(ctx)
 	defer cancel()
 	if f != nil {
 		return t.failWithoutGrant(ctx, f)

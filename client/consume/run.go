@@ -75,6 +75,8 @@ type runner struct {
 	// Each kind of broker call has its own limit, so that a slow kind cannot block the others.
 	settleSlots, deadLetterSlots, heartbeatSlots semaphore
 
+	settleTimeout sharedTimeout
+
 	// Shutdown passes through these stages in order.
 	active      context.Context // done when no new attempt may start
 	receiveDone chan struct{}   // closed when the last Receive has returned

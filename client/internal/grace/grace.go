@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 )
 
@@ -25,6 +26,36 @@ func Extend(ctx context.Context) (context.Context, context.CancelFunc) {
 	return extended, func() {
 		stop()
 		cancel(nil)
+	}
+}
+
+// Shared extends a context once for all the attempts of a worker. A nil Shared shares nothing.
+type Shared struct {
+	once             sync.Once
+	parent, extended context.Context
+	cancel           context.CancelFunc
+}
+
+// Extend is like the function [Extend]. It shares the result for the first ctx that it gets, until that
+// is done, because each later attempt needs a whole Period.
+func (s *Shared) Extend(ctx context.Context) (context.Context, context.CancelFunc) {
+	if s == nil || ctx.Err() != nil {
+		return Extend(ctx)
+	}
+	s.once.Do(func() {
+		s.parent = ctx
+		s.extended, s.cancel = Extend(ctx)
+	})
+	if s.parent != ctx {
+		return Extend(ctx)
+	}
+	return s.extended, func() {}
+}
+
+// Close must follow the last attempt.
+func (s *Shared) Close() {
+	if s.cancel != nil {
+		s.cancel()
 	}
 }
 

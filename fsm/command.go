@@ -296,8 +296,10 @@ func (c *Command) sizeHint() int {
 }
 
 // Encode returns the canonical encoding of the command.
-func (c *Command) Encode() []byte {
-	b := make([]byte, 0, c.sizeHint())
+func (c *Command) Encode() []byte { return c.Append(make([]byte, 0, c.sizeHint())) }
+
+// Append appends the result of [Command.Encode] to b.
+func (c *Command) Append(b []byte) []byte {
 	switch c.Kind {
 	case Transaction:
 		return c.Txn.append(append(b, byte(c.Kind)))

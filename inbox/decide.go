@@ -150,6 +150,9 @@ func (x *call) decideExisting(r *Record) (Decision, bool) {
 // The message must not run, because it may be redriven under another key, or may already have been.
 // It would then take effect twice.
 func (x *call) decideDeadLettered() (Decision, bool) {
+	if x.b.letters.Len() == 0 {
+		return Decision{}, false
+	}
 	d, ok := x.b.letters.Get(letterKey{x.Key, x.Fingerprint})
 	if !ok {
 		return x.claimLetter(nil)

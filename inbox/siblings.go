@@ -14,15 +14,17 @@ func (d *DeadLetter) open() bool {
 }
 
 // keyLetters returns the dead letters of the call's key that match, or none below feature level 4.
-func (x *call) keyLetters(match func(*DeadLetter) bool) (found []*DeadLetter) {
+func (x *call) keyLetters(match func(*DeadLetter) bool) []*DeadLetter {
 	if !x.lim.TrackLeases || x.b.letters.Len() == 0 {
 		return nil
 	}
-	x.b.letters.Ascend(letterKey{Key: x.Key}, func(d *DeadLetter) bool {
-		if d.Key == x.Key && match(d) {
+	var found []*DeadLetter
+	key := x.Key // Capturing x would move every call to the heap.
+	x.b.letters.Ascend(letterKey{Key: key}, func(d *DeadLetter) bool {
+		if d.Key == key && match(d) {
 			found = append(found, d)
 		}
-		return d.Key == x.Key
+		return d.Key == key
 	})
 	return found
 }

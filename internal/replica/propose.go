@@ -29,6 +29,8 @@ const (
 	enqueueTimeout = time.Second
 	// proposalTimeout is how long a caller waits before the outcome is reported as unknown.
 	proposalTimeout = 10 * time.Second
+	// entryHeaderBytes is the space for the fields of an entry besides its proposals.
+	entryHeaderBytes = 128
 	// notMeasured takes the place of the time to apply an entry that has no result.
 	notMeasured time.Duration = -1
 )
@@ -194,7 +196,7 @@ func (p *proposer) propose(ctx context.Context, b *batch) {
 	entry.Time, entry.Wall = p.clock.stamp(now), wall
 	p.begin(now)
 	endSpan := p.startSpan(proposals)
-	f := p.log.Apply(entry.Encode(make([]byte, 0, b.size)), enqueueTimeout)
+	f := p.log.Apply(entry.Encode(make([]byte, 0, b.size+entryHeaderBytes)), enqueueTimeout)
 	p.waiters.Go(func() {
 		took := p.await(ctx, f, order, now)
 		if took != notMeasured {

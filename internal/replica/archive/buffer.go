@@ -49,6 +49,8 @@ type buffers struct {
 	appending sync.Mutex // serializes changes of the buffers; never held while using the disk
 	accepting bool       // whether Append accepts batches
 	filling   *buffer    // the last of the unflushed buffers, or nil if its flush has begun
+	// previous holds the sizes of the last full buffer, which the next one probably reaches too.
+	previous map[inbox.Queue]queueSize
 	// unflushed lists the buffers, which cover adjacent ranges of time, oldest first. There are two
 	// if records arrive during a flush.
 	unflushed atomic.Pointer[[]*buffer]
@@ -115,6 +117,10 @@ func (s *pebbleStore) canBuffer(from uint64) bool {
 func (s *buffers) fill(cluster [16]byte, from uint64, batch []*inbox.Record) {
 	if s.filling == nil {
 		s.filling = &buffer{cluster: cluster, from: from, rows: rowSet{}}
+		if len(batch) > 0 {
+			queue := batch[0].Queue()
+			s.filling.rows[queue] = newQueueRows(queue, s.previous[queue])
+		}
 		s.filling.sizes.Store(&bufferSizes{bound: from})
 		s.unflushed.Store(new(append(slices.Clone(s.allBuffers()), s.filling)))
 	}
@@ -222,7 +228,7 @@ func (s *buffers) freezeOldest() *buffer {
 	defer s.appending.Unlock()
 	b := s.allBuffers()[0]
 	if b == s.filling {
-		s.filling, s.accepting = nil, b.size().reaches(s.busy)
+		s.filling, s.accepting, s.previous = nil, b.size().reaches(s.busy), b.rows.sizes()
 	}
 	return b
 }

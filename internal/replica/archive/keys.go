@@ -65,7 +65,7 @@ type messageHash [hashBytes]byte
 // hashOf returns the index hash of a message key. It uses SHA-256 because callers choose the keys
 // and could force collisions with a weak hash.
 func hashOf[T string | []byte](message T) messageHash {
-	sum := sha256.Sum256([]byte(message))
+	sum := sha256.Sum256(append(make([]byte, 0, 128), message...)) // Most keys fit on the stack.
 	return messageHash(sum[:hashBytes])
 }
 

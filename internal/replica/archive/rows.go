@@ -31,6 +31,24 @@ type row struct {
 	resultGone             bool
 }
 
+// queueSize is the number of a queue's rows, and of their bytes.
+type queueSize struct{ rows, bytes int }
+
+func (s rowSet) sizes() map[inbox.Queue]queueSize {
+	sizes := make(map[inbox.Queue]queueSize, len(s))
+	for _, q := range s {
+		sizes[q.queue] = queueSize{len(q.rows), len(q.data)}
+	}
+	return sizes
+}
+
+// newQueueRows has space for a little more than the expected size, because growing would copy the rows.
+func newQueueRows(queue inbox.Queue, expected queueSize) *queueRows {
+	rows, bytes := expected.rows*9/8, expected.bytes*9/8
+	return &queueRows{queue: queue, rows: make([]row, 0, rows), data: make([]byte, 0, bytes),
+		last: make(map[messageHash]int, rows)}
+}
+
 // encodeRows returns rows that are only to be written, so it does not index them.
 func encodeRows(records []*inbox.Record) rowSet {
 	set := rowSet{}
@@ -55,7 +73,7 @@ func sortedByPlace(records []*inbox.Record) []*inbox.Record {
 func (s rowSet) append(r *inbox.Record) *queueRows {
 	q := s[r.Queue()]
 	if q == nil {
-		q = &queueRows{queue: r.Queue(), last: map[messageHash]int{}}
+		q = newQueueRows(r.Queue(), queueSize{})
 		s[q.queue] = q
 	}
 	q.append(r)

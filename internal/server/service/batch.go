@@ -20,15 +20,18 @@ func batchOf(m *kvoncev1.ProcessBatch) (fsm.Command, error) {
 		return fsm.Command{}, invalid("batch", "has %d messages, must have 1 to %d", n, inboxlimits.BatchMessages)
 	}
 	batch := fsm.Command{Kind: fsm.ProcessBatch, Calls: make([][]byte, n)}
+	// The encodings share a buffer. It is as large as the request, which has the same fields.
+	x, buffer := new(inbox.Call), make([]byte, 0, m.SizeVT()+n*(len(m.GetConsumer())+8))
 	for i, message := range m.GetMessages() {
-		call, err := inboxCallOf(message.Call(m.GetConsumer()))
+		call, err := inboxCallInto(x, message.Call(m.GetConsumer()))
 		if message.GetProcess() == nil {
 			err = invalid("process", "is missing")
 		}
 		if err != nil {
 			return fsm.Command{}, fmt.Errorf("messages[%d]: %w", i, err)
 		}
-		batch.Calls[i] = call.Encode()
+		batch.Calls[i] = call.Append(buffer)
+		buffer = batch.Calls[i][len(batch.Calls[i]):]
 	}
 	return batch, nil
 }
@@ -55,7 +58,7 @@ func (q *requestHandler) respondToBatch(claim access.Claim, r *fsm.Result) *kvon
 	if err != nil {
 		return responseTo(r)
 	}
-	responses := make([]*kvoncev1.BatchResponse, len(a.Batch))
+	responses, out := make([]*kvoncev1.BatchResponse, len(a.Batch)), new(kvoncev1.Response)
 	for i, encoded := range a.Batch {
 		if len(encoded) == 0 {
 			responses[i] = &kvoncev1.BatchResponse{Code: kvoncev1.Code_NOT_RUN, Outcome: kvoncev1.Outcome_REFUSED,
@@ -64,7 +67,7 @@ func (q *requestHandler) respondToBatch(claim access.Claim, r *fsm.Result) *kvon
 		}
 		one := fsm.Result{Decision: r.Decision, Time: r.Time}
 		one.Bytes = encoded
-		out := q.respond(claim, &one)
+		q.respondInto(out, claim, &one)
 		if out.Code != kvoncev1.Code_OK && out.Code != kvoncev1.Code_ANSWER_GONE {
 			out.Outcome = kvoncev1.Outcome_NOT_APPLIED
 		}

@@ -218,8 +218,10 @@ func responseToError(err error) *kvoncev1.Response {
 }
 
 // responseTo builds the response for a result from the state machine.
-func responseTo(r *fsm.Result) *kvoncev1.Response {
-	out := &kvoncev1.Response{Outcome: outcomeTo(r.Outcome), Replayed: r.Replayed, Index: r.Index, Term: r.Term,
+func responseTo(r *fsm.Result) *kvoncev1.Response { return responseInto(new(kvoncev1.Response), r) }
+
+func responseInto(out *kvoncev1.Response, r *fsm.Result) *kvoncev1.Response {
+	*out = kvoncev1.Response{Outcome: outcomeTo(r.Outcome), Replayed: r.Replayed, Index: r.Index, Term: r.Term,
 		RetryAfterMs: r.RetryAfter, ClusterTimeMs: r.Time, ExpectedSequence: r.Expected, Limit: r.Limit}
 	if r.Code != registry.Done {
 		out.Code = registryCodes[r.Code]

@@ -8,17 +8,22 @@ import (
 
 // inboxCallOf converts an inbox call from its wire form. The consumer is always in the user scope,
 // so a client cannot reach the nodes' internal consumers under any name.
-func inboxCallOf(m *kvoncev1.InboxCall) (c fsm.Command, err error) {
-	x := inbox.Call{Key: inbox.Key{ConsumerKey: consumerOf(m.GetConsumer()), Message: string(m.GetMessageKey())}}
+func inboxCallOf(m *kvoncev1.InboxCall) (fsm.Command, error) {
+	return inboxCallInto(new(inbox.Call), m)
+}
+
+// inboxCallInto is like inboxCallOf, but the command refers to x, so that a batch can reuse it.
+func inboxCallInto(x *inbox.Call, m *kvoncev1.InboxCall) (c fsm.Command, err error) {
+	*x = inbox.Call{Key: inbox.Key{ConsumerKey: consumerOf(m.GetConsumer()), Message: string(m.GetMessageKey())}}
 	var txn *kvoncev1.Txn
 	switch k := m.GetKind().(type) {
 	case *kvoncev1.InboxCall_Process:
 		x.Kind, txn = inbox.Process, k.Process.GetTxn()
 		x.Result, x.RecordFailed = k.Process.GetResult(), k.Process.GetRecordFailed()
 		x.ElseBranch = k.Process.GetElseBranch()
-		setDelivery(&x, k.Process.GetDelivery())
+		setDelivery(x, k.Process.GetDelivery())
 	case *kvoncev1.InboxCall_Begin:
-		err = beginOf(&x, k.Begin)
+		err = beginOf(x, k.Begin)
 	case *kvoncev1.InboxCall_Extend:
 		x.Kind, x.Fence, x.Lease = inbox.Extend, k.Extend.GetFence(), k.Extend.GetLeaseMs()
 	case *kvoncev1.InboxCall_Complete:
@@ -26,24 +31,24 @@ func inboxCallOf(m *kvoncev1.InboxCall) (c fsm.Command, err error) {
 		x.Fence, x.Result, x.RecordFailed = k.Complete.GetFence(), k.Complete.GetResult(), k.Complete.GetRecordFailed()
 		x.ElseBranch, x.SequenceUnset = k.Complete.GetElseBranch(), k.Complete.GetSequenceUnset()
 	case *kvoncev1.InboxCall_Abandon:
-		abandonOf(&x, k.Abandon)
+		abandonOf(x, k.Abandon)
 	case *kvoncev1.InboxCall_Release:
 		x.Kind, x.Fence, x.Reason = inbox.Release, k.Release.GetFence(), k.Release.GetReason()
 	case *kvoncev1.InboxCall_IfVersion:
 		if x.IfVersion = k.IfVersion.GetVersion(); x.IfVersion == "" {
 			return c, invalid("if_version", "is empty")
 		}
-		err = operatorCallOf(&x, m.Unconditional())
+		err = operatorCallOf(x, m.Unconditional())
 	default:
-		err = operatorCallOf(&x, m)
+		err = operatorCallOf(x, m)
 	}
 	if err != nil {
 		return c, err
 	}
 	if p := x.Check(); p != nil {
-		return c, invalidCall(&x, p)
+		return c, invalidCall(x, p)
 	}
-	c = fsm.Command{Kind: fsm.Kind(x.Kind), Inbox: &x}
+	c = fsm.Command{Kind: fsm.Kind(x.Kind), Inbox: x}
 	if x.Kind.HasTxn() {
 		c.Txn, err = txnOf(txn)
 	}

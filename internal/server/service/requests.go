@@ -135,7 +135,12 @@ func (q *requestHandler) onResult(claim access.Claim, reply func(*kvoncev1.Respo
 
 // respond converts the result of one command, or of one message in a batch, and counts it.
 func (q *requestHandler) respond(claim access.Claim, r *fsm.Result) *kvoncev1.Response {
-	out := responseTo(r)
+	return q.respondInto(new(kvoncev1.Response), claim, r)
+}
+
+// respondInto overwrites out, so that a batch can reuse it.
+func (q *requestHandler) respondInto(out *kvoncev1.Response, claim access.Claim, r *fsm.Result) *kvoncev1.Response {
+	responseInto(out, r)
 	q.addClusterLimits(out.GetCommand().GetInbox())
 	if r.Replayed || isDuplicate(out.GetCommand().GetInbox().GetStatus()) {
 		q.duplicates.Add(1)

@@ -23,16 +23,21 @@ type batchRow struct {
 	call        workload.Call
 	inFlight    int
 	target      float64
+	backlog     int           // Kafka's records for each second of the duration
+	roundTrip   time.Duration // added between the client and the leader
 }
 
 var batchRows = []batchRow{
-	{"batch256", "Batches, 256 in flight", workload.Batch, 256, 1.6},
-	{"batch1000", "Batches, 1,000 in flight", workload.Batch, 1000, 2},
-	{"kafka", "`Run` from Kafka, concurrency 256", workload.Run, 256, 1.4},
-	{"single1", "One message at a time", workload.Handle, 1, 1},
-	{"single256", "Single messages, 256 in flight", workload.Handle, 256, 1},
-	{"put1", "One plain write at a time", workload.Put, 1, 1},
-	{"put256", "Plain writes, 256 in flight", workload.Put, 256, 1},
+	{"batch256", "Batches, 256 in flight", workload.Batch, 256, 1, 0, 0},
+	{"batch1000", "Batches, 1,000 in flight", workload.Batch, 1000, 1, 0, 0},
+	{"kafka", "`Run` from Kafka, concurrency 256", workload.Run, 256, 1, 10_000, 0},
+	{"kafka64", "`Run` from Kafka, default concurrency", workload.Run, 64, 1.15, 10_000, 0},
+	{"kafka1", "`Run` from Kafka, one message at a time", workload.Run, 1, 1, 400, 0},
+	{"distant", "`Run` from Kafka, 20 ms round trip", workload.Run, 64, 1, 2000, 20 * time.Millisecond},
+	{"single1", "One message at a time", workload.Handle, 1, 1, 0, 0},
+	{"single256", "Single messages, 256 in flight", workload.Handle, 256, 1, 0, 0},
+	{"put1", "One plain write at a time", workload.Put, 1, 1, 0, 0},
+	{"put256", "Plain writes, 256 in flight", workload.Put, 256, 1, 0, 0},
 }
 
 // batchOptions holds the flags of the batch command.
@@ -45,10 +50,10 @@ type batchOptions struct {
 
 func parseBatch(args []string) (o batchOptions, err error) {
 	fs := flag.NewFlagSet("bench batch", flag.ExitOnError)
-	names := fs.String("rows", "batch256,batch1000,kafka,single1,put256", "the loads; also single256 and put1")
+	names := fs.String("rows", "batch1000,kafka,kafka64,kafka1,distant",
+		"the loads; also batch256, single1, single256, put1 and put256")
 	fs.IntVar(&o.rounds, "rounds", 4, "number of rounds")
-	fs.DurationVar(&o.duration, "duration", 5*time.Second,
-		fmt.Sprintf("duration of each load; Kafka's backlog has %d records for each second", backlogPerSecond))
+	fs.DurationVar(&o.duration, "duration", 5*time.Second, "duration of each load, which also scales Kafka's backlog")
 	fs.IntVar(&o.requests, "requests", 2, "number of concurrent batches that share the messages in flight")
 	fs.StringVar(&o.profiles, "profiles", "", "save CPU profiles of the leader and the client in this directory")
 	fs.StringVar(&o.dir, "dir", "/var/tmp", harness.DirUsage)
@@ -80,7 +85,7 @@ type batchRun struct {
 }
 
 // figures holds one tree's values for a row, by round. CPU times are in µs per message.
-type figures struct{ rate, nodeCPU, clientCPU, perRequest []float64 }
+type figures struct{ rate, nodeCPU, clientCPU, nodeBytes, perRequest []float64 }
 
 func runBatch(ctx context.Context, o batchOptions, dir string, port int) (err error) {
 	if o.profiles != "" {
@@ -89,12 +94,12 @@ func runBatch(ctx context.Context, o batchOptions, dir string, port int) (err er
 		}
 	}
 	b := &batchRun{batchOptions: o, workspace: dir, port: port}
-	if b.trees, err = buildTrees(ctx, dir, released.V040); err != nil { // the last release without batches
+	if b.trees, err = buildTrees(ctx, dir, released.V050); err != nil {
 		return err
 	}
 	table := fmt.Sprintf("| Load | Messages/s | %[1]s | Ratio | Target | Nodes' CPU (µs/message) | %[1]s | Ratio "+
-		"| Client's CPU (µs/message) | %[1]s | Ratio | Messages per request |\n%s|\n",
-		b.trees[1].name, strings.Repeat("|---", 12))
+		"| Client's CPU (µs/message) | %[1]s | Ratio | Nodes' allocations (bytes/message) | %[1]s | Ratio "+
+		"| Messages per request |\n%s|\n", b.trees[1].name, strings.Repeat("|---", 15))
 	for _, r := range o.rows {
 		f, err := b.alternate(ctx, r)
 		if err != nil {
@@ -108,14 +113,15 @@ func runBatch(ctx context.Context, o batchOptions, dir string, port int) (err er
 
 // alternate measures both trees in each round. Every other round reverses the order.
 func (b *batchRun) alternate(ctx context.Context, r batchRow) (f [2]figures, err error) {
-	t := trial{Job: workload.Job{Call: r.call, InFlight: r.inFlight, Requests: b.requests, Duration: b.duration}}
+	t := trial{Job: workload.Job{Call: r.call, InFlight: r.inFlight, Requests: b.requests, Duration: b.duration},
+		roundTrip: r.roundTrip}
 	if r.call == workload.Run {
-		s := &servers{dir: filepath.Join(b.workspace, "kafka")}
+		s := &servers{dir: filepath.Join(b.workspace, r.name)}
 		defer func() { err = errors.Join(err, s.stop()) }()
 		if t.Broker, err = startKafka(ctx, s, b.port+kafkaPortOffset); err != nil {
 			return f, err
 		}
-		if t.Backlog, t.distinct, err = produceBacklog(ctx, t.Broker, b.duration); err != nil {
+		if t.Backlog, t.distinct, err = produceBacklog(ctx, t.Broker, b.duration, r.backlog); err != nil {
 			return f, err
 		}
 	}
@@ -137,8 +143,9 @@ func (b *batchRun) alternate(ctx context.Context, r batchRow) (f [2]figures, err
 
 func (r batchRow) format(ours, theirs figures) string {
 	median := func(values []float64) string { return formatNumber(harness.Median(values)) }
-	return fmt.Sprintf("| %s | %s | %s | %s | %.1f | %s | %s | %s | %s | %s |\n", r.title,
+	return fmt.Sprintf("| %s | %s | %s | %s | %g | %s | %s | %s | %s | %s | %s | %s |\n", r.title,
 		spreadOf(ours.rate), spreadOf(theirs.rate), ratioOf(ours.rate, theirs.rate), r.target,
 		median(ours.nodeCPU), compare(ours.nodeCPU, theirs.nodeCPU),
-		median(ours.clientCPU), compare(ours.clientCPU, theirs.clientCPU), median(ours.perRequest))
+		median(ours.clientCPU), compare(ours.clientCPU, theirs.clientCPU),
+		median(ours.nodeBytes), compare(ours.nodeBytes, theirs.nodeBytes), median(ours.perRequest))
 }

@@ -24,14 +24,10 @@ func buildTrees(ctx context.Context, dir, baseline string) (trees [2]tree, err e
 	if err := extractBaseline(ctx, baseline, source); err != nil {
 		return trees, err
 	}
-	if err := trees[0].build(ctx, dir, "..", ""); err != nil {
+	if err := trees[0].build(ctx, dir, ".."); err != nil {
 		return trees, err
 	}
-	tags := ""
-	if trees[1].level < fsm.BatchLevel {
-		tags = "nobatch"
-	}
-	err = trees[1].build(ctx, dir, source, tags)
+	err = trees[1].build(ctx, dir, source)
 	return trees, err
 }
 
@@ -50,12 +46,12 @@ func extractBaseline(ctx context.Context, baseline, source string) error {
 	return os.CopyFS(filepath.Join(source, "bench", "internal"), os.DirFS("internal"))
 }
 
-func (t *tree) build(ctx context.Context, dir, source, tags string) error {
+func (t *tree) build(ctx context.Context, dir, source string) error {
 	logf("building the node and the client: %s", t.name)
 	t.node, t.driver = filepath.Join(dir, "kvnode-"+t.name), filepath.Join(dir, "driver-"+t.name)
 	for path, pkg := range map[string]string{t.node: "cmd/kvnode", t.driver: "bench/internal/driver"} {
 		env := []string{"CGO_ENABLED=0"}
-		if _, err := harness.GoBuild(ctx, filepath.Join(source, pkg), env, "-trimpath", "-tags="+tags, "-o", path); err != nil {
+		if _, err := harness.GoBuild(ctx, filepath.Join(source, pkg), env, "-trimpath", "-o", path); err != nil {
 			return err
 		}
 	}

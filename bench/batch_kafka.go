@@ -19,8 +19,7 @@ import (
 )
 
 const (
-	backlogPerSecond = 10_000
-	partitions       = 4
+	partitions = 4
 	// kafkaPortOffset selects two ports between those of the first and the second node.
 	kafkaPortOffset = 5
 	kafkaProperties = `process.roles=broker,controller
@@ -108,7 +107,7 @@ func createTopics(ctx context.Context, broker string) error {
 
 // produceBacklog fills the topic. The record key is the account, so ordering holds back few
 // messages.
-func produceBacklog(ctx context.Context, broker string, d time.Duration) (records, distinct int64, err error) {
+func produceBacklog(ctx context.Context, broker string, d time.Duration, perSecond int) (records, distinct int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, stallTimeout+d)
 	defer cancel()
 	kafka, err := kgo.NewClient(kgo.SeedBrokers(broker), kgo.DefaultProduceTopic(workload.Topic))
@@ -117,7 +116,7 @@ func produceBacklog(ctx context.Context, broker string, d time.Duration) (record
 	}
 	defer kafka.Close()
 	stream := workload.Stream{Distinct: new(atomic.Int64)}
-	for err == nil && float64(records) < backlogPerSecond*d.Seconds() {
+	for err == nil && float64(records) < float64(perSecond)*d.Seconds() {
 		var chunk []*kgo.Record
 		for _, delivery := range stream.Next(1000) {
 			delivery.Again = false // a duplicate has the same body

@@ -9,10 +9,12 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/kvonce/kvonce/internal/server/localadmin"
+	"github.com/kvonce/kvonce/jepsen/proxy"
 )
 
 // awaitLevel waits until every kvonce node is ready and has reached a feature level.
@@ -33,12 +35,13 @@ func (c *cluster) awaitLevel(ctx context.Context, level uint32) error {
 
 // counters holds the totals of a kvonce cluster.
 type counters struct {
-	cpuSeconds, requests float64
-	revision, records    int64
+	cpuSeconds, requests, allocated float64
+	revision, records               int64
 }
 
 var (
 	cpuSeries     = regexp.MustCompile(`(?m)^process_cpu_seconds_total (.+)`)
+	allocSeries   = regexp.MustCompile(`(?m)^go_memstats_alloc_bytes_total (.+)`)
 	requestSeries = regexp.MustCompile(`(?m)^kvonce_request_seconds_count\{code="OK",method="(?:write|message|batch)"\} (.+)`)
 )
 
@@ -50,6 +53,7 @@ func (c *cluster) counters(ctx context.Context) (total counters, err error) {
 			return total, err
 		}
 		total.cpuSeconds += sumOf(cpuSeries, metrics)
+		total.allocated += sumOf(allocSeries, metrics)
 		total.requests += sumOf(requestSeries, metrics)
 		status, err := k.Status(ctx, endpoint)
 		if err != nil {
@@ -71,6 +75,20 @@ func sumOf(series *regexp.Regexp, metrics []byte) (sum float64) {
 		sum += v
 	}
 	return sum
+}
+
+// delayLeader starts a proxy that delays the leader's responses. The caller must close it.
+func (c *cluster) delayLeader(ctx context.Context, delay time.Duration) (*proxy.Proxy, error) {
+	leader, err := c.leader(ctx)
+	if err != nil {
+		return nil, err
+	}
+	p, err := proxy.New("127.0.0.1:0", c.endpoints[slices.Index(c.nodes, leader)])
+	if err != nil {
+		return nil, err
+	}
+	go func() { _ = p.Run(ctx) }() // If the proxy fails, so does the load.
+	return p, p.Set(proxy.ToClient, proxy.Flow{Delay: delay})
 }
 
 func (c *cluster) profileLeader(ctx context.Context, d time.Duration, path string) error {

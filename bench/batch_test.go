@@ -28,8 +28,9 @@ func TestBatchRowShowsFiguresPerMessage(t *testing.T) {
 		ours.add(workload.Report{Deliveries: n, Elapsed: time.Second}, 0.4, 0.04, 40)
 		theirs.add(workload.Report{Deliveries: 2000, Elapsed: time.Second}, 0.4, 0.08, 2000)
 	}
-	require.Equal(t, "| Batches, 256 in flight | 4000 (2000 to 5000) | 2000 | 2.00 (1.00 to 2.50) | 1.6 "+
-		"| 100 | 200 | 0.50 (0.40 to 1.00) | 10.0 | 40.0 | 0.25 (0.20 to 0.50) | 100 |\n", batchRows[0].format(ours, theirs))
+	ours.nodeBytes, theirs.nodeBytes = []float64{300, 300, 300}, []float64{400, 400, 400}
+	require.Equal(t, "| Batches, 256 in flight | 4000 (2000 to 5000) | 2000 | 2.00 (1.00 to 2.50) | 1 "+
+		"| 100 | 200 | 0.50 (0.40 to 1.00) | 10.0 | 40.0 | 0.25 (0.20 to 0.50) | 300 | 400 | 0.75 | 100 |\n", batchRows[0].format(ours, theirs))
 }
 
 func TestBatchErrorsNameTheArgument(t *testing.T) {

@@ -28,6 +28,7 @@ type trial struct {
 	leaderProfile string
 	// forwarded lets the client reach only one follower.
 	forwarded bool
+	roundTrip time.Duration // if set, the client reaches only the leader, through a proxy
 }
 
 func (t trial) measure(ctx context.Context, dir string, firstPort int, f *figures) (err error) {
@@ -57,6 +58,7 @@ func (t trial) measure(ctx context.Context, dir string, firstPort int, f *figure
 		return err
 	}
 	f.add(report, after.cpuSeconds-before.cpuSeconds, clientCPU.Seconds(), after.requests-before.requests)
+	f.nodeBytes = append(f.nodeBytes, (after.allocated-before.allocated)/float64(report.Deliveries))
 	if t.Call == workload.Put || t.Call == workload.Run {
 		return nil
 	}
@@ -73,6 +75,14 @@ func (t trial) drive(ctx context.Context, c *cluster) (report workload.Report, c
 			return report, 0, err
 		}
 		t.Endpoints, t.Pinned = []string{c.endpoints[(slices.Index(c.nodes, leader)+1)%nodes]}, true
+	}
+	if t.roundTrip > 0 {
+		p, err := c.delayLeader(ctx, t.roundTrip)
+		if err != nil {
+			return report, 0, err
+		}
+		defer p.Close()
+		t.Endpoints, t.Pinned = []string{p.Addr()}, true
 	}
 	job, err := json.Marshal(t.Job)
 	if err != nil {

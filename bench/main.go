@@ -2,7 +2,7 @@
 // on this machine, with new data directories in each round. From the repository root:
 //
 //	go run -C bench . dedup   # deduplicating messages: etcd, PostgreSQL and Valkey
-//	go run -C bench . batch   # batches: the last release without them
+//	go run -C bench . batch   # batches and Run: 0.5.0
 //	go run -C bench . forward # forwarded and direct writes: the last release without forwarding
 //	go run -C bench . import  # importing and exporting keys: batches
 //	go run -C bench .         # keys, watches, locks and failover: etcd
@@ -89,7 +89,7 @@ func parseOptions() (o options) {
 	flag.StringVar(&o.dir, "dir", "/var/tmp", harness.DirUsage)
 	flag.Usage = func() {
 		logf("Usage:\n  bench dedup [flags]   deduplicate messages; see bench dedup -help\n" +
-			"  bench batch [flags]   compare batches with the last release without them; see bench batch -help\n" +
+			"  bench batch [flags]   compare batches and Run with 0.5.0; see bench batch -help\n" +
 			"  bench forward [flags] compare forwarded and direct writes; see bench forward -help\n" +
 			"  bench import [flags]  compare an import and an export with batches; see bench import -help\n" +
 			"  bench [flags]         compare keys, watches, locks and failover with etcd\n\nFlags:")

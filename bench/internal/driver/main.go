@@ -70,8 +70,8 @@ func run(ctx context.Context) (err error) {
 func deliver(ctx context.Context, c *client.Client, job workload.Job) (workload.Report, error) {
 	inbox := workload.NewInbox(c)
 	send, size := workload.Singly(inbox.Process), 1
-	if b, ok := any(inbox).(workload.Batcher); ok && job.Call == workload.Batch {
-		send, size = b.ProcessBatch, job.InFlight/job.Requests
+	if job.Call == workload.Batch {
+		send, size = inbox.ProcessBatch, job.InFlight/job.Requests
 	}
 	var distinct atomic.Int64
 	load := harness.Load{InFlight: job.InFlight / size, Duration: job.Duration}

@@ -8,7 +8,7 @@ type Call int
 // The calls.
 const (
 	Handle Call = iota
-	Batch       // a client without the batch call uses Handle instead
+	Batch
 	Run
 	Put
 	Failover // sequential puts, of which the slowest is reported

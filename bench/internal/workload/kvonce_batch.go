@@ -1,5 +1,3 @@
-//go:build !nobatch
-
 package workload
 
 import (

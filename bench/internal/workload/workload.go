@@ -1,5 +1,5 @@
 // Package workload generates the messages of the dedup and batch benchmarks, and checks each
-// verdict. With the build tag "nobatch", it compiles against a release without the batch call.
+// verdict.
 package workload
 
 import (

@@ -10,10 +10,15 @@ import (
 	"maps"
 	"runtime/debug"
 	"slices"
+	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/sqldb"
 )
+
+// lockPatience is how long a batch waits for its keys or entities. Its messages then run alone, so that
+// another transaction blocks only those whose rows it holds.
+const lockPatience = 5 * time.Second
 
 // errExcluded rolls back a batch that has claimed a message which it must not keep.
 var errExcluded = errors.New("the batch must be repeated without some of its messages")
@@ -118,6 +123,9 @@ func (s session) upsertAll(name string, retentionMs int64, byID map[string]*memb
 		seconds.add(second)
 	}
 	args := []any{[]byte(s.consumer), retentionMs, ids.String(), tokens.String(), firsts.String(), seconds.String()}
+	var cancel context.CancelFunc
+	s.ctx, cancel = context.WithTimeout(s.ctx, lockPatience)
+	defer cancel()
 	var id, token sql.RawBytes
 	targets := append([]any{&id, &token}, rest...)
 	return s.eachRow(s.statements[name], args, func(rows *sql.Rows) error {

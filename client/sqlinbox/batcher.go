@@ -33,6 +33,8 @@ type batcher struct {
 	turn         chan struct{}
 	// connections limits the transactions, because all messages of a failed batch may run alone at once.
 	connections chan struct{}
+	// retries leaves half of the connections to new messages.
+	retries chan struct{}
 
 	mu   sync.Mutex
 	open *[]*member // the batch that accepts members, or nil
@@ -49,28 +51,41 @@ type member struct {
 }
 
 func newBatcher(w *worker, h BatchHandler) *batcher {
-	return &batcher{worker: w, batchHandler: h, log: logthrottle.Logger{Unthrottled: w.logger.With("consumer", w.consumer)},
-		turn: make(chan struct{}, 1), connections: make(chan struct{}, w.connectionLimit())}
+	limit, log := w.connectionLimit(), w.logger.With("consumer", w.consumer)
+	return &batcher{worker: w, batchHandler: h, log: logthrottle.Logger{Unthrottled: log}, turn: make(chan struct{}, 1),
+		connections: make(chan struct{}, limit), retries: make(chan struct{}, (limit+1)/2)}
 }
 
 // newTask lets only a first attempt share a transaction. A message that has failed could fail every
 // batch that it joins, and a crash must be attributable to one message.
 func (b *batcher) newTask(t *task) consume.Task {
-	attempted := false
+	attempts := 0
 	return func(ctx context.Context) consume.Attempt {
-		if attempted || t.supervisor.Tracked() {
+		switch attempts++; {
+		case attempts > 1:
+			return t.withSlot(b.retries, func() consume.Attempt { return b.retryAlone(ctx, t) })
+		case t.supervisor.Tracked():
 			return b.attemptAlone(ctx, t)
 		}
-		attempted = true
 		return b.attemptTogether(ctx, t)
 	}
+}
+
+// retryAlone takes a turn for a message that has lost against other transactions. Batches that keep
+// changing its rows could otherwise make it lose until that counts as its failure.
+func (b *batcher) retryAlone(ctx context.Context, t *task) consume.Attempt {
+	if t.strikes > 0 {
+		defer b.takeTurn()()
+	}
+	return b.attemptAlone(ctx, t)
 }
 
 func (b *batcher) attemptTogether(ctx context.Context, t *task) consume.Attempt {
 	start := time.Now()
 	m := &member{task: t, done: make(chan struct{})}
 	if batch := b.join(m); batch != nil {
-		members, endTurn := b.awaitTurn(batch)
+		endTurn := b.takeTurn()
+		members := b.seal(batch)
 		if len(members) == 1 { // It keeps the turn, so that the next messages form a batch.
 			defer endTurn()
 			return b.attemptAlone(ctx, t)
@@ -90,17 +105,21 @@ func (b *batcher) attemptTogether(ctx context.Context, t *task) consume.Attempt 
 }
 
 func (b *batcher) attemptAlone(ctx context.Context, t *task) consume.Attempt {
-	interrupts := t.supervisor.Interrupts()
-	waiting, cancel := context.WithCancel(ctx)
+	return t.withSlot(b.connections, func() consume.Attempt { return t.attempt(ctx) })
+}
+
+// withSlot calls attempt while it holds one of the slots, unless the task is interrupted first.
+func (t *task) withSlot(slots chan struct{}, attempt func() consume.Attempt) consume.Attempt {
+	waiting, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	for _, interrupt := range interrupts {
+	for _, interrupt := range t.supervisor.Interrupts() {
 		defer context.AfterFunc(interrupt, cancel)()
 	}
 	if t.interrupted() == nil {
 		select {
-		case b.connections <- struct{}{}:
-			defer func() { <-b.connections }()
-			return t.attempt(ctx)
+		case slots <- struct{}{}:
+			defer func() { <-slots }()
+			return attempt()
 		case <-waiting.Done():
 		}
 	}
@@ -119,30 +138,35 @@ func (b *batcher) join(m *member) *[]*member {
 	return b.open
 }
 
-// awaitTurn waits for the earlier batches, and then closes this one.
-func (b *batcher) awaitTurn(batch *[]*member) (members []*member, endTurn func()) {
+// takeTurn waits for the earlier batches. The turn lasts until end is called, or for batchPatience.
+func (b *batcher) takeTurn() (end func()) {
 	b.turn <- struct{}{}
 	release := sync.OnceFunc(func() { <-b.turn })
 	patience := time.AfterFunc(batchPatience, release)
+	return func() {
+		patience.Stop()
+		release()
+	}
+}
+
+// seal returns the final members of a batch.
+func (b *batcher) seal(batch *[]*member) []*member {
 	runtime.Gosched() // Messages that arrived together can still join.
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.open == batch {
 		b.open = nil
 	}
-	return *batch, func() {
-		patience.Stop()
-		release()
-	}
+	return *batch
 }
 
 // decide gives each member its verdict, after the end of the transaction that led to it.
 func (b *batcher) decide(ctx context.Context, members []*member) {
-	if len(members) < 2 {
+	if len(members) < 2 || ctx.Err() != nil {
 		sendAlone(members)
 		return
 	}
-	x := &batch{batcher: b, members: members}
+	x, start := &batch{batcher: b, members: members}, time.Now()
 	lasting, cancel := grace.Extend(ctx)
 	err := b.transact(lasting, sqldb.TxOptions{Isolation: b.isolation, HasHandler: true}, func(s session) error {
 		return x.process(ctx, s)
@@ -159,20 +183,21 @@ func (b *batcher) decide(ctx context.Context, members []*member) {
 	case !x.handled || ctx.Err() != nil: // Each message's own attempt reports the cause.
 		sendAlone(members)
 	default:
-		b.retry(ctx, members, err)
+		b.split(ctx, members, err, time.Since(start))
 	}
 }
 
-// retry halves a failed batch to find the message that is to blame. It does not if each half could
-// wait for a timeout or a deadlock again. After an unknown commit, each message's key shows the outcome.
-func (b *batcher) retry(ctx context.Context, members []*member, err error) {
+// split halves a failed batch to find the message that is to blame. It does not if each half could take
+// long to fail again. After an unknown commit, each message's key shows the outcome.
+func (b *batcher) split(ctx context.Context, members []*member, err error, took time.Duration) {
 	if sqldb.ErrorText(err) == "SQLSTATE 40P01" {
 		b.log.Warn("a batch deadlocked; sort the handler's changes, so that all workers lock rows in the same order",
 			"messages", len(members), "err", err)
 	} else {
 		b.log.Warn("a batch failed; its messages run again in smaller batches or alone", "messages", len(members), "err", err)
 	}
-	if codeOf(err) == consume.CodeUnavailable || b.db.IsTransient(err) || errors.Is(err, context.DeadlineExceeded) {
+	slow := took >= batchPatience || errors.Is(err, context.DeadlineExceeded)
+	if slow || codeOf(err) == consume.CodeUnavailable || b.db.IsTransient(err) {
 		sendAlone(members)
 		return
 	}

@@ -57,8 +57,8 @@ func checkResults(results map[string][]byte, keys []string) error {
 // concurrency is 128, which is also the largest batch. It uses no more connections than Run.
 //
 // The messages of a failed batch run again in smaller batches or alone, and only an attempt that runs
-// alone counts as a failure. Retries and redeliveries also run alone. [WithHandlerTimeout] applies to
-// each call of h.
+// alone counts as a failure. Retries run alone too, and so do redeliveries unless crash isolation is
+// off. [WithHandlerTimeout] applies to each call of h.
 //
 // On MySQL and SQLite, every batch has one message, and the default concurrency is that of Run.
 func (x *Inbox) RunBatch(ctx context.Context, source consume.Source, h BatchHandler, options ...consume.RunOption) error {

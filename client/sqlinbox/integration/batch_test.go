@@ -165,10 +165,10 @@ func TestRunBatchDecidesLikeRun(t *testing.T) {
 					}
 					b.requireBalances(append(earlier, payment(5), payment(8), payment(10), awkward)...)
 					tables = append(tables, slices.Concat(
-						b.table(`SELECT id, consumer, message_key, fingerprint, state, result, (expires_at - 1000 *
-							extract(epoch FROM now()))::bigint / 3600000 FROM kvonce_inbox_messages WHERE message_key NOT LIKE 'gate-%' ORDER BY id`),
-						b.table(`SELECT id, consumer, entity, last_sequence, (least(expires_at, 1e13) - 1000 *
-							extract(epoch FROM now()))::bigint / 3600000 % 1000 > 0 FROM kvonce_inbox_entities ORDER BY id`)))
+						b.table(`SELECT id, consumer, message_key, fingerprint, state, result, round((expires_at / 1000 -
+							extract(epoch FROM now())) / 86400) FROM kvonce_inbox_messages WHERE message_key NOT LIKE 'gate-%' ORDER BY id`),
+						b.table(`SELECT id, consumer, entity, last_sequence, round(least(expires_at / 1000 -
+							extract(epoch FROM now()), 1e9) / 86400) FROM kvonce_inbox_entities ORDER BY id`)))
 					var letters []string
 					for _, letter := range q.deadLetters() {
 						letters = append(letters, fmt.Sprint(letter.Key, letter.reason))
@@ -336,7 +336,7 @@ func TestRunBatchKeepsTheOrderOfEachKeyThroughFailures(t *testing.T) {
 			for _, m := range batch {
 				account, amount := parse(m)
 				err = errors.Join(err, execute(tx, fmt.Sprintf("INSERT INTO applied VALUES (DEFAULT, %d, %d)", account, amount)))
-				if amount%7 == 0 && first.is(m) {
+				if amount%7 == 0 && (len(batch) > 1 || first.is(m)) {
 					err = errors.New("failed")
 				}
 			}
@@ -364,6 +364,45 @@ func TestHungBatchDoesNotStopLaterMessages(t *testing.T) {
 		b.await("the handler", hung.Load)
 		q.publish(payments(accounts)[1:]...)
 		b.await("the later messages", func() bool { return b.observed("processed") == accounts-1 })
+	})
+}
+
+func TestLockedKeyDoesNotBlockItsBatch(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		inbox, rival := b.open(), b.begin()
+		_, err := inbox.Once(t.Context(), rival, payment(0), credit)
+		require.NoError(t, err)
+		q, _ := b.startTogether(inbox, creditAll(nil), envelopesOf(payments(accounts))...)
+		b.await("the other messages and the gate", func() bool { return b.observed("processed") == 1+accounts })
+		require.NoError(t, rival.Commit())
+		b.await("the acknowledgements", q.drained)
+		b.requireBalances(payments(accounts)...)
+	})
+}
+
+func TestHungRetriesLeaveConnectionsToNewMessages(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		q, first, resume := newQueue(payments(40)...), new(firstAttempts), make(chan struct{})
+		var failed, hung atomic.Int64
+		healthy := payment(100)
+		h := func(_ context.Context, _ *sql.Tx, batch []consume.Message) (map[string][]byte, error) {
+			switch {
+			case len(batch) > 1:
+			case hasKey(batch, healthy):
+				return nil, nil
+			case first.is(batch[0]):
+				failed.Add(1)
+			default:
+				hung.Add(1)
+				<-resume
+			}
+			return nil, consume.RetryLater(errors.New("down"))
+		}
+		b.startBatches(b.open(), q, h, consume.WithBreaker(0))
+		defer close(resume)
+		b.await("the retries", func() bool { return failed.Load() == 40 && hung.Load() >= 8 })
+		q.publish(healthy)
+		b.await("the new message", func() bool { return b.observed("processed") == 1 })
 	})
 }
 

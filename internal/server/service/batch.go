@@ -21,7 +21,8 @@ func batchOf(m *kvoncev1.ProcessBatch) (fsm.Command, error) {
 	}
 	batch := fsm.Command{Kind: fsm.ProcessBatch, Calls: make([][]byte, n)}
 	// The encodings share a buffer. It is as large as the request, which has the same fields.
-	x, buffer := new(inbox.Call), make([]byte, 0, m.SizeVT()+n*(len(m.GetConsumer())+8))
+	name := min(len(m.GetConsumer()), inboxlimits.ConsumerBytes) // A longer one is rejected below.
+	x, buffer := new(inbox.Call), make([]byte, 0, m.SizeVT()+n*(name+8))
 	for i, message := range m.GetMessages() {
 		call, err := inboxCallInto(x, message.Call(m.GetConsumer()))
 		if message.GetProcess() == nil {

@@ -1,6 +1,7 @@
 package service_test
 
 import (
+	"runtime"
 	"slices"
 	"testing"
 
@@ -44,6 +45,18 @@ func TestBatchIsAuthorizedAuditedAndRedacted(t *testing.T) {
 		responses := call(undecodable).GetBatch()
 		requireResponse(t, kvoncev1.Code_INVALID_COMMAND, kvoncev1.Outcome_NOT_APPLIED, responses[0].Single(nil))
 		requireResponse(t, kvoncev1.Code_OK, kvoncev1.Outcome_APPLIED, responses[1].Single(nil))
+	})
+}
+
+func TestBatchWithAHugeConsumerNameIsRejectedCheaply(t *testing.T) {
+	withDisks(t, 1, func(t *testing.T, c *Cluster, d *disks) {
+		r := batchRequest(slices.Repeat([]string{"a"}, 1000)...)
+		r.GetUnregistered().GetProcessBatch().Consumer = make([]byte, 4*mib)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		require.Equal(t, kvoncev1.Outcome_REFUSED, d.do(c.Leader(), transport.Caller{}, r).GetOutcome())
+		runtime.ReadMemStats(&after)
+		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(2000*mib), "it reserved the name for each message")
 	})
 }
 

@@ -54,10 +54,10 @@ func runImport(ctx context.Context, o importOptions, dir string, port int) (err 
 	}
 	fmt.Printf("| Step | Keys/s | Ratio to batches | Peak memory of `kvclient` | Slowest other write |\n|---|---|---|---|---|\n"+
 		"| Batches | %.0f | | | |\n", batchRate)
-	for _, step := range []struct{ title, command, output string }{
-		{"Import a list", "import old keys", fmt.Sprintf("%d imported, 0 found, 0 rejected\n", o.keys)},
-		{"Export", "export old --file export", ""},
-		{"Dry run of the export", "import new export --dry-run", fmt.Sprintf("%d to import, 0 found, 0 rejected\n", o.keys)},
+	for _, step := range []struct{ title, command string }{
+		{"Import a list", "import old keys"},
+		{"Export", "export old --file export"},
+		{"Dry run of the export", "import new export --dry-run"},
 	} {
 		var out strings.Builder
 		args := strings.Fields("inbox " + step.command + " --endpoints " + strings.Join(c.endpoints, ","))
@@ -65,7 +65,7 @@ func runImport(ctx context.Context, o importOptions, dir string, port int) (err 
 		cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = dir, []string{}, &out, os.Stderr
 		begin := time.Now()
 		slowest, err := c.besideLockHolder(ctx, cmd.Run)
-		if err != nil || out.String() != step.output {
+		if err != nil || strings.HasPrefix(step.command, "import") && !coversAll(out.String(), o.keys) {
 			return errors.Join(fmt.Errorf("%s printed %q", step.command, &out), err)
 		}
 		rate := float64(o.keys) / time.Since(begin).Seconds()
@@ -73,6 +73,14 @@ func runImport(ctx context.Context, o importOptions, dir string, port int) (err 
 			cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss>>10, milliseconds(slowest))
 	}
 	return nil
+}
+
+// coversAll checks an import's summary. Keys count as found if their request was repeated.
+func coversAll(summary string, keys int64) bool {
+	var added, found int64
+	_, err := fmt.Sscanf(strings.Replace(summary, "to import", "imported", 1), "%d imported, %d found, 0 rejected\n", &added, &found)
+	logf("  %s", strings.TrimSpace(summary))
+	return err == nil && added+found == keys
 }
 
 func writeKeyFile(path string, count int64) error {

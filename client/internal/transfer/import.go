@@ -126,6 +126,9 @@ func (p *pass) run(ctx context.Context, in input, send sender) (err error) {
 		return failure(codeInvalid, "the export was written with --live, so it may lack messages and only allows a dry run")
 	}
 	if p.from != nil {
+		if p.OnProgress != nil { // Listing many dead letters takes longer than one request.
+			p.OnProgress(p.progress)
+		}
 		if p.leftovers, err = p.target.Unsettled(ctx); err != nil {
 			return err
 		}

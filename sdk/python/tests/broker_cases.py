@@ -217,6 +217,14 @@ def test_a_replay_skips_foreign_unlabeled_and_old_letters(broker, store):
     assert worker.bodies() == [b"known", b"unlabeled"]
 
 
+def test_a_replay_skips_a_key_that_a_url_cannot_contain():
+    broker = Rabbit()
+    worker = Worker(broker.name, "cluster")
+    worker.consumer.attempt(kvonce.BrokerMessage(b"known"))
+    broker.publish([b".", b"..", b"last"], {"kvonce-consumer": broker.name, "kvonce-reason": "failed"}, broker.dead)
+    assert worker.replay(broker.source(), readmit=True) == "applied 1, duplicates 0, skipped 2 (invalid 2)"
+
+
 def test_a_replay_does_not_guess_a_key_that_depends_on_the_origin(broker):
     worker = Worker(broker.name, key=lambda m: f"{m.topic}/{m.offset}")
     broker.publish([b"a"], None, broker.dead)
@@ -349,7 +357,7 @@ def test_faststream_applies_no_record_of_a_recreated_topic_early():
 
     def recreate_once():
         if len(worker.handled) == 2 and not recreated:
-            eventually(lambda: committed(broker) == 2)
+            eventually(lambda: committed(broker, broker.name) == 2)
             recreated.append(broker.recreate())
             broker.publish(new)
         return new[-1] in worker.bodies()
@@ -359,9 +367,9 @@ def test_faststream_applies_no_record_of_a_recreated_topic_early():
     assert worker.bodies()[2:] == new
 
 
-def committed(broker):
+def committed(broker, topic):
     with contextlib.closing(confluent_kafka.Consumer(KAFKA | {"group.id": broker.name})) as reader:
-        return reader.committed([confluent_kafka.TopicPartition(broker.name, 0)], timeout=60)[0].offset
+        return reader.committed([confluent_kafka.TopicPartition(topic, 0)], timeout=60)[0].offset
 
 
 def test_faststream_names_a_header_that_it_cannot_read(caplog):
@@ -375,6 +383,22 @@ def test_faststream_names_a_header_that_it_cannot_read(caplog):
 
     dead = Kafka().dead
     asyncio.run(run())
+
+
+def test_faststream_ignores_its_dead_letters_if_a_pattern_matches_them():
+    broker = Kafka()
+    worker = Worker(broker.name)
+    broker.publish([b""])
+
+    async def run():
+        async with KafkaBroker(KAFKA["bootstrap.servers"]) as app:
+            options = {"group_id": broker.name, "dead_letter_topic": broker.dead}
+            subscribe(app, worker.consumer, pattern=f"{broker.name}*", **options)
+            await app.start()
+            await asyncio.to_thread(eventually, lambda: committed(broker, broker.dead) > 0)
+
+    asyncio.run(run())
+    assert len(broker.letters()) == 1
 
 
 def test_faststream_works_with_its_test_broker():

@@ -273,3 +273,12 @@ async def test_an_import_commits_keys_from_either_kind_of_iterable(transaction):
         assert await inbox.import_keys_async(connection, keys(), result=7) == kvonce.ImportReport(1, 1)
         assert committed() == ([b"a", b"b"], [])
         assert [await inbox.once_async(connection, key, effect(1), body="any") for key in "ab"] == [None, 7]
+
+
+async def test_an_import_explains_a_stream_on_its_own_session(transaction):
+    engine = create_async_engine("postgresql+asyncpg://")
+    async with AsyncSession(engine) as session:
+        keys = await session.stream_scalars(sqlalchemy.text("SELECT n::text FROM generate_series(1, 2000) AS n"))
+        with pytest.raises(kvonce.InvalidArgumentError, match="another connection"):
+            await inbox.import_keys_async(session, keys)
+    await engine.dispose()

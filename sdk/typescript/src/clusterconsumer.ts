@@ -51,6 +51,12 @@ export class ClusterConsumer extends Consumer<Attempt> {
     }
   }
 
+  /** @internal A URL cannot contain every key. */
+  protected override extend(job: Job): Job {
+    toKey("key", job.key);
+    return job;
+  }
+
   /** @internal */
   override async check(): Promise<void> {
     await this.#client.inboxRequest("consumer", [this.#consumer]);

@@ -119,7 +119,10 @@ export class SqlConsumer<C = any> extends Consumer<C> {
     try {
       await this.#inbox.once(transaction as SqlClient, job.key, () => this.runHandler(job, transaction), options);
     } catch (error) {
-      if (messageOf(error).startsWith(ENDED) && (await this.#markUncertain(job, client))) return ["waiting", error];
+      if (messageOf(error).startsWith(ENDED)) {
+        if (await this.#markUncertain(job, client)) return ["waiting", error];
+        throw new Error(`${ENDED}, and its connection is unusable; the database may be down`, { cause: error });
+      }
       if (job.started || !(error instanceof KvonceError)) throw error;
       if (error.code === "UNCERTAIN") await this.#pinEntity(job, client);
       if (error.needsDeadLetter) return ["dead_letter", error];

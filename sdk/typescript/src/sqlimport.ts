@@ -4,7 +4,7 @@ import { Buffer } from "node:buffer";
 import { randomBytes } from "node:crypto";
 
 import type { Data } from "./bytes.js";
-import { invalid, InvalidArgumentError, messageOf } from "./errors.js";
+import { invalid, InvalidArgumentError, messageOf, OutcomeUnknownError } from "./errors.js";
 import type { Serializer } from "./result.js";
 import type { InboxTables } from "./sql.js";
 import { property } from "./sqladapter.js";
@@ -138,7 +138,9 @@ export class KeyImport {
         return (await this.client.query(text, values)).rows.map(Object.values) as [Buffer, Buffer, string][];
       } catch (error) {
         // A worker that handles several messages in one transaction can deadlock with a batch.
-        if (attempt === MAX_ATTEMPTS || !/^40(001|P01)$/.test(sqlState(error))) throw error;
+        if (attempt < MAX_ATTEMPTS && /^40(001|P01)$/.test(sqlState(error))) continue;
+        const text = `the import is incomplete, so repeat it: ${messageOf(error)}`;
+        throw new OutcomeUnknownError(text, { code: "UNAVAILABLE", outcome: "unknown", cause: error });
       }
     }
   }

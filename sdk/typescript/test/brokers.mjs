@@ -305,6 +305,14 @@ test("failed replays do not reach the delivery limit", async () => {
   assert.deepEqual([worker.bodies(), worker.handled[0].headers], [["a"], {}]);
 });
 
+test("a replay skips a key that a URL cannot contain", async () => {
+  const { name, dead: to, publish, source } = await newRabbit();
+  const { consumer } = newWorker(name, "cluster");
+  await consumer.attempt({ body: "known" });
+  await publish([".", "..", "last"], { to, headers: { "kvonce-consumer": name, "kvonce-reason": "failed" } });
+  assert.deepEqual(await consumer.replay(source(), { readmit: true }), report(1, 0, { invalid: 2 }));
+});
+
 test("a rejected token stops the consumer before it subscribes", async (t) => {
   const body = JSON.stringify({ code: "NOT_ALLOWED", outcome: "not_applied", message: "denied" });
   const server = createHttpServer((_, response) => response.writeHead(403).end(body)).listen(0, "127.0.0.1");

@@ -371,6 +371,12 @@ test("an import retries a deadlock, and logs its progress", async (t) => {
   assert.match(mock.calls[0].arguments[0], /1 imported, 0 found/);
 });
 
+test("an import that loses its connection reports that it is incomplete", async () => {
+  const lost = () => Promise.reject(new Error("Connection terminated unexpectedly"));
+  const query = (text, values) => (values?.length ? lost() : pool.query(text, values));
+  await assert.rejects(inbox.importKeys({ query }, ["k"]), { outcome: "unknown", message: /incomplete.*terminated/ });
+});
+
 test("an imported key suits every serializer", async () => {
   const serializer = { encode: String, decode: (bytes) => BigInt(Buffer.from(bytes).toString()) };
   await inbox.importKeys(pool, ["bare"]);

@@ -12,7 +12,7 @@ from ._client import Client
 from ._cluster import Request
 from ._consumer import Consumer, ConsumerOptions, Job, KeyFunction
 from ._consumer_message import BrokerMessage, Decision
-from ._encoding import Data, Duration, Json, dump_json, escape
+from ._encoding import Data, Duration, Json, dump_json, escape, to_key
 from ._errors import (
     AuthError,
     Declined,
@@ -75,6 +75,11 @@ class ClusterConsumer(Consumer):
     def _check_concurrency(self, concurrency: int) -> None:
         if self._policy.max_crashes and concurrency > 1:
             raise invalid("max_crashes requires a concurrency of 1, or a crash would count against other messages")
+
+    def _new_job(self, message: BrokerMessage) -> Job:
+        job = super()._new_job(message)
+        to_key("key", job.key)  # A URL cannot contain every key.
+        return job
 
     def _check(self) -> None:
         complete(self._request("consumer"))

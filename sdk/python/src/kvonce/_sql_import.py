@@ -26,6 +26,7 @@ _LOCKED = (
     "another connection has locked the SQLite database; if it reads the keys, read them on the import's "
     "connection instead, and repeat the import"
 )
+_CLOSED_CURSOR = ("named cursor isn't valid", "cursor cannot be created outside of a transaction")
 _END = object()
 
 # Such a key would match no message, so its redelivery would be applied again.
@@ -135,7 +136,7 @@ class KeyImport:
             if self.dialect == "sqlite" and "database is locked" in cause:
                 async with self.session.transaction():  # This rolls back, because a failed commit keeps its lock.
                     raise UnavailableError(_LOCKED, "UNAVAILABLE", self._outcome()) from error
-            if cause.startswith("[34000]") or "named cursor isn't valid" in cause:
+            if cause.startswith("[34000]") or any(text in cause for text in _CLOSED_CURSOR):
                 text = "a commit closed the cursor that reads the keys; run its query on another connection"
                 raise InvalidArgumentError(text, "INVALID_ARGUMENT", self._outcome()) from error
             if any(kind.__name__ in ("OperationalError", "InterfaceError") for kind in type(error).__mro__):

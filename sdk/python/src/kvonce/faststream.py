@@ -120,6 +120,8 @@ class _Subscriber:
     async def handle(self, message: Any) -> None:
         """FastStream commits the record when this returns, unless it was rewound."""
         raw = message.raw_message
+        if raw.topic == self._dead_letter_topic:  # A pattern matches it, and each copy would cause another one.
+            return
         record = Record(raw.topic, raw.partition, raw.offset, raw.timestamp, raw.key, raw.value, list(raw.headers))
         try:
             if await self._rewind_recreated_topics(message):  # The record must not overtake the earlier ones.

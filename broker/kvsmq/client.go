@@ -60,6 +60,9 @@ func (c Client) validate() error {
 
 // call sends a request for a resource below /queues/. It returns the response whatever its status.
 func (c Client) call(ctx context.Context, method, resource string, input any) (response, error) {
+	if err := ctx.Err(); err != nil { // Otherwise a race would decide whether the request is sent.
+		return response{}, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	credentials, err := c.credentials(ctx)

@@ -95,6 +95,11 @@ func (im *importer) Check(ctx context.Context, items []transfer.Item) ([]transfe
 	return decisions, err
 }
 
+func (im *importer) Verify(ctx context.Context, items []transfer.Item) ([]transfer.Decision, error) {
+	clear(im.added)
+	return im.Check(ctx, items)
+}
+
 // Insert writes in a second transaction, because SQLite does not wait for the write lock after a read.
 func (im *importer) Insert(ctx context.Context, items []transfer.Item) ([]transfer.Decision, error) {
 	b := im.newBatch(items)

@@ -101,7 +101,11 @@ func (x *Inbox) summarizeWithHandlers(ctx context.Context) (sum summary, err err
 
 // awaitWriters waits for the transactions that have written to the messages table, whatever their consumer.
 func (x *Inbox) awaitWriters(ctx context.Context) error {
-	defer x.warnIfSlow("Export")()
+	slow := time.AfterFunc(slowAfter, func() {
+		x.logger.Warn("the export is waiting for open transactions of any consumer; find them in pg_locks, "+
+			"with a RowExclusiveLock on the messages table", "consumer", x.consumer, "elapsed", slowAfter)
+	})
+	defer slow.Stop()
 	var writers []string
 	for polls := 0; polls == 0 || len(writers) > 0; polls++ {
 		select {

@@ -165,7 +165,7 @@ func awaitCopy(ctx context.Context, n *cluster.Node, arrived func() bool) (resul
 		if arrived() {
 			return nil
 		}
-		if s, err := n.Details(ctx); err != nil || !s.GetReady() {
+		if s, err := n.Status(ctx); err != nil || !s.GetReady() {
 			return errors.Join(errors.New("no generation has arrived, and the node is not ready"), err)
 		}
 		result = errNoCopy

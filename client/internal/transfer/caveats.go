@@ -11,9 +11,14 @@ type caveats struct {
 	// operator has discarded them, or an import was interrupted.
 	reopened  int
 	foundDead map[Text]bool
+	// unapplied counts the entities that a cluster reports as found, because it needs no item for them.
+	unapplied uint64
 }
 
 func (c *caveats) add(item *Item, d Decision, store string) {
+	if item.Unapplied && d.Found {
+		c.unapplied++
+	}
 	switch {
 	case item.State == Dead && d.Found:
 		if c.foundDead == nil {

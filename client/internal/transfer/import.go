@@ -35,6 +35,12 @@ type Target interface {
 	Insert(context.Context, []Item) ([]Decision, error)
 }
 
+// Volatile is a [Target] that can lose a commit that it has reported, as in a failover to a lagging standby.
+type Volatile interface {
+	// Verify is like Check, whatever the import has inserted.
+	Verify(context.Context, []Item) ([]Decision, error)
+}
+
 // Decision is what a store does with an item. The zero value means that it imports the item.
 type Decision struct {
 	Found  bool
@@ -91,19 +97,32 @@ func run(ctx context.Context, t Target, o inboxfile.ImportOptions, in input) (in
 	if o.DryRun {
 		return check.report, check.rejected(consume.NotApplied)
 	}
-	if check.report.Found > 0 && into.Store == Cluster {
+	if found := check.report.Found - check.caveats.unapplied; found > 0 && into.Store == Cluster {
 		o.OnWarning(fmt.Sprintf("the inbox already has %d items, whose retention does not restart; "+
-			"if they are from an earlier rehearsal, raise the retention by its age", check.report.Found))
+			"if they are from an earlier rehearsal, raise the retention by its age", found))
 	}
 	insert.progress = inboxfile.Progress{Phase: inboxfile.Importing, Total: check.progress.Done}
 	err = insert.run(ctx, in, t.Insert)
 	if err == nil && insert.progress.Done != insert.progress.Total {
 		err = failure(codeInvalid, "the input changed during the import")
 	}
+	if v, ok := t.(Volatile); ok && err == nil {
+		err = insert.verify(ctx, in, v)
+	}
 	if err != nil {
 		return insert.report, interrupted(err)
 	}
 	return insert.report, insert.rejected(consume.Applied)
+}
+
+// verify reads the input once more, because a pool can hide the lost connection that would reveal a loss.
+func (p *pass) verify(ctx context.Context, in input, v Volatile) error {
+	last := pass{target: p.target, into: p.into, progress: inboxfile.Progress{Phase: inboxfile.Checking, Total: p.progress.Total}}
+	last.OnProgress = p.OnProgress
+	if err := last.run(ctx, in, v.Verify); err != nil || last.report.Imported == 0 {
+		return err
+	}
+	return failure(consume.CodeUnavailable, "the database has lost %d imported items, as in a failover", last.report.Imported)
 }
 
 // interrupted describes the failure of an import that may have inserted some of its items.

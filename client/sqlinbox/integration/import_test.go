@@ -121,6 +121,17 @@ func TestImportSurvivesLostConnections(t *testing.T) {
 	})
 }
 
+func TestImportNoticesThatTheDatabaseLostABatch(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		_, err := b.open().ImportKeys(t.Context(), paymentKeys(1001), inboxfile.ImportOptions{OnProgress: func(p inboxfile.Progress) {
+			if p.Phase == inboxfile.Importing && p.Done == 1000 {
+				b.exec("DELETE FROM kvonce_inbox_messages")
+			}
+		}})
+		require.ErrorContains(t, err, "repeat it before the workers start: the database has lost")
+	})
+}
+
 func TestCancelledImportCanBeRepeated(t *testing.T) {
 	onEach(t, allDialects, func(t *testing.T, b *bank) {
 		ctx, cancel := context.WithCancel(t.Context())

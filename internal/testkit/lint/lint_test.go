@@ -61,7 +61,7 @@ var allowedImports = map[string][]string{
 	"client/internal/keyfile":               {"internal/state/inboxlimits"},
 	"client/internal/label":                 {"internal/state/inboxlimits"},
 	"client/internal/sourcetest":            {"client/consume"},
-	"client/sqlinbox":                       {"client/consume", "client/internal/grace", "client/internal/label", "client/inboxfile", "client/internal/transfer", "client/internal/sqldb", "internal/sys/backoff", "internal/state/inboxlimits"},
+	"client/sqlinbox":                       {"client/consume", "client/internal/grace", "client/internal/label", "client/inboxfile", "client/internal/transfer", "client/internal/sqldb", "internal/sys/backoff", "internal/sys/logthrottle", "internal/state/inboxlimits"},
 	"client/sqloutbox":                      {"client/consume", "client/internal/grace", "client/internal/label", "client/internal/sqldb", "client/sqlinbox", "internal/sys/backoff"},
 	"client/internal/sqldb":                 {"client/consume"},
 	"client/kvpgx":                          {"client/consume", "client/internal/grace", "client/internal/sqldb", "client/sqlinbox", "client/sqloutbox"},

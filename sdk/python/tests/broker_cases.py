@@ -301,7 +301,8 @@ def test_only_an_old_broker_turns_off_the_check_of_topic_ids(code, warning, monk
 
 def run_faststream(broker, worker, until):
     async def run():
-        async with KafkaBroker(KAFKA["bootstrap.servers"]) as app:
+        # If aiokafka sees that a topic is missing, it looks for it again only when its metadata expires.
+        async with KafkaBroker(KAFKA["bootstrap.servers"], metadata_max_age_ms=5000) as app:
             subscribe(app, worker.consumer, broker.name, group_id=broker.name, dead_letter_topic=broker.dead)
             await app.start()
             await asyncio.to_thread(eventually, until)
@@ -523,6 +524,22 @@ def test_failed_replays_do_not_reach_the_delivery_limit():
     worker.errors.clear()
     eventually(lambda: worker.replay(broker.source()) and worker.handled)
     assert (worker.bodies(), worker.handled[0].headers) == ([b"a"], {})
+
+
+def test_a_header_that_pika_cannot_encode_again_does_not_block_the_queue(monkeypatch):
+    broker, encode = Rabbit(), pika.data.encode_value
+
+    def encode_like_java(pieces, value):
+        if value != "before 1970":
+            return encode(pieces, value)
+        pieces.append(b"T" + b"\xff" * 8)
+        return 9
+
+    with monkeypatch.context() as patch:
+        patch.setattr(pika.data, "encode_value", encode_like_java)
+        broker.publish([b"", b"last"], {"born": "before 1970", "trace": "t"})
+    Worker(broker.name).run_until(broker.source(), b"last")
+    assert broker.letters()[0][1]["trace"] == "t"
 
 
 def test_a_rejected_token_stops_the_consumer_before_it_subscribes():

@@ -135,6 +135,14 @@ def test_a_handler_that_commits_makes_its_message_uncertain(db):
     assert count(db) == 3
 
 
+def test_scattered_rollbacks_do_not_stop_the_consumer(db):
+    worker = consumer(db, handler=lambda connection, m: m.json()["id"].startswith("bad") and connection.rollback())
+    for key in ("bad1", "a", "bad2", "b", "bad3", "c"):
+        worker.attempt(message(key))
+    assert [worker.attempt(message(f"bad{n}")).code for n in (1, 2, 3)] == ["UNCERTAIN"] * 3
+    assert worker.attempt(message("d")).status == "applied"
+
+
 @pytest.mark.parametrize("kind", ["psycopg", "session"])
 def test_a_transaction_block_after_a_handlers_rollback_does_not_run_again(db, kind):
     engine, insert = sqlalchemy.create_engine("postgresql+psycopg://"), f"INSERT INTO {db.prefix}_effects VALUES (1)"

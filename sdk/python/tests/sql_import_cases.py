@@ -207,3 +207,13 @@ def test_a_consumer_skips_the_keys_that_the_guide_imports(db):
     with contextlib.closing(consumer):
         consumer.readmit(kvonce.BrokerMessage(b"any"))
         assert consumer.attempt(kvonce.BrokerMessage(b"any")).status == "duplicate"
+
+
+def test_an_import_notices_that_the_database_lost_a_batch(db):
+    def keys():
+        yield from map(str, range(500))
+        db.execute("DELETE FROM {}_messages")
+        yield "last"
+
+    with db.connect() as connection, pytest.raises(kvonce.OutcomeUnknownError, match="has lost"):
+        db.inbox.import_keys(connection, keys())

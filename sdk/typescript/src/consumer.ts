@@ -51,7 +51,8 @@ export interface History {
   failures: number;
   waits: number;
   transientErrors: number;
-  hasRun?: boolean;
+  /** The messages that were applied when the handler last ran. */
+  appliedBefore?: number;
 }
 
 /** One attempt at a message with a valid key. */
@@ -206,7 +207,6 @@ export abstract class Consumer<C = never> {
       return decide(this.name, status, error, job.label);
     }
     if (this.#histories.size >= MAX_HISTORIES) this.#histories.clear(); // Other workers have finished most.
-    if (job.started) job.history.hasRun = true;
     this.#histories.set(name, job.history);
     return this.#postpone(verdict, job.label, job.history);
   }

@@ -12,6 +12,7 @@ import { pick, REASON_HEADER, textHeaders, TIMESTAMP_HEADER } from "./consumerme
 import type { Letter } from "./consumerreplay.js";
 import { errorFor, invalid, KvonceError } from "./errors.js";
 import type { OutboxEvent, Publisher } from "./outboxevent.js";
+import { property } from "./sqladapter.js";
 import { misconfigured } from "./sqltables.js";
 import { onAbort } from "./timing.js";
 import { checkFields, checkString, checkUint64, optional } from "./validate.js";
@@ -207,7 +208,8 @@ export class RabbitSource extends Source {
     const values = [message.exchange, message.topic, expiration, userId, headers?.CC];
     const displaced = Object.fromEntries(DISPLACED.map((name, i) => [name, values[i]] as const).filter(([, v]) => v));
     const own = pick(headers, (name) => ![...ADDED, "CC", "BCC"].includes(name));
-    const options = { ...properties, headers: { ...withoutOversized(own), ...displaced, ...labels } };
+    const short = Object.entries(properties).filter(([, value]) => typeof value !== "string" || isShort(value));
+    const options = { ...Object.fromEntries(short), headers: { ...withoutOversized(own), ...displaced, ...labels } };
     return publisher.publish("", this.#deadLetterQueue, message.body, { ...options, persistent: true, mandatory: true });
   }
 
@@ -216,7 +218,7 @@ export class RabbitSource extends Source {
     const labels = textHeaders(pick(headers, (name) => REASONS.includes(name)));
     const [exchange, key, expiration, userId, CC] = DISPLACED.map((name) => headers[name]);
     let origin = { exchange, key, queue: labels[QUEUE], time: Date.parse(labels[TIMESTAMP_HEADER] ?? "") };
-    const deaths = Array.isArray(headers["x-death"]) ? (properties.headers?.["x-death"] ?? []) : [];
+    const deaths = Array.isArray(headers["x-death"]) ? (properties.headers?.["x-death"] ?? []).filter(isDeath) : [];
     const death = deaths.find((each) => each.queue === this.#queue) ?? deaths[0];
     if (death && !(CONSUMER_HEADER in labels)) { // RabbitMQ has moved it.
       const time = death.time.value * 1000;
@@ -293,11 +295,27 @@ function tryToAcknowledge(channel: Channel, message: ConsumeMessage): void {
 
 /** Omits the largest headers if the copy would otherwise be impossible, and block the queue. */
 function withoutOversized(headers: Record<string, unknown>): Record<string, unknown> {
-  const size = ([name, value]: [string, unknown]) =>
-    Buffer.byteLength(name) + 16 + Buffer.byteLength(Buffer.isBuffer(value) ? value : JSON.stringify([value]));
-  const bySize = Object.entries(headers).sort((a, b) => size(a) - size(b));
+  // In a table or an array, a number can take five times its bytes in JSON.
+  const valueSize = (value: unknown): number =>
+    Buffer.isBuffer(value) || typeof value === "string"
+      ? Buffer.byteLength(value)
+      : 5 * Buffer.byteLength(JSON.stringify([value]));
+  const size = ([name, value]: [string, unknown]) => Buffer.byteLength(name) + 16 + valueSize(value);
+  const bySize = Object.entries(headers)
+    .filter(([name]) => isShort(name))
+    .sort((a, b) => size(a) - size(b));
   let total = 0;
   return Object.fromEntries(bySize.filter((entry) => (total += size(entry)) < MAX_OWN_HEADERS));
+}
+
+/** Text that was not UTF-8 grows when it is encoded again. */
+function isShort(text: string): boolean {
+  return Buffer.byteLength(text) <= 255;
+}
+
+/** A producer can put anything into `x-death`. */
+function isDeath(entry: unknown): boolean {
+  return Array.isArray(property(entry, "routing-keys")) && typeof property(entry, "time", "value") === "number";
 }
 
 function timestampLabel(): Labels {

@@ -42,6 +42,7 @@ export class SqlConsumer<C = any> extends Consumer<C> {
   readonly #database: Database<C>;
   readonly #entity: SqlConsumerOptions<C>["entity"];
   #commits = 0;
+  #applied = 0;
 
   /** `db` is a node-postgres pool, or a function that runs a transaction of another library. */
   constructor(inbox: SqlInbox, db: SqlPool | Transact<C>, options: SqlConsumerOptions<C>) {
@@ -116,12 +117,16 @@ export class SqlConsumer<C = any> extends Consumer<C> {
   /** The caller commits after every verdict, because that waits for any synchronous replica. */
   async #once(job: SqlJob, client: SqlClient, transaction: C): Promise<Verdict> {
     const options = { fingerprint: job.fingerprint, ...job.order };
+    const run = (): Promise<void> => {
+      job.history.appliedBefore = this.#applied;
+      return this.runHandler(job, transaction);
+    };
     try {
-      await this.#inbox.once(transaction as SqlClient, job.key, () => this.runHandler(job, transaction), options);
+      await this.#inbox.once(transaction as SqlClient, job.key, run, options);
     } catch (error) {
       if (messageOf(error).startsWith(ENDED)) {
         if (await this.#markUncertain(job, client)) return ["waiting", error];
-        throw new Error(`${ENDED}, and its connection is unusable; the database may be down`, { cause: error });
+        throw new Error(`${ENDED}; either the connection was lost, or the handler rolled back`, { cause: error });
       }
       if (job.started || !(error instanceof KvonceError)) throw error;
       if (error.code === "UNCERTAIN") await this.#pinEntity(job, client);
@@ -166,8 +171,10 @@ export class SqlConsumer<C = any> extends Consumer<C> {
 
   /** A handler that always commits would make the whole backlog uncertain. */
   #watchForCommits({ history }: Job, [status, error]: Verdict): void {
-    if (status === "applied") this.#commits = 0;
-    if (history.hasRun && error instanceof KvonceError && error.code === "UNCERTAIN") this.#commits++;
+    if (status === "applied") [this.#commits, this.#applied] = [0, this.#applied + 1];
+    // A framework delays retries, so those of scattered messages can arrive in a row.
+    const isUncertain = error instanceof KvonceError && error.code === "UNCERTAIN";
+    if (isUncertain && history.appliedBefore === this.#applied) this.#commits++;
     this.#requireNoCommits();
   }
 

@@ -68,6 +68,8 @@ export function checkKeys(keys: unknown): void {
 /** One call's import. Each batch is one statement, which commits by itself. */
 export class KeyImport {
   readonly #report: ImportReport = { imported: 0, found: 0, rejected: [] };
+  /** A new row of each batch. */
+  readonly #witnesses: Row[] = [];
   #loggedAt = performance.now();
 
   constructor(
@@ -87,6 +89,7 @@ export class KeyImport {
       if (batch.length >= size) await this.#import(batch.splice(0));
     }
     if (batch.length > 0) await this.#import(batch);
+    await this.#verify(size);
     if (index === 0) {
       process.emitWarning("nothing was imported, because the input has no keys; check its source", "KvonceWarning");
     }
@@ -94,6 +97,17 @@ export class KeyImport {
     const problem = `${length} keys were not imported, because their messages are unfinished or dead`;
     if (length > 0) process.emitWarning(`${problem}; see the report, and resolve them`, "KvonceWarning");
     return this.#report;
+  }
+
+  /** A failover can lose committed batches, and a pool can hide it. A witness is then new again. */
+  async #verify(size: number): Promise<void> {
+    const [rows, token] = [inOrder(this.#witnesses.slice(0, -1)), randomBytes(16)];
+    while (rows.length > 0) {
+      const stored = await warnIfSlow(this.#insert(rows.splice(0, size), token));
+      if (stored.some(([, holder]) => token.equals(holder))) {
+        throw incomplete(new Error("the database has lost imported keys, as in a failover"));
+      }
+    }
   }
 
   #toRow(key: Data, index: number): Row {
@@ -112,11 +126,11 @@ export class KeyImport {
 
   async #import(batch: Row[]): Promise<void> {
     const token = randomBytes(16);
-    const distinct = [...new Map(batch.map((row) => [row.id.toString("hex"), row])).values()];
-    distinct.sort((a, b) => Buffer.compare(a.id, b.id));
-    const stored = await warnIfSlow(this.#insert(distinct, token));
+    const stored = await warnIfSlow(this.#insert(inOrder(batch), token));
     const states = new Map(stored.map(([id, , state]) => [id.toString("hex"), state]));
     const added = new Set(stored.filter(([, holder]) => token.equals(holder)).map(([id]) => id.toString("hex")));
+    const witness = batch.find(({ id }) => added.has(id.toString("hex")));
+    if (witness) this.#witnesses.push(witness);
     for (const { id, key } of batch) {
       const state = states.get(id.toString("hex"));
       if (added.delete(id.toString("hex"))) this.#report.imported++;
@@ -139,8 +153,7 @@ export class KeyImport {
       } catch (error) {
         // A worker that handles several messages in one transaction can deadlock with a batch.
         if (attempt < MAX_ATTEMPTS && /^40(001|P01)$/.test(sqlState(error))) continue;
-        const text = `the import is incomplete, so repeat it: ${messageOf(error)}`;
-        throw new OutcomeUnknownError(text, { code: "UNAVAILABLE", outcome: "unknown", cause: error });
+        throw incomplete(error);
       }
     }
   }
@@ -151,4 +164,15 @@ export class KeyImport {
     const { imported, found, rejected } = this.#report;
     console.warn(`kvonce: importing keys: ${imported} imported, ${found} found and ${rejected.length} rejected so far`);
   }
+}
+
+/** Returns the distinct rows in the order of their IDs. */
+function inOrder(rows: Row[]): Row[] {
+  const distinct = [...new Map(rows.map((row) => [row.id.toString("hex"), row])).values()];
+  return distinct.sort((a, b) => Buffer.compare(a.id, b.id));
+}
+
+function incomplete(cause: unknown): OutcomeUnknownError {
+  const text = `the import is incomplete, so repeat it: ${messageOf(cause)}`;
+  return new OutcomeUnknownError(text, { code: "UNAVAILABLE", outcome: "unknown", cause });
 }

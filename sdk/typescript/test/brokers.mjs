@@ -313,6 +313,18 @@ test("a replay skips a key that a URL cannot contain", async () => {
   assert.deepEqual(await consumer.replay(source(), { readmit: true }), report(1, 0, { invalid: 2 }));
 });
 
+test("odd headers block neither a queue nor a replay", async () => {
+  const { name, publish, source } = await newRabbit();
+  const worker = newWorker(name);
+  worker.errors.odd = new GiveUp();
+  const numbers = Array(9000).fill({ "!": "float", value: 0.5 });
+  await publish(["odd"], { headers: { numbers, "x-death": [null] } });
+  await publish(["last"]);
+  await worker.runUntil(source(), "last");
+  worker.errors = {};
+  assert.equal((await worker.consumer.replay(source(), { readmit: true })).applied, 1);
+});
+
 test("a rejected token stops the consumer before it subscribes", async (t) => {
   const body = JSON.stringify({ code: "NOT_ALLOWED", outcome: "not_applied", message: "denied" });
   const server = createHttpServer((_, response) => response.writeHead(403).end(body)).listen(0, "127.0.0.1");

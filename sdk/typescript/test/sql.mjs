@@ -377,6 +377,15 @@ test("an import that loses its connection reports that it is incomplete", async 
   await assert.rejects(inbox.importKeys({ query }, ["k"]), { outcome: "unknown", message: /incomplete.*terminated/ });
 });
 
+test("an import notices that the database lost a batch", async () => {
+  async function* keys() {
+    for (let n = 0; n < 500; n++) yield `${n}`;
+    await pool.query("DELETE FROM ts_messages");
+    yield "last";
+  }
+  await assert.rejects(inbox.importKeys(pool, keys()), { outcome: "unknown", message: /has lost/ });
+});
+
 test("an imported key suits every serializer", async () => {
   const serializer = { encode: String, decode: (bytes) => BigInt(Buffer.from(bytes).toString()) };
   await inbox.importKeys(pool, ["bare"]);

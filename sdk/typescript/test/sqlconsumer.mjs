@@ -134,6 +134,15 @@ test("a handler that commits makes its message uncertain", async () => {
   assert.equal(await count(), 3);
 });
 
+test("scattered rollbacks do not stop the consumer", async () => {
+  const { consumer } = await setUp("knex");
+  const handler = (tx, m) => m.json().id.startsWith("bad") && tx.raw("ROLLBACK").then(String);
+  const worker = consumer(undefined, { handler });
+  for (const key of ["bad1", "a", "bad2", "b", "bad3", "c"]) await worker.attempt(message(key));
+  for (const key of ["bad1", "bad2", "bad3"]) assert.equal((await worker.attempt(message(key))).code, "UNCERTAIN");
+  assert.equal((await worker.attempt(message("d"))).status, "applied");
+});
+
 test("a handler that writes after its own rollback does not run again", async () => {
   const { consumer, count, insert } = await setUp("knex");
   const worker = consumer((run) => run("ROLLBACK").then(() => run(insert)));

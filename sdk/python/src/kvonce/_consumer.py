@@ -57,7 +57,7 @@ class History:
     failures: int = 0
     waits: int = 0
     transient_errors: int = 0
-    has_run: bool = False
+    applied_before: int | None = None  # the messages that were applied when the handler last ran
 
 
 @dataclass
@@ -102,6 +102,7 @@ class Consumer(ABC):
         self._histories: dict[bytes, History] = {}
         self._running: dict[int, Job] = {}
         self._warnings = Throttle()
+        self._applied = 0
 
     def run(
         self, source: Source, stop: threading.Event | None = None, *, concurrency: int = 1, drain_timeout: Duration = 20
@@ -212,6 +213,7 @@ class Consumer(ABC):
             decision = await self._apply(job)
         finally:
             del self._running[id(job)]
+        self._applied += decision.status == "applied"
         if decision.error and decision.needs_dead_letter:
             return dead_letter(self.name, decision.error, label)
         if not decision.retry:
@@ -219,7 +221,8 @@ class Consumer(ABC):
         if len(self._histories) >= _MAX_HISTORIES:  # Other workers have finished most of these messages.
             self._histories.clear()
         history = self._histories[job.key] = job.history or History()
-        history.has_run |= job.started
+        if job.started:
+            history.applied_before = self._applied
         return self._postpone(replace(decision, key=label), history)
 
     def _postpone(self, decision: Decision, history: History) -> Decision:

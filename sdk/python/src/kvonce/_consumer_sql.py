@@ -98,8 +98,8 @@ class SqlConsumer(Consumer):
         """A handler that always commits would make the whole backlog uncertain."""
         if decision.status == "applied":
             self._commits = 0
-        elif decision.code == "UNCERTAIN" and job.history and job.history.has_run:
-            self._commits += 1
+        elif decision.code == "UNCERTAIN" and job.history and job.history.applied_before == self._applied:
+            self._commits += 1  # A framework delays retries, so those of scattered messages can arrive in a row.
             self._require_no_commits()
 
     def _require_no_commits(self) -> None:

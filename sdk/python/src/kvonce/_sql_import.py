@@ -27,6 +27,7 @@ _LOCKED = (
     "connection instead, and repeat the import"
 )
 _CLOSED_CURSOR = ("named cursor isn't valid", "cursor cannot be created outside of a transaction")
+_LOST = "the import is incomplete, so repeat it: the database has lost imported keys, as in a failover"
 _END = object()
 
 # Such a key would match no message, so its redelivery would be applied again.
@@ -109,6 +110,7 @@ class KeyImport:
     result: bytes
     retention_ms: int
     report: ImportReport = field(default_factory=ImportReport)
+    witnesses: list[tuple[bytes, ...]] = field(default_factory=list)  # a new row of each batch
 
     async def run(self, keys: Keys) -> ImportReport:
         report, logged = self.report, time.monotonic()
@@ -121,11 +123,23 @@ class KeyImport:
                 logged = start
                 counts = report.imported, report.found, len(report.rejected)
                 _log.info("importing keys: %d imported, %d found and %d rejected so far", *counts)
+        await self._verify()
         if report.rejected:
             _log.warning(_REJECTED, len(report.rejected))
         elif not report.imported and not report.found:
             _log.warning("nothing was imported, because the input has no keys; check its source")
         return report
+
+    async def _verify(self) -> None:
+        """A failover can lose committed batches, and a pool can hide it. A witness is then new again."""
+        rows, token = sorted(set(self.witnesses[:-1])), secrets.token_bytes(16)
+        for start in range(0, len(rows), self._batch_size()):
+            stored = await self._insert_with_retries(rows[start : start + self._batch_size()], token)
+            if any(bytes(holder) == token for _, holder, _ in stored):
+                raise OutcomeUnknownError(_LOST, "UNAVAILABLE", "unknown")
+
+    def _batch_size(self) -> int:
+        return min(_BATCH_KEYS, _BATCH_RESULT_BYTES // len(self.result))
 
     @asynccontextmanager
     async def explain_errors(self) -> AsyncIterator[None]:
@@ -146,7 +160,7 @@ class KeyImport:
 
     async def _read(self, keys: Keys) -> list[Any]:
         batch = []
-        for _ in range(min(_BATCH_KEYS, _BATCH_RESULT_BYTES // len(self.result))):
+        for _ in range(self._batch_size()):
             key = await _next(self.session, keys)
             if key is _END:
                 break
@@ -158,7 +172,9 @@ class KeyImport:
         rows, token = [self._to_row(key, index) for index, key in enumerate(batch)], secrets.token_bytes(16)
         stored = await self._insert_with_retries(sorted(set(rows)), token)
         states = {bytes(row_id): to_bytes("a column", state) for row_id, _, state in stored}
-        imported = sum(bytes(holder) == token for _, holder, _ in stored)
+        new = {bytes(row_id) for row_id, holder, _ in stored if bytes(holder) == token}
+        imported = len(new)
+        self.witnesses += [row for row in rows if row[0] in new][:1]
         rejected = [
             RejectedKey(key, "dead" if state == b"dead" else "unfinished")
             for key, row in zip(batch, rows, strict=True)

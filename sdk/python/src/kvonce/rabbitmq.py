@@ -100,6 +100,7 @@ class RabbitSource:
         values = message.exchange, message.topic, properties.expiration, properties.user_id, headers.get("CC")
         displaced = {name: value for name, value in zip(_DISPLACED, values, strict=True) if value}
         own = {name: value for name, value in headers.items() if name not in (*_LABELS, "CC", "BCC", _DELIVERY_COUNT)}
+        own = {name: value for name, value in own.items() if _can_encode(name, value)}
         properties.expiration = properties.user_id = None
         properties.delivery_mode = pika.spec.PERSISTENT_DELIVERY_MODE
         properties.headers = own | displaced | dict(labels)
@@ -256,6 +257,13 @@ class _Subscription:
     def _copy(self, message: BrokerMessage, labels: Mapping[str, str]) -> None:
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         self._source._copy(self._publisher, message, {**labels, _QUEUE: self._source._queue, TIMESTAMP_HEADER: now})
+
+
+def _can_encode(name: str, value: object) -> bool:
+    """pika decodes some values that it cannot encode, such as a timestamp before 1970."""
+    with suppress(Exception):
+        return bool(pika.BasicProperties(headers={name: value}).encode())
+    return False
 
 
 def _redeliveries(method: Any, properties: Any) -> int:

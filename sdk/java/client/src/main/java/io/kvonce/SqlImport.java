@@ -35,6 +35,8 @@ final class SqlImport<K> {
     private final byte[] result;
     private final List<Input<K>> batch = new ArrayList<>();
     private final List<ImportReport.Rejected<K>> rejected = new ArrayList<>();
+    /** A new key of each batch. */
+    private final List<Input<K>> witnesses = new ArrayList<>();
     private long imported;
     private long found;
     private long loggedAt = System.nanoTime();
@@ -73,6 +75,7 @@ final class SqlImport<K> {
         if (!batch.isEmpty()) {
             flush();
         }
+        verify(size);
         if (!rejected.isEmpty()) {
             LOG.log(Level.WARNING, rejected.size() + " keys were not imported, because their messages are unfinished "
                     + "or dead; see the report, and resolve them");
@@ -113,6 +116,9 @@ final class SqlImport<K> {
         Map<byte[], String> states = new TreeMap<>(Arrays::compareUnsigned);
         int added = 0;
         for (Stored row : insertWithRetries()) {
+            if (row.isNew && added == 0) {
+                batch.stream().filter(input -> Arrays.equals(input.id, row.id)).limit(1).forEach(witnesses::add);
+            }
             states.put(row.id, row.state);
             added += row.isNew ? 1 : 0;
         }
@@ -127,6 +133,19 @@ final class SqlImport<K> {
         imported += added;
         found += finished - added;
         batch.clear();
+    }
+
+    /** A failover can lose committed batches, and a pool can hide it. A witness is then new again. */
+    private void verify(int size) {
+        int earlier = witnesses.size() - 1;
+        for (int start = 0; start < earlier; start += size) {
+            batch.addAll(witnesses.subList(start, Math.min(start + size, earlier)));
+            if (insertWithRetries().stream().anyMatch(Stored::isNew)) {
+                throw KvonceException.unknown("UNAVAILABLE", "the import is incomplete, so repeat it: "
+                        + "the database has lost imported keys, as in a failover", null);
+            }
+            batch.clear();
+        }
     }
 
     private void betweenBatches(long start) {

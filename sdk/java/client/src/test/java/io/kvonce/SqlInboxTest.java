@@ -1,5 +1,6 @@
 package io.kvonce;
 
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertSame;
@@ -86,6 +87,18 @@ class SqlInboxTest extends Database {
             assertTrue(error.detail().matches("keys\\[1]: key (contains|starts).*as bytes.*"), error.detail());
             assertEquals(1, inbox.importKeys(source, List.of(Bytes.utf8("key", key))).imported());
         }
+    }
+
+    @Test
+    void importNoticesThatTheDatabaseLostABatch() {
+        Stream<String> keys = Stream.iterate(0, n -> n <= 500, n -> n + 1).map(n -> {
+            if (n == 500) {
+                assertDoesNotThrow(() -> commit("DELETE FROM $_messages"));
+            }
+            return "key-" + n;
+        });
+        var error = Checks.failsWith("UNAVAILABLE", () -> inbox.importKeys(source, keys::iterator));
+        assertTrue(error.detail().contains("has lost"), error.detail());
     }
 
     @Test

@@ -295,17 +295,20 @@ function tryToAcknowledge(channel: Channel, message: ConsumeMessage): void {
 
 /** Omits the largest headers if the copy would otherwise be impossible, and block the queue. */
 function withoutOversized(headers: Record<string, unknown>): Record<string, unknown> {
-  // In a table or an array, a number can take five times its bytes in JSON.
-  const valueSize = (value: unknown): number =>
-    Buffer.isBuffer(value) || typeof value === "string"
-      ? Buffer.byteLength(value)
-      : 5 * Buffer.byteLength(JSON.stringify([value]));
-  const size = ([name, value]: [string, unknown]) => Buffer.byteLength(name) + 16 + valueSize(value);
+  const size = ([name, value]: [string, unknown]) => encodedSize({ [name]: value });
   const bySize = Object.entries(headers)
     .filter(([name]) => isShort(name))
     .sort((a, b) => size(a) - size(b));
   let total = 0;
   return Object.fromEntries(bySize.filter((entry) => (total += size(entry)) < MAX_OWN_HEADERS));
+}
+
+/** Returns an upper bound for the bytes of a header's value in AMQP. */
+function encodedSize(value: unknown): number {
+  if (Buffer.isBuffer(value) || typeof value === "string") return 5 + Buffer.byteLength(value);
+  if (typeof value !== "object" || value === null) return 9;
+  const nameSize = (name: string): number => (Array.isArray(value) ? 0 : 1 + Buffer.byteLength(name));
+  return Object.entries(value).reduce((sum, [name, each]) => sum + nameSize(name) + encodedSize(each), 5);
 }
 
 /** Text that was not UTF-8 grows when it is encoded again. */

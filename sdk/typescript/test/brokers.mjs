@@ -318,11 +318,12 @@ test("odd headers block neither a queue nor a replay", async () => {
   const worker = newWorker(name);
   worker.errors.odd = new GiveUp();
   const numbers = Array(9000).fill({ "!": "float", value: 0.5 });
-  await publish(["odd"], { headers: { numbers, "x-death": [null] } });
+  await publish(["odd"], { headers: { numbers, "x-death": [null], table: { text: "x".repeat(14_000) } } });
   await publish(["last"]);
   await worker.runUntil(source(), "last");
   worker.errors = {};
   assert.equal((await worker.consumer.replay(source(), { readmit: true })).applied, 1);
+  assert.equal(worker.handled.at(-1).properties.headers.table.text.length, 14_000);
 });
 
 test("a rejected token stops the consumer before it subscribes", async (t) => {

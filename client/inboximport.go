@@ -103,12 +103,13 @@ func (t *importTarget) Check(ctx context.Context, items []transfer.Item) ([]tran
 	})
 }
 
-func (t *importTarget) Unsettled(ctx context.Context) (map[transfer.Text][]transfer.Hex, error) {
+func (t *importTarget) Unsettled(ctx context.Context, progress func()) (map[transfer.Text][]transfer.Hex, error) {
 	keys := map[transfer.Text][]transfer.Hex{}
 	for d, err := range t.inbox.DeadLetters(ctx, t.consumer) {
 		if err != nil {
 			return nil, err
 		}
+		progress()
 		if key := transfer.Text(d.Key); d.RedrivenAs == "" && len(d.ReplacedBy) == 0 {
 			keys[key] = append(keys[key], d.Fingerprint)
 		}

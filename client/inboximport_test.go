@@ -138,6 +138,22 @@ func TestImportReportsDeadLettersThatTheExportLacks(t *testing.T) {
 	})
 }
 
+// kvclient restarts its timeout at each report, so a long listing must not be silent.
+func TestImportReportsProgressWhileItListsDeadLetters(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		f.reject(f.Consumer("c"), "a", "b", "c")
+		reports := 0
+		_, err := f.Inbox().Import(t.Context(), "c", strings.NewReader(f.export("c")), inboxfile.ImportOptions{DryRun: true,
+			OnProgress: func(p inboxfile.Progress) {
+				if p.Phase == inboxfile.Checking && p.Done == 0 {
+					reports++
+				}
+			}})
+		require.NoError(t, err)
+		require.GreaterOrEqual(t, reports, 3)
+	})
+}
+
 func TestImportReportsTheDeadLetterOfAConflictThatTheExportLacks(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		for _, name := range []string{"old", "new"} {

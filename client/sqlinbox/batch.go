@@ -72,11 +72,11 @@ func (x *batch) claim(s session) error {
 		m.canDeadLetter, m.verdict, byID[string(m.id)] = true, errAlone, m
 	}
 	var state, recorded []byte
-	columns := func(m *member) (key, fingerprint []byte) { return []byte(m.message.Key), fingerprintOf(m.message) }
+	columns := func(m *member) (key, fingerprint []byte) { return []byte(m.message.Key), m.fingerprint }
 	return s.upsertAll("claim_batch", s.retention.Milliseconds(), byID, columns, func(m *member, token []byte) {
 		if bytes.Equal(token, m.token) {
 			m.verdict = nil
-		} else if string(state) == stateDone && sameMessage(recorded, fingerprintOf(m.message)) {
+		} else if string(state) == stateDone && sameMessage(recorded, m.fingerprint) {
 			m.verdict = errDuplicate
 		}
 	}, &state, &recorded)

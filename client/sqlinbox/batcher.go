@@ -44,6 +44,8 @@ type batcher struct {
 type member struct {
 	*record // of the latest transaction
 	task    *task
+	// fingerprint is computed once, before the batch takes its turn.
+	fingerprint []byte
 	// verdict is errAlone, errDuplicate, a stale error, or nil if the message was applied. It is
 	// final when done is closed.
 	verdict error
@@ -82,7 +84,7 @@ func (b *batcher) retryAlone(ctx context.Context, t *task) consume.Attempt {
 
 func (b *batcher) attemptTogether(ctx context.Context, t *task) consume.Attempt {
 	start := time.Now()
-	m := &member{task: t, done: make(chan struct{})}
+	m := &member{task: t, fingerprint: fingerprintOf(&t.message), done: make(chan struct{})}
 	if batch := b.join(m); batch != nil {
 		endTurn := b.takeTurn()
 		members := b.seal(batch)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/inboxfile"
+	"github.com/kvonce/kvonce/client/internal/sqldb"
 )
 
 const (
@@ -20,11 +21,15 @@ const (
 	progressInterval = 5 * time.Second
 )
 
-// housekeepWithRetries repeats f while the database is unavailable, even if a commit may have succeeded.
 func (x *Inbox) housekeepWithRetries(ctx context.Context, call string, f func(session) error) error {
+	return x.transactWithRetries(ctx, call, sqldb.Housekeeping, f)
+}
+
+// transactWithRetries repeats f while the database is unavailable, even if a commit may have succeeded.
+func (x *Inbox) transactWithRetries(ctx context.Context, call string, options sqldb.TxOptions, f func(session) error) error {
 	defer x.warnIfSlow(call)()
 	for waits := 0; ; waits++ {
-		err := x.housekeep(ctx, f)
+		err := x.transact(ctx, options, f)
 		if codeOf(err) != consume.CodeUnavailable || waits == maxBulkWaits || ctx.Err() != nil {
 			return err
 		}

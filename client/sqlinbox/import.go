@@ -78,7 +78,7 @@ func (*importer) Concurrency() int { return 1 }
 
 func (*importer) CheckQuotas() error { return nil }
 
-func (im *importer) Unsettled(ctx context.Context) (map[transfer.Text][]transfer.Hex, error) {
+func (im *importer) Unsettled(ctx context.Context, _ func()) (map[transfer.Text][]transfer.Hex, error) {
 	keys := map[transfer.Text][]transfer.Hex{}
 	return keys, im.housekeepWithRetries(ctx, "Import", func(s session) error {
 		return s.eachRow(s.statements["find_unsettled"], []any{[]byte(s.consumer)}, func(rows *sql.Rows) error {

@@ -53,8 +53,8 @@ func checkResults(results map[string][]byte, keys []string) error {
 }
 
 // RunBatch is like [Inbox.Run], but commits the messages that are ready at the same time in one
-// transaction, and passes the new ones to h together. It never waits for more messages. The default
-// concurrency is 128, which is also the largest batch. It uses no more connections than Run.
+// transaction, and passes the new ones to h together. It never waits for more messages. The
+// concurrency, 128 by default, limits a batch, up to 1,000 messages. It uses no more connections than Run.
 //
 // The messages of a failed batch run again in smaller batches or alone, and only an attempt that runs
 // alone counts as a failure. Retries run alone too, and so do redeliveries unless crash isolation is

@@ -83,7 +83,7 @@ func (x *Inbox) checkUnchanged(ctx context.Context, before summary) error {
 func (x *Inbox) summarizeWithHandlers(ctx context.Context) (sum summary, err error) {
 	switch x.dialect {
 	case MySQL:
-		err = x.transact(ctx, sqldb.TxOptions{Isolation: sql.LevelReadUncommitted}, sum.read)
+		err = x.transactWithRetries(ctx, "Export", sqldb.TxOptions{Isolation: sql.LevelReadUncommitted}, sum.read)
 		return sum, err
 	case SQLite: // A write waits for the only writer.
 		err = x.housekeepWithRetries(ctx, "Export", func(s session) error {

@@ -30,11 +30,8 @@ var inboxExportCommand = &command{
 			o.OnProgress = a.transferProgress(idleTimeout(a.timeout))
 			var count uint64
 			err := a.writeTo(*name, func(w io.Writer) error {
-				var err error
-				return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
-					if err == nil { // withClient can call this again, which would add a second export to w.
-						count, err = x.Export(ctx, args[0], untimedWriter{w, a}, o)
-					}
+				return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) (err error) {
+					count, err = x.Export(ctx, args[0], untimedWriter{w, a}, o)
 					return err
 				})
 			})

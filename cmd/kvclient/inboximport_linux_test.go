@@ -2,11 +2,16 @@ package main
 
 import (
 	"path/filepath"
+	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/inboxfile"
+	"github.com/kvonce/kvonce/internal/cli/watchdog"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 )
 
@@ -15,6 +20,22 @@ func TestInboxImportNamesAnUnreachableEndpoint(t *testing.T) {
 	s := &site{t: t, endpoints: []string{freeport.Address(freeport.Block(t))}}
 	s.eventually(func(t *assert.CollectT) {
 		require.Contains(t, s.try("inbox import payments - --timeout 300ms").stderr, s.endpoints[0])
+	})
+}
+
+func TestLongTransferShowsProgressAndOutlastsItsTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var stderr strings.Builder
+		a := &app{stderr: &stderr, watchdog: watchdog.New(t.Context(), 4*time.Second)}
+		defer a.watchdog.End()
+		report := a.transferProgress(4 * time.Second)
+		for _, p := range []inboxfile.Progress{{Phase: inboxfile.Checking, Done: 1}, {Phase: inboxfile.Checking, Done: 2},
+			{Phase: inboxfile.Importing, Done: 1, Total: 2}, {Phase: inboxfile.Importing, Done: 2, Total: 2}} {
+			time.Sleep(3 * time.Second)
+			report(p)
+		}
+		require.NoError(t, a.watchdog.Err())
+		require.Equal(t, "kvclient: checking: 2 items\nkvclient: importing: 2 of 2 items\n", stderr.String())
 	})
 }
 
@@ -55,6 +76,17 @@ func TestImportedRecordsLast(t *testing.T) {
 			s.awaitFile("audit", `(?s)inbox import[^\n]*payments[^\n]*imported=1.*inbox export[^\n]*items=2`)
 			require.Equal(t, exitNotFound, s.try("inbox export typo --file @missing --timeout 1m").code)
 			require.NoFileExists(t, s.path("missing"))
+		},
+		"and so are denied attempts": func(t *testing.T, s *site) {
+			s.cluster(1, "--audit-log=@audit")
+			s.shell("echo a1 >keys")
+			s.works("auth enable --save-token @root.token")
+			s.works("user set worker", rootTokenEnv)
+			s.works("token create worker --save-token @worker", rootTokenEnv)
+			for _, command := range []string{"inbox import payments @keys", "inbox export payments"} {
+				require.Contains(t, s.try(command, "KVCLIENT_TOKEN_FILE=@worker").stderr, "NOT_ALLOWED")
+			}
+			s.awaitFile("audit", `(?s)worker[^\n]*inbox import[^\n]*NOT_ALLOWED.*worker[^\n]*inbox export[^\n]*NOT_ALLOWED`)
 		},
 	})
 }

@@ -27,8 +27,9 @@ type Target interface {
 	// Check returns what Insert would decide about each item. The items of a call have one type.
 	Check(context.Context, []Item) ([]Decision, error)
 	// Unsettled returns the keys that never expire, and that an operator could still run. If a key can
-	// have several such messages, it also returns their fingerprints.
-	Unsettled(context.Context) (map[Text][]Hex, error)
+	// have several such messages, it also returns their fingerprints. It calls progress while it makes
+	// several requests.
+	Unsettled(ctx context.Context, progress func()) (map[Text][]Hex, error)
 	// CheckQuotas returns an error unless the store has space for all items that it has checked.
 	CheckQuotas() error
 	// Insert adds each item atomically unless it is present. It raises the sequence of an entity.
@@ -145,10 +146,7 @@ func (p *pass) run(ctx context.Context, in input, send sender) (err error) {
 		return failure(codeInvalid, "the export was written with --live, so it may lack messages and only allows a dry run")
 	}
 	if p.from != nil {
-		if p.OnProgress != nil { // Listing many dead letters takes longer than one request.
-			p.OnProgress(p.progress)
-		}
-		if p.leftovers, err = p.target.Unsettled(ctx); err != nil {
+		if p.leftovers, err = p.target.Unsettled(ctx, p.reportProgress); err != nil {
 			return err
 		}
 	}
@@ -212,7 +210,12 @@ func (p *pass) count(items []Item, decisions []Decision) {
 			p.report.Imported++
 		}
 	}
-	if p.progress.Done += uint64(len(items)); p.OnProgress != nil {
+	p.progress.Done += uint64(len(items))
+	p.reportProgress()
+}
+
+func (p *pass) reportProgress() {
+	if p.OnProgress != nil {
 		p.OnProgress(p.progress)
 	}
 }

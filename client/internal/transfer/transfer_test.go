@@ -40,7 +40,7 @@ func (r *recorder) RetentionRemedy(Header) string            { return "raise it"
 func (r *recorder) Concurrency() int                         { return 1 }
 func (r *recorder) CheckQuotas() error                       { return nil }
 
-func (r *recorder) Unsettled(context.Context) (map[Text][]Hex, error) { return nil, nil }
+func (r *recorder) Unsettled(context.Context, func()) (map[Text][]Hex, error) { return nil, nil }
 
 func (r *recorder) Check(_ context.Context, items []Item) ([]Decision, error) {
 	return make([]Decision, len(items)), nil

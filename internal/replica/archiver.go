@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"sync/atomic"
 	"time"
 
@@ -17,8 +18,8 @@ import (
 )
 
 const (
-	// sliceRecords is the maximum number of archived records that are evicted from memory before
-	// the state lock is released. Releasing the lock lets log entries be applied in between.
+	// sliceRecords is the number of archived records that are evicted from memory before the state
+	// lock is released, so that log entries can be applied in between. See markSlice.
 	sliceRecords = 1000
 	// Records are much cheaper in the archive's buffer than in the state, so they move there in
 	// small steps. The first step is larger, because a snapshot flushes whatever the buffer holds,
@@ -214,25 +215,37 @@ func (a *archiver) startTail(restores uint64) {
 // markArchived updates the state to show that the archive has a batch. It returns false if a
 // snapshot has replaced the state that the batch was taken from.
 func (a *archiver) markArchived(batch []*inbox.Record, restores uint64) bool {
-	for len(batch) > 0 {
-		var slice []*inbox.Record
-		slice, batch = inbox.SplitBatch(batch, sliceRecords, archive.BatchBytes)
-		if !a.markSlice(slice, restores, len(batch) == 0) {
+	e := eviction{rest: batch, restores: restores, unarchived: math.MaxUint64}
+	for len(e.rest) > 0 {
+		if !a.markSlice(&e) {
 			return false
 		}
 	}
 	return true
 }
 
-func (a *archiver) markSlice(slice []*inbox.Record, restores uint64, last bool) bool {
+// eviction is the progress of markArchived.
+type eviction struct {
+	rest       []*inbox.Record
+	restores   uint64
+	unarchived uint64 // the finished records in memory after the previous slice
+}
+
+// markSlice evicts more records than have finished since the previous slice. It takes turns with whole
+// batches of entries, so slices of a fixed size would fall behind until prepare stalls the node.
+func (a *archiver) markSlice(e *eviction) bool {
 	m := a.machine
 	m.stateMu.Lock()
 	defer m.stateMu.Unlock()
-	if m.failed.Load() || m.restores.Load() != restores {
+	if m.failed.Load() || m.restores.Load() != e.restores {
 		return false
 	}
+	records, _ := m.state.Inbox().Unarchived()
+	finished := records - min(records, e.unarchived)
+	var slice []*inbox.Record
+	slice, e.rest = inbox.SplitBatch(e.rest, sliceRecords+2*finished, archive.BatchBytes)
 	m.state.MarkArchived(slice)
-	if last {
+	if e.unarchived, _ = m.state.Inbox().Unarchived(); len(e.rest) == 0 {
 		m.publish()
 	}
 	return true

@@ -356,3 +356,27 @@ func TestSlowArchiveDelaysApplyingEntries(t *testing.T) {
 	require.NoError(t, m.archiver.archiveBacklog(t.Context()))
 	require.Positive(t, <-done)
 }
+
+func TestEvictionGainsOnEntriesThatAreAppliedInBetween(t *testing.T) {
+	m, next := newArchivingMachine(t), 0
+	finish := func(records int) uint64 {
+		for range records / 100 {
+			var e fsm.Entry
+			for range 100 {
+				e.Items, next = append(e.Items, processEntry(next, nil).Items...), next+1
+			}
+			m.apply(&e)
+			m.wait(1)
+		}
+		unarchived, _ := m.state.Inbox().Unarchived()
+		return unarchived
+	}
+	e := eviction{unarchived: finish(6 * sliceRecords), rest: m.View().Archivable()}
+	require.NoError(t, m.archiver.store.Buffer(m.View().Incarnation(), 0, e.rest, archive.BatchRecords))
+	require.True(t, m.archiver.markSlice(&e))
+	require.EqualValues(t, 5*sliceRecords, e.unarchived, "an idle node evicts one slice")
+	finish(3 * sliceRecords / 2)
+	require.True(t, m.archiver.markSlice(&e))
+	require.Less(t, e.unarchived, uint64(5*sliceRecords))
+	require.NotEmpty(t, e.rest)
+}

@@ -100,6 +100,8 @@ func New(c Config) (*Replica, error) {
 	r.propose.tracer, r.propose.wall = c.Tracer, r.clocks.entryWall
 	r.propose.observe = (&slowEntryLog{log: c.Log}).observe
 	r.reads = newReader(r.raft, logs, r.transport, r.gate, r.machine, r.remoteIndex)
+	lag := &applyLag{machine: r.machine, lastCommitted: func() uint64 { return r.reads.lastCommand(r.raft.CommitIndex()) }}
+	r.transport.SetHold(lag.hold)
 	r.lead = &leadership{raft: r.raft, gate: r.gate, clock: clock, machine: r.machine, propose: r.propose,
 		records: c.Peers.Records, genesis: c.Genesis, now: c.Now, log: c.Log}
 	r.digestCheck.configuration, r.lead.digestCheck = r.Members, r.digestCheck

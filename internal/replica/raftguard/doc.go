@@ -20,6 +20,8 @@
 //     their size.
 //   - Transport, small entries: a distant follower falls further and further behind, because it
 //     receives only 64 entries per round trip.
+//   - Transport, Hold: followers that apply more slowly than the leader depose it, because a full
+//     apply queue blocks their main loops.
 //   - Transport, votes: an election times out because its only vote request used a pooled
 //     connection to a restarted peer. Transport.Stand starts an election once the leader is known
 //     to be gone.

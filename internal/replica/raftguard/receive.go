@@ -11,6 +11,14 @@ import (
 // before other nodes can send RPCs.
 func (t *Transport) SetApplied(index func() uint64) { t.applied.Store(&index) }
 
+// Hold decides whether a request with entries may reach Raft. If not, it returns a function that waits
+// for a limited time. The request then fails with that function's error, or is decided again. Other RPCs
+// continue meanwhile. Calls of a Hold never overlap.
+type Hold func(*raft.AppendEntriesRequest) (wait func() error)
+
+// SetHold sets the Hold for all later requests.
+func (t *Transport) SetHold(hold Hold) { t.hold.Store(&hold) }
+
 func (t *Transport) lastApplied() uint64 {
 	if index := t.applied.Load(); index != nil {
 		return (*index)()
@@ -42,6 +50,8 @@ func (t *Transport) forward() {
 		select {
 		case rpc := <-t.Inner.Consumer():
 			t.receive(rpc)
+		case rpc := <-t.released:
+			t.receive(rpc)
 		case s := <-t.campaigns:
 			t.campaign(s)
 		case <-t.closed:
@@ -55,6 +65,12 @@ func (t *Transport) receive(rpc raft.RPC) {
 	case *raft.AppendEntriesRequest:
 		// A leader sends a commit index only if the entries up to that index are on its own disk.
 		t.onConfirmed(raft.ServerID(req.ID), req.LeaderCommitIndex)
+		if hold := t.hold.Load(); hold != nil && len(req.Entries) > 0 {
+			if wait := (*hold)(req); wait != nil {
+				go t.releaseAfter(wait, rpc)
+				return
+			}
+		}
 		rpc.Command = t.trimApplied(req)
 	case *raft.InstallSnapshotRequest:
 		if t.isStaleSnapshot(req) {
@@ -66,6 +82,19 @@ func (t *Transport) receive(rpc raft.RPC) {
 		}
 	}
 	t.deliver(rpc)
+}
+
+// releaseAfter returns a request to forward, because isStaleSnapshot relies on being the only sender.
+func (t *Transport) releaseAfter(wait func() error, rpc raft.RPC) {
+	if err := wait(); err != nil {
+		rpc.Respond(nil, err)
+		return
+	}
+	select {
+	case t.released <- rpc:
+	case <-t.closed:
+		rpc.Respond(nil, raft.ErrTransportShutdown)
+	}
 }
 
 func (t *Transport) deliver(rpc raft.RPC) {

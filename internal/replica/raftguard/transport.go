@@ -35,11 +35,13 @@ type Transport struct {
 	filter      func(io.Reader) io.Reader
 	onConfirmed func(id raft.ServerID, index uint64)
 	applied     atomic.Pointer[func() uint64]
+	hold        atomic.Pointer[Hold]
 	stored      func() uint64
 	logs        raft.LogStore
 
 	once      sync.Once
 	campaigns chan campaign
+	released  chan raft.RPC // the requests that a Hold has delayed
 	consumer  chan raft.RPC
 	closeOnce sync.Once
 	closed    chan struct{}
@@ -50,7 +52,7 @@ type Transport struct {
 func NewTransport(inner Inner, self raft.ServerID) *Transport {
 	return &Transport{Inner: inner, acks: newAcks(self), onConfirmed: func(raft.ServerID, uint64) {},
 		stored: func() uint64 { return math.MaxUint64 }, campaigns: make(chan campaign), consumer: make(chan raft.RPC),
-		closed: make(chan struct{}), refusing: make(chan struct{})}
+		released: make(chan raft.RPC), closed: make(chan struct{}), refusing: make(chan struct{})}
 }
 
 // SetInstallGate sets a function that is called before a snapshot is sent to another node. If it

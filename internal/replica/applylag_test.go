@@ -1,0 +1,64 @@
+package replica_test
+
+import (
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	. "github.com/kvonce/kvonce/internal/testkit/memcluster"
+	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// putBacklog writes more entries than Raft queues for a state machine, and counts the successes.
+func putBacklog(l *Node, written *atomic.Int64) {
+	for range 200 {
+		if l.Do(transport.Caller{}, Put("k", strings.Repeat("x", 64<<10))).Code == kvoncev1.Code_OK {
+			written.Add(1)
+		}
+	}
+}
+
+func TestFollowersThatApplySlowlyDelayWritesButKeepTheirLeader(t *testing.T) {
+	t.Parallel()
+	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		c.WaitRecords()
+		term, first, second := l.Leader().GetTerm(), newBacklog(t, c.Others(l)[0]), newBacklog(t, c.Others(l)[1])
+		var written atomic.Int64
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			putBacklog(l, &written)
+		}()
+		time.Sleep(3 * time.Second)
+		early := written.Load()
+		first.release()
+		second.release()
+		<-done
+		require.Equal(t, term, l.Leader().GetTerm())
+		require.Less(t, early, int64(16), "a new leader would have to apply these first")
+		require.EqualValues(t, 200, written.Load())
+	})
+}
+
+func TestOneFollowerThatAppliesSlowlyDelaysNothingAndCatchesUp(t *testing.T) {
+	t.Parallel()
+	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		c.WaitRecords()
+		slow := c.Others(l)[0]
+		b := newBacklog(t, slow)
+		defer b.release()
+		var written atomic.Int64
+		putBacklog(l, &written)
+		require.EqualValues(t, 200, written.Load())
+		time.Sleep(10 * time.Second)
+		require.NoError(t, slow.Responsive())
+		b.release()
+		c.Applied(slow, l)
+	})
+}

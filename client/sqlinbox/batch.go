@@ -183,7 +183,7 @@ func (x *batch) finish(s session, claimed []*member) error {
 		states.add([]byte(state))
 		results.add(m.result)
 	}
-	rows, err := s.exec("finish_batch", ids.String(), tokens.String(), states.String(), results.String(), ids.String())
+	rows, err := s.exec("finish_batch", ids.String(), tokens.String(), states.String(), results.String())
 	return checkFinished(rows == int64(len(claimed)), err)
 }
 

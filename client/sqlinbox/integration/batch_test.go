@@ -215,6 +215,23 @@ func TestFailedBatchCountsOnlyAgainstTheMessageThatCausesIt(t *testing.T) {
 	}
 }
 
+// A connection keeps the plan that it made for a new table, however large the table becomes.
+func TestBatchDoesNotScanANewTable(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		const scans = "pg_stat_get_xact_numscans('kvonce_inbox_messages'::regclass)"
+		b.exec("CREATE TABLE probe (scans bigint)", "CREATE TABLE added (scans bigint)",
+			`CREATE FUNCTION count_scans() RETURNS trigger LANGUAGE plpgsql AS
+				$$ BEGIN INSERT INTO added VALUES (`+scans+` - NEW.scans); RETURN NULL; END $$`,
+			`CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON probe DEFERRABLE INITIALLY DEFERRED
+				FOR EACH ROW EXECUTE FUNCTION count_scans()`)
+		q := b.consumeTogether(b.open(), creditAll(func(_ context.Context, tx *sql.Tx, _ []consume.Message) error {
+			return execute(tx, "INSERT INTO probe SELECT "+scans)
+		}), payments(50)...)
+		require.Greater(t, q.largest.Load(), int64(1))
+		require.Zero(t, b.number("SELECT SUM(scans) FROM added"))
+	})
+}
+
 func TestBatchThatTimesOutIsNotHalved(t *testing.T) {
 	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
 		var timeouts atomic.Int64

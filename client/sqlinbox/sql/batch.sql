@@ -18,8 +18,13 @@ ON CONFLICT (id) DO UPDATE SET
   expires_at = CASE WHEN e.expires_at < excluded.expires_at THEN excluded.expires_at ELSE e.expires_at END
 RETURNING id, token, last_sequence
 
--- Without ANY, the planner can choose a hash join that reads the whole table.
+-- This only updates rows. For an UPDATE with arrays, the planner can choose to read the whole table, as it
+-- does while the table is new. LIMIT and ON CONFLICT make it look up each ID in the index.
 -- name: finish_batch postgres
-UPDATE kvonce_inbox_messages AS m SET state = encode(b.state, 'escape'), result = b.result
-FROM unnest(CAST(? AS bytea[]), CAST(? AS bytea[]), CAST(? AS bytea[]), CAST(? AS bytea[])) AS b (id, token, state, result)
-WHERE m.id = b.id AND m.token = b.token AND m.state = 'pending' AND m.id = ANY (CAST(? AS bytea[]))
+INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, token, expires_at, state, result)
+SELECT claimed.*, encode(b.state, 'escape'), b.result
+FROM unnest(CAST(? AS bytea[]), CAST(? AS bytea[]), CAST(? AS bytea[]), CAST(? AS bytea[])) AS b (id, token, state, result),
+  LATERAL (SELECT id, consumer, message_key, fingerprint, token, expires_at FROM kvonce_inbox_messages
+    WHERE id = b.id AND token = b.token AND state = 'pending' LIMIT 1) AS claimed
+ON CONFLICT (id) DO UPDATE SET state = excluded.state, result = excluded.result
+WHERE m.token = excluded.token AND m.state = 'pending'

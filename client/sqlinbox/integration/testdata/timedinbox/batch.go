@@ -23,6 +23,10 @@ func runBatch(ctx context.Context, db *sql.DB, s *source) error {
 }
 
 func creditAll(ctx context.Context, tx *sql.Tx, messages []consume.Message) (_ map[string][]byte, failed error) {
+	if *concurrency == 1 { // The same statement as in Run, so that only the inboxes differ.
+		result, err := credit(ctx, tx, messages[0])
+		return map[string][]byte{messages[0].Key: result}, err
+	}
 	ids, results := make([]int, len(messages)), make(map[string][]byte, len(messages))
 	for i, m := range messages {
 		ids[i], results[m.Key], failed = number(m)%accounts, []byte("paid"), errors.Join(failed, failure(m))

@@ -61,10 +61,12 @@ func run(ctx context.Context, db *sql.DB, s *source) error {
 	if err != nil {
 		return err
 	}
-	return inbox.Run(ctx, s, func(ctx context.Context, tx *sql.Tx, m consume.Message) ([]byte, error) {
-		_, err := tx.ExecContext(ctx, "UPDATE accounts SET balance = balance + 1 WHERE id = $1", number(m)%accounts)
-		return []byte("paid"), errors.Join(err, failure(m))
-	}, consume.WithConcurrency(*concurrency))
+	return inbox.Run(ctx, s, credit, consume.WithConcurrency(*concurrency))
+}
+
+func credit(ctx context.Context, tx *sql.Tx, m consume.Message) ([]byte, error) {
+	_, err := tx.ExecContext(ctx, "UPDATE accounts SET balance = balance + 1 WHERE id = $1", number(m)%accounts)
+	return []byte("paid"), errors.Join(err, failure(m))
 }
 
 func number(m consume.Message) int {

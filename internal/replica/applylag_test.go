@@ -14,9 +14,9 @@ import (
 )
 
 // putBacklog writes more entries than Raft queues for a state machine, and counts the successes.
-func putBacklog(l *Node, written *atomic.Int64) {
+func putBacklog(l *Node, size int, written *atomic.Int64) {
 	for range 200 {
-		if l.Do(transport.Caller{}, Put("k", strings.Repeat("x", 64<<10))).Code == kvoncev1.Code_OK {
+		if l.Do(transport.Caller{}, Put("k", strings.Repeat("x", size))).Code == kvoncev1.Code_OK {
 			written.Add(1)
 		}
 	}
@@ -24,28 +24,30 @@ func putBacklog(l *Node, written *atomic.Int64) {
 
 func TestFollowersThatApplySlowlyDelayWritesButKeepTheirLeader(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
-		l := c.Leader()
-		c.WaitRecords()
-		term, first, second := l.Leader().GetTerm(), newBacklog(t, c.Others(l)[0]), newBacklog(t, c.Others(l)[1])
-		var written atomic.Int64
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			putBacklog(l, &written)
-		}()
-		time.Sleep(3 * time.Second)
-		early := written.Load()
-		first.release()
-		second.release()
-		<-done
-		require.Equal(t, term, l.Leader().GetTerm())
-		require.Less(t, early, int64(16), "a new leader would have to apply these first")
-		require.EqualValues(t, 200, written.Load())
-	})
+	for size, limit := range map[int]int64{1: 40, 64 << 10: 16} {
+		Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+			l := c.Leader()
+			c.WaitRecords()
+			term, first, second := l.Leader().GetTerm(), newBacklog(t, c.Others(l)[0]), newBacklog(t, c.Others(l)[1])
+			var written atomic.Int64
+			done := make(chan struct{})
+			go func() {
+				defer close(done)
+				putBacklog(l, size, &written)
+			}()
+			time.Sleep(3 * time.Second)
+			early := written.Load()
+			first.release()
+			second.release()
+			<-done
+			require.Equal(t, term, l.Leader().GetTerm())
+			require.Less(t, early, limit, "a new leader would have to apply these first")
+			require.EqualValues(t, 200, written.Load())
+		})
+	}
 }
 
-func TestOneFollowerThatAppliesSlowlyDelaysNothingAndCatchesUp(t *testing.T) {
+func TestOneFollowerThatAppliesSlowlyDelaysNothingAndCatchesUpAtOnce(t *testing.T) {
 	t.Parallel()
 	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -54,11 +56,13 @@ func TestOneFollowerThatAppliesSlowlyDelaysNothingAndCatchesUp(t *testing.T) {
 		b := newBacklog(t, slow)
 		defer b.release()
 		var written atomic.Int64
-		putBacklog(l, &written)
+		putBacklog(l, 64<<10, &written)
 		require.EqualValues(t, 200, written.Load())
-		time.Sleep(10 * time.Second)
-		require.NoError(t, slow.Responsive())
+		time.Sleep(time.Minute)
+		require.ErrorContains(t, slow.Responsive(), "no log entry has been applied")
 		b.release()
-		c.Applied(slow, l)
+		time.Sleep(100 * time.Millisecond)
+		require.Equal(t, l.View().Revision(), slow.View().Revision(), "the leader has not backed off")
+		require.NoError(t, slow.Responsive())
 	})
 }

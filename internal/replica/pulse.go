@@ -53,10 +53,13 @@ func (s snapshotReader) Read(b []byte) (int, error) {
 	return s.Reader.Read(b)
 }
 
-// Responsive returns an error if Raft's main loop has been busy for a while, whatever the reason.
+// Responsive returns an error if Raft's main loop has been busy for a while, whatever the reason, or
+// if the node accepts no entries because it has applied none for as long.
 func (r *Replica) Responsive() error {
-	busy := time.Duration(r.pulse.busy.Load())
+	busy, stuck := time.Duration(r.pulse.busy.Load()), time.Duration(r.pulse.stuck.Load())
 	switch {
+	case stuck >= unreadyAfter && r.applyLag.overdue():
+		return fmt.Errorf("no log entry has been applied for %v", stuck)
 	case busy < unreadyAfter:
 		return nil
 	case r.pulse.installing():

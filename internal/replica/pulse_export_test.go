@@ -21,3 +21,8 @@ func (r *Replica) BlockApply(until <-chan struct{}) {
 		return wait(index)
 	}
 }
+
+// AcceptAnyBacklog lets entries fill Raft's apply queue, as a long log does at startup.
+func (r *Replica) AcceptAnyBacklog() {
+	r.transport.SetHold(func(*raft.AppendEntriesRequest) func() error { return nil })
+}

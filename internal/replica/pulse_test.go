@@ -105,6 +105,7 @@ func TestLeaderThatCannotApplyTransfersLeadership(t *testing.T) {
 		require.Equal(t, "follower", l.Role())
 
 		// These entries fill the apply goroutine's queue, which also blocks the Raft loop.
+		l.AcceptAnyBacklog()
 		next := c.Leader(c.Others(l)...)
 		for range 140 {
 			require.Equal(t, kvoncev1.Code_OK, next.Do(transport.Caller{}, Put("k", "w")).Code)

@@ -40,6 +40,9 @@ func newReconnectTransport(inner raftguard.Inner) *reconnectTransport {
 // AppendEntries implements raft.Transport.
 func (c *reconnectTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	err := c.Inner.AppendEntries(id, target, req, resp)
+	for isApplyLag(err) && c.replicatesTo(id, req.Term) { // The follower has already waited.
+		err = c.Inner.AppendEntries(id, target, req, resp)
+	}
 	if req.PrevLogEntry == 0 && len(req.Entries) == 0 {
 		c.completeHeartbeat(id, err == nil)
 		return err
@@ -48,6 +51,16 @@ func (c *reconnectTransport) AppendEntries(id raft.ServerID, target raft.ServerA
 		c.awaitHeartbeat(id, req.Term)
 	}
 	return err
+}
+
+func (c *reconnectTransport) replicatesTo(id raft.ServerID, term uint64) bool {
+	select {
+	case <-c.stopped:
+		return false
+	default:
+		leadsMember := c.leadsMember.Load()
+		return leadsMember != nil && (*leadsMember)(id, term)
+	}
 }
 
 // InstallSnapshot implements raft.Transport.
@@ -95,8 +108,8 @@ const leadershipRecheckInterval = 5 * time.Second
 // this node loses leadership, the peer is removed, or the transport is stopped.
 func (c *reconnectTransport) awaitHeartbeat(id raft.ServerID, term uint64) {
 	for {
-		b, leadsMember := c.nextHeartbeat(id), c.leadsMember.Load()
-		if leadsMember == nil || !(*leadsMember)(id, term) {
+		b := c.nextHeartbeat(id)
+		if !c.replicatesTo(id, term) {
 			return
 		}
 		select {

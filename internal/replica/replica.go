@@ -20,6 +20,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica/raftguard"
 	"github.com/kvonce/kvonce/internal/replica/watch"
+	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -32,6 +33,7 @@ type Replica struct {
 	reconnect      *reconnectTransport
 	sender         *archiveSender
 	laggards       *laggards
+	applyLag       *applyLag
 	watched        *raftguard.WatchedLog
 	held           *heldLog
 	entries        raft.LogStore // the log as it is stored
@@ -100,8 +102,9 @@ func New(c Config) (*Replica, error) {
 	r.propose.tracer, r.propose.wall = c.Tracer, r.clocks.entryWall
 	r.propose.observe = (&slowEntryLog{log: c.Log}).observe
 	r.reads = newReader(r.raft, logs, r.transport, r.gate, r.machine, r.remoteIndex)
-	lag := &applyLag{machine: r.machine, lastCommitted: func() uint64 { return r.reads.lastCommand(r.raft.CommitIndex()) }}
-	r.transport.SetHold(lag.hold)
+	r.applyLag = &applyLag{machine: r.machine, log: logthrottle.Logger{Unthrottled: c.Log},
+		lastCommitted: func() uint64 { return r.reads.lastCommand(r.raft.CommitIndex()) }}
+	r.transport.SetHold(r.applyLag.hold)
 	r.lead = &leadership{raft: r.raft, gate: r.gate, clock: clock, machine: r.machine, propose: r.propose,
 		records: c.Peers.Records, genesis: c.Genesis, now: c.Now, log: c.Log}
 	r.digestCheck.configuration, r.lead.digestCheck = r.Members, r.digestCheck

@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -12,11 +13,9 @@ import (
 )
 
 const (
-	// applyWindow is how many bytes of entries a follower accepts before it must have applied the
-	// earlier ones. That is about 3,000 small messages.
-	applyWindow = 256 << 10
-	// Raft's queue counts batches of up to batchEntries, so each counts as at least minBatchBytes.
-	batchEntries, minBatchBytes = 64, applyWindow / 16
+	// maxQueuedBatches leaves room for one request in Raft's apply queue of 128 batches. A much lower
+	// limit would stall writes whenever the quorum needs a follower that is still catching up.
+	maxQueuedBatches = 100
 	// maxApplyWait stays far below the leader's RPC timeout, which would look like a network fault. A
 	// waiting connection also does not notice that the leader has exited.
 	maxApplyWait = 500 * time.Millisecond
@@ -25,34 +24,26 @@ const (
 // errApplyLag reaches the leader as text, so it must not change.
 var errApplyLag = errors.New("the follower is still applying earlier entries")
 
-// applyLag keeps a follower from accepting entries faster than it applies them. Raft would queue up to
-// 128 batches, and then block its main loop, which also handles heartbeats. Two such followers depose
-// their leader, and a new leader serves nothing until it has applied its queue.
+// applyLag makes new entries wait outside Raft's main loop while a follower's apply queue is nearly
+// full. A full queue blocks that loop, which also handles heartbeats, so two slow followers would
+// depose their leader.
 type applyLag struct {
+	raft    *raft.Raft
 	machine *machine
 	log     logthrottle.Logger
-	// lastCommitted returns the last committed entry that the machine has yet to apply, or 0.
-	lastCommitted func() uint64
-
-	accepted int           // the bytes in the current window
-	due      uint64        // the entry that must be applied before the next window starts
-	missed   atomic.Uint64 // the last such entry for which a wait has timed out
+	missed  atomic.Uint64 // the last entry for which a wait has timed out
 }
 
 // hold implements raftguard.Hold.
-func (l *applyLag) hold(req *raft.AppendEntriesRequest) (wait func() error) {
-	if l.accepted >= applyWindow {
-		if due := l.due; l.machine.View().Index() < due {
-			return func() error { return l.await(due) }
-		}
-		l.accepted, l.due = 0, l.lastCommitted()
+func (l *applyLag) hold() (wait func() error) {
+	next := l.machine.View().Index() + 1
+	if l.raft.AppliedIndex() < next+maxQueuedBatches-1 { // Raft counts the queued entries as applied.
+		return nil
 	}
-	bytes := 0
-	for _, entry := range req.Entries {
-		bytes += len(entry.Data)
+	if queued, _ := strconv.Atoi(l.raft.Stats()["fsm_pending"]); queued < maxQueuedBatches {
+		return nil
 	}
-	l.accepted += max(bytes, (1+len(req.Entries)/batchEntries)*minBatchBytes)
-	return nil
+	return func() error { return l.await(next) }
 }
 
 func (l *applyLag) await(index uint64) error {
@@ -60,8 +51,7 @@ func (l *applyLag) await(index uint64) error {
 	defer cancel()
 	_, err := l.machine.WaitApplied(ctx, index)
 	if err != nil && l.missed.Swap(index) == index { // A single timeout is normal under load.
-		l.log.Warn("this node is slow to apply the log, and delays new entries; check its CPU and disk",
-			"applied", l.machine.View().Index(), "awaited", index)
+		l.log.Warn("this node is slow to apply the log, and delays new entries; check its CPU and disk", "index", index)
 	}
 	return err
 }

@@ -24,7 +24,7 @@ func putBacklog(l *Node, size int, written *atomic.Int64) {
 
 func TestFollowersThatApplySlowlyDelayWritesButKeepTheirLeader(t *testing.T) {
 	t.Parallel()
-	for size, limit := range map[int]int64{1: 40, 64 << 10: 16} {
+	for _, size := range []int{1, 64 << 10} {
 		Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
 			l := c.Leader()
 			c.WaitRecords()
@@ -41,7 +41,8 @@ func TestFollowersThatApplySlowlyDelayWritesButKeepTheirLeader(t *testing.T) {
 			second.release()
 			<-done
 			require.Equal(t, term, l.Leader().GetTerm())
-			require.Less(t, early, limit, "a new leader would have to apply these first")
+			require.Greater(t, early, int64(50), "a quorum stores entries without waiting to apply them")
+			require.Less(t, early, int64(200))
 			require.EqualValues(t, 200, written.Load())
 		})
 	}

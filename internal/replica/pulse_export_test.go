@@ -24,5 +24,5 @@ func (r *Replica) BlockApply(until <-chan struct{}) {
 
 // AcceptAnyBacklog lets entries fill Raft's apply queue, as a long log does at startup.
 func (r *Replica) AcceptAnyBacklog() {
-	r.transport.SetHold(func(*raft.AppendEntriesRequest) func() error { return nil })
+	r.transport.SetHold(func() func() error { return nil })
 }

@@ -102,8 +102,7 @@ func New(c Config) (*Replica, error) {
 	r.propose.tracer, r.propose.wall = c.Tracer, r.clocks.entryWall
 	r.propose.observe = (&slowEntryLog{log: c.Log}).observe
 	r.reads = newReader(r.raft, logs, r.transport, r.gate, r.machine, r.remoteIndex)
-	r.applyLag = &applyLag{machine: r.machine, log: logthrottle.Logger{Unthrottled: c.Log},
-		lastCommitted: func() uint64 { return r.reads.lastCommand(r.raft.CommitIndex()) }}
+	r.applyLag = &applyLag{raft: r.raft, machine: r.machine, log: logthrottle.Logger{Unthrottled: c.Log}}
 	r.transport.SetHold(r.applyLag.hold)
 	r.lead = &leadership{raft: r.raft, gate: r.gate, clock: clock, machine: r.machine, propose: r.propose,
 		records: c.Peers.Records, genesis: c.Genesis, now: c.Now, log: c.Log}

@@ -13,8 +13,8 @@ func (t *Transport) SetApplied(index func() uint64) { t.applied.Store(&index) }
 
 // Hold decides whether a request with entries may reach Raft. If not, it returns a function that waits
 // for a limited time. The request then fails with that function's error, or is decided again. Other RPCs
-// continue meanwhile. Calls of a Hold never overlap.
-type Hold func(*raft.AppendEntriesRequest) (wait func() error)
+// continue meanwhile.
+type Hold func() (wait func() error)
 
 // SetHold sets the Hold for all later requests.
 func (t *Transport) SetHold(hold Hold) { t.hold.Store(&hold) }
@@ -66,7 +66,7 @@ func (t *Transport) receive(rpc raft.RPC) {
 		// A leader sends a commit index only if the entries up to that index are on its own disk.
 		t.onConfirmed(raft.ServerID(req.ID), req.LeaderCommitIndex)
 		if hold := t.hold.Load(); hold != nil && len(req.Entries) > 0 {
-			if wait := (*hold)(req); wait != nil {
+			if wait := (*hold)(); wait != nil {
 				go t.releaseAfter(wait, rpc)
 				return
 			}

@@ -123,7 +123,8 @@ func (p *pass) verify(ctx context.Context, in input, v Volatile) error {
 	if err := last.run(ctx, in, v.Verify); err != nil || last.report.Imported == 0 {
 		return err
 	}
-	return failure(consume.CodeUnavailable, "the database has lost %d imported items, as in a failover", last.report.Imported)
+	return failure(consume.CodeUnavailable,
+		"the database has lost %d items, as in a failover, or a Discard or Cleanup has removed them", last.report.Imported)
 }
 
 // interrupted describes the failure of an import that may have inserted some of its items.

@@ -209,11 +209,12 @@ def test_a_consumer_skips_the_keys_that_the_guide_imports(db):
         assert consumer.attempt(kvonce.BrokerMessage(b"any")).status == "duplicate"
 
 
-def test_an_import_notices_that_the_database_lost_a_batch(db):
+@pytest.mark.parametrize("rest", [[], ["last"], ["0"]])
+def test_an_import_notices_that_the_database_lost_a_batch(db, rest):
     def keys():
         yield from map(str, range(500))
         db.execute("DELETE FROM {}_messages")
-        yield "last"
+        yield from rest
 
     with db.connect() as connection, pytest.raises(kvonce.OutcomeUnknownError, match="has lost"):
         db.inbox.import_keys(connection, keys())

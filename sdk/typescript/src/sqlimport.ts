@@ -68,8 +68,8 @@ export function checkKeys(keys: unknown): void {
 /** One call's import. Each batch is one statement, which commits by itself. */
 export class KeyImport {
   readonly #report: ImportReport = { imported: 0, found: 0, rejected: [] };
-  /** A new row of each batch. */
-  readonly #witnesses: Row[] = [];
+  /** A new row of each batch, by ID. */
+  readonly #witnesses = new Map<string, Row>();
   #loggedAt = performance.now();
 
   constructor(
@@ -101,12 +101,10 @@ export class KeyImport {
 
   /** A failover can lose committed batches, and a pool can hide it. A witness is then new again. */
   async #verify(size: number): Promise<void> {
-    const [rows, token] = [inOrder(this.#witnesses.slice(0, -1)), randomBytes(16)];
+    const [rows, token] = [inOrder([...this.#witnesses.values()]), randomBytes(16)];
     while (rows.length > 0) {
       const stored = await warnIfSlow(this.#insert(rows.splice(0, size), token));
-      if (stored.some(([, holder]) => token.equals(holder))) {
-        throw incomplete(new Error("the database has lost imported keys, as in a failover"));
-      }
+      if (stored.some(([, holder]) => token.equals(holder))) throw lostKeys();
     }
   }
 
@@ -129,8 +127,10 @@ export class KeyImport {
     const stored = await warnIfSlow(this.#insert(inOrder(batch), token));
     const states = new Map(stored.map(([id, , state]) => [id.toString("hex"), state]));
     const added = new Set(stored.filter(([, holder]) => token.equals(holder)).map(([id]) => id.toString("hex")));
+    // The input can repeat a lost witness, which would hide the loss.
+    if ([...added].some((id) => this.#witnesses.has(id))) throw lostKeys();
     const witness = batch.find(({ id }) => added.has(id.toString("hex")));
-    if (witness) this.#witnesses.push(witness);
+    if (witness) this.#witnesses.set(witness.id.toString("hex"), witness);
     for (const { id, key } of batch) {
       const state = states.get(id.toString("hex"));
       if (added.delete(id.toString("hex"))) this.#report.imported++;
@@ -170,6 +170,10 @@ export class KeyImport {
 function inOrder(rows: Row[]): Row[] {
   const distinct = [...new Map(rows.map((row) => [row.id.toString("hex"), row])).values()];
   return distinct.sort((a, b) => Buffer.compare(a.id, b.id));
+}
+
+function lostKeys(): OutcomeUnknownError {
+  return incomplete(new Error("the database has lost imported keys, as in a failover"));
 }
 
 function incomplete(cause: unknown): OutcomeUnknownError {

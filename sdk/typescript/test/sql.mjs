@@ -378,12 +378,15 @@ test("an import that loses its connection reports that it is incomplete", async 
 });
 
 test("an import notices that the database lost a batch", async () => {
-  async function* keys() {
+  async function* keys(rest) {
     for (let n = 0; n < 500; n++) yield `${n}`;
     await pool.query("DELETE FROM ts_messages");
-    yield "last";
+    yield* rest;
   }
-  await assert.rejects(inbox.importKeys(pool, keys()), { outcome: "unknown", message: /has lost/ });
+  for (const rest of [[], ["last"], ["0"]]) {
+    await pool.query("DELETE FROM ts_messages");
+    await assert.rejects(inbox.importKeys(pool, keys(rest)), { outcome: "unknown", message: /has lost/ });
+  }
 });
 
 test("an imported key suits every serializer", async () => {

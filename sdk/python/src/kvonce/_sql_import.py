@@ -110,7 +110,7 @@ class KeyImport:
     result: bytes
     retention_ms: int
     report: ImportReport = field(default_factory=ImportReport)
-    witnesses: list[tuple[bytes, ...]] = field(default_factory=list)  # a new row of each batch
+    witnesses: set[tuple[bytes, ...]] = field(default_factory=set)  # a new row of each batch
 
     async def run(self, keys: Keys) -> ImportReport:
         report, logged = self.report, time.monotonic()
@@ -132,7 +132,7 @@ class KeyImport:
 
     async def _verify(self) -> None:
         """A failover can lose committed batches, and a pool can hide it. A witness is then new again."""
-        rows, token = sorted(set(self.witnesses[:-1])), secrets.token_bytes(16)
+        rows, token = sorted(self.witnesses), secrets.token_bytes(16)
         for start in range(0, len(rows), self._batch_size()):
             stored = await self._insert_with_retries(rows[start : start + self._batch_size()], token)
             if any(bytes(holder) == token for _, holder, _ in stored):
@@ -174,7 +174,10 @@ class KeyImport:
         states = {bytes(row_id): to_bytes("a column", state) for row_id, _, state in stored}
         new = {bytes(row_id) for row_id, holder, _ in stored if bytes(holder) == token}
         imported = len(new)
-        self.witnesses += [row for row in rows if row[0] in new][:1]
+        added = [row for row in rows if row[0] in new]
+        if not self.witnesses.isdisjoint(added):  # The input repeats a lost witness, which would hide the loss.
+            raise OutcomeUnknownError(_LOST, "UNAVAILABLE", "unknown")
+        self.witnesses.update(added[:1])
         rejected = [
             RejectedKey(key, "dead" if state == b"dead" else "unfinished")
             for key, row in zip(batch, rows, strict=True)

@@ -35,8 +35,8 @@ final class SqlImport<K> {
     private final byte[] result;
     private final List<Input<K>> batch = new ArrayList<>();
     private final List<ImportReport.Rejected<K>> rejected = new ArrayList<>();
-    /** A new key of each batch. */
-    private final List<Input<K>> witnesses = new ArrayList<>();
+    /** A new key of each batch, by ID. */
+    private final Map<byte[], Input<K>> witnesses = new TreeMap<>(Arrays::compareUnsigned);
     private long imported;
     private long found;
     private long loggedAt = System.nanoTime();
@@ -116,8 +116,12 @@ final class SqlImport<K> {
         Map<byte[], String> states = new TreeMap<>(Arrays::compareUnsigned);
         int added = 0;
         for (Stored row : insertWithRetries()) {
+            if (row.isNew && witnesses.containsKey(row.id)) { // The input repeats a lost witness.
+                throw lostKeys();
+            }
             if (row.isNew && added == 0) {
-                batch.stream().filter(input -> Arrays.equals(input.id, row.id)).limit(1).forEach(witnesses::add);
+                batch.stream().filter(input -> Arrays.equals(input.id, row.id)).findFirst()
+                        .ifPresent(input -> witnesses.put(input.id, input));
             }
             states.put(row.id, row.state);
             added += row.isNew ? 1 : 0;
@@ -137,15 +141,19 @@ final class SqlImport<K> {
 
     /** A failover can lose committed batches, and a pool can hide it. A witness is then new again. */
     private void verify(int size) {
-        int earlier = witnesses.size() - 1;
-        for (int start = 0; start < earlier; start += size) {
-            batch.addAll(witnesses.subList(start, Math.min(start + size, earlier)));
+        List<Input<K>> all = List.copyOf(witnesses.values());
+        for (int start = 0; start < all.size(); start += size) {
+            batch.addAll(all.subList(start, Math.min(start + size, all.size())));
             if (insertWithRetries().stream().anyMatch(Stored::isNew)) {
-                throw KvonceException.unknown("UNAVAILABLE", "the import is incomplete, so repeat it: "
-                        + "the database has lost imported keys, as in a failover", null);
+                throw lostKeys();
             }
             batch.clear();
         }
+    }
+
+    private static KvonceException lostKeys() {
+        return KvonceException.unknown("UNAVAILABLE", "the import is incomplete, so repeat it: "
+                + "the database has lost imported keys, as in a failover", null);
     }
 
     private void betweenBatches(long start) {

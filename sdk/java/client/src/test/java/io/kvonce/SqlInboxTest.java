@@ -90,15 +90,19 @@ class SqlInboxTest extends Database {
     }
 
     @Test
-    void importNoticesThatTheDatabaseLostABatch() {
-        Stream<String> keys = Stream.iterate(0, n -> n <= 500, n -> n + 1).map(n -> {
-            if (n == 500) {
-                assertDoesNotThrow(() -> commit("DELETE FROM $_messages"));
-            }
-            return "key-" + n;
-        });
-        var error = Checks.failsWith("UNAVAILABLE", () -> inbox.importKeys(source, keys::iterator));
-        assertTrue(error.detail().contains("has lost"), error.detail());
+    void importNoticesThatTheDatabaseLostABatch() throws SQLException {
+        List<String> first = Stream.iterate(0, n -> n + 1).limit(500).map(n -> "key-" + n).toList();
+        for (List<String> rest : List.of(List.<String>of(), List.of("last"), first)) {
+            commit("DELETE FROM $_messages");
+            Stream<String> keys = Stream.of(true, false).flatMap(isFirst -> {
+                if (!isFirst) {
+                    assertDoesNotThrow(() -> commit("DELETE FROM $_messages"));
+                }
+                return (isFirst ? first : rest).stream();
+            });
+            var error = Checks.failsWith("UNAVAILABLE", () -> inbox.importKeys(source, keys::iterator));
+            assertTrue(error.detail().contains("has lost"), error.detail());
+        }
     }
 
     @Test

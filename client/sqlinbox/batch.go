@@ -20,6 +20,10 @@ import (
 // another transaction blocks only those whose rows it holds.
 const lockPatience = 5 * time.Second
 
+// batchTimeout replaces a missing handler timeout, because one message that hangs would hold all others.
+// The messages then run alone, without a limit.
+const batchTimeout = 10 * time.Second
+
 // errExcluded rolls back a batch that has claimed a message which it must not keep.
 var errExcluded = errors.New("the batch must be repeated without some of its messages")
 
@@ -30,6 +34,8 @@ type batch struct {
 	members  []*member
 	excluded []*member // set with errExcluded
 	handled  bool      // whether the handler was called
+	// lostClaims reports that the connection left the transaction, and continued to run statements.
+	lostClaims bool
 }
 
 // process is like session.process. It returns nil even if all messages are duplicates, because only a
@@ -101,7 +107,7 @@ func (x *batch) advanceEntities(s session, claimed []*member) error {
 		if bytes.Equal(token, m.token) {
 			return
 		}
-		if m.verdict = s.markStale(m.record, last); m.verdict != nil {
+		if m.verdict = m.markStale(last); m.verdict != nil {
 			x.excluded = append(x.excluded, m)
 		} else {
 			m.verdict = m.stale
@@ -142,10 +148,19 @@ func (x *batch) handle(ctx context.Context, s session, fresh []*member) error {
 		return nil
 	}
 	x.handled = true
+	slow := time.AfterFunc(slowAfter, func() {
+		x.log.Warn("a batch's handler has not returned; any of its messages may be the cause", "keys", keysOf(fresh))
+	})
+	defer slow.Stop()
 	messages, keys := make([]consume.Message, len(fresh)), make([]string, len(fresh))
 	for i, m := range fresh {
 		messages[i], keys[i] = *m.message, m.message.Key
 		messages[i].Body = bytes.Clone(m.message.Body) // A retry needs the original.
+	}
+	if x.handlerTimeout == 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, batchTimeout)
+		defer cancel()
 	}
 	var results map[string][]byte
 	_, err := x.callHandler(sqldb.WithConn(ctx, s.tx, s.conn), func(ctx context.Context) (_ []byte, err error) {
@@ -184,6 +199,7 @@ func (x *batch) finish(s session, claimed []*member) error {
 		results.add(m.result)
 	}
 	rows, err := s.exec("finish_batch", ids.String(), tokens.String(), states.String(), results.String())
+	x.lostClaims = err == nil && rows < int64(len(claimed))
 	return checkFinished(rows == int64(len(claimed)), err)
 }
 

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/grace"
+	"github.com/kvonce/kvonce/client/internal/label"
 	"github.com/kvonce/kvonce/client/internal/sqldb"
 	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 )
@@ -62,21 +64,25 @@ func newBatcher(w *worker, h BatchHandler) *batcher {
 // batch that it joins, and a crash must be attributable to one message.
 func (b *batcher) newTask(t *task) consume.Task {
 	attempts := 0
+	var last consume.Attempt
 	return func(ctx context.Context) consume.Attempt {
 		switch attempts++; {
 		case attempts > 1:
-			return t.withSlot(b.retries, func() consume.Attempt { return b.retryAlone(ctx, t) })
+			last = t.withSlot(b.retries, func() consume.Attempt { return b.retryAlone(ctx, t, last.Err) })
 		case t.supervisor.Tracked():
-			return b.attemptAlone(ctx, t)
+			last = b.attemptAlone(ctx, t)
+		default:
+			last = b.attemptTogether(ctx, t)
 		}
-		return b.attemptTogether(ctx, t)
+		return last
 	}
 }
 
-// retryAlone takes a turn for a message that has lost against other transactions. Batches that keep
-// changing its rows could otherwise make it lose until that counts as its failure.
-func (b *batcher) retryAlone(ctx context.Context, t *task) consume.Attempt {
-	if t.strikes > 0 {
+// retryAlone takes a turn after a deadlock or a serialization failure. Batches that keep changing the
+// message's rows could otherwise make it lose until that counts as its failure. After a lock timeout,
+// it would only hold back the batches while it waits again.
+func (b *batcher) retryAlone(ctx context.Context, t *task, previous error) consume.Attempt {
+	if t.strikes > 0 && previous != nil && strings.HasPrefix(sqldb.ErrorText(previous), "SQLSTATE 40") {
 		defer b.takeTurn()()
 	}
 	return b.attemptAlone(ctx, t)
@@ -93,7 +99,7 @@ func (b *batcher) attemptTogether(ctx context.Context, t *task) consume.Attempt 
 			return b.attemptAlone(ctx, t)
 		}
 		b.connections <- struct{}{}
-		b.decide(ctx, members)
+		b.decide(ctx, members, time.Now())
 		<-b.connections
 		endTurn()
 	}
@@ -102,6 +108,9 @@ func (b *batcher) attemptTogether(ctx context.Context, t *task) consume.Attempt 
 		return b.attemptAlone(ctx, t)
 	case nil:
 		return t.conclude(consume.Attempt{Action: consume.ActionAck, Applied: true}, start)
+	}
+	if m.verdict == m.stale {
+		b.logStale(m.record)
 	}
 	return t.conclude(t.resultOf(m.verdict), start)
 }
@@ -162,13 +171,14 @@ func (b *batcher) seal(batch *[]*member) []*member {
 	return *batch
 }
 
-// decide gives each member its verdict, after the end of the transaction that led to it.
-func (b *batcher) decide(ctx context.Context, members []*member) {
+// decide gives each member its verdict, after the end of the transaction that led to it. The
+// members' first transaction began at start.
+func (b *batcher) decide(ctx context.Context, members []*member, start time.Time) {
 	if len(members) < 2 || ctx.Err() != nil {
 		sendAlone(members)
 		return
 	}
-	x, start := &batch{batcher: b, members: members}, time.Now()
+	x := &batch{batcher: b, members: members}
 	lasting, cancel := grace.Extend(ctx)
 	err := b.transact(lasting, sqldb.TxOptions{Isolation: b.isolation, HasHandler: true}, func(s session) error {
 		return x.process(ctx, s)
@@ -181,30 +191,42 @@ func (b *batcher) decide(ctx context.Context, members []*member) {
 		}
 	case len(x.excluded) > 0:
 		sendAlone(x.excluded)
-		b.decide(ctx, slices.DeleteFunc(members, func(m *member) bool { return slices.Contains(x.excluded, m) }))
+		b.decide(ctx, slices.DeleteFunc(members, func(m *member) bool { return slices.Contains(x.excluded, m) }), start)
 	case !x.handled || ctx.Err() != nil: // Each message's own attempt reports the cause.
 		sendAlone(members)
+	case x.lostClaims: // Each half would repeat what the handler has written outside the transaction.
+		b.log.Unthrottled.Error("a batch's handler ended its transaction; its messages run again, so repair any "+
+			"changes that it made after a ROLLBACK statement", "keys", keysOf(x.undecided()))
+		sendAlone(members)
 	default:
-		b.split(ctx, members, err, time.Since(start))
+		b.split(ctx, members, err, start)
 	}
 }
 
-// split halves a failed batch to find the message that is to blame. It does not if each half could take
-// long to fail again. After an unknown commit, each message's key shows the outcome.
-func (b *batcher) split(ctx context.Context, members []*member, err error, took time.Duration) {
+func keysOf(members []*member) []string {
+	keys := make([]string, len(members))
+	for i, m := range members {
+		keys[i] = label.Text(m.message.Key)
+	}
+	return keys
+}
+
+// split halves a failed batch to find the message that is to blame. The halves run one after another,
+// so it stops once that has taken long, or could. After an unknown commit, each key shows the outcome.
+func (b *batcher) split(ctx context.Context, members []*member, err error, start time.Time) {
 	if sqldb.ErrorText(err) == "SQLSTATE 40P01" {
 		b.log.Warn("a batch deadlocked; sort the handler's changes, so that all workers lock rows in the same order",
 			"messages", len(members), "err", err)
 	} else {
 		b.log.Warn("a batch failed; its messages run again in smaller batches or alone", "messages", len(members), "err", err)
 	}
-	slow := took >= batchPatience || errors.Is(err, context.DeadlineExceeded)
-	if slow || codeOf(err) == consume.CodeUnavailable || b.db.IsTransient(err) {
+	slow := time.Since(start) >= batchPatience || errors.Is(err, context.DeadlineExceeded)
+	if slow || codeOf(err) == consume.CodeUnavailable || b.db.IsTransient(err) || stops(err) {
 		sendAlone(members)
 		return
 	}
-	b.decide(ctx, members[:len(members)/2])
-	b.decide(ctx, members[len(members)/2:])
+	b.decide(ctx, members[:len(members)/2], start)
+	b.decide(ctx, members[len(members)/2:], start)
 }
 
 func sendAlone(members []*member) {

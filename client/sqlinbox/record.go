@@ -43,6 +43,8 @@ type record struct {
 	result    []byte
 	// stale is set if the attempt marked the message as stale, which must be committed.
 	stale error
+	// lastSequence is that of a stale message's entity.
+	lastSequence uint64
 	// canDeadLetter reports that a worker delivers the message.
 	canDeadLetter bool
 	// database is MySQL's current database at the time of the claim.
@@ -192,26 +194,33 @@ func (s session) advanceEntity(r *record) error {
 	if err := s.upsert("advance", args, &token, &text); err != nil || bytes.Equal(token, r.token) {
 		return err
 	}
-	return s.markStale(r, text)
+	if err := r.markStale(text); err != nil {
+		return err
+	}
+	s.logStale(r)
+	return nil
 }
 
 // markStale sets r.stale for a message that did not advance its entity, or returns the reason to roll
 // back its claim.
-func (s session) markStale(r *record, lastSequence string) error {
-	m := r.message
-	last, _ := strconv.ParseUint(lastSequence, 10, 64)
-	if last == 0 && r.canDeadLetter { // It gets no row, so that a replay can apply it.
+func (r *record) markStale(lastSequence string) error {
+	r.lastSequence, _ = strconv.ParseUint(lastSequence, 10, 64)
+	if r.lastSequence == 0 && r.canDeadLetter { // It gets no row, so that a replay can apply it.
 		return consume.NewUnsetSequenceError()
 	}
 	r.stale = staleError()
-	log := s.logger.With("consumer", s.consumer, "key", label.Text(m.Key), "correlation", label.Text(m.CorrelationID),
+	return nil
+}
+
+func (x *Inbox) logStale(r *record) {
+	m := r.message
+	log := x.logger.With("consumer", x.consumer, "key", label.Text(m.Key), "correlation", label.Text(m.CorrelationID),
 		"entity", m.Entity, "sequence", m.Sequence)
-	if last == m.Sequence || m.Sequence == 0 {
+	if r.lastSequence == m.Sequence || m.Sequence == 0 {
 		log.Warn("dropped a stale message: its sequence is 0 or was already applied; increase it for every message")
 	} else {
 		log.Info("dropped a stale message: its sequence is not above the last one applied for its entity")
 	}
-	return nil
 }
 
 // pinEntity keeps an entity's row forever, because its message does not expire and must still be

@@ -12,9 +12,10 @@ import (
 
 const defaultBatchConcurrency = 128
 
-// BatchHandler is like [Handler], but applies several new messages in one transaction. No two of them
-// have the same key, order key or entity, so it may reorder them. It returns their results by
-// [consume.Message.Key]. The map may be nil, or omit messages.
+// BatchHandler is like [Handler], but applies several new messages in one transaction. Messages that
+// must run in order never share a batch, so it may reorder them. Several can still concern one row, as
+// when Kafka has an order key in two partitions, so combine their changes: UPDATE ... FROM applies only
+// one to each row. It returns results by [consume.Message.Key]. The map may be nil, or omit messages.
 //
 // It must apply every message or return an error. An error rolls back the whole batch, and counts as
 // a failure only when a message runs alone. [consume.GiveUp] and [consume.RetryLater] therefore
@@ -58,7 +59,8 @@ func checkResults(results map[string][]byte, keys []string) error {
 //
 // The messages of a failed batch run again in smaller batches or alone, and only an attempt that runs
 // alone counts as a failure. Retries run alone too, and so do redeliveries unless crash isolation is
-// off. [WithHandlerTimeout] applies to each call of h.
+// off. [WithHandlerTimeout] applies to each call of h. Without it, the context of a call with several
+// messages ends after 10 seconds.
 //
 // On MySQL and SQLite, every batch has one message, and the default concurrency is that of Run.
 func (x *Inbox) RunBatch(ctx context.Context, source consume.Source, h BatchHandler, options ...consume.RunOption) error {

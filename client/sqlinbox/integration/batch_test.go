@@ -250,6 +250,55 @@ func TestBatchThatTimesOutIsNotHalved(t *testing.T) {
 	})
 }
 
+func TestHalvingABatchHasATimeLimit(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		var batches atomic.Int64
+		b.consumeTogether(b.open(), func(_ context.Context, _ *sql.Tx, batch []consume.Message) (map[string][]byte, error) {
+			if len(batch) > 1 {
+				batches.Add(1)
+				time.Sleep(400 * time.Millisecond)
+			}
+			return nil, consume.GiveUp(errors.New("malformed"))
+		}, payments(32)...)
+		require.Positive(t, batches.Load())
+		require.Less(t, batches.Load(), int64(16), "halving down to single messages takes 31")
+	})
+}
+
+func TestRollbackStatementIsReportedAndNotRepeatedInEachHalf(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		var log lockedbuffer.Buffer
+		var batches atomic.Int64
+		inbox := b.open(noFailures, sqlinbox.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		q := b.consumeTogether(inbox, creditAll(func(_ context.Context, tx *sql.Tx, batch []consume.Message) error {
+			if !hasKey(batch, payment(15)) {
+				return nil
+			}
+			batches.Add(min(1, int64(len(batch)-1)))
+			return execute(tx, "ROLLBACK")
+		}), payments(16)...)
+		requireDeadLetters(t, q.queue, consume.ErrDead)
+		b.requireBalances(payments(15)...)
+		require.EqualValues(t, 1, batches.Load())
+		require.Regexp(t, `ERROR.*ROLLBACK statement.*payment-15`, log.String())
+	})
+}
+
+func TestStaleMessageOfAFailedBatchIsLoggedOnce(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		var log lockedbuffer.Buffer
+		inbox := b.open(sqlinbox.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		b.consume(inbox, newQueue(ordered(20, "a", 5)), credit)
+		b.consumeTogether(inbox, creditAll(func(_ context.Context, _ *sql.Tx, batch []consume.Message) error {
+			if hasKey(batch, payment(0)) {
+				return consume.GiveUp(errors.New("malformed"))
+			}
+			return nil
+		}), append(payments(8), ordered(21, "a", 4))...)
+		require.Equal(t, 1, strings.Count(log.String(), "dropped a stale message"))
+	})
+}
+
 func TestBatchResultsNeedTheKeyOfAMessage(t *testing.T) {
 	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
 		inbox := b.open(noFailures)
@@ -381,6 +430,27 @@ func TestHungBatchDoesNotStopLaterMessages(t *testing.T) {
 		b.await("the handler", hung.Load)
 		q.publish(payments(accounts)[1:]...)
 		b.await("the later messages", func() bool { return b.observed("processed") == accounts-1 })
+	})
+}
+
+func TestHungMessageReleasesItsBatchWithoutAHandlerTimeout(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		resume := make(chan struct{})
+		h := func(ctx context.Context, tx *sql.Tx, batch []consume.Message) (map[string][]byte, error) {
+			if hasKey(batch, payment(0)) {
+				select {
+				case <-ctx.Done():
+					return nil, ctx.Err()
+				case <-resume:
+				}
+			}
+			return creditAll(nil)(ctx, tx, batch)
+		}
+		q, _ := b.startTogether(b.open(noFailures), h, envelopesOf(payments(10))...)
+		b.await("the other messages and the gate", func() bool { return b.observed("processed") == 10 })
+		close(resume)
+		b.await("the acknowledgements", q.drained)
+		b.requireBalances(payments(10)...)
 	})
 }
 

@@ -186,7 +186,22 @@ func (x *batch) handle(ctx context.Context, s session, fresh []*member) error {
 	return nil
 }
 
+// finish limits each statement's results, because the text of an array is copied several times.
 func (x *batch) finish(s session, claimed []*member) error {
+	first, size := 0, 0
+	for i, m := range claimed {
+		if size += len(m.result); size < MaxResultBytes && i < len(claimed)-1 {
+			continue
+		}
+		if err := x.finishAll(s, claimed[first:i+1]); err != nil {
+			return err
+		}
+		first, size = i+1, 0
+	}
+	return nil
+}
+
+func (x *batch) finishAll(s session, claimed []*member) error {
 	var ids, tokens, states, results array
 	for _, m := range claimed {
 		state := stateDone

@@ -214,10 +214,14 @@ func keysOf(members []*member) []string {
 // split halves a failed batch to find the message that is to blame. The halves run one after another,
 // so it stops once that has taken long, or could. After an unknown commit, each key shows the outcome.
 func (b *batcher) split(ctx context.Context, members []*member, err error, start time.Time) {
-	if sqldb.ErrorText(err) == "SQLSTATE 40P01" {
+	switch {
+	case sqldb.ErrorText(err) == "SQLSTATE 40P01":
 		b.log.Warn("a batch deadlocked; sort the handler's changes, so that all workers lock rows in the same order",
 			"messages", len(members), "err", err)
-	} else {
+	case errors.Is(err, context.DeadlineExceeded):
+		b.log.Warn("a batch timed out, and its messages run alone; if full batches need longer, "+
+			"raise WithHandlerTimeout or lower WithConcurrency", "messages", len(members), "err", err)
+	default:
 		b.log.Warn("a batch failed; its messages run again in smaller batches or alone", "messages", len(members), "err", err)
 	}
 	slow := time.Since(start) >= batchPatience || errors.Is(err, context.DeadlineExceeded)

@@ -321,6 +321,24 @@ func TestBatchResultsNeedTheKeyOfAMessage(t *testing.T) {
 	})
 }
 
+func TestLargeResultsOfABatchUseSeveralStatements(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		const size = sqlinbox.MaxResultBytes / 2
+		b.consumeTogether(b.open(), func(_ context.Context, _ *sql.Tx, batch []consume.Message) (map[string][]byte, error) {
+			results := map[string][]byte{}
+			for _, m := range batch {
+				results[m.Key] = append(make([]byte, size), m.Key...)
+			}
+			return results, nil
+		}, payments(7)...)
+		require.EqualValues(t, 7, b.number(fmt.Sprintf(
+			"SELECT COUNT(*) FROM kvonce_inbox_messages WHERE state = 'done' AND substr(result, %d) = message_key", size+1)))
+		// A row's xmin and cmin identify the statement that wrote it.
+		require.LessOrEqual(t, b.number(`SELECT MAX(n) FROM (SELECT COUNT(*) AS n FROM kvonce_inbox_messages
+			GROUP BY xmin::text, cmin::text) AS statements`), int64(2))
+	})
+}
+
 func TestUnknownCommitOfABatchIsSettledByItsKeys(t *testing.T) {
 	t.Parallel()
 	for _, cut := range []string{cutBeforeCommit, cutAfterCommit} {

@@ -367,7 +367,7 @@ test("an import retries a deadlock, and logs its progress", async (t) => {
   t.mock.method(performance, "now", () => attempts * 10_000);
   const deadlock = "DO $$ BEGIN RAISE deadlock_detected; END $$";
   const query = (text, values) => (values?.length && attempts++ === 0 ? pool.query(deadlock) : pool.query(text, values));
-  assert.deepEqual([(await inbox.importKeys({ query }, ["k"])).imported, attempts], [1, 2]);
+  assert.deepEqual([(await inbox.importKeys({ query }, ["k"])).imported, attempts], [1, 3]); // one verifies
   assert.match(mock.calls[0].arguments[0], /1 imported, 0 found/);
 });
 

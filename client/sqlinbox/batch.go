@@ -2,6 +2,7 @@ package sqlinbox
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/hex"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/client/internal/sqldb"
 )
 
@@ -38,6 +40,18 @@ type batch struct {
 	lostClaims bool
 }
 
+func (x *batch) run(ctx context.Context) error {
+	slow := time.AfterFunc(slowAfter, func() {
+		x.log.Unthrottled.Warn("a batch has not finished; any of its messages may be the cause", "keys", keysOf(x.members))
+	})
+	defer slow.Stop()
+	lasting, cancel := grace.Extend(ctx)
+	defer cancel()
+	return x.transact(lasting, sqldb.TxOptions{Isolation: x.isolation, HasHandler: true}, func(s session) error {
+		return x.process(ctx, s)
+	})
+}
+
 // process is like session.process. It returns nil even if all messages are duplicates, because only a
 // commit waits until the standby has their keys.
 func (x *batch) process(ctx context.Context, s session) error {
@@ -61,9 +75,16 @@ func (x *batch) process(ctx context.Context, s session) error {
 		return errExcluded
 	}
 	if err := x.handle(ctx, s, fresh); err != nil {
+		x.lostClaims = s.hasLostClaim(claimed[0])
 		return err
 	}
 	return x.finish(s, claimed)
+}
+
+// hasLostClaim is false if the transaction has failed or its connection is closed.
+func (s session) hasLostClaim(m *member) bool {
+	stored, err := s.findMessages([][]any{{m.id}})
+	return err == nil && !bytes.Equal(stored[string(m.id)].token, m.token)
 }
 
 func (x *batch) undecided() []*member {
@@ -148,10 +169,6 @@ func (x *batch) handle(ctx context.Context, s session, fresh []*member) error {
 		return nil
 	}
 	x.handled = true
-	slow := time.AfterFunc(slowAfter, func() {
-		x.log.Warn("a batch's handler has not returned; any of its messages may be the cause", "keys", keysOf(fresh))
-	})
-	defer slow.Stop()
 	messages, keys := make([]consume.Message, len(fresh)), make([]string, len(fresh))
 	for i, m := range fresh {
 		messages[i], keys[i] = *m.message, m.message.Key
@@ -172,7 +189,8 @@ func (x *batch) handle(ctx context.Context, s session, fresh []*member) error {
 		if results, err = x.batchHandler(ctx, s.tx, messages); err != nil {
 			return nil, err
 		}
-		return nil, checkResults(results, keys)
+		// A statement whose context has ended is not sent, so ignoring its error would not abort the transaction.
+		return nil, cmp.Or(ctx.Err(), checkResults(results, keys))
 	})
 	if err != nil {
 		return handlerFailed(err)

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
-	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/client/internal/label"
 	"github.com/kvonce/kvonce/client/internal/sqldb"
 	"github.com/kvonce/kvonce/internal/sys/logthrottle"
@@ -179,12 +178,7 @@ func (b *batcher) decide(ctx context.Context, members []*member, start time.Time
 		return
 	}
 	x := &batch{batcher: b, members: members}
-	lasting, cancel := grace.Extend(ctx)
-	err := b.transact(lasting, sqldb.TxOptions{Isolation: b.isolation, HasHandler: true}, func(s session) error {
-		return x.process(ctx, s)
-	})
-	cancel()
-	switch {
+	switch err := x.run(ctx); {
 	case err == nil:
 		for _, m := range members {
 			close(m.done)
@@ -206,7 +200,7 @@ func (b *batcher) decide(ctx context.Context, members []*member, start time.Time
 func keysOf(members []*member) []string {
 	keys := make([]string, len(members))
 	for i, m := range members {
-		keys[i] = label.Text(m.message.Key)
+		keys[i] = label.Text(m.task.message.Key)
 	}
 	return keys
 }
@@ -219,10 +213,10 @@ func (b *batcher) split(ctx context.Context, members []*member, err error, start
 		b.log.Warn("a batch deadlocked; sort the handler's changes, so that all workers lock rows in the same order",
 			"messages", len(members), "err", err)
 	case errors.Is(err, context.DeadlineExceeded):
-		b.log.Warn("a batch timed out, and its messages run alone; if full batches need longer, "+
-			"raise WithHandlerTimeout or lower WithConcurrency", "messages", len(members), "err", err)
+		b.log.Warn("a batch timed out, and its messages run alone; look for a locked row or a hung call, "+
+			"and use Run if the handler is slow for each message", "messages", len(members), "err", err)
 	default:
-		b.log.Warn("a batch failed; its messages run again in smaller batches or alone", "messages", len(members), "err", err)
+		b.log.Warn("a batch failed; its messages are tried in smaller batches or alone", "messages", len(members), "err", err)
 	}
 	slow := time.Since(start) >= batchPatience || errors.Is(err, context.DeadlineExceeded)
 	if slow || codeOf(err) == consume.CodeUnavailable || b.db.IsTransient(err) || stops(err) {

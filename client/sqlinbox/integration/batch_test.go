@@ -266,21 +266,41 @@ func TestHalvingABatchHasATimeLimit(t *testing.T) {
 }
 
 func TestRollbackStatementIsReportedAndNotRepeatedInEachHalf(t *testing.T) {
+	t.Parallel()
+	for name, result := range map[string]error{"success": nil, "error": errors.New("failed")} {
+		t.Run(name, func(t *testing.T) {
+			onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+				var log lockedbuffer.Buffer
+				var batches atomic.Int64
+				inbox := b.open(noFailures, sqlinbox.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+				q := b.consumeTogether(inbox, creditAll(func(_ context.Context, tx *sql.Tx, batch []consume.Message) error {
+					if !hasKey(batch, payment(15)) {
+						return nil
+					}
+					batches.Add(min(1, int64(len(batch)-1)))
+					return errors.Join(execute(tx, "ROLLBACK"), result)
+				}), payments(16)...)
+				requireDeadLetters(t, q.queue, consume.ErrDead)
+				b.requireBalances(payments(15)...)
+				require.EqualValues(t, 1, batches.Load())
+				require.Regexp(t, `ERROR.*ROLLBACK statement.*payment-15`, log.String())
+			})
+		})
+	}
+}
+
+func TestBatchDoesNotCommitAfterItsTimeout(t *testing.T) {
 	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
-		var log lockedbuffer.Buffer
-		var batches atomic.Int64
-		inbox := b.open(noFailures, sqlinbox.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
-		q := b.consumeTogether(inbox, creditAll(func(_ context.Context, tx *sql.Tx, batch []consume.Message) error {
-			if !hasKey(batch, payment(15)) {
-				return nil
+		h := func(ctx context.Context, tx *sql.Tx, batch []consume.Message) (map[string][]byte, error) {
+			if len(batch) == 1 {
+				return creditAll(nil)(context.WithoutCancel(ctx), tx, batch)
 			}
-			batches.Add(min(1, int64(len(batch)-1)))
-			return execute(tx, "ROLLBACK")
-		}), payments(16)...)
-		requireDeadLetters(t, q.queue, consume.ErrDead)
-		b.requireBalances(payments(15)...)
-		require.EqualValues(t, 1, batches.Load())
-		require.Regexp(t, `ERROR.*ROLLBACK statement.*payment-15`, log.String())
+			<-ctx.Done()
+			return nil, nil // as if it had ignored the errors of its statements
+		}
+		q := b.consumeTogether(b.open(sqlinbox.WithHandlerTimeout(100*time.Millisecond)), h, payments(8)...)
+		require.Greater(t, q.largest.Load(), int64(1))
+		b.requireBalances(payments(8)...)
 	})
 }
 

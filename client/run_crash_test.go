@@ -101,8 +101,8 @@ func TestRandomCrashesSetNothingAside(t *testing.T) {
 			}
 		})
 		require.Equal(t, 20, crashes)
+		require.Empty(t, source.Keys("dead"), f.log.String())
 		require.Equal(t, "240", f.value("count"))
-		require.Empty(t, source.Keys("dead"))
 	})
 }
 

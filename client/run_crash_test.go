@@ -86,15 +86,26 @@ func TestRandomCrashesSetNothingAside(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		source, random, kills := sourcetest.New(t), rand.New(rand.NewPCG(1, 2)), 0
 		source.Publish("m", 240, Envelope{})
+		// Three crashes during one message's handler look exactly like a poison message, and the
+		// scheduler decides which handler runs next. So no message is chosen more than twice.
+		var mu sync.Mutex
+		victims := map[string]int{}
 		crashes := f.restartUntilEmpty("c", source, func(crash func()) Handler {
 			kills++
-			var remaining atomic.Int64
-			if kills <= 20 {
-				remaining.Store(2 + random.Int64N(8))
+			armed, remaining := kills <= 20, 2+random.IntN(8)
+			isVictim := func(key string) bool {
+				mu.Lock()
+				defer mu.Unlock()
+				if remaining--; !armed || remaining > 0 || victims[key] == 2 {
+					return false
+				}
+				armed = false
+				victims[key]++
+				return true
 			}
 			return func(ctx context.Context, w *Work) ([]byte, error) {
 				time.Sleep(time.Second)
-				if remaining.Add(-1) == 0 {
+				if isVictim(w.Message.Key) {
 					crash()
 				}
 				return countMessage(ctx, w)

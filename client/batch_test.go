@@ -190,26 +190,45 @@ func TestRunCombinesHandlersAndCountsNoFailureForARejectedBatch(t *testing.T) {
 	})
 }
 
+func gatherMessages(b *combiner, messages int) (g *group, waited time.Duration) {
+	for range messages {
+		g, _ = b.join(&kvoncev1.BatchMessage{MessageKey: []byte("k"), Process: &kvoncev1.Process{}})
+	}
+	start := time.Now()
+	b.gather(g)
+	return g, time.Since(start)
+}
+
 func TestCombinerWaitsOnlyWhileMoreMessagesAreInFlight(t *testing.T) {
 	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
 		b := f.Consumer("c").forRun().combiner
-		gather := func(messages int) (g *group, waited time.Duration) {
-			for range messages {
-				g, _ = b.join(&kvoncev1.BatchMessage{MessageKey: []byte("k"), Process: &kvoncev1.Process{}})
-			}
-			start := time.Now()
-			b.gather(g)
-			return g, time.Since(start)
-		}
-		first, waited := gather(3)
+		first, waited := gatherMessages(b, 3)
 		require.Zero(t, waited, "an idle consumer")
-		second, waited := gather(1)
+		second, waited := gatherMessages(b, 1)
 		require.Equal(t, maxLinger, waited)
-		third, waited := gather(4)
+		third, waited := gatherMessages(b, 4)
 		require.Zero(t, waited, "as many as are in flight")
 		time.AfterFunc(time.Millisecond, func() { b.finish(first); b.finish(second); b.finish(third) })
-		_, waited = gather(1)
+		_, waited = gatherMessages(b, 1)
 		require.Equal(t, time.Millisecond, waited)
+	})
+}
+
+func TestCombinerDoesNotWaitForADistantCluster(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		b := f.Consumer("c").forRun().combiner
+		gatherMessages(b, 10) // stays in flight
+		for _, step := range []struct{ roundTrip, wantWait time.Duration }{
+			{2 * maxLinger, maxLinger}, // The distance is not known yet.
+			{maxLinger / 2, 0},
+			{2 * maxLinger, maxLinger},
+			{2 * maxLinger, maxLinger}, // A slow response from a nearby cluster is due to load.
+		} {
+			g, waited := gatherMessages(b, 1)
+			require.Equal(t, step.wantWait, waited)
+			time.Sleep(step.roundTrip)
+			b.finish(g)
+		}
 	})
 }
 

@@ -564,6 +564,36 @@ func TestDeadlockedBatchNamesTheRemedy(t *testing.T) {
 	})
 }
 
+func TestRetryAfterASerializationFailureWaitsForTheRunningBatch(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		q, rivalStarted, retried := newQueue(payment(0)), make(chan struct{}), make(chan struct{})
+		var failed atomic.Bool
+		var retriedAt time.Time
+		b.startBatches(b.open(noFailures), q, creditAll(func(_ context.Context, tx *sql.Tx, batch []consume.Message) error {
+			switch {
+			case hasKey(batch, payment(2)):
+				close(rivalStarted)
+				<-retried
+			case hasKey(batch, payment(1)) && !failed.Swap(true):
+				q.publish(payment(2))
+				<-rivalStarted
+				return execute(tx, "DO $$ BEGIN RAISE serialization_failure; END $$")
+			case hasKey(batch, payment(1)):
+				retriedAt = time.Now()
+				close(retried)
+			}
+			return nil
+		}))
+		b.await("the first message", q.drained)
+		start := time.Now()
+		q.publish(payment(1))
+		b.await("all messages", func() bool { return b.observed("processed") == 3 })
+		// The first attempt and then its rival each keep the turn for their whole second.
+		require.GreaterOrEqual(t, retriedAt.Sub(start), 2*time.Second)
+		b.requireBalances(payments(3)...)
+	})
+}
+
 func TestPgxBatchesAddEventsInTheirTransaction(t *testing.T) {
 	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
 		db, first := b.openFromPool(), new(firstAttempts)

@@ -1,6 +1,8 @@
 # Shortcuts for the commands in CONTRIBUTING.md.
 .PHONY: test test-slow test-sdk lint generate run
 
+export CGO_ENABLED ?= 0
+
 test:
 	go test ./...
 

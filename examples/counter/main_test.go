@@ -21,7 +21,7 @@ func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 func TestReadmeShowsTheSourceAndOutput(t *testing.T) {
 	doctest.Excerpts(t, readme, "examples/counter/main.go")
 	cluster := clustertest.Start(t, localcluster.Config{})
-	cmd := exec.Command("sh", "-c", doctest.Commands(t, readme, "counter-command")[0])
+	cmd := exec.Command("sh", "-ec", strings.Join(doctest.Commands(t, readme, "counter-command"), "\n"))
 	cmd.Dir, cmd.Stderr = doctest.Path(t, "."), logtest.Writer(t)
 	cmd.Env = append(os.Environ(), "KVONCE_ENDPOINTS="+strings.Join(cluster.Endpoints(), ","))
 	out, err := cmd.Output()

@@ -130,6 +130,7 @@ func TestBeginRetriesShareOneGrant(t *testing.T) {
 			responses <- a
 		}()
 		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 1 }, testTimeout, time.Millisecond)
+		time.Sleep(time.Millisecond) // Otherwise the retry can have the same virtual time as the first attempt.
 		seen := time.Now()
 		f.registry.expire()
 		f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {

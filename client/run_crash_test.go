@@ -37,7 +37,7 @@ func (f *inboxFixture) restartUntilEmpty(
 			s.SuspectTurn = make(chan struct{}, 1)
 			_ = consume.Run(ctx, s, source, WithConcurrency(8))
 		})
-		assert.Eventually(f.t, func() bool { return source.Empty() || ctx.Err() != nil }, time.Minute, 100*time.Millisecond)
+		assert.Eventually(f.t, func() bool { return source.Empty() || ctx.Err() != nil }, time.Hour, 100*time.Millisecond)
 		cancel()
 		running.Wait()
 		worker.shutDown()

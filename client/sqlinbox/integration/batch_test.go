@@ -573,7 +573,10 @@ func TestRetryAfterASerializationFailureWaitsForTheRunningBatch(t *testing.T) {
 			switch {
 			case hasKey(batch, payment(2)):
 				close(rivalStarted)
-				<-retried
+				select {
+				case <-retried:
+				case <-t.Context().Done():
+				}
 			case hasKey(batch, payment(1)) && !failed.Swap(true):
 				q.publish(payment(2))
 				<-rivalStarted

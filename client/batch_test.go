@@ -208,7 +208,7 @@ func TestCombinerWaitsOnlyWhileMoreMessagesAreInFlight(t *testing.T) {
 		require.Equal(t, maxLinger, waited)
 		third, waited := gatherMessages(b, 4)
 		require.Zero(t, waited, "as many as are in flight")
-		time.AfterFunc(time.Millisecond, func() { b.finish(first); b.finish(second); b.finish(third) })
+		time.AfterFunc(time.Millisecond, func() { b.finish(first, nil); b.finish(second, nil); b.finish(third, nil) })
 		_, waited = gatherMessages(b, 1)
 		require.Equal(t, time.Millisecond, waited)
 	})
@@ -227,8 +227,25 @@ func TestCombinerDoesNotWaitForADistantCluster(t *testing.T) {
 			g, waited := gatherMessages(b, 1)
 			require.Equal(t, step.wantWait, waited)
 			time.Sleep(step.roundTrip)
-			b.finish(g)
+			b.finish(g, nil)
 		}
+	})
+}
+
+func TestFailedRequestDoesNotMakeADistantClusterLookNear(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		b := f.Consumer("c").forRun().combiner
+		gatherMessages(b, 10) // stays in flight
+		g, _ := gatherMessages(b, 1)
+		time.Sleep(2 * maxLinger)
+		b.finish(g, nil)
+
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		_, failure := b.process(ctx, &kvoncev1.BatchMessage{MessageKey: []byte("k"), Process: &kvoncev1.Process{}})
+		require.NotNil(t, failure)
+		_, waited := gatherMessages(b, 1)
+		require.Zero(t, waited)
 	})
 }
 

@@ -569,17 +569,20 @@ func TestRetryAfterASerializationFailureWaitsForTheRunningBatch(t *testing.T) {
 		q, rivalStarted, retried := newQueue(payment(0)), make(chan struct{}), make(chan struct{})
 		var failed atomic.Bool
 		var retriedAt time.Time
+		await := func(event <-chan struct{}) {
+			select {
+			case <-event:
+			case <-t.Context().Done():
+			}
+		}
 		b.startBatches(b.open(noFailures), q, creditAll(func(_ context.Context, tx *sql.Tx, batch []consume.Message) error {
 			switch {
 			case hasKey(batch, payment(2)):
 				close(rivalStarted)
-				select {
-				case <-retried:
-				case <-t.Context().Done():
-				}
+				await(retried)
 			case hasKey(batch, payment(1)) && !failed.Swap(true):
 				q.publish(payment(2))
-				<-rivalStarted
+				await(rivalStarted)
 				return execute(tx, "DO $$ BEGIN RAISE serialization_failure; END $$")
 			case hasKey(batch, payment(1)):
 				retriedAt = time.Now()

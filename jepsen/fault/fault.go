@@ -27,6 +27,9 @@ const (
 	healTimeout    = 30 * time.Second
 	// readyTimeout is how long to wait for all nodes to become ready again.
 	readyTimeout = 20 * time.Second
+	// simulatedDiskReadyTimeout is longer, because a busy machine needs seconds to open or copy each of
+	// the archive's generations through FUSE.
+	simulatedDiskReadyTimeout = time.Minute
 )
 
 // Misbehaviour is an error that reports incorrect behavior of the cluster. Any other error is a
@@ -164,11 +167,15 @@ func Supervise(ctx context.Context, e *Env) error { return each(restartIfExited)
 
 // waitReady waits until all nodes are ready. The nodes must become ready soon after every fault.
 func waitReady(ctx context.Context, e *Env) error {
-	ready, cancel := context.WithTimeout(ctx, readyTimeout)
+	timeout := readyTimeout
+	if len(e.Disks) > 0 {
+		timeout = simulatedDiskReadyTimeout
+	}
+	ready, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	_, err := e.Cluster.WaitReady(ready)
 	if err != nil && ctx.Err() == nil {
-		return misbehaviour("the cluster did not recover within %v after the faults were healed: %v", readyTimeout, err)
+		return misbehaviour("the cluster did not recover within %v after the faults were healed: %v", timeout, err)
 	}
 	return err
 }

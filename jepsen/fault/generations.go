@@ -34,16 +34,16 @@ const (
 
 const (
 	// missedGenerations ensures that more files follow the first copied generation, even though the
-	// first and the last of them may not be worth copying.
-	missedGenerations = 5
+	// last of them may not be worth copying.
+	missedGenerations = 4
 	// fileHold is how long a slow copy pauses after each file.
 	fileHold = 300 * time.Millisecond
 	// copyAttempts is how often a fault tries to cause the copy that it interrupts.
 	copyAttempts = 3
 )
 
-// errNoCopy is no misbehaviour. The leader sends rows instead of a generation whose records have mostly
-// expired, or that it has merged with others, and a slow machine leaves time for both.
+// errNoCopy is no misbehaviour. The leader sends rows instead of a generation that it has merged
+// with others that the follower already has.
 var errNoCopy = errors.New("the follower caught up without being seen to copy a generation")
 
 func (g GenerationEvent) count(n *cluster.Node) int {
@@ -108,16 +108,32 @@ func awaitCrash(ctx context.Context, e *Env, n *cluster.Node, arm func() error) 
 }
 
 // startSlowCopy restarts a stopped follower once it needs several sealed generations, and makes it
-// pause after each file. The caller must remove the node's point file.
+// pause after each file. The caller must remove the node's point file. The workload needs messages
+// that do not expire, because the leader copies no generation that has expired before it is sealed.
 func startSlowCopy(ctx context.Context, e *Env, n *cluster.Node) error {
-	leader, err := Leader(ctx, e)
-	if err != nil {
-		return err
+	return inTurn(ctx, e, n, awaitMissedGenerations, compactPastStopped, pauseTransfers(fileHold), start)
+}
+
+// awaitMissedGenerations waits until every possible leader has sealed generations that a stopped node
+// lacks. Sealing lags on a slow disk, so the next few to be sealed may hold only what that node has.
+func awaitMissedGenerations(ctx context.Context, e *Env, stopped *cluster.Node) error {
+	want := map[*cluster.Node]int{}
+	for _, n := range e.Members() {
+		if n != stopped {
+			want[n] = unsealedGenerations(n) + Sealed.count(n) + missedGenerations
+		}
 	}
-	if err := Sealed.awaitCount(ctx, leader[0], Sealed.count(leader[0])+missedGenerations); err != nil {
-		return err
+	for n, count := range want {
+		if err := Sealed.awaitCount(ctx, n, count); err != nil {
+			return err
+		}
 	}
-	return inTurn(ctx, e, n, compactPastStopped, pauseTransfers(fileHold), start)
+	return nil
+}
+
+func unsealedGenerations(n *cluster.Node) int {
+	sealed := n.Glob(cluster.ArchiveGenerations + "/" + Seals)
+	return max(len(n.Glob(cluster.ArchiveGenerations))-len(sealed), 0)
 }
 
 // HoldCopy is like HoldTransfer, but calls the interrupt function once the follower has added a

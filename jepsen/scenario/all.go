@@ -47,7 +47,8 @@ func All() []*Scenario {
 		damagedFiles(), scarcity(), membership(), rollingReplacement(), newAddresses(), powerCut(), abuse(), payments(),
 	}, upgrades(), []*Scenario{
 		stranger(), changeInDoubt(), succession(), recovery(),
-		archiveDisks(), archiveGenerations(), archiveDamage(), archiveTransfer(), watchResets(), pausedHolders(),
+		archiveDisks(), archiveGenerations(), archiveCopy(), archiveDamage(), archiveTransfer(),
+		watchResets(), pausedHolders(),
 		batchLimits(), oneAddress(),
 	})
 }

@@ -53,11 +53,11 @@ var tinyGenerations = []int{2, 3, 2}
 // archiveGenerations gives every consumer a short retention, because no generation is dropped otherwise.
 func archiveGenerations() *Scenario {
 	faults := []fault.Fault{fault.PowerCutAt(fault.DuringSeal), fault.PowerCutAt(fault.AfterCatalog),
-		fault.PowerCutDuringCopy(), fault.FullArchive(fault.Anyone), fault.PowerCut(fault.Everyone)}
+		fault.FullArchive(fault.Anyone), fault.PowerCut(fault.Everyone)}
 	return &Scenario{
 		Name: "archive-generations",
-		About: "generations are sealed, copied and dropped, through power cuts before and after a change of " +
-			"the catalog and during a copy, and through a full disk",
+		About: "generations are sealed and dropped, through power cuts before and after a change of " +
+			"the catalog, and through a full disk",
 		Disks: true, Flags: []string{"--trailing-entries=0", longStallTimeout}, ArchiveRecords: tinyGenerations,
 		Workloads: func(*Run) []workload.Workload {
 			return []workload.Workload{workload.Counters(), workload.Redeliveries{Retention: 8 * time.Second}.Workload()}
@@ -70,6 +70,21 @@ func archiveGenerations() *Scenario {
 			return r.AwaitGenerations(ctx, fault.Sealed, fault.Dropped)
 		},
 		Expect: check.Expect{Applied: delivered, Kills: len(faults), FaultWindows: true},
+	}
+}
+
+// archiveCopy is not part of archiveGenerations, whose messages can expire before they are sealed.
+func archiveCopy() *Scenario {
+	return &Scenario{
+		Name:  "archive-copy",
+		About: "a follower loses power while it has only some files of a sealed generation, and then completes the copy",
+		Disks: true, Flags: []string{"--trailing-entries=0", longStallTimeout}, ArchiveRecords: tinyGenerations,
+		Workloads: func(*Run) []workload.Workload {
+			return []workload.Workload{workload.Counters(), workload.Redeliveries{}.Workload()}
+		},
+		Rate:   archivedRate,
+		Steps:  During(100*time.Millisecond, 400*time.Millisecond, fault.PowerCutDuringCopy()),
+		Expect: check.Expect{Applied: delivered, Kills: 2, FaultWindows: true},
 	}
 }
 

@@ -94,17 +94,20 @@ func caughtByScenario(ctx context.Context, o *options, f *planted.Fault, binary 
 			return "", err
 		}
 		if by := failedCheckers(result.Verdicts); len(by) > 0 {
-			return s.Name + ": " + strings.Join(by, ", "), nil
+			return s.Name + "\n    " + strings.Join(by, "\n    "), nil
 		}
 	}
 	return "", nil
 }
 
-// failedCheckers lists the checkers that failed, each with the kind of its first violation.
+// failedCheckers lists the checkers that failed, each with the start of its first violation. That
+// shows whether the planted fault failed the run, or something else did, such as a busy machine.
 func failedCheckers(verdicts []history.Verdict) (by []string) {
 	for _, v := range verdicts {
 		if v.Result == history.Fail {
-			by = append(by, fmt.Sprintf("%s (%s)", v.Violations[0].Kind, v.Checker))
+			first := v.Violations[0]
+			text := strings.ReplaceAll(first.Text, "\n", "; ")
+			by = append(by, fmt.Sprintf("%s (%s): %.300s", first.Kind, v.Checker, text))
 		}
 	}
 	return by

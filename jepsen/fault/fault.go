@@ -165,6 +165,9 @@ func (e *Env) Members() []*cluster.Node {
 // was paused during a write exits because its disk appears to have stalled.
 func Supervise(ctx context.Context, e *Env) error { return each(restartIfExited)(ctx, e, e.Members()) }
 
+// AwaitReady is like AwaitHealthy, but has a shorter timeout and restarts no node.
+func (e *Env) AwaitReady(ctx context.Context) error { return waitReady(ctx, e) }
+
 // waitReady waits until all nodes are ready. The nodes must become ready soon after every fault.
 func waitReady(ctx context.Context, e *Env) error {
 	timeout := readyTimeout

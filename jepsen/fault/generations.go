@@ -75,6 +75,14 @@ func (e *Env) AwaitGenerations(ctx context.Context, events ...GenerationEvent) e
 	return nil
 }
 
+// Total returns how often the members have logged the event during this run.
+func (g GenerationEvent) Total(e *Env) (total int) {
+	for _, n := range e.Members() {
+		total += g.count(n)
+	}
+	return total
+}
+
 var sealedSize = regexp.MustCompile(string(Sealed) + `.* bytes=(\d+)`)
 
 // sealedBytes returns the total size of the generations that a node has sealed.
@@ -151,10 +159,9 @@ func (e *Env) HoldCopy(ctx context.Context, n *cluster.Node, interrupt func() er
 }
 
 // PowerCutDuringCopy cuts a follower's power while it has only some files of a sealed generation.
-// It must receive a whole generation afterwards.
 func PowerCutDuringCopy() Fault {
 	return thenPowerCut(Fault{
-		Name: "power-cut-copy", Stops: true, Choose: Follower, Confirm: each(confirmExited),
+		Name: "power-cut-copy", Stops: true, Choose: Follower, Heal: each(start),
 		Inject: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
 			err := errNoCopy
 			for i := 0; i < copyAttempts && errors.Is(err, errNoCopy); i++ {
@@ -162,17 +169,21 @@ func PowerCutDuringCopy() Fault {
 			}
 			return errors.Join(err, os.RemoveAll(n.PointFile()))
 		}),
-		Heal: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
-			if err := start(ctx, e, n); err != nil {
-				return err
+		Confirm: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
+			if !hasPartialCopy(n) {
+				return errors.New("the copy ended before the node was killed")
 			}
-			return Received.awaitCount(ctx, n, 1)
+			return confirmExited(ctx, e, n)
 		}),
 	})
 }
 
+func hasPartialCopy(n *cluster.Node) bool {
+	return len(n.Glob(cluster.ArchiveIncoming+"/*/"+Tables)) > 0
+}
+
 func awaitPartialCopy(ctx context.Context, _ *Env, n *cluster.Node) error {
-	return awaitCopy(ctx, n, func() bool { return len(n.Glob(cluster.ArchiveIncoming+"/*/"+Tables)) > 0 })
+	return awaitCopy(ctx, n, func() bool { return hasPartialCopy(n) })
 }
 
 // awaitCopy waits until files have arrived at a restarted follower, or it no longer needs any.

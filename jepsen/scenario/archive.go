@@ -27,6 +27,17 @@ var delivered = atLeast(100, history.Deliver)
 // machine from exiting because of a slow disk.
 const longStallTimeout = "--disk-stall-timeout=1m"
 
+// brieflyUntilReady runs short faults and waits for the nodes. Opening an archive through FUSE can take
+// longer than recoveryTimeout, which starts when the steps end.
+func brieflyUntilReady(faults ...fault.Fault) func(context.Context, *Run) error {
+	return func(ctx context.Context, r *Run) error {
+		if err := During(100*time.Millisecond, 400*time.Millisecond, faults...)(ctx, r); err != nil {
+			return err
+		}
+		return r.AwaitReady(ctx)
+	}
+}
+
 func archiveDisks() *Scenario {
 	var faults []fault.Fault
 	for _, point := range fault.ArchivePoints() {
@@ -42,7 +53,7 @@ func archiveDisks() *Scenario {
 		Disks: true, Flags: []string{"--trailing-entries=0", longStallTimeout},
 		ArchiveRecords: []int{10, 20, 8}, // Opening many generations through FUSE would slow each restart.
 		Workloads:      archived, Rate: archivedRate,
-		Steps:  During(100*time.Millisecond, 400*time.Millisecond, faults...),
+		Steps:  brieflyUntilReady(faults...),
 		Expect: check.Expect{Applied: delivered, Archived: 3, Kills: len(faults), FaultWindows: true},
 	}
 }
@@ -64,7 +75,7 @@ func archiveGenerations() *Scenario {
 		},
 		Rate: archivedRate,
 		Steps: func(ctx context.Context, r *Run) error {
-			if err := During(100*time.Millisecond, 400*time.Millisecond, faults...)(ctx, r); err != nil {
+			if err := brieflyUntilReady(faults...)(ctx, r); err != nil {
 				return err
 			}
 			return r.AwaitGenerations(ctx, fault.Sealed, fault.Dropped)
@@ -82,8 +93,14 @@ func archiveCopy() *Scenario {
 		Workloads: func(*Run) []workload.Workload {
 			return []workload.Workload{workload.Counters(), workload.Redeliveries{}.Workload()}
 		},
-		Rate:   archivedRate,
-		Steps:  During(100*time.Millisecond, 400*time.Millisecond, fault.PowerCutDuringCopy()),
+		Rate: archivedRate,
+		Steps: func(ctx context.Context, r *Run) error {
+			err := brieflyUntilReady(fault.PowerCutDuringCopy())(ctx, r)
+			if err == nil && fault.Received.Total(r.Env) == 0 {
+				return &fault.Misbehaviour{Text: "the follower became ready without receiving a generation"}
+			}
+			return err
+		},
 		Expect: check.Expect{Applied: delivered, Kills: 2, FaultWindows: true},
 	}
 }
@@ -135,7 +152,7 @@ func archiveTransfer() *Scenario {
 		Name: "archive-transfer",
 		About: "followers catch up from snapshots with rows and sealed generations; the leader is killed during one transfer, and " +
 			"the follower is recovered during another; new members join",
-		Flags: []string{"--trailing-entries=0"}, ArchiveRecords: tinyGenerations,
+		Flags: []string{"--trailing-entries=0", longStallTimeout}, ArchiveRecords: tinyGenerations,
 		Workloads: archived, Rate: archivedRate,
 		Steps: func(ctx context.Context, r *Run) error {
 			err := During(500*time.Millisecond, time.Second, fault.BlackHole(fault.Leader), fault.KillSender())(ctx, r)

@@ -55,6 +55,8 @@ func fullInbox(s *scenario) {
 
 	worker := s.startWorker()
 	waitForRejections(s, worker, s.publish(s.newBatch(concurrency+2, 2)))
+	// A lease counts against the quota, so rejections can begin while the admitted handlers still run.
+	s.waitFor("the messages that fit", func() bool { return len(s.applied()) >= free })
 	require.Len(s.t, s.applied(), free)
 	setQuota(ample)
 	s.requireBalance()

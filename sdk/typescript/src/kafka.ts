@@ -9,7 +9,8 @@ import { BrokerMessage, CODE_HEADER, CONSUMER_HEADER, describe, type Labels, pic
 import { REASON_HEADER, textHeaders, TIMESTAMP_HEADER } from "./consumermessage.js";
 import type { Letter } from "./consumerreplay.js";
 import { errorFor, invalid, KvonceError } from "./errors.js";
-import { type Cluster, correctFetches, forgetTopics, withCluster } from "./kafkafixes.js";
+import type { Cluster, TopicListener } from "./kafkafixes.js";
+import { correctFetches, forgetTopics, rejectRecreatedTopics, withCluster } from "./kafkafixes.js";
 import { Member, type Origin } from "./kafkamember.js";
 import { type Entry, Reader } from "./kafkareader.js";
 import type { Publisher } from "./outboxevent.js";
@@ -63,11 +64,15 @@ export class KafkaSource extends Source {
       message: toMessage(origin, record),
       copy: (labels: Labels) => this.#copy(producer, origin, record, labels),
     });
+    const lacksIds = (): void => {
+      loop.consumer.log.warn("Kafka has no topic IDs", "stop this consumer before you delete and create a topic again");
+    };
+    const newConsumer = (deleted: (error: Error) => void) => this.#consumer(groupId, { deleted, lacksIds });
     try {
       for (let failures = 0, isChecked = false; !loop.closing.aborted; failures++) {
         try {
           isChecked ||= await this.#checkTopics(loop);
-          await new Member(loop, (fail) => this.#consumer(groupId, fail), toDelivery).run(topics, fromBeginning);
+          await new Member(loop, newConsumer, toDelivery).run(topics, fromBeginning);
         } catch (error) {
           throwIfLasting(error, isChecked);
           loop.consumer.log.warn("reconnecting to Kafka", describe(error));
@@ -87,7 +92,7 @@ export class KafkaSource extends Source {
     for await (const entry of reader.read()) yield this.#letter(entry);
   }
 
-  #consumer(groupId: string, onUnknownTopic?: (error: Error) => void): kafkajs.Consumer {
+  #consumer(groupId: string, listener?: TopicListener): kafkajs.Consumer {
     const own = this.#options.consumer;
     const config = {
       maxWaitTimeInMs: 200, // A paused partition resumes only after the current fetch.
@@ -98,7 +103,8 @@ export class KafkaSource extends Source {
       retry: { retries: 5, ...own?.retry, restartOnFailure: () => Promise.resolve(false) },
     };
     const [consumer, cluster] = withCluster(this.#kafka, () => this.#kafka.consumer(config));
-    correctFetches(cluster, onUnknownTopic);
+    correctFetches(cluster, listener);
+    rejectRecreatedTopics(cluster, listener);
     return consumer;
   }
 

@@ -3,15 +3,30 @@
 
 import type { Kafka } from "kafkajs";
 
+import { type Connection, hasTopicIds, topicIds } from "./kafkatopicids.js";
 import { misconfigured } from "./sqltables.js";
+
+/** How often topics are checked while no record arrives. */
+const IDLE_CHECK_MS = 5000;
 
 interface Records {
   abortedTransactions?: { producerId: string; firstOffset: string }[] | undefined;
   messages: { offset: string; isControlRecord: boolean; batchContext?: { producerId: string; inTransaction: boolean } }[];
 }
 
-interface Broker {
-  fetch(request: unknown): Promise<{ responses: { partitions: Records[] }[] }>;
+interface TopicsRequest {
+  topics: { topic: string }[];
+}
+
+interface Broker extends Connection {
+  fetch(request: TopicsRequest): Promise<{ responses: { partitions: Records[] }[] }>;
+  offsetFetch(request: TopicsRequest): Promise<unknown>;
+  offsetCommit(request: TopicsRequest): Promise<unknown>;
+}
+
+export interface TopicListener {
+  deleted(error: Error): void;
+  lacksIds(): void;
 }
 
 export interface Cluster {
@@ -37,30 +52,76 @@ export function withCluster<T>(kafka: Kafka, create: () => T): [T, Cluster] {
   throw misconfigured("this version of KafkaJS is not supported; install 2.2");
 }
 
-/**
- * KafkaJS delivers aborted records if transactions overlap, or if a record's key is four zero bytes. It
- * also continues at its old offsets if a topic is deleted and soon created again.
- */
-export function correctFetches(cluster: Cluster, onUnknownTopic?: (error: Error) => void): void {
+function patchBrokers(cluster: Cluster, patch: (broker: Broker) => void): void {
   const findBroker = cluster.findBroker.bind(cluster);
   const patched = new WeakSet<Broker>();
   cluster.findBroker = async (node) => {
     const broker = await findBroker(node);
-    if (patched.has(broker)) return broker;
+    if (!patched.has(broker)) patch(broker);
+    patched.add(broker);
+    return broker;
+  };
+}
+
+/**
+ * KafkaJS continues at its old offsets if a topic is deleted and created again, which skips records.
+ * This notes each topic's ID before its offsets are read, and rejects records and commits once it changes.
+ */
+export function rejectRecreatedTopics(cluster: Cluster, listener?: TopicListener): void {
+  const known = new Map<string, string>();
+  patchBrokers(cluster, (broker) => {
+    if (!hasTopicIds(broker)) {
+      listener?.lacksIds();
+      return;
+    }
+    checkTopicsWith(broker, async ({ topics }) => {
+      for (const [name, id] of await topicIds(broker, topics.map(({ topic }) => topic))) {
+        if (!known.has(name)) known.set(name, id);
+        if (known.get(name) === id) continue;
+        const error = new Error(`the topic "${name}" has been deleted or created again, or this user cannot see it`);
+        listener?.deleted(error);
+        throw Object.assign(error, { retriable: false });
+      }
+    });
+  });
+}
+
+function checkTopicsWith(broker: Broker, check: (request: TopicsRequest) => Promise<void>): void {
+  for (const method of ["offsetFetch", "offsetCommit"] as const) {
+    const send = broker[method].bind(broker);
+    broker[method] = (request) => check(request).then(() => send(request));
+  }
+  const fetch = broker.fetch.bind(broker);
+  let checkedAt = performance.now();
+  broker.fetch = async (request) => {
+    const response = await fetch(request);
+    const hasRecords = response.responses.some(({ partitions }) => partitions.some((each) => each.messages.length > 0));
+    if (hasRecords || performance.now() - checkedAt > IDLE_CHECK_MS) {
+      await check(request);
+      checkedAt = performance.now();
+    }
+    return response;
+  };
+}
+
+/**
+ * KafkaJS delivers aborted records if transactions overlap, or if a record's key is four zero bytes. It
+ * also hides that a topic is missing, which is the only sign of a deletion on a broker without topic IDs.
+ */
+export function correctFetches(cluster: Cluster, listener?: TopicListener): void {
+  patchBrokers(cluster, (broker) => {
     const fetch = broker.fetch.bind(broker);
     broker.fetch = async (request) => {
       const response = await fetch(request).catch((error: unknown) => {
         if (error instanceof Error && "type" in error && error.type === "UNKNOWN_TOPIC_OR_PARTITION") {
-          onUnknownTopic?.(error);
+          listener?.deleted(error);
         }
         throw error;
       });
       for (const { partitions } of response.responses) partitions.forEach(hideAborted);
       return response;
     };
-    patched.add(broker);
-    return broker;
-  };
+  });
 }
 
 /** Makes aborted records look like markers, which KafkaJS skips while it still advances past them. */

@@ -205,6 +205,40 @@ test("a topic that is created again is read from the start", async () => {
   });
 });
 
+/** Blocks the event loop, so that no consumer in this process sees the topic while it is missing. */
+function recreateUnnoticed(topic, bodies) {
+  const script = `
+    import { setTimeout } from "node:timers/promises";
+    import kafkajs from "kafkajs";
+    const [config, topic, bodies] = JSON.parse(process.argv[1]);
+    const kafka = new kafkajs.Kafka(config);
+    const [admin, producer] = [kafka.admin(), kafka.producer({ allowAutoTopicCreation: false })];
+    const retry = async (work) => { while (!(await work().catch(() => false))) await setTimeout(50); };
+    await Promise.all([admin.connect(), producer.connect(), setTimeout(500)]); // A running fetch ends.
+    await admin.deleteTopics({ topics: [topic], timeout: 30_000 });
+    await retry(async () => !(await admin.listTopics()).includes(topic));
+    await admin.createTopics({ topics: [{ topic, numPartitions: 1 }], waitForLeaders: false, timeout: 30_000 });
+    await retry(() => producer.send({ topic, messages: bodies.map((value) => ({ value })) }));
+    process.exit();`;
+  const args = ["--input-type=module", "-e", script, JSON.stringify([{ ...KAFKA, retry: { retries: 10 } }, topic, bodies])];
+  const { status, stderr } = spawnSync(process.execPath, args, { timeout: 120_000 });
+  assert.equal(status, 0, `${stderr}`);
+}
+
+for (const bodies of [["c"], ["c", "d"], ["c", "d", "e", "f"]]) {
+  test(`a topic that is created again between fetches is read in order, up to offset ${bodies.length}`, async () => {
+    const { name, publish, source } = await newKafka();
+    const worker = newWorker(name);
+    await publish(["a", "b"]);
+    await worker.runWhile(source(), async () => {
+      await eventually(() => worker.decisions.length === 2);
+      recreateUnnoticed(name, bodies);
+      await eventually(() => worker.bodies().includes(bodies.at(-1)));
+    });
+    assert.deepEqual(worker.bodies(), ["a", "b", ...bodies]);
+  });
+}
+
 test("sources that would lose messages are rejected", async () => {
   const compacted = await newKafka(1, [{ name: "cleanup.policy", value: "compact" }]);
   await assert.rejects(newWorker("any").consumer.run(compacted.source()), /compacted/);

@@ -9,10 +9,10 @@ import { BrokerMessage, CODE_HEADER, CONSUMER_HEADER, describe, type Labels, pic
 import { REASON_HEADER, textHeaders, TIMESTAMP_HEADER } from "./consumermessage.js";
 import type { Letter } from "./consumerreplay.js";
 import { errorFor, invalid, KvonceError } from "./errors.js";
-import type { Cluster, TopicListener } from "./kafkafixes.js";
-import { correctFetches, forgetTopics, rejectRecreatedTopics, withCluster } from "./kafkafixes.js";
+import { type Cluster, correctFetches, forgetTopics, type TopicListener, withCluster } from "./kafkafixes.js";
 import { Member, type Origin } from "./kafkamember.js";
 import { type Entry, Reader } from "./kafkareader.js";
+import { rejectRecreatedTopics } from "./kafkarecreated.js";
 import type { Publisher } from "./outboxevent.js";
 import { misconfigured } from "./sqltables.js";
 import { checkFields } from "./validate.js";

@@ -3,22 +3,19 @@
 
 import type { Kafka } from "kafkajs";
 
-import { type Connection, hasTopicIds, topicIds } from "./kafkatopicids.js";
+import type { Connection } from "./kafkatopicids.js";
 import { misconfigured } from "./sqltables.js";
-
-/** How often topics are checked while no record arrives. */
-const IDLE_CHECK_MS = 5000;
 
 interface Records {
   abortedTransactions?: { producerId: string; firstOffset: string }[] | undefined;
   messages: { offset: string; isControlRecord: boolean; batchContext?: { producerId: string; inTransaction: boolean } }[];
 }
 
-interface TopicsRequest {
-  topics: { topic: string }[];
+export interface TopicsRequest {
+  topics: { topic: string; partitions: { partition: number }[] }[];
 }
 
-interface Broker extends Connection {
+export interface Broker extends Connection {
   fetch(request: TopicsRequest): Promise<{ responses: { partitions: Records[] }[] }>;
   offsetFetch(request: TopicsRequest): Promise<unknown>;
   offsetCommit(request: TopicsRequest): Promise<unknown>;
@@ -52,7 +49,7 @@ export function withCluster<T>(kafka: Kafka, create: () => T): [T, Cluster] {
   throw misconfigured("this version of KafkaJS is not supported; install 2.2");
 }
 
-function patchBrokers(cluster: Cluster, patch: (broker: Broker) => void): void {
+export function patchBrokers(cluster: Cluster, patch: (broker: Broker) => void): void {
   const findBroker = cluster.findBroker.bind(cluster);
   const patched = new WeakSet<Broker>();
   cluster.findBroker = async (node) => {
@@ -60,47 +57,6 @@ function patchBrokers(cluster: Cluster, patch: (broker: Broker) => void): void {
     if (!patched.has(broker)) patch(broker);
     patched.add(broker);
     return broker;
-  };
-}
-
-/**
- * KafkaJS continues at its old offsets if a topic is deleted and created again, which skips records.
- * This notes each topic's ID before its offsets are read, and rejects records and commits once it changes.
- */
-export function rejectRecreatedTopics(cluster: Cluster, listener?: TopicListener): void {
-  const known = new Map<string, string>();
-  patchBrokers(cluster, (broker) => {
-    if (!hasTopicIds(broker)) {
-      listener?.lacksIds();
-      return;
-    }
-    checkTopicsWith(broker, async ({ topics }) => {
-      for (const [name, id] of await topicIds(broker, topics.map(({ topic }) => topic))) {
-        if (!known.has(name)) known.set(name, id);
-        if (known.get(name) === id) continue;
-        const error = new Error(`the topic "${name}" has been deleted or created again, or this user cannot see it`);
-        listener?.deleted(error);
-        throw Object.assign(error, { retriable: false });
-      }
-    });
-  });
-}
-
-function checkTopicsWith(broker: Broker, check: (request: TopicsRequest) => Promise<void>): void {
-  for (const method of ["offsetFetch", "offsetCommit"] as const) {
-    const send = broker[method].bind(broker);
-    broker[method] = (request) => check(request).then(() => send(request));
-  }
-  const fetch = broker.fetch.bind(broker);
-  let checkedAt = performance.now();
-  broker.fetch = async (request) => {
-    const response = await fetch(request);
-    const hasRecords = response.responses.some(({ partitions }) => partitions.some((each) => each.messages.length > 0));
-    if (hasRecords || performance.now() - checkedAt > IDLE_CHECK_MS) {
-      await check(request);
-      checkedAt = performance.now();
-    }
-    return response;
   };
 }
 

@@ -5,22 +5,32 @@ import { Buffer } from "node:buffer";
 const METADATA = { apiName: "Metadata", apiKey: 3, apiVersion: 10 };
 const ID_BYTES = 16;
 
+/** The ID of every topic on a broker that accepts the request, but has no IDs. */
+export const NO_ID = "00".repeat(ID_BYTES);
+
 /** The internals of a connected KafkaJS broker. */
 export interface Connection {
   versions: Record<number, { maxVersion: number } | undefined>;
   connectionPool: { send(exchange: unknown): Promise<unknown> };
+  disconnect(): Promise<void>;
 }
 
 export function hasTopicIds(broker: Connection): boolean {
   return (broker.versions[METADATA.apiKey]?.maxVersion ?? 0) >= METADATA.apiVersion;
 }
 
-/** Returns the IDs by name. A topic that is missing has an ID of zeros, and is not created. */
+/** Returns the IDs by name. It omits a topic that is missing or hidden, and does not create it. */
 export async function topicIds(broker: Connection, topics: string[]): Promise<Map<string, string>> {
   const buffer = encodeRequest(topics);
   const request = { ...METADATA, encode: () => ({ buf: buffer, buffer }) };
   const response = { decode: decodeResponse, parse: (ids: unknown) => ids };
-  return (await broker.connectionPool.send({ request, response })) as Map<string, string>;
+  try {
+    return (await broker.connectionPool.send({ request, response })) as Map<string, string>;
+  } catch (error) {
+    // KafkaJS forgets such a broker, so nothing else would close its second connection.
+    if (error instanceof Error && error.name === "KafkaJSConnectionClosedError") await broker.disconnect();
+    throw error;
+  }
 }
 
 function encodeRequest(topics: string[]): Buffer {
@@ -42,8 +52,8 @@ function decodeResponse(bytes: Buffer): Map<string, string> {
   input.string(); // cluster ID
   input.take(4); // controller
   input.eachStruct(() => {
-    input.take(2); // error code
-    ids.set(input.string(), input.take(ID_BYTES).toString("hex"));
+    const [errorCode, name, id] = [input.take(2).readInt16BE(), input.string(), input.take(ID_BYTES).toString("hex")];
+    if (errorCode === 0) ids.set(name, id);
     input.take(1); // whether it is internal
     input.eachStruct(() => {
       input.take(14); // the partition's error code, number, leader and epoch

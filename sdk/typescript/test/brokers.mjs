@@ -192,12 +192,15 @@ test("a wrong database or virtual host is a configuration error", async () => {
   await assert.rejects(new SqlConsumer(inbox, missing, { key: String, handler: String }).run(source()), /"missing"/);
 });
 
+const untilCommitted = (name, offset) =>
+  eventually(async () => (await admin.fetchOffsets({ groupId: name, topics: [name] }))[0].partitions[0].offset === offset);
+
 test("a topic that is created again is read from the start", async () => {
   const { name, publish, source } = await newKafka();
   const [worker, bodies] = [newWorker(name), ["c", "d", "e", "f"]];
   await publish(["a", "b"]);
   await worker.runWhile(source(), async () => {
-    await eventually(() => worker.handled.length === 2);
+    await untilCommitted(name, "2");
     await admin.deleteTopics({ topics: [name] });
     await eventually(() => admin.createTopics({ topics: [{ topic: name }], waitForLeaders: false }).catch(() => false));
     await eventually(() => publish(bodies).catch(() => false));
@@ -231,7 +234,7 @@ for (const bodies of [["c"], ["c", "d"], ["c", "d", "e", "f"]]) {
     const worker = newWorker(name);
     await publish(["a", "b"]);
     await worker.runWhile(source(), async () => {
-      await eventually(() => worker.decisions.length === 2);
+      await untilCommitted(name, "2");
       recreateUnnoticed(name, bodies);
       await eventually(() => worker.bodies().includes(bodies.at(-1)));
     });

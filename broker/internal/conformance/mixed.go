@@ -162,8 +162,12 @@ func (m *mixedRun) settle() {
 			activity, lastActivity = now, time.Now()
 		}
 		require.Less(m.t, time.Since(lastActivity), maxSilence, "work has stopped, and no worker says why")
-		m.send(m.compose(2))
-		return len(slices.DeleteFunc(missing, due.lacks)) == 0
+		overdue := len(slices.DeleteFunc(slices.Clone(missing), due.lacks))
+		// Without a limit, a worker with one handler falls further behind at each event on a slow machine.
+		if len(missing)-overdue < mixedAccounts {
+			m.send(m.compose(2))
+		}
+		return overdue == 0
 	})
 }
 

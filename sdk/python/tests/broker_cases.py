@@ -282,6 +282,58 @@ def test_a_topic_that_is_created_again_is_read_from_the_start():
         wait(lambda: set(new) <= set(worker.bodies()))
 
 
+def recreate_during(method, broker, bodies, monkeypatch, when):
+    """Stall one call of the consumer, which fetches nothing meanwhile and so never misses the topic."""
+    base, recreated = confluent_kafka.Consumer, threading.Event()
+
+    def stall(consumer, *args, **options):
+        if not recreated.is_set() and when():
+            consumer.pause(consumer.assignment())
+            broker.recreate()
+            broker.publish(bodies)
+            if method == "poll":
+                consumer.resume(consumer.assignment())
+            recreated.set()
+        return getattr(base, method)(consumer, *args, **options)
+
+    monkeypatch.setattr(confluent_kafka, "Consumer", type("Stalled", (base,), {method: stall}))
+
+
+@pytest.mark.parametrize("method", ["poll", "commit"])
+def test_a_topic_that_is_created_again_during_a_stall_is_read_in_order(method, monkeypatch):
+    broker, new = Kafka(), [b"new-%d" % n for n in range(5)]
+    worker = Worker(broker.name)
+    broker.publish([b"a", b"b"])
+
+    def is_due():
+        return len(worker.handled) == 2 and (method == "commit" or committed(broker, broker.name) == 2)
+
+    recreate_during(method, broker, new, monkeypatch, is_due)
+    with pytest.raises(kvonce.InvalidArgumentError, match="deleted"), worker.running(broker.source()) as wait:
+        wait(lambda: False)
+    assert worker.bodies() == [b"a", b"b"]
+    worker.run_until(broker.source(), new[-1])
+    assert worker.bodies()[2:] == new
+
+
+def test_records_are_applied_but_not_committed_while_topic_ids_are_unavailable(monkeypatch, caplog):
+    broker, bodies = Kafka(), [b"%d" % n for n in range(300)]
+    worker = Worker(broker.name)
+
+    def hang(*_, **__):
+        time.sleep(1.5)  # longer than the interval between commits
+        raise confluent_kafka.KafkaException(confluent_kafka.KafkaError(confluent_kafka.KafkaError._TIMED_OUT))
+
+    broker.publish([b"a"])
+    with worker.running(broker.source()) as wait:
+        wait(lambda: committed(broker, broker.name) == 1)
+        monkeypatch.setattr(AdminClient, "describe_topics", hang)
+        broker.publish(bodies)
+        wait(lambda: worker.bodies()[1:] == bodies)
+    assert committed(broker, broker.name) == 1
+    assert "cannot commit offsets" in caplog.text
+
+
 @pytest.mark.parametrize(("code", "warning"), [("_TIMED_OUT", "waiting for"), ("_UNSUPPORTED_FEATURE", "no topic IDs")])
 def test_only_an_old_broker_turns_off_the_check_of_topic_ids(code, warning, monkeypatch, caplog):
     broker, lookups, describe = Kafka(), [], AdminClient.describe_topics

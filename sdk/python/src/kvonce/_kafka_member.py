@@ -25,6 +25,7 @@ from ._sql_tables import misconfigured
 
 _log = logging.getLogger("kvonce")
 _COMMIT_SECONDS = 1.0
+_ADMIT_SECONDS = 0.01  # Records that arrive within this time share one check of the topic IDs.
 _RENEW_SECONDS = 600.0
 _MAX_BUFFERED = 10_000  # records of all partitions
 _MAX_BUFFERED_BYTES = 32 << 20
@@ -50,27 +51,33 @@ class Member:
         self._admin = admin
         self._topics = topics
         self._topic_ids: dict[str, str] = {}
-        self._is_replaced = False
+        self._recreated: set[str] = set()
+        self._has_unchecked_commit = False
+        self._unchecked: list[Any] = []  # records
+        self._skip_checks_until = 0.0
         self._copy = copy
         self._partitions: dict[tuple[str, int], _Partition] = {}
 
     def run(self, consumer: Any, topic_ids: dict[str, str]) -> None:
         self._topic_ids = topic_ids
         consumer.subscribe(self._topics, on_revoke=self._on_revoke, on_lost=self._on_lost)
-        commit_at = resume_at = 0.0
+        admit_at = commit_at = resume_at = 0.0
         renew_at = time.monotonic() + _RENEW_SECONDS
         try:
             while not self._loop.closing.is_set():
-                if self._is_replaced:
+                if self._recreated:
                     raise misconfigured("a Kafka topic has been deleted and created again; restart to read all of it")
-                if record := checked(consumer.poll(0.02), self._loop.warnings):
-                    self._add(consumer, record[0])
+                record = consumer.poll(_ADMIT_SECONDS / 2 if self._unchecked else 0.02)
+                self._unchecked += checked(record, self._loop.warnings)
+                if self._unchecked and time.monotonic() >= admit_at:
+                    self._admit(consumer)
+                    admit_at = time.monotonic() + _ADMIT_SECONDS
                 if (now := time.monotonic()) >= resume_at:
                     resume_at = now + 0.02
                     self._resume(consumer)
                 if now >= commit_at:
-                    commit_at = now + _COMMIT_SECONDS
                     self._commit(consumer, self._partitions, asynchronous=True)
+                    commit_at = time.monotonic() + _COMMIT_SECONDS
                 if now >= renew_at:
                     renew_at = now + _RENEW_SECONDS
                     _renew_commits(consumer)
@@ -81,8 +88,30 @@ class Member:
         if error and error.code() != KafkaError.REBALANCE_IN_PROGRESS:
             self._loop.warnings.warn("consumer %r: cannot commit offsets: %s", self._loop.name, error)
         for each in offsets:
+            self._has_unchecked_commit = True
             if not (error or each.error) and (partition := self._partitions.get((each.topic, each.partition))):
                 partition.committed = each.offset
+
+    def _check_topics(self) -> None:
+        """librdkafka continues at its old offsets in a new topic of the same name, and skips its first records."""
+        if self._topic_ids and not self._recreated:
+            try:
+                ids = self._admin.topic_ids(self._topics)
+            except KafkaException:
+                self._skip_checks_until = time.monotonic() + _COMMIT_SECONDS
+                raise
+            self._recreated = {topic for topic, first in self._topic_ids.items() if ids[topic] != first}
+        self._has_unchecked_commit = False
+
+    def _admit(self, consumer: Any) -> None:
+        """One hung broker must not stop all partitions, so a failed check prevents only commits."""
+        if time.monotonic() >= self._skip_checks_until:
+            with suppress(KafkaException):
+                self._check_topics()
+        records, self._unchecked = self._unchecked, []
+        if not self._recreated:
+            for record in records:
+                self._add(consumer, record)
 
     def _add(self, consumer: Any, record: Any) -> None:
         name = record.topic(), record.partition()
@@ -117,11 +146,15 @@ class Member:
             if each.next_offset != each.committed
         ]
         try:
-            # librdkafka continues at its old offsets in a new topic of the same name, and skips its first records.
-            if offsets and self._topic_ids and self._admin.topic_ids(self._topics) != self._topic_ids:
-                self._is_replaced = True
-            elif offsets:
+            if offsets or self._has_unchecked_commit:
+                self._check_topics()
+            if offsets and not self._recreated:
                 consumer.commit(offsets=offsets, asynchronous=asynchronous)
+                if not asynchronous:
+                    self._check_topics()
+            # A commit has no topic ID, so one that stalled after its check may have reached the new topic.
+            if starts := [TopicPartition(topic, n, 0) for topic, n in partitions if topic in self._recreated]:
+                consumer.commit(offsets=starts, asynchronous=asynchronous)
         except KafkaException as error:  # The inbox recognizes what is read again.
             self.on_commit(error.args[0], [])
 
@@ -131,6 +164,7 @@ class Member:
     def _on_lost(self, consumer: Any, lost: list[Any]) -> dict[tuple[str, int], _Partition]:
         """Do not wait for handlers, because the inbox makes the next owner wait."""
         names = [(each.topic, each.partition) for each in lost]
+        self._unchecked = [each for each in self._unchecked if (each.topic(), each.partition()) not in names]
         partitions = {name: self._partitions.pop(name) for name in names if name in self._partitions}
         for name, partition in partitions.items():
             partition.lost = True

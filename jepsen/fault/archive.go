@@ -66,7 +66,7 @@ func awaitArchive(ctx context.Context, _ *Env, n *cluster.Node) error {
 // awaitNewBatches waits until the node is ready and has archived several more batches. The node's
 // next snapshot then depends on rows that did not exist when the node started.
 func awaitNewBatches(ctx context.Context, e *Env, n *cluster.Node) error {
-	if err := waitReady(ctx, e); err != nil {
+	if err := e.AwaitReady(ctx); err != nil {
 		return err
 	}
 	const enough = 3 // The first two batches may have been written, or even applied, before the restart.
@@ -141,7 +141,7 @@ func (e *Env) WithoutRequests(do func() error) error {
 }
 
 func takeLead(ctx context.Context, e *Env, n *cluster.Node) error {
-	if err := waitReady(ctx, e); err != nil {
+	if err := e.AwaitReady(ctx); err != nil {
 		return err
 	}
 	return Lead(nil).Inject(ctx, e, []*cluster.Node{n})

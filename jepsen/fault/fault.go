@@ -95,7 +95,7 @@ func (f Fault) For(ctx context.Context, e *Env, d time.Duration) error {
 	if err != nil || !wanted {
 		return err
 	}
-	if err := waitReady(ctx, e); err != nil {
+	if err := e.AwaitReady(ctx); err != nil {
 		return err
 	}
 	return f.run(ctx, e.seeded(step.Seed), step, d)
@@ -165,11 +165,8 @@ func (e *Env) Members() []*cluster.Node {
 // was paused during a write exits because its disk appears to have stalled.
 func Supervise(ctx context.Context, e *Env) error { return each(restartIfExited)(ctx, e, e.Members()) }
 
-// AwaitReady is like AwaitHealthy, but has a shorter timeout and restarts no node.
-func (e *Env) AwaitReady(ctx context.Context) error { return waitReady(ctx, e) }
-
-// waitReady waits until all nodes are ready. The nodes must become ready soon after every fault.
-func waitReady(ctx context.Context, e *Env) error {
+// AwaitReady waits until all nodes are ready. The nodes must become ready soon after every fault.
+func (e *Env) AwaitReady(ctx context.Context) error {
 	timeout := readyTimeout
 	if len(e.Disks) > 0 {
 		timeout = simulatedDiskReadyTimeout

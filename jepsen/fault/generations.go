@@ -75,14 +75,6 @@ func (e *Env) AwaitGenerations(ctx context.Context, events ...GenerationEvent) e
 	return nil
 }
 
-// Total returns how often the members have logged the event during this run.
-func (g GenerationEvent) Total(e *Env) (total int) {
-	for _, n := range e.Members() {
-		total += g.count(n)
-	}
-	return total
-}
-
 var sealedSize = regexp.MustCompile(string(Sealed) + `.* bytes=(\d+)`)
 
 // sealedBytes returns the total size of the generations that a node has sealed.
@@ -161,7 +153,7 @@ func (e *Env) HoldCopy(ctx context.Context, n *cluster.Node, interrupt func() er
 // PowerCutDuringCopy cuts a follower's power while it has only some files of a sealed generation.
 func PowerCutDuringCopy() Fault {
 	return thenPowerCut(Fault{
-		Name: "power-cut-copy", Stops: true, Choose: Follower, Heal: each(start),
+		Name: "power-cut-copy", Stops: true, Choose: Follower, Heal: each(startAndCompleteCopy),
 		Inject: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
 			err := errNoCopy
 			for i := 0; i < copyAttempts && errors.Is(err, errNoCopy); i++ {
@@ -176,6 +168,17 @@ func PowerCutDuringCopy() Fault {
 			return confirmExited(ctx, e, n)
 		}),
 	})
+}
+
+func startAndCompleteCopy(ctx context.Context, e *Env, n *cluster.Node) error {
+	// The wait has its own timeout, which on simulated disks is longer than that of a heal.
+	if err := errors.Join(start(ctx, e, n), e.AwaitReady(context.WithoutCancel(ctx))); err != nil {
+		return err
+	}
+	if Received.count(n) == 0 {
+		return misbehaviour("%s became ready without receiving a generation", n.ID())
+	}
+	return nil
 }
 
 func hasPartialCopy(n *cluster.Node) bool {

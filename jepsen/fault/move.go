@@ -34,7 +34,7 @@ func Move(who chooser, how func(i int) cluster.Move) Fault {
 					}
 				}
 			}
-			if err := waitReady(ctx, e); err != nil {
+			if err := e.AwaitReady(ctx); err != nil {
 				return err
 			}
 			return waitAddresses(ctx, e)

@@ -105,7 +105,7 @@ func Restart(who chooser) Fault {
 		Name: "restart", Choose: who,
 		Inject: func(ctx context.Context, e *Env, nodes []*cluster.Node) error {
 			for _, n := range nodes {
-				if err := errors.Join(stop(ctx, e, n), start(ctx, e, n), waitReady(ctx, e)); err != nil {
+				if err := errors.Join(stop(ctx, e, n), start(ctx, e, n), e.AwaitReady(ctx)); err != nil {
 					return err
 				}
 			}

@@ -39,7 +39,7 @@ func exchange(name, binary string, who chooser, meanwhile func(context.Context, 
 				return err
 			}
 			n.SetBinary(binary)
-			return errors.Join(start(ctx, e, n), waitReady(ctx, e))
+			return errors.Join(start(ctx, e, n), e.AwaitReady(ctx))
 		}),
 		Confirm: noop,
 	})
@@ -66,7 +66,7 @@ func TooOld(binary string, who chooser) Fault {
 				return err
 			}
 			n.SetBinary(own)
-			return errors.Join(start(ctx, e, n), waitReady(ctx, e))
+			return errors.Join(start(ctx, e, n), e.AwaitReady(ctx))
 		}),
 		Confirm: noop,
 	})

@@ -93,14 +93,8 @@ func archiveCopy() *Scenario {
 		Workloads: func(*Run) []workload.Workload {
 			return []workload.Workload{workload.Counters(), workload.Redeliveries{}.Workload()}
 		},
-		Rate: archivedRate,
-		Steps: func(ctx context.Context, r *Run) error {
-			err := brieflyUntilReady(fault.PowerCutDuringCopy())(ctx, r)
-			if err == nil && fault.Received.Total(r.Env) == 0 {
-				return &fault.Misbehaviour{Text: "the follower became ready without receiving a generation"}
-			}
-			return err
-		},
+		Rate:   archivedRate,
+		Steps:  brieflyUntilReady(fault.PowerCutDuringCopy()),
 		Expect: check.Expect{Applied: delivered, Kills: 2, FaultWindows: true},
 	}
 }

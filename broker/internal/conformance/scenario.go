@@ -40,8 +40,13 @@ type scenario struct {
 	ledger     ledger
 }
 
+const mixedName = "mixed"
+
 func newScenario(t *testing.T, store Store, driver Driver, name string, m mode) *scenario {
-	caseTimeout := 6 * size.waitTimeout // A mixed run has about ten events, each with its own waits.
+	caseTimeout := 3 * size.waitTimeout
+	if name == mixedName {
+		caseTimeout *= 2 // It has about ten events, each with its own waits.
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	t.Cleanup(cancel)
 	// The random suffix is needed because the broker may outlive one run of the suite.

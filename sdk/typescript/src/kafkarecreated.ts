@@ -9,7 +9,7 @@ const IDLE_CHECK_MS = 5000;
 const NO_OFFSET = "-1";
 
 export function rejectRecreatedTopics(cluster: Cluster, listener?: TopicListener): void {
-  const known = new KnownTopics(listener);
+  const [known, commits] = [new KnownTopics(listener), new Set<Promise<unknown>>()];
   patchBrokers(cluster, (broker) => {
     if (!hasTopicIds(broker)) {
       listener?.lacksIds();
@@ -17,6 +17,7 @@ export function rejectRecreatedTopics(cluster: Cluster, listener?: TopicListener
     }
     guardOffsets(broker, known);
     guardFetches(broker, known);
+    finishCommitsBeforeFailing(broker, commits);
   });
 }
 
@@ -80,4 +81,19 @@ function guardFetches(broker: Broker, known: KnownTopics): void {
     }
     return response;
   };
+}
+
+/** KafkaJS leaves the group after a failed fetch, and a running commit could then not be undone. */
+function finishCommitsBeforeFailing(broker: Broker, running: Set<Promise<unknown>>): void {
+  const [fetch, commit] = [broker.fetch.bind(broker), broker.offsetCommit.bind(broker)];
+  broker.offsetCommit = (request) => {
+    const response = commit(request);
+    running.add(response);
+    return response.finally(() => running.delete(response));
+  };
+  broker.fetch = (request) =>
+    fetch(request).catch(async (error: unknown) => {
+      await Promise.allSettled(running);
+      throw error;
+    });
 }

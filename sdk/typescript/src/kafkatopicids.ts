@@ -99,7 +99,7 @@ class Input {
   }
 
   #varint(): number {
-    const byte = this.bytes.readUInt8(this.#offset++);
+    const byte = this.take(1).readUInt8();
     return byte < 0x80 ? byte : (byte & 0x7f) + 0x80 * this.#varint();
   }
 }

@@ -12,6 +12,7 @@ import { setTimeout } from "node:timers/promises";
 
 import amqplib from "amqplib";
 import kafkajs from "kafkajs";
+import KafkaBroker from "kafkajs/src/broker/index.js";
 import { Client, ClusterConsumer, GiveUp, NotSent, RetryLater, SqlConsumer, SqlInbox, SqlOutbox } from "kvonce";
 import { KafkaPublisher, KafkaSource } from "kvonce/kafka";
 import { RabbitPublisher, RabbitSource } from "kvonce/rabbitmq";
@@ -241,6 +242,25 @@ for (const bodies of [["c"], ["c", "d"], ["c", "d", "e", "f"]]) {
     assert.deepEqual(worker.bodies(), ["a", "b", ...bodies]);
   });
 }
+
+test("a stalled commit that reaches a recreated topic is undone", async (t) => {
+  const { name, publish, source } = await newKafka();
+  const [worker, bodies] = [newWorker(name), ["c", "d", "e", "f"]];
+  const { offsetCommit } = KafkaBroker.prototype;
+  let recreated = false;
+  t.mock.method(KafkaBroker.prototype, "offsetCommit", async function (request) {
+    if (!recreated && request.groupId === name && `${request.topics[0].partitions[0].offset}` === "2") {
+      recreated = true;
+      recreateUnnoticed(name, bodies);
+    }
+    const response = await offsetCommit.call(this, request);
+    await setTimeout(1000); // A slow response lets a fetch notice the new topic first.
+    return response;
+  });
+  await publish(["a", "b"]);
+  await worker.runWhile(source(), () => eventually(() => worker.bodies().includes("f")));
+  assert.deepEqual(worker.bodies(), ["a", "b", ...bodies]);
+});
 
 test("sources that would lose messages are rejected", async () => {
   const compacted = await newKafka(1, [{ name: "cleanup.policy", value: "compact" }]);

@@ -15,7 +15,7 @@ import threading
 import time
 import types
 import uuid
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 
 import aiokafka
 import confluent_kafka
@@ -292,6 +292,7 @@ def recreate_during(method, broker, bodies, monkeypatch, when):
             broker.recreate()
             broker.publish(bodies)
             if method == "poll":
+                time.sleep(1.5)  # The stall outlasts the time for which a check is valid.
                 consumer.resume(consumer.assignment())
             recreated.set()
         return getattr(base, method)(consumer, *args, **options)
@@ -332,6 +333,21 @@ def test_records_are_applied_but_not_committed_while_topic_ids_are_unavailable(m
         wait(lambda: worker.bodies()[1:] == bodies)
     assert committed(broker, broker.name) == 1
     assert "cannot commit offsets" in caplog.text
+
+
+def test_commits_continue_if_the_broker_that_returned_topic_ids_hangs(monkeypatch):
+    broker, clients, describe = Kafka(), [], AdminClient.describe_topics
+    timeout, error = Future(), confluent_kafka.KafkaError(confluent_kafka.KafkaError._TIMED_OUT)
+    timeout.set_exception(confluent_kafka.KafkaException(error))
+
+    def hang_for_first_client(admin, *args, **options):
+        clients.append(admin)
+        return {broker.name: timeout} if len(clients) > 1 and admin is clients[0] else describe(admin, *args, **options)
+
+    monkeypatch.setattr(AdminClient, "describe_topics", hang_for_first_client)
+    broker.publish([b"a"])
+    with Worker(broker.name).running(broker.source()) as wait:
+        wait(lambda: committed(broker, broker.name) == 1)
 
 
 @pytest.mark.parametrize(("code", "warning"), [("_TIMED_OUT", "waiting for"), ("_UNSUPPORTED_FEATURE", "no topic IDs")])

@@ -67,7 +67,11 @@ export class KafkaSource extends Source {
     const lacksIds = (): void => {
       loop.consumer.log.warn("Kafka has no topic IDs", "stop this consumer before you delete and create a topic again");
     };
-    const newConsumer = (deleted: (error: Error) => void) => this.#consumer(groupId, { deleted, lacksIds });
+    const undoFailed = (topic: string): void => {
+      const remedy = "stop the group, and reset its offsets for that topic to the earliest";
+      loop.consumer.log.warn(`the group may skip the first records of the recreated topic "${topic}"`, remedy);
+    };
+    const newConsumer = (deleted: (error: Error) => void) => this.#consumer(groupId, { deleted, lacksIds, undoFailed });
     try {
       for (let failures = 0, isChecked = false; !loop.closing.aborted; failures++) {
         try {

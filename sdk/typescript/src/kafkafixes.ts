@@ -24,6 +24,7 @@ export interface Broker extends Connection {
 export interface TopicListener {
   deleted(error: Error): void;
   lacksIds(): void;
+  undoFailed(topic: string): void;
 }
 
 export interface Cluster {

@@ -15,7 +15,7 @@ export function rejectRecreatedTopics(cluster: Cluster, listener?: TopicListener
       listener?.lacksIds();
       return;
     }
-    guardOffsets(broker, known);
+    guardOffsets(broker, known, listener);
     guardFetches(broker, known);
     finishCommitsBeforeFailing(broker, commits);
   });
@@ -48,13 +48,17 @@ class KnownTopics {
   }
 }
 
-function guardOffsets(broker: Broker, known: KnownTopics): void {
+function guardOffsets(broker: Broker, known: KnownTopics, listener?: TopicListener): void {
   const [read, commit] = [broker.offsetFetch.bind(broker), broker.offsetCommit.bind(broker)];
   // A commit has no topic ID, so one that stalls after the check can reach the new topic.
   const undoIfRecreated = async (request: TopicsRequest): Promise<void> => {
     const changes = await known.changed(broker, request);
     const topics = request.topics.filter(({ topic }) => changes.get(topic) === "recreated").map(withoutOffsets);
-    if (topics.length > 0) await commit({ ...request, topics });
+    if (topics.length === 0) return;
+    await commit({ ...request, topics }).catch((error: unknown) => {
+      for (const { topic } of topics) listener?.undoFailed(topic);
+      throw error;
+    });
   };
   broker.offsetFetch = (request) => known.check(broker, request).then(() => read(request));
   broker.offsetCommit = async (request) => {

@@ -34,6 +34,16 @@ test("a topic ID of zero causes a warning, and commits continue", async () => {
   assert.equal(offsetCommit.mock.callCount(), 1);
 });
 
+test("a commit that cannot be undone is reported", async () => {
+  const [ids, undoFailed] = [[ID, "cd".repeat(16)], mock.fn()];
+  const broker = brokerWith(() => metadata(ids.shift()));
+  broker.offsetCommit = async () => assert.ok(ids.length > 0, "stale generation");
+  const cluster = { findBroker: async () => broker };
+  rejectRecreatedTopics(cluster, { undoFailed });
+  await assert.rejects((await cluster.findBroker()).offsetCommit({ topics: [{ topic: "t", partitions: [] }] }), /stale/);
+  assert.deepEqual(undoFailed.mock.calls[0].arguments, ["t"]);
+});
+
 test("a broker is disconnected if it closes a connection during a lookup", async () => {
   const closed = Object.assign(new Error("closed"), { name: "KafkaJSConnectionClosedError" });
   const broker = brokerWith(() => Promise.reject(closed));

@@ -40,6 +40,7 @@ _ALIASES = {
 
 class Admin:
     def __init__(self, config: dict[str, Any]) -> None:
+        self._config = config
         self._admin = create(AdminClient, config)
 
     def check_not_compacted(self, topic: str) -> None:
@@ -66,7 +67,12 @@ class Admin:
     def topic_ids(self, topics: list[str]) -> dict[str, str]:
         self._admin.poll(0)
         responses = self._admin.describe_topics(TopicCollection(topics), request_timeout=REQUEST_SECONDS / 2)
-        return {topic: str(response.result().topic_id) for topic, response in responses.items()}
+        try:
+            return {topic: str(response.result().topic_id) for topic, response in responses.items()}
+        except KafkaException as error:
+            if error.args[0].code() == KafkaError._TIMED_OUT:  # This client would keep asking the same hung broker.
+                self._admin = create(AdminClient, self._config)
+            raise
 
 
 class Producer:

@@ -25,10 +25,12 @@ from ._sql_tables import misconfigured
 
 _log = logging.getLogger("kvonce")
 _COMMIT_SECONDS = 1.0
-_ADMIT_SECONDS = 0.01  # Records that arrive within this time share one check of the topic IDs.
+# confluent-kafka leaks memory in each lookup of topic IDs, so steady traffic relies on those of the commits.
+_CHECK_SECONDS = _COMMIT_SECONDS + 0.1
 _RENEW_SECONDS = 600.0
 _MAX_BUFFERED = 10_000  # records of all partitions
 _MAX_BUFFERED_BYTES = 32 << 20
+_NOT_UNDONE = "the group may skip the first records of a recreated topic; reset its offsets to the earliest"
 _UNREADABLE = "the name of a header is not UTF-8, so the dead letter lacks the record's headers"
 
 
@@ -53,25 +55,21 @@ class Member:
         self._topic_ids: dict[str, str] = {}
         self._recreated: set[str] = set()
         self._has_unchecked_commit = False
-        self._unchecked: list[Any] = []  # records
-        self._skip_checks_until = 0.0
+        self._check_at = 0.0
         self._copy = copy
         self._partitions: dict[tuple[str, int], _Partition] = {}
 
     def run(self, consumer: Any, topic_ids: dict[str, str]) -> None:
         self._topic_ids = topic_ids
         consumer.subscribe(self._topics, on_revoke=self._on_revoke, on_lost=self._on_lost)
-        admit_at = commit_at = resume_at = 0.0
+        commit_at = resume_at = 0.0
         renew_at = time.monotonic() + _RENEW_SECONDS
         try:
             while not self._loop.closing.is_set():
                 if self._recreated:
                     raise misconfigured("a Kafka topic has been deleted and created again; restart to read all of it")
-                record = consumer.poll(_ADMIT_SECONDS / 2 if self._unchecked else 0.02)
-                self._unchecked += checked(record, self._loop.warnings)
-                if self._unchecked and time.monotonic() >= admit_at:
-                    self._admit(consumer)
-                    admit_at = time.monotonic() + _ADMIT_SECONDS
+                if (record := checked(consumer.poll(0.02), self._loop.warnings)) and self._may_apply():
+                    self._add(consumer, record[0])
                 if (now := time.monotonic()) >= resume_at:
                     resume_at = now + 0.02
                     self._resume(consumer)
@@ -97,21 +95,20 @@ class Member:
         if self._topic_ids and not self._recreated:
             try:
                 ids = self._admin.topic_ids(self._topics)
-            except KafkaException:
-                self._skip_checks_until = time.monotonic() + _COMMIT_SECONDS
+            except KafkaException as error:
+                is_missing = error.args[0].code() == KafkaError.UNKNOWN_TOPIC_OR_PART  # It may return at any time.
+                self._check_at = 0.0 if is_missing else time.monotonic() + _CHECK_SECONDS
                 raise
             self._recreated = {topic for topic, first in self._topic_ids.items() if ids[topic] != first}
+        self._check_at = time.monotonic() + _CHECK_SECONDS
         self._has_unchecked_commit = False
 
-    def _admit(self, consumer: Any) -> None:
+    def _may_apply(self) -> bool:
         """One hung broker must not stop all partitions, so a failed check prevents only commits."""
-        if time.monotonic() >= self._skip_checks_until:
+        if time.monotonic() >= self._check_at:
             with suppress(KafkaException):
                 self._check_topics()
-        records, self._unchecked = self._unchecked, []
-        if not self._recreated:
-            for record in records:
-                self._add(consumer, record)
+        return not self._recreated
 
     def _add(self, consumer: Any, record: Any) -> None:
         name = record.topic(), record.partition()
@@ -157,6 +154,8 @@ class Member:
                 consumer.commit(offsets=starts, asynchronous=asynchronous)
         except KafkaException as error:  # The inbox recognizes what is read again.
             self.on_commit(error.args[0], [])
+            if self._recreated:
+                _log.warning("consumer %r: %s", self._loop.name, _NOT_UNDONE)
 
     def _on_revoke(self, consumer: Any, revoked: list[Any]) -> None:
         self._commit(consumer, self._on_lost(consumer, revoked), asynchronous=False)
@@ -164,7 +163,6 @@ class Member:
     def _on_lost(self, consumer: Any, lost: list[Any]) -> dict[tuple[str, int], _Partition]:
         """Do not wait for handlers, because the inbox makes the next owner wait."""
         names = [(each.topic, each.partition) for each in lost]
-        self._unchecked = [each for each in self._unchecked if (each.topic(), each.partition()) not in names]
         partitions = {name: self._partitions.pop(name) for name in names if name in self._partitions}
         for name, partition in partitions.items():
             partition.lost = True

@@ -36,6 +36,7 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
     private final AbstractMessageListenerContainer<?, ?> container;
     private final KafkaRecords records;
     private final KafkaDeadLetters deadLetters;
+    private final KafkaTopicIds topicIds;
     private final ObservationRegistry observations;
     private final KafkaBackOff backOff;
     private final RecordInterceptor<Object, Object> interceptor;
@@ -53,6 +54,7 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
         ContainerProperties properties = container.getContainerProperties();
         records = new KafkaRecords(listener.method, container);
         deadLetters = new KafkaDeadLetters(listener, properties, records.config);
+        topicIds = new KafkaTopicIds(listener, deadLetters.connection);
         RecordInterceptor<Object, Object> configured = Internals.call(container, "getRecordInterceptor");
         interceptor = configured == null ? (record, consumer) -> record : configured;
         this.observations = properties.isObservationEnabled() ? observations : ObservationRegistry.NOOP;
@@ -91,6 +93,7 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
     @Override
     public void onMessage(ConsumerRecord<byte[], byte[]> record, @Nullable Acknowledgment acknowledgment,
             @Nullable Consumer<?, ?> consumer) {
+        topicIds.checkSoon(record.topic());
         TopicPartition partition = KafkaBackOff.partition(record);
         Blocked earlier = blocked.remove(partition);
         if (earlier != null && earlier.offset != record.offset()) {
@@ -185,6 +188,7 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
 
     @Override
     public void close() {
+        topicIds.close();
         deadLetters.close();
         records.close();
     }

@@ -54,12 +54,12 @@ final class KafkaDeadLetters implements AutoCloseable {
     private static final DateTimeFormatter TIME = new DateTimeFormatterBuilder().appendInstant(3).toFormatter();
     private static final Duration TIMEOUT = Duration.ofSeconds(10);
 
+    final Map<String, Object> connection;
     private final OnceListener listener;
     private final Set<String> topics = new TreeSet<>();
     private final @Nullable Pattern pattern;
     private final @Nullable String group;
     private final Set<String> targets = new TreeSet<>();
-    private final Map<String, Object> connection;
     private final DefaultKafkaProducerFactory<byte[], byte[]> producers;
 
     KafkaDeadLetters(OnceListener listener, ContainerProperties source, Map<String, Object> consumerConfig) {

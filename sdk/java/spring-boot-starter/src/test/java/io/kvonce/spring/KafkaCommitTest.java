@@ -93,6 +93,19 @@ class KafkaCommitTest extends WithBroker<KafkaBroker> {
     }
 
     @Test
+    void warnsOfARecreatedTopic() throws Exception {
+        send("a");
+        start(KafkaTest.Plain.class, "spring.kafka.consumer.properties.allow.auto.create.topics=false",
+                "spring.kafka.consumer.properties.metadata.max.age.ms=1000",
+                "logging.level.io.kvonce.spring.KafkaTopicIds=debug");
+        awaitLog("The topic " + name + " has the ID");
+        broker.delete(name);
+        broker.create(name);
+        send("b", "c");
+        awaitLog("the topic " + name + " was deleted and created again");
+    }
+
+    @Test
     void commitsADeadLetterThatIsTheLastRecord() throws Exception {
         send("a 1", "a 2");
         start(KafkaTest.Plain.class);

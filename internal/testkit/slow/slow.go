@@ -26,10 +26,11 @@ const (
 	FullVariable = "KVONCE_FULL_TESTS"
 )
 
-// Test marks a test as slow. It skips the test unless slow tests are enabled.
+// Test marks a test as slow. It skips the test unless slow tests are enabled. It never skips a
+// benchmark, which runs only on request.
 func Test(t testing.TB) {
 	t.Helper()
-	if !Enabled(t) {
+	if _, isBenchmark := t.(*testing.B); !isBenchmark && !Enabled(t) {
 		t.Skip("slow: it runs when " + Variable + " is set")
 	}
 }

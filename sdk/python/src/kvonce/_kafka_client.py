@@ -40,6 +40,7 @@ _ALIASES = {
 
 class Admin:
     def __init__(self, config: dict[str, Any]) -> None:
+        self.missing_topics: set[str] = set()  # in the last lookup of IDs
         self._config = config
         self._admin = create(AdminClient, config)
 
@@ -67,6 +68,7 @@ class Admin:
     def topic_ids(self, topics: list[str]) -> dict[str, str]:
         self._admin.poll(0)
         responses = self._admin.describe_topics(TopicCollection(topics), request_timeout=REQUEST_SECONDS / 2)
+        self.missing_topics = {topic for topic, response in responses.items() if _is_missing(response.exception())}
         try:
             return {topic: str(response.result().topic_id) for topic, response in responses.items()}
         except KafkaException as error:
@@ -152,6 +154,10 @@ def checked(record: Any, warnings: Throttle) -> list[Any]:
         raise KafkaException(error)
     log_error(warnings, error)
     return []
+
+
+def _is_missing(error: BaseException | None) -> bool:
+    return isinstance(error, KafkaException) and error.args[0].code() in _DELETED
 
 
 def _raise_if_denied(error: Any) -> None:

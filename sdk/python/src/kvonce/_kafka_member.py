@@ -68,7 +68,7 @@ class Member:
             while not self._loop.closing.is_set():
                 if self._recreated:
                     raise misconfigured("a Kafka topic has been deleted and created again; restart to read all of it")
-                if (record := checked(consumer.poll(0.02), self._loop.warnings)) and self._may_apply():
+                if (record := checked(consumer.poll(0.02), self._loop.warnings)) and self._may_apply(record[0]):
                     self._add(consumer, record[0])
                 if (now := time.monotonic()) >= resume_at:
                     resume_at = now + 0.02
@@ -92,20 +92,17 @@ class Member:
 
     def _check_topics(self) -> None:
         """librdkafka continues at its old offsets in a new topic of the same name, and skips its first records."""
-        if self._topic_ids and not self._recreated:
-            try:
+        try:
+            if self._topic_ids and not self._recreated:
                 ids = self._admin.topic_ids(self._topics)
-            except KafkaException as error:
-                is_missing = error.args[0].code() == KafkaError.UNKNOWN_TOPIC_OR_PART  # It may return at any time.
-                self._check_at = 0.0 if is_missing else time.monotonic() + _CHECK_SECONDS
-                raise
-            self._recreated = {topic for topic, first in self._topic_ids.items() if ids[topic] != first}
-        self._check_at = time.monotonic() + _CHECK_SECONDS
-        self._has_unchecked_commit = False
+                self._recreated = {topic for topic, first in self._topic_ids.items() if ids[topic] != first}
+            self._has_unchecked_commit = False
+        finally:
+            self._check_at = time.monotonic() + _CHECK_SECONDS
 
-    def _may_apply(self) -> bool:
+    def _may_apply(self, record: Any) -> bool:
         """One hung broker must not stop all partitions, so a failed check prevents only commits."""
-        if time.monotonic() >= self._check_at:
+        if time.monotonic() >= self._check_at or record.topic() in self._admin.missing_topics:
             with suppress(KafkaException):
                 self._check_topics()
         return not self._recreated

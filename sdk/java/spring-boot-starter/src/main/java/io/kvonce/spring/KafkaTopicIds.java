@@ -1,9 +1,11 @@
 package io.kvonce.spring;
 
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
@@ -29,7 +31,10 @@ final class KafkaTopicIds implements AutoCloseable {
 
     KafkaTopicIds(OnceListener listener, Map<String, Object> connection) {
         this.listener = listener;
-        this.connection = connection;
+        this.connection = new HashMap<>(connection);
+        // Even an idle client reconnects throughout an outage, and logs each attempt.
+        this.connection.putAll(Map.of("client.id", "kvonce-topic-ids-" + UUID.randomUUID(), "retry.backoff.ms", 2_000,
+                "retry.backoff.max.ms", 10_000, "reconnect.backoff.ms", 2_000, "reconnect.backoff.max.ms", 10_000));
     }
 
     /** Ensures that a lookup follows the record that has just arrived. */

@@ -9,6 +9,7 @@ import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.ReentrantLock;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.common.Uuid;
 import org.jspecify.annotations.Nullable;
@@ -27,6 +28,7 @@ final class KafkaTopicIds implements AutoCloseable {
     private final Map<String, Object> connection;
     private final Map<String, Uuid> ids = new ConcurrentHashMap<>();
     private final Set<String> scheduled = ConcurrentHashMap.newKeySet();
+    private final ReentrantLock lock = new ReentrantLock();
     private @Nullable Admin admin;
 
     KafkaTopicIds(OnceListener listener, Map<String, Object> connection) {
@@ -51,11 +53,16 @@ final class KafkaTopicIds implements AutoCloseable {
         }
     }
 
-    private synchronized Admin admin() {
-        if (admin == null) {
-            admin = Admin.create(connection);
+    private Admin admin() {
+        lock.lock();
+        try {
+            if (admin == null) {
+                admin = Admin.create(connection);
+            }
+            return admin;
+        } finally {
+            lock.unlock();
         }
-        return admin;
     }
 
     private void lookUp(Admin client, String topic) {
@@ -77,10 +84,15 @@ final class KafkaTopicIds implements AutoCloseable {
     }
 
     @Override
-    public synchronized void close() {
-        if (admin != null) {
-            admin.close(Duration.ZERO);
-            admin = null;
+    public void close() {
+        lock.lock();
+        try {
+            if (admin != null) {
+                admin.close(Duration.ZERO);
+                admin = null;
+            }
+        } finally {
+            lock.unlock();
         }
     }
 }

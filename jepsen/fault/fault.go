@@ -209,8 +209,13 @@ func ids(nodes []*cluster.Node) (all []string) {
 func Until(ctx context.Context, d time.Duration, try func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
+	var previous error
 	for {
 		err := try(ctx)
+		if err != nil && ctx.Err() != nil && previous != nil { // The last error may only say that time ran out.
+			return fmt.Errorf("%w; previous attempt: %v", err, previous)
+		}
+		previous = err
 		var violation *Misbehaviour
 		if err == nil || ctx.Err() != nil || errors.As(err, &violation) {
 			return err

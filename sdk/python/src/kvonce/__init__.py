@@ -51,7 +51,7 @@ from ._sync_watch import Watch
 from ._txn import Compare, Op, OpResult, TxnResult
 from ._watch import WatchOptions
 
-__version__ = "0.6.0"
+__version__ = "0.7.0.dev0"
 
 __all__ = [
     "Action",

@@ -41,10 +41,10 @@ var (
 // -update-docs flag of package doctest, this test rewrites the files instead of checking them.
 func TestGeneratedSQLMatchesTheGoPackage(t *testing.T) {
 	for file, text := range map[string]string{
-		"sdk/python/src/kvonce/_sql_text.py":    inboxSQL.python(t),
-		"sdk/python/src/kvonce/_outbox_text.py": outboxSQL.python(t),
-		"sdk/typescript/src/sqltext.ts":         inboxSQL.typescript(t),
-		"sdk/typescript/src/outboxtext.ts":      outboxSQL.typescript(t),
+		"sdk/python/src/kvonce/_sql_text.py":      inboxSQL.python(t),
+		"sdk/python/src/kvonce/_outbox_text.py":   outboxSQL.python(t),
+		"sdk/typescript/src/sql/statements.ts":    inboxSQL.typescript(t),
+		"sdk/typescript/src/outbox/statements.ts": outboxSQL.typescript(t),
 	} {
 		if flag.Lookup("update-docs").Value.String() == "true" {
 			require.NoError(t, os.WriteFile(doctest.Path(t, file), []byte(text), 0o644))

@@ -10,7 +10,7 @@ export default defineConfig(
   tseslint.configs.strict,
   { languageOptions: { globals: Object.fromEntries(Object.getOwnPropertyNames(globalThis).map((n) => [n, false])) } },
   {
-    files: ["**/src/*.ts", "**/receiver.mjs"],
+    files: ["**/src/**/*.ts", "**/receiver.mjs"],
     extends: [tseslint.configs.strictTypeChecked, tseslint.configs.stylisticTypeChecked],
     languageOptions: { parserOptions: { project: "tsconfig.lint.json", tsconfigRootDir: import.meta.dirname } },
     rules: { "@typescript-eslint/restrict-template-expressions": ["error", { allowNumber: true }] },

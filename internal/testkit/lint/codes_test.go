@@ -3,6 +3,7 @@ package lint
 import (
 	"go/ast"
 	"go/constant"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -36,7 +37,7 @@ func TestEveryErrorCodeHasOneTableRow(t *testing.T) {
 	}
 	seen = append(seen, constants(t, module+"client.Code", module+"client/consume.Code",
 		module+"client/idempotent.ownCode", module+"internal/server/httpapi.httpOnlyCode")...)
-	python, typescript := sdkCodes(t, "python/src/kvonce/*.py"), sdkCodes(t, "typescript/src/*.ts")
+	python, typescript := sdkCodes(t, "python/src/kvonce", ".py"), sdkCodes(t, "typescript/src", ".ts")
 	for _, code := range slices.Concat(python, typescript) {
 		if !slices.Contains(seen, code) {
 			require.Contains(t, python, code, "both SDKs must use the same codes")
@@ -53,16 +54,14 @@ func TestEveryErrorCodeHasOneTableRow(t *testing.T) {
 }
 
 // sdkCodes returns the string literals in an SDK's source that look like error codes.
-func sdkCodes(t *testing.T, pattern string) (list []string) {
-	files, err := filepath.Glob("../../../sdk/" + pattern)
-	require.NoError(t, err)
+func sdkCodes(t *testing.T, dir, extension string) (list []string) {
 	literal := regexp.MustCompile(`"([A-Z]+(?:_[A-Z]+)+)"`)
 	foreign := []string{
 		"UNKNOWN_CA", "WRONG_VERSION", "PROTOCOL_VERSION", "UND_ERR_CONNECT_TIMEOUT", // TLS and sockets
 		"ACCESS_REFUSED", "AUTHORIZATION_FAILED", "MESSAGE_TOO_LARGE", "UNKNOWN_TOPIC_OR_PARTITION", // brokers
 	}
-	for _, file := range files {
-		source, err := os.ReadFile(file)
+	for _, file := range sourceFiles(t, "sdk/"+dir, extension) {
+		source, err := os.ReadFile(filepath.Join("../../../sdk", dir, file))
 		require.NoError(t, err)
 		for _, match := range literal.FindAllStringSubmatch(string(source), -1) {
 			if !slices.Contains(foreign, match[1]) {
@@ -72,6 +71,17 @@ func sdkCodes(t *testing.T, pattern string) (list []string) {
 	}
 	require.NotEmpty(t, list)
 	return list
+}
+
+// sourceFiles lists the files with an extension at any depth below dir, relative to dir.
+func sourceFiles(t *testing.T, dir, extension string) (files []string) {
+	require.NoError(t, fs.WalkDir(os.DirFS("../../../"+dir), ".", func(file string, _ fs.DirEntry, err error) error {
+		if filepath.Ext(file) == extension {
+			files = append(files, file)
+		}
+		return err
+	}))
+	return files
 }
 
 // constants returns the values of all string constants whose type has one of the given names.

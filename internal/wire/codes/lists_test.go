@@ -35,7 +35,7 @@ var generatedLists = []generatedList{{
 		return formatIf(r.Class != "" && r.HTTP != 0 && r.Name != "CANCELLED", "    %q: errors.%s,", r.Name, r.Class)
 	},
 }, {
-	file:  "sdk/typescript/src/errors.ts",
+	file:  "sdk/typescript/src/core/errors.ts",
 	start: "const classByCode = new Map<string, typeof KvonceError>([\n", end: "\n]);", separator: "\n",
 	item: func(r Row) string {
 		// In TypeScript, a FENCED response is a plain KvonceError, which the once function wraps in

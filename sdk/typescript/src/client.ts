@@ -1,40 +1,8 @@
 import { randomUUID } from "node:crypto";
 
-import { Batch, type BatchItem, type BatchResult } from "./batch.js";
-import { type Data, percentEncode, toBytes, toKey } from "./bytes.js";
-import { inFlight } from "./crashes.js";
-import { Entry, KeyInfo } from "./entry.js";
-import { checkingKey, invalid, KvonceError } from "./errors.js";
-import type { ConsistentListing, WatchBatch } from "./events.js";
-import type { Policy } from "./grant.js";
-import { type Delivery, Digest, InboxMessage, PrivateKey } from "./inbox.js";
-import { type JsonObject, parseObject, readInteger, readObjects, readString, stringify } from "./json.js";
-import { type Attempt, OnceCall } from "./once.js";
-import type {
-  CallOptions,
-  ClientOptions,
-  IncrementOptions,
-  ListOptions,
-  OnceOptions,
-  ProcessOptions,
-  PutOptions,
-  WriteOptions,
-} from "./options.js";
-import { PendingReports } from "./pending.js";
-import type { Limits, Reply, Request } from "./request.js";
-import { checkSerializer, type Receipt, type Serializer, type Stored } from "./result.js";
-import { Session, type SessionOptions } from "./session.js";
-import { tokenSource } from "./token.js";
-import { Transport } from "./transport.js";
-import {
-  decodeTxnResult,
-  encodeMessageTxn,
-  encodeTxn,
-  expecting,
-  type MessageTxn,
-  type Txn,
-  type TxnResult,
-} from "./txn.js";
+import { type Data, percentEncode, toBytes, toKey } from "./core/bytes.js";
+import { checkingKey, invalid, KvonceError } from "./core/errors.js";
+import { type JsonObject, parseObject, readInteger, readObjects, readString, stringify } from "./core/json.js";
 import {
   checkBoolean,
   checkDuration,
@@ -48,9 +16,47 @@ import {
   checkSignal,
   checkUint64,
   optional,
-} from "./validate.js";
-import { type Access, Watch } from "./watch.js";
-import { planWatch, RANGE_OPTIONS, type RangeOptions, WATCH_OPTIONS, type WatchOptions } from "./watchoptions.js";
+} from "./core/validate.js";
+import { Batch, type BatchItem, type BatchResult } from "./inbox/batch.js";
+import { inFlight } from "./inbox/crashes.js";
+import type { Policy } from "./inbox/grant.js";
+import { type Delivery, Digest, InboxMessage, PrivateKey } from "./inbox/message.js";
+import { type Attempt, OnceCall } from "./inbox/once.js";
+import { PendingReports } from "./inbox/pending.js";
+import { checkSerializer, type Receipt, type Serializer, type Stored } from "./inbox/result.js";
+import { Entry, KeyInfo } from "./store/entry.js";
+import type {
+  CallOptions,
+  ClientOptions,
+  IncrementOptions,
+  ListOptions,
+  OnceOptions,
+  ProcessOptions,
+  PutOptions,
+  WriteOptions,
+} from "./store/options.js";
+import type { Limits, Reply, Request } from "./store/request.js";
+import { Session, type SessionOptions } from "./store/session.js";
+import { tokenSource } from "./store/token.js";
+import { Transport } from "./store/transport.js";
+import {
+  decodeTxnResult,
+  encodeMessageTxn,
+  encodeTxn,
+  expecting,
+  type MessageTxn,
+  type Txn,
+  type TxnResult,
+} from "./store/txn.js";
+import { type Access, Watch } from "./store/watch.js";
+import type { ConsistentListing, WatchBatch } from "./store/watch-events.js";
+import {
+  planWatch,
+  RANGE_OPTIONS,
+  type RangeOptions,
+  WATCH_OPTIONS,
+  type WatchOptions,
+} from "./store/watch-options.js";
 
 const DEFAULT_TIMEOUT_MS = 10_000;
 

@@ -4,15 +4,24 @@ import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
 import type { IncomingMessage, ServerResponse } from "node:http";
 
-import { type Data, toBytes, toKey } from "./bytes.js";
 import { Client } from "./client.js";
-import { ConflictError, invalid, KvonceError, messageOf, NotSent, ResultUnavailableError } from "./errors.js";
-import { BufferedResponse, readBody } from "./expressbuffer.js";
-import { isRespelled, isUncaughtError } from "./expressmistakes.js";
-import { Digest, PrivateKey } from "./inbox.js";
-import { parseObject, readString } from "./json.js";
-import { type Attempt, stopRenewing } from "./once.js";
-import { customMessageKey, idempotencyKey, identity, messageKey, placeholderIn, UNSET } from "./requestidentity.js";
+import { type Data, toBytes, toKey } from "./core/bytes.js";
+import { ConflictError, invalid, KvonceError, messageOf, NotSent, ResultUnavailableError } from "./core/errors.js";
+import { parseObject, readString } from "./core/json.js";
+import { onAbort } from "./core/timing.js";
+import { checkBoolean, checkFields, checkFunction, checkLease, optional, typeName } from "./core/validate.js";
+import { Digest, PrivateKey } from "./inbox/message.js";
+import { type Attempt, stopRenewing } from "./inbox/once.js";
+import { BufferedResponse, readBody } from "./middleware/buffer.js";
+import { isRespelled, isUncaughtError } from "./middleware/mistakes.js";
+import {
+  customMessageKey,
+  idempotencyKey,
+  identity,
+  messageKey,
+  placeholderIn,
+  UNSET,
+} from "./middleware/request-identity.js";
 import {
   empty,
   exceeds,
@@ -23,9 +32,7 @@ import {
   rejection,
   render,
   replay,
-} from "./storedresponse.js";
-import { onAbort } from "./timing.js";
-import { checkBoolean, checkFields, checkFunction, checkLease, optional, typeName } from "./validate.js";
+} from "./middleware/stored-response.js";
 
 export type { Problem };
 

@@ -1,12 +1,12 @@
-export type { BatchItem, BatchResult } from "./batch.js";
-export type { Data } from "./bytes.js";
 export { Client } from "./client.js";
-export { ClusterConsumer, type ClusterConsumerOptions } from "./clusterconsumer.js";
-export type { Consumer, ConsumerOptions, Logger } from "./consumer.js";
-export type { RunOptions, Source } from "./consumerloop.js";
-export { BrokerMessage, type BrokerMessageInit, type Decision } from "./consumermessage.js";
-export type { ReplayOptions, ReplayReport } from "./consumerreplay.js";
-export type { Entry, KeyInfo } from "./entry.js";
+export { ClusterConsumer, type ClusterConsumerOptions } from "./consumer/cluster.js";
+export type { Consumer, ConsumerOptions, Logger } from "./consumer/consumer.js";
+export type { Transact } from "./consumer/database.js";
+export type { RunOptions, Source } from "./consumer/loop.js";
+export { BrokerMessage, type BrokerMessageInit, type Decision } from "./consumer/message.js";
+export type { ReplayOptions, ReplayReport } from "./consumer/replay.js";
+export { SqlConsumer, type SqlConsumerOptions } from "./consumer/sql.js";
+export type { Data } from "./core/bytes.js";
 export {
   AbortError,
   type Action,
@@ -28,19 +28,14 @@ export {
   RetryLater,
   UnavailableError,
   UncertainError,
-} from "./errors.js";
-export type { ConsistentListing, WatchBatch, WatchEvent } from "./events.js";
-export { RawFingerprint } from "./fingerprint.js";
-export type { Lifetime } from "./lifetime.js";
-export type { Attempt } from "./once.js";
-export type * from "./options.js";
-export { type RelayOptions, SqlOutbox, type SqlOutboxOptions } from "./outbox.js";
-export { attemptOf, type OutboxAttempt } from "./outboxattempt.js";
-export type { NewOutboxEvent, OutboxEvent, OutboxStatus, Publisher } from "./outboxevent.js";
-export type { Fetch } from "./request.js";
-export type { Receipt, Serializer, Stored } from "./result.js";
-export type { Lock, LockOptions, Session, SessionOptions } from "./session.js";
-export { SqlInbox, type SqlInboxOptions, type SqlOnceOptions } from "./sql.js";
+} from "./core/errors.js";
+export type { BatchItem, BatchResult } from "./inbox/batch.js";
+export { RawFingerprint } from "./inbox/fingerprint.js";
+export type { Attempt } from "./inbox/once.js";
+export type { Receipt, Serializer, Stored } from "./inbox/result.js";
+export { attemptOf, type OutboxAttempt } from "./outbox/attempt.js";
+export type { NewOutboxEvent, OutboxEvent, OutboxStatus, Publisher } from "./outbox/event.js";
+export { type RelayOptions, SqlOutbox, type SqlOutboxOptions } from "./outbox/outbox.js";
 export type {
   SqlAdapter,
   SqlBuilder,
@@ -49,10 +44,24 @@ export type {
   SqlDatabase,
   SqlPool,
   SqlTransaction,
-} from "./sqlclient.js";
-export { SqlConsumer, type SqlConsumerOptions } from "./sqlconsumer.js";
-export type { Transact } from "./sqlconsumerdatabase.js";
-export type { ImportOptions, ImportReport } from "./sqlimport.js";
-export type { Compare, Integer, MessageTxn, Operation, OperationResult, Relation, Txn, TxnResult } from "./txn.js";
+} from "./sql/client.js";
+export { SqlInbox, type SqlInboxOptions, type SqlOnceOptions } from "./sql/inbox.js";
+export type { ImportOptions, ImportReport } from "./sql/key-import.js";
+export type { Entry, KeyInfo } from "./store/entry.js";
+export type { Lifetime } from "./store/lifetime.js";
+export type * from "./store/options.js";
+export type { Fetch } from "./store/request.js";
+export type { Lock, LockOptions, Session, SessionOptions } from "./store/session.js";
+export type {
+  Compare,
+  Integer,
+  MessageTxn,
+  Operation,
+  OperationResult,
+  Relation,
+  Txn,
+  TxnResult,
+} from "./store/txn.js";
+export type { ConsistentListing, WatchBatch, WatchEvent } from "./store/watch-events.js";
+export type { RangeOptions, WatchOptions } from "./store/watch-options.js";
 export { VERSION } from "./version.js";
-export type { RangeOptions, WatchOptions } from "./watchoptions.js";

@@ -4,18 +4,18 @@ import { Buffer } from "node:buffer";
 
 import kafkajs, { type ConsumerConfig, type KafkaConfig, type KafkaMessage, type Message } from "kafkajs";
 
-import { type Loop, Source } from "./consumerloop.js";
-import { BrokerMessage, CODE_HEADER, CONSUMER_HEADER, describe, type Labels, pick } from "./consumermessage.js";
-import { REASON_HEADER, textHeaders, TIMESTAMP_HEADER } from "./consumermessage.js";
-import type { Letter } from "./consumerreplay.js";
-import { errorFor, invalid, KvonceError } from "./errors.js";
-import { type Cluster, correctFetches, forgetTopics, type TopicListener, withCluster } from "./kafkafixes.js";
-import { Member, type Origin } from "./kafkamember.js";
-import { type Entry, Reader } from "./kafkareader.js";
-import { rejectRecreatedTopics } from "./kafkarecreated.js";
-import type { Publisher } from "./outboxevent.js";
-import { misconfigured } from "./sqltables.js";
-import { checkFields } from "./validate.js";
+import { type Cluster, correctFetches, forgetTopics, type TopicListener, withCluster } from "./brokers/kafka-fixes.js";
+import { Member, type Origin } from "./brokers/kafka-member.js";
+import { type Entry, Reader } from "./brokers/kafka-reader.js";
+import { rejectRecreatedTopics } from "./brokers/kafka-recreated.js";
+import { type Loop, Source } from "./consumer/loop.js";
+import { BrokerMessage, CODE_HEADER, CONSUMER_HEADER, describe, type Labels, pick } from "./consumer/message.js";
+import { REASON_HEADER, textHeaders, TIMESTAMP_HEADER } from "./consumer/message.js";
+import type { Letter } from "./consumer/replay.js";
+import { errorFor, invalid, KvonceError } from "./core/errors.js";
+import { checkFields } from "./core/validate.js";
+import type { Publisher } from "./outbox/event.js";
+import { misconfigured } from "./sql/tables.js";
 
 const { None, GZIP } = kafkajs.CompressionTypes;
 const ORIGIN = ["kvonce-topic", "kvonce-partition", "kvonce-offset", TIMESTAMP_HEADER];

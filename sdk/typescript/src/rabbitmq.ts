@@ -5,17 +5,17 @@ import { randomUUID } from "node:crypto";
 
 import type { Channel, ConsumeMessage, GetMessage, Options } from "amqplib";
 
-import { Brokers, ConfirmedPublisher, type Connection, Ending, inTime, type RabbitConnection } from "./amqp.js";
-import { Lane, type Loop, Source } from "./consumerloop.js";
-import { BrokerMessage, CODE_HEADER, CONSUMER_HEADER, decide, describe, type Labels } from "./consumermessage.js";
-import { pick, REASON_HEADER, textHeaders, TIMESTAMP_HEADER } from "./consumermessage.js";
-import type { Letter } from "./consumerreplay.js";
-import { errorFor, invalid, KvonceError } from "./errors.js";
-import type { OutboxEvent, Publisher } from "./outboxevent.js";
-import { property } from "./sqladapter.js";
-import { misconfigured } from "./sqltables.js";
-import { onAbort } from "./timing.js";
-import { checkFields, checkString, checkUint64, optional } from "./validate.js";
+import { Brokers, ConfirmedPublisher, type Connection, Ending, inTime, type RabbitConnection } from "./brokers/amqp.js";
+import { Lane, type Loop, Source } from "./consumer/loop.js";
+import { BrokerMessage, CODE_HEADER, CONSUMER_HEADER, decide, describe, type Labels } from "./consumer/message.js";
+import { pick, REASON_HEADER, textHeaders, TIMESTAMP_HEADER } from "./consumer/message.js";
+import type { Letter } from "./consumer/replay.js";
+import { errorFor, invalid, KvonceError } from "./core/errors.js";
+import { onAbort } from "./core/timing.js";
+import { checkFields, checkString, checkUint64, optional } from "./core/validate.js";
+import type { OutboxEvent, Publisher } from "./outbox/event.js";
+import { property } from "./sql/adapter.js";
+import { misconfigured } from "./sql/tables.js";
 
 export type { RabbitConnection };
 

@@ -3,11 +3,11 @@
 import { Buffer } from "node:buffer";
 import { randomUUID } from "node:crypto";
 
-import type { Consumer } from "./consumer.js";
-import { BrokerMessage, CODE_HEADER, CONSUMER_HEADER, describe, type Labels } from "./consumermessage.js";
-import { REASON_HEADER } from "./consumermessage.js";
-import { invalid, RetryLater } from "./errors.js";
-import { checkFields } from "./validate.js";
+import type { Consumer } from "./consumer/consumer.js";
+import { BrokerMessage, CODE_HEADER, CONSUMER_HEADER, describe, type Labels } from "./consumer/message.js";
+import { REASON_HEADER } from "./consumer/message.js";
+import { invalid, RetryLater } from "./core/errors.js";
+import { checkFields } from "./core/validate.js";
 
 /** For the deletions and the response. */
 const RESERVE_MS = 1000;

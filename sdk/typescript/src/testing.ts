@@ -11,10 +11,10 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { inspect, isDeepStrictEqual } from "node:util";
 
-import { InProgressError } from "./errors.js";
-import { parseObject, readObjects } from "./json.js";
-import type { Receipt } from "./result.js";
-import { checkFields } from "./validate.js";
+import { InProgressError } from "./core/errors.js";
+import { parseObject, readObjects } from "./core/json.js";
+import { checkFields } from "./core/validate.js";
+import type { Receipt } from "./inbox/result.js";
 
 const TIMEOUT_MS = 60_000;
 const PAUSE_MS = 20;

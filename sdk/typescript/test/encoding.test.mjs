@@ -4,8 +4,8 @@ import assert from "node:assert/strict";
 import { unescapeBuffer } from "node:querystring";
 import { test } from "node:test";
 
-import { bytesField, readBytes } from "../dist/bytes.js";
-import { parse, stringify } from "../dist/json.js";
+import { bytesField, readBytes } from "../dist/core/bytes.js";
+import { parse, stringify } from "../dist/core/json.js";
 import { fakeClient, noContent, text } from "./fake.mjs";
 
 const KEY_PARTS = [..."/.%?#+ \\&=\0\t\né😀\ufeff", "..", "%2e", "/../", "a"];

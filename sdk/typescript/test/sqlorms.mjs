@@ -20,7 +20,7 @@ import * as prisma from "./prisma.mjs";
 import * as sequelize from "./sequelize.mjs";
 import * as typeorm from "./typeorm.mjs";
 
-const { sqlState, toClient, toTransaction } = await import(new URL("sqlclient.js", import.meta.resolve("kvonce")));
+const { sqlState, toClient, toTransaction } = await import(new URL("sql/client.js", import.meta.resolve("kvonce")));
 
 const pool = new pg.Pool();
 after(() =>

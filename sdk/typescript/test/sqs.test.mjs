@@ -4,7 +4,7 @@ import { Buffer } from "node:buffer";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { Consumer } from "../dist/consumer.js";
+import { Consumer } from "../dist/consumer/consumer.js";
 import { RetryLater } from "../dist/index.js";
 import { lambdaHandler } from "../dist/sqs.js";
 

@@ -94,7 +94,7 @@ async function describeError(code, status) {
 
 /** Lists the codes in the source, which include those that the client reports itself. */
 function describeCodes() {
-  for (const file of readdirSync(dist).filter((name) => name.endsWith(".js"))) {
+  for (const file of readdirSync(dist, { recursive: true }).filter((name) => name.endsWith(".js"))) {
     const source = readFileSync(join(dist, file), "utf8");
     for (const [, code] of source.matchAll(/"([A-Z][A-Z_]{4,})"/g)) console.log(`code ${code}`);
   }

@@ -1,0 +1,142 @@
+// One membership in a Kafka consumer group, from joining until KafkaJS fails.
+
+import type { Consumer, EachBatchPayload, KafkaMessage } from "kafkajs";
+
+import { type Delivery, Lane, type Loop } from "../consumer/loop.js";
+import { describe } from "../consumer/message.js";
+import { sleepUntil } from "../core/timing.js";
+
+const COMMIT_MS = 1000;
+/** The records of all partitions. */
+const MAX_BUFFERED = 10_000;
+const MAX_BUFFERED_BYTES = 32 << 20;
+
+export interface Origin {
+  topic: string;
+  partition: number;
+}
+
+class Partition extends Lane {
+  /** The offset of the first record that is not acknowledged. */
+  offset: string | undefined;
+  committed: string | undefined;
+  resume: (() => void) | undefined;
+
+  constructor(readonly origin: Origin) {
+    super();
+  }
+}
+
+/** It only buffers each batch, so that KafkaJS sends heartbeats however long a message takes. */
+export class Member {
+  private readonly consumer: Consumer;
+  readonly #partitions = new Map<string, Partition>();
+  readonly #fetching = new Set<number>();
+  #failure: Error | undefined;
+
+  constructor(
+    private readonly loop: Loop,
+    create: (fail: (error: Error) => void) => Consumer,
+    private readonly toDelivery: (origin: Origin, record: KafkaMessage) => Omit<Delivery, "acknowledge">,
+  ) {
+    const consumer = (this.consumer = create((error) => {
+      this.#failure ??= error;
+      this.#drop();
+    }));
+    const { CRASH, FETCH, FETCH_START, GROUP_JOIN, REBALANCING } = consumer.events;
+    consumer.on(CRASH, ({ payload }) => (this.#failure ??= payload.error));
+    consumer.on(FETCH_START, ({ payload }) => this.#fetching.add(nodeOf(payload)));
+    consumer.on(FETCH, ({ payload }) => this.#fetching.delete(nodeOf(payload)));
+    consumer.on(REBALANCING, () => {
+      void this.#commit();
+      this.#drop();
+    });
+    consumer.on(GROUP_JOIN, () => {
+      this.#drop();
+      // That fetch would continue after the records that were just dropped, and we would commit past them.
+      if (this.#fetching.size > 0) this.#failure ??= new Error("the group was joined again during a fetch");
+    });
+  }
+
+  async run(topics: string[], fromBeginning: boolean): Promise<void> {
+    try {
+      await this.consumer.connect();
+      await this.consumer.subscribe({ topics, fromBeginning });
+      const eachBatch = (payload: EachBatchPayload) => {
+        this.#add(payload);
+        return Promise.resolve();
+      };
+      await this.consumer.run({ autoCommit: false, eachBatch });
+      while (!this.#failure && !this.loop.closing.aborted) {
+        await sleepUntil(performance.now() + COMMIT_MS, this.loop.closing);
+        await this.#commit();
+      }
+      await this.#commit();
+      if (this.#failure) throw this.#failure;
+    } finally {
+      this.#failure ??= new Error("the member has left");
+      this.#drop();
+      await this.consumer.disconnect().catch(() => undefined);
+    }
+  }
+
+  #add(payload: EachBatchPayload): void {
+    const { batch } = payload;
+    if (this.#failure) {
+      payload.pause();
+      return;
+    }
+    const origin = { topic: batch.topic, partition: batch.partition };
+    const name = `${batch.topic}/${batch.partition}`;
+    const partition = this.#partitions.get(name) ?? new Partition(origin);
+    this.#partitions.set(name, partition);
+    for (const record of batch.messages) {
+      partition.offset ??= record.offset;
+      const acknowledge = (): void => {
+        partition.offset = `${BigInt(record.offset) + 1n}`;
+        if (this.#load(partition) <= 0.5) resume(partition);
+      };
+      this.loop.add(partition, { ...this.toDelivery(origin, record), acknowledge });
+    }
+    if (this.#load(partition) >= 1) partition.resume ??= payload.pause();
+  }
+
+  /** Returns how much of its share of the buffer the partition uses. */
+  #load({ deliveries, size }: Partition): number {
+    const used = Math.max(deliveries.length / MAX_BUFFERED, size / MAX_BUFFERED_BYTES);
+    return used * Math.min(Math.max(this.#partitions.size, 4), 100);
+  }
+
+  async #commit(): Promise<void> {
+    const due = [...this.#partitions.values()].flatMap((each) =>
+      each.offset === undefined || each.offset === each.committed ? [] : [{ each, offset: each.offset }],
+    );
+    if (due.length === 0) return;
+    try {
+      await this.consumer.commitOffsets(due.map(({ each, offset }) => ({ ...each.origin, offset })));
+      for (const { each, offset } of due) each.committed = offset;
+    } catch (error) {
+      // The inbox recognizes what is read again.
+      if (due.some(({ each }) => !each.lost)) this.loop.consumer.log.warn("cannot commit offsets", describe(error));
+    }
+  }
+
+  /** Does not wait for handlers, because the inbox makes the next owner wait. */
+  #drop(): void {
+    for (const partition of this.#partitions.values()) {
+      partition.lost = true;
+      resume(partition); // It would still be paused if it were assigned again.
+    }
+    this.#partitions.clear();
+  }
+}
+
+function resume(partition: Partition): void {
+  partition.resume?.();
+  partition.resume = undefined;
+}
+
+/** KafkaJS's types omit this field. */
+function nodeOf(payload: unknown): number {
+  return (payload as { nodeId: number }).nodeId;
+}

@@ -1,0 +1,124 @@
+// The transactions of a SqlConsumer.
+
+import { invalid, type InvalidArgumentError } from "../core/errors.js";
+import { onAbort, settleBy } from "../core/timing.js";
+import { connectionOf, type SqlClient, type SqlPool, sqlState, toTransaction } from "../sql/client.js";
+import { enclosingClients } from "../sql/overlap.js";
+import { warnOfStrayWrite } from "../sql/stray-writes.js";
+import { lend } from "./handler-client.js";
+
+/** BEGIN waits for no lock, so this much silence means that the server has disappeared. */
+const BEGIN_MS = 20_000;
+const READ_ONLY = "25006";
+
+/** Runs `work` in a new transaction, and resolves after its commit: `(work) => db.transaction(work)`. */
+export type Transact<C> = (work: (transaction: C) => Promise<void>) => PromiseLike<unknown>;
+
+export class Database<C> {
+  /** An ORM does not notice if PostgreSQL responds to COMMIT by rolling back. */
+  readonly confirmsCommits: boolean;
+  readonly #transact: (work: Parameters<Transact<C>>[0], signal?: AbortSignal) => PromiseLike<unknown>;
+
+  constructor(db: SqlPool | Transact<C>) {
+    this.confirmsCommits = typeof db !== "function";
+    if (typeof db === "function" && !("transaction" in db)) {
+      this.#transact = (work) => db(work);
+    } else if (typeof db === "object" && "totalCount" in db) {
+      survive(db);
+      warnOfWritesThrough(db);
+      this.#transact = (work, signal) => inPoolTransaction(db, (client) => work(client as C), signal);
+    } else {
+      throw notTransact();
+    }
+  }
+
+  /** With a pool, `signal` closes the connection. */
+  async transact<T>(work: (client: SqlClient, transaction: C) => Promise<T>, signal?: AbortSignal): Promise<T> {
+    let end = undefined as { result: T } | { error: unknown } | undefined;
+    const commit = this.#transact(async (transaction) => {
+      let client: SqlClient | undefined;
+      end = { error: new Error("the transaction ended early; the handler must not commit or roll back") };
+      try {
+        client = toTransaction(transaction);
+        survive(connectionOf(client));
+        end = { result: await work(client, transaction) };
+      } catch (error) {
+        end = { error };
+        if (client && sqlState(error) === READ_ONLY) await disconnect(client);
+        throw error;
+      }
+    }, signal);
+    await Promise.resolve(commit).catch((error: unknown) => {
+      if (!end || "result" in end) end = { error }; // Otherwise this may be the error of the rollback.
+    });
+    if (!end) throw notTransact();
+    if ("error" in end) throw end.error;
+    return end.result;
+  }
+}
+
+/** Our retries would keep a connection to a former primary in its pool forever, and ORMs cannot discard one. */
+async function disconnect(client: SqlClient): Promise<void> {
+  for (const statement of ["ROLLBACK", "SELECT pg_terminate_backend(pg_backend_pid())"]) {
+    await client.query(statement).catch(() => undefined);
+  }
+}
+
+const poolOf = new WeakMap<SqlClient, SqlPool>();
+
+/** After an error, this closes the connection, on which the handler may still have a query. */
+async function inPoolTransaction(pool: SqlPool, work: (client: SqlClient) => Promise<void>, signal?: AbortSignal) {
+  const client = await pool.connect();
+  let isReleased = false;
+  const release = (destroy: boolean): void => {
+    if (!isReleased) client.release(destroy);
+    isReleased = true;
+  };
+  survive(client);
+  const stopListening = onAbort(signal, release.bind(null, true));
+  try {
+    if (!(await settleBy(client.query("BEGIN"), performance.now() + BEGIN_MS))) {
+      throw new Error(`the database has not responded for ${BEGIN_MS / 1000} s`);
+    }
+    await lend(client, (lent) => {
+      poolOf.set(lent, pool);
+      survivors.add(lent);
+      return work(lent);
+    });
+    // PostgreSQL reports no error if it rolls back instead, after a query that nobody awaited.
+    const { command } = (await client.query("COMMIT")) as { command?: string };
+    if (command === "ROLLBACK") throw new Error("the transaction was rolled back; await every query");
+    release(false);
+  } finally {
+    stopListening();
+    release(true);
+  }
+}
+
+const watchedPools = new WeakSet<SqlPool>();
+
+function warnOfWritesThrough(pool: SqlPool): void {
+  if (watchedPools.has(pool)) return;
+  watchedPools.add(pool);
+  const query = pool.query.bind(pool) as (...args: unknown[]) => ReturnType<SqlClient["query"]>;
+  pool.query = (statement: string | { text?: string } | undefined, ...rest: unknown[]) => {
+    if (enclosingClients().some((client) => poolOf.get(client) === pool)) {
+      const text = typeof statement === "string" ? statement : (statement?.text ?? "");
+      warnOfStrayWrite(pool, text, "use the client that the handler receives, and not the pool");
+    }
+    return query(statement, ...rest);
+  };
+}
+
+const survivors = new WeakSet<object>();
+
+/** Without a listener, node-postgres ends the process when a connection is lost. */
+function survive(connection: object): void {
+  if (survivors.has(connection)) return;
+  survivors.add(connection);
+  (connection as Partial<SqlPool>).on?.("error", () => undefined);
+}
+
+function notTransact(): InvalidArgumentError {
+  return invalid("pass a node-postgres Pool, or a function such as (work) => db.transaction(work)");
+}

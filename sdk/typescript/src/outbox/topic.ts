@@ -1,0 +1,115 @@
+// The rules that keep a failing topic from delaying the others.
+
+import type { Failure } from "./attempt.js";
+import { type AttemptKind, type Chain, kindOf } from "./chain.js";
+import type { Entry } from "./rows.js";
+
+const HEALTHY_MS = 1000;
+/** Limits how long a chain ignores an operator's changes to its rows. */
+export const TURN_MS = 5000;
+/** The length of chains while the topic's latency is unknown. */
+const FIRST_CHAIN_ROWS = 10;
+const UNDECIDED_MS = 500;
+const TRUSTED_MS = 60_000;
+const PROBE_AFTER_MS = 10_000;
+const PROBE_INTERVAL_MS = 5000;
+/** This is long, because failing relays take turns at the lease. */
+const FORGET_FAILING_MS = 3_600_000;
+
+/** What a relay has recently seen of one topic. */
+export class Topic {
+  readonly #running = { first: 0, retry: 0 };
+  #probedAt = -Infinity;
+  /** The most promising retry since the last probe. */
+  #favorite: { id: bigint; failures: number } | undefined;
+  #isFavoritesTurn = false;
+  #busySince = -Infinity;
+  #latencyMs: number | undefined;
+  #confirmedAt = -Infinity;
+  #failingSince = Infinity;
+  /** This is also true if the event was parked. */
+  #lastFailed = false;
+
+  /**
+   * Keeps half of the slots from topics that may never confirm, and a tenth from those that may hang
+   * for only some events. Retries and first attempts can each try one event regardless, so that neither
+   * waits for the other. The planned events are this topic's of that kind that are about to start, and
+   * the used slots include all planned events.
+   */
+  admits(chain: Chain<Entry>, planned: number, usedSlots: number, slots: number): boolean {
+    const isFirst = this.#running[kindOf(chain)] + planned === 0;
+    if (isFirst || chain.page.hidesOthers || this.#isHealthy()) return true;
+    return usedSlots < slots * (this.#isTrusted() ? 0.9 : 0.5);
+  }
+
+  /**
+   * Returns whether a retry may start. It paces them during an outage, because each failure rewrites its
+   * row. Events that always fail look like an outage too, and must not delay the others for long. A first
+   * retry is therefore exempt, and every second probe is for the favorite.
+   */
+  takeRetry(row: Entry): boolean {
+    const [now, id, failures] = [performance.now(), BigInt(row.id), Number(row.failures)];
+    if (failures <= 1 || !this.#hasOutage()) return true;
+    let best = this.#favorite;
+    if (!best || failures < best.failures || (failures === best.failures && id > best.id)) best = { id, failures };
+    this.#favorite = best;
+    const intervals = this.#isFavoritesTurn && id !== best.id ? 2 : 1; // The favorite may be gone.
+    if (now - this.#probedAt < intervals * PROBE_INTERVAL_MS) return false;
+    this.#probedAt = now;
+    this.#favorite = undefined;
+    this.#isFavoritesTurn = !this.#isFavoritesTurn;
+    return true;
+  }
+
+  /** This is true while a topic that is not failing has had no time to confirm an event. */
+  isUndecided(): boolean {
+    return !this.#lastFailed && (this.#isIdle() || performance.now() - this.#busySince < UNDECIDED_MS);
+  }
+
+  /** Keeps a chain from loading bodies that it has no time to send. */
+  rowsPerTurn(): number {
+    return this.#latencyMs === undefined ? FIRST_CHAIN_ROWS : Math.floor(TURN_MS / Math.max(this.#latencyMs, 1)) + 1;
+  }
+
+  start(kind: AttemptKind): void {
+    if (this.#isIdle()) this.#busySince = performance.now();
+    this.#running[kind]++;
+  }
+
+  finish(kind: AttemptKind, failure: Failure | undefined, latencyMs: number): void {
+    this.#running[kind]--;
+    if (!failure) {
+      this.#confirmedAt = performance.now();
+      this.#latencyMs = latencyMs;
+    }
+    this.#lastFailed = failure !== undefined;
+    this.#failingSince = failingSince(this.#failingSince, failure);
+  }
+
+  isUnused(): boolean {
+    const idleMs = performance.now() - Math.max(this.#failingSince, this.#probedAt);
+    const isFailing = this.#failingSince !== Infinity && idleMs < FORGET_FAILING_MS;
+    return this.#isIdle() && !this.#isTrusted() && !isFailing;
+  }
+
+  #isIdle(): boolean {
+    return this.#running.first + this.#running.retry === 0;
+  }
+
+  #isHealthy(): boolean {
+    return performance.now() - this.#confirmedAt < HEALTHY_MS;
+  }
+
+  #isTrusted(): boolean {
+    return performance.now() - this.#confirmedAt < TRUSTED_MS && !this.#hasOutage();
+  }
+
+  #hasOutage(): boolean {
+    return performance.now() - this.#failingSince >= PROBE_AFTER_MS;
+  }
+}
+
+/** Updates the start of a series of failures with an attempt's result. Infinity stands for no series. */
+export function failingSince(start: number, failure: Failure | undefined): number {
+  return failure && !failure.parked ? Math.min(start, performance.now()) : Infinity;
+}

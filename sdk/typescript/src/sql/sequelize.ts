@@ -1,0 +1,96 @@
+// Adapts a Sequelize 6 instance or transaction.
+
+import { adapterOf, property, type SqlAdapter, unsupported } from "./adapter.js";
+import type { SqlClient } from "./client.js";
+import { enclosingClients } from "./overlap.js";
+import { warnOfStrayWrite } from "./stray-writes.js";
+
+interface Sequelize {
+  constructor: { _cls?: { get(name: "transaction"): Transaction | null | undefined } };
+  connectionManager: {
+    getConnection(options: { useMaster: true }): Promise<SqlClient>;
+    releaseConnection(connection: SqlClient): unknown;
+  };
+  getDialect(): string;
+  query: (sql: string | { query: string }, options?: { transaction?: Transaction | null | undefined }) => unknown;
+}
+
+interface Transaction {
+  sequelize: Sequelize;
+  connection: SqlClient;
+  parent?: Transaction | null;
+  finished?: string;
+  _afterCommitHooks: unknown[];
+}
+
+export function fromSequelize(db: unknown): SqlAdapter | undefined {
+  if (property(db, "_afterCommitHooks")) return new SequelizeAdapter((db as Transaction).sequelize, db as Transaction);
+  return property(db, "getQueryInterface") ? new SequelizeAdapter(db as Sequelize) : undefined;
+}
+
+class SequelizeAdapter implements SqlAdapter {
+  readonly transaction: Transaction | undefined;
+
+  constructor(
+    readonly sequelize: Sequelize,
+    readonly innermost?: Transaction,
+  ) {
+    if (sequelize.getDialect() !== "postgres") throw unsupported(`Sequelize's ${sequelize.getDialect()} dialect`);
+    this.transaction = withParents(innermost).at(-1);
+  }
+
+  hasEnded(): boolean {
+    return withParents(this.innermost).some(({ finished }) => finished);
+  }
+
+  async query(text: string, values?: unknown[]): ReturnType<SqlClient["query"]> {
+    if (this.transaction) return this.transaction.connection.query(text, values);
+    const connection = await this.sequelize.connectionManager.getConnection({ useMaster: true });
+    try {
+      return await connection.query(text, values);
+    } finally {
+      await this.sequelize.connectionManager.releaseConnection(connection);
+    }
+  }
+
+  beforeHandler(): () => void {
+    joinHandlersQueries(this.sequelize);
+    const kept = withParents(this.innermost).map(({ _afterCommitHooks: hooks }) => ({ hooks, count: hooks.length }));
+    return () => {
+      for (const { hooks, count } of kept) hooks.splice(count);
+    };
+  }
+}
+
+function withParents(transaction: Transaction | null | undefined): Transaction[] {
+  return transaction ? [transaction, ...withParents(transaction.parent)] : [];
+}
+
+const wrapped = new WeakSet<Sequelize>();
+
+/**
+ * Gives the handler's transaction to its queries that name none, as Sequelize's CLS option does. A hook
+ * cannot do that, because it runs after the query has taken another connection.
+ */
+function joinHandlersQueries(sequelize: Sequelize): void {
+  if (wrapped.has(sequelize)) return;
+  wrapped.add(sequelize);
+  const original = sequelize.query;
+  sequelize.query = (sql, options) => {
+    const handler = enclosingHandler(sequelize);
+    if (!handler || options?.transaction === null) return original.call(sequelize, sql, options);
+    const transaction = options?.transaction ?? sequelize.constructor._cls?.get("transaction") ?? handler.innermost;
+    if (withParents(transaction).at(-1) !== handler.transaction) {
+      const remedy = "pass the function's transaction to findOrCreate and sequelize.transaction";
+      warnOfStrayWrite(sequelize, typeof sql === "string" ? sql : sql.query, remedy);
+    }
+    return original.call(sequelize, sql, { ...options, transaction });
+  };
+}
+
+function enclosingHandler(sequelize: Sequelize): SequelizeAdapter | undefined {
+  return enclosingClients()
+    .map(adapterOf)
+    .filter((adapter) => adapter instanceof SequelizeAdapter)
+    .findLast((adapter) => adapter.sequelize === sequelize);
+}

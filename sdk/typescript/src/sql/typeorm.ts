@@ -1,0 +1,99 @@
+// Adapts TypeORM's EntityManager, and the DataSource, QueryRunner or Repository that has one.
+
+import { adapterOf, property, type SqlAdapter, transactionEnded, unsupported } from "./adapter.js";
+import type { SqlClient } from "./client.js";
+import { enclosingClients } from "./overlap.js";
+import { warnOfStrayWrite } from "./stray-writes.js";
+
+interface QueryRunner {
+  isReleased: boolean;
+  isTransactionActive: boolean;
+  manager: EntityManager;
+  connect(): Promise<SqlClient>;
+  release(): Promise<void>;
+}
+
+interface DataSource {
+  options: { type: string };
+  subscribers: object[];
+  createQueryRunner(mode: "master"): QueryRunner;
+}
+
+/** TypeORM 1 renamed `connection`. */
+type EntityManager = { queryRunner?: QueryRunner } & ({ dataSource: DataSource } | { connection: DataSource });
+
+export function fromTypeorm(db: unknown): SqlAdapter | undefined {
+  const manager = [db, property(db, "manager")].find(isEntityManager);
+  return manager && new TypeormAdapter(dataSourceOf(manager), manager.queryRunner);
+}
+
+function isEntityManager(value: unknown): value is EntityManager {
+  const kind = property(value, "@instanceof");
+  return typeof kind === "symbol" && Boolean(kind.description?.endsWith("EntityManager"));
+}
+
+function dataSourceOf(manager: EntityManager): DataSource {
+  return "dataSource" in manager ? manager.dataSource : manager.connection;
+}
+
+/** The transactions in which the inbox has rolled back a handler's changes. */
+const partlyUndone = new WeakSet<QueryRunner>();
+const warnedOfSubscribers = new WeakSet<DataSource>();
+
+class TypeormAdapter implements SqlAdapter {
+  constructor(
+    readonly dataSource: DataSource,
+    readonly transaction: QueryRunner | undefined,
+  ) {
+    if (dataSource.options.type !== "postgres") throw unsupported(`TypeORM's ${dataSource.options.type} driver`);
+  }
+
+  hasEnded(): boolean {
+    return this.transaction?.isReleased ?? false;
+  }
+
+  async query(text: string, values?: unknown[]): ReturnType<SqlClient["query"]> {
+    const runner = this.transaction ?? this.dataSource.createQueryRunner("master");
+    try {
+      const connection = await runner.connect();
+      if (runner.isReleased) throw transactionEnded();
+      return await connection.query(text, values);
+    } finally {
+      if (!this.transaction) await runner.release();
+    }
+  }
+
+  beforeHandler(): () => void {
+    if (!this.dataSource.subscribers.includes(observer)) this.dataSource.subscribers.push(observer);
+    return () => this.transaction && partlyUndone.add(this.transaction);
+  }
+}
+
+/** A TypeORM subscriber that warns of what the inbox cannot undo. */
+const observer = {
+  beforeQuery({ queryRunner, query }: { queryRunner: QueryRunner; query: string }): void {
+    const dataSource = dataSourceOf(queryRunner.manager);
+    const handler = enclosingClients()
+      .map(adapterOf)
+      .findLast((adapter) => adapter instanceof TypeormAdapter && adapter.dataSource === dataSource);
+    if (!handler || handler.transaction === queryRunner) return;
+    warnOfStrayWrite(dataSource, query, "use the function's manager, or manager.withRepository(repository)");
+  },
+
+  afterTransactionRollback({ queryRunner }: { queryRunner: QueryRunner }): void {
+    if (!queryRunner.isTransactionActive) partlyUndone.delete(queryRunner);
+  },
+
+  afterTransactionCommit({ queryRunner }: { queryRunner: QueryRunner }): void {
+    if (queryRunner.isTransactionActive || !partlyUndone.delete(queryRunner)) return;
+    const dataSource = dataSourceOf(queryRunner.manager);
+    const isObserved = dataSource.subscribers.some((other) => other !== observer && "afterTransactionCommit" in other);
+    if (!isObserved || warnedOfSubscribers.has(dataSource)) return;
+    warnedOfSubscribers.add(dataSource);
+    process.emitWarning(
+      "a TypeORM subscriber saw a commit, but not that once had undone a function's changes; " +
+        "roll back the transaction after the function fails, or publish events through the outbox",
+      "KvonceWarning",
+    );
+  },
+};

@@ -1,0 +1,112 @@
+// Failover and retries for one request.
+
+import { backOff, onAbort, sleepUntil } from "../core/timing.js";
+import type { Endpoints } from "./endpoints.js";
+import { type Failure, type FailureLog, noResponse } from "./failure.js";
+import type { Limits } from "./request.js";
+
+export type AttemptResult<T> = { value: T } | Failure;
+
+/** Sends the request to one node. It never throws. */
+type Send<T> = (endpoint: string, signal: AbortSignal) => Promise<AttemptResult<T>>;
+
+const MIN_PATIENCE_MS = 250;
+const MAX_FIRST_PATIENCE_MS = 3000;
+
+/**
+ * Sends identical attempts until one gets a final response. A slow attempt stays in flight while
+ * the next node is tried: its response may hold the only fencing token for a grant, and cancelling
+ * slow attempts would stop an overloaded client from finishing any.
+ */
+export class Call<T> {
+  readonly #endpoints: Endpoints;
+  readonly #send: Send<T>;
+  readonly #limits: Limits;
+  readonly #deadline: number;
+  readonly #failures: FailureLog;
+  readonly #inFlight = new Set<AbortController>();
+  /** Aborts when the call has a final response or ends, which interrupts every wait. */
+  readonly #over = new AbortController();
+  #final: AttemptResult<T> | undefined;
+
+  constructor(endpoints: Endpoints, send: Send<T>, limits: Limits, deadline: number, failures: FailureLog) {
+    this.#endpoints = endpoints;
+    this.#send = send;
+    this.#limits = limits;
+    this.#deadline = deadline;
+    this.#failures = failures;
+  }
+
+  async run(): Promise<T> {
+    const { signal, timeoutMs } = this.#limits;
+    const stopListening = onAbort(signal, () => {
+      this.#end();
+    });
+    await this.#tryEndpoints();
+    if (this.#awaitsGrant()) await sleepUntil(this.#deadline, this.#over.signal);
+    this.#end();
+    stopListening();
+    if (this.#final && "value" in this.#final) return this.#final.value;
+    if (this.#final) throw this.#failures.rejected(this.#final);
+    if (signal?.aborted) throw this.#failures.cancelled(signal.reason);
+    const timedOut = performance.now() >= this.#deadline;
+    throw this.#failures.exhausted(timedOut ? `timed out after ${timeoutMs} ms` : "no endpoint is usable");
+  }
+
+  async #tryEndpoints(): Promise<void> {
+    for (let round = 0; this.#isActive(); round++) {
+      const endpoints = this.#endpoints.inOrder().filter((endpoint) => this.#failures.isWorthTrying(endpoint));
+      if (endpoints.length === 0) return;
+      if (round > 0) await backOff(round - 1, this.#deadline, this.#over.signal);
+      for (const endpoint of endpoints) {
+        if (this.#isActive()) await this.#try(endpoint);
+      }
+    }
+  }
+
+  /** Returns when the attempt fails or is slow, or when the call is over. */
+  async #try(endpoint: string): Promise<void> {
+    const patienceEnds = Math.min(performance.now() + this.#patienceMs(), this.#deadline);
+    const attempt = new AbortController();
+    await Promise.race([this.#attempt(endpoint, attempt), sleepUntil(patienceEnds, this.#over.signal)]);
+    if (!this.#inFlight.has(attempt)) return;
+    this.#failures.add(endpoint, noResponse(endpoint));
+    if (!this.#over.signal.aborted) this.#endpoints.failed(endpoint);
+  }
+
+  async #attempt(endpoint: string, attempt: AbortController): Promise<void> {
+    this.#inFlight.add(attempt);
+    const result = await this.#send(endpoint, attempt.signal);
+    if (this.#over.signal.aborted) return;
+    this.#inFlight.delete(attempt);
+    if (!("value" in result)) this.#failures.add(endpoint, result);
+    if ("value" in result || result.retry === "nowhere") {
+      this.#final = result;
+      this.#endpoints.worked(endpoint);
+    } else {
+      this.#endpoints.failed(endpoint);
+    }
+    if (this.#final && !this.#awaitsGrant()) this.#end();
+  }
+
+  /** A retry finds the message uncertain if the grant in a slow attempt's response has expired. */
+  #awaitsGrant(): boolean {
+    return this.#inFlight.size > 0 && !!this.#final && "code" in this.#final && this.#final.code === "UNCERTAIN";
+  }
+
+  /** Leaves time for other nodes if one is frozen. It grows to limit the attempts in flight. */
+  #patienceMs(): number {
+    const { timeoutMs, patienceMs = Infinity } = this.#limits;
+    const firstMs = Math.max(Math.min(timeoutMs / 3, patienceMs, MAX_FIRST_PATIENCE_MS), MIN_PATIENCE_MS);
+    return firstMs * Math.max(this.#inFlight.size, 1);
+  }
+
+  #isActive(): boolean {
+    return !this.#final && !this.#over.signal.aborted && performance.now() < this.#deadline;
+  }
+
+  #end(): void {
+    this.#over.abort("the call is over"); // the default reason would capture a stack trace
+    for (const attempt of this.#inFlight) attempt.abort();
+  }
+}

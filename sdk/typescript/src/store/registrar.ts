@@ -1,0 +1,102 @@
+// Registers a session when it first writes, and again after its registration has ended.
+
+import { randomBytes } from "node:crypto";
+
+import { errorFor, KvonceError } from "../core/errors.js";
+import { parseObject } from "../core/json.js";
+import { msUntil, settleBy, sleepUntil } from "../core/timing.js";
+import { instantAt, now } from "./lifetime.js";
+import { asKvonceError, type Decode, isOver, type Owner, Registration, withOutcome, Write } from "./registration.js";
+import type { Limits, Reply } from "./request.js";
+
+const MAX_RESENDS = 3;
+const DRAIN_POLL_MS = 10;
+
+export class Registrar {
+  readonly #owner: Owner;
+  readonly #query: string;
+  readonly #closed: AbortSignal;
+  readonly #track: () => () => void;
+  #registering: Promise<KvonceError | undefined> | undefined;
+  current: Registration | undefined;
+
+  /** `track` is called for each registration, and the function that it returns when that has ended. */
+  constructor(owner: Owner, query: string, closed: AbortSignal, track: () => () => void) {
+    this.#owner = owner;
+    this.#query = query;
+    this.#closed = closed;
+    this.#track = track;
+  }
+
+  /** Sends a transaction. It moves to a new registration only if it can never run under the old. */
+  async write<T>(body: string, decode: Decode<T>, { timeoutMs, signal }: Limits): Promise<T> {
+    const deadline = performance.now() + timeoutMs;
+    for (let resends = 0; ; resends++) {
+      const registration = await this.#registration(deadline, signal);
+      try {
+        return await new Write(registration, body, decode).send({ timeoutMs: msUntil(deadline), signal });
+      } catch (thrown) {
+        const error = asKvonceError(thrown);
+        if (!isOver(error) || error.outcome !== "not_applied" || resends === MAX_RESENDS) throw error;
+      }
+    }
+  }
+
+  async #registration(deadline: number, signal: AbortSignal | undefined): Promise<Registration> {
+    for (;;) {
+      if (this.#closed.aborted) throw notApplied("CLIENT_CLOSED", "the session is closed");
+      if (signal?.aborted) throw aborted(signal);
+      if (performance.now() >= deadline) throw notApplied("UNAVAILABLE", "timed out while registering the session");
+      if (this.current?.term.remainingMs()) return this.current;
+      // The request is shared, so it must survive the cancellation of the write that started it.
+      const own = !this.#registering;
+      this.#registering ??= this.#register(msUntil(deadline)).finally(() => (this.#registering = undefined));
+      const error = await settleBy(this.#registering, own ? Infinity : deadline, signal);
+      if (error && own) throw error; // another write's request may have had less time
+    }
+  }
+
+  async #register(timeoutMs: number): Promise<KvonceError | undefined> {
+    const started = now();
+    const headers = { "Kvonce-Secret": randomBytes(16).toString("hex") };
+    const decode = ({ body, sentAt }: Reply): Registration =>
+      new Registration(this.#owner, headers, parseObject(body), instantAt(sentAt, started));
+    const request = { kind: "read", method: "POST", path: `/v1/clients/register?${this.#query}` } as const;
+    const forget = this.#track();
+    try {
+      const limits = { timeoutMs, signal: this.#closed };
+      this.current = await this.#owner.transport.send({ ...request, headers, decode }, limits);
+      void this.current.renew().finally(forget);
+      return undefined;
+    } catch (thrown) {
+      forget();
+      const error = asKvonceError(thrown);
+      if (this.#closed.aborted) return undefined;
+      if (error.code !== "UNKNOWN_COMMAND" && error.status !== 404 && error.status !== 405) {
+        return withOutcome(error, "not_applied");
+      }
+      const message = "sessions need feature level 4; upgrade all nodes, and remove any limit on the level";
+      return new KvonceError(message, { code: "UNKNOWN_COMMAND", outcome: "not_applied", status: error.status });
+    }
+  }
+}
+
+/** Gives writes half of the timeout to finish, then signals every loss, and then causes it. */
+export async function closeAll(registrars: Registrar[], timeoutMs: number): Promise<void> {
+  const started = performance.now();
+  const registrations = registrars.flatMap((registrar) => registrar.current ?? []);
+  const isBusy = (): boolean => registrations.some(({ writes, term }) => writes.size > 0 && term.remainingMs() > 0);
+  while (performance.now() < started + timeoutMs / 2 && isBusy()) {
+    await sleepUntil(performance.now() + DRAIN_POLL_MS, undefined);
+  }
+  for (const { term } of registrations) term.end("the session was closed");
+  await Promise.all(registrations.map((registration) => registration.close(msUntil(started + timeoutMs))));
+}
+
+export function notApplied(code: string, message: string, cause?: unknown): KvonceError {
+  return errorFor(message, { code, outcome: "not_applied", cause });
+}
+
+export function aborted(signal: AbortSignal): KvonceError {
+  return notApplied("CANCELLED", "the call was aborted", signal.reason);
+}

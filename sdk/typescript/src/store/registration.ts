@@ -1,0 +1,341 @@
+// One registration in the cluster's client registry, and the sequenced writes made under it.
+
+import { randomBytes } from "node:crypto";
+
+import { AuthError, errorFor, KvonceError, type Outcome, ResultUnavailableError } from "../core/errors.js";
+import { type JsonObject, parseObject, readInteger, readString } from "../core/json.js";
+import { msUntil, onAbort, sleepUntil } from "../core/timing.js";
+import type { Failure } from "./failure.js";
+import { type Instant, instantAt, type Lost, now, Term } from "./lifetime.js";
+import type { Limits, Reply } from "./request.js";
+import type { Transport } from "./transport.js";
+
+/** An unused registration is closed after this long, so a forgotten session leaks nothing. */
+const IDLE_MS = 60_000;
+const RENEWALS_PER_TTL = 6;
+const MAX_RENEWAL_MS = 10_000;
+const LAPSE = "the cluster was unreachable, the token was rejected, or this process was paused for almost the TTL";
+/** Cancels a write whose own body the nodes reject. If the write has run, the two do not match. */
+const STAND_IN = '{"compare":[{"key":"-","exists":true}]}';
+
+/** What successive registrations share. */
+export interface Owner {
+  transport: Transport;
+  timeoutMs: number;
+  lost: Lost;
+}
+
+export type Decode<T> = (registration: Registration, json: JsonObject) => T;
+
+/** Allows for 10% of clock drift, and for cluster time advancing in steps of up to 200 ms. */
+export function marginMs(ttlMs: number): number {
+  return ttlMs / 10 + 250;
+}
+
+/** Whether the cluster no longer has the registration. */
+export function isOver({ status, code }: KvonceError): boolean {
+  const gone = status === 410 && ["CLIENT_EXPIRED", "UNKNOWN_CLIENT", "WRONG_CLUSTER"].includes(code);
+  return gone || code === "WRONG_SECRET";
+}
+
+/** Narrows what the transport throws, which is always a KvonceError. */
+export function asKvonceError(error: unknown): KvonceError {
+  if (error instanceof KvonceError) return error;
+  throw error;
+}
+
+export function withOutcome(error: KvonceError, outcome: Outcome, message = error.message): KvonceError {
+  const { code, status, retryAfterMs, cause } = error;
+  const details = { code, status, retryAfterMs, cause, outcome };
+  return outcome === "applied" ? new ResultUnavailableError(message, details) : errorFor(message, details);
+}
+
+/** It is renewed while it has `writes` or `holders`, which are ephemeral keys and locks. */
+export class Registration {
+  readonly owner: Owner;
+  readonly headers: Record<string, string>;
+  readonly query: string;
+  readonly ttlMs: number;
+  readonly retryDelayMs: number;
+  readonly term: Term;
+  readonly writes = new Set<object>();
+  readonly holders = new Set<unknown>();
+  /** In ascending order. */
+  readonly #outstanding = new Set<number>();
+  readonly #abandoned = new Map<number, Write<unknown>>();
+  readonly #window: number;
+  /** The writes that wait for space in the window. */
+  readonly #waiting = new Map<object, AbortController>();
+  /** The writes that have space, but no number yet. */
+  readonly #admitted = new Set<object>();
+  #next = 1;
+  #usedAt = performance.now();
+  #resolving = false;
+  #closed = false;
+
+  constructor(owner: Owner, headers: Record<string, string>, json: JsonObject, sent: Instant) {
+    const ids = { cluster_id: readString(json, "cluster_id"), client_id: readString(json, "client_id") };
+    this.owner = owner;
+    this.headers = headers;
+    this.query = new URLSearchParams(ids).toString();
+    this.ttlMs = Number(readInteger(json, "ttl_ms"));
+    this.#window = Number(readInteger(json, "window"));
+    this.retryDelayMs = Math.min(1000, this.ttlMs / 10);
+    this.term = new Term(sent, this.ttlMs - marginMs(this.ttlMs), LAPSE, owner.lost);
+  }
+
+  get firstOutstanding(): number {
+    const [first = this.#next] = this.#outstanding;
+    return first;
+  }
+
+  /** Waits for space in the window. The write must be settled even if this returns an error. */
+  async enter(write: object, deadline: number, signal: AbortSignal | undefined): Promise<KvonceError | undefined> {
+    if (this.term.remainingMs() === 0) return ended();
+    this.writes.add(write);
+    if (this.#waiting.size === 0 && this.#hasSpace()) {
+      this.#admitted.add(write);
+      return undefined;
+    }
+    const wake = new AbortController();
+    this.#waiting.set(write, wake);
+    const stopListening = [signal, this.term.signal].map((source) => onAbort(source, wake.abort.bind(wake)));
+    let denial: KvonceError | undefined;
+    while (!denial && !wake.signal.aborted && performance.now() < deadline) {
+      denial = await this.#checkCredentials({ timeoutMs: msUntil(deadline), signal: wake.signal });
+      if (!denial) await sleepUntil(Math.min(performance.now() + this.retryDelayMs, deadline), wake.signal);
+    }
+    for (const stop of stopListening) stop();
+    if (this.#admitted.has(write) || signal?.aborted) return undefined; // the transport reports an abort
+    if (this.term.remainingMs() === 0) return ended();
+    if (denial) return denial;
+    return errorFor("timed out behind the session's unresolved writes", { code: "WINDOW_FULL", outcome: "refused" });
+  }
+
+  assign(write: object): number {
+    this.#admitted.delete(write);
+    this.#outstanding.add(this.#next);
+    return this.#next++;
+  }
+
+  /** Keeps a write outstanding until it is cancelled, or its response is known. */
+  abandon(sequence: number, write: Write<unknown>): void {
+    this.#abandoned.set(sequence, write);
+    if (!this.#resolving) void this.#resolveAbandoned();
+  }
+
+  /** Lets the next request acknowledge a write, which also stops it from ever running. */
+  settle(sequence: number, write: object): void {
+    this.#outstanding.delete(sequence);
+    this.#abandoned.delete(sequence);
+    this.writes.delete(write);
+    this.#waiting.delete(write);
+    this.#admitted.delete(write);
+    this.#usedAt = performance.now();
+    for (const [next, wake] of this.#waiting) {
+      if (!this.#hasSpace()) break;
+      this.#waiting.delete(next);
+      this.#admitted.add(next);
+      wake.abort("it was admitted");
+    }
+  }
+
+  note(error: KvonceError): void {
+    if (isOver(error)) this.term.end(error.message);
+  }
+
+  /** Deletes the registration with its ephemeral keys. The term must have ended. */
+  async close(timeoutMs: number): Promise<void> {
+    if (this.#closed) return;
+    this.#closed = true;
+    // After a failure, the registration expires.
+    await this.#call("close", this.writes.size > 0 ? "&unresolved" : "", { timeoutMs }).catch(asKvonceError);
+  }
+
+  async renew(): Promise<void> {
+    const { term, owner } = this;
+    const renewAtMs = term.durationMs - this.ttlMs / RENEWALS_PER_TTL; // as the time that remains
+    while (await term.pause(term.remainingMs() - renewAtMs)) {
+      if (this.writes.size + this.holders.size === 0 && performance.now() - this.#usedAt >= IDLE_MS) {
+        term.end("it was idle");
+        return this.close(owner.timeoutMs);
+      }
+      try {
+        // The signal stops retries, which would keep keys alive whose loss was already reported.
+        // The timeout bounds how long a request delays the exit of the process.
+        const limits = { timeoutMs: Math.ceil(Math.min(term.remainingMs(), MAX_RENEWAL_MS)), signal: term.signal };
+        term.extend(await this.#call("keepalive", "", limits));
+      } catch (error) {
+        this.note(asKvonceError(error));
+        await term.pause(this.retryDelayMs);
+      }
+    }
+  }
+
+  /** If rejected credentials keep the window full, tries them again, and returns their error. */
+  async #checkCredentials(limits: Limits): Promise<KvonceError | undefined> {
+    const oldest = this.#abandoned.get(this.firstOutstanding);
+    if (!oldest?.denied) return undefined;
+    const error = await oldest.resolve(limits).catch(asKvonceError);
+    if (!(error instanceof KvonceError) || error.outcome !== "unknown" || !isDenial(error)) return undefined;
+    return withOutcome(error, "refused", `the session is blocked by an earlier write: ${error.message}`);
+  }
+
+  #hasSpace(): boolean {
+    return this.#next + this.#admitted.size - this.firstOutstanding < this.#window;
+  }
+
+  /** Returns when the successful attempt was sent. */
+  #call(name: string, flag: string, limits: Limits): Promise<Instant> {
+    const started = now();
+    const decode = (reply: Reply): Instant => {
+      parseObject(reply.body);
+      return instantAt(reply.sentAt, started);
+    };
+    const path = `/v1/clients/${name}?${this.query}${flag}`;
+    const stamp = (): string => `&first_outstanding=${this.firstOutstanding}`;
+    const { headers, owner } = this;
+    return owner.transport.send({ kind: "read", method: "POST", path, headers, stamp, urgent: true, decode }, limits);
+  }
+
+  async #resolveAbandoned(): Promise<void> {
+    this.#resolving = true;
+    // The iteration includes writes that are abandoned while it runs.
+    for (const [sequence, write] of this.#abandoned) {
+      while (this.#abandoned.has(sequence) && this.term.remainingMs() > 0) {
+        await write.resolve({ timeoutMs: Math.min(this.owner.timeoutMs, this.ttlMs) }).catch(asKvonceError);
+        if (this.#abandoned.has(sequence)) await this.term.pause(this.retryDelayMs);
+      }
+    }
+    this.#resolving = false;
+  }
+}
+
+function isDenial({ status }: KvonceError): boolean {
+  return status === 401 || status === 403;
+}
+
+function ended(): KvonceError {
+  return errorFor("the registration has ended", { code: "CLIENT_EXPIRED", outcome: "refused", status: 410 });
+}
+
+const writeByError = new WeakMap<object, Write<unknown>>();
+
+/** Returns the write that threw the error or one of its causes. */
+export function writeOf(error: unknown): Write<unknown> | undefined {
+  const seen = new Set<unknown>();
+  for (let cause = error; cause instanceof Error && !seen.has(cause); cause = cause.cause) {
+    if (writeByError.has(cause)) return writeByError.get(cause);
+    seen.add(cause);
+  }
+  return undefined;
+}
+
+/**
+ * A transaction with a sequence number. It never moves to another registration.
+ *
+ * It gets its number only when it leaves the client's queue. Otherwise the first outstanding write
+ * could be queued behind later ones that the cluster refuses until it is acknowledged.
+ */
+export class Write<T> {
+  readonly registration: Registration;
+  /** Whether the credentials were rejected for its last request. */
+  denied = false;
+  #body: string;
+  readonly #decode: Decode<T>;
+  readonly #salt = randomBytes(16).toString("hex");
+  #sequence = 0;
+  #reachedServer = false;
+  #final: { value: T } | KvonceError | undefined;
+
+  constructor(registration: Registration, body: string, decode: Decode<T>) {
+    this.registration = registration;
+    this.#body = body;
+    this.#decode = decode;
+  }
+
+  async send({ timeoutMs, signal }: Limits, { urgent = false } = {}): Promise<T> {
+    const deadline = performance.now() + timeoutMs;
+    const rejection = await this.registration.enter(this, deadline, signal);
+    const result = rejection ?? (await this.#submit(deadline, signal, urgent));
+    if (!(result instanceof KvonceError)) return this.#settle(result);
+    if (result.outcome === "unknown") {
+      this.registration.abandon(this.#sequence, this);
+      throw this.#claim(result);
+    }
+    // A write that is still refused has reached no server, or only a restored cluster.
+    return this.#settle(withOutcome(result, result.outcome === "applied" ? "applied" : "not_applied"));
+  }
+
+  /** Returns the write's result if it was applied. Otherwise it makes sure that it never is. */
+  async resolve(limits: Limits): Promise<T> {
+    const result = this.#final ?? (await this.#request("&cancel", limits, true));
+    if (this.#final || !(result instanceof KvonceError)) return this.#settle(result);
+    const { outcome, status = 0, message } = result;
+    if (outcome === "applied" || outcome === "not_applied") return this.#settle(withOutcome(result, outcome));
+    const unknown = withOutcome(result, "unknown", `the write may have been applied; cancelling it failed: ${message}`);
+    if (isOver(result) || [400, 409, 413, 422].includes(status)) return this.#settle(unknown); // a retry fails alike
+    throw this.#claim(unknown);
+  }
+
+  /** Sends the write, and cancels it if it is refused: a proxy may have sent an earlier copy. */
+  async #submit(deadline: number, signal: Limits["signal"], urgent: boolean): Promise<{ value: T } | KvonceError> {
+    const first = await this.#request("", { timeoutMs: msUntil(deadline), signal }, urgent);
+    if (!(first instanceof KvonceError) || first.outcome !== "refused" || !this.#reachedServer) return first;
+    if (first.code === "WRONG_CLUSTER" && first.status === 410) return first; // the restored log has no such write
+    if (first.status === 400 || first.status === 413) this.#body = STAND_IN;
+    const final = await this.#request("&cancel", { timeoutMs: msUntil(deadline), signal }, urgent);
+    if (!(final instanceof KvonceError) || final.outcome === "applied") return final;
+    if (final.outcome === "not_applied") return final.code === "CANCELLED" ? withOutcome(first, "not_applied") : final;
+    const message = `the write was refused, but a proxy may have sent another copy: ${first.message}`;
+    if (!(first instanceof AuthError)) return withOutcome(first, "unknown", message);
+    return new AuthError(message, { code: first.code, status: first.status, outcome: "unknown" });
+  }
+
+  async #request(flag: string, limits: Limits, urgent: boolean): Promise<{ value: T } | KvonceError> {
+    const { registration } = this;
+    const { headers, owner } = registration;
+    const path = `/v1/txn?${registration.query}&salt=${this.#salt}${flag}`;
+    const stamp = (): string => {
+      this.#sequence ||= registration.assign(this);
+      return `&sequence=${this.#sequence}&first_outstanding=${Math.min(registration.firstOutstanding, this.#sequence)}`;
+    };
+    const decode = (reply: Reply): { value: T } => {
+      if (!reply.headers.has("Kvonce-Index")) throw new TypeError("the response is not from the log");
+      return { value: this.#decode(registration, parseObject(reply.body)) };
+    };
+    const review = (failure: Failure, responseHeaders: Headers): Failure => {
+      this.#reachedServer = true;
+      return keepIfDecided(failure, responseHeaders);
+    };
+    const request = { path, headers, body: this.#body, stamp, review, urgent, decode };
+    try {
+      return await owner.transport.send({ kind: "write", method: "POST", ...request }, limits);
+    } catch (error) {
+      registration.note(asKvonceError(error));
+      this.denied = isDenial(asKvonceError(error));
+      return asKvonceError(error);
+    }
+  }
+
+  #settle(result: { value: T } | KvonceError): T {
+    // The first result stands: a concurrent cancellation may only find the write acknowledged.
+    this.#final ??= result;
+    this.registration.settle(this.#sequence, this);
+    if (this.#final instanceof KvonceError) throw this.#claim(this.#final);
+    return this.#final.value;
+  }
+
+  #claim(error: KvonceError): KvonceError {
+    writeByError.set(error, this);
+    return error;
+  }
+}
+
+/** Keeps an outcome that the log has decided. Any other rejection holds only for its attempt. */
+function keepIfDecided(failure: Failure, headers: Headers): Failure {
+  // A restored cluster runs nothing for the old one's clients.
+  const refused = failure.code === "WRONG_CLUSTER" || (failure.outcome !== "unknown" && !headers.has("Kvonce-Index"));
+  if (!refused) return failure;
+  return { ...failure, outcome: "refused", retry: failure.code === "ANSWERS_FULL" ? "anywhere" : failure.retry };
+}

@@ -1,0 +1,84 @@
+// Sends requests to the cluster over HTTP.
+
+import { Limiter } from "../core/limiter.js";
+import { type AttemptResult, Call } from "./call.js";
+import { Endpoints } from "./endpoints.js";
+import { FailureLog, networkFailure, responseFailure } from "./failure.js";
+import type { Fetch, Limits, Request } from "./request.js";
+import type { TokenSource } from "./token.js";
+
+/**
+ * fetch opens a connection per concurrent request, and a node serves at most 256 requests at once.
+ */
+const MAX_CALLS_IN_FLIGHT = 100;
+
+export class Transport {
+  readonly #endpoints: Endpoints;
+  readonly #token: TokenSource;
+  readonly #fetch: Fetch;
+  readonly #calls = new Limiter(MAX_CALLS_IN_FLIGHT);
+  readonly #urgentCalls = new Limiter(MAX_CALLS_IN_FLIGHT);
+
+  constructor(origins: readonly string[], token: TokenSource, fetch: Fetch) {
+    this.#endpoints = new Endpoints(origins);
+    this.#token = token;
+    this.#fetch = fetch;
+  }
+
+  /** Throws only a KvonceError. */
+  async send<T>(
+    request: Request<T>,
+    limits: Limits,
+    failures = new FailureLog(request.kind, request.idempotencyKey),
+  ): Promise<T> {
+    const deadline = performance.now() + limits.timeoutMs;
+    const limiter = request.urgent ? this.#urgentCalls : this.#calls;
+    if (!(await limiter.acquire(deadline, limits.signal))) {
+      if (limits.signal?.aborted) throw failures.cancelled(limits.signal.reason);
+      throw failures.queueTimeout(limits.timeoutMs);
+    }
+    try {
+      const attempt = (endpoint: string, signal: AbortSignal) => this.#attempt(endpoint, request, signal);
+      return await new Call(this.#endpoints, attempt, limits, deadline, failures).run();
+    } finally {
+      limiter.release();
+    }
+  }
+
+  async #attempt<T>(endpoint: string, request: Request<T>, signal: AbortSignal): Promise<AttemptResult<T>> {
+    const sentAt = performance.now();
+    try {
+      const response = await this.#fetch(endpoint + request.path + (request.stamp?.() ?? ""), this.#init(request, signal));
+      const body = await response.text();
+      const result = decode(request, response, body, sentAt) ?? responseFailure(endpoint, response, body);
+      return "value" in result ? result : (request.review?.(result, response.headers) ?? result);
+    } catch (error) {
+      return networkFailure(endpoint, error);
+    }
+  }
+
+  #init({ method, body, idempotencyKey, headers: own }: Request<unknown>, signal: AbortSignal): RequestInit {
+    const headers: Record<string, string> = { Accept: "application/json", ...own };
+    const token = this.#token();
+    if (token !== undefined) headers.Authorization = `Bearer ${token}`;
+    if (idempotencyKey !== undefined) headers["Idempotency-Key"] = quoteIfNeeded(idempotencyKey);
+    if (body !== undefined) {
+      headers["Content-Type"] = typeof body === "string" ? "application/json" : "application/octet-stream";
+    }
+    return { method, headers, body: body ?? null, redirect: "manual", signal };
+  }
+}
+
+function decode<T>(request: Request<T>, response: Response, body: string, sentAt: number): { value: T } | undefined {
+  if (!response.ok) return undefined;
+  try {
+    return { value: request.decode({ status: response.status, headers: response.headers, body, sentAt }) };
+  } catch {
+    return undefined;
+  }
+}
+
+/** For printable ASCII, a JSON string is also an RFC 8941 string, which the header accepts. */
+function quoteIfNeeded(idempotencyKey: string): string {
+  return /[ "\\]/.test(idempotencyKey) ? JSON.stringify(idempotencyKey) : idempotencyKey;
+}

@@ -41,8 +41,8 @@ var (
 // -update-docs flag of package doctest, this test rewrites the files instead of checking them.
 func TestGeneratedSQLMatchesTheGoPackage(t *testing.T) {
 	for file, text := range map[string]string{
-		"sdk/python/src/kvonce/_sql_text.py":      inboxSQL.python(t),
-		"sdk/python/src/kvonce/_outbox_text.py":   outboxSQL.python(t),
+		"sdk/python/src/kvonce/_sql/text.py":      inboxSQL.python(t),
+		"sdk/python/src/kvonce/_outbox/text.py":   outboxSQL.python(t),
 		"sdk/typescript/src/sql/statements.ts":    inboxSQL.typescript(t),
 		"sdk/typescript/src/outbox/statements.ts": outboxSQL.typescript(t),
 	} {

@@ -28,7 +28,7 @@ var generatedLists = []generatedList{{
 	item: func(r Row) string { return formatIf(r.HTTP != 0, "            %q", r.Name) },
 }, {
 	// The Python client looks up only the codes that nodes return.
-	file:  "sdk/python/src/kvonce/_problem.py",
+	file:  "sdk/python/src/kvonce/_store/problem.py",
 	start: "_CLASSES: dict[str, type[KvonceError]] = {\n", end: "\n}", separator: "\n",
 	item: func(r Row) string {
 		// Only TypeScript has the class of CANCELLED.

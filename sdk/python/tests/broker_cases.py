@@ -496,7 +496,7 @@ def test_sources_that_would_lose_messages_are_rejected():
 
 
 def test_a_failing_partition_does_not_delay_another(monkeypatch):
-    monkeypatch.setattr("kvonce._kafka_member._MAX_BUFFERED", 80)  # so that both partitions pause
+    monkeypatch.setattr("kvonce._brokers.kafka_member._MAX_BUFFERED", 80)  # so that both partitions pause
     broker, bodies = Kafka(2), [[b"%d-%d" % (partition, n) for n in range(100)] for partition in range(2)]
     worker = Worker(broker.name)
     worker.errors[b"0-0"] = kvonce.RetryLater()

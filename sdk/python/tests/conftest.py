@@ -3,7 +3,11 @@ import threading
 import httpx
 import kvonce
 import pytest
-from kvonce import _cluster, _lease, _once, _pool, _runner
+from kvonce._inbox import lease as _lease
+from kvonce._inbox import once as _once
+from kvonce._store import cluster as _cluster
+from kvonce._store import pool as _pool
+from kvonce._store import runner as _runner
 from support import BlockingAsyncClient
 
 

@@ -155,7 +155,7 @@ def test_exactly_the_valid_committed_events_arrive_unchanged(db):
 
 
 def test_add_needs_a_transaction(db):
-    with closing(kvonce._outbox_database._with_autocommit(db.connect())) as autocommitting:
+    with closing(kvonce._outbox.database._with_autocommit(db.connect())) as autocommitting:
         for connection in (autocommitting, django.db.connection):
             with invalid("not in a transaction"):
                 db.outbox.add(connection, key="k", topic="t")
@@ -375,7 +375,7 @@ def test_unconfirmed_events_are_kept_and_reported(db, caplog):
 
 @only("postgres")
 def test_a_relay_that_only_fails_is_replaced(db, monkeypatch):
-    monkeypatch.setattr(kvonce._outbox_relay, "_OFFER_SECONDS", 0)
+    monkeypatch.setattr(kvonce._outbox.relay, "_OFFER_SECONDS", 0)
     sent = []
     db.add("a1")
     with db.relay(lambda _: 1 / 0):
@@ -424,7 +424,7 @@ def test_a_hung_connection_is_replaced(db, monkeypatch, caplog):
             connection.query("SELECT GET_LOCK('hang', 600)")
         return connection
 
-    monkeypatch.setattr(kvonce._outbox_database, "_TIMEOUT_SECONDS", 0.5)
+    monkeypatch.setattr(kvonce._outbox.database, "_TIMEOUT_SECONDS", 0.5)
     attempts = itertools.count()
     db.add("a1")
     with db.connect() as holder:

@@ -352,7 +352,7 @@ def test_a_slow_call_is_logged(db, monkeypatch, caplog):
             time.sleep(0.01)
         return 1
 
-    monkeypatch.setattr(kvonce._sql_watcher, "_SLOW_SECONDS", 0.01)
+    monkeypatch.setattr(kvonce._sql.watcher, "_SLOW_SECONDS", 0.01)
     with db.transaction() as connection:
         assert db.inbox.once(connection, "k", wait_for_the_warning) == 1
 
@@ -385,7 +385,7 @@ if os.fork():
     sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
 warnings = []
 logging.getLogger("kvonce").addFilter(warnings.append)
-kvonce._sql_watcher._SLOW_SECONDS = 0.01
+kvonce._sql.watcher._SLOW_SECONDS = 0.01
 deliver(block_until_warned)
 """
 
@@ -562,7 +562,7 @@ def test_awkward_keys(db):
 def test_cleanup_follows_each_rows_retention(db, monkeypatch):
     brief = db.new_inbox(retention=0.001)
     brief._sql["cleanup"] = brief._sql["cleanup"].replace("LIMIT 500", "LIMIT 2")
-    monkeypatch.setattr(kvonce._sql, "_CLEANUP_BATCH", 2)
+    monkeypatch.setattr(kvonce._sql.inbox, "_CLEANUP_BATCH", 2)
     db.deliver("pending", 0, brief)
     db.execute("UPDATE {}_messages SET state = 'pending'")
     db.deliver("kept", 1, entity="kept", sequence=1)

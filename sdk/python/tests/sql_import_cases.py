@@ -97,7 +97,7 @@ def test_an_import_rejects_what_is_not_keys(db, caplog, monkeypatch):
     for result in (object(), "x" * 2**20, kvonce.Declined("no")):
         with refused("result"):
             load(db, ["k"], result=result)
-    monkeypatch.setattr("kvonce._sql_import._PROGRESS_SECONDS", 0)
+    monkeypatch.setattr("kvonce._sql.key_import._PROGRESS_SECONDS", 0)
     with caplog.at_level(logging.INFO, "kvonce"), refused(r"keys\[501\].*500 keys were imported", "unknown"):
         load(db, [*map(str, range(501)), 501])
     assert "500 imported, 0 found" in caplog.text

@@ -26,7 +26,7 @@ PROTOCOL_METHOD = re.compile(r"__(init|call|a?(enter|exit|iter|next))__")
 
 def spell(annotation: object) -> str:
     """Spell a type without its module, which is private."""
-    return re.sub(r"kvonce(\._\w+)?\.", "", inspect.formatannotation(annotation))
+    return re.sub(r"kvonce(\._\w+(\.[a-z]\w*)?)?\.", "", inspect.formatannotation(annotation))
 
 
 def alternatives(annotation: object) -> list[str]:
@@ -132,7 +132,7 @@ def describe_error(code: str, status: int) -> list[str]:
 
 def describe_codes() -> Iterator[str]:
     """List the codes in the source, which include those that the client reports itself."""
-    for path in Path(kvonce.__file__).parent.glob("*.py"):
+    for path in Path(kvonce.__file__).parent.rglob("*.py"):
         yield from (f"code {code}" for code in re.findall(r'"([A-Z][A-Z_]{4,})"', path.read_text(encoding="utf-8")))
 
 

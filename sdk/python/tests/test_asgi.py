@@ -128,9 +128,9 @@ def expire(monkeypatch):
             return time.monotonic() + self.offset
 
     clock = Clock()
-    monkeypatch.setattr(kvonce._lease, "time", clock)
-    monkeypatch.setattr(kvonce._lease.Lease, "until_renewal", lambda _: 0.001)
-    monkeypatch.setattr("kvonce._asgi_lease._MAX_RENEWAL_PAUSE", 0.001)
+    monkeypatch.setattr(kvonce._inbox.lease, "time", clock)
+    monkeypatch.setattr(kvonce._inbox.lease.Lease, "until_renewal", lambda _: 0.001)
+    monkeypatch.setattr("kvonce._middleware.lease._MAX_RENEWAL_PAUSE", 0.001)
     return lambda: setattr(clock, "offset", 1000)
 
 

@@ -4,10 +4,10 @@ import threading
 import httpx
 import kvonce
 import pytest
-from kvonce import _cluster
-from kvonce._flow import Send
-from kvonce._lease import Lease
-from kvonce._pool import Exchange
+from kvonce._inbox.lease import Lease
+from kvonce._store import cluster as _cluster
+from kvonce._store.flow import Send
+from kvonce._store.pool import Exchange
 from support import RESET, Nodes, granted, ok, problem
 
 FENCED = problem(409, "FENCED", "not_applied")

@@ -9,9 +9,9 @@ from types import SimpleNamespace
 
 import kvonce
 import pytest
-from kvonce import _grant
-from kvonce._async_runner import AsyncRunner
-from kvonce._lease import Lease
+from kvonce._inbox import grant as _grant
+from kvonce._inbox.lease import Lease
+from kvonce._store.async_runner import AsyncRunner
 from support import REFUSED, RESET, Nodes, granted, ok, problem
 
 DEADLINE = 120

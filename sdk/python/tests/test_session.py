@@ -8,7 +8,10 @@ import time
 import httpx
 import kvonce
 import pytest
-from kvonce import _lifetime, _lock_queue, _registrar, _registration
+from kvonce import _lifetime
+from kvonce._store import lock_queue as _lock_queue
+from kvonce._store import registrar as _registrar
+from kvonce._store import registration as _registration
 from support import BUSY, REFUSED, RESET, URLS, Nodes, ok, problem
 
 DECIDED = {"Kvonce-Index": "9"}

@@ -5,7 +5,9 @@ import threading
 
 import kvonce
 import pytest
-from kvonce import _async_runner, _once, _runner
+from kvonce._inbox import once as _once
+from kvonce._store import async_runner as _async_runner
+from kvonce._store import runner as _runner
 from support import RESET, Nodes, granted, ok
 
 DEADLINE = 120

@@ -8,7 +8,7 @@ import threading
 import httpx
 import kvonce
 import pytest
-from kvonce import _watch
+from kvonce._store import watch as _watch
 from support import BUSY, REFUSED, Nodes, ok, problem
 
 GONE = problem(410, "HISTORY_GONE", "not_applied")
@@ -103,7 +103,7 @@ def test_resets_when_no_node_has_the_history(take):
 
 
 def test_lost_history_is_an_error_without_reset_even_if_a_node_is_down(take, monkeypatch):
-    monkeypatch.setattr(kvonce._watch, "_HISTORY_GRACE", 0)
+    monkeypatch.setattr(kvonce._store.watch, "_HISTORY_GRACE", 0)
     with pytest.raises(kvonce.KvonceError, match="HISTORY_GONE"):
         take(Nodes(GONE, GONE, REFUSED), 1, key="k", after=1, reset=False)
 

@@ -1,15 +1,13 @@
 """Client for kvonce, a replicated key-value store with exactly-once writes."""
 
 from ._async_client import AsyncClient
-from ._async_session import AsyncLock, AsyncSession
-from ._async_watch import AsyncWatch
 from ._batch import BatchItem, BatchResult
 from ._client import Client
-from ._consumer import Consumer, ConsumerOptions
-from ._consumer_cluster import ClusterConsumer
+from ._consumer.base import Consumer, ConsumerOptions
+from ._consumer.cluster import ClusterConsumer
+from ._consumer.sql import SqlConsumer
 from ._consumer_message import BrokerMessage, Decision
 from ._consumer_replay import ReplayReport
-from ._consumer_sql import SqlConsumer
 from ._entry import Entry
 from ._errors import (
     Action,
@@ -35,21 +33,23 @@ from ._errors import (
 )
 from ._events import ConsistentListing, Event, EventType, WatchBatch
 from ._fingerprint import RawFingerprint
-from ._lease import Attempt, current_attempt
+from ._inbox.lease import Attempt, current_attempt
+from ._inbox.message import OnceOptions
 from ._lifetime import Lifetime
-from ._message import OnceOptions
-from ._outbox import SqlOutbox
+from ._outbox.outbox import SqlOutbox
 from ._outbox_attempt import OutboxAttempt
 from ._outbox_event import OutboxEvent, OutboxStatus
 from ._result import Receipt, Serializer
-from ._session import Lock, Session
-from ._sql import SqlInbox
+from ._sql.inbox import SqlInbox
+from ._sql.session import SqlConnection
+from ._sql.tables import SqlDialect
 from ._sql_import import ImportReport, RejectedKey
-from ._sql_session import SqlConnection
-from ._sql_tables import SqlDialect
-from ._sync_watch import Watch
+from ._store.async_session import AsyncLock, AsyncSession
+from ._store.async_watch import AsyncWatch
+from ._store.session import Lock, Session
+from ._store.sync_watch import Watch
+from ._store.watch import WatchOptions
 from ._txn import Compare, Op, OpResult, TxnResult
-from ._watch import WatchOptions
 
 __version__ = "0.7.0.dev0"
 

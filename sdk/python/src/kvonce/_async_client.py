@@ -10,30 +10,31 @@ from typing import Any, ParamSpec, Self, TypeVar, Unpack, overload
 
 import httpx
 
-from . import _kv
-from ._async_runner import AsyncRunner
-from ._async_session import AsyncSession
-from ._async_watch import AsyncWatch
-from ._background import Tasks
-from ._batch import Batch, BatchItem, BatchResult
-from ._cluster import Cluster
-from ._config import Path, parse_endpoints, tls_context
-from ._crashes import in_flight
-from ._credentials import Credentials
+from ._batch import BatchItem, BatchResult
 from ._encoding import Data, Duration
 from ._entry import Entry
 from ._errors import Declined
 from ._events import ConsistentListing
-from ._grant import Grant
-from ._handler import Extractor, Extractors, check_finished, check_function, check_takes_attempt
-from ._lease import Attempt, running
-from ._message import Message, OnceOptions, Policy
-from ._once import acquire, process
-from ._registrar import Registrars
+from ._inbox.batch import Batch
+from ._inbox.crashes import in_flight
+from ._inbox.grant import Grant
+from ._inbox.handler import Extractor, Extractors, check_finished, check_function, check_takes_attempt
+from ._inbox.lease import Attempt, running
+from ._inbox.message import Message, OnceOptions, Policy
+from ._inbox.once import acquire, process
 from ._result import Codec, Receipt
-from ._session_flows import SessionFlows
+from ._store import kv
+from ._store.async_runner import AsyncRunner
+from ._store.async_session import AsyncSession
+from ._store.async_watch import AsyncWatch
+from ._store.background import Tasks
+from ._store.cluster import Cluster
+from ._store.config import Path, parse_endpoints, tls_context
+from ._store.credentials import Credentials
+from ._store.registrar import Registrars
+from ._store.session_flows import SessionFlows
+from ._store.watch import ListingBuilder, WatchOptions, WatchState
 from ._txn import Compare, Op, TxnResult, message_txn
-from ._watch import ListingBuilder, WatchOptions, WatchState
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -99,13 +100,13 @@ class AsyncClient:
 
     async def get(self, key: Data, *, timeout: Duration | None = None) -> Entry | None:
         """Return the key's entry, or None if it does not exist."""
-        return await self._runner.run(_kv.get(self._cluster, key, timeout))
+        return await self._runner.run(kv.get(self._cluster, key, timeout))
 
     def list(
         self, prefix: Data = "", *, start: Data = "", keys_only: bool = False, timeout: Duration | None = None
     ) -> AsyncIterator[Entry]:
         """Iterate in key order from `start`. Each page is a separate read with its own timeout."""
-        return self._iterate(_kv.Listing(self._cluster, prefix, start, keys_only, timeout))
+        return self._iterate(kv.Listing(self._cluster, prefix, start, keys_only, timeout))
 
     async def list_consistent(
         self,
@@ -137,11 +138,11 @@ class AsyncClient:
         timeout: Duration | None = None,
     ) -> int:
         """Set a key, and return the revision of the write. Without `ttl`, the key never expires."""
-        return await self._runner.run(_kv.Write(self._cluster, idempotency_key, timeout).put(key, value, ttl))
+        return await self._runner.run(kv.Write(self._cluster, idempotency_key, timeout).put(key, value, ttl))
 
     async def delete(self, key: Data, *, idempotency_key: str | None = None, timeout: Duration | None = None) -> None:
         """Delete a key if it exists."""
-        await self._runner.run(_kv.Write(self._cluster, idempotency_key, timeout).delete(key))
+        await self._runner.run(kv.Write(self._cluster, idempotency_key, timeout).delete(key))
 
     async def increment(
         self,
@@ -153,7 +154,7 @@ class AsyncClient:
         timeout: Duration | None = None,
     ) -> int:
         """Add to a counter and return the sum. A sum below `min` fails with the code BELOW_MIN."""
-        return await self._runner.run(_kv.Write(self._cluster, idempotency_key, timeout).increment(key, by, min))
+        return await self._runner.run(kv.Write(self._cluster, idempotency_key, timeout).increment(key, by, min))
 
     async def compare_and_swap(
         self,
@@ -166,7 +167,7 @@ class AsyncClient:
         timeout: Duration | None = None,
     ) -> bool:
         """Set a key if it has the expected value, or is absent for None. Report whether it did."""
-        write = _kv.Write(self._cluster, idempotency_key, timeout)
+        write = kv.Write(self._cluster, idempotency_key, timeout)
         return await self._runner.run(write.compare_and_swap(key, expected, value, ttl))
 
     async def txn(
@@ -179,7 +180,7 @@ class AsyncClient:
         timeout: Duration | None = None,
     ) -> TxnResult:
         """Atomically run `then` if every comparison holds, and `otherwise` if not."""
-        return await self._runner.run(_kv.Write(self._cluster, idempotency_key, timeout).txn(compare, then, otherwise))
+        return await self._runner.run(kv.Write(self._cluster, idempotency_key, timeout).txn(compare, then, otherwise))
 
     async def process(
         self,
@@ -274,7 +275,7 @@ class AsyncClient:
         check_takes_attempt(fn)
         return self._once(Message(policy, key, body, fingerprint), fn, policy.codec(fn))
 
-    async def _iterate(self, listing: _kv.Listing) -> AsyncIterator[Entry]:
+    async def _iterate(self, listing: kv.Listing) -> AsyncIterator[Entry]:
         while not listing.done:
             for entry in await self._runner.run(listing.next_page()):
                 yield entry

@@ -8,30 +8,31 @@ from typing import Any, ParamSpec, Self, TypeVar, Unpack, overload
 
 import httpx
 
-from . import _kv
-from ._background import Threads
-from ._batch import Batch, BatchItem, BatchResult
-from ._cluster import Cluster
-from ._config import Path, parse_endpoints, tls_context
-from ._crashes import in_flight
-from ._credentials import Credentials
+from ._batch import BatchItem, BatchResult
 from ._encoding import Data, Duration
 from ._entry import Entry
 from ._events import ConsistentListing
 from ._frameworks import warn_if_in_transaction, warn_of_hard_time_limit
-from ._grant import Grant
-from ._handler import Extractor, Extractors, check_finished, check_function, check_takes_attempt
-from ._lease import Attempt, running
-from ._message import Message, OnceOptions, Policy
-from ._once import acquire, process
-from ._registrar import Registrars
+from ._inbox.batch import Batch
+from ._inbox.crashes import in_flight
+from ._inbox.grant import Grant
+from ._inbox.handler import Extractor, Extractors, check_finished, check_function, check_takes_attempt
+from ._inbox.lease import Attempt, running
+from ._inbox.message import Message, OnceOptions, Policy
+from ._inbox.once import acquire, process
 from ._result import Codec, Receipt
-from ._runner import Runner
-from ._session import Session
-from ._session_flows import SessionFlows
-from ._sync_watch import Watch
+from ._store import kv
+from ._store.background import Threads
+from ._store.cluster import Cluster
+from ._store.config import Path, parse_endpoints, tls_context
+from ._store.credentials import Credentials
+from ._store.registrar import Registrars
+from ._store.runner import Runner
+from ._store.session import Session
+from ._store.session_flows import SessionFlows
+from ._store.sync_watch import Watch
+from ._store.watch import ListingBuilder, WatchOptions, WatchState
 from ._txn import Compare, Op, TxnResult, message_txn
-from ._watch import ListingBuilder, WatchOptions, WatchState
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -110,13 +111,13 @@ class Client:
 
     def get(self, key: Data, *, timeout: Duration | None = None) -> Entry | None:
         """Return the key's entry, or None if it does not exist."""
-        return self._runner.run(_kv.get(self._cluster, key, timeout))
+        return self._runner.run(kv.get(self._cluster, key, timeout))
 
     def list(
         self, prefix: Data = "", *, start: Data = "", keys_only: bool = False, timeout: Duration | None = None
     ) -> Iterator[Entry]:
         """Iterate in key order from `start`. Each page is a separate read with its own timeout."""
-        return self._iterate(_kv.Listing(self._cluster, prefix, start, keys_only, timeout))
+        return self._iterate(kv.Listing(self._cluster, prefix, start, keys_only, timeout))
 
     def list_consistent(
         self,
@@ -148,11 +149,11 @@ class Client:
         timeout: Duration | None = None,
     ) -> int:
         """Set a key, and return the revision of the write. Without `ttl`, the key never expires."""
-        return self._runner.run(_kv.Write(self._cluster, idempotency_key, timeout).put(key, value, ttl))
+        return self._runner.run(kv.Write(self._cluster, idempotency_key, timeout).put(key, value, ttl))
 
     def delete(self, key: Data, *, idempotency_key: str | None = None, timeout: Duration | None = None) -> None:
         """Delete a key if it exists."""
-        self._runner.run(_kv.Write(self._cluster, idempotency_key, timeout).delete(key))
+        self._runner.run(kv.Write(self._cluster, idempotency_key, timeout).delete(key))
 
     def increment(
         self,
@@ -164,7 +165,7 @@ class Client:
         timeout: Duration | None = None,
     ) -> int:
         """Add to a counter and return the sum. A sum below `min` fails with the code BELOW_MIN."""
-        return self._runner.run(_kv.Write(self._cluster, idempotency_key, timeout).increment(key, by, min))
+        return self._runner.run(kv.Write(self._cluster, idempotency_key, timeout).increment(key, by, min))
 
     def compare_and_swap(
         self,
@@ -177,7 +178,7 @@ class Client:
         timeout: Duration | None = None,
     ) -> bool:
         """Set a key if it has the expected value, or is absent for None. Report whether it did."""
-        write = _kv.Write(self._cluster, idempotency_key, timeout)
+        write = kv.Write(self._cluster, idempotency_key, timeout)
         return self._runner.run(write.compare_and_swap(key, expected, value, ttl))
 
     def txn(
@@ -190,7 +191,7 @@ class Client:
         timeout: Duration | None = None,
     ) -> TxnResult:
         """Atomically run `then` if every comparison holds, and `otherwise` if not."""
-        return self._runner.run(_kv.Write(self._cluster, idempotency_key, timeout).txn(compare, then, otherwise))
+        return self._runner.run(kv.Write(self._cluster, idempotency_key, timeout).txn(compare, then, otherwise))
 
     def process(
         self,
@@ -290,7 +291,7 @@ class Client:
         check_takes_attempt(fn)
         return self._handle(Message(policy, key, body, fingerprint), fn, policy.codec(fn)).result
 
-    def _iterate(self, listing: _kv.Listing) -> Iterator[Entry]:
+    def _iterate(self, listing: kv.Listing) -> Iterator[Entry]:
         while not listing.done:
             yield from self._runner.run(listing.next_page())
 

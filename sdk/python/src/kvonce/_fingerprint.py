@@ -4,7 +4,7 @@ from typing import Self
 
 from ._encoding import Data, to_bytes
 from ._errors import invalid
-from ._message import Digest
+from ._inbox.message import Digest
 
 _MAX_BYTES = 64
 

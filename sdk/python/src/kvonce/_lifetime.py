@@ -7,8 +7,8 @@ import time
 from collections.abc import Callable, Generator
 
 from ._errors import KvonceError
+from ._inbox.lease import LossEvent
 from ._latch import Latch, Wait
-from ._lease import LossEvent
 
 Instant = tuple[float, float]
 FORKED = "it belongs to the process from which this one was forked"

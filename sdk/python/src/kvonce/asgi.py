@@ -11,18 +11,29 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from urllib.parse import quote
 
-from ._asgi_buffer import decode_headers
-from ._asgi_lease import Supervisor
-from ._asgi_run import App, Claim, HandlerFailedError, InterruptedHandlerError, Receive, Run, Scope, Send, nothing_done
 from ._async_client import AsyncClient
 from ._encoding import Data, Duration, dump_json, to_bytes, to_flag, to_integer, to_seconds
 from ._errors import ConflictError, KvonceError, NotSent, ResultUnavailableError, invalid
 from ._frameworks import hides_failed_streams, late_dependencies
-from ._grant import Grant
-from ._message import Digest, Message, OnceOptions, Policy, PrivateKey
-from ._once import acquire
-from ._request_identity import UNSET, Request, custom_message_key, placeholder_in
-from ._stored_response import Problem, Response, gone, record, rejection, replay
+from ._inbox.grant import Grant
+from ._inbox.message import Digest, Message, OnceOptions, Policy, PrivateKey
+from ._inbox.once import acquire
+from ._middleware.buffer import decode_headers
+from ._middleware.lease import Supervisor
+from ._middleware.request_identity import UNSET, Request, custom_message_key, placeholder_in
+from ._middleware.run import (
+    App,
+    Claim,
+    HandlerFailedError,
+    InterruptedHandlerError,
+    Receive,
+    Run,
+    Scope,
+    Send,
+    nothing_done,
+)
+from ._middleware.stored_response import gone, record, rejection, replay
+from ._stored_response import Problem, Response
 
 __all__ = ["IdempotencyMiddleware", "Problem", "nothing_done"]
 

@@ -12,11 +12,11 @@ from aiokafka.errors import IllegalStateError  # type: ignore[import-untyped]
 from faststream import AckPolicy
 from faststream.kafka import KafkaBroker, KafkaMessage
 
-from ._aiokafka_client import Connection, TopicId
-from ._consumer import Consumer
+from ._brokers.aiokafka_client import Connection, TopicId
+from ._brokers.kafka_record import Record
+from ._consumer.base import Consumer
 from ._consumer_message import Decision, describe_error
 from ._errors import invalid
-from ._kafka_record import Record
 
 __all__ = ["subscribe"]
 

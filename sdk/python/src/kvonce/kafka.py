@@ -13,11 +13,7 @@ from urllib.parse import quote
 import confluent_kafka
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
 
-from ._consumer_loop import Loop, Throttle
-from ._consumer_message import as_text
-from ._consumer_replay import Letter, parse_time
-from ._errors import invalid
-from ._kafka_client import (
+from ._brokers.kafka_client import (
     REQUEST_SECONDS,
     Admin,
     Producer,
@@ -28,8 +24,12 @@ from ._kafka_client import (
     partitions_of,
     to_record,
 )
-from ._kafka_member import Member
-from ._kafka_record import LABELS, ORIGIN, Record, without_labels
+from ._brokers.kafka_member import Member
+from ._brokers.kafka_record import LABELS, ORIGIN, Record, without_labels
+from ._consumer.loop import Loop, Throttle
+from ._consumer.replay import Letter, parse_time
+from ._consumer_message import as_text
+from ._errors import invalid
 from ._outbox_event import OutboxEvent
 
 __all__ = ["KafkaPublisher", "KafkaSource"]

@@ -11,8 +11,9 @@ from typing import Any, Self
 
 import pika
 
-from ._amqp import Brokers, Channel, Parameters, Publisher
-from ._consumer_loop import Delivery, Lane, Loop
+from ._brokers.amqp import Brokers, Channel, Parameters, Publisher
+from ._consumer.loop import Delivery, Lane, Loop
+from ._consumer.replay import Letter, parse_time
 from ._consumer_message import (
     CODE_HEADER,
     CONSUMER_HEADER,
@@ -22,11 +23,10 @@ from ._consumer_message import (
     as_text,
     dead_letter,
 )
-from ._consumer_replay import Letter, parse_time
 from ._encoding import to_integer
 from ._errors import AuthError, invalid
 from ._outbox_event import OutboxEvent
-from ._sql_tables import misconfigured
+from ._sql.tables import misconfigured
 
 __all__ = ["RabbitPublisher", "RabbitSource"]
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any
 
-from ._consumer import Consumer
+from ._consumer.base import Consumer
 from ._consumer_message import CODE_HEADER, CONSUMER_HEADER, REASON_HEADER, BrokerMessage, describe_error
 from ._errors import RetryLater, invalid
 

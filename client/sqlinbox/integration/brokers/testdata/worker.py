@@ -16,7 +16,7 @@ import urllib.request
 from pathlib import Path
 
 import kvonce
-from kvonce._consumer_loop import Loop
+from kvonce._consumer.loop import Loop
 
 config = json.loads(os.environ["KVONCE_CONFORMANCE_WORKER"])
 name, address = config["Endpoint"]["Queue"], config["Endpoint"]["Addr"]

@@ -1,0 +1,1 @@
+"""The consumers, which do not depend on the broker."""

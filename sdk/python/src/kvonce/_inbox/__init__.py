@@ -1,0 +1,1 @@
+"""The cluster's inbox: messages, grants and their leases."""

@@ -1,0 +1,99 @@
+"""The rules that limit a failing topic."""
+
+import math
+import time
+from dataclasses import dataclass, field
+
+from .chain import TURN_SECONDS, Chain, Row
+
+_HEALTHY_SECONDS = 1.0  # after a confirmation
+_UNDECIDED_SECONDS = 0.5  # after an idle topic starts an attempt
+_FIRST_CHAIN_ROWS = 10  # while the topic's latency is unknown
+_TRUSTED_SECONDS = 60.0  # after a confirmation, unless an outage follows
+_PROBE_AFTER_SECONDS = 10.0  # of only failures
+_PROBE_SECONDS = 5.0
+_FORGET_FAILING_SECONDS = 3600.0  # This is long, because failing relays take turns at the lease.
+
+
+@dataclass(eq=False)
+class Topic:
+    """What a relay has recently seen of one topic."""
+
+    running: list[int] = field(default_factory=lambda: [0, 0])  # first attempts and retries
+    busy_since: float = -math.inf
+    latency: float | None = None
+    confirmed_at: float = -math.inf
+    failing_since: float = math.inf  # the first failure after the last confirmed or parked event
+    last_failed: bool = False  # also if the event was parked
+    probed_at: float = -math.inf
+    favorite: tuple[int, int] | None = None  # the rank of the most promising retry since the last probe
+    favorites_turn: bool = False
+
+    def admits(self, chain: Chain, planned: int, used_slots: int, slots: int) -> bool:
+        """Keep half of the slots from topics that may never confirm, and a tenth from trusted ones.
+
+        Retries and first attempts can each try one event regardless, so that neither waits for the other. The
+        planned events are this topic's of that kind that are about to start, and the used slots include
+        all planned events.
+        """
+        is_first = self.running[chain.is_retry()] + planned == 0
+        if self._is_healthy() or is_first or chain.page.hides_others:
+            return True
+        return used_slots < slots * (0.9 if self._is_trusted() else 0.5)
+
+    def take_retry(self, row: Row) -> bool:
+        """Return whether a retry may start. Pace them during an outage, because each failure rewrites its row.
+
+        Events that always fail look like an outage too, and must not delay the others for long. A first
+        retry is therefore exempt, and every second probe is for the favorite.
+        """
+        now, rank = time.monotonic(), (row.failures, -row.id)
+        if row.failures <= 1 or not self._has_outage():
+            return True
+        self.favorite = min(self.favorite or rank, rank)
+        intervals = 2 if self.favorites_turn and rank != self.favorite else 1  # The favorite may be gone.
+        if now - self.probed_at < intervals * _PROBE_SECONDS:
+            return False
+        self.probed_at, self.favorite, self.favorites_turn = now, None, not self.favorites_turn
+        return True
+
+    def is_undecided(self) -> bool:
+        """Return whether the topic is not failing, and has had no time to confirm an event."""
+        is_new = not any(self.running) or time.monotonic() - self.busy_since < _UNDECIDED_SECONDS
+        return is_new and not self.last_failed
+
+    def rows_per_turn(self) -> int:
+        """Keep a chain from loading bodies that it has no time to send."""
+        return _FIRST_CHAIN_ROWS if self.latency is None else int(TURN_SECONDS / max(self.latency, 0.001)) + 1
+
+    def start(self, chain: Chain) -> None:
+        if not any(self.running):
+            self.busy_since = time.monotonic()
+        self.running[chain.is_retry()] += 1
+
+    def finish(self, chain: Chain, row: Row) -> None:
+        self.running[chain.is_retry()] -= 1
+        if row.error is None:
+            self.confirmed_at = time.monotonic()
+            self.latency = (self.confirmed_at - chain.started_at) / (chain.next + 1)
+        self.last_failed = row.error is not None
+        self.failing_since = failing_since(self.failing_since, row)
+
+    def is_unused(self) -> bool:
+        is_recent = time.monotonic() - max(self.failing_since, self.probed_at) < _FORGET_FAILING_SECONDS
+        return not (any(self.running) or self._is_trusted() or (self.failing_since < math.inf and is_recent))
+
+    def _is_healthy(self) -> bool:
+        return time.monotonic() - self.confirmed_at < _HEALTHY_SECONDS
+
+    def _is_trusted(self) -> bool:
+        """Return whether the topic probably hangs for only some events, if it hangs at all."""
+        return time.monotonic() - self.confirmed_at < _TRUSTED_SECONDS and not self._has_outage()
+
+    def _has_outage(self) -> bool:
+        return time.monotonic() - self.failing_since >= _PROBE_AFTER_SECONDS
+
+
+def failing_since(start: float, row: Row) -> float:
+    """Update the start of a series of failures with an attempt's result."""
+    return math.inf if row.made_progress() else min(start, time.monotonic())

@@ -1,0 +1,136 @@
+"""What the SQL inbox and outbox need of SQLAlchemy, without importing it."""
+
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+from .._errors import invalid
+
+_NO_ROLLBACK = "fn must not call rollback(), which would also undo the transaction's earlier work; raise an exception"
+
+
+class SqlAlchemyCursor:
+    """Runs statements through SQLAlchemy, so that it tracks the transaction and lost connections."""
+
+    def __init__(self, owner: Any) -> None:
+        self._owner = owner
+        self._rows: list[Any] = []
+        self.rowcount = -1
+
+    def connection(self) -> Any:
+        """The result is not cached, because a session sends a pending SAVEPOINT only in this call."""
+        if not hasattr(self._owner, "exec_driver_sql"):
+            return self._owner.connection()
+        if not self._owner.in_transaction():  # The first statement would do so, but after the check for SQLite.
+            self._owner.begin()
+        return self._owner
+
+    def execute(self, statement: str, values: tuple[object, ...] | None = None) -> None:
+        connection = self.connection()
+        if values and connection.dialect.paramstyle == "numeric_dollar":  # asyncpg
+            statement %= tuple(f"${n + 1}" for n in range(len(values)))
+        result = connection.exec_driver_sql(statement, values)
+        self.rowcount, self._rows = result.rowcount, result.all() if result.returns_rows else []
+
+    def fetchall(self) -> list[Any]:
+        return self._rows
+
+    def close(self) -> None:
+        pass
+
+
+@contextmanager
+def nested_transaction(owner: Any, connection: Any) -> Iterator[None]:
+    """A session must flush its buffered objects on both sides of the savepoint, or discard them."""
+    sessions = find_sessions(owner)
+    with ExitStack() as stack:
+        for session in sessions:  # One that joined inside the savepoint would open another, and not release it.
+            stack.enter_context(_joined(session, connection))
+        for session in sessions:  # Their earlier objects must not be rolled back with the savepoint.
+            session.flush()
+        if not sessions:
+            stack.enter_context(connection.begin_nested())
+        for session in sessions:
+            stack.enter_context(session.begin_nested())
+            session.connection(bind_arguments={"bind": connection})  # sends the SAVEPOINT
+        for guarded in (connection, *sessions):
+            stack.enter_context(_without_rollback(guarded))
+        yield
+        for session in sessions:  # An error must reach every session before any releases its savepoint.
+            session.flush()
+
+
+def flush(owner: Any) -> None:
+    for session in find_sessions(owner):
+        if not getattr(session, "_flushing", False):  # The caller may be a listener such as after_insert.
+            session.flush()
+
+
+def has_begun(owner: Any) -> bool:
+    return bool((owner() if callable(owner) else owner).in_transaction())
+
+
+def has_unflushed_objects(owner: Any) -> bool:
+    return any(getattr(owner, name, None) for name in ("new", "dirty", "deleted"))
+
+
+def find_sessions(owner: Any) -> list[Any]:
+    """Return the Session that is the owner, or those that use it or are bound to it."""
+    if not hasattr(owner, "exec_driver_sql"):
+        return [owner() if callable(owner) else owner]  # A scoped_session is a factory.
+    # SQLAlchemy has no public way from a Connection to its Session. valuerefs() is safe among threads.
+    registry = getattr(sys.modules.get("sqlalchemy.orm.session"), "_sessions", None)
+    sessions = (reference() for reference in (registry.valuerefs() if registry else ()))
+    found = [session for session in sessions if session is not None and _may_use(session, owner)]
+    # A failed flush rolls back at once, so the session that is likely in use gets the innermost savepoint.
+    return sorted(found, key=lambda session: session.in_transaction())
+
+
+def _may_use(session: Any, connection: Any) -> bool:
+    transaction = session.get_transaction()
+    if connection in getattr(transaction, "_connections", ()):
+        return True
+    is_closed = getattr(getattr(session, "_close_state", None), "name", "") == "CLOSED"
+    can_begin = getattr(session, "autobegin", True) and not is_closed
+    return getattr(session, "bind", None) is connection and (transaction is not None or can_begin)
+
+
+@contextmanager
+def _joined(session: Any, connection: Any) -> Iterator[None]:
+    """Make a session take part in the connection's transaction.
+
+    An idle session becomes idle again. Otherwise it would outlast that transaction, and its next
+    commit() would commit nothing.
+    """
+    was_idle = not session.in_transaction()
+    session.connection(bind_arguments={"bind": connection})
+    transaction = session.get_transaction()
+    _, _, controls_connection, _ = transaction._connections[connection]
+    try:
+        yield
+    finally:
+        if was_idle and not controls_connection and transaction.is_active:
+            transaction.close()
+
+
+@contextmanager
+def _without_rollback(owner: Any) -> Iterator[None]:
+    """Refuse rollback(), after which a commit would succeed without the transaction's earlier messages."""
+    refused = False
+
+    def refuse() -> None:
+        nonlocal refused
+        refused = True
+        raise invalid(_NO_ROLLBACK)
+
+    outer = vars(owner).get("rollback")  # Calls can nest.
+    owner.rollback = refuse
+    try:
+        yield
+    finally:
+        del owner.rollback
+        if outer:
+            owner.rollback = outer
+    if refused:  # The function caught the refusal, but expects its changes to be undone.
+        raise invalid(_NO_ROLLBACK)

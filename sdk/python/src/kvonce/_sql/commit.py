@@ -1,0 +1,72 @@
+"""Keeps an asyncio connection from committing a transaction that lacks part of its work."""
+
+import importlib
+from collections.abc import Callable, Generator
+from functools import partial
+from typing import Any
+
+from .._errors import invalid
+
+
+def refuse_commit(connection: Any, reason: str) -> Callable[[], None]:
+    """Make a commit raise an error, until the returned function is called."""
+    error = invalid(f"the transaction cannot be committed, because {reason}")
+    if hasattr(connection, "sync_session"):
+        return _listen(connection.sync_session, "before_commit", error)
+    if hasattr(connection, "sync_connection"):
+        owner = connection.sync_connection
+        # Without a transaction there is no commit event. Beginning one sends nothing, unless a listener does.
+        if not owner.in_transaction() and not owner.dispatch.begin:
+            owner.begin()
+        return _listen(owner, "commit", error)
+    return partial(_hook(connection, error).withdraw, error)
+
+
+def _listen(owner: Any, name: str, error: Exception) -> Callable[[], None]:
+    def refuse(_: object) -> None:
+        if name == "commit":  # After a failed commit, a Connection does not send ROLLBACK.
+            owner.invalidate()
+        raise error
+
+    event = importlib.import_module("sqlalchemy.event")
+    event.listen(owner, name, refuse)
+    return partial(event.remove, owner, name, refuse)
+
+
+def _hook(connection: Any, error: Exception) -> "_PsycopgHook":
+    hook = vars(connection).get("_exec_command") or _PsycopgHook(connection)
+    hook.errors.append(error)
+    return hook
+
+
+class _PsycopgHook:
+    """Replaces two private methods of one connection, at most until its transaction ends.
+
+    psycopg has no commit event, and its `with` blocks end without an error on a closed connection.
+    """
+
+    def __init__(self, connection: Any) -> None:
+        self.errors: list[Exception] = []
+        self._connection = connection
+        connection._exec_command = self
+        connection._commit_gen = partial(self, b"COMMIT")  # It sends nothing if no statement has run.
+
+    def __call__(self, command: object, *args: Any, **kwargs: Any) -> Generator[Any, Any, Any]:
+        execute = partial(type(self._connection)._exec_command, self._connection)
+        if command in (b"COMMIT", b"ROLLBACK"):
+            self._remove()
+        if command == b"COMMIT":
+            error = self.errors[0]
+            yield from execute(b"ROLLBACK")
+            raise error
+        return (yield from execute(command, *args, **kwargs))
+
+    def withdraw(self, error: Exception) -> None:
+        self.errors.remove(error)
+        if vars(self._connection).get("_exec_command") is not self:  # The work has landed in the next transaction.
+            _hook(self._connection, error)
+        elif not self.errors:
+            self._remove()
+
+    def _remove(self) -> None:
+        del self._connection._exec_command, self._connection._commit_gen

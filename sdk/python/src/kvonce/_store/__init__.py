@@ -1,0 +1,1 @@
+"""Requests to the cluster: failover, key-value operations, sessions, locks and watches."""

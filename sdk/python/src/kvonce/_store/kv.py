@@ -1,0 +1,129 @@
+"""The flows of the key-value operations."""
+
+import uuid
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import TypeVar
+
+import httpx
+
+from .._encoding import (
+    Data,
+    Duration,
+    escape,
+    idempotency_header,
+    read,
+    to_bytes,
+    to_flag,
+    to_integer,
+    to_key,
+    to_milliseconds,
+)
+from .._entry import Entry, parse_entry
+from .._errors import KvonceError, Outcome
+from .._txn import Compare, Op, TxnResult, encode_txn, expecting, parse_txn
+from .cluster import Cluster, Request
+from .flow import Flow
+
+T = TypeVar("T")
+
+
+def get(cluster: Cluster, key: Data, timeout: Duration | None) -> Flow[Entry | None]:
+    try:
+        return (yield from _read(cluster, _path("kv", key), _parse_get, timeout))
+    except KvonceError as error:
+        if error.code == "NOT_FOUND":
+            return None
+        raise
+
+
+class Listing:
+    """The position of a listing. It validates its arguments before the first page is requested."""
+
+    def __init__(self, cluster: Cluster, prefix: Data, start: Data, keys_only: bool, timeout: Duration | None) -> None:
+        self.done = False
+        self._cluster = cluster
+        self._prefix = to_bytes("prefix", prefix)
+        self._start = to_bytes("start", start)
+        self._keys_only = to_flag("keys_only", keys_only)
+        self._timeout = cluster.timeout_or_default(timeout)
+
+    def next_page(self) -> Flow[list[Entry]]:
+        query = f"prefix={escape(self._prefix)}&start={escape(self._start)}&keys_only={int(self._keys_only)}"
+        entries, more = yield from _read(self._cluster, f"/v1/kv?{query}", self._parse, self._timeout)
+        if more:
+            self._start = entries[-1].key + b"\0"
+        self.done = not more
+        return entries
+
+    def _parse(self, response: httpx.Response) -> tuple[list[Entry], bool]:
+        page = response.json()
+        entries = [parse_entry(fields, keys_only=self._keys_only) for fields in read(page, "keys", list)]
+        if "next" in page and not entries:
+            raise ValueError("an empty page has a successor")
+        return entries, "next" in page
+
+
+@dataclass(frozen=True)
+class Write:
+    """One write, with the options that all writes share."""
+
+    cluster: Cluster
+    idempotency_key: str | None
+    timeout: Duration | None
+
+    def put(self, key: Data, value: Data, ttl: Duration | None) -> Flow[int]:
+        query = "" if ttl is None else f"?ttl={to_milliseconds('ttl', ttl)}ms"
+        return self._send("PUT", _path("kv", key) + query, _parse_revision, to_bytes("value", value))
+
+    def delete(self, key: Data) -> Flow[int]:
+        return self._send("DELETE", _path("kv", key), _parse_revision)
+
+    def increment(self, key: Data, by: int, minimum: int | None) -> Flow[int]:
+        query = f"?by={to_integer('by', by)}" + ("" if minimum is None else f"&min={to_integer('min', minimum)}")
+        return self._send("POST", _path("incr", key) + query, lambda response: read(response.json(), "value", int))
+
+    def compare_and_swap(self, key: Data, expected: Data | None, value: Data, ttl: Duration | None) -> Flow[bool]:
+        result = yield from self.txn([expecting(key, expected)], [Op.put(key, value, ttl=ttl)], [])
+        return result.succeeded
+
+    def txn(self, compare: Iterable[Compare], then: Iterable[Op], otherwise: Iterable[Op]) -> Flow[TxnResult]:
+        return self._send("POST", "/v1/txn", parse_txn, encode_txn(compare, then, otherwise))
+
+    def _send(self, method: str, target: str, parse: Callable[[httpx.Response], T], body: bytes = b"") -> Flow[T]:
+        self.cluster.check_open()
+        timeout = self.cluster.timeout_or_default(self.timeout)
+        key = str(uuid.uuid4()) if self.idempotency_key is None else self.idempotency_key
+        headers = {"Idempotency-Key": idempotency_header(key)}
+        # An earlier call may have used the caller's key, so this call can speak only for itself.
+        unsent: Outcome = "not_applied" if self.idempotency_key is None else "refused"
+        request = Request("write", method, target, parse, body, headers, unsent_outcome=unsent)
+        try:
+            return (yield from self.cluster.call(request, timeout))
+        except KvonceError as error:
+            error.idempotency_key = key
+            raise
+        except BaseException as interruption:  # such as CancelledError, which must keep its type
+            vars(interruption).update(idempotency_key=key, outcome="unknown")
+            interruption.add_note(f"The kvonce write with idempotency key {key} may have been applied.")
+            raise
+
+
+def _read(cluster: Cluster, target: str, parse: Callable[[httpx.Response], T], timeout: Duration | None) -> Flow[T]:
+    cluster.check_open()
+    return cluster.call(Request("read", "GET", target, parse), cluster.timeout_or_default(timeout))
+
+
+def _path(route: str, key: Data) -> str:
+    return f"/v1/{route}/{escape(to_key('key', key))}"
+
+
+def _parse_get(response: httpx.Response) -> Entry:
+    fields = response.json()
+    if isinstance(fields, dict) and (ttl := response.headers.get("Kvonce-Ttl-Ms")):
+        fields["ttl_ms"] = int(ttl)
+    return parse_entry(fields)
+
+
+def _parse_revision(response: httpx.Response) -> int:
+    return int(response.headers.get("Kvonce-Revision", ""))

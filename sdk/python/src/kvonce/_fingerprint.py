@@ -4,9 +4,12 @@ from typing import Self
 
 from ._encoding import Data, to_bytes
 from ._errors import invalid
-from ._inbox.message import Digest
 
 _MAX_BYTES = 64
+
+
+class Digest(bytes):
+    """A fingerprint that is already hashed."""
 
 
 class RawFingerprint(Digest):

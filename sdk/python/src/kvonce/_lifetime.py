@@ -5,9 +5,9 @@ import os
 import threading
 import time
 from collections.abc import Callable, Generator
+from typing import Protocol
 
 from ._errors import KvonceError
-from ._inbox.lease import LossEvent
 from ._latch import Latch, Wait
 
 Instant = tuple[float, float]
@@ -89,6 +89,29 @@ class Term:
         for step in self.pause(timeout):
             step.block()
         return not self.remaining()
+
+
+class _Expiring(Protocol):
+    def remaining(self) -> float: ...
+    def end(self) -> None: ...
+    def wait(self, timeout: float) -> bool: ...
+
+
+class LossEvent(threading.Event):
+    """An event that reads the clock, so that it is correct right after a process pause."""
+
+    def __init__(self, lease: _Expiring) -> None:
+        super().__init__()
+        self._lease = lease
+
+    def is_set(self) -> bool:
+        return self._lease.remaining() == 0
+
+    def set(self) -> None:
+        self._lease.end()
+
+    def wait(self, timeout: float | None = None) -> bool:
+        return self._lease.wait(math.inf if timeout is None else timeout)
 
 
 class Lifetime:

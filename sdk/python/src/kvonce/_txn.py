@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Literal, Self, TypeVar, get_args
+from typing import Literal, Self, TypeVar, get_args
 
 import httpx
 
@@ -21,9 +21,7 @@ from ._encoding import (
 )
 from ._entry import Entry, parse_entry
 from ._errors import invalid
-
-if TYPE_CHECKING:
-    from ._lifetime import Lifetime
+from ._lifetime import Lifetime
 
 T = TypeVar("T")
 Relation = Literal["=", "!=", "<", ">"]

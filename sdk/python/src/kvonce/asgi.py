@@ -14,9 +14,10 @@ from urllib.parse import quote
 from ._async_client import AsyncClient
 from ._encoding import Data, Duration, dump_json, to_bytes, to_flag, to_integer, to_seconds
 from ._errors import ConflictError, KvonceError, NotSent, ResultUnavailableError, invalid
+from ._fingerprint import Digest
 from ._frameworks import hides_failed_streams, late_dependencies
 from ._inbox.grant import Grant
-from ._inbox.message import Digest, Message, OnceOptions, Policy, PrivateKey
+from ._inbox.message import Message, OnceOptions, Policy, PrivateKey
 from ._inbox.once import acquire
 from ._middleware.buffer import decode_headers
 from ._middleware.lease import Supervisor

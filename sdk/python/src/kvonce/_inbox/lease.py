@@ -1,16 +1,15 @@
 """The local view of a lease, and the attempt that exposes it to the caller's function."""
 
-import math
 import threading
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Protocol
 from weakref import WeakSet
 
 from .._errors import LeaseLostError
+from .._lifetime import LossEvent
 from .._txn import Compare, Op, StagedTxn, message_txn
 
 
@@ -66,29 +65,6 @@ class Lease:
     def raised(self, error: BaseException) -> bool:
         """Report whether the error is about this lease, rather than that of a nested call."""
         return isinstance(error, LeaseLostError) and error in self._errors
-
-
-class _Expiring(Protocol):
-    def remaining(self) -> float: ...
-    def end(self) -> None: ...
-    def wait(self, timeout: float) -> bool: ...
-
-
-class LossEvent(threading.Event):
-    """An event that reads the clock, so that it is correct right after a process pause."""
-
-    def __init__(self, lease: _Expiring) -> None:
-        super().__init__()
-        self._lease = lease
-
-    def is_set(self) -> bool:
-        return self._lease.remaining() == 0
-
-    def set(self) -> None:
-        self._lease.end()
-
-    def wait(self, timeout: float | None = None) -> bool:
-        return self._lease.wait(math.inf if timeout is None else timeout)
 
 
 @dataclass(frozen=True, eq=False)

@@ -22,6 +22,7 @@ from .._encoding import (
     to_seconds,
 )
 from .._errors import KvonceError, checking_key, invalid
+from .._fingerprint import Digest
 from .._result import Codec, Serializer
 from .._store.cluster import Cluster, Request
 
@@ -91,10 +92,6 @@ class Policy:
 
     def codec(self, fn: Callable[..., object]) -> Codec:
         return Codec(fn, self._options.get("result_type"), self._options.get("serializer"))
-
-
-class Digest(bytes):
-    """A fingerprint that is already hashed."""
 
 
 class PrivateKey(bytes):

@@ -9,7 +9,7 @@ import time
 import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Any, TypedDict, TypeVar
 
 from .._consumer_message import BrokerMessage, Decision, dead_letter, describe_error
@@ -20,6 +20,7 @@ from .._fingerprint import RawFingerprint
 from .._inbox.handler import check_finished, check_function
 from .._nesting import Nesting
 from .._sql.session import complete
+from .job import History, Job
 from .loop import Loop, Source, Throttle
 from .replay import Replay
 
@@ -49,34 +50,6 @@ class ConsumerOptions(TypedDict, total=False):
     backoff: tuple[Duration, Duration]
     fingerprint: Callable[[BrokerMessage], Data]
     observer: Callable[[BrokerMessage, Decision], object]
-
-
-@dataclass
-class History:
-    """What this process knows of a message's earlier attempts. The store has the count that matters."""
-
-    failures: int = 0
-    waits: int = 0
-    transient_errors: int = 0
-    applied_before: int | None = None  # the messages that were applied when the handler last ran
-
-
-@dataclass
-class Job:
-    """One attempt at a message with a valid key."""
-
-    message: BrokerMessage
-    key: bytes
-    fingerprint: bytes | None
-    history: History | None = None
-    started: bool = False  # whether the handler was called
-    returned: bool = False
-    gave_up: bool = False  # whether it raised GiveUp, and not a call that it made
-    since: float = field(default_factory=time.monotonic)
-
-    @property
-    def label(self) -> str:
-        return self.key[:200].decode(errors="backslashreplace")
 
 
 class Consumer(ABC):

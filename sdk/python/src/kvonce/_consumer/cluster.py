@@ -26,7 +26,8 @@ from .._inbox.lease import Attempt
 from .._inbox.message import Message, OnceOptions, Policy
 from .._sql.session import complete
 from .._store.cluster import Request
-from .base import Consumer, ConsumerOptions, Job, KeyFunction
+from .base import Consumer, ConsumerOptions, KeyFunction
+from .job import Job
 
 _TXN_BLOCKED = (403, 501, 507)
 

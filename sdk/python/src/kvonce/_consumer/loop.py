@@ -8,17 +8,15 @@ import signal
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from .._consumer_message import BrokerMessage, Decision, describe_error
 from .._errors import AuthError, InvalidArgumentError, invalid
-
-if TYPE_CHECKING:
-    from .base import Consumer
-    from .replay import Letter
+from .job import Job
+from .replay import LetterSource
 
 _log = logging.getLogger("kvonce")
 
@@ -29,14 +27,22 @@ _CLOSE_SECONDS = 10.0
 _MAX_COPY_DELAY = 10.0
 
 
-class Source(Protocol):
+class Source(LetterSource, Protocol):
     """A `KafkaSource` or a `RabbitSource`."""
 
     def _receive(self, loop: "Loop") -> None:
         """Add deliveries until `loop.closing` is set. Raise only errors that a retry would repeat."""
 
-    def _letters(self, consumer: str) -> Generator["Letter", None, None]:
-        """Yield the dead letters that exist at the start."""
+
+class _Consumer(Protocol):
+    """What a loop needs of `Consumer`."""
+
+    name: str
+    _running: dict[int, Job]
+
+    def attempt(self, message: BrokerMessage) -> Decision: ...
+    def _check(self) -> None: ...
+    def _clean(self) -> None: ...
 
 
 @dataclass
@@ -104,7 +110,7 @@ class _Schedule:
 class Loop:
     """One call of `Consumer.run`. Its threads are daemons, because a handler cannot be interrupted."""
 
-    def __init__(self, consumer: "Consumer", concurrency: int) -> None:
+    def __init__(self, consumer: _Consumer, concurrency: int) -> None:
         self.name = consumer.name
         self.concurrency = concurrency
         self.closing = threading.Event()

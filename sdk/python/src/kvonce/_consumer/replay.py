@@ -3,11 +3,11 @@
 import logging
 import math
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
-from typing import TYPE_CHECKING
+from typing import Any, Protocol, TypeVar
 
 from .._consumer_message import (
     CODE_HEADER,
@@ -20,10 +20,9 @@ from .._consumer_message import (
 )
 from .._consumer_replay import ReplayReport
 from .._errors import HandlerError, KvonceError, invalid
-from .loop import Source
+from .job import Job
 
-if TYPE_CHECKING:
-    from .base import Consumer, Job
+T = TypeVar("T")
 
 _log = logging.getLogger("kvonce")
 
@@ -71,15 +70,34 @@ def parse_time(text: str | None) -> datetime | None:
     return None
 
 
+class LetterSource(Protocol):
+    def _letters(self, consumer: str) -> Generator[Letter, None, None]:
+        """Yield the dead letters that exist at the start."""
+
+
+class _Consumer(Protocol):
+    """What a replay needs of `Consumer`."""
+
+    name: str
+
+    def _identify(self, message: BrokerMessage) -> Job: ...
+    def _may_have_sent(self, decision: Decision) -> bool: ...
+    async def _can_replay(self, job: Job, age: float) -> bool: ...
+    async def _readmit(self, job: Job) -> None: ...
+    async def _attempt(self, message: BrokerMessage) -> Decision: ...
+    async def _call(self, function: Callable[..., T], *args: Any) -> T: ...
+    async def _sleep(self, seconds: float) -> None: ...
+
+
 class Replay:
-    def __init__(self, consumer: "Consumer", readmit: bool, unlabeled: bool) -> None:
+    def __init__(self, consumer: _Consumer, readmit: bool, unlabeled: bool) -> None:
         self._consumer = consumer
         self._readmit = readmit
         self._unlabeled = unlabeled
         self._report = ReplayReport()
         self._unknown_outcomes = 0  # in a row
 
-    async def run(self, source: Source) -> ReplayReport:
+    async def run(self, source: LetterSource) -> ReplayReport:
         if not hasattr(source, "_letters"):
             raise invalid(f"source must be a KafkaSource or a RabbitSource, not {type(source).__name__}")
         consumer, reported = self._consumer, time.monotonic()
@@ -119,7 +137,7 @@ class Replay:
             return "too_old", f"the key {job.label!r} may have expired, so the message could be applied twice"
         return None
 
-    def _identify(self, letter: Letter) -> "Job":
+    def _identify(self, letter: Letter) -> Job:
         job = self._consumer._identify(letter.message)
         other = self._consumer._identify(letter.variant) if letter.variant else job
         if (job.key, job.fingerprint) != (other.key, other.fingerprint):

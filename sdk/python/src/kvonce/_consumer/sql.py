@@ -15,8 +15,9 @@ from .._result import Codec
 from .._sql.inbox import SqlInbox, _Record
 from .._sql.session import Session, complete, describe
 from .._sql.tables import misconfigured
-from .base import Consumer, ConsumerOptions, History, Job, KeyFunction, check_extractor, to_name
+from .base import Consumer, ConsumerOptions, KeyFunction, check_extractor, to_name
 from .database import Context, Database
+from .job import History, Job
 
 # Connections, deadlocks, serialization failures, resources, shutdowns, lock timeouts and standbys.
 _TRANSIENT = re.compile(r"\[(08...|40...|53...|57P0.|55P03|25006)\]")

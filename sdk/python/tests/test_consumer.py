@@ -1,5 +1,12 @@
+import sqlite3
+import threading
+from contextlib import closing
+from pathlib import Path
+from types import SimpleNamespace
+
 import kvonce
 import pytest
+from kvonce._consumer.loop import Delivery, Lane, Loop
 from support import Nodes, problem
 
 
@@ -23,3 +30,32 @@ def test_a_key_that_the_cluster_rejects_needs_a_dead_letter():
             with pytest.raises(kvonce.KvonceError) as caught:
                 client.once("c", key, lambda _: None)
             assert (caught.value.action, caught.value.needs_dead_letter) == ("retry", True)
+
+
+def test_a_message_is_acknowledged_only_after_its_effect_is_committed(tmp_path: Path) -> None:
+    inbox, stop = kvonce.SqlInbox("sqlite", "debits"), threading.Event()
+    failures, committed_at_acknowledgment = [ValueError("the first attempt fails")], []
+
+    def connect() -> sqlite3.Connection:
+        return sqlite3.connect(tmp_path / "bank.db", check_same_thread=False)
+
+    def debit(connection: sqlite3.Connection, message: kvonce.BrokerMessage) -> None:
+        connection.execute("INSERT INTO debits VALUES (?)", (message.body,))
+        if failures:
+            raise failures.pop()
+
+    def acknowledge() -> None:
+        with closing(connect()) as other:
+            committed_at_acknowledgment.append(other.execute("SELECT id FROM debits").fetchall())
+        stop.set()
+
+    def receive(loop: Loop) -> None:
+        loop.add(Lane(), Delivery(kvonce.BrokerMessage(b"a"), acknowledge, copy=lambda _: None))
+        assert loop.closing.wait(120), "the message was never acknowledged"
+
+    with closing(connect()) as connection:
+        connection.execute("CREATE TABLE debits (id BLOB)")
+        inbox.create_schema(connection)
+    consumer = kvonce.SqlConsumer(inbox, connect, key=lambda m: m.body, handler=debit, backoff=(0.001, 0.001))
+    consumer.run(SimpleNamespace(_receive=receive), stop)
+    assert committed_at_acknowledgment == [[(b"a",)]], "the acknowledgment must follow the commit"

@@ -3,6 +3,7 @@ package lint
 import (
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -26,5 +27,21 @@ func TestDocumentedFileListsIncludeEverySourceFileOnce(t *testing.T) {
 			}
 		}
 		require.ElementsMatch(t, present, mapped, "%s/DESIGN.md is out of date", dir)
+	}
+}
+
+func TestSDKFileMapsIncludeEverySourceFileOnce(t *testing.T) {
+	for _, sdk := range []struct{ dir, source, extension string }{
+		{"sdk/python", "src/kvonce", ".py"},
+	} {
+		fileName := regexp.MustCompile("`([\\w/-]+" + regexp.QuoteMeta(sdk.extension) + ")`")
+		var mapped []string
+		for _, m := range fileName.FindAllStringSubmatch(doctest.Read(t, sdk.dir+"/DESIGN.md"), -1) {
+			mapped = append(mapped, m[1])
+		}
+		present := slices.DeleteFunc(sourceFiles(t, sdk.dir+"/"+sdk.source, sdk.extension), func(file string) bool {
+			return strings.HasSuffix(file, "/__init__.py") // It only marks a subpackage.
+		})
+		require.ElementsMatch(t, present, mapped, "%s/DESIGN.md is out of date", sdk.dir)
 	}
 }

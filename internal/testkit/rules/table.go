@@ -176,6 +176,12 @@ var outbox = section{
 			pytest("test_a_relay_keeps_its_events_while_the_broker_is_down"),
 			node("a relay keeps its events while the broker is down, and warns of an unknown result"),
 			no("You supply the function that publishes. It must fail unless the broker confirms the event.")),
+		row("An event is not lost if a new Kafka leader rejects one request and accepts the next.",
+			passes("broker/kvkafka", "TestEventsAndDeadLettersSurviveALeaderElection"),
+			pytest("test_events_survive_a_leader_election",
+				"test_confirmed_events_survive_a_leader_election_while_another_event_fails"),
+			node("events and dead letters survive a leader election"),
+			notApplicable("You supply the function that publishes.")),
 	},
 }
 

@@ -652,6 +652,56 @@ def test_the_kafka_publisher_partitions_as_go_does():
     assert (records[0].value(), dict(records[0].headers())["Idempotency-Key"]) == (b"", b"k")
 
 
+@pytest.fixture
+def electing(monkeypatch):
+    """Use brokers that reject each topic's first request, and return settings that send each record separately."""
+    monkeypatch.setitem(KAFKA, "bootstrap.servers", os.environ["KVONCE_TEST_ELECTING_KAFKA"])
+    return KAFKA | {"batch.num.messages": 1, "delivery.timeout.ms": 120_000}
+
+
+@pytest.mark.parametrize("own", [{}, {"max.in.flight.requests.per.connection": 5, "max.in.flight": 5}])
+def test_events_survive_a_leader_election(electing, own):
+    broker = Kafka()
+    with KafkaPublisher(electing | own) as publish, ThreadPoolExecutor(3) as pool:
+        list(pool.map(publish, [event(broker.name, key) for key in "abc"]))
+    assert sorted(record.key() for record in broker.read(broker.name)) == [b"a", b"b", b"c"]
+
+
+def test_confirmed_events_survive_a_leader_election_while_another_event_fails(electing):
+    """The failure starts a new epoch. Meanwhile, librdkafka sends the request that follows a rejected one."""
+    small, admin = Kafka(dead={"max.message.bytes": "1000"}).dead, AdminClient(KAFKA)
+
+    def leader(topic):
+        return admin.list_topics(topic, timeout=60).topics[topic].partitions[0].leader
+
+    broker = next(each for each in iter(Kafka, None) if leader(each.name) != leader(small))
+    with KafkaPublisher(electing) as publish, ThreadPoolExecutor(2) as pool:
+        publish(event(small))
+        attempts = {key: pool.submit(publish, event(broker.name, key)) for key in "ab"}
+        time.sleep(0.2)  # into the election
+        with pytest.raises(confluent_kafka.KafkaException, match="MSG_SIZE_TOO_LARGE"):
+            publish(kvonce.OutboxEvent("large", small, bytes(2000), None, {}))
+        for key, attempt in attempts.items():
+            if attempt.exception():
+                publish(event(broker.name, key))
+    assert {record.key() for record in broker.read(broker.name)} == {b"a", b"b"}
+
+
+@pytest.mark.parametrize("library", ["confluent-kafka", "faststream"])
+def test_dead_letters_survive_a_leader_election(electing, library):
+    broker = Kafka(2)
+    worker = Worker(broker.name)
+    for partition, body in enumerate([b"a", b"b"]):
+        worker.errors[body] = kvonce.GiveUp("bad")
+        broker.publish([body, b"after " + body], partition=partition)
+    if library == "faststream":
+        run_faststream(broker, worker, lambda: len(worker.handled) == 2)
+    else:
+        with worker.running(broker.source(electing), concurrency=2) as wait:
+            wait(lambda: len(worker.handled) == 2)
+    assert {body for body, _ in broker.letters()} == {b"a", b"b"}
+
+
 def test_the_rabbitmq_publisher_needs_a_queue():
     broker = Rabbit()
     with RabbitPublisher(WORKER, "", allow_unroutable=lambda e: e.topic == "optional") as publish:

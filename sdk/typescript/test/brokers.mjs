@@ -434,6 +434,23 @@ test("the Kafka publisher partitions as Go does", async (t) => {
   assert.deepEqual([records[0].value, text(records[0].headers)["Idempotency-Key"]], [Buffer.of(), "k"]);
 });
 
+test("events and dead letters survive a leader election", async (t) => {
+  const config = { ...KAFKA, brokers: [process.env.KVONCE_TEST_ELECTING_KAFKA] }; // rejects each topic's first request
+  const [name, dead] = [newName(), newName()];
+  const [ownAdmin, publisher] = [new kafkajs.Kafka(config).admin(), new KafkaPublisher(config)];
+  t.after(() => Promise.all([ownAdmin.disconnect(), publisher.close()]));
+  await ownAdmin.createTopics({ topics: [name, dead].map((topic) => ({ topic, numPartitions: 1 })) });
+  const size = async (topic) => Number((await ownAdmin.fetchTopicOffsets(topic))[0].high);
+
+  await Promise.all(["a", "b", "c"].map((key) => publisher.publish(event(name, key))));
+  assert.equal(await size(name), 3);
+
+  await publisher.publish({ ...event(name), body: Buffer.from("last") }); // The empty bodies are invalid keys.
+  const source = new KafkaSource(config, { groupId: name, topics: [name], deadLetterTopic: dead });
+  await newWorker(name).runUntil(source, "last");
+  assert.ok((await size(dead)) >= 3);
+});
+
 test("a deleted topic does not stop the Kafka publisher", async (t) => {
   const [{ name, dead }, publisher] = [await newKafka(), new KafkaPublisher(KAFKA)];
   t.after(() => publisher.close());

@@ -29,8 +29,14 @@ _PRODUCER_DEFAULTS = {
     "message.max.bytes": 1_000_000_000,  # The topic has the limit that matters.
     "topic.metadata.propagation.max.ms": 2000,
 }
-_PRODUCER_FORCED = {"acks": "all", "enable.idempotence": True, "delivery.report.only.error": False}
+_PRODUCER_FORCED = {
+    "acks": "all",
+    "enable.idempotence": True,
+    "max.in.flight": 1,  # A new leader can reject one request and accept the next; see _check_stored.
+    "delivery.report.only.error": False,
+}
 _ALIASES = {
+    "max.in.flight.requests.per.connection": "max.in.flight",
     "compression.type": "compression.codec",
     "request.required.acks": "acks",
     "message.timeout.ms": "delivery.timeout.ms",
@@ -95,9 +101,8 @@ class Producer:
             raise invalid("the publisher is closed")
         producer, report = self._current, Future[Any]()
         try:
-            producer.produce(topic, value, key, headers=headers, on_delivery=lambda error, _: report.set_result(error))
-            if error := report.result(int(self._config["delivery.timeout.ms"]) / 1000 + 60):
-                raise KafkaException(error)
+            producer.produce(topic, value, key, headers=headers, on_delivery=lambda *result: report.set_result(result))
+            _check_stored(*report.result(int(self._config["delivery.timeout.ms"]) / 1000 + 60))
         except KafkaException as error:
             with self._lock:  # After a fatal error, an idempotent producer rejects every record.
                 if error.args[0].code() == KafkaError._FATAL and self._current is producer:
@@ -119,6 +124,19 @@ class Producer:
         with suppress(Exception):
             producer.purge()
             producer.poll(0)
+
+
+def _check_stored(error: Any, record: Any) -> None:
+    """Raise unless the broker itself has confirmed the record.
+
+    When a request succeeds, librdkafka also confirms the partition's earlier records, without offsets.
+    They may be lost, because a broker accepts any sequence number from a producer that it does not
+    know. This happens even with one request in flight, while the producer changes its epoch.
+    """
+    if error:
+        raise KafkaException(error)
+    if record.offset() is None:
+        raise KafkaException(KafkaError(KafkaError._RETRY, "Kafka returned no offset, so the record may not be stored"))
 
 
 def create(kind: Any, config: dict[str, Any]) -> Any:

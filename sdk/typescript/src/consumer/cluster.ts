@@ -9,7 +9,8 @@ import { isRetryLater, KvonceError, NotSent } from "../core/errors.js";
 import { readInteger, readObjects } from "../core/json.js";
 import type { Attempt } from "../inbox/once.js";
 import type { OnceOptions } from "../store/options.js";
-import { Consumer, type ConsumerOptions, type Job, type Verdict } from "./consumer.js";
+import { Consumer, type ConsumerOptions, type Verdict } from "./consumer.js";
+import type { Job } from "./job.js";
 
 const TXN_BLOCKED = [403, 501, 507];
 const ONCE_OPTIONS = ["rerunnable", "idempotencyWindowMs", "leaseMs", "maxCrashes"] as const;

@@ -9,7 +9,9 @@ import { checkDuration, checkFields, checkFunction, checkUint64, optional } from
 import { RawFingerprint } from "../inbox/fingerprint.js";
 import { Nesting } from "../inbox/nesting.js";
 import { checkFinished } from "../inbox/result.js";
-import { Loop, type RunOptions, type Source, Throttle } from "./loop.js";
+import type { History, Job } from "./job.js";
+import { type Logger, Throttle } from "./log.js";
+import { checkSource, Loop, type RunOptions, type Source } from "./loop.js";
 import { BrokerMessage, type BrokerMessageInit, decide, type Decision, describe } from "./message.js";
 import { Replay, type ReplayOptions, type ReplayReport } from "./replay.js";
 
@@ -22,12 +24,6 @@ const SLOW_MS = 30_000;
 const OPTIONS = ["key", "handler", "maxAttempts", "backoffMs", "fingerprint", "observer", "logger"];
 
 export type Key = Data | number | bigint | null | undefined;
-
-export interface Logger {
-  info(text: string): unknown;
-  warn(text: string): unknown;
-  error(text: string): unknown;
-}
 
 export interface ConsumerOptions<C> {
   /** Returns the message's business key. If it fails, the message is dead-lettered. */
@@ -44,29 +40,6 @@ export interface ConsumerOptions<C> {
   observer?: ((message: BrokerMessage, decision: Decision) => unknown) | undefined;
   /** Default: `console`. */
   logger?: Logger | undefined;
-}
-
-/** What this process knows of a message's earlier attempts. The store has the count that matters. */
-export interface History {
-  failures: number;
-  waits: number;
-  transientErrors: number;
-  /** The messages that were applied when the handler last ran. */
-  appliedBefore?: number;
-}
-
-/** One attempt at a message with a valid key. */
-export interface Job {
-  message: BrokerMessage;
-  key: Buffer;
-  label: string;
-  fingerprint: RawFingerprint;
-  history: History;
-  /** Whether the handler was called. */
-  started?: boolean;
-  returned?: boolean;
-  /** Whether it threw GiveUp, and not a call that it made. */
-  gaveUp?: boolean;
 }
 
 export type Verdict = [status: Decision["status"], error?: unknown];
@@ -125,7 +98,9 @@ export abstract class Consumer<C = never> {
 
   /** Runs the source's dead letters through the handler. It is safe to interrupt and to repeat. */
   async replay(source: Source, options: ReplayOptions = {}): Promise<ReplayReport> {
-    return new Replay(this, options).run(source);
+    const replay = new Replay(this, options);
+    checkSource(source);
+    return replay.run(source.letters(this.name));
   }
 
   /** @internal */

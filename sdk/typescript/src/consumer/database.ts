@@ -2,9 +2,10 @@
 
 import { invalid, type InvalidArgumentError } from "../core/errors.js";
 import { onAbort, settleBy } from "../core/timing.js";
-import { connectionOf, type SqlClient, type SqlPool, sqlState, toTransaction } from "../sql/client.js";
+import { connectionOf, sqlState, toTransaction } from "../sql/client.js";
 import { enclosingClients } from "../sql/overlap.js";
 import { warnOfStrayWrite } from "../sql/stray-writes.js";
+import type { SqlClient, SqlPool } from "../sql/types.js";
 import { lend } from "./handler-client.js";
 
 /** BEGIN waits for no lock, so this much silence means that the server has disappeared. */

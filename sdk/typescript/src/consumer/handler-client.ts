@@ -1,7 +1,7 @@
 // The client that a SqlConsumer's handler receives from a pool. It keeps the handler in its transaction.
 
 import { invalid } from "../core/errors.js";
-import type { SqlClient } from "../sql/client.js";
+import type { SqlClient } from "../sql/types.js";
 
 const BEGIN = /^\s*(?:begin|start\s+transaction)\b(?:\s+(?:work|transaction))?(.*?)[\s;]*$/is;
 const COMMIT = /^\s*(commit|end)(\s+(work|transaction))?[\s;]*$/i;

@@ -4,11 +4,10 @@ import { AuthError, invalid, InvalidArgumentError } from "../core/errors.js";
 import { Limiter } from "../core/limiter.js";
 import { onAbort, settleBy, sleepUntil } from "../core/timing.js";
 import { checkDurationOrZero, checkFields, checkSignal, checkUint64, optional } from "../core/validate.js";
-import type { Consumer, Logger } from "./consumer.js";
+import type { Throttle } from "./log.js";
 import { type BrokerMessage, type Decision, describe, type Labels } from "./message.js";
 import type { Letter } from "./replay.js";
 
-const WARN_MS = 30_000;
 const CLEAN_MS = 60_000;
 /** How long a stop continues to copy dead letters. */
 const COPY_MS = 5000;
@@ -47,24 +46,15 @@ export class Lane {
   lost = false;
 }
 
-export class Throttle {
-  readonly #due = new Map<string, number>();
-
-  constructor(
-    private readonly logger: Logger,
-    private readonly consumer: string,
-  ) {}
-
-  write(level: keyof Logger, text: string): void {
-    this.logger[level](`kvonce: consumer ${JSON.stringify(this.consumer)}: ${text}`);
-  }
-
-  /** Logs each kind of warning at most twice a minute. */
-  warn(kind: string, detail: string): void {
-    if (performance.now() < (this.#due.get(kind) ?? 0)) return;
-    this.#due.set(kind, performance.now() + WARN_MS);
-    this.write("warn", `${kind}: ${detail}`);
-  }
+/** The part of `Consumer` that a loop uses. */
+interface LoopConsumer {
+  readonly name: string;
+  readonly log: Throttle;
+  attempt(message: BrokerMessage, options: { signal: AbortSignal }): Promise<Decision>;
+  check?(): Promise<void>;
+  checkConcurrency?(concurrency: number): void;
+  clean?(): Promise<boolean>;
+  flush?(): Promise<unknown>;
 }
 
 /** One call of `Consumer.run`. */
@@ -81,7 +71,7 @@ export class Loop {
   readonly #handlers: Limiter;
 
   constructor(
-    readonly consumer: Consumer,
+    readonly consumer: LoopConsumer,
     options: RunOptions,
   ) {
     checkFields("options", options, ["signal", "concurrency", "drainTimeoutMs"]);

@@ -4,8 +4,8 @@ import { setTimeout } from "node:timers/promises";
 
 import { HandlerError, invalid, KvonceError } from "../core/errors.js";
 import { checkFields } from "../core/validate.js";
-import type { Consumer, Job } from "./consumer.js";
-import { checkSource, type Source } from "./loop.js";
+import type { Job } from "./job.js";
+import type { Throttle } from "./log.js";
 import { CODE_HEADER, CONSUMER_HEADER, describe, headerValue, REASON_HEADER } from "./message.js";
 import type { BrokerMessage, Decision, Labels } from "./message.js";
 
@@ -43,6 +43,17 @@ export interface Letter {
   settle(remove: boolean): Promise<void> | void;
 }
 
+/** The part of `Consumer` that a replay uses. */
+interface ReplayConsumer {
+  readonly name: string;
+  readonly log: Throttle;
+  identify(message: BrokerMessage): Promise<Job>;
+  canReplay(job: Job, ageMs: number): Promise<boolean>;
+  readmitJob(job: Job): Promise<void>;
+  attemptQuietly(message: BrokerMessage): Promise<Decision>;
+  mayHaveSent?(error: unknown): boolean;
+}
+
 type Skip = [reason: string, detail: string];
 
 export class Replay {
@@ -51,16 +62,15 @@ export class Replay {
   #unknownOutcomes = 0;
 
   constructor(
-    private readonly consumer: Consumer,
+    private readonly consumer: ReplayConsumer,
     private readonly options: ReplayOptions,
   ) {
     checkFields("options", options, ["readmit", "unlabeled"]);
   }
 
-  async run(source: Source): Promise<ReplayReport> {
-    checkSource(source);
+  async run(letters: AsyncIterable<Letter>): Promise<ReplayReport> {
     let reportAt = performance.now() + PROGRESS_MS;
-    for await (const letter of source.letters(this.consumer.name)) {
+    for await (const letter of letters) {
       await this.#replay(letter);
       if (performance.now() < reportAt) continue;
       reportAt = performance.now() + PROGRESS_MS;

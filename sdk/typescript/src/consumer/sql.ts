@@ -5,12 +5,15 @@ import { randomBytes } from "node:crypto";
 
 import { AuthError, invalid, InvalidArgumentError, isRetryLater, KvonceError, messageOf } from "../core/errors.js";
 import { checkFunction, checkUint64, optional } from "../core/validate.js";
-import { queryRow, type SqlClient, type SqlPool, sqlState } from "../sql/client.js";
-import { CLEANUP_BATCH, type InboxTables, matchesFingerprint, SqlInbox, TABLES } from "../sql/inbox.js";
+import { queryRow, sqlState } from "../sql/client.js";
+import { CLEANUP_BATCH, matchesFingerprint, SqlInbox, TABLES } from "../sql/inbox.js";
+import type { InboxTables } from "../sql/inbox-tables.js";
 import { misconfigured } from "../sql/tables.js";
+import type { SqlClient, SqlPool } from "../sql/types.js";
 import type { Integer } from "../store/txn.js";
-import { Consumer, type ConsumerOptions, type Job, type Key, toName, type Verdict } from "./consumer.js";
+import { Consumer, type ConsumerOptions, type Key, toName, type Verdict } from "./consumer.js";
 import { Database, type Transact } from "./database.js";
+import type { Job } from "./job.js";
 import { type BrokerMessage, describe, headerValue } from "./message.js";
 
 /** Connections, deadlocks, serialization failures, resources, shutdowns, lock timeouts and standbys. */

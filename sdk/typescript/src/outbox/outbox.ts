@@ -5,12 +5,18 @@ import { Buffer } from "node:buffer";
 import type { Data } from "../core/bytes.js";
 import { invalid } from "../core/errors.js";
 import { checkDuration, checkFields, checkFunction, checkSignal, optional } from "../core/validate.js";
-import type { SqlBuilder, SqlBuilderTransaction, SqlClient, SqlPool } from "../sql/client.js";
-import type { SqlDatabase, SqlTransaction } from "../sql/client.js";
 import { explainNoTransaction, sqlState, toClient, toTransaction } from "../sql/client.js";
 import { unlessBusy } from "../sql/overlap.js";
 import { checkSchema } from "../sql/schemas.js";
 import { checkPrefix, createTables, warnIfSlow } from "../sql/tables.js";
+import type {
+  SqlBuilder,
+  SqlBuilderTransaction,
+  SqlClient,
+  SqlDatabase,
+  SqlPool,
+  SqlTransaction,
+} from "../sql/types.js";
 import { checkText, type NewOutboxEvent, type OutboxStatus, type Publisher, toColumns } from "./event.js";
 import { Relay } from "./relay.js";
 import { Rows } from "./rows.js";

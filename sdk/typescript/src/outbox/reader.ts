@@ -2,7 +2,7 @@
 
 import { randomUUID } from "node:crypto";
 
-import type { SqlClient } from "../sql/client.js";
+import type { SqlClient } from "../sql/types.js";
 import { type Chain, toChains } from "./chain.js";
 import { type Content, type Entry, type Rows, withRows } from "./rows.js";
 import type { Sender } from "./sender.js";

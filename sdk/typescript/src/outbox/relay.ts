@@ -6,8 +6,9 @@ import { hostname } from "node:os";
 
 import { AuthError, invalid, InvalidArgumentError, messageOf } from "../core/errors.js";
 import { onAbort, settleBy } from "../core/timing.js";
-import { queryNumber, type SqlClient, type SqlPool } from "../sql/client.js";
+import { queryNumber } from "../sql/client.js";
 import { explained } from "../sql/tables.js";
+import type { SqlClient, SqlPool } from "../sql/types.js";
 import type { Failure } from "./attempt.js";
 import { MAX_NAME_BYTES } from "./event.js";
 import { readChains } from "./reader.js";

@@ -1,9 +1,10 @@
 // The outbox's rows and statements.
 
-import { queryRow, type SqlClient } from "../sql/client.js";
+import { queryRow } from "../sql/client.js";
 import { Durability } from "../sql/durability.js";
 import { applyNames, qualify } from "../sql/schemas.js";
 import { checkTable, checkVersion } from "../sql/tables.js";
+import type { SqlClient } from "../sql/types.js";
 import { isStringRecord, type OutboxEvent, type OutboxStatus } from "./event.js";
 import { STATEMENTS } from "./statements.js";
 

@@ -1,7 +1,8 @@
 // Warns of events that were added to another schema's tables, where no relay runs.
 
-import { queryNumber, type SqlClient } from "../sql/client.js";
+import { queryNumber } from "../sql/client.js";
 import { inSchema, otherSchemas } from "../sql/schemas.js";
+import type { SqlClient } from "../sql/types.js";
 import type { Rows } from "./rows.js";
 
 /** How long one status check may start queries in other schemas. */

@@ -1,6 +1,7 @@
 // Pages through one kind of events in laps.
 
-import { queryRow, type SqlClient } from "../sql/client.js";
+import { queryRow } from "../sql/client.js";
+import type { SqlClient } from "../sql/types.js";
 import { type Entry, type Int8, type Rows, withRows } from "./rows.js";
 
 /** The limit in the statements. */

@@ -1,25 +1,8 @@
-// The interface through which the SQL inbox and outbox use a database library.
+// What the adapters of all database libraries share.
 
 import { invalid } from "../core/errors.js";
-import type { SqlClient } from "./client.js";
 import { DrizzleClient } from "./drizzle.js";
-
-/**
- * Connects the inbox and outbox to a library that they do not recognize. Pass it in place of the
- * library's object. `query` behaves like that of node-postgres: it takes `$1` parameters, or several
- * statements without parameters, returns `bytea` as a Buffer, and puts the SQLSTATE in an error's `code`.
- */
-export interface SqlAdapter extends SqlClient {
-  /** An object that is the same for all adapters of one transaction, or undefined outside a transaction. */
-  readonly transaction: object | undefined;
-  /** Whether the transaction has ended, so that its connection may already serve another one. */
-  hasEnded(): boolean;
-  /**
-   * Runs before the function of `once`. If that function's changes are rolled back to the savepoint,
-   * the inbox calls the result, which discards what the library remembers of them.
-   */
-  beforeHandler?(): () => void;
-}
+import type { SqlAdapter, SqlClient } from "./types.js";
 
 export class AdaptedClient implements SqlClient {
   constructor(readonly adapter: SqlAdapter) {}

@@ -2,64 +2,16 @@
 
 import { errorFor, invalid } from "../core/errors.js";
 import { typeName } from "../core/validate.js";
-import { AdaptedClient, adapterOf, connectionOf, property, type SqlAdapter, unsupported } from "./adapter.js";
+import { AdaptedClient, adapterOf, connectionOf, property, unsupported } from "./adapter.js";
 import { type Drizzle, DrizzleClient } from "./drizzle.js";
 import { fromKysely } from "./kysely.js";
 import { fromPrisma } from "./prisma.js";
 import { fromSequelize } from "./sequelize.js";
 import { sqlState } from "./sqlstate.js";
 import { fromTypeorm } from "./typeorm.js";
+import type { SqlAdapter, SqlClient } from "./types.js";
 
-export type { SqlAdapter };
 export { connectionOf, sqlState };
-
-/** The part of a node-postgres client or pool that the inbox and outbox use. */
-export interface SqlClient {
-  query(text: string, values?: unknown[]): Promise<{ rows: object[]; rowCount: number | null }>;
-}
-
-interface ErrorEmitter {
-  on(event: "error", listener: () => void): unknown;
-  off(event: "error", listener: () => void): unknown;
-}
-
-/** The part of a node-postgres pool that a relay uses. */
-export interface SqlPool extends SqlClient, ErrorEmitter {
-  readonly ending?: boolean;
-  connect(): Promise<SqlClient & ErrorEmitter & { release(destroy?: boolean): void }>;
-}
-
-/** A Knex instance or a Drizzle database that uses node-postgres. */
-export interface SqlBuilder {
-  select: unknown;
-  transaction: unknown;
-}
-
-/** What the `transaction` method of Knex or Drizzle passes to its callback. */
-export interface SqlBuilderTransaction extends SqlBuilder {
-  rollback: unknown;
-}
-
-/**
- * An open transaction: a node-postgres client, a SqlAdapter, or what Knex, Drizzle, TypeORM, Sequelize,
- * Kysely or Prisma provides for one. The properties of type `never` exclude pools and Prisma's client.
- */
-export type SqlTransaction =
-  | (SqlClient & { totalCount?: never })
-  | SqlAdapter
-  | SqlBuilderTransaction
-  | { afterCommit: unknown }
-  | { selectFrom: unknown; isTransaction: true }
-  | { $queryRawUnsafe: unknown; $connect?: never };
-
-/** A transaction, a node-postgres pool, or the root object of a supported library. */
-export type SqlDatabase =
-  | SqlTransaction
-  | SqlClient
-  | SqlBuilder
-  | { getQueryInterface: unknown }
-  | { selectFrom: unknown }
-  | { $queryRawUnsafe: unknown };
 
 interface Knex {
   isCompleted?: () => boolean;

@@ -1,7 +1,7 @@
 // Rejects the use of a Drizzle transaction that has ended. Its object keeps a connection that may
 // already serve another request, and neither it nor the connection shows that.
 
-import type { SqlClient } from "./client.js";
+import type { SqlClient } from "./types.js";
 
 /** A database or a transaction. */
 export interface Drizzle {

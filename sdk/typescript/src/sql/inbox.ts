@@ -19,16 +19,17 @@ import {
 } from "../inbox/result.js";
 import type { Integer } from "../store/txn.js";
 import { adapterOf } from "./adapter.js";
-import type { SqlBuilder, SqlBuilderTransaction, SqlClient, SqlDatabase, SqlTransaction } from "./client.js";
 import { explainNoTransaction, hasTransaction, queryNumber, queryRow, sqlState } from "./client.js";
 import { toClient, toTransaction } from "./client.js";
 import { Durability } from "./durability.js";
+import type { InboxTables, Statement } from "./inbox-tables.js";
 import { checkKeys, type ImportOptions, type ImportReport, KeyImport } from "./key-import.js";
 import { exclusively } from "./overlap.js";
 import { applyNames, checkSchema, inSchema, otherSchemas, qualify, queryNumberAndUnlock } from "./schemas.js";
 import { isDatabaseError, TRANSACTION_TIMEOUT } from "./sqlstate.js";
 import { STATEMENTS } from "./statements.js";
 import { checkPrefix, checkTable, checkVersion, createTables, misconfigured, warnIfSlow } from "./tables.js";
+import type { SqlBuilder, SqlBuilderTransaction, SqlClient, SqlDatabase, SqlTransaction } from "./types.js";
 
 export interface SqlInboxOptions {
   /** The start of the table names. Consumers can share tables. Default: `kvonce_inbox`. */
@@ -60,17 +61,6 @@ interface Message {
   fingerprint: Buffer;
   token: Buffer;
   entity: { id: Buffer; name: Buffer; sequence: string } | undefined;
-}
-
-type Statement = keyof typeof STATEMENTS;
-
-/** What a consumer or an import needs for its own statements. */
-export interface InboxTables {
-  consumer: Buffer;
-  retentionMs: number;
-  sql: (name: Statement, table?: string) => string;
-  rowId: (name: Uint8Array) => Buffer;
-  toKey: (key: unknown) => Buffer;
 }
 
 export const TABLES = ["messages", "entities", "failures"];

@@ -8,9 +8,10 @@ import { invalid, InvalidArgumentError, messageOf, OutcomeUnknownError } from ".
 import { typeName } from "../core/validate.js";
 import type { Serializer } from "../inbox/result.js";
 import { property } from "./adapter.js";
-import { type SqlClient, sqlState } from "./client.js";
-import type { InboxTables } from "./inbox.js";
+import { sqlState } from "./client.js";
+import type { InboxTables } from "./inbox-tables.js";
 import { warnIfSlow } from "./tables.js";
+import type { SqlClient } from "./types.js";
 
 export interface ImportOptions<T = unknown> {
   /** What a duplicate of each imported key returns. Default: null. */

@@ -1,8 +1,8 @@
 // Adapts a Kysely instance or transaction.
 
-import { property, type SqlAdapter, transactionEnded, unsupported } from "./adapter.js";
-import type { SqlClient } from "./client.js";
+import { property, transactionEnded, unsupported } from "./adapter.js";
 import { overlapError, runningCallsOf } from "./overlap.js";
+import type { SqlAdapter, SqlClient } from "./types.js";
 
 interface Connection {
   executeQuery(query: object): Promise<{ rows: object[]; numAffectedRows?: bigint }>;

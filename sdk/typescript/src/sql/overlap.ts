@@ -6,7 +6,7 @@ import { setTimeout } from "node:timers/promises";
 
 import { invalid } from "../core/errors.js";
 import { connectionOf } from "./adapter.js";
-import type { SqlClient } from "./client.js";
+import type { SqlClient } from "./types.js";
 
 const OVERLAP_MS = 30_000;
 

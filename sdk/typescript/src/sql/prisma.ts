@@ -2,8 +2,8 @@
 
 import { Buffer } from "node:buffer";
 
-import { property, type SqlAdapter, unsupported } from "./adapter.js";
-import type { SqlClient } from "./client.js";
+import { property, unsupported } from "./adapter.js";
+import type { SqlAdapter, SqlClient } from "./types.js";
 
 interface Prisma {
   $connect?: unknown;

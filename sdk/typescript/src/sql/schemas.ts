@@ -3,7 +3,8 @@
 import { Buffer } from "node:buffer";
 
 import { invalid } from "../core/errors.js";
-import { queryNumber, type SqlClient } from "./client.js";
+import { queryNumber } from "./client.js";
+import type { SqlClient } from "./types.js";
 
 const TABLE = /(?<!= '|\.)(\bkvonce_(in|out)box_[a-z]+\b|\{table\})/g;
 

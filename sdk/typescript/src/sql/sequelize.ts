@@ -1,9 +1,9 @@
 // Adapts a Sequelize 6 instance or transaction.
 
-import { adapterOf, property, type SqlAdapter, unsupported } from "./adapter.js";
-import type { SqlClient } from "./client.js";
+import { adapterOf, property, unsupported } from "./adapter.js";
 import { enclosingClients } from "./overlap.js";
 import { warnOfStrayWrite } from "./stray-writes.js";
+import type { SqlAdapter, SqlClient } from "./types.js";
 
 interface Sequelize {
   constructor: { _cls?: { get(name: "transaction"): Transaction | null | undefined } };

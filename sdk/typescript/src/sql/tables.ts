@@ -1,7 +1,8 @@
 // Creates and checks the tables of the SQL inbox and outbox.
 
 import { errorFor, invalid, InvalidArgumentError, messageOf } from "../core/errors.js";
-import { queryNumber, type SqlClient, sqlState } from "./client.js";
+import { queryNumber, sqlState } from "./client.js";
+import type { SqlClient } from "./types.js";
 
 type Check = "exists" | "found" | "dialect" | "version" | "insert" | "update" | "delete" | "engine";
 type Statements = (name: "schema" | "found_elsewhere" | `check_${Check}`) => string;

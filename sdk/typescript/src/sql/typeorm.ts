@@ -1,9 +1,9 @@
 // Adapts TypeORM's EntityManager, and the DataSource, QueryRunner or Repository that has one.
 
-import { adapterOf, property, type SqlAdapter, transactionEnded, unsupported } from "./adapter.js";
-import type { SqlClient } from "./client.js";
+import { adapterOf, property, transactionEnded, unsupported } from "./adapter.js";
 import { enclosingClients } from "./overlap.js";
 import { warnOfStrayWrite } from "./stray-writes.js";
+import type { SqlAdapter, SqlClient } from "./types.js";
 
 interface QueryRunner {
   isReleased: boolean;

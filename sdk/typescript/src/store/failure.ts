@@ -2,7 +2,8 @@
 
 import { type Action, type ErrorDetails, errorFor, type KvonceError, messageOf, type Outcome } from "../core/errors.js";
 import { type JsonObject, parseObject } from "../core/json.js";
-import type { RequestKind } from "./request.js";
+
+export type RequestKind = "read" | "write" | "inbox" | "process";
 
 /** One failed attempt. Its outcome describes only that attempt. */
 export interface Failure extends ErrorDetails {

@@ -1,4 +1,4 @@
-import type { Failure } from "./failure.js";
+import type { Failure, RequestKind } from "./failure.js";
 
 /** The part of `fetch` that the client uses. It must honor `init.signal` and `init.redirect`. */
 export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
@@ -11,8 +11,6 @@ export interface Reply {
   /** When the attempt that got this response was sent, on the performance.now() clock. */
   sentAt: number;
 }
-
-export type RequestKind = "read" | "write" | "inbox" | "process";
 
 export interface Request<T> {
   kind: RequestKind;

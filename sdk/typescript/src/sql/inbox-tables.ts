@@ -1,0 +1,14 @@
+import type { Buffer } from "node:buffer";
+
+import type { STATEMENTS } from "./statements.js";
+
+export type Statement = keyof typeof STATEMENTS;
+
+/** What a consumer or an import needs for its own statements. */
+export interface InboxTables {
+  consumer: Buffer;
+  retentionMs: number;
+  sql: (name: Statement, table?: string) => string;
+  rowId: (name: Uint8Array) => Buffer;
+  toKey: (key: unknown) => Buffer;
+}

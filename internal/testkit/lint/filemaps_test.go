@@ -33,6 +33,7 @@ func TestDocumentedFileListsIncludeEverySourceFileOnce(t *testing.T) {
 func TestSDKFileMapsIncludeEverySourceFileOnce(t *testing.T) {
 	for _, sdk := range []struct{ dir, source, extension string }{
 		{"sdk/python", "src/kvonce", ".py"},
+		{"sdk/typescript", "src", ".ts"},
 	} {
 		fileName := regexp.MustCompile("`([\\w/-]+" + regexp.QuoteMeta(sdk.extension) + ")`")
 		var mapped []string

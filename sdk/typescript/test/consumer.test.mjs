@@ -1,9 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { ClusterConsumer } from "kvonce";
+import { BrokerMessage, ClusterConsumer } from "kvonce";
 
-import { fakeClient, json, problem } from "./fake.mjs";
+import { Lane, Source } from "../dist/consumer/loop.js";
+import { aborted, after, fakeClient, json, problem, timedTest } from "./fake.mjs";
 
 const logger = { info() {}, warn() {}, error() {} };
 
@@ -29,4 +30,29 @@ test("a key that the cluster rejects needs a dead letter", async () => {
   for (const key of ["", "long"]) {
     await assert.rejects(client.once("c", key, assert.fail), { action: "retry", needsDeadLetter: true });
   }
+});
+
+timedTest("a message is acknowledged only after its effect is committed", async () => {
+  const steps = [];
+  const responses = {
+    consumer: json({}),
+    begin: json({ status: "granted", fence: 7, attempts: 1, lease_ms: 600_000, downstream_key: "kvonce-1" }),
+    complete: after(100, () => {
+      steps.push("committed");
+      return json({ status: "processed", result: "", action: "ack" })();
+    }),
+  };
+  const { client } = fakeClient((request) => responses[request.path.split("/")[3]](request));
+  class OneMessage extends Source {
+    async receive(loop) {
+      const message = new BrokerMessage({ body: "a" });
+      loop.add(new Lane(), { message, acknowledge: () => steps.push("acknowledged") });
+      await aborted(loop.closing);
+    }
+  }
+  const stop = new AbortController();
+  setTimeout(() => stop.abort(), 10_000);
+  const options = { key: (m) => m.body, handler: () => steps.push("handled"), rerunnable: true, logger };
+  await new ClusterConsumer(client, "c", options).run(new OneMessage(), { signal: stop.signal });
+  assert.deepEqual(steps, ["handled", "committed", "acknowledged"]);
 });

@@ -32,11 +32,9 @@ _PRODUCER_DEFAULTS = {
 _PRODUCER_FORCED = {
     "acks": "all",
     "enable.idempotence": True,
-    "max.in.flight": 1,  # A new leader can reject one request and accept the next; see _check_stored.
     "delivery.report.only.error": False,
 }
 _ALIASES = {
-    "max.in.flight.requests.per.connection": "max.in.flight",
     "compression.type": "compression.codec",
     "request.required.acks": "acks",
     "message.timeout.ms": "delivery.timeout.ms",

@@ -92,10 +92,10 @@ func TestIncidentCallsRequireTheOperatePermission(t *testing.T) {
 }
 
 func TestBulkRetryContinuesThroughLeaderChange(t *testing.T) {
-	memcluster.Replay(t, 3, nil, func(t *testing.T, cluster *memcluster.Cluster) {
+	memcluster.Run(t, 3, nil, func(t *testing.T, cluster *memcluster.Cluster) {
 		f := &inboxFixture{t: t, cluster: cluster}
 		cluster.Leader()
-		cluster.Rise()
+		cluster.RaiseLevel()
 		f.serve()
 		defer f.stopServing()
 		f.Client = f.connect()

@@ -33,7 +33,7 @@ func TestTaskCanBeRetriedAfterExhaustingItsAttempts(t *testing.T) {
 		for mode := range allModes {
 			exhaust(mode)
 		}
-		f.cluster.Rise()
+		f.cluster.RaiseLevel()
 		for mode, options := range allModes {
 			readmit(mode)
 			exhaust(mode)

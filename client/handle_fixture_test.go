@@ -54,11 +54,11 @@ func atBothLevels(t *testing.T, test func(*testing.T, *inboxFixture)) {
 }
 
 func withInbox(t *testing.T, level3 bool, test func(*testing.T, *inboxFixture)) {
-	memcluster.Replay(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
+	memcluster.Run(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
 		f := &inboxFixture{t: t, cluster: c, level3: level3}
 		require.EqualValues(t, 1, c.Leader().View().Level())
 		if level3 {
-			c.Rise()
+			c.RaiseLevel()
 		}
 		f.serve()
 		defer f.stopServing()

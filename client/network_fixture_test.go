@@ -32,9 +32,9 @@ type clientNetwork struct {
 
 // withNetwork runs a test against three real nodes on virtual time. No address reaches them yet.
 func withNetwork(t *testing.T, test func(*testing.T, *memcluster.Cluster, *clientNetwork)) {
-	memcluster.Replay(t, 3, nil, func(t *testing.T, c *memcluster.Cluster) {
+	memcluster.Run(t, 3, nil, func(t *testing.T, c *memcluster.Cluster) {
 		c.Leader()
-		c.Rise()
+		c.RaiseLevel()
 		c.WaitRecords()
 		n := &clientNetwork{t: t, routes: map[string]*memcluster.Node{},
 			listeners: map[*memcluster.Node]*bufconn.Listener{}, servers: map[*memcluster.Node]*transport.Server{}}

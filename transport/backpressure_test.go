@@ -87,13 +87,13 @@ func TestResponseSizeIsAnUpperBound(t *testing.T) {
 	}
 }
 
-// If a client stops reading while its outbox is full, the server closes the stream. The client sees
+// If a client stops reading while its queue is full, the server closes the stream. The client sees
 // the error when it reads again.
 func TestSlowReaderIsDisconnected(t *testing.T) {
 	t.Parallel()
 	b := newFakeBackend()
 	s := serveTest(t, b, func(l *limits) {
-		l.outboxBytes = 1 << 10
+		l.queuedBytes = 1 << 10
 		l.stallTimeout = time.Second // long enough to start sending the first response
 	})
 	stream := s.session(t)
@@ -113,7 +113,7 @@ func TestSlowReaderIsDisconnected(t *testing.T) {
 func TestOutboxNeverExceedsItsLimit(t *testing.T) {
 	l := defaultLimits()
 	l.heldBytes = 10_000
-	o := newOutbox(l, &backlog{})
+	o := newResponseQueue(l, &backlog{})
 	for tag := range uint64(4) {
 		require.NoError(t, o.admit(tag))
 	}
@@ -149,21 +149,21 @@ func TestBacklogOverflowClosesStream(t *testing.T) {
 	requireEnd(t, stream, codes.ResourceExhausted)
 }
 
-// A session admits no requests while its outbox is over the limit, and resumes once the responses
+// A session admits no requests while its queue is over the limit, and resumes once the responses
 // are sent.
 func TestSessionStopsReadingWhileItsOutboxIsFull(t *testing.T) {
-	o := newOutbox(limits{inFlight: 10, outboxBytes: 1000, heldBytes: 1 << 20, responseBytes: 1 << 20}, &backlog{})
+	o := newResponseQueue(limits{inFlight: 10, queuedBytes: 1000, heldBytes: 1 << 20, responseBytes: 1 << 20}, &backlog{})
 	require.NoError(t, o.admit(1))
 	require.NoError(t, o.respond(1, &kvoncev1.Response{Message: string(make([]byte, 1000))}))
-	require.ErrorIs(t, o.admit(2), errOutboxFull)
+	require.ErrorIs(t, o.admit(2), errQueueFull)
 	batch := o.take(nil)
-	require.ErrorIs(t, o.admit(2), errOutboxFull, "responses count until they are sent")
+	require.ErrorIs(t, o.admit(2), errQueueFull, "responses count until they are sent")
 	o.sent(batch)
 	require.Len(t, o.freed, 1)
 	require.NoError(t, o.admit(2))
 	require.False(t, o.idle())
 	o.close()
-	require.ErrorIs(t, o.admit(3), errOutboxClosed)
+	require.ErrorIs(t, o.admit(3), errQueueClosed)
 }
 
 // A response that exceeds the maximum message size loses its result but keeps its outcome (G4).

@@ -90,7 +90,7 @@ const responseOverhead = 256
 // them.
 type limits struct {
 	inFlight      int
-	outboxBytes   int
+	queuedBytes   int
 	heldBytes     int
 	frameBytes    int
 	responseBytes int
@@ -103,7 +103,7 @@ type limits struct {
 func defaultLimits() limits {
 	return limits{
 		inFlight:      MaxInFlight,
-		outboxBytes:   MaxOutboxBytes,
+		queuedBytes:   MaxOutboxBytes,
 		heldBytes:     MaxHeldBytes,
 		frameBytes:    FrameBytes,
 		responseBytes: MaxMessageBytes - 64<<10, // Leave space for the Welcome message that the Call RPC adds.

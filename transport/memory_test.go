@@ -94,7 +94,7 @@ func TestRequestWithTooManyPartsIsRejected(t *testing.T) {
 // those responses must not be released twice.
 func TestClosedSessionReleasesBacklogOnce(t *testing.T) {
 	var b backlog
-	o := newOutbox(defaultLimits(), &b)
+	o := newResponseQueue(defaultLimits(), &b)
 	require.NoError(t, o.admit(1))
 	require.NoError(t, o.respond(1, &kvoncev1.Response{}))
 	require.Positive(t, b.bytes.Load())

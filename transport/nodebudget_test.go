@@ -166,7 +166,7 @@ func TestWriteResultSurvivesABudgetThatOthersHaveFilled(t *testing.T) {
 
 func TestOutboxChargesTheNodeOnlyOnceSmallResponsesAccumulate(t *testing.T) {
 	pool, stalls := budget.NewPool("test", 1<<20), 0
-	o := newOutbox(defaultLimits(), &backlog{})
+	o := newResponseQueue(defaultLimits(), &backlog{})
 	o.node = pool.For(budget.User{})
 	o.stall = func() func() { stalls++; return func() { stalls-- } }
 	respond := func(n uint64) {
@@ -179,7 +179,7 @@ func TestOutboxChargesTheNodeOnlyOnceSmallResponsesAccumulate(t *testing.T) {
 	require.Zero(t, pool.Stats().Used)
 	require.Zero(t, stalls)
 	respond(1000)
-	require.InDelta(t, o.bytes, pool.Stats().Used, unchargedOutboxBytes)
+	require.InDelta(t, o.bytes, pool.Stats().Used, unchargedQueueBytes)
 	require.Equal(t, 1, stalls)
 	o.sent(o.take(nil))
 	require.Zero(t, pool.Stats().Used)

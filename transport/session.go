@@ -20,14 +20,14 @@ var (
 )
 
 // session serves one client stream with three goroutines. The receiver reads frames and starts
-// requests. The sender sends the responses in the outbox. gRPC's handler goroutine only waits for
+// requests. The sender sends the responses in the queue. gRPC's handler goroutine only waits for
 // the session to end. The handler must not read or send, because a client can block both
 // indefinitely, and a server stream can be closed only by returning from the handler.
 type session struct {
 	server *Server
 	stream kvoncev1.KV_SessionServer
 	in     *streamReader
-	out    *outbox
+	out    *responseQueue
 	// greeting passes the Welcome message from the receiver goroutine to the handler goroutine.
 	greeting chan *kvoncev1.Welcome
 	// finishing is set when no more requests will be executed. The session ends once all responses
@@ -44,7 +44,7 @@ func newSession(s *Server, stream kvoncev1.KV_SessionServer) *session {
 		server:   s,
 		stream:   stream,
 		in:       readerOf(stream.Context()),
-		out:      newOutbox(s.limits, &connOf(stream.Context()).budget.backlog),
+		out:      newResponseQueue(s.limits, &connOf(stream.Context()).budget.backlog),
 		greeting: make(chan *kvoncev1.Welcome, 1),
 		done:     make(chan struct{}),
 	}
@@ -203,23 +203,23 @@ func (ss *session) startRequest(caller Caller, encoded []byte) error {
 	return nil
 }
 
-// admit blocks until the outbox has capacity for another request. The session does not read in the
+// admit blocks until the queue has capacity for another request. The session does not read in the
 // meantime, which applies backpressure to the client.
 func (ss *session) admit(tag uint64) error {
 	for {
 		err := ss.out.admit(tag)
-		if !errors.Is(err, errOutboxFull) {
+		if !errors.Is(err, errQueueFull) {
 			return err
 		}
 		select {
 		case <-ss.out.freed:
 		case <-ss.done:
-			return errOutboxClosed
+			return errQueueClosed
 		}
 	}
 }
 
-// send sends the responses in the outbox, in as few frames as the limits allow, until the session
+// send sends the responses in the queue, in as few frames as the limits allow, until the session
 // ends.
 func (ss *session) send() {
 	watch := newStallWatch(ss.server.limits.stallTimeout, ss.stalled)
@@ -263,9 +263,9 @@ func (ss *session) sendAll(batch []sizedResponse, watch *stallWatch) error {
 	return nil
 }
 
-// stalled is called when sending a frame has taken too long. If the outbox is full, which means
+// stalled is called when sending a frame has taken too long. If the queue is full, which means
 // that the client cannot send more requests, the method ends the session. It reports whether it
-// ended the session. A slow client is tolerated while its outbox has capacity, and keepalive
+// ended the session. A slow client is tolerated while its queue has capacity, and keepalive
 // detects a dead client.
 func (ss *session) stalled() bool {
 	if !ss.out.full() {

@@ -25,7 +25,7 @@ func putBacklog(l *Node, size int, written *atomic.Int64) {
 func TestFollowersThatApplySlowlyDelayWritesButKeepTheirLeader(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{1, 64 << 10} {
-		Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+		Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 			l := c.Leader()
 			c.WaitRecords()
 			term, first, second := l.Leader().GetTerm(), newBacklog(t, c.Others(l)[0]), newBacklog(t, c.Others(l)[1])
@@ -50,7 +50,7 @@ func TestFollowersThatApplySlowlyDelayWritesButKeepTheirLeader(t *testing.T) {
 
 func TestOneFollowerThatAppliesSlowlyDelaysNothingAndCatchesUpAtOnce(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		slow := c.Others(l)[0]

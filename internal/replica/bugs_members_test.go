@@ -39,7 +39,7 @@ func writesWithin(t *testing.T, c *Cluster, d time.Duration, what string) {
 // Acknowledged writes were lost when a peer was removed while other peers were partitioned or dead
 // (nats-server #7545).
 func TestBugM5RemovalThatWouldLoseQuorumIsRejected(t *testing.T) {
-	Replay(t, 5, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 5, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		others := c.Others(l)
@@ -59,7 +59,7 @@ func TestBugM5RemovalThatWouldLoseQuorumIsRejected(t *testing.T) {
 // A leadership transfer hung if its target was dead or died during the transfer (hashicorp/raft
 // #581, #493, #487).
 func TestBugM11TransferToDeadNodeDoesNotHang(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		dead := c.Others(l)[0]
 		c.Crash(dead)
@@ -79,7 +79,7 @@ func TestBugM11TransferToDeadNodeDoesNotHang(t *testing.T) {
 // (openraft #2080, #2083, hashicorp/raft #609, redpanda #30815).
 func TestBugM15OneWayPartitionDoesNotBlockWrites(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		for i := range 6 {
 			l := c.Leader()
 			o := c.Others(l)
@@ -105,7 +105,7 @@ func TestBugM15OneWayPartitionDoesNotBlockWrites(t *testing.T) {
 // sees a different one.
 func TestBugM15RingPartitionDoesNotBlockWrites(t *testing.T) {
 	t.Parallel()
-	Replay(t, 5, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 5, nil, func(t *testing.T, c *Cluster) {
 		c.Leader()
 		for i, a := range c.Nodes {
 			c.Cut(a, c.Nodes[(i+2)%5])
@@ -125,7 +125,7 @@ func TestBugM15RingPartitionDoesNotBlockWrites(t *testing.T) {
 // A leader that could not reach its followers stayed the leader and kept its clients (copycat #19,
 // valkey #3916, CCF #7375).
 func TestBugN5LeaderWithoutAQuorumStepsDown(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		for _, m := range c.Others(l) {
 			cutOneWay(l, m)
@@ -142,7 +142,7 @@ func TestBugN5LeaderWithoutAQuorumStepsDown(t *testing.T) {
 // Client sessions were closed when their node installed a snapshot (camunda #3370).
 func TestBugC12ClientStaysRegisteredAfterSnapshotIsInstalled(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
+	Run(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		me := Register(t, l, "a", uint64(testTTL.Milliseconds()))
@@ -165,7 +165,7 @@ func TestBugC12ClientStaysRegisteredAfterSnapshotIsInstalled(t *testing.T) {
 // A node restarted with no data, but the leader assumed that the node still had the snapshot
 // (atomix #1028).
 func TestBugM18EmptyNodeIsSentASnapshot(t *testing.T) {
-	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
+	Run(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		m := c.Others(l)[0]
 		for round := range 3 {

@@ -22,7 +22,7 @@ import (
 func TestBugD3FirstReadAfterClusterRestartIsNotStale(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
+	Run(t, 3, Slowly, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.SnapshotAll(l) // nodes restart from a state older than the writes below
 		for i := range slow.Rounds(10) {
@@ -44,7 +44,7 @@ func TestBugD3FirstReadAfterClusterRestartIsNotStale(t *testing.T) {
 // and the barrier (consul #2644, #3154; adjoint-io/raft #41, dqlite #258).
 func TestBugD4ReadsAreNotStaleAfterRepeatedLeaderCrashes(t *testing.T) {
 	slow.Test(t)
-	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
+	Run(t, 3, Slowly, func(t *testing.T, c *Cluster) {
 		for i := range slow.Rounds(200) {
 			l := c.Leader()
 			require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", fmt.Sprint(i))).Code)
@@ -60,7 +60,7 @@ func TestBugD4ReadsAreNotStaleAfterRepeatedLeaderCrashes(t *testing.T) {
 // #1350, formancehq/ledger #1471).
 func TestBugD7ReadyNodeServesLatestData(t *testing.T) {
 	slow.Test(t)
-	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
+	Run(t, 3, Slowly, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		c.SnapshotAll(l)
@@ -89,7 +89,7 @@ func TestBugD7ReadyNodeServesLatestData(t *testing.T) {
 // (rqlite #1672, #1048).
 func TestBugD9StalenessIsUnknownAfterRestart(t *testing.T) {
 	slow.Test(t)
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		l.Do(transport.Caller{}, Put("k", "old"))
@@ -135,7 +135,7 @@ func snapshotWholeLog(t *testing.T, c *Cluster, m *Node) {
 // A node's state is stale until the node has caught up (etcd #3879, #14140). A local read must
 // report the log index of the state that it read, and a linearizable read must wait.
 func TestBugD6LocalReadReportsItsLogIndex(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		l.Do(transport.Caller{}, Put("k", "old"))

@@ -25,7 +25,7 @@ import (
 // after a leader change (RATIS-489, RATIS-160, RATIS-872).
 func TestBugR10ResponsesAreRetainedForManyClients(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		const clients = 500
 		l := c.Leader()
 		var all []Client
@@ -46,7 +46,7 @@ func TestBugR10ResponsesAreRetainedForManyClients(t *testing.T) {
 
 // TigerBeetle's reply store let an old reply overwrite a newer one (tigerbeetle #2444, #1515).
 func TestBugR18StoredResponsesSurviveSnapshotInstallation(t *testing.T) {
-	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
+	Run(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 0)
 		lagging := c.Others(l)[0]
@@ -67,7 +67,7 @@ func TestBugR18StoredResponsesSurviveSnapshotInstallation(t *testing.T) {
 // An ArcadeDB leader skipped applying its own entry after the proposal timed out (arcadedb #4790).
 func TestBugR19TimedOutWriteHasSameEffectOnAllNodes(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
+	Run(t, 3, Slowly, func(t *testing.T, c *Cluster) {
 		unknown := 0
 		for round := range 20 {
 			l := c.Leader()
@@ -97,7 +97,7 @@ func TestBugR19TimedOutWriteHasSameEffectOnAllNodes(t *testing.T) {
 // (openraft #2096). In kvonce, followers never forward a request. They reject it, and a rejected
 // request has not executed anywhere.
 func TestBugR22FollowersRejectWritesInsteadOfForwarding(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 0)
 		c.WaitRecords()
@@ -115,7 +115,7 @@ func TestBugR22FollowersRejectWritesInsteadOfForwarding(t *testing.T) {
 // #7302).
 func TestBugR28WritesApplyOnceDuringLeadershipTransfers(t *testing.T) {
 	slow.Test(t)
-	Replay(t, 3, func(m *Node) { m.Slow = 20 * time.Millisecond }, func(t *testing.T, c *Cluster) {
+	Run(t, 3, func(m *Node) { m.Slow = 20 * time.Millisecond }, func(t *testing.T, c *Cluster) {
 		const clients, each = 30, 20
 		l := c.Leader()
 		var all []Client
@@ -161,7 +161,7 @@ func TestBugR28WritesApplyOnceDuringLeadershipTransfers(t *testing.T) {
 // kept alive (etcd #15247, #12528, #17425).
 func TestBugC1DeposedLeaderDoesNotExpireClients(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		old := c.Leader()
 		me := Register(t, old, "alive", uint64(testTTL.Milliseconds()))
 		c.Isolate(old)
@@ -182,7 +182,7 @@ func TestBugC1DeposedLeaderDoesNotExpireClients(t *testing.T) {
 // During log replay, sessions were expired before their registration had been replayed (atomix
 // #330).
 func TestBugC6LogReplayRebuildsTheSameClientRegistry(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		for i := range 60 {
 			Register(t, l, fmt.Sprint("c", i), uint64(2000+1000*(i%20)))
@@ -199,7 +199,7 @@ func TestBugC6LogReplayRebuildsTheSameClientRegistry(t *testing.T) {
 
 // A lease renewal succeeded after the lease had been revoked (etcd #20616).
 func TestBugC7KeepaliveDoesNotReviveExpiredClient(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 2000)
 		require.Equal(t, kvoncev1.Code_OK, l.Do(me.Caller, Touch(1)).Code)
@@ -215,7 +215,7 @@ func TestBugC7KeepaliveDoesNotReviveExpiredClient(t *testing.T) {
 // A disk error made a snapshot fail, but the log was truncated anyway (braft #462, lxd #7101).
 func TestBugS8FailedSnapshotKeepsTheLog(t *testing.T) {
 	full := &fullStore{SnapshotStore: NewSnapshots()}
-	Replay(t, 1, func(m *Node) { m.Snapshots, m.Tuning.TrailingEntries = full, 0 }, func(t *testing.T, c *Cluster) {
+	Run(t, 1, func(m *Node) { m.Snapshots, m.Tuning.TrailingEntries = full, 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		for i := range 50 {
 			require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put(fmt.Sprint(i), "v")).Code)
@@ -253,7 +253,7 @@ func (fullSink) Cancel() error             { return nil }
 // Restoring a snapshot merged it into the existing state instead of replacing it (weaviate #11993,
 // jgroups-raft #301).
 func TestBugS2RestoringSnapshotReplacesTheState(t *testing.T) {
-	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
+	Run(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		Register(t, l, "gone", 2000)
 		l.Do(transport.Caller{}, Put("k", "v"))
@@ -280,7 +280,7 @@ func TestBugS2RestoringSnapshotReplacesTheState(t *testing.T) {
 // later (similar to etcd #20271).
 func TestBugS17StateIsCorrectAfterSnapshotInstallation(t *testing.T) {
 	slow.Test(t)
-	Replay(t, 3, func(m *Node) { m.Tuning.SnapshotEntries, m.Tuning.TrailingEntries = 16, 0 }, func(t *testing.T, c *Cluster) {
+	Run(t, 3, func(m *Node) { m.Tuning.SnapshotEntries, m.Tuning.TrailingEntries = 16, 0 }, func(t *testing.T, c *Cluster) {
 		for range 5 {
 			l := c.Leader()
 			m := c.Others(l)[0]

@@ -21,18 +21,19 @@ const replayPollInterval = 100 * time.Millisecond
 var ErrNotRecalled = errors.New("this node has restarted and needs a leader to learn the commit index; " +
 	"start the other nodes or use another endpoint")
 
-// Recall waits until the state is at least as new as it was before the restart and the node has
-// finished joining (see Arrived). It then calls done with nil. If the wait exceeds readTimeout,
-// done receives ErrNotRecalled. If a joining node started with an empty log and has not caught up,
-// done receives ErrNotReady. The done callback may be called asynchronously and must not block.
-func (r *Replica) Recall(done func(error)) {
+// AfterCatchUp waits until the state is at least as new as it was before the restart and the node
+// has finished joining (see HasJoined). It then calls done with nil. If the wait exceeds
+// readTimeout, done receives ErrNotRecalled. If a joining node started with an empty log and has
+// not caught up, done receives ErrNotReady. The done callback may be called asynchronously and must
+// not block.
+func (r *Replica) AfterCatchUp(done func(error)) {
 	select {
 	case <-r.replayed:
 		done(nil)
 		return
 	default:
 	}
-	if r.logAtStart == 0 && !r.Arrived() { // a node with an empty log may not even be a member yet
+	if r.logAtStart == 0 && !r.HasJoined() { // a node with an empty log may not even be a member yet
 		done(ErrNotReady)
 		return
 	}
@@ -46,10 +47,11 @@ func (r *Replica) Recall(done func(error)) {
 	}()
 }
 
-// Arrived reports whether this node has finished joining the cluster. The result is always true for
-// a founding member. A joining node first replays the cluster's history. Its data and permissions
-// are outdated until it applies its own node record, which the leader appends after that history.
-func (r *Replica) Arrived() bool { return r.hasJoined(r.View()) }
+// HasJoined reports whether this node has finished joining the cluster. The result is always true
+// for a founding member. A joining node first replays the cluster's history. Its data and
+// permissions are outdated until it applies its own node record, which the leader appends after
+// that history.
+func (r *Replica) HasJoined() bool { return r.hasJoined(r.View()) }
 
 func (r *Replica) hasJoined(s *fsm.State) bool {
 	if !r.config.Joins {
@@ -72,7 +74,7 @@ func (r *Replica) beforePublish(s *fsm.State) {
 func (r *Replica) watchStartupReplay(ctx context.Context) {
 	for {
 		next := r.machine.nextPublish()
-		if r.reads.lastCommand(min(r.logAtStart, r.raft.LastIndex())) == 0 && r.Arrived() {
+		if r.reads.lastCommand(min(r.logAtStart, r.raft.LastIndex())) == 0 && r.HasJoined() {
 			close(r.replayed)
 			return
 		}

@@ -18,7 +18,7 @@ import (
 // A node that restarts while the others are down must not report a key as missing if it returned a
 // value for that key before the restart.
 func TestRestartedNodeRejectsLocalReadsUntilLeaderIsElected(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		local := Get("k")
 		local.GetRead().Consistency = kvoncev1.Consistency_SERIALIZABLE
 		l := c.Leader()
@@ -59,7 +59,7 @@ func TestJoiningNodeDoesNotServeHistoricalState(t *testing.T) {
 			m.Tuning.HeartbeatTimeout, m.Tuning.ElectionTimeout = 10*time.Second, 10*time.Second
 		}
 	}
-	Replay(t, 3, joins, func(t *testing.T, c *Cluster) {
+	Run(t, 3, joins, func(t *testing.T, c *Cluster) {
 		l, m := c.Leader(), c.Nodes[2]
 		requireServing := func(want bool) {
 			t.Helper()
@@ -101,7 +101,7 @@ func (s *openHookStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 // A node that was down receives a snapshot. While restoring it, the node has already discarded its
 // log but still has its old state.
 func TestLocalReadsAreRejectedDuringSnapshotRestore(t *testing.T) {
-	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
+	Run(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		local := serializable("k", 0)
 		l := c.Leader()
 		m := c.Others(l)[0]

@@ -18,7 +18,7 @@ func awaitClockAlarm(t *testing.T, want bool, nodes ...*Node) {
 }
 
 func TestClockSkewAlarmIsRaisedAndCleared(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		skewed := c.Others(c.Leader())[0]
 		for _, ahead := range []time.Duration{11 * time.Minute, -11 * time.Minute} {
 			skewed.Ahead.Store(int64(ahead))
@@ -33,7 +33,7 @@ func TestClockSkewAlarmIsRaisedAndCleared(t *testing.T) {
 // Without the clock skew check, the skewed node would always win the election. It has the longest
 // heartbeat timeout, and denies all votes until that timeout fires.
 func TestSkewedNodeIsElectedOnlyAsLastResort(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		skewed, other := c.Others(l)[0], c.Others(l)[1]
 		c.Crash(skewed)
@@ -75,7 +75,7 @@ func TestLeaderIsElectedWhenAllClocksDiffer(t *testing.T) {
 
 func TestLeaderWithSkewedClockTransfersLeadership(t *testing.T) {
 	t.Parallel()
-	Replay(t, 5, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 5, nil, func(t *testing.T, c *Cluster) {
 		wrong := c.Leader()
 		alsoWrong := c.Others(wrong)[0]
 		wrong.Ahead.Store(int64(time.Hour))

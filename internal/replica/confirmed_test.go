@@ -16,7 +16,7 @@ import (
 // Raft rejects all writes while it sends missing entries to the transfer target, so a lagging node
 // must not be the target.
 func TestTransferToLaggingNodeIsRejected(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		m := c.Others(l)[0]
 		c.Isolate(m)

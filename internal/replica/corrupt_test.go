@@ -29,7 +29,7 @@ func TestG6CorruptMemoryStopsTheNode(t *testing.T) {
 			// Store snapshots on disk, because Raft's in-memory store would keep the cancelled
 			// snapshot.
 			onDisk := func(m *Node) { m.Snapshots = fileSnapshots(t, t.TempDir()) }
-			Replay(t, 3, onDisk, func(t *testing.T, c *Cluster) {
+			Run(t, 3, onDisk, func(t *testing.T, c *Cluster) {
 				l := c.Leader()
 				id := Register(t, l, "client", 0).ClientID
 				synctest.Wait()
@@ -48,7 +48,7 @@ func TestG6CorruptMemoryStopsTheNode(t *testing.T) {
 }
 
 func TestInterruptedBackupDoesNotStopTheNode(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		r, w := io.Pipe()
 		require.NoError(t, r.Close())

@@ -21,7 +21,7 @@ func TestDigestComparisonsCompleteUnderLoad(t *testing.T) {
 	t.Parallel()
 	for _, down := range []int{0, 1} {
 		t.Run(fmt.Sprintf("%d down", down), func(t *testing.T) {
-			memcluster.Replay(t, 3, memcluster.Slowly, func(t *testing.T, c *memcluster.Cluster) {
+			memcluster.Run(t, 3, memcluster.Slowly, func(t *testing.T, c *memcluster.Cluster) {
 				l := c.Leader()
 				for _, m := range c.Others(l)[:down] {
 					c.Crash(m)

@@ -51,7 +51,7 @@ func TestSnapshotsShrinkAfterALargeDeletion(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	dirs := snapshotDirs{}
-	Replay(t, 3, dirs.use(t), func(t *testing.T, c *Cluster) {
+	Run(t, 3, dirs.use(t), func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		putLarge(t, l, "v")
 		for range 2 {
@@ -76,7 +76,7 @@ func TestSnapshotsShrinkAfterALargeDeletion(t *testing.T) {
 
 func TestLogBytesFromBeforeARestartCountTowardASnapshot(t *testing.T) {
 	t.Parallel()
-	Replay(t, 1, func(m *Node) { m.Tuning.SnapshotBytes = 1 << 20 }, func(t *testing.T, c *Cluster) {
+	Run(t, 1, func(m *Node) { m.Tuning.SnapshotBytes = 1 << 20 }, func(t *testing.T, c *Cluster) {
 		putLarge(t, c.Leader(), "v")
 		c.Restart(c.Leader())
 		putLarge(t, c.Leader(), "w")
@@ -90,7 +90,7 @@ func TestLogBytesFromBeforeARestartCountTowardASnapshot(t *testing.T) {
 func TestSlowFollowersCatchUpWithOneSnapshot(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	Replay(t, 5, func(m *Node) { m.Tuning.TrailingEntries = 192 }, func(t *testing.T, c *Cluster) {
+	Run(t, 5, func(m *Node) { m.Tuning.TrailingEntries = 192 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		load := func(d time.Duration) {
 			for i := range int(d / (10 * time.Millisecond)) {
@@ -124,7 +124,7 @@ func TestSlowFollowersCatchUpWithOneSnapshot(t *testing.T) {
 func TestFollowerOfAFullLeaderCatchesUpWithOneSnapshot(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		load := func(d time.Duration) {
 			for range d / (200 * time.Millisecond) {

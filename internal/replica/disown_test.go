@@ -33,7 +33,7 @@ func (s excludingLeader) Status(ctx context.Context, address string) (*kvoncev1.
 // A node that exits because it was removed can never rejoin. A different cluster with the same name
 // must therefore not be able to make the node exit in this way.
 func TestRemovalIsAcceptedOnlyFromOwnCluster(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		own, other := fsm.Incarnation{1}, fsm.Incarnation{2}
 		removed := func(local, remote fsm.Incarnation) bool {

@@ -68,7 +68,7 @@ func TestG7G9ClientExpiryIsUnaffectedByClockSkew(t *testing.T) {
 func TestG9ClientSurvivesLeaderClockJumps(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "alive", uint64(testTTL.Milliseconds()))
 		keepAliveFor(t, c, me, 20*testTTL, func(pass int) {
@@ -80,7 +80,7 @@ func TestG9ClientSurvivesLeaderClockJumps(t *testing.T) {
 // The test simulates suspended machines: every wall clock jumps ahead by a minute, and nothing else
 // happens.
 func TestG9ClusterPauseDoesNotCountTowardTTL(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "alive", uint64(testTTL.Milliseconds()))
 		before := l.View().Time()
@@ -98,7 +98,7 @@ func TestG9ClusterPauseDoesNotCountTowardTTL(t *testing.T) {
 
 func TestG9OnlyIdleClientsExpireDuringFrequentElections(t *testing.T) {
 	slow.Test(t)
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "alive", uint64(testTTL.Milliseconds()))
 		Register(t, l, "idle", uint64(testTTL.Milliseconds()))
@@ -133,7 +133,7 @@ func sameDigest(t *testing.T, c *Cluster, l *Node) {
 
 // Idle clients must expire even when there are no client writes and every term is short.
 func TestG9ClusterTimeAdvancesWhileLeaderChangesEverySecond(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		Register(t, c.Leader(), "idle", uint64(testTTL.Milliseconds()))
 		began := time.Now()
 		for i := 0; c.Leader().View().Registry().Clients() > 0; i++ {
@@ -152,7 +152,7 @@ func TestG9ClusterTimeAdvancesWhileLeaderChangesEverySecond(t *testing.T) {
 func TestManyExpiredKeysAreRemovedPromptly(t *testing.T) {
 	slow.Lengthy(t)
 	t.Parallel()
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		const each = 100
 		for i := range 20 * 1000 / each {

@@ -39,10 +39,10 @@ const (
 	campaignTimeout = 50 * time.Millisecond
 )
 
-// Lost is called when the last connection from the node with the given ID has closed. If that node
-// was the leader and its process is gone, this node either starts an election or defers to a node
-// with a more up-to-date log.
-func (r *Replica) Lost(ctx context.Context, id string) {
+// PeerDisconnected is called when the last connection from the node with the given ID has closed.
+// If that node was the leader and its process is gone, this node either starts an election or
+// defers to a node with a more up-to-date log.
+func (r *Replica) PeerDisconnected(ctx context.Context, id string) {
 	term := r.raft.CurrentTerm()
 	if !r.follows(id, term) || r.failoverTerm.Swap(term) == term {
 		return

@@ -13,13 +13,13 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// notifyLost calls Lost(id) on every other running node, and returns a function that waits for
-// those calls to return.
+// notifyLost calls PeerDisconnected(id) on every other running node, and returns a function that
+// waits for those calls to return.
 func notifyLost(c *Cluster, id string) (wait func()) {
 	var wg sync.WaitGroup
 	for _, m := range c.Nodes {
 		if m.Replica != nil && m.ID != id {
-			wg.Go(func() { m.Lost(context.Background(), id) })
+			wg.Go(func() { m.PeerDisconnected(context.Background(), id) })
 		}
 	}
 	return wg.Wait
@@ -27,7 +27,7 @@ func notifyLost(c *Cluster, id string) (wait func()) {
 
 func TestDeadLeaderIsReplacedBeforeElectionTimeout(t *testing.T) {
 	for _, nodes := range []int{3, 5} {
-		Replay(t, nodes, nil, func(t *testing.T, c *Cluster) {
+		Run(t, nodes, nil, func(t *testing.T, c *Cluster) {
 			for range 2 {
 				l := c.Leader()
 				require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)
@@ -48,7 +48,7 @@ func TestDeadLeaderIsReplacedBeforeElectionTimeout(t *testing.T) {
 // A leader's connections can close while the leader is alive, even its connections to all followers
 // at once.
 func TestLiveLeaderIsNotDeposedWhenConnectionsClose(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		term := l.Stats().Term
 		for range 20 {
@@ -62,7 +62,7 @@ func TestLiveLeaderIsNotDeposedWhenConnectionsClose(t *testing.T) {
 // A node that is missing acknowledged entries cannot win, so its candidacy would only delay the
 // election.
 func TestNodeWithLongestLogCampaignsFirst(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		for range 5 {
 			l := c.Leader()
 			behind, ahead := c.Others(l)[0], c.Others(l)[1]
@@ -83,7 +83,7 @@ func TestNodeWithLongestLogCampaignsFirst(t *testing.T) {
 // A follower on a slow link is still reading the dead leader's last RPCs, and does not report the
 // leader as gone until it has finished.
 func TestFailoverWaitsForQuorumToDetectDeadLeader(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		behind, ahead := c.Others(l)[0], c.Others(l)[1]
 		c.Applied(ahead, l)
@@ -105,7 +105,7 @@ func TestFailoverWaitsForQuorumToDetectDeadLeader(t *testing.T) {
 
 // A supervisor may restart a dead leader before the other nodes have agreed on a successor.
 func TestLeaderIsStillConsideredGoneWhileItRestarts(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		m, term := c.Others(l)[0], l.Stats().Term
 		c.Crash(l)

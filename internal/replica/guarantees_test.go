@@ -16,7 +16,7 @@ import (
 )
 
 func TestG1G3RetryIsDeduplicatedAfterLeaderCrash(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 0)
 		first := l.Do(me.Caller, Increment(1, "k"))
@@ -30,7 +30,7 @@ func TestG1G3RetryIsDeduplicatedAfterLeaderCrash(t *testing.T) {
 func TestG1G3RetryIsDeduplicatedAfterClusterRestart(t *testing.T) {
 	for _, snapshot := range []bool{false, true} {
 		t.Run(fmt.Sprint("snapshot=", snapshot), func(t *testing.T) {
-			Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+			Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 				l := c.Leader()
 				me := Register(t, l, "a", 0)
 				first := l.Do(me.Caller, Increment(1, "k"))
@@ -52,7 +52,7 @@ func TestG1G3RetryIsDeduplicatedAfterClusterRestart(t *testing.T) {
 }
 
 func TestG1G3RetryIsDeduplicatedAfterSnapshotIsInstalled(t *testing.T) {
-	Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
+	Run(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		lagging := c.Others(l)[0]
 		c.Crash(lagging)
@@ -70,7 +70,7 @@ func TestG1G3RetryIsDeduplicatedAfterSnapshotIsInstalled(t *testing.T) {
 }
 
 func TestG1ConcurrentDuplicatesOnAllNodesExecuteOnce(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 0)
 		for seq := uint64(1); seq <= 20; seq++ {
@@ -101,7 +101,7 @@ func retryWhileRefused(c *Cluster, me Client, m *Node, r *kvoncev1.Request) *kvo
 }
 
 func TestG3G8RetriedRegistrationReturnsSameClient(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 0)
 		require.Equal(t, me, Register(t, l, "a", 0), "a lost reply leaks no client")
@@ -116,7 +116,7 @@ func TestG3G8RetriedRegistrationReturnsSameClient(t *testing.T) {
 }
 
 func TestG1G4ExpiredClientLearnsOutcomeOfItsRequests(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 5000)
 		require.Equal(t, kvoncev1.Code_OK, l.Do(me.Caller, Increment(1, "k")).Code)
@@ -139,7 +139,7 @@ func waitExpired(t *testing.T, m *Node, n int) {
 }
 
 func TestG4PartitionedLeaderReportsUnknownOutcome(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 0)
 		c.Isolate(l)
@@ -154,7 +154,7 @@ func TestG4PartitionedLeaderReportsUnknownOutcome(t *testing.T) {
 }
 
 func TestG5PartitionedLeaderRejectsReads(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 0)
 		l.Do(me.Caller, Increment(1, "k"))
@@ -166,7 +166,7 @@ func TestG5PartitionedLeaderRejectsReads(t *testing.T) {
 
 func TestG9ClientsDoNotExpireWhileQuorumIsLost(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		var clients []Client
 		for i := range 50 {
@@ -188,7 +188,7 @@ func TestG9ClientsDoNotExpireWhileQuorumIsLost(t *testing.T) {
 }
 
 func TestG7FollowersExpireTheSameClients(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		for i := range 20 {
 			Register(t, l, fmt.Sprint("c", i), uint64(2000+100*i))
@@ -206,7 +206,7 @@ func TestG7FollowersExpireTheSameClients(t *testing.T) {
 
 func TestIdleClusterWritesNothing(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)
 		<-time.After(15 * time.Second) // wait for node records and one digest comparison
@@ -219,7 +219,7 @@ func TestIdleClusterWritesNothing(t *testing.T) {
 func TestG6NodeWithDivergentStateStops(t *testing.T) {
 	for _, role := range []string{"follower", "leader"} {
 		t.Run(role, func(t *testing.T) {
-			Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+			Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 				l := c.Leader()
 				c.WaitRecords()
 				awaitComparison(t, l)
@@ -242,7 +242,7 @@ func TestG6NodeWithDivergentStateStops(t *testing.T) {
 
 func TestG6DigestAlarmBlocksSnapshotTransfers(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		awaitComparison(t, l)
@@ -275,7 +275,7 @@ func TestG6DigestAlarmBlocksSnapshotTransfers(t *testing.T) {
 // are unaffected, and the rejected client recovers as soon as it acknowledges its responses.
 func TestG9UnacknowledgedResponsesAreLimitedPerClient(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		hoarder, other := Register(t, l, "hoarder", 0), Register(t, l, "other", 0)
 		swap := func(seq, first uint64) *kvoncev1.Response {

@@ -24,7 +24,7 @@ func ready(m *Node) bool {
 // remove nodes exactly when they are under load.
 func TestNodesStayReadyWhileClientsWrite(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		var writers sync.WaitGroup
@@ -48,7 +48,7 @@ func TestNodesStayReadyWhileClientsWrite(t *testing.T) {
 }
 
 func TestNodeIsNotReadyWhileCommittedEntriesAreMissing(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords() // nothing else is written after the node records
 		last := l.Stats().LastLogIndex

@@ -34,7 +34,7 @@ func writeEachMillisecond(t *testing.T, l *Node, n int) {
 
 func TestLeaderReportsTheLagOfAMemberThatIsCutOff(t *testing.T) {
 	t.Parallel()
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l, m := c.Leader(), addDistantMember(t, c)
 		defer c.Crash(m)
 		c.Isolate(m)
@@ -52,10 +52,28 @@ func TestLeaderReportsTheLagOfAMemberThatIsCutOff(t *testing.T) {
 func TestDistantMemberKeepsUp(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l, m := c.Leader(), addDistantMember(t, c)
 		defer c.Crash(m)
 		writeEachMillisecond(t, l, 2000)
 		require.Less(t, l.Stats().MemberLags[1].Entries, uint64(600), "three round trips")
+	})
+}
+
+func TestLeaderCountsUnreachableMembers(t *testing.T) {
+	t.Parallel()
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		dead, follower := c.Others(l)[0], c.Others(l)[1]
+		await := func(n int) {
+			t.Helper()
+			require.Eventually(t, func() bool { return l.Stats().UnreachableMembers == n }, 5*time.Minute, time.Second)
+		}
+		await(0)
+		c.Crash(dead)
+		await(1)
+		require.Zero(t, follower.Stats().UnreachableMembers)
+		c.Start(dead)
+		await(0)
 	})
 }

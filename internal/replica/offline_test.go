@@ -14,7 +14,7 @@ import (
 // A node with uncommitted entries stopped just after receiving a snapshot, before Raft truncated
 // those entries. An operator who compares this node with the others must see its true log position.
 func TestOfflineReadIgnoresEntriesThatConflictWithSnapshot(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		l.Do(transport.Caller{}, Put("k", "v"))
 		require.NoError(t, l.Replica.Snapshot(t.Context()))

@@ -52,7 +52,7 @@ func blockLoop(t *testing.T, c *Cluster, m *Node) (release func()) {
 // A stuck leader keeps sending heartbeats, so only its own health checks can reveal it.
 func TestStuckRaftLoopFailsHealthChecks(t *testing.T) {
 	t.Parallel()
-	Replay(t, 2, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 2, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		release := blockLoop(t, c, l)
@@ -80,7 +80,7 @@ func TestStuckRaftLoopFailsHealthChecks(t *testing.T) {
 
 func TestStuckNodeWithLostFilesHaltsInsteadOfExiting(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		// A halted leader would leave unresolved Raft futures, which synctest rejects.
 		m := c.Others(c.Leader())[0]
 		c.WaitRecords()
@@ -93,7 +93,7 @@ func TestStuckNodeWithLostFilesHaltsInsteadOfExiting(t *testing.T) {
 
 func TestLeaderThatCannotApplyTransfersLeadership(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		b := newBacklog(t, l)
@@ -120,7 +120,7 @@ func TestLeaderThatCannotApplyTransfersLeadership(t *testing.T) {
 
 func TestLeaderThatCannotApplyOrTransferStartsAnElection(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		b, term := newBacklog(t, l), l.Leader().GetTerm()
@@ -139,7 +139,7 @@ func TestLeaderThatCannotApplyOrTransferStartsAnElection(t *testing.T) {
 
 func TestLeaderStaysIfNoVoterAppliesFaster(t *testing.T) {
 	t.Parallel()
-	Replay(t, 2, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 2, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		defer newBacklog(t, c.Others(l)[0]).release()
@@ -154,7 +154,7 @@ func TestLeaderStaysIfNoVoterAppliesFaster(t *testing.T) {
 
 func TestStuckApplyFailsLiveness(t *testing.T) {
 	t.Parallel()
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		time.Sleep(time.Second)
@@ -174,7 +174,7 @@ func TestStuckApplyFailsLiveness(t *testing.T) {
 
 func TestLivenessSurvivesLostQuorumAndReplay(t *testing.T) {
 	t.Parallel()
-	Replay(t, 2, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 2, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		c.Isolate(l)
@@ -205,7 +205,7 @@ func (s slowSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error
 
 func TestLivenessSurvivesSnapshotInstall(t *testing.T) {
 	t.Parallel()
-	Replay(t, 1, func(m *Node) { m.Tuning.TrailingEntries = 1 }, func(t *testing.T, c *Cluster) {
+	Run(t, 1, func(m *Node) { m.Tuning.TrailingEntries = 1 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		for i := range 5 {
 			c.Settled(transport.Caller{}, Put(fmt.Sprint(i), "v"))

@@ -15,7 +15,7 @@ import (
 )
 
 func TestG5FollowerReadsSeeAcknowledgedWrites(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 0)
 		c.WaitRecords()
@@ -41,7 +41,7 @@ func (pausedLeaderCheck) WaitConfirmed(context.Context, uint64, time.Time, func(
 // After a leader is paused, Raft's VerifyLeader counts responses from before the pause. It also
 // counts responses from non-voters. Reads must therefore not depend on VerifyLeader.
 func TestG5ReadsDoNotRelyOnVerifyLeader(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)
 		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Get("k")).Code)
@@ -68,7 +68,7 @@ func serializable(key string, maxAge time.Duration) *kvoncev1.Request {
 }
 
 func TestSerializableReadReportsItsAge(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("k", "v")).Code)

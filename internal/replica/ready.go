@@ -27,7 +27,7 @@ const (
 func (r *Replica) CaughtUp() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), applyTimeout)
 	defer cancel()
-	return r.syncedWithLeader(ctx) && r.awaitApplied(ctx, r.raft.CommitIndex()) && r.Arrived()
+	return r.syncedWithLeader(ctx) && r.awaitApplied(ctx, r.raft.CommitIndex()) && r.HasJoined()
 }
 
 // syncedWithLeader reports whether a linearizable read has completed since this node last

@@ -39,7 +39,7 @@ func TestFollowerIsNotReadyUntilItsSnapshotArrives(t *testing.T) {
 		"partition": {(*Cluster).Isolate, (*Cluster).Heal},
 	} {
 		t.Run(name, func(t *testing.T) {
-			Replay(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
+			Run(t, 3, func(m *Node) { m.Tuning.TrailingEntries = 0 }, func(t *testing.T, c *Cluster) {
 				l := c.Leader()
 				c.WaitRecords()
 				c.SnapshotAll(l)
@@ -72,7 +72,7 @@ func TestFollowerIsNotReadyUntilItsSnapshotArrives(t *testing.T) {
 }
 
 func TestRestartedNodeBecomesReadyWithOneMemberDown(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		followers := c.Others(l)
@@ -84,7 +84,7 @@ func TestRestartedNodeBecomesReadyWithOneMemberDown(t *testing.T) {
 }
 
 func TestStoppingNodeIsNotReady(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		awaitReady(t, l)
 		l.Close(t.Context())

@@ -15,7 +15,7 @@ import (
 // The node stays down long enough for Raft's replication backoff to reach 10 s.
 func TestNodeCatchesUpImmediatelyAfterLongOutage(t *testing.T) {
 	slow.Test(t)
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		m := c.Others(l)[0]
 		c.Crash(m)
@@ -37,7 +37,7 @@ func TestNodeCatchesUpImmediatelyAfterLongOutage(t *testing.T) {
 func TestInterruptedSnapshotIsResentWhenNodeRestarts(t *testing.T) {
 	t.Parallel()
 	slowly := func(m *Node) { m.Tuning.TrailingEntries, m.Snapshots = 1, newSlowStore(t) }
-	Replay(t, 3, slowly, func(t *testing.T, c *Cluster) {
+	Run(t, 3, slowly, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		m := c.Others(l)[0]
 		c.Crash(m)

@@ -17,7 +17,7 @@ import (
 // would lose the quorum.
 func TestConcurrentRemovalsPreserveQuorum(t *testing.T) {
 	t.Parallel()
-	Replay(t, 4, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 4, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		others := c.Others(l)
@@ -37,7 +37,7 @@ func TestConcurrentRemovalsPreserveQuorum(t *testing.T) {
 // A request to remove a non-voter has to wait until that node's promotion completes. By then the
 // node is a voter, and the quorum depends on it because another voter is unreachable.
 func TestRemovalChecksQuorumAfterConcurrentPromotion(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		promoted, unreachable := c.Others(l)[0], c.Others(l)[1]

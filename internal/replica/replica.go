@@ -49,7 +49,7 @@ type Replica struct {
 	clocks         *ClockMonitor
 	lead           *leadership
 	membershipLock *semaphore.Weighted // serializes membership changes
-	// failoverTerm is the last term for which the Lost method started a fast failover.
+	// failoverTerm is the last term for which the PeerDisconnected method started a fast failover.
 	failoverTerm   atomic.Uint64
 	lastLeaderExit atomic.Pointer[leaderExit]
 	// leaderChanges counts how often this node has learned of a new leader.

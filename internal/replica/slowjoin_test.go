@@ -18,7 +18,7 @@ import (
 // member. The node must not conclude that it was removed, whether or not it can reach a leader.
 func TestSlowJoinIsNotMistakenForRemoval(t *testing.T) {
 	t.Parallel()
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		for i := range 100 { // enough data for several RPCs
 			require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put(fmt.Sprint(i), strings.Repeat("v", 40<<10))).Code)

@@ -51,7 +51,7 @@ func snapshotIndex(t *testing.T, m *Node) uint64 {
 }
 
 func TestSnapshotIsTakenWhenReplayTimeExceedsLimit(t *testing.T) {
-	Replay(t, 1, func(m *Node) { m.Snapshots = newSlowStore(t) }, func(t *testing.T, c *Cluster) {
+	Run(t, 1, func(m *Node) { m.Snapshots = newSlowStore(t) }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		l.Do(transport.Caller{}, Put("k", "v"))
 		l.Applied(replica.ReplayLimit)
@@ -87,7 +87,7 @@ func TestShutdownSnapshotIsTakenOnlyIfWorthwhile(t *testing.T) {
 		"slow snapshot within the timeout": {time.Hour, 10 * time.Second, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			Replay(t, 1, func(m *Node) { m.Snapshots = newSlowStore(t) }, func(t *testing.T, c *Cluster) {
+			Run(t, 1, func(m *Node) { m.Snapshots = newSlowStore(t) }, func(t *testing.T, c *Cluster) {
 				l := c.Leader()
 				for _, key := range []string{"a", "b", "c"} { // each key causes one write to the snapshot
 					require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put(key, strings.Repeat(key, 1<<18))).Code)
@@ -111,7 +111,7 @@ func TestSnapshotOnFullDiskIsRetriedWithBackoff(t *testing.T) {
 	slow.Lengthy(t)
 	t.Parallel()
 	full := &fullStore{}
-	Replay(t, 1, func(m *Node) {
+	Run(t, 1, func(m *Node) {
 		m.Tuning.SnapshotEntries = 16
 		full.SnapshotStore, m.Snapshots = m.Snapshots, full
 	}, func(t *testing.T, c *Cluster) {

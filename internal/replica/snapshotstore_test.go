@@ -18,7 +18,7 @@ func TestG6CorruptSnapshotFileStopsTheLeaderThatSendsIt(t *testing.T) {
 	onDisk := func(m *Node) {
 		m.Snapshots, m.Tuning.TrailingEntries = fileSnapshots(t, filepath.Join(dir, m.ID)), 0
 	}
-	Replay(t, 3, onDisk, func(t *testing.T, c *Cluster) {
+	Run(t, 3, onDisk, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		lagging := c.Others(l)[0]
 		c.Crash(lagging)

@@ -15,7 +15,7 @@ import (
 // disk, the write must not be visible to the writer or to a client that reads from a follower.
 func TestG1WriteIsNotVisibleUntilOnLeadersDisk(t *testing.T) {
 	const slow = 2 * time.Second
-	Replay(t, 3, func(m *Node) {
+	Run(t, 3, func(m *Node) {
 		if m.ID == "n1" {
 			m.Slow = slow
 		}

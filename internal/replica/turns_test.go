@@ -57,7 +57,7 @@ func connection(address string) transport.Caller {
 
 func TestOtherCallersAndKeepalivesOvertakeABacklog(t *testing.T) {
 	t.Parallel()
-	Replay(t, 1, func(m *Node) { m.Tuning.BatchRequests = 4 }, func(t *testing.T, c *Cluster) {
+	Run(t, 1, func(m *Node) { m.Tuning.BatchRequests = 4 }, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		busy, other := Register(t, l, "busy", 60_000), Register(t, l, "other", 60_000)
@@ -81,7 +81,7 @@ func TestOtherCallersAndKeepalivesOvertakeABacklog(t *testing.T) {
 
 func TestAppendsToALargeValueAreSpreadOverEntries(t *testing.T) {
 	t.Parallel()
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		c.WaitRecords()
 		busy := connection("a:1")

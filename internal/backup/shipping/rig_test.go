@@ -39,7 +39,7 @@ func withCluster(t *testing.T, test func(t *testing.T, r *rig)) {
 	slow.Test(t)
 	t.Parallel()
 	configure := func(m *memcluster.Node) { m.ShipsLog, m.Tuning.TrailingEntries = true, 0 }
-	memcluster.Replay(t, 3, configure, func(t *testing.T, c *memcluster.Cluster) {
+	memcluster.Run(t, 3, configure, func(t *testing.T, c *memcluster.Cluster) {
 		r := &rig{Cluster: c, t: t, store: storetest.NewMemory(), retention: 7 * 24 * time.Hour,
 			shippers: map[*memcluster.Node]*Shipper{}, stops: map[*memcluster.Node]func(){}}
 		defer func() {

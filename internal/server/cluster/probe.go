@@ -107,7 +107,7 @@ func (p *Peers) Exited(ctx context.Context, id string) (exited, responds bool) {
 // disconnected is called when the last connection from a node closes.
 func (p *Peers) disconnected(id string) {
 	if k := p.serving.Load(); k != nil {
-		k.Lost(context.Background(), id)
+		k.PeerDisconnected(context.Background(), id)
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 func TestClientListIsPaginated(t *testing.T) {
-	memcluster.Replay(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
+	memcluster.Run(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
 		leader := c.Leader()
 		for _, name := range []string{"a", "b", "c"} {
 			memcluster.Register(t, leader, name, 0)

@@ -34,7 +34,7 @@ func mustServe(t *testing.T, n Node, method, path, body string) []byte {
 }
 
 func TestClusterEndpointCountsEachDuplicateOnce(t *testing.T) {
-	memcluster.Replay(t, 3, nil, func(t *testing.T, c *memcluster.Cluster) {
+	memcluster.Run(t, 3, nil, func(t *testing.T, c *memcluster.Cluster) {
 		c.WaitRecords()
 		leader := c.Leader()
 		for i, path := range []string{"/v1/incr/n", "/v1/inbox/process/payments/m"} {

@@ -11,7 +11,7 @@ import (
 )
 
 func TestConsumerCountsSurviveSnapshotAndRestart(t *testing.T) {
-	memcluster.Replay(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
+	memcluster.Run(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
 		leader := c.Leader()
 		post := func(path, body string) { mustServe(t, leader.Service, http.MethodPost, "/v1/inbox/"+path, body) }
 		post("process/mail/done", "{}")

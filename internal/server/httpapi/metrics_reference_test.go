@@ -56,7 +56,7 @@ func (n troubledNode) Stats() service.Stats {
 }
 
 func gatherOwnMetrics(t *testing.T) (families []*dto.MetricFamily) {
-	memcluster.Replay(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
+	memcluster.Run(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
 		node, registry := c.Leader().Service, prometheus.NewRegistry()
 		registry.MustRegister(collector{troubledNode{node}}, consumerCollector{}, node.Times(), budgetCollector{node.Budgets(), newErrorCounter()})
 		var err error

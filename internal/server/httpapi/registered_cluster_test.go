@@ -117,11 +117,11 @@ func (c httpClient) want(summary string, w *httptest.ResponseRecorder) string {
 // withClient runs a test on three nodes, with a client that is not yet registered and uses a
 // follower.
 func withClient(t *testing.T, test func(t *testing.T, cluster *memcluster.Cluster, c httpClient)) {
-	memcluster.Replay(t, 3, nil, func(t *testing.T, cluster *memcluster.Cluster) {
+	memcluster.Run(t, 3, nil, func(t *testing.T, cluster *memcluster.Cluster) {
 		c := newHTTPClient(t, nil).at(cluster.Others(cluster.Leader())[0])
 		cluster.WaitRecords()
 		c.want("501 UNKNOWN_COMMAND refused", c.send("POST /v1/clients/register", ""))
-		cluster.Rise()
+		cluster.RaiseLevel()
 		test(t, cluster, c)
 	})
 }
@@ -289,9 +289,9 @@ func TestRegistrationBelongsToItsUser(t *testing.T) {
 }
 
 func TestFullDiskResolvesSequencedWrites(t *testing.T) {
-	memcluster.Replay(t, 1, nil, func(t *testing.T, cluster *memcluster.Cluster) {
+	memcluster.Run(t, 1, nil, func(t *testing.T, cluster *memcluster.Cluster) {
 		leader := cluster.Leader()
-		cluster.Rise()
+		cluster.RaiseLevel()
 		c := newHTTPClient(t, handlerOf(leader.Service)).registered("ordered")
 		c.want("200 final", c.write(1, incr, ""))
 

@@ -31,7 +31,7 @@ func withAuditLog(t *testing.T, writes bool, test func(t *testing.T, c *Cluster,
 		m.Audit, err = audit.New(m.ID, audit.Options{File: file, Writes: writes}, slog.New(slog.DiscardHandler))
 		require.NoError(t, err)
 	}
-	Replay(t, 3, record, func(t *testing.T, c *Cluster) {
+	Run(t, 3, record, func(t *testing.T, c *Cluster) {
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
 		for _, m := range c.Nodes {

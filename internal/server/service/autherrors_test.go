@@ -15,7 +15,7 @@ import (
 )
 
 func TestAuthenticationErrorsExplainTheirCause(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		temporary := user("temporary")
 		temporary[2].GetAddToken().TtlMs = 1000
@@ -50,7 +50,7 @@ func TestAuthenticationErrorsExplainTheirCause(t *testing.T) {
 }
 
 func TestPermissionErrorsIncludeUserPermissionAndResource(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		read := func(r *kvoncev1.InboxRead) *kvoncev1.Request {
 			return &kvoncev1.Request{Kind: &kvoncev1.Request_Read{Read: &kvoncev1.Read{Kind: &kvoncev1.Read_Inbox{Inbox: r}}}}

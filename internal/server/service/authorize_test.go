@@ -49,7 +49,7 @@ func enable(on bool) *kvoncev1.AccessChange {
 // authentication, and returns the leader.
 func enableAuth(t *testing.T, c *Cluster) *Node {
 	t.Helper()
-	c.Rise()
+	c.RaiseLevel()
 	var list []*kvoncev1.AccessChange
 	list = append(list, user("chief", grant(kvoncev1.Grant_ADMINISTER, 0, ""))...)
 	list = append(list, user("operator", grant(kvoncev1.Grant_OPERATE, 0, ""))...)
@@ -75,7 +75,7 @@ func rangeOf(start, end string) *kvoncev1.Request {
 }
 
 func TestRequestsAreAuthorizedByRole(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		process := &kvoncev1.InboxCall_Process{Process: &kvoncev1.Process{Txn: &kvoncev1.Txn{}}}
 		resolve := &kvoncev1.InboxCall_Resolve{Resolve: &kvoncev1.Resolve{Verdict: kvoncev1.Resolve_GIVEN_UP}}
@@ -132,7 +132,7 @@ func TestRequestsAreAuthorizedByRole(t *testing.T) {
 // Every method of the Cluster service requires a permission, except Status, which returns a
 // restricted response without one.
 func TestClusterMethodsRequirePermissions(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		for _, m := range kvoncev1.Cluster_ServiceDesc.Methods {
 			call := func(who string) (any, error) {
@@ -167,8 +167,8 @@ func TestClusterMethodsRequirePermissions(t *testing.T) {
 }
 
 func TestChangeThatLocksOutAdministratorsIsRejected(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
-		c.Rise()
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
+		c.RaiseLevel()
 		l := c.Leader()
 		try := func(who string, list ...*kvoncev1.AccessChange) kvoncev1.Code {
 			return l.Do(transport.Caller{Claim: bearer(who)}, changes(list...)).GetCode()
@@ -187,7 +187,7 @@ func TestChangeThatLocksOutAdministratorsIsRejected(t *testing.T) {
 }
 
 func TestConcurrentTokenRemovalsCannotLockOutAdministrators(t *testing.T) {
-	Replay(t, 3, Slowly, func(t *testing.T, c *Cluster) {
+	Run(t, 3, Slowly, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{Claim: bearer("chief")}, changes(user("anna", grant(kvoncev1.Grant_ADMINISTER, 0, ""))...)).GetCode())
 		remove := func(who, token string) kvoncev1.Code {
@@ -207,8 +207,8 @@ func TestConcurrentTokenRemovalsCannotLockOutAdministrators(t *testing.T) {
 // G1: enabling or disabling authentication changes the namespace of new idempotency keys, but never
 // causes a write to run twice.
 func TestG1IdempotencyKeysAreScopedToUsers(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
-		c.Rise()
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
+		c.RaiseLevel()
 		send := func(m *Node, who, key string) kvoncev1.InboxResult_Status {
 			ctx := t.Context()
 			if who != "" {
@@ -250,7 +250,7 @@ func valueFor(t *testing.T, m *Node, who string) string {
 // A client is bound to the user who registered it. If a client was registered before authentication
 // was enabled, any user who has the client's secret can use it.
 func TestRegisteredClientsAreBoundToTheirUser(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		before := Register(t, c.Leader(), "before", 0).Caller
 		l := enableAuth(t, c)
 		as := func(caller transport.Caller, who string) transport.Caller {
@@ -279,7 +279,7 @@ func TestRegisteredClientsAreBoundToTheirUser(t *testing.T) {
 // An HTTP write reads its key back as a single-key range, so a permission that is granted for the
 // key must also cover that range.
 func TestGrantForKeyCoversSingleKeyRange(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		one := user("one", &kvoncev1.Grant{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_KEYS, Name: []byte("one")})
 		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{Claim: bearer("chief")}, changes(one...)).GetCode())
@@ -316,7 +316,7 @@ func (p *scriptedLeader) Process(context.Context, string, *kvoncev1.ProcessKeyed
 // G4: if a retry is refused while an earlier attempt may still take effect, the outcome is reported
 // as unknown. That includes a rejection by the log, which the earlier attempt can reach afterwards.
 func TestG4DenialAfterUnknownOutcomeStaysUnknown(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		follower := c.Others(c.Leader())[0]
 		require.Eventually(t, func() bool { address, _ := follower.OtherLeader(); return address != "" }, time.Minute, time.Millisecond)
 		lost := &kvoncev1.Response{Code: kvoncev1.Code_LEADERSHIP_LOST, Outcome: kvoncev1.Outcome_UNKNOWN}
@@ -332,7 +332,7 @@ func TestG4DenialAfterUnknownOutcomeStaysUnknown(t *testing.T) {
 // A lagging node has stale access rules, but its backup includes the latest writes. It must
 // therefore check the permission again after it has caught up.
 func TestBackupRechecksPermissionAfterCatchingUp(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		follower := c.Others(l)[0]
 		c.Applied(follower, l)
@@ -367,7 +367,7 @@ func TestLockoutCheckDoesNotAllocateForOrdinaryWrites(t *testing.T) {
 }
 
 func TestUserLookupReturnsOnlyAuthenticatedUsers(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		chief := transport.Caller{Claim: bearer("chief")}
 		require.Equal(t, "chief", l.Service.UserOf(chief))
@@ -379,7 +379,7 @@ func TestUserLookupReturnsOnlyAuthenticatedUsers(t *testing.T) {
 
 // The revocation overtakes the backlog of the user whom it revokes.
 func TestNoQueuedWriteRunsAfterARevocationWasAcknowledged(t *testing.T) {
-	Replay(t, 1, func(m *Node) { Slowly(m); m.Tuning.BatchRequests = 2 }, func(t *testing.T, c *Cluster) {
+	Run(t, 1, func(m *Node) { Slowly(m); m.Tuning.BatchRequests = 2 }, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		writer, chief := transport.Caller{Claim: bearer("writer"), Session: 1}, transport.Caller{Claim: bearer("chief"), Session: 2}
 		const backlog = 100

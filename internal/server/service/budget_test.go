@@ -23,7 +23,7 @@ import (
 func TestGreedyWriterLeavesQueueSpaceForOthers(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	Replay(t, 1, Slowly, func(t *testing.T, c *Cluster) {
+	Run(t, 1, Slowly, func(t *testing.T, c *Cluster) {
 		c.Leader()
 		l := enableAuth(t, c)
 		greedy := transport.Caller{Claim: bearer("writer")}
@@ -54,7 +54,7 @@ func TestGreedyWriterLeavesQueueSpaceForOthers(t *testing.T) {
 }
 
 func TestGreedyWatcherLeavesListingsForOthers(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		c.Settled(transport.Caller{}, Put("a/1", strings.Repeat("v", 50_000)))
 		c.Settled(transport.Caller{}, Put("a/2", "v"))
 		l := enableAuth(t, c)
@@ -70,7 +70,7 @@ func TestGreedyWatcherLeavesListingsForOthers(t *testing.T) {
 }
 
 func TestPermittedWatchesFollowFreeMemory(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		var live atomic.Uint64
 		s, stop := watchedService(t, c, service.Identity{Memory: func() service.Usage { return service.Usage{Used: live.Load(), Limit: 4 * gib} }})
 		defer stop()
@@ -96,7 +96,7 @@ func TestPermittedWatchesFollowFreeMemory(t *testing.T) {
 }
 
 func TestUnreadResponsesStopTheirUsersWritesBeforeTheyRun(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		c.Leader()
 		l := enableAuth(t, c)
 		put := func(token string) *kvoncev1.Response {
@@ -120,7 +120,7 @@ func TestUnreadResponsesStopTheirUsersWritesBeforeTheyRun(t *testing.T) {
 }
 
 func TestOnlyStalledListingsAreEvictedAndOnlyNearTheMemoryLimit(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		c.Settled(transport.Caller{}, Put("a/1", strings.Repeat("v", 50_000)))
 		c.Settled(transport.Caller{}, Put("a/2", "v"))
 		var live atomic.Uint64
@@ -158,7 +158,7 @@ func TestOnlyStalledListingsAreEvictedAndOnlyNearTheMemoryLimit(t *testing.T) {
 }
 
 func TestListingThatWaitsForMemoryRetainsNoOldValues(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		c.Settled(transport.Caller{}, Put("a/1", "old"))
 		pool := c.Leader().Service.Budgets().WatchBytes
 		others := pool.For(budget.User{Name: "others"})

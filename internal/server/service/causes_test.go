@@ -13,7 +13,7 @@ import (
 )
 
 func TestFastLoadRaisesOneWarning(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		s, stop := watchedService(t, c, service.Identity{})
 		defer stop()
 		setSetting(t, c, "inbox_records", 10_000)

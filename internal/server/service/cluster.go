@@ -98,7 +98,7 @@ var errNotReady = status.Error(codes.Unavailable, replica.ErrNotReady.Error())
 // loadedReplica returns the replica once the replica is initialized and has replayed the log
 // entries that were written before this node joined. Until then it returns nil.
 func (s *Service) loadedReplica() *replica.Replica {
-	if q := s.started.Load(); q != nil && q.replica.View().Born() && q.replica.Arrived() {
+	if q := s.started.Load(); q != nil && q.replica.View().Born() && q.replica.HasJoined() {
 		return q.replica
 	}
 	return nil

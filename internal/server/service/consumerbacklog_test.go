@@ -14,7 +14,7 @@ import (
 // The alert for stuck messages must fire even if the only worker has crashed and there are no other
 // writes.
 func TestPendingTimeGrowsOnAnIdleCluster(t *testing.T) {
-	memcluster.Replay(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
+	memcluster.Run(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
 		leader := c.Leader()
 		begin := &kvoncev1.Begin{Owner: []byte("worker of a test"), LeaseMs: 1000, External: true, SpanMs: 86_400_000}
 		out := leader.Do(transport.Caller{}, inboxRequest("payments", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Begin{Begin: begin}}))

@@ -37,10 +37,10 @@ func withDisks(t *testing.T, nodes int, test func(*testing.T, *Cluster, *disks))
 }
 
 func withTunedDisks(t *testing.T, nodes int, tune func(*Node), test func(*testing.T, *Cluster, *disks)) {
-	Replay(t, nodes, tune, func(t *testing.T, c *Cluster) {
+	Run(t, nodes, tune, func(t *testing.T, c *Cluster) {
 		c.Leader()
 		c.WaitRecords()
-		c.Rise()
+		c.RaiseLevel()
 		d := &disks{nodes: map[string]*diskNode{}}
 		for _, m := range c.Nodes {
 			n := &diskNode{}
@@ -172,7 +172,7 @@ func TestFullDiskResolvesTheSequenceNumberOfARejectedWrite(t *testing.T) {
 }
 
 func TestFullDiskReplaysAWriteThatIsStillInFlight(t *testing.T) {
-	Replay(t, 1, Slowly, func(t *testing.T, c *Cluster) {
+	Run(t, 1, Slowly, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		caller := Register(t, l, "a", 60_000).Caller
 		full, stop := watchedService(t, c, service.Identity{Disk: func() (uint64, uint64) { return 0, gib }})

@@ -56,7 +56,7 @@ func (g *registrar) fill(t *testing.T, token string) (int, *kvoncev1.Response) {
 func TestKvclientRegistersWhileTheRegistryIsFull(t *testing.T) {
 	t.Parallel()
 	for _, auth := range []bool{true, false} {
-		Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+		Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 			l := enableAuth(t, c)
 			mustCall(t, l, "chief", changes(enable(auth)))
 			mustCall(t, l, "chief", unregistered(settingsCommand("max_clients", 3)))
@@ -98,7 +98,7 @@ func abandonRequest(key string, a *kvoncev1.Abandon) *kvoncev1.Request {
 
 func TestOperatorCommandsWorkWhileQuotasAreExhausted(t *testing.T) {
 	t.Parallel()
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		call := func(r *kvoncev1.Request) *kvoncev1.InboxResult {
 			return mustCall(t, l, "chief", r).GetCommand().GetInbox()

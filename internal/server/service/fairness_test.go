@@ -17,7 +17,7 @@ func (u inboxUser) mustSend(text string) *kvoncev1.Response {
 }
 
 func TestConsumerAtItsShareIsToldHowToFreeIt(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		u := inboxUser{t, enableAuth(t, c), "chief"}
 		u.mustSend(`unregistered {set_settings {settings {name: "inbox_dead_letters" value: 8} ` +
 			`settings {name: "inbox_consumer_records" value: 1000}}}`)
@@ -39,7 +39,7 @@ func TestConsumerAtItsShareIsToldHowToFreeIt(t *testing.T) {
 
 func TestPermanentLockHolderIsReportedUntilItIsDeleted(t *testing.T) {
 	const key = "job#00000000000000000001"
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		inboxUser{t, c.Leader(), "writer"}.mustSend(`unregistered {put {key: "` + key + `"}}`)
 		u := inboxUser{t, enableAuth(t, c), "chief"} // this raises the feature level
 		warnings := u.node.Service.Warnings()

@@ -29,7 +29,7 @@ func (authenticatingLeader) CallFor(_ context.Context, _ string, r *kvoncev1.Cal
 // A lagging node may not know that authentication has been enabled. It must still forward the
 // caller's credentials to the leader.
 func TestLaggingNodeForwardsCredentials(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		c.WaitRecords()
 		n := service.Beside(c.Others(c.Leader())[0].Replica, authenticatingLeader{})
 		require.Equal(t, kvoncev1.Code_OK, n.Call(transport.WithClaim(t.Context(), bearer("writer")), Put("a/k", "v")).Code)

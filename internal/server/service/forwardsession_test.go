@@ -50,7 +50,7 @@ func (l *muteLeader) Recv() (*kvoncev1.CallFrame, error) {
 }
 
 func TestForwardedRequestsKeepTheirOrder(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		follower := c.Others(c.Leader())[0]
 		c.WaitRecords()
 		requireResponse(t, kvoncev1.Code_NOT_LEADER, kvoncev1.Outcome_REFUSED, follower.Do(transport.Caller{}, Put("k", "v")))
@@ -66,7 +66,7 @@ func TestForwardedRequestsKeepTheirOrder(t *testing.T) {
 }
 
 func TestG4RequestForwardedToAFrozenLeaderIsUnknown(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
 		c.WaitRecords()
 		s := service.Beside(c.Others(leader)[0].Replica, &muteLeader{})
@@ -80,7 +80,7 @@ func TestG4RequestForwardedToAFrozenLeaderIsUnknown(t *testing.T) {
 }
 
 func TestOlderLeaderIsNamedInsteadOfForwarding(t *testing.T) {
-	Replay(t, 2, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 2, nil, func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
 		c.WaitRecords()
 		older := &muteLeader{err: status.Error(codes.Unimplemented, "unknown service")}
@@ -92,7 +92,7 @@ func TestOlderLeaderIsNamedInsteadOfForwarding(t *testing.T) {
 }
 
 func TestForwardedRequestTakesNoSecondHop(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		follower := c.Others(c.Leader())[0]
 		c.WaitRecords()
 		id, request := follower.View().Incarnation(), Put("k", "v")
@@ -109,9 +109,9 @@ func TestForwardedRequestTakesNoSecondHop(t *testing.T) {
 }
 
 func TestFollowerThatCannotCallItsLeaderIsNotReady(t *testing.T) {
-	Replay(t, 2, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 2, nil, func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
-		c.Rise()
+		c.RaiseLevel()
 		follower := c.Others(leader)[0].Service
 		require.Eventually(t, func() bool { return service.Ready(follower.Checks()) }, time.Minute, time.Millisecond)
 		follower.LeaderUnreachable(leader.ID, "blocked")

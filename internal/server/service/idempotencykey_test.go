@@ -34,7 +34,7 @@ func unregistered(c *kvoncev1.Command) *kvoncev1.Request {
 // which nodes receive it. A user-created consumer with the same name as the write's consumer is in
 // a separate namespace.
 func TestG1KeyedWriteRunsOnce(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		c.Leader()
 		c.WaitRecords()
 		for i, m := range c.Nodes {
@@ -65,7 +65,7 @@ func TestG1KeyedWriteRunsOnce(t *testing.T) {
 // G4: once an attempt may have taken effect, the outcome stays unknown even if later attempts are
 // rejected. Retrying with the same key resolves the outcome.
 func TestG4KeyedWriteOutcomeStaysUnknownUntilRetried(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		n := l.Service
 		require.Equal(t, kvoncev1.Code_OK, n.Process(t.Context(), keyedWrite("a", "x")).Code)
@@ -130,13 +130,13 @@ func TestIdentityReplacesFingerprintAfterFeatureLevelRises(t *testing.T) {
 // A retry that arrives while the first attempt is in flight is a duplicate, even if the feature
 // level rose between the two attempts.
 func TestG1RetryIsDeduplicatedAcrossFeatureLevelRise(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		r := keyedWrite("k", "f")
 		r.Identity = []byte("i")
 		first, err := service.IdempotentCommand(r, l.View())
 		require.NoError(t, err)
-		c.Rise()
+		c.RaiseLevel()
 		second, err := service.IdempotentCommand(r, l.View()) // the first attempt is not applied yet
 		require.NoError(t, err)
 		require.NotEqual(t, first, second)

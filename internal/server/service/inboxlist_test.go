@@ -47,7 +47,7 @@ func (u inboxUser) find(kind, query string) (keys []string, pages int) {
 }
 
 func TestFiltersSelectMessagesAndDeadLetters(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		enableAuth(t, c)
 		u := inboxUser{t, c.Leader(), "writer"}
 		u.reject("a", "invalid address")
@@ -94,7 +94,7 @@ func TestFiltersSelectMessagesAndDeadLetters(t *testing.T) {
 }
 
 func TestFilteredPageHasCursorAlthoughNothingMatched(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		u := inboxUser{t, c.Leader(), "writer"}
 		result := strings.Repeat("x", 60<<10)
 		for i := range 80 {

@@ -41,7 +41,7 @@ func (u inboxUser) result(text string) *kvoncev1.InboxResult {
 }
 
 func TestInboxStatsRequireAccessToAllConsumers(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		everything := &kvoncev1.Grant{Right: kvoncev1.Grant_READ, Space: kvoncev1.Grant_MESSAGES, Beginning: true}
 		l.Service.Call(contextAs(t, "chief"), changes(user("auditor", everything)...))
@@ -54,7 +54,7 @@ func TestInboxStatsRequireAccessToAllConsumers(t *testing.T) {
 }
 
 func TestReleasingAMessageRequiresFeatureLevel3(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		worker := inboxUser{t, c.Leader(), "writer"}
 		grant := worker.result(beginMail)
 		require.EqualValues(t, 1, grant.GetFeatureLevel())
@@ -106,7 +106,7 @@ func TestRetryAndPauseRequireOperatorAndAreAudited(t *testing.T) {
 // A paused consumer must be reported with a retryable code. Clients from earlier releases
 // acknowledge a message if they get an unknown status, and drop it if they get INVALID_ARGUMENT.
 func TestPausedConsumerReturnsRetryableCode(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		u := inboxUser{t, enableAuth(t, c), "chief"}
 		u.result(`pause {all: true}`)
 		out := u.call(beginMail)
@@ -125,7 +125,7 @@ func TestPausedConsumerReturnsRetryableCode(t *testing.T) {
 }
 
 func TestErrorForTooLongLeaseIncludesSettingName(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		out := inboxUser{t, enableAuth(t, c), "writer"}.call(mailMessage + `begin {owner: "0123456789abcdef" lease_ms: 86400000}`)
 		require.Equal(t, kvoncev1.Code_INVALID_COMMAND, out.GetCode())
 		require.Contains(t, out.GetMessage(), "inbox_lease_max_ms=43200000")
@@ -133,7 +133,7 @@ func TestErrorForTooLongLeaseIncludesSettingName(t *testing.T) {
 }
 
 func TestPausedStateAndFailuresSurviveRestart(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		u := inboxUser{t, enableAuth(t, c), "chief"}
 		u.result(beginMail)
 		u.result(`pause {all: true}`)

@@ -30,7 +30,7 @@ func (f frozenLeader) Process(ctx context.Context, id string, _ *kvoncev1.Proces
 }
 
 func TestKeyedWriteStopsWaitingForReplacedLeader(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		c.WaitRecords()
 		old := c.Leader()
 		frozen := frozenLeader{id: old.ID, stopped: make(chan error, 10)}

@@ -39,7 +39,7 @@ func TestWorkerKeepsItsMessageWhileFilesAreLost(t *testing.T) {
 
 // Each RPC that got no response would hold a file descriptor until the node exits.
 func TestHaltedNodeRefusesRPCs(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		m := c.Others(l)[0]
 		m.Halt(fs.ErrNotExist)
@@ -50,7 +50,7 @@ func TestHaltedNodeRefusesRPCs(t *testing.T) {
 }
 
 func TestHaltedNodeSurvivesAnUnreadableLog(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		m := c.Others(c.Leader())[0]
 		c.WaitRecords()
 		c.Crash(m)

@@ -27,7 +27,7 @@ func level2Txns() []*kvoncev1.Txn {
 // No node proposes a command that a member on an older release could not apply, regardless of the
 // API that receives the command. Once the feature level has risen, the same requests succeed.
 func TestNumericOperationsRequireFeatureLevel2(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) { // no member has advertised a feature level yet
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) { // no member has advertised a feature level yet
 		l := c.Leader()
 		me := Register(t, l, "me", 0)
 		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put("n", "10")).Code)
@@ -50,7 +50,7 @@ func TestNumericOperationsRequireFeatureLevel2(t *testing.T) {
 		require.Equal(t, "10", Value(t, l, "n"))
 		require.Equal(t, before, l.Stats().LastLogIndex, "nothing may be appended to the log")
 
-		c.Rise()
+		c.RaiseLevel()
 		all(func(out *kvoncev1.Response) { require.Equal(t, kvoncev1.Code_OK, out.Code, out.Message) })
 		require.Equal(t, "4", Value(t, l, "n"))
 	})
@@ -74,7 +74,7 @@ func (firstRelease) Process(context.Context, string, *kvoncev1.ProcessKeyedReque
 // If the leader's release is too old for a command, a node on a newer release reports the required
 // feature level instead of reporting that the request is invalid.
 func TestFollowerReportsFeatureLevelWhenOldLeaderRejectsCommand(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		c.WaitRecords()
 		n := service.Beside(c.Others(c.Leader())[0].Replica, firstRelease{})
 		for _, txn := range level2Txns() {

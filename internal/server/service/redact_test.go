@@ -52,7 +52,7 @@ func requireWithheld(t *testing.T, out *kvoncev1.Response) {
 }
 
 func TestStoredResultOfDuplicateMessageRequiresReadPermission(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		addOutsider(t, l)
 		for name, op := range readingOps("a/secret") {
@@ -72,7 +72,7 @@ func TestStoredResultOfDuplicateMessageRequiresReadPermission(t *testing.T) {
 // Every inbox call on a completed message returns the message's stored response. The client
 // registry also returns that response when such a call is retried or cancelled.
 func TestStoredResultIsRedactedInEveryKindOfResponse(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		caller := Register(t, c.Leader(), "outsider", 0).Caller
 		caller.Claim = bearer("outsider")
 		l := enableAuth(t, c)
@@ -102,7 +102,7 @@ func TestStoredResultIsRedactedInEveryKindOfResponse(t *testing.T) {
 // Responses that were stored before authentication was enabled, or below feature level 3, do not
 // list their source keys.
 func TestStoredResultWithoutSourceKeysIsRedacted(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		ops := readingOps("a/secret")
 		for name, op := range ops {
 			mustCall(t, c.Leader(), "", Put("a/secret", "41"))

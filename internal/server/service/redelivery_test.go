@@ -16,7 +16,7 @@ func setConsumerRequest(s *kvoncev1.Spans) *kvoncev1.Request {
 }
 
 func TestOmittedRedeliveryHorizonIsEnforcedAtEveryFeatureLevel(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		caller := Register(t, l, "worker", 0).Caller
 		short := setConsumerRequest(&kvoncev1.Spans{RetentionMs: 720})
@@ -32,7 +32,7 @@ func TestOmittedRedeliveryHorizonIsEnforcedAtEveryFeatureLevel(t *testing.T) {
 		}
 		require.EqualValues(t, 1, l.View().Level())
 		check(kvoncev1.Code_INVALID_ARGUMENT)
-		c.Rise()
+		c.RaiseLevel()
 		check(kvoncev1.Code_RETENTION_TOO_SHORT)
 	})
 }

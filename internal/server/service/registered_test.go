@@ -26,7 +26,7 @@ func (l *lossyLeader) CallFor(context.Context, string, *kvoncev1.CallForRequest)
 }
 
 func TestG4ForwardedWriteIsNotRefusedAfterALostAttempt(t *testing.T) {
-	Replay(t, 2, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 2, nil, func(t *testing.T, c *Cluster) {
 		c.WaitRecords()
 		follower, leader := c.Others(c.Leader())[0], &lossyLeader{}
 		call := func() *kvoncev1.Response {
@@ -35,7 +35,7 @@ func TestG4ForwardedWriteIsNotRefusedAfterALostAttempt(t *testing.T) {
 		requireResponse(t, kvoncev1.Code_UNKNOWN_COMMAND, kvoncev1.Outcome_REFUSED, call())
 		require.Zero(t, leader.calls, "below feature level 4, the leader might ignore the client")
 
-		c.Rise()
+		c.RaiseLevel()
 		out := call()
 		requireResponse(t, kvoncev1.Code_WINDOW_EXCEEDED, kvoncev1.Outcome_UNKNOWN, out)
 		require.Zero(t, out.GetIndex(), "an index would resolve the sequence number")
@@ -44,7 +44,7 @@ func TestG4ForwardedWriteIsNotRefusedAfterALostAttempt(t *testing.T) {
 }
 
 func TestForwardedCallWithoutARequestIsRejected(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
 		id := leader.Replica.View().Incarnation()
 		out, err := leader.Service.Peer().CallFor(t.Context(), &kvoncev1.CallForRequest{Incarnation: id[:]})

@@ -13,7 +13,7 @@ import (
 
 // When there is no leader, a node responds with NOT_READY instead of NOT_LEADER.
 func TestRejectionReportsThatClusterHasNoLeader(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		m := c.Others(c.Leader())[0]
 		c.WaitRecords()
 		require.Equal(t, kvoncev1.Code_NOT_LEADER, m.Do(transport.Caller{}, Put("k", "v")).Code)
@@ -28,7 +28,7 @@ func TestRejectionReportsThatClusterHasNoLeader(t *testing.T) {
 }
 
 func TestRedriveRequiresDifferentMessageKey(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		out := c.Leader().Do(transport.Caller{}, inboxRequest("payments", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Redrive{
 			Redrive: &kvoncev1.Redrive{NewMessageKey: []byte("m"), RedriveKey: "r"}}}))
 		require.Equal(t, kvoncev1.Code_INVALID_ARGUMENT, out.Code)
@@ -37,7 +37,7 @@ func TestRedriveRequiresDifferentMessageKey(t *testing.T) {
 }
 
 func TestInvalidClientTTLErrorShowsValidRange(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		request, _ := RegisterRequest("a", 1)
 		out := c.Leader().Do(transport.Caller{}, request)
 		require.Equal(t, kvoncev1.Code_INVALID, out.Code)

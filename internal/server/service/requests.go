@@ -355,7 +355,7 @@ func (q *requestHandler) proposeUnregistered(
 
 func (q *requestHandler) read(claim access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) error {
 	if m.GetConsistency() == kvoncev1.Consistency_SERIALIZABLE {
-		q.replica.Recall(func(err error) {
+		q.replica.AfterCatchUp(func(err error) {
 			if err == nil {
 				err = q.readLocal(claim, m, reply)
 			}

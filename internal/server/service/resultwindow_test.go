@@ -12,7 +12,7 @@ import (
 )
 
 func TestOneUsersSessionsShareALimitOnLargeResults(t *testing.T) {
-	Replay(t, 1, func(m *Node) { Slowly(m); m.Tuning.BatchRequests = 8 }, func(t *testing.T, c *Cluster) {
+	Run(t, 1, func(m *Node) { Slowly(m); m.Tuning.BatchRequests = 8 }, func(t *testing.T, c *Cluster) {
 		leader := enableAuth(t, c)
 		c.Settled(transport.Caller{Claim: bearer("chief")}, Put("a/large", strings.Repeat("x", 900_000)))
 		get := &kvoncev1.Op{Kind: &kvoncev1.Op_Get{Get: &kvoncev1.Get{Key: []byte("a/large")}}}
@@ -38,7 +38,7 @@ func TestBurstOfLargeResultsIsRefusedBeforeItOverflowsItsSession(t *testing.T) {
 		"range": {Kind: &kvoncev1.Op_Range{Range: &kvoncev1.Range{Start: key}}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			Replay(t, 2, func(m *Node) { Slowly(m); m.Tuning.BatchRequests = 8 }, func(t *testing.T, c *Cluster) {
+			Run(t, 2, func(m *Node) { Slowly(m); m.Tuning.BatchRequests = 8 }, func(t *testing.T, c *Cluster) {
 				leader := c.Leader()
 				c.WaitRecords()
 				c.Settled(transport.Caller{}, Put("large", strings.Repeat("x", 900_000)))

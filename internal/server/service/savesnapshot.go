@@ -59,7 +59,7 @@ func (s *Service) save(ctx context.Context, r *kvoncev1.SaveSnapshotRequest, w i
 func stateToSave(ctx context.Context, k *replica.Replica, c kvoncev1.Consistency) (*fsm.State, error) {
 	if c == kvoncev1.Consistency_SERIALIZABLE {
 		recalled := make(chan error, 1)
-		k.Recall(func(err error) { recalled <- err })
+		k.AfterCatchUp(func(err error) { recalled <- err })
 		if err := <-recalled; err != nil {
 			return nil, status.Errorf(codes.Unavailable, "%v; if quorum is permanently lost, use 'kvnode recover' to recover this node's data", err)
 		}

@@ -21,7 +21,7 @@ import (
 // A backup from any node includes every previously acknowledged write. An isolated node provides
 // only a serializable backup of its local state.
 func TestBackupFromAnyNodeHasAllAcknowledgedWrites(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		c.Leader()
 		c.WaitRecords()
 		for _, m := range c.Nodes {
@@ -61,7 +61,7 @@ func (h blockingWriter) Write(b []byte) (int, error) {
 
 // Each backup pins a state in memory, so only a few may run at a time.
 func TestConcurrentBackupsAreLimited(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		s := c.Leader().Service
 		local := &kvoncev1.SaveSnapshotRequest{Consistency: kvoncev1.Consistency_SERIALIZABLE}
 		require.Eventually(t, func() bool { return s.SaveSnapshot(t.Context(), local, io.Discard) == nil }, time.Minute, time.Second)
@@ -88,7 +88,7 @@ func TestConcurrentBackupsAreLimited(t *testing.T) {
 // With authentication enabled, a backup requires the operate permission. The node's own scheduled
 // backups still work.
 func TestBackupRequiresOperatePermission(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		s, r := enableAuth(t, c).Service, &kvoncev1.SaveSnapshotRequest{}
 		require.Error(t, s.SaveSnapshot(transport.WithClaim(t.Context(), bearer("reader")), r, io.Discard))
 		require.NoError(t, s.SaveSnapshot(transport.WithClaim(t.Context(), bearer("operator")), r, io.Discard))
@@ -100,7 +100,7 @@ func TestBackupRequiresOperatePermission(t *testing.T) {
 // quorum, the node cannot determine which of those entries are committed, so even a serializable
 // backup fails.
 func TestBackupFailsAfterRestartWithoutQuorum(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		local := &kvoncev1.SaveSnapshotRequest{Consistency: kvoncev1.Consistency_SERIALIZABLE}
 		l := c.Leader()
 		m := c.Others(l)[0]

@@ -12,7 +12,7 @@ import (
 )
 
 func TestLaggingNodeAcceptsANewToken(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		follower := c.Others(l)[0]
 		c.Applied(follower, l)

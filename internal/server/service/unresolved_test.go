@@ -15,7 +15,7 @@ import (
 // Messages that need an operator's decision are listed until they are resolved or redriven,
 // regardless of their consumer's name.
 func TestMessagesThatNeedAnOperatorAreListed(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		do := func(consumer string, call *kvoncev1.InboxCall) *kvoncev1.InboxResult {
 			out := l.Do(transport.Caller{}, inboxRequest(consumer, call))

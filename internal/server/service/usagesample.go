@@ -67,7 +67,7 @@ func (m *usageMonitor) lastSample() usageSample {
 }
 
 func (m *usageMonitor) sample(disk DiskSpace) (s usageSample) {
-	if !m.replica.Arrived() { // Rates measured while the log is replayed at startup would reflect past traffic.
+	if !m.replica.HasJoined() { // Rates measured while the log is replayed at startup would reflect past traffic.
 		return s
 	}
 	view := m.replica.View()

@@ -20,7 +20,7 @@ import (
 // is called.
 func watchedService(t *testing.T, c *Cluster, self service.Identity) (s *service.Service, stop func()) {
 	c.Leader()
-	c.Rise()
+	c.RaiseLevel()
 	self.ID = c.Leader().ID
 	s = service.New(self, nil)
 	s.Start(c.Leader().Replica, nil)
@@ -51,7 +51,7 @@ func warningsByName(s *service.Service) map[string]string {
 }
 
 func TestPerCallerQuotasProduceWarningsAndRejectRequests(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		s, stop := watchedService(t, c, service.Identity{})
 		defer stop()
 		require.Equal(t, kvoncev1.Code_OK, processMessage(c, "quiet", 0).Code)
@@ -73,7 +73,7 @@ func TestPerCallerQuotasProduceWarningsAndRejectRequests(t *testing.T) {
 }
 
 func TestWarningAppearsWhenCurrentRateWillExceedQuota(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		s, stop := watchedService(t, c, service.Identity{})
 		defer stop()
 		setSetting(t, c, "inbox_records", 1_000_000)
@@ -95,7 +95,7 @@ func TestWarningAppearsWhenCurrentRateWillExceedQuota(t *testing.T) {
 }
 
 func TestLowDiskSpaceProducesWarning(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		var free, total atomic.Uint64
 		s, stop := watchedService(t, c, service.Identity{Disk: func() (uint64, uint64) { return free.Load(), total.Load() }})
 		defer stop()

@@ -12,8 +12,8 @@ import (
 
 func TestInboxReportsWallTimesAcrossAnOutage(t *testing.T) {
 	t.Parallel()
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
-		c.Rise()
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
+		c.RaiseLevel()
 		l := c.Leader()
 		created := time.Now()
 		fence := mustCall(t, l, "", beginExternal("m", 1)).GetCommand().GetInbox().GetFence()

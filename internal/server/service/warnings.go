@@ -64,7 +64,7 @@ func (s *Service) warnings(choose func([]limitWarning) []Warning) (list []Warnin
 
 // stateWarnings returns the warnings about the replicated state, once the node has caught up.
 func stateWarnings(r *replica.Replica, sample usageSample, version string, choose func([]limitWarning) []Warning) []Warning {
-	if !r.Arrived() {
+	if !r.HasJoined() {
 		return nil
 	}
 	view := r.View()

@@ -68,7 +68,7 @@ func TestEventTypesMatchTheProtocol(t *testing.T) {
 }
 
 func TestRevocationClosesOnlyTheAffectedWatches(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		follower := c.Others(l)[0]
 		_, code := watchAs(t, follower, "reader", &kvoncev1.WatchRequest{Start: []byte("a/")}).end()
@@ -90,7 +90,7 @@ func TestRevocationClosesOnlyTheAffectedWatches(t *testing.T) {
 }
 
 func TestIsolatedNodeDisconnectsItsWatchers(t *testing.T) {
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		c.WaitRecords()
 		l := c.Leader()
 		onLeader, elsewhere := watchAs(t, l, "", prefixA()).started(t), watchAs(t, c.Others(l)[0], "", prefixA()).started(t)
@@ -104,7 +104,7 @@ func TestIsolatedNodeDisconnectsItsWatchers(t *testing.T) {
 }
 
 func TestListingStaysAtOneRevisionForSlowReader(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		write := func(i int, value string) { c.Settled(transport.Caller{}, Put(fmt.Sprint("a/", i), value)) }
 		for i := range 6 {
 			write(i, strings.Repeat("old", 10_000))
@@ -130,7 +130,7 @@ func TestListingStaysAtOneRevisionForSlowReader(t *testing.T) {
 }
 
 func TestNumberOfConcurrentLargeListingsIsLimited(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		c.Settled(transport.Caller{}, Put("a/1", strings.Repeat("v", 100_000)))
 		c.Settled(transport.Caller{}, Put("a/2", "v"))
 		list := func(start string) frames {
@@ -152,7 +152,7 @@ func TestNumberOfConcurrentLargeListingsIsLimited(t *testing.T) {
 }
 
 func TestHeartbeatAdvancesRevisionOfIdleWatch(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		c.Settled(transport.Caller{}, Put("other", "1"))
 		w := watchAs(t, c.Leader(), "", prefixA()).started(t)
 		revision := c.Settled(transport.Caller{}, Put("other", "2")).GetCommand().GetRevision()
@@ -163,7 +163,7 @@ func TestHeartbeatAdvancesRevisionOfIdleWatch(t *testing.T) {
 }
 
 func TestErrorsForInvalidWatchesExplainTheCause(t *testing.T) {
-	Replay(t, 1, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		c.Settled(transport.Caller{}, Put("k", "v"))
 		for cause, r := range map[string]*kvoncev1.WatchRequest{
 			"revision 2 is in the future":   {Mode: kvoncev1.WatchRequest_AFTER_REVISION, AfterRevision: 2},

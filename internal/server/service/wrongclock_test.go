@@ -17,7 +17,7 @@ const year = 365 * 24 * time.Hour
 func TestOneWrongClockDoesNotReachTheLog(t *testing.T) {
 	t.Parallel()
 	for _, offset := range []time.Duration{year, -time.Hour} {
-		Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+		Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 			l := c.Leader()
 			time.Sleep(time.Minute)
 			l.Ahead.Store(int64(offset))
@@ -31,7 +31,7 @@ func TestOneWrongClockDoesNotReachTheLog(t *testing.T) {
 
 func TestClockThatIsCorrectedDuringAComparisonDoesNotReachTheLog(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		time.Sleep(time.Minute)
 		c.OnClockQuery.Store(new(func() { l.Ahead.Store(0) }))
@@ -77,7 +77,7 @@ func restoreInPlace(t *testing.T, m *Node) {
 
 func TestWrongClockDoesNotInflateTheCountersOfARestoredCluster(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		time.Sleep(10 * time.Second) // the leader writes its last entries
 		c.SnapshotAll(l)
@@ -117,7 +117,7 @@ func awaitMarkAlarm(t *testing.T, c *Cluster, want bool) {
 
 func TestClockMarkAlarmSurvivesRestarts(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := raiseMark(t, c, func(*Node) {})
 		awaitMarkAlarm(t, c, true)
 		c.SnapshotAll(l)
@@ -130,7 +130,7 @@ func TestClockMarkAlarmSurvivesRestarts(t *testing.T) {
 
 func TestSlowClockDoesNotRaiseTheMarkAlarm(t *testing.T) {
 	t.Parallel()
-	Replay(t, 3, nil, func(t *testing.T, c *Cluster) {
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		slow := c.Others(c.Leader())[0]
 		slow.Ahead.Store(int64(-time.Hour))
 		for range 50 {

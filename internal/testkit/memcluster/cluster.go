@@ -52,8 +52,8 @@ func New(t testing.TB, n int, change func(*Node)) *Cluster {
 	return c
 }
 
-// Replay runs the test function against a new cluster in its own synctest bubble.
-func Replay(t *testing.T, nodes int, change func(*Node), test func(t *testing.T, c *Cluster)) {
+// Run runs the test function against a new cluster in its own synctest bubble.
+func Run(t *testing.T, nodes int, change func(*Node), test func(t *testing.T, c *Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, nodes, change)
@@ -91,14 +91,15 @@ func (c *Cluster) records() (list []fsm.Node) {
 	return list
 }
 
-// Rise makes the nodes advertise the latest feature level, and waits until the cluster reaches it.
-func (c *Cluster) Rise() {
+// RaiseLevel makes the nodes advertise the latest feature level, and waits until the cluster
+// reaches it.
+func (c *Cluster) RaiseLevel() {
 	c.t.Helper()
-	c.RiseTo(fsm.FeatureLevel)
+	c.RaiseLevelTo(fsm.FeatureLevel)
 }
 
-// RiseTo is like Rise, for a given level.
-func (c *Cluster) RiseTo(level uint64) {
+// RaiseLevelTo is like RaiseLevel, for a given level.
+func (c *Cluster) RaiseLevelTo(level uint64) {
 	c.t.Helper()
 	c.level.Store(level)
 	for _, m := range c.Nodes {

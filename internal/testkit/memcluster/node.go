@@ -46,7 +46,7 @@ type Node struct {
 	done  chan struct{}
 }
 
-// Slowly gives a node a slow disk. Pass Slowly to New or Replay as the function that configures
+// Slowly gives a node a slow disk. Pass Slowly to New or Run as the function that configures
 // each node.
 func Slowly(m *Node) { m.Slow = 100 * time.Millisecond }
 

@@ -12,19 +12,19 @@ import (
 )
 
 var (
-	errOutboxFull   = errors.New("transport: outbox is full")
-	errOutboxClosed = errors.New("transport: session is closed")
+	errQueueFull   = errors.New("transport: response queue is full")
+	errQueueClosed = errors.New("transport: session is closed")
 
 	errDuplicateTag = status.Error(codes.InvalidArgument, "two requests in flight have the same tag")
 )
 
-// unchargedOutboxBytes is the memory that an outbox may hold in addition to what it has charged to
+// unchargedQueueBytes is the memory that a queue may hold in addition to what it has charged to
 // the node's budget. Most responses therefore never take the budget's node-wide lock.
-const unchargedOutboxBytes = 16 << 10
+const unchargedQueueBytes = 16 << 10
 
-// outbox tracks a session's outstanding work: the tags of requests that await a response, and the
-// responses that await the sender goroutine. Adding a response never blocks.
-type outbox struct {
+// responseQueue tracks a session's outstanding work: the tags of requests that await a response,
+// and the responses that await the sender goroutine. Adding a response never blocks.
+type responseQueue struct {
 	limits  limits
 	backlog *backlog       // shared by the whole connection
 	node    budget.Account // the caller's share of the node's memory
@@ -48,8 +48,8 @@ type outbox struct {
 	closed   bool
 }
 
-func newOutbox(l limits, b *backlog) *outbox {
-	return &outbox{
+func newResponseQueue(l limits, b *backlog) *responseQueue {
+	return &responseQueue{
 		limits:  l,
 		backlog: b,
 		stall:   func() func() { return func() {} },
@@ -59,125 +59,125 @@ func newOutbox(l limits, b *backlog) *outbox {
 	}
 }
 
-// admit registers a request that is about to start. It returns errOutboxFull if the caller must
-// wait, errDuplicateTag if a request with the same tag is still pending, and errOutboxClosed if the
-// outbox is closed.
-func (o *outbox) admit(tag uint64) error {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.closed {
-		return errOutboxClosed
+// admit registers a request that is about to start. It returns errQueueFull if the caller must
+// wait, errDuplicateTag if a request with the same tag is still pending, and errQueueClosed if the
+// queue is closed.
+func (q *responseQueue) admit(tag uint64) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.closed {
+		return errQueueClosed
 	}
-	if o.fullLocked() {
-		return errOutboxFull
+	if q.fullLocked() {
+		return errQueueFull
 	}
-	if _, ok := o.pending[tag]; ok {
+	if _, ok := q.pending[tag]; ok {
 		return errDuplicateTag
 	}
-	o.pending[tag] = struct{}{}
+	q.pending[tag] = struct{}{}
 	return nil
 }
 
-func (o *outbox) fullLocked() bool {
-	return len(o.pending)+o.held >= o.limits.inFlight || o.bytes >= o.limits.outboxBytes
+func (q *responseQueue) fullLocked() bool {
+	return len(q.pending)+q.held >= q.limits.inFlight || q.bytes >= q.limits.queuedBytes
 }
 
-// full reports whether the outbox is at its limit, in which case the session stops reading.
-func (o *outbox) full() bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.fullLocked()
+// full reports whether the queue is at its limit, in which case the session stops reading.
+func (q *responseQueue) full() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.fullLocked()
 }
 
 // idle reports whether there are no pending requests and no unsent responses.
-func (o *outbox) idle() bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return len(o.pending) == 0 && o.held == 0
+func (q *responseQueue) idle() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.pending) == 0 && q.held == 0
 }
 
 // respond queues the response to the request with the given tag. It drops the response if the
 // session has ended or the request already has a response. It returns errOverflow if the response
 // does not fit in the backlog.
-func (o *outbox) respond(tag uint64, r *kvoncev1.Response) error {
-	a := o.limits.sizeResponse(tag, r)
+func (q *responseQueue) respond(tag uint64, r *kvoncev1.Response) error {
+	a := q.limits.sizeResponse(tag, r)
 
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if _, ok := o.pending[tag]; !ok || o.closed {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if _, ok := q.pending[tag]; !ok || q.closed {
 		return nil
 	}
-	a, err := o.backlog.add(a, &o.limits, o.node)
+	a, err := q.backlog.add(a, &q.limits, q.node)
 	if err != nil {
 		return err // The tag stays pending, so that the session cannot end with status OK.
 	}
-	delete(o.pending, tag)
-	o.waiting = append(o.waiting, a)
-	o.held++
-	o.bytes += a.charge()
+	delete(q.pending, tag)
+	q.waiting = append(q.waiting, a)
+	q.held++
+	q.bytes += a.charge()
 	if a.needsNodeBudget() {
-		o.charged += a.charge()
+		q.charged += a.charge()
 	}
-	o.settle()
-	signal(o.ready)
+	q.settle()
+	signal(q.ready)
 	return nil
 }
 
-// settle adjusts the node's budget to the memory that the outbox holds.
-func (o *outbox) settle() {
-	switch owed := o.bytes - o.charged; {
+// settle adjusts the node's budget to the memory that the queue holds.
+func (q *responseQueue) settle() {
+	switch owed := q.bytes - q.charged; {
 	case owed < 0:
-		o.node.Give(int64(-owed))
-		o.charged = o.bytes
-	case owed > unchargedOutboxBytes:
-		o.node.Charge(int64(owed))
-		o.charged = o.bytes
+		q.node.Give(int64(-owed))
+		q.charged = q.bytes
+	case owed > unchargedQueueBytes:
+		q.node.Charge(int64(owed))
+		q.charged = q.bytes
 	}
 	switch {
-	case o.charged > 0 && o.endStall == nil:
-		o.endStall = o.stall()
-	case o.charged == 0 && o.endStall != nil:
-		o.endStall()
-		o.endStall = nil
+	case q.charged > 0 && q.endStall == nil:
+		q.endStall = q.stall()
+	case q.charged == 0 && q.endStall != nil:
+		q.endStall()
+		q.endStall = nil
 	}
 }
 
 // take returns all queued responses. The spare slice is reused as the buffer for later responses.
-func (o *outbox) take(spare []sizedResponse) []sizedResponse {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	batch := o.waiting
-	o.waiting = spare[:0]
+func (q *responseQueue) take(spare []sizedResponse) []sizedResponse {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	batch := q.waiting
+	q.waiting = spare[:0]
 	return batch
 }
 
 // sent releases the capacity used by responses that have been sent.
-func (o *outbox) sent(responses []sizedResponse) {
+func (q *responseQueue) sent(responses []sizedResponse) {
 	charged := 0
 	for _, a := range responses {
 		charged += a.charge()
 	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.closed {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.closed {
 		return
 	}
-	o.backlog.release(charged)
-	o.held -= len(responses)
-	o.bytes -= charged
-	o.settle()
-	signal(o.freed)
+	q.backlog.release(charged)
+	q.held -= len(responses)
+	q.bytes -= charged
+	q.settle()
+	signal(q.freed)
 }
 
 // close drops all queued responses and any that arrive later.
-func (o *outbox) close() {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.backlog.release(o.bytes)
-	o.closed, o.bytes = true, 0
-	o.settle()
-	o.waiting = nil
-	o.pending = nil
+func (q *responseQueue) close() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.backlog.release(q.bytes)
+	q.closed, q.bytes = true, 0
+	q.settle()
+	q.waiting = nil
+	q.pending = nil
 }
 
 // signal does a non-blocking send on a channel with a buffer of one.

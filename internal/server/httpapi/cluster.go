@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/internal/server/service"
 	"github.com/kvonce/kvonce/internal/wire/kvjson"
 	"github.com/kvonce/kvonce/internal/wire/problem"
@@ -72,7 +73,7 @@ func nodeJSON(m *kvoncev1.StatusResponse, newestIndex uint64, members []*kvoncev
 	return o
 }
 
-func quotaJSON(q service.Quota) kvjson.Object {
+func quotaJSON(q health.Quota) kvjson.Object {
 	o := kvjson.Object{"name": q.Name, "used": q.Used, "limit": q.Limit}
 	o.Bytes("consumer", []byte(q.Consumer))
 	if q.User != "" {

@@ -14,6 +14,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/internal/server/service"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
@@ -51,7 +52,7 @@ type troubledNode struct{ Node }
 
 func (n troubledNode) Stats() service.Stats {
 	s := n.Node.Stats()
-	s.Warnings, s.Forecasts = []service.Warning{{Name: "memory"}, {Name: "memory"}}, []service.Forecast{{Name: "disk"}}
+	s.Warnings, s.Forecasts = []health.Warning{{Name: "memory"}, {Name: "memory"}}, []health.Forecast{{Name: "disk"}}
 	return s
 }
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/internal/backup/shipping"
-	"github.com/kvonce/kvonce/internal/server/service"
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -74,39 +74,39 @@ func (o *onset) persists(holds bool, now time.Time) bool {
 }
 
 // backupWarnings returns the warnings about both kinds of backup.
-func (n *Node) backupWarnings(now time.Time) (list []service.Warning) {
+func (n *Node) backupWarnings(now time.Time) (list []health.Warning) {
 	w := &n.backupWatch
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if n.continuousBackup != nil {
 		s := n.continuousBackup()
 		if list = w.storeWarnings(describeBackup(s), s.Checked, now); s.Copied {
-			list = append(list, service.Warning{Name: shipping.CopyWarning, Message: "this node's data directory was copied or moved, " +
+			list = append(list, health.Warning{Name: shipping.CopyWarning, Message: "this node's data directory was copied or moved, " +
 				"so it deletes no expired backups; if this cluster is a copy, change its --backup-to; " +
 				"otherwise run 'kvnode admin backup-resume'"})
 		}
 	}
 	if err := n.backupVolume.Err(); err != nil {
-		list = append(list, service.Warning{Name: "backup_dir", Message: "no backup is written to --backup-dir: " + err.Error()})
+		list = append(list, health.Warning{Name: "backup_dir", Message: "no backup is written to --backup-dir: " + err.Error()})
 	}
 	return append(list, w.memberWarnings(w.comparison(), now)...)
 }
 
-func (w *backupWatch) memberWarnings(a *kvoncev1.BackupAgreement, now time.Time) (list []service.Warning) {
+func (w *backupWatch) memberWarnings(a *kvoncev1.BackupAgreement, now time.Time) (list []health.Warning) {
 	if w.ended.persists(a.GetEnded(), now) {
-		list = append(list, service.Warning{Name: "backup_ended", Message: "the continuous backup in " + a.GetExpectedLocation() +
+		list = append(list, health.Warning{Name: "backup_ended", Message: "the continuous backup in " + a.GetExpectedLocation() +
 			" has ended, because no reachable member has --backup-to; set it on every node, or run 'kvnode admin backup-off'"})
 	}
 	if w.differing.persists(a.GetDifference() != "", now) {
-		list = append(list, service.Warning{Name: "backup_settings",
+		list = append(list, health.Warning{Name: "backup_settings",
 			Message: "the members' backup settings differ (" + a.GetDifference() + "); give every node the same ones"})
 	}
 	return list
 }
 
-func (w *backupWatch) storeWarnings(b *kvoncev1.ContinuousBackup, checked bool, now time.Time) (list []service.Warning) {
+func (w *backupWatch) storeWarnings(b *kvoncev1.ContinuousBackup, checked bool, now time.Time) (list []health.Warning) {
 	warn := func(name, format string, args ...any) {
-		list = append(list, service.Warning{Name: name,
+		list = append(list, health.Warning{Name: name,
 			Message: "the continuous backup in " + b.Location + " " + fmt.Sprintf(format, args...)})
 	}
 	state := shipping.State(b.State)

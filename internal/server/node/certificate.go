@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvonce/kvonce/internal/server/service"
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/internal/sys/typed"
 )
 
@@ -20,11 +20,11 @@ func (n *Node) watchCertificate(ctx context.Context) {
 // CertificateWarnings reports an approaching expiry, and TLS files that the node could not use after
 // a restart. An expiry does not make the node unready: the certificates of a cluster tend to expire
 // together, and open connections keep working.
-func (n *Node) CertificateWarnings() (list []service.Warning) {
+func (n *Node) CertificateWarnings() (list []health.Warning) {
 	now := time.Now()
 	h := n.keys.Health(now)
 	if h.Due {
-		w := service.Warning{Name: "certificate", Exhausted: now.After(h.Expires)}
+		w := health.Warning{Name: "certificate", Exhausted: now.After(h.Expires)}
 		if h.Urgent {
 			w.Name = "certificate_urgent"
 		}
@@ -37,7 +37,7 @@ func (n *Node) CertificateWarnings() (list []service.Warning) {
 		list = append(list, w)
 	}
 	if h.ReloadError != nil {
-		list = append(list, service.Warning{Name: "certificate_files", Message: fmt.Sprintf(
+		list = append(list, health.Warning{Name: "certificate_files", Message: fmt.Sprintf(
 			"the TLS files are unusable (%s), so the node keeps its previous certificate; repair them before a restart",
 			strings.ToValidUTF8(h.ReloadError.Error(), "?"))})
 	}

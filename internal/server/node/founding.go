@@ -11,6 +11,7 @@ import (
 	"github.com/kvonce/kvonce/internal/backup/objectstore"
 	"github.com/kvonce/kvonce/internal/backup/replay"
 	"github.com/kvonce/kvonce/internal/server/datadir"
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/internal/server/service"
 )
 
@@ -115,7 +116,7 @@ func (n *Node) watchFounding(ctx context.Context, store objectstore.Store, deadl
 
 // foundingWarnings reports why the node waits, or that the cluster was founded before the store
 // responded.
-func (n *Node) foundingWarnings() []service.Warning {
+func (n *Node) foundingWarnings() []health.Warning {
 	k, own := n.replica.Load(), ""
 	if k != nil {
 		own = fmt.Sprintf("%x", k.View().Incarnation())
@@ -126,12 +127,12 @@ func (n *Node) foundingWarnings() []service.Warning {
 	}
 	evidence := fmt.Sprintf("--backup-to holds a cluster with the same name (%s)", strings.Join(others, ", "))
 	if k == nil {
-		return []service.Warning{{Name: service.FoundingBlocked, Message: "this node has no data, but " + evidence +
+		return []health.Warning{{Name: service.FoundingBlocked, Message: "this node has no data, but " + evidence +
 			". A new cluster would forget its message keys and users. Mount the data volume and restart, or run " +
 			"'kvnode restore' with an empty directory; this one now holds an identity file. " +
 			"To start empty anyway, restart every node with --allow-new-cluster"}}
 	}
-	return []service.Warning{{Name: "earlier_cluster", Message: "this cluster was founded empty, but " + evidence +
+	return []health.Warning{{Name: "earlier_cluster", Message: "this cluster was founded empty, but " + evidence +
 		", whose messages can run again. Stop the workers and restore that cluster. " +
 		"If you wanted an empty cluster, restart this node to clear the warning"}}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/internal/server/service"
 	"github.com/kvonce/kvonce/internal/sys/nonblock"
 )
@@ -44,10 +45,10 @@ func (n *Node) watchHealth(ctx context.Context, setServing func(bool)) {
 }
 
 // outputWarnings reports the outputs that the node continues without. The service adds the audit log.
-func (n *Node) outputWarnings() (list []service.Warning) {
+func (n *Node) outputWarnings() (list []health.Warning) {
 	if out := n.config.LogOutput; out != nil {
 		if err := out.Err(); err != nil {
-			list = append(list, service.Warning{Name: "log_output", Message: fmt.Sprintf(
+			list = append(list, health.Warning{Name: "log_output", Message: fmt.Sprintf(
 				"the log is unwritable (%v); check the program or disk that receives standard error", err)})
 		}
 	}
@@ -55,7 +56,7 @@ func (n *Node) outputWarnings() (list []service.Warning) {
 		list = append(list, *certificate...)
 	}
 	if err := n.backupIO.Err(); err != nil {
-		list = append(list, service.Warning{Name: "backup_dir", Message: fmt.Sprintf(
+		list = append(list, health.Warning{Name: "backup_dir", Message: fmt.Sprintf(
 			"the backup directory %s is stalled (%v); repair its mount", n.config.Backups.Dir, err)})
 	}
 	list = append(list, n.foundingWarnings()...)
@@ -71,11 +72,11 @@ func (n *Node) droppedLogLines() uint64 {
 
 // loggedWarnings records when each warning was last logged. The map keys omit the message text,
 // because the numbers in it keep changing.
-type loggedWarnings map[service.Warning]time.Time
+type loggedWarnings map[health.Warning]time.Time
 
-func (l loggedWarnings) report(log *slog.Logger, warnings []service.Warning, now time.Time) {
+func (l loggedWarnings) report(log *slog.Logger, warnings []health.Warning, now time.Time) {
 	for _, w := range warnings {
-		key := service.Warning{Name: w.Name, Exhausted: w.Exhausted}
+		key := health.Warning{Name: w.Name, Exhausted: w.Exhausted}
 		if now.Sub(l[key]) >= warningInterval {
 			l[key] = now
 			log.Warn(w.Message, "warning", w.Name)
@@ -97,8 +98,8 @@ var systemMemory = sync.OnceValue(func() uint64 {
 
 // memoryUsage returns the size of the live heap and the lowest memory limit. Resident memory would
 // be a misleading measure, because the runtime lets garbage accumulate up to the limit.
-func memoryUsage() service.Usage {
+func memoryUsage() health.Usage {
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/gomemlimit:bytes"}}
 	metrics.Read(samples)
-	return service.Usage{Used: samples[0].Value.Uint64(), Limit: min(samples[1].Value.Uint64(), systemMemory())}
+	return health.Usage{Used: samples[0].Value.Uint64(), Limit: min(samples[1].Value.Uint64(), systemMemory())}
 }

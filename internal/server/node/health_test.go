@@ -14,7 +14,7 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/server/service"
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
@@ -24,7 +24,7 @@ func TestWarningsAreLoggedWithoutFlooding(t *testing.T) {
 	log, logged, start := slog.New(slog.NewTextHandler(&out, nil)), loggedWarnings{}, time.Now()
 	logs := func(after time.Duration, message string, exhausted bool) bool {
 		out.Reset()
-		logged.report(log, []service.Warning{{Name: "quota", Message: message, Exhausted: exhausted}}, start.Add(after))
+		logged.report(log, []health.Warning{{Name: "quota", Message: message, Exhausted: exhausted}}, start.Add(after))
 		return strings.Contains(out.String(), message)
 	}
 	require.True(t, logs(0, "80%", false))

@@ -19,6 +19,7 @@ import (
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/server/audit"
 	"github.com/kvonce/kvonce/internal/server/datadir"
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/internal/server/protection"
 	"github.com/kvonce/kvonce/internal/server/service"
 	"github.com/kvonce/kvonce/internal/sys/faultpoint"
@@ -47,7 +48,7 @@ type Node struct {
 	continuousBackup func() shipping.Status
 	backupWatch      backupWatch
 
-	certificateWarnings atomic.Pointer[[]service.Warning]
+	certificateWarnings atomic.Pointer[[]health.Warning]
 	founding            foundingGuard
 	placement           atomic.Pointer[kvoncev1.Sizing]
 }

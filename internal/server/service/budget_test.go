@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/internal/server/service"
 	"github.com/kvonce/kvonce/internal/state/access"
 	. "github.com/kvonce/kvonce/internal/testkit/memcluster"
@@ -72,7 +73,7 @@ func TestGreedyWatcherLeavesListingsForOthers(t *testing.T) {
 func TestPermittedWatchesFollowFreeMemory(t *testing.T) {
 	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		var live atomic.Uint64
-		s, stop := watchedService(t, c, service.Identity{Memory: func() service.Usage { return service.Usage{Used: live.Load(), Limit: 4 * gib} }})
+		s, stop := watchedService(t, c, service.Identity{Memory: func() health.Usage { return health.Usage{Used: live.Load(), Limit: 4 * gib} }})
 		defer stop()
 		watches := s.Budgets().Watches
 		require.EqualValues(t, 100_000, watches.Stats().Limit)
@@ -124,7 +125,7 @@ func TestOnlyStalledListingsAreEvictedAndOnlyNearTheMemoryLimit(t *testing.T) {
 		c.Settled(transport.Caller{}, Put("a/1", strings.Repeat("v", 50_000)))
 		c.Settled(transport.Caller{}, Put("a/2", "v"))
 		var live atomic.Uint64
-		s, stop := watchedService(t, c, service.Identity{Memory: func() service.Usage { return service.Usage{Used: live.Load(), Limit: 100 * mib} }})
+		s, stop := watchedService(t, c, service.Identity{Memory: func() health.Usage { return health.Usage{Used: live.Load(), Limit: 100 * mib} }})
 		defer stop()
 		stall := func(r *kvoncev1.WatchRequest) context.Context {
 			stream := &budget.Stream{}

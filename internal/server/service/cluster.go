@@ -250,7 +250,7 @@ func (s *Service) RemoveMember(ctx context.Context, r *kvoncev1.RemoveMemberRequ
 		return &kvoncev1.RemoveMemberResponse{}, err
 	}
 	err := s.onLeader(ctx, func(k *replica.Replica) error {
-		if err := s.started.Load().disks.files.Load().checkRemoval(r.GetNodeId()); err != nil {
+		if err := s.started.Load().disks.CheckRemoval(r.GetNodeId()); err != nil {
 			return err
 		}
 		return k.RemoveMember(ctx, r.GetNodeId())

@@ -274,7 +274,7 @@ func detail(a *fsm.Answer) string {
 			"discard its dead letters, finish its open messages or raise the limit with 'kvclient settings set'", a.Detail, a.Limit)
 	case a.Failure == fsm.InvalidCommand && a.Limit > 0:
 		return fmt.Sprintf(": %s is above %d", a.Detail, a.Limit)
-	case a.Failure == inboxFailure(inbox.Full) && a.Detail == settingInfos[fsm.InboxMemoryBytes].Name:
+	case a.Failure == inboxFailure(inbox.Full) && a.Detail == "inbox_memory_bytes":
 		return fmt.Sprintf(" (%s=%d); finish open messages, discard dead letters or raise the limit with 'kvclient settings set'",
 			a.Detail, a.Limit)
 	case a.Failure == inboxFailure(inbox.Full) && strings.HasPrefix(a.Detail, "http_key_"):

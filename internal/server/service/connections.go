@@ -3,6 +3,7 @@ package service
 import (
 	"fmt"
 
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/internal/wire/budget"
 	"github.com/kvonce/kvonce/transport"
@@ -31,10 +32,10 @@ func (s *Service) FromOperator(c transport.Caller, r *kvoncev1.Request) bool {
 	return !registered || kvoncev1.IsOneShot(client.Name, client.TTL)
 }
 
-func connectionWarnings(budgets *budget.Node) (list []Warning) {
+func connectionWarnings(budgets *budget.Node) (list []health.Warning) {
 	for _, port := range budgets.ConnectionStats() {
-		if u := (Usage{uint64(port.Used), uint64(port.Limit)}); u.percent() >= quotaWarningPercent {
-			list = append(list, Warning{Name: port.Name, Exhausted: u.Used >= u.Limit, Message: fmt.Sprintf(
+		if u := (health.Usage{Used: uint64(port.Used), Limit: uint64(port.Limit)}); u.Percent() >= health.QuotaWarningPercent {
+			list = append(list, health.Warning{Name: port.Name, Exhausted: u.Used >= u.Limit, Message: fmt.Sprintf(
 				"%d of %d %s are in use; look for an application that does not reuse or close its clients",
 				u.Used, u.Limit, port.Name)})
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/server/health"
 )
 
 const (
@@ -15,9 +16,6 @@ const (
 	// handling it. Some messages, such as a failed HTTP request or yesterday's cron job, are never
 	// redelivered. They must not keep an alert firing for their whole retention period.
 	abandonedAfter = time.Hour
-	// scanRestFactor limits inbox scans to 2% of a CPU, regardless of the size of the inbox and the
-	// frequency of metric scrapes.
-	scanRestFactor = 50
 )
 
 // Backlog describes the unfinished messages of one consumer, or the totals for several consumers.
@@ -69,7 +67,7 @@ func (c *backlogCache) read(currentView func() *fsm.State) (named []Backlog, oth
 	if start := time.Now(); !start.Before(c.expires) {
 		view := currentView()
 		c.named, c.others = scanBacklogs(view.Inbox(), view.Time())
-		c.expires = start.Add(scanRestFactor * time.Since(start))
+		c.expires = start.Add(health.ScanRestFactor * time.Since(start))
 	}
 	return c.named, c.others
 }

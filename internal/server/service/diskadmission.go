@@ -16,19 +16,19 @@ const maxLockValueOnFullDisk = 1 << 10
 // proposeIfSpace proposes a command unless it adds data while the disks are full, or too few
 // voters have their files. A rejection goes to the reply function instead of the proposal's Reply.
 func (q *requestHandler) proposeIfSpace(c *fsm.Command, p replica.Proposal, reply func(*kvoncev1.Response)) {
-	full, lost := q.disks.full.Load(), q.disks.filesLost.Load()
+	full, lost := q.disks.ClusterFull(), q.disks.ClusterFilesLost()
 	switch {
 	case lost != nil && !continuesWithoutFiles(c):
 		reply(q.rejection(lost))
 	case full == nil || !addsData(c):
 		q.replica.Propose(p)
 	case c.Kind == fsm.ProcessBatch: // Its duplicates succeed when the client sends them singly.
-		q.rejectGrowth(full.response(kvoncev1.Code_INBOX_FULL), p, reply)
+		q.rejectGrowth(diskFullResponse(full, kvoncev1.Code_INBOX_FULL), p, reply)
 	case c.Kind == fsm.ImportItems && p.Request == nil: // An operator must see this, so the client must not retry.
 		q.budgets.Disk.Add(1)
-		reply(full.response(kvoncev1.Code_INBOX_FULL))
+		reply(diskFullResponse(full, kvoncev1.Code_INBOX_FULL))
 	case c.Inbox == nil:
-		q.rejectGrowth(full.response(kvoncev1.Code_KEY_SPACE_FULL), p, reply)
+		q.rejectGrowth(diskFullResponse(full, kvoncev1.Code_KEY_SPACE_FULL), p, reply)
 	default:
 		// Use a goroutine, because the lookup may wait for the archive.
 		go q.proposeIfKnown(full, c.Inbox, p, reply)
@@ -37,7 +37,7 @@ func (q *requestHandler) proposeIfSpace(c *fsm.Command, p replica.Proposal, repl
 
 // proposeIfKnown proposes the delivery of a message only if the message is a duplicate or has been
 // begun.
-func (q *requestHandler) proposeIfKnown(full *diskFullError, call *inbox.Call, p replica.Proposal, reply func(*kvoncev1.Response)) {
+func (q *requestHandler) proposeIfKnown(full error, call *inbox.Call, p replica.Proposal, reply func(*kvoncev1.Response)) {
 	var recorded, deadLettered bool
 	err := q.replica.ReadArchive(q.replica.View(), func(view *fsm.State) error {
 		_, recorded = view.Inbox().Get(call.Key)
@@ -51,13 +51,13 @@ func (q *requestHandler) proposeIfKnown(full *diskFullError, call *inbox.Call, p
 	case recorded || deadLettered:
 		q.replica.Propose(p)
 	default:
-		q.rejectGrowth(full.response(kvoncev1.Code_INBOX_FULL), p, reply)
+		q.rejectGrowth(diskFullResponse(full, kvoncev1.Code_INBOX_FULL), p, reply)
 	}
 }
 
-// response returns a rejection with the code of a full quota, which released clients know.
-func (e *diskFullError) response(code kvoncev1.Code) *kvoncev1.Response {
-	return &kvoncev1.Response{Code: code, Outcome: kvoncev1.Outcome_NOT_APPLIED, Message: e.Error()}
+// diskFullResponse returns a rejection with the code of a full quota, which released clients know.
+func diskFullResponse(full error, code kvoncev1.Code) *kvoncev1.Response {
+	return &kvoncev1.Response{Code: code, Outcome: kvoncev1.Outcome_NOT_APPLIED, Message: full.Error()}
 }
 
 // rejectGrowth rejects a proposal with the given response. A registered client's write is cancelled,
@@ -98,4 +98,11 @@ func storesValue(o fsm.Op) bool {
 		return true
 	}
 	return len(o.Value) > maxLockValueOnFullDisk
+}
+
+// continuesWithoutFiles reports whether a command is accepted although it may not be durable. An
+// operator may need a new token to save the data. Cluster time keeps running, so a worker that
+// could not extend its lease would lose its message to a second worker.
+func continuesWithoutFiles(c *fsm.Command) bool {
+	return c.Access != nil || c.Inbox != nil && c.Inbox.Kind == inbox.Extend
 }

@@ -6,6 +6,7 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/internal/server/protection"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -33,7 +34,7 @@ type Identity struct {
 	ConflictingCluster func() string
 	// Memory returns the live heap size and the memory limit of the process, in bytes. The function
 	// is nil if these values are unknown.
-	Memory func() Usage
+	Memory func() health.Usage
 	// Disk returns the free and total bytes of the data directory's file system. The function is
 	// nil if these values are unknown.
 	Disk func() (free, total uint64)
@@ -44,7 +45,7 @@ type Identity struct {
 	Placement func() *kvoncev1.Sizing
 	// OutputWarnings reports failures of the log and the backups. DroppedLogLines counts
 	// the log lines lost since startup. Both functions may be nil.
-	OutputWarnings  func() []Warning
+	OutputWarnings  func() []health.Warning
 	DroppedLogLines func() uint64
 	// BackupEvery is the interval between scheduled backups, or 0 if they are disabled.
 	BackupEvery time.Duration
@@ -73,9 +74,9 @@ func (i *Identity) conflictingCluster() string {
 	return i.ConflictingCluster()
 }
 
-func (i *Identity) memory() Usage {
+func (i *Identity) memory() health.Usage {
 	if i.Memory == nil {
-		return Usage{}
+		return health.Usage{}
 	}
 	return i.Memory()
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -54,12 +55,12 @@ func addStops(view *fsm.State, c inbox.ConsumerKey, out *kvoncev1.InboxView) {
 }
 
 // stopWarnings names no consumer or key, because the monitor permission reveals neither.
-func stopWarnings(view *fsm.State) []Warning {
+func stopWarnings(view *fsm.State) []health.Warning {
 	count := view.Inbox().Stats().Stopped
 	if count == 0 {
 		return nil
 	}
-	return []Warning{{Name: "messages_stopped", Message: fmt.Sprintf(
+	return []health.Warning{{Name: "messages_stopped", Message: fmt.Sprintf(
 		"stopped messages are waiting for an operator (%d in all); run 'kvclient inbox resolve' or "+
 			"'kvclient inbox unstop' for each", count)}}
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/server/service"
+	"github.com/kvonce/kvonce/internal/server/health"
 	. "github.com/kvonce/kvonce/internal/testkit/memcluster"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -17,7 +17,7 @@ func TestStopIsAuthorizedAuditedAndReported(t *testing.T) {
 		l := enableAuth(t, c)
 		newEvents()
 		warns := func() bool {
-			return slices.ContainsFunc(l.Service.Warnings(), func(w service.Warning) bool { return w.Name == "messages_stopped" })
+			return slices.ContainsFunc(l.Service.Warnings(), func(w health.Warning) bool { return w.Name == "messages_stopped" })
 		}
 		stop, unstop := &kvoncev1.InboxCall_Stop{Stop: &kvoncev1.Stop{}}, &kvoncev1.InboxCall_Unstop{Unstop: &kvoncev1.Unstop{}}
 		conditional := &kvoncev1.InboxCall{Kind: unstop}

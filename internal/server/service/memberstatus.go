@@ -32,6 +32,12 @@ func (s *Service) Survey(ctx context.Context, self *kvoncev1.StatusResponse) []*
 	return all
 }
 
+func (q *requestHandler) pollMember(ctx context.Context, m *kvoncev1.Member) *kvoncev1.StatusResponse {
+	ctx, cancel := context.WithTimeout(ctx, memberStatusTimeout)
+	defer cancel()
+	return memberStatus(ctx, q.remotes, m)
+}
+
 func memberStatus(ctx context.Context, remotes Remotes, m *kvoncev1.Member) *kvoncev1.StatusResponse {
 	out, err := remotes.PeerStatus(ctx, m.GetId())
 	if status.Code(err) == codes.Unimplemented { // the member runs release 0.1.0

@@ -80,6 +80,11 @@ func (q *requestHandler) checks(caughtUp bool, leader *kvoncev1.Leader) []Check 
 		q.leaderKnownCheck(leader),
 		applied,
 		level,
-		q.disks.filesCheck(),
+		q.filesCheck(),
 	}
+}
+
+func (q *requestHandler) filesCheck() Check {
+	intact, detail := q.disks.Files()
+	return Check{"files", intact, detail}
 }

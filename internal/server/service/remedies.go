@@ -8,6 +8,7 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/server/audit"
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/registry"
 	"github.com/kvonce/kvonce/transport"
@@ -85,11 +86,11 @@ func (q *requestHandler) resetClockMark(caller transport.Caller, c fsm.Command, 
 
 // clockMarkWarnings returns the clock mark alarm, if the mark is ahead. The message names the mark
 // instead of the difference, because the status output merges only identical messages.
-func clockMarkWarnings(view *fsm.State, ahead time.Duration) []Warning {
+func clockMarkWarnings(view *fsm.State, ahead time.Duration) []health.Warning {
 	if ahead == 0 {
 		return nil
 	}
-	return []Warning{{Name: "clock_mark", Exhausted: true, Message: fmt.Sprintf(
+	return []health.Warning{{Name: "clock_mark", Exhausted: true, Message: fmt.Sprintf(
 		"clock mark alarm: a leader's clock showed %s, which is in the future, so external work can fail with CLOCK_BEHIND "+
 			"or become uncertain; correct the clocks, then run 'kvclient clock reset-mark'",
 		time.UnixMilli(int64(view.Wall())).UTC().Format(time.RFC3339))}}

@@ -13,6 +13,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/server/audit"
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/internal/wire/budget"
 	"github.com/kvonce/kvonce/registry"
@@ -51,8 +52,8 @@ type requestHandler struct {
 	results       resultWindows
 	sharedFrames  sharedFrames
 	removing      atomic.Bool // see admitExclusively
-	disks         *diskMonitor
-	usage         *usageMonitor
+	disks         *health.DiskMonitor
+	usage         *health.UsageMonitor
 }
 
 // Do starts handling one request. It calls the reply function exactly once.

@@ -13,6 +13,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/server/audit"
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/internal/wire/budget"
 	"github.com/kvonce/kvonce/internal/wire/forwarding"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -42,8 +43,8 @@ func New(self Identity, log *audit.Log) *Service {
 func (s *Service) Start(r *replica.Replica, remotes Remotes) {
 	s.started.Store(&requestHandler{replica: r, remotes: remotes, audit: s.audit, budgets: s.budgets,
 		latency: newLatencyHistogram(), tracer: s.self.Tracer, keepsTLS: s.self.KeepsTLS, log: s.self.Log,
-		disks: &diskMonitor{replica: r, bytes: s.self.Disk, inodes: s.self.Inodes},
-		usage: &usageMonitor{replica: r, trends: forecaster{}}})
+		disks: health.NewDiskMonitor(r, s.self.Disk, s.self.Inodes),
+		usage: health.NewUsageMonitor(r)})
 }
 
 // Leaderless records why this node does not know of a leader. Pass an empty string once a leader is

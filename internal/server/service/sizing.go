@@ -3,7 +3,6 @@ package service
 import (
 	"math"
 
-	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -19,23 +18,11 @@ func (s *Service) sizing(q *requestHandler) *kvoncev1.Sizing {
 	if limit := s.self.memory().Limit; limit < math.MaxInt64 {
 		out.MemoryLimitBytes = limit
 	}
-	sample := q.usage.lastSample()
+	sample := q.usage.LastSample()
 	out.SnapshotBytes = uint64(q.replica.Stats().Snapshot.Size)
-	out.RetentionMs, out.EntityRetentionMs = sample.retentionMs, uint64(sample.entityRetention.Milliseconds())
-	for _, quota := range usedQuotas(q.replica.View(), sample.largest) {
+	out.RetentionMs, out.EntityRetentionMs = sample.RetentionMs, uint64(sample.EntityRetention.Milliseconds())
+	for _, quota := range sample.Used(q.replica.View()) {
 		out.Quotas = append(out.Quotas, &kvoncev1.QuotaUsage{Name: quota.Name, Used: quota.Used})
 	}
 	return out
-}
-
-// averageRetention returns the consumers' retention in milliseconds, weighted by their records.
-func averageRetention(box *inbox.Inbox) uint64 {
-	var sum, records float64
-	box.Usages(func(k inbox.ConsumerKey, u inbox.Usage) bool {
-		if c, ok := box.Consumer(k); ok && k.Scope == inbox.ScopeUser {
-			sum, records = sum+float64(u.Records)*float64(c.Retention), records+float64(u.Records)
-		}
-		return true
-	})
-	return uint64(math.Round(sum / max(1, records)))
 }

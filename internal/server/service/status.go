@@ -9,6 +9,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -20,7 +21,7 @@ func (s *Service) Describe() *kvoncev1.StatusResponse {
 		BackupEveryMs: uint64(s.self.BackupEvery.Milliseconds()), ContinuousBackup: s.self.continuousBackup(),
 		BackupAgreement: s.self.backupAgreement()}
 	if q := s.started.Load(); q != nil {
-		q.describe(out, q.disks.space())
+		q.describe(out, q.disks.Space())
 		out.Sizing = s.sizing(q)
 	}
 	// The warnings come last, because a node that has not caught up yet omits most of them.
@@ -40,7 +41,7 @@ func (s *Service) OpenToAll() bool {
 }
 
 // describe fills in the status fields that come from Raft and the state machine.
-func (q *requestHandler) describe(out *kvoncev1.StatusResponse, disk DiskSpace) {
+func (q *requestHandler) describe(out *kvoncev1.StatusResponse, disk health.DiskSpace) {
 	caughtUp := q.replica.CaughtUp()
 	// Read the role before looking up the leader, so that a newly elected node is not reported as
 	// ready.
@@ -122,8 +123,8 @@ type Stats struct {
 	// LogLinesDropped counts the log lines dropped since startup.
 	LogLinesDropped uint64
 	// Memory is the live heap and the memory limit, in bytes.
-	Memory Usage
-	Disk   DiskSpace
+	Memory health.Usage
+	Disk   health.DiskSpace
 	// ClusterDiskFull reports that the cluster rejects new data, because too few voters have space.
 	ClusterDiskFull bool
 	// FilesLost reports that this node has lost data files. ClusterFilesLost reports that the
@@ -132,10 +133,10 @@ type Stats struct {
 	DiskSlow                    bool
 	// Quotas holds the quotas that are enforced at the current feature level. Projected holds the
 	// usage that the quotas will reach if traffic continues at the current rate.
-	Quotas, Projected []Quota
-	Forecasts         []Forecast
+	Quotas, Projected []health.Quota
+	Forecasts         []health.Forecast
 	// Warnings includes those that the status merges into another warning with the same cause.
-	Warnings []Warning
+	Warnings []health.Warning
 	replica.Stats
 	Revision, Keys, KeySpaceBytes             uint64
 	Clients, Tombstones, Answers, AnswerBytes uint64
@@ -165,7 +166,7 @@ func (s *Service) Stats() Stats {
 		CertificateEnd: s.self.certificateExpiry(), SplitCluster: s.self.conflictingCluster() != "",
 		Memory: s.self.memory(), ContinuousBackup: s.self.continuousBackup(),
 		AuditLogFailing: s.audit.Err() != nil, AuditEventsLost: s.audit.Lost(),
-		BackupAgreement: s.self.backupAgreement(), Warnings: s.warnings(everyWarning)}
+		BackupAgreement: s.self.backupAgreement(), Warnings: s.warnings(health.EveryWarning)}
 	if s.self.DroppedLogLines != nil {
 		out.LogLinesDropped = s.self.DroppedLogLines()
 	}
@@ -180,7 +181,7 @@ func (s *Service) Stats() Stats {
 
 // fillStats fills in the statistics that come from Raft and the state machine.
 func (q *requestHandler) fillStats(out *Stats) {
-	sample, view := q.usage.lastSample(), q.replica.View()
+	sample, view := q.usage.LastSample(), q.replica.View()
 	r := view.Registry()
 	out.Started, out.Stats = true, q.replica.Stats()
 	out.Revision, out.Keys, out.KeySpaceBytes = view.Revision(), uint64(view.Keys()), view.KeySpaceBytes()
@@ -189,11 +190,11 @@ func (q *requestHandler) fillStats(out *Stats) {
 	out.Replayed, out.FeatureLevel, out.ClusterTime = q.replayed.Load(), view.Level(), time.Duration(view.Time())*time.Millisecond
 	out.Inbox, out.Deliveries = view.Inbox().Stats(), q.delivered.read()
 	out.ConsumersPaused = len(pauseWarnings(view)) > 0
-	out.Disk, out.Quotas, out.Projected = q.disks.space(), usedQuotas(view, sample.largest), projectedQuotas(view, sample.projected)
-	out.ClusterDiskFull = q.disks.full.Load() != nil
-	out.Forecasts = sample.forecasts
+	out.Disk, out.Quotas, out.Projected = q.disks.Space(), sample.Used(view), sample.Projected(view)
+	out.ClusterDiskFull = q.disks.ClusterFull() != nil
+	out.Forecasts = sample.Forecasts
 	out.DiskSlow = q.replica.SlowDisk().Write > 0
-	out.FilesLost, out.ClusterFilesLost = q.replica.Files().Loss() != nil, q.disks.filesLost.Load() != nil
+	out.FilesLost, out.ClusterFilesLost = q.replica.Files().Loss() != nil, q.disks.ClusterFilesLost() != nil
 	out.Expired, out.Settings = view.Expired(), settingsOf(view)
 }
 

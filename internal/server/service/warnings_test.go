@@ -12,12 +12,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/server/audit"
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/internal/server/service"
 )
 
 func TestStatusWarnsAsDataApproachesTheMemoryLimit(t *testing.T) {
-	usage := service.Usage{Used: 69 << 20, Limit: 100 << 20}
-	s := service.New(service.Identity{Memory: func() service.Usage { return usage }}, nil)
+	usage := health.Usage{Used: 69 << 20, Limit: 100 << 20}
+	s := service.New(service.Identity{Memory: func() health.Usage { return usage }}, nil)
 	require.Empty(t, s.Describe().GetWarnings())
 	usage.Used = 70 << 20
 	require.Len(t, s.Describe().GetWarnings(), 1)

@@ -1,12 +1,10 @@
-package service
+package health
 
 import (
 	"fmt"
 	"slices"
 	"strings"
 
-	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -27,13 +25,6 @@ func (e *filesLostError) Error() string {
 // Unwrap makes clients treat the rejection as an outage, and retry.
 func (e *filesLostError) Unwrap() error { return replica.ErrNotReady }
 
-// continuesWithoutFiles reports whether a command is accepted although it may not be durable. An
-// operator may need a new token to save the data. Cluster time keeps running, so a worker that
-// could not extend its lease would lose its message to a second worker.
-func continuesWithoutFiles(c *fsm.Command) bool {
-	return c.Access != nil || c.Inbox != nil && c.Inbox.Kind == inbox.Extend
-}
-
 // fileSurvey lists the voters that have reported a loss, and those that have reported none.
 type fileSurvey struct {
 	lost   []string
@@ -41,8 +32,9 @@ type fileSurvey struct {
 	voters int
 }
 
-// checkRemoval rejects the removal of a voter without which no quorum would have its files.
-func (s *fileSurvey) checkRemoval(id string) error {
+// CheckRemoval rejects the removal of a voter without which no quorum would have its files.
+func (m *DiskMonitor) CheckRemoval(id string) error {
+	s := m.files.Load()
 	if s == nil || len(s.lost) == 0 || len(s.intact)-1 > (s.voters-1)/2 ||
 		!slices.ContainsFunc(s.intact, func(m *kvoncev1.Member) bool { return m.GetId() == id }) {
 		return nil
@@ -62,22 +54,31 @@ func (d *diskSurvey) checkFiles(voters []*kvoncev1.Member) {
 	}
 }
 
-func (m *diskMonitor) filesCheck() Check {
+// ClusterFilesLost returns an error while the cluster must reject writes.
+func (m *DiskMonitor) ClusterFilesLost() error {
+	if lost := m.filesLost.Load(); lost != nil {
+		return lost
+	}
+	return nil
+}
+
+// Files reports whether this node has its data files, with an explanation for an operator.
+func (m *DiskMonitor) Files() (intact bool, detail string) {
 	switch loss := m.replica.Files().Loss(); {
 	case loss == nil:
-		return Check{"files", true, "the data files are in place"}
+		return true, "the data files are in place"
 	case m.replica.Files().Halted():
-		return Check{"files", false, loss.Error() + ", and the node has stopped replicating"}
+		return false, loss.Error() + ", and the node has stopped replicating"
 	default:
-		return Check{"files", false, loss.Error()}
+		return false, loss.Error()
 	}
 }
 
-func (m *diskMonitor) fileWarnings() (list []Warning) {
-	if c := m.filesCheck(); !c.OK {
+func (m *DiskMonitor) fileWarnings() (list []Warning) {
+	if intact, detail := m.Files(); !intact {
 		list = append(list, Warning{Name: filesLostWarning, Exhausted: true, Message: fmt.Sprintf(
 			"the node has lost data files (%s); do not restart it, because its memory may be the last copy: "+
-				"run 'kvclient snapshot save', and see docs/operations/troubleshooting.md", c.Detail)})
+				"run 'kvclient snapshot save', and see docs/operations/troubleshooting.md", detail)})
 	}
 	if lost := m.filesLost.Load(); lost != nil {
 		list = append(list, Warning{Name: clusterFilesLostWarning, Exhausted: true, Message: lost.Error()})

@@ -1,4 +1,4 @@
-package service
+package health
 
 import (
 	"context"
@@ -23,7 +23,7 @@ func (d *diskSurvey) resignIfSlow(ctx context.Context, candidates []*kvoncev1.Me
 	}
 }
 
-func (m *diskMonitor) slowDiskWarnings() []Warning {
+func (m *DiskMonitor) slowDiskWarnings() []Warning {
 	write := m.replica.SlowDisk().Write
 	if write == 0 {
 		return nil

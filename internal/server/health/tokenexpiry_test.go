@@ -1,4 +1,4 @@
-package service
+package health
 
 import (
 	"testing"
@@ -23,14 +23,14 @@ func TestLastAdministratorTokenIsReportedBeforeItExpires(t *testing.T) {
 		access.Change{Verb: access.SetUser, User: access.User{Name: "root", Roles: []string{"admin"}}},
 		access.Change{Verb: access.SetUser, User: access.User{Name: "anna"}},
 		token("a", "root", day), token("b", "root", 30*day), token("c", "anna", 0))
-	require.Empty(t, tokenWarnings(rules, 29*day), "authentication is disabled")
+	require.Empty(t, TokenWarnings(rules, 29*day), "authentication is disabled")
 
 	apply(access.Change{Verb: access.Enable})
-	require.Empty(t, tokenWarnings(rules, 0), "another token lasts longer")
-	warnings := tokenWarnings(rules, 29*day)
+	require.Empty(t, TokenWarnings(rules, 0), "another token lasts longer")
+	warnings := TokenWarnings(rules, 29*day)
 	require.Len(t, warnings, 1)
 	require.Contains(t, warnings[0].Message, "expires in 24h0m0s")
 
 	apply(token("d", "root", 0))
-	require.Empty(t, tokenWarnings(rules, 29*day))
+	require.Empty(t, TokenWarnings(rules, 29*day))
 }

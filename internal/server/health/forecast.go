@@ -1,4 +1,4 @@
-package service
+package health
 
 import (
 	"fmt"
@@ -91,7 +91,7 @@ func (f forecaster) update(now sampleTime, s capacitySample) (list []Forecast) {
 		growths[q.Name] = g
 		if d, fills := g.fullIn(); fills && q.Used < q.Limit {
 			list = append(list, Forecast{Name: q.Name, FullIn: d, remedy: q.remedy(),
-				subject: fmt.Sprintf("%s (%d%% of %s used)", q.subject(), q.percent(), q.amount(q.Limit))})
+				subject: fmt.Sprintf("%s (%d%% of %s used)", q.subject(), q.Percent(), q.amount(q.Limit))})
 		}
 	}
 	if s.disk.Total == 0 {
@@ -114,7 +114,7 @@ func (f forecaster) update(now sampleTime, s capacitySample) (list []Forecast) {
 
 func (s capacitySample) growthOf(q Quota, perSecond float64) growth {
 	g := growth{perSecond, float64(q.Limit - min(q.Limit, q.Used)), math.Inf(1)}
-	if q.percent() >= 90 { // Data from an earlier burst may expire too late to make room.
+	if q.Percent() >= 90 { // Data from an earlier burst may expire too late to make room.
 		return g
 	}
 	var level float64
@@ -142,9 +142,9 @@ func (s capacitySample) archiveGrowth(records, bytes growth, free float64) growt
 	return growth{perSecond, free, perSecond * seconds}
 }
 
-func forecastWarnings(forecasts []Forecast) (list []limitWarning) {
+func forecastWarnings(forecasts []Forecast) (list []LimitWarning) {
 	for _, f := range forecasts {
-		w := limitWarning{resource: f.Name, urgency: urgencyFilling, rank: f.FullIn.Seconds()}
+		w := LimitWarning{resource: f.Name, urgency: urgencyFilling, rank: f.FullIn.Seconds()}
 		w.Warning = Warning{Name: f.Name + "_filling", Message: fmt.Sprintf(
 			"at its recent growth, %s will be full in %s; %s", f.subject, typed.Roughly(f.FullIn), f.remedy)}
 		if f.FullIn < fullSoonWithin {

@@ -1,4 +1,4 @@
-package service
+package health
 
 import (
 	"fmt"
@@ -12,7 +12,7 @@ import (
 func forecastAfter(d time.Duration, at func(second uint64) capacitySample) (last string, ever bool) {
 	f, start := forecaster{}, time.Now()
 	for elapsed := time.Duration(0); elapsed <= d; elapsed += sampleInterval {
-		warnings := everyWarning(forecastWarnings(f.update(sampleTime{wall: start.Add(elapsed)}, at(uint64(elapsed.Seconds())))))
+		warnings := EveryWarning(forecastWarnings(f.update(sampleTime{wall: start.Add(elapsed)}, at(uint64(elapsed.Seconds())))))
 		last, ever = fmt.Sprint(warnings), ever || len(warnings) > 0
 	}
 	return last, ever

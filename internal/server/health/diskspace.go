@@ -1,4 +1,4 @@
-package service
+package health
 
 import (
 	"context"
@@ -42,9 +42,9 @@ type DiskSpace struct {
 	FreeInodes, TotalInodes uint64
 }
 
-// diskMonitor measures this node's disk, and holds what the diskSurvey has concluded about the disks
-// of all voters.
-type diskMonitor struct {
+// DiskMonitor measures this node's disk, and holds what the diskSurvey has concluded about the
+// disks of all voters.
+type DiskMonitor struct {
 	replica       *replica.Replica
 	bytes, inodes func() (free, total uint64) // nil if unknown
 
@@ -54,6 +54,11 @@ type diskMonitor struct {
 	// filesLost is set while the cluster must reject writes.
 	filesLost atomic.Pointer[filesLostError]
 	files     atomic.Pointer[fileSurvey]
+}
+
+// NewDiskMonitor returns a monitor that measures with the given functions, which may be nil.
+func NewDiskMonitor(r *replica.Replica, bytes, inodes func() (free, total uint64)) *DiskMonitor {
+	return &DiskMonitor{replica: r, bytes: bytes, inodes: inodes}
 }
 
 // diskReserve returns minDiskReserve plus space for the next snapshot and for compacting the
@@ -74,10 +79,10 @@ func snapshotBytes(view *fsm.State) uint64 {
 	return keys + view.Registry().AnswerBytes() + view.Inbox().MemoryBytes() + unarchived
 }
 
-// sample measures the free space, and passes the result on to the replica, which reclaims space
+// Sample measures the free space, and passes the result on to the replica, which reclaims space
 // when it is low.
-func (m *diskMonitor) sample() {
-	stats, wasFull := m.replica.Stats(), m.space().Full
+func (m *DiskMonitor) Sample() {
+	stats, wasFull := m.replica.Stats(), m.Space().Full
 	d := DiskSpace{}
 	writing := m.replica.Snapshotter().Writing()
 	if m.bytes != nil {
@@ -115,21 +120,21 @@ func (d DiskSpace) pressure(snapshot uint64) replica.DiskPressure {
 	return replica.DiskOK
 }
 
-// space returns the latest measurement.
-func (m *diskMonitor) space() DiskSpace {
+// Space returns the latest measurement.
+func (m *DiskMonitor) Space() DiskSpace {
 	if d := m.measured.Load(); d != nil {
 		return *d
 	}
 	return DiskSpace{}
 }
 
-// repeatWhileFilling calls check until ctx is cancelled: every second, and more often while the
+// RepeatWhileFilling calls check until ctx is cancelled: every second, and more often while the
 // disk is close to full. All nodes store the same data, so their disks tend to fill together.
-func (m *diskMonitor) repeatWhileFilling(ctx context.Context, check func()) {
+func (m *DiskMonitor) RepeatWhileFilling(ctx context.Context, check func()) {
 	for {
 		check()
 		interval := time.Second
-		if d := m.space(); d.Total > 0 {
+		if d := m.Space(); d.Total > 0 {
 			headroom := min(d.Free-min(d.Free, d.Minimum), fastestFill)
 			interval = max(100*time.Millisecond, time.Duration(headroom)*time.Second/fastestFill)
 		}

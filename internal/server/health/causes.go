@@ -1,4 +1,4 @@
-package service
+package health
 
 import (
 	"cmp"
@@ -17,8 +17,8 @@ const (
 	urgencyProjected
 )
 
-// limitWarning is a warning about a quota, or a forecast for the disk.
-type limitWarning struct {
+// LimitWarning is a warning about a quota, or a forecast for the disk.
+type LimitWarning struct {
 	Warning
 	// resource is the name of the quota, diskForecast or archiveDisk.
 	resource string
@@ -44,24 +44,24 @@ var inboxParts = map[string]string{
 
 // causeOf names what a warning has in common with others. All predictions about the inbox follow
 // from its rate of growth, but a part that is already near its own quota is a cause of its own.
-func causeOf(w limitWarning, all []limitWarning) string {
+func causeOf(w LimitWarning, all []LimitWarning) string {
 	part, ok := inboxParts[w.resource]
 	if !ok {
 		return w.resource
 	}
-	if slices.ContainsFunc(all, func(o limitWarning) bool { return o.used && inboxParts[o.resource] == part }) {
+	if slices.ContainsFunc(all, func(o LimitWarning) bool { return o.used && inboxParts[o.resource] == part }) {
 		return part
 	}
 	return inboxCause
 }
 
-// onePerCause keeps the most urgent warning of each cause, and adds the other resources to its
+// OnePerCause keeps the most urgent warning of each cause, and adds the other resources to its
 // message.
-func onePerCause(all []limitWarning) (list []Warning) {
-	all = slices.SortedStableFunc(slices.Values(all), func(a, b limitWarning) int {
+func OnePerCause(all []LimitWarning) (list []Warning) {
+	all = slices.SortedStableFunc(slices.Values(all), func(a, b LimitWarning) int {
 		return cmp.Or(cmp.Compare(a.urgency, b.urgency), cmp.Compare(a.rank, b.rank))
 	})
-	var first []limitWarning
+	var first []LimitWarning
 	resources := map[string][]string{}
 	for _, w := range all {
 		cause := causeOf(w, all)
@@ -81,8 +81,8 @@ func onePerCause(all []limitWarning) (list []Warning) {
 	return list
 }
 
-// everyWarning is the alternative to onePerCause for metrics, where an alert may select any name.
-func everyWarning(all []limitWarning) (list []Warning) {
+// EveryWarning is the alternative to OnePerCause for metrics, where an alert may select any name.
+func EveryWarning(all []LimitWarning) (list []Warning) {
 	for _, w := range all {
 		list = append(list, w.Warning)
 	}

@@ -1,4 +1,4 @@
-package service
+package health
 
 import (
 	"context"
@@ -29,8 +29,8 @@ const (
 // new leader knows the result at once.
 type diskSurvey struct {
 	replica *replica.Replica
-	remotes Remotes
-	disks   *diskMonitor // receives the results
+	poll    Poll
+	disks   *DiskMonitor // receives the results
 	reports map[string]diskReport
 
 	nextTransfer, nextSlowTransfer time.Time
@@ -40,9 +40,16 @@ type diskSurvey struct {
 	replies chan diskReply
 }
 
-func newDiskSurvey(r *replica.Replica, remotes Remotes, disks *diskMonitor) *diskSurvey {
-	return &diskSurvey{replica: r, remotes: remotes, disks: disks,
+// Poll fetches a member's status within a limited time. If it fails, the result has no role.
+type Poll func(context.Context, *kvoncev1.Member) *kvoncev1.StatusResponse
+
+// SurveyVoters checks the disks of all voters until ctx is cancelled. self returns this node's
+// status.
+func (m *DiskMonitor) SurveyVoters(ctx context.Context, self func() *kvoncev1.StatusResponse, poll Poll) {
+	d := &diskSurvey{replica: m.replica, poll: poll, disks: m,
 		reports: map[string]diskReport{}, asked: map[string]bool{}, replies: make(chan diskReply)}
+	defer d.polls.Wait()
+	m.RepeatWhileFilling(ctx, func() { d.check(ctx, self()) })
 }
 
 type diskReply struct {
@@ -113,10 +120,8 @@ func (d *diskSurvey) ask(ctx context.Context, self *kvoncev1.StatusResponse) {
 		}
 		d.asked[m.GetId()] = true
 		d.polls.Go(func() {
-			call, cancel := context.WithTimeout(ctx, memberStatusTimeout)
-			defer cancel()
 			select {
-			case d.replies <- diskReply{m.GetId(), memberStatus(call, d.remotes, m)}:
+			case d.replies <- diskReply{m.GetId(), d.poll(ctx, m)}:
 			case <-ctx.Done():
 			}
 		})
@@ -173,8 +178,17 @@ func (e *diskFullError) Error() string {
 		"; add space, delete keys or shorten a retention"
 }
 
-func (m *diskMonitor) warnings() []Warning {
-	list := slices.Concat(m.fileWarnings(), m.space().warnings(), m.slowDiskWarnings())
+// ClusterFull returns an error while the cluster must reject commands that add data.
+func (m *DiskMonitor) ClusterFull() error {
+	if full := m.full.Load(); full != nil {
+		return full
+	}
+	return nil
+}
+
+// Warnings returns the warnings about the disks and files of this node and of the cluster.
+func (m *DiskMonitor) Warnings() []Warning {
+	list := slices.Concat(m.fileWarnings(), m.Space().warnings(), m.slowDiskWarnings())
 	if full := m.full.Load(); full != nil {
 		list = append(list, Warning{Name: "cluster_disk_full", Exhausted: true, Message: full.Error()})
 	}

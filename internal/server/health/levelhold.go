@@ -1,4 +1,4 @@
-package service
+package health
 
 import (
 	"fmt"
@@ -9,10 +9,10 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-// holdWarnings names the members that hold the feature level. Such a member runs the same version
+// HoldWarnings names the members that hold the feature level. Such a member runs the same version
 // as this node, but advertises a lower level. The replicated records also cover members that are
 // down.
-func holdWarnings(view *fsm.State, members raft.Configuration, version string) []Warning {
+func HoldWarnings(view *fsm.State, members raft.Configuration, version string) []Warning {
 	var holders []string
 	level := uint64(fsm.FeatureLevel)
 	for _, s := range members.Servers {

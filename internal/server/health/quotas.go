@@ -1,4 +1,4 @@
-package service
+package health
 
 import (
 	"fmt"
@@ -98,15 +98,15 @@ func (q Quota) remedy() string {
 	return "free space, or raise it with 'kvclient settings set' if memory and disk allow"
 }
 
-func quotaWarnings(used []Quota) (list []limitWarning) {
+func quotaWarnings(used []Quota) (list []LimitWarning) {
 	for _, q := range used {
-		if q.percent() < quotaWarningPercent {
+		if q.Percent() < QuotaWarningPercent {
 			continue
 		}
-		w := limitWarning{resource: q.Name, urgency: urgencyNearLimit, used: true, rank: -float64(q.percent())}
+		w := LimitWarning{resource: q.Name, urgency: urgencyNearLimit, used: true, rank: -float64(q.Percent())}
 		w.Warning = Warning{Name: q.Name, Exhausted: q.Used >= q.Limit, Message: fmt.Sprintf(
 			"%s is %d%% used (%s of %s); at the limit, requests are rejected; %s",
-			q.subject(), q.percent(), q.amount(q.Used), q.amount(q.Limit), q.remedy())}
+			q.subject(), q.Percent(), q.amount(q.Used), q.amount(q.Limit), q.remedy())}
 		if w.Exhausted {
 			w.urgency = urgencyExhausted
 		}
@@ -115,12 +115,12 @@ func quotaWarnings(used []Quota) (list []limitWarning) {
 	return list
 }
 
-func projectionWarnings(projected []Quota) (list []limitWarning) {
+func projectionWarnings(projected []Quota) (list []LimitWarning) {
 	for _, q := range projected {
 		if q.Limit == 0 || q.Used <= q.Limit {
 			continue
 		}
-		w := limitWarning{resource: q.Name, urgency: urgencyProjected, rank: float64(q.Limit) / float64(q.Used)}
+		w := LimitWarning{resource: q.Name, urgency: urgencyProjected, rank: float64(q.Limit) / float64(q.Used)}
 		w.Warning = Warning{Name: q.Name + "_projected", Message: fmt.Sprintf(
 			"if the rate of the last minutes continues, it will exceed %s (about %s of %s); %s",
 			q.subject(), capacity.Amount(q.Name, capacity.RoundUp(float64(q.Used))), q.amount(q.Limit), q.remedy())}

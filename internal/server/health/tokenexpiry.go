@@ -1,4 +1,4 @@
-package service
+package health
 
 import (
 	"fmt"
@@ -10,9 +10,9 @@ import (
 // tokenWarningPeriod is how long before the last administrator token expires a node warns.
 const tokenWarningPeriod = 14 * 24 * time.Hour
 
-// tokenWarnings reports that no administrator will have a token soon. The cluster refuses to delete
+// TokenWarnings reports that no administrator will have a token soon. The cluster refuses to delete
 // the last such token, but cannot keep it from expiring. now is the cluster time in milliseconds.
-func tokenWarnings(rules *access.Rules, now uint64) []Warning {
+func TokenWarnings(rules *access.Rules, now uint64) []Warning {
 	if _, anyExpires := rules.Due(); !rules.Enabled || !anyExpires {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"database/sql"
@@ -17,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/inboxfile"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/client/sqloutbox"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
@@ -58,6 +60,9 @@ func TestDumpsOfEarlierReleasesCanBeUsed(t *testing.T) {
 				if released.Levels[version] >= 5 { // The outbox came with this level.
 					loadDump(t, dialect, readDump(t, name+".outbox")).requireRecordedEvents()
 				}
+				if released.Levels[version] >= 6 { // So did exports with this one.
+					requireImportable(t, dialect, name)
+				}
 			})
 		}
 	}
@@ -73,6 +78,8 @@ func TestDumpOfCurrentVersionCanBeUsed(t *testing.T) {
 		saveDump(t, name, schema, b.dumpTable("kvonce_inbox_messages", "*")+
 			b.dumpTable("kvonce_inbox_entities", "*")+b.dumpTable("kvonce_inbox_failures", "*"))
 		loadDump(t, b.Dialect, readDump(t, name)).requireRecordedStates()
+		b.saveExport(name)
+		requireImportable(t, b.Dialect, name)
 
 		b.writeRecordedEvents()
 		schema, err = sqloutbox.Schema(b.Dialect)
@@ -81,6 +88,26 @@ func TestDumpOfCurrentVersionCanBeUsed(t *testing.T) {
 			"outbox, event_key, topic, order_key, headers, body, created_at, failures, retry_at, last_error"))
 		loadDump(t, b.Dialect, readDump(t, name+".outbox")).requireRecordedEvents()
 	})
+}
+
+func (b *bank) saveExport(name string) {
+	var export bytes.Buffer
+	_, err := b.open().Export(b.t.Context(), &export, inboxfile.ExportOptions{})
+	require.NoError(b.t, err)
+	require.NoError(b.t, os.WriteFile(name+".export.jsonl", export.Bytes(), 0o644))
+}
+
+// requireImportable imports the file of saveExport into empty tables.
+func requireImportable(t *testing.T, dialect sqlinbox.Dialect, name string) {
+	export, err := os.ReadFile(name + ".export.jsonl")
+	require.NoError(t, err)
+	schema, err := sqlinbox.Schema(dialect)
+	require.NoError(t, err)
+	b := loadDump(t, dialect, schema)
+	inbox := b.open(sqlinbox.WithRetention(century))
+	_, err = inbox.Import(t.Context(), bytes.NewReader(export), inboxfile.ImportOptions{})
+	require.NoError(t, err)
+	b.requireRecordedDecisions(inbox)
 }
 
 func saveDump(t *testing.T, name, schema, rows string) {

@@ -62,7 +62,7 @@ const (
 
 // writeRemainingData runs after the session. It creates the state that crashed clients leave
 // behind, and a snapshot followed by more log entries. It also enables authentication and saves a
-// backup.
+// backup and exports.
 func (n *node) writeRemainingData(ctx context.Context, dir string) (s *recordedState, err error) {
 	if err := errors.Join(n.createTombstone(ctx), n.createCrashedMessage(ctx)); err != nil {
 		return nil, err
@@ -95,8 +95,11 @@ func (n *node) writeRemainingData(ctx context.Context, dir string) (s *recordedS
 		return nil, err
 	}
 	s.Responses, err = n.exchanges(ctx, slices.Concat(reads, userReads, levelThreeReads, ephemeralReads, levelFourReads,
-		batches, retries(), []step{crashedMessage, sequenced}))
+		batches, levelSixReads, retries(), []step{crashedMessage, sequenced}))
 	if err != nil {
+		return nil, err
+	}
+	if err := n.export(ctx, dir); err != nil {
 		return nil, err
 	}
 	if _, err := n.must(ctx, step{Request: "kvclient snapshot save " + filepath.Join(dir, backupFile)}); err != nil {
@@ -214,7 +217,7 @@ func (c *conn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// pack writes the data directory, the backups, the saved flags and the journal into an archive.
+// pack writes the data directory, backups, exports, saved flags and journal into an archive.
 func pack(dir, archive string) error {
 	f, err := os.Create(archive)
 	if err != nil {

@@ -45,7 +45,7 @@ func (n *node) sessionResponses(ctx context.Context) (list []string, err error) 
 	}
 	defer func() { err = errors.Join(err, c.Close(ctx)) }()
 	for _, s := range slices.Concat(session, reads, levelTwo, levelThree, levelThreeReads, levelFour, levelFourReads,
-		levelFive) {
+		levelFive, levelSix, levelSixReads) {
 		a, err := n.do(ctx, s)
 		if err != nil {
 			return nil, err

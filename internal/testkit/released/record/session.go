@@ -198,3 +198,23 @@ var levelFive = []step{
 		{"key":"refund","entity":"show","sequence":1,"txn":{"then":[{"increment":{"key":"sold","by":-2,"min":0}}]}},
 		{"key":"skipped","entity":"show","sequence":2}]}`},
 }
+
+// levelSix exercises the features that release 0.6.0 added (feature level 6). The second
+// declaration omits the retention, and the last import is rejected for its stopped key. See also
+// levelsix.go.
+var levelSix = []step{
+	{Request: "PUT /v1/inbox/consumer/vouchers", Input: `{"retention_ms":3000000000}`},
+	{Request: "PUT /v1/inbox/consumer/vouchers", Input: `{"result_retention_ms":2000000000}`},
+	{Request: "POST /v1/inbox/process/vouchers/issued", Input: `{"entity":"campaign","sequence":3}`},
+	{Request: "kvclient inbox stop vouchers held --reason recalled"},
+	{Request: "kvclient inbox import vouchers - --dry-run", Input: "redeemed\nissued\n"},
+	{Request: "kvclient inbox import vouchers - --result migrated", Input: "redeemed\nissued\n"},
+	{Request: "kvclient inbox import vouchers -", Input: "held\n"},
+}
+
+// levelSixReads lists requests that return the state that levelSix creates.
+var levelSixReads = []step{
+	{Request: "kvclient inbox consumer vouchers"},
+	{Request: "kvclient inbox get vouchers redeemed"},
+	{Request: "POST /v1/inbox/process/vouchers/redeemed", Input: `{"body":"anything"}`},
+}

@@ -8,18 +8,17 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/jepsen/scenario"
 )
 
 // runsOnEachCommit reports whether CI runs a scenario for every commit. The number of upgrades grows
-// with each release, so it upgrades only from the oldest release and from those that have the
-// current or the previous feature level. The tests in internal/testkit/released cover the data and
-// the clients of all releases.
+// with each release, so it upgrades only from the oldest and the newest. The exception is the only
+// scenario with a load balancer.
 func runsOnEachCommit(s *scenario.Scenario) bool {
-	return !s.Released || s.From == released.Versions[0] || released.Levels[s.From] >= fsm.FeatureLevel-1
+	oldest, newest := released.Versions[0], released.Versions[len(released.Versions)-1]
+	return !s.Released || s.From == oldest || s.From == newest || s.Balanced
 }
 
 // scenariosOnEachCommit does not depend on the environment, so a full run checks the same list.

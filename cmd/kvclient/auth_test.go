@@ -161,7 +161,7 @@ func TestSettingsAcceptUnits(t *testing.T) {
 
 func TestAuthStatusOnNodesFromEarlierReleases(t *testing.T) {
 	slow.Test(t)
-	for _, version := range released.Versions {
+	for _, version := range slow.OldestAndNewest(released.Versions) {
 		t.Run(version, func(t *testing.T) {
 			programs, err := released.Build(t.Context(), version, clustertest.TempDir(t))
 			if errors.Is(err, released.ErrNoHistory) {

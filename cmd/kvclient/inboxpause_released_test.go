@@ -17,7 +17,7 @@ import (
 
 func TestConsumersCanStartPausedOnDataFromOlderReleases(t *testing.T) {
 	slow.Test(t)
-	for _, version := range released.Versions {
+	for _, version := range slow.OldestAndNewest(released.Versions) {
 		t.Run(version, func(t *testing.T) {
 			dir := clustertest.TempDir(t)
 			programs, err := released.Build(t.Context(), version, dir)

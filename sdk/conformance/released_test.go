@@ -13,11 +13,12 @@ import (
 
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/released"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // withSDKs lists the releases that have SDKs, and the responses that all cases expect. Both came
 // with feature level 3.
-var withSDKs = released.Supporting(3)
+var withSDKs = slow.OldestAndNewest(released.Supporting(3))
 
 // crossVersionCases cover every route that the SDKs use, and wait for no lease or timeout.
 var crossVersionCases = []string{

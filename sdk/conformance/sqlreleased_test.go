@@ -7,11 +7,12 @@ import (
 	"testing"
 
 	"github.com/kvonce/kvonce/internal/testkit/released"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
 
 // withSQLInbox lists the releases that have the SQL inbox, which came with feature level 4.
-var withSQLInbox = released.Supporting(4)
+var withSQLInbox = slow.OldestAndNewest(released.Supporting(4))
 
 // Each language uses the tables and rows that each language of a release wrote. Go's other dialects
 // are tested in client/sqlinbox/integration. Like TestConformance, this test is not parallel.

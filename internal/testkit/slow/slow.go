@@ -86,6 +86,15 @@ func Size[T any](usual, full T) T {
 	return usual
 }
 
+// OldestAndNewest returns the first and the last of the releases, or all of them if the run is
+// [Full]. It keeps the time of an ordinary run from growing with each release.
+func OldestAndNewest(releases []string) []string {
+	if Full() || len(releases) <= 2 {
+		return releases
+	}
+	return []string{releases[0], releases[len(releases)-1]}
+}
+
 // Cases returns how many of its n random cases a test should run: 10% in a quick run or a sample
 // run, and all of them otherwise.
 func Cases(t testing.TB, n int) int {

@@ -19,7 +19,7 @@ func TestReleasedExamplesCompileUnmodified(t *testing.T) {
 	root, err := filepath.Abs("../../../..")
 	require.NoError(t, err)
 	testcache.DependsOn(t, root)
-	for _, version := range released.Supporting(3) { // Since then, the examples are a module.
+	for _, version := range slow.OldestAndNewest(released.Supporting(3)) { // Since then, the examples are a module.
 		t.Run(released.Numbers[version], func(t *testing.T) {
 			dir := t.TempDir()
 			err := released.Source(t.Context(), version, dir)

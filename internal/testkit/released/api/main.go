@@ -1,5 +1,6 @@
-// Command api compares the current exported Go API with the API of every release. It fails if an
-// exported name was removed or changed incompatibly.
+// Command api compares the current exported Go API with the API of the oldest and the newest
+// release, or of all with KVONCE_FULL_TESTS. It fails if an exported name was removed or changed
+// incompatibly.
 package main
 
 import (
@@ -15,6 +16,7 @@ import (
 	"golang.org/x/exp/apidiff"
 
 	"github.com/kvonce/kvonce/internal/testkit/released"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 func main() {
@@ -29,7 +31,7 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, version := range released.Versions {
+	for _, version := range slow.OldestAndNewest(released.Versions) {
 		old, err := loadReleased(ctx, version)
 		if err != nil {
 			return err

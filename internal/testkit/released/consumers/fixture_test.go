@@ -28,7 +28,7 @@ func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
 func forEachRelease(t *testing.T, test func(t *testing.T, version string)) {
 	slow.Test(t)
-	for _, version := range released.Versions {
+	for _, version := range slow.OldestAndNewest(released.Versions) {
 		t.Run(released.Numbers[version], func(t *testing.T) { test(t, version) })
 	}
 }

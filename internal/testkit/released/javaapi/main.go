@@ -15,10 +15,11 @@ import (
 	"strings"
 
 	"github.com/kvonce/kvonce/internal/testkit/released"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // withJava lists the releases that have the Java libraries, which came with feature level 5.
-var withJava = released.Supporting(5)
+var withJava = slow.OldestAndNewest(released.Supporting(5))
 
 // optionalElements lists, by release, the annotation elements with a default value that it lacks.
 // Adding one is compatible (JLS, chapter 13), but japicmp reports it as a new abstract method.

@@ -3,6 +3,7 @@ package client
 import (
 	"io"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -91,7 +92,10 @@ func TestAddressesLearnedByAWatchMustProveTheirCluster(t *testing.T) {
 }
 
 func TestRestoredClusterIsFollowedOnlyAtAConfiguredEndpoint(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testRestoredClusterIsFollowedOnlyAtAConfiguredEndpoint)
+}
+
+func testRestoredClusterIsFollowedOnlyAtAConfiguredEndpoint(t *testing.T) {
 	f := newFakeCluster(t, 2)
 	f.setLeader("n2")
 	c := f.open(WithEndpoints(f.nodes[0].addr))

@@ -51,8 +51,14 @@ func (g GenerationEvent) count(n *cluster.Node) int {
 	return bytes.Count(log, []byte(g))
 }
 
+// whileSealing waits for as long as a node seals generations. Its other work on them can wait for
+// that.
+func whileSealing(ctx context.Context, n *cluster.Node, goal string, try func(context.Context) error) error {
+	return whileProgressing(ctx, goal, func() int { return Sealed.count(n) }, try)
+}
+
 func (g GenerationEvent) awaitCount(ctx context.Context, n *cluster.Node, want int) error {
-	return Eventually(ctx, fmt.Sprintf("see %q on %s", g, n.ID()), func(ctx context.Context) error {
+	return whileSealing(ctx, n, fmt.Sprintf("see %q on %s", g, n.ID()), func(ctx context.Context) error {
 		if got := g.count(n); got < want {
 			if g == Rewritten || g == Dropped { // Records stay while a kept snapshot needs them.
 				_ = n.Snapshot(ctx)
@@ -89,14 +95,18 @@ func sealedBytes(n *cluster.Node) (total int) {
 
 // AwaitSealedBytes waits until every member has sealed at least size bytes during this run.
 func (e *Env) AwaitSealedBytes(ctx context.Context, size int) error {
-	return Eventually(ctx, "seal the generations", func(context.Context) error {
-		for _, n := range e.Members() {
+	for _, n := range e.Members() {
+		err := whileSealing(ctx, n, "seal the generations", func(context.Context) error {
 			if got := sealedBytes(n); got < size {
 				return fmt.Errorf("%s has sealed %d bytes, not %d", n.ID(), got, size)
 			}
+			return nil
+		})
+		if err != nil {
+			return err
 		}
-		return nil
-	})
+	}
+	return nil
 }
 
 // awaitCrash is the trigger for fault points that traffic reaches only once a generation is full.
@@ -136,8 +146,18 @@ func unsealedGenerations(n *cluster.Node) int {
 	return max(len(n.Glob(cluster.ArchiveGenerations))-len(sealed), 0)
 }
 
+// CauseCopy repeats an attempt to interrupt the copy of a generation if the follower needed no
+// copy.
+func CauseCopy(attempt func() error) error {
+	err := errNoCopy
+	for i := 0; i < copyAttempts && errors.Is(err, errNoCopy); i++ {
+		err = attempt()
+	}
+	return err
+}
+
 // HoldCopy is like HoldTransfer, but calls the interrupt function once the follower has added a
-// copied generation to its archive, and before it has the snapshot.
+// copied generation to its archive, and before it has the snapshot. Call it within CauseCopy.
 func (e *Env) HoldCopy(ctx context.Context, n *cluster.Node, interrupt func() error) error {
 	before := Received.count(n)
 	if err := startSlowCopy(ctx, e, n); err != nil {
@@ -155,10 +175,7 @@ func PowerCutDuringCopy() Fault {
 	return thenPowerCut(Fault{
 		Name: "power-cut-copy", Stops: true, Choose: Follower, Heal: each(startAndCompleteCopy),
 		Inject: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
-			err := errNoCopy
-			for i := 0; i < copyAttempts && errors.Is(err, errNoCopy); i++ {
-				err = inTurn(ctx, e, n, kill, startSlowCopy, awaitPartialCopy, kill)
-			}
+			err := CauseCopy(func() error { return inTurn(ctx, e, n, kill, startSlowCopy, awaitPartialCopy, kill) })
 			return errors.Join(err, os.RemoveAll(n.PointFile()))
 		}),
 		Confirm: each(func(ctx context.Context, e *Env, n *cluster.Node) error {
@@ -191,7 +208,8 @@ func awaitPartialCopy(ctx context.Context, _ *Env, n *cluster.Node) error {
 
 // awaitCopy waits until files have arrived at a restarted follower, or it no longer needs any.
 func awaitCopy(ctx context.Context, n *cluster.Node, arrived func() bool) (result error) {
-	err := Eventually(ctx, "copy a generation to "+n.ID(), func(ctx context.Context) error {
+	files := func() int { return len(n.Glob(cluster.ArchiveIncoming + "/*/*")) }
+	err := whileProgressing(ctx, "copy a generation to "+n.ID(), files, func(ctx context.Context) error {
 		if arrived() {
 			return nil
 		}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"sync"
 	"time"
 
@@ -37,14 +36,19 @@ func recoverDuringTransfer(ctx context.Context, r *Run) error {
 		return err
 	}
 	survivor := followers[0]
-	if err := r.withoutClients(func() error { return r.loseHistory(ctx, survivor) }); err != nil {
+	var lost lostKeys
+	attempt := func() error {
+		lost++ // The survivor has caught up on the messages of an earlier attempt.
+		return r.loseHistory(ctx, survivor, lost)
+	}
+	if err := r.withoutClients(func() error { return fault.CauseCopy(attempt) }); err != nil {
 		return err
 	}
 	if err := r.rebuildFrom(ctx, survivor); err != nil {
 		return err
 	}
 	for _, n := range r.Members() {
-		if err := checkLostMessagesAbsent(ctx, n); err != nil {
+		if err := checkLostMessagesAbsent(ctx, n, lost); err != nil {
 			return err
 		}
 	}
@@ -53,7 +57,7 @@ func recoverDuringTransfer(ctx context.Context, r *Run) error {
 
 // loseHistory kills the survivor node and writes messages while it is down. It then kills all nodes
 // once the survivor has a sealed generation with those messages, but not the snapshot.
-func (r *Run) loseHistory(ctx context.Context, survivor *cluster.Node) error {
+func (r *Run) loseHistory(ctx context.Context, survivor *cluster.Node, lost lostKeys) error {
 	settling, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	if err := errors.Join(recordDigests(settling, r.Env), r.Kill(ctx, survivor)); err != nil {
@@ -65,7 +69,7 @@ func (r *Run) loseHistory(ctx context.Context, survivor *cluster.Node) error {
 	}
 	sending, stop := context.WithCancel(ctx)
 	var sender sync.WaitGroup
-	sender.Go(func() { sendLostMessages(sending, c) })
+	sender.Go(func() { sendLostMessages(sending, c, lost) })
 	err = r.HoldCopy(ctx, survivor, func() error { return r.Kill(ctx, r.Members()...) })
 	stop()
 	sender.Wait()
@@ -73,18 +77,21 @@ func (r *Run) loseHistory(ctx context.Context, survivor *cluster.Node) error {
 	return err
 }
 
-func lostKey(i int) string { return "lost/" + strconv.Itoa(i) }
+// lostKeys is the number of an attempt to lose messages.
+type lostKeys int
 
-func sendLostMessages(ctx context.Context, c *client.Client) {
+func (l lostKeys) key(i int) string { return fmt.Sprintf("lost/%d/%d", l, i) }
+
+func sendLostMessages(ctx context.Context, c *client.Client, lost lostKeys) {
 	for i := 0; ctx.Err() == nil; i++ {
 		// The message will be lost whether or not this call succeeds.
-		_, _ = c.Consumer(lostConsumer).Process(ctx, client.Message{Key: lostKey(i)}, nil)
+		_, _ = c.Consumer(lostConsumer).Process(ctx, client.Message{Key: lost.key(i)}, nil)
 		workload.Sleep(ctx, 10*time.Millisecond)
 	}
 }
 
 // checkLostMessagesAbsent checks that a node's local state contains none of the lost messages.
-func checkLostMessagesAbsent(ctx context.Context, n *cluster.Node) error {
+func checkLostMessagesAbsent(ctx context.Context, n *cluster.Node, lost lostKeys) error {
 	c, err := client.Open(ctx, client.WithPinnedEndpoints(n.ClientAddress()), client.WithLogger(quiet))
 	if err != nil {
 		return err
@@ -92,9 +99,9 @@ func checkLostMessagesAbsent(ctx context.Context, n *cluster.Node) error {
 	defer func() { _ = c.Close(ctx) }() // The client only reads, so an error from Close is irrelevant.
 	for i := range lostChecked {
 		err := fault.Eventually(ctx, "look up a message on "+n.ID(), func(ctx context.Context) error {
-			_, err := c.Inbox().Message(ctx, lostConsumer, lostKey(i), client.Serializable())
+			_, err := c.Inbox().Message(ctx, lostConsumer, lost.key(i), client.Serializable())
 			if err == nil {
-				return &fault.Misbehaviour{Text: fmt.Sprintf("the cluster has %s from the lost history", lostKey(i))}
+				return &fault.Misbehaviour{Text: fmt.Sprintf("the cluster has %s from the lost history", lost.key(i))}
 			} else if errors.Is(err, client.ErrNotFound) {
 				return nil
 			}

@@ -49,7 +49,7 @@ func RunMixed(t *testing.T, driver Driver, subject Subject) {
 	store := subject.store(t)
 	for end := time.Now().Add(duration); ; seed++ {
 		passed := t.Run(fmt.Sprint("seed-", seed), func(t *testing.T) {
-			s := newScenario(t, store, driver, mixedName, subject.mode())
+			s := newScenario(t, store, driver, "mixed", subject.mode())
 			s.command = subject.Command
 			m := &mixedRun{scenario: s, random: rand.New(rand.NewPCG(seed, 0)), lacks: subject.Lacks, timed: duration > 0}
 			m.run()

@@ -38,15 +38,14 @@ type scenario struct {
 	command    []string     // starts a worker; nil for the test binary
 	workers    []*process
 	ledger     ledger
+	seen       progress // as last read, so that a wait needs no server that its case has stopped
 }
 
-const mixedName = "mixed"
+// progress changes while a case advances. Retries of the same messages do not change it.
+type progress struct{ handled, applied, backlog int }
 
 func newScenario(t *testing.T, store Store, driver Driver, name string, m mode) *scenario {
-	caseTimeout := 3 * size.waitTimeout
-	if name == mixedName {
-		caseTimeout *= 2 // It has about ten events, each with its own waits.
-	}
+	caseTimeout := 6 * size.waitTimeout
 	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	t.Cleanup(cancel)
 	// The random suffix is needed because the broker may outlive one run of the suite.
@@ -111,17 +110,31 @@ func (s *scenario) publishAndHold() []string {
 	return s.waitForHeld(concurrency / 2)
 }
 
+// watchProgress returns a function that fails the case if it has made no progress for
+// size.waitTimeout, or has reached its overall limit.
+func (s *scenario) watchProgress(what string) (check func()) {
+	last, since := s.seen, time.Now()
+	return func() {
+		s.t.Helper()
+		require.NoError(s.t, s.ctx.Err(), "the case ran out of time in the wait for %s: %+v", what, s.seen)
+		if s.seen.handled = len(s.downstream.callCounts()); s.seen != last {
+			last, since = s.seen, time.Now()
+		} else if time.Since(since) > size.waitTimeout {
+			s.t.Fatalf("no progress for %v in the wait for %s; backlog: %d; ledger: %v",
+				size.waitTimeout, what, s.backlog(), s.audit())
+		}
+	}
+}
+
 // waitFor polls a condition. It fails immediately if a worker has exited on its own.
 func (s *scenario) waitFor(what string, condition func() bool) {
 	s.t.Helper()
-	deadline := time.Now().Add(size.waitTimeout)
+	checkProgress := s.watchProgress(what)
 	for delay := minPollDelay; !condition(); delay = min(2*delay, maxPollDelay) {
 		for _, p := range s.running() {
 			require.False(s.t, p.exited.Load() && !p.expectsExit(), "a worker exited during the wait for %s", what)
 		}
-		if time.Now().After(deadline) {
-			s.t.Fatalf("timed out waiting for %s; backlog: %d; ledger: %v", what, s.backlog(), s.audit())
-		}
+		checkProgress()
 		time.Sleep(delay)
 	}
 }
@@ -129,10 +142,12 @@ func (s *scenario) waitFor(what string, condition func() bool) {
 // waitForSignal returns as soon as the channel is closed.
 func (s *scenario) waitForSignal(what string, signal <-chan struct{}) {
 	s.t.Helper()
-	select {
-	case <-signal:
-	case <-time.After(size.waitTimeout):
-		s.t.Fatalf("timed out waiting for %s; backlog: %d", what, s.backlog())
+	for checkProgress := s.watchProgress(what); ; checkProgress() {
+		select {
+		case <-signal:
+			return
+		case <-time.After(maxPollDelay):
+		}
 	}
 }
 
@@ -169,12 +184,14 @@ func (s *scenario) waitForSteady(what string, period time.Duration, counter func
 func (s *scenario) applied() []string {
 	applied, err := s.store.Applied(s.ctx, s.name)
 	require.NoError(s.t, err)
+	s.seen.applied = len(applied)
 	return applied
 }
 
 func (s *scenario) backlog() int {
 	n, err := s.queue.Backlog(s.ctx)
 	require.NoError(s.t, err)
+	s.seen.backlog = n
 	return n
 }
 

@@ -13,7 +13,8 @@ type sizes struct {
 	backlog, kills int
 	// maxCrashes is the argument for client.WithMaxCrashes in the crash loop. Each crash costs a
 	// lease and a redelivery timeout.
-	maxCrashes  int
+	maxCrashes int
+	// waitTimeout is how long a wait may make no progress.
 	waitTimeout time.Duration
 }
 

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Functions that .ci/run and .ci/sdk share.
+# Functions that the scripts in this directory share.
 
 brokers=${KVONCE_TEST_BROKERS:-$HOME/.cache/kvonce-brokers}
 
@@ -80,9 +80,43 @@ failures() {
 keep_results() {
 	[ -n "${KVONCE_TEST_RESULTS:-}" ] || return 0
 	mkdir -p "$KVONCE_TEST_RESULTS"
-	cat "$@" >"$(mktemp -p "$KVONCE_TEST_RESULTS" "${0##*/}-XXXXXX.log")"
+	cat "$@" >"$(mktemp -p "$KVONCE_TEST_RESULTS" "${KVONCE_CI_STEP:-${0##*/}}.XXXXXX.report")"
 }
 [ -z "${KVONCE_TEST_RESULTS:-}" ] || KVONCE_TEST_RESULTS=$(realpath -m "$KVONCE_TEST_RESULTS") # steps change directory
+
+# check COMMAND... runs a command in a subshell, and continues after its failure, so that one
+# failure does not hide the next. The script must end with checks_passed.
+check() {
+	set +e # testing the subshell's status with if or || would disable -e inside it
+	(set -e; "$@")
+	local status=$?
+	set -e
+	[ "$status" = 0 ] || failed_checks+=("$1")
+}
+failed_checks=()
+
+checks_passed() { [ "${#failed_checks[@]}" = 0 ] || { echo "failed: ${failed_checks[*]}"; return 1; }; }
+
+# archive_source PATHS... writes a tar archive that depends only on the files' names, modes and contents.
+archive_source() {
+	git ls-files -z --cached --others --exclude-standard "$@" | tar -c --null -T - --ignore-failed-read --mtime=2020-01-01
+}
+
+# build_once DIRECTORY STAMP COMMAND... runs a command in order to fill a directory, unless that was
+# done with the same stamp. Steps that need the same directory may call it at the same time.
+build_once() (
+	exec {lock}<"$1"
+	flock "$lock"
+	[ "$(cat "$1/kvonce-stamp" 2>/dev/null)" != "$2" ] || return 0
+	if [ ! -e "$1/kvonce-stamp" ] && [ -n "$(ls -A "$1")" ]; then
+		echo "$1 has files that this script did not create; name another directory" >&2
+		return 1
+	fi
+	find "$1" -mindepth 1 -delete
+	touch "$1/kvonce-stamp"
+	"${@:3}"
+	echo "$2" >"$1/kvonce-stamp"
+)
 
 # packages PATTERN FILES... lists the packages that have a matching line.
 packages() { git grep -lE "$1" -- "${@:2}" | xargs -n1 dirname | sed 's,^,./,' | sort -u; }

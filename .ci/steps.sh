@@ -1,24 +1,69 @@
 # shellcheck shell=bash
-# Runs and times the steps of .ci/run, in the foreground or in the background.
+# Selects, runs and times the steps of .ci/run, in the foreground or in the background.
+#
+# The caller defines two functions: "tools", which precedes any step and must succeed, and "plan",
+# which calls the other steps.
 
-complete=
+selected=()
 background=()
+complete=
 
-# step NAME COMMAND... runs a command and records its duration. The output appears when the step
-# ends, so that concurrent steps do not mix theirs.
-step() {
-	local name=$1 output result= TIMEFORMAT='%0R %0U %0S' wall user system status
-	shift
-	output=$(mktemp -p "$logs")
+# run_plan [--list | NAMES...] runs the named steps, or all, in the order of the plan.
+run_plan() {
+	local names name
+	names=$(echo tools; KVONCE_FULL_TESTS=1 selected_steps)
+	[ "$*" != --list ] || { echo "$names"; return; }
+	for name; do
+		grep -qxF -- "$name" <<<"$names" || { echo "unknown step '$name'; see $0 --list" >&2; exit 2; }
+	done
+	selected=("$@")
+	work=$(realpath -m "${KVONCE_CI_DIR:-$(mktemp -d -t kvonce-ci-XXXXXX)}") # what a rerun can use
+	export KVONCE_TEST_RESULTS=${KVONCE_TEST_RESULTS:-$work/results}
+	mkdir -p "$work" "$KVONCE_TEST_RESULTS"
+	logs=$(mktemp -d -p "$work" logs-XXXXXX) # the files of this run only
+	touch "$logs"/{durations,passed,failed}
+	trap finish EXIT
+	[ "$#" != 0 ] || rm -f "$KVONCE_TEST_RESULTS"/*.report # An earlier run's results must not count.
+	run_step tools tools
+	[ ! -s "$logs/failed" ] || exit 1
+	plan
+	complete=yes
+}
+
+# selected_steps goes through the plan, and prints the names of the steps instead of running them.
+selected_steps() (
+	run_step() { echo "$1"; }
+	in_background() { ("$@"); }
+	wait_for_background() { :; }
+	plan
+)
+
+is_named() { [[ " ${selected[*]} " == *" $1 "* ]]; }
+
+# step NAME COMMAND... runs a command if the step is selected. Its failure does not end the run.
+step() { if [ "${#selected[@]}" = 0 ] || is_named "$1"; then run_step "$@"; fi; }
+
+# full_step is like step, for a step that runs only in the full run or if it is named.
+full_step() { if [ -n "${KVONCE_FULL_TESTS:-}" ] || is_named "$1"; then step "$@"; fi; }
+
+# The output appears when the step ends, so that concurrent steps do not mix theirs.
+run_step() {
+	local name=$1 output=$logs/$1.log result='' TIMEFORMAT='%0R %0U %0S' wall user system status
+	local -x KVONCE_CI_STEP=$name
+	rm -f "$KVONCE_TEST_RESULTS/$name".*.report
 	echo "-- $name: started at $SECONDS s"
 	set +e # testing the subshell's status with if or || would disable -e inside it
-	{ time { (set -e; "$@") >"$output" 2>&1; status=$?; }; } 2>"$output.time"
+	{ time { (set -e; "${@:2}") >"$output" 2>&1; status=$?; }; } 2>"$output.time"
 	set -e
-	[ "$status" = 0 ] || result=": FAILED"
+	if [ "$status" = 0 ]; then
+		echo "$name" >>"$logs/passed"
+	else
+		echo "$name" >>"$logs/failed"
+		result=": FAILED"
+	fi
 	read -r wall user system < <(tail -n 1 "$output.time")
 	printf '%6d s %6d s  %s\n' "$wall" $((user + system)) "$name$result" >>"$logs/durations"
 	flock "$logs" bash -c 'printf "\n== %s\n" "$1"; cat "$2"' - "$name$result" "$output"
-	return "$status"
 }
 
 # in_background COMMAND... runs one or more steps in their own process group, which finish can stop.
@@ -29,7 +74,7 @@ in_background() {
 	background+=($!)
 }
 
-# wait_for_background waits for the command that was started last, and fails if that failed.
+# wait_for_background waits for the command that was started last. It fails only if that was killed.
 wait_for_background() {
 	wait "${background[-1]}"
 	unset 'background[-1]'
@@ -42,9 +87,24 @@ finish() {
 	done
 	wait
 	printf '\n%8s %8s\n' elapsed CPU
-	cat "$logs/durations"
+	sort -rn "$logs/durations"
 	printf '%6d s %8s  total\n' "$SECONDS" ''
-	rm -rf "$logs"
-	[ -z "$complete" ] || echo "all green" # after a signal, the exit status is not reliable
+	if [ -z "$complete" ] || [ -s "$logs/failed" ]; then # after a signal, the exit status is not reliable
+		report_failures
+		exit 1
+	fi
+	[ -n "${KVONCE_CI_DIR:-}" ] || rm -rf "$work"
+	if [ "${#selected[@]}" = 0 ]; then echo "all green"; else echo "passed: ${selected[*]}"; fi
 }
-trap finish EXIT
+
+# The end of each failure comes again here, because a CI service may show only the end of the output.
+report_failures() {
+	local name remaining
+	while read -r name; do
+		printf '\n== %s: FAILED; the end of %s:\n' "$name" "$logs/$name.log"
+		tail -n 30 "$logs/$name.log" | cut -c 1-400
+	done <"$logs/failed"
+	remaining=$(selected_steps | grep -vxFf "$logs/passed" | paste -s -d ' ')
+	printf '\nThese steps failed or did not finish. To resume, run:\n%sKVONCE_CI_DIR=%q %s %s\n' \
+		"${KVONCE_FULL_TESTS:+KVONCE_FULL_TESTS=1 }" "$work" "$0" "$remaining"
+}

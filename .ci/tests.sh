@@ -4,8 +4,14 @@
 export KVONCE_TEST_BROKERS=$brokers
 module=$(go list -m)
 
-# The quick run lists the tests that it skipped or shortened here, as lines of "NAME DIRECTORY".
-slow_list=$logs/slow-list
+# The quick run lists the tests that it skipped or shortened, as lines of "NAME DIRECTORY". The file
+# has a new path each time, because Go would otherwise use cached results, which list nothing.
+quick_tests() {
+	local status=0
+	KVONCE_SLOW_LIST=$logs/slow-list go test ./... || status=1
+	sed "s, $(pwd -P)/, ./,; s, $PWD/, ./," "$logs/slow-list" >"$work/slow-list"
+	return "$status"
+}
 
 # full_run ARGUMENTS... runs go test with slow tests enabled, and shows details only of failures.
 # It sets $log to the file with the complete output.
@@ -61,8 +67,8 @@ can_create_networks() {
 # Runs the tests that the quick run skipped or shortened, except in packages with their own step.
 slow_tests() {
 	local tests names directories
-	tests=$(sed "s, $(pwd -P)/, ./,; s, $PWD/, ./," "$slow_list" |
-		grep -vE '^TestScenarios | \./(broker/.*|sdk/.*|internal/testkit/released.*)$')
+	[ -s "$work/slow-list" ] || quick_tests
+	tests=$(grep -vE '^TestScenarios | \./(broker/.*|sdk/.*|internal/testkit/released.*)$' "$work/slow-list")
 	names=$(cut -d ' ' -f 1 <<<"$tests" | sort -u | paste -s -d '|')
 	mapfile -t directories < <(cut -d ' ' -f 2 <<<"$tests" | sort -u)
 	full_run -p 3 -run "^($names)\$" "${directories[@]}"
@@ -123,12 +129,24 @@ outbox_transfers() {
 	[ -z "${KVONCE_FULL_TESTS:-}" ] || passed TestTransfersWithMixedRelays/{postgres,mysql}
 }
 
-# use_sdks enables the tests of what .ci/sdk and .ci/java have built, until the step ends.
+sdks() { KVONCE_SDK_DIR=$work/sdks "$ci/sdk" "$@"; }
+
+java_client() { KVONCE_JAVA_DIR=$work/java "$ci/java" "$@"; }
+
+# use_scripting_sdks enables the tests of Python and TypeScript, until the step ends.
+use_scripting_sdks() {
+	sdks install
+	export KVONCE_TEST_PYTHON=$work/sdks/python/bin/python KVONCE_TEST_NODE_DIR=$work/sdks/node
+}
+
+# use_sdks also enables those of Java.
 use_sdks() {
-	local target=$java/sdk/java/client/target
+	use_scripting_sdks
+	java_client install
+	local target=$work/java/sdk/java/client/target
 	local jars=("$target"/kvonce-client-*.jar)
 	KVONCE_TEST_JAVA_CLASSPATH=${jars[0]}:$target/test-classes:$(cat "$target/classpath")
-	export KVONCE_TEST_JAVA_CLASSPATH KVONCE_TEST_PYTHON=$sdks/python/bin/python KVONCE_TEST_NODE_DIR=$sdks/node
+	export KVONCE_TEST_JAVA_CLASSPATH
 }
 
 # One run has all languages, so that they wait at the same time.
@@ -160,7 +178,7 @@ on_mysql() {
 }
 
 sql_inbox_with_brokers() {
-	local -x KVONCE_TEST_PYTHON=$sdks/python/bin/python KVONCE_TEST_NODE_DIR=$sdks/node
+	use_scripting_sdks
 	cd "$sql_tests"
 	full_run -timeout 60m -parallel 3 -skip '^TestSpring' ./brokers # .ci/spring runs those tests
 	only_full_tests_skipped
@@ -170,7 +188,7 @@ sql_inbox_with_brokers() {
 }
 
 printed_consumers() {
-	local -x KVONCE_TEST_PYTHON=$sdks/python/bin/python KVONCE_TEST_NODE_DIR=$sdks/node
+	use_scripting_sdks
 	cd "$sql_tests"
 	full_run -count=1 ./manual
 	none_skipped ''
@@ -178,11 +196,30 @@ printed_consumers() {
 }
 
 examples() {
-	local -x KVONCE_TEST_PYTHON=$sdks/python/bin/python KVONCE_TEST_NODE_DIR=$sdks/node
+	use_scripting_sdks
 	cd examples
 	go vet ./...
 	full_run -count=1 ./...
 	none_skipped Test
+}
+
+# Runs the newest release's examples against the current packages, with that release's tests and the
+# pages that those read. Only the versions of the examples' dependencies change.
+released_examples() {
+	local release version
+	release=$(grep -oE '[0-9a-f]{40}' internal/testkit/released/released.go | tail -n 1)
+	version=$(sed -n 's/^const version = "\(.*\)"/\1/p' internal/cli/version.go)
+	git init --quiet "$logs/released"
+	archive_source ':!examples' | tar -x -C "$logs/released"
+	git archive "$release" examples docs README.md | tar -x -C "$logs/released"
+	cd "$logs/released"
+	sed -i "/<artifactId>kvonce/{n;s,<version>.*<,<version>$version<,}" examples/spring/pom.xml
+	go -C examples mod tidy
+	unset KVONCE_TEST_RESULTS # The table of rules cites the current tests.
+	check examples
+	check full_run -count=1 -run '^TestG1RetriedKeyedWriteTakesEffectOnce$' ./internal/server/httpapi
+	check .ci/spring -Dtest=ExampleTest
+	checks_passed
 }
 
 # The benchmarks themselves are run manually, because they build etcd and need an idle machine.
@@ -203,6 +240,7 @@ compile_for_fuzzing() {
 # With one worker, the inputs do not depend on how the workers are scheduled.
 fuzz() {
 	local package target binary
+	grep -qx compile-fuzz "$logs/passed" || compile_for_fuzzing
 	for package in $(fuzzed_packages); do
 		binary=$logs/fuzz/$package/test
 		for target in $("$binary" -test.list '^Fuzz'); do

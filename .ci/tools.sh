@@ -32,6 +32,7 @@ tools() {
 	install_bullmq
 	install_smq_sdks
 	install_pypi ruff
+	install_pypi import-linter
 	install_pypi python
 	go version
 }

@@ -17,8 +17,8 @@ import (
 // CONTRIBUTING.md.
 func TestShellBlocksHaveMarkers(t *testing.T) {
 	tests := testSources(t)
-	ci := doctest.Read(t, ".ci/run") + doctest.Read(t, ".ci/sdk") + doctest.Read(t, ".ci/dependent") +
-		doctest.Read(t, ".github/workflows/ci.yml")
+	ci := doctest.Read(t, ".ci/run") + doctest.Read(t, ".ci/tests.sh") + doctest.Read(t, ".ci/sdk") +
+		doctest.Read(t, ".ci/dependent") + doctest.Read(t, ".github/workflows/ci.yml")
 	for _, page := range append(doctest.Pages(t), "README.md", "CONTRIBUTING.md") {
 		for _, b := range doctest.AllBlocks(t, page) {
 			if b.Language == "sh" {

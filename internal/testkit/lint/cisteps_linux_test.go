@@ -1,0 +1,56 @@
+package lint
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/testkit/doctest"
+)
+
+// samplePlan has steps that fail, although not in their last command, if $BROKEN names them.
+const samplePlan = `
+work() { [[ $BROKEN != *$1* ]]; echo "finished $1"; }
+tools() { work tools; }
+lane() { step b work b; step c work c; }
+plan() { step a work a; in_background lane; wait_for_background; step d work d; full_step f work f; }
+run_plan "$@"
+`
+
+func TestCIRunsSelectedStepsAndReportsEveryFailure(t *testing.T) {
+	for _, tool := range []string{"bash", "flock"} {
+		if _, err := exec.LookPath(tool); err != nil {
+			t.Skip(err)
+		}
+	}
+	script := "set -euo pipefail\n" + doctest.Read(t, ".ci/steps.sh") + samplePlan
+	for _, c := range []struct {
+		arguments        []string
+		broken, finished string
+		code             int
+		lastLine         string
+	}{
+		{nil, "", "abcd", 0, "all green"},
+		{nil, "a b", "cd", 1, `KVONCE_CI_DIR=\S+ run a b`},
+		{nil, "c", "abd", 1, `KVONCE_CI_DIR=\S+ run c`},
+		{nil, "tools", "", 1, `KVONCE_CI_DIR=\S+ run a b c d`},
+		{[]string{"f", "b"}, "a", "bf", 0, "passed: f b"},
+		{[]string{"a", "x"}, "", "", 2, "unknown step 'x'.*"},
+		{[]string{"--list"}, "", "", 0, "f"},
+	} {
+		run := exec.Command("bash", append([]string{"-c", script, "run"}, c.arguments...)...)
+		run.Env = []string{"PATH=" + os.Getenv("PATH"), "BROKEN=" + c.broken, "KVONCE_CI_DIR=" + filepath.Join(t.TempDir(), "ci")}
+		out, _ := run.CombinedOutput()
+		require.Equal(t, c.code, run.ProcessState.ExitCode(), "%s", out)
+		require.Regexp(t, `(^|\n)`+c.lastLine+`\n$`, string(out))
+		finished := ""
+		for _, m := range regexp.MustCompile(`finished (\w)\n`).FindAllSubmatch(out, -1) {
+			finished += string(m[1])
+		}
+		require.Equal(t, c.finished, finished, "%s", out)
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"testing"
 
@@ -50,6 +51,8 @@ func TestCaughtByMustNameSomethingThatRunsOnEachCommit(t *testing.T) {
 		assert.ErrorContains(t, checkCaughtBy(&planted.Fault{Scenario: name}), "does not run on each commit", name)
 	}
 	assert.ErrorContains(t, checkCaughtBy(&planted.Fault{Package: "sdk/typescript", Test: "Test"}), "does not test")
+	assert.ErrorContains(t, checkSDKTestRuns("sdk/python/tests/surface.py", "main"), "does not test")
+	assert.ErrorContains(t, checkSDKTestRuns("sdk/python/tests/test_consumer.py", "test_missing"), "has no test")
 }
 
 // checkCaughtBy returns an error unless the scenario or test that catches f runs on each commit.
@@ -60,10 +63,28 @@ func checkCaughtBy(f *planted.Fault) error {
 		}
 		return nil
 	}
+	if f.InSDK() {
+		return checkSDKTestRuns(f.Package, f.Test)
+	}
 	if module := moduleOf(f.Package); !slices.Contains(testedModules, module) {
 		return fmt.Errorf("CI does not test the module in %s", module)
 	}
 	return checkTestRuns(f.Package, f.Test)
+}
+
+// sdkUnitTests matches the files that .ci/sdk and .ci/spring run. Neither allows a skipped test.
+var sdkUnitTests = regexp.MustCompile(
+	`^sdk/(python/tests/test_\w+\.py|typescript/test/\w+\.test\.mjs|java/spring-boot-starter/src/test/.*Test\.java)$`)
+
+func checkSDKTestRuns(file, test string) error {
+	if !sdkUnitTests.MatchString(file) {
+		return fmt.Errorf("CI does not test %s", file)
+	}
+	text, err := os.ReadFile(filepath.Join("..", file))
+	if err == nil && !regexp.MustCompile(`(def |void |\(")`+regexp.QuoteMeta(test)+`[("]`).Match(text) {
+		return fmt.Errorf("%s has no test %q", file, test)
+	}
+	return err
 }
 
 // moduleOf returns the directory of the module that contains dir. Both are relative to the root.

@@ -62,8 +62,12 @@ jobs:
       - uses: actions/setup-go@v6
         with:
           go-version-file: go.mod
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: apt-get update -qq && apt-get install -y -qq iproute2 nftables postgresql
+      - run: .ci/run tools
       - run: go run ./jepsen/cmd/jepsen ${{ matrix.arguments }} --out results
       - uses: actions/upload-artifact@v4
         if: failure()

@@ -39,6 +39,9 @@ func Overlay(name, dir string) (flag string, err error) {
 // It returns the -overlay flag that makes go build, go vet and go test use those files. The source
 // tree is not modified.
 func (f *Fault) Overlay(dir string) (flag string, err error) {
+	if f.InSDK() {
+		return "", fmt.Errorf("planted fault %s is not in Go; check it with 'jepsen broken %[1]s'", f.Name)
+	}
 	root, err := moduleRoot()
 	if err != nil {
 		return "", err

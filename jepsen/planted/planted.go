@@ -14,7 +14,7 @@
 //	+			changed(leader)
 //
 // The context lines and removed lines must match the source file exactly once. A section with only
-// added lines creates a file.
+// added lines creates a file. A test of an SDK is named with its file instead of a package.
 package planted
 
 import (
@@ -33,7 +33,7 @@ import (
 type Fault struct {
 	Name   string
 	Breaks string
-	// Scenario names the scenario that catches the fault. If a Go test catches the fault instead,
+	// Scenario names the scenario that catches the fault. If a test catches the fault instead,
 	// the Package and Test fields identify that test.
 	Scenario, Package, Test string
 
@@ -80,8 +80,8 @@ func parse(name string, text []byte) (*Fault, error) {
 	if err := parseFields(string(archive.Comment), map[string]*string{"breaks": &f.Breaks, "caught by": &by}); err != nil {
 		return nil, err
 	}
-	if test, dir, ok := strings.Cut(by, " in "); ok {
-		f.Test, f.Package = test, dir
+	if i := strings.LastIndex(by, " in "); i >= 0 { // A TypeScript test's name is a sentence.
+		f.Test, f.Package = by[:i], by[i+len(" in "):]
 	} else {
 		f.Scenario = by
 	}

@@ -8,6 +8,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -34,6 +36,7 @@ func broken(ctx context.Context, o *options, names []string) (history.Result, er
 		return "", err
 	}
 	if o.compile {
+		faults = slices.DeleteFunc(faults, (*planted.Fault).InSDK)
 		if err := planted.Compile(ctx, faults...); err != nil {
 			return "", err
 		}
@@ -65,6 +68,13 @@ func broken(ctx context.Context, o *options, names []string) (history.Result, er
 // caughtBy runs the test or scenario for a planted fault and describes what caught the fault. It
 // returns "" if the fault was not caught.
 func caughtBy(ctx context.Context, o *options, f *planted.Fault, work string) (string, error) {
+	if f.InSDK() {
+		test, failure, err := f.SDKTest(ctx, work)
+		if err != nil {
+			return "", fmt.Errorf("planted fault %s: %w", f.Name, err)
+		}
+		return caughtByCommand(f, test, failure)
+	}
 	overlay, err := f.Overlay(work)
 	if err != nil {
 		return "", err
@@ -113,8 +123,6 @@ func failedCheckers(verdicts []history.Verdict) (by []string) {
 	return by
 }
 
-// caughtByTest runs the test that must fail when the fault is planted. A compile error or a timeout
-// does not count as catching the fault.
 func caughtByTest(ctx context.Context, f *planted.Fault, overlay string) (string, error) {
 	dir, err := f.TestDir()
 	if err != nil {
@@ -122,11 +130,18 @@ func caughtByTest(ctx context.Context, f *planted.Fault, overlay string) (string
 	}
 	test := exec.CommandContext(ctx, "go", "test", "-count=1", "-vet=off", "-timeout", testTimeout.String(),
 		"-run", "^"+f.Test+"$", overlay)
+	test.Dir = dir
+	return caughtByCommand(f, test, regexp.MustCompile(regexp.QuoteMeta("--- FAIL: "+f.Test+" (")))
+}
+
+// caughtByCommand runs the test that must fail when the fault is planted. A compile error or a
+// timeout does not count as catching the fault.
+func caughtByCommand(f *planted.Fault, test *exec.Cmd, failure *regexp.Regexp) (string, error) {
 	// The test must catch the fault at the size at which it runs on each commit.
-	test.Dir, test.Env = dir, append(os.Environ(), slow.Variable+"=1", slow.FullVariable+"=")
+	test.Env = append(test.Environ(), slow.Variable+"=1", slow.FullVariable+"=", "KVONCE_SDK_DIR=")
 	out, err := test.CombinedOutput()
 	switch {
-	case strings.Contains(string(out), "--- FAIL: "+f.Test+" ("):
+	case failure.Match(out):
 		return f.Package + ": " + f.Test, nil
 	case err != nil:
 		return "", fmt.Errorf("planted fault %s: %s did not finish: %w: %s", f.Name, f.Test, err, out)

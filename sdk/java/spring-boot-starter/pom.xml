@@ -158,6 +158,8 @@
               </annotationProcessorPaths>
               <compilerArgs combine.children="append">
                 <arg>-Xlint:-processing</arg>
+                <!-- Hibernate has annotations from a library on which it does not depend. -->
+                <arg>-Xlint:-classfile</arg>
               </compilerArgs>
             </configuration>
           </execution>

@@ -71,9 +71,18 @@ final class ListenerTransaction {
             throw mismatch;
         }
         checkTenantAtCommit();
-        if (services != null && services.hasLostChanges()) {
-            report("it changes a JPA entity that was detached between two services",
-                    "add @Transactional to the listener, so that entities stay managed");
+        if (services != null) {
+            checkDetached(services.detachedChanges());
+        }
+    }
+
+    private void checkDetached(ServiceCalls.Changes changes) {
+        String problem = "it changes a JPA entity that was detached between two services";
+        String remedy = "add @Transactional to the listener, so that entities stay managed";
+        if (changes == ServiceCalls.Changes.LOST) {
+            report(problem, remedy);
+        } else if (changes == ServiceCalls.Changes.UNKNOWN) {
+            plan.method().warnOnce(problem + ", and the starter cannot tell whether every change is stored", remedy);
         }
     }
 

@@ -1,8 +1,5 @@
 package io.kvonce.spring;
 
-import java.util.ArrayList;
-import java.util.List;
-import java.util.function.BooleanSupplier;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.springframework.transaction.TransactionDefinition;
@@ -14,6 +11,9 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
  * entities at its start.
  */
 final class ServiceCalls {
+    /** What became of the changes to detached entities, from best to worst. */
+    enum Changes { SAVED, UNKNOWN, LOST }
+
     /** The persistence context of the listener's transaction. */
     interface Entities {
         int count();
@@ -22,13 +22,14 @@ final class ServiceCalls {
 
         boolean isDirty();
 
-        /** Detaches all entities, and returns a test of whether any of them has changed since. */
-        BooleanSupplier clear();
+        void clear();
+
+        /** Call this once, after the listener has returned. */
+        Changes detachedChanges(boolean shared);
     }
 
     private final OnceMethod method;
     private final @Nullable Entities entities;
-    private final List<BooleanSupplier> lostChanges = new ArrayList<>();
     private int depth;
     private String current = "";
     private boolean wrote;
@@ -37,6 +38,8 @@ final class ServiceCalls {
     private int hooks;
     /** The size of the context after the last call, if only that call can have seen its entities. */
     private int unshared;
+    /** Whether any call can have exchanged entities with the listener. */
+    private boolean shared;
 
     ServiceCalls(OnceMethod method, @Nullable Entities entities) {
         this.method = method;
@@ -61,7 +64,7 @@ final class ServiceCalls {
         startedEmpty = cached == 0 || cached == unshared;
         if (entities != null && cached > 0 && startedEmpty) {
             entities.flush();
-            lostChanges.add(entities.clear());
+            entities.clear();
         } else if (!startedEmpty && !readOnly) {
             // Clearing would lose the listener's changes to the entities that it holds.
             method.warnOnce(service + " sees the JPA entities that earlier calls have loaded, which can be stale even "
@@ -88,12 +91,13 @@ final class ServiceCalls {
             boolean isolated = startedEmpty && hooks == hookCount() && PlainValues.isPlain(result)
                     && Stream.of(arguments).allMatch(PlainValues::isPlain);
             unshared = isolated ? entities.count() : 0;
+            shared |= !isolated;
         }
     }
 
-    /** Whether the listener has changed an entity that seemed unshared, and was therefore detached. */
-    boolean hasLostChanges() {
-        return lostChanges.stream().anyMatch(BooleanSupplier::getAsBoolean);
+    /** Checks the entities that seemed unshared, and were therefore detached. */
+    Changes detachedChanges() {
+        return entities == null ? Changes.SAVED : entities.detachedChanges(shared);
     }
 
     private static int hookCount() {

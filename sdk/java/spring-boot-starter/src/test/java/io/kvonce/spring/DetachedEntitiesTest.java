@@ -1,0 +1,199 @@
+package io.kvonce.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+
+import jakarta.persistence.CascadeType;
+import jakarta.persistence.Entity;
+import jakarta.persistence.EntityManager;
+import jakarta.persistence.EntityManagerFactory;
+import jakarta.persistence.FetchType;
+import jakarta.persistence.Id;
+import jakarta.persistence.JoinColumn;
+import jakarta.persistence.OneToMany;
+import jakarta.persistence.PersistenceContext;
+import jakarta.persistence.Transient;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Consumer;
+import javax.sql.DataSource;
+import org.junit.jupiter.api.Test;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.context.annotation.Bean;
+import org.springframework.data.jpa.repository.JpaRepository;
+import org.springframework.data.jpa.repository.support.JpaRepositoryFactoryBean;
+import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.orm.jpa.LocalContainerEntityManagerFactoryBean;
+import org.springframework.orm.jpa.persistenceunit.PersistenceManagedTypes;
+import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
+import org.springframework.transaction.annotation.Propagation;
+import org.springframework.transaction.annotation.Transactional;
+import org.springframework.transaction.support.TransactionTemplate;
+
+/** A listener changes an entity that the starter has detached. The cases share tests, because JPA starts slowly. */
+class DetachedEntitiesTest extends WithBroker<RabbitBroker> {
+    private static final String WARNING = "cannot tell whether every change is stored";
+
+    private Wallets wallets;
+    private Teller teller;
+    private int sent;
+
+    DetachedEntitiesTest() throws Exception {
+        super(new RabbitBroker());
+    }
+
+    @Entity(name = "wallet")
+    static class Wallet {
+        @Id
+        int id;
+        String owner;
+        int amount;
+        @OneToMany(cascade = CascadeType.ALL, fetch = FetchType.EAGER)
+        @JoinColumn(name = "wallet")
+        List<Card> cards;
+        @Transient
+        boolean seen;
+
+        Wallet add(int credit) {
+            amount += credit;
+            return this;
+        }
+    }
+
+    @Entity(name = "card")
+    static class Card {
+        @Id
+        int id;
+        int amount = 1;
+    }
+
+    interface Wallets extends JpaRepository<Wallet, Integer> {
+        Wallet findByOwner(String owner);
+    }
+
+    static class Jpa {
+        @Bean
+        LocalContainerEntityManagerFactoryBean entityManagerFactory(DataSource source) {
+            var factory = new LocalContainerEntityManagerFactoryBean();
+            factory.setDataSource(source);
+            factory.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
+            factory.setJpaPropertyMap(Map.of("hibernate.hbm2ddl.auto", "create-only"));
+            factory.setManagedTypes(PersistenceManagedTypes.of(Wallet.class.getName(), Card.class.getName()));
+            return factory;
+        }
+
+        @Bean
+        JpaTransactionManager transactionManager(EntityManagerFactory factory) {
+            return new JpaTransactionManager(factory);
+        }
+
+        @Bean
+        JpaRepositoryFactoryBean<Wallets, Wallet, Integer> wallets() {
+            return new JpaRepositoryFactoryBean<>(Wallets.class);
+        }
+    }
+
+    static class Teller {
+        @PersistenceContext
+        EntityManager entities;
+
+        @Transactional
+        public void credit(int amount) {
+            entities.find(Wallet.class, 1).add(amount);
+        }
+
+        @Transactional
+        public void audit(Object subject) { }
+
+        @Transactional
+        public void saveAndCredit(Wallet wallet, int amount) {
+            entities.merge(wallet).add(amount);
+        }
+
+        @Transactional(propagation = Propagation.REQUIRES_NEW)
+        public void saveSeparately(Wallet wallet) {
+            entities.merge(wallet);
+        }
+
+        public void merge(Wallet wallet) {
+            entities.merge(wallet);
+        }
+    }
+
+    private void startWithWallet() {
+        start(List.of(ServiceLayerTest.Bare.class, Jpa.class, Teller.class));
+        wallets = app.getBean(Wallets.class);
+        teller = app.getBean(Teller.class);
+        database.execute("INSERT INTO wallet (id, owner, amount) VALUES (1, 'ada', 0)");
+        database.execute("INSERT INTO card (id, wallet, amount) VALUES (1, 1, 0)");
+    }
+
+    private void sendTwice(Consumer<Wallet> change) throws Exception {
+        script.action = body -> {
+            teller.credit(0);
+            Wallet held = wallets.findByOwner("ada");
+            teller.audit(body);
+            change.accept(held);
+        };
+        String key = "m" + ++sent;
+        send(key, key);
+    }
+
+    private int total() {
+        return database.queryForObject("SELECT amount + (SELECT sum(amount) FROM card) FROM wallet", Integer.class);
+    }
+
+    private void assertAdds(int amount, Consumer<Wallet> change) throws Exception {
+        int before = total();
+        sendTwice(change);
+        awaitCount("duplicate", sent);
+        assertThat(total()).isEqualTo(before + amount);
+        assertThat(script.calls).hasSize(sent);
+    }
+
+    @Test
+    void appliesSavedChangesOnceAndWarnsOfAnOverwrite(CapturedOutput log) throws Exception {
+        startWithWallet();
+        assertAdds(1, held -> wallets.save(held.add(1)));
+        assertAdds(1, held -> wallets.saveAll(List.of(held.add(1))));
+        assertAdds(1, held -> teller.merge(held.add(1)));
+        assertAdds(1, held -> teller.saveAndCredit(held.add(1), 0));
+        assertAdds(1, held -> app.getBean(TransactionTemplate.class).execute(status -> wallets.save(held.add(1))));
+        assertAdds(0, held -> held.seen = true);
+        assertAdds(1, held -> {
+            held.cards.get(0).amount++;
+            wallets.save(held);
+        });
+        assertAdds(11, held -> {
+            teller.credit(0);
+            teller.merge(held.add(1));
+            teller.credit(10);
+        });
+        assertThat(log.getAll()).doesNotContain(WARNING);
+
+        // The stale entity overwrites the credit, as it does without the starter.
+        assertAdds(1, held -> {
+            teller.credit(10);
+            wallets.save(held.add(1));
+        });
+        awaitLog(WARNING);
+    }
+
+    @Test
+    void warnsOnceInDoubtAndStopsForALostChange(CapturedOutput log) throws Exception {
+        startWithWallet();
+        assertAdds(11, held -> teller.saveAndCredit(held.add(1), 10));
+        assertAdds(0, held -> teller.saveAndCredit(held.add(1), -1));
+        assertAdds(1, held -> teller.saveSeparately(held.add(1)));
+        assertAdds(1, held -> script.jdbc.update("UPDATE wallet SET amount = ?", held.add(1).amount));
+        assertAdds(1, held -> {
+            held.cards.add(new Card());
+            wallets.save(held);
+        });
+        assertThat(log.getAll()).containsOnlyOnce(WARNING);
+
+        sendTwice(held -> teller.audit(held.add(1)));
+        awaitLog("it changes a JPA entity that was detached between two services; add @Transactional");
+        awaitHealth("DOWN");
+        assertThat(database.queryForList("SELECT body FROM ledger")).hasSize(sent - 1);
+    }
+}

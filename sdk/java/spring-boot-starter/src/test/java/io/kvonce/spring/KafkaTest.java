@@ -57,17 +57,29 @@ class KafkaTest extends BrokerContract<KafkaBroker> {
         awaitLedger("a");
     }
 
+    private long committedOffset() throws Exception {
+        var committed = broker.admin.listConsumerGroupOffsets(name).partitionsToOffsetAndMetadata().get()
+                .get(new TopicPartition(name, 0));
+        return committed == null ? 0 : committed.offset();
+    }
+
     @Test
     void keepsPollingWhileAPartitionWaits() throws Exception {
-        script.fail("b", new RetryLater("maintenance"));
+        List<Long> offsets = new CopyOnWriteArrayList<>();
+        script.action = body -> {
+            offsets.add(committedOffset());
+            if (body.equals("b")) {
+                throw new RetryLater("maintenance");
+            }
+        };
         send("a", "b", "c");
         start(Plain.class, "kvonce.retry.initial-delay=1h", "kvonce.retry.max-delay=1h");
         awaitLog("maintenance");
+        assertThat(offsets.get(0)).as("the committed offset during the first record's transaction").isZero();
         broker.producer.send(new ProducerRecord<>(name, 1, null, "other".getBytes(UTF_8))).get();
         awaitLedger("a", "other");
         app.close();
-        var offsets = broker.admin.listConsumerGroupOffsets(name).partitionsToOffsetAndMetadata().get();
-        assertThat(offsets.get(new TopicPartition(name, 0)).offset()).isOne();
+        assertThat(committedOffset()).isOne();
     }
 
     @Test

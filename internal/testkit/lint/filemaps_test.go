@@ -34,6 +34,8 @@ func TestSDKFileMapsIncludeEverySourceFileOnce(t *testing.T) {
 	for _, sdk := range []struct{ dir, source, extension string }{
 		{"sdk/python", "src/kvonce", ".py"},
 		{"sdk/typescript", "src", ".ts"},
+		{"sdk/java/client", "src/main/java/io/kvonce", ".java"},
+		{"sdk/java/spring-boot-starter", "src/main/java/io/kvonce/spring", ".java"},
 	} {
 		fileName := regexp.MustCompile("`([\\w/-]+" + regexp.QuoteMeta(sdk.extension) + ")`")
 		var mapped []string

@@ -129,9 +129,9 @@ outbox_transfers() {
 	[ -z "${KVONCE_FULL_TESTS:-}" ] || passed TestTransfersWithMixedRelays/{postgres,mysql}
 }
 
-sdks() { KVONCE_SDK_DIR=$work/sdks "$ci/sdk" "$@"; }
+sdks() (cd "$ci/.." && KVONCE_SDK_DIR=$work/sdks .ci/sdk "$@")
 
-java_client() { KVONCE_JAVA_DIR=$work/java "$ci/java" "$@"; }
+java_client() (cd "$ci/.." && KVONCE_JAVA_DIR=$work/java .ci/java "$@")
 
 # use_scripting_sdks enables the tests of Python and TypeScript, until the step ends.
 use_scripting_sdks() {

@@ -4,6 +4,7 @@ import (
 	"io/fs"
 	"os"
 	"regexp"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -33,7 +34,7 @@ func validMarker(b doctest.Block, tests, ci string) bool {
 		return strings.Contains(tests, "\nfunc "+name+"(")
 	}
 	if b.Marker == "ci" {
-		return strings.Contains(ci, b.Text)
+		return regexp.MustCompile(regexp.QuoteMeta(strings.TrimSpace(b.Text)) + `(\n| \|\|| "\$@")`).MatchString(ci)
 	}
 	return strings.HasPrefix(b.Marker, "manual, ") || b.Marker != "" && strings.Contains(tests, `"`+b.Marker+`"`)
 }

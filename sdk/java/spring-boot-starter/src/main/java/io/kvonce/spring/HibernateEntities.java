@@ -1,6 +1,7 @@
 package io.kvonce.spring;
 
 import io.kvonce.spring.ServiceCalls.Changes;
+import java.math.BigDecimal;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashMap;
@@ -73,7 +74,7 @@ record HibernateEntities(SessionImplementor session, TransactionStatus transacti
     @Override
     public Changes detachedChanges(boolean shared) {
         if (copies.isEmpty() || transaction.isRollbackOnly()) {
-            return Changes.SAVED;
+            return Changes.NONE;
         }
         recordCopies();
         return copies.keySet().stream()
@@ -81,36 +82,31 @@ record HibernateEntities(SessionImplementor session, TransactionStatus transacti
                 .max(Comparator.naturalOrder()).orElseThrow();
     }
 
-    /** Saving a detached entity, even through a cascade, gives its attributes to a later copy. */
+    /** A change is lost only if the database and all later copies still have the old value. */
     private Changes changes(EntityKey row, int index, boolean shared) {
-        List<Copy> all = copies.get(row);
-        @Nullable Object[] before = all.get(index).state;
-        @Nullable Object[] after = state(row, all.get(index).entity);
-        List<Integer> changed = differences(before, after).toList();
-        if (changed.isEmpty()) {
-            return Changes.SAVED;
+        Copy copy = copies.get(row).get(index);
+        List<Copy> later = copies.get(row).subList(index + 1, copies.get(row).size());
+        @Nullable Object[] now = state(row, copy.entity);
+        int[] changed = IntStream.range(0, now.length).filter(i -> !same(copy.state[i], now[i])).toArray();
+        if (changed.length == 0) {
+            return Changes.NONE;
         }
-        boolean stale = false; // Saving a stale entity overwrites the changes of a service.
-        for (Copy later : all.subList(index + 1, all.size())) {
-            if (differences(after, later.state).noneMatch(changed::contains)) {
-                return stale ? Changes.UNKNOWN : Changes.SAVED;
-            }
-            stale |= differences(before, later.state).anyMatch(i -> PlainValues.isPlain(later.state[i]));
-        }
-        if (shared && index + 1 < all.size()) {
-            return Changes.UNKNOWN; // A service may have saved it, and then changed it again.
+        if (shared && !later.isEmpty()) {
+            return Changes.UNKNOWN; // A service may have saved it, and then changed it back.
         }
         // SQL or another transaction can store a change without the session.
         @Nullable Object[] stored = row.getPersister().getDatabaseSnapshot(row.getIdentifier(), session);
-        @Nullable Object[] last = all.get(all.size() - 1).state;
-        return stored != null && differences(last, stored).noneMatch(changed::contains)
-                && changed.stream().anyMatch(i -> PlainValues.isPlain(after[i])) ? Changes.LOST : Changes.UNKNOWN;
+        boolean lost = stored != null && IntStream.of(changed).anyMatch(i -> PlainValues.isPlain(now[i])
+                && same(copy.state[i], stored[i]) && later.stream().allMatch(c -> same(copy.state[i], c.state[i])));
+        return lost ? Changes.LOST : Changes.UNKNOWN;
     }
 
     /** Compares only plain values by content, because an entity's {@code equals} can load it. */
-    private static Stream<Integer> differences(@Nullable Object[] a, @Nullable Object[] b) {
-        return IntStream.range(0, a.length).boxed()
-                .filter(i -> a[i] != b[i] && !(PlainValues.isPlain(a[i]) && Objects.deepEquals(a[i], b[i])));
+    private static boolean same(@Nullable Object a, @Nullable Object b) {
+        if (a instanceof BigDecimal x && b instanceof BigDecimal y) {
+            return x.compareTo(y) == 0; // A column has its own scale.
+        }
+        return a == b || PlainValues.isPlain(a) && Objects.deepEquals(a, b);
     }
 
     /** Returns the persistent attributes, without loading anything. All unchanged collections are equal. */

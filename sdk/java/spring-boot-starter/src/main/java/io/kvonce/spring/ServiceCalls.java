@@ -11,8 +11,11 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
  * entities at its start.
  */
 final class ServiceCalls {
-    /** What became of the changes to detached entities, from best to worst. */
-    enum Changes { SAVED, UNKNOWN, LOST }
+    /**
+     * What became of the changes to detached entities, from best to worst. A saved change is unknown,
+     * because saving may have overwritten that of a service.
+     */
+    enum Changes { NONE, UNKNOWN, LOST }
 
     /** The persistence context of the listener's transaction. */
     interface Entities {
@@ -97,7 +100,7 @@ final class ServiceCalls {
 
     /** Checks the entities that seemed unshared, and were therefore detached. */
     Changes detachedChanges() {
-        return entities == null ? Changes.SAVED : entities.detachedChanges(shared);
+        return entities == null ? Changes.NONE : entities.detachedChanges(shared);
     }
 
     private static int hookCount() {

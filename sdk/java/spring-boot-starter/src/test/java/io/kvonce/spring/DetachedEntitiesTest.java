@@ -153,12 +153,21 @@ class DetachedEntitiesTest extends WithBroker<RabbitBroker> {
     @Test
     void appliesSavedChangesOnceAndWarnsOfAnOverwrite(CapturedOutput log) throws Exception {
         startWithWallet();
+        assertAdds(0, held -> held.seen = true);
+        assertThat(log.getAll()).doesNotContain(WARNING);
+
+        // The stale entity overwrites the credit, as it does without the starter.
+        assertAdds(1, held -> {
+            teller.credit(10);
+            teller.merge(held.add(1));
+        });
+        assertThat(log.getAll()).contains(WARNING);
+
         assertAdds(1, held -> wallets.save(held.add(1)));
         assertAdds(1, held -> wallets.saveAll(List.of(held.add(1))));
         assertAdds(1, held -> teller.merge(held.add(1)));
         assertAdds(1, held -> teller.saveAndCredit(held.add(1), 0));
         assertAdds(1, held -> app.getBean(TransactionTemplate.class).execute(status -> wallets.save(held.add(1))));
-        assertAdds(0, held -> held.seen = true);
         assertAdds(1, held -> {
             held.cards.get(0).amount++;
             wallets.save(held);
@@ -168,14 +177,6 @@ class DetachedEntitiesTest extends WithBroker<RabbitBroker> {
             teller.merge(held.add(1));
             teller.credit(10);
         });
-        assertThat(log.getAll()).doesNotContain(WARNING);
-
-        // The stale entity overwrites the credit, as it does without the starter.
-        assertAdds(1, held -> {
-            teller.credit(10);
-            wallets.save(held.add(1));
-        });
-        awaitLog(WARNING);
     }
 
     @Test
@@ -185,6 +186,10 @@ class DetachedEntitiesTest extends WithBroker<RabbitBroker> {
         assertAdds(0, held -> teller.saveAndCredit(held.add(1), -1));
         assertAdds(1, held -> teller.saveSeparately(held.add(1)));
         assertAdds(1, held -> script.jdbc.update("UPDATE wallet SET amount = ?", held.add(1).amount));
+        assertAdds(11, held -> {
+            script.jdbc.update("UPDATE wallet SET amount = ?", held.add(1).amount);
+            teller.credit(10);
+        });
         assertAdds(1, held -> {
             held.cards.add(new Card());
             wallets.save(held);

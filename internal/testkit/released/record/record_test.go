@@ -185,6 +185,10 @@ func expected(text string, ignored []string) any {
 	fields, _ := v.(map[string]any)
 	for _, name := range ignored {
 		delete(fields, name)
+		// An imported key has no stored response, so its duplicates get the current revision.
+		if txn, ok := fields["txn"].(map[string]any); ok && fields["resolved"] == true {
+			delete(txn, name)
+		}
 	}
 	if failure, ok := fields["error"].(map[string]any); ok {
 		delete(failure, "message")

@@ -31,7 +31,10 @@ func requireRecordedSchemas[Option any](
 			require.NoError(t, err)
 			current, err := schema(dialect)
 			require.NoError(t, err)
-			require.Equal(t, statements(string(recorded)), statements(optionalIndex.ReplaceAllString(current, "")),
+			if version == released.V050 {
+				current = optionalIndex.ReplaceAllString(current, "")
+			}
+			require.Equal(t, statements(string(recorded)), statements(current),
 				"the schema differs from %s%s of release %s", dialect, suffix, released.Numbers[version])
 		}
 	}

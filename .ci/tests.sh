@@ -10,6 +10,7 @@ quick_tests() {
 	local status=0
 	KVONCE_SLOW_LIST=$logs/slow-list go test ./... || status=1
 	sed "s, $(pwd -P)/, ./,; s, $PWD/, ./," "$logs/slow-list" >"$work/slow-list"
+	[ "$status" = 0 ] || echo "If a package crashed or did not compile, its slow tests are not listed; rerun slow too."
 	return "$status"
 }
 
@@ -180,7 +181,7 @@ on_mysql() {
 sql_inbox_with_brokers() {
 	use_scripting_sdks
 	cd "$sql_tests"
-	full_run -timeout 60m -parallel 3 -skip '^TestSpring' ./brokers # .ci/spring runs those tests
+	full_run -count=1 -timeout 60m -parallel 3 -skip '^TestSpring' ./brokers # .ci/spring runs those tests
 	only_full_tests_skipped
 	passed TestConformance/{kafka,rabbitmq,kafka-batches} TestSDKs/kafka/{python/cluster,typescript/sql} TestSDKCases/{python,typescript}
 	[ -z "${KVONCE_FULL_TESTS:-}" ] ||

@@ -4,9 +4,8 @@ import time
 from types import SimpleNamespace
 
 import confluent_kafka
-import pytest
-
 import kvonce
+import pytest
 from kvonce.kafka import KafkaPublisher
 
 

@@ -4,7 +4,6 @@ import (
 	"io/fs"
 	"os"
 	"regexp"
-	"regexp"
 	"strings"
 	"testing"
 

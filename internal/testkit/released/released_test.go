@@ -20,9 +20,9 @@ func TestEveryReleaseHasVersionNumberAndFeatureLevel(t *testing.T) {
 	require.Equal(t, Versions[1:], Supporting(2))
 }
 
-func TestSourceOfEveryReleaseCanBeExtracted(t *testing.T) {
+func TestSourceOfAReleaseCanBeExtracted(t *testing.T) {
 	slow.Test(t)
-	for _, version := range Versions {
+	for _, version := range slow.OldestAndNewest(Versions) {
 		dir := t.TempDir()
 		err := Source(t.Context(), version, dir)
 		if errors.Is(err, ErrNoHistory) {

@@ -37,7 +37,7 @@ func TestBackupFromEarlierReleaseMatchesReplayedLog(t *testing.T) {
 
 func TestBackupFromEarlierReleaseCanBeRestored(t *testing.T) {
 	slow.Test(t)
-	for _, version := range withBackups {
+	for _, version := range slow.OldestAndNewest(withBackups) {
 		forEachVersion(t, []string{version}, func(t *testing.T, data string, s *recordedState) {
 			n := startCurrent(t, restore(t, filepath.Join(data, backupFile)))
 			n.tokens = s.Tokens

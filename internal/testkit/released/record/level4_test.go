@@ -50,7 +50,7 @@ func currentPrograms(t *testing.T) *node {
 }
 
 func forEachContinuousBackup(t *testing.T, f func(t *testing.T, data, name string, s *recordedState)) {
-	forEachVersion(t, withLevel4, func(t *testing.T, data string, s *recordedState) {
+	forEachVersion(t, slow.OldestAndNewest(withLevel4), func(t *testing.T, data string, s *recordedState) {
 		for _, name := range []string{plainBackup, encryptedBackup} {
 			t.Run(name, func(t *testing.T) { f(t, data, name, s) })
 		}

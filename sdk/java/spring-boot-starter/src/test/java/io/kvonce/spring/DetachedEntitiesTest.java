@@ -33,7 +33,7 @@ import org.springframework.transaction.support.TransactionTemplate;
 class DetachedEntitiesTest extends WithBroker<RabbitBroker> {
     private static final String WARNING = "cannot tell whether every change is stored";
 
-    private Wallets wallets;
+    private Purses purses;
     private Teller teller;
     private int sent;
 
@@ -41,19 +41,19 @@ class DetachedEntitiesTest extends WithBroker<RabbitBroker> {
         super(new RabbitBroker());
     }
 
-    @Entity(name = "wallet")
-    static class Wallet {
+    @Entity(name = "purse")
+    static class Purse {
         @Id
         int id;
         String owner;
         int amount;
         @OneToMany(cascade = CascadeType.ALL, fetch = FetchType.EAGER)
-        @JoinColumn(name = "wallet")
+        @JoinColumn(name = "purse")
         List<Card> cards;
         @Transient
         boolean seen;
 
-        Wallet add(int credit) {
+        Purse add(int credit) {
             amount += credit;
             return this;
         }
@@ -66,8 +66,8 @@ class DetachedEntitiesTest extends WithBroker<RabbitBroker> {
         int amount = 1;
     }
 
-    interface Wallets extends JpaRepository<Wallet, Integer> {
-        Wallet findByOwner(String owner);
+    interface Purses extends JpaRepository<Purse, Integer> {
+        Purse findByOwner(String owner);
     }
 
     static class Jpa {
@@ -77,7 +77,7 @@ class DetachedEntitiesTest extends WithBroker<RabbitBroker> {
             factory.setDataSource(source);
             factory.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
             factory.setJpaPropertyMap(Map.of("hibernate.hbm2ddl.auto", "create-only"));
-            factory.setManagedTypes(PersistenceManagedTypes.of(Wallet.class.getName(), Card.class.getName()));
+            factory.setManagedTypes(PersistenceManagedTypes.of(Purse.class.getName(), Card.class.getName()));
             return factory;
         }
 
@@ -87,8 +87,8 @@ class DetachedEntitiesTest extends WithBroker<RabbitBroker> {
         }
 
         @Bean
-        JpaRepositoryFactoryBean<Wallets, Wallet, Integer> wallets() {
-            return new JpaRepositoryFactoryBean<>(Wallets.class);
+        JpaRepositoryFactoryBean<Purses, Purse, Integer> purses() {
+            return new JpaRepositoryFactoryBean<>(Purses.class);
         }
     }
 
@@ -98,39 +98,39 @@ class DetachedEntitiesTest extends WithBroker<RabbitBroker> {
 
         @Transactional
         public void credit(int amount) {
-            entities.find(Wallet.class, 1).add(amount);
+            entities.find(Purse.class, 1).add(amount);
         }
 
         @Transactional
         public void audit(Object subject) { }
 
         @Transactional
-        public void saveAndCredit(Wallet wallet, int amount) {
-            entities.merge(wallet).add(amount);
+        public void saveAndCredit(Purse purse, int amount) {
+            entities.merge(purse).add(amount);
         }
 
         @Transactional(propagation = Propagation.REQUIRES_NEW)
-        public void saveSeparately(Wallet wallet) {
-            entities.merge(wallet);
+        public void saveSeparately(Purse purse) {
+            entities.merge(purse);
         }
 
-        public void merge(Wallet wallet) {
-            entities.merge(wallet);
+        public void merge(Purse purse) {
+            entities.merge(purse);
         }
     }
 
-    private void startWithWallet() {
+    private void startWithPurse() {
         start(List.of(ServiceLayerTest.Bare.class, Jpa.class, Teller.class));
-        wallets = app.getBean(Wallets.class);
+        purses = app.getBean(Purses.class);
         teller = app.getBean(Teller.class);
-        database.execute("INSERT INTO wallet (id, owner, amount) VALUES (1, 'ada', 0)");
-        database.execute("INSERT INTO card (id, wallet, amount) VALUES (1, 1, 0)");
+        database.execute("INSERT INTO purse (id, owner, amount) VALUES (1, 'ada', 0)");
+        database.execute("INSERT INTO card (id, purse, amount) VALUES (1, 1, 0)");
     }
 
-    private void sendTwice(Consumer<Wallet> change) throws Exception {
+    private void sendTwice(Consumer<Purse> change) throws Exception {
         script.action = body -> {
             teller.credit(0);
-            Wallet held = wallets.findByOwner("ada");
+            Purse held = purses.findByOwner("ada");
             teller.audit(body);
             change.accept(held);
         };
@@ -139,10 +139,10 @@ class DetachedEntitiesTest extends WithBroker<RabbitBroker> {
     }
 
     private int total() {
-        return database.queryForObject("SELECT amount + (SELECT sum(amount) FROM card) FROM wallet", Integer.class);
+        return database.queryForObject("SELECT amount + (SELECT sum(amount) FROM card) FROM purse", Integer.class);
     }
 
-    private void assertAdds(int amount, Consumer<Wallet> change) throws Exception {
+    private void assertAdds(int amount, Consumer<Purse> change) throws Exception {
         int before = total();
         sendTwice(change);
         awaitCount("duplicate", sent);
@@ -152,7 +152,7 @@ class DetachedEntitiesTest extends WithBroker<RabbitBroker> {
 
     @Test
     void appliesSavedChangesOnceAndWarnsOfAnOverwrite(CapturedOutput log) throws Exception {
-        startWithWallet();
+        startWithPurse();
         assertAdds(0, held -> held.seen = true);
         assertThat(log.getAll()).doesNotContain(WARNING);
 
@@ -163,14 +163,14 @@ class DetachedEntitiesTest extends WithBroker<RabbitBroker> {
         });
         assertThat(log.getAll()).contains(WARNING);
 
-        assertAdds(1, held -> wallets.save(held.add(1)));
-        assertAdds(1, held -> wallets.saveAll(List.of(held.add(1))));
+        assertAdds(1, held -> purses.save(held.add(1)));
+        assertAdds(1, held -> purses.saveAll(List.of(held.add(1))));
         assertAdds(1, held -> teller.merge(held.add(1)));
         assertAdds(1, held -> teller.saveAndCredit(held.add(1), 0));
-        assertAdds(1, held -> app.getBean(TransactionTemplate.class).execute(status -> wallets.save(held.add(1))));
+        assertAdds(1, held -> app.getBean(TransactionTemplate.class).execute(status -> purses.save(held.add(1))));
         assertAdds(1, held -> {
             held.cards.get(0).amount++;
-            wallets.save(held);
+            purses.save(held);
         });
         assertAdds(11, held -> {
             teller.credit(0);
@@ -181,18 +181,18 @@ class DetachedEntitiesTest extends WithBroker<RabbitBroker> {
 
     @Test
     void warnsOnceInDoubtAndStopsForALostChange(CapturedOutput log) throws Exception {
-        startWithWallet();
+        startWithPurse();
         assertAdds(11, held -> teller.saveAndCredit(held.add(1), 10));
         assertAdds(0, held -> teller.saveAndCredit(held.add(1), -1));
         assertAdds(1, held -> teller.saveSeparately(held.add(1)));
-        assertAdds(1, held -> script.jdbc.update("UPDATE wallet SET amount = ?", held.add(1).amount));
+        assertAdds(1, held -> script.jdbc.update("UPDATE purse SET amount = ?", held.add(1).amount));
         assertAdds(11, held -> {
-            script.jdbc.update("UPDATE wallet SET amount = ?", held.add(1).amount);
+            script.jdbc.update("UPDATE purse SET amount = ?", held.add(1).amount);
             teller.credit(10);
         });
         assertAdds(1, held -> {
             held.cards.add(new Card());
-            wallets.save(held);
+            purses.save(held);
         });
         assertThat(log.getAll()).containsOnlyOnce(WARNING);
 

@@ -135,10 +135,18 @@ class JpaServicesTest extends WithBroker<RabbitBroker> {
         assertThat(awaitLetters("HANDLER_FAILED").get(0).headers().get("kvonce-reason"))
                 .contains("caught DataIntegrityViolationException from Bank.credit", "check for the conflict");
 
-        script.action = body -> {
+        assertThat(balanceAfter(body -> {
             bank.read();
             Balance held = bank.findWithoutTransaction();
             bank.credit(10);
+            held.amount++;
+        })).as("an unsaved change, which the service's change hides").isEqualTo(10);
+        awaitLog("the starter cannot tell whether every change is stored");
+
+        script.action = body -> {
+            bank.read();
+            Balance held = bank.findWithoutTransaction();
+            bank.read();
             held.amount++;
         };
         send("detached");

@@ -34,10 +34,11 @@ lint_sql_tests() {
 	"$staticcheck" ./...
 }
 
-# The cache is temporary, so that npx leaves nothing behind.
-openapi() { REDOCLY_TELEMETRY=off npx --yes --cache "$logs/npm" @redocly/cli@2.83.0 lint internal/server/httpapi/openapi.json; }
+lint_with_npx() { npx --yes --prefer-offline --cache "$brokers/npx" "$1" lint "$2"; }
 
-dockerfile() { npx --yes --cache "$logs/npm" dockerfile-utils@0.16.3 lint deploy/Dockerfile; }
+openapi() { REDOCLY_TELEMETRY=off lint_with_npx @redocly/cli@2.83.0 internal/server/httpapi/openapi.json; }
+
+dockerfile() { lint_with_npx dockerfile-utils@0.16.3 deploy/Dockerfile; }
 
 # Any finding fails the step. An unreachable database is reported, but does not fail it.
 vulnerabilities() {

@@ -53,7 +53,9 @@ run_step() {
 	rm -f "$KVONCE_TEST_RESULTS/$name".*.report
 	echo "-- $name: started at $SECONDS s"
 	set +e # testing the subshell's status with if or || would disable -e inside it
-	{ time { (set -e; "${@:2}") >"$output" 2>&1; status=$?; }; } 2>"$output.time"
+	# In this shell, time would also count a background job that ends meanwhile.
+	(time { (set -e; "${@:2}") >"$output" 2>&1; }) 2>"$output.time"
+	status=$?
 	set -e
 	if [ "$status" = 0 ]; then
 		echo "$name" >>"$logs/passed"

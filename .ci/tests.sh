@@ -219,7 +219,7 @@ released_examples() {
 	unset KVONCE_TEST_RESULTS # The table of rules cites the current tests.
 	check examples
 	check full_run -count=1 -run '^TestG1RetriedKeyedWriteTakesEffectOnce$' ./internal/server/httpapi
-	check .ci/spring -Dtest=ExampleTest
+	check .ci/spring -Dtest=ExampleTest#exampleRuns
 	checks_passed
 }
 

@@ -241,7 +241,7 @@ compile_for_fuzzing() {
 # With one worker, the inputs do not depend on how the workers are scheduled.
 fuzz() {
 	local package target binary
-	grep -qx compile-fuzz "$logs/passed" || compile_for_fuzzing
+	compile_for_fuzzing
 	for package in $(fuzzed_packages); do
 		binary=$logs/fuzz/$package/test
 		for target in $("$binary" -test.list '^Fuzz'); do
@@ -262,15 +262,10 @@ concurrent_packages() {
 # jepsen/jepsen_test.go builds a node with the same flags, which reuses the compiled packages.
 race_flags=(-race -tags 'faults,pebblegozstd')
 
-compile_for_race() {
-	local all
-	mapfile -t all < <(concurrent_packages)
-	CGO_ENABLED=1 go list -export -test -deps "${race_flags[@]}" "${all[@]}" >/dev/null
-}
-
 race() {
 	local all
 	mapfile -t all < <(concurrent_packages)
+	CGO_ENABLED=1 go list -export -test -deps "${race_flags[@]}" "${all[@]}" >/dev/null # so that compilers starve no test
 	# The node's tests take longest and wait much of the time, so they start first.
 	CGO_ENABLED=1 full_run -exec "$PWD/.ci/race-test" "${race_flags[@]}" ./internal/server/node "${all[@]}"
 	passed TestCertificatesAreRenewedUnderLoad # shows that the slow tests of whole nodes ran

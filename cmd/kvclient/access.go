@@ -16,7 +16,7 @@ import (
 )
 
 var roleCommand = group("role", "Manage roles and their permissions.",
-	"kvclient role set shop --read 'config/*' --write 'orders/*' --write-messages payments\n", roleCommands)
+	"kvclient role set shop --read 'config/*' --write 'orders/*' --write-messages debits\n", roleCommands)
 
 var roleCommands = []*command{roleSetCommand, {
 	name: "role list", summary: "List roles and their permissions (the RIGHTS column).",
@@ -32,7 +32,7 @@ var roleSetCommand = &command{
 	name: "role set", args: "NAME", summary: "Create a role, or replace all its permissions.", minArgs: 1, maxArgs: 1,
 	details: "A pattern is a name, or a prefix followed by *. Flags that take a pattern can be repeated.\n" +
 		"'orders/*' matches every key under orders/, but 'orders/' matches only that one key.",
-	examples: "kvclient role set shop --read 'config/*' --write 'orders/*' --write-messages payments\nkvclient role set oncall --operate\n",
+	examples: "kvclient role set shop --read 'config/*' --write 'orders/*' --write-messages debits\nkvclient role set oncall --operate\n",
 	prepare: func(fs *pflag.FlagSet) runner {
 		kinds := []struct {
 			flag, usage string

@@ -86,7 +86,7 @@ func consumerFields(c *client.ConsumerSettings) fields {
 
 var inboxConsumerCommand = &command{
 	name: "inbox consumer", args: "NAME", summary: "Show or change a consumer's retention settings.", minArgs: 1, maxArgs: 1,
-	examples: "kvclient inbox consumer payments\nkvclient inbox consumer payments --retention 30d --redelivery-horizon 14d\nkvclient inbox consumer payments --default\n",
+	examples: "kvclient inbox consumer debits\nkvclient inbox consumer debits --retention 30d --redelivery-horizon 14d\nkvclient inbox consumer debits --default\n",
 	prepare: func(fs *pflag.FlagSet) runner {
 		var s retentionFlags
 		s.define(fs)

@@ -18,7 +18,7 @@ import (
 var inboxDeadLettersCommand = &command{
 	name: "inbox dead-letters", args: "CONSUMER", summary: "List a consumer's dead letters.", minArgs: 1, maxArgs: 1,
 	details:  "With -o table, LAST is the time since the latest occurrence, and TEXT explains the reason.",
-	examples: "kvclient inbox dead-letters payments -o table\nkvclient inbox dead-letters payments --error timeout --since 2h\n",
+	examples: "kvclient inbox dead-letters debits -o table\nkvclient inbox dead-letters debits --error timeout --since 2h\n",
 	prepare: func(fs *pflag.FlagSet) runner {
 		var filters filterFlags
 		filters.defineForLetters(fs)
@@ -185,7 +185,7 @@ var inboxRedriveCommand = &command{
 	name: "inbox redrive", args: "CONSUMER KEY", minArgs: 2, maxArgs: 2,
 	summary:  "Assign a new message key to a dead letter and print its payload.",
 	details:  "Publish the payload under the new key yourself. Rerunning the command prints the same payload.",
-	examples: "kvclient inbox redrive payments order-9527 --as order-9527/2 | your-producer --key order-9527/2\n",
+	examples: "kvclient inbox redrive debits order-9527 --as order-9527/2 | your-producer --key order-9527/2\n",
 	prepare: func(fs *pflag.FlagSet) runner {
 		var l letterFlag
 		l.defineForVerdict(fs)

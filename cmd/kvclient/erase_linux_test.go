@@ -48,7 +48,7 @@ func storeCustomers(s *site, flags string) *host {
 		s.works("put customers/" + id + "/name " + value + " --journal @journal-" + id)
 		m := client.Message{Key: "customer-" + id + "/order-1", Entity: "customer-" + id, Sequence: 2}
 		require.False(s.t, s.deliver(m, value).Duplicate)
-		conflict := s.try("inbox process payments " + m.Key + " --timeout 1m --body " + value)
+		conflict := s.try("inbox process debits " + m.Key + " --timeout 1m --body " + value)
 		require.Contains(s.t, conflict.stderr, "CONFLICT")
 	}
 	return h
@@ -63,7 +63,7 @@ func (s *site) deliver(m client.Message, result string) client.Receipt {
 	c, err := client.Open(ctx, client.WithEndpoints(s.endpoints...), client.WithLogger(slog.New(slog.DiscardHandler)))
 	require.NoError(s.t, err)
 	s.t.Cleanup(func() { _ = c.Close(ctx) }) // The cancelled context keeps it from waiting for a stopped node.
-	r, err := c.Consumer("payments").Handle(ctx, m, func(context.Context, *client.Work) ([]byte, error) {
+	r, err := c.Consumer("debits").Handle(ctx, m, func(context.Context, *client.Work) ([]byte, error) {
 		return []byte(result), nil
 	})
 	require.NoError(s.t, err)
@@ -92,17 +92,17 @@ func eraseLeavesCopies(t *testing.T, s *site) {
 	}
 	readName()
 	s.works("snapshot save @before.backup")
-	require.Contains(t, s.works("inbox dead-letter payments "+personalOrder), personalValue)
+	require.Contains(t, s.works("inbox dead-letter debits "+personalOrder), personalValue)
 
 	s.runPage(securityPage, "erase")
 	require.Equal(t, "customers/43/name\n", s.works("list customers/"))
-	letters := s.works("inbox dead-letters payments")
+	letters := s.works("inbox dead-letters debits")
 	require.NotContains(t, letters, personalOrder)
 	require.Contains(t, letters, "customer-43/order-1")
-	require.Equal(t, exitUsage, s.try("inbox discard payments --keys-from -").code, "an empty list")
+	require.Equal(t, exitUsage, s.try("inbox discard debits --keys-from -").code, "an empty list")
 
 	readName()
-	require.Contains(t, s.works("inbox get payments "+personalOrder), personalValue)
+	require.Contains(t, s.works("inbox get debits "+personalOrder), personalValue)
 	require.Contains(t, s.works("watch --prefix customers/42/ --after 0 --count 1 --no-reset"), personalValue)
 	s.kvnode("admin snapshot --data-dir @n1")
 	s.eventually(func(t *assert.CollectT) {
@@ -125,7 +125,7 @@ func eraseLeavesCopies(t *testing.T, s *site) {
 func expireResults(s *site) {
 	s.runPage(securityPage, "erase-results", "1h", "1s")
 	s.eventually(func(t *assert.CollectT) {
-		r := s.try("inbox get payments " + personalOrder)
+		r := s.try("inbox get debits " + personalOrder)
 		require.Equal(t, exitOK, r.code, r.stderr)
 		require.NotContains(t, r.stdout, personalValue)
 	})
@@ -134,7 +134,7 @@ func expireResults(s *site) {
 func expireRecords(s *site) {
 	s.runPage(securityPage, "erase-records", "7d", "1s", "3d", "1ms")
 	s.eventually(func(t *assert.CollectT) {
-		require.Equal(t, exitNotFound, s.try("inbox get payments "+personalOrder).code)
+		require.Equal(t, exitNotFound, s.try("inbox get debits "+personalOrder).code)
 		require.Regexp(t, `entities\W+0\b`, s.try("inbox stats").stdout)
 	})
 }
@@ -186,11 +186,11 @@ func TestDocumentedSQLErasure(t *testing.T) {
 	require.NoError(t, err)
 	const rows = `
 		INSERT INTO kvonce_inbox_messages (id, consumer, message_key, fingerprint, state, token)
-			VALUES ('42', 'payments', 'customer-42/order-1', 'f', 'done', 't');
+			VALUES ('42', 'debits', 'customer-42/order-1', 'f', 'done', 't');
 		INSERT INTO kvonce_inbox_failures (id, consumer, message_key, expires_at)
-			VALUES ('42', 'payments', 'customer-42/order-1', 1);
+			VALUES ('42', 'debits', 'customer-42/order-1', 1);
 		INSERT INTO kvonce_inbox_entities (id, consumer, entity, last_sequence, token, expires_at)
-			VALUES ('42', 'payments', 'customer-42', 1, 't', 1);`
+			VALUES ('42', 'debits', 'customer-42', 1, 't', 1);`
 	const remaining = `
 		SELECT message_key FROM kvonce_inbox_messages UNION ALL SELECT message_key FROM kvonce_inbox_failures
 		UNION ALL SELECT entity FROM kvonce_inbox_entities;`

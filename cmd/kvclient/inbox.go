@@ -16,7 +16,7 @@ import (
 )
 
 var inboxCommand = group("inbox", "Inspect and manage messages, consumers and dead letters.",
-	"kvclient inbox list payments --older-than 1h\nkvclient inbox retry payments --all\nkvclient inbox resolve payments order-9527 --applied --result paid\nkvclient help inbox resolve\n", inboxCommands)
+	"kvclient inbox list debits --older-than 1h\nkvclient inbox retry debits --all\nkvclient inbox resolve debits order-9527 --applied --result paid\nkvclient help inbox resolve\n", inboxCommands)
 
 var inboxCommands = []*command{
 	inboxGetCommand, inboxListCommand, inboxStopCommand, inboxUnstopCommand, inboxResolveCommand,
@@ -75,7 +75,7 @@ var inboxGetCommand = &command{
 		"attempts counts grants; failures counts those that reported an error, most recently last-error.\n" +
 		"lost-grants counts leases that expired without a release, and crashes those of them during which\n" +
 		"the worker ran no other message. Times are in UTC.",
-	examples: "kvclient inbox get payments order-9527\n",
+	examples: "kvclient inbox get debits order-9527\n",
 	prepare: withReadFlags(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
 		return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
 			m, err := x.Message(ctx, args[0], args[1], options...)
@@ -99,8 +99,8 @@ const keyListUsage = "print only keys and versions, in the format that --keys-fr
 var inboxListCommand = &command{
 	name: "inbox list", args: "CONSUMER", summary: "List a consumer's messages in one state (default uncertain), oldest first.", minArgs: 1, maxArgs: 1,
 	details: "-o table adds columns, and -o json has every field.",
-	examples: "kvclient inbox list payments -o table\nkvclient inbox list payments --state in_progress --older-than 1h\n" +
-		"kvclient inbox list payments --state released --error timeout\n",
+	examples: "kvclient inbox list debits -o table\nkvclient inbox list debits --state in_progress --older-than 1h\n" +
+		"kvclient inbox list debits --state released --error timeout\n",
 	prepare: func(fs *pflag.FlagSet) runner {
 		var l messageListFlags
 		fs.StringVar(&l.state, "state", string(client.MessageUncertain), "message state: "+strings.Join(messageStates(), ", ")+

@@ -17,7 +17,7 @@ var inboxExportCommand = &command{
 	name: "inbox export", args: "CONSUMER", minArgs: 1, maxArgs: 1,
 	summary:  "Write a consumer's messages, entities, dead letters and stops as JSON Lines.",
 	details:  "Stop the consumer's workers first. The command exits with 4 if a message is leased or changes meanwhile.",
-	examples: "kvclient inbox export payments --file payments.jsonl\nkvclient inbox export payments | gzip > payments.jsonl.gz\n",
+	examples: "kvclient inbox export debits --file debits.jsonl\nkvclient inbox export debits | gzip > debits.jsonl.gz\n",
 	prepare: func(fs *pflag.FlagSet) runner {
 		var o inboxfile.ExportOptions
 		fs.BoolVar(&o.Live, "live", false, "export while workers run; an import accepts such a file only for a dry run")

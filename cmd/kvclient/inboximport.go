@@ -24,8 +24,8 @@ file and the quotas are checked first. Existing messages never change, so repeat
 A key that is unfinished, stopped, dead or in conflict is listed with its line, and the command exits
 with 4 after importing all others. -o json prints one object for each such key, and then the totals
 and the warnings.`,
-	examples: "kvclient inbox import payments keys.txt --dry-run\nkvclient inbox import payments processed.csv --column message_id\n" +
-		"kvclient inbox export payments | kvclient inbox import billing -\n",
+	examples: "kvclient inbox import debits keys.txt --dry-run\nkvclient inbox import debits processed.csv --column message_id\n" +
+		"kvclient inbox export debits | kvclient inbox import billing -\n",
 	prepare: func(fs *pflag.FlagSet) runner {
 		var o inboxfile.ImportOptions
 		fs.StringVar(&o.Column, "column", "", "read CSV, and take the keys from the column with this name")

@@ -13,7 +13,7 @@ var inboxPauseCommand = &command{
 	summary: "Stop one consumer, or all, from starting messages.",
 	details: "Workers finish the messages that they have started; the others wait in the broker.\n" +
 		"Leases, idempotency windows and retention periods keep running.",
-	examples: "kvclient inbox pause payments\nkvclient inbox pause --all\n",
+	examples: "kvclient inbox pause debits\nkvclient inbox pause --all\n",
 	prepare: forOneOrAll(client.Inbox.Pause, client.Inbox.PauseAll,
 		"pause every consumer, including those that do not exist yet"),
 }
@@ -22,7 +22,7 @@ var inboxResumeCommand = &command{
 	name: "inbox resume", args: "[CONSUMER]", maxArgs: 1,
 	summary:  "Let one paused consumer, or all, start messages again.",
 	details:  "If all consumers are paused, resuming one leaves the others paused.",
-	examples: "kvclient inbox resume payments\nkvclient inbox resume --all\n",
+	examples: "kvclient inbox resume debits\nkvclient inbox resume --all\n",
 	prepare: forOneOrAll(client.Inbox.Resume, client.Inbox.ResumeAll,
 		"resume every consumer, including those that were paused individually"),
 }

@@ -13,8 +13,8 @@ var inboxProcessCommand = &command{
 	name: "inbox process", args: "CONSUMER KEY", minArgs: 2, maxArgs: 2,
 	summary: "Process a message exactly once.",
 	details: "Atomically completes the message and runs the JSON transaction on standard input, if any.",
-	examples: `echo '{"then":[{"increment":{"key":"paid","by":100}}]}' | kvclient inbox process payments order-9527 --body 'USD 100'` + "\n" +
-		"kvclient inbox process payments order-9528 --body 'USD 50' < /dev/null\n",
+	examples: `echo '{"then":[{"increment":{"key":"paid","by":100}}]}' | kvclient inbox process debits order-9527 --body 'USD 100'` + "\n" +
+		"kvclient inbox process debits order-9528 --body 'USD 50' < /dev/null\n",
 	prepare: func(fs *pflag.FlagSet) runner {
 		body := fs.String("body", "", "message body; a different body under the same key is dead-lettered")
 		result := fs.String("result", "", "result to return for duplicates")

@@ -12,9 +12,9 @@ import (
 var inboxResolveCommand = &command{
 	name: "inbox resolve", args: "CONSUMER [KEY]", summary: "Record the outcome of uncertain or stopped messages.",
 	details: "With a KEY, exits with 4 if the message is neither, or if a worker may still complete it.\n" + bulkDetails,
-	examples: "kvclient inbox resolve payments order-9527 --applied --result paid\n" +
-		"kvclient inbox resolve payments --keys-from unpaid.txt --not-applied\n" +
-		"kvclient inbox resolve payments order-9527 --dead --reason 'refunded by hand'\n", minArgs: 1, maxArgs: 2,
+	examples: "kvclient inbox resolve debits order-9527 --applied --result paid\n" +
+		"kvclient inbox resolve debits --keys-from unpaid.txt --not-applied\n" +
+		"kvclient inbox resolve debits order-9527 --dead --reason 'refunded by hand'\n", minArgs: 1, maxArgs: 2,
 	prepare: func(fs *pflag.FlagSet) runner {
 		var v resolveFlags
 		v.define(fs)

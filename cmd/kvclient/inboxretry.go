@@ -19,9 +19,9 @@ var inboxRetryCommand = &command{
 	summary: "Readmit rejected messages under their original keys.",
 	details: "This does not deliver them: replay them from the broker's dead-letter queue afterwards.\n" +
 		"With a KEY, exits with 3 if there is no dead letter, and with 4 if it cannot be retried.\n" + bulkDetails,
-	examples: "kvclient inbox retry payments --all\n" +
-		"kvclient inbox retry payments --error 'connection refused' --since 2h --dry-run\n" +
-		"kvclient inbox retry payments order-9527\nkvclient inbox retry payments order-9527 --corrected\n",
+	examples: "kvclient inbox retry debits --all\n" +
+		"kvclient inbox retry debits --error 'connection refused' --since 2h --dry-run\n" +
+		"kvclient inbox retry debits order-9527\nkvclient inbox retry debits order-9527 --corrected\n",
 	prepare: func(fs *pflag.FlagSet) runner {
 		var r retryFlags
 		r.define(fs)
@@ -180,8 +180,8 @@ var inboxDiscardCommand = &command{
 	name: "inbox discard", args: "CONSUMER [KEY]", minArgs: 1, maxArgs: 2,
 	summary: "Delete dead letters, which can then no longer be retried.",
 	details: "With a KEY, exits with 3 if not found. Otherwise skips retried messages that have not finished.\n" + bulkDetails,
-	examples: "kvclient inbox discard payments order-9527\nkvclient inbox discard payments --keys-from keys.txt\n" +
-		"kvclient inbox discard payments --reason key_conflict --until 30d --yes\n",
+	examples: "kvclient inbox discard debits order-9527\nkvclient inbox discard debits --keys-from keys.txt\n" +
+		"kvclient inbox discard debits --reason key_conflict --until 30d --yes\n",
 	prepare: func(fs *pflag.FlagSet) runner {
 		var d discardFlags
 		d.bulk.defineForLetters(fs)

@@ -20,7 +20,7 @@ var inboxStopCommand = &command{
 	details: "The message need not have arrived yet. Workers wait until you resolve or unstop it.\n" +
 		"A worker that holds its lease can still complete it, but cannot renew the lease.\n" +
 		"Exits with 4 if the message has finished. 'inbox list --state stopped' lists stopped messages.",
-	examples: "kvclient inbox stop payments order-9527 --wait-lease --reason 'card processor rejects it'\n",
+	examples: "kvclient inbox stop debits order-9527 --wait-lease --reason 'card processor rejects it'\n",
 	prepare: func(fs *pflag.FlagSet) runner {
 		var version versionFlag
 		version.define(fs)

@@ -19,7 +19,7 @@ const runbookPage = "docs/operations/incidents.md"
 
 // The consumer and the message key in the runbooks' commands.
 const (
-	documentedConsumer = "payments"
+	documentedConsumer = "debits"
 	documentedKey      = "order-17"
 )
 

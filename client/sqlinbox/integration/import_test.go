@@ -152,6 +152,7 @@ func TestCancelledImportCanBeRepeated(t *testing.T) {
 func TestDocumentedStatementImportsATable(t *testing.T) {
 	onEach(t, serverDialects, func(t *testing.T, b *bank) {
 		statement := doctest.Blocks(t, "docs/operations/migration.md", "migrate-"+string(b.Dialect))[0].Text
+		statement = strings.ReplaceAll(statement, "debits", consumer)
 		inbox, postgres := b.open(), b.Dialect == sqlinbox.Postgres
 		for _, c := range []struct {
 			postgres, mysql string

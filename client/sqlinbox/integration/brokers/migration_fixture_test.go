@@ -91,7 +91,7 @@ func (s *migrationServers) run(t *testing.T, name string, test func(*testing.T, 
 // guide returns the guide's blocks that have the marker, for this case's consumer.
 func (m *migration) guide(marker string) (text string) {
 	for _, block := range doctest.Blocks(m.t, migrationGuide, marker) {
-		text += strings.ReplaceAll(block.Text, "payments", m.name)
+		text += strings.ReplaceAll(block.Text, "debits", m.name)
 	}
 	return text
 }

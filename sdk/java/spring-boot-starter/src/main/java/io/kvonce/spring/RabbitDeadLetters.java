@@ -3,7 +3,6 @@ package io.kvonce.spring;
 import com.rabbitmq.client.AMQP;
 import com.rabbitmq.client.Channel;
 import com.rabbitmq.client.GetResponse;
-import com.rabbitmq.client.ReturnListener;
 import java.io.IOException;
 import java.time.Instant;
 import java.time.temporal.ChronoUnit;
@@ -15,7 +14,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.BiPredicate;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -123,15 +121,12 @@ final class RabbitDeadLetters {
                 copy.headers(fewer);
             }
         }
-        AtomicBoolean returned = new AtomicBoolean();
-        ReturnListener returns = channel.addReturnListener(message -> returned.set(true));
         channel.confirmSelect();
-        channel.basicPublish("", queue, true, copy.build(), body);
-        // The broker also confirms a message that it cannot route, but only after returning it.
-        if (!channel.waitForConfirms(CONFIRM_MILLIS) || returned.get()) {
+        RabbitConfirm confirm = RabbitConfirm.await(channel, CONFIRM_MILLIS,
+                open -> open.basicPublish("", queue, true, copy.build(), body));
+        if (confirm != RabbitConfirm.STORED) {
             throw new IOException("the broker did not store the message in " + queue);
         }
-        channel.removeReturnListener(returns);
     }
 
     /** Changes a dead letter's properties back to those of its message, and returns the labels. */

@@ -11,7 +11,6 @@ import java.util.HashMap;
 import java.util.Objects;
 import java.util.concurrent.ConcurrentLinkedDeque;
 import java.util.concurrent.Semaphore;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.Lock;
 import java.util.concurrent.locks.ReentrantLock;
@@ -47,7 +46,7 @@ final class RabbitPublisher implements OutboxPublisher {
     }
 
     @Override
-    public void publish(Event event) throws IOException, InterruptedException {
+    public void publish(Event event) throws Exception {
         com.rabbitmq.client.Connection open = connect();
         Semaphore permits = permits(open.getChannelMax());
         permits.acquire();
@@ -64,24 +63,21 @@ final class RabbitPublisher implements OutboxPublisher {
                 known != null ? known : new Semaphore(channelMax == 0 ? Short.MAX_VALUE : Math.max(1, channelMax / 2)));
     }
 
-    private void publish(Event event, Channel channel) throws IOException, InterruptedException {
-        AtomicBoolean returned = new AtomicBoolean();
-        boolean confirmed;
+    private void publish(Event event, Channel channel) throws Exception {
+        RabbitConfirm confirm;
         try {
-            channel.addReturnListener(message -> returned.set(true));
-            channel.basicPublish(properties.exchange(), event.topic(), !properties.allowUnroutable(),
-                    messageProperties(event), event.body());
-            confirmed = channel.waitForConfirms();
-        } catch (IOException | InterruptedException | RuntimeException e) {
+            confirm = RabbitConfirm.await(channel, RabbitConfirm.NO_TIMEOUT, open -> open.basicPublish(
+                    properties.exchange(), event.topic(), !properties.allowUnroutable(), messageProperties(event),
+                    event.body()));
+        } catch (Exception e) {
             channel.abort(); // A late return would be attributed to the channel's next event.
             throw e;
         }
-        channel.clearReturnListeners();
         idle.push(channel);
-        if (returned.get()) { // The broker also confirms an unroutable message, but only after returning it.
+        if (confirm == RabbitConfirm.RETURNED) {
             throw new IOException("RabbitMQ returned the event; declare and bind a queue, or set "
                     + "kvonce.outbox.allow-unroutable=true if events need no listener");
-        } else if (!confirmed) {
+        } else if (confirm == RabbitConfirm.REJECTED) {
             throw new IOException("RabbitMQ rejected the event; check the queue and its length limit");
         }
     }

@@ -165,7 +165,11 @@ func (e *Env) AwaitHealthy(ctx context.Context) error {
 // Eventually retries an operation that must succeed on a cluster without faults. If it times out,
 // the error is a Misbehaviour.
 func Eventually(ctx context.Context, goal string, try func(context.Context) error) error {
-	err := Until(ctx, healthyTimeout, try)
+	return within(ctx, healthyTimeout, goal, try)
+}
+
+func within(ctx context.Context, timeout time.Duration, goal string, try func(context.Context) error) error {
+	err := Until(ctx, timeout, try)
 	if err != nil && ctx.Err() == nil {
 		return misbehaviour("failed to %s: %v", goal, err)
 	}

@@ -14,7 +14,7 @@ const progressTimeout = 3 * healthyTimeout
 // returns another value. A slow machine therefore prolongs the wait instead of failing it.
 func whileProgressing(ctx context.Context, goal string, progress func() int, try func(context.Context) error) error {
 	last, since := progress(), time.Now()
-	err := Until(ctx, progressTimeout, func(ctx context.Context) error {
+	return within(ctx, progressTimeout, goal, func(ctx context.Context) error {
 		err := try(ctx)
 		if now := progress(); now != last {
 			last, since = now, time.Now()
@@ -24,8 +24,4 @@ func whileProgressing(ctx context.Context, goal string, progress func() int, try
 		}
 		return err
 	})
-	if err != nil && ctx.Err() == nil {
-		return misbehaviour("failed to %s: %v", goal, err)
-	}
-	return err
 }

@@ -286,6 +286,7 @@ func TestOutboxRetriesAnAttemptThatIgnoresItsTimeout(t *testing.T) {
 			return nil
 		})
 		b.awaitStatus(outbox, 0, 0)
+		require.Greater(t, attempts.Load(), int64(2), "the event whose attempt hung must be published again")
 	})
 }
 

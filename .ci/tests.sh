@@ -126,8 +126,9 @@ outbox_transfers() {
 	use_sdks
 	CGO_ENABLED=1 full_run -count=1 -parallel 2 -race -tags libsqlite3 ./transfers
 	only_full_tests_skipped
-	passed TestTransfersThroughRabbitMQ/{postgres,pgbouncer,mysql,sqlite}
-	[ -z "${KVONCE_FULL_TESTS:-}" ] || passed TestTransfersWithMixedRelays/{postgres,mysql}
+	passed TestTransfersThroughRabbitMQ/pgbouncer
+	[ -z "${KVONCE_FULL_TESTS:-}" ] ||
+		passed TestTransfersThroughRabbitMQ/{postgres,mysql,sqlite} TestTransfersWithMixedRelays/{postgres,mysql}
 }
 
 sdks() (cd "$ci/.." && KVONCE_SDK_DIR=$work/sdks .ci/sdk "$@")
@@ -174,7 +175,7 @@ on_mysql() {
 	passed TestConnectionCutAtCommit/mysql
 	full_run "${flags[@]}" -run '//^mysql$' ./relays
 	passed TestPagesEndAtAnyOrderKey/{go,python,java}/mysql
-	full_run "${flags[@]}" -run '(RabbitMQ|MixedRelays)/^mysql$' ./transfers
+	KVONCE_FULL_TESTS=1 full_run "${flags[@]}" -run '(RabbitMQ|MixedRelays)/^mysql$' ./transfers
 	passed TestTransfers{ThroughRabbitMQ,WithMixedRelays}/mysql
 }
 
@@ -204,6 +205,12 @@ examples() {
 	none_skipped Test
 }
 
+python_example() {
+	full_run -count=1 -run '^TestG1RetriedKeyedWriteTakesEffectOnce$' ./internal/server/httpapi
+	passed TestG1RetriedKeyedWriteTakesEffectOnce
+	none_skipped ''
+}
+
 # Runs the newest release's examples against the current packages, with that release's tests and the
 # pages that those read. Only the versions of the examples' dependencies change.
 released_examples() {
@@ -218,7 +225,7 @@ released_examples() {
 	go -C examples mod tidy
 	unset KVONCE_TEST_RESULTS # The table of rules cites the current tests.
 	check examples
-	check full_run -count=1 -run '^TestG1RetriedKeyedWriteTakesEffectOnce$' ./internal/server/httpapi
+	check python_example
 	check .ci/spring -Dtest=ExampleTest#exampleRuns
 	checks_passed
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/backup/history"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 func TestResumeSetsACopyAside(t *testing.T) {
@@ -78,6 +79,7 @@ func TestDisputeStopsPruningButNotShipping(t *testing.T) {
 }
 
 func TestLongChainIsListedLessOftenButStillChecked(t *testing.T) {
+	slow.Lengthy(t)
 	withCluster(t, func(t *testing.T, r *rig) {
 		m, h := r.Leader(), r.history()
 		r.write("value")

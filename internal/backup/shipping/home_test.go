@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // copiedHome returns the Home of a data directory that was copied file by file.
@@ -53,6 +54,7 @@ func (r *rig) awaitNoCopies() {
 }
 
 func TestCopyOfAStoppedClusterPrunesNothingUntilItIsConfirmed(t *testing.T) {
+	slow.Lengthy(t)
 	withBackup(t, func(t *testing.T, r *rig) {
 		r.writeFor(3 * time.Second)
 		before := r.names("base/", "log/")

@@ -18,6 +18,7 @@ import (
 	"github.com/kvonce/kvonce/internal/backup/objectstore"
 	"github.com/kvonce/kvonce/internal/backup/objectstore/storetest"
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // names returns the names of the objects in some of the cluster's directories.
@@ -87,6 +88,7 @@ var copies = map[string]func(*rig) string{
 }
 
 func TestEveryWriterReportsACopyWithinAMinute(t *testing.T) {
+	slow.Lengthy(t)
 	for name, write := range copies {
 		t.Run(name, func(t *testing.T) {
 			withBackup(t, func(t *testing.T, r *rig) {
@@ -132,6 +134,7 @@ func TestHungStoreEndsCurrent(t *testing.T) {
 }
 
 func TestDamageThatAListingShowsStartsABase(t *testing.T) {
+	slow.Lengthy(t)
 	targets := map[string]func(*rig) string{
 		"segment":  func(r *rig) string { log := r.names("log/"); return log[len(log)/2] },
 		"base":     func(r *rig) string { return r.names("base/")[0] },
@@ -247,6 +250,7 @@ func TestFollowerReportsItsLagIfTheLeaderDoesNotShip(t *testing.T) {
 }
 
 func TestPruningUsesTheLongestRetention(t *testing.T) {
+	slow.Lengthy(t)
 	withBackup(t, func(t *testing.T, r *rig) {
 		for range 3 {
 			r.writeFor(6 * time.Second)

@@ -16,6 +16,7 @@ import (
 	"github.com/kvonce/kvonce/internal/backup/objectstore/storetest"
 	"github.com/kvonce/kvonce/internal/backup/replay"
 	"github.com/kvonce/kvonce/internal/replica/archive"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -38,6 +39,7 @@ func (r *rig) requireCurrentRestores() {
 }
 
 func TestRestoreAgreesWithTheNodesAboutACopy(t *testing.T) {
+	slow.Lengthy(t)
 	for name, write := range copies {
 		t.Run(name, func(t *testing.T) {
 			withBackup(t, func(t *testing.T, r *rig) {
@@ -117,6 +119,7 @@ func TestBaseDatedByAnEarlierEntryIsNoConflict(t *testing.T) {
 }
 
 func TestCopyPrunesNothingBeforeTheOriginalCanDispute(t *testing.T) {
+	slow.Lengthy(t)
 	withBackup(t, func(t *testing.T, r *rig) {
 		r.writeFor(3 * time.Second)
 		_, err := r.shippers[r.Leader()].TakeBase(t.Context())

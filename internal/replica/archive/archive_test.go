@@ -142,7 +142,7 @@ func manyConsumers(t *testing.T, n int) {
 }
 
 func TestCleanupRemovesMoreThanOneBatch(t *testing.T) {
-	slow.Test(t)
+	slow.Lengthy(t)
 	t.Parallel()
 	const messages = 2*BatchRecords + 30_000
 	f := newFixture(t, newFS(t), fsm.Change{Setting: fsm.RemovalsPerEntry, Value: 100_000})

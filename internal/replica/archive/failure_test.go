@@ -139,7 +139,7 @@ func (f *fixture) requireNeverNew(n int) (intact bool) {
 }
 
 func TestCorruptFilesNeverMakeAMessageLookNew(t *testing.T) {
-	slow.Test(t)
+	slow.Lengthy(t)
 	t.Parallel()
 	f, _ := closedArchive(t)
 	healthy, random, noticed := f.fs, rand.New(rand.NewPCG(1, 2)), 0

@@ -150,6 +150,7 @@ func TestLongRetentionDoesNotPinTheSpaceOfShortOnes(t *testing.T) {
 }
 
 func TestSealedGenerationsShrinkOnANearlyFullDisk(t *testing.T) {
+	slow.Lengthy(t)
 	t.Parallel()
 	disk := newSmallDisk(t)
 	f, results := mixedRetentions(t, disk)
@@ -168,7 +169,7 @@ func TestSealedGenerationsShrinkOnANearlyFullDisk(t *testing.T) {
 }
 
 func TestGenerationsSurvivePowerLossAtEveryWrite(t *testing.T) {
-	slow.Test(t)
+	slow.Lengthy(t)
 	t.Parallel()
 	memory := newFS(t)
 	fs, inject := injectable(memory)
@@ -307,6 +308,7 @@ func FuzzDecodeGenerationFormats(f *testing.F) {
 
 // The expired results take almost no space, so a rewrite is much larger than its estimate.
 func TestRewriteThatDoesNotFitIsNotRepeated(t *testing.T) {
+	slow.Lengthy(t)
 	t.Parallel()
 	disk := newSmallDisk(t)
 	f := newFixture(t, disk).divide(100)

@@ -29,7 +29,7 @@ func TestArchivingMatchesInMemoryState(t *testing.T) {
 		"two buffers", "several archived records expired"}
 	const seeds = 128
 	least := uint64(slow.Size(12, 32)) // after this many seeds, the test stops once every event has occurred
-	if !slow.Enabled(t) {
+	if !slow.Enabled(t) || slow.Brief() {
 		least, unseen = 2, nil
 	}
 	for seed := uint64(0); seed < seeds && !t.Failed() && (seed < least || len(unseen) > 0); seed++ {

@@ -182,7 +182,7 @@ func (d *smallDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 
 // The stripped rows and the live results each need more than the free space.
 func TestCleanupFreesSpaceOnANearlyFullDisk(t *testing.T) {
-	slow.Test(t)
+	slow.Lengthy(t)
 	t.Parallel()
 	const batches, small, live = 12, 4000, 7
 	disk := newSmallDisk(t)
@@ -266,7 +266,7 @@ func TestReadersSeeEveryRowWhileSpaceIsReclaimed(t *testing.T) {
 }
 
 func TestReclaimingSurvivesPowerLossAtEveryWrite(t *testing.T) {
-	slow.Test(t)
+	slow.Lengthy(t)
 	t.Parallel()
 	disk, random := newFS(t), rand.New(rand.NewPCG(1, 2))
 	fs, inject := injectable(disk)

@@ -100,7 +100,7 @@ func Source(ctx context.Context, version, dir string) (err error) {
 		return fmt.Errorf("%w (%w)", ErrNoHistory, err)
 	}
 	archive := filepath.Join(dir, "source.zip")
-	if _, err := run(ctx, "git", "-C", top, "archive", "--format=zip", "-o", archive, version); err != nil {
+	if _, err := run(ctx, "git", "-C", top, "archive", "--format=zip", "-0", "-o", archive, version); err != nil {
 		return err
 	}
 	z, err := zip.OpenReader(archive)

@@ -50,10 +50,13 @@ func Sequential(t testing.TB) {
 func Lengthy(t testing.TB) {
 	t.Helper()
 	Test(t)
-	if os.Getenv(Variable) == sample && !Full() {
+	if Brief() {
 		t.Skip("lengthy: it runs when " + Variable + " is 1")
 	}
 }
+
+// Brief reports whether this is a sample run that is not [Full].
+func Brief() bool { return os.Getenv(Variable) == sample && !Full() }
 
 // Rounds returns how many of its n identical rounds a slow test should run: all of them, or 10% but
 // at least two in a sample run.

@@ -34,6 +34,9 @@ func TestTransfersThroughRabbitMQ(t *testing.T) {
 	slow.Test(t)
 	for name, start := range databases {
 		t.Run(name, func(t *testing.T) {
+			if name != "pgbouncer" { // The other packages test each database without a pooler.
+				slow.FullOnly(t)
+			}
 			t.Parallel()
 			transfer(t, startRabbitMQ(t), start)
 		})

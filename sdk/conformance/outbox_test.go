@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 
@@ -51,7 +52,7 @@ func TestSQLOutbox(t *testing.T) {
 	runConcurrently(t, tests, func(t *testing.T, test func(*testing.T)) { test(t) })
 }
 
-// outboxProgram has one language's commands. add takes the IDs of deposits.
+// outboxProgram has one language's commands. add takes the IDs of pays.
 type outboxProgram struct {
 	dir        string
 	add, relay []string
@@ -65,14 +66,14 @@ func (in installation) outboxPrograms(t *testing.T) map[string]outboxProgram {
 	if in.python != "" {
 		p := project{t: t, dir: t.TempDir()}
 		p.writeRecipe(pythonSQLGuide, "outbox-python")
-		p.write("add.py", "import sys, accounts\nfor id in sys.argv[1:]: accounts.deposit(id, 'é', 5)")
+		p.write("add.py", "import sys, accounts\nfor id in sys.argv[1:]: accounts.pay(id, 'é', 5)")
 		programs["python"] = outboxProgram{p.dir, []string{in.python, "add.py"}, []string{in.python, "relay.py"}}
 	}
 	if in.nodeDir != "" {
 		p := nodeProject(t, in.nodeDir, nil)
 		p.writeRecipe(typescriptSQLGuide, "outbox-typescript")
-		p.write("add.mjs", `import { db, deposit } from "./accounts.mjs";
-			for (const id of process.argv.slice(2)) await deposit(id, "é", 5);
+		p.write("add.mjs", `import { db, pay } from "./accounts.mjs";
+			for (const id of process.argv.slice(2)) await pay(id, "é", 5);
 			await db.destroy();`)
 		programs["typescript"] = outboxProgram{p.dir, []string{"node", "add.mjs"}, []string{"node", "relay.mjs"}}
 	}
@@ -83,13 +84,13 @@ func (in installation) outboxPrograms(t *testing.T) map[string]outboxProgram {
 // rejects the first one and the database crashes.
 func testSharedEvents(t *testing.T, programs map[string]outboxProgram, relay string) {
 	server := startDatabase(t, sqlserver.StartPostgres)
-	url, received := startDepositReceiver(t)
+	url, received := startPaymentReceiver(t)
 	env := append(postgresEnv(server), "STATEMENTS_URL="+url)
 	var want []string
 	add := func(language, id string) {
 		p := programs[language]
 		project{t: t, dir: p.dir, env: env}.run(p.add[0], slices.Concat(p.add[1:], []string{id, id + " 🔑"})...)
-		want = append(want, id+"/credited", id+" 🔑/credited")
+		want = append(want, id+"/paid", id+" 🔑/paid")
 	}
 	for _, language := range slices.Sorted(maps.Keys(programs)) { // Go is first, and creates the accounts.
 		add(language, language)
@@ -103,8 +104,8 @@ func testSharedEvents(t *testing.T, programs map[string]outboxProgram, relay str
 	require.Equal(t, want, received())
 }
 
-// startDepositReceiver rejects its first request, and lists the keys of the others without duplicates.
-func startDepositReceiver(t *testing.T) (url string, received func() []string) {
+// startPaymentReceiver rejects its first request, and lists the keys of the others without duplicates.
+func startPaymentReceiver(t *testing.T) (url string, received func() []string) {
 	var mu sync.Mutex
 	var keys []string
 	requests := 0
@@ -113,8 +114,9 @@ func startDepositReceiver(t *testing.T) (url string, received func() []string) {
 		if err != nil {
 			return // The relay was killed.
 		}
-		assert.JSONEq(t, `{"amount": 5}`, string(body))
-		assert.Equal(t, []string{"/deposits", "é", "application/json"},
+		id := strings.TrimSuffix(r.Header.Get("Idempotency-Key"), "/paid")
+		assert.JSONEq(t, `{"id": "`+id+`", "account": "é", "cents": 5}`, string(body))
+		assert.Equal(t, []string{"/payments", "é", "application/json"},
 			[]string{r.URL.Path, r.Header.Get("Order-Key"), r.Header.Get("Content-Type")})
 		mu.Lock()
 		defer mu.Unlock()

@@ -46,10 +46,11 @@ const prismaSchema = `generator client {
 datasource db {
   provider = "postgresql"
 }
-model Credit {
-  id     Int @id @default(autoincrement())
-  amount Int
-  @@map("credits")
+model Debit {
+  id      Int @id @default(autoincrement())
+  payment String?
+  cents   Int
+  @@map("debits")
 }
 `
 

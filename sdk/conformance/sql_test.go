@@ -83,7 +83,7 @@ class Account(models.Model):
     pass
 class Payment(models.Model):
     account = models.ForeignKey(Account, models.PROTECT)
-    amount = models.IntegerField()`,
+    cents = models.IntegerField()`,
 	} {
 		p.write("payments/"+name, text)
 	}
@@ -100,7 +100,7 @@ func testKilledDjangoWorker(t *testing.T, p project, python string) {
 	p.env = append(p.env, "DOWNSTREAM="+d.url)
 	p.copyFixtures("shop.py", "django_wsgi.py")
 	url := p.serve(slices.Concat([]string{python, "-m", "gunicorn", "--preload", "django_wsgi"}, gunicornFlags)...)
-	payment := httpRequest{method: http.MethodPost, uri: url, body: []byte(`{"id": "killed", "account": 1, "amount": 7}`)}
+	payment := httpRequest{method: http.MethodPost, uri: url, body: []byte(`{"id": "killed", "account": 1, "cents": 7}`)}
 	rows := func() string { return string(sendUntilDone(t, httpRequest{uri: url + "/count/7"}).body) }
 	d.hold("insert")
 	killed := sendInBackground(t.Context(), payment)

@@ -240,26 +240,31 @@ async def test_unsupported_drivers_are_named():
 
 async def test_the_recipe(monkeypatch, caplog):
     monkeypatch.setenv("DATABASE_URL", "postgresql+asyncpg://")
-    import credits
+    column("CREATE DATABASE recipe")  # TypeScript's recipes use the same table at the same time.
+    monkeypatch.setenv("PGDATABASE", "recipe")
+    import debits
 
-    column("CREATE TABLE credits (amount integer)")
-    await credits.start()
-    await asyncio.gather(*(credits.receive(b'{"id": "1", "amount": 5}') for _ in range(3)))
+    column("CREATE TABLE debits (payment text, cents integer)")
+    await debits.start()
+    await asyncio.gather(*(debits.receive(b'{"id": "1", "cents": 5}') for _ in range(3)))
     commits = []
-    sqlalchemy.event.listen(credits.engine.sync_engine, "commit", commits.append)
+    sqlalchemy.event.listen(debits.engine.sync_engine, "commit", commits.append)
     with pytest.raises(kvonce.ConflictError):
-        await credits.receive(b'{"id": "1", "amount": 6}')
-    assert len(commits) == 1
+        await debits.receive(b'{"id": "1", "cents": 6}')
+    column("UPDATE kvonce_inbox_messages SET state = 'pending'")
+    with pytest.raises(kvonce.KvonceError, match="UNCERTAIN"):
+        await debits.receive(b'{"id": "1", "cents": 5}')
+    assert len(commits) == 2
     assert "open transaction" not in caplog.text
-    async with credits.engine.connect() as connection:
-        await connection.exec_driver_sql("UPDATE credits SET amount = 5")
-        await credits.inbox.check_async(connection)
+    async with debits.engine.connect() as connection:
+        await connection.exec_driver_sql("UPDATE debits SET cents = 5")
+        await debits.inbox.check_async(connection)
     assert "check commits the open transaction" in caplog.text
-    scoped = async_scoped_session(async_sessionmaker(credits.engine), asyncio.current_task)
-    assert await credits.inbox.once_async(scoped, "2", lambda session: session is scoped)
+    scoped = async_scoped_session(async_sessionmaker(debits.engine), asyncio.current_task)
+    assert await debits.inbox.once_async(scoped, "2", lambda session: session is scoped)
     await scoped.remove()
-    await credits.engine.dispose()
-    assert column("SELECT amount FROM credits") == [5]
+    await debits.engine.dispose()
+    assert column("SELECT cents FROM debits") == [5]
 
 
 async def test_an_import_commits_keys_from_either_kind_of_iterable(transaction):

@@ -892,13 +892,14 @@ def test_the_sqlalchemy_recipe(monkeypatch):
     with contextlib.ExitStack() as cleanup:
         cleanup.callback(ledger.engine.dispose)
         ledger.Base.metadata.create_all(ledger.engine)
-        body = json.dumps({"id": "entry-1", "amount": 250})
-        assert concurrently(ledger.receive, [body] * 4) == [{"entry": 1}] * 4
+        cleanup.callback(ledger.Base.metadata.drop_all, ledger.engine)  # TypeScript's recipe has the same table.
+        body = json.dumps({"id": "entry-1", "cents": 250})
+        assert concurrently(ledger.receive, [body] * 4) == [{"debit": 1}] * 4
         with raises(kvonce.ConflictError, "CONFLICT", action="dead_letter"):
             ledger.receive(body.replace("250", "999"))
         with orm.Session(ledger.engine) as session:
-            assert session.scalars(sqlalchemy.select(ledger.Entry.amount)).all() == [250]
-            stale = "UPDATE kvonce_inbox_messages SET state = 'stale' WHERE consumer = 'ledger'"
+            assert session.scalars(sqlalchemy.select(ledger.Debit.cents)).all() == [250]
+            stale = "UPDATE kvonce_inbox_messages SET state = 'stale' WHERE message_key = 'entry-1'"
             session.execute(sqlalchemy.text(stale))
             session.commit()
         commits = []
@@ -907,14 +908,19 @@ def test_the_sqlalchemy_recipe(monkeypatch):
         with pytest.raises(kvonce.ConflictError):
             ledger.receive(body.replace("250", "999"))
         assert len(commits) == 2
+        with psycopg.connect() as connection:
+            connection.execute(stale.replace("stale", "pending"))
+        with pytest.raises(kvonce.UncertainError):
+            ledger.receive(body)
+        assert len(commits) == 3
 
 
 def test_the_django_recipe():
     from payments.models import Account, Payment
     from payments.views import inbox
 
-    def post(key, account=1, amount=250):
-        event = json.dumps({"id": key, "account": account, "amount": amount})
+    def post(key, account=1, cents=250):
+        event = json.dumps({"id": key, "account": account, "cents": cents})
         return Client(raise_request_exception=False).post("/", event, content_type="application/json")
 
     os.rename("payments/migrations/0002_inbox.py", "inbox_migration")  # The project had migrations before.
@@ -925,7 +931,8 @@ def test_the_django_recipe():
     Account.objects.create(id=1)
     responses = concurrently(post, ["evt-1"] * 4)
     assert [response.json() for response in responses] == [{"payment": Payment.objects.get().pk}] * 4
-    assert post("evt-1", amount=999).status_code == 422
+    assert post("evt-1", cents=999).status_code == 422
+    assert post("").status_code == 422  # Its action is "retry", but no retry can help.
 
     # Django's foreign keys are deferred, so the commit fails after the function has run.
     failed = post("evt-2", account=2)

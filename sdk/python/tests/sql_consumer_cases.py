@@ -173,6 +173,20 @@ def test_a_handlers_commit_waits_for_the_consumers(db):
     assert (consumer(db, lambda connection: connection.commit()).attempt(message()).status, count(db)) == ("applied", 1)
 
 
+@pytest.mark.parametrize("db", ["psycopg", "pymysql"], indirect=True)
+def test_the_first_failure_after_a_handlers_commit_names_the_outbox(db, caplog):
+    def handler(connection, m):
+        if "commit" in m.json()["id"]:
+            connection.commit()
+        assert "fail" not in m.json()["id"]
+
+    worker = consumer(db, handler=handler)
+    assert [worker.attempt(message(key)).status for key in ("commit", "fail")] == ["applied", "failed"]
+    assert "through the outbox" not in caplog.text
+    assert [worker.attempt(message("commit and fail")).status for _ in range(2)] == ["failed", "failed"]
+    assert caplog.text.count("through the outbox") == 1
+
+
 def test_an_outage_does_not_count(db, caplog):
     down = consumer(db, connect=lambda: psycopg.connect(host="/nonexistent"), max_attempts=1)
     assert {down.attempt(message()).status for _ in range(30)} == {"waiting"}
@@ -258,7 +272,7 @@ def test_a_consumer_does_not_join_a_django_transaction(db):
 
 
 @pytest.mark.parametrize("kind", ["session", "connection"])
-def test_sqlalchemy(db, kind):
+def test_sqlalchemy(db, kind, caplog):
     engine = sqlalchemy.create_engine("postgresql+psycopg://")
     db.cleanup.callback(engine.dispose)
 
@@ -270,6 +284,7 @@ def test_sqlalchemy(db, kind):
     worker = consumer(db, connect=orm.sessionmaker(engine) if kind == "session" else engine.connect, handler=handler)
     statuses = [worker.attempt(each).status for each in (message(n=1), message("b", n=0), message(n=1))]
     assert (statuses, count(db), engine.pool.checkedout()) == (["applied", "failed", "duplicate"], 1, 0)
+    assert "through the outbox" in caplog.text
 
 
 def test_a_sessions_commit_still_expires_its_objects(db):

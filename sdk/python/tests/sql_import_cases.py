@@ -200,7 +200,7 @@ def test_an_imported_key_suits_every_result_type(db, caplog):
 
 @only("psycopg")
 def test_a_consumer_skips_the_keys_that_the_guide_imports(db):
-    db.execute("CREATE TABLE processed_messages AS SELECT generate_series(1, 600) AS id")
+    db.execute("CREATE TABLE processed_messages AS SELECT generate_series(1, 600) AS message_id")
     recipe = runpy.run_path("import_keys.py")
     assert recipe["report"] == ImportReport(600)
     consumer = kvonce.SqlConsumer(recipe["inbox"], lambda: db._open(False), key=lambda _: 600, handler=lambda *_: 1 / 0)

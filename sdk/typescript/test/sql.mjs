@@ -287,33 +287,36 @@ test("invalid arguments", async () => {
 });
 
 test("the recipe", async (t) => {
-  await pool.query(`CREATE TABLE accounts (id integer PRIMARY KEY); INSERT INTO accounts VALUES (1);
-    CREATE TABLE payments (id serial, account integer REFERENCES accounts INITIALLY DEFERRED, amount integer)`);
+  await pool.query(`CREATE TABLE payments (id text PRIMARY KEY); INSERT INTO payments VALUES ('ts-1'), ('ts-3');
+    CREATE TABLE debits (id serial, payment text REFERENCES payments INITIALLY DEFERRED, cents integer)`);
   const recipe = await import("./recipe.mjs");
   t.after(() => recipe.pool.end());
-  const receive = (id, account = 1, amount = 250) => recipe.receive(JSON.stringify({ id, account, amount }));
+  const receive = (id, cents = 250) => recipe.receive(JSON.stringify({ id, cents }));
 
   const results = await Promise.all([1, 2, 3, 4].map(() => receive("ts-1")));
-  assert.deepEqual(results, Array(4).fill({ payment: 1 }));
-  await assert.rejects(receive("ts-1", 1, 999), { code: "CONFLICT" });
+  assert.deepEqual(results, Array(4).fill({ debit: 1 }));
+  await assert.rejects(receive("ts-1", 999), { code: "CONFLICT" });
 
   // The foreign key is deferred, so the commit fails after the function has used the second ID.
-  await assert.rejects(receive("ts-2", 2), { code: "23503" });
-  await pool.query("INSERT INTO accounts VALUES (2)");
-  assert.deepEqual(await receive("ts-2", 2), { payment: 3 });
+  await assert.rejects(receive("ts-2"), { code: "23503" });
+  await pool.query("INSERT INTO payments VALUES ('ts-2')");
+  assert.deepEqual(await receive("ts-2"), { debit: 3 });
 
   // An error that advises acknowledging is committed first, so that it waits for any standby.
   await pool.query("UPDATE kvonce_inbox_messages SET state = 'stale' WHERE message_key = 'ts-2'");
   const queries = t.mock.method(pg.Client.prototype, "query");
-  assert.equal(await receive("ts-2", 2), null);
+  assert.equal(await receive("ts-2"), null);
   assert.equal(queries.mock.calls.at(-1).arguments[0], "COMMIT");
-  await assert.rejects(receive("ts-1", 1, 999), { code: "CONFLICT" });
+  await assert.rejects(receive("ts-1", 999), { code: "CONFLICT" });
+  assert.equal(queries.mock.calls.at(-1).arguments[0], "COMMIT");
+  await pool.query("UPDATE kvonce_inbox_messages SET state = 'pending' WHERE message_key = 'ts-2'");
+  await assert.rejects(receive("ts-2"), { code: "UNCERTAIN" });
   assert.equal(queries.mock.calls.at(-1).arguments[0], "COMMIT");
   queries.mock.restore();
 
   // The connection is lost while the commit waits for a lock.
   await transaction(async (client) => {
-    await client.query("SELECT FROM accounts FOR UPDATE");
+    await client.query("SELECT FROM payments FOR UPDATE");
     const rejected = assert.rejects(receive("ts-3"), { code: "57P01" });
     const cut = `SELECT pg_terminate_backend(pid) FROM pg_stat_activity
       WHERE wait_event_type = 'Lock' AND query = 'COMMIT'`;
@@ -321,7 +324,7 @@ test("the recipe", async (t) => {
     await rejected;
   });
   await receive("ts-3");
-  assert.deepEqual(await column("SELECT account FROM payments ORDER BY id"), [1, 2, 1]);
+  assert.deepEqual(await column("SELECT payment FROM debits ORDER BY id"), ["ts-1", "ts-2", "ts-3"]);
 });
 
 test("an import reports existing rows and leaves them unchanged", async (t) => {
@@ -398,7 +401,7 @@ test("an imported key suits every serializer", async () => {
 
 test("the guide imports every line of a file", async () => {
   const lines = Array.from({ length: 2500 }, (_, n) => `imported-${n}\r\n`);
-  writeFileSync("processed.txt", `\uFEFF${lines.join("")}\r\n`);
+  writeFileSync("keys.txt", `\uFEFF${lines.join("")}\r\n`);
   await import("./import-keys.mjs");
   const keys = "SELECT 1 FROM kvonce_inbox_messages WHERE encode(message_key, 'escape') ~ '^imported-[0-9]+$'";
   assert.equal((await column(keys)).length, 2500);

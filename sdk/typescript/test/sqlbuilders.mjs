@@ -18,24 +18,27 @@ const inbox = new SqlInbox("postgres", "payments", { tablePrefix: "builders" });
 const outbox = new SqlOutbox("postgres", "events", { tablePrefix: "builders_out" });
 await inbox.createSchema(knex);
 await outbox.createSchema(drizzle(pool));
-await pool.query("CREATE TABLE refunds (amount integer)");
-beforeEach(() => pool.query("DELETE FROM builders_messages; DELETE FROM builders_out_events; DELETE FROM refunds"));
+await pool.query("CREATE TABLE debits (cents integer, payment text)");
+beforeEach(() => pool.query("DELETE FROM builders_messages; DELETE FROM builders_out_events; DELETE FROM debits"));
 
 const column = async (text) => (await pool.query({ text, rowMode: "array" })).rows.flat();
-const effects = () => column("SELECT amount FROM refunds ORDER BY 1");
-const effect = (n) => (tx) => tx[tx.raw ? "raw" : "execute"](`INSERT INTO refunds VALUES (${n})`).then(() => n);
+const effects = () => column("SELECT cents FROM debits ORDER BY 1");
+const effect = (n) => (tx) => tx[tx.raw ? "raw" : "execute"](`INSERT INTO debits VALUES (${n})`).then(() => n);
 const invalid = (message) => ({ name: "InvalidArgumentError", message });
 
 for (const [name, db] of Object.entries({ knex, drizzle: drizzle(pool) })) {
   test(`${name}: the recipe applies concurrent copies once`, async (t) => {
     const recipe = await import(`./${name}.mjs`);
     t.after(() => recipe.db.destroy?.() ?? recipe.db.$client.end());
-    await Promise.all([1, 2, 3].map(() => recipe.receive(JSON.stringify({ id: name, amount: 5 }))));
+    await Promise.all([1, 2, 3].map(() => recipe.receive(JSON.stringify({ id: name, cents: 5 }))));
     assert.deepEqual(await effects(), [5]);
 
     // Only a commit waits for a standby, so one must precede a dead letter.
     const queries = t.mock.method(pg.Client.prototype, "query");
-    await assert.rejects(recipe.receive(JSON.stringify({ id: name, amount: 6 })), { code: "CONFLICT" });
+    await assert.rejects(recipe.receive(JSON.stringify({ id: name, cents: 6 })), { code: "CONFLICT" });
+    assert.match(queries.mock.calls.at(-1).arguments[0].text, /^commit/i);
+    await pool.query("UPDATE kvonce_inbox_messages SET state = 'pending' WHERE message_key = $1", [name]);
+    await assert.rejects(recipe.receive(JSON.stringify({ id: name, cents: 5 })), { code: "UNCERTAIN" });
     assert.match(queries.mock.calls.at(-1).arguments[0].text, /^commit/i);
   });
 
@@ -137,4 +140,16 @@ test("an unsupported driver is named", async () => {
   ]) {
     await assert.rejects(inbox.once(db, "k", assert.fail), invalid(name));
   }
+});
+
+test("drizzle: a transaction method that cannot be wrapped causes one warning", async (t) => {
+  const { mock } = t.mock.method(process, "emitWarning", () => {});
+  const warnings = () => mock.calls.filter((call) => /version of Drizzle/.test(call.arguments[0])).length;
+  await drizzle(pool).transaction(async (tx) => {
+    await inbox.once(tx, "a", effect(1));
+    assert.equal(warnings(), 0);
+    const changed = { session: tx.session, rollback: tx.rollback };
+    for (const key of "bc") await inbox.once(changed, key, () => effect(2)(tx));
+  });
+  assert.deepEqual([warnings(), await effects()], [1, [1, 2, 2]]);
 });

@@ -162,6 +162,21 @@ test("a handler's own transactions join the consumer's, and their rollback fails
   assert.deepEqual([(await consumer((_, c) => write(c)).attempt(message())).status, await count()], ["applied", 2]);
 });
 
+test("the first failure after a handler's commit causes a warning that names the outbox", async () => {
+  const { consumer } = await setUp();
+  const warnings = [];
+  async function handler(client, m) {
+    if (m.json().id.includes("commit")) await client.query("COMMIT");
+    if (m.json().id.includes("fail")) throw new Error("declined");
+  }
+  const warn = (text) => text.includes("outbox") && warnings.push(text);
+  const worker = consumer(undefined, { handler, logger: { ...logger, warn } });
+  for (const key of ["commit", "fail"]) await worker.attempt(message(key));
+  assert.deepEqual(warnings, []);
+  assert.deepEqual(await statuses(2, () => worker.attempt(message("commit and fail"))), ["failed", "failed"]);
+  assert.equal(warnings.length, 1);
+});
+
 test("a commit that PostgreSQL turns into a rollback is a failure", async () => {
   const { consumer, count } = await setUp("knex");
   const late = (work) => builder.transaction((tx) => work(tx).then(() => tx.raw("SELECT 1 / 0").catch(String)));

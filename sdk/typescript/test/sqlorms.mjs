@@ -31,15 +31,15 @@ const inbox = new SqlInbox("postgres", "payments", { tablePrefix: "orms" });
 const outbox = new SqlOutbox("postgres", "events", { tablePrefix: "orms_out" });
 await inbox.createSchema(pool);
 await outbox.createSchema(pool);
-await pool.query(`CREATE TABLE credits (id serial PRIMARY KEY, amount integer);
+await pool.query(`CREATE TABLE debits (id serial PRIMARY KEY, payment text, cents integer);
   CREATE TABLE deferred (n integer UNIQUE DEFERRABLE INITIALLY DEFERRED)`);
-beforeEach(() => pool.query("TRUNCATE orms_messages, orms_entities, orms_out_events, credits"));
+beforeEach(() => pool.query("TRUNCATE orms_messages, orms_entities, orms_out_events, debits"));
 
 const column = async (text) => (await pool.query({ text, rowMode: "array" })).rows.flat();
-const effects = () => column("SELECT amount FROM credits ORDER BY 1");
+const effects = () => column("SELECT cents FROM debits ORDER BY 1");
 const events = () => column("SELECT event_key FROM orms_out_events ORDER BY id");
 const invalid = (message) => ({ name: "InvalidArgumentError", message });
-const insert = (n) => `INSERT INTO credits (amount) VALUES (${n})`;
+const insert = (n) => `INSERT INTO debits (cents) VALUES (${n})`;
 const event = (key) => ({ key, topic: "t" });
 const fail = () => assert.fail("undone");
 
@@ -81,12 +81,27 @@ const orms = {
   },
 };
 
+/** Runs `handle` once every connection of a recipe's pool has a handler. Returns the distinct statuses. */
+async function fillPool(name, handle) {
+  const size = name === "sequelize" ? 5 : 10;
+  let started = 0;
+  async function handler(tx) {
+    started++;
+    while (started < size) await setTimeout(10);
+    await handle(tx);
+  }
+  const logger = { warn() {}, error() {} };
+  const consumer = new SqlConsumer(inbox, orms[name].transact, { key: (m) => m.json(), handler, logger });
+  const decisions = await Promise.all(Array.from({ length: size }, (_, n) => consumer.attempt({ body: `${n}` })));
+  return [...new Set(decisions.map(({ status }) => status))];
+}
+
 for (const [name, { db, receive, transact, nest, run }] of Object.entries(orms)) {
   const effect = (n) => (tx) => run(tx, insert(n)).then(() => n);
 
   test(`${name}: the recipe applies concurrent copies once`, async () => {
-    await Promise.all([1, 2, 3].map(() => receive(JSON.stringify({ id: name, amount: 5 }))));
-    await assert.rejects(receive(JSON.stringify({ id: name, amount: 6 })), { code: "CONFLICT" });
+    await Promise.all([1, 2, 3].map(() => receive(JSON.stringify({ id: name, cents: 5 }))));
+    await assert.rejects(receive(JSON.stringify({ id: name, cents: 6 })), { code: "CONFLICT" });
     assert.deepEqual(await effects(), [5]);
   });
 
@@ -122,6 +137,10 @@ for (const [name, { db, receive, transact, nest, run }] of Object.entries(orms))
     const consumer = new SqlConsumer(inbox, (work) => transact((tx) => begin(tx).then(() => work(tx))), options);
     for (let tries = 0; tries < 10 && (await consumer.attempt({ body: "" })).retry; tries++) await setTimeout(10);
     assert.deepEqual([await effects(), await isOpen(pids[0])], [[3], false]);
+  });
+
+  test(`${name}: handlers that use their transactions can occupy the whole pool`, async () => {
+    assert.deepEqual(await fillPool(name, effect(1)), ["applied"]);
   });
 
   test(`${name}: the root object imports keys, and a transaction is rejected`, async () => {
@@ -213,13 +232,70 @@ for (const [name, { db, receive, transact, nest, run }] of Object.entries(orms))
     t.mock.method(console, "warn", () => {}); // Sequelize logs a failed commit.
     const stateOf = (text) => transact((tx) => run(tx, text)).then(fail, sqlState);
     assert.equal(await stateOf("DO $x$ BEGIN RAISE serialization_failure; END $x$"), "40001");
-    assert.equal(await stateOf("INSERT INTO credits (id) VALUES (0), (0)"), "23505");
+    assert.equal(await stateOf("INSERT INTO debits (id) VALUES (0), (0)"), "23505");
     assert.equal(await stateOf("INSERT INTO deferred VALUES (0), (0)"), "23505");
   });
 }
 
+// Only a commit waits for a standby. All ORMs share this part of the recipe.
+test("the recipe commits before an uncertain message is dead-lettered", async (t) => {
+  const body = JSON.stringify({ id: "uncertain", cents: 5 });
+  await kysely.receive(body);
+  await pool.query("UPDATE kvonce_inbox_messages SET state = 'pending' WHERE message_key = 'uncertain'");
+  const queries = t.mock.method(pg.Client.prototype, "query");
+  await assert.rejects(kysely.receive(body), { code: "UNCERTAIN" });
+  assert.equal(queries.mock.calls.at(-1).arguments[0], "commit");
+});
+
+// Prisma ends such a wait with its transaction's timeout.
+for (const name of ["typeorm", "kysely"]) {
+  test(`${name}: handlers that all wait for a second connection cause a warning, and time out`, async (t) => {
+    const warnings = watchWarnings(t, /second connection/);
+    const schedule = globalThis.setTimeout;
+    const waits = new AsyncLocalStorage();
+    // This shortens the time before the warning, and the pool's timeout for the second connection.
+    const isShortened = (ms) => ms === 30_000 || (ms === 60_000 && waits.getStore());
+    t.mock.method(globalThis, "setTimeout", (fn, ms, ...rest) => schedule(fn, isShortened(ms) ? 1 : ms, ...rest));
+    const { db, run } = orms[name];
+    const outcomes = [];
+    await fillPool(name, async () => {
+      const query = waits.run(true, () => run(db, "SELECT 1")).catch(String);
+      outcomes.push(await Promise.race([query, setTimeout(45_000, "deadlock", { ref: false })]));
+      while (outcomes.length < 10) await setTimeout(10);
+    });
+    for (const outcome of outcomes) assert.match(outcome, /timeout exceeded/);
+    assert.ok(warnings() > 0);
+  });
+}
+
+test("sequelize: handlers that query the root object need no second connection", async () => {
+  assert.deepEqual(await fillPool("sequelize", () => sequelize.Debit.count()), ["applied"]);
+});
+
+/** Imitates a version of a library that has renamed a member. */
+const without = (object, member) =>
+  new Proxy(object, {
+    has: (_, name) => name !== member && name in object,
+    get: (_, name) => (name === member ? undefined : object[name]),
+  });
+
+// The count is 0 if an earlier test has caused the warning with the real library.
+for (const [name, member, pattern] of [
+  ["prisma", Symbol.for("prisma.client.transaction.scope_context"), /version of Prisma/],
+  ["sequelize", "parent", /version of Sequelize.*parent/],
+  ["sequelize", "finished", /version of Sequelize.*finished/],
+]) {
+  test(`${name}: a transaction without ${String(member)} causes one warning`, async (t) => {
+    const warnings = watchWarnings(t, pattern);
+    const { transact, run } = orms[name];
+    const debit = (tx) => run(tx, insert(1));
+    for (const key of "ab") await transact((tx) => inbox.once(without(tx, member), key, debit));
+    assert.deepEqual([warnings(), await effects()], [1, [1, 1]]);
+  });
+}
+
 test("typeorm: a query runner is accepted only during its transaction, and the global manager never", async () => {
-  for (const root of [typeorm.db.manager, typeorm.db.getRepository(typeorm.Credit)]) {
+  for (const root of [typeorm.db.manager, typeorm.db.getRepository(typeorm.Debit)]) {
     await assert.rejects(inbox.once(root, "k", fail), invalid(/not a transaction/));
   }
   const runner = typeorm.db.createQueryRunner();
@@ -233,12 +309,12 @@ test("typeorm: a query runner is accepted only during its transaction, and the g
 
 test("typeorm: a write through a global repository causes one warning", async (t) => {
   const warnings = watchWarnings(t, /writes outside its transaction/);
-  const credits = typeorm.db.getRepository(typeorm.Credit);
+  const debits = typeorm.db.getRepository(typeorm.Debit);
   const deliver = (key, fn) => typeorm.db.transaction((tx) => inbox.once(tx, key, fn));
-  await deliver("a", (tx) => tx.withRepository(credits).save({ amount: 1 }).then(() => credits.count()));
-  await credits.save({ amount: 2 });
+  await deliver("a", (tx) => tx.withRepository(debits).save({ cents: 1 }).then(() => debits.count()));
+  await debits.save({ cents: 2 });
   assert.equal(warnings(), 0);
-  for (const key of ["b", "c"]) await deliver(key, () => credits.save({ amount: 3 }));
+  for (const key of ["b", "c"]) await deliver(key, () => debits.save({ cents: 3 }));
   assert.equal(warnings(), 1);
 });
 
@@ -269,22 +345,22 @@ for (const mode of ["with", "without"]) {
   test(`sequelize: queries that omit the transaction join it, ${mode} CLS`, async (t) => {
     if (mode === "with") Sequelize.useCLS(namespace());
     t.after(() => delete Sequelize._cls);
-    const { db, Credit } = sequelize;
+    const { db, Debit } = sequelize;
     const trigger = {};
     trigger.promise = new Promise((resolve) => (trigger.resolve = resolve));
     let later;
     async function handle() {
-      await Credit.create({ amount: 1 });
-      assert.equal(await Credit.count(), 1);
-      await Credit.create({ amount: 2 }, { transaction: null });
-      later = trigger.promise.then(() => Credit.create({ amount: 3 }));
+      await Debit.create({ cents: 1 });
+      assert.equal(await Debit.count(), 1);
+      await Debit.create({ cents: 2 }, { transaction: null });
+      later = trigger.promise.then(() => Debit.create({ cents: 3 }));
       fail();
     }
     await assert.rejects(db.transaction((tx) => inbox.once(tx, "k", handle)), /undone/);
     trigger.resolve();
     await later;
     const unmanaged = await db.transaction();
-    await inbox.once(unmanaged, "k", () => Credit.create({ amount: 4 }));
+    await inbox.once(unmanaged, "k", () => Debit.create({ cents: 4 }));
     await unmanaged.rollback();
     assert.deepEqual(await effects(), [2, 3]);
   });
@@ -292,11 +368,11 @@ for (const mode of ["with", "without"]) {
 
 test("sequelize: a write in another transaction causes a warning", async (t) => {
   const warnings = watchWarnings(t, /writes outside its transaction/);
-  const { db, Credit } = sequelize;
+  const { db, Debit } = sequelize;
   const deliver = (key, fn) => db.transaction((tx) => inbox.once(tx, key, fn));
-  await deliver("a", (transaction) => Credit.findOrCreate({ where: { amount: 1 }, transaction }));
+  await deliver("a", (transaction) => Debit.findOrCreate({ where: { cents: 1 }, transaction }));
   assert.equal(warnings(), 0);
-  await deliver("b", () => Credit.findOrCreate({ where: { amount: 2 } }));
+  await deliver("b", () => Debit.findOrCreate({ where: { cents: 2 } }));
   assert.equal(warnings(), 1);
 });
 
@@ -355,8 +431,8 @@ test("kysely: a version that does not report the end of a transaction causes one
 
 test("prisma: a timeout undoes the message, and is reported as Prisma's error", async () => {
   async function outlast(tx) {
-    await tx.credit.create({ data: { amount: 1 } });
-    while (await tx.credit.count().catch(() => 0)) await setTimeout(20);
+    await tx.debit.create({ data: { cents: 1 } });
+    while (await tx.debit.count().catch(() => 0)) await setTimeout(20);
   }
   const delivery = prisma.db.$transaction((tx) => inbox.once(tx, "k", outlast), { maxWait: 60_000, timeout: 500 });
   const error = await delivery.then(fail, (error) => error);

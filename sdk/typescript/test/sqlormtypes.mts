@@ -11,7 +11,7 @@ declare const inbox: SqlInbox;
 declare const outbox: SqlOutbox;
 declare const typeorm: DataSource;
 declare const sequelize: Sequelize;
-declare const kysely: Kysely<{ credits: { amount: number } }>;
+declare const kysely: Kysely<{ debits: { cents: number } }>;
 declare const prisma: PrismaClient;
 const event = { key: "k", topic: "t" };
 
@@ -23,12 +23,12 @@ await typeorm.transaction((tx) => inbox.once(tx, "k", (same) => outbox.add(same 
 await inbox.once(typeorm.createQueryRunner(), "k", (runner) => runner.isTransactionActive);
 await sequelize.transaction((tx) => inbox.once(tx, "k", (same) => outbox.add(same satisfies Transaction, event)));
 await kysely.transaction().execute(async (tx) => {
-  const rows = await inbox.once(tx, "k", (same) => same.selectFrom("credits").selectAll().execute());
-  rows satisfies { amount: number }[];
+  const rows = await inbox.once(tx, "k", (same) => same.selectFrom("debits").selectAll().execute());
+  rows satisfies { cents: number }[];
   await outbox.add(tx, event);
 });
 await prisma.$transaction(async (tx) => {
-  (await inbox.once(tx, "k", (same) => same.credit.count())) satisfies number;
+  (await inbox.once(tx, "k", (same) => same.debit.count())) satisfies number;
   await outbox.add(tx, event);
 });
 

@@ -77,6 +77,11 @@ func TestPrintedConsumers(t *testing.T) {
 			}
 		}
 	}
+	together := o.join() // It ends before the outage, because its scripts do not retry.
+	running.Go(func() {
+		defer together.leave()
+		t.Run("together", func(t *testing.T) { testSamplesTogether(t, s) })
+	})
 	o.run(t, s.stores, slow.Size(5*time.Second, time.Minute))
 	running.Wait()
 }

@@ -20,5 +20,5 @@ models, views = import_module("payments.models"), import_module("payments.views"
 post_save.connect(lambda **_: shop.effect("insert"), sender=models.Payment, weak=False)
 urlpatterns = [
     path("", views.receive),
-    path("count/<int:amount>", lambda _, amount: HttpResponse(models.Payment.objects.filter(amount=amount).count())),
+    path("count/<int:cents>", lambda _, cents: HttpResponse(models.Payment.objects.filter(cents=cents).count())),
 ]

@@ -19,7 +19,7 @@ import (
 func main() {
 	ctx := context.Background()
 	db := must(sql.Open("pgx", ""))
-	must(db.Exec("CREATE TABLE IF NOT EXISTS accounts (id text, balance integer)"))
+	must(db.Exec("CREATE TABLE IF NOT EXISTS accounts (name text, cents integer)"))
 	check(sqloutbox.CreateSchema(ctx, db, sqloutbox.Postgres))
 	outbox := must(sqloutbox.Open(ctx, db, sqloutbox.Postgres, "accounts-to-statements"))
 	if len(os.Args) == 1 {
@@ -27,8 +27,9 @@ func main() {
 	}
 	for _, id := range os.Args[1:] {
 		tx := must(db.Begin())
-		check(outbox.Add(ctx, tx, sqloutbox.Event{Key: id + "/credited", Topic: "deposits", OrderKey: "é",
-			Headers: map[string]string{"Content-Type": "application/json"}, Body: []byte(`{"amount":5}`)}))
+		check(outbox.Add(ctx, tx, sqloutbox.Event{Key: id + "/paid", Topic: "payments", OrderKey: "é",
+			Headers: map[string]string{"Content-Type": "application/json"},
+			Body:    []byte(`{"id":"` + id + `","account":"é","cents":5}`)}))
 		check(tx.Commit())
 	}
 }

@@ -7,27 +7,37 @@ import { enclosingClients } from "../sql/overlap.js";
 import { warnOfStrayWrite } from "../sql/stray-writes.js";
 import type { SqlClient, SqlPool } from "../sql/types.js";
 import { lend } from "./handler-client.js";
+import type { Throttle } from "./log.js";
 
 /** BEGIN waits for no lock, so this much silence means that the server has disappeared. */
 const BEGIN_MS = 20_000;
 const READ_ONLY = "25006";
+const UNDONE_COMMIT =
+  "an attempt failed after its handler sent COMMIT, which the consumer defers, so those changes were rolled back " +
+  "too; a retry repeats any effect outside the database, so send such effects through the outbox";
 
 /** Runs `work` in a new transaction, and resolves after its commit: `(work) => db.transaction(work)`. */
 export type Transact<C> = (work: (transaction: C) => Promise<void>) => PromiseLike<unknown>;
+
+type Work = (client: SqlClient) => Promise<void>;
 
 export class Database<C> {
   /** An ORM does not notice if PostgreSQL responds to COMMIT by rolling back. */
   readonly confirmsCommits: boolean;
   readonly #transact: (work: Parameters<Transact<C>>[0], signal?: AbortSignal) => PromiseLike<unknown>;
+  #hasWarned = false;
 
-  constructor(db: SqlPool | Transact<C>) {
+  constructor(
+    db: SqlPool | Transact<C>,
+    private readonly log: Throttle,
+  ) {
     this.confirmsCommits = typeof db !== "function";
     if (typeof db === "function" && !("transaction" in db)) {
       this.#transact = (work) => db(work);
     } else if (typeof db === "object" && "totalCount" in db) {
       survive(db);
       warnOfWritesThrough(db);
-      this.#transact = (work, signal) => inPoolTransaction(db, (client) => work(client as C), signal);
+      this.#transact = (work, signal) => this.#transactOnPool(db, (client) => work(client as C), signal);
     } else {
       throw notTransact();
     }
@@ -56,6 +66,17 @@ export class Database<C> {
     if ("error" in end) throw end.error;
     return end.result;
   }
+
+  #transactOnPool(pool: SqlPool, work: Work, signal?: AbortSignal): Promise<void> {
+    let hasDeferredCommit = false;
+    return inPoolTransaction(pool, () => (hasDeferredCommit = true), work, signal).catch((error: unknown) => {
+      if (hasDeferredCommit && !this.#hasWarned) {
+        this.#hasWarned = true;
+        this.log.write("warn", UNDONE_COMMIT);
+      }
+      throw error;
+    });
+  }
 }
 
 /** Our retries would keep a connection to a former primary in its pool forever, and ORMs cannot discard one. */
@@ -68,7 +89,7 @@ async function disconnect(client: SqlClient): Promise<void> {
 const poolOf = new WeakMap<SqlClient, SqlPool>();
 
 /** After an error, this closes the connection, on which the handler may still have a query. */
-async function inPoolTransaction(pool: SqlPool, work: (client: SqlClient) => Promise<void>, signal?: AbortSignal) {
+async function inPoolTransaction(pool: SqlPool, onDeferredCommit: () => void, work: Work, signal?: AbortSignal) {
   const client = await pool.connect();
   let isReleased = false;
   const release = (destroy: boolean): void => {
@@ -81,7 +102,7 @@ async function inPoolTransaction(pool: SqlPool, work: (client: SqlClient) => Pro
     if (!(await settleBy(client.query("BEGIN"), performance.now() + BEGIN_MS))) {
       throw new Error(`the database has not responded for ${BEGIN_MS / 1000} s`);
     }
-    await lend(client, (lent) => {
+    await lend(client, onDeferredCommit, (lent) => {
       poolOf.set(lent, pool);
       survivors.add(lent);
       return work(lent);

@@ -13,7 +13,11 @@ type Query = string | { text?: string } | undefined;
  * Existing code often has transactions of its own, as through Drizzle. They join the message's. A savepoint
  * would not do for a rollback, because it would also undo the queries that run concurrently.
  */
-export async function lend(client: SqlClient, work: (lent: SqlClient) => Promise<void>): Promise<void> {
+export async function lend(
+  client: SqlClient,
+  onDeferredCommit: () => void,
+  work: (lent: SqlClient) => Promise<void>,
+): Promise<void> {
   const state = { hasEnded: false, hasRolledBack: false };
   const send = client.query.bind(client) as (...args: unknown[]) => unknown;
   const query = (statement: Query, ...rest: unknown[]): unknown => {
@@ -21,6 +25,7 @@ export async function lend(client: SqlClient, work: (lent: SqlClient) => Promise
     // A late query, as from another branch of Promise.all, would commit alone or join another message.
     if (state.hasEnded) return refuse("the handler's transaction has ended; await every query", rest);
     if (BEGIN.exec(text)?.[1]) return refuse("a transaction inside a handler cannot have its own settings", rest);
+    if (COMMIT.test(text)) onDeferredCommit();
     state.hasRolledBack ||= ROLLBACK.test(text);
     return send([BEGIN, COMMIT, ROLLBACK].some((control) => control.test(text)) ? "" : statement, ...rest);
   };

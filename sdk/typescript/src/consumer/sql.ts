@@ -54,7 +54,7 @@ export class SqlConsumer<C = any> extends Consumer<C> {
     optional("entity", options.entity, checkFunction);
     this.#inbox = inbox;
     this.#tables = inbox.tables;
-    this.#database = new Database(db);
+    this.#database = new Database(db, this.log);
     this.#entity = options.entity;
   }
 

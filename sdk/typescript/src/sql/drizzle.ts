@@ -1,6 +1,7 @@
 // Rejects the use of a Drizzle transaction that has ended. Its object keeps a connection that may
 // already serve another request, and neither it nor the connection shows that.
 
+import { warnOfMissingMember } from "./private-members.js";
 import type { SqlClient } from "./types.js";
 
 /** A database or a transaction. */
@@ -17,7 +18,11 @@ export class DrizzleClient implements SqlClient {
 
   constructor(private readonly db: Drizzle) {
     this.connection = db.session.client;
-    observeTransactions(databasePrototype(db));
+    const prototype = databasePrototype(db);
+    observeTransactions(prototype);
+    if ("rollback" in db && (prototype === db || !observed.has(prototype))) {
+      warnOfMissingMember("Drizzle", "a shared transaction method that can be wrapped");
+    }
   }
 
   async query(text: string, values?: unknown[]): ReturnType<SqlClient["query"]> {

@@ -3,6 +3,7 @@
 import { Buffer } from "node:buffer";
 
 import { property, unsupported } from "./adapter.js";
+import { warnOfMissingMember } from "./private-members.js";
 import type { SqlAdapter, SqlClient } from "./types.js";
 
 interface Prisma {
@@ -37,6 +38,7 @@ class PrismaAdapter implements SqlAdapter {
   constructor(private readonly db: Prisma) {
     this.#scope = property(db, SCOPE, "scopeState") ? (property(db, SCOPE) as Scope) : undefined;
     this.transaction = db.$connect ? undefined : (this.#scope?.scopeState ?? db);
+    if (this.transaction && !this.#scope) warnOfMissingMember("Prisma", "a transaction's scopeState");
   }
 
   hasEnded(): boolean {

@@ -2,6 +2,7 @@
 
 import { adapterOf, property, unsupported } from "./adapter.js";
 import { enclosingClients } from "./overlap.js";
+import { warnOfMissingMember } from "./private-members.js";
 import { warnOfStrayWrite } from "./stray-writes.js";
 import type { SqlAdapter, SqlClient } from "./types.js";
 
@@ -21,6 +22,7 @@ interface Transaction {
   parent?: Transaction | null;
   finished?: string;
   _afterCommitHooks: unknown[];
+  afterCommit(hook: () => void): void;
 }
 
 export function fromSequelize(db: unknown): SqlAdapter | undefined {
@@ -37,6 +39,7 @@ class SequelizeAdapter implements SqlAdapter {
   ) {
     if (sequelize.getDialect() !== "postgres") throw unsupported(`Sequelize's ${sequelize.getDialect()} dialect`);
     this.transaction = withParents(innermost).at(-1);
+    if (this.transaction) checkMembers(this.transaction);
   }
 
   hasEnded(): boolean {
@@ -64,6 +67,18 @@ class SequelizeAdapter implements SqlAdapter {
 
 function withParents(transaction: Transaction | null | undefined): Transaction[] {
   return transaction ? [transaction, ...withParents(transaction.parent)] : [];
+}
+
+const checked = new WeakSet<Transaction>();
+
+/** Sequelize creates `finished` when the transaction ends, so only then can its absence be seen. */
+function checkMembers(transaction: Transaction): void {
+  if (checked.has(transaction)) return;
+  checked.add(transaction);
+  if (!("parent" in transaction)) warnOfMissingMember("Sequelize", "Transaction.parent");
+  transaction.afterCommit(() => {
+    if (!transaction.finished) warnOfMissingMember("Sequelize", "Transaction.finished");
+  });
 }
 
 const wrapped = new WeakSet<Sequelize>();

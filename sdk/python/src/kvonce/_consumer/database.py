@@ -1,6 +1,7 @@
 """The connections of a SqlConsumer."""
 
 import inspect
+import logging
 import os
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -18,24 +19,44 @@ T = TypeVar("T")
 Work = Callable[[Any, Session], Awaitable[T]]
 Context = Callable[[], AbstractContextManager[object]]
 
+_log = logging.getLogger("kvonce")
+_UNDONE_COMMIT = (
+    "consumer %r: an attempt failed after its handler called commit(), which the consumer defers, so those changes "
+    "were rolled back too; a retry repeats any effect outside the database, so send such effects through the outbox"
+)
+
 
 class Database:
     """Reuses the connections that have no pool, until they have an error."""
 
-    def __init__(self, connect: Callable[[], Any], context: Context, dialect: str, is_async: bool) -> None:
+    def __init__(self, consumer: str, connect: Callable[[], Any], context: Context, dialect: str, is_async: bool) -> None:
+        self._consumer = consumer
         self._connect = connect
         self._context = context
         self._dialect = dialect
         self._is_async = is_async
         self._idle: dict[tuple[int, int], list[Any]] = {}  # by process, and for SQLite by thread
         self._claims: dict[int, object] = {}  # by the ID of each connection that is in use or idle
+        self._has_warned = False
 
     async def transact(self, work: Work[T]) -> T:
+        has_deferred_commit = False
+
+        def on_deferred_commit() -> None:
+            nonlocal has_deferred_commit
+            has_deferred_commit = True
+
         async def in_transaction(connection: Any, session: Session) -> T:
-            async with own_transaction(session):
+            async with own_transaction(session, on_deferred_commit):
                 return await work(connection, session)
 
-        return await self.use(in_transaction)
+        try:
+            return await self.use(in_transaction)
+        except Exception:
+            if has_deferred_commit and not self._has_warned:
+                self._has_warned = True
+                _log.warning(_UNDONE_COMMIT, self._consumer)
+            raise
 
     async def use(self, work: Work[T]) -> T:
         with self._context():

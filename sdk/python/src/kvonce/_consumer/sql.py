@@ -64,7 +64,7 @@ class SqlConsumer(Consumer):
         self._sql = inbox._sql
         self._entity = entity
         self._commits = 0
-        self._database = Database(connect, context, inbox._dialect, is_async)
+        self._database = Database(self.name, connect, context, inbox._dialect, is_async)
 
     def _new_job(self, message: BrokerMessage) -> "_SqlJob":
         job = super()._new_job(message)

@@ -6,7 +6,7 @@ import re
 import sys
 from typing import Any
 
-from .._sql.alchemy import SqlAlchemyCursor, find_sessions
+from .._sql.alchemy import SqlAlchemyCursor, find_sessions, is_flushing
 
 # Both are set on SQLAlchemy's objects. A connection's deferred inserts always belong to its innermost
 # savepoint, because they are written before it opens another one.
@@ -44,7 +44,7 @@ def defer_insert(owner: Any, statement: str, values: tuple[object, ...]) -> bool
 
 def _is_about_to_write(session: Any) -> bool:
     """This is true in before_flush and in mapper events, and false from after_flush on."""
-    if not getattr(session, "_flushing", False):
+    if not is_flushing(session):
         return False
     transaction = session._transaction
     has_begun_writing = transaction is not None and transaction.parent is not None and not transaction.nested

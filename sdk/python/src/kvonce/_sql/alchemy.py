@@ -6,6 +6,7 @@ from contextlib import ExitStack, contextmanager
 from typing import Any
 
 from .._errors import invalid
+from .private import private_member
 
 _NO_ROLLBACK = "fn must not call rollback(), which would also undo the transaction's earlier work; raise an exception"
 
@@ -63,8 +64,12 @@ def nested_transaction(owner: Any, connection: Any) -> Iterator[None]:
 
 def flush(owner: Any) -> None:
     for session in find_sessions(owner):
-        if not getattr(session, "_flushing", False):  # The caller may be a listener such as after_insert.
+        if not is_flushing(session):  # The caller may be a listener such as after_insert.
             session.flush()
+
+
+def is_flushing(session: Any) -> bool:
+    return bool(private_member("SQLAlchemy", session, "_flushing"))
 
 
 def has_begun(owner: Any) -> bool:
@@ -80,7 +85,7 @@ def find_sessions(owner: Any) -> list[Any]:
     if not hasattr(owner, "exec_driver_sql"):
         return [owner() if callable(owner) else owner]  # A scoped_session is a factory.
     # SQLAlchemy has no public way from a Connection to its Session. valuerefs() is safe among threads.
-    registry = getattr(sys.modules.get("sqlalchemy.orm.session"), "_sessions", None)
+    registry = private_member("SQLAlchemy", sys.modules.get("sqlalchemy.orm.session"), "_sessions")
     sessions = (reference() for reference in (registry.valuerefs() if registry else ()))
     found = [session for session in sessions if session is not None and _may_use(session, owner)]
     # A failed flush rolls back at once, so the session that is likely in use gets the innermost savepoint.
@@ -89,9 +94,9 @@ def find_sessions(owner: Any) -> list[Any]:
 
 def _may_use(session: Any, connection: Any) -> bool:
     transaction = session.get_transaction()
-    if connection in getattr(transaction, "_connections", ()):
+    if connection in (private_member("SQLAlchemy", transaction, "_connections") or ()):
         return True
-    is_closed = getattr(getattr(session, "_close_state", None), "name", "") == "CLOSED"
+    is_closed = getattr(private_member("SQLAlchemy", session, "_close_state"), "name", "") == "CLOSED"
     can_begin = getattr(session, "autobegin", True) and not is_closed
     return getattr(session, "bind", None) is connection and (transaction is not None or can_begin)
 

@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any
 
 from .._errors import invalid
+from .private import private_member
 
 
 def refuse_commit(connection: Any, reason: str) -> Callable[[], None]:
@@ -46,6 +47,8 @@ class _PsycopgHook:
     """
 
     def __init__(self, connection: Any) -> None:
+        for name in ("_exec_command", "_commit_gen"):  # Replacing a missing method would have no effect.
+            private_member("psycopg", connection, name)
         self.errors: list[Exception] = []
         self._connection = connection
         connection._exec_command = self

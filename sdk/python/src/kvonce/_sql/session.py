@@ -14,6 +14,7 @@ from typing import Any, Protocol, TypeVar
 
 from .._errors import HandlerError, InvalidArgumentError, KvonceError, OutcomeUnknownError, UnavailableError, invalid
 from .alchemy import SqlAlchemyCursor, flush, has_begun, has_unflushed_objects, nested_transaction
+from .private import private_member
 from .watcher import calls
 
 T = TypeVar("T")
@@ -115,15 +116,18 @@ class Session:
     def is_in_block(self) -> bool:
         """Report whether a `with` block of SQLAlchemy or psycopg owns the transaction, and so forbids a commit."""
         owner = self._connection() if hasattr(self._connection, "session_factory") else self._connection
-        return bool(getattr(owner, "_trans_context_manager", None) or getattr(owner, "_num_transactions", 0))
+        if self._is_sqlalchemy:
+            return bool(private_member("SQLAlchemy", owner, "_trans_context_manager"))
+        return hasattr(owner, "pgconn") and bool(private_member("psycopg", owner, "_num_transactions"))
 
     def is_streaming(self) -> bool:
         """During a stream, another statement blocks psycopg forever, and makes PyMySQL silently discard the rest."""
         driver = self._connection
         if self._is_sqlalchemy and has_begun(driver):
             driver = self._cursor.connection().connection.driver_connection
-        is_active = getattr(getattr(driver, "info", None), "transaction_status", None) == _LIBPQ_ACTIVE
-        return is_active or bool(getattr(getattr(driver, "_result", None), "unbuffered_active", False))
+        if hasattr(driver, "server_status"):
+            return bool(private_member("PyMySQL", private_member("PyMySQL", driver, "_result"), "unbuffered_active"))
+        return getattr(getattr(driver, "info", None), "transaction_status", None) == _LIBPQ_ACTIVE
 
     async def use_read_committed(self) -> None:
         """Set the level of MySQL's next transaction, which is possible only between transactions."""

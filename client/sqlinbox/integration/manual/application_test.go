@@ -55,6 +55,7 @@ type application struct {
 	env       []string
 	onCluster bool
 	ledger    func() []payment
+	expire    func(key string) // only with the SQL inbox
 	output    lockedbuffer.Buffer
 }
 

@@ -50,6 +50,9 @@ func lambdaFunction(a *application, s *servers) queue {
 			require.NoError(a.t, err)
 			for _, letter := range letters {
 				require.Equal(a.t, a.name, letter.MessageAttributes["kvonce-consumer"].StringValue)
+				if letter.MessageAttributes["kvonce-code"].StringValue != "DEAD" {
+					continue // The manual sends only the letters that can be readmitted.
+				}
 				require.NoError(a.t, dead.delete(letter.ReceiptHandle))
 				a.run(a.script("call", "readmit", letter.Body)...)
 				publish(letter.Body)

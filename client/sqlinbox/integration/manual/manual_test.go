@@ -84,6 +84,7 @@ func TestPrintedConsumers(t *testing.T) {
 	})
 	o.run(t, s.stores, slow.Size(5*time.Second, time.Minute))
 	running.Wait()
+	testTaskModules(t, s)
 }
 
 // balance checks that the ledger has exactly the payments that were published.
@@ -114,6 +115,9 @@ func balance(a *application, sample sample, s *servers, p participant) {
 		require.Equal(a.t, applied, a.ledger(), "the order of the payments")
 	}
 	a.await("both dead letters are kept", func() bool { return q.deadLetters() >= 2 })
+	if !a.onCluster && !q.mayRewind {
+		addExpiredConflicts(a, q, before[5:10])
+	}
 	a.write("fixed", "")
 	q.replay()
 	applied = append(applied, rejected)
@@ -123,6 +127,21 @@ func balance(a *application, sample sample, s *servers, p participant) {
 	last := a.payment("last", 800)
 	q.publish(bodies([]payment{rejected, last})...)
 	a.awaitLedger(append(applied, last))
+}
+
+// addExpiredConflicts sends applied payments again with another body, and then deletes their keys.
+// A replay that does not screen these dead letters applies them a second time.
+func addExpiredConflicts(a *application, q queue, payments []payment) {
+	var resent []string
+	for _, p := range payments {
+		resent = append(resent, `{"sent":2,`+p.body()[1:])
+	}
+	want := q.deadLetters() + len(resent)
+	q.publish(resent...)
+	a.await("the conflicts are dead letters", func() bool { return q.deadLetters() >= want })
+	for _, p := range payments {
+		a.expire(p.id)
+	}
 }
 
 // passHeldMessage checks that a worker neither waits for another's lease nor gives up on its

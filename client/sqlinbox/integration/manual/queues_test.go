@@ -21,6 +21,7 @@ type queue struct {
 	replay       func()
 	ordered      bool
 	passesLeases bool // whether later messages run while another worker holds one
+	mayRewind    bool // whether a rebalance can deliver finished messages again
 }
 
 func kafkaWorker(a *application, s *servers) queue {
@@ -60,7 +61,8 @@ func kafkaTopic(a *application, s *servers) queue {
 	// FastStream's own parser skips a record with such headers.
 	headers := []kgo.RecordHeader{{Key: "binary", Value: []byte{0xff}}, {Key: "null"}}
 	return queue{
-		ordered: true,
+		ordered:   true,
+		mayRewind: true,
 		publish: func(bodies ...string) {
 			var records []*kgo.Record
 			for _, body := range bodies {

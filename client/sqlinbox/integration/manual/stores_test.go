@@ -62,6 +62,10 @@ func (a *application) useDatabase(s stores) {
 	_, err = db.Exec("CREATE SCHEMA " + schema + "; CREATE TABLE debits (position serial, payment text, cents int)")
 	require.NoError(a.t, err)
 	require.NoError(a.t, sqlinbox.CreateSchema(a.t.Context(), db, sqlinbox.Postgres))
+	a.expire = func(key string) {
+		const statement = "DELETE FROM kvonce_inbox_messages WHERE message_key = $1 RETURNING 1"
+		require.NoError(a.t, db.QueryRow(statement, []byte(key)).Scan(new(int)))
+	}
 	a.ledger = func() (payments []payment) {
 		rows, err := db.Query("SELECT payment, cents FROM debits ORDER BY position")
 		require.NoError(a.t, err)

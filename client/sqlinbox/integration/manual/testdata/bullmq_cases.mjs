@@ -1,0 +1,84 @@
+// Tests kvonce/bullmq and the manual's samples with real queues, and with the jobs of the old recipe.
+import assert from "node:assert/strict";
+import { execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
+import { writeFileSync } from "node:fs";
+import { after, beforeEach, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { Queue, UnrecoverableError, Worker } from "bullmq";
+import { SqlConsumer, SqlInbox } from "kvonce";
+import { processor, replay } from "kvonce/bullmq";
+import pg from "pg";
+
+import { consumer } from "./debits.mjs";
+
+const connection = { url: process.env.REDIS_URL };
+const queue = new Queue(process.env.QUEUE, { connection });
+const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL, allowExitOnIdle: true });
+beforeEach(() => queue.obliterate({ force: true }));
+after(() => queue.close());
+
+const count = async (id) => (await pool.query("SELECT 1 FROM debits WHERE payment = $1", [id])).rowCount;
+const keyedByBody = (name, handler = () => undefined) =>
+  new SqlConsumer(new SqlInbox("postgres", name), pool, { key: ({ body }) => body, handler, backoffMs: [1, 1] });
+
+async function finish(payment) {
+  const { id } = await queue.add("debit", payment, { attempts: 3 });
+  while (!(await queue.getJob(id)).finishedOn) await sleep(20);
+  return queue.getJob(id);
+}
+
+async function run(work, payment) {
+  const worker = new Worker(queue.name, work, { connection });
+  return finish(payment).finally(() => worker.close());
+}
+
+/** Does what the sample did before there was a module. */
+async function oldRecipe(job) {
+  const decision = await consumer.attempt({ body: JSON.stringify(job.data), id: job.id });
+  if (decision.needsDeadLetter) throw new UnrecoverableError(decision.headers["kvonce-reason"]);
+}
+
+test("the sample keeps old fingerprints valid, and stops at SIGTERM", async (t) => {
+  const payment = { id: "old", name: "Zoë", cents: 1 };
+  await run(oldRecipe, payment);
+  const worker = spawn("node", ["worker.mjs"], { stdio: "ignore" });
+  t.after(() => worker.kill("SIGKILL"));
+  assert.equal((await finish(payment)).returnvalue, "duplicate");
+  worker.kill();
+  assert.deepEqual(await once(worker, "exit"), [0, null]);
+});
+
+test("an old job replays only while its record exists", async () => {
+  for (const payment of [{ id: "rejected" }, { id: "expired" }, { id: "expired", sent: 2 }]) {
+    await run(oldRecipe, { ...payment, cents: 1 });
+  }
+  await pool.query("DELETE FROM kvonce_inbox_messages WHERE message_key = 'expired'");
+  writeFileSync("fixed", "");
+  assert.deepEqual((await replay(consumer, queue)).skipped, { unlabeled: 2 });
+  assert.match(execFileSync("node", ["replay.mjs"]).toString(), /applied: 1,.*too_old: 1/);
+  assert.deepEqual([await count("rejected"), await count("expired"), await queue.getFailedCount()], [1, 1, 1]);
+});
+
+test("a dead job fails at once, and has a consumer and an age", async () => {
+  assert.equal((await run(processor(consumer), { cents: 1 })).attemptsMade, 1);
+  assert.deepEqual((await replay(keyedByBody("other"), queue, { unlabeled: true })).skipped, { other_consumer: 1 });
+  assert.equal((await replay(keyedByBody(consumer.name), queue)).applied, 1);
+});
+
+test("a retry uses none of the job's attempts", async () => {
+  let runs = 0;
+  const job = await run(processor(keyedByBody("flaky", () => assert.ok(++runs > 4))), {});
+  assert.deepEqual([job.returnvalue, job.attemptsMade], ["applied", 1]);
+});
+
+test("a job that cannot be delayed stalls, and then replays without a record", async (t) => {
+  const fail = processor(keyedByBody("stalls", () => assert.fail("not yet")));
+  const work = (job, token) => fail({ ...job, moveToDelayed: () => Promise.reject(new Error("Redis is full")) }, token);
+  const options = { connection, lockDuration: 1000, stalledInterval: 100, maxStalledCount: 0 };
+  const worker = new Worker(queue.name, work, options);
+  t.after(() => worker.close());
+  assert.match((await finish({})).failedReason, /stalled/);
+  assert.equal((await replay(keyedByBody("stalls"), queue, { unlabeled: true })).applied, 1);
+});

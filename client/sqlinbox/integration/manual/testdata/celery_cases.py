@@ -1,0 +1,145 @@
+"""Sends tasks to a running worker of the manual's Celery sample, which has one process."""
+
+import json
+import runpy
+from datetime import UTC, datetime
+from decimal import Decimal
+from pathlib import Path
+from unittest.mock import Mock
+
+import celery
+import kombu
+import kvonce
+import pytest
+from celery_debits import connect, consumer
+from celery_settings import QUEUE
+from kvonce.celery import DeadTaskError, consumer_task
+from tasks import app, debit
+
+DEAD, REJECTED = f"{QUEUE}-dead", f"{QUEUE}-rejected"
+SETTINGS = {"argument": "payment", "dead_letter_queue": DEAD, "shared": False}
+
+
+@pytest.fixture(autouse=True)
+def empty_queues():
+    take(DEAD)
+    take(REJECTED)
+
+
+@pytest.fixture
+def replay(capsys):
+    def run():
+        runpy.run_path("replay.py")
+        return capsys.readouterr().out.strip()
+
+    return run
+
+
+def take(name):
+    with app.connection_for_write() as connection, connection.SimpleQueue(name, no_ack=True) as queue:
+        return list(iter(lambda: queue.queue.get(no_ack=True), None))
+
+
+def put(payload, headers):
+    with app.connection_for_write() as connection, connection.SimpleQueue(DEAD) as queue:
+        queue.put(payload, headers=dict(headers))
+
+
+def finish(result):
+    result.get(timeout=120, propagate=False)
+    for _ in range(2):  # The worker settles a task after it has stored the result.
+        debit.delay({"id": "later"}).get(timeout=120)
+    return result
+
+
+def count(key):
+    with connect() as connection:
+        return connection.execute("SELECT count(*) FROM debits WHERE payment = %s", (key,)).fetchone()[0]
+
+
+def old_recipe(payment):
+    """Do what the sample did before there was a module."""
+    body = json.dumps(payment, sort_keys=True, default=str).encode()
+    decision = consumer.attempt(kvonce.BrokerMessage(body, properties=dict(payment)))
+    if decision.needs_dead_letter:
+        put({"payment": payment}, decision.headers)
+
+
+@pytest.mark.parametrize("fault", ["gives up", "retries"])
+def test_a_dead_task_fails_with_one_dead_letter(fault):
+    payment = {"id": fault, "fault": fault}
+    result = finish((debit.s(payment) | debit.si({"id": "dependent"})).delay()).parent
+    assert (result.state, [letter.payload for letter in take(DEAD)]) == ("FAILURE", [{"payment": payment}])
+    assert isinstance(result.result, DeadTaskError)
+    assert (take(REJECTED), count(fault), count("dependent")) == ([], 0, 0)
+
+
+def test_old_fingerprints_and_calls_stay_valid():
+    payment = {"id": "old", "amount": Decimal("1.50"), "name": "Zoë", "raw": b"\xff", "at": datetime.now(UTC)}
+    old_recipe(payment)
+    result = finish(app.send_task("tasks.debit", kwargs={"payment": payment}))
+    assert (result.state, result.result, count("old"), take(DEAD)) == ("SUCCESS", None, 1, [])
+
+
+def test_an_old_letter_replays_only_while_its_record_exists(replay):
+    for payment in {"id": "kept", "fault": "gives up"}, {"id": "expired"}, {"id": "expired", "sent": 2}:
+        old_recipe(payment)
+    with connect() as connection:
+        connection.execute("DELETE FROM kvonce_inbox_messages WHERE message_key = 'expired'")
+    Path("kept.fixed").touch()
+    assert replay() == "applied 1, duplicates 0, skipped 1 (too_old 1)"
+    assert replay() == "applied 0, duplicates 0, skipped 1 (too_old 1)"
+    assert (count("kept"), count("expired"), len(take(DEAD))) == (1, 1, 1)
+    assert replay() == "applied 0, duplicates 0, skipped 0"
+
+
+def test_a_letter_without_a_record_needs_a_time(replay, monkeypatch):
+    old_recipe({"fault": "old"})
+    finish(debit.delay({"id": None}))
+    monkeypatch.setattr(consumer, "_key", lambda message: message.body)
+    assert replay() == "applied 1, duplicates 0, skipped 1 (too_old 1)"
+
+
+def test_a_replay_keeps_the_letters_of_others(replay):
+    payloads = [{"payment": {"id": "theirs"}}, [[], {}], "text"]
+    for payload in payloads:
+        put(payload, {"kvonce-consumer": "other"} if "payment" in payload else {})
+    assert replay() == "applied 0, duplicates 0, skipped 3 (other_consumer 3)"
+    assert [letter.payload for letter in take(DEAD)] == payloads
+
+
+def deliver(task, payment):
+    """Run the task in this process, as a worker does."""
+    task.push_request(id=celery.uuid(), args=[payment], kwargs={}, called_directly=False)
+    try:
+        task.run(payment)
+    finally:
+        task.pop_request()
+
+
+def test_a_task_stays_if_the_broker_accepts_nothing(monkeypatch):
+    monkeypatch.setattr(kombu.Producer, "publish", Mock(side_effect=OSError("the broker is full")))
+    with pytest.raises(celery.exceptions.Reject) as raised:
+        deliver(debit, {"id": "unconfirmed", "fault": "gives up"})
+    assert raised.value.requeue
+
+
+def test_an_app_without_confirms_still_confirms_its_retries(monkeypatch):
+    publish, confirms = kombu.Producer.publish, []
+
+    def watch(producer, *args, **kwargs):
+        confirms.append(producer.connection.transport_options.get("confirm_publish"))
+        return publish(producer, *args, **kwargs)
+
+    monkeypatch.setattr(kombu.Producer, "publish", watch)
+    task = consumer_task(celery.Celery(set_as_current=False), consumer, name="plain", queue=REJECTED, **SETTINGS)
+    with pytest.raises(celery.exceptions.Retry):
+        deliver(task, {"id": "plain", "fault": "retries"})
+    assert (confirms, len(take(REJECTED))) == ([True], 1)
+
+
+def test_mistakes_are_rejected():
+    with pytest.raises(TypeError):
+        debit.delay("account", 100)
+    with pytest.raises(kvonce.InvalidArgumentError, match="remove acks_late"):
+        consumer_task(app, consumer, name="early", acks_late=False, **SETTINGS)

@@ -1,0 +1,163 @@
+"""Connects a consumer to a Celery task, on RabbitMQ or Redis."""
+
+import copy
+import json
+import logging
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager, nullcontext, suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import partial
+from inspect import Parameter, Signature
+from queue import Empty
+from typing import Any
+
+from celery.exceptions import Reject, Retry  # type: ignore[import-untyped]
+from kombu.utils.imports import symbol_by_name
+
+from ._consumer.base import Consumer
+from ._consumer.replay import Letter, Replay, parse_time
+from ._consumer_message import REASON_HEADER, TIMESTAMP_HEADER, BrokerMessage, Decision, as_text, describe_error
+from ._consumer_replay import ReplayReport
+from ._errors import invalid
+
+__all__ = ["DeadTaskError", "consumer_task", "replay"]
+
+_log = logging.getLogger("kvonce")
+
+_ERROR_DELAY = 5.0
+_FIXED_OPTIONS = {
+    "bind": True,
+    "acks_late": True,
+    "reject_on_worker_lost": True,
+    "acks_on_failure_or_timeout": False,  # A hard time limit would drop the task.
+    "max_retries": None,
+    "autoretry_for": (),
+}
+
+
+class DeadTaskError(Exception):
+    """The failure of a task whose dead letter the broker has confirmed."""
+
+
+def consumer_task(
+    app: Any, consumer: Consumer, *, name: str, argument: str, dead_letter_queue: str, **options: Any
+) -> Any:
+    """Add a task that runs `consumer` for its only argument. `options` are those of `app.task`.
+
+    Args:
+        name: The task's name, such as "tasks.debit".
+        argument: The name of the task's parameter, and of the field that holds it in a dead letter.
+    """
+    if not isinstance(consumer, Consumer) or consumer._is_async:
+        raise invalid("pass a consumer with a blocking handler")
+    if not name or not dead_letter_queue:
+        raise invalid("pass a name and a dead_letter_queue")
+    for option in options.keys() & _FIXED_OPTIONS.keys():
+        raise invalid(f"remove {option}, because the consumer decides when a task is retried or acknowledged")
+    runner = _Runner(app, consumer, argument, dead_letter_queue)
+    signature = Signature([Parameter(each, Parameter.POSITIONAL_OR_KEYWORD) for each in ("self", argument)])
+
+    def run(*args: Any, **kwargs: Any) -> None:
+        runner.run(*signature.bind(*args, **kwargs).args)
+
+    run.__signature__ = signature  # type: ignore[attr-defined]  # Celery checks each call against it.
+    request = _acknowledging(options.pop("Request", None) or (options.get("base") or app.Task).Request)
+    return app.task(run, name=name, Request=request, _kvonce=runner, **_FIXED_OPTIONS, **options)
+
+
+def replay(task: Any, *, readmit: bool = False, unlabeled: bool = False) -> ReplayReport:
+    """Run the task's dead letters through the handler in this process, as `Consumer.replay` does."""
+    if not isinstance(runner := getattr(task, "_kvonce", None), _Runner):
+        raise invalid("pass the task that consumer_task returned")
+    return runner.consumer._block(Replay(runner.consumer, readmit, unlabeled).run, runner)
+
+
+def _acknowledging(base: type | str) -> type:
+    """Celery would reject a dead task, and a dead-letter exchange would copy or redeliver it."""
+
+    class Request(symbol_by_name(base)):  # type: ignore[misc]
+        def on_failure(self, exc_info: Any, *args: Any, **kwargs: Any) -> Any:
+            error = exc_info.exception  # It is wrapped unless it comes from another process.
+            if isinstance(getattr(error, "exc", error), DeadTaskError):
+                self.acknowledge()
+            return super().on_failure(exc_info, *args, **kwargs)
+
+    return Request
+
+
+@dataclass
+class _Runner:
+    app: Any
+    consumer: Consumer
+    argument: str
+    dead_letter_queue: str
+
+    def run(self, task: Any, value: object) -> None:
+        try:
+            decision = self._attempt(task.request, value)
+            if decision.needs_dead_letter:
+                now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+                with self._dead_letters() as queue:
+                    queue.put({self.argument: value}, headers={**decision.headers, TIMESTAMP_HEADER: now})
+        except Exception as error:
+            _log.error("consumer %r: the task %r is blocked: %s", self.consumer.name, task.name, describe_error(error))
+            decision = Decision("waiting", error, _ERROR_DELAY)
+        if decision.needs_dead_letter:
+            raise DeadTaskError(decision.headers[REASON_HEADER])
+        if decision.retry:
+            self._retry(task, decision.delay)
+
+    def _attempt(self, request: Any, value: object) -> Decision:
+        """In a direct call, a handler's `retry()` only raises, and publishes no second copy."""
+        was_direct, request.called_directly = request.called_directly, True
+        try:
+            return self.consumer.attempt(_to_message(value))
+        finally:
+            request.called_directly = was_direct
+
+    def _retry(self, task: Any, delay: float) -> None:
+        try:
+            pool_confirms = self.app.conf.broker_transport_options.get("confirm_publish")
+            with nullcontext() if pool_confirms else self._connect() as connection:
+                task.retry(countdown=delay, connection=connection)
+        except Retry:
+            raise
+        except Exception as error:  # Celery would drop a task whose retry it cannot publish.
+            raise Reject(describe_error(error), requeue=True) from error
+
+    def _connect(self) -> Any:
+        return self.app.connection_for_write(transport_options={"confirm_publish": True})
+
+    @contextmanager
+    def _dead_letters(self) -> Iterator[Any]:
+        with self._connect() as connection, connection.SimpleQueue(self.dead_letter_queue) as queue:
+            yield queue
+
+    def _letters(self, consumer: str) -> Generator[Letter, None, None]:
+        with self._dead_letters() as queue, suppress(Empty):
+            for _ in range(queue.queue.queue_declare().message_count):  # On Redis, qsize fails for an empty queue.
+                yield self._letter(queue, queue.get_nowait())
+
+    def _letter(self, queue: Any, stored: Any) -> Letter:
+        try:
+            message, is_foreign = _to_message(stored.payload[self.argument]), False
+        except Exception:  # Another task, or a dead-letter exchange, shares the queue.
+            message, is_foreign = BrokerMessage(b""), True
+        labels = {name: as_text(value) for name, value in stored.headers.items()}
+        times = [time.timestamp()] if (time := parse_time(labels.get(TIMESTAMP_HEADER))) else []
+        return Letter(message, None, labels, times, is_foreign, partial(_settle, queue, stored))
+
+
+def _settle(queue: Any, stored: Any, remove: bool) -> None:
+    if not remove:  # Requeuing it would count toward a delivery limit.
+        stored.headers.pop("compression", None)  # Kombu has decompressed the body.
+        properties = {name: stored.properties.get(name) for name in ("correlation_id", "reply_to")}
+        content = {"content_type": stored.content_type, "content_encoding": stored.content_encoding}
+        queue.put(stored.body, headers=stored.headers, **content, **properties)
+    stored.ack()
+
+
+def _to_message(value: object) -> BrokerMessage:
+    """Stored fingerprints depend on these bytes. The copy keeps a handler from changing a retry."""
+    return BrokerMessage(json.dumps(value, sort_keys=True, default=str).encode(), properties=copy.deepcopy(value))

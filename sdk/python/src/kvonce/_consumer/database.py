@@ -29,7 +29,9 @@ _UNDONE_COMMIT = (
 class Database:
     """Reuses the connections that have no pool, until they have an error."""
 
-    def __init__(self, consumer: str, connect: Callable[[], Any], context: Context, dialect: str, is_async: bool) -> None:
+    def __init__(
+        self, consumer: str, connect: Callable[[], Any], context: Context, dialect: str, is_async: bool
+    ) -> None:
         self._consumer = consumer
         self._connect = connect
         self._context = context

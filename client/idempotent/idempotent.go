@@ -15,7 +15,6 @@ import (
 	"net/http"
 	"runtime/debug"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -145,6 +144,10 @@ func NothingDone(ctx context.Context) {
 
 // Wrap adds deduplication to next. It panics if Client, Service or Principal is not set, or if
 // Service exceeds 1,024 bytes.
+//
+// Put authentication, rate limits and panic recovery outside Wrap. Put timeouts inside, because next
+// does not see an outer deadline. Whatever turns errors into responses must be inside too, so wrap
+// a whole Echo or Gin router instead of using an adapter such as echo.WrapMiddleware.
 func (m Middleware) Wrap(next http.Handler) http.Handler {
 	if m.Client == nil || m.Service == "" || m.Principal == nil {
 		panic("idempotent: Middleware requires Client, Service and Principal")
@@ -188,8 +191,6 @@ type handler struct {
 	Middleware
 	next     http.Handler
 	consumer *client.Consumer
-
-	warned sync.Map // the formats that warnOnce has logged
 }
 
 var safeMethods = []string{http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace}
@@ -377,6 +378,7 @@ func (r *run) do(ctx context.Context, w *client.Work) ([]byte, error) {
 	ctx = context.WithValue(ctx, r.claim, a)
 	r.grant, r.response = w.Grant, newResponse(r.writer)
 	r.response.limit, r.response.watchWrite = max(r.MaxResponse, bufferBytes), r.watchWrite
+	r.response.onLateStatus = r.checkLateStatus
 	interrupted := r.supervise(context.WithValue(ctx, contextKey{}, a), w.Grant, r.callHandler)
 	status := r.response.status
 	missing, declared := r.response.missingBytes()
@@ -389,6 +391,8 @@ func (r *run) do(ctx context.Context, w *client.Work) ([]byte, error) {
 		return nil, r.notStored(fmt.Sprint("the handler panicked: ", r.panicked))
 	case status >= http.StatusInternalServerError || slices.Contains(transientStatuses, status):
 		return nil, r.notStored(fmt.Sprint("status ", status))
+	case r.response.silent() && r.writesErrorsLate():
+		return nil, r.notStored("the handler wrote nothing, and its router may still write an error")
 	case missing > 0:
 		return nil, r.notStored("the body is shorter than its Content-Length")
 	case r.KeyFunc != nil && (r.response.hijacked || r.response.size > r.MaxResponse):
@@ -455,13 +459,6 @@ func logPanic(r *http.Request, panicked any) {
 }
 
 type warnFunc func(format string, args ...any)
-
-// warnOnce logs a warning about the configuration, which would otherwise recur with every request.
-func (h *handler) warnOnce(warn warnFunc, format string, args ...any) {
-	if _, repeated := h.warned.LoadOrStore(format, true); !repeated {
-		warn(format, args...)
-	}
-}
 
 // warner returns a function that logs a warning about a request. It omits the principal, which may
 // be a credential.

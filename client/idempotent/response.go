@@ -32,6 +32,10 @@ type response struct {
 	digest                hash.Hash // of the part that was passed on; nil if there is none
 	// watchWrite runs a write to the caller while the handler waits. It is set along with limit.
 	watchWrite func(write func())
+	// sent is set once the middleware has finished. A router that has kept this writer may still use
+	// it, so later calls are not buffered. If they begin the response, onLateStatus gets its status.
+	sent         bool
+	onLateStatus func(status int)
 }
 
 // bufferBytes is how much of a body is buffered, unless MaxResponse is larger.
@@ -54,17 +58,24 @@ func (r *response) Header() http.Header { return r.inner.Header() }
 // sent immediately.
 func (r *response) WriteHeader(status int) {
 	switch {
-	case r.written != nil || r.hijacked:
+	case !r.silent():
 	case status < 100 || status > 999:
 		// Panic as net/http does, and do so before the response is stored.
 		panic(fmt.Sprintf("invalid WriteHeader code %v", status))
 	case status < http.StatusOK && status != http.StatusSwitchingProtocols:
+		r.inner.WriteHeader(status)
+	case r.sent:
+		r.begin()
+		r.onLateStatus(status)
 		r.inner.WriteHeader(status)
 	default:
 		r.status = status
 		r.begin()
 	}
 }
+
+// silent reports whether the response has not started.
+func (r *response) silent() bool { return r.written == nil && !r.hijacked }
 
 // begin freezes the header. Any field set afterwards can only be a trailer.
 func (r *response) begin() {
@@ -77,6 +88,10 @@ func (r *response) begin() {
 func (r *response) Write(b []byte) (int, error) {
 	if r.hijacked {
 		return 0, http.ErrHijacked
+	}
+	if r.sent {
+		r.begin()
+		return r.inner.Write(b)
 	}
 	// The latest write is always held back, so that the response is recorded before it ends.
 	if r.limit > 0 && r.buffered > r.limit && len(b) > 0 {
@@ -105,6 +120,10 @@ func (r *response) passOn() {
 
 func (r *response) addStep(step []byte) {
 	r.begin()
+	if r.sent {
+		r.sendStep(step)
+		return
+	}
 	if len(step) > 0 && !r.hasStarted() {
 		close(r.started)
 	}
@@ -164,7 +183,10 @@ func (r *response) body() []byte {
 
 // send writes the buffered response to the underlying writer. It ignores write errors, which mean
 // that the caller has disconnected.
-func (r *response) send() { r.sendWith(r.sendStep) }
+func (r *response) send() {
+	r.sendWith(r.sendStep)
+	r.sent = true
+}
 
 func (r *response) sendWith(sendStep func([]byte)) {
 	if r.written == nil {

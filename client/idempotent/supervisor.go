@@ -34,6 +34,9 @@ func (r *run) supervise(lease context.Context, g *client.Grant, handle func(cont
 	s := &supervisor{run: r, grant: g, cancel: cancel}
 	caller := r.request.Context()
 	s.watchers.Go(func() { s.watchCaller(ctx, caller) })
+	if deadline, ok := caller.Deadline(); ok {
+		s.watchers.Go(func() { s.watchDeadline(ctx, deadline) })
+	}
 	s.watchers.Go(func() { s.watchLease(ctx, lease) })
 	slow := time.AfterFunc(r.Grace, func() { r.warn("the handler is still running after %v", r.Grace) })
 	func() {
@@ -49,6 +52,14 @@ func (r *run) supervise(lease context.Context, g *client.Grant, handle func(cont
 func (s *supervisor) watchCaller(ctx, caller context.Context) {
 	if await(ctx, caller.Done()) && await(ctx, s.response.started) && await(ctx, time.After(s.Grace)) {
 		s.interrupt(errCallerGone)
+	}
+}
+
+// watchDeadline only warns about an outer timeout, because slow handlers rely on outliving one.
+func (s *supervisor) watchDeadline(ctx context.Context, deadline time.Time) {
+	if await(ctx, time.After(time.Until(deadline))) {
+		s.warnOnce(s.warn, "the handler has outlived the request's deadline, which it does not see; "+
+			"if it should stop then, put the timeout inside Wrap")
 	}
 }
 

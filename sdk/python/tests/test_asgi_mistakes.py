@@ -3,6 +3,7 @@
 import asyncio
 import functools
 
+import kvonce
 import pytest
 from fastapi import APIRouter, Depends, FastAPI
 from fastapi.responses import StreamingResponse
@@ -41,6 +42,28 @@ def test_a_stored_rejection_of_a_webhook_is_logged(caplog, options, warnings):
     server = Server(responding(404), **options)
     assert (server.run(), server.run()) == (404, 404)
     assert caplog.text.count("nothing_done") == warnings
+
+
+def test_a_handler_that_outlives_an_outer_timeout_causes_one_warning(caplog):
+    async def main():
+        proceed = asyncio.Event()
+
+        async def app(scope, receive, send):
+            timeout.reschedule(0)
+            await proceed.wait()
+            await respond(send)
+
+        client = Nodes().client(kvonce.AsyncClient, timeout=60)
+        server = Server(app, client=client)
+        for _ in range(2):
+            with pytest.raises(TimeoutError):
+                async with asyncio.timeout(None) as timeout:
+                    await server.post()
+        proceed.set()
+        await client.aclose()
+
+    asyncio.run(main())
+    assert caplog.text.count("put the timeout inside") == 1
 
 
 def second_instance(app):

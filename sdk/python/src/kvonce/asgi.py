@@ -261,6 +261,11 @@ class IdempotencyMiddleware:
             await asyncio.wait([task])
         except asyncio.CancelledError:
             task.add_done_callback(functools.partial(_log_unattended_failure, run))
+            if run.task and not run.task.done() and not run.buffer.complete:
+                self._warn_once(
+                    "a request to %r was cancelled, but its handler continues; "
+                    "if a timeout should stop the handler, put the timeout inside IdempotencyMiddleware"
+                )
             raise
         return task.result()
 

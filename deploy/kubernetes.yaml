@@ -96,6 +96,7 @@ spec:
             - --setting=inbox_entities=250000
             - --setting=inbox_records=12000000
             - --setting=inbox_bytes=4294967296 # 4 GiB
+            - --setting=inbox_consumer_bytes=1099511627776 # 1 TiB; any value gives each consumer a share of the memory
             - --setting=http_key_records=4000000
             - --setting=http_key_bytes=1610612736 # 1.5 GiB
           env:

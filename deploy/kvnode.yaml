@@ -36,5 +36,6 @@ setting:
   inbox_entities: 250000
   inbox_records: 12000000
   inbox_bytes: 4294967296 # 4 GiB
+  inbox_consumer_bytes: 1099511627776 # 1 TiB; any value gives each consumer a share of the memory
   http_key_records: 4000000
   http_key_bytes: 1610612736 # 1.5 GiB

@@ -64,6 +64,8 @@ func TestShippedQuotasFitMemoryAndDisk(t *testing.T) {
 		require.Less(t, 350*quota("inbox_records"), quota("inbox_bytes"), "%s: typical records must fit", name)
 		require.Less(t, quota("http_key_records"), quota("inbox_records")/2, name)
 		require.Less(t, quota("http_key_bytes"), quota("inbox_bytes")/2, name)
+		// It enables the shares, and must not hold back a consumer after inbox_bytes has been raised.
+		require.EqualValues(t, fsm.InboxConsumerBytes.MaxAt(3), quota("inbox_consumer_bytes"), name)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,7 +21,7 @@ var inboxCommand = group("inbox", "Inspect and manage messages, consumers and de
 
 var inboxCommands = []*command{
 	inboxGetCommand, inboxListCommand, inboxStopCommand, inboxUnstopCommand, inboxResolveCommand,
-	inboxDeadLettersCommand, inboxDeadLetterCommand,
+	inboxCloseRequestsCommand, inboxDeadLettersCommand, inboxDeadLetterCommand,
 	inboxRetryCommand, inboxRedriveCommand, inboxDiscardCommand, inboxPauseCommand, inboxResumeCommand,
 	inboxConsumersCommand, inboxConsumerCommand, inboxStatsCommand, inboxProcessCommand,
 	inboxImportCommand, inboxExportCommand,
@@ -79,6 +80,9 @@ var inboxGetCommand = &command{
 	prepare: withReadFlags(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
 		return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
 			m, err := x.Message(ctx, args[0], args[1], options...)
+			if errors.Is(err, client.ErrNotFound) {
+				a.hintIfService(ctx, x, args[0], options)
+			}
 			if err != nil {
 				return err
 			}
@@ -107,21 +111,25 @@ var inboxListCommand = &command{
 			"; released means waiting for another attempt")
 		cli.Enum(fs, "state", messageStates()...)
 		fs.BoolVar(&l.keyList, "key-list", false, keyListUsage)
+		fs.StringVar(&l.idempotencyKey, "idempotency-key", "", "only the middleware's requests whose caller sent this `key`")
 		l.filters.define(fs, "entered the state")
 		return withListFlags(l.run)(fs)
 	},
 }
 
 type messageListFlags struct {
-	state   string
-	keyList bool
-	filters filterFlags
+	state, idempotencyKey string
+	keyList               bool
+	filters               filterFlags
 }
 
 func (l *messageListFlags) run(ctx context.Context, a *app, args []string, options []client.ReadOption) error {
 	filter, err := l.filters.parse()
-	if err != nil {
+	if err := cmp.Or(err, requireValues(l.filters.fs, "idempotency-key")); err != nil {
 		return err
+	}
+	if l.idempotencyKey != "" && l.filters.fs.Changed("limit") { // The limit would apply before the search.
+		return usagef("--idempotency-key cannot be combined with --limit")
 	}
 	if l.state == stateStopped && filter != (client.InboxFilter{}) {
 		return usagef("--state stopped cannot be combined with filters")
@@ -131,6 +139,9 @@ func (l *messageListFlags) run(ctx context.Context, a *app, args []string, optio
 		all := x.Stopped(ctx, args[0], options...)
 		if l.state != stateStopped {
 			all = x.FindMessages(ctx, args[0], client.MessageState(l.state), filter, options...)
+		}
+		if l.idempotencyKey != "" {
+			all = sentWithKey(all, l.idempotencyKey)
 		}
 		if l.keyList {
 			return printKeyList(a, all, func(m *client.MessageRecord) client.MessageRef {

@@ -287,6 +287,17 @@ describe("console", () => {
       `Dead letters (${left - 18})`);
   });
 
+  test("an operator finds a request by the key that its caller sent", async (t) => {
+    const keys = ["5:pay-1", "6:pay-10"].map((key) => `request 3:ada,4:POST,8:/charges,${key},`);
+    for (const key of keys) await cluster.begin(`web/${encodeURIComponent(key)}`, {});
+    const page = await open(t, "operator", "message?consumer=web&key=pay-1");
+    await follow(page, "Search for it as an Idempotency-Key");
+    await eventually(async () => assert.deepEqual(await rowNames(page), [keys[0]]));
+    await page.getByLabel("Idempotency-Key").fill("pay-10");
+    await press(page, "Find");
+    await eventually(async () => assert.deepEqual(await rowNames(page), [keys[1]]));
+  });
+
   test("an operator finds a crashing message by its downstream key, stops it and rejects it", async (t) => {
     const attempt = () => cluster.begin("refunds/r-17", { external: true, span_ms: 86_400_000, lease_ms: 1000, alone: true });
     const { downstream_key: downstreamKey } = await attempt();

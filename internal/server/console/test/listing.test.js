@@ -87,6 +87,12 @@ test("a filter selects by status and time, and counts what has no time", async (
   assert.equal((await read()).rows[0].key, "m4000", "an unknown time sorts first");
 });
 
+test("a filter selects the middleware's requests by their caller's key", async (t) => {
+  const keys = ["request 3:ada,4:POST,1:/,2:k1,", "key 3:ada,2:k1,", "k1", "k10", "request 2:k1,4:POST,1:/,3:ok1,"];
+  serveLetters(t, keys.length, (i) => letter(i, { key: keys[i] }));
+  assert.deepEqual((await read({ request: "k1" })).rows.map((row) => row.key), keys.slice(0, 3));
+});
+
 test("a filter recognizes downstream and step keys, and rejects what it cannot apply", () => {
   const key = `kvonce-${"0a".repeat(16)}`;
   assert.deepEqual(new Filter({ find: ` ${key}-charge` }).parameters, { key_prefix: "", downstream_key: key, error: "" });

@@ -4,7 +4,7 @@ import { ApiError } from "./api.js";
 import { bytesOf, fromText, toText } from "./bytes.js";
 
 /** The URL parameters that decide which items are read. */
-export const filterNames = ["find", "error", "status", "from", "before"];
+export const filterNames = ["find", "request", "error", "status", "from", "before"];
 
 export const letterStatuses = ["waiting", "retried", "redriven", "replaced"];
 
@@ -38,13 +38,20 @@ function parseUTC(text) {
   return time;
 }
 
+/**
+ * The middleware ends a message key with the caller's key; see client/idempotent/messagekey.go.
+ * @type {(messageKey: Bytes, key: Bytes) => boolean}
+ */
+const sentWithKey = (messageKey, key) => messageKey === key || messageKey.endsWith(`,${key.length}:${key},`);
+
 export class Filter {
   #from;
   #before;
   #status;
+  #request;
 
   /** @param {Query} query */
-  constructor({ find = "", error = "", status = "", from, before }) {
+  constructor({ find = "", request = "", error = "", status = "", from, before }) {
     if (status && !letterStatuses.includes(status)) throw invalid(`the status must be one of ${letterStatuses.join(", ")}`);
     // A step key is a downstream key with a suffix.
     const downstream = /^\s*(kvonce-[\da-f]{32})/i.exec(find)?.[1]?.toLowerCase();
@@ -53,6 +60,7 @@ export class Filter {
     this.#from = parseUTC(from);
     this.#before = parseUTC(before);
     this.#status = status;
+    this.#request = request;
   }
 
   /**
@@ -70,7 +78,8 @@ export class Filter {
    * @param {Row} row
    * @returns {boolean | undefined} Undefined if that depends on a time that is unknown.
    */
-  matches({ letter, at }) {
+  matches({ key, letter, at }) {
+    if (this.#request && !sentWithKey(key, this.#request)) return false;
     if (this.#status && letter && statusOf(letter) !== this.#status) return false;
     if (this.#from === undefined && this.#before === undefined) return true;
     return at === undefined ? undefined : at >= (this.#from ?? -Infinity) && at < (this.#before ?? Infinity);

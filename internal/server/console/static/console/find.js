@@ -33,17 +33,19 @@ export const findMessages = {
   title: () => "Find messages",
   trail: () => [link("inbox", {}, "Inbox")],
   search: (query) => searchForm([
-    { label: filterLabels.find ?? "", name: "find", value: query.find, required: true },
+    { label: filterLabels.find ?? "", name: "find", value: query.find },
+    { label: filterLabels.request ?? "", name: "request", value: query.request },
     { label: "Consumer (optional)", name: "consumer", value: query.consumer },
   ], "Find", (values) => href("find", values)),
-  async load({ find: text = "", consumer = "", start }, loadMore) {
+  async load({ find: text = "", request = "", consumer = "", start }, loadMore) {
     const scope = "The search covers unfinished messages and dead letters. Look up a completed message by its whole key.";
-    if (!text) return [empty(scope)];
-    const listing = await readListing({ find: text, consumer }, nonEmptyLists(consumer));
+    if (!text && !request) return [empty(scope)];
+    const listing = await readListing({ find: text, request, consumer }, nonEmptyLists(consumer));
     if (!listing.done) loadMore();
-    return [completeness(listing), hint(scope), spaceHint(text, consumer), ...rowPage(listing.rows, { start }, true, {
+    return [completeness(listing), hint(scope), spaceHint(text, request, consumer), ...rowPage(listing.rows, { start }, true, {
       Consumer: (row) => link("consumer", { consumer: row.consumer }, name(row.consumer)),
-      List: (row) => link("consumer", { consumer: row.consumer, list: row.list, find: text }, lists.find(({ id }) => id === row.list)?.label),
+      List: (row) => link("consumer", { consumer: row.consumer, list: row.list, find: text, request },
+        lists.find(({ id }) => id === row.list)?.label),
       Since: (row) => when(row.at, row.ageMs),
       Error: (row) => preview(row.error),
     })];

@@ -24,7 +24,8 @@ export const lists = /** @type {const} */ ([
 
 /** @type {Record<string, string>} */
 export const filterLabels = {
-  find: "Key prefix or downstream key", error: "Error contains", status: "Status", from: "From (UTC)", before: "Before (UTC)",
+  find: "Key prefix or downstream key", request: "Idempotency-Key",
+  error: "Error contains", status: "Status", from: "From (UTC)", before: "Before (UTC)",
 };
 
 /** @type {(query: Query) => HTMLElement} */

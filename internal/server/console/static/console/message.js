@@ -44,6 +44,7 @@ export const message = {
       record && hasRecord(record) ? facts(record) : empty("No record of this message. It was not accepted, has expired, or was lost in a restore." +
         " This does not prove that it did not run."),
       !record && spaceHint(consumer, key),
+      !record && hint(link("find", { consumer, request: key }, "Search for it as an Idempotency-Key")),
       h("div", { class: "actions" }, !record?.stopped && !finished(record) && actionButton(stop(consumer, key))),
       ...page.dead_letters.map((letter) => deadLetter(consumer, key, letter)),
       pager(page),

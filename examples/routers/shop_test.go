@@ -1,0 +1,97 @@
+package routers
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"github.com/gin-gonic/gin"
+	"github.com/go-chi/chi/v5"
+	"github.com/labstack/echo/v5"
+
+	"github.com/kvonce/kvonce/client/idempotent"
+)
+
+// shop is one application, with a handler in the style of each router.
+type shop struct {
+	runs atomic.Int64
+	// stalled, if set, keeps a slow handler from racing with the response of http.TimeoutHandler.
+	stalled <-chan struct{}
+}
+
+var mountings = map[string]func(context.Context, *shop, wrapper, time.Duration) http.Handler{
+	"standard": func(ctx context.Context, s *shop, keys wrapper, timeout time.Duration) http.Handler {
+		s.stalled = ctx.Done()
+		return mountStandard(keys, timeout, func(api *http.ServeMux) { api.Handle("/charges/{outcome}", s) })
+	},
+	"chi": func(_ context.Context, s *shop, keys wrapper, timeout time.Duration) http.Handler {
+		return mountChi(keys, timeout, func(api chi.Router) { api.Handle("/charges/{outcome}", s) })
+	},
+	"echo": func(_ context.Context, s *shop, keys wrapper, timeout time.Duration) http.Handler {
+		return mountEcho(keys, timeout, func(api *echo.Echo) { api.Any("/charges/:outcome", s.serveEcho) })
+	},
+	"gin": func(ctx context.Context, s *shop, keys wrapper, timeout time.Duration) http.Handler {
+		s.stalled = ctx.Done()
+		return mountGin(keys, timeout, func(api *gin.Engine) { api.Any("/charges/:outcome", s.serveGin) })
+	},
+}
+
+// charge returns the status to respond with, which is 0 for none.
+func (s *shop) charge(ctx context.Context, w io.Writer, outcome string) (int, error) {
+	s.runs.Add(1)
+	switch outcome {
+	case "failed":
+		return 0, errors.New("the bank hung up")
+	case "unavailable":
+		idempotent.NothingDone(ctx)
+	case "truncated":
+		_, _ = io.WriteString(w, "cha")
+		panic("bug")
+	case "panic":
+		panic("bug")
+	case "slow":
+		if <-ctx.Done(); s.stalled != nil {
+			<-s.stalled
+		}
+		return 0, ctx.Err()
+	}
+	return map[string]int{"paid": 201, "empty": 204, "declined": 402, "limited": 429, "unavailable": 503}[outcome], nil
+}
+
+func (s *shop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	switch status, err := s.charge(r.Context(), w, r.PathValue("outcome")); {
+	case errors.Is(err, context.DeadlineExceeded): // The timeout middleware responds.
+	case err != nil:
+		http.Error(w, "internal error", http.StatusInternalServerError)
+	case status != 0:
+		w.WriteHeader(status)
+		_, _ = io.WriteString(w, http.StatusText(status))
+	}
+}
+
+func (s *shop) serveEcho(c *echo.Context) error {
+	switch status, err := s.charge(c.Request().Context(), c.Response(), c.Param("outcome")); {
+	case status == 0:
+		return err
+	case status == http.StatusNoContent:
+		return c.NoContent(status)
+	case status >= http.StatusBadRequest:
+		return echo.NewHTTPError(status, "not charged")
+	default:
+		return c.JSON(status, "charged")
+	}
+}
+
+func (s *shop) serveGin(c *gin.Context) {
+	switch status, err := s.charge(c.Request.Context(), c.Writer, c.Param("outcome")); {
+	case err != nil:
+		_ = c.Error(err)
+	case status == http.StatusCreated:
+		c.JSON(status, "charged")
+	case status != 0:
+		c.Status(status) // Gin writes it after all middleware has returned.
+	}
+}

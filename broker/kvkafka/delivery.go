@@ -19,7 +19,8 @@ type delivery struct {
 	source    *Source
 	partition *partition
 	record    *kgo.Record
-	envelope  consume.Envelope // empty for a transaction marker
+	skipped   bool             // whether it is a transaction marker or an unwanted tombstone
+	envelope  consume.Envelope // empty if the record is skipped
 	size      usage
 
 	// These fields are guarded by member.mu.
@@ -34,8 +35,9 @@ func (s *Source) deliveries(b batch) []*delivery {
 	deliveries := make([]*delivery, len(b.Records))
 	for i, record := range b.Records {
 		d := &delivery{source: s, partition: b.partition, record: cloneRecord(record)}
-		if !record.Attrs.IsControl() {
-			d.envelope = s.config.envelope(d.record)
+		d.skipped = record.Attrs.IsControl() || s.config.SkipTombstones && record.Value == nil
+		if !d.skipped {
+			d.envelope = adapter.Repeatable(d.record, s.config.envelope)
 			d.envelope.Settler, d.envelope.Ownership = d, b.partition.ownership
 			d.size = sizeOf(&d.envelope)
 		}

@@ -116,7 +116,7 @@ func (m *member) track(p *partition, deliveries []*delivery) {
 	for _, d := range deliveries {
 		d.before = p.next
 		p.next = kgo.EpochOffset{Epoch: d.record.LeaderEpoch, Offset: d.record.Offset + 1}
-		if !d.record.Attrs.IsControl() {
+		if !d.skipped {
 			d.element = p.unsettled.PushBack(d)
 			p.held = append(p.held, d)
 		}

@@ -57,6 +57,9 @@ func (r *replay) Open(ctx context.Context, run consume.SourceConfig) error {
 	r.group = groupOf(r.config.Client) + ".replay." + url.PathEscape(run.Consumer)
 	r.reader = reader{kafka: r.config.Client, topic: r.config.DeadLetterTopic}
 	if err := r.load(ctx); err != nil {
+		if isAny(err, kerr.GroupAuthorizationFailed, kerr.TopicAuthorizationFailed) {
+			err = fmt.Errorf("grant the Read permission on both: %w", err)
+		}
 		return adapter.OpenError("kvkafka", fmt.Errorf("read dead-letter topic %q with group %q: %w",
 			r.reader.topic, r.group, adapter.RequestError(err, isMisconfigured)))
 	}

@@ -31,8 +31,8 @@ type Config struct {
 	Client *kgo.Client
 	// Topics are the topics to consume.
 	Topics []string
-	// Key returns a record's business key. If Key fails, the record is dead-lettered. Key, Prepare
-	// and OrderKey must not modify the record.
+	// Key returns a record's business key. Any error except [consume.RetryLater] dead-letters the
+	// record. Key, Prepare and OrderKey must not modify the record.
 	Key func(*kgo.Record) (string, error)
 	// Prepare sets other fields of the message, such as Fingerprint, Entity and Sequence.
 	Prepare func(*kgo.Record, *consume.Message) error
@@ -44,6 +44,9 @@ type Config struct {
 	// StopOnDataLoss makes Run return [ErrDataLoss] if Kafka has deleted records that the group has
 	// not consumed, or has truncated a partition. By default, Run logs an error and continues.
 	StopOnDataLoss bool
+	// SkipTombstones makes Run commit past the records whose value is null, without calling Key or
+	// the handler.
+	SkipTombstones bool
 }
 
 // Source is a [consume.Source] for a Kafka consumer group.

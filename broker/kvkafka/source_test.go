@@ -126,3 +126,31 @@ func TestHeldRecordDoesNotRetainItsFetchResponse(t *testing.T) {
 	})
 	f.ack(held...)
 }
+
+func TestTombstonesAreSkippedButEmptyValuesAreNot(t *testing.T) {
+	f := newFixture(t, 1)
+	records := numbered(3)
+	records[0].Value, records[1].Value = nil, []byte{}
+	f.produce(records)
+	config := f.config()
+	config.SkipTombstones = true
+	source, _ := f.openWith(config, client.SourceConfig{})
+	envelopes := f.receive(source, 2)
+	require.Equal(t, "1", envelopes[0].Message.Key)
+	require.Equal(t, 1, f.flush(source))
+}
+
+func TestFailedKeyFunctionCanBeCalledAgain(t *testing.T) {
+	f := newFixture(t, 1)
+	f.produce(numbered(1))
+	config, outage := f.config(), client.RetryLater(nil)
+	config.Key = func(r *kgo.Record) (string, error) { return string(r.Value), outage }
+	source, _ := f.openWith(config, client.SourceConfig{})
+	envelope := f.receive(source, 1)[0]
+	require.ErrorIs(t, envelope.Invalid, outage)
+	require.NotNil(t, envelope.Extract)
+	outage = nil
+	message, err := envelope.Extract()
+	require.NoError(t, err)
+	require.Equal(t, "0", message.Key)
+}

@@ -122,6 +122,7 @@ func TestDocumentedPermissionsAreSufficient(t *testing.T) {
 
 	err := source.DeadLetters().Open(f.ctx(), client.SourceConfig{Consumer: "debits"})
 	conformance.RequireOpenError(t, err, client.CodeInvalidOption, "AUTHORIZATION_FAILED")
+	require.ErrorContains(t, err, `"payments.replay.debits": grant the Read permission`)
 	operator := f.config(login("operator"))
 	require.Equal(t, []string{"0"}, f.replay(operator, "debits"))
 	require.Empty(t, f.replay(operator, "debits"))

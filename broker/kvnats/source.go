@@ -34,6 +34,7 @@ type Config struct {
 	// is dead-lettered. Key and Prepare must not modify or acknowledge the JetStream message.
 	Key func(jetstream.Msg) (string, error)
 	// Prepare sets other fields of the message, such as Entity and Sequence.
+	// Key and Prepare can return [consume.RetryLater] to be called again.
 	Prepare func(jetstream.Msg, *consume.Message) error
 	// OrderKey returns a key, such as the subject. Within one worker, messages with the same
 	// non-empty order key are handled one at a time, in the order of delivery. Those that wait for
@@ -96,7 +97,7 @@ func (s *Source) consumerError(err error) error {
 }
 
 func (s *Source) envelope(msg jetstream.Msg) consume.Envelope {
-	envelope := s.config.envelope(msg)
+	envelope := adapter.Repeatable(msg, s.config.envelope)
 	envelope.Redelivered = redelivered(msg)
 	envelope.HeartbeatInterval = heartbeatInterval(s.settings)
 	envelope.Settler = delivery{source: s, msg: msg}

@@ -46,6 +46,7 @@ type Config struct {
 	// Key returns a message's business key. An error or an empty key dead-letters the message.
 	Key func(amqp.Delivery) (string, error)
 	// Prepare sets other fields of the message, such as Entity. An error dead-letters the message.
+	// Key and Prepare can return [consume.RetryLater] to be called again instead.
 	Prepare func(amqp.Delivery, *consume.Message) error
 	// OrderKey returns a key, such as an account ID. Within one worker, messages with the same
 	// non-empty order key are handled one at a time, in the order of delivery. Those that wait for
@@ -156,7 +157,7 @@ func (s *Source) resubscribe(ctx context.Context) error {
 }
 
 func (s *Source) envelope(message amqp.Delivery) consume.Envelope {
-	envelope := s.config.envelope(message)
+	envelope := adapter.Repeatable(message, s.config.envelope)
 	envelope.Redelivered = message.Redelivered
 	envelope.Ownership = s.subscription.alive
 	envelope.Settler = s.subscription.settler(message)

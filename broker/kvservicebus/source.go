@@ -34,6 +34,7 @@ type Config struct {
 	// MessageID only if the producer keeps it when it resends the message.
 	Key func(*azservicebus.ReceivedMessage) (string, error)
 	// Prepare sets other fields of the message, such as Entity. An error dead-letters the message.
+	// Key and Prepare can return [consume.RetryLater] to be called again instead.
 	// For a message with an AMQP value or sequence body, it must set Body or Fingerprint.
 	Prepare func(*azservicebus.ReceivedMessage, *consume.Message) error
 	// OrderKey returns a key, such as an account, whose messages one worker handles one at a time,
@@ -83,7 +84,7 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]consume.Envelope, er
 	})
 	envelopes := make([]consume.Envelope, len(messages))
 	for i, m := range messages {
-		envelopes[i] = newSettler(r, m).attach(s.config.envelope(m))
+		envelopes[i] = newSettler(r, m).attach(adapter.Repeatable(m, s.config.envelope))
 	}
 	return envelopes, r.wrap("receive from", err)
 }

@@ -44,6 +44,7 @@ type Config struct {
 	// Key returns a message's business key. An error or an empty key dead-letters the message.
 	Key func(Message) (string, error)
 	// Prepare sets other fields of the message, such as Entity. An error dead-letters the message.
+	// Key and Prepare can return [consume.RetryLater] to be called again instead.
 	Prepare func(Message, *consume.Message) error
 	// OrderKey returns a key, such as an account, whose messages one worker handles one at a time,
 	// in the order in which it received them. A message's GroupID takes precedence.
@@ -133,7 +134,7 @@ func (s *Source) Receive(ctx context.Context, limit int) ([]consume.Envelope, er
 			groups[m.GroupID] = adapter.NewOwnership()
 		}
 		l := s.receiver.newLease(m, groups[m.GroupID])
-		envelopes[i] = l.attach(s.config.describe(m), settler{l, s, m})
+		envelopes[i] = l.attach(adapter.Repeatable(m, s.config.describe), settler{l, s, m})
 	}
 	return envelopes, err
 }

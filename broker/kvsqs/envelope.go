@@ -25,7 +25,7 @@ func (s *Source) envelopes(messages []types.Message, describe func(types.Message
 		owned := adapter.NewOwnership()
 		for _, i := range group {
 			m := messages[i]
-			e := describe(m)
+			e := adapter.Repeatable(m, describe)
 			e.Redelivered = m.Attributes[receiveCountAttribute] != "1"
 			e.Ownership, e.HeartbeatInterval = owned.Context, s.receiver.visibility/3
 			e.Settler = newSettler(s, m, owned)

@@ -43,6 +43,7 @@ type Config struct {
 	// not use MessageId, which changes when a producer resends the message.
 	Key func(types.Message) (string, error)
 	// Prepare sets other fields of the message, such as Entity. An error dead-letters the message.
+	// Key and Prepare can return [consume.RetryLater] to be called again instead.
 	Prepare func(types.Message, *consume.Message) error
 	// OrderKey returns a key, such as an account, whose messages one worker handles one at a time,
 	// in the order in which it received them. An empty key imposes no order. On a FIFO queue the

@@ -31,7 +31,8 @@ func GiveUp(reason error) error { return &markedError{cmp.Or(reason, errGiveUp),
 
 // RetryLater wraps a handler's error to declare that the message is not at fault, for example
 // because a database is down. The message is retried with backoff for as long as it takes, and the
-// failure does not count towards the attempt limit.
+// failure does not count towards the attempt limit. An adapter's Key and Prepare functions can also
+// return it, for example while a schema registry is down. All later messages then wait too.
 //
 // RetryLater does not imply [NotSent]. With client.WithExternal, use RetryLater(NotSent(err)) if
 // nothing was sent; otherwise the message becomes uncertain when its idempotency window closes.

@@ -23,6 +23,7 @@ func (s *replaySource) Receive(ctx context.Context, limit int) ([]Envelope, erro
 	envelopes := slices.Clone(received)
 	for i := range envelopes {
 		envelopes[i].Settler = replaySettler{envelopes[i].Settler, s}
+		envelopes[i].Extract = nil // The letter stays for a later replay.
 	}
 	return envelopes, err
 }

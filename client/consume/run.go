@@ -183,8 +183,9 @@ func (r *runner) receive(source Source) {
 		if err != nil && !ended {
 			r.fail(sourceError("receiving from the source", err))
 		}
-		for _, envelope := range envelopes {
-			r.admit(envelope)
+		for _, p := range r.hold(envelopes) {
+			r.awaitKey(p)
+			r.admit(p)
 		}
 		if ended {
 			return

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client/internal/sourcetest"
 )
 
 func TestRunReceivesNoMoreMessagesThanItCanStart(t *testing.T) {
@@ -320,5 +322,43 @@ func TestStoreNeverSeesAnInvalidMessage(t *testing.T) {
 		f.start(attemptsTake(0, attemptSucceeded))
 		require.ElementsMatch(t, []string{"no entity0", "fingerprint0"}, f.Keys("dead"))
 		require.Empty(t, f.Keys("attempt"))
+	})
+}
+
+// withoutKeyFor returns an envelope whose extraction asks for a retry during the next d.
+func withoutKeyFor(d time.Duration) Envelope {
+	registry := sourcetest.DownFor(d, fmt.Errorf("extract the message key: %w", RetryLater(errInjected)))
+	return Envelope{Invalid: registry(""), HeartbeatInterval: time.Second, Extract: func() (Message, error) {
+		return Message{Key: "extracted", Entity: "account", Sequence: 1}, registry("")
+	}}
+}
+
+func TestRunWaitsInOrderForAKeyFunctionThatAsksForARetry(t *testing.T) {
+	withRunFixture(t, func(t *testing.T, f *runFixture) {
+		f.Publish("malformed", 1, Envelope{Invalid: errInjected, Extract: withoutKeyFor(0).Extract})
+		f.Publish("first", 1, withoutKeyFor(20*time.Second))
+		f.Publish("later", 1, Envelope{Message: Message{Entity: "account", Sequence: 2}, HeartbeatInterval: time.Second})
+		var monitor Monitor
+		f.start(attemptsTake(time.Second, attemptSucceeded), WithMonitor(&monitor))
+		f.advance(19 * time.Second)
+		require.Equal(t, []string{"malformed0"}, f.Keys("dead"))
+		require.Subset(t, f.Keys("heartbeat"), []string{"first0", "later0"})
+		require.Equal(t, 19*time.Second, monitor.Status().Stalled)
+		f.advance(time.Minute)
+		require.Equal(t, []string{"extracted", "later0"}, f.Keys("attempt"))
+		require.True(t, f.Empty())
+	})
+}
+
+func TestRunReleasesAMessageThatWaitsForItsKey(t *testing.T) {
+	withRunFixture(t, func(t *testing.T, f *runFixture) {
+		f.Publish("m", 2, withoutKeyFor(time.Hour))
+		f.start(failOnce)
+		f.Rebalance()
+		f.advance(time.Minute)
+		require.Len(t, f.Keys("release"), 2)
+		require.NoError(t, f.stop())
+		require.Len(t, f.Keys("release"), 4)
+		require.Empty(t, f.Keys("dead"))
 	})
 }

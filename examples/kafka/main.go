@@ -39,7 +39,8 @@ func main() {
 
 // run handles payments until ctx is cancelled, or replays the dead letters.
 func run(ctx context.Context, brokers, endpoints []string, replay bool) error {
-	kafka, err := kgo.NewClient(kvkafka.ClientOptions(kgo.SeedBrokers(brokers...), kgo.ConsumerGroup("debits"))...)
+	kafka, err := kgo.NewClient(kvkafka.ClientOptions(kgo.SeedBrokers(brokers...), kgo.ConsumerGroup("debits"),
+		kgo.ProducerBatchCompression(kgo.GzipCompression()))...) // KafkaJS cannot read the default, Snappy.
 	if err != nil {
 		return err
 	}
@@ -51,6 +52,7 @@ func run(ctx context.Context, brokers, endpoints []string, replay bool) error {
 	defer closeClient(c)
 	source := kvkafka.NewSource(kvkafka.Config{
 		Client: kafka, Topics: []string{"payments"}, Key: paymentID, DeadLetterTopic: "payments-dead",
+		SkipTombstones: true,
 	})
 	debits := c.Consumer("debits")
 	if replay {

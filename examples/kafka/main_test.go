@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -33,7 +34,9 @@ func TestPaymentsAreDebitedOnce(t *testing.T) {
 		kgo.DefaultProduceTopic("payments"), kgo.ConsumeTopics("payments-dead"))
 	require.NoError(t, err)
 	defer kafka.Close()
-	records := []*kgo.Record{kgo.KeyStringRecord("alice", "not JSON")}
+	malformed := strings.Repeat("not JSON", 100) // long enough to be compressed
+	tombstone := &kgo.Record{Key: []byte("alice")}
+	records := []*kgo.Record{tombstone, kgo.KeyStringRecord("alice", malformed)}
 	for i := range 2 * payments {
 		value := fmt.Sprintf(`{"id": "order-%d", "account": "alice", "cents": %d}`, i%payments, cents)
 		records = append(records, kgo.KeyStringRecord("alice", value))
@@ -61,7 +64,8 @@ func TestPaymentsAreDebitedOnce(t *testing.T) {
 		require.NoError(t, ctx.Err())
 		dead = kafka.PollFetches(ctx).Records()
 	}
-	require.Equal(t, "not JSON", string(dead[0].Value))
+	require.Equal(t, malformed, string(dead[0].Value))
+	require.EqualValues(t, kgo.CodecGzip, dead[0].Attrs.CompressionType(), "KafkaJS has no other codec")
 
 	// A replay applies a valid dead letter once, and leaves the malformed one.
 	letter := &kgo.Record{Topic: "payments-dead", Headers: dead[0].Headers,

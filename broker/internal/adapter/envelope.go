@@ -50,3 +50,15 @@ func (x Extractor[M]) describe(native M, message *consume.Message) (err error) {
 	}
 	return nil
 }
+
+// Repeatable returns describe(native), and lets Run repeat the call if the envelope is invalid.
+func Repeatable[M any](native M, describe func(M) consume.Envelope) consume.Envelope {
+	envelope := describe(native)
+	if envelope.Invalid != nil {
+		envelope.Extract = func() (consume.Message, error) {
+			again := describe(native)
+			return again.Message, again.Invalid
+		}
+	}
+	return envelope
+}

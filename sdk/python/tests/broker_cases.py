@@ -56,8 +56,9 @@ class Kafka:
             created.result()
         eventually(lambda: {self.name, self.dead} <= admin.list_topics(timeout=60).topics.keys())
 
-    def source(self, config=None):
-        return KafkaSource(KAFKA | {"group.id": self.name} | (config or {}), self.name, dead_letter_topic=self.dead)
+    def source(self, config=None, **options):
+        config = KAFKA | {"group.id": self.name} | (config or {})
+        return KafkaSource(config, self.name, dead_letter_topic=self.dead, **options)
 
     def publish(self, bodies, headers=None, to=None, age=0, partition=0, key="account"):
         producer = confluent_kafka.Producer(KAFKA)
@@ -367,11 +368,11 @@ def test_only_an_old_broker_turns_off_the_check_of_topic_ids(code, warning, monk
     assert warning in caplog.text
 
 
-def run_faststream(broker, worker, until):
+def run_faststream(broker, worker, until, **options):
     async def run():
         # If aiokafka sees that a topic is missing, it looks for it again only when its metadata expires.
         async with KafkaBroker(KAFKA["bootstrap.servers"], metadata_max_age_ms=5000) as app:
-            subscribe(app, worker.consumer, broker.name, group_id=broker.name, dead_letter_topic=broker.dead)
+            subscribe(app, worker.consumer, broker.name, group_id=broker.name, dead_letter_topic=broker.dead, **options)
             await app.start()
             await asyncio.to_thread(eventually, until)
 
@@ -523,6 +524,56 @@ def test_aborted_records_are_skipped():
     assert worker.bodies() == [b"last"]
 
 
+def test_a_commit_passes_a_marker_but_no_unfinished_record():
+    broker = Kafka()
+    producer = confluent_kafka.Producer(KAFKA | {"transactional.id": broker.name})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    for body in (b"a", b"b"):
+        producer.produce(broker.name, body)
+    producer.commit_transaction(60)
+    worker = Worker(broker.name)
+    worker.errors[b"b"] = kvonce.RetryLater()
+    with worker.running(broker.source()) as wait:
+        wait(lambda: committed(broker, broker.name) > 0)
+        assert committed(broker, broker.name) == 1
+        worker.errors.clear()
+        wait(lambda: committed(broker, broker.name) == 3)
+
+
+@pytest.mark.parametrize("loop", ["source", "faststream"])
+def test_tombstones_are_skipped_but_empty_values_are_not(loop):
+    broker = Kafka()
+    worker = Worker(broker.name)
+    broker.publish([None, b"", b"a", None])
+    if loop == "faststream":
+        run_faststream(broker, worker, lambda: committed(broker, broker.name) == 4, skip_tombstones=True)
+    else:
+        with worker.running(broker.source(skip_tombstones=True)) as wait:
+            wait(lambda: committed(broker, broker.name) == 4)
+    assert (worker.bodies(), [body for body, _ in broker.letters()]) == ([b"a"], [b""])
+
+
+@pytest.mark.parametrize("call", ["run", "replay"])
+def test_a_denied_group_is_an_error_that_names_the_permission(call, monkeypatch):
+    class Late(confluent_kafka.Consumer):
+        """The denial, which librdkafka reports only once, arrives before the first poll."""
+
+        denial = None
+
+        def poll(self, _):
+            assert self.denial is None, "the denial was ignored"
+            self.denial = eventually(lambda: [each for each in self.consume(1, 0.1) if each.error()])[0]
+            return self.denial
+
+    monkeypatch.setitem(KAFKA, "bootstrap.servers", os.environ["KVONCE_TEST_DENYING_KAFKA"])
+    monkeypatch.setattr(confluent_kafka, "Consumer", Late)
+    broker = Kafka()
+    group = "denied" if call == "run" else f"denied.replay.{broker.name}"
+    with pytest.raises(kvonce.AuthError, match=f"Read permission on the group '{group}'"):
+        getattr(Worker(broker.name).consumer, call)(broker.source({"group.id": "denied"}))
+
+
 def test_a_dead_letter_near_the_size_limit_loses_labels():
     broker = Kafka(dead={"max.message.bytes": "5200"})
     bodies = [os.urandom(5000), b"x" * 50_000]  # The second one fits only if it is compressed.
@@ -563,6 +614,21 @@ def test_the_source_reconnects_after_the_consumer_timeout(caplog):
         worker.errors.clear()
         wait(lambda: len(worker.handled) == 2)
     assert worker.bodies() == [b"a", b"b"]
+
+
+def test_the_source_reconnects_after_the_broker_cancels_it():
+    """RabbitMQ 4.3 cancels a consumer that has timed out, as all versions do when its queue is deleted."""
+    broker = Rabbit({"x-queue-type": "classic"})
+    worker = Worker(broker.name)
+    worker.errors[b"a"] = kvonce.RetryLater()
+    broker.publish([b"a"])
+    with worker.running(broker.source()) as wait:
+        wait(lambda: worker.decisions)
+        with channel() as admin:
+            admin.queue_delete(broker.name)
+            admin.queue_declare(broker.name, durable=True)
+        broker.publish([b"b"])
+        wait(worker.bodies)
 
 
 def test_restarts_do_not_reach_the_delivery_limit():

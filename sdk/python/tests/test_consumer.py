@@ -59,3 +59,12 @@ def test_a_message_is_acknowledged_only_after_its_effect_is_committed(tmp_path: 
     consumer = kvonce.SqlConsumer(inbox, connect, key=lambda m: m.body, handler=debit, backoff=(0.001, 0.001))
     consumer.run(SimpleNamespace(_receive=receive), stop)
     assert committed_at_acknowledgment == [[(b"a",)]], "the acknowledgment must follow the commit"
+
+
+def test_the_key_function_can_ask_for_a_retry() -> None:
+    def key(_: kvonce.BrokerMessage) -> str:
+        raise kvonce.RetryLater("the schema registry is down")
+
+    with Nodes().client() as client:
+        consumer = kvonce.ClusterConsumer(client, "c", key=key, handler=max, rerunnable=True, max_attempts=1)
+        assert [consumer.attempt(kvonce.BrokerMessage(b"a")).status for _ in range(2)] == ["waiting"] * 2

@@ -30,6 +30,8 @@ export interface KafkaSourceOptions {
   deadLetterTopic: string;
   /** Where a group without offsets starts. Default: true. */
   fromBeginning?: boolean | undefined;
+  /** Commits past the records whose value is null, without calling the consumer. Default: false. */
+  skipTombstones?: boolean | undefined;
   /** Further settings of KafkaJS's consumer. Commits are always manual. */
   consumer?: Omit<ConsumerConfig, "groupId"> | undefined;
 }
@@ -42,7 +44,7 @@ export class KafkaSource extends Source {
   /** `config` is what you would pass to `new Kafka`. */
   constructor(config: KafkaConfig, options: KafkaSourceOptions) {
     super();
-    checkFields("options", options, ["groupId", "topics", "deadLetterTopic", "fromBeginning", "consumer"]);
+    checkFields("options", options, ["groupId", "topics", "deadLetterTopic", "fromBeginning", "skipTombstones", "consumer"]);
     const { groupId, topics, deadLetterTopic } = options;
     if (!groupId) throw invalid("groupId is required");
     if (!Array.isArray(topics) || topics.length === 0 || topics.includes(deadLetterTopic)) {
@@ -55,7 +57,7 @@ export class KafkaSource extends Source {
 
   /** @internal */
   async receive(loop: Loop): Promise<void> {
-    const { groupId, topics, fromBeginning = true } = this.#options;
+    const { groupId, topics, fromBeginning = true, skipTombstones = false } = this.#options;
     if (!fromBeginning) {
       loop.consumer.log.write("warn", "without fromBeginning, a partition skips records whenever it has no valid offset");
     }
@@ -76,10 +78,10 @@ export class KafkaSource extends Source {
       for (let failures = 0, isChecked = false; !loop.closing.aborted; failures++) {
         try {
           isChecked ||= await this.#checkTopics(loop);
-          await new Member(loop, newConsumer, toDelivery).run(topics, fromBeginning);
+          await new Member(loop, newConsumer, toDelivery, skipTombstones).run(topics, fromBeginning);
         } catch (error) {
-          throwIfLasting(error, isChecked);
-          loop.consumer.log.warn("reconnecting to Kafka", describe(error));
+          throwIfLasting(error, groupId, isChecked);
+          loop.consumer.log.warn("reconnecting to Kafka", explain(error, groupId));
           await loop.pause(failures);
         }
       }
@@ -92,8 +94,13 @@ export class KafkaSource extends Source {
   async *letters(consumer: string): AsyncGenerator<Letter> {
     const groupId = `${this.#options.groupId}.replay.${pathEscape(consumer)}`;
     const reader = new Reader(this.#consumer(groupId), this.#options.deadLetterTopic);
-    await this.#withAdmin([this.#options.deadLetterTopic], (admin) => reader.findEnds(admin, groupId));
-    for await (const entry of reader.read()) yield this.#letter(entry);
+    try {
+      await this.#withAdmin([this.#options.deadLetterTopic], (admin) => reader.findEnds(admin, groupId));
+      for await (const entry of reader.read()) yield this.#letter(entry);
+    } catch (cause) {
+      throwIfLasting(cause, groupId, false);
+      throw mayBeDenied(cause) ? new Error(explain(cause, groupId), { cause }) : cause;
+    }
   }
 
   #consumer(groupId: string, listener?: TopicListener): kafkajs.Consumer {
@@ -254,14 +261,24 @@ function kindOf(error: unknown): string {
   return `${error.name} ${"type" in error ? String(error.type) : ""} ${kindOf(error.cause)}`;
 }
 
+/** KafkaJS does not report why it has found no coordinator. */
+function mayBeDenied(error: unknown): boolean {
+  return /AUTHORIZATION_FAILED|KafkaJSGroupCoordinatorNotFound/.test(kindOf(error));
+}
+
+function explain(error: unknown, groupId: string): string {
+  if (!mayBeDenied(error)) return describe(error);
+  return `${describe(error)}; check the Read permission on the group "${groupId}" and on the topics that it reads`;
+}
+
 /** Some services briefly reject valid credentials, so that ends only a consumer that is starting. */
-function throwIfLasting(error: unknown, hasConnected: boolean): void {
+function throwIfLasting(error: unknown, groupId: string, hasConnected: boolean): void {
   const kind = kindOf(error);
   if (error instanceof KvonceError) throw error;
   if (kind.includes("KafkaJSNotImplemented")) throw misconfigured(`register a codec: ${describe(error)}`, error);
   if (kind.includes("AUTHORIZATION_FAILED") || (!hasConnected && kind.includes("KafkaJSSASLAuthenticationError"))) {
     const details = { code: "NOT_ALLOWED", outcome: "not_applied", cause: error } as const;
-    throw errorFor(`Kafka denies access: ${describe(error)}`, details);
+    throw errorFor(`Kafka denies access: ${explain(error, groupId)}`, details);
   }
 }
 

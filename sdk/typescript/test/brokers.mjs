@@ -57,8 +57,8 @@ async function newKafka(numPartitions = 1, configEntries = []) {
     const messages = bodies.map((value) => ({ key: "account", value, headers, partition, timestamp }));
     return producer.send({ topic: to, messages });
   };
-  const source = (topic = name, deadLetterTopic = dead) =>
-    new KafkaSource(KAFKA, { groupId: name, topics: [topic], deadLetterTopic });
+  const source = (topic = name, deadLetterTopic = dead, options = {}) =>
+    new KafkaSource(KAFKA, { groupId: name, topics: [topic], deadLetterTopic, ...options });
   const letters = async () => (await read(dead)).map(({ value, headers }) => [`${value}`, text(headers)]);
   return { name, dead, read, publish, source, letters };
 }
@@ -303,6 +303,47 @@ test("aborted records are skipped", async (t) => {
   assert.deepEqual(worker.bodies(), ["kept", "last"]);
 });
 
+test("a commit passes a marker but no unfinished record", async (t) => {
+  const { name, source } = await newKafka();
+  const own = kafka.producer({ transactionalId: name, idempotent: true, createPartitioner });
+  t.after(() => own.disconnect());
+  await own.connect();
+  const transact = async (end, ...values) => {
+    const transaction = await own.transaction();
+    await transaction.send({ topic: name, messages: values.map((value) => ({ value })) });
+    await transaction[end]();
+  };
+  const [worker, emitWarning] = [newWorker(name), t.mock.method(process, "emitWarning")];
+  worker.errors.b = new RetryLater();
+  await transact("commit", "a", "b");
+  await worker.runWhile(source(), async () => {
+    await untilCommitted(name, "1");
+    worker.errors = {};
+    await untilCommitted(name, "3");
+    await transact("abort", "c");
+    await untilCommitted(name, "5");
+  });
+  assert.doesNotMatch(emitWarning.mock.calls.map((call) => call.arguments[0]).join(), /KafkaJS lacks/);
+});
+
+test("tombstones are skipped, but empty values are not", async () => {
+  const { name, dead, publish, source, letters } = await newKafka();
+  const worker = newWorker(name);
+  await publish([null, "", "a", null]);
+  await worker.runWhile(source(name, dead, { skipTombstones: true }), () => untilCommitted(name, "4"));
+  assert.deepEqual([worker.bodies(), (await letters()).map(([body]) => body)], [["a"], [""]]);
+});
+
+test("a denied group is an error that names the permission", async (t) => {
+  const config = { ...KAFKA, brokers: [process.env.KVONCE_TEST_DENYING_KAFKA] };
+  const [name, dead, ownAdmin] = [newName(), newName(), new kafkajs.Kafka(config).admin()];
+  t.after(() => ownAdmin.disconnect());
+  await ownAdmin.createTopics({ topics: [name, dead].map((topic) => ({ topic, numPartitions: 1 })) });
+  const source = new KafkaSource(config, { groupId: "denied", topics: [name], deadLetterTopic: dead });
+  const { consumer } = newWorker(name);
+  await assert.rejects(consumer.replay(source), { message: /Read permission on the group "denied\.replay\./ });
+});
+
 test("a dead letter near the size limit loses labels", async () => {
   const { name, publish, source, letters } = await newKafka(1, [{ name: "max.message.bytes", value: "5200" }]);
   await publish([randomBytes(5000), "x".repeat(50_000), "last"]); // The second one fits only if it is compressed.
@@ -344,6 +385,30 @@ test("the source reconnects after the consumer timeout", async () => {
     await eventually(() => worker.handled.length === 2);
   });
   assert.deepEqual(worker.bodies(), ["a", "b"]);
+});
+
+// RabbitMQ 4.3 cancels a consumer that has timed out, as all versions do when its queue is deleted.
+test("the source reconnects after the broker cancels it", async () => {
+  const { name, publish, source } = await newRabbit({ "x-queue-type": "classic" });
+  const worker = newWorker(name);
+  worker.errors.a = new RetryLater();
+  await publish(["a"]);
+  await worker.runWhile(source(), async () => {
+    await eventually(() => worker.decisions.length > 0);
+    await channel.deleteQueue(name);
+    await channel.assertQueue(name);
+    await publish(["b"]);
+    await eventually(() => worker.handled.length > 0);
+  });
+});
+
+test("a key from a 64-bit header keeps its text, and causes one warning", async () => {
+  const { name, publish, source } = await newRabbit();
+  const worker = newWorker(name, "sql", { key: (m) => m.headers.id });
+  for (const n of [1n, 2n]) await publish(["a"], { headers: { id: { "!": "long", value: 2n ** 60n + n } } });
+  await worker.runWhile(source(), () => eventually(() => worker.decisions.some(({ status }) => status === "duplicate")));
+  assert.equal(worker.decisions[0].key, "1152921504606847000");
+  assert.equal(worker.log.match(/may have been rounded.*as strings/g)?.length, 1);
 });
 
 test("failed replays do not reach the delivery limit", async () => {

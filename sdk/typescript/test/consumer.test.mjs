@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { BrokerMessage, ClusterConsumer } from "kvonce";
+import { BrokerMessage, ClusterConsumer, RetryLater } from "kvonce";
 
 import { Lane, Source } from "../dist/consumer/loop.js";
 import { aborted, after, fakeClient, json, problem, timedTest } from "./fake.mjs";
@@ -55,4 +55,29 @@ timedTest("a message is acknowledged only after its effect is committed", async 
   const options = { key: (m) => m.body, handler: () => steps.push("handled"), rerunnable: true, logger };
   await new ClusterConsumer(client, "c", options).run(new OneMessage(), { signal: stop.signal });
   assert.deepEqual(steps, ["handled", "committed", "acknowledged"]);
+});
+
+function withKey(key, warn = () => undefined) {
+  const { client } = fakeClient(() => assert.fail("the store is not needed"));
+  return new ClusterConsumer(client, "c", { key, handler: String, rerunnable: true, logger: { ...logger, warn } });
+}
+
+test("the key function can ask for a retry", async () => {
+  const consumer = withKey(() => Promise.reject(new RetryLater("the schema registry is down")));
+  assert.equal((await consumer.attempt({ body: "a" })).status, "waiting");
+});
+
+test("only a key that comes from a large number causes a warning", async () => {
+  for (const [expected, body, headers] of [
+    [1, '{"id": 1152921504606846977}', {}],
+    [1, "{}", { id: -(2 ** 60) }],
+    [0, '{"id": "1152921504606847000", "next": "1152921504606847001"}', {}],
+    [0, "{}", { id: "1152921504606847000", nanoseconds: 2 ** 61 }],
+    [0, "{}", { id: Number.MAX_SAFE_INTEGER }],
+  ]) {
+    const warnings = [];
+    const consumer = withKey((m) => `order/${m.json().id ?? headers.id}`, (text) => warnings.push(text));
+    await consumer.identify(new BrokerMessage({ body, properties: { headers } }));
+    assert.equal(warnings.length, expected, JSON.stringify([body, headers]));
+  }
 });

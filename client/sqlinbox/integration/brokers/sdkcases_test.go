@@ -64,6 +64,7 @@ func startServersForCases(t *testing.T) []string {
 		"PGHOST="+postgres.Dir, "PGHOSTADDR=", "PGPORT=5432", "PGUSER=postgres", "PGDATABASE=postgres",
 		"KVONCE_TEST_KAFKA="+kafka.Seeds()[0],
 		"KVONCE_TEST_ELECTING_KAFKA="+kafkadriver.StartElecting(t).ListenAddrs()[0],
+		"KVONCE_TEST_DENYING_KAFKA="+kafkadriver.StartDenying(t).ListenAddrs()[0],
 		"KVONCE_TEST_RABBITMQ="+brokerserver.StartRabbitMQ(t).Addr,
 		"KVONCE_TEST_HTTP=http://"+cluster.Nodes()[0].HTTPAddress(),
 		"KVONCE_TEST_PARTITIONS="+partitionsInGo(t))

@@ -55,7 +55,7 @@ func (a *application) replayer(worker string) func() {
 func kafkaTopic(a *application, s *servers) queue {
 	s.kafka.CreateTopic(a.t, a.name, 1, nil)
 	s.kafka.CreateTopic(a.t, a.name+"-dead", 1, nil)
-	producer, err := kgo.NewClient(kgo.SeedBrokers(s.kafka.Seeds()...), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	producer, err := kgo.NewClient(kgo.SeedBrokers(s.kafka.Seeds()...), kgo.ProducerBatchCompression(kgo.GzipCompression()))
 	require.NoError(a.t, err)
 	a.t.Cleanup(producer.Close)
 	// FastStream's own parser skips a record with such headers.
@@ -64,7 +64,7 @@ func kafkaTopic(a *application, s *servers) queue {
 		ordered:   true,
 		mayRewind: true,
 		publish: func(bodies ...string) {
-			var records []*kgo.Record
+			records := []*kgo.Record{{Topic: a.name, Key: []byte("tombstone")}}
 			for _, body := range bodies {
 				records = append(records, &kgo.Record{Topic: a.name, Value: []byte(body), Headers: headers})
 			}
@@ -73,6 +73,8 @@ func kafkaTopic(a *application, s *servers) queue {
 		deadLetters: func() int {
 			size, err := s.kafka.Size(a.t.Context(), a.name+"-dead", 1)
 			require.NoError(a.t, err)
+			// A rebalance can repeat a dead letter, so their number would not reveal a tombstone.
+			require.NotRegexp(a.t, "JSONDecodeError|JSON input", a.output.String(), "a tombstone was parsed")
 			return size
 		},
 	}
@@ -80,6 +82,7 @@ func kafkaTopic(a *application, s *servers) queue {
 
 func rabbitWorker(a *application, s *servers) queue {
 	a.env = append(a.env, "AMQP_URL="+s.rabbit)
+	a.run(a.script("poison", a.payment("poison", 400).body())...)
 	channel := rabbitChannel(a, s)
 	rabbitQueue(a, channel, a.name)
 	return queue{

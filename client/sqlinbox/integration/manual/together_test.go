@@ -133,7 +133,7 @@ func (b *bank) deliver(r route, last payment) {
 	b.keepRunning(b.in(r.worker).script("worker")...)
 	b.publish(r.publisher)
 	b.await("the last payment is a dead letter", func() bool {
-		b.exec("UPDATE kvonce_inbox_failures SET failures = 1000") // The printed limit takes minutes.
+		b.exec("UPDATE kvonce_inbox_failures SET failures = 1000") // The printed limit takes up to 31 s.
 		return r.deadLetters() > 0
 	})
 	b.awaitLedger(b.want)

@@ -17,6 +17,7 @@ from ._brokers.kafka_record import Record
 from ._consumer.base import Consumer
 from ._consumer_message import Decision, describe_error
 from ._errors import invalid
+from ._sql.private import private_member
 
 __all__ = ["subscribe"]
 
@@ -32,7 +33,13 @@ _DEFAULTS: dict[str, Any] = {"auto_offset_reset": "earliest", "isolation_level":
 
 
 def subscribe(
-    broker: KafkaBroker, consumer: Consumer, *topics: str, group_id: str, dead_letter_topic: str, **options: Any
+    broker: KafkaBroker,
+    consumer: Consumer,
+    *topics: str,
+    group_id: str,
+    dead_letter_topic: str,
+    skip_tombstones: bool = False,
+    **options: Any,
 ) -> None:
     """Add a subscriber that runs `consumer` for each record. `options` are those of `broker.subscriber`."""
     if not isinstance(broker, KafkaBroker):
@@ -41,7 +48,7 @@ def subscribe(
         raise invalid("pass a group_id, and a dead_letter_topic that is not one of the topics")
     for name in options.keys() & {"batch", "max_workers", "ack_policy", "key_deserializer", "value_deserializer"}:
         raise invalid(f"remove {name}, because the subscriber must see and commit each record itself")
-    subscriber = _Subscriber(consumer, topics, dead_letter_topic, broker._connection_kwargs)
+    subscriber = _Subscriber(consumer, topics, dead_letter_topic, skip_tombstones, broker._connection_kwargs)
 
     async def handle(message: KafkaMessage) -> None:
         await subscriber.handle(message)
@@ -55,6 +62,7 @@ def subscribe(
 
 def _share_lifetime(subscription: Any, subscriber: "_Subscriber") -> None:
     """Only an application has hooks for its start and stop, and `subscribe` knows only the broker."""
+    private_member("FastStream", subscription, "get_msg")  # warns if nothing would call the override
 
     class Subscription(type(subscription)):  # type: ignore[misc]
         __slots__ = ()
@@ -98,11 +106,17 @@ async def _decode(message: Any) -> Any:
 
 class _Subscriber:
     def __init__(
-        self, consumer: Consumer, topics: Sequence[str], dead_letter_topic: str, settings: dict[str, Any]
+        self,
+        consumer: Consumer,
+        topics: Sequence[str],
+        dead_letter_topic: str,
+        skip_tombstones: bool,
+        settings: dict[str, Any],
     ) -> None:
         self._consumer = consumer
         self._topics = topics
         self._dead_letter_topic = dead_letter_topic
+        self._skip_tombstones = skip_tombstones
         self._settings = settings
         self._connection: Connection | None = None  # FastStream's test broker never starts a subscriber.
         self._topic_ids: dict[str, TopicId] = {}
@@ -125,6 +139,8 @@ class _Subscriber:
         record = Record(raw.topic, raw.partition, raw.offset, raw.timestamp, raw.key, raw.value, list(raw.headers))
         try:
             if await self._rewind_recreated_topics(message):  # The record must not overtake the earlier ones.
+                return
+            if self._skip_tombstones and record.value is None:
                 return
             decision = await self._consumer.attempt_async(record.to_message())
             if decision.needs_dead_letter:

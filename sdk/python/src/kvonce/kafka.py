@@ -3,7 +3,7 @@
 import logging
 import re
 from collections.abc import Generator, Iterable, Mapping
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
@@ -22,6 +22,7 @@ from ._brokers.kafka_client import (
     headers_of,
     log_error,
     partitions_of,
+    raise_if_denied,
     to_record,
 )
 from ._brokers.kafka_member import Member
@@ -29,7 +30,7 @@ from ._brokers.kafka_record import LABELS, ORIGIN, Record, without_labels
 from ._consumer.loop import Loop, Throttle
 from ._consumer.replay import Letter, parse_time
 from ._consumer_message import as_text
-from ._errors import invalid
+from ._errors import AuthError, invalid
 from ._outbox_event import OutboxEvent
 
 __all__ = ["KafkaPublisher", "KafkaSource"]
@@ -59,11 +60,20 @@ class KafkaSource:
     Args:
         config: The settings of confluent-kafka, with `group.id`. Commits are always manual.
         dead_letter_topic: An existing topic that is not compacted.
+        skip_tombstones: Commits past the records whose value is null, without calling the consumer.
     """
 
-    def __init__(self, config: Mapping[str, Any], topics: str | Iterable[str], *, dead_letter_topic: str) -> None:
+    def __init__(
+        self,
+        config: Mapping[str, Any],
+        topics: str | Iterable[str],
+        *,
+        dead_letter_topic: str,
+        skip_tombstones: bool = False,
+    ) -> None:
         self._topics = [topics] if isinstance(topics, str) else list(topics)
         self._dead_letter_topic = dead_letter_topic
+        self._skip_tombstones = skip_tombstones
         self._config = dict(config)
         if not self._config.get("group.id"):
             raise invalid("config must have a group.id")
@@ -79,8 +89,8 @@ class KafkaSource:
         # A dead letter's original may have fit only because it was compressed.
         with closing(Producer({"compression.codec": "gzip"} | settings)) as producer:
             admin = Admin({name: value for name, value in settings.items() if not _PRODUCER_ONLY.match(name)})
-            member = Member(loop, admin, self._topics, partial(self._copy, producer))
-            with closing(self._consumer({"on_commit": member.on_commit, "enable.partition.eof": False})) as consumer:
+            member = Member(loop, admin, self._topics, partial(self._copy, producer), self._skip_tombstones)
+            with self._consumer({"on_commit": member.on_commit, "enable.partition.eof": False}) as consumer:
                 while not loop.closing.is_set():
                     try:
                         for topic in (*self._topics, self._dead_letter_topic):
@@ -93,10 +103,17 @@ class KafkaSource:
                         admin.check_not_compacted(self._dead_letter_topic)
                         member.run(consumer, topic_ids)
 
-    def _consumer(self, forced: dict[str, Any]) -> Any:
+    @contextmanager
+    def _consumer(self, forced: dict[str, Any]) -> Generator[Any, None, None]:
         own = {name: value for name, value in self._config.items() if not _PRODUCER_ONLY.match(name)}
         config = {"error_cb": partial(log_error, Throttle())} | _CONSUMER_DEFAULTS | own | _CONSUMER_FORCED | forced
-        return create(confluent_kafka.Consumer, {name: value for name, value in config.items() if value is not None})
+        config = {name: value for name, value in config.items() if value is not None}
+        try:
+            with closing(create(confluent_kafka.Consumer, config)) as consumer:
+                yield consumer
+        except AuthError as error:
+            remedy = f"grant the Read permission on the group {config['group.id']!r} and on the topics that it reads"
+            raise AuthError(f"{error.message.rstrip('.')}; {remedy}", "NOT_ALLOWED", "not_applied") from None
 
     def _copy(self, producer: Producer, record: Record, labels: Mapping[str, str]) -> None:
         choices = record.letter_headers(labels)
@@ -111,9 +128,7 @@ class KafkaSource:
     def _letters(self, consumer: str) -> Generator[Letter, None, None]:
         group = f"{self._config['group.id']}.replay.{quote(consumer, safe='$&+=:@')}"
         forced = {"group.id": group, "group.instance.id": None, "on_commit": None}
-        with closing(
-            self._consumer(forced | {"auto.offset.reset": "earliest", "enable.partition.eof": True})
-        ) as reader:
+        with self._consumer(forced | {"auto.offset.reset": "earliest", "enable.partition.eof": True}) as reader:
             partitions = [
                 TopicPartition(self._dead_letter_topic, n) for n in partitions_of(reader, self._dead_letter_topic)
             ]
@@ -125,8 +140,7 @@ class KafkaSource:
                         yield self._letter(record, partial(progress.settle, record.offset()))
                 finally:
                     if progress.offset is not None:
-                        done = TopicPartition(partition.topic, partition.partition, progress.offset)
-                        reader.commit(offsets=[done], asynchronous=False)
+                        _commit(reader, TopicPartition(partition.topic, partition.partition, progress.offset))
 
     def _letter(self, record: Any, settle: Any) -> Letter:
         headers = headers_of(record) or []
@@ -184,6 +198,14 @@ class _Progress:
 def _check_topic(topic: object) -> None:
     if not isinstance(topic, str) or not re.fullmatch(r"[A-Za-z0-9._-]{1,249}", topic) or topic in (".", ".."):
         raise invalid(f'the Kafka topic {topic!r} must have 1 to 249 letters, digits or "._-"')
+
+
+def _commit(reader: Any, offset: Any) -> None:
+    try:
+        reader.commit(offsets=[offset], asynchronous=False)
+    except KafkaException as error:
+        raise_if_denied(error.args[0])  # The Describe permission is enough for all earlier requests.
+        raise
 
 
 def _read(reader: Any, partition: Any, end: int) -> Generator[Any, None, None]:

@@ -7,6 +7,7 @@ import amqplib, { type ChannelModel, type ConfirmChannel, type Options } from "a
 
 import { invalid } from "../core/errors.js";
 import { settleBy } from "../core/timing.js";
+import { warnOfMissingMember } from "../sql/private-members.js";
 
 /** Below the relay's `publishTimeoutMs`. */
 const TIMEOUT_MS = 15_000;
@@ -77,7 +78,9 @@ export class Connection extends Ending {
   async close(): Promise<void> {
     await settleBy(this.model.close(), performance.now() + CLOSE_MS).catch(() => undefined);
     // A blocked broker never responds, and the socket would keep the process alive.
-    (this.model.connection as { stream?: { destroy(error: Error): void } }).stream?.destroy(new Error("closed"));
+    const { stream } = this.model.connection as { stream?: { destroy(error: Error): void } };
+    if (stream) stream.destroy(new Error("closed"));
+    else warnOfMissingMember("amqplib", "connection.stream", "keep a blocked connection open");
   }
 }
 

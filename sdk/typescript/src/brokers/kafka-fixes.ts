@@ -3,6 +3,7 @@
 
 import type { Kafka } from "kafkajs";
 
+import { warnOfMissingMember } from "../sql/private-members.js";
 import { misconfigured } from "../sql/tables.js";
 import type { Connection } from "./kafka-topic-ids.js";
 
@@ -83,6 +84,11 @@ export function correctFetches(cluster: Cluster, listener?: TopicListener): void
 
 /** Makes aborted records look like markers, which KafkaJS skips while it still advances past them. */
 function hideAborted(records: Records): void {
+  const missing = missingMember(records);
+  if (missing) {
+    warnOfMissingMember("KafkaJS", missing, "apply the records of aborted transactions");
+    return;
+  }
   const upcoming = (records.abortedTransactions ?? []).toSorted((a, b) => Number(b.firstOffset) - Number(a.firstOffset));
   const aborting = new Set<string | undefined>();
   records.abortedTransactions = [];
@@ -92,6 +98,13 @@ function hideAborted(records: Records): void {
     if (record.isControlRecord) aborting.delete(producerId);
     else if (inTransaction && aborting.has(producerId)) record.isControlRecord = true;
   }
+}
+
+function missingMember({ abortedTransactions, messages }: Records): string | undefined {
+  if (abortedTransactions === undefined) return "abortedTransactions";
+  const last = messages.at(-1); // Records in the formats that predate transactions have neither member.
+  if (abortedTransactions.length === 0 || !last) return undefined;
+  return ["batchContext", "isControlRecord"].find((name) => !(name in last));
 }
 
 /** KafkaJS requests the metadata of every topic that it has used, so a deleted one would fail all others. */

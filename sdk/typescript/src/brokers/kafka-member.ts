@@ -5,6 +5,7 @@ import type { Consumer, EachBatchPayload, KafkaMessage } from "kafkajs";
 import { type Delivery, Lane, type Loop } from "../consumer/loop.js";
 import { describe } from "../consumer/message.js";
 import { sleepUntil } from "../core/timing.js";
+import { warnOfMissingMember } from "../sql/private-members.js";
 
 const COMMIT_MS = 1000;
 /** The records of all partitions. */
@@ -19,6 +20,8 @@ export interface Origin {
 class Partition extends Lane {
   /** The offset of the first record that is not acknowledged. */
   offset: string | undefined;
+  /** The offset after the last batch, including what nothing acknowledges: markers and skipped records. */
+  fetched: string | undefined;
   committed: string | undefined;
   resume: (() => void) | undefined;
 
@@ -38,15 +41,21 @@ export class Member {
     private readonly loop: Loop,
     create: (fail: (error: Error) => void) => Consumer,
     private readonly toDelivery: (origin: Origin, record: KafkaMessage) => Omit<Delivery, "acknowledge">,
+    private readonly skipTombstones: boolean,
   ) {
     const consumer = (this.consumer = create((error) => {
       this.#failure ??= error;
       this.#drop();
     }));
-    const { CRASH, FETCH, FETCH_START, GROUP_JOIN, REBALANCING } = consumer.events;
+    const { CRASH, END_BATCH_PROCESS, FETCH, FETCH_START, GROUP_JOIN, REBALANCING } = consumer.events;
     consumer.on(CRASH, ({ payload }) => (this.#failure ??= payload.error));
     consumer.on(FETCH_START, ({ payload }) => this.#fetching.add(nodeOf(payload)));
     consumer.on(FETCH, ({ payload }) => this.#fetching.delete(nodeOf(payload)));
+    consumer.on(END_BATCH_PROCESS, ({ payload }) => {
+      const partition = this.#partitions.get(`${payload.topic}/${payload.partition}`);
+      // After a failure, batches are discarded.
+      if (partition && !this.#failure) partition.fetched = `${BigInt(payload.lastOffset) + 1n}`;
+    });
     consumer.on(REBALANCING, () => {
       void this.#commit();
       this.#drop();
@@ -92,6 +101,7 @@ export class Member {
     this.#partitions.set(name, partition);
     for (const record of batch.messages) {
       partition.offset ??= record.offset;
+      if (this.skipTombstones && record.value === null) continue;
       const acknowledge = (): void => {
         partition.offset = `${BigInt(record.offset) + 1n}`;
         if (this.#load(partition) <= 0.5) resume(partition);
@@ -108,9 +118,10 @@ export class Member {
   }
 
   async #commit(): Promise<void> {
-    const due = [...this.#partitions.values()].flatMap((each) =>
-      each.offset === undefined || each.offset === each.committed ? [] : [{ each, offset: each.offset }],
-    );
+    const due = [...this.#partitions.values()].flatMap((each) => {
+      if (each.deliveries.length === 0) each.offset = each.fetched ?? each.offset;
+      return each.offset === undefined || each.offset === each.committed ? [] : [{ each, offset: each.offset }];
+    });
     if (due.length === 0) return;
     try {
       await this.consumer.commitOffsets(due.map(({ each, offset }) => ({ ...each.origin, offset })));
@@ -138,5 +149,7 @@ function resume(partition: Partition): void {
 
 /** KafkaJS's types omit this field. */
 function nodeOf(payload: unknown): number {
-  return (payload as { nodeId: number }).nodeId;
+  const { nodeId } = payload as { nodeId?: number };
+  if (nodeId === undefined) warnOfMissingMember("KafkaJS", "the nodeId of a fetch", "skip records after a rebalance");
+  return nodeId ?? -1;
 }

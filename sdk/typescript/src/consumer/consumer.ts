@@ -12,7 +12,7 @@ import { checkFinished } from "../inbox/result.js";
 import type { History, Job } from "./job.js";
 import { type Logger, Throttle } from "./log.js";
 import { checkSource, Loop, type RunOptions, type Source } from "./loop.js";
-import { BrokerMessage, type BrokerMessageInit, decide, type Decision, describe } from "./message.js";
+import { BrokerMessage, type BrokerMessageInit, decide, type Decision, describe, mayBeRounded } from "./message.js";
 import { Replay, type ReplayOptions, type ReplayReport } from "./replay.js";
 
 const MAX_KEY_BYTES = 4096;
@@ -26,7 +26,7 @@ const OPTIONS = ["key", "handler", "maxAttempts", "backoffMs", "fingerprint", "o
 export type Key = Data | number | bigint | null | undefined;
 
 export interface ConsumerOptions<C> {
-  /** Returns the message's business key. If it fails, the message is dead-lettered. */
+  /** Returns the message's business key. Any error except `RetryLater` dead-letters the message. */
   key: (message: BrokerMessage) => Key | Promise<Key>;
   /** Applies the message. Its result is ignored. */
   handler: (context: C, message: BrokerMessage) => unknown;
@@ -54,6 +54,7 @@ export abstract class Consumer<C = never> {
   readonly #options: ConsumerOptions<C>;
   readonly #backoffMs: readonly [number, number];
   readonly #histories = new Map<string, History>();
+  #warnedOfRounding = false;
 
   /** @internal */
   protected constructor(name: Uint8Array, options: ConsumerOptions<C>, storeOptions: string[]) {
@@ -124,6 +125,7 @@ export abstract class Consumer<C = never> {
   async identify(message: BrokerMessage): Promise<Job> {
     try {
       const key = toName("key", await this.#options.key(message));
+      this.#warnIfRounded(key.toString(), message);
       const fingerprint = toFingerprint(this.#options.fingerprint?.(message), message.body);
       return this.extend({ message, key, label: key.toString("utf8", 0, 200), fingerprint, history: newHistory() });
     } catch (error) {
@@ -166,6 +168,14 @@ export abstract class Consumer<C = never> {
   checkConcurrency?(concurrency: number): void;
   /** @internal Reports whether a failed attempt may have had a side effect. */
   mayHaveSent?(error: unknown): boolean;
+
+  /** The key must keep its text, because the inbox has already stored such keys. */
+  #warnIfRounded(key: string, message: BrokerMessage): void {
+    if (this.#warnedOfRounding || !mayBeRounded(key, message)) return;
+    this.#warnedOfRounding = true;
+    const risk = "may have been rounded, so different messages can share it and be dropped";
+    this.log.write("warn", `the key ${JSON.stringify(key)} ${risk}; have the producer send IDs above 2^53 as strings`);
+  }
 
   async #attemptJob(job: Job, signal: AbortSignal | undefined): Promise<Decision> {
     const name = job.key.toString("latin1");

@@ -16,5 +16,6 @@ export async function injectFault(message) {
     writeFileSync("killed", "");
     process.kill(process.pid, "SIGKILL");
   }
+  if (payment === "poison") throw new Error("a bug in the handler");
   if (payment === "rejected" && !existsSync("fixed")) throw new GiveUp("no such account");
 }

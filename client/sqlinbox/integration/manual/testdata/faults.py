@@ -22,6 +22,8 @@ def after(handler):
         if payment == "kills" and not Path("killed").exists():
             Path("killed").touch()
             os.kill(os.getpid(), signal.SIGKILL)
+        if payment == "poison":
+            raise ValueError("a bug in the handler")
         if payment == "rejected" and not Path("fixed").exists():
             raise kvonce.GiveUp("no such account")
 

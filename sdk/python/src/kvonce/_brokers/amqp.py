@@ -13,6 +13,7 @@ from typing import Any
 import pika
 
 from .._errors import invalid
+from .._sql.private import private_member
 
 Parameters = str | pika.connection.Parameters | Sequence[str | pika.connection.Parameters]
 
@@ -124,7 +125,8 @@ class Channel:
         def close() -> None:
             # pika would cancel the subscription first. With a single active consumer, the next
             # one would then get later messages before ours are returned.
-            getattr(self.pika, "_consumers", {}).clear()
+            if consumers := private_member("pika", self.pika, "_consumers"):
+                consumers.clear()
             self.pika.close()
 
         self.end(ConnectionError("the channel was closed"))

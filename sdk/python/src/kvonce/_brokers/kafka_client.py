@@ -147,12 +147,14 @@ def create(kind: Any, config: dict[str, Any]) -> Any:
 
 
 def partitions_of(consumer: Any, topic: str) -> list[int]:
-    consumer.poll(0)  # reports why a connection fails
+    # A poll reports why a connection fails. It can also return the only report of a denied group.
+    if (event := consumer.poll(0)) is not None and event.error():
+        raise_if_denied(event.error())
     metadata = consumer.list_topics(topic, timeout=REQUEST_SECONDS / 2).topics[topic]
     if metadata.error and metadata.error.code() == KafkaError.UNKNOWN_TOPIC_OR_PART:
         raise misconfigured(f"the Kafka topic {topic!r} does not exist")
     if metadata.error:
-        _raise_if_denied(metadata.error)
+        raise_if_denied(metadata.error)
         raise KafkaException(metadata.error)
     return sorted(metadata.partitions)
 
@@ -163,7 +165,7 @@ def checked(record: Any, warnings: Throttle) -> list[Any]:
         return []
     if not (error := record.error()):
         return [record]
-    _raise_if_denied(error)
+    raise_if_denied(error)
     if error.code() in _DELETED:  # If it were created again, this client would continue at its old offsets.
         raise misconfigured(f"a Kafka topic has been deleted: {error.str()}")
     if error.fatal() or error.code() == KafkaError._FATAL:
@@ -176,7 +178,7 @@ def _is_missing(error: BaseException | None) -> bool:
     return isinstance(error, KafkaException) and error.args[0].code() in _DELETED
 
 
-def _raise_if_denied(error: Any) -> None:
+def raise_if_denied(error: Any) -> None:
     if error.code() in _DENIED:
         raise AuthError(f"Kafka denies access: {error.str()}", "NOT_ALLOWED", "not_applied")
 

@@ -40,7 +40,7 @@ class _Partition(Lane):
 class Member:
     """Polls, so that the group keeps this member however long a message takes."""
 
-    def __init__(self, loop: Loop, admin: Admin, topics: list[str], copy: Any) -> None:
+    def __init__(self, loop: Loop, admin: Admin, topics: list[str], copy: Any, skip_tombstones: bool) -> None:
         self._loop = loop
         self._admin = admin
         self._topics = topics
@@ -49,6 +49,7 @@ class Member:
         self._has_unchecked_commit = False
         self._check_at = 0.0
         self._copy = copy
+        self._skip_tombstones = skip_tombstones
         self._partitions: dict[tuple[str, int], _Partition] = {}
 
     def run(self, consumer: Any, topic_ids: dict[str, str]) -> None:
@@ -66,6 +67,7 @@ class Member:
                     resume_at = now + 0.02
                     self._resume(consumer)
                 if now >= commit_at:
+                    self._pass_skipped_offsets(consumer)
                     self._commit(consumer, self._partitions, asynchronous=True)
                     commit_at = time.monotonic() + _COMMIT_SECONDS
                 if now >= renew_at:
@@ -102,6 +104,8 @@ class Member:
     def _add(self, consumer: Any, record: Any) -> None:
         name = record.topic(), record.partition()
         partition = self._partitions.get(name) or self._partitions.setdefault(name, _Partition(record.offset()))
+        if self._skip_tombstones and record.value() is None:
+            return
         acknowledge, headers = partial(partition.acknowledge, record.offset()), headers_of(record)
         converted = to_record(record, headers)
         delivery = Delivery(converted.to_message(), acknowledge, partial(self._copy, converted))
@@ -124,6 +128,13 @@ class Member:
             if partition.paused and self._load(partition) <= 0.5:
                 partition.paused = False
                 consumer.resume([TopicPartition(*name)])
+
+    def _pass_skipped_offsets(self, consumer: Any) -> None:
+        """Nothing acknowledges a transaction's marker or a skipped record, which would count as lag."""
+        finished = [TopicPartition(*name) for name, each in self._partitions.items() if not each.deliveries]
+        for position in consumer.position(finished):
+            if position.offset >= 0:
+                self._partitions[position.topic, position.partition].next_offset = position.offset
 
     def _commit(self, consumer: Any, partitions: Mapping[tuple[str, int], _Partition], *, asynchronous: bool) -> None:
         offsets = [

@@ -41,7 +41,7 @@ class ClusterConsumer(Consumer):
     Args:
         client: The caller closes it. With an AsyncClient, use the methods whose names end in _async.
         consumer: The name that all processes which handle the same messages share.
-        key: Returns the message's business key. If it fails, the message is dead-lettered.
+        key: Returns the message's business key. Any exception except `RetryLater` dead-letters the message.
     """
 
     def __init__(

@@ -37,7 +37,7 @@ class SqlConsumer(Consumer):
     Args:
         connect: Opens a connection, such as `psycopg.connect`, SQLAlchemy's `sessionmaker` or
             `lambda: django.db.connection`. The consumer commits and closes it.
-        key: Returns the message's business key. If it fails, the message is dead-lettered.
+        key: Returns the message's business key. Any exception except `RetryLater` dead-letters the message.
         handler: It must leave the commit to the consumer. A coroutine function needs an asyncio connection.
         entity: Returns what the message changes, and its sequence.
         context: Returns a context manager to enter around each transaction, such as Flask's `app.app_context`.

@@ -1,4 +1,4 @@
-"""Reads the private members of database libraries, which any release can remove."""
+"""Reads the private members of database and broker libraries, which any release can remove."""
 
 import logging
 from functools import cache
@@ -11,12 +11,14 @@ _PURPOSES = {
     "_close_state": "ignore closed sessions",
     "_commit_gen": "prevent a commit after a call that was cancelled or not awaited",
     "_connections": "find the sessions that use a Connection",
+    "_consumers": "keep the order of messages when a standby worker takes over",
     "_exec_command": "prevent a commit after a call that was cancelled or not awaited",
     "_flushing": "keep the order of events that a listener adds",
     "_num_transactions": "reject an import inside a transaction block",
     "_result": "reject an import on a streaming connection",
     "_sessions": "find the sessions that use a Connection",
     "_trans_context_manager": "reject an import inside a transaction block",
+    "get_msg": "report a record whose unreadable header blocks its partition",
     "unbuffered_active": "reject an import on a streaming connection",
 }
 

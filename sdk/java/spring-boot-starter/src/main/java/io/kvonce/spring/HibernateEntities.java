@@ -76,7 +76,6 @@ record HibernateEntities(SessionImplementor session, TransactionStatus transacti
         if (copies.isEmpty() || transaction.isRollbackOnly()) {
             return Changes.NONE;
         }
-        recordCopies();
         return copies.keySet().stream()
                 .flatMap(row -> IntStream.range(0, copies.get(row).size()).mapToObj(i -> changes(row, i, shared)))
                 .max(Comparator.naturalOrder()).orElseThrow();
@@ -85,11 +84,15 @@ record HibernateEntities(SessionImplementor session, TransactionStatus transacti
     /** A change is lost only if the database and all later copies still have the old value. */
     private Changes changes(EntityKey row, int index, boolean shared) {
         Copy copy = copies.get(row).get(index);
-        List<Copy> later = copies.get(row).subList(index + 1, copies.get(row).size());
         @Nullable Object[] now = state(row, copy.entity);
         int[] changed = IntStream.range(0, now.length).filter(i -> !same(copy.state[i], now[i])).toArray();
         if (changed.length == 0) {
             return Changes.NONE;
+        }
+        List<Copy> later = new ArrayList<>(copies.get(row).subList(index + 1, copies.get(row).size()));
+        Object managed = session.getPersistenceContext().getEntity(row);
+        if (managed != null) {
+            later.add(new Copy(managed, state(row, managed)));
         }
         if (shared && !later.isEmpty()) {
             return Changes.UNKNOWN; // A service may have saved it, and then changed it back.

@@ -43,6 +43,8 @@ final class ServiceCalls {
     private int unshared;
     /** Whether any call can have exchanged entities with the listener. */
     private boolean shared;
+    /** Whether another transaction has followed a service. */
+    private boolean separate;
 
     ServiceCalls(OnceMethod method, @Nullable Entities entities) {
         this.method = method;
@@ -50,6 +52,7 @@ final class ServiceCalls {
     }
 
     void noteOwnTransaction(String service) {
+        separate |= !current.isEmpty();
         if (depth == 0 && wrote) {
             method.warnOnce(service + " leaves the listener's transaction, so it cannot see the changes of earlier "
                     + "services, and would wait forever for their locks", "call it first, or let it join");
@@ -100,7 +103,9 @@ final class ServiceCalls {
 
     /** Checks the entities that seemed unshared, and were therefore detached. */
     Changes detachedChanges() {
-        return entities == null ? Changes.NONE : entities.detachedChanges(shared);
+        Changes changes = entities == null ? Changes.NONE : entities.detachedChanges(shared);
+        // A snapshot can hide what another transaction has saved, and a hook can still save it.
+        return changes == Changes.LOST && (separate || CommitHooks.exist()) ? Changes.UNKNOWN : changes;
     }
 
     private static int hookCount() {

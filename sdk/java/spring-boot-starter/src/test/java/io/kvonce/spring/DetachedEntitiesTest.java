@@ -27,6 +27,8 @@ import org.springframework.orm.jpa.persistenceunit.PersistenceManagedTypes;
 import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
+import org.springframework.transaction.event.TransactionPhase;
+import org.springframework.transaction.event.TransactionalEventListener;
 import org.springframework.transaction.support.TransactionTemplate;
 
 /** A listener changes an entity that the starter has detached. The cases share tests, because JPA starts slowly. */
@@ -114,13 +116,14 @@ class DetachedEntitiesTest extends WithBroker<RabbitBroker> {
             entities.merge(purse);
         }
 
+        @TransactionalEventListener(phase = TransactionPhase.BEFORE_COMMIT)
         public void merge(Purse purse) {
             entities.merge(purse);
         }
     }
 
-    private void startWithPurse() {
-        start(List.of(ServiceLayerTest.Bare.class, Jpa.class, Teller.class));
+    private void startWithPurse(String... properties) {
+        start(List.of(ServiceLayerTest.Bare.class, Jpa.class, Teller.class), properties);
         purses = app.getBean(Purses.class);
         teller = app.getBean(Teller.class);
         database.execute("INSERT INTO purse (id, owner, amount) VALUES (1, 'ada', 0)");
@@ -181,7 +184,8 @@ class DetachedEntitiesTest extends WithBroker<RabbitBroker> {
 
     @Test
     void warnsOnceInDoubtAndStopsForALostChange(CapturedOutput log) throws Exception {
-        startWithPurse();
+        startWithPurse("spring.datasource.hikari.transaction-isolation=TRANSACTION_REPEATABLE_READ");
+        assertAdds(1, held -> app.publishEvent(held.add(1)));
         assertAdds(11, held -> teller.saveAndCredit(held.add(1), 10));
         assertAdds(0, held -> teller.saveAndCredit(held.add(1), -1));
         assertAdds(1, held -> teller.saveSeparately(held.add(1)));

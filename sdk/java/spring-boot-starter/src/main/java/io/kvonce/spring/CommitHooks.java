@@ -5,6 +5,8 @@ import java.sql.SQLException;
 import java.sql.Statement;
 import java.util.Collection;
 import java.util.List;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -19,6 +21,7 @@ import org.springframework.transaction.event.TransactionalApplicationListener;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.util.ClassUtils;
+import org.springframework.util.StringUtils;
 
 /**
  * Commits a listener's transaction together with the application's hooks. A follow-up is a hook
@@ -26,6 +29,8 @@ import org.springframework.util.ClassUtils;
  */
 final class CommitHooks implements TransactionSynchronization {
     private static final Logger LOG = LoggerFactory.getLogger(CommitHooks.class);
+    private static final Pattern BROKER_PACKAGE =
+            Pattern.compile("org\\.springframework\\.(?:amqp\\.)?(kafka|rabbit|jms)\\.");
 
     private final Delivery delivery;
     private final TransactionStatus transaction;
@@ -112,12 +117,12 @@ final class CommitHooks implements TransactionSynchronization {
                         .filter(hook -> !(hook instanceof CommitHooks || hook instanceof CallerTransaction)).toList();
     }
 
-    /** Spring's hooks are private classes of optional libraries, and most of them only release resources. */
+    /** Spring's hooks are private classes, so their packages identify them. Most only release resources. */
     private static @Nullable String describeFollowUp(TransactionSynchronization hook) {
         Class<?> type = hook.getClass();
-        if (type.getSimpleName().matches("(Kafka|Rabbit|Jms)ResourceSynchronization")) {
-            return "the commit of a transactional " + type.getSimpleName().replace("ResourceSynchronization", "")
-                    + "Template";
+        Matcher broker = BROKER_PACKAGE.matcher(type.getName());
+        if (broker.lookingAt()) {
+            return "the commit of a transactional " + StringUtils.capitalize(broker.group(1)) + "Template";
         }
         if (!type.getName().matches("org\\.(springframework|mybatis|hibernate)\\..*")) {
             boolean overrides = ClassUtils.getMethod(type, "afterCommit").getDeclaringClass()
@@ -125,8 +130,11 @@ final class CommitHooks implements TransactionSynchronization {
             return overrides ? type.getName() + ".afterCommit" : null;
         }
         BeanWrapper bean = new BeanWrapperImpl(hook);
-        return bean.isReadableProperty("transactionPhase")
-                && bean.getPropertyValue("transactionPhase") == TransactionPhase.AFTER_COMMIT
+        if (!bean.isReadableProperty("transactionPhase")) {
+            return type.getPackageName().equals(TransactionPhase.class.getPackageName())
+                    ? "a @TransactionalEventListener whose phase this version of Spring hides" : null;
+        }
+        return bean.getPropertyValue("transactionPhase") == TransactionPhase.AFTER_COMMIT
                 ? "a @TransactionalEventListener" : null;
     }
 

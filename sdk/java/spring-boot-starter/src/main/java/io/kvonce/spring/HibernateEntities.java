@@ -10,6 +10,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
+import org.hibernate.Session;
 import org.hibernate.collection.spi.PersistentCollection;
 import org.hibernate.engine.spi.EntityKey;
 import org.hibernate.engine.spi.SessionImplementor;
@@ -25,7 +26,7 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
  *
  * @param copies the objects that have represented each row, oldest first
  */
-record HibernateEntities(SessionImplementor session, TransactionStatus transaction, Map<EntityKey, List<Copy>> copies)
+record HibernateEntities(Session session, TransactionStatus transaction, Map<EntityKey, List<Copy>> copies)
         implements ServiceCalls.Entities {
     /** An entity, and the attributes that it had when it was last managed. */
     record Copy(Object entity, @Nullable Object[] state) {
@@ -35,7 +36,7 @@ record HibernateEntities(SessionImplementor session, TransactionStatus transacti
         return manager instanceof JpaTransactionManager jpa
                 && TransactionSynchronizationManager.getResource(Objects.requireNonNull(jpa.getEntityManagerFactory()))
                         instanceof EntityManagerHolder holder
-                && holder.getEntityManager().getDelegate() instanceof SessionImplementor session
+                && holder.getEntityManager().getDelegate() instanceof Session session
                 ? new HibernateEntities(session, transaction, new HashMap<>()) : null;
     }
 
@@ -59,12 +60,16 @@ record HibernateEntities(SessionImplementor session, TransactionStatus transacti
 
     @Override
     public void clear() {
-        recordCopies();
         session.clear();
     }
 
-    private void recordCopies() {
-        for (var entry : session.getPersistenceContext().reentrantSafeEntityEntries()) {
+    private SessionImplementor internals() {
+        return (SessionImplementor) session;
+    }
+
+    @Override
+    public void recordCopies() {
+        for (var entry : internals().getPersistenceContext().reentrantSafeEntityEntries()) {
             EntityKey row = entry.getValue().getEntityKey();
             Copy copy = new Copy(entry.getKey(), state(row, entry.getKey()));
             copies.computeIfAbsent(row, key -> new ArrayList<>()).add(copy);
@@ -90,7 +95,7 @@ record HibernateEntities(SessionImplementor session, TransactionStatus transacti
             return Changes.NONE;
         }
         List<Copy> later = new ArrayList<>(copies.get(row).subList(index + 1, copies.get(row).size()));
-        Object managed = session.getPersistenceContext().getEntity(row);
+        Object managed = internals().getPersistenceContext().getEntity(row);
         if (managed != null) {
             later.add(new Copy(managed, state(row, managed)));
         }
@@ -98,7 +103,7 @@ record HibernateEntities(SessionImplementor session, TransactionStatus transacti
             return Changes.UNKNOWN; // A service may have saved it, and then changed it back.
         }
         // SQL or another transaction can store a change without the session.
-        @Nullable Object[] stored = row.getPersister().getDatabaseSnapshot(row.getIdentifier(), session);
+        @Nullable Object[] stored = row.getPersister().getDatabaseSnapshot(row.getIdentifier(), internals());
         boolean lost = stored != null && IntStream.of(changed).anyMatch(i -> PlainValues.isPlain(now[i])
                 && same(copy.state[i], stored[i]) && later.stream().allMatch(c -> same(copy.state[i], c.state[i])));
         return lost ? Changes.LOST : Changes.UNKNOWN;

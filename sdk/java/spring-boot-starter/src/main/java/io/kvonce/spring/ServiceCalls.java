@@ -27,6 +27,8 @@ final class ServiceCalls {
 
         void clear();
 
+        void recordCopies();
+
         /** Call this once, after the listener has returned. */
         Changes detachedChanges(boolean shared);
     }
@@ -70,6 +72,11 @@ final class ServiceCalls {
         startedEmpty = cached == 0 || cached == unshared;
         if (entities != null && cached > 0 && startedEmpty) {
             entities.flush();
+            try {
+                entities.recordCopies();
+            } catch (LinkageError | ClassCastException e) {
+                warnOfMissingGuard(e);
+            }
             entities.clear();
         } else if (!startedEmpty && !readOnly) {
             // Clearing would lose the listener's changes to the entities that it holds.
@@ -103,9 +110,19 @@ final class ServiceCalls {
 
     /** Checks the entities that seemed unshared, and were therefore detached. */
     Changes detachedChanges() {
-        Changes changes = entities == null ? Changes.NONE : entities.detachedChanges(shared);
-        // A snapshot can hide what another transaction has saved, and a hook can still save it.
-        return changes == Changes.LOST && (separate || CommitHooks.exist()) ? Changes.UNKNOWN : changes;
+        try {
+            Changes changes = entities == null ? Changes.NONE : entities.detachedChanges(shared);
+            // A snapshot can hide what another transaction has saved, and a hook can still save it.
+            return changes == Changes.LOST && (separate || CommitHooks.exist()) ? Changes.UNKNOWN : changes;
+        } catch (LinkageError | ClassCastException e) {
+            warnOfMissingGuard(e);
+            return Changes.NONE;
+        }
+    }
+
+    private void warnOfMissingGuard(Throwable cause) {
+        method.warnOnce("the starter cannot notice unsaved changes to detached entities with this version of Hibernate",
+                "save every change, or upgrade the starter (" + cause + ")");
     }
 
     private static int hookCount() {

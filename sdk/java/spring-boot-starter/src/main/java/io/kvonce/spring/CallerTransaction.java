@@ -33,8 +33,8 @@ final class CallerTransaction implements TransactionSynchronization {
     final Database database;
     @Nullable SilentRollback guard;
     private final PlatformTransactionManager manager;
-    /** A router's target, once it is known which one the transaction's connection came from. */
-    private @Nullable DataSource tenant;
+    /** Where the transaction's connection came from, as far as that is known. */
+    private Database tenant;
     private boolean failed;
     private boolean committing;
     private boolean finished;
@@ -42,6 +42,7 @@ final class CallerTransaction implements TransactionSynchronization {
     private CallerTransaction(PlatformTransactionManager manager, Database database) {
         this.manager = manager;
         this.database = database;
+        tenant = database;
     }
 
     /** Returns the transaction that the caller's changes belong to, or throws if they cannot commit with it. */
@@ -85,11 +86,11 @@ final class CallerTransaction implements TransactionSynchronization {
     /** Returns the selected tenant's database, or throws if the transaction's connection leads to another one. */
     DataSource requireOneTenant(String call) {
         DataSource target = database.target();
-        if (tenant != null && tenant != target) {
+        if (tenant.target() != target) {
             throw misuse(call + " was called for another tenant than its transaction's; begin a transaction for each "
                     + "tenant, after you select it");
         }
-        tenant = target;
+        tenant = new Database(target);
         return target;
     }
 
@@ -150,7 +151,7 @@ final class CallerTransaction implements TransactionSynchronization {
                 CallerTransaction begun = new CallerTransaction(manager, database);
                 if (!transaction.isReadOnly()) {
                     begun.guard = SilentRollback.forService(transaction.getTransactionName());
-                    begun.tenant = database.routesAtBegin() && database.hasTarget() ? database.target() : null;
+                    begun.tenant = database.atBegin();
                 }
                 TransactionSynchronizationManager.registerSynchronization(begun);
             }

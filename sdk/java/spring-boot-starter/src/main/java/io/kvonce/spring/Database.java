@@ -2,6 +2,9 @@ package io.kvonce.spring;
 
 import java.lang.reflect.Method;
 import java.sql.SQLException;
+import java.util.ConcurrentModificationException;
+import java.util.HashMap;
+import java.util.Map;
 import java.util.Objects;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
@@ -51,18 +54,45 @@ final class Database {
 
     /** Whether a router falls back to its default target, because nothing has selected a tenant. */
     boolean lacksTenant() {
-        return router != null && ReflectionUtils.invokeMethod(KEY, router) == null;
+        return router != null && (ReflectionUtils.invokeMethod(KEY, router) == null || next().lacksTenant());
     }
 
-    /** A lazy proxy chooses the target only at a transaction's first statement. */
-    boolean routesAtBegin() {
-        return routes() && !lazy;
+    /** Follows the routers as far as a new transaction does. A lazy proxy waits for the first statement. */
+    Database atBegin() {
+        return routes() && !lazy && hasTarget() ? next().atBegin() : this;
     }
 
-    /** Returns the data source from which this thread would get a new connection now. */
+    /** Returns the data source from which this thread would get a new connection now, behind all routers. */
     DataSource target() {
-        return router == null
-                ? source : (DataSource) Objects.requireNonNull(ReflectionUtils.invokeMethod(TARGET, router));
+        return routes() ? next().target() : source;
+    }
+
+    private Database next() {
+        return new Database((DataSource) Objects.requireNonNull(ReflectionUtils.invokeMethod(TARGET, router)));
+    }
+
+    /** Returns the targets that are known now, each with a name for the log. */
+    Map<DataSource, String> targets() {
+        Map<DataSource, String> found = new HashMap<>();
+        collect("the database", found);
+        return found;
+    }
+
+    private void collect(String label, Map<DataSource, String> found) {
+        if (router == null) {
+            found.putIfAbsent(source, label);
+            return;
+        }
+        try {
+            router.getResolvedDataSources()
+                    .forEach((key, target) -> new Database(target).collect("the target " + key, found));
+            DataSource fallback = router.getResolvedDefaultDataSource();
+            if (fallback != null) {
+                new Database(fallback).collect("the default target", found);
+            }
+        } catch (IllegalStateException | ConcurrentModificationException e) {
+            // A subclass can keep its own targets, or be reloading them. Adding an event finds them too.
+        }
     }
 
     /** Returns false if a router without a default target does not know the selected tenant. */

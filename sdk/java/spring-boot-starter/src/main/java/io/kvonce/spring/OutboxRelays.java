@@ -21,9 +21,13 @@ import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.DisposableBean;
+import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.SmartLifecycle;
+import org.springframework.transaction.TransactionManager;
+import org.springframework.util.Assert;
 import org.springframework.util.function.SingletonSupplier;
 
 /** Runs a relay for each database that can hold events. */
@@ -39,7 +43,7 @@ final class OutboxRelays implements SmartLifecycle, DisposableBean {
     private final boolean createSchema;
     private final ApplicationContext context;
     private final RelayOptions options;
-    private final Supplier<OutboxDatabase> database;
+    private final Supplier<Database> database;
     private final Map<DataSource, OutboxTarget> targets = new ConcurrentHashMap<>();
     private final Lock lock = new ReentrantLock();
     private final Map<DataSource, Thread> threads = new HashMap<>(); // guarded by lock
@@ -55,8 +59,23 @@ final class OutboxRelays implements SmartLifecycle, DisposableBean {
         this.createSchema = createSchema;
         this.context = context;
         options = properties.relayOptions();
-        database = SingletonSupplier.of(() -> OutboxDatabase.find(context, properties.transactionManager()));
+        database = SingletonSupplier.of(() -> findDatabase(context, properties.transactionManager()));
         outbox(Dialect.POSTGRES); // Reports an invalid setting even if the database is down.
+    }
+
+    /** Chooses the named manager's database, the primary manager's, or the only one. */
+    private static Database findDatabase(BeanFactory beans, @Nullable String managerName) {
+        ObjectProvider<TransactionManager> managers = beans.getBeanProvider(TransactionManager.class);
+        TransactionManager chosen =
+                managerName == null ? managers.getIfUnique() : beans.getBean(managerName, TransactionManager.class);
+        Database database = chosen == null ? null : Database.of(chosen);
+        if (database == null && managerName == null) {
+            List<Database> all = managers.stream().map(Database::of).filter(Objects::nonNull).toList();
+            database = all.stream().map(each -> each.source).distinct().count() == 1 ? all.get(0) : null;
+        }
+        Assert.state(database != null, "kvonce.outbox needs one JDBC or JPA transaction manager; configure a "
+                + "DataSource, or name the manager in kvonce.outbox.transaction-manager");
+        return database;
     }
 
     SqlOutbox outbox(Dialect dialect) {
@@ -67,13 +86,13 @@ final class OutboxRelays implements SmartLifecycle, DisposableBean {
 
     /** Returns the outbox in a transaction's database, and makes sure that a relay reads it. */
     OutboxTarget targetOf(Database transaction) {
-        DataSource source = OutboxDatabase.currentTarget(transaction);
+        DataSource source = transaction.target();
         OutboxTarget known = targets.get(source);
         if (known != null) {
             return known;
         }
         String label = database.get().targets().get(source);
-        if (label == null && !database.get().isSameAs(transaction)) {
+        if (label == null && !database.get().source.equals(transaction.source)) {
             throw CallerTransaction.misuse("Outbox.add was called in a transaction on a database that no relay "
                     + "reads; use the outbox's transaction manager, or set kvonce.outbox.transaction-manager");
         }

@@ -26,6 +26,7 @@ import java.util.concurrent.CompletableFuture;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.Test;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Primary;
 import org.springframework.core.env.Environment;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
@@ -230,10 +231,18 @@ class InboxTest extends Servers {
         assertThat(jdbc.queryForList("SELECT body FROM ledger", String.class)).containsExactly("a", "a");
     }
 
+    static class Nested {
+        @Bean
+        @Primary
+        DataSource outer(Tenants tenants) {
+            return new TenantTest.Outer(tenants);
+        }
+    }
+
     @Test
     void keepsAndCleansAnInboxForEachTenant() {
         database.execute("CREATE SCHEMA other; CREATE TABLE other.ledger (body text)");
-        open(List.of(Tenants.class), "kvonce.sql.cleanup-interval=1s");
+        open(List.of(Tenants.class, Nested.class), "kvonce.sql.cleanup-interval=1s");
         Tenants tenants = app.getBean(Tenants.class);
         assertThat(failureOf(() -> {
             once("first of a batch");

@@ -58,7 +58,20 @@ class TenantTest extends WithBroker<KafkaBroker> {
             if (!environment.containsProperty("test.strict")) {
                 router.setDefaultTargetDataSource(first);
             }
-            return router;
+            router.afterPropertiesSet();
+            return environment.getProperty("test.nested", Boolean.class, false) ? new Outer(router) : router;
+        }
+    }
+
+    /** A router in front of the one that selects the tenant. */
+    static class Outer extends AbstractRoutingDataSource {
+        Outer(DataSource inner) {
+            setTargetDataSources(Map.of("primary", inner));
+        }
+
+        @Override
+        protected Object determineCurrentLookupKey() {
+            return "primary";
         }
     }
 
@@ -98,10 +111,10 @@ class TenantTest extends WithBroker<KafkaBroker> {
     }
 
     @ParameterizedTest
-    @CsvSource({"annotated, Service.annotated", "plain, a JDBC statement"})
-    void stopsIfTheListenerSelectsAnotherTenant(String method, String participant) throws Exception {
+    @CsvSource({"annotated, Service.annotated, true", "plain, a JDBC statement, false"})
+    void stopsIfTheListenerSelectsAnotherTenant(String method, String participant, boolean nested) throws Exception {
         send("a " + method, "b " + method);
-        start(List.of(SelectsLate.class, Service.class, Tenants.class));
+        start(List.of(SelectsLate.class, Service.class, Tenants.class), "test.nested=" + nested);
         awaitLog(participant + " is meant for another tenant");
         awaitHealth("DOWN");
         awaitLedger("a " + method);
@@ -221,7 +234,7 @@ class TenantTest extends WithBroker<KafkaBroker> {
         sendTo("b", "1");
         sendTo("b", "1");
         sendTo("b", "2");
-        start(beans, "test.strict=true", "kvonce.sql.cleanup-interval=1s");
+        start(beans, "test.strict=true", "test.nested=true", "kvonce.sql.cleanup-interval=1s");
         awaitLetters("HANDLER_FAILED");
         String pinned = "SELECT id FROM kvonce_inbox_entities WHERE expires_at >= 1::bigint << 62";
         assertThat(other.queryForList(pinned)).hasSize(1);

@@ -4,6 +4,7 @@ import io.kvonce.Event;
 import io.kvonce.GiveUp;
 import io.kvonce.spring.Once;
 import io.kvonce.spring.Outbox;
+import java.util.Map;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.stereotype.Component;
@@ -31,7 +32,8 @@ class Debits {
         if (jdbc.update(sql, payment.amount(), payment.account()) == 0) {
             throw new GiveUp("no such account");
         }
-        Event booked = Event.of(payment.id() + "/booked", "bookings", json.writeValueAsBytes(payment));
+        Event booked = Event.of(payment.id() + "/booked", "bookings", json.writeValueAsBytes(payment))
+                .withHeaders(Map.of("Content-Type", "application/json", "__TypeId__", Payment.class.getName()));
         outbox.add(booked.withOrderKey(payment.account()));
     }
 }

@@ -183,6 +183,10 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
             Duration delay = attempt(retries, delivery, message, channel, overLimit == null ? invoke : () -> {
                 throw overLimit;
             });
+            if (Failure.causes(delivery.thrown).anyMatch(ImmediateRequeueAmqpException.class::isInstance)) {
+                delivery.listener.method.warnOnce("it throws ImmediateRequeueAmqpException, but the starter's retries "
+                        + "keep the order, so later messages wait", "to await one, store this message and return");
+            }
             retries.failures = Math.max(retries.failures,
                     Objects.requireNonNullElse(abandoned.remove(delivery.key), -1) + 1);
             if (delay == null) {

@@ -6,8 +6,6 @@ import java.util.List;
 import java.util.Objects;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.NoSuchBeanDefinitionException;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
@@ -36,7 +34,6 @@ record TransactionPlan(OnceMethod method, TransactionDefinition definition, Plat
             "select the tenant before the method runs, in a RecordInterceptor or the container's advice chain";
     /** The definition for a method without {@code @Transactional}. */
     static final TransactionAttribute SUPPLIED = new DefaultTransactionAttribute();
-    private static final Logger LOG = LoggerFactory.getLogger(TransactionPlan.class);
     private static final String TENANT_RESOLVER = "org.hibernate.context.spi.CurrentTenantIdentifierResolver";
 
     static TransactionPlan of(OnceMethod method, TransactionAttribute definition, Settings.Reaction onMismatch,
@@ -60,9 +57,10 @@ record TransactionPlan(OnceMethod method, TransactionDefinition definition, Plat
         source.setEmbeddedValueResolver(new EmbeddedValueResolver(beans));
         TransactionAttribute declared = source.getTransactionAttribute(method.method(), method.beanType());
         if (declared == null) {
-            LOG.info("@Once method {}: it has no @Transactional, so the starter supplies one transaction that all its "
-                    + "services join. They commit together, and an exception from one of them rolls back everything, "
-                    + "even if it is caught", ClassUtils.getQualifiedMethodName(method.method()));
+            method.warnOnce("it has no @Transactional, so the starter supplies one transaction that all its services "
+                    + "join. They commit only after it returns, so a message that it sends can overtake their rows, "
+                    + "JPA stores unsaved changes, and a service's exception rolls back everything, even if caught",
+                    "to keep a service's own commit, replace @Once with Inbox.once inside that service");
             return SUPPLIED;
         }
         method.require(declared.getPropagationBehavior() == TransactionDefinition.PROPAGATION_REQUIRED,

@@ -36,6 +36,13 @@ class ExampleTest extends Servers {
         }
     }
 
+    /** The outbox bypasses the converter that adds these headers, and Spring's JSON receivers need them. */
+    @Test
+    void sampleEventNamesItsType() throws IOException {
+        assertThat(blocks("spring-outbox.md", "java").get(0))
+                .contains("\"Content-Type\", \"application/json\"", "\"__TypeId__\", Payment.class.getName()");
+    }
+
     @Test
     void exampleRuns(@TempDir Path directory) throws Exception {
         Path log = directory.resolve("log");

@@ -9,6 +9,7 @@ import java.util.Map;
 import java.util.concurrent.CountDownLatch;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.junit.jupiter.api.Test;
+import org.springframework.amqp.ImmediateRequeueAmqpException;
 import org.springframework.amqp.core.Queue;
 import org.springframework.amqp.core.QueueBuilder;
 import org.springframework.amqp.rabbit.annotation.RabbitListener;
@@ -16,6 +17,7 @@ import org.springframework.amqp.rabbit.config.ContainerCustomizer;
 import org.springframework.amqp.rabbit.listener.RabbitListenerEndpointRegistry;
 import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
 import org.springframework.beans.factory.annotation.Value;
+import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.context.annotation.Bean;
 import org.springframework.transaction.annotation.Transactional;
 
@@ -34,8 +36,8 @@ class RabbitTest extends BrokerContract<RabbitBroker> {
     }
 
     @Test
-    void overridesSettingsThatDiscardMessages() throws Exception {
-        script.fail("bad", new IllegalStateException());
+    void overridesSettingsThatDiscardMessages(CapturedOutput log) throws Exception {
+        script.fail("bad", new ImmediateRequeueAmqpException("too early"));
         var unconvertible = new AMQP.BasicProperties.Builder().contentType("text/plain").contentEncoding("unknown")
                 .expiration("600000").headers(Map.of("x-death", List.of(Map.of("count", 1L)))).build();
         broker.channel.basicPublish("", name, unconvertible, new byte[] {1});
@@ -48,6 +50,7 @@ class RabbitTest extends BrokerContract<RabbitBroker> {
                         "x-original-routingKey", name)).containsKeys("x-exception-message", "x-exception-stacktrace");
         awaitLog("replace the container's retry interceptor");
         awaitLog("replace default-requeue-rejected=false");
+        assertThat(log.getAll()).containsOnlyOnce("retries keep the order");
         assertThat(script.calls).hasSize(3);
     }
 

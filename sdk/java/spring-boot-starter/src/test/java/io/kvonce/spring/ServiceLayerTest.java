@@ -11,6 +11,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.amqp.rabbit.annotation.RabbitListener;
+import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.context.annotation.Bean;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.support.JdbcTransactionManager;
@@ -119,9 +120,10 @@ class ServiceLayerTest extends WithBroker<RabbitBroker> {
     }
 
     @Test
-    void leavesNewTransactionsAloneAndWarnsOfALostTimeout() throws Exception {
-        start(List.of(Bare.class, Accounts.class), "logging.level.io.kvonce.spring.TransactionPlan=info");
-        awaitLog("Bare.on: it has no @Transactional, so the starter supplies one");
+    void leavesNewTransactionsAloneAndWarnsOfALostTimeout(CapturedOutput log) throws Exception {
+        start(List.of(Bare.class, Accounts.class));
+        assertThat(log.getAll().lines()).filteredOn(line -> line.contains("Bare.on: it has no @Transactional"))
+                .singleElement().asString().contains("WARN", "Inbox.once inside that service");
         script.action = body -> {
             accounts().separately(accounts()::credit);
             accounts().read();

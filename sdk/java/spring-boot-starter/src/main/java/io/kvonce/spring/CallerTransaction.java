@@ -86,7 +86,7 @@ final class CallerTransaction implements TransactionSynchronization {
     /** Returns the selected tenant's database, or throws if the transaction's connection leads to another one. */
     DataSource requireOneTenant(String call) {
         DataSource target = database.target();
-        if (tenant.target() != target) {
+        if (tenant != database && tenant.target() != target) {
             throw misuse(call + " was called for another tenant than its transaction's; begin a transaction for each "
                     + "tenant, after you select it");
         }

@@ -2,7 +2,6 @@ package io.kvonce.spring;
 
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.sql.Statement;
 import java.util.Collection;
 import java.util.List;
 import java.util.regex.Matcher;
@@ -139,8 +138,8 @@ final class CommitHooks implements TransactionSynchronization {
     }
 
     private void execute(String sql) {
-        try (Statement statement = connection.createStatement()) {
-            statement.execute(sql);
+        try {
+            SilentRollback.execute(connection, sql);
         } catch (SQLException e) {
             throw new IllegalStateException("the transaction failed before its commit", e);
         }

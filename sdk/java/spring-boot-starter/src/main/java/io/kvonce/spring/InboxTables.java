@@ -6,8 +6,9 @@ import io.kvonce.SqlInbox;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.Map;
-import java.util.Set;
+import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicReference;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -19,11 +20,16 @@ final class InboxTables {
 
     private final KvonceProperties.Sql properties;
     private final @Nullable String schema;
-    private final Map<DataSource, Map<String, Tables>> byDatabase = new ConcurrentHashMap<>();
-    private final Map<DataSource, Location> locations = new ConcurrentHashMap<>();
-    private final Set<DataSource> created = ConcurrentHashMap.newKeySet();
-    /** The data source that leads to a router's default target, with any wrappers that prepare its connections. */
-    private final Map<DataSource, DataSource> defaults = new ConcurrentHashMap<>();
+    private final Map<DataSource, Target> targets = new ConcurrentHashMap<>();
+
+    /** What is known about one database. */
+    private static final class Target {
+        final Map<String, Tables> consumers = new ConcurrentHashMap<>();
+        final AtomicReference<@Nullable Location> location = new AtomicReference<>();
+        volatile boolean created;
+        /** Leads to a router's default target, with any wrappers that prepare its connections. */
+        volatile @Nullable DataSource wrapped;
+    }
 
     record Tables(Dialect dialect, SqlInbox inbox) {
     }
@@ -35,8 +41,8 @@ final class InboxTables {
 
     /** Returns the checked tables of the selected tenant, or throws a {@link Failure}. Only the first use connects. */
     Tables open(Database database, String consumer) {
-        DataSource target = database.target();
-        Tables tables = find(target, consumer);
+        Target target = target(database.target());
+        Tables tables = target.consumers.get(consumer);
         if (tables != null) {
             return tables;
         }
@@ -52,10 +58,11 @@ final class InboxTables {
     }
 
     /** Warns if a transaction records keys in another database than the one that was checked at startup. */
-    void checkLocation(DataSource target, Connection connection) {
+    void checkLocation(DataSource source, Connection connection) {
         try {
-            Location known = locations.get(target);
-            if (known != null && !known.equals(Location.of(connection, schema)) && locations.remove(target) != null) {
+            var location = target(source).location;
+            Location known = location.get();
+            if (known != null && !known.equals(Location.of(connection, schema)) && location.getAndSet(null) != null) {
                 LOG.warn("Keys are recorded in another database than {}, where nothing deletes the expired ones; {}",
                         known, Location.REMEDY);
             }
@@ -66,17 +73,18 @@ final class InboxTables {
 
     /** Makes the database known to the cleanup. No tenant may be selected. */
     void openDefault(Database database, String consumer) {
-        defaults.put(database.target(), database.source);
+        target(database.target()).wrapped = database.source;
         open(database, consumer);
     }
 
     /** Like {@link #open}, for a caller that holds a connection and could wait forever for a second one. */
     Tables join(DataSource source, Connection connection, String consumer) {
         checkLocation(source, connection);
-        Tables tables = find(source, consumer);
+        Target target = target(source);
+        Tables tables = target.consumers.get(consumer);
         try {
             return tables != null ? tables
-                    : remember(source, consumer, prepare(source, source, Dialect.of(connection), consumer));
+                    : remember(target, consumer, prepare(target, source, Dialect.of(connection), consumer));
         } catch (SQLException e) {
             throw Dialect.POSTGRES.translate(e);
         }
@@ -85,46 +93,46 @@ final class InboxTables {
     /** Creates the tables now if the settings ask for it, so that {@link #join} does not have to. */
     void create(DataSource source) {
         if (properties.createSchema()) {
-            prepare(source, source, inspect(source, source), "any");
+            prepare(target(source), source, inspect(target(source), source), "any");
         }
     }
 
-    private Dialect inspect(DataSource target, DataSource source) {
+    private Dialect inspect(Target target, DataSource source) {
         try (Connection connection = source.getConnection()) {
-            locations.put(target, Location.of(connection, schema));
+            target.location.set(Location.of(connection, schema));
             return Dialect.of(connection);
         } catch (SQLException e) {
             throw Failure.waiting("cannot connect to the database", e);
         }
     }
 
-    private Tables prepare(DataSource target, DataSource source, Dialect dialect, String consumer) {
+    private Tables prepare(Target target, DataSource source, Dialect dialect, String consumer) {
         SqlInbox inbox = SqlInbox.of(dialect, consumer).withTablePrefix(properties.tablePrefix()).withSchema(schema)
                 .withRetention(properties.retention()).withClaimTimeout(properties.claimTimeout());
-        if (properties.createSchema() && !created.contains(target)) {
+        if (properties.createSchema() && !target.created) {
             inbox.createSchema(source);
-            created.add(target);
+            target.created = true;
         }
         return new Tables(dialect, inbox);
     }
 
-    private @Nullable Tables find(DataSource source, String consumer) {
-        return byDatabase.getOrDefault(source, Map.of()).get(consumer);
+    private Target target(DataSource source) {
+        return targets.computeIfAbsent(source, unused -> new Target());
     }
 
-    private Tables remember(DataSource target, String consumer, Tables tables) {
-        byDatabase.computeIfAbsent(target, unused -> new ConcurrentHashMap<>()).put(consumer, tables);
+    private Tables remember(Target target, String consumer, Tables tables) {
+        target.consumers.put(consumer, tables);
         return tables;
     }
 
     /** Deletes the expired keys of all consumers. A database that fails is left alone until its next use. */
     void cleanup() {
-        byDatabase.forEach((target, consumers) -> {
+        targets.forEach((direct, target) -> {
             try {
-                DataSource source = defaults.getOrDefault(target, target);
-                consumers.values().stream().findAny().ifPresent(tables -> tables.inbox.cleanup(source));
+                DataSource source = Objects.requireNonNullElse(target.wrapped, direct);
+                target.consumers.values().stream().findAny().ifPresent(tables -> tables.inbox.cleanup(source));
             } catch (RuntimeException e) {
-                byDatabase.remove(target); // The application may have closed a tenant's pool.
+                target.consumers.clear(); // The application may have closed a tenant's pool.
                 LOG.warn("Cannot delete expired keys; retrying after the next message: {}", e.getMessage());
             }
         });

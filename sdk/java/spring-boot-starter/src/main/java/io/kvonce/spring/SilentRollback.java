@@ -46,19 +46,17 @@ final class SilentRollback {
 
     void check(@Nullable ConnectionHolder holder) {
         try {
-            if (holder != null) {
-                probe(holder.getConnection());
+            if (holder != null && holder.getConnection().getMetaData().getDatabaseProductName().equals("PostgreSQL")) {
+                execute(holder.getConnection(), "SELECT 1");
             }
         } catch (SQLException e) {
             reaction.accept(e);
         }
     }
 
-    private static void probe(Connection connection) throws SQLException {
-        if (connection.getMetaData().getDatabaseProductName().equals("PostgreSQL")) {
-            try (Statement statement = connection.createStatement()) {
-                statement.execute("SELECT 1");
-            }
+    static void execute(Connection connection, String sql) throws SQLException {
+        try (Statement statement = connection.createStatement()) {
+            statement.execute(sql);
         }
     }
 }

@@ -25,11 +25,13 @@ install_once() {
 # install_conda NAME PACKAGES... installs programs from conda-forge.
 install_conda() { install_once "$1" "${*:2}" micromamba create -y -q -p "$brokers/$1" -c conda-forge "${@:2}"; }
 
-# install_pypi NAME installs the packages in .ci/requirements/NAME.txt into a virtual environment.
 # 3.11 is the oldest version that the Python SDK supports, and not every distribution has it.
+interpreter=python=3.11.17
+install_cpython() { install_conda cpython "$interpreter"; }
+
+# install_pypi NAME installs the packages in .ci/requirements/NAME.txt into a virtual environment.
 install_pypi() {
-	local interpreter=python=3.11.17
-	install_conda cpython "$interpreter"
+	install_cpython
 	install_once "$1" "$interpreter $(grep '^[^#]' "$requirements/$1.txt")" create_venv "$1"
 }
 

@@ -150,7 +150,7 @@ func TestFailedKeyFunctionCanBeCalledAgain(t *testing.T) {
 	require.ErrorIs(t, envelope.Invalid, outage)
 	require.NotNil(t, envelope.Extract)
 	outage = nil
-	message, err := envelope.Extract()
-	require.NoError(t, err)
-	require.Equal(t, "0", message.Key)
+	again := envelope.Extract()
+	require.NoError(t, again.Invalid)
+	require.Equal(t, "0", again.Message.Key)
 }

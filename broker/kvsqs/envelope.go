@@ -65,6 +65,13 @@ func keepGroupOrder(envelopes []consume.Envelope, group []int, id string) {
 	}
 	for _, i := range group {
 		envelopes[i].OrderKey = key
+		if extract := envelopes[i].Extract; extract != nil {
+			envelopes[i].Extract = func() consume.Envelope {
+				again := extract()
+				again.OrderKey = key
+				return again
+			}
+		}
 	}
 }
 

@@ -328,8 +328,9 @@ func TestStoreNeverSeesAnInvalidMessage(t *testing.T) {
 // withoutKeyFor returns an envelope whose extraction asks for a retry during the next d.
 func withoutKeyFor(d time.Duration) Envelope {
 	registry := sourcetest.DownFor(d, fmt.Errorf("extract the message key: %w", RetryLater(errInjected)))
-	return Envelope{Invalid: registry(""), HeartbeatInterval: time.Second, Extract: func() (Message, error) {
-		return Message{Key: "extracted", Entity: "account", Sequence: 1}, registry("")
+	return Envelope{Invalid: registry(""), HeartbeatInterval: time.Second, Extract: func() Envelope {
+		message := Message{Key: "extracted", Entity: "account", Sequence: 1}
+		return Envelope{Message: message, OrderKey: "customer", Invalid: registry("")}
 	}}
 }
 
@@ -346,6 +347,18 @@ func TestRunWaitsInOrderForAKeyFunctionThatAsksForARetry(t *testing.T) {
 		require.Equal(t, 19*time.Second, monitor.Status().Stalled)
 		f.advance(time.Minute)
 		require.Equal(t, []string{"extracted", "later0"}, f.Keys("attempt"))
+		require.True(t, f.Empty())
+	})
+}
+
+func TestRunUsesTheOrderKeyOfTheRepeatedExtraction(t *testing.T) {
+	withRunFixture(t, func(t *testing.T, f *runFixture) {
+		f.Publish("first", 1, withoutKeyFor(time.Second))
+		f.Publish("later", 1, Envelope{OrderKey: "customer"})
+		f.start(attemptsTake(20*time.Second, attemptSucceeded))
+		f.advance(10 * time.Second)
+		require.Equal(t, []string{"extracted"}, f.Keys("attempt"))
+		f.advance(time.Minute)
 		require.True(t, f.Empty())
 	})
 }

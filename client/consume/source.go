@@ -39,8 +39,8 @@ type Envelope struct {
 	// the dead-letter target without running the handler.
 	Invalid error
 	// Extract, if not nil, repeats that extraction. While Invalid is marked with [RetryLater], Run
-	// calls it with a backoff to replace Message and Invalid. Replay never calls it.
-	Extract func() (Message, error)
+	// calls it with a backoff to replace Message, Invalid and OrderKey. Replay never calls it.
+	Extract func() Envelope
 	// OrderKey groups messages that must be handled one at a time, in order. An empty OrderKey
 	// means that the message is unordered. Run also orders messages with the same Message.Entity,
 	// but those messages do not have to lose ownership together.

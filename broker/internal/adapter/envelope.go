@@ -55,10 +55,7 @@ func (x Extractor[M]) describe(native M, message *consume.Message) (err error) {
 func Repeatable[M any](native M, describe func(M) consume.Envelope) consume.Envelope {
 	envelope := describe(native)
 	if envelope.Invalid != nil {
-		envelope.Extract = func() (consume.Message, error) {
-			again := describe(native)
-			return again.Message, again.Invalid
-		}
+		envelope.Extract = func() consume.Envelope { return describe(native) }
 	}
 	return envelope
 }

@@ -67,6 +67,10 @@ final class Database {
         return routes() ? next().target() : source;
     }
 
+    DataSource outerTarget() {
+        return routes() ? next().source : source;
+    }
+
     private Database next() {
         return new Database((DataSource) Objects.requireNonNull(ReflectionUtils.invokeMethod(TARGET, router)));
     }

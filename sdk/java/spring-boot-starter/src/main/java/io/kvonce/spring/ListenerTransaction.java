@@ -43,6 +43,9 @@ final class ListenerTransaction {
     private final ConnectionHolder original;
     private final ConnectionHolder bound;
     private final Object tenant;
+    private final Object outerTenant;
+    /** Whether the latest service only reads, so that an inner router may be selecting a replica. */
+    private boolean reading;
     private @Nullable Failure mismatch;
 
     ListenerTransaction(TransactionPlan plan, ConnectionHolder holder, TransactionStatus status) {
@@ -51,6 +54,7 @@ final class ListenerTransaction {
         original = holder;
         bound = plan.database().routes() ? new CheckedHolder() : holder;
         tenant = plan.tenant();
+        outerTenant = plan.outerTenant();
         services = plan.definition() != TransactionPlan.SUPPLIED ? null
                 : new ServiceCalls(plan.method(), HAS_HIBERNATE ? HibernateEntities.of(plan.manager(), status) : null);
     }
@@ -122,6 +126,7 @@ final class ListenerTransaction {
     }
 
     private void check(String participant, TransactionDefinition wanted) {
+        reading = wanted.isReadOnly();
         checkTenant(participant);
         int level = wanted.getIsolationLevel();
         if (level > plan.definition().getIsolationLevel() && level > actualIsolation()) {
@@ -145,7 +150,13 @@ final class ListenerTransaction {
     }
 
     private void checkTenant(String participant) {
-        if (!tenant.equals(plan.tenant())) {
+        if (tenant.equals(plan.tenant())) {
+            return;
+        }
+        if (reading && outerTenant.equals(plan.outerTenant())) {
+            plan.method().warnOnce(participant + " selects another data source, but uses the listener's connection",
+                    "unless that is a replica, " + TransactionPlan.TENANT_REMEDY);
+        } else {
             report(participant + " is meant for another tenant or data source than the listener's transaction uses",
                     TransactionPlan.TENANT_REMEDY);
         }

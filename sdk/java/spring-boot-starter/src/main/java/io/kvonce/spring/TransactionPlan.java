@@ -52,6 +52,11 @@ record TransactionPlan(OnceMethod method, TransactionDefinition definition, Plat
         return Arrays.asList(database.target(), hibernateTenant.get());
     }
 
+    /** Like {@link #tenant}, but ignores routers inside the first one. */
+    List<@Nullable Object> outerTenant() {
+        return Arrays.asList(database.outerTarget(), hibernateTenant.get());
+    }
+
     static TransactionAttribute definition(OnceMethod method, ConfigurableListableBeanFactory beans) {
         AnnotationTransactionAttributeSource source = new AnnotationTransactionAttributeSource(false);
         source.setEmbeddedValueResolver(new EmbeddedValueResolver(beans));

@@ -92,6 +92,11 @@ class TenantTest extends WithBroker<KafkaBroker> {
             script.run(body);
         }
 
+        @Transactional(readOnly = true)
+        public void read(JdbcTemplate database) {
+            database.execute("SELECT 1");
+        }
+
         public void plain(String body) throws Exception {
             script.run(body);
         }
@@ -118,6 +123,32 @@ class TenantTest extends WithBroker<KafkaBroker> {
         awaitLog(participant + " is meant for another tenant");
         awaitHealth("DOWN");
         awaitLedger("a " + method);
+    }
+
+    static class ReadsReplica {
+        @Autowired
+        Service service;
+        @Autowired
+        JdbcTemplate database;
+
+        @KafkaListener(id = "${test.name}", topics = "${test.name}")
+        @Once(consumer = "${test.name}", key = "#body")
+        public void on(String body) throws Exception {
+            Tenants.CURRENT.set("b");
+            service.read(database);
+            Tenants.CURRENT.set(body);
+            service.annotated(body);
+        }
+    }
+
+    @Test
+    void letsOnlyAReadOnlyServiceSwitchAnInnerRouter() throws Exception {
+        send("a", "b");
+        start(List.of(ReadsReplica.class, Service.class, Tenants.class), "test.nested=true");
+        awaitLog("Service.annotated is meant for another tenant");
+        awaitLog("Service.read selects another data source");
+        awaitHealth("DOWN");
+        awaitLedger("a");
     }
 
     static class Resolver implements CurrentTenantIdentifierResolver<String> {

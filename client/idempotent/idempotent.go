@@ -145,9 +145,10 @@ func NothingDone(ctx context.Context) {
 // Wrap adds deduplication to next. It panics if Client, Service or Principal is not set, or if
 // Service exceeds 1,024 bytes.
 //
-// Put authentication, rate limits and panic recovery outside Wrap. Put timeouts inside, because next
-// does not see an outer deadline. Whatever turns errors into responses must be inside too, so wrap
-// a whole Echo or Gin router instead of using an adapter such as echo.WrapMiddleware.
+// Put authentication, rate limits and panic recovery outside Wrap. Set a context deadline inside,
+// because next does not see an outer one. Keep [http.TimeoutHandler] outside, because the attempt
+// ends when next returns. Whatever turns errors into responses must be inside, so wrap a whole Echo
+// or Gin router instead of using an adapter such as echo.WrapMiddleware.
 func (m Middleware) Wrap(next http.Handler) http.Handler {
 	if m.Client == nil || m.Service == "" || m.Principal == nil {
 		panic("idempotent: Middleware requires Client, Service and Principal")

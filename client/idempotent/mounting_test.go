@@ -69,7 +69,7 @@ func TestLateRecoveryOrSuccessDoesNotProveTheMountingWrong(t *testing.T) {
 }
 
 func TestHandlerThatOutlivesAnOuterDeadlineCausesOneWarning(t *testing.T) {
-	const remedy = "put the timeout inside Wrap"
+	const remedy = "set a context deadline inside Wrap"
 	s := newSupervised(t)
 	s.Grace = time.Hour
 	post := func(ctx context.Context, caller string) (warnings int) {

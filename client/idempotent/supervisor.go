@@ -59,7 +59,7 @@ func (s *supervisor) watchCaller(ctx, caller context.Context) {
 func (s *supervisor) watchDeadline(ctx context.Context, deadline time.Time) {
 	if await(ctx, time.After(time.Until(deadline))) {
 		s.warnOnce(s.warn, "the handler has outlived the request's deadline, which it does not see; "+
-			"if it should stop then, put the timeout inside Wrap")
+			"if it should stop then, set a context deadline inside Wrap, but keep http.TimeoutHandler outside")
 	}
 }
 

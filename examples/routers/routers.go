@@ -4,7 +4,9 @@
 package routers
 
 import (
+	"context"
 	"crypto/subtle"
+	"errors"
 	"net/http"
 	"time"
 
@@ -13,6 +15,9 @@ import (
 	chimiddleware "github.com/go-chi/chi/v5/middleware"
 	"github.com/labstack/echo/v5"
 	echomiddleware "github.com/labstack/echo/v5/middleware"
+	"golang.org/x/time/rate"
+
+	"github.com/kvonce/kvonce/client/idempotent"
 )
 
 // wrapper lets the tests compare each mounting with and without the middleware.
@@ -22,14 +27,17 @@ type wrapper interface {
 
 func mountStandard(keys wrapper, timeout time.Duration, routes func(*http.ServeMux)) http.Handler {
 	api := http.NewServeMux()
+	api.HandleFunc("/", notFound)
 	routes(api)
-	return authenticate(keys.Wrap(http.TimeoutHandler(api, timeout, "timed out")))
+	return limitRate(authenticate(keys.Wrap(withDeadline(api, timeout))))
 }
 
 func mountChi(keys wrapper, timeout time.Duration, routes func(chi.Router)) http.Handler {
 	api := chi.NewRouter()
-	api.Use(chimiddleware.Recoverer, chimiddleware.BasicAuth("shop", passwords))
+	api.Use(chimiddleware.Recoverer, limitRate, chimiddleware.BasicAuth("shop", passwords))
 	api.Use(keys.Wrap, chimiddleware.Timeout(timeout))
+	api.NotFound(notFound)
+	api.MethodNotAllowed(notFound)
 	routes(api)
 	return api
 }
@@ -37,21 +45,75 @@ func mountChi(keys wrapper, timeout time.Duration, routes func(chi.Router)) http
 func mountEcho(keys wrapper, timeout time.Duration, routes func(*echo.Echo)) http.Handler {
 	api := echo.New() // set your HTTPErrorHandler on both routers
 	api.Use(echomiddleware.ContextTimeout(timeout))
+	api.RouteNotFound("/*", echo.WrapHandler(http.HandlerFunc(notFound)))
 	routes(api)
-	front := echo.New()
-	front.Use(echomiddleware.Recover(), echomiddleware.BasicAuth(validate))
-	front.Any("/*", echo.WrapHandler(keys.Wrap(api)))
-	return front
+	front, protected := echo.New(), keys.Wrap(api)
+	front.Use(echomiddleware.Recover())
+	front.Any("/*", func(c *echo.Context) error {
+		c.Request().Pattern = "" // otherwise all routes can share one scope for keys
+		protected.ServeHTTP(c.Response(), c.Request())
+		return nil
+	}, echomiddleware.BasicAuth(validate))
+	return limitRate(front)
 }
 
 func mountGin(keys wrapper, timeout time.Duration, routes func(*gin.Engine)) http.Handler {
 	api := gin.New()
-	api.Use(writeErrors) // your middleware that responds to c.Errors
+	api.Use(ginDeadline(timeout), writeErrors) // writeErrors is your middleware for c.Errors
+	api.Use(func(c *gin.Context) { c.Set(gin.AuthUserKey, userOf(c.Request)) })
+	api.NoRoute(gin.WrapF(notFound))
 	routes(api)
 	front := gin.New()
-	front.Use(gin.Recovery(), gin.BasicAuth(passwords))
-	front.Any("/*path", gin.WrapH(keys.Wrap(http.TimeoutHandler(api, timeout, "timed out"))))
-	return front
+	front.Use(gin.Recovery())
+	resetStatus := func(c *gin.Context) { c.Status(http.StatusOK) } // NoRoute presets 404
+	front.NoRoute(gin.BasicAuth(passwords), resetStatus, gin.WrapH(keys.Wrap(api)))
+	return limitRate(front)
+}
+
+// notFound keeps its 404 from being stored, because a retry may reach a newer instance that has the
+// route.
+func notFound(w http.ResponseWriter, r *http.Request) {
+	idempotent.NothingDone(r.Context())
+	http.NotFound(w, r)
+}
+
+// withDeadline waits for the handler, unlike http.TimeoutHandler. It responds with 504 for one that
+// gives up silently, which would otherwise count as a success.
+func withDeadline(next http.Handler, timeout time.Duration) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), timeout)
+		defer cancel()
+		next.ServeHTTP(w, r.WithContext(ctx))
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			w.WriteHeader(http.StatusGatewayTimeout) // has no effect if the handler has responded
+		}
+	})
+}
+
+// ginDeadline is like withDeadline, but runs before Gin turns silence into a 200.
+func ginDeadline(timeout time.Duration) gin.HandlerFunc {
+	return func(c *gin.Context) {
+		ctx, cancel := context.WithTimeout(c.Request.Context(), timeout)
+		defer cancel()
+		c.Request = c.Request.WithContext(ctx)
+		c.Next()
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) && !c.Writer.Written() && c.Writer.Status() == http.StatusOK {
+			c.Status(http.StatusGatewayTimeout)
+		}
+	}
+}
+
+// limiter stands for the application's rate limiter, which usually counts each caller separately.
+var limiter = rate.NewLimiter(10_000, 10_000)
+
+func limitRate(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !limiter.Allow() {
+			http.Error(w, "too many requests", http.StatusTooManyRequests)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 func writeErrors(c *gin.Context) {

@@ -15,6 +15,7 @@ import (
 	"github.com/gin-gonic/gin"
 	"github.com/labstack/echo/v5"
 	"github.com/stretchr/testify/require"
+	"golang.org/x/time/rate"
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/idempotent"
@@ -62,13 +63,15 @@ var requests = []request{
 	{outcome: "paid", method: "GET", status: 201, retry: servedAgain, runs: 3},
 	{outcome: "empty", status: 204, retry: replayed, runs: 1},
 	{outcome: "declined", status: 402, retry: replayed, runs: 1},
-	{status: 404, retry: replayed},
+	{status: 404, retry: servedAgain},
 	{outcome: "limited", status: 429, retry: uncertain, runs: 1},
 	{outcome: "failed", status: 500, retry: uncertain, runs: 1},
 	{outcome: "unavailable", status: 503, retry: servedAgain, runs: 3},
 	{outcome: "panic", retry: uncertain, runs: 1},
 	{outcome: "truncated", retry: uncertain, runs: 1},
 	{outcome: "slow", timeout: 10 * time.Millisecond, retry: uncertain, runs: 1},
+	{outcome: "late", timeout: 10 * time.Millisecond, status: 201, retry: replayed, runs: 1},
+	{outcome: "stream", method: "GET", status: 200, retry: servedAgain, runs: 3},
 	{outcome: "silent", status: 200, retry: replayed, runs: 1},
 }
 
@@ -116,7 +119,7 @@ func (r request) check(t *testing.T, control, protected http.Handler) {
 			require.Equal(t, want, got)
 		}
 	}
-	require.NotRegexp(t, "whole router|inside Wrap", logs.String())
+	require.NotRegexp(t, "whole router|deadline", logs.String())
 }
 
 type noMiddleware struct{}
@@ -128,21 +131,28 @@ func TestMountings(t *testing.T) {
 	c, err := client.Open(t.Context(), client.WithEndpoints(cluster.Endpoints()...))
 	require.NoError(t, err)
 	defer c.Close(context.Background())
-	keys := idempotent.Middleware{Client: c, Principal: userOf, StrictRefusals: true, NoOlderProcess: true}
+	// Without NoOlderProcess, a catch-all route pattern would make all paths share their keys.
+	keys := idempotent.Middleware{Client: c, Principal: userOf, StrictRefusals: true, Lease: 5 * time.Minute}
 	for name, mount := range mountings {
 		keys.Service = name
+		t.Run(name+"/rate limit", func(t *testing.T) { testRateLimit(t, mount(&shop{}, keys, time.Hour)) })
 		for _, r := range requests {
 			t.Run(name+"/"+r.outcome, func(t *testing.T) {
 				s, timeout := &shop{}, cmp.Or(r.timeout, time.Hour)
-				r.check(t, mount(t.Context(), &shop{}, noMiddleware{}, timeout), mount(t.Context(), s, keys, timeout))
-				// http.TimeoutHandler can respond before its handler has started.
-				require.Eventually(t, func() bool { return s.runs.Load() >= r.runs }, time.Minute, time.Millisecond)
+				r.check(t, mount(&shop{}, noMiddleware{}, timeout), mount(s, keys, timeout))
 				require.Equal(t, r.runs, s.runs.Load())
 			})
 		}
 	}
-	keys.Service = "adapter"
+	keys.Service, keys.NoOlderProcess = "adapter", true
 	t.Run("echo.WrapMiddleware", func(t *testing.T) { testEchoAdapter(t, keys) })
+}
+
+// Behind the middleware, the limiter's 429 would make the request uncertain.
+func testRateLimit(t *testing.T, handler http.Handler) {
+	defer func(usual *rate.Limiter) { limiter = usual }(limiter)
+	limiter = rate.NewLimiter(0, 0)
+	request{outcome: "paid", status: 429, retry: servedAgain}.check(t, handler, handler)
 }
 
 // With the mounting that the guide advises against, errors still reach the caller.

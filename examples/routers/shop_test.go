@@ -18,29 +18,25 @@ import (
 // shop is one application, with a handler in the style of each router.
 type shop struct {
 	runs atomic.Int64
-	// stalled, if set, keeps a slow handler from racing with the response of http.TimeoutHandler.
-	stalled <-chan struct{}
 }
 
-var mountings = map[string]func(context.Context, *shop, wrapper, time.Duration) http.Handler{
-	"standard": func(ctx context.Context, s *shop, keys wrapper, timeout time.Duration) http.Handler {
-		s.stalled = ctx.Done()
+var mountings = map[string]func(*shop, wrapper, time.Duration) http.Handler{
+	"standard": func(s *shop, keys wrapper, timeout time.Duration) http.Handler {
 		return mountStandard(keys, timeout, func(api *http.ServeMux) { api.Handle("/charges/{outcome}", s) })
 	},
-	"chi": func(_ context.Context, s *shop, keys wrapper, timeout time.Duration) http.Handler {
+	"chi": func(s *shop, keys wrapper, timeout time.Duration) http.Handler {
 		return mountChi(keys, timeout, func(api chi.Router) { api.Handle("/charges/{outcome}", s) })
 	},
-	"echo": func(_ context.Context, s *shop, keys wrapper, timeout time.Duration) http.Handler {
+	"echo": func(s *shop, keys wrapper, timeout time.Duration) http.Handler {
 		return mountEcho(keys, timeout, func(api *echo.Echo) { api.Any("/charges/:outcome", s.serveEcho) })
 	},
-	"gin": func(ctx context.Context, s *shop, keys wrapper, timeout time.Duration) http.Handler {
-		s.stalled = ctx.Done()
+	"gin": func(s *shop, keys wrapper, timeout time.Duration) http.Handler {
 		return mountGin(keys, timeout, func(api *gin.Engine) { api.Any("/charges/:outcome", s.serveGin) })
 	},
 }
 
 // charge returns the status to respond with, which is 0 for none.
-func (s *shop) charge(ctx context.Context, w io.Writer, outcome string) (int, error) {
+func (s *shop) charge(ctx context.Context, w http.ResponseWriter, outcome string) (int, error) {
 	s.runs.Add(1)
 	switch outcome {
 	case "failed":
@@ -53,10 +49,16 @@ func (s *shop) charge(ctx context.Context, w io.Writer, outcome string) (int, er
 	case "panic":
 		panic("bug")
 	case "slow":
-		if <-ctx.Done(); s.stalled != nil {
-			<-s.stalled
-		}
+		<-ctx.Done()
 		return 0, ctx.Err()
+	case "late":
+		<-ctx.Done()
+		return http.StatusCreated, nil
+	case "stream":
+		_, _ = io.WriteString(w, "event")
+		if err := http.NewResponseController(w).Flush(); err != nil {
+			panic(err)
+		}
 	}
 	return map[string]int{"paid": 201, "empty": 204, "declined": 402, "limited": 429, "unavailable": 503}[outcome], nil
 }
@@ -87,10 +89,11 @@ func (s *shop) serveEcho(c *echo.Context) error {
 
 func (s *shop) serveGin(c *gin.Context) {
 	switch status, err := s.charge(c.Request.Context(), c.Writer, c.Param("outcome")); {
+	case errors.Is(err, context.DeadlineExceeded): // The timeout middleware responds.
 	case err != nil:
 		_ = c.Error(err)
 	case status == http.StatusCreated:
-		c.JSON(status, "charged")
+		c.JSON(status, c.MustGet(gin.AuthUserKey))
 	case status != 0:
 		c.Status(status) // Gin writes it after all middleware has returned.
 	}

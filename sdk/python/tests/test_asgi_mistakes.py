@@ -63,7 +63,7 @@ def test_a_handler_that_outlives_an_outer_timeout_causes_one_warning(caplog):
         await client.aclose()
 
     asyncio.run(main())
-    assert caplog.text.count("put the timeout inside") == 1
+    assert caplog.text.count("set timeouts on the handler's own calls") == 1
 
 
 def second_instance(app):

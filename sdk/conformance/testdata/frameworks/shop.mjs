@@ -10,3 +10,5 @@ export async function charge(order, key) {
 }
 
 export const userOf = (req) => Buffer.from(req.get("X-User") ?? "", "latin1").toString();
+
+export const limitRate = (_req, _res, next) => next();

@@ -60,3 +60,7 @@ def charge(order: str, key: str) -> dict[str, str]:
 
 def user_of(scope: dict) -> str:
     return dict(scope["headers"]).get(b"x-user", b"").decode()
+
+
+def RateLimiter(app: object) -> object:  # noqa: N802 - it stands for a middleware class
+    return app

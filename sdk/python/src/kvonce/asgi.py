@@ -264,7 +264,7 @@ class IdempotencyMiddleware:
             if run.task and not run.task.done() and not run.buffer.complete:
                 self._warn_once(
                     "a request to %r was cancelled, but its handler continues; "
-                    "if a timeout should stop the handler, put the timeout inside IdempotencyMiddleware"
+                    "if it should stop sooner, set timeouts on the handler's own calls"
                 )
             raise
         return task.result()

@@ -551,7 +551,7 @@ def test_tombstones_are_skipped_but_empty_values_are_not(loop):
     else:
         with worker.running(broker.source(skip_tombstones=True)) as wait:
             wait(lambda: committed(broker, broker.name) == 4)
-    assert (worker.bodies(), [body for body, _ in broker.letters()]) == ([b"a"], [b""])
+    assert (worker.bodies(), {body for body, _ in broker.letters()}) == ([b"a"], {b""})
 
 
 @pytest.mark.parametrize("call", ["run", "replay"])

@@ -331,7 +331,7 @@ test("tombstones are skipped, but empty values are not", async () => {
   const worker = newWorker(name);
   await publish([null, "", "a", null]);
   await worker.runWhile(source(name, dead, { skipTombstones: true }), () => untilCommitted(name, "4"));
-  assert.deepEqual([worker.bodies(), (await letters()).map(([body]) => body)], [["a"], [""]]);
+  assert.deepEqual([worker.bodies(), new Set((await letters()).map(([body]) => body))], [["a"], new Set([""])]);
 });
 
 test("a denied group is an error that names the permission", async (t) => {

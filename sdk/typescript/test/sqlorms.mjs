@@ -81,13 +81,21 @@ const orms = {
   },
 };
 
+async function until(condition) {
+  const deadline = performance.now() + 120_000;
+  while (!(await condition())) {
+    assert.ok(performance.now() < deadline, `timed out waiting for ${condition}`);
+    await setTimeout(10);
+  }
+}
+
 /** Runs `handle` once every connection of a recipe's pool has a handler. Returns the distinct statuses. */
 async function fillPool(name, handle) {
   const size = name === "sequelize" ? 5 : 10;
   let started = 0;
   async function handler(tx) {
     started++;
-    while (started < size) await setTimeout(10);
+    await until(() => started >= size);
     await handle(tx);
   }
   const logger = { warn() {}, error() {} };
@@ -261,8 +269,9 @@ for (const name of ["typeorm", "kysely"]) {
     await fillPool(name, async () => {
       const query = waits.run(true, () => run(db, "SELECT 1")).catch(String);
       outcomes.push(await Promise.race([query, setTimeout(45_000, "deadlock", { ref: false })]));
-      while (outcomes.length < 10) await setTimeout(10);
+      await until(() => outcomes.length >= 10);
     });
+    assert.equal(outcomes.length, 10);
     for (const outcome of outcomes) assert.match(outcome, /timeout exceeded/);
     assert.ok(warnings() > 0);
   });

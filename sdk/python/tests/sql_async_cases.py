@@ -242,28 +242,28 @@ async def test_the_recipe(monkeypatch, caplog):
     monkeypatch.setenv("DATABASE_URL", "postgresql+asyncpg://")
     column("CREATE DATABASE recipe")  # TypeScript's recipes use the same table at the same time.
     monkeypatch.setenv("PGDATABASE", "recipe")
-    import debits
+    import async_ledger
 
     column("CREATE TABLE debits (payment text, cents integer)")
-    await debits.start()
-    await asyncio.gather(*(debits.receive(b'{"id": "1", "cents": 5}') for _ in range(3)))
+    await async_ledger.start()
+    await asyncio.gather(*(async_ledger.receive(b'{"id": "1", "cents": 5}') for _ in range(3)))
     commits = []
-    sqlalchemy.event.listen(debits.engine.sync_engine, "commit", commits.append)
+    sqlalchemy.event.listen(async_ledger.engine.sync_engine, "commit", commits.append)
     with pytest.raises(kvonce.ConflictError):
-        await debits.receive(b'{"id": "1", "cents": 6}')
+        await async_ledger.receive(b'{"id": "1", "cents": 6}')
     column("UPDATE kvonce_inbox_messages SET state = 'pending'")
     with pytest.raises(kvonce.KvonceError, match="UNCERTAIN"):
-        await debits.receive(b'{"id": "1", "cents": 5}')
+        await async_ledger.receive(b'{"id": "1", "cents": 5}')
     assert len(commits) == 2
     assert "open transaction" not in caplog.text
-    async with debits.engine.connect() as connection:
+    async with async_ledger.engine.connect() as connection:
         await connection.exec_driver_sql("UPDATE debits SET cents = 5")
-        await debits.inbox.check_async(connection)
+        await async_ledger.inbox.check_async(connection)
     assert "check commits the open transaction" in caplog.text
-    scoped = async_scoped_session(async_sessionmaker(debits.engine), asyncio.current_task)
-    assert await debits.inbox.once_async(scoped, "2", lambda session: session is scoped)
+    scoped = async_scoped_session(async_sessionmaker(async_ledger.engine), asyncio.current_task)
+    assert await async_ledger.inbox.once_async(scoped, "2", lambda session: session is scoped)
     await scoped.remove()
-    await debits.engine.dispose()
+    await async_ledger.engine.dispose()
     assert column("SELECT cents FROM debits") == [5]
 
 

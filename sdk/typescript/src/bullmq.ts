@@ -5,6 +5,7 @@ import process from "node:process";
 import { setTimeout } from "node:timers/promises";
 
 import type { Consumer } from "./consumer/consumer.js";
+import type { Throttle } from "./consumer/log.js";
 import { BrokerMessage, CODE_HEADER, CONSUMER_HEADER, decide, type Decision, describe } from "./consumer/message.js";
 import { type Labels, REASON_HEADER } from "./consumer/message.js";
 import { type Letter, Replay, type ReplayOptions, type ReplayReport } from "./consumer/replay.js";
@@ -19,6 +20,7 @@ export interface BullJob {
   data: unknown;
   opts: { removeOnFail?: unknown };
   timestamp: number;
+  attemptsStarted: number;
   failedReason?: string | undefined;
   moveToDelayed(timestamp: number, token?: string): Promise<void>;
   remove(options: { removeChildren: boolean }): Promise<void>;
@@ -40,8 +42,10 @@ export function processor<C>(consumer: Consumer<C>): (job: BullJob, token?: stri
     const decision = await consumer.attempt(toMessage(job)).catch(blocked);
     if (decision.needsDeadLetter) throw bullError("UnrecoverableError", toFailedReason(decision.headers));
     if (!decision.retry) return decision.status;
+    // Other processes may have made the earlier attempts.
+    const delayMs = Math.max(decision.delayMs, consumer.delayMs(decision, job.attemptsStarted - 1));
     // A job that cannot be delayed must not fail. It returns as a stalled job.
-    await job.moveToDelayed(Date.now() + decision.delayMs, token).catch(blocked);
+    await job.moveToDelayed(Date.now() + delayMs, token).catch(blocked);
     throw bullError("DelayedError", "the job waits for a retry");
   };
 }
@@ -64,17 +68,24 @@ export async function replay<C>(
   queue: BullQueue,
   options: ReplayOptions = {},
 ): Promise<ReplayReport> {
-  return new Replay(consumer, options).run(letters(queue));
+  return new Replay(consumer, options).run(letters(queue, consumer.log));
 }
 
-async function* letters(queue: BullQueue): AsyncGenerator<Letter> {
+async function* letters(queue: BullQueue, log: Throttle): AsyncGenerator<Letter> {
   for (const job of await queue.getJobs("failed", 0, -1, true)) {
     const labels = toLabels(job.failedReason ?? "");
     // Any other failure may have been a conflict, whose key is older than its job.
     const times = CONSUMER_HEADER in labels || job.failedReason === STALLED ? [job.timestamp] : [];
-    const settle = (remove: boolean) => (remove ? job.remove({ removeChildren: false }) : undefined);
+    const settle = (remove: boolean) => (remove ? removeJob(job, log) : undefined);
     yield { message: toMessage(job), variant: undefined, labels, times, isForeign: false, settle };
   }
+}
+
+/** BullMQ refuses to remove some jobs, such as a scheduler's last. They must not block the rest. */
+async function removeJob(job: BullJob, log: Throttle): Promise<void> {
+  await job.remove({ removeChildren: false }).catch((error: unknown) => {
+    log.write("warn", `the job ${JSON.stringify(job.id)} is applied, but stays in the failed set: ${describe(error)}`);
+  });
 }
 
 /** Stored fingerprints depend on these bytes. */

@@ -10,9 +10,10 @@ from datetime import UTC, datetime
 from functools import partial
 from inspect import Parameter, Signature
 from queue import Empty
+from time import sleep
 from typing import Any
 
-from celery.exceptions import Reject, Retry  # type: ignore[import-untyped]
+from celery.exceptions import Reject, Retry, SoftTimeLimitExceeded  # type: ignore[import-untyped]
 from kombu.utils.imports import symbol_by_name
 
 from ._consumer.base import Consumer
@@ -98,15 +99,16 @@ class _Runner:
             decision = self._attempt(task.request, value)
             if decision.needs_dead_letter:
                 now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+                headers = {**decision.headers, TIMESTAMP_HEADER: now}
                 with self._dead_letters() as queue:
-                    queue.put({self.argument: value}, headers={**decision.headers, TIMESTAMP_HEADER: now})
+                    queue.put({self.argument: value}, serializer=task.serializer, headers=headers)
         except Exception as error:
             _log.error("consumer %r: the task %r is blocked: %s", self.consumer.name, task.name, describe_error(error))
             decision = Decision("waiting", error, _ERROR_DELAY)
         if decision.needs_dead_letter:
             raise DeadTaskError(decision.headers[REASON_HEADER])
-        if decision.retry:
-            self._retry(task, decision.delay)
+        if decision.retry:  # Other processes may have made the earlier attempts.
+            self._retry(task, max(decision.delay, self.consumer._delay(decision, task.request.retries)))
 
     def _attempt(self, request: Any, value: object) -> Decision:
         """In a direct call, a handler's `retry()` only raises, and publishes no second copy."""
@@ -124,6 +126,8 @@ class _Runner:
         except Retry:
             raise
         except Exception as error:  # Celery would drop a task whose retry it cannot publish.
+            with suppress(SoftTimeLimitExceeded):
+                sleep(min(delay, _ERROR_DELAY))  # A requeued task returns at once.
             raise Reject(describe_error(error), requeue=True) from error
 
     def _connect(self) -> Any:
@@ -131,7 +135,8 @@ class _Runner:
 
     @contextmanager
     def _dead_letters(self) -> Iterator[Any]:
-        with self._connect() as connection, connection.SimpleQueue(self.dead_letter_queue) as queue:
+        accept = ["json", *self.app.conf.accept_content]
+        with self._connect() as connection, connection.SimpleQueue(self.dead_letter_queue, accept=accept) as queue:
             yield queue
 
     def _letters(self, consumer: str) -> Generator[Letter, None, None]:

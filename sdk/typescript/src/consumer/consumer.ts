@@ -204,11 +204,19 @@ export abstract class Consumer<C = never> {
     } else if (history.waits >= QUIET_WAITS || !(error instanceof KvonceError && error.code === "IN_PROGRESS")) {
       this.log.warn("a message is waiting", `${text}: ${describe(error)}`);
     }
-    const isFailure = status === "failed" || isRetryLater(error);
-    const [first, longest] = isFailure ? this.#backoffMs : WAIT_BACKOFF_MS;
-    const delayMs = Math.min(longest, first * 2 ** (isFailure ? history.failures++ : history.waits++));
-    return decide(this.name, status, error, key, Math.ceil(delayMs * (0.5 + Math.random() / 2)));
+    const retries = isFailure(status, error) ? history.failures++ : history.waits++;
+    return decide(this.name, status, error, key, this.delayMs({ status, error }, retries));
   }
+
+  /** @internal Chooses the delay of a message that has already been retried this many times. */
+  delayMs({ status, error }: Pick<Decision, "status" | "error">, retries: number): number {
+    const [first, longest] = isFailure(status, error) ? this.#backoffMs : WAIT_BACKOFF_MS;
+    return Math.ceil(Math.min(longest, first * 2 ** retries) * (0.5 + Math.random() / 2));
+  }
+}
+
+function isFailure(status: Decision["status"], error: unknown): boolean {
+  return status === "failed" || isRetryLater(error);
 }
 
 function newHistory(): History {

@@ -2,7 +2,7 @@
 
 import { setTimeout } from "node:timers/promises";
 
-import { HandlerError, invalid, KvonceError } from "../core/errors.js";
+import { HandlerError, invalid, KvonceError, RetryLater } from "../core/errors.js";
 import { checkFields } from "../core/validate.js";
 import type { Job } from "./job.js";
 import type { Throttle } from "./log.js";
@@ -109,6 +109,7 @@ export class Replay {
       job = await this.#identify(letter);
     } catch (error) {
       if (error instanceof KvonceError) return ["invalid", error.message];
+      if (error instanceof RetryLater) return ["invalid", `cannot identify the message yet: ${describe(error)}`];
       throw error;
     }
     if (await this.consumer.canReplay(job, keyAge(letter))) return job;

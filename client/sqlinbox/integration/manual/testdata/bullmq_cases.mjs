@@ -7,7 +7,7 @@ import { after, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Queue, UnrecoverableError, Worker } from "bullmq";
-import { SqlConsumer, SqlInbox } from "kvonce";
+import { RetryLater, SqlConsumer, SqlInbox } from "kvonce";
 import { processor, replay } from "kvonce/bullmq";
 import pg from "pg";
 
@@ -23,9 +23,17 @@ const count = async (id) => (await pool.query("SELECT 1 FROM debits WHERE paymen
 const keyedByBody = (name, handler = () => undefined) =>
   new SqlConsumer(new SqlInbox("postgres", name), pool, { key: ({ body }) => body, handler, backoffMs: [1, 1] });
 
+async function until(condition) {
+  const deadline = performance.now() + 120_000;
+  while (!(await condition())) {
+    assert.ok(performance.now() < deadline, `timed out waiting for ${condition}`);
+    await sleep(20);
+  }
+}
+
 async function finish(payment) {
   const { id } = await queue.add("debit", payment, { attempts: 3 });
-  while (!(await queue.getJob(id)).finishedOn) await sleep(20);
+  await until(async () => (await queue.getJob(id)).finishedOn);
   return queue.getJob(id);
 }
 
@@ -65,6 +73,29 @@ test("a dead job fails at once, and has a consumer and an age", async () => {
   assert.equal((await run(processor(consumer), { cents: 1 })).attemptsMade, 1);
   assert.deepEqual((await replay(keyedByBody("other"), queue, { unlabeled: true })).skipped, { other_consumer: 1 });
   assert.equal((await replay(keyedByBody(consumer.name), queue)).applied, 1);
+});
+
+test("a replay continues after a job that cannot be removed", async (t) => {
+  const worker = new Worker(queue.name, processor(consumer), { connection });
+  t.after(() => worker.close());
+  await queue.upsertJobScheduler("once", { every: 1000, limit: 1 }, { data: { cents: 2 } });
+  await until(() => queue.getFailedCount());
+  await finish({ cents: 3 });
+  assert.deepEqual([(await replay(keyedByBody(consumer.name), queue)).applied, await queue.getFailedCount()], [2, 1]);
+});
+
+test("a replay keeps a job whose key must wait", async () => {
+  await run(processor(consumer), { cents: 4 });
+  const key = () => Promise.reject(new RetryLater());
+  const waiting = new SqlConsumer(new SqlInbox("postgres", consumer.name), pool, { key, handler: assert.fail });
+  assert.deepEqual([(await replay(waiting, queue)).skipped, await queue.getFailedCount()], [{ invalid: 1 }, 1]);
+});
+
+test("the backoff includes the retries of other processes", async (t) => {
+  const [start, moveToDelayed] = [Date.now(), t.mock.fn(() => Promise.resolve())];
+  const job = { data: { id: "poison", cents: 1 }, opts: {}, attemptsStarted: 7, moveToDelayed };
+  await assert.rejects(processor(consumer)(job), { name: "DelayedError" });
+  assert.ok(moveToDelayed.mock.calls[0].arguments[0] >= start + 30_000);
 });
 
 test("a retry uses none of the job's attempts", async () => {

@@ -100,6 +100,12 @@ def test_a_letter_without_a_record_needs_a_time(replay, monkeypatch):
     assert replay() == "applied 1, duplicates 0, skipped 1 (too_old 1)"
 
 
+def test_a_replay_keeps_a_letter_whose_key_must_wait(replay, monkeypatch):
+    old_recipe({"id": "waits", "fault": "gives up"})
+    monkeypatch.setattr(consumer, "_key", Mock(side_effect=kvonce.RetryLater()))
+    assert (replay(), len(take(DEAD))) == ("applied 0, duplicates 0, skipped 1 (invalid 1)", 1)
+
+
 def test_a_replay_keeps_the_letters_of_others(replay):
     payloads = [{"payment": {"id": "theirs"}}, [[], {}], "text"]
     for payload in payloads:
@@ -108,9 +114,9 @@ def test_a_replay_keeps_the_letters_of_others(replay):
     assert [letter.payload for letter in take(DEAD)] == payloads
 
 
-def deliver(task, payment):
+def deliver(task, payment, retries=0):
     """Run the task in this process, as a worker does."""
-    task.push_request(id=celery.uuid(), args=[payment], kwargs={}, called_directly=False)
+    task.push_request(id=celery.uuid(), args=[payment], kwargs={}, called_directly=False, retries=retries)
     try:
         task.run(payment)
     finally:
@@ -119,9 +125,31 @@ def deliver(task, payment):
 
 def test_a_task_stays_if_the_broker_accepts_nothing(monkeypatch):
     monkeypatch.setattr(kombu.Producer, "publish", Mock(side_effect=OSError("the broker is full")))
+    sleep = Mock(side_effect=celery.exceptions.SoftTimeLimitExceeded)
+    monkeypatch.setattr("kvonce.celery.sleep", sleep)
     with pytest.raises(celery.exceptions.Reject) as raised:
         deliver(debit, {"id": "unconfirmed", "fault": "gives up"})
     assert raised.value.requeue
+    sleep.assert_called_once()
+
+
+def test_the_backoff_includes_the_retries_of_other_processes(monkeypatch):
+    monkeypatch.setattr(kombu.Producer, "publish", Mock())
+    monkeypatch.setattr(consumer, "_backoff", (1, 60))
+    with pytest.raises(celery.exceptions.Retry) as raised:
+        deliver(debit, {"id": "elsewhere", "fault": "retries"}, retries=4)
+    assert 8 <= raised.value.when <= 16
+
+
+def test_a_dead_letter_has_the_serializer_of_its_task():
+    pickling = celery.Celery(set_as_current=False, accept_content=["pickle"])
+    task = consumer_task(pickling, consumer, name="pickled", serializer="pickle", queue=REJECTED, **SETTINGS)
+    with pytest.raises(DeadTaskError):
+        deliver(task, {"id": "pickled", "fault": "gives up", "tags": {1}})
+    old_recipe({"id": "json", "fault": "gives up"})
+    assert kvonce.celery.replay(task).skipped == {"rejected": 2}
+    Path("pickled.fixed").touch()
+    assert kvonce.celery.replay(task, readmit=True).applied == 1
 
 
 def test_an_app_without_confirms_still_confirms_its_retries(monkeypatch):

@@ -207,13 +207,18 @@ class Consumer(ABC):
             _log.warning("consumer %r: message %r failed: %s", self.name, decision.key, reason, exc_info=trace)
         elif history.waits >= _QUIET_WAITS or decision.code != "IN_PROGRESS":
             self._warnings.warn("consumer %r: message %r is waiting: %s", self.name, decision.key, reason)
-        if decision.status == "failed" or is_retry_later(decision.error):
-            (first, longest), retries = self._backoff, history.failures
+        if _is_failure(decision):
+            retries = history.failures
             history.failures += 1
         else:
-            (first, longest), retries = _WAIT_BACKOFF, history.waits
+            retries = history.waits
             history.waits += 1
-        return replace(decision, delay=_random.uniform(0.5, 1) * min(longest, first * 2.0 ** min(retries, 40)))
+        return replace(decision, delay=self._delay(decision, retries))
+
+    def _delay(self, decision: Decision, retries: int) -> float:
+        """Choose the delay of a message that has already been retried this many times."""
+        first, longest = self._backoff if _is_failure(decision) else _WAIT_BACKOFF
+        return _random.uniform(0.5, 1) * min(longest, first * 2.0 ** min(retries, 40))
 
     def _identify(self, message: BrokerMessage) -> Job:
         """Raise a KvonceError if the message can never be applied."""
@@ -277,6 +282,10 @@ class Consumer(ABC):
     @abstractmethod
     async def _can_replay(self, job: Job, age: float) -> bool:
         """Report whether the store would still know if the message was applied `age` seconds ago."""
+
+
+def _is_failure(decision: Decision) -> bool:
+    return decision.status == "failed" or is_retry_later(decision.error)
 
 
 def to_name(kind: str, key: object) -> bytes:

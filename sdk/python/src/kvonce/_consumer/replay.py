@@ -19,7 +19,7 @@ from .._consumer_message import (
     header_value,
 )
 from .._consumer_replay import ReplayReport
-from .._errors import HandlerError, KvonceError, invalid
+from .._errors import HandlerError, KvonceError, RetryLater, invalid
 from .job import Job
 
 T = TypeVar("T")
@@ -113,7 +113,8 @@ class Replay:
         return self._report
 
     async def _replay(self, letter: Letter) -> None:
-        reason, detail = await self._screen(letter) or await self._attempt(letter.message)
+        screened = await self._screen(letter)
+        reason, detail = await self._attempt(screened) if isinstance(screened, Job) else screened
         if reason:
             self._report.skipped[reason] += 1
             _log.warning("consumer %r: leaving a dead letter as %s: %s", self._consumer.name, reason, detail)
@@ -122,8 +123,8 @@ class Replay:
             text = f"{self._unknown_outcomes} messages in a row failed and may have been sent; check the downstream "
             raise HandlerError(f"{text}system, and replay again ({self._report})", "HANDLER_FAILED", "unknown")
 
-    async def _screen(self, letter: Letter) -> tuple[str, str] | None:
-        """Return the reason not to attempt the letter, and an explanation."""
+    async def _screen(self, letter: Letter) -> Job | tuple[str, str]:
+        """Return the letter's job, or the reason not to attempt it and an explanation."""
         owner = letter.labels.get(CONSUMER_HEADER)
         if letter.is_foreign or owner not in (None, header_value(self._consumer.name)):
             return "other_consumer", f"it comes from another consumer or source ({owner!r})"
@@ -133,9 +134,11 @@ class Replay:
             job = self._identify(letter)
         except KvonceError as error:
             return "invalid", error.message
+        except RetryLater as error:
+            return "invalid", f"cannot identify the message yet: {describe_error(error)}"
         if not await self._consumer._can_replay(job, letter.key_age()):
             return "too_old", f"the key {job.label!r} may have expired, so the message could be applied twice"
-        return None
+        return job
 
     def _identify(self, letter: Letter) -> Job:
         job = self._consumer._identify(letter.message)
@@ -144,11 +147,11 @@ class Replay:
             raise invalid("its key depends on the message's origin, which the dead letter does not record")
         return job
 
-    async def _attempt(self, message: BrokerMessage) -> tuple[str, str]:
+    async def _attempt(self, job: Job) -> tuple[str, str]:
         consumer = self._consumer
         if self._readmit:
-            await consumer._readmit(consumer._identify(message))
-        while (decision := await consumer._attempt(message)).status == "waiting" and not _is_stopped(decision):
+            await consumer._readmit(job)
+        while (decision := await consumer._attempt(job.message)).status == "waiting" and not _is_stopped(decision):
             if decision.error and decision.code == "INBOX_FULL":  # The consumer is paused, or out of quota.
                 raise decision.error
             await consumer._sleep(decision.delay)

@@ -74,7 +74,12 @@ func (s *State) addOptionalQuotas(l *inbox.Limits) {
 	l.MemoryBytes = s.settings[InboxMemoryBytes]
 	l.ConsumerRecords, l.ConsumerBytes = s.settings[InboxConsumerRecords], s.settings[InboxConsumerBytes]
 	l.HTTPRecords, l.HTTPBytes = s.settings[HTTPKeyRecords], s.settings[HTTPKeyBytes]
-	l.Shares = s.Level() >= sharesLevel && (l.ConsumerRecords > 0 || l.ConsumerBytes > 0)
+	l.Shares = s.HasShares()
+}
+
+// HasShares reports whether [inbox.Limits.Shares] applies.
+func (s *State) HasShares() bool {
+	return s.Level() >= sharesLevel && (s.settings[InboxConsumerRecords] > 0 || s.settings[InboxConsumerBytes] > 0)
 }
 
 // MessageKeys returns the message keys that a log entry's commands refer to, so that a node can

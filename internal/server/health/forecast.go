@@ -113,7 +113,8 @@ func (f forecaster) update(now sampleTime, s capacitySample) (list []Forecast) {
 }
 
 func (s capacitySample) growthOf(q Quota, perSecond float64) growth {
-	g := growth{perSecond, float64(q.Limit - min(q.Limit, q.Used)), math.Inf(1)}
+	limit := q.rejectsAt()
+	g := growth{perSecond, float64(limit - min(limit, q.Used)), math.Inf(1)}
 	if q.Percent() >= 90 { // Data from an earlier burst may expire too late to make room.
 		return g
 	}

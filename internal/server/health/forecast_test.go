@@ -56,6 +56,11 @@ func TestForecastSaysWhenAResourceIsFull(t *testing.T) {
 			return capacitySample{used: oneQuota("inbox_records", 11.9e6+9*s, 12e6),
 				projected: oneQuota("inbox_records", 10.9e6, 12e6)}
 		}, `^\[{inbox_records_full_soon .* full in 3 hours`},
+		{2 * time.Minute, func(s uint64) capacitySample { // A consumer reaches its share long before the limit.
+			used := oneQuota("inbox_memory_bytes", 6.9e6+9*s, 8e6)
+			used[0].holder = holder{"orders", used[0].Used}
+			return capacitySample{used: used}
+		}, `^\[{inbox_memory_bytes_full_soon .* full in 3 hours`},
 		{40 * time.Minute, func(s uint64) capacitySample {
 			return capacitySample{disk: DiskSpace{Free: 20e9 - s*1e6, Total: 30e9, Minimum: 1e9}}
 		}, `^\[{disk_full_soon .* full in 4 hours`},

@@ -23,7 +23,20 @@ func sizeOf(u inbox.Usage) inboxSize { return inboxSize{u.Records, u.Bytes} }
 // consumer, and the names of those consumers.
 type largestConsumers struct {
 	inboxSize
-	byRecords, byBytes string
+	byRecords, byBytes        string
+	memory, letters, entities holder
+}
+
+// holder is the consumer that uses most of a shared quota, and so reaches its share first.
+type holder struct {
+	name string
+	used uint64
+}
+
+func (h *holder) consider(name string, used uint64) {
+	if used > h.used {
+		*h = holder{name, used}
+	}
 }
 
 func (l *largestConsumers) consider(name string, size inboxSize) {
@@ -53,7 +66,12 @@ func eachConsumer(box inboxUsage, f func(name string, u inbox.Usage)) {
 }
 
 func findLargestConsumers(box inboxUsage) (largest largestConsumers) {
-	eachConsumer(box, func(name string, u inbox.Usage) { largest.consider(name, sizeOf(u)) })
+	eachConsumer(box, func(name string, u inbox.Usage) {
+		largest.consider(name, sizeOf(u))
+		largest.memory.consider(name, u.MemoryBytes)
+		largest.letters.consider(name, u.Letters)
+		largest.entities.consider(name, u.Entities)
+	})
 	return largest
 }
 

@@ -72,7 +72,7 @@ func TestProjectionEqualsRateMultipliedByRetention(t *testing.T) {
 	f, rates := newFakeInbox(), ratesPerSecond{orders: 2, invoices: 1, httpKeys: 7}
 	require.Zero(t, f.run(minRateWindow-sampleInterval, rates))
 	want := projection{total: inboxSize{36_000, 300 * 36_000}, http: inboxSize{25_200, 300 * 25_200},
-		largest: largestConsumers{inboxSize{7_200, 300 * 7_200}, "orders", "orders"}}
+		largest: largestConsumers{inboxSize: inboxSize{7_200, 300 * 7_200}, byRecords: "orders", byBytes: "orders"}}
 	for range time.Hour / sampleInterval {
 		require.Equal(t, want, f.run(sampleInterval, rates))
 		require.LessOrEqual(t, len(f.baselines), 2)

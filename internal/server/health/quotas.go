@@ -19,6 +19,25 @@ type Quota struct {
 	Consumer string
 	// User is the user with the highest usage. It is set only for per-user quotas.
 	User string
+	// holder is set only if each consumer is limited to a share of the quota.
+	holder holder
+}
+
+// rejectsAt returns the usage at which the first requests are rejected; see [inbox.Limits.Shares].
+func (q Quota) rejectsAt() uint64 {
+	others := q.Used - min(q.Used, q.holder.used)
+	if q.holder.used == 0 || others >= q.Limit {
+		return q.Limit
+	}
+	return q.Limit - (q.Limit-others)/8
+}
+
+func (q Quota) consequence() string {
+	if at := q.rejectsAt(); max(at, q.Used) < q.Limit {
+		return fmt.Sprintf("at %d%%, consumer %.128q has used its share, and its requests are rejected",
+			Usage{at, q.Limit}.Percent(), q.holder.name)
+	}
+	return "at the limit, requests are rejected"
 }
 
 func (q Quota) subject() string {
@@ -56,16 +75,21 @@ func (l *quotaList) addShares(http inboxSize, largest largestConsumers) {
 func usedQuotas(view *fsm.State, largest largestConsumers) []Quota {
 	registry, box, l := view.Registry(), view.Inbox(), quotaList{limits: view.Settings()}
 	stats := box.Stats()
+	addShared := func(setting fsm.Setting, used uint64, h holder) {
+		if l.add(setting, used, ""); view.HasShares() {
+			l.quotas[len(l.quotas)-1].holder = h
+		}
+	}
 	l.add(fsm.KeySpaceBytes, view.KeySpaceBytes(), "")
 	l.add(fsm.MaxClients, uint64(registry.Clients()), "")
 	l.add(fsm.TotalAnswerBytes, registry.AnswerBytes(), "")
 	l.add(fsm.InboxRecords, stats.Records, "")
 	l.add(fsm.InboxBytes, stats.Bytes, "")
 	l.add(fsm.InboxConsumers, stats.Consumers, "")
-	l.add(fsm.InboxEntities, stats.Entities, "")
-	l.add(fsm.InboxDeadLetters, stats.Letters, "")
+	addShared(fsm.InboxEntities, stats.Entities, largest.entities)
+	addShared(fsm.InboxDeadLetters, stats.Letters, largest.letters)
 	if view.Archives() {
-		l.add(fsm.InboxMemoryBytes, box.MemoryBytes(), "")
+		addShared(fsm.InboxMemoryBytes, box.MemoryBytes(), largest.memory)
 		l.addShares(sizeOf(box.ScopeUsage(inbox.ScopeHTTP)), largest)
 	}
 	if limit := l.limits[fsm.MaxClientsPerUser]; limit > 0 {
@@ -105,8 +129,8 @@ func quotaWarnings(used []Quota) (list []LimitWarning) {
 		}
 		w := LimitWarning{resource: q.Name, urgency: urgencyNearLimit, used: true, rank: -float64(q.Percent())}
 		w.Warning = Warning{Name: q.Name, Exhausted: q.Used >= q.Limit, Message: fmt.Sprintf(
-			"%s is %d%% used (%s of %s); at the limit, requests are rejected; %s",
-			q.subject(), q.Percent(), q.amount(q.Used), q.amount(q.Limit), q.remedy())}
+			"%s is %d%% used (%s of %s); %s; %s",
+			q.subject(), q.Percent(), q.amount(q.Used), q.amount(q.Limit), q.consequence(), q.remedy())}
 		if w.Exhausted {
 			w.urgency = urgencyExhausted
 		}

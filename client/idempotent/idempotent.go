@@ -340,7 +340,7 @@ func newBody(body []byte) io.ReadCloser {
 }
 
 // errNotStored means that the handler's response is not stored because the request did not
-// complete.
+// complete. "kvclient inbox close-requests" takes this text, without a reason, for a refusal.
 var errNotStored = errors.New("response not stored")
 
 // errCutShort means that the handler may have ended its response only because it was cancelled.

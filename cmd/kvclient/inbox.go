@@ -141,7 +141,7 @@ func (l *messageListFlags) run(ctx context.Context, a *app, args []string, optio
 			all = x.FindMessages(ctx, args[0], client.MessageState(l.state), filter, options...)
 		}
 		if l.idempotencyKey != "" {
-			all = sentWithKey(all, l.idempotencyKey)
+			all = a.sentWithKey(all, l.idempotencyKey, l.state)
 		}
 		if l.keyList {
 			return printKeyList(a, all, func(m *client.MessageRecord) client.MessageRef {

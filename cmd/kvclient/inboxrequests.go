@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"net/http"
 	"regexp"
 	"strings"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
 )
 
 // requestKey matches the current and legacy message keys that the middleware builds from an
@@ -22,13 +24,22 @@ var requestKey = regexp.MustCompile(`(?s)^(request )?\d+:.*,\d:(POST|PUT|PATCH|D
 type messageSeq = iter.Seq2[client.MessageRecord, error]
 
 // sentWithKey selects the requests whose caller sent the key. Several callers may have used it.
-func sentWithKey(all messageSeq, key string) messageSeq {
+func (a *app) sentWithKey(all messageSeq, key, state string) messageSeq {
+	if unquoted, err := idempotencykey.Parse(http.Header{"Idempotency-Key": {key}}); err == nil {
+		key = unquoted
+	}
 	suffix := fmt.Sprintf(",%d:%s,", len(key), key)
 	return func(yield func(client.MessageRecord, error) bool) {
+		found := false
 		for m, err := range all {
-			if (err != nil || m.Key == key || strings.HasSuffix(m.Key, suffix)) && !yield(m, err) {
-				return
+			if err != nil || m.Key == key || strings.HasSuffix(m.Key, suffix) {
+				if found = true; !yield(m, err) {
+					return
+				}
 			}
+		}
+		if !found {
+			a.hint("only state %s was searched; --state selects one of %s", state, strings.Join(messageStates(), ", "))
 		}
 	}
 }
@@ -47,11 +58,13 @@ var inboxCloseRequestsCommand = &command{
 	name: "inbox close-requests", args: "SERVICE", minArgs: 1, maxArgs: 1,
 	summary: "Free the memory of HTTP requests that their callers no longer retry.",
 	details: "Completes the middleware's requests in state released with a stored 410 response, so that they\n" +
-		"never run. Webhooks and other messages are skipped. The command can be interrupted and repeated.",
+		"never run. Webhooks and other messages are skipped. The command can be interrupted and repeated.\n" +
+		"It needs the permission --write-messages for the service.",
 	examples: "kvclient inbox close-requests orders --older-than 24h --dry-run\n",
 	prepare: func(fs *pflag.FlagSet) runner {
 		var r requestCloser
 		fs.DurationVar(&r.minAge, "older-than", 0, "only requests that first arrived at least this long ago (required)")
+		fs.BoolVar(&r.includeUnverified, "include-unverified", false, "also close requests whose record does not rule out a side effect")
 		fs.BoolVar(&r.dryRun, "dry-run", false, "count the requests, and change nothing")
 		return func(ctx context.Context, a *app, args []string) error {
 			if !fs.Changed("older-than") || r.minAge < 0 {
@@ -73,15 +86,16 @@ var closedResponse = fmt.Appendf(nil, "HTTP/1.1 410 Gone\r\nContent-Type: text/p
 	len(closedText), closedText)
 
 const (
-	closedText     = "the request did not succeed, and an operator has closed it\n"
+	closedText     = "an operator has closed the request; check whether it took effect before you send it with a new key\n"
 	closeBatchSize = 500
 )
 
 // requestCloser holds the flags and the counts of "inbox close-requests".
 type requestCloser struct {
-	minAge          time.Duration
-	dryRun          bool
-	closed, skipped int
+	minAge                    time.Duration
+	dryRun, includeUnverified bool
+	closed, skipped           int
+	unverified                int // the part of skipped that includeUnverified would close
 }
 
 func (r *requestCloser) run(ctx context.Context, a *app, c *client.Client, service string) error {
@@ -95,11 +109,17 @@ func (r *requestCloser) run(ctx context.Context, a *app, c *client.Client, servi
 	}
 	all := c.Inbox().FindMessages(ctx, service, client.MessageReleased, client.InboxFilter{}, client.OnPage(a.watchdog.Renew))
 	if err := r.closeAll(ctx, c.Consumer(service), all); err != nil {
-		a.hint("the command did not finish; repeat it to do the rest")
+		if r.closed > 0 {
+			a.hint("the command did not finish; repeat it to do the rest")
+		}
 		return err
 	}
+	if r.unverified > 0 {
+		a.hint("the records of %d skipped requests do not rule out a side effect; if the service is not rerunnable, "+
+			"or you have checked them, add --include-unverified", r.unverified)
+	}
 	if a.output == "json" {
-		return a.json(fields{"closed": r.closed, "skipped": r.skipped, "dry_run": r.dryRun})
+		return a.json(fields{"closed": r.closed, "skipped": r.skipped, "unverified": r.unverified, "dry_run": r.dryRun})
 	}
 	verb := "closed"
 	if r.dryRun {
@@ -117,6 +137,9 @@ func (r *requestCloser) closeAll(ctx context.Context, service *client.Consumer, 
 			return err
 		case m.Known < r.minAge || m.Stopped || !requestKey.MatchString(m.Key):
 			r.skipped++
+		case !r.includeUnverified && !didNothing(&m):
+			r.skipped++
+			r.unverified++
 		case r.dryRun:
 			r.closed++
 		default:
@@ -131,6 +154,13 @@ func (r *requestCloser) closeAll(ctx context.Context, service *client.Consumer, 
 		}
 	}
 	return r.closeBatch(ctx, service, batch)
+}
+
+// didNothing reports whether a released request's only attempt was a refusal, in the words of Go's
+// middleware or the SDKs'. No other field tells: External and MaybeSent are false after a refusal,
+// after "resolve --not-applied", and after a rerunnable handler's failure alike.
+func didNothing(m *client.MessageRecord) bool {
+	return m.Attempts == 1 && (m.LastError == "response not stored" || strings.HasPrefix(m.LastError, "NotSent: "))
 }
 
 // closeBatch delivers the requests as a retry would. The cluster therefore leaves out any that has

@@ -3,11 +3,11 @@ package main
 import (
 	"context"
 	"fmt"
-	"io"
 	"log"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -19,15 +19,19 @@ import (
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/idempotent"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
+	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
 )
 
 const inboxRunbook = "docs/operations/inbox.md"
 
 // webService sends requests through the middleware.
-type webService struct{ idempotent.Middleware }
+type webService struct {
+	idempotent.Middleware
+	log *lockedbuffer.Buffer
+}
 
-// startOrders starts a node with the shipped settings, but the smallest memory quota. The principal
-// is long, so that a few hundred requests fill that quota.
+// startOrders starts a node with authentication and the shipped settings, but the smallest memory
+// quota. The principal is long, so that a few hundred requests fill that quota.
 func (s *site) startOrders() webService {
 	var flags string
 	_, shipped, _ := strings.Cut(doctest.Read(s.t, "deploy/kvnode.yaml"), "\nsetting:")
@@ -38,15 +42,23 @@ func (s *site) startOrders() webService {
 		flags += fmt.Sprintf(" --setting=%s=%s", m[1], m[2])
 	}
 	s.cluster(1, flags)
-	c, err := client.Open(s.t.Context(), client.WithEndpoints(s.endpoints...), client.WithLogger(slog.New(slog.DiscardHandler)))
+	s.shell(`kvclient auth enable --save-token root.token; export KVCLIENT_TOKEN_FILE=root.token
+		kvclient role set oncall --operate --write-messages orders
+		kvclient user set anna oncall; kvclient token create anna --save-token anna`)
+	s.env = []string{"KVCLIENT_TOKEN_FILE=" + s.path("anna"), "KVCLIENT_TIMEOUT=1m"}
+	token, err := os.ReadFile(s.path("root.token"))
+	require.NoError(s.t, err)
+	c, err := client.Open(s.t.Context(), client.WithEndpoints(s.endpoints...),
+		client.WithToken(strings.TrimSpace(string(token))), client.WithLogger(slog.New(slog.DiscardHandler)))
 	require.NoError(s.t, err)
 	s.t.Cleanup(func() { assert.NoError(s.t, c.Close(context.Background())) })
 	return webService{idempotent.Middleware{Client: c, Service: "orders", Refusals: []int{429}, StrictRefusals: true,
-		NoOlderProcess: true, Principal: func(*http.Request) string { return strings.Repeat("ada", 400) }}}
+		NoOlderProcess: true, Lease: 5 * time.Minute,
+		Principal: func(*http.Request) string { return strings.Repeat("ada", 400) }}, new(lockedbuffer.Buffer)}
 }
 
 func (w webService) serve(key string, handler http.HandlerFunc) *httptest.ResponseRecorder {
-	ctx := context.WithValue(context.Background(), http.ServerContextKey, &http.Server{ErrorLog: log.New(io.Discard, "", 0)})
+	ctx := context.WithValue(context.Background(), http.ServerContextKey, &http.Server{ErrorLog: log.New(w.log, "", 0)})
 	r, response := httptest.NewRequestWithContext(ctx, http.MethodPost, "/charges", nil), httptest.NewRecorder()
 	r.Header.Set("Idempotency-Key", key)
 	w.Wrap(handler).ServeHTTP(response, r)
@@ -63,54 +75,80 @@ func (w webService) post(key string, status int) *httptest.ResponseRecorder {
 	})
 }
 
-// fill sends requests that get the statuses in turn, until the inbox is full for this service only.
-func (w webService) fill(t *testing.T, statuses ...int) {
-	for i := 0; !strings.Contains(w.post(fmt.Sprint("k", i), statuses[i%len(statuses)]).Body.String(), "INBOX_FULL"); i++ {
-		require.Less(t, i, 1000)
-	}
-	w.Service = "another-service"
-	require.Equal(t, 201, w.post("unaffected", 201).Code)
+// run is like post, and requires the handler's status.
+func (w webService) run(t *testing.T, key string, status int) {
+	t.Helper()
+	response := w.post(key, status)
+	require.Equal(t, status, response.Code, response.Body.String())
 }
 
-func (s *site) closeRequests(orders webService) {
-	require.Contains(s.t, orders.post("new-key", 201).Body.String(), "INBOX_FULL")
-	s.runPage(inboxRunbook, "close-requests", "24h", "0s")
-	require.Empty(s.t, s.works("inbox list orders --state released --key-list"))
-	require.Equal(s.t, 201, orders.post("new-key", 201).Code)
-	for _, key := range []string{"k0", "k1"} {
-		response := orders.post(key, 201)
-		require.Equal(s.t, http.StatusGone, response.Code)
-		require.Equal(s.t, closedText, response.Body.String())
+// fill sends requests that are refused, until the inbox is full for this service only.
+func (w webService) fill(t *testing.T) {
+	for i := 0; ; i++ {
+		require.Less(t, i, 1000)
+		status := []int{429, 503}[i%2]
+		response := w.post(fmt.Sprint("k", i), status)
+		if strings.Contains(response.Body.String(), "INBOX_FULL") {
+			break
+		}
+		require.Empty(t, response.Body.String())
+		require.Equal(t, status, response.Code)
 	}
+	require.Contains(t, w.log.String(), "inbox_memory_bytes")
+	w.Service = "another-service"
+	w.run(t, "unaffected", 201)
+}
+
+func (s *site) runAsOperator(page, marker, from, to string) {
+	s.runPage(page, marker, from, to, "kvclient ", "kvclient --token-file anna ")
+}
+
+// failAndResolve needs a short lease, because resolving waits for its end. On a busy machine, the
+// lease can expire before the handler starts, so the request is repeated.
+func (s *site) failAndResolve(orders webService, key string) {
+	orders.Lease = 3 * time.Second
+	s.eventually(func(t *assert.CollectT) { require.Contains(t, orders.post(key, 500).Body.String(), "UNCERTAIN") })
+	s.shell("kvclient --token-file anna inbox list orders --key-list > keys")
+	s.works("inbox resolve orders --keys-from @keys --not-applied --dry-run") // waits for the lease
+	s.works("inbox resolve orders --keys-from @keys --not-applied")
+}
+
+func remedyAbandonedRequests(t *testing.T, s *site) {
+	orders := s.startOrders()
+	s.failAndResolve(orders, "resolved")
+	orders.run(t, "paid", 201)
+	orders.run(t, "failed", 500)
+	orders.fill(t)
+	s.eventually(func(t *assert.CollectT) {
+		status := s.try("status")
+		require.Contains(t, status.stdout+status.stderr, `at 87%, consumer "orders" has used its share`)
+	})
+	require.Regexp(t, `^0 closed`, s.works("inbox close-requests orders --older-than 24h"))
+	require.Regexp(t, `^\d{3} would be closed`, s.works("inbox close-requests orders --older-than 0s --dry-run"))
+	require.Contains(t, orders.post("new-key", 201).Body.String(), "INBOX_FULL")
+
+	s.runAsOperator(inboxRunbook, "close-requests", "24h", "0s")
+	orders.run(t, "new-key", 201)
+	s.runAsOperator(inboxRunbook, "close-unverified", "24h", "0s")
+	require.Empty(t, s.works("inbox list orders --state released --key-list"))
+	for _, key := range []string{"k0", "k1", "resolved"} {
+		response := orders.post(key, 201)
+		require.Equal(t, http.StatusGone, response.Code)
+		require.Equal(t, closedText, response.Body.String())
+	}
+	require.Equal(t, 201, orders.post("paid", 202).Code)
+	require.Contains(t, orders.post("failed", 201).Body.String(), "UNCERTAIN")
 }
 
 func TestRequestRemedies(t *testing.T) {
 	testRemedies(t, map[string]func(*testing.T, *site){
-		"refusals": func(t *testing.T, s *site) {
-			orders := s.startOrders()
-			orders.post("paid", 201)
-			orders.post("failed", 500)
-			orders.fill(t, 429, 503)
-			require.Regexp(t, `^0 closed`, s.works("inbox close-requests orders --older-than 24h"))
-			require.Regexp(t, `^\d{3} would be closed`, s.works("inbox close-requests orders --older-than 0s --dry-run"))
-			s.closeRequests(orders)
-			require.Equal(t, 201, orders.post("paid", 202).Code)
-			require.Contains(t, orders.post("failed", 201).Body.String(), "UNCERTAIN")
-		},
-		"failures": func(t *testing.T, s *site) {
-			orders := s.startOrders()
-			orders.Lease = 3 * time.Second
-			orders.fill(t, 500)
-			s.shell("kvclient inbox list orders --key-list > keys")
-			s.works("inbox resolve orders --keys-from @keys --not-applied --dry-run") // waits for the leases
-			s.works("inbox resolve orders --keys-from @keys --not-applied")
-			s.closeRequests(orders)
-		},
+		"full share": remedyAbandonedRequests,
 		"selection": func(t *testing.T, s *site) {
 			orders := s.startOrders()
 			testFindByIdempotencyKey(t, s, orders)
 			testCloseRequestsGuards(t, s, orders)
 			testCloseRequestsRacesWithRetries(t, orders)
+			testCloseRequestsSkipsRerunnableFailures(t, s, orders)
 		},
 	})
 }
@@ -128,20 +166,22 @@ func (w webService) variants(id string) []webService {
 func testFindByIdempotencyKey(t *testing.T, s *site, orders webService) {
 	for _, key := range []string{"order-9527", "order-95270", "reorder-9527"} {
 		for _, w := range orders.variants(key) {
-			w.post(key, 500)
+			w.run(t, key, 500)
 		}
 	}
 	get := s.try("inbox get orders order-1 --timeout 1m")
 	require.Equal(t, exitNotFound, get.code)
 	require.Contains(t, get.stderr, "--idempotency-key")
-	s.runPage("docs/messages/middleware.md", "find-request", "-o table", "--key-list | wc -l | grep -x 4")
+	s.runAsOperator("docs/messages/middleware.md", "find-request", "-o table", "--key-list | wc -l | grep -x 4")
+	require.Contains(t, s.works(`inbox list orders --idempotency-key "order-9527"`), "order-9527")
+	require.Contains(t, s.try("inbox list orders --idempotency-key order-1").stderr, "only state uncertain was searched")
 	require.Equal(t, exitUsage, s.try("inbox list orders --idempotency-key=").code)
 	require.Equal(t, exitUsage, s.try("inbox list orders --idempotency-key k --limit 1").code)
 }
 
 func testCloseRequestsGuards(t *testing.T, s *site, orders webService) {
 	for _, w := range orders.variants("refused") {
-		w.post("refused", 429)
+		w.run(t, "refused", 429)
 	}
 	require.Equal(t, exitUsage, s.try("inbox close-requests orders").code)
 	s.works("inbox consumer orders --result-retention 1h")
@@ -149,7 +189,7 @@ func testCloseRequestsGuards(t *testing.T, s *site, orders webService) {
 	remedy := regexp.MustCompile(`first run 'kvclient (.*)'`).FindStringSubmatch(s.try(command).stderr)
 	require.NotNil(t, remedy)
 	s.works(remedy[1])
-	require.JSONEq(t, `{"closed":2,"skipped":2,"dry_run":false}`, s.works(command+" -o json"))
+	require.JSONEq(t, `{"closed":2,"skipped":2,"unverified":0,"dry_run":false}`, s.works(command+" -o json"))
 	for i, w := range orders.variants("refused") {
 		require.Equal(t, []int{410, 410, 201, 201}[i], w.post("refused", 201).Code)
 	}
@@ -157,15 +197,15 @@ func testCloseRequestsGuards(t *testing.T, s *site, orders webService) {
 
 func testCloseRequestsRacesWithRetries(t *testing.T, orders webService) {
 	for _, key := range []string{"finished", "uncertain", "running"} {
-		orders.post(key, 429)
+		orders.run(t, key, 429)
 	}
 	var listed []client.BatchItem
 	for m, err := range orders.Client.Inbox().FindMessages(t.Context(), "orders", client.MessageReleased, client.InboxFilter{}) {
 		require.NoError(t, err)
 		listed = append(listed, client.BatchItem{Message: client.Message{Key: m.Key, Fingerprint: m.Fingerprint}})
 	}
-	orders.post("finished", 201)
-	orders.post("uncertain", 500)
+	orders.run(t, "finished", 201)
+	orders.run(t, "uncertain", 500)
 	var closer requestCloser
 	response := orders.serve("running", func(w http.ResponseWriter, _ *http.Request) {
 		assert.NoError(t, closer.closeBatch(t.Context(), orders.Client.Consumer("orders"), listed))
@@ -173,4 +213,17 @@ func testCloseRequestsRacesWithRetries(t *testing.T, orders webService) {
 	})
 	require.Equal(t, 201, response.Code)
 	require.Equal(t, requestCloser{skipped: 3}, closer)
+}
+
+func testCloseRequestsSkipsRerunnableFailures(t *testing.T, s *site, orders webService) {
+	orders.Rerunnable = true
+	orders.run(t, "only-refused", 429)
+	orders.run(t, "failed", 500)
+	orders.run(t, "failed-then-refused", 500)
+	orders.run(t, "failed-then-refused", 429)
+	closing := s.try("inbox close-requests orders --older-than 0s")
+	require.Equal(t, "1 closed, 2 skipped\n", closing.stdout)
+	require.Contains(t, closing.stderr, "--include-unverified")
+	orders.run(t, "failed", 201)
+	orders.run(t, "failed-then-refused", 201)
 }

@@ -148,9 +148,10 @@ func (r *replay) fetch(ctx context.Context) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.fetched = slices.DeleteFunc(records, func(record *kgo.Record) bool {
-		return record.Offset >= p.end || p.done.skip(record.Offset) != record.Offset
+		skipped := r.config.SkipTombstones && record.Value == nil
+		return skipped || record.Offset >= p.end || p.done.skip(record.Offset) != record.Offset
 	})
-	// The offsets between these records are done, or they hold markers, aborted records or nothing.
+	// The offsets between these records are done, or hold markers, unwanted records or nothing.
 	for _, record := range r.fetched {
 		p.done.add(p.next, record.Offset)
 		p.next = record.Offset + 1

@@ -59,6 +59,16 @@ func (f *fixture) produceDead(records []*kgo.Record) {
 	f.produce(records, kgo.DefaultProduceTopic(f.topic+deadSuffix))
 }
 
+func TestReplaySkipsTombstones(t *testing.T) {
+	f := newFixture(t, 1)
+	records := numbered(2)
+	records[0].Value, records[1].Value = nil, []byte{}
+	f.produceDead(records)
+	config := f.config()
+	config.SkipTombstones = true
+	require.Equal(t, []string{"1"}, f.replay(config, "debits"))
+}
+
 func TestReplayRestoresTheOriginalRecord(t *testing.T) {
 	f := newFixture(t, 2)
 	require.NoError(t, f.broker.CreateTopic("refunds", 1, nil))

@@ -44,8 +44,8 @@ type Config struct {
 	// StopOnDataLoss makes Run return [ErrDataLoss] if Kafka has deleted records that the group has
 	// not consumed, or has truncated a partition. By default, Run logs an error and continues.
 	StopOnDataLoss bool
-	// SkipTombstones makes Run commit past the records whose value is null, without calling Key or
-	// the handler.
+	// SkipTombstones makes Run and Replay commit past the records whose value is null, without
+	// calling Key or the handler.
 	SkipTombstones bool
 }
 

@@ -554,6 +554,12 @@ def test_tombstones_are_skipped_but_empty_values_are_not(loop):
     assert (worker.bodies(), {body for body, _ in broker.letters()}) == ([b"a"], {b""})
 
 
+def test_a_replay_skips_tombstones():
+    broker = Kafka()
+    broker.publish([None, b""], to=broker.dead)
+    assert Worker(broker.name).consumer.replay(broker.source(skip_tombstones=True)).skipped == {"unlabeled": 1}
+
+
 @pytest.mark.parametrize("call", ["run", "replay"])
 def test_a_denied_group_is_an_error_that_names_the_permission(call, monkeypatch):
     class Late(confluent_kafka.Consumer):

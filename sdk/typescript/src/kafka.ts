@@ -96,7 +96,10 @@ export class KafkaSource extends Source {
     const reader = new Reader(this.#consumer(groupId), this.#options.deadLetterTopic);
     try {
       await this.#withAdmin([this.#options.deadLetterTopic], (admin) => reader.findEnds(admin, groupId));
-      for await (const entry of reader.read()) yield this.#letter(entry);
+      for await (const entry of reader.read()) {
+        if (this.#options.skipTombstones && entry.record.value === null) entry.settle(true);
+        else yield this.#letter(entry);
+      }
     } catch (cause) {
       throwIfLasting(cause, groupId, false);
       throw mayBeDenied(cause) ? new Error(explain(cause, groupId), { cause }) : cause;

@@ -334,6 +334,13 @@ test("tombstones are skipped, but empty values are not", async () => {
   assert.deepEqual([worker.bodies(), new Set((await letters()).map(([body]) => body))], [["a"], new Set([""])]);
 });
 
+test("a replay skips tombstones", async () => {
+  const { name, dead, publish, source } = await newKafka();
+  await publish([null, ""], { to: dead });
+  const { skipped } = await newWorker(name).consumer.replay(source(name, dead, { skipTombstones: true }));
+  assert.deepEqual(skipped, { unlabeled: 1 });
+});
+
 test("a denied group is an error that names the permission", async (t) => {
   const config = { ...KAFKA, brokers: [process.env.KVONCE_TEST_DENYING_KAFKA] };
   const [name, dead, ownAdmin] = [newName(), newName(), new kafkajs.Kafka(config).admin()];

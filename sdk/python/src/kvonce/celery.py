@@ -107,6 +107,8 @@ class _Runner:
             decision = Decision("waiting", error, _ERROR_DELAY)
         if decision.needs_dead_letter:
             raise DeadTaskError(decision.headers[REASON_HEADER])
+        if decision.retry and decision.error and task.request.called_directly:
+            raise decision.error  # Celery would report a retry, but publish none.
         if decision.retry:  # Other processes may have made the earlier attempts.
             self._retry(task, max(decision.delay, self.consumer._delay(decision, task.request.retries)))
 

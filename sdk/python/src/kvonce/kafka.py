@@ -137,7 +137,10 @@ class KafkaSource:
                 progress = _Progress()
                 try:
                     for record in _read(reader, partition, end):
-                        yield self._letter(record, partial(progress.settle, record.offset()))
+                        if self._skip_tombstones and record.value() is None:
+                            progress.settle(record.offset(), True)
+                        else:
+                            yield self._letter(record, partial(progress.settle, record.offset()))
                 finally:
                     if progress.offset is not None:
                         _commit(reader, TopicPartition(partition.topic, partition.partition, progress.offset))

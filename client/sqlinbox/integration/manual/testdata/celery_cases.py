@@ -166,6 +166,12 @@ def test_an_app_without_confirms_still_confirms_its_retries(monkeypatch):
     assert (confirms, len(take(REJECTED))) == ([True], 1)
 
 
+def test_a_direct_call_fails_with_the_cause(monkeypatch):
+    monkeypatch.setattr(consumer, "_handler", Mock(side_effect=ValueError("a bug")))
+    with pytest.raises(ValueError, match="a bug"):
+        debit({"id": "direct"})
+
+
 def test_mistakes_are_rejected():
     with pytest.raises(TypeError):
         debit.delay("account", 100)

@@ -110,8 +110,8 @@ public final class Inbox {
             Message message, Work<E> work) throws E {
         DataSource target = transaction.requireOneTenant("Inbox.once");
         if (transaction.database.lacksTenant() && warned.add(consumer)) {
-            LOG.warn("Inbox.once was called for consumer {} while no tenant is selected, so its key and changes go to "
-                    + "the default database; select the tenant before the transaction begins", consumer);
+            LOG.warn("Inbox.once was called for consumer {} while a routing data source uses its default target; "
+                    + "if that router selects tenants, select one before the transaction begins", consumer);
         }
         SilentRollback.prevent();
         Connection connection = transaction.connection();

@@ -266,7 +266,7 @@ class InboxTest extends Servers {
         awaitLedger("a", "b");
         tenants.current = null;
         commit("c");
-        awaitLog("while no tenant is selected");
+        awaitLog("while a routing data source uses its default target");
     }
 
     @Test

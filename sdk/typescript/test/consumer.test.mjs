@@ -81,3 +81,12 @@ test("only a key that comes from a large number causes a warning", async () => {
     assert.equal(warnings.length, expected, JSON.stringify([body, headers]));
   }
 });
+
+test("converting a rounded number to a bigint still causes the warning", async (t) => {
+  const warn = t.mock.fn();
+  const consumer = withKey((m) => BigInt(m.json()), warn);
+  for (const [body, expected] of [[`"${"9".repeat(400)}"`, 0], [`"${2n ** 60n}"`, 0], ["1234567890123456789", 1]]) {
+    await consumer.identify(new BrokerMessage({ body }));
+    assert.equal(warn.mock.callCount(), expected, body);
+  }
+});

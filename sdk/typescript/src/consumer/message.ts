@@ -110,7 +110,8 @@ export function mayBeRounded(key: string, { body, properties }: Partial<BrokerMe
   const longIntegers = (text = ""): string[] => text.match(/\d{16,}/g) ?? [];
   return longIntegers(key).some((digits) => {
     const value = Number(digits);
-    if (Number.isSafeInteger(value) || `${value}` !== digits) return false;
+    if (Number.isSafeInteger(value) || !Number.isFinite(value)) return false;
+    if (digits !== `${value}` && digits !== `${BigInt(value)}`) return false;
     if (Object.values(properties?.headers ?? {}).some((each) => each === value || each === -value)) return true;
     const inBody = longIntegers(body?.toString("latin1"));
     return !inBody.includes(digits) && inBody.map(Number).includes(value);

@@ -3,7 +3,7 @@
 import copy
 import json
 import logging
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterator, Mapping
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -42,13 +42,21 @@ class DeadTaskError(Exception):
 
 
 def consumer_task(
-    app: Any, consumer: Consumer, *, name: str, argument: str, dead_letter_queue: str, **options: Any
+    app: Any,
+    consumer: Consumer,
+    *,
+    name: str,
+    argument: str,
+    dead_letter_queue: str,
+    dead_letter_queue_arguments: Mapping[str, object] | None = None,
+    **options: Any,
 ) -> Any:
     """Add a task that runs `consumer` for its only argument. `options` are those of `app.task`.
 
     Args:
         name: The task's name, such as "tasks.debit".
         argument: The name of the task's parameter, and of the field that holds it in a dead letter.
+        dead_letter_queue_arguments: What RabbitMQ declares that queue with, such as `x-queue-type`.
     """
     if not isinstance(consumer, Consumer) or consumer._is_async:
         raise invalid("pass a consumer with a blocking handler")
@@ -56,7 +64,7 @@ def consumer_task(
         raise invalid("pass a name and a dead_letter_queue")
     for option in options.keys() & _FIXED_OPTIONS.keys():
         raise invalid(f"remove {option}, because the consumer decides when a task is retried or acknowledged")
-    runner = _Runner(app, consumer, argument, dead_letter_queue)
+    runner = _Runner(app, consumer, argument, dead_letter_queue, dead_letter_queue_arguments)
     signature = Signature([Parameter(each, Parameter.POSITIONAL_OR_KEYWORD) for each in ("self", argument)])
 
     def run(*args: Any, **kwargs: Any) -> None:
@@ -93,6 +101,7 @@ class _Runner:
     consumer: Consumer
     argument: str
     dead_letter_queue: str
+    queue_arguments: Mapping[str, object] | None
 
     def run(self, task: Any, value: object) -> None:
         try:
@@ -137,8 +146,8 @@ class _Runner:
 
     @contextmanager
     def _dead_letters(self) -> Iterator[Any]:
-        accept = ["json", *self.app.conf.accept_content]
-        with self._connect() as connection, connection.SimpleQueue(self.dead_letter_queue, accept=accept) as queue:
+        options = {"accept": ["json", *self.app.conf.accept_content], "queue_args": self.queue_arguments}
+        with self._connect() as connection, connection.SimpleQueue(self.dead_letter_queue, **options) as queue:
             yield queue
 
     def _letters(self, consumer: str) -> Generator[Letter, None, None]:

@@ -2,6 +2,7 @@
 
 import json
 import runpy
+import time
 from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
@@ -164,6 +165,20 @@ def test_an_app_without_confirms_still_confirms_its_retries(monkeypatch):
     with pytest.raises(celery.exceptions.Retry):
         deliver(task, {"id": "plain", "fault": "retries"})
     assert (confirms, len(take(REJECTED))) == ([True], 1)
+
+
+def test_the_dead_letter_queue_can_be_a_quorum_queue():
+    name, arguments = f"{DEAD}-quorum", {"x-queue-type": "quorum"}
+    with app.connection_for_write() as connection:
+        kombu.Queue(name, queue_arguments=arguments).declare(channel=connection.default_channel)
+    settings = SETTINGS | {"dead_letter_queue": name, "dead_letter_queue_arguments": arguments}
+    task = consumer_task(app, consumer, name="quorum", queue=REJECTED, **settings)
+    with pytest.raises(DeadTaskError):
+        deliver(task, {"id": "quorum", "fault": "gives up"})
+    deadline = time.monotonic() + 120
+    while kvonce.celery.replay(task).skipped != {"rejected": 1}:  # A quorum queue's count can lag.
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
 
 
 def test_a_direct_call_fails_with_the_cause(monkeypatch):

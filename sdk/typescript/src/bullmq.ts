@@ -20,7 +20,8 @@ export interface BullJob {
   data: unknown;
   opts: { removeOnFail?: unknown };
   timestamp: number;
-  attemptsStarted: number;
+  /** BullMQ 4 lacks it. */
+  attemptsStarted?: number;
   failedReason?: string | undefined;
   moveToDelayed(timestamp: number, token?: string): Promise<void>;
   remove(options: { removeChildren: boolean }): Promise<void>;
@@ -43,7 +44,7 @@ export function processor<C>(consumer: Consumer<C>): (job: BullJob, token?: stri
     if (decision.needsDeadLetter) throw bullError("UnrecoverableError", toFailedReason(decision.headers));
     if (!decision.retry) return decision.status;
     // Other processes may have made the earlier attempts.
-    const delayMs = Math.max(decision.delayMs, consumer.delayMs(decision, job.attemptsStarted - 1));
+    const delayMs = Math.max(decision.delayMs, consumer.delayMs(decision, (job.attemptsStarted ?? 1) - 1));
     // A job that cannot be delayed must not fail. It returns as a stalled job.
     await job.moveToDelayed(Date.now() + delayMs, token).catch(blocked);
     throw bullError("DelayedError", "the job waits for a retry");

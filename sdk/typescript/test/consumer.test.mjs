@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { BrokerMessage, ClusterConsumer, RetryLater } from "kvonce";
+import { processor } from "kvonce/bullmq";
 
 import { Lane, Source } from "../dist/consumer/loop.js";
 import { aborted, after, fakeClient, json, problem, timedTest } from "./fake.mjs";
@@ -65,6 +66,13 @@ function withKey(key, warn = () => undefined) {
 test("the key function can ask for a retry", async () => {
   const consumer = withKey(() => Promise.reject(new RetryLater("the schema registry is down")));
   assert.equal((await consumer.attempt({ body: "a" })).status, "waiting");
+});
+
+test("a BullMQ job without attemptsStarted gets a delay", async (t) => {
+  const [start, moveToDelayed] = [Date.now(), t.mock.fn(() => Promise.resolve())];
+  const work = processor(withKey(() => Promise.reject(new RetryLater())));
+  await assert.rejects(work({ data: {}, opts: {}, moveToDelayed }), { name: "DelayedError" });
+  assert.ok(moveToDelayed.mock.calls[0].arguments[0] > start);
 });
 
 test("only a key that comes from a large number causes a warning", async () => {

@@ -87,9 +87,12 @@ def _acknowledging(base: type | str) -> type:
 
     class Request(symbol_by_name(base)):  # type: ignore[misc]
         def on_failure(self, exc_info: Any, *args: Any, **kwargs: Any) -> Any:
-            error = exc_info.exception  # It is wrapped unless it comes from another process.
-            if isinstance(getattr(error, "exc", error), DeadTaskError):
+            # It is wrapped unless it comes from another process.
+            error = getattr(exc_info.exception, "exc", None) or exc_info.exception
+            if isinstance(error, DeadTaskError):
                 self.acknowledge()
+            elif not isinstance(error, Exception):  # Celery would drop the task after a SystemExit.
+                self.reject(requeue=True)
             return super().on_failure(exc_info, *args, **kwargs)
 
     return Request

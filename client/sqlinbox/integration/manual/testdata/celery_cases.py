@@ -53,6 +53,13 @@ def finish(result):
     return result
 
 
+def eventually(condition):
+    deadline = time.monotonic() + 120
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
 def count(key):
     with connect() as connection:
         return connection.execute("SELECT count(*) FROM debits WHERE payment = %s", (key,)).fetchone()[0]
@@ -73,6 +80,12 @@ def test_a_dead_task_fails_with_one_dead_letter(fault):
     assert (result.state, [letter.payload for letter in take(DEAD)]) == ("FAILURE", [{"payment": payment}])
     assert isinstance(result.result, DeadTaskError)
     assert (take(REJECTED), count(fault), count("dependent")) == ([], 0, 0)
+
+
+def test_a_task_returns_after_its_handler_exits():
+    debit.apply_async([{"id": "exits", "fault": "exits"}], ignore_result=True)
+    eventually(lambda: count("exits") or take(REJECTED))
+    assert count("exits") == 1
 
 
 def test_old_fingerprints_and_calls_stay_valid():
@@ -175,10 +188,7 @@ def test_the_dead_letter_queue_can_be_a_quorum_queue():
     task = consumer_task(app, consumer, name="quorum", queue=REJECTED, **settings)
     with pytest.raises(DeadTaskError):
         deliver(task, {"id": "quorum", "fault": "gives up"})
-    deadline = time.monotonic() + 120
-    while kvonce.celery.replay(task).skipped != {"rejected": 1}:  # A quorum queue's count can lag.
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
+    eventually(lambda: kvonce.celery.replay(task).skipped == {"rejected": 1})  # A quorum queue's count can lag.
 
 
 def test_a_direct_call_fails_with_the_cause(monkeypatch):

@@ -14,6 +14,9 @@ def debit(connection: psycopg.Connection, message: kvonce.BrokerMessage) -> None
     fault = payment.pop("fault", None)  # This must change neither a retry nor a dead letter.
     if fault == "retries":
         celery.current_task.retry(countdown=0)
+    if fault == "exits" and not Path("exited").exists():
+        Path("exited").touch()
+        raise SystemExit(1)
     if fault == "gives up" and not Path(f"{payment['id']}.fixed").exists():
         raise kvonce.GiveUp("no such account")
 

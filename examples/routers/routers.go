@@ -16,8 +16,6 @@ import (
 	"github.com/labstack/echo/v5"
 	echomiddleware "github.com/labstack/echo/v5/middleware"
 	"golang.org/x/time/rate"
-
-	"github.com/kvonce/kvonce/client/idempotent"
 )
 
 // wrapper lets the tests compare each mounting with and without the middleware.
@@ -27,7 +25,6 @@ type wrapper interface {
 
 func mountStandard(keys wrapper, timeout time.Duration, routes func(*http.ServeMux)) http.Handler {
 	api := http.NewServeMux()
-	api.HandleFunc("/", notFound)
 	routes(api)
 	return limitRate(authenticate(keys.Wrap(withDeadline(api, timeout))))
 }
@@ -35,17 +32,13 @@ func mountStandard(keys wrapper, timeout time.Duration, routes func(*http.ServeM
 func mountChi(keys wrapper, timeout time.Duration, routes func(chi.Router)) http.Handler {
 	api := chi.NewRouter()
 	api.Use(chimiddleware.Recoverer, limitRate, chimiddleware.BasicAuth("shop", passwords))
-	api.Use(keys.Wrap, chimiddleware.Timeout(timeout))
-	api.NotFound(notFound)
-	api.MethodNotAllowed(notFound)
-	routes(api)
+	routes(api.With(keys.Wrap, chimiddleware.Timeout(timeout)))
 	return api
 }
 
 func mountEcho(keys wrapper, timeout time.Duration, routes func(*echo.Echo)) http.Handler {
 	api := echo.New() // set your HTTPErrorHandler on both routers
 	api.Use(echomiddleware.ContextTimeout(timeout))
-	api.RouteNotFound("/*", echo.WrapHandler(http.HandlerFunc(notFound)))
 	routes(api)
 	front, protected := echo.New(), keys.Wrap(api)
 	front.Use(echomiddleware.Recover())
@@ -61,20 +54,12 @@ func mountGin(keys wrapper, timeout time.Duration, routes func(*gin.Engine)) htt
 	api := gin.New()
 	api.Use(ginDeadline(timeout), writeErrors) // writeErrors is your middleware for c.Errors
 	api.Use(func(c *gin.Context) { c.Set(gin.AuthUserKey, userOf(c.Request)) })
-	api.NoRoute(gin.WrapF(notFound))
 	routes(api)
 	front := gin.New()
 	front.Use(gin.Recovery())
 	resetStatus := func(c *gin.Context) { c.Status(http.StatusOK) } // NoRoute presets 404
 	front.NoRoute(gin.BasicAuth(passwords), resetStatus, gin.WrapH(keys.Wrap(api)))
 	return limitRate(front)
-}
-
-// notFound keeps its 404 from being stored, because a retry may reach a newer instance that has the
-// route.
-func notFound(w http.ResponseWriter, r *http.Request) {
-	idempotent.NothingDone(r.Context())
-	http.NotFound(w, r)
 }
 
 // withDeadline waits for the handler, unlike http.TimeoutHandler. It responds with 504 for one that

@@ -63,7 +63,7 @@ var requests = []request{
 	{outcome: "paid", method: "GET", status: 201, retry: servedAgain, runs: 3},
 	{outcome: "empty", status: 204, retry: replayed, runs: 1},
 	{outcome: "declined", status: 402, retry: replayed, runs: 1},
-	{status: 404, retry: servedAgain},
+	{status: 404, retry: replayed},
 	{outcome: "limited", status: 429, retry: uncertain, runs: 1},
 	{outcome: "failed", status: 500, retry: uncertain, runs: 1},
 	{outcome: "unavailable", status: 503, retry: servedAgain, runs: 3},
@@ -137,6 +137,9 @@ func TestMountings(t *testing.T) {
 		keys.Service = name
 		t.Run(name+"/rate limit", func(t *testing.T) { testRateLimit(t, mount(&shop{}, keys, time.Hour)) })
 		for _, r := range requests {
+			if name == "chi" && r.status == http.StatusNotFound { // It routes before the middleware runs.
+				r.retry = servedAgain
+			}
 			t.Run(name+"/"+r.outcome, func(t *testing.T) {
 				s, timeout := &shop{}, cmp.Or(r.timeout, time.Hour)
 				r.check(t, mount(&shop{}, noMiddleware{}, timeout), mount(s, keys, timeout))

@@ -36,6 +36,8 @@ final class ListenerTransaction {
     final @Nullable ServiceCalls services;
     /** The definition of the service method that is about to start, if it joins this transaction. */
     @Nullable TransactionDefinition joining;
+    /** Whether a read-only service is running, for which an inner router may select a replica. */
+    boolean reading;
     /** The templates that have joined this transaction, and have not ended. */
     final Set<TransactionStatus> templates = new HashSet<>();
     private final TransactionPlan plan;
@@ -44,8 +46,6 @@ final class ListenerTransaction {
     private final ConnectionHolder bound;
     private final Object tenant;
     private final Object outerTenant;
-    /** Whether the latest service only reads, so that an inner router may be selecting a replica. */
-    private boolean reading;
     private @Nullable Failure mismatch;
 
     ListenerTransaction(TransactionPlan plan, ConnectionHolder holder, TransactionStatus status) {
@@ -126,8 +126,7 @@ final class ListenerTransaction {
     }
 
     private void check(String participant, TransactionDefinition wanted) {
-        reading = wanted.isReadOnly();
-        checkTenant(participant);
+        checkTenant(participant, wanted.isReadOnly());
         int level = wanted.getIsolationLevel();
         if (level > plan.definition().getIsolationLevel() && level > actualIsolation()) {
             report(participant + " asks for " + LEVELS.get(level) + ", but joins the listener's transaction at "
@@ -149,11 +148,11 @@ final class ListenerTransaction {
         }
     }
 
-    private void checkTenant(String participant) {
+    private void checkTenant(String participant, boolean readOnly) {
         if (tenant.equals(plan.tenant())) {
             return;
         }
-        if (reading && outerTenant.equals(plan.outerTenant())) {
+        if (readOnly && outerTenant.equals(plan.outerTenant())) {
             plan.method().warnOnce(participant + " selects another data source, but uses the listener's connection",
                     "unless that is a replica, " + TransactionPlan.TENANT_REMEDY);
         } else {
@@ -186,7 +185,7 @@ final class ListenerTransaction {
 
         @Override
         public Connection getConnection() {
-            checkTenant("a JDBC statement");
+            checkTenant("a JDBC statement", reading);
             return super.getConnection();
         }
 

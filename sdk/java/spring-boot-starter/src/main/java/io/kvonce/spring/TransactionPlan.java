@@ -65,7 +65,8 @@ record TransactionPlan(OnceMethod method, TransactionDefinition definition, Plat
             method.warnOnce("it has no @Transactional, so the starter supplies one transaction that all its services "
                     + "join. They commit only after it returns, so a message that it sends can overtake their rows, "
                     + "JPA stores unsaved changes, and a service's exception rolls back everything, even if caught",
-                    "to keep a service's own commit, replace @Once with Inbox.once inside that service");
+                    "if that matters, replace @Once with Inbox.once in each service that writes, each with its own "
+                            + "consumer name");
             return SUPPLIED;
         }
         method.require(declared.getPropagationBehavior() == TransactionDefinition.PROPAGATION_REQUIRED,

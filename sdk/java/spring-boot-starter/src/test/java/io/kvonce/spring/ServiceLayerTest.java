@@ -123,7 +123,7 @@ class ServiceLayerTest extends WithBroker<RabbitBroker> {
     void leavesNewTransactionsAloneAndWarnsOfALostTimeout(CapturedOutput log) throws Exception {
         start(List.of(Bare.class, Accounts.class));
         assertThat(log.getAll().lines()).filteredOn(line -> line.contains("Bare.on: it has no @Transactional"))
-                .singleElement().asString().contains("WARN", "Inbox.once inside that service");
+                .singleElement().asString().contains("WARN", "Inbox.once in each service that writes");
         script.action = body -> {
             accounts().separately(accounts()::credit);
             accounts().read();

@@ -137,7 +137,7 @@ class TenantTest extends WithBroker<KafkaBroker> {
             Tenants.CURRENT.set("b");
             service.read(database);
             Tenants.CURRENT.set(body);
-            service.annotated(body);
+            service.plain(body);
         }
     }
 
@@ -145,7 +145,7 @@ class TenantTest extends WithBroker<KafkaBroker> {
     void letsOnlyAReadOnlyServiceSwitchAnInnerRouter() throws Exception {
         send("a", "b");
         start(List.of(ReadsReplica.class, Service.class, Tenants.class), "test.nested=true");
-        awaitLog("Service.annotated is meant for another tenant");
+        awaitLog("a JDBC statement is meant for another tenant");
         awaitLog("Service.read selects another data source");
         awaitHealth("DOWN");
         awaitLedger("a");

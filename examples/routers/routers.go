@@ -32,7 +32,8 @@ func mountStandard(keys wrapper, timeout time.Duration, routes func(*http.ServeM
 func mountChi(keys wrapper, timeout time.Duration, routes func(chi.Router)) http.Handler {
 	api := chi.NewRouter()
 	api.Use(chimiddleware.Recoverer, limitRate, chimiddleware.BasicAuth("shop", passwords))
-	routes(api.With(keys.Wrap, chimiddleware.Timeout(timeout)))
+	api.Use(keys.Wrap, chimiddleware.Timeout(timeout))
+	routes(api)
 	return api
 }
 

@@ -137,9 +137,6 @@ func TestMountings(t *testing.T) {
 		keys.Service = name
 		t.Run(name+"/rate limit", func(t *testing.T) { testRateLimit(t, mount(&shop{}, keys, time.Hour)) })
 		for _, r := range requests {
-			if name == "chi" && r.status == http.StatusNotFound { // It routes before the middleware runs.
-				r.retry = servedAgain
-			}
 			t.Run(name+"/"+r.outcome, func(t *testing.T) {
 				s, timeout := &shop{}, cmp.Or(r.timeout, time.Hour)
 				r.check(t, mount(&shop{}, noMiddleware{}, timeout), mount(s, keys, timeout))

@@ -36,8 +36,6 @@ final class ListenerTransaction {
     final @Nullable ServiceCalls services;
     /** The definition of the service method that is about to start, if it joins this transaction. */
     @Nullable TransactionDefinition joining;
-    /** Whether a read-only service is running, for which an inner router may select a replica. */
-    boolean reading;
     /** The templates that have joined this transaction, and have not ended. */
     final Set<TransactionStatus> templates = new HashSet<>();
     private final TransactionPlan plan;
@@ -148,11 +146,12 @@ final class ListenerTransaction {
         }
     }
 
-    private void checkTenant(String participant, boolean readOnly) {
+    /** An inner router often selects a replica, which is harmless for code that only reads. */
+    private void checkTenant(String participant, boolean mayOnlyRead) {
         if (tenant.equals(plan.tenant())) {
             return;
         }
-        if (readOnly && outerTenant.equals(plan.outerTenant())) {
+        if (mayOnlyRead && outerTenant.equals(plan.outerTenant())) {
             plan.method().warnOnce(participant + " selects another data source, but uses the listener's connection",
                     "unless that is a replica, " + TransactionPlan.TENANT_REMEDY);
         } else {
@@ -185,7 +184,7 @@ final class ListenerTransaction {
 
         @Override
         public Connection getConnection() {
-            checkTenant("a JDBC statement", reading);
+            checkTenant("a JDBC statement", true);
             return super.getConnection();
         }
 

@@ -153,29 +153,18 @@ final class Participants implements BeanPostProcessor, SmartInitializingSingleto
         @Override
         public @Nullable Object invoke(MethodInvocation call) throws Throwable {
             ListenerTransaction transaction = currentTransaction();
-            if (transaction == null || transaction.joining == null) {
+            if (transaction == null || transaction.services == null || transaction.joining == null) {
                 return call.proceed();
             }
             TransactionDefinition wanted = transaction.joining;
             transaction.joining = null;
-            boolean wasReading = transaction.reading;
-            transaction.reading = wanted.isReadOnly();
             try {
-                return transaction.services == null ? call.proceed() : track(transaction.services, call, wanted);
-            } finally {
-                transaction.reading = wasReading;
-            }
-        }
-
-        private static @Nullable Object track(ServiceCalls services, MethodInvocation call,
-                TransactionDefinition wanted) throws Throwable {
-            try {
-                services.enter(describe(call.getMethod()), wanted);
+                transaction.services.enter(describe(call.getMethod()), wanted);
                 Object result = call.proceed();
-                services.complete(call.getArguments(), result);
+                transaction.services.complete(call.getArguments(), result);
                 return result;
             } finally {
-                services.leave();
+                transaction.services.leave();
             }
         }
     }

@@ -136,16 +136,18 @@ class TenantTest extends WithBroker<KafkaBroker> {
         public void on(String body) throws Exception {
             Tenants.CURRENT.set("b");
             service.read(database);
+            database.execute("SELECT 1");
             Tenants.CURRENT.set(body);
-            service.plain(body);
+            service.annotated(body);
         }
     }
 
     @Test
-    void letsOnlyAReadOnlyServiceSwitchAnInnerRouter() throws Exception {
+    void stopsOnlyIfAWritingServiceSwitchesAnInnerRouter() throws Exception {
         send("a", "b");
         start(List.of(ReadsReplica.class, Service.class, Tenants.class), "test.nested=true");
-        awaitLog("a JDBC statement is meant for another tenant");
+        awaitLog("Service.annotated is meant for another tenant");
+        awaitLog("a JDBC statement selects another data source");
         awaitLog("Service.read selects another data source");
         awaitHealth("DOWN");
         awaitLedger("a");

@@ -62,5 +62,6 @@ def user_of(scope: dict) -> str:
     return dict(scope["headers"]).get(b"x-user", b"").decode()
 
 
-def RateLimiter(app: object) -> object:  # noqa: N802 - it stands for a middleware class
-    return app
+class RateLimiter:
+    def __new__(cls, app: object) -> object:
+        return app

@@ -39,13 +39,19 @@ func StartPostgres(settings ...string) (*Server, error) {
 	if len(found) == 0 {
 		return nil, fmt.Errorf("%w; on Debian, run apt-get install postgresql", ErrNotInstalled)
 	}
+	return startPostgres(found[0], func(string) []string { return settings })
+}
+
+// startPostgres passes the server's directory to settings.
+func startPostgres(program string, settings func(dir string) []string) (*Server, error) {
 	s := &Server{user: "postgres", ready: "ready to accept", crash: syscall.SIGQUIT}
 	return s.create(func() error {
-		s.command = []string{found[0], "-D", s.data(), "-k", s.Dir}
-		for _, setting := range append([]string{"listen_addresses=", "fsync=off", "max_connections=800"}, settings...) {
+		s.command = []string{program, "-D", s.data(), "-k", s.Dir}
+		defaults := []string{"listen_addresses=", "fsync=off", "max_connections=800"}
+		for _, setting := range append(defaults, settings(s.Dir)...) {
 			s.command = append(s.command, "-c", setting)
 		}
-		return s.run("", filepath.Join(filepath.Dir(found[0]), "initdb"),
+		return s.run("", s.tool("initdb"),
 			"-D", s.data(), "-A", "trust", "-U", "postgres", "-E", "UTF8", "--no-locale", "--no-sync")
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/internal/sys/backoff"
+	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -39,6 +40,7 @@ type Consumer struct {
 	// started.
 	invalid  error
 	holds    *holds
+	staleLog *logthrottle.Counter
 	observe  func(Decision) // set by WithObserver, or nil
 	combiner *combiner      // nil unless holdsMessages is set
 	calls    *clusterCalls  // nil unless holdsMessages is set
@@ -54,7 +56,8 @@ type Consumer struct {
 // processes that share a subscription must use the same name. Each consumer deduplicates
 // independently.
 func (c *Client) Consumer(name string, options ...ConsumerOption) *Consumer {
-	consumer := &Consumer{client: c, name: name, backoff: defaultBackoff, holds: new(holds)}
+	consumer := &Consumer{client: c, name: name, backoff: defaultBackoff, holds: new(holds),
+		staleLog: new(logthrottle.Counter)}
 	consumer.warnOfUnorderedGet = consumer.warningOnce("Work.Get with WithExternal(0) makes a message uncertain if " +
 		"another handler changes the key; give such messages one order key, or update the key without reading it")
 	consumer.warnOfUnguardedPut = consumer.warningOnce(
@@ -172,8 +175,8 @@ func (c *Consumer) conclude(op string, m *Message, resp *inboxResponse, failure 
 	return err
 }
 
-// logStale logs that a stale message was dropped. It uses the warning level if the producer is
-// probably at fault.
+// logStale logs that a stale message was dropped. It always warns if the producer is probably at
+// fault.
 func (c *Consumer) logStale(m *Message, sameSequence bool) {
 	log := c.logger().With(c.logArgs(m, "entity", m.Entity, "sequence", m.Sequence)...)
 	switch {
@@ -182,7 +185,9 @@ func (c *Consumer) logStale(m *Message, sameSequence bool) {
 	case sameSequence:
 		log.Warn("dropped a stale message: another message had the same sequence; increase it for every message")
 	default:
-		log.Info("dropped a stale message: its sequence is not above the last one applied for its entity")
+		c.staleLog.Log(log, "dropped a stale message: its sequence is not above the last one applied for its entity",
+			"none if newer messages replace older ones; otherwise reconcile the stale keys "+
+				"(docs/concepts/message-keys.md)")
 	}
 }
 

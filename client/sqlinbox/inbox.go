@@ -11,6 +11,7 @@ import (
 	"github.com/kvonce/kvonce/client/internal/sqldb"
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 	"github.com/kvonce/kvonce/internal/sys/backoff"
+	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 )
 
 const (
@@ -29,6 +30,8 @@ type Inbox struct {
 	db         sqldb.DB
 	consumer   string
 	statements map[string]string
+	staleLog   *logthrottle.Counter
+	citus      bool
 }
 
 // Handler applies a message through tx. It runs only if the message is new, and its result is
@@ -158,7 +161,7 @@ func Open(ctx context.Context, db *sql.DB, dialect Dialect, consumer string, opt
 }
 
 func newInbox(c config, db *sql.DB, consumer string) *Inbox {
-	return &Inbox{config: c, consumer: consumer, statements: c.loadStatements(),
+	return &Inbox{config: c, consumer: consumer, statements: c.loadStatements(), staleLog: new(logthrottle.Counter),
 		db: sqldb.DB{Pool: db, Dialect: string(c.dialect), Op: op}}
 }
 

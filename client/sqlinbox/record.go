@@ -219,7 +219,9 @@ func (x *Inbox) logStale(r *record) {
 	if r.lastSequence == m.Sequence || m.Sequence == 0 {
 		log.Warn("dropped a stale message: its sequence is 0 or was already applied; increase it for every message")
 	} else {
-		log.Info("dropped a stale message: its sequence is not above the last one applied for its entity")
+		x.staleLog.Log(log, "dropped a stale message: its sequence is not above the last one applied for its entity",
+			"none if newer messages replace older ones; otherwise reconcile the stale keys "+
+				"(docs/concepts/message-keys.md)")
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -129,32 +128,8 @@ func TestKilledServer(t *testing.T) {
 
 func TestRestoredDatabaseIsRepairedByReplayingTheStream(t *testing.T) {
 	exclusively(t, allDialects, func(t *testing.T, b *bank) {
-		backup := func() error { _, err := b.db.Exec("VACUUM INTO '" + b.Path + ".backup'"); return err }
-		restore := func() error { return errors.Join(b.db.Close(), os.Rename(b.Path+".backup", b.Path)) }
-		if s := b.server; s != nil {
-			backup = func() error { s.Kill(); return errors.Join(s.Backup(), s.Start()) }
-			restore = func() error { s.Kill(); return errors.Join(s.Restore(), s.Start()) }
-		}
-		reconnect := func() {
-			b.db.Close()
-			b.db = b.connect(b.address)
-		}
-		stream := payments(40)
-		for i := range stream {
-			stream[i].Entity, stream[i].Sequence = fmt.Sprint(i%accounts), uint64(i+1)
-		}
-		b.consume(b.open(), newQueue(stream[:15]...), credit)
-		require.NoError(t, backup())
-		reconnect()
-		b.consume(b.open(), newQueue(stream[15:]...), credit)
-		b.requireBalances(stream...)
-
-		require.NoError(t, restore())
-		reconnect()
-		b.requireBalances(stream[:15]...)
-		requireDeadLetters(t, b.consume(b.open(), newQueue(stream...), credit))
-		b.requireBalances(stream...)
-		require.Equal(t, 15, b.observed("duplicate"))
+		backup, restore := b.backupAndRestore()
+		recoverLostCommits(t, b, 24, backup, restore)
 	})
 }
 

@@ -14,11 +14,13 @@ import (
 	"encoding/json"
 	"flag"
 	"log"
+	"net"
 	"os/signal"
 	"syscall"
 	"time"
 
-	_ "github.com/jackc/pgx/v5/stdlib"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -75,14 +77,35 @@ func run(ctx context.Context, url, dsn string) error {
 	if err != nil {
 		return err
 	}
-	db, err := sql.Open("pgx", dsn)
+	config, err := pgx.ParseConfig(dsn)
 	if err != nil {
 		return err
 	}
+	limitReads(config, time.Minute)
+	db := stdlib.OpenDB(*config)
 	defer db.Close()
 	db.SetMaxIdleConns(16) // one for each handler
 	if err := sqlinbox.CreateSchema(ctx, db, sqlinbox.Postgres); err != nil {
 		return err
 	}
 	return work(ctx, db, js)
+}
+
+// limitReads closes a connection when the server has not responded within the timeout.
+func limitReads(config *pgx.ConnConfig, timeout time.Duration) {
+	dial := config.DialFunc
+	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := dial(ctx, network, address)
+		return limitedConn{conn, timeout}, err
+	}
+}
+
+type limitedConn struct {
+	net.Conn
+	timeout time.Duration
+}
+
+func (c limitedConn) Read(data []byte) (int, error) {
+	defer time.AfterFunc(c.timeout, func() { c.Close() }).Stop() // A deadline would replace those of pgx.
+	return c.Conn.Read(data)
 }

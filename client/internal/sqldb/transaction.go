@@ -42,19 +42,12 @@ var Housekeeping = TxOptions{Isolation: sql.LevelReadCommitted}
 // Transact commits if f returns nil, and rolls back otherwise. It holds one connection. The error is
 // transient if that connection broke, whatever f made of it.
 func (d DB) Transact(ctx context.Context, options TxOptions, f func(*sql.Conn, *sql.Tx) error) error {
-	conn, err := d.Conn(ctx)
+	conn, tx, cancel, err := d.beginOnLiveConn(ctx, options.Isolation)
 	if err != nil {
 		return d.Wrap(err)
 	}
+	defer cancel()
 	defer conn.Close()
-	if d.Dialect == SQLite {
-		options.Isolation = sql.LevelDefault
-	}
-	tx, err := conn.BeginTx(ctx, &sql.TxOptions{Isolation: options.Isolation})
-	if err != nil {
-		discard(conn) // A standby rejects even the start of a serializable transaction.
-		return d.Wrap(err)
-	}
 	if options.HasHandler && d.Dialect == MySQL {
 		// A deadlock ends the transaction. With autocommit, each further statement of a handler
 		// that ignores the error would be committed without the key.

@@ -2,11 +2,12 @@ package sqlinbox
 
 import (
 	"context"
+	"math"
 	"time"
 )
 
 const (
-	cleanupBatch    = 500 // the limit in the statement "cleanup"
+	cleanupBatch    = 500 // the limit in the statements "find_expired" and "cleanup"
 	cleanupInterval = time.Minute
 )
 
@@ -21,33 +22,47 @@ func (x *Inbox) Cleanup(ctx context.Context) (deleted int64, err error) {
 		pauseFactor = 5
 	}
 	for _, suffix := range tables {
-		for {
+		for from := int64(math.MinInt64); ; {
 			start := time.Now()
-			rows, err := x.deleteBatch(ctx, suffix)
+			batch, err := x.deleteBatch(ctx, suffix, from)
 			if err != nil {
 				return deleted, err
 			}
-			if deleted += rows; rows < cleanupBatch {
+			deleted += batch.deleted
+			if allLocked := batch.deleted == 0 && batch.lastExpiry == from; allLocked || batch.found < cleanupBatch {
 				break
 			}
+			from = batch.lastExpiry
 			sleep(ctx, pauseFactor*time.Since(start))
 		}
 	}
 	return deleted, nil
 }
 
-func (x *Inbox) deleteBatch(ctx context.Context, suffix string) (rows int64, err error) {
+type expiredBatch struct{ found, deleted, lastExpiry int64 }
+
+// deleteBatch uses two transactions, because SQLite does not wait for the write lock after a read.
+func (x *Inbox) deleteBatch(ctx context.Context, suffix string, from int64) (batch expiredBatch, err error) {
 	// A connection that hangs must neither end the cleanup permanently nor go unnoticed.
 	ctx, cancel := context.WithTimeout(ctx, cleanupInterval)
 	defer cancel()
 	err = x.housekeep(ctx, func(s session) error {
-		result, err := s.tx.ExecContext(ctx, x.forTable("cleanup", suffix))
-		if err == nil {
-			rows, err = result.RowsAffected()
+		row := s.tx.QueryRowContext(ctx, x.forTable("find_expired", suffix), from)
+		return x.db.Wrap(row.Scan(&batch.found, &batch.lastExpiry))
+	})
+	if err != nil || batch.found == 0 {
+		return batch, err
+	}
+	err = x.housekeep(ctx, func(s session) (err error) {
+		if x.citus {
+			if _, err := s.exec("limit_lock_waits"); err != nil {
+				return err
+			}
 		}
+		batch.deleted, err = s.querier.Exec(ctx, x.forTable("cleanup", suffix), from, batch.lastExpiry)
 		return x.db.Wrap(err)
 	})
-	return rows, err
+	return batch, err
 }
 
 func (x *Inbox) keepClean(ctx context.Context) {

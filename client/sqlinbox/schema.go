@@ -51,7 +51,7 @@ func CreateSchema(ctx context.Context, db *sql.DB, dialect Dialect, options ...O
 		return nil
 	}
 	x.db.WarnIfElsewhere(ctx, x.schema(), x.logger)
-	return x.db.CreateTables(ctx, c.readFile(string(dialect)))
+	return x.db.CreateTables(ctx, x.schema(), c.readFile(string(dialect)))
 }
 
 func (x *Inbox) schema() sqldb.Tables {
@@ -87,5 +87,17 @@ func (x *Inbox) checkSchema(ctx context.Context) error {
 	if err := x.db.CheckTables(ctx, x.schema(), x.logger); err != nil {
 		return err
 	}
+	if err := x.adaptToCitus(ctx); err != nil {
+		return err
+	}
 	return x.checkKeysAreHere(ctx)
+}
+
+// adaptToCitus ignores whether the tables are distributed, because that can change while workers run.
+func (x *Inbox) adaptToCitus(ctx context.Context) (err error) {
+	if x.citus, err = x.db.HasCitus(ctx, x.schema()); x.citus {
+		x.statements["cleanup"] = x.statements["cleanup_citus"]
+		x.statements["finish_batch"] = x.statements["finish_batch_citus"]
+	}
+	return err
 }

@@ -50,7 +50,7 @@ func CreateSchema(ctx context.Context, db *sql.DB, dialect Dialect, options ...O
 		return nil // CREATE INDEX would wait for every transaction that adds an event, and block new ones.
 	}
 	o.db.WarnIfElsewhere(ctx, o.schema(), o.logger)
-	return o.db.CreateTables(ctx, o.readFile(string(dialect)))
+	return o.db.CreateTables(ctx, o.schema(), o.readFile(string(dialect)))
 }
 
 func (c *config) readFile(name string) string {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -42,7 +43,12 @@ func ParseStatements(file, dialect string) map[string]string {
 }
 
 // CreateTables runs the statements of a schema. Several processes may call it at the same time.
-func (d DB) CreateTables(ctx context.Context, schema string) error {
+func (d DB) CreateTables(ctx context.Context, t Tables, schema string) error {
+	if local, err := d.isLocalToWorker(ctx, t); errors.Is(err, consume.ErrUnavailable) {
+		return err
+	} else if local {
+		return &consume.Error{Op: d.Op, Code: consume.CodeInvalidOption, Outcome: consume.NotApplied, Message: createdOnWorker}
+	}
 	problem := fmt.Sprintf("cannot create the tables with the %s dialect and the driver %T", d.Dialect, d.Pool.Driver())
 	for statement := range strings.SplitSeq(strings.TrimSpace(schema), ";\n") {
 		err := d.setUp(ctx, problem, func(tx *sql.Tx) error {

@@ -42,6 +42,9 @@ func (d DB) CheckTables(ctx context.Context, t Tables, logger *slog.Logger) erro
 			return err
 		}
 	}
+	if local, _ := d.isLocalToWorker(ctx, t); local {
+		logger.Warn(foundOnWorker, "prefix", t.Prefix)
+	}
 	var remedy string
 	if d.check(ctx, "", t.Statements["check_durability"], &remedy) == nil && remedy != "" {
 		logger.Warn("a crash can lose committed messages, because the database does not sync each commit; set " + remedy)

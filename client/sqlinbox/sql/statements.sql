@@ -16,7 +16,15 @@ CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint)
 CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)
 
 -- The update changes nothing. It locks an existing row, so cleanup cannot remove it before it is read.
--- name: claim postgres sqlite
+--
+-- SELECT makes Citus use two-phase commit. With VALUES, a worker node would commit the key before the
+-- coordinator commits the handler's changes to its own tables, and a crash in between would lose those.
+-- name: claim postgres
+INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, state, token, expires_at)
+SELECT ?, ?, ?, ?, 'pending', ?, {now} + ?
+ON CONFLICT (id) DO UPDATE SET token = m.token
+RETURNING token, state, fingerprint, result
+-- name: claim sqlite
 INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, state, token, expires_at)
 VALUES (?, ?, ?, ?, 'pending', ?, {now} + ?)
 ON CONFLICT (id) DO UPDATE SET token = m.token
@@ -84,17 +92,38 @@ SELECT id, token, state FROM kvonce_inbox_messages WHERE id IN ({ids})
 -- name: import_keys_row mysql sqlite
 (?, ?, ?, X'', 'done', ?, ?, {now} + ?)
 
+-- This counts the next batch of expired rows, and returns their last expiry, at which the following
+-- batch starts. Deleted rows stay in the index while an older snapshot exists, so starting each batch
+-- from the beginning would take quadratic time. With an upper bound in the inner query, the planner
+-- could choose to sort all expired rows.
+--
 -- {keep} is "AND state <> 'pending'" for the messages table, and empty for the others.
+-- name: find_expired
+SELECT COUNT(*) AS found, COALESCE(MAX(expires_at), 0) AS last_expiry FROM (
+  SELECT expires_at FROM {table} WHERE expires_at >= ? {keep} ORDER BY expires_at LIMIT 500
+) AS oldest WHERE expires_at <= {now}
+
 -- name: cleanup postgres
 DELETE FROM {table} WHERE id = ANY (ARRAY(
-  SELECT id FROM {table} WHERE expires_at <= {now} {keep} ORDER BY expires_at LIMIT 500 FOR UPDATE SKIP LOCKED))
+  SELECT id FROM {table} WHERE expires_at BETWEEN ? AND ? {keep} ORDER BY expires_at LIMIT 500 FOR UPDATE SKIP LOCKED))
 -- An alias would fail on a connection without a current database.
 -- name: cleanup mysql
 DELETE {table} FROM (
-  SELECT id FROM {table} WHERE expires_at <= {now} {keep} ORDER BY expires_at LIMIT 500 FOR UPDATE SKIP LOCKED
+  SELECT id FROM {table} WHERE expires_at BETWEEN ? AND ? {keep} ORDER BY expires_at LIMIT 500 FOR UPDATE SKIP LOCKED
 ) AS expired STRAIGHT_JOIN {table} FORCE INDEX (PRIMARY) ON {table}.id = expired.id
 -- name: cleanup sqlite
-DELETE FROM {table} WHERE id IN (SELECT id FROM {table} WHERE expires_at <= {now} {keep} ORDER BY expires_at LIMIT 500)
+DELETE FROM {table} WHERE id IN (
+  SELECT id FROM {table} WHERE expires_at BETWEEN ? AND ? {keep} ORDER BY expires_at LIMIT 500)
+
+-- Citus cannot skip locked rows across shards. It waits for them, after limit_lock_waits, and must then
+-- check them again. The addition keeps the planner on the primary key.
+-- name: cleanup_citus postgres
+DELETE FROM {table} WHERE id = ANY (ARRAY(
+  SELECT id FROM {table} WHERE expires_at BETWEEN ? AND ? {keep} ORDER BY expires_at LIMIT 500)
+) AND expires_at + 0 <= {now} {keep}
+-- Citus passes SET LOCAL to its worker nodes, but not set_config.
+-- name: limit_lock_waits postgres
+DO 'BEGIN SET LOCAL citus.propagate_set_commands = local; SET LOCAL lock_timeout = 1000; END'
 
 -- This statement fails on any other kind of database.
 -- name: check_dialect postgres
@@ -125,6 +154,14 @@ WHERE table_schema = DATABASE() AND table_name = '{table}' AND engine = 'InnoDB'
 -- name: check_engine sqlite
 SELECT COUNT(*) FROM pragma_journal_mode, pragma_database_list
 WHERE name = 'main' AND journal_mode <> 'off' AND (journal_mode <> 'memory' OR file = '')
+
+-- name: has_citus postgres
+SELECT COUNT(to_regclass('pg_catalog.pg_dist_partition'))
+-- This needs Citus. It returns 1 on a worker node, unless the cluster's nodes share the tables.
+-- name: local_to_worker postgres
+SELECT COUNT(*) FROM pg_dist_local_group WHERE groupid <> 0 AND (
+  SELECT COUNT(*) FROM pg_dist_partition
+  WHERE logicalrelid IN (to_regclass('kvonce_inbox_messages'), to_regclass('kvonce_inbox_entities'))) < 2
 
 -- This returns the settings that would make commits durable, or '' if they are. On PostgreSQL, where
 -- an error would abort the caller's transaction, it needs no permission and allows a missing setting.

@@ -62,6 +62,13 @@ UPDATE {table} SET outbox = outbox WHERE 1 = 0
 -- name: check_delete
 DELETE FROM {table} WHERE 1 = 0
 
+-- name: has_citus postgres
+SELECT COUNT(to_regclass('pg_catalog.pg_dist_partition'))
+-- This needs Citus. It returns 1 on a worker node, unless the cluster's nodes share the table.
+-- name: local_to_worker postgres
+SELECT COUNT(*) FROM pg_dist_local_group WHERE groupid <> 0 AND NOT EXISTS (
+  SELECT FROM pg_dist_partition WHERE logicalrelid = to_regclass('kvonce_outbox_events'))
+
 -- This returns the settings that would make commits durable, or '' if they are. On PostgreSQL, where
 -- an error would abort the caller's transaction, it needs no permission and allows a missing setting.
 -- name: check_durability postgres

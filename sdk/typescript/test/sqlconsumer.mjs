@@ -77,7 +77,9 @@ for (const library of Object.keys(LIBRARIES)) {
     const { consumer, count, insert } = await setUp(library);
     await consumer().attempt(message());
     await pool.query(`UPDATE ${insert.split(" ")[2].replace("effects", "messages")} SET expires_at = 1`);
-    assert.deepEqual([await consumer().clean(), await count("messages")], [false, 0]);
+    const worker = consumer();
+    assert.deepEqual([await worker.clean(), await worker.clean(), await worker.clean()], [true, true, false]);
+    assert.equal(await count("messages"), 0);
   });
 
   test(`a failed commit is a failure with ${library}`, async () => {

@@ -5,8 +5,9 @@ import { randomBytes } from "node:crypto";
 
 import { AuthError, invalid, InvalidArgumentError, isRetryLater, KvonceError, messageOf } from "../core/errors.js";
 import { checkFunction, checkUint64, optional } from "../core/validate.js";
+import { Cleanup } from "../sql/cleanup.js";
 import { queryRow, sqlState } from "../sql/client.js";
-import { CLEANUP_BATCH, matchesFingerprint, SqlInbox, TABLES } from "../sql/inbox.js";
+import { matchesFingerprint, SqlInbox } from "../sql/inbox.js";
 import type { InboxTables } from "../sql/inbox-tables.js";
 import { misconfigured } from "../sql/tables.js";
 import type { SqlClient, SqlPool } from "../sql/types.js";
@@ -42,6 +43,7 @@ interface SqlJob extends Job {
 export class SqlConsumer<C = any> extends Consumer<C> {
   readonly #inbox: SqlInbox;
   readonly #tables: InboxTables;
+  #cleanup: Cleanup | undefined;
   readonly #database: Database<C>;
   readonly #entity: SqlConsumerOptions<C>["entity"];
   #commits = 0;
@@ -110,11 +112,10 @@ export class SqlConsumer<C = any> extends Consumer<C> {
 
   /** @internal */
   override async clean(): Promise<boolean> {
-    for (const table of TABLES) {
-      const { rowCount } = await this.#database.transact((client) => client.query(this.#tables.sql("cleanup", table)));
-      if (rowCount === CLEANUP_BATCH) return true;
-    }
-    return false;
+    const cleanup = (this.#cleanup ??= new Cleanup(this.#tables));
+    await this.#database.transact((client) => cleanup.deleteBatch(client));
+    if (cleanup.done) this.#cleanup = undefined;
+    return !cleanup.done;
   }
 
   /** The caller commits after every verdict, because that waits for any synchronous replica. */

@@ -3,7 +3,7 @@
 import { queryRow } from "../sql/client.js";
 import { Durability } from "../sql/durability.js";
 import { applyNames, qualify } from "../sql/schemas.js";
-import { checkTable, checkVersion } from "../sql/tables.js";
+import { checkTable, checkVersion, warnIfLocalToWorker } from "../sql/tables.js";
 import type { SqlClient } from "../sql/types.js";
 import { isStringRecord, type OutboxEvent, type OutboxStatus } from "./event.js";
 import { STATEMENTS } from "./statements.js";
@@ -54,6 +54,7 @@ export class Rows {
   async check(db: SqlClient): Promise<void> {
     await checkVersion(db, this.sql, qualify(this.prefix, this.schema));
     for (const table of ["events", "relays"]) await checkTable(db, this.sql, `${this.prefix}_${table}`);
+    await warnIfLocalToWorker(db, this.sql, this.prefix);
     this.durability.report(await db.query(this.sql("check_durability")));
   }
 

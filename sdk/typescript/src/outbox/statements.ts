@@ -86,6 +86,9 @@ ORDER BY retry_at, id LIMIT 200`,
   top: `SELECT COALESCE(MAX(id), 0) AS last_id, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) AS now_ms FROM kvonce_outbox_events`,
   load: `SELECT id, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) - CAST(created_at AS bigint) AS age_ms, event_key, headers, body
 FROM kvonce_outbox_events WHERE id IN ({ids})`,
+  has_citus: `SELECT COUNT(to_regclass('pg_catalog.pg_dist_partition'))`,
+  local_to_worker: `SELECT COUNT(*) FROM pg_dist_local_group WHERE groupid <> 0 AND NOT EXISTS (
+  SELECT FROM pg_dist_partition WHERE logicalrelid = to_regclass('kvonce_outbox_events'))`,
   status: `SELECT (SELECT COUNT(*) FROM (SELECT 1 FROM kvonce_outbox_events WHERE outbox = $1 LIMIT 1000000) AS counted),
   COUNT(NULLIF(failures, 0)), COALESCE(CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) - MIN(created_at), 0)
 FROM (

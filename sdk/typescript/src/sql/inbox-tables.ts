@@ -2,6 +2,8 @@ import type { Buffer } from "node:buffer";
 
 import type { STATEMENTS } from "./statements.js";
 
+export const TABLES = ["messages", "entities", "failures"];
+
 export type Statement = keyof typeof STATEMENTS;
 
 /** What a consumer or an import needs for its own statements. */

@@ -19,16 +19,17 @@ import {
 } from "../inbox/result.js";
 import type { Integer } from "../store/txn.js";
 import { adapterOf } from "./adapter.js";
+import { Cleanup } from "./cleanup.js";
 import { explainNoTransaction, hasTransaction, queryNumber, queryRow, sqlState } from "./client.js";
 import { toClient, toTransaction } from "./client.js";
 import { Durability } from "./durability.js";
-import type { InboxTables, Statement } from "./inbox-tables.js";
+import { type InboxTables, type Statement, TABLES } from "./inbox-tables.js";
 import { checkKeys, type ImportOptions, type ImportReport, KeyImport } from "./key-import.js";
 import { exclusively } from "./overlap.js";
 import { applyNames, checkSchema, inSchema, otherSchemas, qualify, queryNumberAndUnlock } from "./schemas.js";
 import { isDatabaseError, TRANSACTION_TIMEOUT } from "./sqlstate.js";
 import { STATEMENTS } from "./statements.js";
-import { checkPrefix, checkTable, checkVersion, createTables, misconfigured, warnIfSlow } from "./tables.js";
+import { checkPrefix, checkTable, checkVersion, createTables, misconfigured, warnIfLocalToWorker, warnIfSlow } from "./tables.js";
 import type { SqlBuilder, SqlBuilderTransaction, SqlClient, SqlDatabase, SqlTransaction } from "./types.js";
 
 export interface SqlInboxOptions {
@@ -63,11 +64,8 @@ interface Message {
   entity: { id: Buffer; name: Buffer; sequence: string } | undefined;
 }
 
-export const TABLES = ["messages", "entities", "failures"];
 const DAY_MS = 86_400_000;
 const MAX_RESULT_BYTES = 1 << 20;
-/** The limit in the statement "cleanup". */
-export const CLEANUP_BATCH = 500;
 
 /**
  * One consumer's message keys, in tables of your own database. It needs no cluster and holds no
@@ -130,6 +128,7 @@ export class SqlInbox {
       }
     }
     if (this.#schema) await this.#checkKeysAreIn(db, `"${this.#schema}"`);
+    await warnIfLocalToWorker(db, (name) => this.#sql(name), this.#prefix);
     this.#durability.report(await db.query(this.#sql("check_durability")));
     this.#checked = true;
   }
@@ -259,15 +258,13 @@ export class SqlInbox {
   async cleanup(db: SqlClient | SqlBuilder | SqlDatabase): Promise<number> {
     const client = toClient(db);
     if (!this.#checked) await this.check(db);
+    const cleanup = new Cleanup(this.tables);
     let deleted = 0;
-    for (const table of TABLES) {
-      for (;;) {
-        const start = performance.now();
-        const rows = (await warnIfSlow(client.query(this.#sql("cleanup", table)))).rowCount ?? 0;
-        deleted += rows;
-        if (rows < CLEANUP_BATCH) break;
-        await setTimeout(performance.now() - start); // A backlog must not starve other transactions.
-      }
+    while (!cleanup.done) {
+      const start = performance.now();
+      const rows = await warnIfSlow(cleanup.deleteBatch(client));
+      deleted += rows;
+      if (rows > 0) await setTimeout(performance.now() - start); // A backlog must not starve other transactions.
     }
     return deleted;
   }

@@ -42,7 +42,7 @@ CREATE INDEX IF NOT EXISTS kvonce_inbox_failures_expiry ON kvonce_inbox_failures
 CREATE TABLE IF NOT EXISTS kvonce_inbox_schema (version integer PRIMARY KEY);
 INSERT INTO kvonce_inbox_schema (version) VALUES (1) ON CONFLICT DO NOTHING;`,
   claim: `INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, state, token, expires_at)
-VALUES ($1, $2, $3, $4, 'pending', $5, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $6)
+SELECT $1, $2, $3, $4, 'pending', $5, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $6
 ON CONFLICT (id) DO UPDATE SET token = m.token
 RETURNING token, state, fingerprint, result`,
   reclaim: `UPDATE kvonce_inbox_messages SET state = 'pending', token = $1, result = NULL, expires_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $2 WHERE id = $3`,
@@ -56,7 +56,7 @@ ON CONFLICT (id) DO UPDATE SET
 RETURNING token, last_sequence`,
   finish: `UPDATE kvonce_inbox_messages SET state = $1, result = $2 WHERE id = $3 AND token = $4 AND state = 'pending'`,
   cleanup: `DELETE FROM {table} WHERE id = ANY (ARRAY(
-  SELECT id FROM {table} WHERE expires_at <= CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) {keep} ORDER BY expires_at LIMIT 500 FOR UPDATE SKIP LOCKED))`,
+  SELECT id FROM {table} WHERE expires_at BETWEEN $1 AND $2 {keep} ORDER BY expires_at LIMIT 500 FOR UPDATE SKIP LOCKED))`,
   check_dialect: `SELECT current_setting('server_version')`,
   check_version: `SELECT COALESCE(MAX(version), 0) FROM kvonce_inbox_schema`,
   check_insert: `INSERT INTO {table} SELECT * FROM {table} WHERE 1 = 0`,
@@ -97,4 +97,15 @@ ON CONFLICT (id) DO UPDATE SET expires_at = CASE WHEN m.state IN ('done', 'stale
   THEN excluded.expires_at ELSE m.expires_at END
 RETURNING id, token, state`,
   import_keys_row: `($1, $2, $3, '', 'done', $4, $5, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $6)`,
+  find_expired: `SELECT COUNT(*) AS found, COALESCE(MAX(expires_at), 0) AS last_expiry FROM (
+  SELECT expires_at FROM {table} WHERE expires_at >= $1 {keep} ORDER BY expires_at LIMIT 500
+) AS oldest WHERE expires_at <= CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint)`,
+  cleanup_citus: `DELETE FROM {table} WHERE id = ANY (ARRAY(
+  SELECT id FROM {table} WHERE expires_at BETWEEN $1 AND $2 {keep} ORDER BY expires_at LIMIT 500)
+) AND expires_at + 0 <= CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) {keep}`,
+  limit_lock_waits: `DO 'BEGIN SET LOCAL citus.propagate_set_commands = local; SET LOCAL lock_timeout = 1000; END'`,
+  has_citus: `SELECT COUNT(to_regclass('pg_catalog.pg_dist_partition'))`,
+  local_to_worker: `SELECT COUNT(*) FROM pg_dist_local_group WHERE groupid <> 0 AND (
+  SELECT COUNT(*) FROM pg_dist_partition
+  WHERE logicalrelid IN (to_regclass('kvonce_inbox_messages'), to_regclass('kvonce_inbox_entities'))) < 2`,
 };

@@ -5,7 +5,7 @@ import { queryNumber, sqlState } from "./client.js";
 import type { SqlClient } from "./types.js";
 
 type Check = "exists" | "found" | "dialect" | "version" | "insert" | "update" | "delete" | "engine";
-type Statements = (name: "schema" | "found_elsewhere" | `check_${Check}`) => string;
+type Statements = (name: "schema" | "found_elsewhere" | "has_citus" | "local_to_worker" | `check_${Check}`) => string;
 
 const SCHEMA_VERSION = 1;
 const SLOW_MS = 30_000;
@@ -21,6 +21,12 @@ export function checkPrefix(dialect: unknown, tablePrefix: unknown): string {
 export async function createTables(db: SqlClient, sql: Statements): Promise<void> {
   // Even CREATE INDEX IF NOT EXISTS waits for running handlers, and blocks new ones meanwhile.
   if (await hasTables(db, sql)) return;
+  if (await isLocalToWorker(db, sql)) {
+    throw misconfigured(
+      "cannot create the tables on a Citus worker node, because the other nodes would not share them; " +
+        "connect to the coordinator",
+    );
+  }
   const schemas = await foundElsewhere(db, sql);
   if (schemas) {
     const remedy = "unless you need separate tables, as for a tenant, name that schema with the option schema";
@@ -36,6 +42,19 @@ async function hasTables(db: SqlClient, sql: Statements): Promise<boolean> {
     if (!(await queryNumber(db, sql("check_exists").replaceAll("{table}", table)))) return false;
   }
   return (await queryNumber(db, sql("check_version"))) > 0;
+}
+
+async function isLocalToWorker(db: SqlClient, sql: Statements): Promise<boolean> {
+  return (await queryNumber(db, sql("has_citus"))) > 0 && (await queryNumber(db, sql("local_to_worker"))) > 0;
+}
+
+export async function warnIfLocalToWorker(db: SqlClient, sql: Statements, prefix: string): Promise<void> {
+  if (!(await isLocalToWorker(db, sql))) return;
+  process.emitWarning(
+    `the ${prefix} tables are local to this Citus worker node, so programs that connect to other nodes ` +
+      "can repeat messages or miss events; move the rows to the coordinator's tables, and connect there",
+    "KvonceWarning",
+  );
 }
 
 async function foundElsewhere(db: SqlClient, sql: Statements): Promise<string | undefined> {

@@ -3,7 +3,6 @@
 import hashlib
 import inspect
 import secrets
-import time
 from collections.abc import AsyncIterable, Callable, Iterable
 from contextlib import suppress
 from datetime import timedelta
@@ -27,6 +26,7 @@ from .._nesting import Nesting, handler_error, mark_handled
 from .._result import Codec, Serializer
 from .._sql_import import ImportReport
 from .async_session import AsyncSqlConnection, run_async
+from .cleanup import clean_table
 from .key_import import KeyImport, Keys, enclosed, iterate, require_no_stream
 from .session import Session, SqlAlchemyConnection, SqlConnection, ended, run_blocking
 from .tables import SqlDialect, SqlTables, misconfigured
@@ -37,7 +37,6 @@ A = TypeVar("A", bound=AsyncSqlConnection)
 
 _TABLES = ("messages", "entities", "failures")
 _MAX_RESULT_BYTES = 1 << 20
-_CLEANUP_BATCH = 500  # the limit in the statement "cleanup"
 
 
 class SqlInbox(SqlTables):
@@ -218,23 +217,14 @@ class SqlInbox(SqlTables):
 
     async def _cleanup(self, session: Session) -> int:
         self._warn_of_commit(session, "cleanup")
-        if not self._checked:
-            async with session.transaction():
+        async with session.transaction():
+            if not self._checked:
                 await self._check(session)
-        return sum([await self._clean_table(session, table) for table in _TABLES])
-
-    async def _clean_table(self, session: Session, table: str) -> int:
-        deleted = 0
-        while True:
-            start = time.monotonic()
-            if self._dialect == "mysql":  # The default level would lock the gaps into which `once` inserts.
-                await session.use_read_committed()
-            async with session.transaction():
-                rows = await session.execute(self._for_table("cleanup", table))
-            deleted += rows
-            if rows < _CLEANUP_BATCH:
-                return deleted
-            await session.sleep(time.monotonic() - start)  # A backlog must not starve other transactions.
+            citus = await self._has_citus(session)
+        return sum([
+            await clean_table(session, self._dialect, partial(self._for_table, table=table), citus=citus)
+            for table in _TABLES
+        ])
 
     async def _claim(self, session: Session, record: "_Record") -> None:
         """Make the message's row pending with this call's token, after any concurrent copy has ended."""

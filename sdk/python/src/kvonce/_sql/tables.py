@@ -24,6 +24,14 @@ _ELSEWHERE = (
     "creating empty %s tables, although they exist in schema %s; "
     "unless you need separate tables, as for a tenant, name that schema with the option schema"
 )
+_CREATED_ON_WORKER = (
+    "cannot create the tables on a Citus worker node, because the other nodes would not share them; "
+    "connect to the coordinator"
+)
+_FOUND_ON_WORKER = (
+    "the %s tables are local to this Citus worker node, so programs that connect to other nodes "
+    "can repeat messages or miss events; move the rows to the coordinator's tables, and connect there"
+)
 _SCHEMA_VERSION = 1
 _DENIED = re.compile(r"\[(42501|1044|1142|1143|1370)\]|readonly database|not authorized")
 _MISCONFIGURED = re.compile(r"\[(42...|3F000|1046|1054|1064|1146|1305)\]|no such |syntax error|unrecognized token")
@@ -87,6 +95,8 @@ class SqlTables(ABC):
         async with session.transaction():
             # Even CREATE INDEX IF NOT EXISTS waits for running handlers, and blocks new ones meanwhile.
             if not await self._has_schema(session):
+                if await self._is_local_to_worker(session):
+                    raise misconfigured(_CREATED_ON_WORKER)
                 if schemas := await self._found_elsewhere(session):  # Each tenant can have its own tables.
                     _log.warning(_ELSEWHERE, self._prefix, schemas)
                 for statement in statements:
@@ -108,6 +118,12 @@ class SqlTables(ABC):
             return ""
         [schemas] = await session.query(self._sql["found_elsewhere"])
         return to_bytes("a column", schemas).decode()
+
+    async def _has_citus(self, session: Session) -> bool:
+        return self._dialect == "postgres" and await session.number(self._sql["has_citus"]) > 0
+
+    async def _is_local_to_worker(self, session: Session) -> bool:
+        return await self._has_citus(session) and await session.number(self._sql["local_to_worker"]) > 0
 
     def _warn_of_commit(self, session: Session, call: str) -> None:
         if call not in self._warned_calls and session.would_commit_callers_work():
@@ -134,6 +150,8 @@ class SqlTables(ABC):
         if version != _SCHEMA_VERSION:
             raise misconfigured(f"the tables have schema version {version}, but this client needs {_SCHEMA_VERSION}")
         await self._check_tables(session)
+        if await self._is_local_to_worker(session):
+            _log.warning(_FOUND_ON_WORKER, self._prefix)
         await self._check_durability(session)
         self._checked = True
 

@@ -44,7 +44,7 @@ CREATE INDEX IF NOT EXISTS kvonce_inbox_failures_expiry ON kvonce_inbox_failures
 CREATE TABLE IF NOT EXISTS kvonce_inbox_schema (version integer PRIMARY KEY);
 INSERT INTO kvonce_inbox_schema (version) VALUES (1) ON CONFLICT DO NOTHING;""",
         "claim": """INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, state, token, expires_at)
-VALUES (?, ?, ?, ?, 'pending', ?, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ?)
+SELECT ?, ?, ?, ?, 'pending', ?, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ?
 ON CONFLICT (id) DO UPDATE SET token = m.token
 RETURNING token, state, fingerprint, result""",
         "reclaim": """UPDATE kvonce_inbox_messages SET state = 'pending', token = ?, result = NULL, expires_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ? WHERE id = ?""",
@@ -58,7 +58,7 @@ ON CONFLICT (id) DO UPDATE SET
 RETURNING token, last_sequence""",
         "finish": """UPDATE kvonce_inbox_messages SET state = ?, result = ? WHERE id = ? AND token = ? AND state = 'pending'""",
         "cleanup": """DELETE FROM {table} WHERE id = ANY (ARRAY(
-  SELECT id FROM {table} WHERE expires_at <= CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) {keep} ORDER BY expires_at LIMIT 500 FOR UPDATE SKIP LOCKED))""",
+  SELECT id FROM {table} WHERE expires_at BETWEEN ? AND ? {keep} ORDER BY expires_at LIMIT 500 FOR UPDATE SKIP LOCKED))""",
         "check_dialect": """SELECT current_setting('server_version')""",
         "check_version": """SELECT COALESCE(MAX(version), 0) FROM kvonce_inbox_schema""",
         "check_insert": """INSERT INTO {table} SELECT * FROM {table} WHERE 1 = 0""",
@@ -99,6 +99,17 @@ ON CONFLICT (id) DO UPDATE SET expires_at = CASE WHEN m.state IN ('done', 'stale
   THEN excluded.expires_at ELSE m.expires_at END
 RETURNING id, token, state""",
         "import_keys_row": """(?, ?, ?, '', 'done', ?, ?, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ?)""",
+        "find_expired": """SELECT COUNT(*) AS found, COALESCE(MAX(expires_at), 0) AS last_expiry FROM (
+  SELECT expires_at FROM {table} WHERE expires_at >= ? {keep} ORDER BY expires_at LIMIT 500
+) AS oldest WHERE expires_at <= CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint)""",
+        "cleanup_citus": """DELETE FROM {table} WHERE id = ANY (ARRAY(
+  SELECT id FROM {table} WHERE expires_at BETWEEN ? AND ? {keep} ORDER BY expires_at LIMIT 500)
+) AND expires_at + 0 <= CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) {keep}""",
+        "limit_lock_waits": """DO 'BEGIN SET LOCAL citus.propagate_set_commands = local; SET LOCAL lock_timeout = 1000; END'""",
+        "has_citus": """SELECT COUNT(to_regclass('pg_catalog.pg_dist_partition'))""",
+        "local_to_worker": """SELECT COUNT(*) FROM pg_dist_local_group WHERE groupid <> 0 AND (
+  SELECT COUNT(*) FROM pg_dist_partition
+  WHERE logicalrelid IN (to_regclass('kvonce_inbox_messages'), to_regclass('kvonce_inbox_entities'))) < 2""",
     },
     "mysql": {
         "schema": """-- The kvonce SQL inbox for MySQL and MariaDB, schema version 1. Times are Unix times in milliseconds.
@@ -157,7 +168,7 @@ ON DUPLICATE KEY UPDATE
         "advance_read": """SELECT token, last_sequence FROM kvonce_inbox_entities WHERE id = ? FOR UPDATE""",
         "finish": """UPDATE kvonce_inbox_messages SET state = ?, result = ? WHERE id = ? AND token = ? AND state = 'pending'""",
         "cleanup": """DELETE {table} FROM (
-  SELECT id FROM {table} WHERE expires_at <= (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) {keep} ORDER BY expires_at LIMIT 500 FOR UPDATE SKIP LOCKED
+  SELECT id FROM {table} WHERE expires_at BETWEEN ? AND ? {keep} ORDER BY expires_at LIMIT 500 FOR UPDATE SKIP LOCKED
 ) AS expired STRAIGHT_JOIN {table} FORCE INDEX (PRIMARY) ON {table}.id = expired.id""",
         "check_dialect": """SELECT @@version""",
         "check_version": """SELECT COALESCE(MAX(version), 0) FROM kvonce_inbox_schema""",
@@ -197,6 +208,9 @@ ON DUPLICATE KEY UPDATE expires_at = IF(state IN ('done', 'stale') AND expires_a
   VALUES(expires_at), expires_at)""",
         "import_keys_read": """SELECT id, token, state FROM kvonce_inbox_messages WHERE id IN ({ids})""",
         "import_keys_row": """(?, ?, ?, X'', 'done', ?, ?, (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + ?)""",
+        "find_expired": """SELECT COUNT(*) AS found, COALESCE(MAX(expires_at), 0) AS last_expiry FROM (
+  SELECT expires_at FROM {table} WHERE expires_at >= ? {keep} ORDER BY expires_at LIMIT 500
+) AS oldest WHERE expires_at <= (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000)""",
     },
     "sqlite": {
         "schema": """-- The kvonce SQL inbox for SQLite, schema version 1. Times are Unix times in milliseconds.
@@ -253,7 +267,8 @@ ON CONFLICT (id) DO UPDATE SET
   expires_at = CASE WHEN e.expires_at < excluded.expires_at THEN excluded.expires_at ELSE e.expires_at END
 RETURNING token, last_sequence""",
         "finish": """UPDATE kvonce_inbox_messages SET state = ?, result = ? WHERE id = ? AND token = ? AND state = 'pending'""",
-        "cleanup": """DELETE FROM {table} WHERE id IN (SELECT id FROM {table} WHERE expires_at <= CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) {keep} ORDER BY expires_at LIMIT 500)""",
+        "cleanup": """DELETE FROM {table} WHERE id IN (
+  SELECT id FROM {table} WHERE expires_at BETWEEN ? AND ? {keep} ORDER BY expires_at LIMIT 500)""",
         "check_dialect": """SELECT sqlite_version()""",
         "check_version": """SELECT COALESCE(MAX(version), 0) FROM kvonce_inbox_schema""",
         "check_insert": """INSERT INTO {table} SELECT * FROM {table} WHERE 1 = 0""",
@@ -283,5 +298,8 @@ ON CONFLICT (id) DO UPDATE SET expires_at = CASE WHEN m.state IN ('done', 'stale
   THEN excluded.expires_at ELSE m.expires_at END
 RETURNING id, token, state""",
         "import_keys_row": """(?, ?, ?, X'', 'done', ?, ?, CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + ?)""",
+        "find_expired": """SELECT COUNT(*) AS found, COALESCE(MAX(expires_at), 0) AS last_expiry FROM (
+  SELECT expires_at FROM {table} WHERE expires_at >= ? {keep} ORDER BY expires_at LIMIT 500
+) AS oldest WHERE expires_at <= CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)""",
     },
 }

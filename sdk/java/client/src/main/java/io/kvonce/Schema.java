@@ -28,6 +28,10 @@ final class Schema {
         if (Jdbc.transact(source, sql.dialect, this::exists)) {
             return;
         }
+        if (Jdbc.transact(source, sql.dialect, this::isLocalToWorker)) {
+            throw KvonceException.misconfigured("cannot create the tables on a Citus worker node, because the other "
+                    + "nodes would not share them; connect to the coordinator");
+        }
         warnIfElsewhere(source);
         // Each has its own transaction, because SQLite does not wait for the write lock after a read.
         for (String statement : sql.schema.strip().split(";\n")) {
@@ -53,6 +57,14 @@ final class Schema {
 
     private String foundElsewhere(Jdbc jdbc) throws SQLException {
         return jdbc.row(sql.get("found_elsewhere"), row -> row.getString(1));
+    }
+
+    boolean hasCitus(Jdbc jdbc) throws SQLException {
+        return sql.has("has_citus") && jdbc.number(sql.get("has_citus")) > 0;
+    }
+
+    private boolean isLocalToWorker(Jdbc jdbc) throws SQLException {
+        return hasCitus(jdbc) && jdbc.number(sql.get("local_to_worker")) > 0;
     }
 
     private boolean exists(Jdbc jdbc) throws SQLException {
@@ -90,6 +102,11 @@ final class Schema {
             checkVersion(jdbc);
             if (consumer != null && sql.schemaName != null) {
                 checkKeysAreHere(jdbc, consumer);
+            }
+            if (isLocalToWorker(jdbc)) {
+                System.getLogger("io.kvonce").log(Level.WARNING, "the " + sql.prefix + " tables are local to this "
+                        + "Citus worker node, so programs that connect to other nodes can repeat messages or miss "
+                        + "events; move the rows to the coordinator's tables, and connect there");
             }
             checkDurability(jdbc);
             checked = true;

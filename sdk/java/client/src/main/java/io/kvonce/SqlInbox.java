@@ -17,7 +17,6 @@ import org.jspecify.annotations.Nullable;
  */
 public final class SqlInbox {
     private static final List<String> TABLES = List.of("messages", "entities", "failures");
-    private static final int CLEANUP_BATCH = 500; // the limit in the statement "cleanup"
     private static final int MAX_REASON_CHARS = 512;
 
     final Statements sql;
@@ -218,21 +217,10 @@ public final class SqlInbox {
      * Call it regularly, from any number of processes. An interrupt ends it early.
      */
     public long cleanup(DataSource source) {
-        long deleted = 0;
-        int pauseFactor = sql.dialect == Dialect.SQLITE ? 5 : 1; // There, a batch blocks all writers.
-        for (String table : TABLES) {
-            String keep = table.equals("messages") ? "AND state <> 'pending'" : "";
-            int rows;
-            long start;
-            do { // The pauses keep a backlog from starving the handlers.
-                start = Durations.now();
-                rows = Jdbc.transact(source, sql.dialect, jdbc -> {
-                    tables.checkOnce(jdbc);
-                    return jdbc.update(sql.forTable("cleanup", table).replace("{keep}", keep));
-                });
-                deleted += rows;
-            } while (rows >= CLEANUP_BATCH && Durations.sleep(pauseFactor * (Durations.now() - start)));
-        }
-        return deleted;
+        boolean citus = Jdbc.transact(source, sql.dialect, jdbc -> {
+            tables.checkOnce(jdbc);
+            return tables.hasCitus(jdbc);
+        });
+        return TABLES.stream().mapToLong(table -> new SqlCleanup(source, sql, table, citus).run()).sum();
     }
 }

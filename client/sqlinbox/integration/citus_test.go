@@ -1,0 +1,144 @@
+package integration
+
+import (
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/sqlinbox"
+	"github.com/kvonce/kvonce/client/sqloutbox"
+	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
+	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
+)
+
+// citusBank is a bank on the coordinator of its own cluster. Its tables are not distributed yet.
+type citusBank struct {
+	*bank
+	*sqlserver.Citus
+}
+
+func newCitusBank(t testing.TB, settings ...string) citusBank {
+	cluster, err := sqlserver.StartCitus(settings...)
+	if errors.Is(err, sqlserver.ErrNotInstalled) {
+		t.Skip(err)
+	}
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, cluster.Close()) })
+	coordinator := func() (*sqlserver.Server, error) { return cluster.Coordinator, nil }
+	b := &bank{database: newDatabase(t, sqlinbox.Postgres, coordinator), decisions: map[string]int{}}
+	require.NoError(t, sqlinbox.CreateSchema(t.Context(), b.db, b.Dialect))
+	b.createAccounts(accounts)
+	return citusBank{b, cluster}
+}
+
+func (b citusBank) distribute() {
+	b.exec(strings.Split(strings.TrimSpace(b.growthStatements("distribute")), ";\n")...)
+}
+
+// on returns the bank's database as a node sees it.
+func (b citusBank) on(node *sqlserver.Server) *database {
+	d := *b.database
+	d.Path, d.server = node.Dir, node
+	d.db = d.connect(d.address)
+	return &d
+}
+
+func TestCitusDistributesExistingTables(t *testing.T) {
+	t.Run("plain", func(t *testing.T) {
+		b := newCitusBank(t)
+		b.testConversion(b.distribute)
+	})
+	t.Run("partitioned", func(t *testing.T) {
+		b := newCitusBank(t, "citus.shard_count=4")
+		b.testConversion(func() {
+			b.partition()
+			b.distribute()
+		})
+	})
+}
+
+func TestCitusKeepsEveryState(t *testing.T) {
+	b := newCitusBank(t)
+	b.distribute()
+	b.writeRecordedStates()
+	b.exec("UPDATE accounts SET balance = 0")
+	b.requireRecordedStates()
+}
+
+// PostgreSQL detects a serialization failure after Citus has run its part of the commit. That stands
+// in for a crash at the same point.
+func TestCitusCommitsKeyTogetherWithCoordinatorTable(t *testing.T) {
+	b := newCitusBank(t)
+	b.distribute()
+	inbox, tx, rival := b.open(), b.begin(), b.begin()
+	const read = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; SELECT SUM(balance) FROM accounts"
+	require.NoError(t, errors.Join(execute(tx, read), execute(rival, read)))
+	_, err := inbox.Once(t.Context(), tx, payment(0), credit)
+	require.NoError(t, err)
+	_, err = credit(t.Context(), rival, payment(1))
+	require.NoError(t, errors.Join(err, rival.Commit()))
+	require.ErrorContains(t, tx.Commit(), "SQLSTATE 40001")
+
+	b.consume(inbox, newQueue(payment(0)), credit)
+	b.requireBalances(payments(2)...)
+}
+
+func TestCitusCleanupRechecksLockedRows(t *testing.T) {
+	b := newCitusBank(t)
+	b.distribute()
+	inbox := b.open()
+	b.fill(0, 3, 0, 1)
+	tx := b.begin()
+	require.NoError(t, execute(tx, "UPDATE kvonce_inbox_messages SET state = 'pending' WHERE id = sha256(int8send(0))"))
+	require.NoError(t, execute(tx, "UPDATE kvonce_inbox_messages SET expires_at = 1e15 WHERE id = sha256(int8send(1))"))
+	_, err := inbox.Cleanup(t.Context())
+	require.ErrorIs(t, err, client.ErrUnavailable)
+	require.ErrorContains(t, err, "lock timeout")
+
+	deleted := make(chan int64, 1)
+	go func() {
+		for t.Context().Err() == nil {
+			if n, err := inbox.Cleanup(t.Context()); err == nil {
+				deleted <- n
+				return
+			}
+		}
+	}()
+	b.await("a blocked cleanup", func() bool { return b.number("SELECT COUNT(*) FROM citus_lock_waits") > 0 })
+	require.NoError(t, tx.Commit())
+	select {
+	case n := <-deleted:
+		require.EqualValues(t, 1, n)
+	case <-time.After(patience):
+		t.Fatal("the cleanup did not finish")
+	}
+}
+
+func TestCitusWorkerNodeGetsNoTablesOfItsOwn(t *testing.T) {
+	b := newCitusBank(t)
+	ctx, worker := t.Context(), b.on(b.Workers[0])
+	for _, err := range []error{
+		sqlinbox.CreateSchema(ctx, worker.db, b.Dialect), sqloutbox.CreateSchema(ctx, worker.db, b.Dialect),
+	} {
+		require.ErrorIs(t, err, client.ErrInvalid)
+		require.ErrorContains(t, err, "connect to the coordinator")
+	}
+	logOfOpen := func(d *database, prefix string) string {
+		var log lockedbuffer.Buffer
+		require.NoError(t, sqlinbox.CreateSchema(ctx, d.db, b.Dialect, sqlinbox.WithTablePrefix(prefix)))
+		b.openOn(d.db, sqlinbox.WithTablePrefix(prefix), sqlinbox.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		return log.String()
+	}
+	schema, err := sqlinbox.Schema(b.Dialect, sqlinbox.WithTablePrefix("existing"))
+	require.NoError(t, err)
+	worker.exec(schema)
+	require.Contains(t, logOfOpen(worker, "existing"), "local to this Citus worker node")
+	require.NotContains(t, logOfOpen(b.database, "kvonce_inbox"), "Citus")
+	b.distribute()
+	require.NotContains(t, logOfOpen(worker, "kvonce_inbox"), "Citus")
+}

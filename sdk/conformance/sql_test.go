@@ -26,6 +26,7 @@ const (
 // Like TestConformance, this test is not parallel: its servers would starve the other tests' clusters.
 func TestSQLInbox(t *testing.T) {
 	in := installedWithJava(t)
+	t.Run("timeouts", func(t *testing.T) { testSQLTimeouts(t, in) })
 	if in.classpath != "" {
 		t.Run("java", func(t *testing.T) { testJavaSQL(t, in) })
 	}

@@ -17,6 +17,7 @@ type Proxy struct {
 	mu       sync.Mutex
 	triggers []string
 	silences int
+	servers  map[net.Conn]int // the number of silences before each connection
 }
 
 // StartProxy forwards to a Unix socket until the test ends.
@@ -24,7 +25,7 @@ func StartProxy(t testing.TB, socket string) *Proxy {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	t.Cleanup(func() { listener.Close() })
-	p := &Proxy{Addr: listener.Addr().String()}
+	p := &Proxy{Addr: listener.Addr().String(), servers: map[net.Conn]int{}}
 	go func() {
 		for {
 			client, err := listener.Accept()
@@ -52,6 +53,17 @@ func (p *Proxy) Silences() int {
 	return p.silences
 }
 
+// CloseSilent closes the server's end of the silent connections, which releases their locks.
+func (p *Proxy) CloseSilent() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for server, silences := range p.servers {
+		if silences < p.silences {
+			server.Close()
+		}
+	}
+}
+
 func (p *Proxy) serve(client net.Conn, socket string, done <-chan struct{}) {
 	defer client.Close()
 	server, err := net.Dial("unix", socket)
@@ -59,7 +71,10 @@ func (p *Proxy) serve(client net.Conn, socket string, done <-chan struct{}) {
 		return
 	}
 	defer server.Close()
-	silences := p.Silences()
+	p.mu.Lock()
+	silences := p.silences
+	p.servers[server] = silences
+	p.mu.Unlock()
 	go p.forward(server, client, silences, p.inspect)
 	go p.forward(client, server, silences, func([]byte) {})
 	<-done

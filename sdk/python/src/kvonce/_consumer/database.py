@@ -87,6 +87,8 @@ class Database:
             try:
                 yield connection
             except BaseException:
+                if getattr(connection, "open", None) is False:  # PyMySQL has lost it.
+                    await self._close_idle(idle)
                 await self._close(connection)
                 release_django_connections()
                 raise
@@ -129,6 +131,12 @@ class Database:
                 "engine.connect, a sessionmaker or pool.connection, and use asyncio there only if the handler does"
             )
         return connection
+
+    async def _close_idle(self, idle: list[Any]) -> None:
+        """If a proxy has dropped these too, each would cost another read timeout."""
+        with suppress(IndexError):  # Other threads take connections meanwhile.
+            while idle:
+                await self._close(idle.pop())
 
     async def _close(self, connection: Any) -> None:
         self._claims.pop(id(connection), None)  # A pool may hand it out again at once.

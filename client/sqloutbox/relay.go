@@ -30,6 +30,7 @@ type relay struct {
 	walks          []*walk
 	indexed        bool
 	indexCheckedAt time.Time
+	idsChecked     bool
 
 	lastTime map[string]time.Time // see isDue
 	others   otherSchemas
@@ -53,6 +54,7 @@ func (o *Outbox) Relay(ctx context.Context, publish Publisher) error {
 	defer r.stop(ctx)
 	for ctx.Err() == nil {
 		pause, err := r.round(ctx)
+		err = r.explainUnsupported(ctx, err)
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -81,6 +83,7 @@ func (r *relay) round(ctx context.Context) (pause time.Duration, err error) {
 	if err := timed(ctx, r.checkIndex); err != nil {
 		return 0, err
 	}
+	r.checkIDs(ctx)
 	r.warnIfLate(ctx)
 	if r.isDue("topics") {
 		r.sender.forgetUnusedTopics()
@@ -127,6 +130,35 @@ func (r *relay) checkIndex(ctx context.Context) error {
 			"create_with", r.statements["create_index"])
 	}
 	return nil
+}
+
+// checkIDs must precede the first read, because only waiting events show that a sequence is behind.
+func (r *relay) checkIDs(ctx context.Context) {
+	if r.idsChecked {
+		return
+	}
+	r.idsChecked = true
+	if remedy := r.remedy(ctx, "check_ids"); remedy != "" {
+		r.logger.Warn("the outbox's IDs may not increase, which reorders events", "remedy", remedy)
+	}
+}
+
+// explainUnsupported turns err into a setup error if Citus has caused it.
+func (r *relay) explainUnsupported(ctx context.Context, err error) error {
+	if err != nil && sqldb.IsUnsupported(err) {
+		if remedy := r.remedy(ctx, "check_local"); remedy != "" {
+			return misconfigured("%s: %v", remedy, errors.Unwrap(err))
+		}
+	}
+	return err
+}
+
+// remedy runs a check. It returns "" if the check finds nothing or cannot run.
+func (r *relay) remedy(ctx context.Context, check string) (remedy string) {
+	if r.dialect == Postgres {
+		_ = timed(ctx, func(ctx context.Context) error { return r.queryRow(ctx, r.statements[check], nil, &remedy) })
+	}
+	return remedy
 }
 
 // stop lets another relay continue at once, and without duplicates if all attempts end in time.

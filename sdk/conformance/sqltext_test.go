@@ -34,6 +34,7 @@ var (
 	outboxSQL = sharedSQL{"client/sqloutbox/sql/", []string{"statements.sql", "relay.sql"}, []string{
 		"schema", "add", "register", "unregister", "lease", "release", "configure", "delete", "fail",
 		"park", "owner", "has_index", "create_index", "due", "unordered", "keys", "skip", "oldest", "top", "load",
+		"check_ids", "check_local",
 		"has_citus", "local_to_worker",
 		"status", "check_dialect", "check_version", "check_insert", "check_update", "check_delete", "check_engine",
 		"check_exists", "check_durability", "check_found", "found_elsewhere", "other_schemas", "has_unrelayed", "limit_time"}}

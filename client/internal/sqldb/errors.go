@@ -3,6 +3,7 @@ package sqldb
 import (
 	"errors"
 	"regexp"
+	"strings"
 
 	"github.com/kvonce/kvonce/client/consume"
 )
@@ -52,6 +53,9 @@ var loginRejected = regexp.MustCompile(`SQLSTATE 28...|Error (1045|1698)\b`)
 
 // IsLoginRejected reports an error that can pass, for example while a password is being rotated.
 func IsLoginRejected(err error) bool { return loginRejected.MatchString(ErrorText(err)) }
+
+// IsUnsupported reports whether PostgreSQL has rejected a statement as an unsupported feature.
+func IsUnsupported(err error) bool { return strings.Contains(ErrorText(err), "SQLSTATE 0A000") }
 
 var readOnly = regexp.MustCompile(`SQLSTATE 25006|Error (1290|1792|1836)\b`)
 

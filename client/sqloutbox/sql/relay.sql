@@ -48,10 +48,37 @@ SET SESSION lock_wait_timeout = 2; ALTER TABLE kvonce_outbox_events ADD INDEX la
 -- name: create_index sqlite
 CREATE INDEX kvonce_outbox_events_lap ON kvonce_outbox_events (outbox, order_key, id) WHERE retry_at = 0
 
+-- This returns a remedy if a later event can get a lower ID, or else ''. The table is read before
+-- the sequence, so writers cannot cause a false warning. query_to_xml postpones the lookup of
+-- a relation that may be missing or forbidden. The view pg_sequences would lock every sequence.
+-- name: check_ids postgres
+SELECT CASE
+  WHEN CASE WHEN has_table_privilege(to_regclass('pg_catalog.pg_dist_node'), 'SELECT') THEN
+    xpath_exists('//nodeid', query_to_xml('SELECT nodeid FROM pg_dist_node, pg_dist_partition
+      WHERE hasmetadata AND groupid <> 0 AND CAST(logicalrelid AS oid) = ' || events, false, false, '')) END
+  THEN 'each Citus node has its own range of IDs, so keep the outbox in local tables on the coordinator'
+  WHEN seqcache > 1 THEN 'each connection caches IDs, so run ALTER SEQUENCE ' || seq || ' CACHE 1'
+  WHEN CASE WHEN has_sequence_privilege(seq, 'SELECT') THEN
+    xpath_exists('//last_value', query_to_xml('SELECT last_value FROM ' || seq
+      || ' WHERE last_value + CAST(is_called AS integer) <= ' || (SELECT MAX(id) FROM kvonce_outbox_events),
+      false, false, '')) END
+  THEN 'the sequence is behind the table, so pause the writers and run SELECT setval(' || quote_literal(seq)
+    || ', MAX(id)) FROM kvonce_outbox_events'
+  ELSE '' END AS remedy
+FROM CAST(to_regclass('kvonce_outbox_events') AS oid) AS events,
+  pg_get_serial_sequence('kvonce_outbox_events', 'id') AS seq LEFT JOIN pg_sequence ON seqrelid = to_regclass(seq)
+
+-- After SQLSTATE 0A000, this returns a remedy if Citus is the cause, and otherwise returns '' or fails.
+-- A cached plan that a migration has outdated causes the same code, and messages may be translated.
+-- name: check_local postgres
+SELECT COALESCE(MIN('Citus cannot run a relay on ' || CAST(logicalrelid AS text)
+  || ', so keep the outbox in local tables on the coordinator'), '') AS remedy
+FROM pg_dist_partition WHERE logicalrelid IN (to_regclass('kvonce_outbox_events'), to_regclass('kvonce_outbox_relays'))
+
 -- The pages due, unordered, keys and oldest have the same columns. The last one is not NULL if a
 -- failing event blocks the row. As a condition, it would let a page read any number of rows. The
 -- arithmetic and the concatenation keep the planner on the intended indexes.
--- name: due postgres sqlite
+-- name: due postgres
 SELECT id, CAST(created_at AS bigint), CAST(failures AS bigint), CAST(retry_at AS bigint),
   topic, order_key, (
   SELECT 1 FROM kvonce_outbox_events b
@@ -65,6 +92,15 @@ SELECT id, created_at, failures, retry_at, topic, order_key, (
   SELECT 1 FROM kvonce_outbox_events b FORCE INDEX (blocked)
   WHERE b.blocked_key = e.order_key AND b.outbox = e.outbox AND e.id - b.id > 0 LIMIT 1) AS blocked
 FROM kvonce_outbox_events e FORCE INDEX (queue)
+WHERE outbox = ? AND retry_at >= ? AND (retry_at > ? OR id > ?) AND retry_at <= ? AND retry_at <= {now}
+ORDER BY retry_at, id LIMIT 200
+-- name: due sqlite
+SELECT id, CAST(created_at AS bigint), CAST(failures AS bigint), CAST(retry_at AS bigint),
+  topic, order_key, (
+  SELECT 1 FROM kvonce_outbox_events b INDEXED BY kvonce_outbox_events_blocked
+  WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox AND e.id - b.id > 0
+  LIMIT 1) AS blocked
+FROM kvonce_outbox_events e
 WHERE outbox = ? AND retry_at >= ? AND (retry_at > ? OR id > ?) AND retry_at <= ? AND retry_at <= {now}
 ORDER BY retry_at, id LIMIT 200
 
@@ -101,7 +137,7 @@ ORDER BY order_key, id LIMIT 200
 -- name: keys sqlite
 SELECT id, CAST(created_at AS bigint), CAST(failures AS bigint), CAST(retry_at AS bigint),
   topic, order_key, (
-  SELECT 1 FROM kvonce_outbox_events b
+  SELECT 1 FROM kvonce_outbox_events b INDEXED BY kvonce_outbox_events_blocked
   WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox LIMIT 1) AS blocked
 FROM kvonce_outbox_events e INDEXED BY kvonce_outbox_events_lap
 WHERE outbox = ? AND retry_at = 0 AND order_key >= ? AND id + 0 <= ?
@@ -127,7 +163,7 @@ FROM (SELECT DISTINCT outbox, order_key FROM (
   WHERE outbox = ? AND retry_at = 0 AND order_key >= ? ORDER BY order_key LIMIT 5000) AS ahead) AS e
 -- name: skip sqlite
 SELECT COALESCE(MIN(CASE WHEN (
-  SELECT 1 FROM kvonce_outbox_events b
+  SELECT 1 FROM kvonce_outbox_events b INDEXED BY kvonce_outbox_events_blocked
   WHERE b.order_key = e.order_key AND b.retry_at <> 0 AND b.outbox || '' = e.outbox LIMIT 1) IS NULL
   THEN order_key END), MAX(order_key)) AS next_key
 FROM (SELECT DISTINCT outbox, order_key FROM (
@@ -178,16 +214,24 @@ DELETE FROM kvonce_outbox_events WHERE id IN ({ids}) AND CAST(created_at AS bigi
 DELETE kvonce_outbox_events FROM kvonce_outbox_events FORCE INDEX (PRIMARY)
 WHERE id IN ({ids}) AND created_at IN ({times})
 -- There is one such statement for each failure. Losing it is harmless, so it need not wait for the disk.
+--
+-- PostgreSQL would keep a table scan that it has planned while the table was small. The subquery never
+-- runs, but makes a plan for unknown parameters look expensive, so each call is planned for the
+-- table's current size. A transaction with configure would let a frozen relay keep the row's lock.
 -- name: fail postgres
 UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = {now} + ?, last_error = ?
-WHERE id = ? AND created_at = ? AND set_config('synchronous_commit', 'off', true) = 'off'
+WHERE id = ? AND created_at = COALESCE(?, (SELECT COUNT(*) FROM generate_series(1, 100000)))
+  AND set_config('synchronous_commit', 'off', true) = 'off'
 -- name: fail mysql
 UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = {now} + ?, last_error = ?
 WHERE id = ? AND created_at = ?
 -- name: fail sqlite
 UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = {now} + ?, last_error = ?
 WHERE id = ? AND CAST(created_at AS bigint) = ?
--- name: park postgres mysql
+-- name: park postgres
+UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = 0, outbox = ?, last_error = ?
+WHERE id = ? AND created_at = COALESCE(?, (SELECT COUNT(*) FROM generate_series(1, 100000)))
+-- name: park mysql
 UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = 0, outbox = ?, last_error = ?
 WHERE id = ? AND created_at = ?
 -- name: park sqlite

@@ -152,6 +152,14 @@ func (p *Process) Kill() {
 	})
 }
 
+// Wait replaces Kill for a relay that is expected to exit.
+func (p *Process) Wait() {
+	p.stopped.Do(func() {
+		<-p.exited
+		_ = p.cmd.Wait() // The log has the relay's error.
+	})
+}
+
 func isClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:

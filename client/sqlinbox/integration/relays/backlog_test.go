@@ -66,7 +66,7 @@ func (f *fixture) rowsRead() int {
 			FROM pg_stat_user_tables t WHERE relname = 'kvonce_outbox_events'`
 		f.await("the relay's connections to report their statistics", func() bool {
 			return f.number(`SELECT COUNT(*) FROM pg_stat_activity
-				WHERE datname = current_database() AND backend_type = 'client backend' AND application_name <> 'test'`) == 0
+				WHERE datname = current_database() AND backend_type = 'client backend' AND application_name !~ '^(test|citus)'`) == 0
 		})
 	} else if sqlserver.MySQLSelected() {
 		query = "SELECT count_fetch FROM performance_schema.table_io_waits_summary_by_table " +

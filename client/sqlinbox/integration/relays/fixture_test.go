@@ -60,10 +60,14 @@ type fixture struct {
 }
 
 func newFixture(t *testing.T, program *relayprocess.Program, dialect sqloutbox.Dialect) *fixture {
-	f := &fixture{Settings: relayprocess.Settings{Address: newDatabase(t, dialect), Outbox: "events"}, t: t,
+	return newFixtureAt(t, program, newDatabase(t, dialect))
+}
+
+func newFixtureAt(t *testing.T, program *relayprocess.Program, address relayprocess.Address) *fixture {
+	f := &fixture{Settings: relayprocess.Settings{Address: address, Outbox: "events"}, t: t,
 		program: program, last: map[string]string{}, predecessor: map[string]string{}, settled: map[string]string{}}
 	f.db = connect(t, f.Address)
-	require.NoError(t, sqloutbox.CreateSchema(t.Context(), f.db, dialect))
+	require.NoError(t, sqloutbox.CreateSchema(t.Context(), f.db, f.Dialect))
 	return f
 }
 

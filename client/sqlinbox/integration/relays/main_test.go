@@ -109,6 +109,8 @@ const (
 	everyDialect trait = iota
 	// onlyServers is for a case that needs two writers at once, which SQLite does not allow.
 	onlyServers
+	// onlyPostgres is for a case about its planner or its sequences.
+	onlyPostgres
 	// waits is for a case that mostly waits, and so needs no turn.
 	waits
 )
@@ -122,6 +124,9 @@ func onEach(t *testing.T, test func(*fixture), traits ...trait) {
 			t.Parallel()
 			for _, dialect := range program.Dialects {
 				selected := dialect == sqloutbox.Postgres || i == 0 || slices.Contains(traits, everyDialect) || slow.Full()
+				if slices.Contains(traits, onlyPostgres) {
+					selected = dialect == sqloutbox.Postgres
+				}
 				if !selected || dialect == sqloutbox.SQLite && slices.Contains(traits, onlyServers) {
 					continue
 				}

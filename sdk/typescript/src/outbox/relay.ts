@@ -6,8 +6,8 @@ import { hostname } from "node:os";
 
 import { AuthError, invalid, InvalidArgumentError, messageOf } from "../core/errors.js";
 import { onAbort, settleBy } from "../core/timing.js";
-import { queryNumber } from "../sql/client.js";
-import { explained } from "../sql/tables.js";
+import { queryNumber, queryRow, sqlState } from "../sql/client.js";
+import { explained, misconfigured } from "../sql/tables.js";
 import type { SqlClient, SqlPool } from "../sql/types.js";
 import type { Failure } from "./attempt.js";
 import { MAX_NAME_BYTES } from "./event.js";
@@ -40,6 +40,7 @@ export class Relay {
   #walks: Walk[] = [];
   #indexed: boolean | undefined;
   #checked = false;
+  #idsChecked = false;
   #leased = false;
   #renewedAt = -Infinity;
   #timeoutMs = DATABASE_TIMEOUT_MS;
@@ -66,6 +67,8 @@ export class Relay {
           this.#timeoutMs = DATABASE_TIMEOUT_MS;
         } catch (error) {
           if (error instanceof InvalidArgumentError || error instanceof AuthError) throw error;
+          const remedy = sqlState(error) === "0A000" && (await this.#remedy("check_local"));
+          if (remedy) throw misconfigured(`${remedy}: ${messageOf(error)}`, error);
           this.#lastTime.delete("index");
           if (this.#isDue("database")) this.#warn(`${WAITING}: ${messageOf(error)}`);
         }
@@ -85,6 +88,7 @@ export class Relay {
     await this.#renew();
     if (!this.#leased) return RENEW_MS;
     if (this.#isDue("index")) await this.#checkIndex();
+    if (!this.#idsChecked) await this.#checkIds();
     if (this.#isDue("status")) {
       this.sender.forgetUnusedTopics();
       const status = { ...(await this.#call((db) => this.rows.status(db))), publishing: this.sender.running };
@@ -108,6 +112,19 @@ export class Relay {
     const kinds: Walk["kind"][] = indexed ? ["due", "unordered", "keys"] : ["due", "oldest"];
     this.#walks = kinds.map((kind) => new Walk(kind, this.rows));
     if (!indexed) this.#warn(`${UNINDEXED}: ${this.rows.sql("create_index")}`);
+  }
+
+  /** Must precede the first read, because only waiting events show that a sequence is behind. */
+  async #checkIds(): Promise<void> {
+    this.#idsChecked = true;
+    const remedy = await this.#remedy("check_ids");
+    if (remedy) this.#warn(`its IDs may not increase, which reorders events: ${remedy}`);
+  }
+
+  /** Returns "" if the check finds nothing or cannot run. */
+  async #remedy(check: Statement): Promise<string> {
+    const [remedy] = await this.#call((client) => queryRow(client, this.rows.sql(check))).catch(() => [""]);
+    return String(remedy);
   }
 
   /** Stores the results, and then releases the chains that have ended. After an error, the next call continues. */

@@ -44,9 +44,10 @@ WHERE outbox = $3 AND (owner IN ($4, '') OR failing <> 0 OR ABS(CAST(extract(epo
   set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true)`,
   delete: `DELETE FROM kvonce_outbox_events WHERE id IN ({ids}) AND CAST(created_at AS bigint) IN ({times})`,
   fail: `UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $1, last_error = $2
-WHERE id = $3 AND created_at = $4 AND set_config('synchronous_commit', 'off', true) = 'off'`,
+WHERE id = $3 AND created_at = COALESCE($4, (SELECT COUNT(*) FROM generate_series(1, 100000)))
+  AND set_config('synchronous_commit', 'off', true) = 'off'`,
   park: `UPDATE kvonce_outbox_events SET failures = failures + 1, retry_at = 0, outbox = $1, last_error = $2
-WHERE id = $3 AND created_at = $4`,
+WHERE id = $3 AND created_at = COALESCE($4, (SELECT COUNT(*) FROM generate_series(1, 100000)))`,
   owner: `SELECT owner FROM kvonce_outbox_relays WHERE outbox = $1`,
   has_index: `SELECT COUNT(*) FROM pg_index JOIN pg_class c ON c.oid = indexrelid
 WHERE indrelid = to_regclass('kvonce_outbox_events') AND relname = 'kvonce_outbox_events_lap' AND indisvalid`,
@@ -86,6 +87,24 @@ ORDER BY retry_at, id LIMIT 200`,
   top: `SELECT COALESCE(MAX(id), 0) AS last_id, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) AS now_ms FROM kvonce_outbox_events`,
   load: `SELECT id, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) - CAST(created_at AS bigint) AS age_ms, event_key, headers, body
 FROM kvonce_outbox_events WHERE id IN ({ids})`,
+  check_ids: `SELECT CASE
+  WHEN CASE WHEN has_table_privilege(to_regclass('pg_catalog.pg_dist_node'), 'SELECT') THEN
+    xpath_exists('//nodeid', query_to_xml('SELECT nodeid FROM pg_dist_node, pg_dist_partition
+      WHERE hasmetadata AND groupid <> 0 AND CAST(logicalrelid AS oid) = ' || events, false, false, '')) END
+  THEN 'each Citus node has its own range of IDs, so keep the outbox in local tables on the coordinator'
+  WHEN seqcache > 1 THEN 'each connection caches IDs, so run ALTER SEQUENCE ' || seq || ' CACHE 1'
+  WHEN CASE WHEN has_sequence_privilege(seq, 'SELECT') THEN
+    xpath_exists('//last_value', query_to_xml('SELECT last_value FROM ' || seq
+      || ' WHERE last_value + CAST(is_called AS integer) <= ' || (SELECT MAX(id) FROM kvonce_outbox_events),
+      false, false, '')) END
+  THEN 'the sequence is behind the table, so pause the writers and run SELECT setval(' || quote_literal(seq)
+    || ', MAX(id)) FROM kvonce_outbox_events'
+  ELSE '' END AS remedy
+FROM CAST(to_regclass('kvonce_outbox_events') AS oid) AS events,
+  pg_get_serial_sequence('kvonce_outbox_events', 'id') AS seq LEFT JOIN pg_sequence ON seqrelid = to_regclass(seq)`,
+  check_local: `SELECT COALESCE(MIN('Citus cannot run a relay on ' || CAST(logicalrelid AS text)
+  || ', so keep the outbox in local tables on the coordinator'), '') AS remedy
+FROM pg_dist_partition WHERE logicalrelid IN (to_regclass('kvonce_outbox_events'), to_regclass('kvonce_outbox_relays'))`,
   has_citus: `SELECT COUNT(to_regclass('pg_catalog.pg_dist_partition'))`,
   local_to_worker: `SELECT COUNT(*) FROM pg_dist_local_group WHERE groupid <> 0 AND NOT EXISTS (
   SELECT FROM pg_dist_partition WHERE logicalrelid = to_regclass('kvonce_outbox_events'))`,

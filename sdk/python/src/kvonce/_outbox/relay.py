@@ -11,6 +11,8 @@ import threading
 import time
 
 from .._errors import AuthError, InvalidArgumentError
+from .._sql.session import describe
+from .._sql.tables import misconfigured
 from .chain import Row
 from .database import GRACE_SECONDS, WAITING, WARN_SECONDS, Database
 from .rows import Rows
@@ -29,6 +31,7 @@ _OFFER_SECONDS = 10.0  # how long a relay may have only failures before another 
 _FAILED = "outbox %r: failed to publish event %d (key %r, failure %d); it is retried, and blocks order key %r: %s"
 _PARKED = "outbox %r: parked event %d (key %r, failure %d), because the publisher gave up; order key %r continues: %s"
 _NO_INDEX = "outbox %r: an index is missing or invalid, so one backlog can delay other events; create it with: %s"
+_UNORDERED_IDS = "outbox %r: its IDs may not increase, which reorders events: %s"
 _ANOTHER_DESTINATION = (
     "outbox %r: the active relay %s publishes this outbox's events to another destination, %s, instead of %s; "
     "give each service and destination its own outbox name"
@@ -62,13 +65,14 @@ class Relay:
         self._unrecorded = Results()
         self._walks: list[Walk] = []
         self._indexed: bool | None = None
+        self._ids_checked = False
         self._last_time: dict[str, float] = {}
 
     def run(self) -> None:
         try:
             while not self._stop.is_set():
                 try:
-                    pause = self._round()
+                    pause = self._explained_round()
                     self._database.timeouts = 0
                 except (InvalidArgumentError, AuthError) as error:
                     _log.error("outbox %r: the relay has stopped: %s", self._name, error)
@@ -82,6 +86,14 @@ class Relay:
         finally:
             self._finish()
 
+    def _explained_round(self) -> float:
+        try:
+            return self._round()
+        except Exception as error:
+            if describe(error).startswith("[0A000]") and (remedy := self._remedy("check_local")):
+                raise misconfigured(f"{remedy}: {error}") from error
+            raise
+
     def _round(self) -> float:
         """Record results and start more chains. Return how long to wait before the next round."""
         self._record()
@@ -89,6 +101,7 @@ class Relay:
         if not self._leased:
             return _RENEW_SECONDS
         self._check_index()
+        self._check_ids()
         if self._is_due("status"):
             if (status := self._database.call(self._rows.status)).oldest_age > WARN_SECONDS:
                 _log.warning("outbox %r is behind: %s, publishing %d", self._name, status, self._sender.running())
@@ -106,6 +119,19 @@ class Relay:
             self._walks, self._indexed = new_walks(indexed), indexed
             if not indexed:
                 _log.warning(_NO_INDEX, self._name, self._rows.create_index())
+
+    def _check_ids(self) -> None:
+        """This must precede the first read, because only waiting events show that a sequence is behind."""
+        if not self._ids_checked and (remedy := self._remedy("check_ids")):
+            _log.warning(_UNORDERED_IDS, self._name, remedy)
+        self._ids_checked = True
+
+    def _remedy(self, check: str) -> str:
+        """Return "" if the check finds nothing or cannot run."""
+        try:
+            return self._database.call(self._rows.remedy, check)
+        except Exception:
+            return ""
 
     def _record(self) -> None:
         """Store the results, and then release the chains that have ended. The next call continues after an error."""

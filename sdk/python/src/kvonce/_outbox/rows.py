@@ -30,6 +30,9 @@ class Rows:
     def create_index(self) -> str:
         return self._sql["create_index"]
 
+    async def remedy(self, session: Session, check: str) -> str:
+        return text((await session.query(self._sql[check]))[0]) if self._dialect == "postgres" else ""
+
     async def owner(self, session: Session) -> str:
         rows = await session.rows(self._sql["owner"], self._name)
         return text(rows[0][0]) if rows else ""

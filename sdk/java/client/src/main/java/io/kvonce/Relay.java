@@ -36,6 +36,7 @@ final class Relay {
     private List<Walk> walks = List.of();
     private boolean indexed;
     private boolean checked;
+    private boolean idsChecked;
     private boolean leased;
     private long renewAt = Long.MIN_VALUE;
 
@@ -69,7 +70,8 @@ final class Relay {
     private long tryRound() {
         try {
             return round();
-        } catch (KvonceException e) {
+        } catch (KvonceException failure) {
+            KvonceException e = explainUnsupported(failure);
             if (!isTemporary(e)) {
                 log(Level.ERROR, "the outbox relay has stopped", e.getMessage());
                 throw e;
@@ -99,6 +101,7 @@ final class Relay {
             return RENEW_MILLIS;
         }
         checkIndex();
+        checkIds();
         warnIfLate();
         if (isDue("topics")) {
             sender.forgetUnusedTopics();
@@ -125,6 +128,36 @@ final class Relay {
                 log(Level.WARNING, "an outbox index is missing or invalid, so one backlog can delay other events",
                         "create it with " + sql.get("create_index"));
             }
+        }
+    }
+
+    /** Must precede the first read, because only waiting events show that a sequence is behind. */
+    private void checkIds() {
+        String remedy = idsChecked ? "" : remedy("check_ids");
+        idsChecked = true;
+        if (!remedy.isEmpty()) {
+            log(Level.WARNING, "the outbox's IDs may not increase, which reorders events", remedy);
+        }
+    }
+
+    /** Turns an error into a setup error if Citus has caused it. */
+    private KvonceException explainUnsupported(KvonceException e) {
+        if (e.getCause() instanceof SQLException cause && "0A000".equals(cause.getSQLState())) {
+            String remedy = remedy("check_local");
+            if (!remedy.isEmpty()) {
+                return KvonceException.notApplied("INVALID_OPTION", remedy + ": " + cause.getMessage(), cause);
+            }
+        }
+        return e;
+    }
+
+    /** Returns "" if the check finds nothing or cannot run. */
+    private String remedy(String check) {
+        try {
+            return sql.dialect != Dialect.POSTGRES ? ""
+                    : Jdbc.autoCommit(source, sql.dialect, jdbc -> jdbc.row(sql.get(check), row -> row.getString(1)));
+        } catch (KvonceException e) {
+            return "";
         }
     }
 

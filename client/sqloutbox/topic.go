@@ -7,7 +7,9 @@ const (
 	undecidedFor  = 500 * time.Millisecond // after an idle topic starts an attempt
 	trustedFor    = time.Minute            // after a confirmation, unless an outage follows
 	probeAfter    = 10 * time.Second       // of only failures
-	probeInterval = 5 * time.Second
+	probeInterval = time.Second
+	// slowProbeInterval applies while a retry is running, so that hanging probes hold few slots.
+	slowProbeInterval = 5 * time.Second
 	// forgetFailingAfter is long, because failing relays take turns at the lease.
 	forgetFailingAfter = time.Hour
 	// firstChainRows is the length of chains while the topic's latency is unknown.
@@ -71,7 +73,9 @@ func (t *topic) takeRetry(r *row) bool {
 	}
 	wait := probeInterval
 	if t.favoritesTurn && r.id != t.favorite.id {
-		wait *= 2 // The favorite may be gone.
+		wait = 2 * slowProbeInterval // The favorite may be gone.
+	} else if t.running[true] > 0 {
+		wait = slowProbeInterval
 	}
 	if time.Since(t.probedAt) < wait {
 		return false

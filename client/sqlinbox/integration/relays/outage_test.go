@@ -14,7 +14,7 @@ import (
 	"github.com/kvonce/kvonce/client/consume"
 )
 
-const probeAfter, probeInterval = 10 * time.Second, 5 * time.Second
+const probeAfter, probeInterval, slowProbeInterval = 10 * time.Second, time.Second, 5 * time.Second
 
 func TestHangingAttemptsAreNotRewritten(t *testing.T) { onEach(t, testHangingAttempts) }
 
@@ -35,12 +35,17 @@ func testHangingAttempts(f *fixture) {
 
 func TestOutageIsProbed(t *testing.T) {
 	onEach(t, func(f *fixture) {
-		var repaired atomic.Bool
+		var probesHang atomic.Bool
+		outage, repair := context.WithCancel(f.t.Context())
+		defer repair()
 		for i := range 20 {
 			f.add(series("down", fmt.Sprint("old ", i), 3)...)
 		}
 		f.start(func(ctx context.Context, a attempt) error {
-			if repaired.Load() {
+			if probesHang.Load() && a.Topic == "down" && a.Number > 2 {
+				<-outage.Done()
+			}
+			if outage.Err() != nil {
 				return nil
 			} else if a.Topic == "flaky" && len(f.attemptsOf(a.Key)) <= 2 {
 				return errRefused
@@ -50,19 +55,20 @@ func TestOutageIsProbed(t *testing.T) {
 		f.awaitRows(20, "failures > 0")
 		time.Sleep(probeAfter)
 		f.awaitRound() // The retries that were chosen earlier have started.
+		probesHang.Store(true)
 		start, before := time.Now(), f.retriesOf("down")
 		f.skipBackoff()
 
-		// At the pace of probes, 50 events would take longer than the test waits.
+		// At the pace of hanging probes, 50 events would take longer than the test waits.
 		f.add(slices.Concat(independent("down", "new ", 50), independent("flaky", "flaky ", 50))...)
 		f.await("all first attempts, the other topic's retries, and two probes", func() bool {
 			// One more is allowed for a retry that was chosen just before the start.
 			probes := f.retriesOf("down") - before
-			require.LessOrEqual(f.t, probes, int(time.Since(start)/probeInterval)+2)
+			require.LessOrEqual(f.t, probes, int(time.Since(start)/slowProbeInterval)+2)
 			return probes >= 2 && f.settledOf("flaky") == 50 && f.count("topic = 'down' AND failures > 0") == 70
 		})
 
-		repaired.Store(true)
+		repair()
 		f.skipBackoff()
 		f.awaitRows(0, "1 = 1")
 		require.Equal(f.t, 110, f.settledOf("down"))

@@ -12,7 +12,9 @@ const FIRST_CHAIN_ROWS = 10;
 const UNDECIDED_MS = 500;
 const TRUSTED_MS = 60_000;
 const PROBE_AFTER_MS = 10_000;
-const PROBE_INTERVAL_MS = 5000;
+const PROBE_INTERVAL_MS = 1000;
+/** Applies while a retry is running, so that hanging probes hold few slots. */
+const SLOW_PROBE_INTERVAL_MS = 5000;
 /** This is long, because failing relays take turns at the lease. */
 const FORGET_FAILING_MS = 3_600_000;
 
@@ -53,8 +55,9 @@ export class Topic {
     let best = this.#favorite;
     if (!best || failures < best.failures || (failures === best.failures && id > best.id)) best = { id, failures };
     this.#favorite = best;
-    const intervals = this.#isFavoritesTurn && id !== best.id ? 2 : 1; // The favorite may be gone.
-    if (now - this.#probedAt < intervals * PROBE_INTERVAL_MS) return false;
+    let waitMs = this.#running.retry > 0 ? SLOW_PROBE_INTERVAL_MS : PROBE_INTERVAL_MS;
+    if (this.#isFavoritesTurn && id !== best.id) waitMs = 2 * SLOW_PROBE_INTERVAL_MS; // The favorite may be gone.
+    if (now - this.#probedAt < waitMs) return false;
     this.#probedAt = now;
     this.#favorite = undefined;
     this.#isFavoritesTurn = !this.#isFavoritesTurn;

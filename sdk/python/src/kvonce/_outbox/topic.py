@@ -11,7 +11,8 @@ _UNDECIDED_SECONDS = 0.5  # after an idle topic starts an attempt
 _FIRST_CHAIN_ROWS = 10  # while the topic's latency is unknown
 _TRUSTED_SECONDS = 60.0  # after a confirmation, unless an outage follows
 _PROBE_AFTER_SECONDS = 10.0  # of only failures
-_PROBE_SECONDS = 5.0
+_PROBE_SECONDS = 1.0
+_SLOW_PROBE_SECONDS = 5.0  # while a retry is running, so that hanging probes hold few slots
 _FORGET_FAILING_SECONDS = 3600.0  # This is long, because failing relays take turns at the lease.
 
 
@@ -51,8 +52,10 @@ class Topic:
         if row.failures <= 1 or not self._has_outage():
             return True
         self.favorite = min(self.favorite or rank, rank)
-        intervals = 2 if self.favorites_turn and rank != self.favorite else 1  # The favorite may be gone.
-        if now - self.probed_at < intervals * _PROBE_SECONDS:
+        wait = _SLOW_PROBE_SECONDS if self.running[True] else _PROBE_SECONDS
+        if self.favorites_turn and rank != self.favorite:
+            wait = 2 * _SLOW_PROBE_SECONDS  # The favorite may be gone.
+        if now - self.probed_at < wait:
             return False
         self.probed_at, self.favorite, self.favorites_turn = now, None, not self.favorites_turn
         return True

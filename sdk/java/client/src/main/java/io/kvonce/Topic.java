@@ -10,7 +10,9 @@ final class Topic {
     private static final int FIRST_CHAIN_ROWS = 10; // while the topic's latency is unknown
     private static final long TRUSTED_MILLIS = 60_000; // after a confirmation, unless an outage follows
     private static final long PROBE_AFTER_MILLIS = 10_000; // of only failures
-    private static final long PROBE_MILLIS = 5000;
+    private static final long PROBE_MILLIS = 1000;
+    // This applies while a retry is running, so that hanging probes hold few slots.
+    private static final long SLOW_PROBE_MILLIS = 5000;
     private static final long FORGET_MILLIS = 3_600_000; // long, because failing relays take turns at the lease
 
     private long probedAt = Long.MIN_VALUE;
@@ -55,8 +57,11 @@ final class Topic {
             favoriteId = row.id;
             favoriteFailures = row.failures;
         }
-        int intervals = favoritesTurn && row.id != favoriteId ? 2 : 1; // The favorite may be gone.
-        if (probedAt > now - intervals * PROBE_MILLIS) {
+        long wait = runningRetries > 0 ? SLOW_PROBE_MILLIS : PROBE_MILLIS;
+        if (favoritesTurn && row.id != favoriteId) {
+            wait = 2 * SLOW_PROBE_MILLIS; // The favorite may be gone.
+        }
+        if (probedAt > now - wait) {
             return false;
         }
         probedAt = now;

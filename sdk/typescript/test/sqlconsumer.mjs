@@ -209,6 +209,18 @@ test("a stale message is acknowledged", async () => {
   assert.deepEqual([status, retry, needsDeadLetter, await count()], ["stale", false, false, 1]);
 });
 
+test("stale messages cause few warnings", async (t) => {
+  const { consumer } = await setUp();
+  const counts = [];
+  const warn = (text) => counts.push(...(/a stale message.*\((\d+) so far.*reconcile/.exec(text)?.slice(1) ?? []));
+  const worker = consumer(undefined, { entity: (m) => ["account", m.json().id], logger: { ...logger, warn } });
+  for (let sequence = 20; sequence > 7; sequence--) await worker.attempt(message(sequence));
+  const now = performance.now.bind(performance);
+  t.mock.method(performance, "now", () => now() + 3_600_000);
+  await worker.attempt(message(1));
+  assert.deepEqual(counts, ["1", "10", "13"]);
+});
+
 test("configuration errors are thrown", async () => {
   const { consumer } = await setUp();
   for (const db of [builder, drizzle(pool), new pg.Client()]) assert.throws(() => consumer(undefined, {}, db), /Pool/);

@@ -86,6 +86,7 @@ export abstract class Consumer<C = never> {
       const cause = error instanceof Error ? error.cause : undefined;
       this.log.write("error", `dead-lettering message ${JSON.stringify(key)}: ${describe(error)}${stackOf(cause)}`);
     }
+    if (decision.status === "stale") this.log.stale(decision.key);
     return decision;
   }
 

@@ -34,6 +34,7 @@ _MAX_KEY_BYTES = 4096
 _MAX_HISTORIES = 10_000
 _WAIT_BACKOFF = (0.05, 5.0)
 _QUIET_WAITS = 3  # A short wait for another worker is normal.
+_STALE_WARNING_SECONDS = 3600
 
 
 class ConsumerOptions(TypedDict, total=False):
@@ -77,6 +78,8 @@ class Consumer(ABC):
         self._running: dict[int, Job] = {}
         self._warnings = Throttle()
         self._applied = 0
+        self._stale = self._stale_reported = 0
+        self._stale_due = 0.0
 
     def run(
         self, source: Source, stop: threading.Event | None = None, *, concurrency: int = 1, drain_timeout: Duration = 20
@@ -162,7 +165,21 @@ class Consumer(ABC):
             text = "consumer %r: dead-lettering message %r: %s"
             cause = decision.error and decision.error.__cause__
             _log.error(text, self.name, decision.key, describe_error(decision.error), exc_info=cause)
+        elif decision.status == "stale":
+            self._log_stale(decision)
         return decision
+
+    def _log_stale(self, decision: Decision) -> None:
+        """Warn rarely, because some programs expect stale messages. Tenfold growth shows a burst."""
+        self._stale += 1
+        if self._stale < 10 * self._stale_reported and time.monotonic() < self._stale_due:
+            return
+        self._stale_reported, self._stale_due = self._stale, time.monotonic() + _STALE_WARNING_SECONDS
+        text = (
+            "consumer %r: dropped a stale message, %r (%d so far); this is harmless if newer messages replace "
+            "older ones; otherwise reconcile the stale keys (docs/concepts/message-keys.md)"
+        )
+        _log.warning(text, self.name, decision.key, self._stale)
 
     async def _attempt(self, message: BrokerMessage) -> Decision:
         try:

@@ -32,6 +32,7 @@ final class OnceListener {
     private static final String MDC_CONSUMER = "kvonce.consumer";
     private static final String MDC_KEY = "kvonce.key";
     private static final String MDC_CORRELATION = "kvonce.correlation";
+    private static final Duration STALE_WARNING_INTERVAL = Duration.ofHours(1);
 
     final OnceMethod method;
     final String consumer;
@@ -46,6 +47,8 @@ final class OnceListener {
     private final Expressions expressions;
     private final Map<Delivery, Thread> running = new ConcurrentHashMap<>();
     private volatile @Nullable String halted;
+    private long staleReported;
+    private long staleReportedAt;
 
     OnceListener(OnceMethod method, String consumer, String deadLetters, KeyStore store,
             KvonceProperties.Retry limits, ApplicationContext context) {
@@ -156,6 +159,18 @@ final class OnceListener {
 
     void count(String outcome) {
         counts.get(outcome).increment();
+    }
+
+    /** Warns rarely, because some programs expect stale messages. Tenfold growth shows a burst. */
+    synchronized void logStale(String description) {
+        long count = counts.get("stale").sum();
+        if (count < 10 * staleReported && System.nanoTime() - staleReportedAt < STALE_WARNING_INTERVAL.toNanos()) {
+            return;
+        }
+        staleReported = count;
+        staleReportedAt = System.nanoTime();
+        LOG.warn("Dropped {} as a stale message ({} so far); this is harmless if newer messages replace older ones; "
+                + "otherwise reconcile the stale keys (docs/concepts/message-keys.md)", description, count);
     }
 
     String describe(String key) {

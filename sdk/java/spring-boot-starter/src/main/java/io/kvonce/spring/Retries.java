@@ -183,6 +183,9 @@ final class Retries {
             LOG.info("Finished waiting with {}: {}", describe(), outcome);
         }
         listener.count(outcome);
+        if (outcome.equals("stale")) {
+            listener.logStale(describe());
+        }
         return null;
     }
 

@@ -31,6 +31,7 @@ import org.springframework.amqp.rabbit.annotation.RabbitListener;
 import org.springframework.amqp.rabbit.core.RabbitTemplate;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.context.annotation.Bean;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.orm.jpa.DefaultJpaDialect;
@@ -140,6 +141,15 @@ class SqlModeTest extends WithBroker<RabbitBroker> {
         start(Versioned.class);
         awaitLedger("2 first", "3");
         assertThat(List.of(count("duplicate"), count("stale"))).containsOnly(1.0);
+    }
+
+    @Test
+    void staleMessagesCauseFewWarnings(CapturedOutput log) throws Exception {
+        send("20", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "21");
+        start(Versioned.class);
+        awaitLedger("20", "21");
+        assertThat(log.getAll().lines().filter(line -> line.contains("a stale message") && line.contains(name)))
+                .hasSize(2).last().asString().contains("WARN", "message \"10\"", "(10 so far)", "reconcile");
     }
 
     @Aspect

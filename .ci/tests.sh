@@ -115,7 +115,7 @@ sql_tests=client/sqlinbox/integration
 # SQLite needs cgo. With the race detector, this build shares most packages with that of the race step.
 sql_inbox() {
 	cd "$sql_tests"
-	CGO_ENABLED=1 full_run -count=1 -parallel 4 -race -tags libsqlite3 -bench . -benchtime 1x . \
+	CGO_ENABLED=1 full_run -count=1 -parallel 4 -race -tags libsqlite3 -skip ^TestCitus -bench . -benchtime 1x . \
 		-args -keys 1000 -messages 50 -rounds 1 -backlog 1000 -outage 100ms
 	none_skipped ''
 	passed TestConnectionCutAtCommit/{postgres,mysql,sqlite}
@@ -155,9 +155,23 @@ use_sdks() {
 outbox_relays() {
 	cd "$sql_tests"
 	use_sdks
-	CGO_ENABLED=1 full_run -count=1 -race -tags libsqlite3 ./relays
+	CGO_ENABLED=1 full_run -count=1 -race -tags libsqlite3 -skip ^TestCitus ./relays
 	none_skipped ''
 	passed TestPagesEndAtAnyOrderKey/{{go,python,java}/{postgres,mysql,sqlite},typescript/postgres}
+}
+
+# Citus has no package that CI could install.
+on_citus() {
+	if [ -z "${KVONCE_TEST_CITUS:-}" ]; then
+		echo "SKIPPED: the tests on Citus did not run, because KVONCE_TEST_CITUS names no installation"
+		return
+	fi
+	use_sdks
+	full_run -count=1 -run ^TestCitus ./sdk/conformance
+	none_skipped ''
+	cd "$sql_tests"
+	full_run -count=1 -p 1 -run ^TestCitus . ./relays
+	none_skipped ''
 }
 
 # The other steps use MariaDB for the MySQL dialect.
@@ -170,7 +184,7 @@ on_mysql() {
 	cd "$sql_tests"
 	export CGO_ENABLED=1
 	local flags=(-count=1 -race -tags libsqlite3)
-	full_run "${flags[@]}" -parallel 4 -skip '/^(postgres|sqlite)$' .
+	full_run "${flags[@]}" -parallel 4 -skip '^TestCitus|/^(postgres|sqlite)$' .
 	none_skipped ''
 	passed TestConnectionCutAtCommit/mysql
 	full_run "${flags[@]}" -run '//^mysql$' ./relays

@@ -65,3 +65,16 @@ func (w *workload) rateOf(l timedLoad) float64 {
 	require.NoError(w.t, err)
 	return rate
 }
+
+// BenchmarkKeySize reports PostgreSQL's disk space for each key that RunBatch has stored. Use -benchtime 1x.
+func BenchmarkKeySize(b *testing.B) {
+	w := newWorkload(b, sqlinbox.Postgres, sharedServers[sqlinbox.Postgres])
+	w.rateOf(timedLoad{buildIn(b, ".", "timedinbox", "batch.go"), "batch", 128, *perRound, 0})
+	b.ReportMetric(0, "ns/op")
+	for unit, size := range map[string]string{
+		"B/key":             "pg_total_relation_size('kvonce_inbox_messages')",
+		"primary-key-B/key": "pg_relation_size('kvonce_inbox_messages_pkey')",
+	} {
+		b.ReportMetric(float64(w.number("SELECT "+size))/float64(*perRound), unit)
+	}
+}

@@ -101,20 +101,26 @@ func BenchmarkOutage(b *testing.B) {
 // buildWithBothVersions builds a program of testdata with the current version and with 0.5.0. Only the
 // former gets the files in addition to main.go.
 func buildWithBothVersions(b *testing.B, name string, files ...string) (current, old string) {
+	return buildIn(b, ".", name, files...), buildIn(b, releasedModule(b, released.V050), name)
+}
+
+// releasedModule returns the directory of this module in a copy of a release.
+func releasedModule(b *testing.B, version string) string {
 	source := b.TempDir()
-	require.NoError(b, released.Source(b.Context(), released.V050, source))
-	build := func(dir string, files ...string) string {
-		program := filepath.Join(b.TempDir(), name)
-		cmd := exec.Command("go", "build", "-o", program)
-		for _, file := range append(files, "main.go") {
-			cmd.Args = append(cmd.Args, doctest.Path(b, "client/sqlinbox/integration/testdata/"+name+"/"+file))
-		}
-		cmd.Dir, cmd.Env = dir, append(cmd.Environ(), "CGO_ENABLED=0")
-		output, err := cmd.CombinedOutput()
-		require.NoError(b, err, "%s", output)
-		return program
+	require.NoError(b, released.Source(b.Context(), version, source))
+	return filepath.Join(source, "client/sqlinbox/integration")
+}
+
+func buildIn(b *testing.B, module, name string, files ...string) string {
+	program := filepath.Join(b.TempDir(), name)
+	cmd := exec.Command("go", "build", "-o", program)
+	for _, file := range append(files, "main.go") {
+		cmd.Args = append(cmd.Args, doctest.Path(b, "client/sqlinbox/integration/testdata/"+name+"/"+file))
 	}
-	return build(".", files...), build(filepath.Join(source, "client/sqlinbox/integration"))
+	cmd.Dir, cmd.Env = module, append(cmd.Environ(), "CGO_ENABLED=0")
+	output, err := cmd.CombinedOutput()
+	require.NoError(b, err, "%s", output)
+	return program
 }
 
 // startDurable starts a server that calls fsync and has a log. MySQL 8.4 keeps its default settings.

@@ -1,0 +1,41 @@
+package integration
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/kvonce/kvonce/client/sqlinbox"
+	"github.com/kvonce/kvonce/internal/testkit/released"
+	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
+)
+
+// BenchmarkNewestRelease divides the rates of Run, RunBatch and the relay on PostgreSQL by those of the
+// newest release. The control compares one program with itself. Use -benchtime 1x.
+func BenchmarkNewestRelease(b *testing.B) {
+	server := startDurable(b, sqlinbox.Postgres)
+	w := newWorkload(b, sqlinbox.Postgres, func() (*sqlserver.Server, error) { return server, nil })
+	var inboxes []string
+	var relays []timedRelay
+	for _, module := range []string{".", releasedModule(b, released.Versions[len(released.Versions)-1])} {
+		inboxes = append(inboxes, buildIn(b, module, "timedinbox", "batch.go"))
+		relays = append(relays, newTimedRelay(b, sqlinbox.Postgres, server, buildIn(b, module, "timedrelay")))
+	}
+	for name, rate := range map[string]func(version int) float64{
+		"run":     func(i int) float64 { return w.rateOf(timedLoad{inboxes[i], "run", 16, *perRound / 4, 0}) },
+		"control": func(int) float64 { return w.rateOf(timedLoad{inboxes[0], "run", 16, *perRound / 4, 0}) },
+		"batch":   func(i int) float64 { return w.rateOf(timedLoad{inboxes[i], "batch", 128, *perRound / 2, 0}) },
+		"relay":   func(i int) float64 { return relays[i].drain(healthyEvents(*perRound)) },
+	} {
+		var ratios []float64
+		for round := range *rounds {
+			var rates [2]float64
+			for _, i := range []int{round % 2, 1 - round%2} {
+				rates[i] = rate(i)
+			}
+			ratios = append(ratios, rates[0]/rates[1])
+		}
+		b.ReportMetric(median(ratios), name+"/release")
+		b.Logf("%s: %.2f to %.2f", name, slices.Min(ratios), slices.Max(ratios))
+	}
+	b.ReportMetric(0, "ns/op")
+}

@@ -55,6 +55,9 @@ func (x *batch) run(ctx context.Context) error {
 // process is like session.process. It returns nil even if all messages are duplicates, because only a
 // commit waits until the standby has their keys.
 func (x *batch) process(ctx context.Context, s session) error {
+	if err := s.execOnCitus("begin_batch_citus"); err != nil {
+		return err
+	}
 	if err := x.claim(s); err != nil {
 		return err
 	}
@@ -141,27 +144,40 @@ func (x *batch) advanceEntities(s session, claimed []*member) error {
 func (s session) upsertAll(name string, retentionMs int64, byID map[string]*member,
 	columns func(*member) ([]byte, []byte), found func(m *member, token []byte), rest ...any,
 ) error {
-	var ids, tokens, firsts, seconds array
-	for _, id := range slices.Sorted(maps.Keys(byID)) {
+	values := make([][4][]byte, len(byID))
+	for i, id := range slices.Sorted(maps.Keys(byID)) {
 		first, second := columns(byID[id])
-		ids.add([]byte(id))
-		tokens.add(byID[id].token)
-		firsts.add(first)
-		seconds.add(second)
+		values[i] = [4][]byte{[]byte(id), byID[id].token, first, second}
 	}
-	args := []any{[]byte(s.consumer), retentionMs, ids.String(), tokens.String(), firsts.String(), seconds.String()}
+	bind := s.withArrays
+	if s.citus {
+		bind = s.withValues
+	}
+	statement, args := bind(name, []any{[]byte(s.consumer), retentionMs}, values)
 	var cancel context.CancelFunc
 	s.ctx, cancel = context.WithTimeout(s.ctx, lockPatience)
 	defer cancel()
 	var id, token sql.RawBytes
 	targets := append([]any{&id, &token}, rest...)
-	return s.eachRow(s.statements[name], args, func(rows *sql.Rows) error {
+	return s.eachRow(statement, args, func(rows *sql.Rows) error {
 		err := rows.Scan(targets...)
 		if err == nil {
 			found(byID[string(id)], token)
 		}
 		return err
 	})
+}
+
+// withArrays returns the statement, and appends an array for each column to its arguments.
+func (s session) withArrays(name string, args []any, rows [][4][]byte) (string, []any) {
+	for column := range 4 {
+		var values array
+		for _, row := range rows {
+			values.add(row[column])
+		}
+		args = append(args, values.String())
+	}
+	return s.statements[name], args
 }
 
 func (x *batch) handle(ctx context.Context, s session, fresh []*member) error {

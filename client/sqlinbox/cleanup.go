@@ -54,10 +54,8 @@ func (x *Inbox) deleteBatch(ctx context.Context, suffix string, from int64) (bat
 		return batch, err
 	}
 	err = x.housekeep(ctx, func(s session) (err error) {
-		if x.citus {
-			if _, err := s.exec("limit_lock_waits"); err != nil {
-				return err
-			}
+		if err := s.execOnCitus("limit_lock_waits"); err != nil {
+			return err
 		}
 		batch.deleted, err = s.querier.Exec(ctx, x.forTable("cleanup", suffix), from, batch.lastExpiry)
 		return x.db.Wrap(err)

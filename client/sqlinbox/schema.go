@@ -69,7 +69,8 @@ func (c *config) names() sqldb.Names {
 
 // loadStatements returns the dialect's statements by name. See sql/statements.sql for the format.
 func (c *config) loadStatements() map[string]string {
-	text := c.readFile("statements") + c.readFile("worker") + c.readFile("batch") + c.readFile("transfer")
+	text := c.readFile("statements") + c.readFile("worker") + c.readFile("batch") + c.readFile("citus") +
+		c.readFile("transfer")
 	return sqldb.ParseStatements(text, string(c.dialect))
 }
 
@@ -91,13 +92,4 @@ func (x *Inbox) checkSchema(ctx context.Context) error {
 		return err
 	}
 	return x.checkKeysAreHere(ctx)
-}
-
-// adaptToCitus ignores whether the tables are distributed, because that can change while workers run.
-func (x *Inbox) adaptToCitus(ctx context.Context) (err error) {
-	if x.citus, err = x.db.HasCitus(ctx, x.schema()); x.citus {
-		x.statements["cleanup"] = x.statements["cleanup_citus"]
-		x.statements["finish_batch"] = x.statements["finish_batch_citus"]
-	}
-	return err
 }

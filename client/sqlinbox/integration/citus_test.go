@@ -1,9 +1,12 @@
 package integration
 
 import (
+	"context"
+	"database/sql"
 	"errors"
 	"log/slog"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -86,6 +89,33 @@ func TestCitusCommitsKeyTogetherWithCoordinatorTable(t *testing.T) {
 
 	b.consume(inbox, newQueue(payment(0)), credit)
 	b.requireBalances(payments(2)...)
+}
+
+// A batch whose keys are all in one shard would commit in one phase, like a single message.
+func TestCitusCommitsBatchInTwoPhases(t *testing.T) {
+	b := newCitusBank(t, "citus.shard_count=1", "citus.recover_2pc_interval=-1")
+	b.distribute()
+	const twoPhaseCommits = "SELECT COUNT(*) FROM pg_dist_transaction"
+	inbox, q := b.open(), newQueue(payments(100)...)
+	before := b.number(twoPhaseCommits)
+	var batches atomic.Int64
+	b.startBatches(inbox, q, creditAll(func(context.Context, *sql.Tx, []client.Message) error {
+		batches.Add(1)
+		return nil
+	}))
+	b.await("the acknowledgements", q.drained)
+	require.Equal(t, batches.Load(), b.number(twoPhaseCommits)-before)
+}
+
+// Citus rejects a change to such a table after a statement that has used a connection for each shard.
+func TestCitusBatchCanChangeReferenceTable(t *testing.T) {
+	b := newCitusBank(t)
+	b.distribute()
+	b.exec("SELECT create_reference_table('accounts')",
+		"CREATE TABLE orders (id integer, account integer REFERENCES accounts)",
+		"SELECT create_distributed_table('orders', 'id')")
+	b.requireBatchesCommit(b.open(), payments(50), 50)
+	b.requireBalances(payments(50)...)
 }
 
 func TestCitusCleanupRechecksLockedRows(t *testing.T) {

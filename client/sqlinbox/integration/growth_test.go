@@ -68,14 +68,16 @@ func (b *bank) testConversion(convert func()) {
 
 // requireBatchesCommit counts the handled messages, because those of a failed batch would succeed alone.
 func (b *bank) requireBatchesCommit(inbox *sqlinbox.Inbox, messages []client.Message, fresh int64) {
-	var handled atomic.Int64
+	var handled, calls atomic.Int64
 	q := newQueue(messages...)
-	defer b.startBatches(inbox, q, creditAll(func(_ context.Context, _ *sql.Tx, batch []client.Message) error {
+	defer b.startBatches(inbox, q, func(ctx context.Context, tx *sql.Tx, batch []client.Message) (map[string][]byte, error) {
+		calls.Add(1)
 		handled.Add(int64(len(batch)))
-		return nil
-	}))()
+		return creditAll(nil)(ctx, tx, batch)
+	})()
 	b.await("the acknowledgements", q.drained)
 	require.Equal(b.t, fresh, handled.Load())
+	require.Less(b.t, calls.Load(), fresh, "every message ran alone")
 }
 
 func (b *bank) exportExpireAndImport(inbox *sqlinbox.Inbox, rows int64) {

@@ -28,9 +28,3 @@ FROM unnest(CAST(? AS bytea[]), CAST(? AS bytea[]), CAST(? AS bytea[]), CAST(? A
     WHERE id = b.id AND token = b.token AND state = 'pending' LIMIT 1) AS claimed
 ON CONFLICT (id) DO UPDATE SET state = excluded.state, result = excluded.result
 WHERE m.token = excluded.token AND m.state = 'pending'
-
--- Citus cannot distribute that LATERAL query. ANY limits this one to the shards that have the rows.
--- name: finish_batch_citus postgres
-UPDATE kvonce_inbox_messages AS m SET state = encode(b.state, 'escape'), result = b.result
-FROM unnest(CAST(? AS bytea[]), CAST(? AS bytea[]), CAST(? AS bytea[]), CAST(? AS bytea[])) AS b (id, token, state, result)
-WHERE m.id = ANY (CAST($1 AS bytea[])) AND m.id = b.id AND m.token = b.token AND m.state = 'pending'

@@ -162,7 +162,7 @@ func Open(ctx context.Context, db *sql.DB, dialect Dialect, consumer string, opt
 
 func newInbox(c config, db *sql.DB, consumer string) *Inbox {
 	return &Inbox{config: c, consumer: consumer, statements: c.loadStatements(), staleLog: new(logthrottle.Counter),
-		db: sqldb.DB{Pool: db, Dialect: string(c.dialect), Op: op}}
+		db: sqldb.New(db, string(c.dialect), op, c.logger.With("consumer", consumer))}
 }
 
 // report passes the result of an attempt to the log and the observer.

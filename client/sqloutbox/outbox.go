@@ -57,7 +57,7 @@ func newOutbox(db *sql.DB, dialect Dialect, name string, options []Option) (*Out
 		return nil, misconfigured("the database must not be nil")
 	}
 	c.logger = c.logger.With("outbox", name)
-	return &Outbox{config: c, name: name, db: sqldb.DB{Pool: db, Dialect: string(dialect), Op: op},
+	return &Outbox{config: c, name: name, db: sqldb.New(db, string(dialect), op, c.logger),
 		statements: sqldb.ParseStatements(c.readFile("statements")+c.readFile("relay"), string(dialect))}, nil
 }
 

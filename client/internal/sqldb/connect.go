@@ -9,7 +9,7 @@ import (
 const (
 	slowConnect      = 500 * time.Millisecond
 	idlePollInterval = 20 * time.Millisecond
-	// beginPatience is how long the start of a transaction may take before its connection is replaced.
+	// beginPatience is how long the start of a transaction may take before it is overdue.
 	beginPatience = 10 * time.Second
 )
 
@@ -45,14 +45,14 @@ func (d DB) beginOnLiveConn(
 	ctx context.Context, isolation sql.IsolationLevel,
 ) (conn *sql.Conn, tx *sql.Tx, cancel context.CancelFunc, err error) {
 	if d.Dialect == SQLite { // It has no network, and its BEGIN can wait for a lock.
-		conn, tx, err = d.begin(ctx, sql.LevelDefault)
+		conn, tx, err = d.begin(ctx, sql.LevelDefault, new(waiter))
 		return conn, tx, func() {}, err
 	}
 	for limit := beginPatience; ; limit *= 2 {
 		attempt, cancel := context.WithCancel(ctx) // A deadline would apply to the whole transaction.
-		timer := time.AfterFunc(limit, cancel)
-		conn, tx, err = d.begin(attempt, isolation)
-		inTime := timer.Stop()
+		w := d.stalls.watch(limit, cancel)
+		conn, tx, err = d.begin(attempt, isolation, w)
+		inTime := w.stop()
 		if inTime && err == nil {
 			return conn, tx, cancel, nil
 		}
@@ -67,15 +67,25 @@ func (d DB) beginOnLiveConn(
 	}
 }
 
-func (d DB) begin(ctx context.Context, isolation sql.IsolationLevel) (*sql.Conn, *sql.Tx, error) {
+func (d DB) begin(ctx context.Context, isolation sql.IsolationLevel, w *waiter) (*sql.Conn, *sql.Tx, error) {
 	conn, err := d.Conn(ctx)
 	if err != nil {
 		return nil, nil, err
+	}
+	var sent time.Time
+	trial := d.stalls.latest.Load()
+	if trial != nil {
+		trial.connected.Store(true)
+		w.connectedIn.Store(trial)
+		sent = time.Now()
 	}
 	tx, err := conn.BeginTx(ctx, &sql.TxOptions{Isolation: isolation})
 	if err != nil {
 		discard(conn) // A standby rejects even the start of a serializable transaction.
 		return nil, nil, err
+	}
+	if trial != nil && time.Since(sent) < promptBegin {
+		trial.answered.Store(true)
 	}
 	return conn, tx, nil
 }

@@ -7,6 +7,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"log/slog"
 	"strings"
 
 	"github.com/kvonce/kvonce/client/consume"
@@ -24,6 +25,12 @@ type DB struct {
 	Pool    *sql.DB
 	Dialect string
 	Op      string // names the caller in errors
+	stalls  *stalls
+}
+
+// New returns the database of one inbox or outbox.
+func New(pool *sql.DB, dialect, op string, logger *slog.Logger) DB {
+	return DB{Pool: pool, Dialect: dialect, Op: op, stalls: &stalls{pool: pool, logger: logger}}
 }
 
 // TxOptions describes a transaction.

@@ -23,7 +23,7 @@ func testSQLTimeouts(t *testing.T, in installation) {
 	workers := in.startProxiedWorkers(t)
 	runConcurrently(t, workers, func(t *testing.T, w *proxiedWorker) {
 		w.deliver(t, "create")
-		w.deliver(t, "SELECT 'first'")
+		w.deliver(t, "SELECT 'pause'") // Python's handler pauses for longer than the limit.
 		w.deliverThroughSilence(t, "SELECT 'start'", "savepoint")
 		w.deliverThroughSilence(t, "SELECT 'handler'", "select 'handler'")
 		w.deliverThroughSilence(t, "SELECT 'end'", "select 'end'", w.commit)
@@ -123,10 +123,11 @@ func (w *proxiedWorker) attempt(t *testing.T, statement string) (status string) 
 	return w.output.Text()
 }
 
-// deliver accepts a duplicate, because a healthy commit can time out on a busy machine.
+// deliver accepts a duplicate, because a healthy commit can time out on a busy machine. The
+// eleventh timeout counts as a failure, but the attempt limit is out of reach in a worker's lifetime.
 func (w *proxiedWorker) deliver(t *testing.T, statement string) {
 	status := "waiting"
-	for status == "waiting" {
+	for status == "waiting" || status == "failed" {
 		status = w.attempt(t, statement)
 	}
 	require.Contains(t, []string{"applied", "duplicate"}, status, statement)

@@ -16,7 +16,7 @@ const consumer = new SqlConsumer(inbox, name === "pg" ? db : (work) => db.transa
   key: (message) => message.json().slice(-8),
   handler: (transaction, message) => transaction[name === "pg" ? "query" : "raw"](message.json()),
   logger: { info: console.error, warn: console.error, error: console.error },
-  maxAttempts: 1,
+  maxAttempts: 999,
 });
 if (name === "pg") db.on("connect", (client) => client.on("error", console.error)); // for createSchema
 for await (const line of createInterface({ input: process.stdin })) {

@@ -2,6 +2,7 @@
 
 import contextlib
 import sys
+import time
 from typing import Any
 
 import kvonce
@@ -20,10 +21,12 @@ def connect() -> Any:
 
 def handle(connection: Any, message: kvonce.BrokerMessage) -> None:
     connection.cursor().execute(message.body.decode())
+    if b"pause" in message.body:
+        time.sleep(1.2)
 
 
 inbox = kvonce.SqlInbox("postgres" if name == "psycopg" else "mysql", name, table_prefix=name)
-consumer = kvonce.SqlConsumer(inbox, connect, key=lambda message: message.body[-8:], handler=handle, max_attempts=1)
+consumer = kvonce.SqlConsumer(inbox, connect, key=lambda message: message.body[-8:], handler=handle, max_attempts=999)
 for line in sys.stdin:
     status = "waiting"
     if line.strip() == "create":

@@ -93,6 +93,8 @@ func (t *task) trackAndApply(ctx context.Context) consume.Attempt {
 		return consume.Attempt{Action: consume.ActionAck, Applied: true}
 	case !handled || ctx.Err() != nil || stops(err):
 		return t.resultOf(err)
+	case sqldb.IsNodeDown(err) && !t.replaying:
+		return t.wait(err)
 	case t.db.IsTransient(err) && !errors.Is(err, context.DeadlineExceeded) && !t.strike():
 		// Drivers close the connection when a deadline of the handler expires. That is a failure.
 		return t.wait(err)

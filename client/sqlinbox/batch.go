@@ -247,7 +247,7 @@ func (x *batch) finishAll(s session, claimed []*member) error {
 		states.add([]byte(state))
 		results.add(m.result)
 	}
-	rows, err := s.exec("finish_batch", ids.String(), tokens.String(), states.String(), results.String())
+	rows, err := s.exec(s.variant("finish_batch"), ids.String(), tokens.String(), states.String(), results.String())
 	x.lostClaims = err == nil && rows < int64(len(claimed))
 	return checkFinished(rows == int64(len(claimed)), err)
 }

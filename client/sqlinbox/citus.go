@@ -6,14 +6,31 @@ import (
 	"strings"
 )
 
-// adaptToCitus ignores whether the tables are distributed, because that can change while workers run.
-func (x *Inbox) adaptToCitus(ctx context.Context) (err error) {
-	if x.citus, err = x.db.HasCitus(ctx, x.schema()); x.citus {
-		for _, name := range []string{"cleanup", "claim_batch", "advance_batch", "finish_batch"} {
-			x.statements[name] = x.statements[name+"_citus"]
-		}
+// detectCitus also runs before each cleanup, because the tables can be distributed while workers run.
+func (x *Inbox) detectCitus(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, cleanupInterval)
+	defer cancel()
+	distributed, err := x.db.AskCitus(ctx, x.schema(), "is_distributed")
+	if err == nil {
+		x.distributed.Store(distributed)
 	}
 	return err
+}
+
+// warnIfLocalToCoordinator rejects nothing, because a handler that changes only local tables is safe.
+func (x *Inbox) warnIfLocalToCoordinator(ctx context.Context) {
+	if local, _ := x.db.AskCitus(ctx, x.schema(), "local_to_coordinator"); local {
+		x.logger.Warn("Citus can commit a change to a distributed table without the key, and so repeat it, "+
+			"because the inbox's tables are local; distribute them (docs/sql/growth.md)", "consumer", x.consumer)
+	}
+}
+
+// variant returns the name of the statement that suits the tables.
+func (s session) variant(name string) string {
+	if s.citus {
+		return name + "_citus"
+	}
+	return name
 }
 
 // execOnCitus runs a statement that other databases do not need.
@@ -32,5 +49,5 @@ func (s session) withValues(name string, args []any, rows [][4][]byte) (string, 
 		tuples[i] = fmt.Sprintf(s.statements[name+"_row"], n+1, n+2, n+3, n+4)
 		args = append(args, row[0], row[1], row[2], row[3])
 	}
-	return strings.Replace(s.statements[name], "{rows}", strings.Join(tuples, ", "), 1), args
+	return strings.Replace(s.statements[s.variant(name)], "{rows}", strings.Join(tuples, ", "), 1), args
 }

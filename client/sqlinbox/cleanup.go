@@ -15,6 +15,9 @@ const (
 // number. Any number of processes may call it at the same time. Rejected and uncertain messages do
 // not expire. [Inbox.Run] calls Cleanup every minute.
 func (x *Inbox) Cleanup(ctx context.Context) (deleted int64, err error) {
+	if err := x.detectCitus(ctx); err != nil {
+		return 0, err
+	}
 	// A backlog must not starve the handlers, so each batch is followed by a pause of its own
 	// length.
 	pauseFactor := time.Duration(1)
@@ -57,7 +60,7 @@ func (x *Inbox) deleteBatch(ctx context.Context, suffix string, from int64) (bat
 		if err := s.execOnCitus("limit_lock_waits"); err != nil {
 			return err
 		}
-		batch.deleted, err = s.querier.Exec(ctx, x.forTable("cleanup", suffix), from, batch.lastExpiry)
+		batch.deleted, err = s.querier.Exec(ctx, x.forTable(s.variant("cleanup"), suffix), from, batch.lastExpiry)
 		return x.db.Wrap(err)
 	})
 	return batch, err

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"log/slog"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
@@ -27,11 +28,11 @@ const (
 // not need to be closed.
 type Inbox struct {
 	config
-	db         sqldb.DB
-	consumer   string
-	statements map[string]string
-	staleLog   *logthrottle.Counter
-	citus      bool
+	db          sqldb.DB
+	consumer    string
+	statements  map[string]string
+	staleLog    *logthrottle.Counter
+	distributed atomic.Bool // whether Citus manages the tables
 }
 
 // Handler applies a message through tx. It runs only if the message is new, and its result is

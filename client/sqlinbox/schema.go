@@ -88,7 +88,8 @@ func (x *Inbox) checkSchema(ctx context.Context) error {
 	if err := x.db.CheckTables(ctx, x.schema(), x.logger); err != nil {
 		return err
 	}
-	if err := x.adaptToCitus(ctx); err != nil {
+	x.warnIfLocalToCoordinator(ctx)
+	if err := x.detectCitus(ctx); err != nil {
 		return err
 	}
 	return x.checkKeysAreHere(ctx)

@@ -16,6 +16,7 @@ type session struct {
 	conn     *sql.Conn
 	tx       *sql.Tx
 	prepared map[string]*sql.Stmt // may lack any statement
+	citus    bool                 // Inbox.distributed, which must not change within a transaction
 }
 
 // exec returns the number of affected rows. That depends on the MySQL connection's flags, unless
@@ -56,6 +57,6 @@ func (x *Inbox) housekeep(ctx context.Context, f func(session) error) error {
 func (x *Inbox) transact(ctx context.Context, options sqldb.TxOptions, f func(session) error) error {
 	options.CommitsAfter = foundFinished
 	return x.db.Transact(ctx, options, func(conn *sql.Conn, tx *sql.Tx) error {
-		return f(session{Inbox: x, ctx: ctx, querier: sqldb.Tx{Tx: tx}, conn: conn, tx: tx})
+		return f(session{Inbox: x, ctx: ctx, querier: sqldb.Tx{Tx: tx}, conn: conn, tx: tx, citus: x.distributed.Load()})
 	})
 }

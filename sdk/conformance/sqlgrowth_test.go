@@ -80,7 +80,11 @@ func TestCitus(t *testing.T) {
 		t.Run(language+"/worker node", func(t *testing.T) { testWorkerNodeTables(t, run, cluster.Workers[0]) })
 	}
 	require.NoError(t, cluster.Coordinator.RunScript(doctest.Read(t, "client/sqlinbox/sql/postgres.sql")+
-		doctest.Blocks(t, "docs/sql/growth.md", "distribute")[0].Text+"CREATE TABLE ledger (id integer)"))
+		"CREATE TABLE ledger (id integer); CREATE TABLE orders (id integer); SELECT create_distributed_table('orders', 'id')"))
+	for language, run := range programs {
+		assert.Contains(t, run(t, cluster.Coordinator, "check"), "distribute them", language)
+	}
+	require.NoError(t, cluster.Coordinator.RunScript(doctest.Blocks(t, "docs/sql/growth.md", "distribute")[0].Text))
 	for language, run := range programs {
 		t.Run(language+"/distributed", func(t *testing.T) { testDistributedInbox(t, run, cluster) })
 	}

@@ -1,6 +1,9 @@
 package sqldb
 
-import "context"
+import (
+	"context"
+	"regexp"
+)
 
 const (
 	createdOnWorker = "cannot create the tables on a Citus worker node, because the other nodes would not share them; " +
@@ -9,19 +12,20 @@ const (
 		"can repeat messages or miss events; move the rows to the coordinator's tables, and connect there"
 )
 
-// HasCitus reports whether the database has the Citus extension.
-func (d DB) HasCitus(ctx context.Context, t Tables) (found bool, err error) {
+// AskCitus returns the result of a statement that reads Citus's metadata, or false without Citus.
+func (d DB) AskCitus(ctx context.Context, t Tables, name string) (result bool, err error) {
+	var citus bool
 	if d.Dialect == Postgres {
-		err = d.check(ctx, "cannot check for Citus", t.Statements["has_citus"], &found)
+		err = d.check(ctx, "cannot check for Citus", t.Statements["has_citus"], &citus)
 	}
-	return found, err
+	if citus {
+		err = d.check(ctx, "cannot read Citus's metadata", t.Statements[name], &result)
+	}
+	return result, err
 }
 
-// isLocalToWorker reports whether only one of Citus's worker nodes has the tables, or would have them.
-func (d DB) isLocalToWorker(ctx context.Context, t Tables) (local bool, err error) {
-	citus, err := d.HasCitus(ctx, t)
-	if citus {
-		err = d.check(ctx, "cannot read Citus's metadata", t.Statements["local_to_worker"], &local)
-	}
-	return local, err
-}
+// These errors have no SQLSTATE of their own, and Citus does not translate them.
+var nodeDown = regexp.MustCompile(`connection to the remote node|connection marked as essential`)
+
+// IsNodeDown reports whether Citus cannot reach one of its nodes. Other transactions may still succeed.
+func IsNodeDown(err error) bool { return nodeDown.MatchString(err.Error()) }

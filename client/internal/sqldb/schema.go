@@ -44,7 +44,7 @@ func ParseStatements(file, dialect string) map[string]string {
 
 // CreateTables runs the statements of a schema. Several processes may call it at the same time.
 func (d DB) CreateTables(ctx context.Context, t Tables, schema string) error {
-	if local, err := d.isLocalToWorker(ctx, t); errors.Is(err, consume.ErrUnavailable) {
+	if local, err := d.AskCitus(ctx, t, "local_to_worker"); errors.Is(err, consume.ErrUnavailable) {
 		return err
 	} else if local {
 		return &consume.Error{Op: d.Op, Code: consume.CodeInvalidOption, Outcome: consume.NotApplied, Message: createdOnWorker}

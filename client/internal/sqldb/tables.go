@@ -42,7 +42,7 @@ func (d DB) CheckTables(ctx context.Context, t Tables, logger *slog.Logger) erro
 			return err
 		}
 	}
-	if local, _ := d.isLocalToWorker(ctx, t); local {
+	if local, _ := d.AskCitus(ctx, t, "local_to_worker"); local {
 		logger.Warn(foundOnWorker, "prefix", t.Prefix)
 	}
 	var remedy string

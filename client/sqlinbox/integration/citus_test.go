@@ -118,6 +118,39 @@ func TestCitusBatchCanChangeReferenceTable(t *testing.T) {
 	b.requireBalances(payments(50)...)
 }
 
+// Some keys are on the node that still runs, so their handlers start, and fail on the other node.
+func TestCitusNodeOutageIsNoFailureOfMessages(t *testing.T) {
+	b := newCitusBank(t, "citus.recover_2pc_interval=1s")
+	b.distribute()
+	b.exec("CREATE TABLE sharded (id integer)", "SELECT create_distributed_table('sharded', 'id')")
+	inbox, q := b.open(sqlinbox.WithMaxAttempts(1)), newQueue(payments(12)...)
+	b.Workers[0].Kill()
+	var calls atomic.Int64
+	b.start(inbox, q, creditThen(func(tx *sql.Tx, _ client.Message) error {
+		calls.Add(1)
+		return execute(tx, "INSERT INTO sharded SELECT generate_series(1, 20)")
+	}))
+	b.await("the retries", func() bool { return calls.Load() > 24 || len(q.deadLetters()) > 0 })
+	require.NoError(t, b.Workers[0].Start())
+	b.await("the acknowledgements", q.drained)
+	requireDeadLetters(t, q)
+	b.requireBalances(payments(12)...)
+}
+
+func TestCitusCleanupSkipsLockedRowsUntilTablesAreDistributed(t *testing.T) {
+	b := newCitusBank(t)
+	inbox, tx := b.open(), b.begin()
+	b.fill(0, 3, 0, 1)
+	require.NoError(t, execute(tx, "SELECT FROM kvonce_inbox_messages LIMIT 1 FOR UPDATE"))
+	deleted, err := inbox.Cleanup(t.Context())
+	require.NoError(t, errors.Join(err, tx.Commit()))
+	require.EqualValues(t, 2, deleted)
+	b.distribute()
+	deleted, err = inbox.Cleanup(t.Context())
+	require.NoError(t, err)
+	require.EqualValues(t, 1, deleted)
+}
+
 func TestCitusCleanupRechecksLockedRows(t *testing.T) {
 	b := newCitusBank(t)
 	b.distribute()
@@ -149,7 +182,7 @@ func TestCitusCleanupRechecksLockedRows(t *testing.T) {
 	}
 }
 
-func TestCitusWorkerNodeGetsNoTablesOfItsOwn(t *testing.T) {
+func TestCitusLocalTablesAreRejectedOrReported(t *testing.T) {
 	b := newCitusBank(t)
 	ctx, worker := t.Context(), b.on(b.Workers[0])
 	for _, err := range []error{
@@ -169,6 +202,9 @@ func TestCitusWorkerNodeGetsNoTablesOfItsOwn(t *testing.T) {
 	worker.exec(schema)
 	require.Contains(t, logOfOpen(worker, "existing"), "local to this Citus worker node")
 	require.NotContains(t, logOfOpen(b.database, "kvonce_inbox"), "Citus")
+	b.exec("SELECT create_distributed_table('accounts', 'id')")
+	require.Contains(t, logOfOpen(b.database, "kvonce_inbox"), "distribute them")
 	b.distribute()
+	require.NotContains(t, logOfOpen(b.database, "kvonce_inbox"), "Citus")
 	require.NotContains(t, logOfOpen(worker, "kvonce_inbox"), "Citus")
 }

@@ -32,6 +32,27 @@ func TestPartitionedTable(t *testing.T) {
 	})
 }
 
+func TestPartitioningKeepsTheKeysOfOpenTransactions(t *testing.T) {
+	onEach(t, []sqlinbox.Dialect{sqlinbox.Postgres}, func(t *testing.T, b *bank) {
+		tx, operator := b.begin(), b.connect(b.address)
+		_, err := b.open().Once(t.Context(), tx, payment(0), credit)
+		require.NoError(t, err)
+		_, err = operator.Exec("SET default_transaction_isolation = 'repeatable read'")
+		require.NoError(t, err)
+		script, converted := strings.Replace(b.growthStatements("partition"), "TO app", "TO postgres", 1), make(chan error, 1)
+		go func() {
+			_, err := operator.Exec(script)
+			converted <- err
+		}()
+		b.await("the conversion's lock", func() bool {
+			return b.number("SELECT COUNT(*) FROM pg_locks WHERE NOT granted AND relation = to_regclass('kvonce_inbox_messages')") > 0
+		})
+		require.NoError(t, tx.Commit())
+		require.NoError(t, <-converted)
+		require.EqualValues(t, 1, b.rows("messages"))
+	})
+}
+
 // testConversion converts the tables under a running worker that does not own them, and then uses
 // every call of the inbox.
 func (b *bank) testConversion(convert func()) {

@@ -157,7 +157,16 @@ WHERE name = 'main' AND journal_mode <> 'off' AND (journal_mode <> 'memory' OR f
 
 -- name: has_citus postgres
 SELECT COUNT(to_regclass('pg_catalog.pg_dist_partition'))
--- This needs Citus. It returns 1 on a worker node, unless the cluster's nodes share the tables.
+-- The next three statements need Citus.
+-- name: is_distributed postgres
+SELECT LEAST(COUNT(*), 1) FROM pg_dist_partition WHERE logicalrelid IN (
+  to_regclass('kvonce_inbox_messages'), to_regclass('kvonce_inbox_entities'), to_regclass('kvonce_inbox_failures'))
+-- This returns 1 on a coordinator that has distributed tables, unless a claim causes a two-phase commit.
+-- name: local_to_coordinator postgres
+SELECT COUNT(*) FROM pg_dist_local_group WHERE groupid = 0
+  AND EXISTS (SELECT FROM pg_dist_placement WHERE groupid <> 0)
+  AND NOT EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = to_regclass('kvonce_inbox_messages'))
+-- This returns 1 on a worker node, unless the cluster's nodes share the tables.
 -- name: local_to_worker postgres
 SELECT COUNT(*) FROM pg_dist_local_group WHERE groupid <> 0 AND (
   SELECT COUNT(*) FROM pg_dist_partition

@@ -73,6 +73,13 @@ for (const library of Object.keys(LIBRARIES)) {
     assert.deepEqual(await statuses(11, () => worker.attempt(message())), [...Array(10).fill("waiting"), "dead_letter"]);
   });
 
+  test(`an outage of a Citus node does not count with ${library}`, async () => {
+    const { consumer } = await setUp(library);
+    const outage = "DO 'BEGIN RAISE connection_failure USING MESSAGE = ''connection to the '' || ''remote node''; END'";
+    const worker = consumer((run) => run(outage), { maxAttempts: 1 });
+    assert.deepEqual(await statuses(12, () => worker.attempt(message())), Array(12).fill("waiting"));
+  });
+
   test(`expired rows are deleted with ${library}`, async () => {
     const { consumer, count, insert } = await setUp(library);
     await consumer().attempt(message());

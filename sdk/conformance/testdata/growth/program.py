@@ -6,7 +6,7 @@ import kvonce
 import psycopg
 
 inbox = kvonce.SqlInbox("postgres", "payments")
-connection = psycopg.connect(host="127.0.0.1", port=sys.argv[1], user="postgres", dbname="postgres")
+connection = psycopg.connect(host="127.0.0.1", port=sys.argv[1], user="postgres", dbname="postgres", autocommit=True)
 
 
 def deliver():

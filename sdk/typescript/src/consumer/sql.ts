@@ -26,6 +26,8 @@ const LOST = new RegExp(`Connection terminated|connection error and is not query
 const LOGIN_REJECTED = /^(3D000|28...)$/;
 /** The database accepted the key before each of these errors, so it is no outage if they continue. */
 const MAX_TRANSIENT_ERRORS = 10;
+/** On Citus, the key can be on another node than the handler's rows. These errors have no SQLSTATE of their own. */
+const NODE_DOWN = /connection to the remote node|connection marked as essential/;
 const MAX_COMMITS = 3;
 const FOREVER_MS = 2n ** 62n;
 
@@ -76,7 +78,7 @@ export class SqlConsumer<C = any> extends Consumer<C> {
       if (verdict[0] === "applied" && !this.#database.confirmsCommits) await this.#confirmCommit(job);
     } catch (error) {
       if (!job.started && (error instanceof InvalidArgumentError || error instanceof AuthError)) throw error;
-      if (!job.started || isRetryLater(error) || signal?.aborted) return ["waiting", error];
+      if (!job.started || isRetryLater(error) || isNodeDown(error) || signal?.aborted) return ["waiting", error];
       if (isTransient(error) && ++job.history.transientErrors <= MAX_TRANSIENT_ERRORS) return ["waiting", error];
       const record = (client: SqlClient) => this.#recordFailure(job, client, error);
       return this.#database.transact(record).catch((outage: unknown) => ["waiting", outage]);
@@ -112,9 +114,10 @@ export class SqlConsumer<C = any> extends Consumer<C> {
 
   /** @internal */
   override async clean(): Promise<boolean> {
-    const cleanup = (this.#cleanup ??= new Cleanup(this.#tables));
+    const cleanup = this.#cleanup ?? new Cleanup(this.#tables);
+    this.#cleanup = undefined; // After an error, the tables may have been distributed.
     await this.#database.transact((client) => cleanup.deleteBatch(client));
-    if (cleanup.done) this.#cleanup = undefined;
+    if (!cleanup.done) this.#cleanup = cleanup;
     return !cleanup.done;
   }
 
@@ -216,6 +219,10 @@ export class SqlConsumer<C = any> extends Consumer<C> {
     const values = [rowId(order.entity), consumer, order.entity, "", randomBytes(16), `${FOREVER_MS}`];
     await client.query(sql("advance"), values);
   }
+}
+
+function isNodeDown(error: unknown): boolean {
+  return error instanceof Error && [error, error.cause].some((source) => NODE_DOWN.test(messageOf(source)));
 }
 
 function isTransient(error: unknown): boolean {

@@ -1,7 +1,8 @@
 // Deletes the SQL inbox's expired rows.
 
-import { queryNumber, queryRow } from "./client.js";
+import { queryRow } from "./client.js";
 import { type InboxTables, type Statement, TABLES } from "./inbox-tables.js";
+import { askCitus } from "./tables.js";
 import type { SqlClient } from "./types.js";
 
 /** The limit in the statements "find_expired" and "cleanup". */
@@ -34,7 +35,7 @@ export class Cleanup {
 
   /** Returns no number if a wrapper of node-postgres loses the results of several statements. */
   async #deleteUpTo(db: SqlClient, last: number): Promise<number | undefined> {
-    this.#citus ??= (await queryNumber(db, this.#sql("has_citus"))) > 0;
+    this.#citus ??= await askCitus(db, this.tables.sql, this.#sql("is_distributed"));
     if (!this.#citus) return (await db.query(this.#sql("cleanup"), [this.#first, last])).rowCount ?? 0;
     // On a pool, statements share a transaction only within one query, which cannot have parameters.
     const statement = this.#sql("cleanup_citus").replace("$1", String(this.#first)).replace("$2", String(last));

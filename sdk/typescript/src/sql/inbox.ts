@@ -29,7 +29,8 @@ import { exclusively } from "./overlap.js";
 import { applyNames, checkSchema, inSchema, otherSchemas, qualify, queryNumberAndUnlock } from "./schemas.js";
 import { isDatabaseError, TRANSACTION_TIMEOUT } from "./sqlstate.js";
 import { STATEMENTS } from "./statements.js";
-import { checkPrefix, checkTable, checkVersion, createTables, misconfigured, warnIfLocalToWorker, warnIfSlow } from "./tables.js";
+import { checkPrefix, checkTable, checkVersion, createTables, misconfigured, warnIfSlow } from "./tables.js";
+import { askCitus, warnIfLocalToWorker } from "./tables.js";
 import type { SqlBuilder, SqlBuilderTransaction, SqlClient, SqlDatabase, SqlTransaction } from "./types.js";
 
 export interface SqlInboxOptions {
@@ -66,6 +67,9 @@ interface Message {
 
 const DAY_MS = 86_400_000;
 const MAX_RESULT_BYTES = 1 << 20;
+const LOCAL_TO_COORDINATOR =
+  "Citus can commit a change to a distributed table without the key, and so repeat it, " +
+  "because the inbox's tables are local; distribute them (docs/sql/growth.md)";
 
 /**
  * One consumer's message keys, in tables of your own database. It needs no cluster and holds no
@@ -129,6 +133,9 @@ export class SqlInbox {
     }
     if (this.#schema) await this.#checkKeysAreIn(db, `"${this.#schema}"`);
     await warnIfLocalToWorker(db, (name) => this.#sql(name), this.#prefix);
+    if (await askCitus(db, this.tables.sql, this.#sql("local_to_coordinator"))) {
+      process.emitWarning(LOCAL_TO_COORDINATOR, "KvonceWarning");
+    }
     this.#durability.report(await db.query(this.#sql("check_durability")));
     this.#checked = true;
   }

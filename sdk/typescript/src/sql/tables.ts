@@ -21,7 +21,7 @@ export function checkPrefix(dialect: unknown, tablePrefix: unknown): string {
 export async function createTables(db: SqlClient, sql: Statements): Promise<void> {
   // Even CREATE INDEX IF NOT EXISTS waits for running handlers, and blocks new ones meanwhile.
   if (await hasTables(db, sql)) return;
-  if (await isLocalToWorker(db, sql)) {
+  if (await askCitus(db, sql, sql("local_to_worker"))) {
     throw misconfigured(
       "cannot create the tables on a Citus worker node, because the other nodes would not share them; " +
         "connect to the coordinator",
@@ -44,12 +44,13 @@ async function hasTables(db: SqlClient, sql: Statements): Promise<boolean> {
   return (await queryNumber(db, sql("check_version"))) > 0;
 }
 
-async function isLocalToWorker(db: SqlClient, sql: Statements): Promise<boolean> {
-  return (await queryNumber(db, sql("has_citus"))) > 0 && (await queryNumber(db, sql("local_to_worker"))) > 0;
+/** Returns the result of a statement that reads Citus's metadata, or false without Citus. */
+export async function askCitus(db: SqlClient, sql: Statements, statement: string): Promise<boolean> {
+  return (await queryNumber(db, sql("has_citus"))) > 0 && (await queryNumber(db, statement)) > 0;
 }
 
 export async function warnIfLocalToWorker(db: SqlClient, sql: Statements, prefix: string): Promise<void> {
-  if (!(await isLocalToWorker(db, sql))) return;
+  if (!(await askCitus(db, sql, sql("local_to_worker")))) return;
   process.emitWarning(
     `the ${prefix} tables are local to this Citus worker node, so programs that connect to other nodes ` +
       "can repeat messages or miss events; move the rows to the coordinator's tables, and connect there",

@@ -23,6 +23,8 @@ from .job import History, Job
 _TRANSIENT = re.compile(r"\[(08...|40...|53...|57P0.|55P03|25006)\]")
 # The database accepted the key before each of these errors, so it is no outage if they continue.
 _MAX_TRANSIENT_ERRORS = 10
+# On Citus, the key can be on another node than the handler's rows. These errors have no SQLSTATE of their own.
+_NODE_DOWN = re.compile(r"connection to the remote node|connection marked as essential")
 # A wrong database, user or password. A failed login has no SQLSTATE in psycopg.
 _LOGIN_REJECTED = re.compile(r'\[(1044|1045|1049|1698)\]|(database|role) ".*" does not exist|authentication failed')
 _ENDED = "the transaction ended before fn returned"
@@ -193,6 +195,8 @@ class _SqlJob(Job):
 
 
 def _excuses(job: Job, error: BaseException) -> bool:
+    if _NODE_DOWN.search(describe(error)):
+        return True
     if not _is_transient(error):
         return False
     job.history = job.history or History()

@@ -3,11 +3,12 @@
 import inspect
 import re
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from typing import Any
 
 from .._errors import invalid
+from .._sql.autocommit import without_autocommit
 from .._sql.session import Session, describe
 
 _READ_ONLY = re.compile(r"\[(25006|1290|1792|1836)\]")
@@ -21,7 +22,7 @@ async def own_transaction(session: Session, on_deferred_commit: Callable[[], Non
         callers = [block for block in connection.atomic_blocks if not getattr(block, "_from_testcase", False)]
         if callers or not (connection.in_atomic_block or connection.get_autocommit()):
             raise invalid("a consumer must commit each message, so it cannot run inside a Django transaction")
-    async with _without_autocommit(session), session.transaction():
+    async with without_autocommit(session), session.transaction():
         if session._dialect == "sqlite" and getattr(connection, "in_transaction", None) is False:
             await session.execute("BEGIN IMMEDIATE")
         try:
@@ -31,31 +32,6 @@ async def own_transaction(session: Session, on_deferred_commit: Callable[[], Non
             if session._is_sqlalchemy and _READ_ONLY.match(describe(error)):  # The pool would keep a former primary.
                 session._cursor.connection().invalidate()
             raise
-
-
-@asynccontextmanager
-async def _without_autocommit(session: Session) -> AsyncIterator[None]:
-    """Sending BEGIN would not be enough, because after a handler's rollback its statements would commit."""
-    switch = None if session._is_django or session._is_sqlalchemy else _autocommit_switch(session._connection)
-    if switch:
-        await session.resolve(switch(False))
-    try:
-        yield
-    finally:
-        if switch:  # A pool may lend the connection to other code.
-            with suppress(Exception):
-                await session.resolve(switch(True))
-
-
-def _autocommit_switch(driver: Any) -> Callable[[bool], object] | None:
-    """Return a function that sets autocommit, if that is on."""
-    if hasattr(driver, "get_autocommit"):  # PyMySQL
-        return driver.autocommit if driver.get_autocommit() else None
-    if getattr(driver, "autocommit", None) is True:
-        return getattr(driver, "set_autocommit", partial(setattr, driver, "autocommit"))
-    if hasattr(driver, "total_changes") and driver.isolation_level is None:  # sqlite3
-        return lambda on: setattr(driver, "isolation_level", None if on else "IMMEDIATE")
-    return None
 
 
 @contextmanager

@@ -2,7 +2,9 @@
 
 import time
 from collections.abc import Callable
+from contextlib import nullcontext
 
+from .autocommit import without_autocommit
 from .session import Session
 
 _BATCH = 500  # the limit in the statements "find_expired" and "cleanup"
@@ -19,7 +21,7 @@ async def clean_table(session: Session, dialect: str, sql: Callable[[str], str],
             return deleted
         if dialect == "mysql":  # The default level would lock the gaps into which `once` inserts.
             await session.use_read_committed()
-        async with session.transaction():
+        async with without_autocommit(session) if citus else nullcontext(), session.transaction():
             if citus:
                 await session.execute(sql("limit_lock_waits"))
             rows = await session.execute(sql("cleanup_citus" if citus else "cleanup"), first, last)

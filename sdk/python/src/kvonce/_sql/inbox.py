@@ -2,6 +2,7 @@
 
 import hashlib
 import inspect
+import logging
 import secrets
 from collections.abc import AsyncIterable, Callable, Iterable
 from contextlib import suppress
@@ -37,6 +38,10 @@ A = TypeVar("A", bound=AsyncSqlConnection)
 
 _TABLES = ("messages", "entities", "failures")
 _MAX_RESULT_BYTES = 1 << 20
+_LOCAL_TO_COORDINATOR = (
+    "Citus can commit a change to a distributed table without the key, and so repeat it, "
+    "because the inbox's tables are local; distribute them (docs/sql/growth.md)"
+)
 
 
 class SqlInbox(SqlTables):
@@ -220,7 +225,7 @@ class SqlInbox(SqlTables):
         async with session.transaction():
             if not self._checked:
                 await self._check(session)
-            citus = await self._has_citus(session)
+            citus = await self._ask_citus(session, "is_distributed")
         return sum([
             await clean_table(session, self._dialect, partial(self._for_table, table=table), citus=citus)
             for table in _TABLES
@@ -287,6 +292,8 @@ class SqlInbox(SqlTables):
         return self._sql[name].replace("{table}", f"{self._prefix}_{table}").replace("{keep}", keep)
 
     async def _check_tables(self, session: Session) -> None:
+        if await self._ask_citus(session, "local_to_coordinator"):
+            logging.getLogger("kvonce").warning(_LOCAL_TO_COORDINATOR)
         for table in _TABLES:
             await self._check_table(session, f"{self._prefix}_{table}")
             if not await session.number(self._for_table("check_unique", table)):

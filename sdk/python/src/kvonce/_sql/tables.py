@@ -95,7 +95,7 @@ class SqlTables(ABC):
         async with session.transaction():
             # Even CREATE INDEX IF NOT EXISTS waits for running handlers, and blocks new ones meanwhile.
             if not await self._has_schema(session):
-                if await self._is_local_to_worker(session):
+                if await self._ask_citus(session, "local_to_worker"):
                     raise misconfigured(_CREATED_ON_WORKER)
                 if schemas := await self._found_elsewhere(session):  # Each tenant can have its own tables.
                     _log.warning(_ELSEWHERE, self._prefix, schemas)
@@ -119,11 +119,10 @@ class SqlTables(ABC):
         [schemas] = await session.query(self._sql["found_elsewhere"])
         return to_bytes("a column", schemas).decode()
 
-    async def _has_citus(self, session: Session) -> bool:
-        return self._dialect == "postgres" and await session.number(self._sql["has_citus"]) > 0
-
-    async def _is_local_to_worker(self, session: Session) -> bool:
-        return await self._has_citus(session) and await session.number(self._sql["local_to_worker"]) > 0
+    async def _ask_citus(self, session: Session, name: str) -> bool:
+        """Return the result of a statement that reads Citus's metadata, or False without Citus."""
+        has_citus = self._dialect == "postgres" and await session.number(self._sql["has_citus"]) > 0
+        return has_citus and await session.number(self._sql[name]) > 0
 
     def _warn_of_commit(self, session: Session, call: str) -> None:
         if call not in self._warned_calls and session.would_commit_callers_work():
@@ -150,7 +149,7 @@ class SqlTables(ABC):
         if version != _SCHEMA_VERSION:
             raise misconfigured(f"the tables have schema version {version}, but this client needs {_SCHEMA_VERSION}")
         await self._check_tables(session)
-        if await self._is_local_to_worker(session):
+        if await self._ask_citus(session, "local_to_worker"):
             _log.warning(_FOUND_ON_WORKER, self._prefix)
         await self._check_durability(session)
         self._checked = True

@@ -28,7 +28,7 @@ final class Schema {
         if (Jdbc.transact(source, sql.dialect, this::exists)) {
             return;
         }
-        if (Jdbc.transact(source, sql.dialect, this::isLocalToWorker)) {
+        if (Jdbc.transact(source, sql.dialect, jdbc -> askCitus(jdbc, "local_to_worker"))) {
             throw KvonceException.misconfigured("cannot create the tables on a Citus worker node, because the other "
                     + "nodes would not share them; connect to the coordinator");
         }
@@ -59,12 +59,9 @@ final class Schema {
         return jdbc.row(sql.get("found_elsewhere"), row -> row.getString(1));
     }
 
-    boolean hasCitus(Jdbc jdbc) throws SQLException {
-        return sql.has("has_citus") && jdbc.number(sql.get("has_citus")) > 0;
-    }
-
-    private boolean isLocalToWorker(Jdbc jdbc) throws SQLException {
-        return hasCitus(jdbc) && jdbc.number(sql.get("local_to_worker")) > 0;
+    /** Returns the result of a statement that reads Citus's metadata, or false without Citus. */
+    boolean askCitus(Jdbc jdbc, String name) throws SQLException {
+        return sql.has("has_citus") && jdbc.number(sql.get("has_citus")) > 0 && jdbc.number(sql.get(name)) > 0;
     }
 
     private boolean exists(Jdbc jdbc) throws SQLException {
@@ -103,13 +100,22 @@ final class Schema {
             if (consumer != null && sql.schemaName != null) {
                 checkKeysAreHere(jdbc, consumer);
             }
-            if (isLocalToWorker(jdbc)) {
-                System.getLogger("io.kvonce").log(Level.WARNING, "the " + sql.prefix + " tables are local to this "
-                        + "Citus worker node, so programs that connect to other nodes can repeat messages or miss "
-                        + "events; move the rows to the coordinator's tables, and connect there");
-            }
+            warnIfLocal(jdbc);
             checkDurability(jdbc);
             checked = true;
+        }
+    }
+
+    private void warnIfLocal(Jdbc jdbc) throws SQLException {
+        if (askCitus(jdbc, "local_to_worker")) {
+            System.getLogger("io.kvonce").log(Level.WARNING, "the " + sql.prefix + " tables are local to this "
+                    + "Citus worker node, so programs that connect to other nodes can repeat messages or miss "
+                    + "events; move the rows to the coordinator's tables, and connect there");
+        }
+        if (consumer != null && askCitus(jdbc, "local_to_coordinator")) {
+            System.getLogger("io.kvonce").log(Level.WARNING,
+                    "Citus can commit a change to a distributed table without the key, and so repeat it, "
+                    + "because the inbox's tables are local; distribute them (docs/sql/growth.md)");
         }
     }
 

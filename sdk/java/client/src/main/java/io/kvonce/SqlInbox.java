@@ -219,7 +219,7 @@ public final class SqlInbox {
     public long cleanup(DataSource source) {
         boolean citus = Jdbc.transact(source, sql.dialect, jdbc -> {
             tables.checkOnce(jdbc);
-            return tables.hasCitus(jdbc);
+            return tables.askCitus(jdbc, "is_distributed");
         });
         return TABLES.stream().mapToLong(table -> new SqlCleanup(source, sql, table, citus).run()).sum();
     }

@@ -11,7 +11,7 @@ final class GrowthProgram {
     private static final PGSimpleDataSource SOURCE = new PGSimpleDataSource();
 
     public static void main(String[] args) throws SQLException {
-        SOURCE.setUrl("jdbc:postgresql://127.0.0.1:" + args[0] + "/postgres?user=postgres");
+        SOURCE.setUrl("jdbc:postgresql://127.0.0.1:" + args[0] + "/postgres?user=postgres&sslmode=disable");
         for (int i = 1; i < args.length; i++) {
             try {
                 System.out.println(run(args[i]));

@@ -101,6 +101,9 @@ final class SqlStore implements KeyStore {
 
     private Failure classify(Throwable error, Tables tables, Delivery delivery) {
         Failure failure = delivery.classify(error);
+        if (!failure.isFollowUp() && Failure.causes(error).anyMatch(SqlStore::isNodeDown)) {
+            return Failure.waiting("a Citus node is unavailable", error);
+        }
         // After a lost connection, the error of Spring's rollback can hide the method's.
         boolean outage = tables.dialect().isTransient(error)
                 || delivery.thrown != null && tables.dialect().isTransient(delivery.thrown);
@@ -112,6 +115,12 @@ final class SqlStore implements KeyStore {
         return delivery.entered && failure.kind != Failure.Kind.WAIT
                 ? new Failure(Failure.Kind.SUSPECT, Failure.HANDLER_FAILED, reason, error)
                 : Failure.waiting(reason, error);
+    }
+
+    /** The key can be on another node than the method's rows. These errors have no SQL state of their own. */
+    private static boolean isNodeDown(Throwable error) {
+        String text = error instanceof SQLException ? String.valueOf(error.getMessage()) : "";
+        return text.contains("connection to the remote node") || text.contains("connection marked as essential");
     }
 
     private PlatformTransactionManager manager() {

@@ -109,6 +109,16 @@ class SqlModeTest extends WithBroker<RabbitBroker> {
     }
 
     @Test
+    void waitsForACitusNode() throws Exception {
+        script.fail("a", new IllegalStateException(new SQLException("failure on connection marked as essential")));
+        send("a");
+        start(RabbitTest.Plain.class, "kvonce.retry.max-attempts=1");
+        awaitLog("a Citus node is unavailable");
+        script.repair();
+        awaitLedger("a");
+    }
+
+    @Test
     void labelsLogsReportsStallsAndCleansUp() throws Exception {
         Map<String, String> labels = new ConcurrentHashMap<>();
         script.action = body -> {

@@ -24,8 +24,10 @@ func (d DB) AskCitus(ctx context.Context, t Tables, name string) (result bool, e
 	return result, err
 }
 
-// These errors have no SQLSTATE of their own, and Citus does not translate them.
-var nodeDown = regexp.MustCompile(`connection to the remote node|connection marked as essential`)
+// These errors have no SQLSTATE of their own, and Citus does not translate them. A connection that
+// breaks is not among them, because its message can be the cause, as by exceeding a timeout.
+var nodeDown = regexp.MustCompile(
+	`remote node .* error: (connection to server|could not translate)|any connections to the node|marked as essential`)
 
 // IsNodeDown reports whether Citus cannot reach one of its nodes. Other transactions may still succeed.
 func IsNodeDown(err error) bool { return nodeDown.MatchString(err.Error()) }

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// promptBegin is the response time below which a BEGIN has evidently not waited in a queue.
-const promptBegin = time.Second
+// promptBegin is the response time below which a BEGIN has evidently passed the overdue ones.
+const promptBegin = beginPatience / 2
 
 // stalls decides which overdue transactions may abandon their connections. PgBouncer keeps an
 // abandoned client in its queue, so one goes first, and the others follow only if that has helped.

@@ -151,6 +151,17 @@ func TestCitusCleanupSkipsLockedRowsUntilTablesAreDistributed(t *testing.T) {
 	require.EqualValues(t, 1, deleted)
 }
 
+func TestCitusCleanupDoesNotQueueBehindBatches(t *testing.T) {
+	b := newCitusBank(t)
+	b.distribute()
+	inbox := b.open()
+	b.fill(0, 3, 0, 1)
+	require.NoError(t, execute(b.begin(), "UPDATE kvonce_inbox_messages SET state = 'done' WHERE state = 'pending'"))
+	deleted, err := inbox.Cleanup(t.Context())
+	require.NoError(t, err)
+	require.EqualValues(t, 3, deleted)
+}
+
 func TestCitusCleanupRechecksLockedRows(t *testing.T) {
 	b := newCitusBank(t)
 	b.distribute()

@@ -121,9 +121,11 @@ DELETE FROM {table} WHERE id IN (
 DELETE FROM {table} WHERE id = ANY (ARRAY(
   SELECT id FROM {table} WHERE expires_at BETWEEN ? AND ? {keep} ORDER BY expires_at LIMIT 500)
 ) AND expires_at + 0 <= {now} {keep}
--- Citus passes SET LOCAL to its worker nodes, but not set_config.
+-- Citus passes SET LOCAL to its worker nodes, but not set_config. Its deadlock prevention would make
+-- cleanup queue behind every batch, and the timeout ends a deadlock anyway.
 -- name: limit_lock_waits postgres
-DO 'BEGIN SET LOCAL citus.propagate_set_commands = local; SET LOCAL lock_timeout = 1000; END'
+DO 'BEGIN SET LOCAL citus.enable_deadlock_prevention = off;
+  SET LOCAL citus.propagate_set_commands = local; SET LOCAL lock_timeout = 1000; END'
 
 -- This statement fails on any other kind of database.
 -- name: check_dialect postgres

@@ -201,7 +201,7 @@ def test_a_message_that_always_loses_its_connection_reaches_its_limit(db):
 
 @on_postgres
 def test_an_outage_of_a_citus_node_does_not_count(db):
-    outage = "DO $$ BEGIN RAISE connection_failure USING MESSAGE = 'connection to the remote node a:1 failed'; END $$"
+    outage = "DO $$ BEGIN RAISE connection_failure USING MESSAGE = 'connection marked as essential'; END $$"
     worker = consumer(db, lambda c: execute(c, outage), max_attempts=1)
     assert {worker.attempt(message()).status for _ in range(12)} == {"waiting"}
 

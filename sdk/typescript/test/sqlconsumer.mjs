@@ -75,7 +75,7 @@ for (const library of Object.keys(LIBRARIES)) {
 
   test(`an outage of a Citus node does not count with ${library}`, async () => {
     const { consumer } = await setUp(library);
-    const outage = "DO 'BEGIN RAISE connection_failure USING MESSAGE = ''connection to the '' || ''remote node''; END'";
+    const outage = "DO 'BEGIN RAISE connection_failure USING MESSAGE = ''connection marked '' || ''as essential''; END'";
     const worker = consumer((run) => run(outage), { maxAttempts: 1 });
     assert.deepEqual(await statuses(12, () => worker.attempt(message())), Array(12).fill("waiting"));
   });

@@ -24,7 +24,9 @@ _TRANSIENT = re.compile(r"\[(08...|40...|53...|57P0.|55P03|25006)\]")
 # The database accepted the key before each of these errors, so it is no outage if they continue.
 _MAX_TRANSIENT_ERRORS = 10
 # On Citus, the key can be on another node than the handler's rows. These errors have no SQLSTATE of their own.
-_NODE_DOWN = re.compile(r"connection to the remote node|connection marked as essential")
+_NODE_DOWN = re.compile(
+    r"remote node .* error: (connection to server|could not translate)|any connections to the node|marked as essential"
+)
 # A wrong database, user or password. A failed login has no SQLSTATE in psycopg.
 _LOGIN_REJECTED = re.compile(r'\[(1044|1045|1049|1698)\]|(database|role) ".*" does not exist|authentication failed')
 _ENDED = "the transaction ended before fn returned"

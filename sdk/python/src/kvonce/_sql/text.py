@@ -105,7 +105,8 @@ RETURNING id, token, state""",
         "cleanup_citus": """DELETE FROM {table} WHERE id = ANY (ARRAY(
   SELECT id FROM {table} WHERE expires_at BETWEEN ? AND ? {keep} ORDER BY expires_at LIMIT 500)
 ) AND expires_at + 0 <= CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) {keep}""",
-        "limit_lock_waits": """DO 'BEGIN SET LOCAL citus.propagate_set_commands = local; SET LOCAL lock_timeout = 1000; END'""",
+        "limit_lock_waits": """DO 'BEGIN SET LOCAL citus.enable_deadlock_prevention = off;
+  SET LOCAL citus.propagate_set_commands = local; SET LOCAL lock_timeout = 1000; END'""",
         "is_distributed": """SELECT LEAST(COUNT(*), 1) FROM pg_dist_partition WHERE logicalrelid IN (
   to_regclass('kvonce_inbox_messages'), to_regclass('kvonce_inbox_entities'), to_regclass('kvonce_inbox_failures'))""",
         "local_to_coordinator": """SELECT COUNT(*) FROM pg_dist_local_group WHERE groupid = 0

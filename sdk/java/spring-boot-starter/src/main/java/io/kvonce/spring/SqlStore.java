@@ -8,6 +8,7 @@ import java.sql.SQLException;
 import java.time.Duration;
 import java.util.Locale;
 import java.util.function.Supplier;
+import java.util.regex.Pattern;
 import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.jdbc.datasource.ConnectionHolder;
@@ -19,6 +20,8 @@ import org.springframework.util.function.SingletonSupplier;
 
 /** Records keys in the application's database. It owns the transaction, which {@code @Transactional} joins. */
 final class SqlStore implements KeyStore {
+    private static final Pattern NODE_DOWN = Pattern.compile("remote node .* error: "
+            + "(connection to server|could not translate)|any connections to the node|marked as essential");
     private final OnceMethod method;
     private final String consumer;
     private final InboxTables inboxes;
@@ -119,8 +122,7 @@ final class SqlStore implements KeyStore {
 
     /** The key can be on another node than the method's rows. These errors have no SQL state of their own. */
     private static boolean isNodeDown(Throwable error) {
-        String text = error instanceof SQLException ? String.valueOf(error.getMessage()) : "";
-        return text.contains("connection to the remote node") || text.contains("connection marked as essential");
+        return error instanceof SQLException && NODE_DOWN.matcher(String.valueOf(error.getMessage())).find();
     }
 
     private PlatformTransactionManager manager() {

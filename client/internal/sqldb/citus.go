@@ -26,8 +26,13 @@ func (d DB) AskCitus(ctx context.Context, t Tables, name string) (result bool, e
 
 // These errors have no SQLSTATE of their own, and Citus does not translate them. A connection that
 // breaks is not among them, because its message can be the cause, as by exceeding a timeout.
-var nodeDown = regexp.MustCompile(
-	`remote node .* error: (connection to server|could not translate)|any connections to the node|marked as essential`)
+var (
+	nodeDown = regexp.MustCompile(
+		`remote node \S+:\d+ failed|establish any connections to the node|connection marked as essential`)
+	brokenLink = regexp.MustCompile(`remote node \S+:\d+ failed.*(not open|closed|terminating)`)
+)
 
 // IsNodeDown reports whether Citus cannot reach one of its nodes. Other transactions may still succeed.
-func IsNodeDown(err error) bool { return nodeDown.MatchString(err.Error()) }
+func IsNodeDown(err error) bool {
+	return nodeDown.MatchString(err.Error()) && !brokenLink.MatchString(err.Error())
+}

@@ -86,7 +86,7 @@ func (s *stalls) poolIsFull() bool {
 }
 
 func (s *stalls) warn(elapsed time.Duration) {
-	if time.Since(s.warnedAt) >= beginPatience {
+	if time.Since(s.warnedAt) >= time.Minute {
 		s.warnedAt = time.Now()
 		s.logger.Warn("a transaction has not begun; trying another connection, because a proxy may have dropped "+
 			"this one, unless a pool is full or paused", "elapsed", elapsed.Round(time.Second))

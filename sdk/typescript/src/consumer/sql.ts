@@ -27,8 +27,10 @@ const LOGIN_REJECTED = /^(3D000|28...)$/;
 /** The database accepted the key before each of these errors, so it is no outage if they continue. */
 const MAX_TRANSIENT_ERRORS = 10;
 /** On Citus, the key can be on another node than the handler's rows. These errors have no SQLSTATE of their own. */
-const NODE_DOWN =
-  /remote node .* error: (connection to server|could not translate)|any connections to the node|marked as essential/;
+const NODE_DOWN = new RegExp(
+  String.raw`remote node \S+:\d+ failed(?!.*(not open|closed|terminating))` +
+    "|establish any connections to the node|connection marked as essential",
+);
 const MAX_COMMITS = 3;
 const FOREVER_MS = 2n ** 62n;
 

@@ -25,7 +25,8 @@ _TRANSIENT = re.compile(r"\[(08...|40...|53...|57P0.|55P03|25006)\]")
 _MAX_TRANSIENT_ERRORS = 10
 # On Citus, the key can be on another node than the handler's rows. These errors have no SQLSTATE of their own.
 _NODE_DOWN = re.compile(
-    r"remote node .* error: (connection to server|could not translate)|any connections to the node|marked as essential"
+    r"remote node \S+:\d+ failed(?!.*(not open|closed|terminating))"
+    r"|establish any connections to the node|connection marked as essential"
 )
 # A wrong database, user or password. A failed login has no SQLSTATE in psycopg.
 _LOGIN_REJECTED = re.compile(r'\[(1044|1045|1049|1698)\]|(database|role) ".*" does not exist|authentication failed')
@@ -197,7 +198,7 @@ class _SqlJob(Job):
 
 
 def _excuses(job: Job, error: BaseException) -> bool:
-    if _NODE_DOWN.search(describe(error)):
+    if any(source and _NODE_DOWN.search(describe(source)) for source in (error, error.__cause__ or error.__context__)):
         return True
     if not _is_transient(error):
         return False

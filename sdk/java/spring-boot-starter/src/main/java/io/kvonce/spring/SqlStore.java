@@ -20,8 +20,9 @@ import org.springframework.util.function.SingletonSupplier;
 
 /** Records keys in the application's database. It owns the transaction, which {@code @Transactional} joins. */
 final class SqlStore implements KeyStore {
-    private static final Pattern NODE_DOWN = Pattern.compile("remote node .* error: "
-            + "(connection to server|could not translate)|any connections to the node|marked as essential");
+    private static final Pattern NODE_DOWN = Pattern.compile(
+            "remote node \\S+:\\d+ failed(?!.*(not open|closed|terminating))"
+            + "|establish any connections to the node|connection marked as essential");
     private final OnceMethod method;
     private final String consumer;
     private final InboxTables inboxes;

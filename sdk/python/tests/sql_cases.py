@@ -561,8 +561,9 @@ def test_awkward_keys(db):
 
 def test_cleanup_follows_each_rows_retention(db, monkeypatch):
     brief = db.new_inbox(retention=0.001)
-    brief._sql["cleanup"] = brief._sql["cleanup"].replace("LIMIT 500", "LIMIT 2")
-    monkeypatch.setattr(kvonce._sql.inbox, "_CLEANUP_BATCH", 2)
+    for name in ("find_expired", "cleanup"):
+        brief._sql[name] = brief._sql[name].replace("LIMIT 500", "LIMIT 2")
+    monkeypatch.setattr(kvonce._sql.cleanup, "_BATCH", 2)
     db.deliver("pending", 0, brief)
     db.execute("UPDATE {}_messages SET state = 'pending'")
     db.deliver("kept", 1, entity="kept", sequence=1)

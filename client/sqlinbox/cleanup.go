@@ -31,11 +31,12 @@ func (x *Inbox) Cleanup(ctx context.Context) (deleted int64, err error) {
 			if err != nil {
 				return deleted, err
 			}
-			deleted += batch.deleted
-			if allLocked := batch.deleted == 0 && batch.lastExpiry == from; allLocked || batch.found < cleanupBatch {
+			if deleted += batch.deleted; batch.found < cleanupBatch {
 				break
 			}
-			from = batch.lastExpiry
+			if from = batch.lastExpiry; batch.deleted == 0 { // Other transactions hold all of these rows.
+				from++
+			}
 			sleep(ctx, pauseFactor*time.Since(start))
 		}
 	}

@@ -77,6 +77,17 @@ func TestCleanupDoesNotWaitForOpenTransactions(t *testing.T) {
 	})
 }
 
+func TestCleanupPassesManyLockedRowsWithOneExpiry(t *testing.T) {
+	onEach(t, []sqlinbox.Dialect{sqlinbox.Postgres}, func(t *testing.T, b *bank) {
+		b.fill(0, 600, 1, 0)
+		b.fill(600, 10, 2, 0)
+		require.NoError(t, execute(b.begin(), "SELECT FROM kvonce_inbox_messages WHERE expires_at = 1 FOR UPDATE"))
+		deleted, err := b.open().Cleanup(t.Context())
+		require.NoError(t, err)
+		require.EqualValues(t, 10, deleted)
+	})
+}
+
 // Once the row is gone, the message is new again. Exactly one of the waiting copies applies it.
 func TestCopiesWaitForACleanupInProgress(t *testing.T) {
 	onEach(t, allDialects, func(t *testing.T, b *bank) {

@@ -202,7 +202,14 @@ def test_a_message_that_always_loses_its_connection_reaches_its_limit(db):
 @on_postgres
 def test_an_outage_of_a_citus_node_does_not_count(db):
     outage = "DO $$ BEGIN RAISE connection_failure USING MESSAGE = 'connection marked as essential'; END $$"
-    worker = consumer(db, lambda c: execute(c, outage), max_attempts=1)
+
+    def wrapped(connection, layers=2):
+        try:
+            return wrapped(connection, layers - 1) if layers else execute(connection, outage)
+        except Exception as error:
+            raise RuntimeError("cannot store the order") from error
+
+    worker = consumer(db, wrapped, max_attempts=1)
     assert {worker.attempt(message()).status for _ in range(12)} == {"waiting"}
 
 

@@ -76,7 +76,8 @@ for (const library of Object.keys(LIBRARIES)) {
   test(`an outage of a Citus node does not count with ${library}`, async () => {
     const { consumer } = await setUp(library);
     const outage = "DO 'BEGIN RAISE connection_failure USING MESSAGE = ''connection marked '' || ''as essential''; END'";
-    const worker = consumer((run) => run(outage), { maxAttempts: 1 });
+    const wrap = (cause) => Promise.reject(new Error("cannot store the order", { cause }));
+    const worker = consumer((run) => run(outage).catch(wrap).catch(wrap), { maxAttempts: 1 });
     assert.deepEqual(await statuses(12, () => worker.attempt(message())), Array(12).fill("waiting"));
   });
 

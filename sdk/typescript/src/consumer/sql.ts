@@ -224,8 +224,9 @@ export class SqlConsumer<C = any> extends Consumer<C> {
   }
 }
 
-function isNodeDown(error: unknown): boolean {
-  return error instanceof Error && [error, error.cause].some((source) => NODE_DOWN.test(messageOf(source)));
+/** The depth is limited, because a chain of causes can have a cycle. */
+function isNodeDown(error: unknown, depth = 10): boolean {
+  return error instanceof Error && depth > 0 && (NODE_DOWN.test(error.message) || isNodeDown(error.cause, depth - 1));
 }
 
 function isTransient(error: unknown): boolean {

@@ -24,9 +24,8 @@ export class Cleanup {
   async deleteBatch(db: SqlClient): Promise<number> {
     const [found = 0, last = 0] = (await queryRow(db, this.#sql("find_expired"), [this.#first])).map(Number);
     const rows = found > 0 ? ((await this.#deleteUpTo(db, last)) ?? found) : 0;
-    const allLocked = rows === 0 && last === this.#first;
-    this.#first = last;
-    if (allLocked || found < BATCH) {
+    this.#first = rows > 0 ? last : last + 1; // Pass the rows that other transactions hold.
+    if (found < BATCH) {
       this.#remaining.shift();
       this.#first = Number.MIN_SAFE_INTEGER;
     }

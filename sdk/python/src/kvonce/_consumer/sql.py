@@ -198,13 +198,20 @@ class _SqlJob(Job):
 
 
 def _excuses(job: Job, error: BaseException) -> bool:
-    if any(source and _NODE_DOWN.search(describe(source)) for source in (error, error.__cause__ or error.__context__)):
+    if _is_node_down(error):
         return True
     if not _is_transient(error):
         return False
     job.history = job.history or History()
     job.history.transient_errors += 1
     return job.history.transient_errors <= _MAX_TRANSIENT_ERRORS
+
+
+def _is_node_down(error: BaseException | None, depth: int = 10) -> bool:
+    if error is None or depth == 0:  # A chain of causes can have a cycle.
+        return False
+    cause = error.__cause__ or error.__context__
+    return bool(_NODE_DOWN.search(describe_error(error))) or _is_node_down(cause, depth - 1)
 
 
 def _is_transient(error: BaseException) -> bool:

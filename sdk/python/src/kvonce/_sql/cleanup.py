@@ -26,8 +26,7 @@ async def clean_table(session: Session, dialect: str, sql: Callable[[str], str],
                 await session.execute(sql("limit_lock_waits"))
             rows = await session.execute(sql("cleanup_citus" if citus else "cleanup"), first, last)
         deleted += rows
-        all_locked = rows == 0 and last == first
-        if all_locked or found < _BATCH:
+        if found < _BATCH:
             return deleted
-        first = last
+        first = last if rows else last + 1  # Pass the rows that other transactions hold.
         await session.sleep(time.monotonic() - start)  # A backlog must not starve other transactions.

@@ -18,11 +18,10 @@ record SqlCleanup(DataSource source, Statements sql, String table, boolean citus
             Batch batch = find(first);
             int rows = batch.found > 0 ? delete(batch) : 0;
             deleted += rows;
-            boolean allLocked = rows == 0 && batch.last == first;
-            if (allLocked || batch.found < BATCH || !Durations.sleep(pauseFactor * (Durations.now() - start))) {
+            if (batch.found < BATCH || !Durations.sleep(pauseFactor * (Durations.now() - start))) {
                 return deleted;
             }
-            first = batch.last;
+            first = rows > 0 ? batch.last : batch.last + 1; // Pass the rows that other transactions hold.
         }
     }
 

@@ -34,8 +34,9 @@ func (l local) metrics(t require.TestingT, query ...string) string {
 }
 
 // notAMetric matches names that look like metrics: the tables of the SQL inbox and outbox, their
-// prefixes, and a Python method.
-var notAMetric = regexp.MustCompile(`^kvonce_inbox(_|_messages|_entities|_failures|_schema)?$|^kvonce_outbox|^process_batch$`)
+// prefixes, partitions and indexes, and a Python method.
+var notAMetric = regexp.MustCompile(
+	`^kvonce_inbox(_|_messages(_p|_expiry)?|_unpartitioned|_entities|_failures|_schema)?$|^kvonce_outbox|^process_batch$`)
 
 // occasionalMetric matches the metrics that appear only after an event, or while a condition holds.
 var occasionalMetric = regexp.MustCompile(`^kvonce_(raft_.*|warning|full_in_seconds)$`)

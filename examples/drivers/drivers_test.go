@@ -36,7 +36,7 @@ func must[T any](value T, err error) T {
 
 // The outbox rejects the oversized event after the row was written, so that row must be rolled back.
 func TestRowKeyAndEventCommitTogether(t *testing.T) {
-	logtest.Watch(t, logtest.DeadLetters)
+	logtest.Watch(t, logtest.DeadLetters, "dropped a stale message")
 	ctx, js := t.Context(), brokerserver.StartNATS(t).Connect(t)
 	server, err := sqlserver.StartPostgres("fsync=on")
 	if errors.Is(err, sqlserver.ErrNotInstalled) {

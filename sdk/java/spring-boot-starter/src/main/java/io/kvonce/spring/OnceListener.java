@@ -47,8 +47,8 @@ final class OnceListener {
     private final Expressions expressions;
     private final Map<Delivery, Thread> running = new ConcurrentHashMap<>();
     private volatile @Nullable String halted;
-    private long staleReported;
-    private long staleReportedAt;
+    private volatile long staleReported;
+    private volatile long staleReportedAt;
 
     OnceListener(OnceMethod method, String consumer, String deadLetters, KeyStore store,
             KvonceProperties.Retry limits, ApplicationContext context) {
@@ -162,7 +162,7 @@ final class OnceListener {
     }
 
     /** Warns rarely, because some programs expect stale messages. Tenfold growth shows a burst. */
-    synchronized void logStale(String description) {
+    void logStale(String description) {
         long count = counts.get("stale").sum();
         if (count < 10 * staleReported && System.nanoTime() - staleReportedAt < STALE_WARNING_INTERVAL.toNanos()) {
             return;

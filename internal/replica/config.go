@@ -43,6 +43,9 @@ type Config struct {
 	// BeforePublish is optional. Once the node has caught up, BeforePublish is called with each new
 	// state before readers can see that state. Writes are blocked while it runs.
 	BeforePublish func(*fsm.State)
+	// BeforeApply is optional. It is called with each command entry while no mutex is held, so that
+	// a simulation can sleep in it without stopping virtual time.
+	BeforeApply func(entry []byte)
 	// ShipsLog is true if a continuous backup reads the log; see Replica.HoldLogFrom.
 	ShipsLog bool
 	// Joins is true if the node started without data in order to join an existing cluster.

@@ -29,6 +29,7 @@ type machine struct {
 	fatal         func(error)
 	waitStored    func(index uint64) error // blocks until the entry is on this node's disk
 	beforePublish func(*fsm.State)         // see Config.BeforePublish
+	beforeApply   func(entry []byte)       // see Config.BeforeApply
 	archiver      *archiver                // nil without an archive
 	stateMu       sync.Mutex               // guards the state field
 	state         *fsm.State
@@ -157,6 +158,11 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []any {
 func (m *machine) applyBatch(logs []*raft.Log, out []any) error {
 	if err := m.waitStored(logs[len(logs)-1].Index); err != nil {
 		return err
+	}
+	for _, l := range logs {
+		if m.beforeApply != nil && l.Type == raft.LogCommand {
+			m.beforeApply(l.Data)
+		}
 	}
 	var prefetching time.Duration
 	if m.archiver != nil {

@@ -75,6 +75,7 @@ func New(c Config) (*Replica, error) {
 	r.machine = newMachine(c.Log, c.PrepareLevel, c.Fatal)
 	r.machine.watches = watch.NewHub(c.Tuning.WatchHistoryBytes)
 	r.machine.beforePublish = r.beforePublish
+	r.machine.beforeApply = c.BeforeApply
 	r.machine.useArchive(c.Stores, c.Tuning.ArchiveRecords)
 	r.digestCheck = &digestChecker{self: c.ID, machine: r.machine, remotes: c.Remotes, log: c.Log}
 	r.clocks = &ClockMonitor{self: c.ID, now: c.Now, remotes: c.Remotes, log: c.Log,

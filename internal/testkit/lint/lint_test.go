@@ -139,6 +139,7 @@ var allowedImports = map[string][]string{
 	"jepsen/bucket":                         {"internal/testkit/s3server"},
 	"jepsen/fault":                          {"client", "internal/cli/localcluster", "jepsen/bucket", "jepsen/cluster", "jepsen/history", "jepsen/lossfs", "jepsen/proxy", "jepsen/workload"},
 	"jepsen/scenario":                       {"internal/wire/certs", "internal/testkit/released", "client", "fsm", "transport/kvoncev1", "jepsen/bucket", "jepsen/check", "jepsen/cluster", "jepsen/fault", "jepsen/history", "jepsen/lossfs", "jepsen/payment", "jepsen/proxy", "jepsen/workload"},
+	"jepsen/sim":                            {},
 	"jepsen/report":                         {"jepsen/check", "jepsen/history"},
 	"jepsen/cmd/jepsen":                     {"*"},
 	"jepsen/planted":                        {},

@@ -27,6 +27,8 @@ type laggards struct {
 	mu        sync.Mutex
 	sending   int                         // snapshots in flight
 	replaying map[raft.ServerID]time.Time // the end of each follower's grace period
+	// interrupted holds the followers that got a snapshot or lost a connection, as they do in a restart.
+	interrupted sync.Map
 }
 
 func newLaggards(inner raftguard.Inner, m *machine) *laggards {
@@ -39,6 +41,7 @@ func (t *laggards) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, 
 	t.mu.Lock()
 	t.sending++
 	t.mu.Unlock()
+	t.interrupted.Store(id, nil)
 	err := t.Inner.InstallSnapshot(id, target, req, resp, content)
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -55,6 +58,8 @@ func (t *laggards) AppendEntries(id raft.ServerID, target raft.ServerAddress, re
 	err := t.Inner.AppendEntries(id, target, req, resp)
 	if err == nil && resp.Success && len(req.Entries) > 0 {
 		t.accepted(id, req.Entries[len(req.Entries)-1].Index)
+	} else if err != nil && !isApplyLag(err) {
+		t.interrupted.Store(id, nil)
 	}
 	return err
 }

@@ -51,7 +51,8 @@ type fifo struct{ first, last *fifoNode }
 
 type fifoNode struct {
 	Proposal
-	next *fifoNode
+	next   *fifoNode
+	queued time.Duration // since the queue's creation
 }
 
 func (f *fifo) empty() bool { return f.first == nil }
@@ -81,6 +82,26 @@ type lane struct {
 	finish   time.Duration
 	slowness float64
 	used     bool // since the last sweep
+	// spentUntil is the end of the time that the caller has spent on its proposals; see due.
+	spentUntil time.Duration
+	prompt     int // the number of proposals that may not wait
+}
+
+func (l *lane) add(n *fifoNode) {
+	if !n.MayWait {
+		l.prompt++
+	}
+	l.push(n)
+}
+
+// take removes the first proposal. A caller never goes into debt, so work that it did while no voter
+// was behind cannot cause a long silence later.
+func (l *lane) take(now time.Duration) *Proposal {
+	if !l.first.MayWait {
+		l.prompt--
+	}
+	l.spentUntil = min(l.due(now), now)
+	return l.pop()
 }
 
 // nextCost returns the expected time to apply the first proposal.

@@ -48,6 +48,7 @@ type leadership struct {
 	genesis fsm.Genesis
 	// correctAddresses updates the addresses of members that have moved.
 	correctAddresses func(context.Context)
+	pace             func(context.Context) // see pacer
 	digestCheck      *digestChecker
 	upgrader         *levelUpgrader
 	now              func() time.Time
@@ -142,6 +143,7 @@ func (l *leadership) serve(ctx context.Context) {
 	wg.Go(func() { every(ctx, housekeepingInterval, l.housekeeping) })
 	wg.Go(func() { every(ctx, clockInterval, l.removeExpired) })
 	wg.Go(func() { every(ctx, addressCheckInterval, l.correctAddresses) })
+	wg.Go(func() { l.pace(ctx) })
 	wg.Wait()
 }
 

@@ -68,6 +68,8 @@ type Proposal struct {
 	Item     *fsm.Item
 	newLevel uint64 // feature level to upgrade to, or 0
 	internal bool   // whether the leader itself is the caller
+	// MayWait permits the leader to delay the proposal while a voter is behind.
+	MayWait bool
 	// Trace is the caller's encoded trace context, or nil; see package tracecontext.
 	Trace []byte
 	// Size is the approximate number of bytes that the proposal adds to an entry.
@@ -102,7 +104,6 @@ type proposer struct {
 	slots   chan struct{}
 	mu      sync.Mutex
 	started []time.Time // start times of the entries in flight, oldest first
-	closed  atomic.Bool
 	waiters sync.WaitGroup
 	counts  struct {
 		proposals, entries, refused, unknown atomic.Uint64
@@ -122,7 +123,7 @@ func newProposer(log raftLog, g *gate, c *clock, now func() time.Time, limits Tu
 
 // Propose queues a proposal, or rejects it by calling its Reply with an error.
 func (p *proposer) Propose(x Proposal) {
-	if p.closed.Load() {
+	if p.queue.draining.Load() {
 		x.Reply(fsm.Result{}, ErrShuttingDown)
 		return
 	}
@@ -169,7 +170,7 @@ func (p *proposer) awaitBatch(ctx context.Context) *batch {
 }
 
 // Close rejects new proposals. Proposals that are already queued are still processed.
-func (p *proposer) Close() { p.closed.Store(true) }
+func (p *proposer) Close() { p.queue.draining.Store(true) }
 
 func (p *proposer) rejectQueued() {
 	p.Close()

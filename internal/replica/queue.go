@@ -4,6 +4,7 @@ import (
 	"container/heap"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -35,17 +36,25 @@ const (
 type queue struct {
 	limits  Tuning
 	changed chan struct{} // signaled when next may have a new result
+	created time.Time
+	// Bulk writes are paced while votersBehind is positive, unless the node is draining its queue.
+	// delays counts how often a lane had to wait.
+	votersBehind atomic.Int32
+	draining     atomic.Bool
+	delays       atomic.Uint64
 
 	mu     sync.Mutex
 	closed bool
 	urgent fifo // keepalives and the leader's own proposals
 	lanes  map[laneKey]*lane
 	swept  time.Time
-	// Each lane with proposals is either in the heap or is owed a turn. The latter did not fit into
-	// the last entry, and starts the next one, so that cheap proposals cannot starve it.
+	// Each lane with proposals is in the heap, is delayed, or is owed a turn. The last did not fit into
+	// the previous entry, and starts the next one, so that cheap proposals cannot starve it.
 	waiting     laneHeap
 	owed        *lane
+	delayed     []*lane
 	virtualTime time.Duration
+	now         time.Duration // from created to the last call of next
 
 	count, bytes int           // of the queued proposals
 	entries      int           // in flight
@@ -69,12 +78,12 @@ type share struct {
 }
 
 func newQueue(limits Tuning) *queue {
-	return &queue{limits: limits, changed: make(chan struct{}, 1), lanes: map[laneKey]*lane{}}
+	return &queue{limits: limits, changed: make(chan struct{}, 1), lanes: map[laneKey]*lane{}, created: time.Now()}
 }
 
 // push adds a proposal, or returns the reason for rejecting it.
 func (q *queue) push(x Proposal) error {
-	n := &fifoNode{Proposal: x}
+	n := &fifoNode{Proposal: x, queued: time.Since(q.created)}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
@@ -96,7 +105,7 @@ func (q *queue) push(x Proposal) error {
 		l.finish = max(l.finish, q.virtualTime) + x.estimate()
 		heap.Push(&q.waiting, l)
 	}
-	l.push(n)
+	l.add(n)
 	return nil
 }
 
@@ -104,7 +113,7 @@ func (q *queue) laneOf(c *Caller) *lane {
 	key := c.laneKey()
 	l := q.lanes[key]
 	if l == nil {
-		l = &lane{slowness: initialSlowness}
+		l = &lane{slowness: initialSlowness, spentUntil: -paceBurst}
 		q.lanes[key] = l
 	}
 	l.used = true
@@ -116,9 +125,10 @@ func (q *queue) laneOf(c *Caller) *lane {
 func (q *queue) next() *batch {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.count == 0 {
+	if q.urgent.empty() && len(q.waiting) == 0 && q.owed == nil {
 		return nil
 	}
+	q.now = time.Since(q.created)
 	b := &batch{proposals: make([]Proposal, 0, min(q.count, q.limits.BatchRequests)), shares: map[*lane]share{}}
 	// Half of the entry is left for writes, so that a flood of keepalives cannot starve them.
 	for !q.urgent.empty() && b.requests < max(1, q.limits.BatchRequests/2) && !q.isFull(b) {
@@ -144,6 +154,8 @@ func (q *queue) fill(b *batch) {
 		l := heap.Pop(&q.waiting).(*lane)
 		_, served := b.shares[l]
 		switch {
+		case q.mustWait(l):
+			q.delay(l)
 		case q.fits(b, l):
 			q.takeTurn(b, l)
 		case q.owed == nil && !served && !q.isBusy():
@@ -164,9 +176,9 @@ func (q *queue) takeTurn(b *batch, l *lane) {
 		s.first = len(b.proposals)
 	}
 	var turn time.Duration
-	for more := true; more; more = !l.empty() && turn < turnLength && q.fits(b, l) {
+	for more := true; more; more = !l.empty() && turn < turnLength && q.fits(b, l) && !q.mustWait(l) {
 		cost := l.nextCost()
-		x := l.pop()
+		x := l.take(q.now)
 		b.add(x, cost)
 		s.requests, s.cost, turn = s.requests+x.requests(), s.cost+cost, turn+x.estimate()
 		if !l.empty() {
@@ -240,7 +252,7 @@ func (q *queue) close() (left []Proposal) {
 	for _, l := range q.lanes {
 		take(&l.fifo)
 	}
-	q.closed, q.waiting, q.owed, q.count, q.bytes = true, nil, nil, 0, 0
+	q.closed, q.waiting, q.owed, q.delayed, q.count, q.bytes = true, nil, nil, nil, 0, 0
 	return left
 }
 

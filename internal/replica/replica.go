@@ -44,6 +44,7 @@ type Replica struct {
 	machine        *machine
 	gate           *gate
 	propose        *proposer
+	pacer          *pacer
 	reads          *reader
 	digestCheck    *digestChecker
 	clocks         *ClockMonitor
@@ -108,7 +109,8 @@ func New(c Config) (*Replica, error) {
 	r.lead = &leadership{raft: r.raft, gate: r.gate, clock: clock, machine: r.machine, propose: r.propose,
 		records: c.Peers.Records, genesis: c.Genesis, now: c.Now, log: c.Log}
 	r.digestCheck.configuration, r.lead.digestCheck = r.Members, r.digestCheck
-	r.lead.correctAddresses = r.CorrectAddresses
+	r.pacer = newPacer(r)
+	r.lead.correctAddresses, r.lead.pace = r.CorrectAddresses, r.pacer.run
 	r.lead.upgrader = &levelUpgrader{members: r.Members, queryLevel: c.Peers.FeatureLevel, log: c.Log}
 	r.transfer = raftguard.NewTransfer(r.raft, r.probeServer, c.Fatal)
 	r.snapshotter = &Snapshotter{tuning: c.Tuning, log: c.Log, raft: r.raft, store: c.Stores.Snapshots,
@@ -148,7 +150,7 @@ func (r *Replica) Close(ctx context.Context) {
 }
 
 // Closed reports whether Close was called or Run has returned.
-func (r *Replica) Closed() bool { return r.propose.closed.Load() }
+func (r *Replica) Closed() bool { return r.propose.queue.draining.Load() }
 
 // Shutdown aborts any snapshot in progress and stops Raft. It stops waiting when ctx is done. The
 // transport must be closed first, because Raft may be blocked receiving a snapshot that never

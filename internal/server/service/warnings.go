@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/kvonce/kvonce/fsm"
@@ -44,7 +45,7 @@ func stateWarnings(
 	}
 	view := r.View()
 	return slices.Concat(choose(sample.Warnings(view)), pauseWarnings(view), stopWarnings(view),
-		clockMarkWarnings(view, r.Clocks().MarkAhead()), lockWarnings(view),
+		clockMarkWarnings(view, r.Clocks().MarkAhead()), lockWarnings(view), paceWarnings(r.SlowFollowers()),
 		health.TokenWarnings(view.Access(), view.Time()), health.HoldWarnings(view, r.Members(), version))
 }
 
@@ -57,6 +58,15 @@ func pauseWarnings(view *fsm.State) []health.Warning {
 		message = "all consumers are paused unless resumed individually; when it is safe, run 'kvclient inbox resume --all'"
 	}
 	return []health.Warning{{Name: "consumers_paused", Message: message}}
+}
+
+func paceWarnings(slow []string) []health.Warning {
+	if len(slow) == 0 {
+		return nil
+	}
+	return []health.Warning{{Name: "follower_slow", Message: fmt.Sprintf(
+		"bulk writes are slowed, because %[1]s cannot keep up with the log; check the CPU, disk and network of %[1]s",
+		strings.Join(slow, " and "))}}
 }
 
 // lockWarnings identifies a key only by its suffix, because the monitor permission reveals no keys.

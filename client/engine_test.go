@@ -335,7 +335,9 @@ func TestSenderDoesNotSpinWhenStreamIsFull(t *testing.T) {
 		sent = e.collect(l, now)
 	}
 	now = now.Add(time.Second)
-	require.Empty(t, e.collect(l, now))
+	for _, r := range e.collect(l, now) {
+		require.True(t, isTouch(r), "only a probe fits")
+	}
 	next := e.next(l)
 	require.True(t, next.IsZero() || next.After(now), "%v", next)
 }

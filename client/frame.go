@@ -77,14 +77,20 @@ func (e *engine) touchDue(s *stream) time.Time {
 	if e.id == nil || e.id.ended || s.touching || e.deregistering || s.identity != e.id || !s.hasCapacity(frameOverhead) {
 		return time.Time{}
 	}
-	due := e.lastEntry.Add(e.touchInterval())
-	if e.id.lifetime != nil { // failed writes do not extend the lifetime
-		due = e.id.confirmed.Add(e.touchInterval())
-	}
-	if e.nextTouch.After(due) {
-		due = e.nextTouch
+	due := e.renewalDue()
+	if probe := s.probeDue(); !probe.IsZero() && probe.Before(due) {
+		return probe
 	}
 	return due
+}
+
+// renewalDue returns the time at which the registration needs a keepalive.
+func (e *engine) renewalDue() time.Time {
+	renewed := e.lastEntry
+	if e.id.lifetime != nil { // failed writes do not extend the lifetime
+		renewed = e.id.confirmed
+	}
+	return later(renewed.Add(e.touchInterval()), e.nextTouch)
 }
 
 // hasCapacity reports whether one more request fits.
@@ -134,9 +140,12 @@ func (f *frame) touch() {
 	if due.IsZero() || due.After(f.now) || !f.hasCapacity(frameOverhead) {
 		return
 	}
-	f.s.touching = true
+	f.s.touching, f.s.touchedAt = true, f.now
 	f.e.id.window.resetAcks()
 	f.add(kindTouch, nil, &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{Touch: &kvoncev1.Touch{Progress: f.nextProgress()}}})
+	if f.now.Before(f.e.renewalDue()) {
+		f.s.probeTag = f.s.lastTag
+	}
 }
 
 // sendDue adds each retry in q to the frame if its backoff has elapsed.

@@ -142,6 +142,8 @@ func (e *engine) handleTouchResponse(s *stream, r *kvoncev1.Response, now time.T
 		s.retire()
 	case r.GetCode() != kvoncev1.Code_OK:
 		e.nextTouch = now.Add(e.config.timing.refused.Delay(20))
+	default:
+		s.committedAt = now
 	}
 }
 
@@ -373,7 +375,7 @@ func (s *stream) takeAll() []attempt {
 		attempts[i] = s.pending[tag]
 	}
 	clear(s.pending)
-	s.bytes = 0
+	s.bytes, s.writes = 0, 0
 	return attempts
 }
 

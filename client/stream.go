@@ -38,6 +38,8 @@ type stream struct {
 	pending map[uint64]attempt
 	lastTag uint64
 	bytes   int
+	// writes counts the pending attempts for which isWrite is true.
+	writes int
 
 	// authenticated reports that the node has accepted a request with this stream's token.
 	authenticated bool
@@ -47,14 +49,18 @@ type stream struct {
 	// client asks it to. term is the highest Raft term in any response.
 	forwards, forwarding bool
 	term                 uint64
-	// touching reports that a keepalive is in flight.
+	// touching reports that a keepalive is in flight, and probeTag is the tag of the last one that
+	// was a probe. See probeDue.
 	touching bool
+	probeTag uint64
+	// touchedAt is when the last keepalive was sent, and committedAt when one last succeeded.
+	touchedAt, committedAt time.Time
 	// retired reports that no more requests are sent on the stream, although responses may still
 	// arrive. retiredCh is closed when retired is set.
 	retired   bool
 	retiredCh chan struct{}
 	// waitingSince is the later of two times: when the last response arrived, and when a request
-	// was last sent while no other request was in flight.
+	// was last sent while no other request was in flight. Responses to probes do not count.
 	waitingSince time.Time
 	// checkedAt is the time of the last call to noteReceived, and downloadingAt that of the last one
 	// that found a frame arriving slowly.
@@ -77,6 +83,10 @@ type attempt struct {
 	transfer time.Duration
 }
 
+func (f attempt) isWrite() bool {
+	return f.kind == kindWrite || f.kind == kindCancel || f.kind == kindUnregistered
+}
+
 func newStream(addr, node string, id *identity) *stream {
 	return &stream{addr: addr, node: node, identity: id, pending: make(map[uint64]attempt), retiredCh: make(chan struct{})}
 }
@@ -96,6 +106,9 @@ func (s *stream) send(f attempt) uint64 {
 	}
 	s.lastTag++
 	s.bytes += f.size
+	if f.isWrite() {
+		s.writes++
+	}
 	f.transfer = s.transferTime()
 	s.pending[s.lastTag] = f
 	if f.call != nil {
@@ -111,9 +124,12 @@ func (s *stream) send(f attempt) uint64 {
 // take removes and returns the attempt with the given tag.
 func (s *stream) take(tag uint64, now time.Time) (attempt, bool) {
 	f, ok := s.pending[tag]
-	if ok {
-		delete(s.pending, tag)
-		s.bytes -= f.size
+	delete(s.pending, tag)
+	s.bytes -= f.size
+	if ok && tag != s.probeTag {
+		if f.isWrite() {
+			s.writes--
+		}
 		s.waitingSince = now
 		if f.transfer >= minSpeedSample && now.Sub(f.at) < f.transfer {
 			s.slowdowns = 0
@@ -136,6 +152,41 @@ func (s *stream) noteReceived(bytes uint64, now time.Time) {
 	s.checkedAt = now
 }
 
+const (
+	// probeDelay leaves most of the allowed silence for the probe's round trip.
+	probeDelay    = 250 * time.Millisecond
+	probeInterval = time.Second
+)
+
+// probeDue returns the time for the next probe, or the zero time if no write is pending. A probe is
+// an early keepalive that tells a busy node from a dead one: it overtakes queued writes and large
+// responses, but succeeds only if it is forwarded and committed.
+func (s *stream) probeDue() time.Time {
+	if s.writes == 0 {
+		return time.Time{}
+	}
+	return later(s.waitingSince.Add(probeDelay), s.touchedAt.Add(probeInterval))
+}
+
+// silence returns how long the node has shown no progress. A probe says nothing about a read that
+// is pending, because a follower can forward writes while it is too far behind to serve reads.
+func (s *stream) silence(now time.Time) time.Duration {
+	proven := s.committedAt
+	for _, f := range s.pending {
+		if f.kind == kindRead && f.at.Before(proven) {
+			proven = f.at
+		}
+	}
+	return now.Sub(later(s.waitingSince, proven))
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
 // unresponsive reports whether responses are so overdue that the node must be assumed to be paused
 // or partitioned.
 func (s *stream) unresponsive(t *timing, now time.Time) bool {
@@ -144,7 +195,7 @@ func (s *stream) unresponsive(t *timing, now time.Time) bool {
 	}
 	allowed := t.silence + s.transferTime()<<s.slowdowns
 	sinceDownload := now.Sub(s.downloadingAt)
-	if min(now.Sub(s.waitingSince), sinceDownload) > allowed {
+	if min(s.silence(now), sinceDownload) > allowed {
 		return true
 	}
 	for _, f := range s.pending {
@@ -176,7 +227,7 @@ const minPatience = time.Second
 // limit, because the response to a keepalive waits behind it.
 func (s *stream) endangersLifetime(now time.Time) bool {
 	return len(s.pending) > 0 && s.identity != nil && s.identity.lifetime != nil &&
-		now.Sub(s.waitingSince) > max(s.identity.ttl()/5, minPatience)+s.transferTime()
+		s.silence(now) > max(s.identity.ttl()/5, minPatience)+s.transferTime()
 }
 
 // redirect returns the leader's address if the leader is another node, and "" otherwise.

@@ -48,22 +48,21 @@ func distinct(lists ...[]string) (addrs []string) {
 	return addrs
 }
 
-// suggest makes addr, which a node of the given cluster has named, the first address to try in the
-// next round. It returns false if the cluster is unknown, or if the endpoints are pinned and addr is
-// not one of them.
+// suggest is like learn, but also makes addr the first address to try in the next round.
 func (e *endpoints) suggest(addr string, cluster []byte) bool {
-	known := slices.Contains(e.configured, addr)
-	if len(cluster) == 0 || e.pinned && !known {
+	if !e.learn(addr, cluster) {
 		return false
 	}
 	e.hint = addr
-	if !known {
-		e.learn(addr, cluster)
-	}
 	return true
 }
 
-func (e *endpoints) learn(addr string, cluster []byte) {
+// learn adds an address that a node of the given cluster has named. It returns false if the cluster
+// is unknown, or if the endpoints are pinned and addr is not one of them.
+func (e *endpoints) learn(addr string, cluster []byte) bool {
+	if configured := slices.Contains(e.configured, addr); configured || e.pinned || len(cluster) == 0 {
+		return configured && len(cluster) > 0
+	}
 	r, known := e.referrals[addr]
 	if !bytes.Equal(r.cluster, cluster) {
 		e.referrals[addr] = referral{cluster: cluster}
@@ -77,6 +76,7 @@ func (e *endpoints) learn(addr string, cluster []byte) {
 		delete(e.lastUnusable, e.learned[0])
 		e.learned = e.learned[1:]
 	}
+	return true
 }
 
 // inherit copies what another client has learned, and prefers the given address.

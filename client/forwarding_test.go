@@ -272,3 +272,30 @@ func TestFailedConnectionIsRetriedWithoutWaitingForSilentAddresses(t *testing.T)
 		require.NoError(t, err)
 	})
 }
+
+func TestLockHolderDoesNotReturnToAFollowerThatFailed(t *testing.T) {
+	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+		const second = "127.0.0.1:9001"
+		followers := cluster.Others(cluster.Leader())
+		n.route(tunnel, followers[0])
+		n.route(second, followers[1])
+		n.route(advertised(cluster.Leader()), nil)
+		n.distant = second // It loses if both followers are tried at once.
+		lock, err := n.open(WithEndpoints(tunnel, second)).Lock(testCtx(t), "lock")
+		require.NoError(t, err)
+		time.Sleep(3 * time.Second) // The lock's watch starts, and learns the leader's address.
+		owner := lock.entry.owner
+		first := currentStream(owner)
+		require.Equal(t, tunnel, first.addr)
+
+		cluster.Isolate(followers[0])
+		var next *stream
+		require.Eventually(t, func() bool {
+			next = currentStream(owner)
+			return next != nil && next != first
+		}, time.Minute, 10*time.Millisecond)
+		require.Equal(t, second, next.addr)
+		time.Sleep(2 * lock.ttl())
+		require.NoError(t, lock.Unlock(testCtx(t)))
+	})
+}

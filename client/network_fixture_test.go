@@ -22,6 +22,8 @@ import (
 type clientNetwork struct {
 	t   *testing.T
 	log lockedbuffer.Buffer
+	// distant is an address that takes longer to connect to than the others.
+	distant string
 
 	mu        sync.Mutex
 	routes    map[string]*memcluster.Node // an address that maps to nil drops all packets
@@ -59,6 +61,9 @@ func (n *clientNetwork) route(addr string, m *memcluster.Node) {
 }
 
 func (n *clientNetwork) dial(ctx context.Context, addr string) (net.Conn, error) {
+	if addr == n.distant {
+		time.Sleep(10 * time.Millisecond)
+	}
 	n.mu.Lock()
 	m, routed := n.routes[addr]
 	listener := n.listeners[m]

@@ -201,11 +201,11 @@ func (p *watchPool) redirect(addr string, w *kvoncev1.Welcome) string {
 }
 
 // learn adds the leader's address to the client's endpoints, and reports whether the address is
-// worth trying.
+// worth trying. It leaves no hint, which would be out of date when the session next reconnects.
 func (p *watchPool) learn(leader string, cluster []byte) bool {
 	p.c.mu.Lock()
 	defer p.c.mu.Unlock()
-	return p.c.engine.endpoints.suggest(leader, cluster) && !p.c.engine.endpoints.neverWorked(leader)
+	return p.c.engine.endpoints.learn(leader, cluster) && !p.c.engine.endpoints.neverWorked(leader)
 }
 
 // cluster returns the incarnation that a new watch expects, or "" if the client knows none.

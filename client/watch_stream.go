@@ -49,21 +49,22 @@ func (c *Client) openWatch(ctx, attempt context.Context, addr string, r *kvoncev
 		return a, err
 	}
 	s := &watchStream{pool: c.watches, conn: conn}
-	ctx, s.cancel = context.WithCancel(ctx)
+	streamCtx, cancel := context.WithCancel(ctx)
+	s.cancel = cancel
 	s.silence = time.AfterFunc(c.config.timing.welcome, s.timeOut)
 	if r.GetMode() != kvoncev1.WatchRequest_LIST_ONLY { // a listing cannot resume, so it waits longer
 		unlink := context.AfterFunc(conn.usable, s.timeOut)
-		context.AfterFunc(ctx, func() { unlink() })
+		context.AfterFunc(streamCtx, func() { unlink() })
 	}
 	stop := context.AfterFunc(attempt, s.cancel)
-	welcome, err := s.handshake(ctx, r, c.config.timing.welcome)
+	welcome, err := s.handshake(streamCtx, r, c.config.timing.welcome)
 	if err = c.checkReferral(addr, r.GetHello(), welcome, err); err == nil {
 		s.node, a.leader = welcome.GetNodeId(), c.watches.redirect(addr, welcome)
 		err = s.awaitStart(c.config.timing.response)
 	}
 	if !stop() {
 		err = attempt.Err()
-	} else if err != nil {
+	} else if err != nil && ctx.Err() == nil {
 		c.watches.failed(conn, err)
 	}
 	if err != nil {

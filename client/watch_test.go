@@ -269,9 +269,7 @@ func TestWatchesShareConnections(t *testing.T) {
 
 func TestWatchEndsPromptly(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
-		// Pin the endpoint. Cancelling a watch while it starts can count as a failure of its node,
-		// and later watches would then try that node last.
-		c, began := f.open(WithPinnedEndpoints(watchAddress("n1"))), time.Now()
+		c, began := f.open(), time.Now()
 		ctx, cancel := context.WithCancel(t.Context())
 		cancelled := watchInBackground(ctx, t, c)
 		call := f.next("n1").start(1).puts(2, "a").puts(3, "buffered")
@@ -297,5 +295,18 @@ func TestWatchEndsPromptly(t *testing.T) {
 		closed.fails(ErrClosed)
 		watchInBackground(t.Context(), t, c).fails(ErrClosed)
 		require.Zero(t, time.Since(began))
+	})
+}
+
+func TestCancelledWatchDoesNotCountAgainstItsNode(t *testing.T) {
+	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
+		c := f.open()
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		// A cancellation can reach the stream before it reaches the context of the attempt.
+		_, err := c.openWatch(ctx, t.Context(), watchAddress("n1"), &kvoncev1.WatchRequest{})
+		require.Error(t, err)
+		watchInBackground(t.Context(), t, c)
+		f.next("n1")
 	})
 }

@@ -91,7 +91,9 @@ final class Request<T> {
                     cluster.prefer(url);
                     return result;
                 }
-                cluster.demote(url);
+                if (!isCancelled()) { // An interrupt says nothing about the node.
+                    cluster.demote(url);
+                }
                 if (Durations.now() >= lastStart || history.unusable.size() == cluster.urls.size()) {
                     throw history.giveUp();
                 } else if (Durations.now() - start >= limit) {

@@ -108,6 +108,21 @@ class ClientTest {
     }
 
     @Test
+    void interruptDoesNotCountAgainstTheNode() {
+        String url = "http://127.0.0.1:" + node.getAddress().getPort() + "/v1/inbox/";
+        Cluster cluster = new Cluster(List.of(url + "a", url + "b"), null, null);
+        List<String> before = cluster.rotation();
+        Request<String> request = new Request<>(Request.Kind.READ, "GET", "", new byte[0], response -> "");
+        request.stamp = () -> {
+            Thread.currentThread().interrupt();
+            return "";
+        };
+        assertThrows(KvonceException.class, () -> request.call(cluster, 60_000));
+        assertTrue(Thread.interrupted());
+        assertEquals(before, cluster.rotation());
+    }
+
+    @Test
     void slowBeginStillRevealsItsGrant() {
         AtomicBoolean first = new AtomicBoolean(true);
         Semaphore retried = new Semaphore(0);

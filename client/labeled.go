@@ -18,7 +18,7 @@ import (
 // only if the earlier request is known not to have run and can no longer run, for example because
 // it was cancelled. A different command with the same label fails with [ErrLabelUsed]. The response
 // is journaled before the call returns. After [LabelRetention] or [Client.Forget], the command can
-// run again.
+// run again. A rejection such as [ErrKeySpaceFull] is a response too, so call Forget to retry it.
 //
 // A repeated call may have a different fence (see [Commands.Fenced] and [OpCheckLock]). It still
 // returns the original response, unless that is [ErrLockLost]: then it is sent with the new fence.

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -34,6 +35,8 @@ type Copier struct {
 	Recorder *Recorder
 	// Nodes holds a connection to each node's client port, by node ID.
 	Nodes map[string]*grpc.ClientConn
+	// Pause is the delay between requests. The default is 20 ms.
+	Pause time.Duration
 
 	id     uint64
 	secret []byte
@@ -50,7 +53,7 @@ func (c *Copier) Run(ctx context.Context) {
 			continue
 		}
 		c.step(context.WithoutCancel(ctx))
-		Sleep(ctx, requestPause)
+		Sleep(ctx, cmp.Or(c.Pause, requestPause))
 	}
 }
 

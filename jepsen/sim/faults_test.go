@@ -1,0 +1,120 @@
+package sim
+
+import (
+	"context"
+	"time"
+
+	"github.com/kvonce/kvonce/jepsen/history"
+)
+
+const (
+	longestFault = 3500 * time.Millisecond
+	// lossPeriod is long enough for every worker to send a request whose response is then lost.
+	lossPeriod = 300 * time.Millisecond
+)
+
+// fault may stop the cluster, and may overlap with other faults, so only safety is required during it.
+type fault struct {
+	name  string
+	begin func(r *round, target *member)
+}
+
+var faults = []fault{
+	{"crash", (*round).kill},
+	{"crash-with-lost-responses", func(r *round, m *member) { r.holdResponses(); r.kill(m); r.heal() }},
+	{"crash-all", (*round).killAll},
+	{"terminate", (*round).terminate},
+	{"isolate", (*round).isolate},
+	{"mute", func(r *round, m *member) { r.cut(m.id, r.anotherThan(m).id) }},
+	{"deaf", (*round).deafen},
+	{"cut-clients", func(r *round, _ *member) { r.holdResponses(); r.resetClients() }},
+	{"lose-responses", func(r *round, _ *member) { r.holdResponses(); r.resetClients(); r.heal() }},
+	{"lose-forwarded-responses", (*round).loseForwardedResponses},
+	{"latency", func(r *round, _ *member) { r.delay(usualLatency + upTo(r.random, 150*time.Millisecond)) }},
+	{"narrow-link", func(r *round, m *member) { r.limit(m.id, r.anotherThan(m).id, 20_000) }},
+	{"slow-apply", func(r *round, m *member) { m.slow(upTo(r.random, 50*time.Millisecond)) }},
+	{"fill-disk", func(_ *round, m *member) { m.full.Store(true) }},
+	{"transfer", (*round).transfer},
+}
+
+// inject runs a fault, mostly against the leader.
+func (r *round) inject(f fault) {
+	target := oneOf(r.random, r.members()...)
+	if leader := r.claimant(); r.random.IntN(4) > 0 && leader != nil {
+		target = leader
+	}
+	r.recorder.Event(history.Event{Type: history.FaultInjected, Fault: f.name, Node: target.id})
+	f.begin(r, target)
+	time.Sleep(upTo(r.random, longestFault))
+	r.startStopped()
+	if r.random.IntN(4) > 0 { // Otherwise the next fault adds to this one.
+		r.repair()
+		r.recorder.Event(history.Event{Type: history.FaultHealed, Fault: f.name})
+	}
+}
+
+// repair ends all faults.
+func (r *round) repair() {
+	r.heal()
+	for _, m := range r.members() {
+		m.full.Store(false)
+		m.applyDelay.Store(nil)
+	}
+	r.startStopped()
+}
+
+func (r *round) startStopped() {
+	for _, m := range r.members() {
+		if m.process.Load() == nil {
+			r.start(m)
+			r.recorder.Event(history.Event{Type: history.Started, Node: m.id})
+		}
+	}
+}
+
+func (r *round) anotherThan(m *member) *member { return oneOf(r.random, r.others(m)...) }
+
+func (r *round) kill(m *member) {
+	r.crash(m)
+	r.recorder.Event(history.Event{Type: history.Exited, Node: m.id})
+}
+
+func (r *round) killAll(*member) {
+	r.holdResponses()
+	for _, m := range r.members() {
+		r.kill(m)
+	}
+	r.heal()
+}
+
+func (r *round) deafen(m *member) {
+	for _, other := range r.others(m) {
+		r.cut(other.id, m.id)
+	}
+}
+
+func (r *round) holdResponses() {
+	for _, m := range r.members() {
+		r.cut(m.id, clientHost)
+	}
+	time.Sleep(lossPeriod)
+}
+
+func (r *round) resetClients() { r.reset(func(c *conn) bool { return c.host == r.clients }) }
+
+// loseForwardedResponses lets a leader commit what a follower forwards, without telling it.
+func (r *round) loseForwardedResponses(m *member) {
+	for _, other := range r.others(m) {
+		r.cut(m.id, other.id)
+		time.Sleep(lossPeriod)
+		r.reset(func(c *conn) bool { return c.host.name == other.id && c.peer.host.name == m.id })
+		r.heal()
+		time.Sleep(lossPeriod)
+	}
+}
+
+func (r *round) transfer(*member) {
+	ctx, cancel := context.WithTimeout(r.t.Context(), longestFault)
+	defer cancel()
+	_, _ = r.admin.TransferLeader(ctx, "") // An earlier fault may prevent it.
+}

@@ -1,0 +1,53 @@
+package sim
+
+import (
+	"math/rand/v2"
+	"time"
+
+	"github.com/kvonce/kvonce/internal/server/node"
+)
+
+// route is how the clients reach the cluster.
+type route string
+
+const (
+	direct route = "direct"
+	// Balanced clients try the leader's address, where their packets are dropped. Pinned ones do not.
+	balancedRoute route = "balanced"
+	pinnedRoute   route = "pinned"
+)
+
+// mix holds the features that a seed combines.
+type mix struct {
+	seed  uint64
+	route route
+
+	roles, journals, locks, batches, watches bool
+	// copies sends each request of one client to all nodes at once.
+	copies bool
+	// shortTTL lets some clients expire during a fault.
+	shortTTL bool
+	// compacts makes the nodes take snapshots and archive messages often.
+	compacts bool
+}
+
+func drawMix(seed uint64) mix {
+	random := rand.New(rand.NewPCG(seed, 79))
+	coin := func() bool { return random.IntN(2) == 0 }
+	m := mix{seed: seed, route: oneOf(random, direct, balancedRoute, pinnedRoute), roles: coin(), journals: coin(),
+		locks: coin(), batches: coin(), watches: coin(), shortTTL: coin(), compacts: coin() || coin()}
+	m.copies = !m.roles // A copier sends no token.
+	return m
+}
+
+func (m mix) tune(c *node.Config) {
+	if m.compacts {
+		c.Tuning.SnapshotEntries, c.Tuning.TrailingEntries, c.Tuning.ArchiveRecords = 256, 32, 100
+	}
+}
+
+func oneOf[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
+
+func upTo(random *rand.Rand, limit time.Duration) time.Duration {
+	return time.Duration(random.Int64N(int64(limit)))
+}

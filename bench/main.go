@@ -4,6 +4,7 @@
 //	go run -C bench . dedup   # deduplicating messages: etcd, PostgreSQL and Valkey
 //	go run -C bench . batch   # batches and Run: 0.5.0
 //	go run -C bench . forward # forwarded and direct writes: the last release without forwarding
+//	go run -C bench . uneven  # failover with slow followers: the last release without pacing
 //	go run -C bench . import  # importing and exporting keys: batches
 //	go run -C bench .         # keys, watches, locks and failover: etcd
 package main
@@ -60,6 +61,13 @@ func runCommand(ctx context.Context) error {
 		}
 		return inWorkspace(o.dir, func(dir string, port int) error { return runForward(ctx, o, dir, port) })
 	}
+	if len(os.Args) > 1 && os.Args[1] == "uneven" {
+		u, err := parseUneven(os.Args[2:])
+		if err != nil {
+			return err
+		}
+		return inWorkspace(u.dir, func(dir string, port int) error { return u.run(ctx, dir, port) })
+	}
 	if len(os.Args) > 1 && os.Args[1] == "import" {
 		o, err := parseImport(os.Args[2:])
 		if err != nil {
@@ -91,6 +99,7 @@ func parseOptions() (o options) {
 		logf("Usage:\n  bench dedup [flags]   deduplicate messages; see bench dedup -help\n" +
 			"  bench batch [flags]   compare batches and Run with 0.5.0; see bench batch -help\n" +
 			"  bench forward [flags] compare forwarded and direct writes; see bench forward -help\n" +
+			"  bench uneven [flags]  measure failover with slow followers; see bench uneven -help\n" +
 			"  bench import [flags]  compare an import and an export with batches; see bench import -help\n" +
 			"  bench [flags]         compare keys, watches, locks and failover with etcd\n\nFlags:")
 		flag.PrintDefaults()

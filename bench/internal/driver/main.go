@@ -1,4 +1,4 @@
-// Command driver is the client process of "bench batch" and "bench forward", which build it against
+// Command driver is the client process of the comparisons with a release, which build it against
 // each version. It reads a [workload.Job] from standard input and prints a [workload.Report] in JSON.
 package main
 
@@ -59,6 +59,10 @@ func run(ctx context.Context) (err error) {
 		load = put
 	case workload.Failover:
 		load = slowestPut
+	case workload.BatchFailover:
+		load = failoverDuringBatches
+	case workload.BatchLease:
+		load = leaseDuringBatches
 	}
 	report, err := load(ctx, c, job)
 	if err != nil {

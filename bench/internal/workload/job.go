@@ -11,7 +11,9 @@ const (
 	Batch
 	Run
 	Put
-	Failover // sequential puts, of which the slowest is reported
+	Failover      // sequential puts, of which the slowest is reported
+	BatchFailover // the same beside batches, with a lock
+	BatchLease    // batches from a client that holds a lease
 )
 
 // The Kafka topics of a job that uses [Run].
@@ -37,5 +39,6 @@ type Job struct {
 type Report struct {
 	Deliveries, Distinct int64
 	Elapsed              time.Duration
-	Slowest              time.Duration // only with Failover
+	Slowest              time.Duration // only with Failover and BatchFailover
+	Lost                 bool          // whether the lock or the lease was lost
 }

@@ -1,0 +1,101 @@
+package replica
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/inbox"
+)
+
+var bulkProposal = Proposal{Messages: 1000, MayWait: true}
+
+// takeReady returns all proposals that may start now.
+func takeReady(q *queue) (all []Proposal) {
+	for b := q.next(); b != nil; b = q.next() {
+		all = append(all, b.proposals...)
+		q.finish(b, 0, time.Now())
+	}
+	return all
+}
+
+func takeAfter(q *queue, d time.Duration) []Proposal {
+	time.Sleep(d)
+	synctest.Wait()
+	return takeReady(q)
+}
+
+// withPacedQueue runs a test in which a caller has done much work, and has ten batches waiting.
+func withPacedQueue(t *testing.T, test func(*testing.T, *queue)) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newQueue(DefaultTuning())
+		pushAll(t, q, 100, bulkProposal)
+		require.Len(t, takeReady(q), 100)
+		q.votersBehind.Add(1)
+		pushAll(t, q, 10, bulkProposal)
+		require.Empty(t, takeReady(q))
+		test(t, q)
+	})
+}
+
+func TestPacingLimitsSilenceAndDelay(t *testing.T) {
+	withPacedQueue(t, func(t *testing.T, q *queue) {
+		require.Len(t, takeAfter(q, 500*time.Millisecond), 1)
+		require.Len(t, takeAfter(q, 500*time.Millisecond), 9)
+	})
+}
+
+func TestPacingSparesLightCallersAndKeepalives(t *testing.T) {
+	withPacedQueue(t, func(t *testing.T, q *queue) {
+		for session := range uint64(2 * maxSkipped) {
+			pushAll(t, q, 3, Proposal{Caller: Caller{Session: 2 + session}, Messages: 1000, MayWait: true})
+		}
+		takeReady(q)
+		for range 4 {
+			pushAll(t, q, 1, Proposal{Caller: Caller{Session: 1}, Messages: 256, MayWait: true})
+			pushAll(t, q, 1, Proposal{Touch: &fsm.Touch{}})
+			require.Len(t, takeReady(q), 2)
+			time.Sleep(100 * time.Millisecond)
+		}
+	})
+}
+
+func TestRenewalTakesEarlierBatchesAlong(t *testing.T) {
+	withPacedQueue(t, func(t *testing.T, q *queue) {
+		pushAll(t, q, 1, Proposal{})
+		pushAll(t, q, 1, bulkProposal)
+		taken := takeAfter(q, paceRecheck)
+		require.Len(t, taken, 11)
+		require.Zero(t, taken[10].Messages, "the renewal keeps its place")
+	})
+}
+
+func TestDelayedProposalsAreReleased(t *testing.T) {
+	withPacedQueue(t, func(t *testing.T, q *queue) {
+		q.votersBehind.Add(-1)
+		require.Len(t, takeAfter(q, paceRecheck), 10)
+	})
+	withPacedQueue(t, func(t *testing.T, q *queue) {
+		q.draining.Store(true)
+		require.Len(t, takeAfter(q, paceRecheck), 10)
+	})
+	withPacedQueue(t, func(t *testing.T, q *queue) {
+		require.Len(t, q.close(), 10)
+		require.Empty(t, takeAfter(q, time.Minute))
+	})
+}
+
+func TestLeasesAndAdministrationMayNotWait(t *testing.T) {
+	for _, kind := range []fsm.Kind{fsm.SetSettings, fsm.SetAccess, fsm.ExpireClients, fsm.ResetClockMark} {
+		require.False(t, MayWait(&fsm.Command{Kind: kind}), kind)
+	}
+	for _, kind := range []inbox.Kind{inbox.Begin, inbox.Extend, inbox.Complete} {
+		require.False(t, MayWait(&fsm.Command{Inbox: &inbox.Call{Kind: kind}}), kind)
+	}
+	for _, kind := range []fsm.Kind{fsm.Put, fsm.Transaction, fsm.ProcessBatch, fsm.ImportItems} {
+		require.True(t, MayWait(&fsm.Command{Kind: kind}), kind)
+	}
+}

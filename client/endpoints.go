@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"maps"
-	"math"
 	"slices"
 	"time"
 )
@@ -16,26 +15,45 @@ const (
 	// hintCooldown is how long the client ignores leader hints for an address after failing to
 	// connect to it. The address that the leader advertises may be unreachable from this machine.
 	hintCooldown = time.Second
+	// watchCooldown is how long watches try a failed node last, even if it is the leader.
+	watchCooldown = 5 * time.Second
 )
 
-// endpoints tracks the known node addresses and chooses the order in which to try them.
+// endpoints is the address book. It chooses the order in which sessions and watches try the nodes.
 type endpoints struct {
 	pinned     bool
 	configured []string
 	// learned holds the leader addresses that nodes have reported, oldest first.
 	learned []string
-	// referrals has an entry for each learned address.
-	referrals map[string]referral
-	// hint is the address to try first. It applies only to the next round.
-	hint string
-	// failures holds the time of the last connection failure at each address. lastUnusable also
-	// covers nodes that were reachable but could not serve requests.
-	failures, lastUnusable map[string]time.Time
+	records map[string]addressRecord
+	// hint is the address that a session tries first. It applies only to the next round. watchHint
+	// is the leader that watches last heard of, and applies until they hear of another.
+	hint, watchHint string
+}
+
+// addressRecord is what the client knows about one address.
+type addressRecord struct {
+	// cluster is the cluster that named a learned address, and nil for a configured one. On the
+	// client's network, the address may belong to another cluster, for example behind a tunnel.
+	cluster []byte
+	// unproven reports that the address was learned, and no node has been accepted there.
+	unproven bool
+	// failed is the time of the last connection failure, unless the node has responded since.
+	// unusable also covers a node that was reachable but could not serve requests.
+	failed, unusable time.Time
+	// watchFailed is separate, because a node that rejects a watch during an election may win it,
+	// and a session must then follow the hint at once.
+	watchFailed time.Time
 }
 
 func newEndpoints(configured []string, pinned bool) *endpoints {
-	return &endpoints{pinned: pinned, configured: distinct(configured), referrals: make(map[string]referral),
-		failures: make(map[string]time.Time), lastUnusable: make(map[string]time.Time)}
+	return &endpoints{pinned: pinned, configured: distinct(configured), records: make(map[string]addressRecord)}
+}
+
+func (e *endpoints) update(addr string, change func(*addressRecord)) {
+	r := e.records[addr]
+	change(&r)
+	e.records[addr] = r
 }
 
 // distinct concatenates lists of addresses and keeps the first occurrence of each.
@@ -63,17 +81,11 @@ func (e *endpoints) learn(addr string, cluster []byte) bool {
 	if configured := slices.Contains(e.configured, addr); configured || e.pinned || len(cluster) == 0 {
 		return configured && len(cluster) > 0
 	}
-	r, known := e.referrals[addr]
-	if !bytes.Equal(r.cluster, cluster) {
-		e.referrals[addr] = referral{cluster: cluster}
+	if !bytes.Equal(e.records[addr].cluster, cluster) {
+		e.update(addr, func(r *addressRecord) { r.cluster, r.unproven = cluster, true })
 	}
-	if !known {
-		e.learned = append(e.learned, addr)
-	}
-	if len(e.learned) > maxLearned {
-		delete(e.referrals, e.learned[0])
-		delete(e.failures, e.learned[0])
-		delete(e.lastUnusable, e.learned[0])
+	if e.learned = distinct(e.learned, []string{addr}); len(e.learned) > maxLearned {
+		delete(e.records, e.learned[0])
 		e.learned = e.learned[1:]
 	}
 	return true
@@ -81,62 +93,66 @@ func (e *endpoints) learn(addr string, cluster []byte) bool {
 
 // inherit copies what another client has learned, and prefers the given address.
 func (e *endpoints) inherit(from *endpoints, first string) {
-	e.learned, e.referrals, e.hint = slices.Clone(from.learned), maps.Clone(from.referrals), first
+	e.learned, e.records, e.hint = slices.Clone(from.learned), maps.Clone(from.records), first
 }
 
 // markFailed records that a connection to addr failed or broke.
 func (e *endpoints) markFailed(addr string, now time.Time) {
-	e.failures[addr], e.lastUnusable[addr] = now, now
+	e.update(addr, func(r *addressRecord) { r.failed, r.unusable = now, now })
 }
 
 // markReachable records that the node at addr responded.
-func (e *endpoints) markReachable(addr string) { delete(e.failures, addr) }
+func (e *endpoints) markReachable(addr string) {
+	e.update(addr, func(r *addressRecord) { r.failed = time.Time{} })
+}
 
 // markUnusable records that the node at addr could not serve requests.
-func (e *endpoints) markUnusable(addr string, now time.Time) { e.lastUnusable[addr] = now }
+func (e *endpoints) markUnusable(addr string, now time.Time) {
+	e.update(addr, func(r *addressRecord) { r.unusable = now })
+}
 
 // inCooldown reports whether a connection to addr failed within the last hintCooldown.
 func (e *endpoints) inCooldown(addr string, now time.Time) bool {
-	t, ok := e.failures[addr]
-	return ok && now.Sub(t) < hintCooldown
-}
-
-// unproven reports whether addr was learned, and no node has been accepted there.
-func (e *endpoints) unproven(addr string) bool {
-	r, learned := e.referrals[addr]
-	return learned && !r.proven
+	return now.Sub(e.records[addr].failed) < hintCooldown
 }
 
 // neverWorked reports whether addr is a learned address that has failed every attempt so far.
 func (e *endpoints) neverWorked(addr string) bool {
-	_, failed := e.failures[addr]
-	return failed && e.unproven(addr)
+	return e.records[addr].unproven && !e.records[addr].failed.IsZero()
 }
 
-// round returns the addresses to try, in order. The hint comes first, followed by the addresses
-// that have never been marked unusable. The rest follow in the order in which they were last
-// marked, oldest first. In a tie, configured addresses precede learned ones. Unproven addresses come
-// last, because a firewall may silently drop all of them.
-func (e *endpoints) round(now time.Time) []string {
+// ordered returns all addresses. The preferred ones, which may be empty, come first. The rest follow
+// in the order in which they were last unusable, oldest first. In a tie, configured addresses precede
+// learned ones. Unproven addresses come last, because a firewall may silently drop all of them.
+func (e *endpoints) ordered(preferred ...string) []string {
 	addrs := slices.Concat(e.configured, e.learned)
-	slices.SortStableFunc(addrs, func(a, b string) int { return cmp.Compare(e.sortKey(a), e.sortKey(b)) })
-	hint := e.hint
-	e.hint = ""
-	if hint != "" && !e.inCooldown(hint, now) {
-		addrs = append([]string{hint}, slices.DeleteFunc(addrs, func(a string) bool { return a == hint })...)
-	}
-	return addrs
+	slices.SortStableFunc(addrs, func(a, b string) int { return e.records[a].unusable.Compare(e.records[b].unusable) })
+	addrs = moveLast(addrs, func(addr string) bool { return e.records[addr].unproven })
+	return slices.DeleteFunc(distinct(preferred, addrs), func(addr string) bool { return !slices.Contains(addrs, addr) })
 }
 
-// sortKey returns the time at which addr was last marked unusable, in Unix nanoseconds, or 0 if it
-// has never been marked. An unproven address has the highest key.
-func (e *endpoints) sortKey(addr string) int64 {
-	if e.unproven(addr) {
-		return math.MaxInt64
+func moveLast(addrs []string, match func(string) bool) []string {
+	return distinct(slices.DeleteFunc(slices.Clone(addrs), match), addrs)
+}
+
+// round returns the addresses for a session to try, and consumes the hint.
+func (e *endpoints) round(now time.Time) []string {
+	hint := e.hint
+	if e.hint = ""; e.inCooldown(hint, now) {
+		return e.ordered()
 	}
-	t, ok := e.lastUnusable[addr]
-	if !ok {
-		return 0
-	}
-	return t.UnixNano()
+	return e.ordered(hint)
+}
+
+// watchRound returns the addresses for a watch to try, given that of the client's session. Nodes
+// where a watch has just failed come last, followed only by addresses that have never worked.
+func (e *endpoints) watchRound(connected string, now time.Time) []string {
+	addrs := e.ordered(e.watchHint, connected)
+	slices.SortStableFunc(addrs, func(a, b string) int { return cmp.Compare(e.watchPenalty(a, now), e.watchPenalty(b, now)) })
+	return moveLast(addrs, e.neverWorked)
+}
+
+// watchPenalty returns what remains of an address's watchCooldown.
+func (e *endpoints) watchPenalty(addr string, now time.Time) time.Duration {
+	return max(0, watchCooldown-now.Sub(e.records[addr].watchFailed))
 }

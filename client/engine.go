@@ -280,7 +280,7 @@ func (c *call) noResponseError(message string) *Error {
 func (e *engine) refusalError(c *call, r *kvoncev1.Response) *Error {
 	err := responseError(c, "", r, NotApplied)
 	addr := r.GetLeader().GetClientAddress()
-	if _, unreachable := e.endpoints.failures[addr]; unreachable {
+	if !e.endpoints.records[addr].failed.IsZero() {
 		err.Message += fmt.Sprintf("; the leader advertises %s, which is unreachable or at its connection limit", addr)
 	} else if r.GetCode() == kvoncev1.Code_NOT_LEADER && addr == "" {
 		err.Message += "; no leader is known"

@@ -46,7 +46,7 @@ func (c *Client) connect(ctx context.Context) (*session, error) {
 	addrs := c.engine.endpoints.round(time.Now())
 	var doubtful []string
 	if c.engine.forwarded && c.engine.reconnects < lastResortRounds {
-		doubtful = slices.DeleteFunc(slices.Clone(addrs), func(addr string) bool { return !c.engine.endpoints.unproven(addr) })
+		doubtful = slices.DeleteFunc(slices.Clone(addrs), func(addr string) bool { return !c.engine.endpoints.records[addr].unproven })
 	}
 	c.mu.Unlock()
 	k := &connector{c: c, hello: hello, err: errors.New("no endpoint is reachable")}

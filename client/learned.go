@@ -13,21 +13,13 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// referral records which cluster named a learned address. On the client's network, the address may
-// belong to another cluster, for example if the client reaches its own through a tunnel.
-type referral struct {
-	cluster []byte
-	// proven reports that a node at the address has been accepted.
-	proven bool
-}
-
 // checkReferral checks the result of a handshake with a learned address, and returns the error to
 // use instead. Configured endpoints need no proof.
 func (c *Client) checkReferral(addr string, hello *kvoncev1.Hello, w *kvoncev1.Welcome, err error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r, learned := c.engine.endpoints.referrals[addr]
-	if !learned {
+	r := c.engine.endpoints.records[addr]
+	if r.cluster == nil {
 		return err
 	}
 	_, restored := errors.AsType[*successorError](err)
@@ -40,7 +32,7 @@ func (c *Client) checkReferral(addr string, hello *kvoncev1.Hello, w *kvoncev1.W
 		c.engine.warnOfForeignAddress(addr)
 	}
 	if err == nil {
-		c.engine.endpoints.referrals[addr] = referral{w.GetIncarnation(), true}
+		c.engine.endpoints.update(addr, func(r *addressRecord) { r.cluster, r.unproven = w.GetIncarnation(), false })
 	}
 	return err
 }
@@ -53,12 +45,12 @@ func (e *engine) warnOfForeignAddress(addr string) {
 // first prove its cluster.
 func (c *Client) dialKnown(ctx context.Context, addr string) (*grpc.ClientConn, error) {
 	c.mu.Lock()
-	r, learned := c.engine.endpoints.referrals[addr]
-	if learned && c.engine.incarnation != nil {
+	r := c.engine.endpoints.records[addr]
+	if r.cluster != nil && c.engine.incarnation != nil {
 		r.cluster = c.engine.incarnation
 	}
 	c.mu.Unlock()
-	if !learned {
+	if r.cluster == nil {
 		return c.dial(addr)
 	}
 	return c.dialMemberOf(ctx, addr, r.cluster)

@@ -101,8 +101,10 @@ func WithEndpoints(endpoints ...string) Option {
 	return func(c *config) { c.endpoints = endpoints }
 }
 
-// WithPinnedEndpoints is like [WithEndpoints], but the client never follows a redirect to another
-// address. Use it behind a proxy. If no endpoint reaches the leader, a follower forwards the requests.
+// WithPinnedEndpoints is like [WithEndpoints], but reads, writes and watches never follow a redirect
+// to another address. Use it behind a proxy. If no endpoint reaches the leader, a follower forwards
+// the requests. Membership changes and leadership transfers still try the leader's advertised address
+// first, because older nodes do not forward them.
 func WithPinnedEndpoints(endpoints ...string) Option {
 	return func(c *config) { c.endpoints, c.pinned = endpoints, true }
 }

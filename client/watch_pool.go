@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,13 +26,10 @@ const (
 	// watchRedial is how old a failed connection must be before it is replaced. It prevents
 	// thousands of watches from each dialing a node that is down.
 	watchRedial = 100 * time.Millisecond
-	// watchCooldown is how long a failed node stays at the end of the list of nodes to try, even if
-	// it is the leader.
-	watchCooldown = 5 * time.Second
 )
 
 // watchPool holds what the watches of one client share: connections, and what they have learned
-// about the nodes.
+// about restored clusters.
 type watchPool struct {
 	c *Client
 	// searches is a semaphore with one slot for each watch that is searching for a node.
@@ -41,10 +37,7 @@ type watchPool struct {
 
 	mu sync.Mutex
 	// conns is nil once the client is closed.
-	conns  map[*watchConn]struct{}
-	leader string
-	// failures holds the time of the last failure at each address.
-	failures map[string]time.Time
+	conns map[*watchConn]struct{}
 	// successors maps each incarnation to the incarnation that replaced it. The key "" maps to the
 	// first incarnation seen.
 	successors map[string]string
@@ -69,7 +62,7 @@ type watchConn struct {
 
 func newWatchPool(c *Client) *watchPool {
 	return &watchPool{c: c, searches: make(chan struct{}, maxWatchSearches), conns: map[*watchConn]struct{}{},
-		failures: map[string]time.Time{}, successors: map[string]string{}}
+		successors: map[string]string{}}
 }
 
 // acquire returns a connection with capacity for one more stream. The caller must release it.
@@ -145,9 +138,11 @@ func (p *watchPool) failed(conn *watchConn, err error) {
 	if rejected && !errors.Is(err, ErrUnavailable) {
 		return
 	}
+	p.c.mu.Lock()
+	p.c.engine.endpoints.update(conn.addr, func(r *addressRecord) { r.watchFailed = time.Now() })
+	p.c.mu.Unlock()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.failures[conn.addr] = time.Now()
 	// Replace a broken connection, because gRPC would reconnect only after its own backoff, which
 	// is much longer. Also replace one to a node that is not ready, because a load balancer can lead
 	// a new connection to another node.
@@ -158,54 +153,33 @@ func (p *watchPool) failed(conn *watchConn, err error) {
 	}
 }
 
-// candidates returns the addresses to try. The leader comes first, and recently failed nodes come
-// last, followed only by addresses that have never worked.
+// candidates returns the addresses to try, in order.
 func (p *watchPool) candidates() []string {
-	addrs := p.byPreference(p.c.knownAddrs())
 	p.c.mu.Lock()
 	defer p.c.mu.Unlock()
-	return distinct(slices.DeleteFunc(slices.Clone(addrs), p.c.engine.endpoints.neverWorked), addrs)
-}
-
-func (p *watchPool) byPreference(addrs []string) []string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.leader != "" {
-		addrs = distinct([]string{p.leader}, addrs)
+	connected := ""
+	if s := p.c.engine.stream; s != nil {
+		connected = s.addr
 	}
-	for addr, at := range p.failures {
-		if time.Since(at) >= watchCooldown {
-			delete(p.failures, addr)
-		}
-	}
-	slices.SortStableFunc(addrs, func(a, b string) int { return p.failures[a].Compare(p.failures[b]) })
-	return addrs
+	return p.c.engine.endpoints.watchRound(connected, time.Now())
 }
 
 // redirect records the leader that a node reported, and returns the leader's address if the watch
-// should try it.
+// should try it. The session gets no hint, which would be out of date when it next reconnects.
 func (p *watchPool) redirect(addr string, w *kvoncev1.Welcome) string {
-	leader := w.GetLeader().GetClientAddress()
+	p.c.mu.Lock()
+	defer p.c.mu.Unlock()
+	e, leader := p.c.engine.endpoints, w.GetLeader().GetClientAddress()
 	if w.GetLeader().GetNodeId() == w.GetNodeId() {
 		leader = addr
 	}
-	if leader == "" || leader != addr && !p.learn(leader, w.GetIncarnation()) {
+	if leader == "" || !e.learn(leader, w.GetIncarnation()) || e.neverWorked(leader) {
 		return ""
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.leader = leader; leader == addr || time.Since(p.failures[leader]) < watchCooldown {
+	if e.watchHint = leader; leader == addr || e.watchPenalty(leader, time.Now()) > 0 {
 		return ""
 	}
 	return leader
-}
-
-// learn adds the leader's address to the client's endpoints, and reports whether the address is
-// worth trying. It leaves no hint, which would be out of date when the session next reconnects.
-func (p *watchPool) learn(leader string, cluster []byte) bool {
-	p.c.mu.Lock()
-	defer p.c.mu.Unlock()
-	return p.c.engine.endpoints.learn(leader, cluster) && !p.c.engine.endpoints.neverWorked(leader)
 }
 
 // cluster returns the incarnation that a new watch expects, or "" if the client knows none.

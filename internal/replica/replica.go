@@ -60,6 +60,7 @@ type Replica struct {
 	snapshotter   *Snapshotter
 	diskSpeed     diskSpeed
 	files         FileStatus
+	fitness       atomic.Value // the argument of SetFitness
 	// logAtStart is the last log index at startup. The replayed channel is closed once the state
 	// has caught up with that index.
 	logAtStart uint64

@@ -118,10 +118,10 @@ func (r *Replica) handleSlowApply(ctx context.Context, stuck time.Duration) {
 // is none, the entry is slow everywhere, and a new leader would only add an interruption.
 func (r *Replica) voterAhead(ctx context.Context) (id string, ok bool) {
 	index := r.reads.lastCommand(r.raft.CommitIndex())
-	for _, s := range r.Members().Servers {
-		if index == 0 || s.ID == r.config.ID || s.Suffrage != raft.Voter {
-			continue
-		}
+	if index == 0 {
+		return "", false
+	}
+	for _, s := range r.successors() {
 		query, cancel := context.WithTimeout(ctx, digestCheckTimeout)
 		_, applied := r.config.Remotes.Digest(query, string(s.ID), index, r.digestCheck.mismatch.Load())
 		cancel()

@@ -1,9 +1,11 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -33,18 +35,44 @@ func (r *Replica) HandOver(ctx context.Context) error {
 	return r.transferTo(ctx, target)
 }
 
-// bestVoter returns the voter, other than this node, whose clock agrees with the largest number of
-// voters' clocks. If there is a tie, it returns the voter that responded most recently.
-func (r *Replica) bestVoter(c clocks) (best raft.Server, ok bool) {
-	var newest time.Time
-	most := 0
+// Fitness is what a voter's latest status says about its ability to lead. The zero value describes
+// a voter that has not reported.
+type Fitness struct {
+	Fit     bool
+	Applied uint64 // the index of its last applied entry
+}
+
+// SetFitness records the fitness of the voters by ID, so that a transfer need not ask them.
+func (r *Replica) SetFitness(voters map[string]Fitness) { r.fitness.Store(voters) }
+
+// successors returns the other voters that have responded, the most suitable first. Unfit voters
+// are included, because a transfer to one is still better than an election among them.
+func (r *Replica) successors() (list []raft.Server) {
+	acks := map[raft.ServerID]time.Time{}
 	for _, s := range r.Members().Servers {
-		at, acked := r.transport.LastAck(s.ID)
-		if s.ID == r.config.ID || s.Suffrage != raft.Voter || !acked {
-			continue
+		if at, acked := r.transport.LastAck(s.ID); acked && s.ID != r.config.ID && s.Suffrage == raft.Voter {
+			list, acks[s.ID] = append(list, s), at
 		}
-		if n := c.agreeing(s.ID); n > most || n == most && at.After(newest) {
-			best, most, newest, ok = s, n, at, true
+	}
+	fitness, _ := r.fitness.Load().(map[string]Fitness)
+	slices.SortFunc(list, func(a, b raft.Server) int {
+		switch fa, fb := fitness[string(a.ID)], fitness[string(b.ID)]; {
+		case fa.Fit == fb.Fit:
+			return cmp.Or(cmp.Compare(fb.Applied, fa.Applied), acks[b.ID].Compare(acks[a.ID]))
+		case fa.Fit:
+			return -1
+		}
+		return 1
+	})
+	return list
+}
+
+// bestVoter returns the first successor whose clock agrees with the largest number of voters'
+// clocks. The clocks take precedence, because they also show who has failed since the last survey.
+func (r *Replica) bestVoter(c clocks) (best raft.Server, ok bool) {
+	for _, s := range r.successors() {
+		if !ok || c.agreeing(s.ID) > c.agreeing(best.ID) {
+			best, ok = s, true
 		}
 	}
 	return best, ok

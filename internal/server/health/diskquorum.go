@@ -32,6 +32,7 @@ type diskSurvey struct {
 	poll    Poll
 	disks   *DiskMonitor // receives the results
 	reports map[string]diskReport
+	applied uint64 // this node's applied index at the previous check
 
 	nextTransfer, nextSlowTransfer time.Time
 
@@ -88,6 +89,7 @@ func (d *diskSurvey) check(ctx context.Context, self *kvoncev1.StatusResponse) {
 	} else {
 		d.disks.full.Store(&diskFullError{nodes: full})
 	}
+	d.publishFitness(self)
 	switch {
 	case d.replica.Leads() != nil || !time.Now().After(d.nextTransfer):
 	case warns(self, filesLostWarning):
@@ -144,19 +146,33 @@ func (d *diskSurvey) collect(ctx context.Context) {
 	}
 }
 
-// resign transfers leadership to the voter with the most free space. It skips a voter that would
-// hand leadership back because of its clock, or that would admit the writes that this node rejects.
+// mayLead reports whether a voter can serve as the leader. One with a wrong clock, a full disk or
+// lost files would pass leadership on. Nor may it admit the writes that this node rejects.
+func (d *diskSurvey) mayLead(m *kvoncev1.Member) bool {
+	s := d.reports[m.GetId()].status
+	admitsMore := d.disks.full.Load() != nil && m.GetFeatureLevel() < admissionLevel ||
+		d.disks.filesLost.Load() != nil && !warns(s, clusterFilesLostWarning)
+	return s.GetReady() && !s.GetClockAlarm() && !reportsFullDisk(s) && !warns(s, filesLostWarning) && !admitsMore
+}
+
+// publishFitness tells the replica which voters to prefer in a transfer. Readiness does not show
+// that a follower is late in receiving entries, so it must also be at most one check behind.
+func (d *diskSurvey) publishFitness(self *kvoncev1.StatusResponse) {
+	voters := map[string]replica.Fitness{}
+	for _, m := range self.GetMembers() {
+		applied := d.reports[m.GetId()].status.GetAppliedIndex()
+		voters[m.GetId()] = replica.Fitness{Fit: d.mayLead(m) && applied >= d.applied, Applied: applied}
+	}
+	d.applied = self.GetAppliedIndex()
+	d.replica.SetFitness(voters)
+}
+
+// resign transfers leadership to the voter with the most free space among those that may lead.
 func (d *diskSurvey) resign(ctx context.Context, voters []*kvoncev1.Member, reason string) bool {
 	var best *kvoncev1.StatusResponse
 	for _, m := range voters {
 		s := d.reports[m.GetId()].status
-		if !s.GetReady() || s.GetClockAlarm() || d.disks.full.Load() != nil && m.GetFeatureLevel() < admissionLevel {
-			continue
-		}
-		if warns(s, filesLostWarning) || d.disks.filesLost.Load() != nil && !warns(s, clusterFilesLostWarning) {
-			continue
-		}
-		if best == nil || s.GetStorage().GetDiskFreeBytes() > best.GetStorage().GetDiskFreeBytes() {
+		if d.mayLead(m) && (best == nil || s.GetStorage().GetDiskFreeBytes() > best.GetStorage().GetDiskFreeBytes()) {
 			best = s
 		}
 	}

@@ -73,9 +73,3 @@ func (l haltingLog) GetLog(index uint64, out *raft.Log) error {
 	}
 	return err
 }
-
-// IsMonotonic implements raft.MonotonicLogStore.
-func (l haltingLog) IsMonotonic() bool {
-	m, ok := l.LogStore.(raft.MonotonicLogStore)
-	return ok && m.IsMonotonic()
-}

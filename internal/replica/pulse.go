@@ -8,12 +8,16 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/kvonce/kvonce/fsm"
 )
 
 const (
 	pulseInterval = time.Second
+	// maxTickDelay is how late a tick may run and still count. A later one shows that the process
+	// was suspended or short of CPU time, which explains a lack of progress.
+	maxTickDelay = 250 * time.Millisecond
 	// unreadyAfter is how long Raft's main loop may be busy before the node is not ready.
 	unreadyAfter = 5 * time.Second
 	// stuckAfter is how long Raft may make no progress, beyond the disk stall timeout, before the
@@ -36,6 +40,43 @@ type pulse struct {
 	snapshotReads, installedReads atomic.Uint64
 	// busy is how long the main loop has not responded. stuck is how long nothing has progressed.
 	busy, stuck atomic.Int64
+
+	// Only the caller of observe uses the remaining fields.
+	last activity
+	// applyStall and loopStall are how long the state machine or the main loop has been to blame.
+	applyStall, loopStall time.Duration
+}
+
+// activity is the state of the main loop and the state machine at one tick.
+type activity struct {
+	responses, rounds uint64
+	appliedBytes      int64
+	view              *fsm.State
+	// applying is true if Raft waits for the state machine. catchingUp is true if the node replays
+	// its log or installs a snapshot.
+	probing, applying, catchingUp bool
+}
+
+// observe updates the durations at a tick that has run with the given delay.
+func (p *pulse) observe(now activity, delay time.Duration) {
+	extend := func(d time.Duration, holds bool) time.Duration {
+		switch {
+		case !holds:
+			return 0
+		case delay > maxTickDelay:
+			return d
+		}
+		return d + pulseInterval
+	}
+	silent := now.probing && now.responses == p.last.responses
+	stuck := !now.catchingUp && now.rounds == p.last.rounds && now.view == p.last.view
+	stalled := !now.catchingUp && now.appliedBytes == p.last.appliedBytes
+	p.busy.Store(int64(extend(time.Duration(p.busy.Load()), silent)))
+	p.stuck.Store(int64(extend(time.Duration(p.stuck.Load()), stuck)))
+	p.applyStall = extend(p.applyStall, stalled && now.applying)
+	// While an entry is applied, the loop may merely be waiting for room in the state machine's queue.
+	p.loopStall = extend(p.loopStall, stalled && silent && !now.applying)
+	p.last = now
 }
 
 // installing reports whether the main loop is receiving or restoring a snapshot.
@@ -103,26 +144,41 @@ func (r *Replica) probeRaft(ctx context.Context) {
 	}
 }
 
-// watchPulse measures how long probeRaft is held up, until ctx is cancelled.
+// watchPulse measures how long Raft is held up, and lets the other nodes continue without this one
+// if it is stuck. It runs until ctx is cancelled.
 func (r *Replica) watchPulse(ctx context.Context) {
 	go r.probeRaft(ctx) // It is not awaited, because a probe of a busy loop ends only with Raft.
-	p := &r.pulse
-	var responses, rounds uint64
-	var view *fsm.State
+
+	var transfer errgroup.Group // A transfer takes seconds, which must still be measured.
+	transfer.SetLimit(1)
+	p, stopped := &r.pulse, false
 	for tick := time.Tick(pulseInterval); ; {
+		before, wasLive := p.applyStall, r.Live() == nil
 		select {
-		case <-tick:
+		case due := <-tick:
+			p.observe(r.activity(), time.Since(due))
 		case <-ctx.Done():
+			_ = transfer.Wait()
 			return
 		}
-		lastResponses, lastRounds, lastView, wasLive := responses, rounds, view, r.Live() == nil
-		responses, rounds, view = p.responses.Load(), p.rounds.Load(), r.View()
-		extend(&p.busy, responses == lastResponses && p.probing.Load())
-		extend(&p.stuck, rounds == lastRounds && view == lastView && !p.installing() && !r.replaying())
 		if err := r.Live(); err != nil && wasLive {
 			r.config.Log.Error("the node is stuck", "error", err)
 		}
+		switch stall := p.applyStall; {
+		case stopped || r.files.Halted():
+		case p.loopStall >= stuckAfter+r.config.Tuning.DiskStallTimeout:
+			stopped = true
+			r.stopStuckLoop(p.loopStall)
+		case stall > before && stall%applyStallLimit == 0:
+			transfer.TryGo(func() error { r.handleSlowApply(ctx, stall); return nil })
+		}
 	}
+}
+
+func (r *Replica) activity() activity {
+	p := &r.pulse
+	return activity{responses: p.responses.Load(), rounds: p.rounds.Load(), appliedBytes: r.machine.appliedBytes.Load(),
+		view: r.View(), probing: p.probing.Load(), applying: r.machine.busy.Load(), catchingUp: p.installing() || r.replaying()}
 }
 
 // replaying reports whether the node is applying entries that were in its log at startup.
@@ -132,14 +188,5 @@ func (r *Replica) replaying() bool {
 		return false
 	default:
 		return r.View().Index() < min(r.logAtStart, r.raft.CommitIndex())
-	}
-}
-
-// extend adds one tick to a duration if its condition still holds, and resets it otherwise.
-func extend(duration *atomic.Int64, holds bool) {
-	if holds {
-		duration.Add(int64(pulseInterval))
-	} else {
-		duration.Store(0)
 	}
 }

@@ -131,7 +131,6 @@ func (r *Replica) Run(ctx context.Context) {
 	wg.Go(func() { r.watchMembership(ctx) })
 	wg.Go(func() { r.clocks.run(ctx) })
 	wg.Go(func() { r.watchPulse(ctx) })
-	wg.Go(func() { r.giveWayWhenStuck(ctx) })
 	wg.Go(func() { r.diskSpeed.run(ctx, r.config.ID) })
 	wg.Go(func() { r.watchStartupReplay(ctx) })
 	wg.Go(func() { r.Watches().Run(ctx) })

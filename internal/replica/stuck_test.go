@@ -15,21 +15,25 @@ import (
 )
 
 func TestOnlyUnexplainedTimeCountsAsStuck(t *testing.T) {
+	const all = time.Minute
+	type durations struct{ busy, stuck, apply, loop time.Duration }
 	for name, c := range map[string]struct {
 		activity
-		want stalls
+		delay time.Duration
+		want  durations
 	}{
-		"hung loop":              {activity{loopSilent: true}, stalls{loop: time.Minute}},
-		"slow application":       {activity{loopSilent: true, applying: true}, stalls{apply: time.Minute}},
-		"overloaded loop":        {activity{loopSilent: true, delay: time.Second}, stalls{}},
-		"suspended application":  {activity{applying: true, delay: time.Hour}, stalls{}},
-		"replay or installation": {activity{loopSilent: true, applying: true, excused: true}, stalls{}},
+		"hung loop":              {activity{probing: true}, 0, durations{busy: all, stuck: all, loop: all}},
+		"slow application":       {activity{probing: true, applying: true}, 0, durations{busy: all, stuck: all, apply: all}},
+		"overloaded loop":        {activity{probing: true}, time.Second, durations{}},
+		"suspended application":  {activity{applying: true}, time.Hour, durations{}},
+		"replay or installation": {activity{probing: true, applying: true, catchingUp: true}, 0, durations{busy: all}},
 	} {
-		var s stalls
-		for range time.Minute / pulseInterval {
-			s.observe(c.activity)
+		var p pulse
+		for range all / pulseInterval {
+			p.observe(c.activity, c.delay)
 		}
-		require.Equal(t, c.want, s, name)
+		got := durations{time.Duration(p.busy.Load()), time.Duration(p.stuck.Load()), p.applyStall, p.loopStall}
+		require.Equal(t, c.want, got, name)
 	}
 }
 

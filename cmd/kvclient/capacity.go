@@ -63,11 +63,14 @@ func newWorkloadFlags(fs *pflag.FlagSet) *workloadFlags {
 	fs.Uint64Var(&f.entities, "entities", 0, "`number` of entities that get a message within one entity retention")
 	fs.Uint64Var(&f.KeyBytes, "key-size", capacity.TypicalKeyBytes,
 		"average `size` of a message's key, plus its entity name and correlation label")
-	fs.Uint64Var(&f.ResultBytes, "result-size", 0, "average `size` of a message's result and transaction response")
+	fs.Uint64Var(&f.ResultBytes, "result-size", 0, "average `size` of a message's result, plus what its transaction reads")
+	fs.Uint64Var(&f.TxnKeys, "txn-keys", 0,
+		"`number` of keys in a message's transaction, which its record stores if authentication is enabled")
+	fs.Uint64Var(&f.TxnKeyBytes, "txn-key-size", capacity.TypicalKeyBytes, "average `size` of a transaction's key")
 	fs.DurationVar(&f.ResultRetention, "result-retention", 0, "how long a result is retained; 0 to follow --retention")
 	fs.Uint64Var(&f.ResidentBytes, "resident-data", 0,
 		"total `size` of the data in memory: keys, values, unfinished messages and dead letters")
-	cli.Size(fs, "key-size", "result-size", "resident-data")
+	cli.Size(fs, "key-size", "result-size", "txn-key-size", "resident-data")
 	return f
 }
 
@@ -76,6 +79,9 @@ func fromMs(n uint64) time.Duration { return time.Duration(n) * time.Millisecond
 func (f *workloadFlags) parse() (err error) {
 	if f.ResidentBytes > 0 && f.ResidentBytes < 1<<10 {
 		return usagef("--resident-data is %d bytes; add a unit, such as %[1]dMiB or %[1]dGiB", f.ResidentBytes)
+	}
+	if f.given("txn-key-size") && !f.given("txn-keys") {
+		return usagef("--txn-key-size requires --txn-keys")
 	}
 	f.Entities = float64(f.entities)
 	if f.PerSecond, err = f.parseRate("rate", f.rate); err != nil {
@@ -124,6 +130,8 @@ func checkWorkload(w capacity.Workload) error {
 		return usagef("--key-size is %d bytes, must be at most %d", w.KeyBytes, maxKey)
 	case w.ResultBytes > maxResult:
 		return usagef("--result-size is %d bytes, must be at most %s", w.ResultBytes, approximateSize(maxResult))
+	case w.TxnBytes() > float64(maxResult):
+		return usagef("--txn-keys adds %s to a record, must add at most %s", capacity.Size(w.TxnBytes()), approximateSize(maxResult))
 	}
 	return nil
 }
@@ -134,7 +142,8 @@ func (a *app) printPlan(w capacity.Workload, p capacity.Plan) error {
 	if a.output == "json" {
 		f := fields{"messages_per_second": w.PerSecond, "retention_ms": w.Retention.Milliseconds(), "records": p.Records,
 			"memory_bytes": p.Memory, "memory_used_bytes": p.MemoryUsed, "filter_bytes": p.Filters, "disk_bytes": p.Disk,
-			"clusters": clusters, "evidence": evidenceFor(p.Records), "notes": notes, "disk_reserved_bytes": math.Ceil(reserved)}
+			"clusters": clusters, "evidence": evidenceFor(p.Records), "notes": notes, "disk_reserved_bytes": math.Ceil(reserved),
+			"record_bytes": uint64(p.RecordBytes())}
 		if clusters == 1 {
 			f["settings"], f["command"] = byName(planQuotas(p)), quotaCommand(planQuotas(p))
 		}
@@ -145,6 +154,7 @@ func (a *app) printPlan(w capacity.Workload, p capacity.Plan) error {
 		capacity.Size(p.Memory), capacity.Size(p.MemoryUsed), capacity.Size(p.Filters))
 	a.printf("disk     %s per node, without backups; %s with full quotas and space to catch up\n",
 		capacity.Size(p.Disk), capacity.Size(reserved))
+	a.printf("record   %.0f bytes, %s\n", p.RecordBytes(), describeSizes(w))
 	if clusters == 1 {
 		a.printf("\nOnce every node has that memory and disk space, set the quotas:\n  %s\n", quotaCommand(planQuotas(p)))
 	}
@@ -155,6 +165,15 @@ func (a *app) printPlan(w capacity.Workload, p capacity.Plan) error {
 		a.printf("\n%s\n", note)
 	}
 	return nil
+}
+
+// describeSizes returns the assumptions behind the estimated size of a record.
+func describeSizes(w capacity.Workload) string {
+	txn := "no transaction keys (--txn-keys)"
+	if w.TxnKeys > 0 {
+		txn = fmt.Sprintf("%d x %d bytes of transaction keys, with authentication", w.TxnKeys, w.TxnKeyBytes)
+	}
+	return fmt.Sprintf("assuming %d-byte message keys, %d-byte results and %s", w.KeyBytes, w.ResultBytes, txn)
 }
 
 // describeRates returns a phrase such as "200 messages/s for 14 days".

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"path/filepath"
@@ -63,6 +64,40 @@ func TestCapacityMeasuresRecordsAndRaisesQuotas(t *testing.T) {
 		require.Regexp(t, fmt.Sprintf(`\n%s +%d `, name, fit.Settings[name]), settings)
 	}
 	require.Regexp(t, fmt.Sprintf(`\ninbox_bytes +%d `, uint64(8<<40)), settings)
+}
+
+func TestPlanMatchesRecordsOfAuthenticatedTransactions(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	endpoints := clustertest.Start(t, localcluster.Config{Nodes: 1}).Endpoints()
+	token := filepath.Join(t.TempDir(), "root.token")
+	r := kvclient("", "auth", "enable", "--save-token", token, "--endpoints", endpoints[0], "--timeout=1m")
+	require.Equal(t, exitOK, r.code, r.stderr)
+	c, err := client.Open(t.Context(), client.WithEndpoints(endpoints...), client.WithTokenFile(token))
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = c.Close(context.Background()) })
+
+	var before uint64
+	for i, shape := range []struct{ keys, size int }{{3, 54}, {1, 10}, {20, 200}, {0, 0}} {
+		txn, flags := c.Txn(), []string{"--rate=10/s"}
+		for k := range shape.keys {
+			txn.Then(client.OpIncrement(fmt.Sprintf("%0*d", shape.size, k), 1_000_000))
+		}
+		_, err := c.Consumer("payments").Process(t.Context(), client.Message{Key: fmt.Sprintf("%036d", i), Body: []byte("b")}, txn)
+		require.NoError(t, err)
+		stats, err := c.Inbox().Stats(t.Context())
+		require.NoError(t, err)
+		measured := float64(stats.GetBytes() - before)
+		before = stats.GetBytes()
+
+		if shape.keys > 0 {
+			flags = append(flags, fmt.Sprint("--txn-keys=", shape.keys), fmt.Sprint("--txn-key-size=", shape.size))
+		}
+		p := planFor(t, flags...)
+		t.Logf("%+v: measured %v bytes, planned %v", shape, measured, p.RecordBytes)
+		require.Less(t, measured*p.Records, 0.8*float64(p.Settings["inbox_bytes"]))
+		require.InEpsilon(t, measured, p.RecordBytes, 0.06)
+	}
 }
 
 func TestCapacityReadsLimitsAndRequiresPermissionsAndEveryMember(t *testing.T) {

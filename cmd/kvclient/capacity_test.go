@@ -19,6 +19,7 @@ type printedPlan struct {
 	Memory            float64 `json:"memory_bytes"`
 	Disk              float64 `json:"disk_bytes"`
 	DiskReserved      float64 `json:"disk_reserved_bytes"`
+	RecordBytes       float64 `json:"record_bytes"`
 	Evidence, Command string
 	Settings          map[string]uint64
 	Notes             []string
@@ -73,6 +74,8 @@ func TestCapacityRejectsInvalidWorkloads(t *testing.T) {
 		"--rate=1 --retention=50000d":     "at most",
 		"--rate=1 --key-size=1MiB":        "at most",
 		"--rate=1 --result-size=2GiB":     "at most",
+		"--rate=1 --txn-keys=1000000":     "at most",
+		"--rate=1 --txn-key-size=50":      "requires --txn-keys",
 		"--rate=1 --retention=0":          "at least 1s",
 		"--rate=1 --result-retention=15d": "must be 0 to --retention",
 	} {

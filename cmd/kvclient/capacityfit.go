@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"strings"
 
 	"github.com/kvonce/kvonce/client"
@@ -137,6 +138,7 @@ type clusterFit struct {
 	hardware, quota capacity.Limit
 	raises          []fsm.Change
 	applied         bool
+	capNote         string // explains why inbox_bytes stays below the plan, if it does
 }
 
 func (s *survey) fit(f *workloadFlags) (*clusterFit, error) {
@@ -153,9 +155,30 @@ func (s *survey) fit(f *workloadFlags) (*clusterFit, error) {
 	fit.hardware.Rate = max(f.PerSecond, capacity.RoundDown(fit.hardware.Rate))
 	fit.quota.Rate = capacity.RoundDown(fit.quota.Rate)
 	if fit.hardware.Rate > 0 {
-		fit.raises = s.Raises(fit.workload().Plan())
+		fit.chooseRaises()
 	}
 	return fit, nil
+}
+
+// chooseRaises lets a quota exceed a disk only once the records are known to be small enough.
+func (f *clusterFit) chooseRaises() {
+	p := f.workload().Plan()
+	maxBytes, member := f.SafeBytes(f.workload())
+	if f.traffic.measured {
+		maxBytes = math.Inf(1)
+	}
+	f.raises = f.Raises(p, maxBytes)
+	if p.Quota(fsm.InboxBytes) <= max(maxBytes, float64(f.Settings[fsm.InboxBytes])) {
+		return
+	}
+	raised := f.Cluster
+	for _, c := range f.raises {
+		raised.Settings[c.Setting] = c.Value
+	}
+	rate := min(f.hardware.Rate, capacity.RoundDown(raised.FirstQuota(f.traffic.at).Rate))
+	f.capNote = fmt.Sprintf("Until records are measured, inbox_bytes is not raised above %s, which the disk of %s can hold "+
+		"even with large results. The quotas then allow %s. Run this command again once the cluster has %d records.",
+		capacity.Amount("inbox_bytes", maxBytes), member, describeRates(f.traffic.at(rate)), minSample)
 }
 
 func doesNotFit(format string, args ...any) error {
@@ -175,8 +198,7 @@ func describeLimit(l capacity.Limit) string {
 
 // recordBytes returns the average counted size of a record in the plan.
 func (f *clusterFit) recordBytes() float64 {
-	p := f.traffic.at(max(1, f.hardware.Rate)).Plan()
-	return p.Usage[fsm.InboxBytes] / p.Records
+	return f.traffic.at(max(1, f.hardware.Rate)).Plan().RecordBytes()
 }
 
 // notes lists the assumptions and risks that the operator should know of.
@@ -191,6 +213,7 @@ func (f *clusterFit) notes() []string {
 			notes = append(notes, fmt.Sprintf(format, args...))
 		}
 	}
+	add(f.capNote != "", "%s", f.capNote)
 	add(f.quota.Rate > quotaExcess*f.hardware.Rate,
 		"The quotas allow more than fits, so %s may fill first. This command never lowers a quota.", describeLimit(f.hardware))
 	reserved := f.ResidentQuota(w)
@@ -222,7 +245,7 @@ func (a *app) printFit(f *clusterFit) error {
 	if err := a.table("NODE MEMORY MEMORY-NEEDED DISK DISK-NEEDED FOR-CATCH-UP FOR-BACKUPS", rows); err != nil {
 		return err
 	}
-	source := "estimated from the flags, because the cluster has too few records"
+	source := describeSizes(f.traffic.fixed) + ", because the cluster has too few records"
 	if f.traffic.measured {
 		source = fmt.Sprintf("based on %s stored records", capacity.Count(f.used[fsm.InboxRecords]))
 	}

@@ -58,7 +58,7 @@ func TestSmallestMemberLimitsTheRate(t *testing.T) {
 	fit := mustFit(t, shippedSurvey(sizedNode("n1", 8e9, 500e9), sizedNode("n2", 8e9, 100e9)))
 	require.Equal(t, capacity.Limit{Rate: 240, Resource: "disk", Member: "n2"}, fit.hardware)
 	require.Equal(t, capacity.Limit{Rate: 9.9, Resource: "inbox_records"}, fit.quota)
-	require.Equal(t, "kvclient settings set inbox_records=380000000 inbox_bytes=124GiB", quotaCommand(fit.raises))
+	require.Equal(t, "kvclient settings set inbox_records=380000000 inbox_bytes=71GiB", quotaCommand(fit.raises))
 
 	fit = mustFit(t, shippedSurvey(sizedNode("n1", 1843<<20, 500e9), sizedNode("n2", 8e9, 100e9)))
 	require.Equal(t, "the memory of n1", describeLimit(fit.hardware))
@@ -131,6 +131,28 @@ func TestFlagsDescribeTheWorkloadOfAnEmptyCluster(t *testing.T) {
 	_, err := tryFit(t, s, "--rate=500/s")
 	require.Equal(t, exitLimit, exitCode(err))
 	require.ErrorContains(t, err, "the disk of n1 allows 240 messages/s; no quota was changed")
+}
+
+func TestByteQuotasFitTheSmallestDiskUntilRecordsAreMeasured(t *testing.T) {
+	const disk = 67.5e9
+	s := shippedSurvey(sizedNode("n1", 8e9, 500e9), sizedNode("n2", 8e9, disk))
+	s.Settings[fsm.InboxConsumerBytes] = 1 << 30
+	fit := mustFit(t, s)
+	for _, name := range []string{"inbox_bytes", "inbox_consumer_bytes"} {
+		quota := float64(byName(fit.raises)[name])
+		withLargeResults := capacity.Disk(capacity.Archive(fsm.FeatureLevel, quota/2400, quota), 0)
+		require.Less(t, withLargeResults, disk, name)
+		require.Greater(t, withLargeResults, 0.8*disk, name)
+	}
+	require.Regexp(t, "disk of n2 can hold.* allow 110 messages/s", fit.notes())
+
+	s.Settings[fsm.InboxBytes] = 64 << 30
+	require.NotContains(t, byName(mustFit(t, s).raises), "inbox_bytes", "the cap must not lower a quota")
+
+	s.used = map[fsm.Setting]float64{fsm.InboxRecords: minSample, fsm.InboxBytes: minSample * 335}
+	fit = mustFit(t, s)
+	require.Greater(t, float64(byName(fit.raises)["inbox_bytes"]), disk, "small records take less space than they count")
+	require.NotRegexp(t, "can hold", fit.notes())
 }
 
 func TestHardwareFromAnEstimateFitsItsRate(t *testing.T) {

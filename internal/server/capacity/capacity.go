@@ -44,6 +44,8 @@ const (
 	entityBytes = 350
 	// smallResponse allows for the response of a short transaction, which recordDisk includes.
 	smallResponse = 18
+	// txnKeyOverhead is what an operation adds to a stored response, apart from its key.
+	txnKeyOverhead = 12
 	// headroom keeps the expected use below the warnings, such as that at 80% of a quota.
 	headroom = 1.3
 	// filterHeadroom is higher, because filters are entirely live data, and a node warns when live
@@ -76,11 +78,14 @@ type Workload struct {
 	// ResultRetention is 0 if results last as long as their records.
 	ResultRetention                      time.Duration
 	KeyBytes, ResultBytes, ResidentBytes uint64
+	// TxnKeys is the number of keys in a message's transaction, and TxnKeyBytes their average size.
+	// A record stores them only with authentication, but that can be enabled after the planning.
+	TxnKeys, TxnKeyBytes uint64
 	// Entities is the number of entities that are tracked at one time.
 	Entities float64
 
 	// RecordBytes and HTTPRecordBytes are the measured averages of the counted size, or 0. A higher
-	// estimate from KeyBytes and ResultBytes takes precedence.
+	// estimate from the sizes above takes precedence.
 	RecordBytes, HTTPRecordBytes float64
 	// ConsumerShare is the largest consumer's part of the messages. It is 0 if that is unknown.
 	ConsumerShare float64
@@ -90,9 +95,14 @@ type Workload struct {
 // measured.
 func (w Workload) extraKeyBytes() float64 { return max(0, float64(w.KeyBytes)-TypicalKeyBytes) }
 
+// TxnBytes returns what the keys of a message's transaction add to its stored response.
+func (w Workload) TxnBytes() float64 {
+	return float64(w.TxnKeys) * (txnKeyOverhead + float64(w.TxnKeyBytes))
+}
+
 // recordBytes returns the average counted size of a message's record.
 func (w Workload) recordBytes() float64 {
-	results := float64(w.ResultBytes) * cmp.Or(w.ResultRetention, w.Retention).Seconds() / w.Retention.Seconds()
+	results := (float64(w.ResultBytes) + w.TxnBytes()) * cmp.Or(w.ResultRetention, w.Retention).Seconds() / w.Retention.Seconds()
 	return max(w.RecordBytes, bareRecord+w.extraKeyBytes()+results)
 }
 
@@ -143,18 +153,26 @@ func (w Workload) Plan() Plan {
 	return p
 }
 
+// RecordBytes returns the average counted size of a record.
+func (p Plan) RecordBytes() float64 { return p.Usage[fsm.InboxBytes] / p.Records }
+
 // Quota returns a round value for a quota that keeps its usage below the warning, or 0 if the
 // workload does not use it.
 func (p Plan) Quota(s fsm.Setting) float64 {
-	const mib, gib = 1 << 20, 1 << 30
-	switch quota := headroom * p.Usage[s]; {
-	case settingInfos[s].Unit != "bytes":
+	quota := headroom * p.Usage[s]
+	if settingInfos[s].Unit != "bytes" {
 		return RoundUp(quota)
-	case quota < gib:
-		return math.Ceil(quota/mib) * mib
-	default:
-		return math.Ceil(quota/gib) * gib
 	}
+	unit := byteUnit(quota)
+	return math.Ceil(quota/unit) * unit
+}
+
+// byteUnit returns the unit to which a quota in bytes is rounded.
+func byteUnit(quota float64) float64 {
+	if quota < 1<<30 {
+		return 1 << 20
+	}
+	return 1 << 30
 }
 
 // Clusters returns how many clusters of a feature level it takes to hold the plan's quotas.

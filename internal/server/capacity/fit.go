@@ -131,11 +131,32 @@ func (c Cluster) FirstQuota(at func(rate float64) Workload) Limit {
 	return limit
 }
 
+// SafeBytes returns the highest inbox_bytes that fills before any disk does, even if the records are
+// so large that they take their counted size. It also returns the member that limits it.
+func (c Cluster) SafeBytes(w Workload) (quota float64, member string) {
+	quota = math.Inf(1)
+	for _, m := range c.Members {
+		need := c.Need(m, w)
+		backups, _ := m.backupCopies()
+		// The space for all planned copies of the archive is available, including that for catching up.
+		space := m.Disk - need.Disk + (2+backups)*need.CatchUp
+		if fits := space / (1 + backups) / garbageAllowance; fits < quota {
+			quota, member = fits, m.ID
+		}
+	}
+	unit := byteUnit(quota)
+	return math.Floor(quota/unit) * unit, member
+}
+
 // Raises returns the quotas that are too low for a plan, with their new values. A quota of 0 is
-// unlimited, so it is never too low.
-func (c Cluster) Raises(p Plan) (changes []fsm.Change) {
+// unlimited, so it is never too low. No quota in bytes is raised above maxBytes.
+func (c Cluster) Raises(p Plan, maxBytes float64) (changes []fsm.Change) {
 	for _, s := range plannedQuotas {
-		if value := uint64(p.Quota(s)); c.Settings[s] > 0 && value > c.Settings[s] {
+		quota := p.Quota(s)
+		if settingInfos[s].Unit == "bytes" {
+			quota = min(quota, maxBytes)
+		}
+		if value := uint64(quota); c.Settings[s] > 0 && value > c.Settings[s] {
 			changes = append(changes, fsm.Change{Setting: s, Value: value})
 		}
 	}

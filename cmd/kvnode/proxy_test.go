@@ -125,7 +125,7 @@ func testSlowAndFailedRequests(t *testing.T, start func(*testing.T, []nodeAddres
 		switch r.URL.Path {
 		case "/v1/kv/slow":
 			unready.Store(true)         // as in an election, which must not end the request
-			time.Sleep(2 * time.Second) // longer than any timeout of a health check
+			time.Sleep(2 * time.Second) // long enough for several health checks
 		case "/v1/kv/lost":
 			arrivals.Add(1)
 			panic(http.ErrAbortHandler)
@@ -135,13 +135,7 @@ func testSlowAndFailedRequests(t *testing.T, start func(*testing.T, []nodeAddres
 			}
 		}
 	})
-	var nodes []nodeAddresses
-	for range 3 {
-		server := httptest.NewServer(handler)
-		t.Cleanup(server.Close)
-		nodes = append(nodes, nodeAddresses{server.Listener.Addr().String(), server.Listener.Addr().String()})
-	}
-	proxy := start(t, nodes)
+	proxy := start(t, fakeNodes(t, handler))
 	proxy.put("first")
 	for _, method := range []string{"PUT", "DELETE", "POST"} {
 		require.Equal(t, http.StatusBadGateway, proxy.status(method, "/v1/kv/lost", ""))
@@ -152,6 +146,64 @@ func testSlowAndFailedRequests(t *testing.T, start func(*testing.T, []nodeAddres
 	for deadline := time.Now().Add(1500 * time.Millisecond); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
 		proxy.put("without-a-ready-node")
 	}
+}
+
+// fakeNodes starts three servers, which serve HTTP at their gRPC addresses too.
+func fakeNodes(t *testing.T, handler http.HandlerFunc) (nodes []nodeAddresses) {
+	for range 3 {
+		server := httptest.NewServer(handler)
+		t.Cleanup(server.Close)
+		nodes = append(nodes, nodeAddresses{server.Listener.Addr().String(), server.Listener.Addr().String()})
+	}
+	return nodes
+}
+
+// overloadedLeaders starts fake nodes that lead but are not ready, and that delay their health checks.
+// The returned function waits until HAProxy has acted on the first check of each kind on each node.
+func overloadedLeaders(t *testing.T, delay time.Duration) (nodes []nodeAddresses, awaitChecks func()) {
+	var checks atomic.Int32
+	nodes = fakeNodes(t, func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/v1/") {
+			return
+		}
+		checks.Add(1)
+		select {
+		case <-time.After(delay):
+		case <-t.Context().Done():
+		}
+		if r.URL.Path != "/livez" {
+			http.Error(w, "[-] applied: entry 7\n[+] leading: this node", http.StatusServiceUnavailable)
+		}
+	})
+	return nodes, func() {
+		require.Eventually(t, func() bool { return checks.Load() >= 2*3*3 }, clustertest.ReadyTimeout, 10*time.Millisecond)
+	}
+}
+
+func TestHAProxyKeepsABusyLeader(t *testing.T) {
+	requireProgram(t, "haproxy")
+	t.Parallel()
+	nodes, awaitChecks := overloadedLeaders(t, 700*time.Millisecond)
+	p := startHAProxy(t, nodes)
+	awaitChecks()
+	proxy{t: t, url: "http://" + p.leaderAddress}.put("k")
+}
+
+func TestHAProxyForwardsWhenAllChecksTimeOut(t *testing.T) {
+	requireProgram(t, "haproxy")
+	t.Parallel()
+	nodes, awaitChecks := overloadedLeaders(t, time.Hour)
+	p := startHAProxy(t, nodes)
+	awaitChecks()
+	p.put("k")
+	proxy{t: t, url: "http://" + p.grpcAddress}.put("k")
+}
+
+func TestNginxForwardsWhenAllChecksTimeOut(t *testing.T) {
+	requireProgram(t, "nginx")
+	t.Parallel()
+	nodes, _ := overloadedLeaders(t, time.Hour)
+	startNginx(t, nodes).put("k")
 }
 
 // suspendFollower stops a follower's process, whose ports then still accept connections.

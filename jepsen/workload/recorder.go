@@ -13,6 +13,7 @@ import (
 type Recorder struct {
 	began time.Time
 	last  atomic.Uint64
+	now   atomic.Int64 // the latest result of Now
 
 	mu     sync.Mutex
 	ops    []history.Operation
@@ -24,8 +25,16 @@ type Recorder struct {
 func NewRecorder() *Recorder { return &Recorder{began: time.Now(), kinds: map[history.Kind]bool{}} }
 
 // Now returns the nanoseconds since the start of the run. It never returns 0, which marks an
-// unfinished operation.
-func (r *Recorder) Now() int64 { return max(1, int64(time.Since(r.began))) }
+// unfinished operation. Each result is greater than the last, even while virtual time stands still,
+// because the checkers treat operations with equal times as concurrent.
+func (r *Recorder) Now() int64 {
+	for {
+		last := r.now.Load()
+		if now := max(last+1, int64(time.Since(r.began))); r.now.CompareAndSwap(last, now) {
+			return now
+		}
+	}
+}
 
 // Time converts a time on the run's clock to wall time.
 func (r *Recorder) Time(at int64) time.Time { return r.began.Add(time.Duration(at)) }

@@ -30,8 +30,8 @@ const (
 
 	// virtualLimit ends a test that waits for something that never happens.
 	virtualLimit = 15 * time.Minute
-	// stallSeconds is how many real seconds may pass while virtual time stands still.
-	stallSeconds = 120
+	// stallLimit is how much real time may pass while virtual time stands still.
+	stallLimit, stallPoll = 2 * time.Minute, 10 * time.Millisecond
 )
 
 // simulate runs a test against three ready nodes. The test must report through w.t.
@@ -127,8 +127,8 @@ func countTicks(ticks *atomic.Int64) {
 // watchForStall ends the process if virtual time stops. It counts its own wake-ups instead of
 // reading the clock, so that a process that was suspended or starved is not taken for a stalled one.
 func watchForStall(ticks *atomic.Int64, stacks *os.File) {
-	for idle := 0; idle < stallSeconds; idle++ {
-		if time.Sleep(time.Second); ticks.Swap(0) > 0 {
+	for idle := time.Duration(0); idle < stallLimit; idle += stallPoll {
+		if time.Sleep(stallPoll); ticks.Swap(0) > 0 {
 			idle = 0
 		}
 	}

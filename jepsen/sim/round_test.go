@@ -66,7 +66,8 @@ func (r *round) injectFaults() {
 		r.inject(oneOf(r.random, faults...))
 	}
 	r.repair()
-	r.basis.Windows = append(r.basis.Windows, check.Window{Name: "repaired", From: r.recorder.Now(), Recovery: recoveryLimit})
+	r.basis.Windows = append(r.basis.Windows,
+		check.Window{Name: "repaired", From: r.recorder.Now(), Recovery: recoveryLimit})
 	r.awaitReady()
 	r.await("all nodes to reach one index", r.recordDigests)
 	time.Sleep(3 * time.Second)

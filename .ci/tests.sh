@@ -69,7 +69,7 @@ can_create_networks() {
 slow_tests() {
 	local tests names directories
 	[ -s "$work/slow-list" ] || quick_tests
-	tests=$(grep -vE '^TestScenarios | \./(broker/.*|sdk/.*|internal/testkit/released.*)$' "$work/slow-list")
+	tests=$(grep -vE '^TestScenarios | \./(broker/.*|sdk/.*|jepsen/sim|internal/testkit/released.*)$' "$work/slow-list")
 	names=$(cut -d ' ' -f 1 <<<"$tests" | sort -u | paste -s -d '|')
 	mapfile -t directories < <(cut -d ' ' -f 2 <<<"$tests" | sort -u)
 	full_run -p 3 -run "^($names)\$" "${directories[@]}"
@@ -97,6 +97,13 @@ scenarios() {
 	none_skipped TestScenarios/upgrade
 	passed TestScenarios/abuse # its nodes run with the race detector
 	if can_mount_fuse && can_create_networks; then none_skipped TestScenarios; fi
+}
+
+# Virtual time lets this step share the machine with any other. Each test has its own watchdog.
+simulation() {
+	full_run -count=1 -timeout 0 ./jepsen/sim
+	only_full_tests_skipped
+	passed TestSeeds/{1,20}
 }
 
 adapters() {

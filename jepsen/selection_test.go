@@ -13,10 +13,17 @@ import (
 	"github.com/kvonce/kvonce/jepsen/scenario"
 )
 
+// simulated lists the scenarios that only disturb the network, and whose planted faults jepsen/sim
+// catches. Only the full run repeats them with real processes.
+var simulated = []string{"dropped-answers", "partitions", "delays"}
+
 // runsOnEachCommit reports whether CI runs a scenario for every commit. The number of upgrades grows
 // with each release, so it upgrades only from the oldest and the newest. The exception is the only
 // scenario with a load balancer.
 func runsOnEachCommit(s *scenario.Scenario) bool {
+	if slices.Contains(simulated, s.Name) {
+		return false
+	}
 	oldest, newest := released.Versions[0], released.Versions[len(released.Versions)-1]
 	return !s.Released || s.From == oldest || s.From == newest || s.Balanced
 }

@@ -25,7 +25,12 @@ const (
 	// testTimeout is the timeout for the "go test" command. It is longer than every timeout within
 	// the tests.
 	testTimeout = 5 * time.Minute
+
+	simulationTest, simulationPackage = "TestSeeds", "jepsen/sim"
 )
+
+// simulationViolation matches a checker's finding. A stalled or undecided seed has caught nothing.
+var simulationViolation = regexp.MustCompile(`violation in (seed .*)`)
 
 // broken checks that the tests catch the named planted faults, or all planted faults if no names
 // are given. A fault that is not caught indicates a gap in the tests, and makes the result a
@@ -79,6 +84,9 @@ func caughtBy(ctx context.Context, o *options, f *planted.Fault, work string) (s
 	if err != nil {
 		return "", err
 	}
+	if o.simulation {
+		f.Test, f.Package = simulationTest, simulationPackage
+	}
 	if f.Test != "" {
 		return caughtByTest(ctx, f, overlay)
 	}
@@ -129,8 +137,11 @@ func caughtByTest(ctx context.Context, f *planted.Fault, overlay string) (string
 		return "", err
 	}
 	test := exec.CommandContext(ctx, "go", "test", "-count=1", "-vet=off", "-timeout", testTimeout.String(),
-		"-run", "^"+f.Test+"$", overlay)
+		"-failfast", "-run", "^"+f.Test+"$", overlay)
 	test.Dir = dir
+	if f.Test == simulationTest && f.Package == simulationPackage {
+		return caughtByCommand(f, test, simulationViolation)
+	}
 	return caughtByCommand(f, test, regexp.MustCompile(regexp.QuoteMeta("--- FAIL: "+f.Test+" (")))
 }
 
@@ -141,6 +152,8 @@ func caughtByCommand(f *planted.Fault, test *exec.Cmd, failure *regexp.Regexp) (
 	test.Env = append(test.Environ(), slow.Variable+"=1", slow.FullVariable+"=", "KVONCE_SDK_DIR=")
 	out, err := test.CombinedOutput()
 	switch {
+	case simulationViolation.Match(out):
+		return fmt.Sprintf("%s: %s\n    %.300s", f.Package, f.Test, simulationViolation.FindSubmatch(out)[1]), nil
 	case failure.Match(out):
 		return f.Package + ": " + f.Test, nil
 	case err != nil:

@@ -63,6 +63,7 @@ type options struct {
 	duration, round time.Duration
 	keepGoing       bool
 	compile         bool
+	simulation      bool
 }
 
 func (o *options) flags() *pflag.FlagSet {
@@ -79,6 +80,7 @@ func (o *options) flags() *pflag.FlagSet {
 	fs.DurationVar(&o.duration, "duration", 20*time.Minute, "total duration of a soak")
 	fs.DurationVar(&o.round, "round", time.Minute, "duration of fault injection in each soak round")
 	fs.BoolVar(&o.keepGoing, "keep-going", false, "continue a soak after a violation")
+	fs.BoolVar(&o.simulation, "simulation", false, "with broken, run the simulation instead of each fault's own test")
 	fs.BoolVar(&o.compile, "compile", false, "with broken, only compile the planted faults and their tests")
 	return fs
 }

@@ -27,7 +27,8 @@ type laggards struct {
 	mu        sync.Mutex
 	sending   int                         // snapshots in flight
 	replaying map[raft.ServerID]time.Time // the end of each follower's grace period
-	// interrupted holds the followers that got a snapshot or lost a connection, as they do in a restart.
+	// interrupted maps a follower to when it last got a snapshot or lost a connection, as it does in a
+	// restart. The time is zero during a snapshot. The pacer deletes a follower that has caught up.
 	interrupted sync.Map
 }
 
@@ -41,8 +42,9 @@ func (t *laggards) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, 
 	t.mu.Lock()
 	t.sending++
 	t.mu.Unlock()
-	t.interrupted.Store(id, nil)
+	t.interrupted.Store(id, time.Time{})
 	err := t.Inner.InstallSnapshot(id, target, req, resp, content)
+	t.interrupted.Store(id, time.Now())
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.sending--
@@ -59,7 +61,7 @@ func (t *laggards) AppendEntries(id raft.ServerID, target raft.ServerAddress, re
 	if err == nil && resp.Success && len(req.Entries) > 0 {
 		t.accepted(id, req.Entries[len(req.Entries)-1].Index)
 	} else if err != nil && !isApplyLag(err) {
-		t.interrupted.Store(id, nil)
+		t.interrupted.Store(id, time.Now())
 	}
 	return err
 }

@@ -82,26 +82,27 @@ type lane struct {
 	finish   time.Duration
 	slowness float64
 	used     bool // since the last sweep
-	// spentUntil is the end of the time that the caller has spent on its proposals; see due.
-	spentUntil time.Duration
-	prompt     int // the number of proposals that may not wait
+
+	allowance allowance
+	// Of the lane's proposals, prompt counts those that may not wait.
+	count, bytes, prompt int
 }
 
 func (l *lane) add(n *fifoNode) {
-	if !n.MayWait {
-		l.prompt++
-	}
+	l.tally(&n.Proposal, 1)
 	l.push(n)
 }
 
-// take removes the first proposal. A caller never goes into debt, so work that it did while no voter
-// was behind cannot cause a long silence later.
-func (l *lane) take(now time.Duration) *Proposal {
-	if !l.first.MayWait {
-		l.prompt--
-	}
-	l.spentUntil = min(l.due(now), now)
+func (l *lane) take() *Proposal {
+	l.tally(&l.first.Proposal, -1)
 	return l.pop()
+}
+
+func (l *lane) tally(x *Proposal, sign int) {
+	l.count, l.bytes = l.count+sign, l.bytes+sign*x.Size
+	if !x.MayWait {
+		l.prompt += sign
+	}
 }
 
 // nextCost returns the expected time to apply the first proposal.

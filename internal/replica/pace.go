@@ -21,10 +21,12 @@ const (
 	maxEntryWait = 5 * time.Second
 	// A voter that has been silent for maxVoterSilence, beyond its heartbeat interval, is not responding.
 	maxVoterSilence = time.Second
+	// maxRecovery is needed because a voter that is slower than the load never catches up by itself.
+	maxRecovery = time.Minute
 
 	pacePollInterval = 20 * time.Millisecond
-	// A voter's score rises by slowScoreRate for each second in which writes wait for it, and falls by
-	// one each second. Above slowScore, it is reported. A snapshot or a pause does not reach that.
+	// A voter's score rises by slowScoreRate for each second in which writes wait for it or it is far
+	// behind, and falls by one each second. It is reported above slowScore, so a brief lag is not.
 	slowScoreRate = 4
 	slowScore     = 10 * time.Second
 )
@@ -63,7 +65,7 @@ func (p *pacer) run(ctx context.Context) {
 	})
 }
 
-// SlowFollowers returns the voters for which this node, as the leader, keeps delaying bulk writes.
+// SlowFollowers returns the voters that cannot keep up with this node, if it is the leader.
 func (r *Replica) SlowFollowers() (ids []string) {
 	r.pacer.mu.Lock()
 	defer r.pacer.mu.Unlock()
@@ -79,11 +81,9 @@ func (r *Replica) SlowFollowers() (ids []string) {
 // pacedVoter holds the state of the goroutine that follows one voter.
 type pacedVoter struct {
 	*pacer
-	id     raft.ServerID
-	behind bool
-	// recovering is true from a restart or a snapshot until the voter first catches up. Such a backlog
-	// says nothing about its speed.
-	recovering bool
+	id          raft.ServerID
+	behind      bool
+	behindSince time.Time
 	// scored is when the score was last updated, and delays was the queue's counter then.
 	scored time.Time
 	delays uint64
@@ -117,20 +117,24 @@ func (v *pacedVoter) await(ctx context.Context, index uint64) {
 		v.sleep(ctx, pacePollInterval)
 	}
 	for v.sleep(ctx, applyAllowance); time.Since(began) < maxEntryWait && ctx.Err() == nil; v.sleep(ctx, pacePollInterval) {
-		if _, interrupted := v.laggards.interrupted.LoadAndDelete(v.id); interrupted {
-			v.recovering = true
-		}
-		if !v.responds() || v.recovering && time.Since(began) > deliveryAllowance {
+		if !v.responds() || v.recovering() && time.Since(began) > deliveryAllowance {
 			v.setBehind(false)
 			return
 		}
 		if v.hasApplied(ctx, index) {
-			v.recovering = false
+			v.laggards.interrupted.Delete(v.id)
 			v.setBehind(false)
 			return
 		}
-		v.setBehind(!v.recovering)
+		v.setBehind(!v.recovering())
 	}
+}
+
+// recovering reports whether the voter has yet to catch up after a restart or a snapshot. Such a
+// backlog says nothing about its speed.
+func (v *pacedVoter) recovering() bool {
+	at, interrupted := v.laggards.interrupted.Load(v.id)
+	return interrupted && (at.(time.Time).IsZero() || time.Since(at.(time.Time)) < maxRecovery)
 }
 
 func (v *pacedVoter) responds() bool {
@@ -150,6 +154,7 @@ func (v *pacedVoter) setBehind(behind bool) {
 	switch {
 	case behind && !v.behind:
 		v.propose.queue.votersBehind.Add(1)
+		v.behindSince = time.Now()
 	case v.behind && !behind:
 		v.propose.queue.votersBehind.Add(-1)
 	}
@@ -163,8 +168,9 @@ func (v *pacedVoter) sleep(ctx context.Context, d time.Duration) {
 	case <-ctx.Done():
 	}
 	now, delays := time.Now(), v.propose.queue.delays.Load()
-	if v.behind && delays != v.delays && v.raiseScore(now.Sub(v.scored)) > slowScore {
-		v.log.Warn("slowing bulk writes, because a follower cannot keep up; check its CPU, disk and network", "follower", v.id)
+	harmful := v.behind && (delays != v.delays || now.Sub(v.behindSince) > maxEntryWait)
+	if harmful && v.raiseScore(now.Sub(v.scored)) > slowScore {
+		v.log.Warn("a follower cannot keep up with the log; check its CPU, disk and network", "follower", v.id)
 	}
 	v.scored, v.delays = now, delays
 }

@@ -8,17 +8,21 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 )
 
-// These limits apply to each caller while a voter is behind.
+// These limits apply while a voter is behind.
 const (
-	// paceFactor converts a proposal's estimate into the time that its caller must save up for it, which
-	// permits about 2,000 requests or messages per second. A caller can save up paceBurst.
-	paceFactor = 100
-	paceBurst  = time.Second
+	// A proposal's price is its estimate times a factor. All callers together can afford about 2,000
+	// requests or messages per second, and each can always afford 500.
+	sharedPaceFactor = 100
+	callerPaceFactor = 400
+	paceBurst        = 2 * time.Second
 	// maxPaceGap keeps responses coming, because a lock holder leaves a node after a second of silence.
-	maxPaceGap = 500 * time.Millisecond
-	// maxPaceDelay limits the wait of a proposal that is queued behind others. A lease renewal may be
-	// waiting in the client for it, if the client has reached its limit of requests in flight.
-	maxPaceDelay = time.Second
+	maxPaceGap = 700 * time.Millisecond
+	// maxPaceDelay limits the wait of a proposal that is queued behind others.
+	maxPaceDelay = 2 * time.Second
+	// A caller with more than this in its lane may have reached the client's limits for requests in
+	// flight. A lease renewal would then wait in the client, where the leader cannot see it.
+	maxPacedRequests = 512
+	maxPacedBytes    = 2 << 20
 	// paceRecheck is how often delayed lanes are examined.
 	paceRecheck = 10 * time.Millisecond
 )
@@ -32,17 +36,39 @@ func MayWait(c *fsm.Command) bool {
 	return c.Kind <= fsm.Transaction || c.Kind == fsm.ProcessBatch || c.Kind == fsm.ImportItems
 }
 
-// due returns when the caller will have saved up for its first proposal. All times are relative to
-// the queue's creation.
-func (l *lane) due(now time.Duration) time.Duration {
-	return max(l.spentUntil, now-paceBurst) + min(paceFactor*l.first.estimate(), maxPaceGap)
+// allowance is a token bucket that saves up to paceBurst of passing time. Its value is the time at
+// which it was empty, relative to the queue's creation.
+type allowance time.Duration
+
+func (a allowance) saved(now time.Duration) time.Duration {
+	return min(now-time.Duration(a), paceBurst)
+}
+
+// spend never leaves a debt, so work from before the pacing began cannot cause a long silence.
+func (a *allowance) spend(price, now time.Duration) { *a = allowance(now - max(a.saved(now)-price, 0)) }
+
+func (x *Proposal) prices() (caller, shared time.Duration) {
+	return min(callerPaceFactor*x.estimate(), maxPaceGap), sharedPaceFactor * x.estimate()
 }
 
 // mustWait reports whether pacing delays a lane's first proposal. A proposal that may not wait takes
 // those ahead of it along, because it must not overtake them.
 func (q *queue) mustWait(l *lane) bool {
-	return q.votersBehind.Load() > 0 && !q.draining.Load() && l.prompt == 0 &&
-		q.now < min(l.due(q.now), l.first.queued+maxPaceDelay)
+	if q.votersBehind.Load() == 0 || q.draining.Load() {
+		return false
+	}
+	if l.prompt > 0 || l.count > maxPacedRequests || l.bytes > maxPacedBytes || q.now-l.first.queued >= maxPaceDelay {
+		return false
+	}
+	caller, shared := l.first.prices()
+	return l.allowance.saved(q.now) < caller && q.allowance.saved(q.now) < shared
+}
+
+// charge records that a lane's proposal enters the log.
+func (q *queue) charge(l *lane, x *Proposal) {
+	caller, shared := x.prices()
+	l.allowance.spend(caller, q.now)
+	q.allowance.spend(shared, q.now)
 }
 
 // delay sets aside a lane, which is not in the heap, so that it is in no other caller's way.

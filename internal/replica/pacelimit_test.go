@@ -44,7 +44,18 @@ func withPacedQueue(t *testing.T, test func(*testing.T, *queue)) {
 func TestPacingLimitsSilenceAndDelay(t *testing.T) {
 	withPacedQueue(t, func(t *testing.T, q *queue) {
 		require.Len(t, takeAfter(q, 500*time.Millisecond), 1)
-		require.Len(t, takeAfter(q, 500*time.Millisecond), 9)
+		require.Len(t, takeAfter(q, 1500*time.Millisecond), 9)
+	})
+}
+
+func TestBusyCallersShareOneAllowance(t *testing.T) {
+	withPacedQueue(t, func(t *testing.T, q *queue) {
+		for session := range uint64(8) {
+			pushAll(t, q, 10, Proposal{Caller: Caller{Session: 1 + session}, Messages: 500, MayWait: true})
+		}
+		takeReady(q)
+		takeAfter(q, maxPaceGap)
+		require.LessOrEqual(t, len(takeAfter(q, maxPaceGap)), 9+2, "one for each caller, and the shared ones")
 	})
 }
 
@@ -54,11 +65,11 @@ func TestPacingSparesLightCallersAndKeepalives(t *testing.T) {
 			pushAll(t, q, 3, Proposal{Caller: Caller{Session: 2 + session}, Messages: 1000, MayWait: true})
 		}
 		takeReady(q)
-		for range 4 {
+		for range 3 {
 			pushAll(t, q, 1, Proposal{Caller: Caller{Session: 1}, Messages: 256, MayWait: true})
 			pushAll(t, q, 1, Proposal{Touch: &fsm.Touch{}})
 			require.Len(t, takeReady(q), 2)
-			time.Sleep(100 * time.Millisecond)
+			time.Sleep(paceRecheck)
 		}
 	})
 }

@@ -55,6 +55,7 @@ type queue struct {
 	delayed     []*lane
 	virtualTime time.Duration
 	now         time.Duration // from created to the last call of next
+	allowance   allowance     // shared by all lanes
 
 	count, bytes int           // of the queued proposals
 	entries      int           // in flight
@@ -113,7 +114,7 @@ func (q *queue) laneOf(c *Caller) *lane {
 	key := c.laneKey()
 	l := q.lanes[key]
 	if l == nil {
-		l = &lane{slowness: initialSlowness, spentUntil: -paceBurst}
+		l = &lane{slowness: initialSlowness, allowance: allowance(-paceBurst)}
 		q.lanes[key] = l
 	}
 	l.used = true
@@ -178,7 +179,8 @@ func (q *queue) takeTurn(b *batch, l *lane) {
 	var turn time.Duration
 	for more := true; more; more = !l.empty() && turn < turnLength && q.fits(b, l) && !q.mustWait(l) {
 		cost := l.nextCost()
-		x := l.take(q.now)
+		x := l.take()
+		q.charge(l, x)
 		b.add(x, cost)
 		s.requests, s.cost, turn = s.requests+x.requests(), s.cost+cost, turn+x.estimate()
 		if !l.empty() {

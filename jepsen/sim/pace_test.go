@@ -57,6 +57,59 @@ func slowFollowerWarning(m *member) string {
 	return ""
 }
 
+// requireLeaseKept calls start under a lease of 2 s, whose renewals wait behind the client's writes.
+func requireLeaseKept(w *world, c *client.Client, start func()) {
+	leased := c.Consumer("leased", client.WithLease(2*time.Second), client.WithExtension())
+	_, err := leased.Handle(w.t.Context(), client.Message{Key: time.Now().String(), Body: []byte("body")},
+		func(ctx context.Context, _ *client.Work) ([]byte, error) {
+			start()
+			time.Sleep(4 * time.Second)
+			return nil, context.Cause(ctx)
+		})
+	require.NoError(w.t, err)
+}
+
+func TestPacingSparesARenewalThatWaitsInTheClient(t *testing.T) {
+	slow.Test(t)
+	simulate(t, func(w *world) {
+		c := w.client()
+		w.followers()[0].slowBy(func([]byte) time.Duration { return time.Minute })
+		putLatency(w, c)
+		time.Sleep(time.Second)
+		for puts, size := range map[int]int{12_000: 1, 60: 900_000} {
+			requireLeaseKept(w, c, func() {
+				for range puts {
+					go func() {
+						_, err := c.Put(w.t.Context(), "key", make([]byte, size))
+						assert.NoError(w.t, err)
+					}()
+				}
+			})
+		}
+	})
+}
+
+func TestRestartedFollowerThatNeverCatchesUpIsNamed(t *testing.T) {
+	slow.Test(t)
+	simulate(t, func(w *world) {
+		c, leader, follower := w.client(), w.leader(), w.followers()[0]
+		write := func(seconds int) {
+			for range seconds {
+				putLatency(w, c)
+				time.Sleep(time.Second)
+			}
+		}
+		w.crash(follower)
+		follower.slow(2 * time.Second)
+		write(3)
+		w.start(follower)
+		write(50)
+		require.Empty(w.t, slowFollowerWarning(leader))
+		write(30)
+		require.Contains(w.t, slowFollowerWarning(leader), follower.id)
+	})
+}
+
 func TestSlowFollowersBuildNoBacklog(t *testing.T) {
 	slow.Test(t)
 	simulate(t, func(w *world) {
@@ -80,18 +133,12 @@ func TestSickFollowerSlowsOnlyBulkWork(t *testing.T) {
 		rate := floodWithBatches(w, bulk, 4)
 		time.Sleep(2 * time.Second)
 		require.InDelta(w.t, 2000, rate(5*time.Second), 500)
-		require.Contains(w.t, slowFollowerWarning(leader), "because "+sick.id+" cannot")
+		require.Contains(w.t, slowFollowerWarning(leader), sick.id+" cannot")
 		for range 50 {
 			require.Less(w.t, putLatency(w, light), 150*time.Millisecond)
 		}
 
-		leased := bulk.Consumer("leased", client.WithLease(2*time.Second), client.WithExtension())
-		_, err := leased.Handle(w.t.Context(), client.Message{Key: "long", Body: []byte("body")},
-			func(ctx context.Context, _ *client.Work) ([]byte, error) {
-				time.Sleep(4 * time.Second)
-				return nil, context.Cause(ctx)
-			})
-		require.NoError(w.t, err, "renewals wait behind the client's batches")
+		requireLeaseKept(w, bulk, func() {})
 
 		w.isolate(sick)
 		time.Sleep(2500 * time.Millisecond)

@@ -65,7 +65,7 @@ func paceWarnings(slow []string) []health.Warning {
 		return nil
 	}
 	return []health.Warning{{Name: "follower_slow", Message: fmt.Sprintf(
-		"bulk writes are slowed, because %[1]s cannot keep up with the log; check the CPU, disk and network of %[1]s",
+		"%s cannot keep up with the log, which slows bulk writes and failovers; check the CPU, disk and network there",
 		strings.Join(slow, " and "))}}
 }
 

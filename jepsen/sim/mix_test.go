@@ -35,8 +35,9 @@ func drawMix(seed uint64) mix {
 	random := rand.New(rand.NewPCG(seed, 79))
 	coin := func() bool { return random.IntN(2) == 0 }
 	m := mix{seed: seed, route: oneOf(random, direct, balancedRoute, pinnedRoute), roles: coin(), journals: coin(),
-		locks: coin(), batches: coin(), watches: coin(), shortTTL: coin(), compacts: coin() || coin()}
-	m.copies = !m.roles // A copier sends no token.
+		locks: coin(), batches: coin(), watches: coin(), shortTTL: coin(), compacts: coin()}
+	m.compacts = m.compacts || coin() // Most seeds should restore a snapshot.
+	m.copies = !m.roles               // A copier sends no token.
 	return m
 }
 

@@ -84,6 +84,8 @@ type lane struct {
 	used     bool // since the last sweep
 
 	allowance allowance
+	// leasedUntil exempts the caller from pacing, because a handler's writes must fit into its lease.
+	leasedUntil time.Duration
 	// Of the lane's proposals, prompt counts those that may not wait.
 	count, bytes, prompt int
 }

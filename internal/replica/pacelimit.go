@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"container/heap"
 	"time"
 
@@ -15,6 +16,8 @@ const (
 	sharedPaceFactor = 100
 	callerPaceFactor = 400
 	paceBurst        = 2 * time.Second
+	// An HTTP caller starts with less, because it may use a new connection for each batch.
+	connectionBurst = 125 * time.Millisecond
 	// maxPaceGap keeps responses coming, because a lock holder leaves a node after a second of silence.
 	maxPaceGap = 700 * time.Millisecond
 	// maxPaceDelay limits the wait of a proposal that is queued behind others.
@@ -36,9 +39,24 @@ func MayWait(c *fsm.Command) bool {
 	return c.Kind <= fsm.Transaction || c.Kind == fsm.ProcessBatch || c.Kind == fsm.ImportItems
 }
 
+// LeaseOf returns the duration of the lease that a command asks for, or 0, for [Proposal.Lease].
+func LeaseOf(c *fsm.Command, s *fsm.State) time.Duration {
+	if c.Inbox == nil || c.Inbox.Kind != inbox.Begin {
+		return 0
+	}
+	return time.Duration(cmp.Or(c.Inbox.Lease, s.Settings()[fsm.InboxLease])) * time.Millisecond
+}
+
 // allowance is a token bucket that saves up to paceBurst of passing time. Its value is the time at
 // which it was empty, relative to the queue's creation.
 type allowance time.Duration
+
+func (c *Caller) initialAllowance(now time.Duration) allowance {
+	if c.Client == 0 && c.Session == 0 {
+		return allowance(now - connectionBurst)
+	}
+	return allowance(now - paceBurst)
+}
 
 func (a allowance) saved(now time.Duration) time.Duration {
 	return min(now-time.Duration(a), paceBurst)
@@ -54,7 +72,7 @@ func (x *Proposal) prices() (caller, shared time.Duration) {
 // mustWait reports whether pacing delays a lane's first proposal. A proposal that may not wait takes
 // those ahead of it along, because it must not overtake them.
 func (q *queue) mustWait(l *lane) bool {
-	if q.votersBehind.Load() == 0 || q.draining.Load() {
+	if q.votersBehind.Load() == 0 || q.draining.Load() || q.now < l.leasedUntil {
 		return false
 	}
 	if l.prompt > 0 || l.count > maxPacedRequests || l.bytes > maxPacedBytes || q.now-l.first.queued >= maxPaceDelay {
@@ -69,6 +87,7 @@ func (q *queue) charge(l *lane, x *Proposal) {
 	caller, shared := x.prices()
 	l.allowance.spend(caller, q.now)
 	q.allowance.spend(shared, q.now)
+	l.leasedUntil = max(l.leasedUntil, q.now+x.Lease)
 }
 
 // delay sets aside a lane, which is not in the heap, so that it is in no other caller's way.

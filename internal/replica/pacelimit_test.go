@@ -74,6 +74,15 @@ func TestPacingSparesLightCallersAndKeepalives(t *testing.T) {
 	})
 }
 
+func TestNewHTTPConnectionDoesNotEscapePacing(t *testing.T) {
+	withPacedQueue(t, func(t *testing.T, q *queue) {
+		pushAll(t, q, 1, Proposal{Caller: Caller{Address: "127.0.0.1:1"}, Messages: 500, MayWait: true})
+		require.Empty(t, takeReady(q))
+		pushAll(t, q, 1, Proposal{Caller: Caller{Address: "127.0.0.1:2"}, Messages: 50, MayWait: true})
+		require.Len(t, takeReady(q), 1)
+	})
+}
+
 func TestRenewalTakesEarlierBatchesAlong(t *testing.T) {
 	withPacedQueue(t, func(t *testing.T, q *queue) {
 		pushAll(t, q, 1, Proposal{})

@@ -79,6 +79,8 @@ type Proposal struct {
 	Messages int
 	// Cost is the result of CostOf for a proposal that has a command.
 	Cost time.Duration
+	// Lease is the result of LeaseOf for a proposal that has a command.
+	Lease time.Duration
 	// Recheck, if set, is called just before the proposal enters the log, and its error rejects the
 	// proposal. Other callers may have overtaken it and changed what admitted it. It must not block.
 	Recheck func() error

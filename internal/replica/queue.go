@@ -114,7 +114,7 @@ func (q *queue) laneOf(c *Caller) *lane {
 	key := c.laneKey()
 	l := q.lanes[key]
 	if l == nil {
-		l = &lane{slowness: initialSlowness, allowance: allowance(-paceBurst)}
+		l = &lane{slowness: initialSlowness, allowance: c.initialAllowance(time.Since(q.created))}
 		q.lanes[key] = l
 	}
 	l.used = true

@@ -62,8 +62,9 @@ func requireLeaseKept(w *world, c *client.Client, start func()) {
 	leased := c.Consumer("leased", client.WithLease(2*time.Second), client.WithExtension())
 	_, err := leased.Handle(w.t.Context(), client.Message{Key: time.Now().String(), Body: []byte("body")},
 		func(ctx context.Context, _ *client.Work) ([]byte, error) {
+			time.Sleep(2 * time.Second) // The first term of a lease is not paced at all.
 			start()
-			time.Sleep(4 * time.Second)
+			time.Sleep(3 * time.Second)
 			return nil, context.Cause(ctx)
 		})
 	require.NoError(w.t, err)
@@ -139,9 +140,18 @@ func TestSickFollowerSlowsOnlyBulkWork(t *testing.T) {
 		}
 
 		requireLeaseKept(w, bulk, func() {})
+		fixed := bulk.Consumer("fixed", client.WithLease(2*time.Second))
+		_, err := fixed.Handle(w.t.Context(), client.Message{Key: "key", Body: []byte("body")},
+			func(ctx context.Context, _ *client.Work) ([]byte, error) {
+				for range 4 {
+					putLatency(w, bulk)
+				}
+				return nil, context.Cause(ctx)
+			})
+		require.NoError(w.t, err, "a handler's own writes must not outlast its lease")
 
 		w.isolate(sick)
-		time.Sleep(2500 * time.Millisecond)
+		time.Sleep(4 * time.Second) // for the silence, a query that times out, and the wait for the next entry
 		require.Greater(w.t, rate(time.Second), 0.7*leaderRate, "a silent follower does not count")
 		leader.slow(time.Millisecond) // only to save CPU time
 		w.await("the warning to clear", func() bool { return slowFollowerWarning(leader) == "" })

@@ -175,7 +175,8 @@ func (q *requestHandler) write(c transport.Caller, r *kvoncev1.Request, reply fu
 	}
 	reply = q.consumerCalls.counting(&decoded, reply)
 	p := replica.Proposal{
-		Caller: q.queuedAs(c), Cost: replica.CostOf(&decoded, q.replica.View()), MayWait: replica.MayWait(&decoded),
+		Caller: q.queuedAs(c), Cost: replica.CostOf(&decoded, q.replica.View()),
+		MayWait: replica.MayWait(&decoded), Lease: replica.LeaseOf(&decoded, q.replica.View()),
 		// Recompute the verifier, because the state that was read before the request was admitted
 		// may have been stale.
 		Client: c.ClientID, Verifier: q.verifier(c), Size: len(command) + 64, Messages: len(decoded.Calls),
@@ -347,7 +348,8 @@ func (q *requestHandler) proposeUnregistered(
 	}
 	reply = q.consumerCalls.counting(c, reply)
 	q.proposeIfSpace(c, replica.Proposal{
-		Caller: q.queuedAs(caller), Cost: replica.CostOf(c, q.replica.View()), MayWait: replica.MayWait(c),
+		Caller: q.queuedAs(caller), Cost: replica.CostOf(c, q.replica.View()),
+		MayWait: replica.MayWait(c), Lease: replica.LeaseOf(c, q.replica.View()),
 		Item: &fsm.Item{Kind: fsm.ItemUnregistered, Command: command}, Size: len(command) + 16, Messages: len(c.Calls),
 		Reply: q.onResult(recipientOf(caller.Claim, c), reply), Trace: trace, Recheck: recheck,
 	}, reply)

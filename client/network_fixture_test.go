@@ -62,7 +62,11 @@ func (n *clientNetwork) route(addr string, m *memcluster.Node) {
 
 func (n *clientNetwork) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if addr == n.distant {
-		time.Sleep(10 * time.Millisecond)
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
 	}
 	n.mu.Lock()
 	m, routed := n.routes[addr]

@@ -49,11 +49,23 @@ func (c *catalog) openDatabase(g *generation, mode openMode) (*database, error) 
 		}
 	}
 	c.caches.attach(o, c.options.MaxOpenFiles)
-	db, err := pebble.Open(g.dir, o)
+	db, err := openPebble(g.dir, o)
 	if err != nil {
 		return nil, err
 	}
 	return &database{DB: db, options: o}, nil
+}
+
+// openPebble returns an error where Pebble panics because it cannot sync the directory.
+func openPebble(dir string, o *pebble.Options) (_ *pebble.DB, err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			if err, _ = v.(error); !isSystemError(err) {
+				panic(v)
+			}
+		}
+	}()
+	return pebble.Open(dir, o)
 }
 
 // sealedFS saves the seven file descriptors with which Pebble would lock and sync a database. A sealed

@@ -52,6 +52,7 @@ func TestUsageErrorsSendNothing(t *testing.T) {
 		{"", []string{"get", ""}, "KEY is empty"},
 		{"", []string{"get", "a", "--consistency", "eventual"}, "--consistency is"},
 		{"", []string{"get", "a", "--max-age", "1s"}, "--max-age requires"},
+		{"", []string{"list", "--count", "--values"}, "--count cannot be combined with --values"},
 		{"", []string{"delete", "--prefix", ""}, "KEY is empty"},
 		{"", []string{"incr", "a", "--by", "x"}, "--by"},
 		{"", []string{"incr", "a", "5"}, "see 'kvclient help incr'"},

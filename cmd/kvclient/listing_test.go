@@ -134,3 +134,37 @@ func TestLongKeyListingOutlastsTheTimeoutAndReportsItsStalestPage(t *testing.T) 
 		require.True(t, want.String() == got.String())
 	})
 }
+
+func TestCountSumsPages(t *testing.T) {
+	const progress = "kvclient: counted 11 keys so far\n"
+	for name, c := range map[string]struct {
+		output, stdout, stderr string
+		limit                  uint64
+		err                    error
+	}{
+		"plain":   {stdout: "30\n", stderr: progress},
+		"limit":   {limit: 15, stdout: "15\n", stderr: progress},
+		"failure": {err: client.ErrUnavailable, stderr: progress},
+		"json":    {output: "json", stdout: `{"count":30,"index":7,"node":"n1","replayed":false,"revision":0,"term":0}` + "\n"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a, stdout := listingApp(t, c.output)
+			var stderr strings.Builder
+			a.stderr = &stderr
+			l := listing{app: a, count: true, limit: c.limit}
+			err := l.printPages(func(yield func(client.Page, error) bool) {
+				for i := range uint64(3) {
+					time.Sleep(progressInterval * 3 / 4)
+					if !yield(client.Page{Meta: client.Meta{Node: "n1", Index: 7 + i}, KeyValues: make([]client.KeyValue, 10)}, nil) {
+						return
+					}
+				}
+				if c.err != nil {
+					yield(client.Page{}, c.err)
+				}
+			})
+			require.ErrorIs(t, err, c.err, name)
+			require.Equal(t, []string{c.stdout, c.stderr}, []string{stdout.String(), stderr.String()}, name)
+		})
+	}
+}

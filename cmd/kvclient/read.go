@@ -67,7 +67,8 @@ var getCommand = &command{
 		prefix := fs.Bool("prefix", false, "print all keys that start with KEY, with their values")
 		return func(ctx context.Context, a *app, args []string) error {
 			if *prefix {
-				return a.list(ctx, args[0], true, 0, r)
+				l := listing{app: a, values: true, flags: r}
+				return l.printPrefix(ctx, args[0])
 			}
 			return a.get(ctx, args[0], r)
 		}
@@ -93,50 +94,62 @@ func (a *app) get(ctx context.Context, key string, r readFlags) error {
 
 var listCommand = &command{
 	name: "list", args: "[PREFIX]", summary: "List the keys that start with a prefix, in byte order.",
-	details:  "PREFIX is literal: * is not a wildcard. With -o table, VALUE is empty unless you pass --values.",
-	examples: "kvclient list\nkvclient list session/ --values --limit 20\nkvclient list accounts/ --values --consistent\n", minArgs: 0, maxArgs: 1,
+	details: `PREFIX is literal: * is not a wildcard. With -o table, VALUE is empty unless you pass --values.
+Keys are read in pages, so a list or count is not a snapshot unless you pass --consistent. That flag
+also makes the node send the values.`,
+	examples: "kvclient list\nkvclient list session/ --values --limit 20\nkvclient list accounts/ --values --consistent\n" +
+		"kvclient list session/ --count\n",
+	minArgs: 0, maxArgs: 1,
 	prepare: func(fs *pflag.FlagSet) runner {
 		var r readFlags
 		r.defineForListing(fs)
 		values := fs.Bool("values", false, "also print the values")
-		limit := fs.Uint64("limit", 0, "maximum number of keys to list; 0 for all")
+		limit := fs.Uint64("limit", 0, "maximum number of keys to list or count; 0 for all")
+		count := fs.Bool("count", false, "print only the number of keys")
 		return func(ctx context.Context, a *app, args []string) error {
+			if *count && *values {
+				return usagef("--count cannot be combined with --values")
+			}
 			prefix := ""
 			if len(args) > 0 {
 				prefix = args[0]
 			}
-			return a.list(ctx, prefix, *values, *limit, r)
+			l := listing{app: a, values: *values, count: *count, limit: *limit, flags: r}
+			return l.printPrefix(ctx, prefix)
 		}
 	},
 }
 
-func (a *app) list(ctx context.Context, prefix string, values bool, limit uint64, r readFlags) error {
-	options, err := r.options()
+func (l *listing) printPrefix(ctx context.Context, prefix string) error {
+	options, err := l.flags.options()
 	if err != nil {
 		return err
 	}
-	if !values {
+	if !l.values {
 		options = append(options, client.KeysOnly())
 	}
-	if limit > 0 {
-		options = append(options, client.Limit(limit))
+	if l.limit > 0 {
+		options = append(options, client.Limit(l.limit))
 	}
-	return a.withReadClient(ctx, func(ctx context.Context, c *client.Client) error {
-		l := listing{app: a, values: values, limit: limit, flags: r}
+	return l.withReadClient(ctx, func(ctx context.Context, c *client.Client) error {
 		return l.printPages(c.Pages(ctx, prefix, string(kvoncev1.PrefixEnd([]byte(prefix))), options...))
 	})
 }
 
-// listing prints a list of keys.
+// listing prints a list of keys, or their number.
 type listing struct {
 	*app
 	values bool
+	count  bool
 	limit  uint64
 	flags  readFlags
 	oldest client.Page // the page with the lowest log index
 }
 
 func (l *listing) printPages(pages iter.Seq2[client.Page, error]) error {
+	if l.count {
+		return l.printCount(pages)
+	}
 	switch l.output {
 	case "json":
 		// The oldest page's metadata precedes the keys, and any serializable page can be the oldest.
@@ -155,6 +168,22 @@ func (l *listing) printPages(pages iter.Seq2[client.Page, error]) error {
 		}
 		return []string{quoted(kv.Key)}
 	})
+}
+
+// printCount prints no number after an error, because a partial count looks like a complete one.
+func (l *listing) printCount(pages iter.Seq2[client.Page, error]) error {
+	var count uint64
+	nextProgress := time.Now().Add(progressInterval)
+	for _, err := range l.keys(pages) {
+		if err != nil {
+			return err
+		}
+		if count++; time.Now().After(nextProgress) {
+			nextProgress = time.Now().Add(progressInterval)
+			l.hint("counted %d keys so far", count)
+		}
+	}
+	return l.printResult(number(count)+"\n", fields{"count": count}.age(l.oldest.Age), l.oldest.Meta)
 }
 
 // keys iterates over the keys up to the limit, and applies --timeout to each page.

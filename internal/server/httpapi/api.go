@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/url"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/kvonce/kvonce/internal/state/access"
+	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 	"github.com/kvonce/kvonce/internal/wire/accept"
 	"github.com/kvonce/kvonce/internal/wire/budget"
 	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
@@ -27,6 +29,7 @@ type api struct {
 	node   Node
 	pools  *budget.Node
 	errors *prometheus.CounterVec // by code
+	log    logthrottle.Logger
 	// running is a context that is cancelled when the server shuts down.
 	running context.Context
 	stop    context.CancelFunc
@@ -34,6 +37,7 @@ type api struct {
 
 func newAPI(n Node) *api {
 	a := &api{node: n, pools: budget.Of(n), errors: newErrorCounter()}
+	a.log.Unthrottled = slog.New(slog.DiscardHandler)
 	a.running, a.stop = context.WithCancel(context.Background())
 	return a
 }

@@ -155,6 +155,8 @@ func (a *api) send(w http.ResponseWriter, r *request, t *kvoncev1.Txn) (*kvoncev
 	out := r.reserveForWrite(a.node.Call(r.Context(), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}}))
 	if out.GetOutcome() == kvoncev1.Outcome_REFUSED {
 		out.Outcome = kvoncev1.Outcome_NOT_APPLIED // without an Idempotency-Key, this attempt is the only one
+	} else {
+		a.warnOfIgnoredKey(r)
 	}
 	return out, nil
 }

@@ -284,7 +284,7 @@ fuzz() {
 # concurrent_packages lists the packages of the programs and libraries in which the code or the
 # tests use goroutines, channels or synchronization.
 concurrent_packages() {
-	go list -deps ./cmd/... ./client/... ./broker/kv... | sed -n "s,^$module/,./,p" | sort |
+	go list -deps ./cmd/... ./client/... ./kvoncetest ./broker/kv... | sed -n "s,^$module/,./,p" | sort |
 		comm -12 - <(packages '^\s*go [a-z]|\.Go\(|make\(chan |\.AfterFunc\(|"sync(/atomic)?"' '*.go' ':!*.pb.go')
 }
 

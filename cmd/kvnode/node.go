@@ -106,7 +106,7 @@ func (o *nodeOptions) build(fs *pflag.FlagSet, logs io.Writer) (*node.Node, *slo
 	if err != nil {
 		return nil, nil, err
 	}
-	o.config.Logger = log
+	o.config.Logger, o.config.Profiles = log, profileHandler()
 	if o.otlp != "" {
 		if o.stopTraces, err = startTracing(o.otlp, &o.config, log); err != nil {
 			return nil, nil, err

@@ -89,6 +89,12 @@ func (r *Replica) campaign(ctx context.Context, id string, term uint64) {
 	}
 }
 
+// Campaign starts an election without waiting for Raft's timeout, unless this node has a leader or
+// is already a candidate. It is for a caller that has just started all nodes.
+func (r *Replica) Campaign(ctx context.Context) {
+	r.transport.Stand(ctx, func() bool { return r.Leader() == nil && r.raft.State() == raft.Follower })
+}
+
 // leaderStatus is what this node has determined about a leader whose connections have closed.
 type leaderStatus int
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"net/http/pprof"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -42,10 +41,9 @@ func (n *Node) adminHandler() http.Handler {
 	healthpb.RegisterHealthServer(s, readiness{service: n.service})
 	mux := http.NewServeMux()
 	mux.Handle("/", s)
-	mux.HandleFunc("/debug/pprof/", pprof.Index)
-	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
-	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
-	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
+	if n.config.Profiles != nil {
+		mux.Handle("/debug/pprof/", n.config.Profiles)
+	}
 	return mux
 }
 

@@ -111,6 +111,9 @@ func (n *Node) Service() *service.Service { return n.service }
 // stopping.
 func (n *Node) KeepLeadership() { n.keepLeadership.Store(true) }
 
+// Campaign calls Replica.Campaign. The node must have started.
+func (n *Node) Campaign(ctx context.Context) { n.replica.Load().Campaign(ctx) }
+
 // Run runs the node until ctx is cancelled, then stops it gracefully within 10 s. It returns
 // immediately on a fatal error, such as a stalled or failed disk; see ExitCode.
 func (n *Node) Run(ctx context.Context) (err error) {

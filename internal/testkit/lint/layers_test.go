@@ -65,13 +65,23 @@ func TestInternalDirectoriesFollowDocumentedOrder(t *testing.T) {
 }
 
 func TestProgramsAndLibrariesDoNotImportTestFixtures(t *testing.T) {
-	shipped := regexp.MustCompile("^" + module + `((cmd|client|broker|transport)(/\w+)?|fsm|registry|inbox)$`)
+	shipped := regexp.MustCompile("^" + module + `((cmd|client|broker|transport)(/\w+)?|fsm|registry|inbox|kvoncetest)$`)
 	imports := importGraph(t)
 	for path := range imports {
 		for _, dependency := range dependencies(imports, path) {
 			if shipped.MatchString(path) && groupOf(dependency) == "internal/testkit" {
 				t.Errorf("%s depends on %s", path, dependency)
 			}
+		}
+	}
+}
+
+func TestClientLibrariesDoNotLinkTheServer(t *testing.T) {
+	imports := importGraph(t)
+	for _, library := range []string{"client", "client/clienttest", "client/idempotent"} {
+		require.Contains(t, imports, module+library)
+		for _, dependency := range dependencies(imports, module+library) {
+			require.NotRegexp(t, "/internal/(server|replica)|/hashicorp/", dependency, library)
 		}
 	}
 }

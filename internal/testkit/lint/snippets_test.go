@@ -57,6 +57,7 @@ import (
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/idempotent"
 	"github.com/kvonce/kvonce/client/sqlinbox"
+	"github.com/kvonce/kvonce/kvoncetest"
 )
 
 var _ = []any{errors.New, fmt.Println, http.Error, client.Open, idempotent.Key, otel.GetTracerProvider,

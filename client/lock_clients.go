@@ -59,11 +59,7 @@ func (c *Client) openLockClient(ttl time.Duration) *Client {
 	config := c.config
 	config.forLocks, config.ttl = true, ttl
 	config.journal, config.ordered, config.eager, config.maxUnresolved = "", false, false, 0
-	if name := config.name + " (locks)"; config.name == "" {
-		config.name = "locks"
-	} else if len(name) <= maxNameBytes {
-		config.name = name
-	}
+	config.name = config.lockClientName()
 	owner := newClient(c.ctx, config)
 	// Copy all known addresses, because the configured nodes may have been replaced. The locks must
 	// be in the same cluster as the data that they guard.

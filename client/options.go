@@ -48,6 +48,7 @@ type Option func(*config)
 type config struct {
 	endpoints     []string
 	name          string
+	nameSet       bool
 	ttl           time.Duration
 	ordered       bool
 	pinned        bool
@@ -110,7 +111,8 @@ func WithPinnedEndpoints(endpoints ...string) Option {
 }
 
 // WithName sets the name that operators see next to the client ID: at most 256 bytes of UTF-8.
-func WithName(name string) Option { return func(c *config) { c.name = name } }
+// The default is program@host:pid, or program@host with [WithJournal]. Pass "" for no name.
+func WithName(name string) Option { return func(c *config) { c.name, c.nameSet = name, true } }
 
 // WithTTL sets how much cluster time may pass without a request or automatic keepalive before the
 // client expires. With default cluster settings, the range is 5 s to 24 h and the default is 5 min.
@@ -164,6 +166,9 @@ func configOf(options []Option) (config, error) {
 	c := config{endpoints: DefaultEndpoints, timing: defaultTiming()}
 	for _, o := range options {
 		o(&c)
+	}
+	if !c.nameSet {
+		c.name = c.defaultName()
 	}
 	if c.log == nil {
 		c.log = slog.Default()

@@ -232,7 +232,7 @@ func (g *fakeRegistry) touch(id uint64, verifier string, p *kvoncev1.Progress) *
 func (g *fakeRegistry) register(r *kvoncev1.Register) *kvoncev1.Response {
 	for _, c := range g.clients {
 		if c.verifier == string(r.GetVerifier()) {
-			if c.sent {
+			if c.sent || c.name != r.GetName() {
 				return refusal(kvoncev1.Code_VERIFIER_USED)
 			}
 			return g.registration(c)

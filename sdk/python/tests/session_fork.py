@@ -51,6 +51,8 @@ def run_child(session, lock, lifetime):
     assert raises("LOCK_HELD", lambda: session.lock(prefix + "lock", ttl=TTL, wait=0))
     assert session.increment(prefix + "counter") == 21
     session.put_ephemeral(prefix + "child", "")
+    names = {url.params["name"] for url in requests if url.path.endswith("/register")}
+    assert {name.rpartition(":")[2] for name in names} == {f"{os.getpid()}", f"{os.getpid()}(locks)"}
     # By the time of its own fourth keepalive, the parent's would have been due too.
     while sum(url.path.endswith("/keepalive") for url in requests) < 4:
         time.sleep(0.05)

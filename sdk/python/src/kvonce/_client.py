@@ -105,7 +105,7 @@ class Client:
 
         Args:
             ttl: How long its ephemeral keys outlive a crash. The default is `client_ttl_ms`.
-            name: A label for `kvclient clients`.
+            name: A label for `kvclient clients`, or "" for none. The default is `program@host:pid`.
         """
         return Session(self._runner, SessionFlows(self._cluster, self._background, self._registrars, ttl, name))
 

@@ -6,6 +6,7 @@ import { type Data, percentEncode, toBytes, toKey } from "../core/bytes.js";
 import { invalid, InvalidArgumentError, KvonceError } from "../core/errors.js";
 import { type JsonObject, stringify } from "../core/json.js";
 import { checkDuration, checkDurationOrZero, checkFields, optional, typeName } from "../core/validate.js";
+import { defaultName } from "./default-name.js";
 import type { Lifetime, Lost } from "./lifetime.js";
 import { acquire, lockLost, type Place } from "./lock-queue.js";
 import type { CallOptions, IncrementOptions, PutOptions } from "./options.js";
@@ -23,7 +24,7 @@ const MAX_LOCK_TTL_MS = 60_000;
 export interface SessionOptions {
   /** How long ephemeral keys outlive a crash. Default: the setting `client_ttl_ms`. */
   ttlMs?: number | undefined;
-  /** A label for `kvclient clients`. */
+  /** A label for `kvclient clients`, or "" for none. Default: `program@host:pid`. */
   name?: string | undefined;
 }
 
@@ -96,7 +97,7 @@ abstract class Writer {
  */
 export class Session extends Writer {
   readonly #connection: Connection;
-  readonly #name: string;
+  readonly #lockLabel: string;
   readonly #closed = new AbortController();
   readonly #writes: Registrar;
   readonly #locksByTtl = new Map<number, Registrar>();
@@ -107,10 +108,11 @@ export class Session extends Writer {
     super();
     checkFields("options", options, ["ttlMs", "name"]);
     this.#connection = connection;
-    this.#name = optional("name", options.name, checkText) ?? "";
-    const size = Buffer.byteLength(this.#name);
+    const name = optional("name", options.name, checkText);
+    const size = Buffer.byteLength(name ?? "");
     if (size > MAX_NAME_BYTES) throw invalid(`name has ${size} bytes; the limit is ${MAX_NAME_BYTES}`);
-    this.#writes = this.#newRegistrar(this.#name, optional("ttlMs", options.ttlMs, checkTtl), ephemeralLost);
+    this.#lockLabel = lockLabel(name);
+    this.#writes = this.#newRegistrar(name ?? defaultName(), optional("ttlMs", options.ttlMs, checkTtl), ephemeralLost);
   }
 
   override txn(txn: Txn, options: CallOptions = {}): Promise<TxnResult> {
@@ -149,8 +151,7 @@ export class Session extends Writer {
     const value = optional("value", options.value, toBytes) ?? new Uint8Array();
     const waitMs = optional("waitMs", options.waitMs, checkDurationOrZero) ?? Infinity;
     const { access, limits, closingLimits } = this.#connection;
-    const label = this.#name ? `${this.#name} (locks)` : "locks";
-    const registrar = this.#locksByTtl.get(ttlMs) ?? this.#newRegistrar(label, ttlMs, lockLost);
+    const registrar = this.#locksByTtl.get(ttlMs) ?? this.#newRegistrar(this.#lockLabel, ttlMs, lockLost);
     this.#locksByTtl.set(ttlMs, registrar);
     const place = await acquire(access, registrar, { name, value, waitMs }, limits(options));
     return new Lock(place, closingLimits, (txn, callOptions) => this.#txn(txn, callOptions, place));
@@ -243,6 +244,12 @@ function checkTtl(name: string, value: unknown): number {
 
 function isEphemeral({ put }: JsonObject): boolean {
   return (put as JsonObject | undefined)?.ephemeral === true;
+}
+
+function lockLabel(name: string | undefined): string {
+  // A space would shift the columns of `kvclient clients`.
+  if (name === undefined) return `${defaultName()}(locks)`;
+  return name ? `${name} (locks)` : "locks";
 }
 
 function checkText(name: string, value: unknown): string {

@@ -12,6 +12,7 @@ from .._lifetime import Lifetime
 from .._txn import Compare, Op, TxnResult, check_txn, encode_txn, parse_txn
 from .background import Background
 from .cluster import Cluster
+from .default_name import default_name
 from .flow import Flow
 from .lock_queue import Place, acquire, lock_lost
 from .registrar import Registrar, Registrars, close_all, closed_error
@@ -26,12 +27,12 @@ class SessionFlows:
     ) -> None:
         cluster.check_open()
         self._cluster, self._background, self._everyone = cluster, background, everyone
-        self._name = b"" if name is None else to_bytes("name", name)
-        if len(self._name) > _MAX_NAME_BYTES:
+        self._name = None if name is None else to_bytes("name", name)
+        if self._name and len(self._name) > _MAX_NAME_BYTES:
             raise invalid(f"name has {len(self._name)} bytes; the limit is {_MAX_NAME_BYTES}")
-        self._query = _query(self._name, None if ttl is None else to_milliseconds("ttl", ttl))
+        self._ttl_ms = None if ttl is None else to_milliseconds("ttl", ttl)
         # The process ID is part of the key, so that a forked child registers for itself.
-        self._registrars: dict[tuple[int, str, bool], Registrar] = {}
+        self._registrars: dict[tuple[int, int | None, bool], Registrar] = {}
         self._closed = False
 
     def close(self) -> Flow[None]:
@@ -47,7 +48,7 @@ class SessionFlows:
         lock: Place | None = None,
     ) -> Flow[TxnResult]:
         compare, then, otherwise = check_txn(compare, then, otherwise)
-        registrar, limit = self._registrar(self._query, locks=False), self._cluster.timeout_or_default(timeout)
+        registrar, limit = self._registrar(self._ttl_ms, locks=False), self._cluster.timeout_or_default(timeout)
         fence = [Op.check_lock(lock.key)] if lock else []
 
         def parse(registration: Registration, response: httpx.Response) -> TxnResult:
@@ -90,18 +91,25 @@ class SessionFlows:
         to_key("name", name)
         if not 1 <= (seconds := to_seconds("ttl", ttl)) <= 60:
             raise invalid(f"the ttl of a lock must be from 1 to 60 seconds, not {seconds}")
-        query = _query(self._name + b" (locks)" if self._name else b"locks", to_milliseconds("ttl", ttl))
         limit = None if wait is None else to_seconds("wait", wait, allow_zero=True)
-        registrar = self._registrar(query, locks=True)
+        registrar = self._registrar(to_milliseconds("ttl", ttl), locks=True)
         return acquire(registrar, name, to_bytes("value", value), limit, self._cluster.timeout_or_default(timeout))
 
     def unlock(self, lock: Place, timeout: Duration | None) -> Flow[None]:
         return lock.unlock(self._cluster.timeout_or_default(timeout))
 
-    def _registrar(self, query: str, *, locks: bool) -> Registrar:
-        key = os.getpid(), query, locks
+    def _label(self, *, locks: bool) -> bytes:
+        if self._name is None:  # A space would shift the columns of `kvclient clients`.
+            return default_name() + (b"(locks)" if locks else b"")
+        if not locks:
+            return self._name
+        return self._name + b" (locks)" if self._name else b"locks"
+
+    def _registrar(self, ttl_ms: int | None, *, locks: bool) -> Registrar:
+        key = os.getpid(), ttl_ms, locks
         if not (registrar := self._registrars.get(key)):
             lost: Callable[[str], KvonceError] = lock_lost if locks else _ephemeral_lost
+            query = _query(self._label(locks=locks), ttl_ms)
             registrar = self._registrars.setdefault(key, Registrar(self._cluster, self._background, lost, query))
             self._everyone.add(registrar)
         self._cluster.check_open()

@@ -70,21 +70,22 @@ public final class Client implements AutoCloseable {
 
     /** Returns a new session, for frequent writes and ephemeral keys. It has this client's timeout. */
     public Session session() {
-        return session("", null);
+        return session(null, null);
     }
 
     /**
      * Like {@link #session()}, with options.
      *
-     * @param name a label for operators, which may be empty
+     * @param name a label for operators, which may be empty, or null for {@code program@host:pid}
      * @param ttl how long the session outlasts a crash, or null for the cluster's default
      */
-    public Session session(String name, @Nullable Duration ttl) {
+    public Session session(@Nullable String name, @Nullable Duration ttl) {
         cluster.checkOpen();
         if (idempotencyKey != null) {
             throw KvonceException.invalid("a session cannot use an idempotency key; write through the client instead");
         }
-        byte[] label = name.isEmpty() ? Bytes.EMPTY : Bytes.sized("name", Bytes.utf8("name", name), 256);
+        String text = name == null ? DefaultName.get() : name;
+        byte[] label = text.isEmpty() ? Bytes.EMPTY : Bytes.sized("name", Bytes.utf8("name", text), 256);
         String expiry = ttl == null ? "" : "&ttl=" + Durations.millis("ttl", ttl) + "ms";
         return new Session(new Registrar(cluster, "name=" + Bytes.escape(label) + expiry), timeoutMillis);
     }

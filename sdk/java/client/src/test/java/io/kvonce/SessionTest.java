@@ -72,6 +72,27 @@ class SessionTest {
     }
 
     @Test
+    void hasADefaultNameUnlessOneIsGiven() {
+        session.put("k", "v");
+        client.session(null, Duration.ofHours(1)).put("k", "v");
+        client.session("", null).put("k", "v");
+        String name = "name=[\\w.%-]+%40[\\w.%-]+%3A" + ProcessHandle.current().pid();
+        for (String query : List.of(name + " ", name + "&ttl=", "name= ")) {
+            assertTrue(count(query) > 0, requests::toString);
+        }
+    }
+
+    @Test
+    void defaultNameIsShortAndHasNoArguments() {
+        assertEquals("my shop.jar", DefaultName.program("/a b/my shop.jar --key /secret.jar", "/a b/my shop.jar"));
+        assertEquals("Shop", DefaultName.program("com.example.Shop secret.jar", "com"));
+        assertEquals("Shop", DefaultName.program("shop/com.example.Shop secret", ""));
+        assertEquals("java", DefaultName.program("", ""));
+        assertEquals("a_" + "x".repeat(98), DefaultName.part(() -> "a é\ud800" + "x".repeat(300)));
+        assertEquals("unknown", DefaultName.part(() -> ""));
+    }
+
+    @Test
     void threadsStayWithinTheWindow() throws Exception {
         Callable<Long> write = () -> session.put("k", "v");
         for (Future<Long> revision : Cluster.THREADS.invokeAll(Collections.nCopies(8, write))) {

@@ -95,6 +95,18 @@ func (r *Registry) Verifier(id uint64) (Verifier, bool) {
 // EachClient calls f for each client in ID order, starting at the given ID, until f returns false.
 func (r *Registry) EachClient(from uint64, f func(*Client) bool) { r.clients.Ascend(from, f) }
 
+// Tombstone returns the tombstone of a client, and reports whether it exists. The caller must not
+// modify it.
+func (r *Registry) Tombstone(id uint64) (*Tombstone, bool) { return r.tombstones.Get(id) }
+
+// EachAnswer calls f for each stored response of a registered client, starting at the given sequence
+// number, until f returns false. The size is the response's quota usage.
+func (r *Registry) EachAnswer(id, from uint64, f func(seq uint64, outcome Outcome, size, term uint64) bool) {
+	r.responses.Ascend(responseKey{id, from}, func(a *storedResponse) bool {
+		return a.client == id && f(a.seq, a.outcome, a.size(), a.term)
+	})
+}
+
 // Stored returns the stored decision for a duplicate request, if the verifier and fingerprint
 // match. A stored response never changes, so a node may replay it without a log entry. However, a
 // node must not reject a request without a log entry, because the node's state may be out of date.

@@ -48,6 +48,8 @@ func (r sizedResponse) charge() int {
 	read := r.response.GetRead()
 	parts := len(read.GetKvs()) + len(read.GetInbox().GetMessages()) + len(read.GetInbox().GetDeadLetters()) + len(read.GetInbox().GetConsumers())
 	parts += partsOf(r.response.GetCommand()) + 2*len(read.GetInbox().GetExport().GetItems()) // an item has many fields
+	c := read.GetClient()
+	parts += len(read.GetLocks()) + len(c.GetLocks()) + len(c.GetEphemeralKeys()) + len(c.GetResponses()) + len(c.GetVerdicts())
 	for _, one := range r.response.GetBatch() {
 		parts += 3 + partsOf(one.GetCommand()) // a BatchResponse, its CommandResult and its InboxResult
 	}

@@ -1112,6 +1112,67 @@ func (ImportItems_Status) EnumDescriptor() ([]byte, []int) {
 	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{119, 0}
 }
 
+// State tells which record the registry has.
+type ClientView_State int32
+
+const (
+	// There is none: the ID was never issued, the client closed with nothing outstanding, or its
+	// tombstone has been removed.
+	ClientView_UNKNOWN    ClientView_State = 0
+	ClientView_REGISTERED ClientView_State = 1
+	// The client was idle for its TTL, or an operator expired it.
+	ClientView_EXPIRED ClientView_State = 2
+	// The client closed with requests outstanding.
+	ClientView_CLOSED ClientView_State = 3
+	// The client belonged to the cluster from which this one was restored.
+	ClientView_RESTORED ClientView_State = 4
+)
+
+// Enum value maps for ClientView_State.
+var (
+	ClientView_State_name = map[int32]string{
+		0: "UNKNOWN",
+		1: "REGISTERED",
+		2: "EXPIRED",
+		3: "CLOSED",
+		4: "RESTORED",
+	}
+	ClientView_State_value = map[string]int32{
+		"UNKNOWN":    0,
+		"REGISTERED": 1,
+		"EXPIRED":    2,
+		"CLOSED":     3,
+		"RESTORED":   4,
+	}
+)
+
+func (x ClientView_State) Enum() *ClientView_State {
+	p := new(ClientView_State)
+	*p = x
+	return p
+}
+
+func (x ClientView_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ClientView_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_kvonce_v1_kvonce_proto_enumTypes[14].Descriptor()
+}
+
+func (ClientView_State) Type() protoreflect.EnumType {
+	return &file_kvonce_v1_kvonce_proto_enumTypes[14]
+}
+
+func (x ClientView_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ClientView_State.Descriptor instead.
+func (ClientView_State) EnumDescriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{126, 0}
+}
+
 // SessionRequest is one frame from the client.
 type SessionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4351,6 +4412,8 @@ type Read struct {
 	//	*Read_Range
 	//	*Read_Inbox
 	//	*Read_Access
+	//	*Read_Client
+	//	*Read_Locks
 	Kind          isRead_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4443,6 +4506,24 @@ func (x *Read) GetAccess() *AccessRead {
 	return nil
 }
 
+func (x *Read) GetClient() *ClientRead {
+	if x != nil {
+		if x, ok := x.Kind.(*Read_Client); ok {
+			return x.Client
+		}
+	}
+	return nil
+}
+
+func (x *Read) GetLocks() *LocksRead {
+	if x != nil {
+		if x, ok := x.Kind.(*Read_Locks); ok {
+			return x.Locks
+		}
+	}
+	return nil
+}
+
 type isRead_Kind interface {
 	isRead_Kind()
 }
@@ -4463,6 +4544,14 @@ type Read_Access struct {
 	Access *AccessRead `protobuf:"bytes,6,opt,name=access,proto3,oneof"`
 }
 
+type Read_Client struct {
+	Client *ClientRead `protobuf:"bytes,7,opt,name=client,proto3,oneof"`
+}
+
+type Read_Locks struct {
+	Locks *LocksRead `protobuf:"bytes,8,opt,name=locks,proto3,oneof"`
+}
+
 func (*Read_Get) isRead_Kind() {}
 
 func (*Read_Range) isRead_Kind() {}
@@ -4470,6 +4559,10 @@ func (*Read_Range) isRead_Kind() {}
 func (*Read_Inbox) isRead_Kind() {}
 
 func (*Read_Access) isRead_Kind() {}
+
+func (*Read_Client) isRead_Kind() {}
+
+func (*Read_Locks) isRead_Kind() {}
 
 // AccessRead reads the access rules.
 type AccessRead struct {
@@ -5306,9 +5399,11 @@ type ReadResult struct {
 	Kvs  []*KeyValue `protobuf:"bytes,2,rep,name=kvs,proto3" json:"kvs,omitempty"`
 	More bool        `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
 	// For serializable reads: age of the state in milliseconds; absent when unknown.
-	AgeMs         *uint64    `protobuf:"varint,4,opt,name=age_ms,json=ageMs,proto3,oneof" json:"age_ms,omitempty"`
-	Inbox         *InboxView `protobuf:"bytes,5,opt,name=inbox,proto3" json:"inbox,omitempty"`
-	Access        *Access    `protobuf:"bytes,6,opt,name=access,proto3" json:"access,omitempty"`
+	AgeMs         *uint64      `protobuf:"varint,4,opt,name=age_ms,json=ageMs,proto3,oneof" json:"age_ms,omitempty"`
+	Inbox         *InboxView   `protobuf:"bytes,5,opt,name=inbox,proto3" json:"inbox,omitempty"`
+	Access        *Access      `protobuf:"bytes,6,opt,name=access,proto3" json:"access,omitempty"`
+	Client        *ClientView  `protobuf:"bytes,7,opt,name=client,proto3" json:"client,omitempty"`
+	Locks         []*LockEntry `protobuf:"bytes,8,rep,name=locks,proto3" json:"locks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5381,6 +5476,20 @@ func (x *ReadResult) GetInbox() *InboxView {
 func (x *ReadResult) GetAccess() *Access {
 	if x != nil {
 		return x.Access
+	}
+	return nil
+}
+
+func (x *ReadResult) GetClient() *ClientView {
+	if x != nil {
+		return x.Client
+	}
+	return nil
+}
+
+func (x *ReadResult) GetLocks() []*LockEntry {
+	if x != nil {
+		return x.Locks
 	}
 	return nil
 }
@@ -11836,6 +11945,464 @@ func (x *ExportPage) GetActivity() string {
 	return ""
 }
 
+// ClientRead reads one page of what the registry knows about a client.
+type ClientRead struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Responses and verdicts start after this sequence number.
+	AfterSequence uint64 `protobuf:"varint,2,opt,name=after_sequence,json=afterSequence,proto3" json:"after_sequence,omitempty"`
+	// Locks and ephemeral keys start after this key.
+	AfterKey []byte `protobuf:"bytes,3,opt,name=after_key,json=afterKey,proto3" json:"after_key,omitempty"`
+	// The maximum number of responses or verdicts, and that of keys, up to 1,000; 0 for 1,000.
+	Limit         uint64 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClientRead) Reset() {
+	*x = ClientRead{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[125]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClientRead) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClientRead) ProtoMessage() {}
+
+func (x *ClientRead) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[125]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClientRead.ProtoReflect.Descriptor instead.
+func (*ClientRead) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{125}
+}
+
+func (x *ClientRead) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *ClientRead) GetAfterSequence() uint64 {
+	if x != nil {
+		return x.AfterSequence
+	}
+	return 0
+}
+
+func (x *ClientRead) GetAfterKey() []byte {
+	if x != nil {
+		return x.AfterKey
+	}
+	return nil
+}
+
+func (x *ClientRead) GetLimit() uint64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+// ClientView is the result of a ClientRead.
+type ClientView struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	State ClientView_State       `protobuf:"varint,1,opt,name=state,proto3,enum=kvonce.v1.ClientView_State" json:"state,omitempty"`
+	// Unless the client is registered, only the ID is set, and first_outstanding if it is known.
+	Info *ClientInfo `protobuf:"bytes,2,opt,name=info,proto3" json:"info,omitempty"`
+	// The stored responses of a registered client. The outcome of any other request is unknown.
+	Responses []*StoredResponse `protobuf:"bytes,3,rep,name=responses,proto3" json:"responses,omitempty"`
+	// The outcomes of all sequence numbers, in order, if the client is not registered.
+	Verdicts []*VerdictRange `protobuf:"bytes,4,rep,name=verdicts,proto3" json:"verdicts,omitempty"`
+	// The locks that the client holds or waits for, and its other ephemeral keys, in key order.
+	Locks         []*LockEntry `protobuf:"bytes,5,rep,name=locks,proto3" json:"locks,omitempty"`
+	EphemeralKeys [][]byte     `protobuf:"bytes,6,rep,name=ephemeral_keys,json=ephemeralKeys,proto3" json:"ephemeral_keys,omitempty"`
+	// The read for the next page, if there is one. Start again if that page has another state.
+	Next          *ClientRead `protobuf:"bytes,7,opt,name=next,proto3" json:"next,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClientView) Reset() {
+	*x = ClientView{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[126]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClientView) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClientView) ProtoMessage() {}
+
+func (x *ClientView) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[126]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClientView.ProtoReflect.Descriptor instead.
+func (*ClientView) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{126}
+}
+
+func (x *ClientView) GetState() ClientView_State {
+	if x != nil {
+		return x.State
+	}
+	return ClientView_UNKNOWN
+}
+
+func (x *ClientView) GetInfo() *ClientInfo {
+	if x != nil {
+		return x.Info
+	}
+	return nil
+}
+
+func (x *ClientView) GetResponses() []*StoredResponse {
+	if x != nil {
+		return x.Responses
+	}
+	return nil
+}
+
+func (x *ClientView) GetVerdicts() []*VerdictRange {
+	if x != nil {
+		return x.Verdicts
+	}
+	return nil
+}
+
+func (x *ClientView) GetLocks() []*LockEntry {
+	if x != nil {
+		return x.Locks
+	}
+	return nil
+}
+
+func (x *ClientView) GetEphemeralKeys() [][]byte {
+	if x != nil {
+		return x.EphemeralKeys
+	}
+	return nil
+}
+
+func (x *ClientView) GetNext() *ClientRead {
+	if x != nil {
+		return x.Next
+	}
+	return nil
+}
+
+// StoredResponse describes a stored response, without its contents.
+type StoredResponse struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// APPLIED or NOT_APPLIED.
+	Outcome Outcome `protobuf:"varint,2,opt,name=outcome,proto3,enum=kvonce.v1.Outcome" json:"outcome,omitempty"`
+	// The size that counts against the quotas, which includes a fixed overhead.
+	Bytes uint64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// The Raft term in which the request was decided.
+	Term          uint64 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoredResponse) Reset() {
+	*x = StoredResponse{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[127]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoredResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoredResponse) ProtoMessage() {}
+
+func (x *StoredResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[127]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoredResponse.ProtoReflect.Descriptor instead.
+func (*StoredResponse) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{127}
+}
+
+func (x *StoredResponse) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *StoredResponse) GetOutcome() Outcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return Outcome_OUTCOME_UNSPECIFIED
+}
+
+func (x *StoredResponse) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *StoredResponse) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+// VerdictRange is an inclusive range of sequence numbers that have the same outcome.
+type VerdictRange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	First uint64                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"`
+	// 0 if the range includes all later sequence numbers.
+	Last uint64 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`
+	// APPLIED, NOT_APPLIED or UNKNOWN.
+	Outcome       Outcome `protobuf:"varint,3,opt,name=outcome,proto3,enum=kvonce.v1.Outcome" json:"outcome,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerdictRange) Reset() {
+	*x = VerdictRange{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[128]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerdictRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerdictRange) ProtoMessage() {}
+
+func (x *VerdictRange) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[128]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerdictRange.ProtoReflect.Descriptor instead.
+func (*VerdictRange) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{128}
+}
+
+func (x *VerdictRange) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *VerdictRange) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *VerdictRange) GetOutcome() Outcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return Outcome_OUTCOME_UNSPECIFIED
+}
+
+// LocksRead reads one page of the holders and waiters of locks, in key order.
+type LocksRead struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Only the keys with this prefix. A key starts with the name of its lock.
+	Prefix []byte `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	// Start after this key; empty for the first page.
+	AfterKey []byte `protobuf:"bytes,2,opt,name=after_key,json=afterKey,proto3" json:"after_key,omitempty"`
+	// The page size, up to 1,000; 0 for 1,000.
+	Limit         uint64 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LocksRead) Reset() {
+	*x = LocksRead{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[129]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LocksRead) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LocksRead) ProtoMessage() {}
+
+func (x *LocksRead) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[129]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LocksRead.ProtoReflect.Descriptor instead.
+func (*LocksRead) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{129}
+}
+
+func (x *LocksRead) GetPrefix() []byte {
+	if x != nil {
+		return x.Prefix
+	}
+	return nil
+}
+
+func (x *LocksRead) GetAfterKey() []byte {
+	if x != nil {
+		return x.AfterKey
+	}
+	return nil
+}
+
+func (x *LocksRead) GetLimit() uint64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+// LockEntry is the holder of a lock, or one of its waiters.
+type LockEntry struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The entry's key in the lock's queue.
+	Key []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	// The fencing token.
+	Token uint64 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`
+	// False for a waiter.
+	Held bool `protobuf:"varint,4,opt,name=held,proto3" json:"held,omitempty"`
+	// 0 if no client owns the key, which is possible if it was written below feature level 4.
+	ClientId      uint64 `protobuf:"varint,5,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
+	ClientName    string `protobuf:"bytes,6,opt,name=client_name,json=clientName,proto3" json:"client_name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LockEntry) Reset() {
+	*x = LockEntry{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[130]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LockEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LockEntry) ProtoMessage() {}
+
+func (x *LockEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[130]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LockEntry.ProtoReflect.Descriptor instead.
+func (*LockEntry) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{130}
+}
+
+func (x *LockEntry) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *LockEntry) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *LockEntry) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *LockEntry) GetHeld() bool {
+	if x != nil {
+		return x.Held
+	}
+	return false
+}
+
+func (x *LockEntry) GetClientId() uint64 {
+	if x != nil {
+		return x.ClientId
+	}
+	return 0
+}
+
+func (x *LockEntry) GetClientName() string {
+	if x != nil {
+		return x.ClientName
+	}
+	return ""
+}
+
 type SetSettings_Setting struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -11846,7 +12413,7 @@ type SetSettings_Setting struct {
 
 func (x *SetSettings_Setting) Reset() {
 	*x = SetSettings_Setting{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[125]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11858,7 +12425,7 @@ func (x *SetSettings_Setting) String() string {
 func (*SetSettings_Setting) ProtoMessage() {}
 
 func (x *SetSettings_Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[125]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11900,7 +12467,7 @@ type ImportCheck_Demand struct {
 
 func (x *ImportCheck_Demand) Reset() {
 	*x = ImportCheck_Demand{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[126]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11912,7 +12479,7 @@ func (x *ImportCheck_Demand) String() string {
 func (*ImportCheck_Demand) ProtoMessage() {}
 
 func (x *ImportCheck_Demand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[126]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12190,7 +12757,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\bsettings\x18\x01 \x03(\v2\x1e.kvonce.v1.SetSettings.SettingR\bsettings\x1a3\n" +
 	"\aSetting\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value\"\x93\x02\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value\"\xf2\x02\n" +
 	"\x04Read\x128\n" +
 	"\vconsistency\x18\x01 \x01(\x0e2\x16.kvonce.v1.ConsistencyR\vconsistency\x12\x1c\n" +
 	"\n" +
@@ -12198,7 +12765,9 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x03get\x18\x03 \x01(\v2\x0e.kvonce.v1.GetH\x00R\x03get\x12(\n" +
 	"\x05range\x18\x04 \x01(\v2\x10.kvonce.v1.RangeH\x00R\x05range\x12,\n" +
 	"\x05inbox\x18\x05 \x01(\v2\x14.kvonce.v1.InboxReadH\x00R\x05inbox\x12/\n" +
-	"\x06access\x18\x06 \x01(\v2\x15.kvonce.v1.AccessReadH\x00R\x06accessB\x06\n" +
+	"\x06access\x18\x06 \x01(\v2\x15.kvonce.v1.AccessReadH\x00R\x06access\x12/\n" +
+	"\x06client\x18\a \x01(\v2\x15.kvonce.v1.ClientReadH\x00R\x06client\x12,\n" +
+	"\x05locks\x18\b \x01(\v2\x14.kvonce.v1.LocksReadH\x00R\x05locksB\x06\n" +
 	"\x04kind\"\f\n" +
 	"\n" +
 	"AccessRead\"\x9a\x01\n" +
@@ -12267,7 +12836,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x06ttl_ms\x18\x02 \x01(\x04R\x05ttlMs\x12\x16\n" +
 	"\x06window\x18\x03 \x01(\x04R\x06window\x12\x18\n" +
 	"\aordered\x18\x04 \x01(\bR\aordered\x12 \n" +
-	"\vincarnation\x18\x05 \x01(\fR\vincarnation\"\xe1\x01\n" +
+	"\vincarnation\x18\x05 \x01(\fR\vincarnation\"\xbc\x02\n" +
 	"\n" +
 	"ReadResult\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12%\n" +
@@ -12275,7 +12844,9 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x04more\x18\x03 \x01(\bR\x04more\x12\x1a\n" +
 	"\x06age_ms\x18\x04 \x01(\x04H\x00R\x05ageMs\x88\x01\x01\x12*\n" +
 	"\x05inbox\x18\x05 \x01(\v2\x14.kvonce.v1.InboxViewR\x05inbox\x12)\n" +
-	"\x06access\x18\x06 \x01(\v2\x11.kvonce.v1.AccessR\x06accessB\t\n" +
+	"\x06access\x18\x06 \x01(\v2\x11.kvonce.v1.AccessR\x06access\x12-\n" +
+	"\x06client\x18\a \x01(\v2\x15.kvonce.v1.ClientViewR\x06client\x12*\n" +
+	"\x05locks\x18\b \x03(\v2\x14.kvonce.v1.LockEntryR\x05locksB\t\n" +
 	"\a_age_ms\"\xb6\a\n" +
 	"\tInboxCall\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\fR\bconsumer\x12\x1f\n" +
@@ -12883,7 +13454,51 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05items\x18\x01 \x03(\v2\x14.kvonce.v1.InboxItemR\x05items\x12+\n" +
 	"\x04next\x18\x02 \x01(\v2\x17.kvonce.v1.ExportCursorR\x04next\x12&\n" +
 	"\x05spans\x18\x03 \x01(\v2\x10.kvonce.v1.SpansR\x05spans\x12\x1a\n" +
-	"\bactivity\x18\x04 \x01(\tR\bactivity*1\n" +
+	"\bactivity\x18\x04 \x01(\tR\bactivity\"v\n" +
+	"\n" +
+	"ClientRead\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12%\n" +
+	"\x0eafter_sequence\x18\x02 \x01(\x04R\rafterSequence\x12\x1b\n" +
+	"\tafter_key\x18\x03 \x01(\fR\bafterKey\x12\x14\n" +
+	"\x05limit\x18\x04 \x01(\x04R\x05limit\"\xa3\x03\n" +
+	"\n" +
+	"ClientView\x121\n" +
+	"\x05state\x18\x01 \x01(\x0e2\x1b.kvonce.v1.ClientView.StateR\x05state\x12)\n" +
+	"\x04info\x18\x02 \x01(\v2\x15.kvonce.v1.ClientInfoR\x04info\x127\n" +
+	"\tresponses\x18\x03 \x03(\v2\x19.kvonce.v1.StoredResponseR\tresponses\x123\n" +
+	"\bverdicts\x18\x04 \x03(\v2\x17.kvonce.v1.VerdictRangeR\bverdicts\x12*\n" +
+	"\x05locks\x18\x05 \x03(\v2\x14.kvonce.v1.LockEntryR\x05locks\x12%\n" +
+	"\x0eephemeral_keys\x18\x06 \x03(\fR\rephemeralKeys\x12)\n" +
+	"\x04next\x18\a \x01(\v2\x15.kvonce.v1.ClientReadR\x04next\"K\n" +
+	"\x05State\x12\v\n" +
+	"\aUNKNOWN\x10\x00\x12\x0e\n" +
+	"\n" +
+	"REGISTERED\x10\x01\x12\v\n" +
+	"\aEXPIRED\x10\x02\x12\n" +
+	"\n" +
+	"\x06CLOSED\x10\x03\x12\f\n" +
+	"\bRESTORED\x10\x04\"\x84\x01\n" +
+	"\x0eStoredResponse\x12\x1a\n" +
+	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12,\n" +
+	"\aoutcome\x18\x02 \x01(\x0e2\x12.kvonce.v1.OutcomeR\aoutcome\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\x12\x12\n" +
+	"\x04term\x18\x04 \x01(\x04R\x04term\"f\n" +
+	"\fVerdictRange\x12\x14\n" +
+	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
+	"\x04last\x18\x02 \x01(\x04R\x04last\x12,\n" +
+	"\aoutcome\x18\x03 \x01(\x0e2\x12.kvonce.v1.OutcomeR\aoutcome\"V\n" +
+	"\tLocksRead\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x1b\n" +
+	"\tafter_key\x18\x02 \x01(\fR\bafterKey\x12\x14\n" +
+	"\x05limit\x18\x03 \x01(\x04R\x05limit\"\x99\x01\n" +
+	"\tLockEntry\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\x04R\x05token\x12\x12\n" +
+	"\x04held\x18\x04 \x01(\bR\x04held\x12\x1b\n" +
+	"\tclient_id\x18\x05 \x01(\x04R\bclientId\x12\x1f\n" +
+	"\vclient_name\x18\x06 \x01(\tR\n" +
+	"clientName*1\n" +
 	"\vConsistency\x12\x10\n" +
 	"\fLINEARIZABLE\x10\x00\x12\x10\n" +
 	"\fSERIALIZABLE\x10\x01*Z\n" +
@@ -12982,8 +13597,8 @@ func file_kvonce_v1_kvonce_proto_rawDescGZIP() []byte {
 	return file_kvonce_v1_kvonce_proto_rawDescData
 }
 
-var file_kvonce_v1_kvonce_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 127)
+var file_kvonce_v1_kvonce_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
+var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 133)
 var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(Consistency)(0),               // 0: kvonce.v1.Consistency
 	(Outcome)(0),                   // 1: kvonce.v1.Outcome
@@ -12999,339 +13614,358 @@ var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(DeadLetter_Reason)(0),         // 11: kvonce.v1.DeadLetter.Reason
 	(InboxItem_Type)(0),            // 12: kvonce.v1.InboxItem.Type
 	(ImportItems_Status)(0),        // 13: kvonce.v1.ImportItems.Status
-	(*SessionRequest)(nil),         // 14: kvonce.v1.SessionRequest
-	(*SessionResponse)(nil),        // 15: kvonce.v1.SessionResponse
-	(*Hello)(nil),                  // 16: kvonce.v1.Hello
-	(*Welcome)(nil),                // 17: kvonce.v1.Welcome
-	(*Succession)(nil),             // 18: kvonce.v1.Succession
-	(*CallRequest)(nil),            // 19: kvonce.v1.CallRequest
-	(*CallResponse)(nil),           // 20: kvonce.v1.CallResponse
-	(*Leader)(nil),                 // 21: kvonce.v1.Leader
-	(*Request)(nil),                // 22: kvonce.v1.Request
-	(*SequenceRange)(nil),          // 23: kvonce.v1.SequenceRange
-	(*Progress)(nil),               // 24: kvonce.v1.Progress
-	(*Write)(nil),                  // 25: kvonce.v1.Write
-	(*Cancel)(nil),                 // 26: kvonce.v1.Cancel
-	(*Touch)(nil),                  // 27: kvonce.v1.Touch
-	(*Register)(nil),               // 28: kvonce.v1.Register
-	(*Close)(nil),                  // 29: kvonce.v1.Close
-	(*Command)(nil),                // 30: kvonce.v1.Command
-	(*ExpireClients)(nil),          // 31: kvonce.v1.ExpireClients
-	(*ResetClockMark)(nil),         // 32: kvonce.v1.ResetClockMark
-	(*ChangeAccess)(nil),           // 33: kvonce.v1.ChangeAccess
-	(*AccessChange)(nil),           // 34: kvonce.v1.AccessChange
-	(*Role)(nil),                   // 35: kvonce.v1.Role
-	(*Grant)(nil),                  // 36: kvonce.v1.Grant
-	(*User)(nil),                   // 37: kvonce.v1.User
-	(*Token)(nil),                  // 38: kvonce.v1.Token
-	(*Put)(nil),                    // 39: kvonce.v1.Put
-	(*Delete)(nil),                 // 40: kvonce.v1.Delete
-	(*DeleteRange)(nil),            // 41: kvonce.v1.DeleteRange
-	(*Increment)(nil),              // 42: kvonce.v1.Increment
-	(*IncrementWithMin)(nil),       // 43: kvonce.v1.IncrementWithMin
-	(*Append)(nil),                 // 44: kvonce.v1.Append
-	(*Get)(nil),                    // 45: kvonce.v1.Get
-	(*JoinLock)(nil),               // 46: kvonce.v1.JoinLock
-	(*CheckLock)(nil),              // 47: kvonce.v1.CheckLock
-	(*WatchRequest)(nil),           // 48: kvonce.v1.WatchRequest
-	(*WatchResponse)(nil),          // 49: kvonce.v1.WatchResponse
-	(*Event)(nil),                  // 50: kvonce.v1.Event
-	(*Txn)(nil),                    // 51: kvonce.v1.Txn
-	(*Op)(nil),                     // 52: kvonce.v1.Op
-	(*Compare)(nil),                // 53: kvonce.v1.Compare
-	(*SetSettings)(nil),            // 54: kvonce.v1.SetSettings
-	(*Read)(nil),                   // 55: kvonce.v1.Read
-	(*AccessRead)(nil),             // 56: kvonce.v1.AccessRead
-	(*Access)(nil),                 // 57: kvonce.v1.Access
-	(*Range)(nil),                  // 58: kvonce.v1.Range
-	(*Response)(nil),               // 59: kvonce.v1.Response
-	(*BatchResponse)(nil),          // 60: kvonce.v1.BatchResponse
-	(*CommandResult)(nil),          // 61: kvonce.v1.CommandResult
-	(*OpResult)(nil),               // 62: kvonce.v1.OpResult
-	(*KeyValue)(nil),               // 63: kvonce.v1.KeyValue
-	(*Registered)(nil),             // 64: kvonce.v1.Registered
-	(*ReadResult)(nil),             // 65: kvonce.v1.ReadResult
-	(*InboxCall)(nil),              // 66: kvonce.v1.InboxCall
-	(*ProcessBatch)(nil),           // 67: kvonce.v1.ProcessBatch
-	(*BatchMessage)(nil),           // 68: kvonce.v1.BatchMessage
-	(*Delivery)(nil),               // 69: kvonce.v1.Delivery
-	(*Process)(nil),                // 70: kvonce.v1.Process
-	(*Begin)(nil),                  // 71: kvonce.v1.Begin
-	(*Extend)(nil),                 // 72: kvonce.v1.Extend
-	(*Complete)(nil),               // 73: kvonce.v1.Complete
-	(*Abandon)(nil),                // 74: kvonce.v1.Abandon
-	(*Release)(nil),                // 75: kvonce.v1.Release
-	(*Resolve)(nil),                // 76: kvonce.v1.Resolve
-	(*Spans)(nil),                  // 77: kvonce.v1.Spans
-	(*SetConsumer)(nil),            // 78: kvonce.v1.SetConsumer
-	(*Redrive)(nil),                // 79: kvonce.v1.Redrive
-	(*Discard)(nil),                // 80: kvonce.v1.Discard
-	(*Attach)(nil),                 // 81: kvonce.v1.Attach
-	(*Retry)(nil),                  // 82: kvonce.v1.Retry
-	(*Pause)(nil),                  // 83: kvonce.v1.Pause
-	(*Resume)(nil),                 // 84: kvonce.v1.Resume
-	(*Stop)(nil),                   // 85: kvonce.v1.Stop
-	(*Unstop)(nil),                 // 86: kvonce.v1.Unstop
-	(*RetryCorrected)(nil),         // 87: kvonce.v1.RetryCorrected
-	(*IfVersion)(nil),              // 88: kvonce.v1.IfVersion
-	(*InboxResult)(nil),            // 89: kvonce.v1.InboxResult
-	(*InboxRead)(nil),              // 90: kvonce.v1.InboxRead
-	(*GetMessage)(nil),             // 91: kvonce.v1.GetMessage
-	(*ListMessages)(nil),           // 92: kvonce.v1.ListMessages
-	(*ListDeadLetters)(nil),        // 93: kvonce.v1.ListDeadLetters
-	(*InboxFilter)(nil),            // 94: kvonce.v1.InboxFilter
-	(*InboxCursor)(nil),            // 95: kvonce.v1.InboxCursor
-	(*ListStopped)(nil),            // 96: kvonce.v1.ListStopped
-	(*ListConsumers)(nil),          // 97: kvonce.v1.ListConsumers
-	(*GetInboxStats)(nil),          // 98: kvonce.v1.GetInboxStats
-	(*InboxView)(nil),              // 99: kvonce.v1.InboxView
-	(*MessageRecord)(nil),          // 100: kvonce.v1.MessageRecord
-	(*DeadLetter)(nil),             // 101: kvonce.v1.DeadLetter
-	(*Consumer)(nil),               // 102: kvonce.v1.Consumer
-	(*ConsumerCounts)(nil),         // 103: kvonce.v1.ConsumerCounts
-	(*InboxStats)(nil),             // 104: kvonce.v1.InboxStats
-	(*StatusRequest)(nil),          // 105: kvonce.v1.StatusRequest
-	(*Member)(nil),                 // 106: kvonce.v1.Member
-	(*StatusResponse)(nil),         // 107: kvonce.v1.StatusResponse
-	(*Sizing)(nil),                 // 108: kvonce.v1.Sizing
-	(*QuotaUsage)(nil),             // 109: kvonce.v1.QuotaUsage
-	(*BackupAgreement)(nil),        // 110: kvonce.v1.BackupAgreement
-	(*ContinuousBackup)(nil),       // 111: kvonce.v1.ContinuousBackup
-	(*Storage)(nil),                // 112: kvonce.v1.Storage
-	(*Warning)(nil),                // 113: kvonce.v1.Warning
-	(*Times)(nil),                  // 114: kvonce.v1.Times
-	(*TimeBound)(nil),              // 115: kvonce.v1.TimeBound
-	(*AddMemberRequest)(nil),       // 116: kvonce.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),      // 117: kvonce.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),   // 118: kvonce.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),  // 119: kvonce.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),    // 120: kvonce.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),   // 121: kvonce.v1.RemoveMemberResponse
-	(*SaveSnapshotRequest)(nil),    // 122: kvonce.v1.SaveSnapshotRequest
-	(*SaveSnapshotResponse)(nil),   // 123: kvonce.v1.SaveSnapshotResponse
-	(*ListClientsRequest)(nil),     // 124: kvonce.v1.ListClientsRequest
-	(*ClientInfo)(nil),             // 125: kvonce.v1.ClientInfo
-	(*ListClientsResponse)(nil),    // 126: kvonce.v1.ListClientsResponse
-	(*GetSettingsRequest)(nil),     // 127: kvonce.v1.GetSettingsRequest
-	(*SettingInfo)(nil),            // 128: kvonce.v1.SettingInfo
-	(*GetSettingsResponse)(nil),    // 129: kvonce.v1.GetSettingsResponse
-	(*TransferLeaderRequest)(nil),  // 130: kvonce.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil), // 131: kvonce.v1.TransferLeaderResponse
-	(*InboxItem)(nil),              // 132: kvonce.v1.InboxItem
-	(*ImportItems)(nil),            // 133: kvonce.v1.ImportItems
-	(*CheckImport)(nil),            // 134: kvonce.v1.CheckImport
-	(*ImportCheck)(nil),            // 135: kvonce.v1.ImportCheck
-	(*ExportItems)(nil),            // 136: kvonce.v1.ExportItems
-	(*ExportCursor)(nil),           // 137: kvonce.v1.ExportCursor
-	(*ExportPage)(nil),             // 138: kvonce.v1.ExportPage
-	(*SetSettings_Setting)(nil),    // 139: kvonce.v1.SetSettings.Setting
-	(*ImportCheck_Demand)(nil),     // 140: kvonce.v1.ImportCheck.Demand
+	(ClientView_State)(0),          // 14: kvonce.v1.ClientView.State
+	(*SessionRequest)(nil),         // 15: kvonce.v1.SessionRequest
+	(*SessionResponse)(nil),        // 16: kvonce.v1.SessionResponse
+	(*Hello)(nil),                  // 17: kvonce.v1.Hello
+	(*Welcome)(nil),                // 18: kvonce.v1.Welcome
+	(*Succession)(nil),             // 19: kvonce.v1.Succession
+	(*CallRequest)(nil),            // 20: kvonce.v1.CallRequest
+	(*CallResponse)(nil),           // 21: kvonce.v1.CallResponse
+	(*Leader)(nil),                 // 22: kvonce.v1.Leader
+	(*Request)(nil),                // 23: kvonce.v1.Request
+	(*SequenceRange)(nil),          // 24: kvonce.v1.SequenceRange
+	(*Progress)(nil),               // 25: kvonce.v1.Progress
+	(*Write)(nil),                  // 26: kvonce.v1.Write
+	(*Cancel)(nil),                 // 27: kvonce.v1.Cancel
+	(*Touch)(nil),                  // 28: kvonce.v1.Touch
+	(*Register)(nil),               // 29: kvonce.v1.Register
+	(*Close)(nil),                  // 30: kvonce.v1.Close
+	(*Command)(nil),                // 31: kvonce.v1.Command
+	(*ExpireClients)(nil),          // 32: kvonce.v1.ExpireClients
+	(*ResetClockMark)(nil),         // 33: kvonce.v1.ResetClockMark
+	(*ChangeAccess)(nil),           // 34: kvonce.v1.ChangeAccess
+	(*AccessChange)(nil),           // 35: kvonce.v1.AccessChange
+	(*Role)(nil),                   // 36: kvonce.v1.Role
+	(*Grant)(nil),                  // 37: kvonce.v1.Grant
+	(*User)(nil),                   // 38: kvonce.v1.User
+	(*Token)(nil),                  // 39: kvonce.v1.Token
+	(*Put)(nil),                    // 40: kvonce.v1.Put
+	(*Delete)(nil),                 // 41: kvonce.v1.Delete
+	(*DeleteRange)(nil),            // 42: kvonce.v1.DeleteRange
+	(*Increment)(nil),              // 43: kvonce.v1.Increment
+	(*IncrementWithMin)(nil),       // 44: kvonce.v1.IncrementWithMin
+	(*Append)(nil),                 // 45: kvonce.v1.Append
+	(*Get)(nil),                    // 46: kvonce.v1.Get
+	(*JoinLock)(nil),               // 47: kvonce.v1.JoinLock
+	(*CheckLock)(nil),              // 48: kvonce.v1.CheckLock
+	(*WatchRequest)(nil),           // 49: kvonce.v1.WatchRequest
+	(*WatchResponse)(nil),          // 50: kvonce.v1.WatchResponse
+	(*Event)(nil),                  // 51: kvonce.v1.Event
+	(*Txn)(nil),                    // 52: kvonce.v1.Txn
+	(*Op)(nil),                     // 53: kvonce.v1.Op
+	(*Compare)(nil),                // 54: kvonce.v1.Compare
+	(*SetSettings)(nil),            // 55: kvonce.v1.SetSettings
+	(*Read)(nil),                   // 56: kvonce.v1.Read
+	(*AccessRead)(nil),             // 57: kvonce.v1.AccessRead
+	(*Access)(nil),                 // 58: kvonce.v1.Access
+	(*Range)(nil),                  // 59: kvonce.v1.Range
+	(*Response)(nil),               // 60: kvonce.v1.Response
+	(*BatchResponse)(nil),          // 61: kvonce.v1.BatchResponse
+	(*CommandResult)(nil),          // 62: kvonce.v1.CommandResult
+	(*OpResult)(nil),               // 63: kvonce.v1.OpResult
+	(*KeyValue)(nil),               // 64: kvonce.v1.KeyValue
+	(*Registered)(nil),             // 65: kvonce.v1.Registered
+	(*ReadResult)(nil),             // 66: kvonce.v1.ReadResult
+	(*InboxCall)(nil),              // 67: kvonce.v1.InboxCall
+	(*ProcessBatch)(nil),           // 68: kvonce.v1.ProcessBatch
+	(*BatchMessage)(nil),           // 69: kvonce.v1.BatchMessage
+	(*Delivery)(nil),               // 70: kvonce.v1.Delivery
+	(*Process)(nil),                // 71: kvonce.v1.Process
+	(*Begin)(nil),                  // 72: kvonce.v1.Begin
+	(*Extend)(nil),                 // 73: kvonce.v1.Extend
+	(*Complete)(nil),               // 74: kvonce.v1.Complete
+	(*Abandon)(nil),                // 75: kvonce.v1.Abandon
+	(*Release)(nil),                // 76: kvonce.v1.Release
+	(*Resolve)(nil),                // 77: kvonce.v1.Resolve
+	(*Spans)(nil),                  // 78: kvonce.v1.Spans
+	(*SetConsumer)(nil),            // 79: kvonce.v1.SetConsumer
+	(*Redrive)(nil),                // 80: kvonce.v1.Redrive
+	(*Discard)(nil),                // 81: kvonce.v1.Discard
+	(*Attach)(nil),                 // 82: kvonce.v1.Attach
+	(*Retry)(nil),                  // 83: kvonce.v1.Retry
+	(*Pause)(nil),                  // 84: kvonce.v1.Pause
+	(*Resume)(nil),                 // 85: kvonce.v1.Resume
+	(*Stop)(nil),                   // 86: kvonce.v1.Stop
+	(*Unstop)(nil),                 // 87: kvonce.v1.Unstop
+	(*RetryCorrected)(nil),         // 88: kvonce.v1.RetryCorrected
+	(*IfVersion)(nil),              // 89: kvonce.v1.IfVersion
+	(*InboxResult)(nil),            // 90: kvonce.v1.InboxResult
+	(*InboxRead)(nil),              // 91: kvonce.v1.InboxRead
+	(*GetMessage)(nil),             // 92: kvonce.v1.GetMessage
+	(*ListMessages)(nil),           // 93: kvonce.v1.ListMessages
+	(*ListDeadLetters)(nil),        // 94: kvonce.v1.ListDeadLetters
+	(*InboxFilter)(nil),            // 95: kvonce.v1.InboxFilter
+	(*InboxCursor)(nil),            // 96: kvonce.v1.InboxCursor
+	(*ListStopped)(nil),            // 97: kvonce.v1.ListStopped
+	(*ListConsumers)(nil),          // 98: kvonce.v1.ListConsumers
+	(*GetInboxStats)(nil),          // 99: kvonce.v1.GetInboxStats
+	(*InboxView)(nil),              // 100: kvonce.v1.InboxView
+	(*MessageRecord)(nil),          // 101: kvonce.v1.MessageRecord
+	(*DeadLetter)(nil),             // 102: kvonce.v1.DeadLetter
+	(*Consumer)(nil),               // 103: kvonce.v1.Consumer
+	(*ConsumerCounts)(nil),         // 104: kvonce.v1.ConsumerCounts
+	(*InboxStats)(nil),             // 105: kvonce.v1.InboxStats
+	(*StatusRequest)(nil),          // 106: kvonce.v1.StatusRequest
+	(*Member)(nil),                 // 107: kvonce.v1.Member
+	(*StatusResponse)(nil),         // 108: kvonce.v1.StatusResponse
+	(*Sizing)(nil),                 // 109: kvonce.v1.Sizing
+	(*QuotaUsage)(nil),             // 110: kvonce.v1.QuotaUsage
+	(*BackupAgreement)(nil),        // 111: kvonce.v1.BackupAgreement
+	(*ContinuousBackup)(nil),       // 112: kvonce.v1.ContinuousBackup
+	(*Storage)(nil),                // 113: kvonce.v1.Storage
+	(*Warning)(nil),                // 114: kvonce.v1.Warning
+	(*Times)(nil),                  // 115: kvonce.v1.Times
+	(*TimeBound)(nil),              // 116: kvonce.v1.TimeBound
+	(*AddMemberRequest)(nil),       // 117: kvonce.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),      // 118: kvonce.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),   // 119: kvonce.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),  // 120: kvonce.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),    // 121: kvonce.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),   // 122: kvonce.v1.RemoveMemberResponse
+	(*SaveSnapshotRequest)(nil),    // 123: kvonce.v1.SaveSnapshotRequest
+	(*SaveSnapshotResponse)(nil),   // 124: kvonce.v1.SaveSnapshotResponse
+	(*ListClientsRequest)(nil),     // 125: kvonce.v1.ListClientsRequest
+	(*ClientInfo)(nil),             // 126: kvonce.v1.ClientInfo
+	(*ListClientsResponse)(nil),    // 127: kvonce.v1.ListClientsResponse
+	(*GetSettingsRequest)(nil),     // 128: kvonce.v1.GetSettingsRequest
+	(*SettingInfo)(nil),            // 129: kvonce.v1.SettingInfo
+	(*GetSettingsResponse)(nil),    // 130: kvonce.v1.GetSettingsResponse
+	(*TransferLeaderRequest)(nil),  // 131: kvonce.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil), // 132: kvonce.v1.TransferLeaderResponse
+	(*InboxItem)(nil),              // 133: kvonce.v1.InboxItem
+	(*ImportItems)(nil),            // 134: kvonce.v1.ImportItems
+	(*CheckImport)(nil),            // 135: kvonce.v1.CheckImport
+	(*ImportCheck)(nil),            // 136: kvonce.v1.ImportCheck
+	(*ExportItems)(nil),            // 137: kvonce.v1.ExportItems
+	(*ExportCursor)(nil),           // 138: kvonce.v1.ExportCursor
+	(*ExportPage)(nil),             // 139: kvonce.v1.ExportPage
+	(*ClientRead)(nil),             // 140: kvonce.v1.ClientRead
+	(*ClientView)(nil),             // 141: kvonce.v1.ClientView
+	(*StoredResponse)(nil),         // 142: kvonce.v1.StoredResponse
+	(*VerdictRange)(nil),           // 143: kvonce.v1.VerdictRange
+	(*LocksRead)(nil),              // 144: kvonce.v1.LocksRead
+	(*LockEntry)(nil),              // 145: kvonce.v1.LockEntry
+	(*SetSettings_Setting)(nil),    // 146: kvonce.v1.SetSettings.Setting
+	(*ImportCheck_Demand)(nil),     // 147: kvonce.v1.ImportCheck.Demand
 }
 var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
-	16,  // 0: kvonce.v1.SessionRequest.hello:type_name -> kvonce.v1.Hello
-	22,  // 1: kvonce.v1.SessionRequest.requests:type_name -> kvonce.v1.Request
-	17,  // 2: kvonce.v1.SessionResponse.welcome:type_name -> kvonce.v1.Welcome
-	59,  // 3: kvonce.v1.SessionResponse.responses:type_name -> kvonce.v1.Response
+	17,  // 0: kvonce.v1.SessionRequest.hello:type_name -> kvonce.v1.Hello
+	23,  // 1: kvonce.v1.SessionRequest.requests:type_name -> kvonce.v1.Request
+	18,  // 2: kvonce.v1.SessionResponse.welcome:type_name -> kvonce.v1.Welcome
+	60,  // 3: kvonce.v1.SessionResponse.responses:type_name -> kvonce.v1.Response
 	2,   // 4: kvonce.v1.Welcome.code:type_name -> kvonce.v1.Code
-	21,  // 5: kvonce.v1.Welcome.leader:type_name -> kvonce.v1.Leader
-	18,  // 6: kvonce.v1.Welcome.succession:type_name -> kvonce.v1.Succession
-	16,  // 7: kvonce.v1.CallRequest.hello:type_name -> kvonce.v1.Hello
-	22,  // 8: kvonce.v1.CallRequest.request:type_name -> kvonce.v1.Request
-	17,  // 9: kvonce.v1.CallResponse.welcome:type_name -> kvonce.v1.Welcome
-	59,  // 10: kvonce.v1.CallResponse.response:type_name -> kvonce.v1.Response
-	25,  // 11: kvonce.v1.Request.write:type_name -> kvonce.v1.Write
-	26,  // 12: kvonce.v1.Request.cancel:type_name -> kvonce.v1.Cancel
-	27,  // 13: kvonce.v1.Request.touch:type_name -> kvonce.v1.Touch
-	28,  // 14: kvonce.v1.Request.register:type_name -> kvonce.v1.Register
-	29,  // 15: kvonce.v1.Request.close:type_name -> kvonce.v1.Close
-	30,  // 16: kvonce.v1.Request.unregistered:type_name -> kvonce.v1.Command
-	55,  // 17: kvonce.v1.Request.read:type_name -> kvonce.v1.Read
-	23,  // 18: kvonce.v1.Progress.received:type_name -> kvonce.v1.SequenceRange
-	24,  // 19: kvonce.v1.Write.progress:type_name -> kvonce.v1.Progress
-	30,  // 20: kvonce.v1.Write.command:type_name -> kvonce.v1.Command
-	24,  // 21: kvonce.v1.Cancel.progress:type_name -> kvonce.v1.Progress
-	30,  // 22: kvonce.v1.Cancel.command:type_name -> kvonce.v1.Command
-	24,  // 23: kvonce.v1.Touch.progress:type_name -> kvonce.v1.Progress
-	39,  // 24: kvonce.v1.Command.put:type_name -> kvonce.v1.Put
-	40,  // 25: kvonce.v1.Command.delete:type_name -> kvonce.v1.Delete
-	41,  // 26: kvonce.v1.Command.delete_range:type_name -> kvonce.v1.DeleteRange
-	42,  // 27: kvonce.v1.Command.increment:type_name -> kvonce.v1.Increment
-	44,  // 28: kvonce.v1.Command.append:type_name -> kvonce.v1.Append
-	51,  // 29: kvonce.v1.Command.txn:type_name -> kvonce.v1.Txn
-	54,  // 30: kvonce.v1.Command.set_settings:type_name -> kvonce.v1.SetSettings
-	66,  // 31: kvonce.v1.Command.inbox:type_name -> kvonce.v1.InboxCall
-	43,  // 32: kvonce.v1.Command.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
-	33,  // 33: kvonce.v1.Command.change_access:type_name -> kvonce.v1.ChangeAccess
-	39,  // 34: kvonce.v1.Command.put_ephemeral:type_name -> kvonce.v1.Put
-	31,  // 35: kvonce.v1.Command.expire_clients:type_name -> kvonce.v1.ExpireClients
-	32,  // 36: kvonce.v1.Command.reset_clock_mark:type_name -> kvonce.v1.ResetClockMark
-	67,  // 37: kvonce.v1.Command.process_batch:type_name -> kvonce.v1.ProcessBatch
-	133, // 38: kvonce.v1.Command.import_items:type_name -> kvonce.v1.ImportItems
-	34,  // 39: kvonce.v1.ChangeAccess.changes:type_name -> kvonce.v1.AccessChange
-	35,  // 40: kvonce.v1.AccessChange.set_role:type_name -> kvonce.v1.Role
-	37,  // 41: kvonce.v1.AccessChange.set_user:type_name -> kvonce.v1.User
-	38,  // 42: kvonce.v1.AccessChange.add_token:type_name -> kvonce.v1.Token
-	36,  // 43: kvonce.v1.Role.grants:type_name -> kvonce.v1.Grant
+	22,  // 5: kvonce.v1.Welcome.leader:type_name -> kvonce.v1.Leader
+	19,  // 6: kvonce.v1.Welcome.succession:type_name -> kvonce.v1.Succession
+	17,  // 7: kvonce.v1.CallRequest.hello:type_name -> kvonce.v1.Hello
+	23,  // 8: kvonce.v1.CallRequest.request:type_name -> kvonce.v1.Request
+	18,  // 9: kvonce.v1.CallResponse.welcome:type_name -> kvonce.v1.Welcome
+	60,  // 10: kvonce.v1.CallResponse.response:type_name -> kvonce.v1.Response
+	26,  // 11: kvonce.v1.Request.write:type_name -> kvonce.v1.Write
+	27,  // 12: kvonce.v1.Request.cancel:type_name -> kvonce.v1.Cancel
+	28,  // 13: kvonce.v1.Request.touch:type_name -> kvonce.v1.Touch
+	29,  // 14: kvonce.v1.Request.register:type_name -> kvonce.v1.Register
+	30,  // 15: kvonce.v1.Request.close:type_name -> kvonce.v1.Close
+	31,  // 16: kvonce.v1.Request.unregistered:type_name -> kvonce.v1.Command
+	56,  // 17: kvonce.v1.Request.read:type_name -> kvonce.v1.Read
+	24,  // 18: kvonce.v1.Progress.received:type_name -> kvonce.v1.SequenceRange
+	25,  // 19: kvonce.v1.Write.progress:type_name -> kvonce.v1.Progress
+	31,  // 20: kvonce.v1.Write.command:type_name -> kvonce.v1.Command
+	25,  // 21: kvonce.v1.Cancel.progress:type_name -> kvonce.v1.Progress
+	31,  // 22: kvonce.v1.Cancel.command:type_name -> kvonce.v1.Command
+	25,  // 23: kvonce.v1.Touch.progress:type_name -> kvonce.v1.Progress
+	40,  // 24: kvonce.v1.Command.put:type_name -> kvonce.v1.Put
+	41,  // 25: kvonce.v1.Command.delete:type_name -> kvonce.v1.Delete
+	42,  // 26: kvonce.v1.Command.delete_range:type_name -> kvonce.v1.DeleteRange
+	43,  // 27: kvonce.v1.Command.increment:type_name -> kvonce.v1.Increment
+	45,  // 28: kvonce.v1.Command.append:type_name -> kvonce.v1.Append
+	52,  // 29: kvonce.v1.Command.txn:type_name -> kvonce.v1.Txn
+	55,  // 30: kvonce.v1.Command.set_settings:type_name -> kvonce.v1.SetSettings
+	67,  // 31: kvonce.v1.Command.inbox:type_name -> kvonce.v1.InboxCall
+	44,  // 32: kvonce.v1.Command.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
+	34,  // 33: kvonce.v1.Command.change_access:type_name -> kvonce.v1.ChangeAccess
+	40,  // 34: kvonce.v1.Command.put_ephemeral:type_name -> kvonce.v1.Put
+	32,  // 35: kvonce.v1.Command.expire_clients:type_name -> kvonce.v1.ExpireClients
+	33,  // 36: kvonce.v1.Command.reset_clock_mark:type_name -> kvonce.v1.ResetClockMark
+	68,  // 37: kvonce.v1.Command.process_batch:type_name -> kvonce.v1.ProcessBatch
+	134, // 38: kvonce.v1.Command.import_items:type_name -> kvonce.v1.ImportItems
+	35,  // 39: kvonce.v1.ChangeAccess.changes:type_name -> kvonce.v1.AccessChange
+	36,  // 40: kvonce.v1.AccessChange.set_role:type_name -> kvonce.v1.Role
+	38,  // 41: kvonce.v1.AccessChange.set_user:type_name -> kvonce.v1.User
+	39,  // 42: kvonce.v1.AccessChange.add_token:type_name -> kvonce.v1.Token
+	37,  // 43: kvonce.v1.Role.grants:type_name -> kvonce.v1.Grant
 	3,   // 44: kvonce.v1.Grant.right:type_name -> kvonce.v1.Grant.Right
 	4,   // 45: kvonce.v1.Grant.space:type_name -> kvonce.v1.Grant.Space
-	16,  // 46: kvonce.v1.WatchRequest.hello:type_name -> kvonce.v1.Hello
+	17,  // 46: kvonce.v1.WatchRequest.hello:type_name -> kvonce.v1.Hello
 	5,   // 47: kvonce.v1.WatchRequest.mode:type_name -> kvonce.v1.WatchRequest.Mode
-	17,  // 48: kvonce.v1.WatchResponse.welcome:type_name -> kvonce.v1.Welcome
-	50,  // 49: kvonce.v1.WatchResponse.events:type_name -> kvonce.v1.Event
-	59,  // 50: kvonce.v1.WatchResponse.error:type_name -> kvonce.v1.Response
+	18,  // 48: kvonce.v1.WatchResponse.welcome:type_name -> kvonce.v1.Welcome
+	51,  // 49: kvonce.v1.WatchResponse.events:type_name -> kvonce.v1.Event
+	60,  // 50: kvonce.v1.WatchResponse.error:type_name -> kvonce.v1.Response
 	6,   // 51: kvonce.v1.Event.type:type_name -> kvonce.v1.Event.Type
-	63,  // 52: kvonce.v1.Event.kv:type_name -> kvonce.v1.KeyValue
-	53,  // 53: kvonce.v1.Txn.compares:type_name -> kvonce.v1.Compare
-	52,  // 54: kvonce.v1.Txn.then_ops:type_name -> kvonce.v1.Op
-	52,  // 55: kvonce.v1.Txn.else_ops:type_name -> kvonce.v1.Op
-	39,  // 56: kvonce.v1.Op.put:type_name -> kvonce.v1.Put
-	40,  // 57: kvonce.v1.Op.delete:type_name -> kvonce.v1.Delete
-	41,  // 58: kvonce.v1.Op.delete_range:type_name -> kvonce.v1.DeleteRange
-	42,  // 59: kvonce.v1.Op.increment:type_name -> kvonce.v1.Increment
-	44,  // 60: kvonce.v1.Op.append:type_name -> kvonce.v1.Append
-	45,  // 61: kvonce.v1.Op.get:type_name -> kvonce.v1.Get
-	58,  // 62: kvonce.v1.Op.range:type_name -> kvonce.v1.Range
-	43,  // 63: kvonce.v1.Op.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
-	39,  // 64: kvonce.v1.Op.put_ephemeral:type_name -> kvonce.v1.Put
-	46,  // 65: kvonce.v1.Op.join_lock:type_name -> kvonce.v1.JoinLock
-	47,  // 66: kvonce.v1.Op.check_lock:type_name -> kvonce.v1.CheckLock
+	64,  // 52: kvonce.v1.Event.kv:type_name -> kvonce.v1.KeyValue
+	54,  // 53: kvonce.v1.Txn.compares:type_name -> kvonce.v1.Compare
+	53,  // 54: kvonce.v1.Txn.then_ops:type_name -> kvonce.v1.Op
+	53,  // 55: kvonce.v1.Txn.else_ops:type_name -> kvonce.v1.Op
+	40,  // 56: kvonce.v1.Op.put:type_name -> kvonce.v1.Put
+	41,  // 57: kvonce.v1.Op.delete:type_name -> kvonce.v1.Delete
+	42,  // 58: kvonce.v1.Op.delete_range:type_name -> kvonce.v1.DeleteRange
+	43,  // 59: kvonce.v1.Op.increment:type_name -> kvonce.v1.Increment
+	45,  // 60: kvonce.v1.Op.append:type_name -> kvonce.v1.Append
+	46,  // 61: kvonce.v1.Op.get:type_name -> kvonce.v1.Get
+	59,  // 62: kvonce.v1.Op.range:type_name -> kvonce.v1.Range
+	44,  // 63: kvonce.v1.Op.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
+	40,  // 64: kvonce.v1.Op.put_ephemeral:type_name -> kvonce.v1.Put
+	47,  // 65: kvonce.v1.Op.join_lock:type_name -> kvonce.v1.JoinLock
+	48,  // 66: kvonce.v1.Op.check_lock:type_name -> kvonce.v1.CheckLock
 	7,   // 67: kvonce.v1.Compare.relation:type_name -> kvonce.v1.Compare.Relation
-	139, // 68: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
+	146, // 68: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
 	0,   // 69: kvonce.v1.Read.consistency:type_name -> kvonce.v1.Consistency
-	45,  // 70: kvonce.v1.Read.get:type_name -> kvonce.v1.Get
-	58,  // 71: kvonce.v1.Read.range:type_name -> kvonce.v1.Range
-	90,  // 72: kvonce.v1.Read.inbox:type_name -> kvonce.v1.InboxRead
-	56,  // 73: kvonce.v1.Read.access:type_name -> kvonce.v1.AccessRead
-	35,  // 74: kvonce.v1.Access.roles:type_name -> kvonce.v1.Role
-	37,  // 75: kvonce.v1.Access.users:type_name -> kvonce.v1.User
-	38,  // 76: kvonce.v1.Access.tokens:type_name -> kvonce.v1.Token
-	2,   // 77: kvonce.v1.Response.code:type_name -> kvonce.v1.Code
-	1,   // 78: kvonce.v1.Response.outcome:type_name -> kvonce.v1.Outcome
-	21,  // 79: kvonce.v1.Response.leader:type_name -> kvonce.v1.Leader
-	61,  // 80: kvonce.v1.Response.command:type_name -> kvonce.v1.CommandResult
-	64,  // 81: kvonce.v1.Response.registered:type_name -> kvonce.v1.Registered
-	65,  // 82: kvonce.v1.Response.read:type_name -> kvonce.v1.ReadResult
-	60,  // 83: kvonce.v1.Response.batch:type_name -> kvonce.v1.BatchResponse
-	2,   // 84: kvonce.v1.BatchResponse.code:type_name -> kvonce.v1.Code
-	1,   // 85: kvonce.v1.BatchResponse.outcome:type_name -> kvonce.v1.Outcome
-	61,  // 86: kvonce.v1.BatchResponse.command:type_name -> kvonce.v1.CommandResult
-	62,  // 87: kvonce.v1.CommandResult.ops:type_name -> kvonce.v1.OpResult
-	89,  // 88: kvonce.v1.CommandResult.inbox:type_name -> kvonce.v1.InboxResult
-	63,  // 89: kvonce.v1.OpResult.previous:type_name -> kvonce.v1.KeyValue
-	63,  // 90: kvonce.v1.OpResult.kvs:type_name -> kvonce.v1.KeyValue
-	63,  // 91: kvonce.v1.ReadResult.kvs:type_name -> kvonce.v1.KeyValue
-	99,  // 92: kvonce.v1.ReadResult.inbox:type_name -> kvonce.v1.InboxView
-	57,  // 93: kvonce.v1.ReadResult.access:type_name -> kvonce.v1.Access
-	70,  // 94: kvonce.v1.InboxCall.process:type_name -> kvonce.v1.Process
-	71,  // 95: kvonce.v1.InboxCall.begin:type_name -> kvonce.v1.Begin
-	72,  // 96: kvonce.v1.InboxCall.extend:type_name -> kvonce.v1.Extend
-	73,  // 97: kvonce.v1.InboxCall.complete:type_name -> kvonce.v1.Complete
-	74,  // 98: kvonce.v1.InboxCall.abandon:type_name -> kvonce.v1.Abandon
-	76,  // 99: kvonce.v1.InboxCall.resolve:type_name -> kvonce.v1.Resolve
-	78,  // 100: kvonce.v1.InboxCall.set_consumer:type_name -> kvonce.v1.SetConsumer
-	79,  // 101: kvonce.v1.InboxCall.redrive:type_name -> kvonce.v1.Redrive
-	80,  // 102: kvonce.v1.InboxCall.discard:type_name -> kvonce.v1.Discard
-	81,  // 103: kvonce.v1.InboxCall.attach:type_name -> kvonce.v1.Attach
-	75,  // 104: kvonce.v1.InboxCall.release:type_name -> kvonce.v1.Release
-	82,  // 105: kvonce.v1.InboxCall.retry:type_name -> kvonce.v1.Retry
-	83,  // 106: kvonce.v1.InboxCall.pause:type_name -> kvonce.v1.Pause
-	84,  // 107: kvonce.v1.InboxCall.resume:type_name -> kvonce.v1.Resume
-	85,  // 108: kvonce.v1.InboxCall.stop:type_name -> kvonce.v1.Stop
-	86,  // 109: kvonce.v1.InboxCall.unstop:type_name -> kvonce.v1.Unstop
-	87,  // 110: kvonce.v1.InboxCall.retry_corrected:type_name -> kvonce.v1.RetryCorrected
-	88,  // 111: kvonce.v1.InboxCall.if_version:type_name -> kvonce.v1.IfVersion
-	68,  // 112: kvonce.v1.ProcessBatch.messages:type_name -> kvonce.v1.BatchMessage
-	70,  // 113: kvonce.v1.BatchMessage.process:type_name -> kvonce.v1.Process
-	69,  // 114: kvonce.v1.Process.delivery:type_name -> kvonce.v1.Delivery
-	51,  // 115: kvonce.v1.Process.txn:type_name -> kvonce.v1.Txn
-	69,  // 116: kvonce.v1.Begin.delivery:type_name -> kvonce.v1.Delivery
-	51,  // 117: kvonce.v1.Complete.txn:type_name -> kvonce.v1.Txn
-	8,   // 118: kvonce.v1.Resolve.verdict:type_name -> kvonce.v1.Resolve.Verdict
-	77,  // 119: kvonce.v1.SetConsumer.spans:type_name -> kvonce.v1.Spans
-	76,  // 120: kvonce.v1.IfVersion.resolve:type_name -> kvonce.v1.Resolve
-	79,  // 121: kvonce.v1.IfVersion.redrive:type_name -> kvonce.v1.Redrive
-	80,  // 122: kvonce.v1.IfVersion.discard:type_name -> kvonce.v1.Discard
-	82,  // 123: kvonce.v1.IfVersion.retry:type_name -> kvonce.v1.Retry
-	85,  // 124: kvonce.v1.IfVersion.stop:type_name -> kvonce.v1.Stop
-	86,  // 125: kvonce.v1.IfVersion.unstop:type_name -> kvonce.v1.Unstop
-	87,  // 126: kvonce.v1.IfVersion.retry_corrected:type_name -> kvonce.v1.RetryCorrected
-	9,   // 127: kvonce.v1.InboxResult.status:type_name -> kvonce.v1.InboxResult.Status
-	91,  // 128: kvonce.v1.InboxRead.message:type_name -> kvonce.v1.GetMessage
-	92,  // 129: kvonce.v1.InboxRead.messages:type_name -> kvonce.v1.ListMessages
-	93,  // 130: kvonce.v1.InboxRead.dead_letters:type_name -> kvonce.v1.ListDeadLetters
-	97,  // 131: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
-	98,  // 132: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
-	96,  // 133: kvonce.v1.InboxRead.stopped:type_name -> kvonce.v1.ListStopped
-	136, // 134: kvonce.v1.InboxRead.export:type_name -> kvonce.v1.ExportItems
-	134, // 135: kvonce.v1.InboxRead.check_import:type_name -> kvonce.v1.CheckImport
-	10,  // 136: kvonce.v1.ListMessages.state:type_name -> kvonce.v1.MessageRecord.State
-	94,  // 137: kvonce.v1.ListMessages.filter:type_name -> kvonce.v1.InboxFilter
-	94,  // 138: kvonce.v1.ListDeadLetters.filter:type_name -> kvonce.v1.InboxFilter
-	11,  // 139: kvonce.v1.InboxFilter.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	100, // 140: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
-	101, // 141: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
-	102, // 142: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
-	104, // 143: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
-	100, // 144: kvonce.v1.InboxView.stopped:type_name -> kvonce.v1.MessageRecord
-	95,  // 145: kvonce.v1.InboxView.next:type_name -> kvonce.v1.InboxCursor
-	138, // 146: kvonce.v1.InboxView.export:type_name -> kvonce.v1.ExportPage
-	135, // 147: kvonce.v1.InboxView.import_check:type_name -> kvonce.v1.ImportCheck
-	10,  // 148: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
-	11,  // 149: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	77,  // 150: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
-	103, // 151: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
-	21,  // 152: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
-	106, // 153: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
-	114, // 154: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
-	113, // 155: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
-	112, // 156: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
-	111, // 157: kvonce.v1.StatusResponse.continuous_backup:type_name -> kvonce.v1.ContinuousBackup
-	110, // 158: kvonce.v1.StatusResponse.backup_agreement:type_name -> kvonce.v1.BackupAgreement
-	108, // 159: kvonce.v1.StatusResponse.sizing:type_name -> kvonce.v1.Sizing
-	109, // 160: kvonce.v1.Sizing.quotas:type_name -> kvonce.v1.QuotaUsage
-	115, // 161: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
-	0,   // 162: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
-	125, // 163: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
-	128, // 164: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
-	21,  // 165: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
-	12,  // 166: kvonce.v1.InboxItem.type:type_name -> kvonce.v1.InboxItem.Type
-	10,  // 167: kvonce.v1.InboxItem.state:type_name -> kvonce.v1.MessageRecord.State
-	11,  // 168: kvonce.v1.InboxItem.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	132, // 169: kvonce.v1.ImportItems.items:type_name -> kvonce.v1.InboxItem
-	132, // 170: kvonce.v1.CheckImport.items:type_name -> kvonce.v1.InboxItem
-	140, // 171: kvonce.v1.ImportCheck.demands:type_name -> kvonce.v1.ImportCheck.Demand
-	77,  // 172: kvonce.v1.ImportCheck.spans:type_name -> kvonce.v1.Spans
-	137, // 173: kvonce.v1.ExportItems.after:type_name -> kvonce.v1.ExportCursor
-	132, // 174: kvonce.v1.ExportPage.items:type_name -> kvonce.v1.InboxItem
-	137, // 175: kvonce.v1.ExportPage.next:type_name -> kvonce.v1.ExportCursor
-	77,  // 176: kvonce.v1.ExportPage.spans:type_name -> kvonce.v1.Spans
-	14,  // 177: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
-	19,  // 178: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
-	48,  // 179: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
-	105, // 180: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
-	124, // 181: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
-	127, // 182: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
-	130, // 183: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
-	116, // 184: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
-	118, // 185: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
-	120, // 186: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
-	122, // 187: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
-	15,  // 188: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
-	20,  // 189: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
-	49,  // 190: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
-	107, // 191: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
-	126, // 192: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
-	129, // 193: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
-	131, // 194: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
-	117, // 195: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
-	119, // 196: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
-	121, // 197: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
-	123, // 198: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
-	188, // [188:199] is the sub-list for method output_type
-	177, // [177:188] is the sub-list for method input_type
-	177, // [177:177] is the sub-list for extension type_name
-	177, // [177:177] is the sub-list for extension extendee
-	0,   // [0:177] is the sub-list for field type_name
+	46,  // 70: kvonce.v1.Read.get:type_name -> kvonce.v1.Get
+	59,  // 71: kvonce.v1.Read.range:type_name -> kvonce.v1.Range
+	91,  // 72: kvonce.v1.Read.inbox:type_name -> kvonce.v1.InboxRead
+	57,  // 73: kvonce.v1.Read.access:type_name -> kvonce.v1.AccessRead
+	140, // 74: kvonce.v1.Read.client:type_name -> kvonce.v1.ClientRead
+	144, // 75: kvonce.v1.Read.locks:type_name -> kvonce.v1.LocksRead
+	36,  // 76: kvonce.v1.Access.roles:type_name -> kvonce.v1.Role
+	38,  // 77: kvonce.v1.Access.users:type_name -> kvonce.v1.User
+	39,  // 78: kvonce.v1.Access.tokens:type_name -> kvonce.v1.Token
+	2,   // 79: kvonce.v1.Response.code:type_name -> kvonce.v1.Code
+	1,   // 80: kvonce.v1.Response.outcome:type_name -> kvonce.v1.Outcome
+	22,  // 81: kvonce.v1.Response.leader:type_name -> kvonce.v1.Leader
+	62,  // 82: kvonce.v1.Response.command:type_name -> kvonce.v1.CommandResult
+	65,  // 83: kvonce.v1.Response.registered:type_name -> kvonce.v1.Registered
+	66,  // 84: kvonce.v1.Response.read:type_name -> kvonce.v1.ReadResult
+	61,  // 85: kvonce.v1.Response.batch:type_name -> kvonce.v1.BatchResponse
+	2,   // 86: kvonce.v1.BatchResponse.code:type_name -> kvonce.v1.Code
+	1,   // 87: kvonce.v1.BatchResponse.outcome:type_name -> kvonce.v1.Outcome
+	62,  // 88: kvonce.v1.BatchResponse.command:type_name -> kvonce.v1.CommandResult
+	63,  // 89: kvonce.v1.CommandResult.ops:type_name -> kvonce.v1.OpResult
+	90,  // 90: kvonce.v1.CommandResult.inbox:type_name -> kvonce.v1.InboxResult
+	64,  // 91: kvonce.v1.OpResult.previous:type_name -> kvonce.v1.KeyValue
+	64,  // 92: kvonce.v1.OpResult.kvs:type_name -> kvonce.v1.KeyValue
+	64,  // 93: kvonce.v1.ReadResult.kvs:type_name -> kvonce.v1.KeyValue
+	100, // 94: kvonce.v1.ReadResult.inbox:type_name -> kvonce.v1.InboxView
+	58,  // 95: kvonce.v1.ReadResult.access:type_name -> kvonce.v1.Access
+	141, // 96: kvonce.v1.ReadResult.client:type_name -> kvonce.v1.ClientView
+	145, // 97: kvonce.v1.ReadResult.locks:type_name -> kvonce.v1.LockEntry
+	71,  // 98: kvonce.v1.InboxCall.process:type_name -> kvonce.v1.Process
+	72,  // 99: kvonce.v1.InboxCall.begin:type_name -> kvonce.v1.Begin
+	73,  // 100: kvonce.v1.InboxCall.extend:type_name -> kvonce.v1.Extend
+	74,  // 101: kvonce.v1.InboxCall.complete:type_name -> kvonce.v1.Complete
+	75,  // 102: kvonce.v1.InboxCall.abandon:type_name -> kvonce.v1.Abandon
+	77,  // 103: kvonce.v1.InboxCall.resolve:type_name -> kvonce.v1.Resolve
+	79,  // 104: kvonce.v1.InboxCall.set_consumer:type_name -> kvonce.v1.SetConsumer
+	80,  // 105: kvonce.v1.InboxCall.redrive:type_name -> kvonce.v1.Redrive
+	81,  // 106: kvonce.v1.InboxCall.discard:type_name -> kvonce.v1.Discard
+	82,  // 107: kvonce.v1.InboxCall.attach:type_name -> kvonce.v1.Attach
+	76,  // 108: kvonce.v1.InboxCall.release:type_name -> kvonce.v1.Release
+	83,  // 109: kvonce.v1.InboxCall.retry:type_name -> kvonce.v1.Retry
+	84,  // 110: kvonce.v1.InboxCall.pause:type_name -> kvonce.v1.Pause
+	85,  // 111: kvonce.v1.InboxCall.resume:type_name -> kvonce.v1.Resume
+	86,  // 112: kvonce.v1.InboxCall.stop:type_name -> kvonce.v1.Stop
+	87,  // 113: kvonce.v1.InboxCall.unstop:type_name -> kvonce.v1.Unstop
+	88,  // 114: kvonce.v1.InboxCall.retry_corrected:type_name -> kvonce.v1.RetryCorrected
+	89,  // 115: kvonce.v1.InboxCall.if_version:type_name -> kvonce.v1.IfVersion
+	69,  // 116: kvonce.v1.ProcessBatch.messages:type_name -> kvonce.v1.BatchMessage
+	71,  // 117: kvonce.v1.BatchMessage.process:type_name -> kvonce.v1.Process
+	70,  // 118: kvonce.v1.Process.delivery:type_name -> kvonce.v1.Delivery
+	52,  // 119: kvonce.v1.Process.txn:type_name -> kvonce.v1.Txn
+	70,  // 120: kvonce.v1.Begin.delivery:type_name -> kvonce.v1.Delivery
+	52,  // 121: kvonce.v1.Complete.txn:type_name -> kvonce.v1.Txn
+	8,   // 122: kvonce.v1.Resolve.verdict:type_name -> kvonce.v1.Resolve.Verdict
+	78,  // 123: kvonce.v1.SetConsumer.spans:type_name -> kvonce.v1.Spans
+	77,  // 124: kvonce.v1.IfVersion.resolve:type_name -> kvonce.v1.Resolve
+	80,  // 125: kvonce.v1.IfVersion.redrive:type_name -> kvonce.v1.Redrive
+	81,  // 126: kvonce.v1.IfVersion.discard:type_name -> kvonce.v1.Discard
+	83,  // 127: kvonce.v1.IfVersion.retry:type_name -> kvonce.v1.Retry
+	86,  // 128: kvonce.v1.IfVersion.stop:type_name -> kvonce.v1.Stop
+	87,  // 129: kvonce.v1.IfVersion.unstop:type_name -> kvonce.v1.Unstop
+	88,  // 130: kvonce.v1.IfVersion.retry_corrected:type_name -> kvonce.v1.RetryCorrected
+	9,   // 131: kvonce.v1.InboxResult.status:type_name -> kvonce.v1.InboxResult.Status
+	92,  // 132: kvonce.v1.InboxRead.message:type_name -> kvonce.v1.GetMessage
+	93,  // 133: kvonce.v1.InboxRead.messages:type_name -> kvonce.v1.ListMessages
+	94,  // 134: kvonce.v1.InboxRead.dead_letters:type_name -> kvonce.v1.ListDeadLetters
+	98,  // 135: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
+	99,  // 136: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
+	97,  // 137: kvonce.v1.InboxRead.stopped:type_name -> kvonce.v1.ListStopped
+	137, // 138: kvonce.v1.InboxRead.export:type_name -> kvonce.v1.ExportItems
+	135, // 139: kvonce.v1.InboxRead.check_import:type_name -> kvonce.v1.CheckImport
+	10,  // 140: kvonce.v1.ListMessages.state:type_name -> kvonce.v1.MessageRecord.State
+	95,  // 141: kvonce.v1.ListMessages.filter:type_name -> kvonce.v1.InboxFilter
+	95,  // 142: kvonce.v1.ListDeadLetters.filter:type_name -> kvonce.v1.InboxFilter
+	11,  // 143: kvonce.v1.InboxFilter.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	101, // 144: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
+	102, // 145: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
+	103, // 146: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
+	105, // 147: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
+	101, // 148: kvonce.v1.InboxView.stopped:type_name -> kvonce.v1.MessageRecord
+	96,  // 149: kvonce.v1.InboxView.next:type_name -> kvonce.v1.InboxCursor
+	139, // 150: kvonce.v1.InboxView.export:type_name -> kvonce.v1.ExportPage
+	136, // 151: kvonce.v1.InboxView.import_check:type_name -> kvonce.v1.ImportCheck
+	10,  // 152: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
+	11,  // 153: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	78,  // 154: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
+	104, // 155: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
+	22,  // 156: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
+	107, // 157: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
+	115, // 158: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
+	114, // 159: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
+	113, // 160: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
+	112, // 161: kvonce.v1.StatusResponse.continuous_backup:type_name -> kvonce.v1.ContinuousBackup
+	111, // 162: kvonce.v1.StatusResponse.backup_agreement:type_name -> kvonce.v1.BackupAgreement
+	109, // 163: kvonce.v1.StatusResponse.sizing:type_name -> kvonce.v1.Sizing
+	110, // 164: kvonce.v1.Sizing.quotas:type_name -> kvonce.v1.QuotaUsage
+	116, // 165: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
+	0,   // 166: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
+	126, // 167: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
+	129, // 168: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
+	22,  // 169: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
+	12,  // 170: kvonce.v1.InboxItem.type:type_name -> kvonce.v1.InboxItem.Type
+	10,  // 171: kvonce.v1.InboxItem.state:type_name -> kvonce.v1.MessageRecord.State
+	11,  // 172: kvonce.v1.InboxItem.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	133, // 173: kvonce.v1.ImportItems.items:type_name -> kvonce.v1.InboxItem
+	133, // 174: kvonce.v1.CheckImport.items:type_name -> kvonce.v1.InboxItem
+	147, // 175: kvonce.v1.ImportCheck.demands:type_name -> kvonce.v1.ImportCheck.Demand
+	78,  // 176: kvonce.v1.ImportCheck.spans:type_name -> kvonce.v1.Spans
+	138, // 177: kvonce.v1.ExportItems.after:type_name -> kvonce.v1.ExportCursor
+	133, // 178: kvonce.v1.ExportPage.items:type_name -> kvonce.v1.InboxItem
+	138, // 179: kvonce.v1.ExportPage.next:type_name -> kvonce.v1.ExportCursor
+	78,  // 180: kvonce.v1.ExportPage.spans:type_name -> kvonce.v1.Spans
+	14,  // 181: kvonce.v1.ClientView.state:type_name -> kvonce.v1.ClientView.State
+	126, // 182: kvonce.v1.ClientView.info:type_name -> kvonce.v1.ClientInfo
+	142, // 183: kvonce.v1.ClientView.responses:type_name -> kvonce.v1.StoredResponse
+	143, // 184: kvonce.v1.ClientView.verdicts:type_name -> kvonce.v1.VerdictRange
+	145, // 185: kvonce.v1.ClientView.locks:type_name -> kvonce.v1.LockEntry
+	140, // 186: kvonce.v1.ClientView.next:type_name -> kvonce.v1.ClientRead
+	1,   // 187: kvonce.v1.StoredResponse.outcome:type_name -> kvonce.v1.Outcome
+	1,   // 188: kvonce.v1.VerdictRange.outcome:type_name -> kvonce.v1.Outcome
+	15,  // 189: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
+	20,  // 190: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
+	49,  // 191: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
+	106, // 192: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
+	125, // 193: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
+	128, // 194: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
+	131, // 195: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
+	117, // 196: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
+	119, // 197: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
+	121, // 198: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
+	123, // 199: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
+	16,  // 200: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
+	21,  // 201: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
+	50,  // 202: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
+	108, // 203: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
+	127, // 204: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
+	130, // 205: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
+	132, // 206: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
+	118, // 207: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
+	120, // 208: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
+	122, // 209: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
+	124, // 210: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
+	200, // [200:211] is the sub-list for method output_type
+	189, // [189:200] is the sub-list for method input_type
+	189, // [189:189] is the sub-list for extension type_name
+	189, // [189:189] is the sub-list for extension extendee
+	0,   // [0:189] is the sub-list for field type_name
 }
 
 func init() { file_kvonce_v1_kvonce_proto_init() }
@@ -13400,6 +14034,8 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*Read_Range)(nil),
 		(*Read_Inbox)(nil),
 		(*Read_Access)(nil),
+		(*Read_Client)(nil),
+		(*Read_Locks)(nil),
 	}
 	file_kvonce_v1_kvonce_proto_msgTypes[45].OneofWrappers = []any{
 		(*Response_Command)(nil),
@@ -13452,8 +14088,8 @@ func file_kvonce_v1_kvonce_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvonce_v1_kvonce_proto_rawDesc), len(file_kvonce_v1_kvonce_proto_rawDesc)),
-			NumEnums:      14,
-			NumMessages:   127,
+			NumEnums:      15,
+			NumMessages:   133,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -65,6 +65,8 @@ var operations = slices.Concat([]operation{
 	{http.MethodGet, "/v1/whoami", nil, (*api).whoAmI},
 	{http.MethodGet, "/v1/clients", []string{"after", "limit"}, (*api).listClients},
 	{http.MethodPost, "/v1/clients/expire", []string{"ids"}, (*api).expireClients},
+	{http.MethodGet, "/v1/clients/show", []string{"id", "after_sequence", "after_key", "limit"}, (*api).showClient},
+	{http.MethodGet, "/v1/locks", []string{"prefix", "after", "limit"}, (*api).listLocks},
 	{http.MethodGet, "/v1/openapi.json", nil, (*api).describe},
 }, clientOperations, inboxOperations)
 

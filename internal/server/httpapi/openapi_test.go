@@ -181,7 +181,7 @@ var exchanges = slices.Concat([]exchangeCase{
 	{"POST /v1/clients/expire", "?ids=7", "", "", timeout, 504},
 	{"GET /v1/openapi.json", "", "", "", nil, 200},
 	{"GET /v1/openapi.json", "?x=1", "", "", nil, 400},
-}, inboxExchanges(), clientExchanges())
+}, inboxExchanges(), clientExchanges(), inspectionExchanges())
 
 // withoutPermission returns two variants of each operation's first successful request: one from an
 // unauthenticated caller, and one from a caller who lacks the permission.

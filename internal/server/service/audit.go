@@ -83,6 +83,10 @@ func (q *requestHandler) auditEvents(r *kvoncev1.Request, out *kvoncev1.Response
 			return []audit.Event{{Action: "batch", About: []string{quoteIfNeeded(callAt(&c, 0).Inbox.Name)}}}
 		}
 		return eventsOf(&c)
+	case r.GetRead().GetClient() != nil:
+		return []audit.Event{{Action: "clients show", About: []string{fmt.Sprint(r.GetRead().GetClient().GetId())}}}
+	case r.GetRead().GetLocks() != nil:
+		return []audit.Event{{Action: "locks"}}
 	case r.GetRead() != nil:
 		return []audit.Event{{Action: "read", About: namesIn([]access.Need{needOfRead(r.GetRead())})}}
 	}

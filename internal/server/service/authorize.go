@@ -269,6 +269,8 @@ func needOfRead(m *kvoncev1.Read) access.Need {
 		case *kvoncev1.InboxRead_Export, *kvoncev1.InboxRead_CheckImport:
 			return access.Need{Right: access.Operate}
 		}
+	case *kvoncev1.Read_Client, *kvoncev1.Read_Locks:
+		return access.Need{Right: access.Monitor}
 	default:
 		return access.Need{Right: access.Administer}
 	}

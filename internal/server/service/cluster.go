@@ -137,8 +137,7 @@ func (s *Service) ListClients(ctx context.Context, r *kvoncev1.ListClientsReques
 			out.More = true
 			return false
 		}
-		out.Clients = append(out.Clients, &kvoncev1.ClientInfo{Id: c.ID, Name: c.Name, TtlMs: c.TTL, IdleMs: view.Time() - c.LastActive,
-			FirstOutstanding: c.First, Answers: c.Answers(), AnswerBytes: c.AnswerBytes(), Ordered: c.Ordered, Window: c.Window, User: c.User})
+		out.Clients = append(out.Clients, clientInfoTo(c, view.Time()))
 		return true
 	})
 	return out, nil

@@ -19,6 +19,7 @@ var (
 	IdempotentCommand = idempotentCommand
 	CheckLockout      = checkLockout
 	ResponseToError   = responseToError
+	ClientView        = clientView
 	Invalid           = invalid
 )
 

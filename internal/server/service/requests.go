@@ -388,7 +388,7 @@ func (q *requestHandler) read(claim access.Claim, m *kvoncev1.Read, reply func(*
 			reply(q.rejection(err))
 			return
 		}
-		q.respondToRead(view, m, reply)
+		q.respondToRead(view, claim, m, reply)
 	})
 	return nil
 }
@@ -415,7 +415,7 @@ func (q *requestHandler) readLocal(claim access.Claim, m *kvoncev1.Read, reply f
 	if err := authorize(view, claim, needOfRead(m)); err != nil {
 		return err
 	}
-	q.respondToRead(view, m, func(out *kvoncev1.Response) {
+	q.respondToRead(view, claim, m, func(out *kvoncev1.Response) {
 		if r := out.GetRead(); r != nil && known {
 			r.AgeMs = new(uint64(age.Milliseconds()))
 		}
@@ -425,8 +425,12 @@ func (q *requestHandler) readLocal(claim access.Claim, m *kvoncev1.Read, reply f
 }
 
 // respondToRead replies to a read without blocking. A read that may have to wait for the archive,
-// or that examines many messages, runs in its own goroutine.
-func (q *requestHandler) respondToRead(view *fsm.State, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
+// or that examines many messages or locks, runs in its own goroutine.
+func (q *requestHandler) respondToRead(view *fsm.State, claim access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
+	if m.GetClient() != nil || m.GetLocks() != nil {
+		go func() { reply(inspectionResponse(view, claim, m)) }()
+		return
+	}
 	i := m.GetInbox()
 	bulk := i.GetExport() != nil || i.GetCheckImport() != nil
 	if !bulk && i.GetMessage() == nil && i.GetMessages() == nil && i.GetStopped() == nil || view.Inbox().Extent().Len() == 0 {
@@ -466,6 +470,10 @@ func readResponse(view *fsm.State, m *kvoncev1.Read) *kvoncev1.Response {
 	default:
 		return responseToError(invalid("read", "is missing or of an unknown kind"))
 	}
+	return responseToRead(view, result)
+}
+
+func responseToRead(view *fsm.State, result *kvoncev1.ReadResult) *kvoncev1.Response {
 	return &kvoncev1.Response{Code: kvoncev1.Code_OK, Outcome: kvoncev1.Outcome_APPLIED, Index: view.Index(), Term: view.Term(),
 		ClusterTimeMs: view.Time(), Result: &kvoncev1.Response_Read{Read: result}}
 }

@@ -20,6 +20,8 @@ type Index[E any] interface {
 	// Ascend calls f for each element at or after e, in order, until f returns false. f must not
 	// modify the index.
 	Ascend(e E, f func(E) bool)
+	// Descend is like Ascend for the elements at or before e, in reverse order.
+	Descend(e E, f func(E) bool)
 	// Len returns the number of elements.
 	Len() int
 }
@@ -53,5 +55,7 @@ func (x *index[E]) Ceiling(e E) (least E, ok bool) {
 }
 
 func (x *index[E]) Ascend(e E, f func(E) bool) { x.tree.Ascend(e, f) }
+
+func (x *index[E]) Descend(e E, f func(E) bool) { x.tree.Descend(e, f) }
 
 func (x *index[E]) Len() int { return x.tree.Len() }

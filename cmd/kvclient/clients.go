@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"strconv"
 
 	"github.com/spf13/pflag"
 
@@ -17,11 +16,11 @@ import (
 )
 
 var clientsCommand = &command{
-	name: "clients", summary: "List the registered clients, or expire some.",
+	name: "clients", summary: "List the registered clients, show one, or expire some.",
 	details: "-o table adds the USER column. It is - for a client that registered without authentication\n" +
 		"or below feature level 4.",
 	examples: "kvclient clients -o table\nkvclient clients --user batch\n",
-	words:    []string{"expire"}, commands: []*command{clientsExpireCommand},
+	words:    []string{"show", "expire"}, commands: []*command{clientsShowCommand, clientsExpireCommand},
 	prepare: func(fs *pflag.FlagSet) runner {
 		limit, filter := fs.Uint64("limit", 0, "maximum number of clients to list; 0 for all"), clientFilterFlags(fs)
 		return func(ctx context.Context, a *app, _ []string) error {
@@ -110,9 +109,9 @@ func (a *app) expireClients(ctx context.Context, f *clientFilter, args []string)
 	}
 	var ids []uint64
 	for _, arg := range args {
-		id, err := strconv.ParseUint(arg, 10, 64)
+		id, err := parseClientID(arg)
 		if err != nil {
-			return usagef("%q is not a client ID; see 'kvclient clients'", arg)
+			return err
 		}
 		ids = append(ids, id)
 	}

@@ -39,7 +39,7 @@ var commands []*command
 func init() {
 	commands = []*command{
 		putCommand, getCommand, deleteCommand, listCommand, watchCommand, incrCommand, appendCommand, casCommand, txnCommand,
-		importCommand, onceCommand, lockCommand, holderCommand,
+		importCommand, onceCommand, lockCommand, locksCommand, holderCommand,
 		inboxCommand, statusCommand, clientsCommand, clockCommand, memberCommand, settingsCommand, authCommand, userCommand,
 		roleCommand, tokenCommand, snapshotCommand, capacityCommand, benchCommand, drillCommand,
 		completionCommand, versionCommand,

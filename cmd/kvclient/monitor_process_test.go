@@ -47,14 +47,15 @@ func TestMonitorPermissionIsReadOnly(t *testing.T) {
 	for _, path := range []string{"/v1/kv/k", "/v1/snapshot"} {
 		require.Equal(t, http.StatusForbidden, get(monitor, path), path)
 	}
-	for _, path := range []string{"/metrics", "/v1/status", "/v1/cluster", "/v1/clients"} {
+	for _, path := range []string{"/metrics", "/v1/status", "/v1/cluster", "/v1/clients", "/v1/clients/show?id=1", "/v1/locks"} {
 		require.Equal(t, http.StatusOK, get(monitor, path), path)
 		require.Equal(t, http.StatusOK, get(operator, path), path)
 		require.Equal(t, http.StatusForbidden, get(reader, path), path)
 	}
-	for _, command := range []string{"status", "clients", "settings"} {
+	for _, command := range []string{"status", "clients", "settings", "locks"} {
 		run(exitOK, monitor, command)
 	}
+	run(exitNotAllowed, reader, "locks")
 	for _, command := range []string{"put k v", "inbox list mail", "inbox consumer mail --default", "settings set page_keys=7", "role list"} {
 		run(exitNotAllowed, monitor, strings.Fields(command)...)
 	}

@@ -23,6 +23,7 @@ const module = "github.com/kvonce/kvonce/"
 // allowedImports lists the packages of this module that each package may import; "*" allows all.
 // The test fails for an unlisted package, so every new package must be added here.
 var allowedImports = map[string][]string{
+	"kvoncetest":                            {"client", "fsm", "internal/cli", "internal/replica", "internal/server/httpapi", "internal/server/node", "internal/server/service", "internal/state/access", "transport", "transport/kvoncev1"},
 	"registry":                              {"internal/state/canon", "internal/state/cow"},
 	"inbox":                                 {"internal/state/canon", "internal/state/cow", "internal/state/downstream", "internal/state/inboxlimits"},
 	"fsm":                                   {"registry", "inbox", "internal/state/access", "internal/state/canon", "internal/state/cow", "internal/state/inboxlimits"},

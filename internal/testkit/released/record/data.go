@@ -128,7 +128,8 @@ func (n *node) createTombstone(ctx context.Context) error {
 		return err
 	}
 	var l lossyDialer
-	c, err := client.Open(ctx, client.WithEndpoints(n.clients), client.WithTTL(time.Second), client.WithDialOptions(grpc.WithContextDialer(l.dial)))
+	c, err := client.Open(ctx, client.WithEndpoints(n.clients), client.WithName(""),
+		client.WithTTL(time.Second), client.WithDialOptions(grpc.WithContextDialer(l.dial)))
 	if err != nil {
 		return err
 	}
@@ -147,7 +148,8 @@ func (n *node) createTombstone(ctx context.Context) error {
 // closed, and runs until this process exits.
 func (n *node) createInterruptedJournal(ctx context.Context, journal string) (first int64, err error) {
 	var l lossyDialer
-	c, err := client.Open(ctx, client.WithEndpoints(n.clients), client.WithTTL(24*time.Hour), client.WithJournal(journal+".open"),
+	c, err := client.Open(ctx, client.WithEndpoints(n.clients), client.WithName(""),
+		client.WithTTL(24*time.Hour), client.WithJournal(journal+".open"),
 		client.WithToken(n.tokens[administrator]), client.WithDialOptions(grpc.WithContextDialer(l.dial)))
 	if err != nil {
 		return 0, err

@@ -34,7 +34,8 @@ var ephemeralReads = []step{
 // recording must finish within that minute.
 func (n *node) createEphemeralKeys(ctx context.Context) error {
 	var l lossyDialer
-	c, err := client.Open(ctx, client.WithEndpoints(n.clients), client.WithTTL(24*time.Hour),
+	c, err := client.Open(ctx, client.WithEndpoints(n.clients), client.WithName(""),
+		client.WithTTL(24*time.Hour),
 		client.WithToken(n.tokens[administrator]), client.WithDialOptions(grpc.WithContextDialer(l.dial)))
 	if err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"regexp"
 	"slices"
 
 	"github.com/spf13/pflag"
@@ -54,8 +55,13 @@ func clientFilterFlags(fs *pflag.FlagSet) *clientFilter {
 	return f
 }
 
+// defaultLockName matches the lock client of a client that was given no name. Older libraries call
+// it "locks", and scripts select it by that name.
+var defaultLockName = regexp.MustCompile(`^[\w.-]+@[\w.-]+:\d+\(locks\)$`)
+
 func (f *clientFilter) matches(c *kvoncev1.ClientInfo) bool {
-	return (f.user == "" || f.user == c.GetUser()) && (f.name == "" || f.name == c.GetName())
+	named := f.name == c.GetName() || f.name == "locks" && defaultLockName.MatchString(c.GetName())
+	return (f.user == "" || f.user == c.GetUser()) && (f.name == "" || named)
 }
 
 type clientInfo = *kvoncev1.ClientInfo

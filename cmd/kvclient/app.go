@@ -116,7 +116,7 @@ var errNoCommand = errors.New("missing command; see 'kvclient help'")
 // command returns the command specified in args, and the remaining arguments. Flags may appear
 // anywhere. A nil command with a nil error means that the user requested help.
 func (a *app) command(args []string) (*command, []string, error) {
-	args, err := cli.CommandFirst(a.allFlags(), args)
+	args, err := a.commandFirst(args)
 	switch {
 	case errors.Is(err, pflag.ErrHelp):
 		return nil, nil, nil

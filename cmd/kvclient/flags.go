@@ -25,7 +25,7 @@ func (a *app) flags(c *command) (*pflag.FlagSet, runner) {
 }
 
 // allFlags returns a flag set with the flags of all commands. Flags that share a name must agree on
-// whether they take a value.
+// whether they take a value, except as commandFirst allows.
 func (a *app) allFlags() *pflag.FlagSet {
 	all := a.globalFlags("")
 	for _, c := range allCommands() {
@@ -33,6 +33,17 @@ func (a *app) allFlags() *pflag.FlagSet {
 		all.AddFlagSet(fs)
 	}
 	return all
+}
+
+// commandFirst moves the command's name in front of the flags. It may need two attempts, because
+// --count is a switch for list, but takes a value for watch.
+func (a *app) commandFirst(args []string) ([]string, error) {
+	if words, _ := cli.CommandFirst(a.allFlags(), args); len(words) > 0 && words[0] == "list" {
+		return words, nil
+	}
+	all := a.allFlags()
+	all.Lookup("count").NoOptDefVal = ""
+	return cli.CommandFirst(all, args)
 }
 
 // wantsJSON reports whether JSON output was requested, even if the command line is otherwise

@@ -107,9 +107,25 @@ func TestFlagsWithSameNameHaveSameSyntax(t *testing.T) {
 	for _, c := range allCommands() {
 		fs, _ := a.flags(c)
 		fs.VisitAll(func(f *pflag.Flag) {
+			if c == watchCommand && f.Name == "count" {
+				return // see TestCountMayPrecedeListAndWatch
+			}
 			require.Equal(t, all.Lookup(f.Name).NoOptDefVal, f.NoOptDefVal, "%s --%s", c.name, f.Name)
 			require.Equal(t, all.Lookup(f.Name).Shorthand, f.Shorthand, "%s --%s", c.name, f.Name)
 		})
+	}
+}
+
+func TestCountMayPrecedeListAndWatch(t *testing.T) {
+	for line, want := range map[string]string{
+		"--count 1 watch list":     "watch --count 1 list",
+		"--count=1 watch k":        "watch --count=1 k",
+		"--count list watch":       "list --count watch",
+		"--count --limit 5 list a": "list --count --limit 5 a",
+	} {
+		c, args, err := new(app).command(strings.Fields(line))
+		require.NoError(t, err, line)
+		require.Equal(t, want, c.name+" "+strings.Join(args, " "))
 	}
 }
 

@@ -1,0 +1,33 @@
+package recipes
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/kvonce/kvonce/client"
+)
+
+// Hourly completes job once per hour, on any of the instances that call it, until ctx is done.
+func Hourly(ctx context.Context, c *client.Client, name string, job client.Handler) {
+	for ctx.Err() == nil {
+		err := runHour(ctx, c, name, time.Now(), job)
+		if err != nil && !errors.Is(err, client.ErrInProgress) && ctx.Err() == nil {
+			slog.Error("scheduled job failed", "job", name, "err", err)
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(time.Minute): // The next attempt takes over a failed or crashed run.
+		}
+	}
+}
+
+func runHour(ctx context.Context, c *client.Client, name string, now time.Time, job client.Handler) error {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Minute) // the limit for one attempt
+	defer cancel()
+	hour := now.UTC().Truncate(time.Hour).Format(time.RFC3339) // the same in every time zone
+	runs := c.Consumer(name, client.WithLease(time.Minute), client.WithExtension())
+	_, err := runs.Handle(ctx, client.Message{Key: hour}, job)
+	return err
+}

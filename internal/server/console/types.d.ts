@@ -8,7 +8,7 @@ type Level = "ok" | "warning" | "critical";
 
 interface View {
   /** The navigation entry that it belongs to. */
-  section: "overview" | "inbox" | "keys" | "clients";
+  section: "overview" | "inbox" | "keys" | "clients" | "locks";
   title(query: Query): string;
   /** Links to the views above this one. */
   trail?(query: Query): Child[];
@@ -167,4 +167,19 @@ interface RegisteredClient {
   first_outstanding: number;
   answers: number;
   answer_bytes: number;
+}
+
+/** A holder or waiter. A queue key without an owner has no client. */
+interface LockEntry { token: number; held: boolean; client_id?: string; client_name?: string }
+
+/** The outcome of a range of sequence numbers. Without `to`, the range has no end. */
+interface Verdict { from: string; to?: string; outcome: string }
+
+interface ClientDetails extends Page, Partial<Pick<RegisteredClient, "name" | "user" | "ttl_ms" | "idle_ms">> {
+  state: string;
+  first_outstanding?: string;
+  responses: { sequence: string; outcome: string; bytes: number; term: number }[];
+  verdicts: Verdict[];
+  locks: LockEntry[];
+  ephemeral_keys: object[];
 }

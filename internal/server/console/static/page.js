@@ -2,6 +2,7 @@
 
 import { ApiError, get, hasToken, setToken } from "./console/api.js";
 import { visible } from "./console/bytes.js";
+import { client } from "./console/client.js";
 import { clients } from "./console/clients.js";
 import { lastCluster, readCluster } from "./console/cluster.js";
 import { consumer, inbox } from "./console/consumers.js";
@@ -10,6 +11,7 @@ import { describeDelay, describeFailure, signInForm } from "./console/failure.js
 import { findMessages } from "./console/find.js";
 import { key, keys } from "./console/keys.js";
 import { forgetListing } from "./console/listing.js";
+import { locks } from "./console/locks.js";
 import { message } from "./console/message.js";
 import { overview } from "./console/overview.js";
 import { currentRoute } from "./console/route.js";
@@ -18,7 +20,9 @@ import { empty } from "./console/widgets.js";
 const defaultRefreshMs = 2000;
 /** Long before a request times out, the page should stop looking live. */
 const slowMs = 4000;
-const views = new Map(Object.entries({ "": overview, inbox, consumer, find: findMessages, message, keys, key, clients }));
+const views = new Map(Object.entries({
+  "": overview, inbox, consumer, find: findMessages, message, keys, key, clients, client, locks,
+}));
 
 /** @type {View} */
 const notFound = {

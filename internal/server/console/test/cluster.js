@@ -109,6 +109,25 @@ export class Cluster {
     this.#spawn("./kvclient", ["put", "--ephemeral", "--ttl", "1h", "services/api", "up"], this.#clientEnvironment());
   }
 
+  /** Registers a client until the test ends. It acknowledges nothing unless a write says so. */
+  async register(t, name) {
+    const secret = crypto.randomUUID().replaceAll("-", "");
+    const post = (path, body) => this.call("POST", path, body, { secret });
+    const { client_id: id, cluster_id: clusterID } = await post(`clients/register?ttl=60s&name=${encodeURIComponent(name)}`);
+    assert.ok(id);
+    const identity = `client_id=${id}&cluster_id=${clusterID}`;
+    const keepAlive = setInterval(() => post(`clients/keepalive?${identity}&first_outstanding=1`), 5000);
+    const expire = () => {
+      clearInterval(keepAlive);
+      return this.call("POST", `clients/expire?ids=${id}`);
+    };
+    t.after(expire);
+    let sequence = 0;
+    const write = (then, firstOutstanding = 1) =>
+      post(`txn?${identity}&sequence=${++sequence}&first_outstanding=${firstOutstanding}&salt=${"ab".repeat(16)}`, { then });
+    return { id, write, expire };
+  }
+
   async addUser(name, ...permissions) {
     await this.kvclient("role", "set", name, ...permissions);
     await this.kvclient("user", "set", name, name);
@@ -116,8 +135,9 @@ export class Cluster {
   }
 
   /** Sends a request that is safe to repeat, until a leader has decided it. */
-  call(method, path, body, { user = "root", node = "n1" } = {}) {
+  call(method, path, body, { user = "root", node = "n1", secret } = {}) {
     const headers = { Authorization: `Bearer ${this.tokens[user]}`, Accept: "application/json" };
+    if (secret) headers["Kvonce-Secret"] = secret;
     if (path === "txn") headers["Idempotency-Key"] = crypto.randomUUID();
     return eventually(async () => {
       const request = https.request(this.url(node), { method, path: `/v1/${path}`, headers, agent: this.#agent });

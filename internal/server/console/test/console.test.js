@@ -70,6 +70,9 @@ const onlyDeadLetters = /Needs attention\. n\d is the leader of 3 nodes\.\s+\d+ 
 
 const letters = async (consumer) => (await cluster.call("GET", `inbox/dead-letters/${consumer}`)).dead_letters;
 
+const joinLock = (name) => ({ join_lock: { name } });
+const putEphemeral = (key) => ({ put: { key, value: "secret-value", ephemeral: true } });
+
 describe("console", () => {
   before(async () => {
     await cluster.start();
@@ -458,6 +461,92 @@ describe("console", () => {
     });
   });
 
+  test("a client's page shows its responses, and then the verdicts of its tombstone", async (t) => {
+    const client = await cluster.register(t, "billing@web-1:1234");
+    await client.write([putEphemeral("services/billing")]);
+    await client.write([{ get: { key: "services/billing" } }], 2);
+    await client.write([{ increment: { key: "services/billing" } }], 2);
+    await client.write([joinLock("invoices")], 2);
+    const page = await open(t, "operator", "clients");
+    await follow(page, client.id);
+    await sees(page, /State\s+registered\s+Name\s+billing@web-1:1234\s+User\s+root\s+First outstanding\s+2/,
+      /Term\s+2\s+applied\s+\d+ B\s+\d+\s+3\s+not applied/, /invoices\s+holding/, "services/billing");
+    assert.doesNotMatch(await page.content(), /secret-value/);
+    await client.expire();
+    await follow(page, "All clients");
+    await page.getByLabel("ID of a").fill(` ${client.id} `);
+    await press(page, "Show");
+    await sees(page, /State\s+expired/, /1\s+unknown\s+2\s+applied\s+3\s+not applied\s+4\s+applied\s+5 and later\s+not applied/);
+    await go(page, "client?id=18446744073709551615");
+    await sees(page, "no record of this ID", /1 and later\s+unknown/);
+    await go(page, "client?id=billing");
+    await sees(page, "The request was rejected");
+  });
+
+  test("locks link to their holders and waiters, and markup in their names stays text", async (t) => {
+    const markup = `<img src=x onerror="document.title='run'"></td><b>&amp;?%2F+`;
+    const [holder, waiter] = [await cluster.register(t, `first${markup}`), await cluster.register(t, `second${markup}`)];
+    await holder.write([joinLock(`lock${markup}`), joinLock("other"), putEphemeral(`key${markup}`)]);
+    await waiter.write([joinLock(`lock${markup}`)]);
+    const page = await open(t, "operator", "clients");
+    const showsAsText = async (...names) => {
+      await sees(page, ...names.map((name) => name + markup));
+      assert.equal(await page.locator("img, b").count(), 0);
+    };
+    await showsAsText("first", "second");
+    await follow(page, "Locks");
+    await showsAsText("lock", "first", "second");
+    await sees(page, /holding\s+\d+\s+\d+\s+first.*waiting\s+\d+\s+\d+\s+second/s);
+    await page.locator("[data-label=Client] a").first().click();
+    await showsAsText("first", "lock", "key");
+    await follow(page, `lock${markup}`);
+    await holder.expire();
+    await sees(page, /holding\s+\d+\s+\d+\s+second/);
+  });
+
+  test("locks and a client's lists are paged", async (t) => {
+    const client = await cluster.register(t, "worker");
+    const names = Array.from({ length: 52 }, (_, i) => `shard/${100 + i}`);
+    await Promise.all(names.map((name) => client.write([joinLock(name)])));
+    const page = await open(t, "operator", "locks?prefix=shard/");
+    const lists = (rows) => eventually(async () => assert.deepEqual(await rowNames(page), rows));
+    await lists(names.slice(0, 50));
+    await follow(page, "Next page");
+    await lists(names.slice(50));
+    await go(page, `client?id=${client.id}`);
+    await sees(page, "Stored responses");
+    await follow(page, "Next page");
+    await lists(["51", "52", ...names.slice(50)]);
+    await follow(page, "First page");
+    await sees(page, /Term\s+1\s+applied/, names[0]);
+  });
+
+  test("a restricted user sees only the locks and ephemeral keys that it may read", async (t) => {
+    await cluster.addUser("shop-monitor", "--monitor", "--read", "shop/*");
+    const client = await cluster.register(t, "worker");
+    await client.write([joinLock("payroll/run"), joinLock("shop/sync"), putEphemeral("payroll/up"), putEphemeral("shop/up")]);
+    const page = await open(t, "shop", "locks");
+    await sees(page, "Permission denied");
+    await go(page, `client?id=${client.id}`);
+    await sees(page, `Client ${client.id}`, "Permission denied");
+    await signIn(page, cluster.tokens["shop-monitor"]);
+    await sees(page, "shop/sync", "shop/up", "Only keys that you may read");
+    assert.doesNotMatch(await page.content(), /payroll/);
+    await follow(page, "Locks");
+    await sees(page, "Client name", "shop/sync", "Only locks whose keys you may read");
+    assert.doesNotMatch(await page.content(), /payroll/);
+  });
+
+  // A load balancer can send the page's requests to an older node than the one that served it.
+  test("a node without the routes for locks and clients is reported as too old", async (t) => {
+    const page = await open(t, "monitor", "clients");
+    await page.route(/v1\/(locks|clients\/show)/, (route) => route.continue({ url: `${cluster.url("n1")}v1/missing` }));
+    for (const [route, title] of [["locks", "Prefix"], ["client?id=1", "Client 1"]]) {
+      await go(page, route);
+      await sees(page, title, "This node is too old for this page");
+    }
+  });
+
   test("a view shows that it is loading, and a late response does not replace a newer view", async (t) => {
     const page = await open(t, "operator", "clients");
     await sees(page, "First outstanding");
@@ -487,6 +576,10 @@ describe("console", () => {
       const long = "x".repeat(200);
       await cluster.put(long, long.repeat(10));
       await cluster.makeDeadLetter(`${device}/${long}`, long, long.repeat(10));
+      const names = ["billing-worker@billing-worker-7d9f8c6b5-x2k4q.eu-west-1.compute.internal:12345", `${long}@host:1`, "gone"];
+      const clients = await Promise.all(names.map((name) => cluster.register(t, name)));
+      for (const client of clients) await client.write([joinLock("deploy"), joinLock(long), putEphemeral(long + client.id)]);
+      await clients[2].expire();
       const page = await open(t, undefined, "", { ownWindow: { colorScheme, viewport } });
       await page.evaluate(axe.source);
       const check = async (name, text) => {
@@ -506,7 +599,9 @@ describe("console", () => {
         ["dead-letters", `consumer?consumer=${device}`, "Last delivery"],
         ["dead-letter", `message?consumer=${device}&key=${long}`, "Payload"], ["keys", "keys", "Revision"],
         ["find", "find?find=order-", "Next page"],
-        ["key", "key?key=shop/secret-key", "Created at"], ["clients", "clients", "Expires in"],
+        ["key", "key?key=shop/secret-key", "Created at"], ["clients", "clients", "@host:1"],
+        ["client", `client?id=${clients[1].id}`, "Ephemeral keys"], ["locks", "locks", "Client name"],
+        ["expired-client", `client?id=${clients[2].id}`, "and later"],
         ["uncertain", "message?consumer=orders&key=secret-key", "Resolve as applied"],
       ]) {
         await go(page, route);

@@ -63,7 +63,8 @@ export function pathTo(route, ...names) {
  * @param {{source?: string}} [context]
  * @returns {unknown}
  */
-const exactSequence = (name, value, context) => (name === "sequence" ? (context?.source ?? value) : value);
+const exactSequence = (name, value, context) =>
+  (name === "sequence" && typeof value === "number" ? (context?.source ?? value) : value);
 
 /**
  * @param {string} path

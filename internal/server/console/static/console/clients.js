@@ -1,22 +1,24 @@
 // The client registry.
 
 import { get } from "./api.js";
-import { h } from "./dom.js";
 import { count, duration, size } from "./format.js";
-import { empty, hint, pageSize, pager, preview, table } from "./widgets.js";
+import { href } from "./route.js";
+import { clientLink, clientName, empty, hint, pageSize, pager, preview, searchForm, table } from "./widgets.js";
 
 /** @type {View} */
 export const clients = {
   section: "clients",
   title: () => "Clients",
+  search: () => searchForm([{ label: "ID of a registered or expired client", name: "id", required: true }], "Show",
+    ({ id }) => href("client", { id: id?.trim() })),
   async load({ after }) {
     const page = /** @type {Page & {clients: RegisteredClient[]}} */ (await get("clients", { after, limit: pageSize }));
     return [
       hint("Go clients, kvclient and some HTTP callers register here. The cluster stores a client's responses " +
         "from its first outstanding sequence number on, and returns them to retries."),
       page.clients.length === 0 ? empty(after ? "No more clients." : "No registered clients.") : table(page.clients, {
-        ID: (c) => h("code", {}, c.id),
-        Name: (c) => preview(c.name),
+        ID: (c) => clientLink(c.id),
+        Name: (c) => clientName(c.name),
         "First outstanding": (c) => String(c.first_outstanding),
         "Stored responses": (c) => count(c.answers),
         Size: (c) => size(c.answer_bytes),

@@ -30,6 +30,9 @@ export function describeFailure(error, loadedAt) {
   if (error.status === 0) return report("critical", "This node is unreachable", "Retrying…", stale, otherNodes());
   if (error.status === 401) return report("warning", "Sign in required", hasToken() && detail);
   if (error.status === 403) return report("warning", "Permission denied", detail);
+  if (error.code === "NO_SUCH_PATH") {
+    return report("warning", "This node is too old for this page", "Upgrade the node, or use one that is upgraded.", otherNodes());
+  }
   if (error.status < 500) return report("warning", "The request was rejected", detail);
   return report("critical", "This node cannot serve the request", detail, "Retrying…", stale, otherNodes());
 }

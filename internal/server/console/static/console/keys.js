@@ -36,14 +36,14 @@ export const keys = {
     const page = /** @type {Page & {keys: KeyValue[]}} */ (await get("kv", { prefix, start, limit: pageSize }));
     if (page.keys.length === 0) {
       const text = prefix ? "No keys with this prefix." : "No keys.";
-      return [empty(start ? "No more keys." : text), spaceHint(prefix), pager(page, "start")];
+      return [empty(start ? "No more keys." : text), spaceHint(prefix), pager(page, ["start"])];
     }
     return [table(page.keys, {
       Key: (kv) => link("key", { key: bytesOf(kv, "key") }, name(bytesOf(kv, "key"))),
       Value: (kv) => h("code", {}, preview(toLine(bytesOf(kv, "value")) || "(empty)")),
       Revision: (kv) => String(kv.mod_revision),
       TTL: ttl,
-    }), pager(page, "start")];
+    }), pager(page, ["start"])];
   },
 };
 

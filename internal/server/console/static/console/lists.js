@@ -132,7 +132,7 @@ export function rowPage(rows, query, newestFirst, columns) {
   return [
     shown.length === 0 ? empty(start ? "No more messages." : "No messages.") :
       table(shown, { Message: (row) => messageLink(row.consumer, row.key), ...columns }),
-    pager(end < rows.length ? { next: `?start=${end}` } : {}, "start"),
+    pager(end < rows.length ? { next: `?start=${end}` } : {}, ["start"]),
   ];
 }
 

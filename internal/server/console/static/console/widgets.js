@@ -18,6 +18,15 @@ export const name = (bytes) => h("code", {}, toLine(bytes));
 /** @type {(consumer: Bytes, key: Bytes) => HTMLElement} */
 export const messageLink = (consumer, key) => link("message", { consumer, key }, name(key));
 
+/** @type {(id: string) => HTMLElement} */
+export const clientLink = (id) => link("client", { id }, id);
+
+/**
+ * Never shortened, because the instances of a program differ only at the end of their names.
+ * @type {(text: string) => HTMLElement}
+ */
+export const clientName = (text) => h("span", { class: "text" }, visible(text) || none);
+
 /** @type {(bytes: Bytes) => Child} */
 export const block = (bytes) => (bytes ? h("pre", { tabindex: 0 }, toText(bytes)) : "(empty)");
 
@@ -73,14 +82,16 @@ export function table(items, columns) {
 /**
  * Links to the first and the next page of the current view.
  * @param {Page} page
- * @param {string} cursor The parameter, in both the API and the console, at which a page starts.
+ * @param {string[]} cursors The parameters, in both the API and the console, at which a page starts.
  * @returns {Child}
  */
-export function pager(page, cursor = "after") {
+export function pager(page, cursors = ["after"]) {
   const { name: view, query } = currentRoute();
+  /** @type {(start: Query) => Query} */
+  const at = (start) => ({ ...query, ...Object.fromEntries(cursors.map((cursor) => [cursor, start[cursor]])) });
   const links = [
-    Boolean(query[cursor]) && link(view, { ...query, [cursor]: "" }, "First page"),
-    page.next !== undefined && link(view, { ...query, [cursor]: parseQuery(page.next)[cursor] }, "Next page"),
+    cursors.some((cursor) => query[cursor]) && link(view, at({}), "First page"),
+    page.next !== undefined && link(view, at(parseQuery(page.next)), "Next page"),
   ];
   return links.some(Boolean) && h("nav", { class: "pager", "aria-label": "Pages" }, ...links);
 }

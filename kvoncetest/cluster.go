@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -29,29 +29,34 @@ var (
 // but [Cluster.Client] may be called from any goroutine. Faults affect every client, so do not share
 // a cluster between parallel tests that cause them.
 type Cluster struct {
-	t       testing.TB
-	output  *output
-	members []*member
+	t      testing.TB
+	output *output
+	// nodeLog writes to nodeErrors. Crashes cause errors, so only a failed test shows them.
+	nodeLog    output
+	nodeErrors strings.Builder
+	members    []*member
 	// ctx is cancelled when the test ends or a node has a fatal error.
 	ctx        context.Context
 	cancel     context.CancelFunc
 	goroutines sync.WaitGroup
 	// mu serializes the methods that wait for nodes.
-	mu      sync.Mutex
-	pending atomic.Pointer[loss]
+	mu     sync.Mutex
+	losses losses
 }
 
 // Start starts a cluster of 1 or 3 nodes, and returns when all are ready. It has the default settings,
 // without TLS or authentication, and is removed when the test ends.
 //
-// The test's output shows each fault, and the nodes' errors. A fatal error in a node fails the test.
+// The test's output shows each fault. A fatal error in a node fails the test, and a test that fails
+// also shows the errors that the nodes logged.
 func Start(t testing.TB, nodes int) *Cluster {
 	t.Helper()
 	if nodes != 1 && nodes != 3 {
 		t.Fatalf("kvoncetest: a cluster has 1 or 3 nodes, not %d", nodes)
 	}
 	dir := t.TempDir() // before Cleanup, so that it is removed after the nodes have stopped
-	c := &Cluster{t: t, output: &output{to: t.Output()}}
+	c := &Cluster{t: t, output: &output{to: t.Output()}, losses: losses{latest: map[uint64]uint64{}}}
+	c.nodeLog.to = &c.nodeErrors
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	t.Cleanup(c.close)
 	for range nodes {
@@ -170,8 +175,12 @@ func (c *Cluster) awaitAll(check func(*member) error) error {
 
 func (c *Cluster) close() {
 	c.t.Helper()
-	if l := c.pending.Swap(nil); l != nil && !c.t.Failed() && !c.t.Skipped() {
+	if l := c.losses.replace(nil); l != nil && !c.t.Failed() && !c.t.Skipped() {
 		c.t.Errorf("kvoncetest: %s had no effect, because no write of a Go client followed it", l.method)
+	}
+	c.nodeLog.close()
+	if c.t.Failed() && c.nodeErrors.Len() > 0 {
+		c.output.printf("the nodes logged these errors:\n%s", c.nodeErrors.String())
 	}
 	c.output.close()
 	c.cancel()

@@ -15,23 +15,20 @@
 //
 // # Unknown outcomes
 //
-// A crashed node stays down until [Cluster.Restart]. Without a quorum, a call waits until its context
-// is done, so give it a deadline. With one node, that shows what your code does with a write that
-// was applied although its call failed:
+// The client hides a lost response from your code, so the test above cannot find the most common
+// mistake: repeating a call that has timed out. That takes an outage which outlasts the call's
+// deadline. A crashed node stays down until [Cluster.Restart], so use one node:
 //
 //	cluster := kvoncetest.Start(t, 1)
-//	c := cluster.Client()
-//	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-//	defer cancel()
+//	c := cluster.Client(client.WithEagerRegistration())
 //
 //	cluster.CrashLeaderBeforeNextResponse()
-//	_, err := c.Increment(ctx, "visits", 1)
-//	unknown, ok := errors.AsType[*client.UnknownError](err)
-//	if !ok {
-//		t.Fatalf("want an unknown outcome, got %v", err)
-//	}
-//	cluster.Restart()
-//	r, err := unknown.Wait(t.Context()) // the stored response
+//	time.AfterFunc(3*time.Second, cluster.Restart)
+//	charge(c) // your code, with a deadline of less than 3 s for each call
+//
+// Its first write is applied, but fails with a [client.UnknownError]. Code that then repeats the call
+// applies it twice, whereas code that calls the error's Wait method gets the stored response.
+// Without a deadline or a restart, a call waits until "go test" times out.
 //
 // # Resources
 //

@@ -88,16 +88,21 @@ func awaitCrash(c *Cluster) {
 	})
 }
 
-func TestOutageLeavesTheOutcomeUnknownUntilRestart(t *testing.T) {
-	t.Parallel()
-	cluster := Start(t, 1)
+func incrementIntoOutage(t *testing.T, cluster *Cluster, c *client.Client) *client.UnknownError {
 	ctx, cancel := context.WithCancel(testContext(t))
 	go func() { awaitCrash(cluster); cancel() }()
 
 	cluster.CrashLeaderBeforeNextResponse()
-	_, err := cluster.Client().Increment(ctx, "n", 1)
+	_, err := c.Increment(ctx, "n", 1)
 	unknown, ok := errors.AsType[*client.UnknownError](err)
 	require.True(t, ok, "%v", err)
+	return unknown
+}
+
+func TestOutageLeavesTheOutcomeUnknownUntilRestart(t *testing.T) {
+	t.Parallel()
+	cluster := Start(t, 1)
+	unknown := incrementIntoOutage(t, cluster, cluster.Client())
 
 	cluster.Restart()
 	r, err := unknown.Wait(testContext(t))
@@ -131,4 +136,17 @@ func TestEveryKindOfWriteLosesItsResponse(t *testing.T) {
 
 	cluster.LoseNextResponse()
 	requireReplay(t, c, 3)
+}
+
+func TestRetryOfAnEarlierWriteDoesNotTakeTheLoss(t *testing.T) {
+	t.Parallel()
+	cluster := Start(t, 1)
+	c := cluster.Client()
+	earlier := incrementIntoOutage(t, cluster, c)
+
+	cluster.LoseNextResponse()
+	cluster.Restart()
+	_, err := earlier.Wait(testContext(t))
+	require.NoError(t, err)
+	requireReplay(t, c, 2)
 }

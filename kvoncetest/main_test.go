@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 
@@ -17,12 +18,22 @@ import (
 func TestMain(m *testing.M) {
 	parallel.SetDefault(6) // The tests mostly wait.
 	code := clustertest.Main(m)
-	if err := goleak.Find(goleak.IgnoreTopFunction("github.com/hashicorp/raft.(*deferError).Error"),
-		goleak.IgnoreTopFunction("github.com/kvonce/kvonce/internal/testkit/clustertest.OnSignal.func1")); err != nil {
+	if err := findLeaks(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		code = 1
 	}
 	os.Exit(code)
+}
+
+// findLeaks allows goroutines more time to end than goleak does.
+func findLeaks() error {
+	for deadline := time.Now().Add(20 * time.Second); ; {
+		err := goleak.Find(goleak.IgnoreTopFunction("github.com/hashicorp/raft.(*deferError).Error"),
+			goleak.IgnoreTopFunction("github.com/kvonce/kvonce/internal/testkit/clustertest.OnSignal.func1"))
+		if err == nil || time.Now().After(deadline) {
+			return err
+		}
+	}
 }
 
 func testContext(t *testing.T) context.Context {

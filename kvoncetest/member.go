@@ -52,10 +52,11 @@ func (m *member) config(p *process) node.Config {
 	config := node.Config{ID: m.id, DataDir: m.dir, ClusterName: "kvoncetest", Version: cli.Version(),
 		ListenClient: m.client.address, ListenRaft: m.raft.address, ListenHTTP: m.http.address,
 		Settings: fsm.DefaultSettings(), Tuning: replica.DefaultTuning(),
-		Network: network{m.cluster, p},
-		Backend: func(s *service.Service) transport.Backend { return lossyBackend{s, m} },
-		Failed:  m.fail,
-		Logger:  slog.New(slog.NewTextHandler(&p.output, &slog.HandlerOptions{Level: slog.LevelError})),
+		Network:             network{m.cluster, p},
+		Backend:             func(s *service.Service) transport.Backend { return lossyBackend{s, m} },
+		Failed:              m.fail,
+		RaftShutdownTimeout: timeout,
+		Logger:              slog.New(slog.NewTextHandler(&p.output, &slog.HandlerOptions{Level: slog.LevelError})),
 		// A developer's disk is often fuller than a node would accept.
 		DiskSpace: func() (free, total uint64) { return 1 << 40, 1 << 40 },
 	}
@@ -72,7 +73,7 @@ func (m *member) start() (err error) {
 		<-previous.ended
 		m.cluster.output.printf("%s restarts", m.id)
 	}
-	p := &process{output: output{to: m.cluster.output}, ended: make(chan struct{})}
+	p := &process{output: output{to: &m.cluster.nodeLog}, ended: make(chan struct{})}
 	if p.node, err = node.New(m.config(p)); err != nil {
 		return err
 	}
@@ -87,7 +88,8 @@ func (m *member) run(p *process) {
 	defer close(p.ended)
 	metrics := prometheus.NewRegistry()
 	metrics.MustRegister(p.node.Service().Times())
-	server, listener := httpapi.NewServer(p.node.Service(), metrics), m.http.listener()
+	warnings := httpapi.WithLogger(slog.New(slog.NewTextHandler(m.cluster.output, nil))) // of the test's mistakes
+	server, listener := httpapi.NewServer(p.node.Service(), metrics, warnings), m.http.listener()
 	defer server.Close()
 	// This listener's only error is that it was closed.
 	m.cluster.goroutines.Go(func() { _ = p.node.ServeHTTP(server, listener) })

@@ -14,6 +14,10 @@ import (
 // ephemeral keys of a registered client, and otherwise the outcome of each sequence number. For an
 // ID without a record, all outcomes are unknown. Consistency, permissions and errors are as for
 // [Client.ListLocks].
+//
+// A request that was applied ran, but its comparison may have failed. One that was not applied may
+// have been sent again under a new ID, as this package does after an expiry. The libraries hold locks
+// under a separate ID, which ListLocks shows.
 func (c *Client) InspectClient(ctx context.Context, id uint64) (*kvoncev1.ClientView, error) {
 	return collectClientView(id, func(m *kvoncev1.ClientRead) (*kvoncev1.ClientView, error) {
 		o := readOptionsOf(nil)
@@ -91,5 +95,6 @@ func explainUnknownRead(err error) error {
 		return err
 	}
 	return &Error{Op: e.Op, Code: wireCode(kvoncev1.Code_UNKNOWN_COMMAND), Outcome: e.Outcome, Meta: e.Meta,
-		Message: "the node's version cannot show clients or locks; upgrade it ('kvclient status' shows the versions)"}
+		Message: "the version of node " + e.Meta.Node + " cannot show clients or locks; upgrade it, or use only the " +
+			"endpoint of a newer node ('kvclient status' shows the versions)"}
 }

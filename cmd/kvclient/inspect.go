@@ -19,6 +19,7 @@ const inspectPermissions = "Requires the monitor permission, and omits the keys 
 var locksCommand = &command{
 	name: "locks", args: "[PREFIX]", maxArgs: 1, summary: "List the locks, with their holders and waiters.",
 	details: "Each holder is followed by its waiters, in arrival order. A long listing is not a snapshot.\n" +
+		"'kvclient list NAME# --values' shows their values, where 'kvclient lock' records its host and process.\n" +
 		inspectPermissions,
 	examples: "kvclient locks\nkvclient locks jobs/ -o json\n",
 	prepare: func(fs *pflag.FlagSet) runner {
@@ -73,7 +74,8 @@ var clientsShowCommand = &command{
 	name: "clients show", args: "ID", minArgs: 1, maxArgs: 1,
 	summary: "Show a client's stored responses, locks and ephemeral keys.",
 	details: "For a client that is no longer registered, it shows the outcome of each sequence number: applied,\n" +
-		"not applied or unknown. It never shows the contents of a response.\n" + inspectPermissions,
+		"not applied or unknown. It never shows the contents of a response. The libraries hold locks under a\n" +
+		"separate client ID, which 'kvclient locks' shows.\n" + inspectPermissions,
 	examples: "kvclient clients show 17\n",
 	prepare:  func(*pflag.FlagSet) runner { return showClient },
 }
@@ -113,9 +115,13 @@ var clientStates = map[kvoncev1.ClientView_State]string{
 	kvoncev1.ClientView_UNKNOWN:    "has no record: it closed cleanly, its tombstone was removed, or it never existed",
 	kvoncev1.ClientView_REGISTERED: "is registered",
 	kvoncev1.ClientView_EXPIRED:    "has expired",
-	kvoncev1.ClientView_CLOSED:     "closed with requests outstanding",
+	kvoncev1.ClientView_CLOSED:     "has closed",
 	kvoncev1.ClientView_RESTORED:   "belonged to the cluster from which this one was restored",
 }
+
+const outcomeCaveats = `A request that was applied ran, but its comparison or a message in it may have failed.
+One that was not applied may have been sent again, also under a new client ID, so check before you repeat it.
+`
 
 func (a *app) printClientSummary(v *kvoncev1.ClientView) {
 	c := v.GetInfo()
@@ -128,6 +134,9 @@ func (a *app) printClientSummary(v *kvoncev1.ClientView) {
 		a.printf("User:              %s\n", cmp.Or(quoted(c.GetUser()), "-"))
 		a.printf("Idle:              %s (TTL %s)\n", ms(c.GetIdleMs()), ms(c.GetTtlMs()))
 		a.printf("Stored responses:  %d (the outcome of any other request is unknown)\n", len(v.GetResponses()))
+	}
+	if len(v.GetResponses()) > 0 || len(v.GetVerdicts()) > 0 && v.GetState() != kvoncev1.ClientView_UNKNOWN {
+		a.print(outcomeCaveats)
 	}
 }
 

@@ -86,7 +86,7 @@ func TestShowClientsAndLocks(t *testing.T) {
 		`.*"a\\t\\xff0"  holder  1\n\nEPHEMERAL-KEY\n"k\\n"\n$`, u.cli(exitOK, "clients show 1").stdout)
 
 	u.cli(exitOK, "clients expire 1")
-	require.Equal(t, "Client 1 has expired.\nFirst outstanding: 1\n\n"+
+	require.Equal(t, "Client 1 has expired.\nFirst outstanding: 1\n"+outcomeCaveats+"\n"+
 		"SEQUENCE     OUTCOME\n1 to 2       applied\n3 and later  not applied\n", u.cli(exitOK, "clients show 1").stdout)
 	require.JSONEq(t, u.get("/v1/clients/show?id=1"), u.cli(exitOK, "clients show 1 -o json").stdout)
 	require.Contains(t, u.cli(exitOK, "clients show 99").stdout, "1 and later  unknown")
@@ -121,7 +121,7 @@ func TestOlderNodeCannotShowClientsOrLocks(t *testing.T) {
 	monitor := newInboxUser(t, c, strings.TrimSpace(root.cli(exitOK, "token create monitor").stdout))
 	for _, u := range []*inboxUser{root, monitor} {
 		for command, path := range map[string]string{"locks": "/v1/locks", "clients show 1": "/v1/clients/show?id=1"} {
-			require.Regexp(t, "UNKNOWN_COMMAND.*upgrade it", u.cli(exitUsage, command+" -o json").stderr)
+			require.Regexp(t, "UNKNOWN_COMMAND.*node n1 .*upgrade it", u.cli(exitUsage, command+" -o json").stderr)
 			require.Contains(t, u.request(http.StatusNotFound, http.MethodGet, path, ""), "NO_SUCH_PATH")
 		}
 	}

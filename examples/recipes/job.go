@@ -9,7 +9,9 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// Hourly completes job once per hour, on any of the instances that call it, until ctx is done.
+// Hourly tries to complete job once in each hour, on any instance that calls it, until ctx is done.
+// It does not catch up on past hours. An attempt that fails or crashes is repeated, with its side effects.
+// Runs are remembered for 14 days by default, so raise the consumer's retention for a longer period.
 func Hourly(ctx context.Context, c *client.Client, name string, job client.Handler) {
 	for ctx.Err() == nil {
 		err := runHour(ctx, c, name, time.Now(), job)

@@ -45,6 +45,7 @@ export const client = {
     return [
       facts(c),
       stateHints[c.state] && hint(stateHints[c.state]),
+      c.first_outstanding && hint("A request that was applied ran, but its comparison or a message in it may have failed."),
       registered && section("Stored responses",
         hint("The outcome of a request without a stored response is unknown: it may be acknowledged or still in flight."),
         rows(c.responses, { Sequence: (r) => r.sequence, Outcome: outcome, Size: (r) => size(r.bytes), Term: (r) => String(r.term) })),
@@ -53,7 +54,8 @@ export const client = {
           "If a request was not applied, its program may have sent it again under a new client ID."),
         rows(c.verdicts, { Sequence: sequences, Outcome: outcome })),
       (registered || c.locks.length > 0) && section("Locks",
-        hint("Only locks whose keys you may read are shown."), rows(c.locks, lockColumns)),
+        hint("Only locks whose keys you may read are shown. The libraries hold locks under a separate client ID."),
+        rows(c.locks, lockColumns)),
       (registered || c.ephemeral_keys.length > 0) && section("Ephemeral keys",
         hint("Only keys that you may read are shown."),
         rows(c.ephemeral_keys, { Key: (k) => link("key", { key: bytesOf(k, "key") }, name(bytesOf(k, "key"))) })),

@@ -44,6 +44,9 @@ func (a *app) listLocks(ctx context.Context, c *client.Client, prefix string, li
 				return
 			}
 		}
+		if count == 0 {
+			a.hint("no locks were found; any that you may not read are omitted")
+		}
 	}
 }
 
@@ -92,6 +95,9 @@ func showClient(ctx context.Context, a *app, args []string) error {
 		}
 		if a.output == "json" {
 			return a.json(kvjson.ClientView(v))
+		}
+		if v.GetState() == kvoncev1.ClientView_REGISTERED && len(v.GetLocks()) == 0 {
+			a.hint("keys and locks that you may not read are omitted, and libraries hold locks under a separate client ID")
 		}
 		a.printClientSummary(v)
 		return cmp.Or(

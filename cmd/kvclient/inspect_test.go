@@ -74,6 +74,9 @@ func TestShowClientsAndLocks(t *testing.T) {
 	t.Parallel()
 	u := newInboxUser(t, clustertest.Start(t, localcluster.Config{Nodes: 1}), "")
 	holder, waiter := newRawClient(t, u.endpoints, "app\x1b[2J"), newRawClient(t, u.endpoints, "")
+	for _, empty := range []string{"locks", "clients show 1"} {
+		require.Contains(t, u.cli(exitOK, empty).stderr, "may not read", empty)
+	}
 	holder.join("a\t\xff", 1)
 	waiter.join("a\t\xff", 1)
 	holder.write(&kvoncev1.Op{Kind: &kvoncev1.Op_PutEphemeral{PutEphemeral: &kvoncev1.Put{Key: []byte("k\n")}}})

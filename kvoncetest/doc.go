@@ -23,17 +23,20 @@
 //	c := cluster.Client(client.WithEagerRegistration())
 //
 //	cluster.CrashLeaderBeforeNextResponse()
-//	time.AfterFunc(3*time.Second, cluster.Restart)
-//	charge(c) // your code, with a deadline of less than 3 s for each call
+//	time.AfterFunc(3*time.Second, cluster.Restart) // after the first deadline, before the last attempt
+//	if err := charge(c); err != nil { // your code
+//		t.Fatal(err)
+//	}
 //
 // Its first write is applied, but fails with a [client.UnknownError]. Code that then repeats the call
 // applies it twice, whereas code that calls the error's Wait method gets the stored response.
-// Without a deadline or a restart, a call waits until "go test" times out.
+// Without a deadline or a restart, a call waits until "go test" times out. So does a client's Close.
 //
 // # Resources
 //
 // The nodes use real time, loopback listeners and a temporary directory, so they cannot run in a
 // [testing/synctest] bubble. Clusters are independent, and parallel tests can each start their own.
+// A fuzz target must start its own too, because it may not use the [testing.F].
 //
 // Everything stops when the test ends. The exception is that hashicorp/raft may leave a future
 // unresolved when it shuts down, and the goroutine that waits for it remains. With goleak, pass

@@ -140,6 +140,7 @@ func (m *member) leader() *member {
 	return m.cluster.member(m.service().Welcome(nil).GetLeader().GetNodeId())
 }
 
+// checkStarted uses only the first readiness check, which passes once Raft is running.
 func (m *member) checkStarted() error { return m.firstFailure(m.service().Checks()[:1]) }
 
 func (m *member) checkReady() error { return m.firstFailure(m.service().Checks()) }

@@ -20,7 +20,7 @@ func Hourly(ctx context.Context, c *client.Client, name string, job client.Handl
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(time.Minute): // The next attempt takes over a failed or crashed run.
+		case <-time.After(time.Minute): // Within the hour, the next attempt takes over a failed or crashed run.
 		}
 	}
 }

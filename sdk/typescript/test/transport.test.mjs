@@ -89,6 +89,18 @@ timedTest("only a node's NOT_FOUND means that a key is missing", async () => {
   await assert.rejects(fakeClient(text(404, "not found")).client.get("k"), { code: "UNEXPECTED_RESPONSE" });
 });
 
+timedTest("a proxy's problem is reported after one attempt at each node, but a truncated one is retried", async () => {
+  const init = { status: 413, headers: { "Content-Type": "application/problem+json" } };
+  for (const [body, retried] of [
+    ['{"title": "Too large"}', false],
+    ['{"title": "Too', true],
+  ]) {
+    const { client, requests } = fakeClient(() => new Response(body, init));
+    await assert.rejects(client.put("k", "v"), { code: "UNEXPECTED_RESPONSE", outcome: "unknown" });
+    assert.equal(requests.length > ENDPOINTS.length, retried);
+  }
+});
+
 timedTest("a certificate failure is reported after one attempt at each node", async () => {
   const { client, requests } = fakeClient(badCertificate);
   await assert.rejects(client.put("k", "v"), { code: "TLS_FAILED", outcome: "refused", message: /UNABLE_TO_VERIFY/ });

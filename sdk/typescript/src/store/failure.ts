@@ -26,7 +26,7 @@ const TLS_REQUIRED = /This port requires HTTPS|HTTP request to an HTTPS server/;
 
 /** Classifies a response that is not the expected success. */
 export function responseFailure(endpoint: string, response: Response, body: string): Failure {
-  return problemFailure(parseOrEmpty(body), response.status) ?? unexpectedResponse(endpoint, response, body);
+  return problemFailure(tryParse(body) ?? {}, response.status) ?? unexpectedResponse(endpoint, response, body);
 }
 
 /** Classifies the error that a node reported. Returns undefined if the problem is not from a node. */
@@ -48,17 +48,17 @@ export function problemFailure(problem: JsonObject, status: number): Failure | u
   };
 }
 
-function parseOrEmpty(body: string): JsonObject {
+function tryParse(body: string): JsonObject | undefined {
   try {
     return parseObject(body);
   } catch {
-    return {};
+    return undefined;
   }
 }
 
 /** A proxy may have forwarded the request before it responded, so the outcome is unknown. */
 function unexpectedResponse(endpoint: string, { status, headers }: Response, body: string): Failure {
-  const maybeTruncated = headers.get("Content-Type") === "application/problem+json";
+  const maybeTruncated = headers.get("Content-Type") === "application/problem+json" && !tryParse(body);
   const permanent = status >= 300 && status < 500 && status !== 408 && status !== 429 && !maybeTruncated;
   // Other bodies are not quoted, because an error page may echo the Authorization header.
   const hint = status === 400 && TLS_REQUIRED.test(body) ? "; the node requires https://" : "";

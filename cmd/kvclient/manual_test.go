@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -25,7 +26,7 @@ func TestDocumentedCommands(t *testing.T) {
 	c := clustertest.Start(t, localcluster.Config{Flags: clustertest.Steady()})
 	binary := newBinary(t, c)
 	path := filepath.Dir(binary.path) + string(filepath.ListSeparator) + os.Getenv("PATH")
-	for _, page := range append([]string{"README.md"}, doctest.Pages(t)...) {
+	for _, page := range slices.Concat([]string{"README.md"}, doctest.Pages(t), []string{"CHANGELOG.md"}) {
 		blocks := doctest.AllBlocks(t, page)
 		script := scriptOf(blocks, c)
 		if script == "" {
@@ -83,7 +84,7 @@ func checkOutputs(t *testing.T, blocks []doctest.Block, outputs []string) {
 
 func TestDocumentedBenchmark(t *testing.T) {
 	slow.Test(t)
-	command := doctest.Commands(t, "docs/reference/performance.md", "inbox-benchmark")[0]
+	command := doctest.Commands(t, "bench/README.md", "inbox-benchmark")[0]
 	cmd := exec.Command("sh", "-c", command+" -benchtime 2000x")
 	cmd.Dir = doctest.Path(t, ".")
 	out, err := cmd.CombinedOutput()

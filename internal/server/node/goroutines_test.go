@@ -23,10 +23,9 @@ var (
 	anonymous        = regexp.MustCompile(`\.(func\d+|gowrap\d+|\d+)`)
 )
 
-// documented returns the function names in the first column of the goroutine table in
-// docs/internals/architecture.md.
+// documented returns the function names in the first column of the goroutine table in DESIGN.md.
 func documented(t *testing.T) map[string]bool {
-	section := doctest.Paragraph(t, "docs/internals/architecture.md", "goroutines")
+	section := doctest.Paragraph(t, "internal/server/node/DESIGN.md", "goroutines")
 	names := map[string]bool{}
 	for row := range strings.Lines(section) {
 		if !strings.HasPrefix(row, "| ") {
@@ -58,9 +57,9 @@ func runningGoroutines() (all [][]string) {
 	return all
 }
 
-// TestArchitectureListsEveryGoroutine compares the documented goroutines with those of a three-node
+// TestDesignListsEveryGoroutine compares the documented goroutines with those of a three-node
 // cluster that is serving a client.
-func TestArchitectureListsEveryGoroutine(t *testing.T) {
+func TestDesignListsEveryGoroutine(t *testing.T) {
 	slow.Test(t)
 	c := newNetCluster(t, 3)
 	c.start(c.nodes...)
@@ -78,7 +77,7 @@ func TestArchitectureListsEveryGoroutine(t *testing.T) {
 				known = known || names[name]
 				seen[name] = true
 			}
-			require.True(t, known, "docs/internals/architecture.md doesn't list the goroutine of %v", stack)
+			require.True(t, known, "DESIGN.md doesn't list the goroutine of %v", stack)
 		}
 	}
 	for _, name := range []string{"proposer.Run", "reader.Run", "leadership.lead", "StreamLayer.Run", "session.receive", "session.send"} {

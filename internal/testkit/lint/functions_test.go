@@ -12,8 +12,6 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 )
 
-const architecture = "docs/internals/architecture.md"
-
 // method matches a method name, or a file name, in backticks.
 var method = regexp.MustCompile("`([A-Za-z]+\\.[A-Za-z]+)`")
 
@@ -29,11 +27,13 @@ func TestFunctionsInArchitectureDocExist(t *testing.T) {
 			}
 		}
 	}
-	named := method.FindAllStringSubmatch(doctest.Read(t, architecture), -1)
-	require.Greater(t, len(named), 10)
-	for _, m := range named {
-		if !exist[m[1]] && !strings.HasSuffix(m[1], ".json") {
-			t.Errorf("%s names %s, which does not exist", architecture, m[1])
+	for _, page := range []string{architecture, nodeDesign} {
+		named := method.FindAllStringSubmatch(doctest.Read(t, page), -1)
+		require.Greater(t, len(named), 10, page)
+		for _, m := range named {
+			if !exist[m[1]] && !strings.HasSuffix(m[1], ".json") {
+				t.Errorf("%s names %s, which does not exist", page, m[1])
+			}
 		}
 	}
 }

@@ -45,7 +45,7 @@ func groupOf(path string) string {
 // The check includes indirect imports, so that a public package cannot hide one.
 func TestInternalDirectoriesFollowDocumentedOrder(t *testing.T) {
 	var groups []string
-	for _, row := range layer.FindAllStringSubmatch(doctest.Paragraph(t, architecture, "groups"), -1) {
+	for _, row := range layer.FindAllStringSubmatch(doctest.Paragraph(t, internalDesign, "groups"), -1) {
 		groups = append(groups, row[1])
 	}
 	imports, found := importGraph(t), map[string]bool{}
@@ -57,11 +57,11 @@ func TestInternalDirectoriesFollowDocumentedOrder(t *testing.T) {
 		found[group] = true
 		for _, dependency := range dependencies(imports, path) {
 			if to := slices.Index(groups, groupOf(dependency)); to >= 0 && to < slices.Index(groups, group) {
-				t.Errorf("%s depends on %s, whose directory comes earlier in %s", path, dependency, architecture)
+				t.Errorf("%s depends on %s, whose directory comes earlier in %s", path, dependency, internalDesign)
 			}
 		}
 	}
-	require.ElementsMatch(t, groups, slices.Collect(maps.Keys(found)), "%s lists other directories", architecture)
+	require.ElementsMatch(t, groups, slices.Collect(maps.Keys(found)), "%s lists other directories", internalDesign)
 }
 
 func TestProgramsAndLibrariesDoNotImportTestFixtures(t *testing.T) {

@@ -19,11 +19,36 @@ func TestShellBlocksHaveMarkers(t *testing.T) {
 	tests := testSources(t)
 	ci := doctest.Read(t, ".ci/run") + doctest.Read(t, ".ci/tests.sh") + doctest.Read(t, ".ci/sdk") +
 		doctest.Read(t, ".ci/dependent") + doctest.Read(t, ".github/workflows/ci.yml")
-	for _, page := range append(doctest.Pages(t), "README.md", "CONTRIBUTING.md") {
+	for _, page := range checkedPages(t, "README.md", "CONTRIBUTING.md", "CHANGELOG.md") {
 		for _, b := range doctest.AllBlocks(t, page) {
 			if b.Language == "sh" {
 				assert.True(t, validMarker(b, tests, ci), "%s: nothing runs this block, marked %q:\n%s", page, b.Marker, b.Text)
 			}
+		}
+	}
+}
+
+// TestDocumentedCommands does not read these pages, so the marker would claim a test that is missing.
+func TestPagesBesideCodeHaveNoRunBlocks(t *testing.T) {
+	for _, page := range pagesBesideCode {
+		for _, b := range doctest.AllBlocks(t, page) {
+			assert.NotEqual(t, "run", b.Marker, "%s: nothing runs this block:\n%s", page, b.Text)
+		}
+	}
+}
+
+func TestDocumentedCIScriptsAndStepsExist(t *testing.T) {
+	var steps []string
+	for _, m := range regexp.MustCompile(`(?m)^\s*(?:full_)?step (\S+)`).FindAllStringSubmatch(doctest.Read(t, ".ci/run"), -1) {
+		steps = append(steps, m[1])
+	}
+	command := regexp.MustCompile("(\\.ci/\\w+)((?: \\w[\\w-]*)*)`")
+	commands := command.FindAllStringSubmatch(doctest.Read(t, "CONTRIBUTING.md"), -1)
+	require.Greater(t, len(commands), 10)
+	for _, m := range commands {
+		assert.FileExists(t, doctest.Path(t, m[1]))
+		if m[1] == ".ci/run" {
+			assert.Subset(t, steps, strings.Fields(m[2]), "CONTRIBUTING.md names an unknown step")
 		}
 	}
 }
@@ -62,7 +87,7 @@ func TestReadmeTranslationHasTheSameCommandsAndLinks(t *testing.T) {
 
 func TestSourceFilesNamedInDocsExist(t *testing.T) {
 	file := regexp.MustCompile("`([a-z0-9_]+/[a-z0-9_/]+\\.(?:go|proto))`")
-	for _, page := range append(doctest.Pages(t), "CONTRIBUTING.md") {
+	for _, page := range checkedPages(t, "CONTRIBUTING.md") {
 		for _, m := range file.FindAllStringSubmatch(doctest.Read(t, page), -1) {
 			assert.FileExists(t, doctest.Path(t, m[1]), page)
 		}

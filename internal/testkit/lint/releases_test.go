@@ -30,11 +30,11 @@ func releasesIn(text string) []string {
 	})
 }
 
-// The reader has installed this tree, so what differs in a release belongs on the upgrade page.
+// The reader has installed this tree, so what differs in a release belongs in the changelog.
 func TestOnlyTheUpgradePageNamesReleases(t *testing.T) {
-	for _, page := range append(doctest.Pages(t), "README.md", "README.pt-BR.md") {
+	for _, page := range checkedPages(t, "README.md", "README.pt-BR.md") {
 		if page != upgradePage {
-			assert.Empty(t, releasesIn(doctest.Read(t, page)), "%s names a release; move that to %s", page, upgradePage)
+			assert.Empty(t, releasesIn(doctest.Read(t, page)), "%s names a release; move that to CHANGELOG.md", page)
 		}
 	}
 }

@@ -49,7 +49,7 @@ func TestEveryRemedyNamesItsTest(t *testing.T) {
 		t.Errorf("troubleshooting.md: add <!-- tested by: TestName --> to: %s", remedy)
 	}
 	tests := testSources(t)
-	for _, page := range doctest.Pages(t) {
+	for _, page := range checkedPages(t) {
 		for _, remedy := range unmarkedRemedies(troubleshootingSection.FindString(doctest.Read(t, page))) {
 			t.Errorf("%s: add <!-- tested by: TestName --> to: %s", page, remedy)
 		}

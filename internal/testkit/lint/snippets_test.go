@@ -6,7 +6,6 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -14,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/tools/go/packages"
 
+	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
@@ -86,23 +86,24 @@ func _(ctx context.Context, t *testing.T, c *client.Client, mux *http.ServeMux, 
 
 var goBlock = regexp.MustCompile("(?ms)^```go\n(.*?)^```$")
 
+var sqlOrBrokerPage = regexp.MustCompile("^(docs/sql|docs/brokers|broker)/")
+
 // The Go examples in the docs compile. Unused variables are allowed.
 func TestDocExamplesCompile(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	source, found := header, 0
-	for _, page := range markdownFiles(t, "../../../docs") {
-		text, err := os.ReadFile(page)
-		require.NoError(t, err)
+	for _, page := range checkedPages(t, "docs/README.md") {
+		text := doctest.Read(t, page)
 		variables := ""
-		if strings.Contains(page, "/docs/sql/") || strings.Contains(page, "/docs/brokers/") {
+		if sqlOrBrokerPage.MatchString(page) {
 			variables = sqlVariables
 		}
-		for _, at := range goBlock.FindAllSubmatchIndex(text, -1) {
-			if strings.HasSuffix(string(text[:at[0]]), "<!-- test: excerpt -->\n") {
+		for _, at := range goBlock.FindAllStringSubmatchIndex(text, -1) {
+			if strings.HasSuffix(text[:at[0]], "<!-- test: excerpt -->\n") {
 				continue // doctest.Excerpts finds it in an example.
 			}
-			line := 1 + strings.Count(string(text[:at[2]]), "\n")
+			line := 1 + strings.Count(text[:at[2]], "\n")
 			source += fmt.Sprintf(function, variables, page, line, text[at[2]:at[3]])
 			found++
 		}

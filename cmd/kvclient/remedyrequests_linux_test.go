@@ -22,7 +22,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
 )
 
-const inboxRunbook = "docs/operations/inbox.md"
+const inboxRunbook = "docs/operations/incidents.md"
 
 // webService sends requests through the middleware.
 type webService struct {

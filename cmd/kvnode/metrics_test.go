@@ -64,12 +64,15 @@ func requireMentionedMetricsExist(t *testing.T, exported string) {
 }
 
 // requireDocumented checks that the metrics reference page lists every exported metric with its
-// type.
+// type, except for the standard metrics of the Prometheus client.
 func requireDocumented(t *testing.T, exported string) {
 	reference := doctest.Read(t, "docs/reference/metrics.md")
 	families := regexp.MustCompile(`(?m)^# TYPE (\w+) (\w+)$`).FindAllStringSubmatch(exported, -1)
 	require.NotEmpty(t, families)
 	for _, f := range families {
+		if strings.HasPrefix(f[1], "go_") || strings.HasPrefix(f[1], "process_") {
+			continue
+		}
 		row := fmt.Sprintf("| `%s` | %s |", f[1], f[2])
 		require.True(t, strings.Contains(reference, row), "the metrics reference lacks %s", row)
 	}

@@ -10,27 +10,29 @@ import (
 	"testing"
 	"text/template"
 
-	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/cli"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
+	"github.com/kvonce/kvonce/internal/testkit/refdoc"
 )
 
 func TestReferenceKvnode(t *testing.T) {
 	type command struct{ Name, Help, Flags string }
 	var commands []command
+	index := refdoc.Index{}
+	nodeFlags := index.Flags("node flags", new(nodeOptions).flags())
 	helps := commandHelps()
 	for _, name := range slices.Sorted(maps.Keys(helps)) {
-		flags := flagTable(helps[name].flags)
+		flags := index.Flags("kvnode "+name, helps[name].flags)
 		if helps[name].flags.Name() == "kvnode" {
-			flags = "This command accepts all [node flags](#node-flags).\n"
+			flags = "\nThis command accepts all [node flags](#node-flags).\n"
 		}
 		commands = append(commands, command{name, helps[name].text, flags})
 	}
 	generatePage(t, "kvnode.md", map[string]any{
-		"Help": nodeHelp, "Flags": flagTable(new(nodeOptions).flags()), "Commands": commands,
+		"Help": nodeHelp, "Flags": nodeFlags, "Commands": commands,
 		"NetworkFlags": flagList(networkFlags), "Safeguards": flagList(safeguards),
 	})
 }
@@ -55,22 +57,6 @@ func generatePage(t *testing.T, name string, data any) {
 	var text strings.Builder
 	require.NoError(t, page.Option("missingkey=error").Execute(&text, data))
 	doctest.Generated(t, "docs/reference/"+name, text.String())
-}
-
-func flagTable(fs *pflag.FlagSet) string {
-	var rows [][]string
-	fs.VisitAll(func(f *pflag.Flag) {
-		if f.Hidden {
-			return
-		}
-		argument, usage := pflag.UnquoteUsage(f)
-		name, value := strings.TrimSpace("--"+f.Name+" "+argument), strings.Trim(f.DefValue, "[]")
-		if f.Shorthand != "" {
-			name = "-" + f.Shorthand + ", " + name
-		}
-		rows = append(rows, []string{inlineCode(name), inlineCode(envVariable(f.Name)), inlineCode(value), usage})
-	})
-	return doctest.Table([]string{"Flag", "Environment variable", "Default", "Description"}, rows)
 }
 
 func envVariable(flag string) string { return (&cli.Environment{Prefix: envPrefix}).Variable(flag) }

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"text/template"
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
@@ -22,9 +21,8 @@ import (
 
 const metricsPage = "docs/reference/metrics.md"
 
-// The template lists the library metrics manually, because the Raft metrics have no help text and
-// the Go runtime metrics vary by platform. TestMetrics in cmd/kvnode checks the whole page against
-// a real process.
+// The template lists the Raft library's metrics manually, because they have no help text.
+// TestMetrics in cmd/kvnode checks the page against a real process.
 func TestReferenceMetrics(t *testing.T) {
 	var rows [][]string
 	values := map[string][]string{}
@@ -36,15 +34,16 @@ func TestReferenceMetrics(t *testing.T) {
 				values[l.GetName()] = append(values[l.GetName()], l.GetValue())
 			}
 		}
-		kind := strings.ToLower(f.GetType().String())
-		rows = append(rows, []string{code(f.GetName()), kind, code(sortedKeys(labels)...), f.GetHelp()})
+		help := f.GetHelp()
+		if len(labels) > 0 {
+			help += " Labels: " + code(sortedKeys(labels)...) + "."
+		}
+		rows = append(rows, []string{code(f.GetName()), strings.ToLower(f.GetType().String()), help})
 	}
-	var page strings.Builder
-	require.NoError(t, template.Must(template.ParseFiles("testdata/metrics.md.tmpl")).Execute(&page, map[string]string{
-		"Metrics": doctest.Table([]string{"Metric", "Type", "Labels", "Description"}, rows),
+	generatePage(t, "metrics.md", map[string]string{
+		"Metrics": doctest.Table([]string{"Metric", "Type", "Description"}, rows),
 		"Reasons": code(values["reason"]...), "Statuses": code(slices.Compact(slices.Sorted(slices.Values(values["status"])))...),
-	}))
-	doctest.Generated(t, metricsPage, page.String())
+	})
 }
 
 // troubledNode adds the metrics that a healthy node omits.

@@ -8,24 +8,19 @@ import (
 	"fmt"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"text/template"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
+	"github.com/kvonce/kvonce/internal/testkit/refdoc"
 )
 
-const apiIntroduction = `# HTTP API reference
-
-This page is generated from the OpenAPI document that every node serves at ` + "`/v1/openapi.json`" + `.
-See the [HTTP guide](../store/http.md) for examples, [errors](errors.md) for the error codes, and
-[monitoring](../operations/monitoring.md) for the health and metrics endpoints.`
-
-const sequencedIntroduction = `A [registered client](../store/http.md#register-a-client) adds all of these fields except
-` + "`cancel`" + ` to a write, in place of an ` + "`Idempotency-Key`" + `. They require feature level 4.`
+// reportSchemas are the responses for operators, of which the page lists only the field names.
+var reportSchemas = []string{"Status", "Cluster", "Client", "ClientDetails", "LockEntry", "Consumer", "Message", "DeadLetter", "InboxStats"}
 
 // element combines the fields of every kind of OpenAPI object that the reference page shows.
 type element struct {
@@ -48,49 +43,48 @@ type apiPage struct {
 	Components map[string]map[string]*element
 
 	t       *testing.T
-	blocks  []string
+	index   refdoc.Index
 	schemas []string          // the schemas that the page has linked to so far
 	headers map[string]string // descriptions of the response headers
-	errors  map[string]string // statuses of the shared error responses
+	errors  map[string]string // descriptions of the shared error responses
 }
 
 func TestReferenceHTTPAPI(t *testing.T) {
-	p := &apiPage{t: t, headers: map[string]string{}, errors: map[string]string{}}
+	p := &apiPage{t: t, index: refdoc.Index{}, headers: map[string]string{}, errors: map[string]string{}}
 	require.NoError(t, json.Unmarshal(openAPI, p))
-	p.add(apiIntroduction, wrap(p.Info.Description),
-		wrap("`Authorization: Bearer TOKEN`: "+p.Components["securitySchemes"]["token"].Description), "## Routes")
-	var index [][]string
-	for _, o := range operations {
-		index = append(index, []string{link(o.method + " " + o.path), p.find(o).Summary})
-	}
-	p.table(index, "Route", "Purpose")
-	for _, o := range operations {
-		p.route(o)
-	}
-	p.add("## Sequenced writes", sequencedIntroduction)
-	p.parameters(slices.DeleteFunc(p.Paths["/v1/txn"].Post.Parameters, func(x *element) bool { return !isSequenceField(x) }))
-	p.sharedResponses()
-	p.add("## Schemas")
-	for i := 0; i < len(p.schemas); i++ { // rendering a schema may append more schemas to the list
-		s := p.Components["schemas"][p.schemas[i]]
-		p.add("### "+p.schemas[i], wrap(s.Description))
-		p.fieldTable(s)
-	}
-	doctest.Generated(t, "docs/reference/http-api.md", strings.Join(p.blocks, "\n\n"))
-}
-
-func (p *apiPage) add(blocks ...string) {
-	for _, b := range blocks {
-		if b = strings.TrimSpace(b); b != "" {
-			p.blocks = append(p.blocks, b)
+	var shared, sequenced []refdoc.Option
+	for _, name := range sortedKeys(p.Components["parameters"]) {
+		if x := p.Components["parameters"][name]; isSequenced(name) {
+			sequenced = append(sequenced, p.parameter(x))
+		} else if x.In == "path" || x.Required != true {
+			shared = append(shared, p.parameter(x))
 		}
 	}
+	parts := map[string]string{
+		"Description": refdoc.Wrap(p.Info.Description),
+		"Token":       refdoc.Wrap(p.Components["securitySchemes"]["token"].Description),
+		"Parameters":  p.index.Describe("shared parameters", "Parameter", shared),
+		"Sequenced":   p.index.Describe("sequenced writes", "Parameter", sequenced),
+	}
+	var links, routes string
+	for _, o := range operations {
+		links += "- " + refdoc.Link(o.method+" "+o.path) + "\n"
+		routes += p.route(o)
+	}
+	parts["Routes"], parts["Headers"], parts["Errors"] = links+routes, sortedTable("Header", p.headers), sortedTable("Response", p.errors)
+	for i := 0; i < len(p.schemas); i++ { // rendering a schema may append more schemas to the list
+		parts["Schemas"] += p.schema(p.schemas[i])
+	}
+	for _, s := range p.Components["schemas"] {
+		p.fields("", s) // requires a description even for the fields that the page omits
+	}
+	generatePage(t, "http-api.md", parts)
 }
 
-func (p *apiPage) table(rows [][]string, header ...string) {
-	if len(rows) > 0 {
-		p.add(doctest.Table(header, rows))
-	}
+func generatePage(t *testing.T, name string, parts map[string]string) {
+	var page strings.Builder
+	require.NoError(t, template.Must(template.ParseFiles("testdata/"+name+".tmpl")).Execute(&page, parts))
+	doctest.Generated(t, "docs/reference/"+name, page.String())
 }
 
 func (p *apiPage) find(o operation) *element {
@@ -105,70 +99,62 @@ func (p *apiPage) resolve(e *element) *element {
 	return p.Components[path.Base(path.Dir(e.Ref))][path.Base(e.Ref)]
 }
 
-func (p *apiPage) route(o operation) {
-	e := p.find(o)
-	p.add("### "+o.method+" "+o.path, wrap(e.Summary+" "+e.Description))
-	p.parameters(slices.DeleteFunc(slices.Concat(p.Paths[o.path].Parameters, e.Parameters), isSequenceField))
-	if slices.ContainsFunc(e.Parameters, isSequenceField) {
-		p.add("Can be [sequenced](#sequenced-writes).")
-	}
-	if body := e.RequestBody; body != nil {
-		p.add("Request body: " + p.bodyOf(body) + ".")
-		if media := body.Content[jsonText]; media != nil {
-			p.add("```json\n" + string(media.Example) + "\n```")
+func (p *apiPage) route(o operation) string {
+	e, heading := p.find(o), o.method+" "+o.path
+	var parameters []refdoc.Option
+	var sequenced string
+	for _, x := range slices.Concat(p.Paths[o.path].Parameters, e.Parameters) {
+		if isSequenced(path.Base(x.Ref)) {
+			sequenced = "Can be [sequenced](#sequenced-writes).\n"
+		} else if x.Ref == "" || p.resolve(x).In != "path" {
+			parameters = append(parameters, p.parameter(p.resolve(x)))
 		}
 	}
-	p.responses(e.Responses)
-}
-
-// isSequenceField reports whether a parameter is one of those that all writes share.
-func isSequenceField(x *element) bool { return strings.HasPrefix(path.Base(x.Ref), "sequenced.") }
-
-func (p *apiPage) parameters(list []*element) {
-	var rows [][]string
-	for _, x := range list {
-		x = p.resolve(x)
-		rows = append(rows, []string{code(x.Name), x.In, p.typeOf(x.Schema), yesNo(x.Required == true),
-			p.describe(x.Name, x.Description, x.Schema)})
+	text := "\n### " + heading + "\n" + paragraph(e.Summary+" "+e.Description) + sequenced +
+		p.index.Describe(heading, "Parameter", parameters)
+	if e.RequestBody != nil && e.RequestBody.Content[jsonText] != nil {
+		media := e.RequestBody.Content[jsonText]
+		s := p.resolve(media.Schema)
+		text += "\n```json\n" + string(media.Example) + "\n```\n" + paragraph(s.Description) +
+			p.index.Describe(heading, "Field", p.fields("", s))
 	}
-	p.table(rows, "Parameter", "In", "Type", "Required", "Description")
+	return text + p.responses(heading, e.Responses)
 }
 
-func (p *apiPage) responses(responses map[string]*element) {
-	var rows [][]string
-	var shared []string
+// isSequenced reports whether a parameter is one of those that all sequenced writes share.
+func isSequenced(component string) bool { return strings.HasPrefix(component, "sequenced.") }
+
+func (p *apiPage) parameter(x *element) refdoc.Option {
+	return p.option(x.Name, x.In, x.Description, x.Required == true, x.Schema)
+}
+
+// responses lists a route's own responses, and collects its headers and shared errors.
+func (p *apiPage) responses(heading string, responses map[string]*element) string {
+	text := "\n"
 	for _, status := range sortedKeys(responses) {
 		r := p.resolve(responses[status])
 		for name, h := range r.Headers {
-			p.headers[name] = p.resolve(h).Description
+			p.headers[code(name)] = p.resolve(h).Description
 		}
 		if ref := responses[status].Ref; ref != "" && status >= "400" {
-			p.errors[path.Base(ref)] = status
-			shared = append(shared, status+" "+path.Base(ref))
-			continue
+			p.errors[status+" "+path.Base(ref)] = r.Description
+		} else {
+			text += "- " + annotate("**"+status+"**", p.bodyOf(r)) + ": " + r.Description + "\n"
 		}
-		rows = append(rows, []string{status, p.bodyOf(r), code(sortedKeys(r.Headers)...), r.Description})
 	}
-	p.table(rows, "Status", "Body", "Headers", "Description")
 	if media := responses["200"].Content[jsonText]; media != nil {
-		p.fieldTable(media.Schema)
+		text += p.index.Describe(heading, "Response field", p.fields("", media.Schema))
 	}
-	p.add(wrap("[Errors](#error-responses): " + strings.Join(shared, ", ") + "."))
+	return text
 }
 
-func (p *apiPage) sharedResponses() {
-	var headers, failures [][]string
-	for _, name := range sortedKeys(p.headers) {
-		headers = append(headers, []string{code(name), p.headers[name]})
+func (p *apiPage) schema(name string) string {
+	s := p.Components["schemas"][name]
+	text := "\n### " + name + "\n" + paragraph(s.Description)
+	if slices.Contains(reportSchemas, name) {
+		return text + paragraph("Fields: "+code(sortedKeys(s.Properties)...)+".")
 	}
-	for name, status := range p.errors {
-		failures = append(failures, []string{status + " " + name, p.Components["responses"][name].Description})
-	}
-	slices.SortFunc(failures, slices.Compare)
-	p.add("## Response headers")
-	p.table(headers, "Header", "Description")
-	p.add("## Error responses", "The body of every error is a [Problem](#problem), sent as `application/problem+json`.")
-	p.table(failures, "Response", "Description")
+	return text + p.index.Describe(name, "Field", p.fields("", s))
 }
 
 func (p *apiPage) bodyOf(e *element) string {
@@ -194,44 +180,39 @@ func (p *apiPage) typeOf(s *element) string {
 	if !slices.Contains(p.schemas, name) {
 		p.schemas = append(p.schemas, name)
 	}
-	return link(name)
+	return refdoc.Link(name)
 }
 
-func (p *apiPage) fieldTable(s *element) {
-	p.table(p.fields("", s), "Field", "Type", "Required", "Description")
-}
-
-// fields flattens a schema, its mixins and its inline objects into table rows.
-func (p *apiPage) fields(prefix string, s *element) (rows [][]string) {
+// fields flattens a schema, its mixins and its inline objects. A _base64 field shares the row of the field it replaces.
+func (p *apiPage) fields(prefix string, s *element) (options []refdoc.Option) {
 	required, _ := s.Required.([]any)
-	for _, name := range sortedKeys(s.Properties) {
-		f := s.Properties[name]
-		rows = append(rows, []string{code(prefix + name), p.typeOf(f), yesNo(slices.Contains(required, any(name))),
-			p.describe(name, cmp.Or(f.Description, p.resolve(f).Description), f)})
-		rows = append(rows, p.fields(prefix+name+".", f)...)
-		if f.Items != nil {
-			rows = append(rows, p.fields(prefix+name+"[].", f.Items)...)
+	properties := map[string]*element{}
+	for _, choice := range s.OneOf {
+		maps.Copy(properties, choice.Properties)
+	}
+	choices := slices.DeleteFunc(sortedKeys(properties), isBase64)
+	maps.Copy(properties, s.Properties)
+	for _, name := range slices.DeleteFunc(sortedKeys(properties), isBase64) {
+		f := properties[name]
+		o := p.option(prefix+name, "", cmp.Or(f.Description, p.resolve(f).Description),
+			slices.Contains(required, any(name)) || slices.Equal(choices, []string{name}), f)
+		if properties[name+"_base64"] != nil {
+			o.Syntax = strings.Replace(o.Syntax, code(o.Name), code(o.Name)+" or "+code(o.Name+"_base64"), 1)
 		}
+		if len(choices) > 1 && name == choices[0] {
+			o.Description += " Exactly one of " + code(choices...) + " is required."
+		}
+		options = append(append(options, o), p.fields(o.Name+".", cmp.Or(f.Items, f))...)
 	}
 	for _, mixin := range s.AllOf {
-		rows = append(rows, p.fields(prefix, p.resolve(mixin))...)
+		options = append(options, p.fields(prefix, p.resolve(mixin))...)
 	}
-	var choices []string
-	for _, choice := range s.OneOf {
-		choices = append(choices, sortedKeys(choice.Properties)...)
-	}
-	for i, choice := range s.OneOf {
-		row := p.fields(prefix, choice)[0]
-		row[2] = "instead of " + code(choices[0])
-		if i == 0 {
-			row[2] = "one of " + code(choices...)
-		}
-		rows = append(rows, row)
-	}
-	return rows
+	return options
 }
 
-func (p *apiPage) describe(name, description string, s *element) string {
+func isBase64(field string) bool { return strings.HasSuffix(field, "_base64") }
+
+func (p *apiPage) option(name, in, description string, required bool, s *element) refdoc.Option {
 	require.NotEmpty(p.t, description, "%s has no description in openapi.json", name)
 	if s.Enum != nil {
 		description += " Values: " + code(s.Enum...) + "."
@@ -239,12 +220,35 @@ func (p *apiPage) describe(name, description string, s *element) string {
 	if s.Default != nil {
 		description += fmt.Sprintf(" Default: `%v`.", s.Default)
 	}
-	return description
+	syntax := annotate(code(name), in, p.typeOf(s), map[bool]string{true: "required"}[required])
+	return refdoc.Option{Name: name, Syntax: syntax, Description: description, Required: required}
+}
+
+// annotate appends notes in parentheses, except for those that the page declares as the default.
+func annotate(text string, notes ...string) string {
+	notes = slices.DeleteFunc(notes, func(note string) bool { return note == "" || note == "query" || note == "string" })
+	if len(notes) == 0 {
+		return text
+	}
+	return text + " (" + strings.Join(notes, ", ") + ")"
+}
+
+func paragraph(text string) string {
+	if text == "" {
+		return ""
+	}
+	return "\n" + refdoc.Wrap(text)
+}
+
+func sortedTable(title string, descriptions map[string]string) string {
+	var rows [][]string
+	for _, name := range sortedKeys(descriptions) {
+		rows = append(rows, []string{name, descriptions[name]})
+	}
+	return doctest.Table([]string{title, "Description"}, rows)
 }
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
-
-func yesNo(b bool) string { return map[bool]string{true: "yes", false: "no"}[b] }
 
 func code(names ...string) string {
 	var quoted []string
@@ -253,14 +257,3 @@ func code(names ...string) string {
 	}
 	return strings.Join(quoted, ", ")
 }
-
-var (
-	anchor   = strings.NewReplacer(" ", "-", "/", "", "{", "", "}", "", ".", "")
-	fullLine = regexp.MustCompile(`(.{1,100})(?: |\n|$)`)
-)
-
-func link(heading string) string {
-	return "[" + heading + "](#" + anchor.Replace(strings.ToLower(heading)) + ")"
-}
-
-func wrap(text string) string { return fullLine.ReplaceAllString(strings.TrimSpace(text), "$1\n") }

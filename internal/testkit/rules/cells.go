@@ -41,7 +41,7 @@ func row(text string, cells ...[]cell) rule { return rule{text, slices.Concat(ce
 func no(reason string) []cell            { return []cell{{answer: "No", reason: reason}} }
 func notApplicable(reason string) []cell { return []cell{{answer: "N/A", reason: reason}} }
 func untested(reason string) []cell      { return []cell{{answer: "Untested", reason: reason}} }
-func nightly(reason string) []cell       { return []cell{{answer: "Tested nightly", reason: reason}} }
+func fullRun(reason string) []cell       { return []cell{{answer: "In the full run", reason: reason}} }
 
 // times repeats a cell in n columns.
 func times(n int, c []cell) []cell { return slices.Repeat(c, n) }

@@ -12,9 +12,10 @@ import (
 
 const introduction = `# Differences between languages
 
-These tables show which rules hold in each language. "Yes" means that a test of the rule passes for
-every commit. Any other answer has a numbered reason below its table. For what no implementation can
-detect or prevent, see the [known limitations](known-limitations.md).
+These tables show only the rules that differ between the languages. The other rules in the
+[full table](../../internal/testkit/rules/table.go) hold in all of them. "Yes" means that a test of the rule passes for
+every commit, and any other entry has a numbered reason below its table. For what no implementation can detect or
+prevent, see the [known limitations](known-limitations.md).
 `
 
 func TestPage(t *testing.T) {
@@ -29,6 +30,9 @@ func (s section) markdown() string {
 	var rows [][]string
 	var reasons []string
 	for _, r := range s.rules {
+		if !slices.ContainsFunc(r.cells, func(c cell) bool { return c.reason != "" }) {
+			continue
+		}
 		line := []string{r.text}
 		for _, c := range r.cells {
 			if c.reason == "" {

@@ -15,9 +15,9 @@ var (
 	springUsesJava       = untested("The starter leaves this to the Java client, and no test checks it through a listener.")
 	noAmbientTransaction = no("The client cannot see your database transactions. " +
 		"Use the [SQL inbox](../sql/inbox.md) for work that must commit with one.")
-	onlyFastAPI  = notApplicable("This concerns only FastAPI's `yield` dependencies.")
-	mysqlAtNight = nightly("The tests run on MySQL 8.4 every night, and on MariaDB for every commit.")
-	onlyPostgres = no("The TypeScript SDK has only PostgreSQL's statements.")
+	onlyFastAPI    = notApplicable("This concerns only FastAPI's `yield` dependencies.")
+	mysqlInFullRun = fullRun("The tests run on MySQL 8.4 in the full run, and on MariaDB for every commit.")
+	onlyPostgres   = no("The TypeScript SDK has only PostgreSQL's statements.")
 
 	springSideEffect  = junit("neverRepeatsAFailedSideEffectUntilAnOperatorAllowsIt")
 	springDeadLetters = junit("skipsDuplicatesAndDeadLettersPoisonUntilAReplay")
@@ -25,7 +25,7 @@ var (
 
 var store = section{
 	"The store",
-	"Outside Go, the first three rules describe a session. Spring applications use the Java client.",
+	"Outside Go, a session provides the retries and outcomes of a registered client. Spring applications use the Java client.",
 	languages,
 	[]rule{
 		row("A write is applied once, even if its response is lost.",
@@ -118,7 +118,7 @@ var sqlInbox = section{
 			pytest("test_duplicates_get_the_stored_result"), onlyPostgres,
 			passes(sharedSuite, "TestSQLInbox/java/mysql", "TestSQLInbox/java/sqlite"), springUsesJava),
 		row("The inbox works on MySQL.",
-			times(2, mysqlAtNight), onlyPostgres, mysqlAtNight, springUsesJava),
+			times(2, mysqlInFullRun), onlyPostgres, mysqlInFullRun, springUsesJava),
 		row("The inbox shares a transaction with an ORM, such as GORM, SQLAlchemy or JPA.",
 			passes("examples/drivers", "TestRowKeyAndEventCommitTogether"),
 			pytest("test_a_session_keeps_each_key_with_its_rows"),
@@ -233,7 +233,7 @@ var middleware = section{
 		row("A retry gets the stored response, even from a service in another language.", allMiddlewares("replay")),
 		row("After an uncaught error or status 408 or 500, a retry does not run the handler by default.",
 			allMiddlewares("failures")),
-		row("The same applies to statuses 425 and 429.",
+		row("After status 425 or 429, as after 408 or 500, a retry does not run the handler by default.",
 			times(2, no("These statuses free the key and cause a warning, so that an inner rate limiter works. "+
 				"Set `StrictRefusals` or `strict_refusals` for the rule of Express.")),
 			passes(sharedSuite, "TestMiddleware/express/failures")),

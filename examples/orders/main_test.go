@@ -37,6 +37,5 @@ func TestOrderIsStoredChargedAndShippedOnce(t *testing.T) {
 
 func TestGuideShowsTheTestedCode(t *testing.T) {
 	doctest.Excerpts(t, "docs/sql/go.md", "examples/postgres/main_test.go",
-		"examples/orders/main.go", "examples/orders/shop.go", "examples/orders/events.go",
-		"examples/postgres/main.go", "examples/drivers/pgx.go", "examples/drivers/gorm.go")
+		"examples/orders/main.go", "examples/orders/shop.go", "examples/postgres/main.go")
 }

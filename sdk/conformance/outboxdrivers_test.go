@@ -18,7 +18,7 @@ func TestSQLDrivers(t *testing.T) {
 		t.Run("python", func(t *testing.T) {
 			t.Parallel()
 			p := project{t: t, dir: t.TempDir(), env: env}
-			p.writeRecipe(pythonSQLGuide, "asyncio")
+			p.copyExamples("python", "async_ledger.py")
 			p.write("test_async.py", doctest.Read(t, "sdk/python/tests/sql_async_cases.py"))
 			p.pytest(in.python)
 		})
@@ -27,7 +27,7 @@ func TestSQLDrivers(t *testing.T) {
 		t.Run("typescript", func(t *testing.T) {
 			t.Parallel()
 			p := nodeProject(t, in.nodeDir, env)
-			p.writeRecipe(typescriptSQLGuide, "query-builder")
+			p.copyExamples("orms", "knex.mjs", "drizzle.mjs")
 			p.write("all.mjs", doctest.Read(t, "sdk/typescript/test/sqlbuilders.mjs"))
 			p.nodeTest("all.mjs")
 		})
@@ -36,6 +36,13 @@ func TestSQLDrivers(t *testing.T) {
 			// The samples use the default tables, which the other tests must not find.
 			testTypeScriptORMs(t, in.nodeDir, postgresEnv(startDatabase(t, sqlserver.StartPostgres)))
 		})
+	}
+}
+
+// copyExamples copies files from a directory of examples.
+func (p project) copyExamples(dir string, names ...string) {
+	for _, name := range names {
+		p.write(name, doctest.Read(p.t, "examples/"+dir+"/"+name))
 	}
 }
 
@@ -59,7 +66,7 @@ func testTypeScriptORMs(t *testing.T, nodeDir string, env []string) {
 	p := nodeProject(t, nodeDir, append(env, "CHECKPOINT_DISABLE=1", "PRISMA_SCHEMA_ENGINE_BINARY=/bin/false"))
 	p.write("schema.prisma", prismaSchema)
 	p.run("node", filepath.Join(nodeDir, "node_modules/prisma/build/index.js"), "generate")
-	p.writeRecipe(typescriptSQLGuide, "orm")
+	p.copyExamples("orms", "apply.mjs", "typeorm.mjs", "sequelize.mjs", "kysely.mjs", "prisma.mjs", "adapter.mjs")
 
 	p.write("types.mts", doctest.Read(t, "sdk/typescript/test/sqlormtypes.mts"))
 	p.write("tsconfig.json", `{"include": ["*.mjs", "*.mts"], "compilerOptions": {"strict": true, "noImplicitAny": false,

@@ -74,7 +74,7 @@ func TestPgxPoolDiscardsAConnectionToADemotedServer(t *testing.T) {
 // client's prepared statements, or have them already.
 func TestErrorBehindAConnectionPoolerHasARemedy(t *testing.T) {
 	const remedy = "default_query_exec_mode=exec"
-	require.Contains(t, doctest.Read(t, "docs/sql/inbox.md"), remedy)
+	require.Contains(t, doctest.Read(t, "docs/operations/sql-inbox.md"), remedy)
 	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
 		first, second := b.openFromPool("pool_max_conns=1"), b.openFromPool("pool_max_conns=1")
 		inbox := b.openOn(second)

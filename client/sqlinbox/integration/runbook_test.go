@@ -21,7 +21,10 @@ var giveUp = creditThen(func(*sql.Tx, client.Message) error { return client.Give
 
 // runbook returns the statement of the runbook whose comment contains the text.
 func (b *bank) runbook(text string) string {
-	block := doctest.Blocks(b.t, "docs/operations/sql-inbox.md", "runbook-"+string(b.Dialect))[0].Text
+	block := doctest.Blocks(b.t, "docs/operations/sql-inbox.md", "runbook-postgres")[0].Text
+	if b.Dialect != sqlinbox.Postgres {
+		block = doctest.Read(b.t, "client/sqlinbox/runbook/"+string(b.Dialect)+".sql")
+	}
 	for paragraph := range strings.SplitSeq(block, "\n\n") {
 		if comment, statement, _ := strings.Cut(paragraph, "\n"); strings.Contains(comment, text) {
 			return statement

@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	securityPage = "docs/operations/security.md"
+	erasurePage = "docs/operations/erasure.md"
 
 	personalValue  = "Ada-Lovelace"
 	personalKey    = "customers/42/name"
@@ -94,7 +94,7 @@ func eraseLeavesCopies(t *testing.T, s *site) {
 	s.works("snapshot save @before.backup")
 	require.Contains(t, s.works("inbox dead-letter debits "+personalOrder), personalValue)
 
-	s.runPage(securityPage, "erase")
+	s.runPage(erasurePage, "erase")
 	require.Equal(t, "customers/43/name\n", s.works("list customers/"))
 	letters := s.works("inbox dead-letters debits")
 	require.NotContains(t, letters, personalOrder)
@@ -123,7 +123,7 @@ func eraseLeavesCopies(t *testing.T, s *site) {
 // expireResults and expireRecords run the documented commands with the shortest periods, and wait
 // for their effect.
 func expireResults(s *site) {
-	s.runPage(securityPage, "erase-results", "1h", "1s")
+	s.runPage(erasurePage, "erase-results", "1h", "1s")
 	s.eventually(func(t *assert.CollectT) {
 		r := s.try("inbox get debits " + personalOrder)
 		require.Equal(t, exitOK, r.code, r.stderr)
@@ -132,7 +132,7 @@ func expireResults(s *site) {
 }
 
 func expireRecords(s *site) {
-	s.runPage(securityPage, "erase-records", "7d", "1s", "3d", "1ms")
+	s.runPage(erasurePage, "erase-records", "7d", "1s", "3d", "1ms")
 	s.eventually(func(t *assert.CollectT) {
 		require.Equal(t, exitNotFound, s.try("inbox get debits "+personalOrder).code)
 		require.Regexp(t, `entities\W+0\b`, s.try("inbox stats").stdout)
@@ -141,7 +141,7 @@ func expireRecords(s *site) {
 
 func eraseByRetention(t *testing.T, s *site) {
 	storeCustomers(s, "")
-	s.runPage(securityPage, "erase")
+	s.runPage(erasurePage, "erase")
 	expireResults(s)
 	r := s.deliver(client.Message{Key: personalOrder, Entity: personalEntity, Sequence: 2}, "again")
 	require.True(t, r.Duplicate)
@@ -157,10 +157,10 @@ func eraseByRetention(t *testing.T, s *site) {
 func eraseByRebuilding(t *testing.T, s *site) {
 	h := storeCustomers(s, "")
 	s.kvnode("admin snapshot --data-dir @n1")
-	s.runPage(securityPage, "erase")
+	s.runPage(erasurePage, "erase")
 	expireResults(s)
 	expireRecords(s)
-	s.runPage(securityPage, "erase-backup")
+	s.runPage(erasurePage, "erase-backup")
 	h.kill()
 
 	s.kvnode("restore @erased.backup --id n1 --data-dir @rebuilt --initial-cluster n1=" + h.raft)

@@ -25,8 +25,10 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// The location and the members that the backup guide uses.
+// The pages about backups, and the location and the members that they use.
 const (
+	backupPage    = "docs/operations/backup.md"
+	recoveryPage  = "docs/operations/recovery.md"
 	guideLocation = "s3://backups/kvonce"
 	guideMembers  = "n1=10.0.0.1:4201,n2=10.0.0.2:4201,n3=10.0.0.3:4201"
 )
@@ -58,8 +60,9 @@ func followBackupGuide(t *testing.T, location string, env []string, nodes int) {
 	path := strings.Join([]string{filepath.Dir(clustertest.Build(t)), filepath.Dir(clustertest.BuildClient(t)), os.Getenv("PATH")}, ":")
 	g.env = slices.Concat(os.Environ(), env, []string{"PATH=" + path, "KVCLIENT_TIMEOUT=1m"})
 	recipient := writeIdentity(t, filepath.Join(g.dir, "backup.key"))
-	enable := strings.TrimPrefix(g.documented("backup-to")[0], "kvnode ... ")
-	g.backupFlags = append(strings.Fields(strings.ReplaceAll(enable, "'", "")), fmt.Sprint("--backup-recipient=", recipient))
+	for _, option := range g.documented(backupPage, "backup-to", ": ", "=", "AGE_PUBLIC_KEY", fmt.Sprint(recipient)) {
+		g.backupFlags = append(g.backupFlags, "--"+strings.ReplaceAll(option, "'", ""))
+	}
 	c := clustertest.Start(t, localcluster.Config{Nodes: nodes, Env: env, Flags: g.backupFlags})
 	g.env = append(g.env, "KVCLIENT_ENDPOINTS="+strings.Join(c.Endpoints(), ","))
 	g.shell("kvclient auth enable --save-token root.token")
@@ -67,8 +70,9 @@ func followBackupGuide(t *testing.T, location string, env []string, nodes int) {
 	g.awaitShipped(g.write("put first 1"))
 
 	before := g.addOrders()
-	g.awaitShipped(g.write("put last 1"))
-	require.Contains(t, g.shell(strings.Join(g.documented("check-backup"), "\n")), "verified:")
+	listing, _ := g.awaitShipped(g.write("put last 1"))
+	check := g.documented(backupPage, "check-backup", "CLUSTER_ID", listing.ID)
+	require.Contains(t, g.shell(strings.Join(check, "\n")), "verified:")
 	g.env = append(g.env, "KVNODE_IDENTITY="+filepath.Join(g.dir, "backup.key"))
 	g.undoDelete()
 	require.Equal(t, before, g.shell(listOrders))
@@ -90,9 +94,9 @@ const (
 )
 
 // documented returns the commands of a block, with the test's location and the given replacements.
-func (g *backupGuide) documented(marker string, pairs ...string) []string {
+func (g *backupGuide) documented(page, marker string, pairs ...string) []string {
 	localize := strings.NewReplacer(append(pairs, guideLocation, "'"+g.location+"'")...)
-	return mapped(doctest.Commands(g.t, "docs/operations/backup.md", marker), localize.Replace)
+	return mapped(doctest.Commands(g.t, page, marker), localize.Replace)
 }
 
 func (g *backupGuide) shell(script string) string {
@@ -154,10 +158,10 @@ func (g *backupGuide) undoDelete() {
 	base := freeport.Block(g.t)
 	pairs := []string{"2026-03-01T14:30:00Z", intact.Time, ":5101", fmt.Sprint(":", base+1), ":5201", fmt.Sprint(":", base+101),
 		":5301", fmt.Sprint(":", base+201)}
-	clone := g.documented("clone", pairs...)
+	clone := g.documented(recoveryPage, "clone", pairs...)
 	g.shell(clone[0])
 	g.serve(clone[1])
-	require.Equal(g.t, "4 created, 1 already existed\n", g.shell(g.documented("copy-back", pairs...)[0]))
+	require.Equal(g.t, "4 created, 1 already existed\n", g.shell(g.documented(recoveryPage, "copy-back", pairs...)[0]))
 	require.Contains(g.t, g.shell("kvclient get orders/ttl -o json"), `"ttl_ms"`)
 }
 
@@ -169,7 +173,7 @@ func (g *backupGuide) restoreCluster(nodes int) {
 		members, endpoints = append(members, fmt.Sprintf("n%d=127.0.0.1:%d", i, base+100+i)), append(endpoints, freeport.Address(base+i))
 	}
 	restore := func(id, dir string) string {
-		return g.documented("restore", "--id n1", "--id "+id, "/var/lib/kvonce-restored", dir, guideMembers, strings.Join(members, ","))[0] + samePoint
+		return g.documented(recoveryPage, "restore", "--id n1", "--id "+id, "/var/lib/kvonce-restored", dir, guideMembers, strings.Join(members, ","))[0] + samePoint
 	}
 	for i := 1; i <= nodes; i++ {
 		out := g.shell(restore(fmt.Sprint("n", i), fmt.Sprint("restored", i)))

@@ -13,57 +13,122 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// installStubs replaces the system commands in docs/operations/install.md with stubs, so that the
-// guide's three machines can be simulated on the local machine. The service user, the package and
+const installPage = "docs/operations/install.md"
+
+// installStubs replaces the system commands of the install and backup guides with stubs, so that
+// their three hosts can be simulated on the local machine. The service user, the package and
 // systemd are tested elsewhere. TestDebianPackage installs the same files.
 const installStubs = `
+await() { until "$@"; do [ $SECONDS -lt 240 ]; sleep 0.1; done; }
+prints() { "${@:2}" | grep -E "$1"; }
+stopped() { ! grep -qs '^State:.[^Z]' /proc/"$1"/task/*/status; }
 apt() { :; }
 install() { shift 2; command install "$@"; }
 runuser() { shift 3; "$@"; }
-systemctl() { kvnode --config "$MACHINE/kvnode.yaml" >"$MACHINE/log" 2>&1 & }
+systemctl() {
+	if [ $1 != enable ]; then kill $(cat pid); await stopped $(cat pid); fi
+	if [ $1 != stop ]; then kvnode --config etc/kvnode.yaml >>log 2>&1 & echo $! >pid; fi
+	if [ $1 = restart ]; then await kvnode admin ready --config etc/kvnode.yaml; fi
+}
 `
 
 // Following the install guide produces three nodes on three addresses that reject plaintext and
-// unauthenticated clients.
+// unauthenticated clients. Following the backup guide then restores that cluster.
 func TestInstallGuideProducesSecureCluster(t *testing.T) {
 	slow.Test(t)
 	clustertest.Exclusive(t)
-	sample, err := os.ReadFile(deploy + "kvnode.yaml")
-	require.NoError(t, err)
-
 	dir := t.TempDir()
-	script := installStubs + installStep(t, "install-certificates")
-	for n := 1; n <= 3; n++ {
-		nodeDir := filepath.Join(dir, fmt.Sprint("n", n))
-		require.NoError(t, os.Mkdir(nodeDir, 0o700))
-		forNode := strings.NewReplacer("n1", fmt.Sprint("n", n), "10.0.0.1", fmt.Sprint("10.0.0.", n), "/etc/kvonce", nodeDir, "/var/lib/kvonce", nodeDir+"/data")
-		config := regexp.MustCompile(`(?m)^[a-z].*$`).ReplaceAllStringFunc(string(sample), forNode.Replace) // The pattern skips indented lines, so the member list stays unchanged.
-		require.NoError(t, os.WriteFile(filepath.Join(nodeDir, "kvnode.yaml"), []byte(loopback(config)), 0o600))
-		script += "(cd kvonce-certs; MACHINE=" + nodeDir + "\n" + forNode.Replace(installStep(t, "install-node")) + ")\n"
-	}
-	// The operator repeats the status check until the cluster is ready.
-	script += "until " + installStep(t, "install-connect") + `do [ $SECONDS -lt 120 ]; sleep 0.1; done
-until kvclient settings | grep -E '^require_tls[ =]+1'; do [ $SECONDS -lt 120 ]; sleep 0.1; done
+	runGuide(t, dir, installStubs+installScript(t, dir)+backupScript(t, dir)+requireSecure)
+}
+
+func TestInstallGuideShowsTheShippedConfiguration(t *testing.T) {
+	var file, page map[string]any
+	readYAML(t, "kvnode.yaml", &file)
+	delete(file, "setting")
+	require.NoError(t, yaml.Unmarshal([]byte(guideStep(t, installPage, "install-config")), &page))
+	require.Equal(t, file, page)
+}
+
+const requireSecure = `
+kvclient --token-file shop.token get orders/check
+if kvclient --token-file shop.token put greeting olá; then exit 1; fi
+if KVCLIENT_TOKEN_FILE= kvclient get orders/check; then exit 1; fi
+if KVCLIENT_TLS_CA= kvclient get orders/check; then exit 1; fi
 `
+
+func installScript(t *testing.T, dir string) string {
+	step := func(marker string) string { return guideStep(t, installPage, marker) }
+	script := step("install-certificates") + "mkdir -p n{1,2,3}/etc\n"
+	script += onHosts(dir, "cp ../kvonce-certs/{ca.crt,n1.crt,n1.key} .\n"+
+		appendTo("etc/kvnode.yaml", shipped(t, "kvnode.yaml"))+appendTo("etc/kvnode.env", shipped(t, "kvnode.env"))+
+		step("install-node"))
+	// The operator repeats the status check until the cluster is ready.
+	script += "connect() {\n" + step("install-connect") + "}\nawait connect\n"
+	script += "await prints '^require_tls[ =]+1' kvclient settings\n"
 	// Repeating the authentication step, in the same shell or a new one, must leave the root token
 	// intact.
-	auth := installStep(t, "install-auth")
-	script += auth + `cp "$KVCLIENT_TOKEN_FILE" first.token` + "\n"
-	script += auth + "unset KVCLIENT_TOKEN_FILE\n" + auth + installStep(t, "install-verify")
-	script += installStep(t, "install-capacity")
-	script += `
-cmp "$KVCLIENT_TOKEN_FILE" first.token
-kvclient role set only-an-administrator-can --read greeting
-if KVCLIENT_TOKEN_FILE= kvclient get greeting; then exit 1; fi
-if KVCLIENT_TLS_CA= kvclient get greeting; then exit 1; fi
-`
+	auth := step("install-auth")
+	script += auth + "cp root.token first.token\n" + auth + "unset KVCLIENT_TOKEN_FILE\n" + auth
+	script += "cmp root.token first.token\n" + step("install-application")
+	script += onHosts(dir, "sed -i '/^initial-cluster:/,+3d' etc/kvnode.yaml\n") + step("install-capacity")
+	script += appendTo("expected", step("install-result"))
+	return script + "check() {\n" + step("install-verify") + "}\ncheck | diff expected -\n" + requireSecure
+}
 
+// backupScript continues installScript, with a directory in place of the bucket.
+func backupScript(t *testing.T, dir string) string {
+	recipient := writeIdentity(t, filepath.Join(dir, "backup.key"))
+	localize := strings.NewReplacer(guideLocation, t.TempDir(), "AGE_PUBLIC_KEY", fmt.Sprint(recipient),
+		"CLUSTER_ID", `$(awk '/^cluster / {print $2}' n1/restored)`)
+	step := func(marker string) string { return localize.Replace(guideStep(t, backupPage, marker)) }
+	const awaitBackup = "await prints 'current, 0s behind.*encrypted' kvclient status\n"
+
+	script := "unset ${!KVCLIENT_*}\n" + step("backup-connect")
+	script += onHosts(dir, appendTo("etc/kvnode.yaml", step("backup-to"))+step("backup-enable"))
+	script += "send() {\n" + step("backup-message") + "}\nawait send\n" + awaitBackup
+	// The status rounds the lag, so it can show 0s just before the message is uploaded.
+	script += localize.Replace("await prints '2 messages' kvnode backup verify " + guideLocation + " --identity backup.key\n")
+	script += onHosts(dir, step("restore-stop")) + "touch point\n"
+	script += onHosts(dir, "cp ../backup.key .\n"+strings.TrimSpace(step("restore-node"))+" $(cat ../point) >restored\n"+
+		"grep '^  --from-cluster' restored >../point\n")
+	script += onHosts(dir, step("restore-start")) + "await kvclient get orders/check\n"
+	script += step("restore-resume") + `[ "$(kvclient get drill)" = 1 ]` + "\ncheck | diff expected -\n"
+	return script + awaitBackup + step("check-backup")
+}
+
+// onHosts repeats the first host's script for all three, each in its own directory.
+func onHosts(dir, script string) (all string) {
+	memberList := regexp.MustCompile(`n1(=|: )10`)
+	for n := 1; n <= 3; n++ {
+		id := fmt.Sprint("n", n)
+		home := filepath.Join(dir, id)
+		forHost := strings.NewReplacer("n1", id, "10.0.0.1", fmt.Sprint("10.0.0.", n),
+			"/etc/kvonce", home+"/etc", "/var/lib/kvonce", home+"/data")
+		all += "(cd " + id + "\n"
+		for line := range strings.Lines(script) {
+			if !memberList.MatchString(line) {
+				line = forHost.Replace(line)
+			}
+			all += line
+		}
+		all += ")\n"
+	}
+	return all
+}
+
+// appendTo returns a command that appends lines to a file.
+func appendTo(file, lines string) string { return "cat >>" + file + " <<'EOF'\n" + lines + "EOF\n" }
+
+// runGuide runs a script, and then kills the nodes that it started.
+func runGuide(t *testing.T, dir, script string) {
+	require.NotRegexp(t, `/etc/kvonce|/var/lib/kvonce|(?m)^[^#\n]*s3://`, script, "the script must use only the test's directories")
 	cmd := exec.Command("bash", "-exc", loopback(script))
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(clustertest.Build(t))+":"+filepath.Dir(clustertest.BuildClient(t))+":"+os.Getenv("PATH"))
@@ -80,9 +145,12 @@ if KVCLIENT_TLS_CA= kvclient get greeting; then exit 1; fi
 	require.NoError(t, err, "%s", output)
 }
 
-// installStep returns a step of the install page as a shell script.
-func installStep(t *testing.T, name string) string {
-	return strings.Join(doctest.Commands(t, "docs/operations/install.md", name), "\n") + "\n"
+// guideStep returns the text of the code blocks that have the marker.
+func guideStep(t *testing.T, page, marker string) (text string) {
+	for _, b := range doctest.Blocks(t, page, marker) {
+		text += b.Text
+	}
+	return text
 }
 
 // loopback replaces the example IP addresses in the docs with loopback addresses.

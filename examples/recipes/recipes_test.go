@@ -24,7 +24,7 @@ func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
 func TestManualShowsTheRecipes(t *testing.T) {
 	doctest.Excerpts(t, "docs/store/transactions.md", "examples/recipes/counter.go")
-	doctest.Excerpts(t, "docs/messages/scheduled-jobs.md", "examples/recipes/job.go")
+	doctest.Excerpts(t, "docs/messages/inbox.md", "examples/recipes/job.go")
 }
 
 func TestRecipes(t *testing.T) {

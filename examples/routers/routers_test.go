@@ -31,10 +31,8 @@ func TestMain(m *testing.M) {
 	os.Exit(clustertest.Main(m))
 }
 
-func TestGuideShowsTheMountings(t *testing.T) {
-	const guide = "docs/messages/middleware.md"
-	require.Len(t, doctest.Blocks(t, guide, "excerpt"), len(mountings))
-	doctest.Excerpts(t, guide, "examples/routers/routers.go")
+func TestGuideShowsATestedMounting(t *testing.T) {
+	doctest.Excerpts(t, "docs/messages/frameworks.md", "examples/routers/routers.go")
 }
 
 // retryResult is what a retry of a request gets.

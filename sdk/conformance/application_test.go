@@ -28,7 +28,6 @@ import (
 
 const (
 	frameworksGuide = "docs/messages/frameworks.md"
-	middlewareGuide = "docs/messages/middleware.md"
 	taskQueuesGuide = "docs/brokers/task-queues.md"
 	webhooksGuide   = "docs/messages/webhooks.md"
 )

@@ -47,13 +47,13 @@ func startServices(t *testing.T, in installation, c *cluster, d *downstream) map
 	urls := map[string]string{"go": startGoService(t, c, d)}
 	if in.python != "" {
 		p := project{t: t, dir: t.TempDir(), env: c.applicationEnv(d)}
-		p.writeRecipe(middlewareGuide, "asgi")
+		p.writeRecipe(frameworksGuide, "asgi")
 		p.copyFixtures("shop.py", "service.py")
 		urls["asgi"] = p.serve(in.python, "-m", "uvicorn", "--fd=3", "--lifespan=off", "--no-access-log", "service:application")
 	}
 	if in.nodeDir != "" {
 		p := nodeProject(t, in.nodeDir, c.applicationEnv(d))
-		p.writeRecipe(middlewareGuide, "express")
+		p.writeRecipe(frameworksGuide, "express")
 		p.copyFixtures("shop.mjs", "service.mjs")
 		urls["express"] = p.serve("node", "service.mjs")
 	}

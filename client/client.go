@@ -13,8 +13,23 @@ import (
 
 // Client is a client of a kvonce cluster. It is safe for concurrent use and should be shared: all
 // callers use one registration, one request window and one stream, with no goroutine per call.
+//
+// Read with [Client.Get], [Client.List] and [Client.Watch]. The write methods come from the embedded
+// [Commands], so "go doc" does not list them here, but you call them on the client:
+//
+//   - [Commands.Put]: c.Put(ctx, key, value)
+//   - [Commands.Increment]: c.Increment(ctx, key, delta)
+//   - [Commands.Append]: c.Append(ctx, key, suffix)
+//   - [Commands.Delete]: c.Delete(ctx, key)
+//   - [Commands.CompareAndSwap]: c.CompareAndSwap(ctx, condition, value)
+//   - [Commands.Txn]: c.Txn().If(...).Then(...).Else(...).Commit(ctx)
+//
+// To list all write methods, or to read about one, run:
+//
+//	go doc github.com/kvonce/kvonce/client.Commands
+//	go doc github.com/kvonce/kvonce/client.Commands.Put
 type Client struct {
-	Commands // exactly-once writes
+	Commands // Put, Increment, Delete, Txn and the other exactly-once writes
 
 	config config
 	// ctx is cancelled when the client is closed. All stream contexts derive from it.

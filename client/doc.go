@@ -4,6 +4,25 @@
 // each response until the client acknowledges it, so the client can retry on any node: the write is
 // applied at most once, and every retry returns the same response.
 //
+// # Main calls
+//
+//   - Connect with [Open], and finish with [Client.Close].
+//   - Write with [Commands.Put], [Commands.Increment], [Commands.Append], [Commands.Delete],
+//     [Commands.CompareAndSwap] and [Commands.Txn]. A Client embeds [Commands], so the call is
+//     c.Put(ctx, key, value).
+//   - Read with [Client.Get], [Client.List] and [Client.Range], and follow changes with
+//     [Client.Watch].
+//   - Coordinate processes with [Client.Lock] and [Client.Election].
+//   - Apply a queued message once with [Client.Consumer] and [Consumer.Handle].
+//
+// These commands list the write methods, describe one, and list the client's other methods:
+//
+//	go doc github.com/kvonce/kvonce/client.Commands
+//	go doc github.com/kvonce/kvonce/client.Commands.Increment
+//	go doc github.com/kvonce/kvonce/client.Client
+//
+// The files example*_test.go in this package's directory have runnable examples.
+//
 // # Safety rules
 //
 //   - Give every call a deadline. The client retries until the context is done.
@@ -62,6 +81,7 @@
 //   - A journal belongs to one cluster, and stays valid when that cluster is restored or recovered.
 //     Using it with any other cluster returns [ErrWrongCluster]. So does repeating a labeled call
 //     whose effect was lost in the restore.
+//   - A client with a journal can hold locks, but cannot write ephemeral keys.
 //   - If the journal cannot be written, the client stops: unsent calls fail with
 //     [ErrJournalFailed].
 //

@@ -6,6 +6,7 @@ import (
 	"log"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/kvonce/kvonce/client"
 )
@@ -13,16 +14,18 @@ import (
 // This program allocates an order number. After a crash or restart, the same label returns the same
 // number.
 func ExampleClient_Labeled() {
-	cluster, stop := client.StartExampleCluster() // in your program, use client.WithEndpoints
-	defer stop()
+	node := startNode() // stands in for your cluster
+	defer node.stop()
 	dir, err := os.MkdirTemp("", "orders-")
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
 
-	takeNumber := func(ctx context.Context) (int64, error) {
-		c, err := client.Open(ctx, cluster, client.WithJournal(filepath.Join(dir, "journal")))
+	takeNumber := func() (int64, error) {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		c, err := client.Open(ctx, client.WithEndpoints(node.address), client.WithJournal(filepath.Join(dir, "journal")))
 		if err != nil {
 			return 0, err
 		}
@@ -31,7 +34,7 @@ func ExampleClient_Labeled() {
 		return r.Value, err
 	}
 	for range 2 { // two runs of the program
-		n, err := takeNumber(context.Background())
+		n, err := takeNumber()
 		fmt.Println(n, err)
 	}
 	// Output:

@@ -43,7 +43,7 @@ func LockValue(value []byte) LockOption { return func(o *lockOptions) { o.value 
 // Its write methods are fenced: the cluster applies a write only if the lock is still held at that
 // point in the log, and otherwise returns [ErrLockLost]. See [Commands.Fenced].
 type Lock struct {
-	Commands
+	Commands // Put, Increment, Delete, Txn and the other writes, fenced by the lock
 
 	entry    *queueEntry
 	ctx      lockContext

@@ -93,20 +93,13 @@ type fakeNode struct {
 }
 
 func newFakeCluster(t testing.TB, nodes int) *fakeCluster {
-	f := startFakeCluster(nodes)
-	f.t = t
-	t.Cleanup(f.stop)
-	return f
-}
-
-// startFakeCluster starts a fake cluster without a testing.TB, for use in examples.
-func startFakeCluster(nodes int) *fakeCluster {
-	f := &fakeCluster{registry: newFakeRegistry(), leader: "n1"}
+	f := &fakeCluster{t: t, registry: newFakeRegistry(), leader: "n1"}
 	for i := range nodes {
 		n := &fakeNode{cluster: f, id: "n" + string(rune('1'+i)), addr: "127.0.0.1:410" + string(rune('1'+i))}
 		f.nodes = append(f.nodes, n)
 		n.start()
 	}
+	t.Cleanup(f.stop)
 	return f
 }
 
@@ -114,13 +107,6 @@ func (f *fakeCluster) stop() {
 	for _, n := range f.nodes {
 		n.stop()
 	}
-}
-
-// StartExampleCluster starts a fake node for an example. It returns an option that connects to the
-// node, and a function that stops it.
-func StartExampleCluster() (Option, func()) {
-	f := startFakeCluster(1)
-	return WithDialOptions(grpc.WithContextDialer(f.dial)), f.stop
 }
 
 func (n *fakeNode) start() {

@@ -29,39 +29,27 @@ import (
 )
 
 const (
-	sharedGuide     = "docs/store/sdks.md"
-	messagesGuide   = "docs/messages/sdks.md"
-	pythonGuide     = "docs/store/python.md"
-	typescriptGuide = "docs/store/typescript.md"
+	sharedGuide   = "docs/store/sdks.md"
+	messagesGuide = "docs/messages/sdks.md"
 )
 
 func TestGuides(t *testing.T) {
 	in := installedWithJava(t)
 	machine.take(t)
 	if in.classpath != "" {
-		t.Run("java", func(t *testing.T) { testJavaGuide(t, in, javaGuide) })
+		t.Run("java", func(t *testing.T) { testJavaGuide(t, in, sharedGuide) })
 		t.Run("java messages", func(t *testing.T) { testJavaGuide(t, in, javaMessagesGuide) })
 		t.Run("java SQL", func(t *testing.T) { testJavaGuide(t, in, javaSQLGuide) })
 		t.Run("stored formats", func(t *testing.T) { testDocumentedHashes(t, in) })
 	}
 	if python := os.Getenv(pythonVariable); python != "" {
-		t.Run("python", func(t *testing.T) { testPythonGuide(t, python, pythonGuide) })
-		t.Run("python shared", func(t *testing.T) { testPythonGuide(t, python, sharedGuide) })
+		t.Run("python", func(t *testing.T) { testPythonGuide(t, python, sharedGuide) })
 		t.Run("python messages", func(t *testing.T) { testPythonGuide(t, python, messagesGuide) })
 		t.Run("python install", func(t *testing.T) { testPythonInstall(t, python) })
 	}
 	if dir := os.Getenv(nodeVariable); dir != "" {
-		t.Run("typescript", func(t *testing.T) { testTypeScriptGuide(t, dir, typescriptGuide) })
-		t.Run("typescript shared", func(t *testing.T) { testTypeScriptGuide(t, dir, sharedGuide) })
+		t.Run("typescript", func(t *testing.T) { testTypeScriptGuide(t, dir, sharedGuide) })
 		t.Run("typescript messages", func(t *testing.T) { testTypeScriptGuide(t, dir, messagesGuide) })
-	}
-}
-
-// Only the install commands of the clients' guides are run, so the SQL guides must not differ.
-func TestSQLGuidesHaveTheTestedInstallCommands(t *testing.T) {
-	guides := map[string]string{pythonSQLGuide: pythonGuide, typescriptSQLGuide: typescriptGuide, javaSQLGuide: javaGuide}
-	for page, tested := range guides {
-		require.Equal(t, doctest.Blocks(t, tested, "sdk-install"), doctest.Blocks(t, page, "sdk-install"), page)
 	}
 }
 
@@ -95,11 +83,11 @@ func testTypeScriptGuide(t *testing.T, nodeDir, page string) {
 		"compilerOptions": {"strict": true, "module": "nodenext", "target": "es2022", "types": ["node"],
 			"skipDefaultLibCheck": true}}`)
 	// Checking the packages' declarations takes most of the time, and once is enough.
-	p.run(filepath.Join(nodeDir, "node_modules/.bin/tsc"), "--skipLibCheck", strconv.FormatBool(page != typescriptGuide))
+	p.run(filepath.Join(nodeDir, "node_modules/.bin/tsc"), "--skipLibCheck", strconv.FormatBool(page != sharedGuide))
 	g.checkOutput(t, p.run("node", "guide.mjs"))
 }
 
-// .ci/sdk runs the install commands of the TypeScript guide.
+// .ci/sdk and .ci/java run the guide's other install commands.
 func testPythonInstall(t *testing.T, python string) {
 	p := project{t: t, dir: t.TempDir()}
 	p.run(python, "-m", "venv", "--without-pip", "env")
@@ -113,7 +101,7 @@ func testPythonInstall(t *testing.T, python string) {
 		"PATH=" + bin + ":" + os.Getenv("PATH"), "PYTHONPATH=", "PIP_REQUIRE_VIRTUALENV=1", "PIP_NO_INDEX=1", "PIP_NO_CACHE_DIR=1",
 		"PIP_NO_BUILD_ISOLATION=0", // pip inverts the meaning of this variable, so 0 disables build isolation.
 	}
-	p.install(pythonGuide)
+	p.install(sharedGuide, "python")
 	require.Contains(t, p.run(filepath.Join(bin, "python"), "-c", "import kvonce; print(kvonce.__file__)"), p.dir)
 }
 
@@ -137,7 +125,7 @@ func loadGuide(t *testing.T, page, language string) (g guide) {
 	for _, b := range doctest.AllBlocks(t, page) {
 		text := localAddress.ReplaceAllString(b.Text, address)
 		switch {
-		case b.Marker == "prints", b.Marker == "prints-"+language:
+		case b.Marker == "prints", strings.HasPrefix(b.Marker, "prints-") && strings.Contains(b.Marker, "-"+language):
 			g.prints = append(g.prints, strings.Split(strings.TrimSpace(text), "\n")...)
 		case b.Language == language && b.Marker == "compile":
 			g.compileOnly += text + "\n"
@@ -216,14 +204,16 @@ func (p project) run(name string, args ...string) string {
 	return string(output)
 }
 
-// install runs the install commands from a documentation page. It uses a copy of the SDKs that
+// install runs a page's install commands that start with tool. It uses a copy of the SDKs that
 // contains no build output.
-func (p project) install(page string) {
+func (p project) install(page, tool string) {
 	repository, clone := project{t: p.t, dir: doctest.Path(p.t, ".")}, project{t: p.t, dir: p.t.TempDir()}
 	for name := range strings.FieldsSeq(repository.run("git", "ls-files", "--cached", "--others", "--exclude-standard", "sdk")) {
 		clone.write(name, doctest.Read(p.t, name))
 	}
 	for _, b := range doctest.Blocks(p.t, page, "sdk-install") {
-		p.run("bash", "-euo", "pipefail", "-c", strings.ReplaceAll(b.Text, "/path/to/kvonce", clone.dir))
+		if strings.HasPrefix(b.Text, tool+" ") {
+			p.run("bash", "-euo", "pipefail", "-c", strings.ReplaceAll(b.Text, "/path/to/kvonce", clone.dir))
+		}
 	}
 }

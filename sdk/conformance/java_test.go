@@ -18,7 +18,6 @@ import (
 )
 
 const (
-	javaGuide         = "docs/store/java.md"
 	javaMessagesGuide = "docs/messages/java.md"
 	javaSQLGuide      = "docs/sql/java.md"
 )
@@ -113,7 +112,7 @@ func testDocumentedHashes(t *testing.T, in installation) {
 func TestJavaHasTheVersionOfTheOtherSDKs(t *testing.T) {
 	version := regexp.MustCompile(`"version": "(.*)"`).FindStringSubmatch(doctest.Read(t, "sdk/typescript/package.json"))
 	require.NotNil(t, version)
-	for _, file := range []string{"sdk/java/pom.xml", "sdk/java/client/pom.xml", javaGuide, javaSQLGuide} {
+	for _, file := range []string{"sdk/java/pom.xml", "sdk/java/client/pom.xml", sharedGuide} {
 		require.Contains(t, doctest.Read(t, file), "<version>"+version[1]+"</version>", file)
 	}
 }

@@ -36,7 +36,7 @@ func TestConformanceInOwnNamespace(t *testing.T) {
 		t.Skip("it needs SSL_CERT_FILE")
 	}
 	t.Parallel()
-	require.Contains(t, doctest.Read(t, "docs/brokers/servicebus.md"), servicebusdriver.AccountVariable+"=")
+	require.Contains(t, doctest.Read(t, "broker/kvservicebus/README.md"), servicebusdriver.AccountVariable+"=")
 	server, roots := servicebusdriver.StartServer(t), filepath.Join(t.TempDir(), "roots.pem")
 	require.NoError(t, os.WriteFile(roots, server.Certificate, 0o600))
 	suite := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.run", "^TestConformance$/^poison$")

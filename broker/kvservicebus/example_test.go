@@ -23,7 +23,7 @@ import (
 )
 
 func TestGuideQuotesTheExample(t *testing.T) {
-	doctest.Excerpts(t, "docs/brokers/servicebus.md", "examples/servicebus/main.go")
+	doctest.Excerpts(t, "broker/kvservicebus/README.md", "examples/servicebus/main.go")
 }
 
 // The example is tested here because its module cannot import the test server.

@@ -37,7 +37,7 @@ func TestDocumentedCommandForAnAccount(t *testing.T) {
 	account := &smqserver.Server{}
 	server := httptest.NewServer(account)
 	defer server.Close()
-	variables, arguments, _ := strings.Cut(doctest.Commands(t, "docs/brokers/smq.md", "smq-account")[0], "go test ")
+	variables, arguments, _ := strings.Cut(doctest.Commands(t, "broker/kvsmq/README.md", "smq-account")[0], "go test ")
 	require.Equal(t, "-count=1 -timeout 30m -run '^TestConformance$' ./broker/kvsmq", arguments)
 	values := map[string]string{"ENDPOINT": server.URL, "KEY_ID": smqserver.TemporaryKeyID, "SECRET": smqserver.Secret}
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestConformance$/^duplicates$")

@@ -23,7 +23,7 @@ import (
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
 func TestGuideQuotesTheExample(t *testing.T) {
-	doctest.Excerpts(t, "docs/brokers/smq.md", "examples/smq/main.go")
+	doctest.Excerpts(t, "broker/kvsmq/README.md", "examples/smq/main.go")
 }
 
 func TestOrdersAreChargedOnce(t *testing.T) {

@@ -31,8 +31,8 @@ class AdoptionTest extends WithBroker<RabbitBroker> {
     }
 
     private static List<String> blocks(String language) throws IOException {
-        return Pattern.compile("(?ms)^```" + language + "\n(.*?)^```$")
-                .matcher(Files.readString(Path.of("../../../docs/sql/spring-existing.md"))).results()
+        return Pattern.compile("(?ms)^<!-- test: adoption -->\n```" + language + "\n(.*?)^```$")
+                .matcher(Files.readString(Path.of("../../../docs/sql/spring-inbox.md"))).results()
                 .map(block -> block.group(1)).toList();
     }
 
@@ -41,7 +41,7 @@ class AdoptionTest extends WithBroker<RabbitBroker> {
         Path tests = Path.of("src/test/java/io/kvonce/spring");
         String sources = Files.readString(tests.resolve("TenantTest.java"))
                 + Files.readString(tests.resolve("ErrorHandlingTest.java"));
-        assertThat(blocks("java")).hasSize(3).allSatisfy(block -> assertThat(sources)
+        assertThat(blocks("java")).hasSize(2).allSatisfy(block -> assertThat(sources)
                 .containsIgnoringWhitespaces(block.replaceFirst("@Once\\(consumer.*", "")));
     }
 

@@ -30,16 +30,14 @@ class ExampleTest extends Servers {
         try (Stream<Path> files = Files.walk(ROOT.resolve("examples/spring/src"))) {
             files.filter(Files::isRegularFile).map(ThrowingFunction.of(Files::readString)).forEach(example::append);
         }
-        for (String page : List.of("spring-outbox.md", GUIDE)) {
-            assertThat(blocks(page, "java|xml|properties")).isNotEmpty()
-                    .allSatisfy(block -> assertThat(example).containsIgnoringWhitespaces(block));
-        }
+        assertThat(blocks(GUIDE, "java|xml|properties")).isNotEmpty()
+                .allSatisfy(block -> assertThat(example).containsIgnoringWhitespaces(block));
     }
 
     /** The outbox bypasses the converter that adds these headers, and Spring's JSON receivers need them. */
     @Test
     void sampleEventNamesItsType() throws IOException {
-        assertThat(blocks("spring-outbox.md", "java").get(0))
+        assertThat(blocks(GUIDE, "java").get(0))
                 .contains("\"Content-Type\", \"application/json\"", "\"__TypeId__\", Payment.class.getName()");
     }
 

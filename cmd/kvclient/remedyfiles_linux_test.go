@@ -3,6 +3,7 @@ package main
 import (
 	"net/http"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -24,7 +25,7 @@ func TestLostFileRemedies(t *testing.T) {
 			h := s.cluster(1, "")[0]
 			s.kvnode("admin snapshot --data-dir @n1")
 			s.works("put a saved")
-			s.shell("rm -r n1/raft/snapshots/*")
+			s.removeLive("n1/raft/snapshots/*")
 			h.logs("the node has lost data files")
 			s.kvnode("admin snapshot --data-dir @n1")
 			s.works("status")
@@ -33,7 +34,7 @@ func TestLostFileRemedies(t *testing.T) {
 		"minority": func(t *testing.T, s *site) {
 			h := s.cluster(3, "")[0]
 			s.works("member transfer-leader --to n1")
-			require.NoError(t, os.RemoveAll(s.path("n1/raft/wal")))
+			s.removeLive("n1/raft/wal")
 			h.responds(http.StatusServiceUnavailable, "[-] files", "GET", "/readyz", "")
 			h.responds(http.StatusOK, "kvonce_leader 0", "GET", "/metrics", "")
 			s.works("put a 1")
@@ -44,7 +45,7 @@ func TestLostFileRemedies(t *testing.T) {
 		"all": func(t *testing.T, s *site) {
 			hosts := s.cluster(3, "")
 			s.works("put a saved")
-			s.shell("rm -r n1 n2 n3")
+			s.removeLive("n[123]")
 			s.fails(exitUnavailable, "the cluster accepts no writes", "put b 1")
 			require.NotEqual(t, exitOK, s.try("status").code)
 			s.runPage(troubleshooting, "files-lost")
@@ -74,6 +75,17 @@ func TestLostFileRemedies(t *testing.T) {
 			s.restoreRescued(hosts)
 		},
 	})
+}
+
+// removeLive deletes directories of running nodes. It retries, because a removal fails if the node
+// creates a file meanwhile.
+func (s *site) removeLive(pattern string) {
+	paths, err := filepath.Glob(s.path(pattern))
+	require.NoError(s.t, err)
+	require.NotEmpty(s.t, paths)
+	for _, path := range paths {
+		s.eventually(func(t *assert.CollectT) { require.NoError(t, os.RemoveAll(path)) })
+	}
 }
 
 // restoreRescued replaces a cluster with one that is restored from rescue.backup.

@@ -106,6 +106,11 @@ report_failures() {
 		printf '\n== %s: FAILED; the end of %s:\n' "$name" "$logs/$name.log"
 		tail -n 30 "$logs/$name.log" | cut -c 1-400
 	done <"$logs/failed"
+	echo # A short summary comes last, so that one step's output cannot hide the failure of another.
+	while read -r name; do
+		grep -aE -m 5 '^\s*(--- FAIL|panic:|WARNING: DATA RACE|Error( Trace)?:)' "$logs/$name.log" |
+			tr -s ' \t' ' ' | cut -c 1-160 | sed "s/^ */$name: /" || true
+	done <"$logs/failed"
 	remaining=$(selected_steps | grep -vxFf "$logs/passed" | paste -s -d ' ')
 	printf '\nThese steps failed or did not finish. To resume, run:\n%sKVONCE_CI_DIR=%q %s %s\n' \
 		"${KVONCE_FULL_TESTS:+KVONCE_FULL_TESTS=1 }" "$work" "$0" "$remaining"

@@ -14,7 +14,7 @@ import (
 
 // samplePlan has steps that fail, although not in their last command, if $BROKEN names them.
 const samplePlan = `
-work() { [[ $BROKEN != *$1* ]]; echo "finished $1"; }
+work() { echo "panic: in $1"; seq 40; [[ $BROKEN != *$1* ]]; echo "finished $1"; }
 tools() { work tools; }
 lane() { step b work b; step c work c; }
 plan() { step a work a; in_background lane; wait_for_background; step d work d; full_step f work f; }
@@ -35,7 +35,7 @@ func TestCIRunsSelectedStepsAndReportsEveryFailure(t *testing.T) {
 		lastLine         string
 	}{
 		{nil, "", "abcd", 0, "all green"},
-		{nil, "a b", "cd", 1, `KVONCE_CI_DIR=\S+ run a b`},
+		{nil, "a b", "cd", 1, `a: panic: in a\nb: panic: in b\n\n.*\nKVONCE_CI_DIR=\S+ run a b`},
 		{nil, "c", "abd", 1, `KVONCE_CI_DIR=\S+ run c`},
 		{nil, "tools", "", 1, `KVONCE_CI_DIR=\S+ run a b c d`},
 		{[]string{"f", "b"}, "a", "bf", 0, "passed: f b"},

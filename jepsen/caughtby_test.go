@@ -26,7 +26,7 @@ import (
 // testedModules lists the directories of the modules whose tests .ci/run runs.
 var testedModules = []string{".", "bench", "client/sqlinbox/integration", "examples"}
 
-// A planted fault stands for a real bug. If only the nightly run caught it, a commit with that bug
+// A planted fault stands for a real bug. If only the full run caught it, a commit with that bug
 // would pass CI.
 func TestPlantedFaultsAreCaughtOnEachCommit(t *testing.T) {
 	faults, err := planted.Faults()
@@ -108,7 +108,7 @@ func checkTestRuns(dir, test string) error {
 		return fmt.Errorf("%s has no test %s in its default build", dir, test)
 	}
 	if needsFullRun(functions, test) {
-		return fmt.Errorf("%s in %s depends on KVONCE_FULL_TESTS, which CI sets only nightly", test, dir)
+		return fmt.Errorf("%s in %s depends on KVONCE_FULL_TESTS, which only the full run sets", test, dir)
 	}
 	return nil
 }

@@ -27,7 +27,8 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: go.mod
+          go-version: 1.26.x
+          check-latest: true # govulncheck fails without the security fixes of Go
           cache-dependency-path: "**/go.sum"
       - uses: mamba-org/setup-micromamba@v2 # for RabbitMQ and the Python interpreter
         with:

@@ -34,7 +34,7 @@ const (
 )
 
 // archiver moves finished messages from the machine's state to the node's archive, and deletes them
-// from the archive once they have expired. See docs/internals/archive.md.
+// from the archive once they have expired. See internal/replica/archive/DESIGN.md.
 type archiver struct {
 	machine   *machine
 	store     archive.Store

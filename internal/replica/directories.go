@@ -17,7 +17,7 @@ import (
 //
 // Raft acts on a configuration as soon as the configuration is in the log, even before it is
 // applied. The pins are therefore read from the log too, and a member's node record always precedes
-// its promotion to voter. See docs/internals/identity.md.
+// its promotion to voter. See internal/server/cluster/DESIGN.md.
 type Directories struct {
 	// Changed, if not nil, is called after pins are added and before Raft continues.
 	Changed func()

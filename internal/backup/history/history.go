@@ -1,6 +1,6 @@
 // Package history implements the stored form of the continuous backup: the bases and log segments
 // of one cluster in an object store, their encryption, and their retention.
-// docs/internals/backup.md describes the formats.
+// internal/backup/DESIGN.md describes the formats.
 //
 // Objects are immutable, and several nodes may write and prune a history at the same time without a
 // lock. Objects whose names do not parse are never read or deleted.

@@ -1,5 +1,5 @@
 // Package parts divides the archived messages of a base into immutable objects, which later bases
-// reuse. docs/internals/backup.md describes the rules.
+// reuse. internal/backup/DESIGN.md describes the rules.
 package parts
 
 import (

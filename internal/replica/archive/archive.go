@@ -3,7 +3,7 @@
 // The archive holds only committed records, and the state's [inbox.Extent] determines which of them
 // are live. Rows can therefore be written before the state refers to them, and deleted after the
 // state stops referring to them. No transaction has to span both the archive and the Raft log. See
-// docs/internals/archive.md.
+// internal/replica/archive/DESIGN.md.
 package archive
 
 import (
@@ -70,7 +70,7 @@ func (o *Options) reportProgress(work string, total uint64) *counting.Counter {
 }
 
 // pebbleStore implements [Store]. It keeps the write buffer, and connects the parts that
-// docs/internals/archive.md lists.
+// internal/replica/archive/DESIGN.md lists.
 type pebbleStore struct {
 	options   *Options
 	disk      *disk

@@ -146,7 +146,7 @@ var sqlInbox = section{
 
 var outbox = section{
 	"The outbox",
-	"Spring's [`Outbox` bean](../sql/spring-outbox.md) uses Java's relay, and adds publishers for Kafka and RabbitMQ.",
+	"Spring's [`Outbox` bean](../sql/spring.md#publish-events) uses Java's relay, and adds publishers for Kafka and RabbitMQ.",
 	languages,
 	[]rule{
 		row("An event is published only if its transaction commits.",

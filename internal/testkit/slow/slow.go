@@ -67,7 +67,7 @@ func Rounds(n int) int {
 	return n
 }
 
-// Full reports whether a test should run its complete matrix, as it does nightly, instead of the
+// Full reports whether a test should run its complete matrix, as in the full run, instead of the
 // selection that fits the time budget of CI.
 func Full() bool { return os.Getenv(FullVariable) != "" }
 

@@ -125,7 +125,7 @@ var Table = []Group{
 			{"BODY_CONSUMED", "500: an outer handler consumed the body, so the request cannot be fingerprinted", 0, 0, "", "", ""},
 		}},
 	{"SDKs only",
-		"The [Python, TypeScript](../store/sdks.md) and [Java](../store/java.md) clients raise these codes in addition to those above.", []Row{
+		"The [Python, TypeScript and Java](../store/sdks.md) clients raise these codes in addition to those above.", []Row{
 			{"TLS_FAILED", "the TLS handshake failed, for example because a certificate is not trusted", 0, 0, "", "", "UnavailableError"},
 			{"UNEXPECTED_RESPONSE", "the response is not from the HTTP API, such as a proxy's error page; check the outcome", 0, 0, "", "", "UnavailableError"},
 			{"RESULT_NOT_STORED", "the message was processed, but its result could not be stored; acknowledge it", 0, 0, "", "", ""},

@@ -45,6 +45,16 @@ func TestMarkdownLinksResolve(t *testing.T) {
 	require.Greater(t, followed, 50)
 }
 
+// Released programs, alerts and dashboards name these pages, so they cannot move.
+func TestPagesNamedByReleasesExist(t *testing.T) {
+	for _, page := range []string{
+		"concepts/message-keys", "operations/backup", "operations/incidents", "operations/recovery",
+		"operations/troubleshooting", "reference/errors", "sql/growth", "sql/spring-inbox",
+	} {
+		assert.FileExists(t, doctest.Path(t, "docs/"+page+".md"))
+	}
+}
+
 func TestReadmeListsEveryPage(t *testing.T) {
 	readme := doctest.Read(t, "docs/README.md")
 	for _, page := range doctest.Pages(t) {

@@ -112,6 +112,7 @@ var allowedImports = map[string][]string{
 	"internal/server/console":               {},
 	"internal/server/httpapi":               {"internal/server/health", "internal/sys/logthrottle", "internal/wire/budget", "internal/server/console", "internal/wire/accept", "internal/state/access", "internal/wire/codes", "internal/wire/idempotencykey", "internal/wire/kvjson", "internal/server/service", "transport", "transport/kvoncev1", "internal/wire/problem"},
 	"internal/cli/localcluster":             {"internal/wire/certs", "internal/sys/durable", "internal/wire/secure", "client", "transport/kvoncev1"},
+	"internal/testkit/refdoc":               {"internal/testkit/doctest"},
 	"internal/testkit/rules":                {},
 	"internal/testkit/lint":                 {},
 	"internal/testkit/released":             {},

@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"net"
+	"sync/atomic"
 
 	"github.com/mattn/go-sqlite3"
 )
@@ -19,7 +20,18 @@ const (
 // cuttableConn is a socket that loses either a COMMIT or the response to it.
 type cuttableConn struct {
 	net.Conn
-	cut string
+	cut        string
+	committing atomic.Bool
+}
+
+// Read loses the response. Write cannot wait for it, because pgx reads concurrently with a slow write.
+func (c *cuttableConn) Read(data []byte) (int, error) {
+	n, err := c.Conn.Read(data)
+	if c.committing.Load() {
+		c.Close()
+		return c.Conn.Read(data) // returns the error of a closed socket
+	}
+	return n, err
 }
 
 func (c *cuttableConn) Write(data []byte) (int, error) {
@@ -32,8 +44,8 @@ func (c *cuttableConn) Write(data []byte) (int, error) {
 		return c.Conn.Write(data)
 	}
 	if c.cut == cutAfterCommit {
-		_, _ = c.Conn.Write(data)
-		_, _ = c.Conn.Read(make([]byte, 1))
+		c.committing.Store(true)
+		return c.Conn.Write(data)
 	}
 	return len(data), c.Close()
 }

@@ -37,6 +37,9 @@ func (c *Client) Labeled(label string) Commands {
 
 // Forget removes a label from the journal so that it can be reused. It fails with outcome [Unknown]
 // while the label's write is unresolved.
+//
+// Use it to retry a rejected write. Do not use it after [ErrLabelUsed], because the label's first
+// command may have been applied, and could then be repeated.
 func (c *Client) Forget(ctx context.Context, label string) error {
 	x := newCall(kindWrite, "forget")
 	x.label = label

@@ -24,8 +24,7 @@ import (
 const guide = "docs/sql/inbox.md"
 
 func TestGuideShowsTheWholeProgram(t *testing.T) {
-	_, program, _ := strings.Cut(doctest.Read(t, "examples/debits/main.go"), "\npackage main\n")
-	require.Equal(t, "package main\n"+program, doctest.Blocks(t, guide, "excerpt")[0].Text)
+	doctest.Program(t, guide, "examples/debits/main.go")
 }
 
 func TestGuideAppliesEachPaymentOnce(t *testing.T) {
@@ -113,7 +112,9 @@ func (r *reader) startWorker() *exec.Cmd {
 
 func (r *reader) await(condition func() bool) {
 	r.t.Helper()
-	require.Eventually(r.t, condition, time.Minute, 50*time.Millisecond)
+	for deadline := time.Now().Add(time.Minute); !condition(); time.Sleep(50 * time.Millisecond) {
+		require.True(r.t, time.Now().Before(deadline), "timed out")
+	}
 }
 
 func (r *reader) depth(name string) int {

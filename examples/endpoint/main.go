@@ -24,7 +24,11 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer c.Close(ctx)
+	defer func() {
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		c.Close(ctx)
+	}()
 
 	keys := idempotent.Middleware{
 		Client:         c,
@@ -39,8 +43,9 @@ func main() {
 	defer stop()
 	server := &http.Server{Addr: cmp.Or(os.Getenv("LISTEN"), "127.0.0.1:8080"), ReadTimeout: 10 * time.Second}
 	go func() {
-		log.Print(server.ListenAndServe())
-		stop()
+		if err := server.ListenAndServe(); err != http.ErrServerClosed {
+			log.Fatal(err)
+		}
 	}()
 	<-stopping.Done()
 	if err := server.Shutdown(ctx); err != nil { // lets running handlers finish

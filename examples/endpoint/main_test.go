@@ -1,6 +1,7 @@
 package main
 
 import (
+	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -20,23 +21,25 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-const guide = "docs/messages/middleware.md"
+const (
+	guide    = "docs/messages/middleware.md"
+	guideKey = "order-9527"
+)
 
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
 func TestGuideShowsTheWholeProgram(t *testing.T) {
-	source := doctest.Read(t, "examples/endpoint/main.go")
-	require.Equal(t, source[strings.Index(source, "package main"):], doctest.Blocks(t, guide, "excerpt")[0].Text)
+	doctest.Program(t, guide, "examples/endpoint/main.go")
 }
 
 func TestEndpointChargesOnce(t *testing.T) {
 	s := newService(t)
-	first := s.start()
+	first := s.start(&s.stdout)
 	require.Equal(t, doctest.Blocks(t, guide, "responses")[0].Text, s.run("send-request"))
 	require.NoError(t, first.Process.Signal(syscall.SIGTERM))
 	require.NoError(t, first.Wait())
 
-	s.start()
+	s.start(&s.stdout)
 	require.Equal(t, "charged 201\ncharged 201\n", s.run("send-request"))
 	require.Equal(t, 1, s.charges())
 }
@@ -45,31 +48,37 @@ func TestKilledRequestWaitsForAnOperator(t *testing.T) {
 	slow.Test(t)
 	s := newService(t)
 	s.env = append(s.env, "PATH="+filepath.Dir(clustertest.BuildClient(t))+":"+os.Getenv("PATH"))
-	first, caller := s.start(), s.shell("send-request")
-	require.NoError(t, caller.Start())
-	s.await(func() bool { return s.charges() == 1 })
-	require.NoError(t, first.Process.Kill())
-	require.Error(t, first.Wait())
-	require.Error(t, caller.Wait())
+	s.key = "order-9528"
 
-	s.start()
+	// SIGPIPE kills the process when its handler prints. A signal from the test could arrive too late.
+	reader, broken, err := os.Pipe()
+	require.NoError(t, err)
+	defer broken.Close()
+	require.NoError(t, reader.Close())
+	first := s.start(broken)
+	require.Error(t, s.shell("send-request").Run())
+	require.ErrorContains(t, first.Wait(), "broken pipe")
+
+	s.start(&s.stdout)
 	s.await(func() bool { return strings.Contains(s.run("send-request"), "UNCERTAIN") })
-	require.Contains(t, s.run("find-request"), "order-9527")
+	require.Contains(t, s.run("find-request"), s.key)
 	s.run("resolve-request")
 	require.Equal(t, "charged 200\ncharged 200\n", s.run("send-request"))
-	require.Equal(t, 1, s.charges())
+	require.Zero(t, s.charges())
 }
 
 // service is the example's binary, with a cluster of its own.
 type service struct {
 	t               *testing.T
 	binary, address string
+	key             string // replaces the key of the guide's request
 	env             []string
 	stdout          lockedbuffer.Buffer
 }
 
 func newService(t *testing.T) *service {
 	s := &service{t: t, binary: filepath.Join(t.TempDir(), "endpoint"), address: freeport.Address(freeport.Block(t) + 1)}
+	s.key = guideKey
 	out, err := exec.Command("go", "build", "-o", s.binary, ".").CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	node := clustertest.Start(t, localcluster.Config{Nodes: 1}).Endpoints()[0]
@@ -77,9 +86,9 @@ func newService(t *testing.T) *service {
 	return s
 }
 
-func (s *service) start() *exec.Cmd {
+func (s *service) start(stdout io.Writer) *exec.Cmd {
 	cmd := exec.CommandContext(s.t.Context(), s.binary)
-	cmd.Env, cmd.Stdout, cmd.Stderr = s.env, &s.stdout, s.t.Output()
+	cmd.Env, cmd.Stdout, cmd.Stderr = s.env, stdout, s.t.Output()
 	require.NoError(s.t, cmd.Start())
 	s.t.Cleanup(func() { _ = cmd.Wait() }) // Cancelling the context has already killed the process.
 	s.await(func() bool {
@@ -91,7 +100,8 @@ func (s *service) start() *exec.Cmd {
 
 // shell returns the command for the guide's block that has the marker.
 func (s *service) shell(marker string) *exec.Cmd {
-	script := strings.ReplaceAll(doctest.Blocks(s.t, guide, marker)[0].Text, "127.0.0.1:8080", s.address)
+	localize := strings.NewReplacer("127.0.0.1:8080", s.address, "Key: "+guideKey, "Key: "+s.key)
+	script := localize.Replace(doctest.Blocks(s.t, guide, marker)[0].Text)
 	cmd := exec.CommandContext(s.t.Context(), "bash", "-e", "-c", script)
 	cmd.Env = s.env
 	return cmd

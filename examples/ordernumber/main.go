@@ -31,8 +31,8 @@ func run(order string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	endpoints := cmp.Or(os.Getenv("KVONCE_ENDPOINTS"), "127.0.0.1:4101,127.0.0.1:4102,127.0.0.1:4103")
-	c, err := client.Open(ctx, client.WithEndpoints(endpoints),
-		client.WithJournal("orders.journal"), client.WithTTL(time.Hour))
+	journal := os.ExpandEnv("$HOME/orders.journal") // Every run must find the same file.
+	c, err := client.Open(ctx, client.WithEndpoints(endpoints), client.WithJournal(journal), client.WithTTL(time.Hour))
 	if err != nil {
 		return err
 	}

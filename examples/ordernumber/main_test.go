@@ -40,17 +40,23 @@ func install(t *testing.T) func(string, ...string) *exec.Cmd {
 	return func(name string, args ...string) *exec.Cmd {
 		cmd := exec.CommandContext(t.Context(), name, args...)
 		cmd.Dir, cmd.Stderr = dir, t.Output()
-		cmd.Env = append(os.Environ(), "KVONCE_ENDPOINTS="+strings.Join(cluster.Endpoints(), ","))
+		cmd.Env = append(os.Environ(), "HOME="+dir, "KVONCE_ENDPOINTS="+strings.Join(cluster.Endpoints(), ","))
 		return cmd
 	}
 }
 
 func TestGuideShowsTheSourceAndOutput(t *testing.T) {
-	doctest.Excerpts(t, guide, "examples/ordernumber/main.go")
+	doctest.Program(t, guide, "examples/ordernumber/main.go")
 	command := install(t)
 	out, err := command("sh", "-ec", doctest.Blocks(t, guide, "ordernumber-commands")[0].Text).Output()
 	require.NoError(t, err)
 	require.Equal(t, doctest.Blocks(t, guide, "ordernumber-output")[0].Text, string(out))
+}
+
+func TestOrderKeepsItsNumberInAnotherDirectory(t *testing.T) {
+	out, err := install(t)("sh", "-ec", "./ordernumber a; mkdir other; cd other; ../ordernumber a").Output()
+	require.NoError(t, err)
+	require.Contains(t, string(out), "a has number 1 (replayed: true)")
 }
 
 func TestEachOrderCountsOnceWhenTheProgramIsKilled(t *testing.T) {

@@ -212,6 +212,7 @@ func (p project) install(page, tool string) {
 		clone.write(name, doctest.Read(p.t, name))
 	}
 	for _, b := range doctest.Blocks(p.t, page, "sdk-install") {
+		require.Regexp(p.t, "^(python|npm|mvn) ", b.Text, "no test or CI script runs this block")
 		if strings.HasPrefix(b.Text, tool+" ") {
 			p.run("bash", "-euo", "pipefail", "-c", strings.ReplaceAll(b.Text, "/path/to/kvonce", clone.dir))
 		}

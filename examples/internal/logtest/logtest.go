@@ -15,7 +15,7 @@ import (
 const DeadLetters = `moved to the dead-letter target|dead letter left intact|decision\.status=dead`
 
 // delays matches the warnings that a busy machine can cause, whatever the example's settings are.
-const delays = `no response from the server|has not finished|still unfinished|deadline exceeded`
+const delays = `no response from the server|has not (begun|finished)|inbox is slow|still unfinished|deadline exceeded`
 
 var warning = regexp.MustCompile(`WARN|ERROR|Warning`)
 

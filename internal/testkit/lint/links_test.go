@@ -45,10 +45,11 @@ func TestMarkdownLinksResolve(t *testing.T) {
 	require.Greater(t, followed, 50)
 }
 
-// Released programs, alerts and dashboards name these pages, so they cannot move.
+// Released programs, alerts and deployment files name these pages, so they cannot move.
 func TestPagesNamedByReleasesExist(t *testing.T) {
 	for _, page := range []string{
-		"concepts/message-keys", "operations/backup", "operations/incidents", "operations/recovery",
+		"concepts/message-keys", "operations/backup", "operations/capacity", "operations/containers",
+		"operations/incidents", "operations/install", "operations/monitoring", "operations/network", "operations/recovery",
 		"operations/troubleshooting", "reference/errors", "sql/growth", "sql/spring-inbox",
 	} {
 		assert.FileExists(t, doctest.Path(t, "docs/"+page+".md"))

@@ -42,6 +42,10 @@ func main() {
 		send(os.Args[2], os.Args[3])
 		return
 	}
+	replay := len(os.Args) == 2 && os.Args[1] == "replay"
+	if len(os.Args) > 1 && !replay {
+		log.Fatal("usage: debits [replay | send KEY BODY]")
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
@@ -61,7 +65,7 @@ func main() {
 		Key:             func(m amqp.Delivery) (string, error) { return m.MessageId, nil },
 		MaxRedeliveries: -1, // The queues have no delivery limit.
 	})
-	if len(os.Args) == 2 && os.Args[1] == "replay" {
+	if replay {
 		_, err := inbox.RetryAll(ctx)
 		check(err)
 		report, err := inbox.Replay(ctx, source, debit)

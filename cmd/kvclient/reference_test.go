@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -21,6 +22,9 @@ const environmentRules = "\nA flag takes precedence over its variable, and an em
 	"means no journal, so use `--journal` in scripts. Setting a variable for any other flag of the command, such as\n" +
 	"`KVCLIENT_PREFIX`, is an error. Connections to other machines also honor `HTTPS_PROXY` and `NO_PROXY`.\n"
 
+// wildcard matches a pattern such as 'orders/*', or a bare asterisk, which Markdown could read as emphasis.
+var wildcard = regexp.MustCompile(`'?([\w/]*\*)'?`)
+
 func TestReference(t *testing.T) {
 	var a app
 	var links, variables []string
@@ -38,12 +42,15 @@ func TestReference(t *testing.T) {
 	for _, c := range allCommands() {
 		page += commandReference(c, index)
 	}
-	doctest.Generated(t, "docs/reference/kvclient.md", page)
+	doctest.Generated(t, "docs/reference/kvclient.md", wildcard.ReplaceAllString(page, "`$1`"))
 }
 
 func commandReference(c *command, index refdoc.Index) string {
 	level := strings.Repeat("#", 2+strings.Count(c.name, " "))
-	text := fmt.Sprintf("\n%s %s\n\n%s\n", level, c.name, strings.ReplaceAll(c.description(), "*", "`*`"))
+	text := fmt.Sprintf("\n%s %s\n\n%s\n", level, c.name, c.description())
+	if c.name == "txn" {
+		text += "See [Transactions](../store/transactions.md) for the JSON format.\n"
+	}
 	if c.commands != nil {
 		return text
 	}

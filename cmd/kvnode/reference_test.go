@@ -10,6 +10,7 @@ import (
 	"testing"
 	"text/template"
 
+	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
@@ -25,11 +26,12 @@ func TestReferenceKvnode(t *testing.T) {
 	nodeFlags := index.Flags("node flags", new(nodeOptions).flags())
 	helps := commandHelps()
 	for _, name := range slices.Sorted(maps.Keys(helps)) {
-		flags := index.Flags("kvnode "+name, helps[name].flags)
-		if helps[name].flags.Name() == "kvnode" {
-			flags = "\nThis command accepts all [node flags](#node-flags).\n"
+		fs, note := helps[name].flags, ""
+		if fs.Name() == "kvnode" {
+			new(nodeOptions).flags().VisitAll(func(f *pflag.Flag) { require.NoError(t, fs.MarkHidden(f.Name)) })
+			note = "\nThis command also accepts all [node flags](#node-flags).\n"
 		}
-		commands = append(commands, command{name, helps[name].text, flags})
+		commands = append(commands, command{name, helps[name].text, index.Flags("kvnode "+name, fs) + note})
 	}
 	generatePage(t, "kvnode.md", map[string]any{
 		"Help": nodeHelp, "Flags": nodeFlags, "Commands": commands,

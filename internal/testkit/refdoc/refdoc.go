@@ -2,6 +2,7 @@
 package refdoc
 
 import (
+	"cmp"
 	"regexp"
 	"slices"
 	"strings"
@@ -23,13 +24,22 @@ type Index map[Option]string
 // Describe formats the options under a heading as a table, whose first column has the given title.
 // If an earlier section has an identical option, it links to that section instead, unless the option is required.
 func (index Index) Describe(heading, title string, options []Option) string {
+	return index.describe(heading, title, options, 1)
+}
+
+// describe links only to sections that have at least minShared of the options, and repeats the other options.
+func (index Index) describe(heading, title string, options []Option, minShared int) string {
+	count := map[string]int{}
+	for _, o := range options {
+		count[index[o]]++
+	}
 	var rows [][]string
 	var sections []string
 	shared := map[string][]string{}
 	for _, o := range options {
 		section, seen := index[o]
-		if !seen || o.Required {
-			index[o] = heading
+		if !seen || o.Required || count[section] < minShared {
+			index[o] = cmp.Or(section, heading)
 			rows = append(rows, []string{o.Syntax, o.Description})
 			continue
 		}
@@ -69,7 +79,7 @@ func (index Index) Flags(heading string, fs *pflag.FlagSet) string {
 		}
 		options = append(options, Option{Name: "--" + f.Name, Syntax: "`" + syntax + "`", Description: usage})
 	})
-	return index.Describe(heading, "Flag", options)
+	return index.describe(heading, "Flag", options, 3)
 }
 
 var (

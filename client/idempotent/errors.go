@@ -125,8 +125,8 @@ func (r *run) writeError(err error) {
 		p.Code = string(failure.Code)
 	}
 	switch {
-	case errors.Is(err, client.ErrInboxFull): // The response does not name the quota.
-		r.warn("cannot admit the request: %s", failure.Message)
+	case p.Status >= http.StatusInternalServerError: // The response does not explain the cause.
+		r.warn("cannot admit the request: %v", err)
 	case !errors.Is(err, client.ErrConflict):
 	case r.KeyFunc != nil: // A webhook provider does not act on the error, so keep the dead letter for an operator.
 		p.Code, p.Detail = string(failure.Code), failure.Message

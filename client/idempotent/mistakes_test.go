@@ -16,6 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/testkit/freeport"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -190,4 +192,16 @@ func TestResponseIsStoredAfterAccessIsRestored(t *testing.T) {
 			require.Eventually(t, stored, time.Minute, 50*time.Millisecond)
 		})
 	}
+}
+
+func TestRequestDuringAnOutageIsLogged(t *testing.T) {
+	slow.Test(t)
+	s := newSupervised(t)
+	c, err := client.Open(t.Context(), client.WithEndpoints(freeport.Address(freeport.Block(t)+1)))
+	require.NoError(t, err)
+	defer c.Close(disconnected())
+	s.Client = c
+	require.Equal(t, http.StatusServiceUnavailable, s.retry().Code)
+	require.Regexp(t, "cannot admit the request: .*UNAVAILABLE", s.log.String())
+	require.NotContains(t, s.log.String(), "sk_secret")
 }

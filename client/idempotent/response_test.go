@@ -29,7 +29,7 @@ func TestHandlerDoesNotStartAfterTimeout(t *testing.T) {
 	ran, recorder := false, httptest.NewRecorder()
 	next := http.HandlerFunc(func(http.ResponseWriter, *http.Request) { ran = true })
 	r := &run{handler: &handler{next: next}, writer: recorder, request: httptest.NewRequest(http.MethodPost, "/", nil),
-		timeout: time.AfterFunc(0, cancel)}
+		timeout: time.AfterFunc(0, cancel), warn: t.Logf}
 	<-ctx.Done()
 	_, err := r.do(ctx, &client.Work{Grant: &client.Grant{}})
 	require.ErrorIs(t, err, errAdmitTimeout)

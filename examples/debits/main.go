@@ -52,6 +52,7 @@ func main() {
 	db, err := sql.Open("pgx", os.Getenv("DATABASE_URL"))
 	check(err)
 	db.SetMaxIdleConns(16) // Run starts 16 handlers.
+	db.SetConnMaxIdleTime(20 * time.Second)
 	check(sqlinbox.CreateSchema(ctx, db, sqlinbox.Postgres))
 	inbox, err := sqlinbox.Open(ctx, db, sqlinbox.Postgres, "debits", sqlinbox.WithRetention(14*24*time.Hour))
 	check(err)

@@ -13,6 +13,7 @@ import (
 	"log"
 	"net/http/httptest"
 	"os"
+	"time"
 
 	_ "github.com/jackc/pgx/v5/stdlib"
 	"github.com/nats-io/nats.go"
@@ -82,6 +83,7 @@ func run(url, dsn string, output io.Writer) error {
 	defer db.Close()
 	db.SetMaxOpenConns(20) // Each of a relay's 100 concurrent charges needs a connection in the end.
 	db.SetMaxIdleConns(20)
+	db.SetConnMaxIdleTime(20 * time.Second)
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	if err := setUp(ctx, db, js); err != nil {

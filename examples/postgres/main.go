@@ -85,6 +85,7 @@ func run(ctx context.Context, url, dsn string) error {
 	db := stdlib.OpenDB(*config)
 	defer db.Close()
 	db.SetMaxIdleConns(16) // one for each handler
+	db.SetConnMaxIdleTime(20 * time.Second)
 	if err := sqlinbox.CreateSchema(ctx, db, sqlinbox.Postgres); err != nil {
 		return err
 	}

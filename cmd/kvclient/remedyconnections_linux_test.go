@@ -59,7 +59,7 @@ func TestFullPortsAdmitOperatorsAndProbes(t *testing.T) {
 			s.env = []string{"KVCLIENT_TOKEN=" + token.FindString(s.works("auth enable"))}
 			s.works("user set batch")
 			h.leakClients(client.WithToken(token.FindString(s.works("token create batch"))))
-			s.works("user delete batch")
+			s.works("user delete batch --timeout 1m") // A repeat would fail if an attempt that timed out was applied.
 			s.works("clients expire --user batch")
 		},
 		"HTTP": func(t *testing.T, s *site) {

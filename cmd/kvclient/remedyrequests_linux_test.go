@@ -164,7 +164,7 @@ func (w webService) variants(id string) []webService {
 }
 
 func testFindByIdempotencyKey(t *testing.T, s *site, orders webService) {
-	for _, key := range []string{"order-9527", "order-95270", "reorder-9527"} {
+	for _, key := range []string{"order-9528", "order-95280", "reorder-9528"} {
 		for _, w := range orders.variants(key) {
 			w.run(t, key, 500)
 		}
@@ -173,7 +173,7 @@ func testFindByIdempotencyKey(t *testing.T, s *site, orders webService) {
 	require.Equal(t, exitNotFound, get.code)
 	require.Contains(t, get.stderr, "--idempotency-key")
 	s.runAsOperator("docs/messages/middleware.md", "find-request", "-o table", "--key-list | wc -l | grep -x 4")
-	require.Contains(t, s.works(`inbox list orders --idempotency-key "order-9527"`), "order-9527")
+	require.Contains(t, s.works(`inbox list orders --idempotency-key "order-9528"`), "order-9528")
 	require.Contains(t, s.try("inbox list orders --idempotency-key order-1").stderr, "only state uncertain was searched")
 	require.Equal(t, exitUsage, s.try("inbox list orders --idempotency-key=").code)
 	require.Equal(t, exitUsage, s.try("inbox list orders --idempotency-key k --limit 1").code)

@@ -234,7 +234,7 @@ func remedyUnusableToken(t *testing.T, s *site) {
 		s.fails(c.code, c.symptom, "get k", c.wrong)
 		require.Equal(t, "v", s.works("get k", c.right))
 	}
-	s.works("token delete "+tokenID(t, s.path("anna")), rootTokenEnv)
+	s.works("token delete --timeout 1m "+tokenID(t, s.path("anna")), rootTokenEnv)
 	s.fails(exitNotAllowed, "the token is not recognized", "get k", rootTokenEnv, "KVCLIENT_TOKEN="+token)
 	s.works("get k", rootTokenEnv)
 }

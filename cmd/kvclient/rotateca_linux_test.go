@@ -69,7 +69,7 @@ func rotateCAUnderLoad(t *testing.T, s *site) {
 	require.ErrorContains(t, err, "unknown certificate authority")
 	require.Equal(t, fmt.Sprint(w.stop()), s.works("get counter "+*w.flags.Load()))
 
-	s.works("user delete anna --tls-ca @new-certs/ca.crt --token-file @root.token")
+	s.works("user delete anna --timeout 1m --tls-ca @new-certs/ca.crt --token-file @root.token")
 	require.Equal(t, exitNotAllowed, s.try("get counter --timeout 1m "+*w.flags.Load()).code)
 	s.works("user set anna writer --tls-ca @new-certs/ca.crt --token-file @root.token")
 	s.works("get counter " + *w.flags.Load())

@@ -2,9 +2,11 @@ package archive
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -75,6 +77,24 @@ type sealedFS struct{ vfs.FS }
 func (sealedFS) OpenDir(string) (vfs.File, error) { return vfs.NewMem().OpenDir("") }
 
 func (sealedFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
+
+// checkTablesVisible detects a manifest that has lost the record with Pebble's last sequence number.
+// Pebble then silently hides all keys except fully compacted ones, which may include the serial.
+// The database must have no writers or snapshots.
+func (db *database) checkTablesVisible() error {
+	snapshot := db.NewSnapshot() // Pebble reports its sequence number only through a snapshot.
+	next := db.Metrics().Snapshots.EarliestSeqNum
+	levels, err := db.SSTables()
+	if err = errors.Join(err, snapshot.Close()); err != nil {
+		return err
+	}
+	for _, table := range slices.Concat(levels...) {
+		if table.LargestSeqNum >= next {
+			return corrupt("its manifest is truncated or corrupt, and would hide the content of %s", fileOf(&table))
+		}
+	}
+	return nil
+}
 
 // replace atomically replaces all keys in a range of rows with the given tables.
 func (db *database) replace(span pebble.KeyRange, tables []string) error {

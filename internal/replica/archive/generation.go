@@ -142,7 +142,7 @@ func (c *catalog) validate(g *generation) (*metadata, error) {
 	if err == nil {
 		g.stripped, err = readMarkers(db.DB)
 	}
-	if err = errors.Join(err, db.Close()); err != nil {
+	if err = errors.Join(err, db.checkTablesVisible(), db.Close()); err != nil {
 		return nil, err
 	}
 	if m.serial > 0 && m.owner != c.options.Owner {

@@ -125,9 +125,7 @@ func (p *apiPage) route(o operation) string {
 func isSequenced(component string) bool { return strings.HasPrefix(component, "sequenced.") }
 
 func (p *apiPage) parameter(x *element) refdoc.Option {
-	// OpenAPI shows Idempotency-Key under its routes. The shared table lacks that context.
-	description := strings.Replace(x.Description, "Required for a `POST`", "Required for an increment or transaction", 1)
-	return p.option(x.Name, x.In, description, x.Required == true, x.Schema)
+	return p.option(x.Name, x.In, x.Description, x.Required == true, x.Schema)
 }
 
 // responses lists a route's own responses, and collects its headers and shared errors.

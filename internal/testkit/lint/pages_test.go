@@ -16,6 +16,7 @@ const (
 // pagesBesideCode are outside docs/, but follow the rules of the manual.
 var pagesBesideCode = []string{
 	"bench/README.md",
+	"broker/kvkafka/DESIGN.md",
 	"broker/kvservicebus/README.md",
 	"broker/kvsmq/README.md",
 	"client/consume/DESIGN.md",

@@ -50,6 +50,9 @@ func (c *catalog) openDatabase(g *generation, mode openMode) (*database, error) 
 			o.FS = sealedFS{c.disk.FS}
 		}
 	}
+	if g.stage() < stageReceived && mode != openReadOnly {
+		o.FS = guardedFS{c.disk.FS, c.health}
+	}
 	c.caches.attach(o, c.options.MaxOpenFiles)
 	db, err := openPebble(g.dir, o)
 	if err != nil {

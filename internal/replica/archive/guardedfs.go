@@ -1,0 +1,57 @@
+package archive
+
+import (
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// guardedFS keeps a failed read from deleting data. When Pebble 2.1.7 excises a range from a table,
+// it takes an unreadable or corrupt block for the table's end, and drops the keys beyond it without
+// an error. A failed read therefore marks the store as failed, which stops all changes to manifests.
+type guardedFS struct {
+	vfs.FS
+	health *health
+}
+
+func (fs guardedFS) Open(name string, options ...vfs.OpenOption) (vfs.File, error) {
+	f, err := fs.FS.Open(name, options...)
+	if err != nil || !isTable(name) {
+		return f, err
+	}
+	return guardedTable{f, fs.health}, nil
+}
+
+func (fs guardedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	f, err := fs.FS.Create(name, category)
+	if err != nil || !strings.HasPrefix(fs.PathBase(name), "MANIFEST-") {
+		return f, err
+	}
+	return guardedManifest{f, fs.health}, nil
+}
+
+// guardedTable reports I/O errors. Pebble reports a corrupt block itself, to its event listener.
+type guardedTable struct {
+	vfs.File
+	health *health
+}
+
+func (f guardedTable) ReadAt(b []byte, offset int64) (int, error) {
+	n, err := f.File.ReadAt(b, offset)
+	_ = f.health.fail(err)
+	return n, err
+}
+
+type guardedManifest struct {
+	vfs.File
+	health *health
+}
+
+// Write blocks forever if the store has failed. After an error, Pebble would block too, but while it
+// holds a lock that the reads of Options.Salvaging can need.
+func (f guardedManifest) Write(b []byte) (int, error) {
+	if f.health.Err() != nil {
+		select {}
+	}
+	return f.File.Write(b)
+}

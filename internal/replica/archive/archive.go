@@ -156,7 +156,7 @@ func (s *pebbleStore) Maintain(records uint64) {
 	_ = s.health.whileOpen(func() error { // a failure is reported through Options.Failed
 		var unfiltered uint64
 		for _, g := range s.catalog.list() {
-			_ = s.catalog.whileHeld(g, g.maintain)
+			_ = s.catalog.whileHeld(g, func() error { return s.health.supervise(g.maintain) })
 			if g.number == 0 {
 				unfiltered = min(records, g.diskBytes.Load()/leastUnsealedBytes)
 			}

@@ -135,7 +135,7 @@ func (c *catalog) pebbleOptions(mode openMode) *pebble.Options {
 		EventListener: &pebble.EventListener{
 			BackgroundError: c.health.backgroundError,
 			DataCorruption: func(info pebble.DataCorruptionInfo) {
-				_ = c.health.fail(fmt.Errorf("%s: %w", info.Path, info.Details))
+				c.health.failRead(fmt.Errorf("%s: %w", info.Path, info.Details))
 			},
 		},
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -51,6 +52,7 @@ type health struct {
 	failed   chan struct{}
 	failure  error       // set before the failed channel is closed
 	report   func(error) // see Options.Failed
+	misread  atomic.Bool // whether a read of a table has failed; see guardedFS
 }
 
 // whileOpen calls f if the store is usable, and keeps it open meanwhile. Calls must not be nested.
@@ -93,6 +95,13 @@ func (h *health) fail(err error) error {
 		}
 	})
 	return h.failure
+}
+
+// failRead is like fail, for an unreadable or corrupt table.
+func (h *health) failRead(err error) {
+	if h.fail(err) != nil {
+		h.misread.Store(true)
+	}
 }
 
 // supervise runs f and returns its result. If the store fails first, supervise returns that failure

@@ -8,7 +8,7 @@ import (
 
 // guardedFS keeps a failed read from deleting data. When Pebble 2.1.7 excises a range from a table,
 // it takes an unreadable or corrupt block for the table's end, and drops the keys beyond it without
-// an error. A failed read therefore marks the store as failed, which stops all changes to manifests.
+// an error. A failed read therefore marks the store as failed, and stops all changes to manifests.
 type guardedFS struct {
 	vfs.FS
 	health *health
@@ -38,7 +38,7 @@ type guardedTable struct {
 
 func (f guardedTable) ReadAt(b []byte, offset int64) (int, error) {
 	n, err := f.File.ReadAt(b, offset)
-	_ = f.health.fail(err)
+	f.health.failRead(err)
 	return n, err
 }
 
@@ -47,10 +47,10 @@ type guardedManifest struct {
 	health *health
 }
 
-// Write blocks forever if the store has failed. After an error, Pebble would block too, but while it
-// holds a lock that the reads of Options.Salvaging can need.
+// Write blocks forever after a failed read. An error would end in pebbleLogger.Fatalf, which blocks
+// too, but with a lock that readers can need.
 func (f guardedManifest) Write(b []byte) (int, error) {
-	if f.health.Err() != nil {
+	if f.health.misread.Load() {
 		select {}
 	}
 	return f.File.Write(b)

@@ -2,6 +2,7 @@ package archive
 
 import (
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -9,6 +10,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/inbox"
@@ -138,4 +141,28 @@ func exciseWithFault(t *testing.T, failing int64, fault func([]byte) error) erro
 	require.NoError(t, f.reopen())
 	require.True(t, f.requireNeverNew(10), "read %d", failing)
 	return err
+}
+
+// Pebble's metrics wait for the manifest, which is never released after a failed read.
+func TestFailureEndsMaintenanceThatWaitsForTheManifest(t *testing.T) {
+	t.Parallel()
+	fs, inject := injectable(newFS(t))
+	f, writing := newFixture(t, fs), make(chan struct{})
+	f.fill(0, 5)
+	inject.Store(new(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpFileWrite && strings.Contains(op.Path, "MANIFEST-") {
+			close(writing)
+			select {}
+		}
+		return nil
+	}))
+	g := f.store.catalog.list()[0]
+	var work sync.WaitGroup
+	work.Go(func() { assert.ErrorIs(t, f.store.Add(testCluster, nil, 1), syscall.EIO) })
+	<-writing
+	work.Go(func() { assert.ErrorIs(t, f.store.compactor.reclaim(t.Context(), g), syscall.EIO) })
+	work.Go(func() { f.store.Maintain(5) })
+	require.Eventually(t, func() bool { return g.holders.Load() > 1 }, time.Minute, time.Millisecond)
+	_ = f.store.health.fail(syscall.EIO)
+	work.Wait()
 }

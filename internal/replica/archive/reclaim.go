@@ -36,10 +36,11 @@ func (c *compactor) reclaim(ctx context.Context, g *generation) error {
 		return nil
 	}
 	var found garbage
-	err := c.health.whileOpen(func() (err error) {
+	find := func() (err error) {
 		found, err = c.disk.findGarbage(g)
-		return c.health.fail(err)
-	})
+		return err
+	}
+	err := c.health.whileOpen(func() error { return c.health.fail(c.health.supervise(find)) })
 	if err != nil || hidden+found.excised < max(minGarbageBytes, min(found.total/garbageShare, room)) {
 		return err
 	}

@@ -249,7 +249,8 @@ released_examples() {
 	unset KVONCE_TEST_RESULTS # The table of rules cites the current tests.
 	check examples
 	check python_example
-	check .ci/spring -Dtest=ExampleTest#exampleRuns
+	# A full run would repeat the test for Boot 3 on the same cluster, which then skips its message.
+	KVONCE_FULL_TESTS='' check .ci/spring -Dtest=ExampleTest#exampleRuns
 	checks_passed
 }
 

@@ -29,12 +29,12 @@ func attach(mountpoint string) (fd int, err error) {
 	return -1, os.NewSyscallError("mount", err)
 }
 
-// detach unmounts the file system. If force is true, it first aborts the FUSE connection, so that
-// blocked operations fail immediately. If force is false and the file system is busy, it falls back
-// to a forced unmount and returns ErrBusy.
+// detach unmounts the file system. It first aborts the FUSE connection (MNT_FORCE), so that blocked
+// operations fail immediately, and a copy of the mount in another namespace cannot keep the server
+// running. A busy file system is unmounted too, which returns ErrBusy unless force is true.
 func detach(mountpoint string, force bool) error {
 	if !force {
-		err := unix.Unmount(mountpoint, 0)
+		err := unix.Unmount(mountpoint, unix.MNT_FORCE)
 		if !errors.Is(err, unix.EBUSY) {
 			return os.NewSyscallError("umount", err)
 		}

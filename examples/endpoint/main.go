@@ -37,11 +37,13 @@ func main() {
 		StrictRefusals: true,
 		NoOlderProcess: true,
 	}
-	http.Handle("POST /charges", keys.Wrap(http.HandlerFunc(charge)))
+	mux := http.NewServeMux() // gRPC adds debug routes to the default mux
+	mux.Handle("POST /charges", keys.Wrap(http.HandlerFunc(charge)))
 
 	stopping, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	server := &http.Server{Addr: cmp.Or(os.Getenv("LISTEN"), "127.0.0.1:8080"), ReadTimeout: 10 * time.Second}
+	address := cmp.Or(os.Getenv("LISTEN"), "127.0.0.1:8080")
+	server := &http.Server{Addr: address, Handler: mux, ReadTimeout: 10 * time.Second}
 	go func() {
 		if err := server.ListenAndServe(); err != http.ErrServerClosed {
 			log.Fatal(err)

@@ -3,6 +3,7 @@ package main
 import (
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -42,6 +43,15 @@ func TestEndpointChargesOnce(t *testing.T) {
 	s.start(&s.stdout)
 	require.Equal(t, "charged 201\ncharged 201\n", s.run("send-request"))
 	require.Equal(t, 1, s.charges())
+}
+
+func TestEndpointServesNoDebugRoutes(t *testing.T) {
+	s := newService(t)
+	s.start(&s.stdout)
+	response, err := http.Get("http://" + s.address + "/debug/requests")
+	require.NoError(t, err)
+	defer response.Body.Close()
+	require.Equal(t, http.StatusNotFound, response.StatusCode)
 }
 
 func TestKilledRequestWaitsForAnOperator(t *testing.T) {

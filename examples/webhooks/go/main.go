@@ -54,8 +54,9 @@ func run(ctx context.Context) error {
 	defer c.Close(context.Background())
 	once := idempotent.Middleware{Client: c, Service: "github", KeyFunc: deliveryID, FingerprintFunc: rawBody,
 		Principal: func(*http.Request) string { return "" }, MaxRequest: maxBodyBytes, StrictRefusals: true}
-	http.Handle("POST /webhook", verifySignature(secret, once.Wrap(http.HandlerFunc(handle))))
-	return serve(ctx, "127.0.0.1:"+cmp.Or(os.Getenv("PORT"), "8080"))
+	mux := http.NewServeMux() // gRPC adds debug routes to the default mux
+	mux.Handle("POST /webhook", verifySignature(secret, once.Wrap(http.HandlerFunc(handle))))
+	return serve(ctx, "127.0.0.1:"+cmp.Or(os.Getenv("PORT"), "8080"), mux)
 }
 
 func deliveryID(r *http.Request, _ []byte) (string, error) {
@@ -90,8 +91,8 @@ func verifySignature(secret []byte, next http.Handler) http.HandlerFunc {
 }
 
 // serve lets running handlers finish when ctx is done. An interrupted one would become uncertain.
-func serve(ctx context.Context, address string) error {
-	server := &http.Server{Addr: address, ReadTimeout: 10 * time.Second}
+func serve(ctx context.Context, address string, handler http.Handler) error {
+	server := &http.Server{Addr: address, Handler: handler, ReadTimeout: 10 * time.Second}
 	failed := make(chan error, 1)
 	go func() { failed <- server.ListenAndServe() }()
 	select {

@@ -172,6 +172,31 @@ func TestLateAckAfterALostSessionIsIgnored(t *testing.T) {
 	})
 }
 
+func TestFailedJoinSkipsNoRecord(t *testing.T) {
+	t.Parallel()
+	for _, balancer := range []kgo.GroupBalancer{kgo.RangeBalancer(), kgo.CooperativeStickyBalancer()} {
+		for _, request := range []kmsg.Key{kmsg.JoinGroup, kmsg.SyncGroup} {
+			t.Run(balancer.ProtocolName()+"/"+request.Name(), func(t *testing.T) {
+				f := newFixture(t, 1)
+				f.produce(numbered(2))
+				source := f.open(kgo.Balancers(balancer))
+				dropped := f.receive(source, 2)
+				// franz-go would hide a retriable error from the group session.
+				failure := f.broker.Fault(kfake.Fault{Keys: []kmsg.Key{request}, TopLevel: true, Err: kerr.UnknownServerError})
+				f.broker.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat}, TopLevel: true, Err: kerr.RebalanceInProgress})
+				require.NoError(t, failure.Wait(f.ctx(), 1))
+				f.eventually(func() bool { return dropped[0].Ownership.Err() != nil })
+
+				f.produce(numbered(1))
+				redelivered := f.receive(source, 3)
+				require.Zero(t, recordOf(redelivered[0]).Offset)
+				f.ack(redelivered...)
+				f.eventually(func() bool { return f.committed(0) == 3 })
+			})
+		}
+	}
+}
+
 func TestRejoinsAfterADisconnect(t *testing.T) {
 	f := newFixture(t, 1)
 	f.produce(numbered(1))

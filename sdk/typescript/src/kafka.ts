@@ -4,7 +4,8 @@ import { Buffer } from "node:buffer";
 
 import kafkajs, { type ConsumerConfig, type KafkaConfig, type KafkaMessage, type Message } from "kafkajs";
 
-import { type Cluster, correctFetches, forgetTopics, type TopicListener, withCluster } from "./brokers/kafka-fixes.js";
+import { type Cluster, correctFetches, forgetTopics, reportJoins } from "./brokers/kafka-fixes.js";
+import { type TopicListener, withCluster } from "./brokers/kafka-fixes.js";
 import { Member, type Origin } from "./brokers/kafka-member.js";
 import { type Entry, Reader } from "./brokers/kafka-reader.js";
 import { rejectRecreatedTopics } from "./brokers/kafka-recreated.js";
@@ -73,7 +74,8 @@ export class KafkaSource extends Source {
       const remedy = "stop the group, and reset its offsets for that topic to the earliest";
       loop.consumer.log.warn(`the group may skip the first records of the recreated topic "${topic}"`, remedy);
     };
-    const newConsumer = (deleted: (error: Error) => void) => this.#consumer(groupId, { deleted, lacksIds, undoFailed });
+    const newConsumer = (deleted: (error: Error) => void, joining: () => void) =>
+      this.#consumer(groupId, { deleted, lacksIds, undoFailed }, joining);
     try {
       for (let failures = 0, isChecked = false; !loop.closing.aborted; failures++) {
         try {
@@ -106,7 +108,7 @@ export class KafkaSource extends Source {
     }
   }
 
-  #consumer(groupId: string, listener?: TopicListener): kafkajs.Consumer {
+  #consumer(groupId: string, listener?: TopicListener, joining?: () => void): kafkajs.Consumer {
     const own = this.#options.consumer;
     const config = {
       maxWaitTimeInMs: 200, // A paused partition resumes only after the current fetch.
@@ -119,6 +121,7 @@ export class KafkaSource extends Source {
     const [consumer, cluster] = withCluster(this.#kafka, () => this.#kafka.consumer(config));
     correctFetches(cluster, listener);
     rejectRecreatedTopics(cluster, listener);
+    if (joining) reportJoins(cluster, joining);
     return consumer;
   }
 

@@ -31,6 +31,7 @@ export interface TopicListener {
 export interface Cluster {
   targetTopics: Set<string>;
   findBroker(node: unknown): Promise<Broker>;
+  findGroupCoordinator(group: unknown): Promise<unknown>;
 }
 
 /** Returns what `create` returns, and the connections that KafkaJS has made for it. */
@@ -59,6 +60,15 @@ export function patchBrokers(cluster: Cluster, patch: (broker: Broker) => void):
     if (!patched.has(broker)) patch(broker);
     patched.add(broker);
     return broker;
+  };
+}
+
+/** KafkaJS has no event for the start or the failure of a join, but each begins with this lookup. */
+export function reportJoins(cluster: Cluster, joining: () => void): void {
+  const findCoordinator = cluster.findGroupCoordinator.bind(cluster);
+  cluster.findGroupCoordinator = (group) => {
+    joining();
+    return findCoordinator(group);
   };
 }
 

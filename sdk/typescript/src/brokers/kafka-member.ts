@@ -30,26 +30,38 @@ class Partition extends Lane {
   }
 }
 
-/** It only buffers each batch, so that KafkaJS sends heartbeats however long a message takes. */
+/**
+ * It only buffers each batch, so that KafkaJS sends heartbeats however long a message takes.
+ *
+ * KafkaJS's position is therefore ahead of the handlers, and only a completed join rewinds it to
+ * the group's commits. A fetch that overlaps a join, or follows a failed one, could pass dropped
+ * records. The member then fails and accepts no more records, and the source creates a new one.
+ */
 export class Member {
   private readonly consumer: Consumer;
   readonly #partitions = new Map<string, Partition>();
   readonly #fetching = new Set<number>();
+  #awaitsJoin = false;
   #failure: Error | undefined;
 
   constructor(
     private readonly loop: Loop,
-    create: (fail: (error: Error) => void) => Consumer,
+    create: (fail: (error: Error) => void, joining: () => void) => Consumer,
     private readonly toDelivery: (origin: Origin, record: KafkaMessage) => Omit<Delivery, "acknowledge">,
     private readonly skipTombstones: boolean,
   ) {
-    const consumer = (this.consumer = create((error) => {
+    const fail = (error: Error): void => {
       this.#failure ??= error;
       this.#drop();
-    }));
+    };
+    const consumer = (this.consumer = create(fail, () => (this.#awaitsJoin = true)));
     const { CRASH, END_BATCH_PROCESS, FETCH, FETCH_START, GROUP_JOIN, REBALANCING } = consumer.events;
     consumer.on(CRASH, ({ payload }) => (this.#failure ??= payload.error));
-    consumer.on(FETCH_START, ({ payload }) => this.#fetching.add(nodeOf(payload)));
+    consumer.on(FETCH_START, ({ payload }) => {
+      this.#fetching.add(nodeOf(payload));
+      // KafkaJS does not repeat a failed join. It fetches at its old position, even outside the group.
+      if (this.#awaitsJoin) this.#failure ??= new Error("an attempt to rejoin the group did not complete");
+    });
     consumer.on(FETCH, ({ payload }) => this.#fetching.delete(nodeOf(payload)));
     consumer.on(END_BATCH_PROCESS, ({ payload }) => {
       const partition = this.#partitions.get(`${payload.topic}/${payload.partition}`);
@@ -62,6 +74,7 @@ export class Member {
     });
     consumer.on(GROUP_JOIN, () => {
       this.#drop();
+      this.#awaitsJoin = false;
       // That fetch would continue after the records that were just dropped, and we would commit past them.
       if (this.#fetching.size > 0) this.#failure ??= new Error("the group was joined again during a fetch");
     });
@@ -134,6 +147,7 @@ export class Member {
 
   /** Does not wait for handlers, because the inbox makes the next owner wait. */
   #drop(): void {
+    this.#awaitsJoin = true;
     for (const partition of this.#partitions.values()) {
       partition.lost = true;
       resume(partition); // It would still be paused if it were assigned again.

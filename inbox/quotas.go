@@ -1,6 +1,10 @@
 package inbox
 
-import "math"
+import (
+	"math"
+
+	"github.com/kvonce/kvonce/internal/state/inboxlimits"
+)
 
 // quota pairs a limit with the usage that a call would cause. The quota's name is stored in
 // responses.
@@ -61,9 +65,6 @@ func (x *call) checkEntityQuota() *Problem {
 	return x.checkShared(entities, func(u Usage) uint64 { return u.Entities + 1 })
 }
 
-// reservedPart is the inverse of the fraction that a consumer must leave free; see Limits.Shares.
-const reservedPart = 8
-
 // checkShared checks a quota that has no per-consumer setting. The own function returns the
 // consumer's part of q.used.
 func (x *call) checkShared(q quota, own func(Usage) uint64) *Problem {
@@ -75,7 +76,7 @@ func (x *call) checkShared(q quota, own func(Usage) uint64) *Problem {
 	}
 	used := own(x.b.ConsumerUsage(x.ConsumerKey))
 	available := q.limit - (q.used - used)
-	if share := available - available/reservedPart; used > share {
+	if share := inboxlimits.Share(available); used > share {
 		return &Problem{Full, share, DetailShareOf + q.name}
 	}
 	return nil
@@ -96,7 +97,7 @@ func (b *Inbox) Demands(lim *Limits, c ConsumerKey, growth Usage) [9]Demand {
 	}
 	shared := func(limit, used, own uint64) uint64 {
 		if available := free(limit, used-own); lim.Shares && available > 0 {
-			return free(available-available/reservedPart, own)
+			return free(inboxlimits.Share(available), own)
 		}
 		return free(limit, used)
 	}

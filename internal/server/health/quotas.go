@@ -6,6 +6,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/server/capacity"
+	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 )
 
 // Quota describes one cluster-wide limit and how much of it is in use. A Limit of 0 means that the
@@ -29,7 +30,7 @@ func (q Quota) rejectsAt() uint64 {
 	if q.holder.used == 0 || others >= q.Limit {
 		return q.Limit
 	}
-	return q.Limit - (q.Limit-others)/8
+	return others + inboxlimits.Share(q.Limit-others)
 }
 
 func (q Quota) consequence() string {

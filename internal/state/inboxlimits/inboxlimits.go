@@ -22,3 +22,10 @@ const DurationMs = 100 * 365 * 24 * 3600 * 1000
 // clock skew. A window below any of these bounds is too short for an attempt. The inbox reports the
 // first bound that is violated.
 func WindowMinimums(lease, maxSkew uint64) []uint64 { return []uint64{2 * maxSkew, lease + maxSkew} }
+
+// reservedPart is the inverse of the fraction that a consumer must leave free.
+const reservedPart = 8
+
+// Share returns how much one consumer may use of a shared quota, given the amount that the other
+// consumers leave available.
+func Share(available uint64) uint64 { return available - available/reservedPart }

@@ -11,6 +11,7 @@ import (
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
 	"github.com/kvonce/kvonce/internal/wire/problem"
+	"github.com/kvonce/kvonce/internal/wire/requestkey"
 )
 
 // serveWithKeyFunc deduplicates a request by the key that KeyFunc returns.
@@ -44,11 +45,11 @@ func (h *handler) serveWithKeyFunc(w http.ResponseWriter, r *http.Request) {
 // unchanged key.
 func customMessageKey(principal, key string) string {
 	if principal != "" || strings.HasSuffix(key, ",") {
-		key = "key " + joinWithLengths(principal, key)
+		key = "key " + requestkey.Join(principal, key)
 	}
 	if len(key) > inboxlimits.MessageKeyBytes {
 		sum := sha256.Sum256([]byte(key))
-		key = "sha256 " + joinWithLengths(hex.EncodeToString(sum[:]))
+		key = "sha256 " + requestkey.Join(hex.EncodeToString(sum[:]))
 	}
 	return key
 }

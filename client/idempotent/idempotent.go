@@ -21,6 +21,7 @@ import (
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
 	"github.com/kvonce/kvonce/internal/wire/problem"
+	"github.com/kvonce/kvonce/internal/wire/requestkey"
 )
 
 // Middleware implements the Idempotency-Key header (draft-ietf-httpapi-idempotency-key-header):
@@ -341,7 +342,7 @@ func newBody(body []byte) io.ReadCloser {
 
 // errNotStored means that the handler's response is not stored because the request did not
 // complete. "kvclient inbox close-requests" takes this text, without a reason, for a refusal.
-var errNotStored = errors.New("response not stored")
+var errNotStored = errors.New(requestkey.NotStored)
 
 // errCutShort means that the handler may have ended its response only because it was cancelled.
 var errCutShort = errors.New("the response is incomplete, because the handler was cancelled")
@@ -486,6 +487,6 @@ func downstreamKey(service string, w *client.Work) string {
 	if key := w.Grant.IdempotencyKey(); key != "" {
 		return key
 	}
-	sum := sha256.Sum256([]byte(joinWithLengths(service, w.Message.Key)))
+	sum := sha256.Sum256([]byte(requestkey.Join(service, w.Message.Key)))
 	return "kvonce-" + hex.EncodeToString(sum[:16])
 }

@@ -6,12 +6,12 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net/http"
 	"strings"
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
+	"github.com/kvonce/kvonce/internal/wire/requestkey"
 )
 
 // A request has two message keys. The current one is independent of routing. The legacy one, used
@@ -32,7 +32,7 @@ func (h *handler) messageKey(r *http.Request, principal, key string) string {
 		sum := sha256.Sum256([]byte(path))
 		path = hex.EncodeToString(sum[:])
 	}
-	return "request " + joinWithLengths(principal, r.Method, path, key)
+	return requestkey.Current(principal, r.Method, path, key)
 }
 
 // legacyMessage returns the legacy message key and fingerprint of a request.
@@ -45,18 +45,8 @@ func (h *handler) legacyMessage(r *http.Request, principal, key string, body, fi
 	if h.FingerprintFunc != nil {
 		query, body = "", fingerprint
 	}
-	content := sha256.Sum256([]byte(joinWithLengths(r.URL.EscapedPath(), query, string(body))))
-	return client.Message{Key: joinWithLengths(principal, r.Method, route, key), Fingerprint: content[:]}
-}
-
-// joinWithLengths concatenates parts, each with a length prefix, so that the boundaries between
-// them are unambiguous.
-func joinWithLengths(parts ...string) string {
-	var b strings.Builder
-	for _, p := range parts {
-		fmt.Fprintf(&b, "%d:%s,", len(p), p)
-	}
-	return b.String()
+	content := sha256.Sum256([]byte(requestkey.Join(r.URL.EscapedPath(), query, string(body))))
+	return client.Message{Key: requestkey.Legacy(principal, r.Method, route, key), Fingerprint: content[:]}
 }
 
 // handle executes the request at most once. It sets r.message to the message under which the

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"iter"
 	"net/http"
-	"regexp"
 	"strings"
 	"time"
 
@@ -15,11 +14,8 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
+	"github.com/kvonce/kvonce/internal/wire/requestkey"
 )
-
-// requestKey matches the current and legacy message keys that the middleware builds from an
-// Idempotency-Key header; see client/idempotent/messagekey.go. It does not match those of webhooks.
-var requestKey = regexp.MustCompile(`(?s)^(request )?\d+:.*,\d:(POST|PUT|PATCH|DELETE),\d+:.*,\d+:.+,$`)
 
 type messageSeq = iter.Seq2[client.MessageRecord, error]
 
@@ -28,7 +24,7 @@ func (a *app) sentWithKey(all messageSeq, key, state string) messageSeq {
 	if unquoted, err := idempotencykey.Parse(http.Header{"Idempotency-Key": {key}}); err == nil {
 		key = unquoted
 	}
-	suffix := fmt.Sprintf(",%d:%s,", len(key), key)
+	suffix := requestkey.Suffix(key)
 	return func(yield func(client.MessageRecord, error) bool) {
 		found := false
 		for m, err := range all {
@@ -48,7 +44,7 @@ func (a *app) sentWithKey(all messageSeq, key, state string) messageSeq {
 func (a *app) hintIfService(ctx context.Context, x client.Inbox, consumer string, options []client.ReadOption) {
 	options = append(options, client.Limit(1))
 	for m, err := range x.FindMessages(ctx, consumer, client.MessageUncertain, client.InboxFilter{}, options...) {
-		if err == nil && requestKey.MatchString(m.Key) {
+		if err == nil && requestkey.Matches(m.Key) {
 			a.hint("to find a request by its caller's key, run 'kvclient inbox list %s --idempotency-key KEY'", quoted(consumer))
 		}
 	}
@@ -135,7 +131,7 @@ func (r *requestCloser) closeAll(ctx context.Context, service *client.Consumer, 
 		switch {
 		case err != nil:
 			return err
-		case m.Known < r.minAge || m.Stopped || !requestKey.MatchString(m.Key):
+		case m.Known < r.minAge || m.Stopped || !requestkey.Matches(m.Key):
 			r.skipped++
 		case !r.includeUnverified && !didNothing(&m):
 			r.skipped++
@@ -156,11 +152,11 @@ func (r *requestCloser) closeAll(ctx context.Context, service *client.Consumer, 
 	return r.closeBatch(ctx, service, batch)
 }
 
-// didNothing reports whether a released request's only attempt was a refusal, in the words of Go's
-// middleware or the SDKs'. No other field tells: External and MaybeSent are false after a refusal,
-// after "resolve --not-applied", and after a rerunnable handler's failure alike.
+// didNothing reports whether a released request's only attempt was a refusal. Only the error text
+// tells: External and MaybeSent are false after a refusal, after "resolve --not-applied", and after
+// a rerunnable handler's failure alike.
 func didNothing(m *client.MessageRecord) bool {
-	return m.Attempts == 1 && (m.LastError == "response not stored" || strings.HasPrefix(m.LastError, "NotSent: "))
+	return m.Attempts == 1 && requestkey.IsRefusal(m.LastError)
 }
 
 // closeBatch delivers the requests as a retry would. The cluster therefore leaves out any that has

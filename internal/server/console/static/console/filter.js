@@ -39,7 +39,7 @@ function parseUTC(text) {
 }
 
 /**
- * The middleware ends a message key with the caller's key; see client/idempotent/messagekey.go.
+ * The middleware ends a message key with the caller's key; see internal/wire/requestkey.
  * @type {(messageKey: Bytes, key: Bytes) => boolean}
  */
 const sentWithKey = (messageKey, key) => messageKey === key || messageKey.endsWith(`,${key.length}:${key},`);

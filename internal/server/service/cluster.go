@@ -5,17 +5,15 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/hashicorp/raft"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/replica/raftguard"
 	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/registry"
-	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -51,21 +49,6 @@ func (s *Service) Welcome(h *kvoncev1.Hello) *kvoncev1.Welcome {
 		w.Message = fmt.Sprintf("cluster ID mismatch: this is cluster %x, not %x", incarnation, want)
 	}
 	return w
-}
-
-// Do implements transport.Backend.
-func (s *Service) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
-	q := s.started.Load()
-	if q == nil {
-		reply(responseToError(replica.ErrNotReady))
-		return
-	}
-	reply, err := q.reserveResult(c, r.GetUnregistered(), reply)
-	if err != nil {
-		reply(q.rejection(err))
-		return
-	}
-	q.doOrForward(c, r, reply)
 }
 
 // Status implements transport.Backend.

@@ -48,6 +48,21 @@ type requestHandler struct {
 	usage         *health.UsageMonitor
 }
 
+// Do implements transport.Backend. Every request of a client session enters here.
+func (s *Service) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
+	q := s.started.Load()
+	if q == nil {
+		reply(responseToError(replica.ErrNotReady))
+		return
+	}
+	reply, err := q.reserveResult(c, r.GetUnregistered(), reply)
+	if err != nil {
+		reply(q.rejection(err))
+		return
+	}
+	q.doOrForward(c, r, reply)
+}
+
 // Do starts handling one request. It calls the reply function exactly once.
 func (q *requestHandler) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
 	method := methodOf(r)

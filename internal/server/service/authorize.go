@@ -1,7 +1,6 @@
 package service
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -128,27 +127,6 @@ func statusOf(err error) error {
 		return status.Error(codes.Unauthenticated, err.Error())
 	}
 	return status.Error(codes.PermissionDenied, err.Error())
-}
-
-// admit validates a command before it is proposed. It rejects a command that needs a higher feature
-// level, so that older versions never see that command in the log. It also rejects a command that
-// the caller is not authorized to run, or that would disconnect nodes. Only the leader has the
-// current state that these checks need, so other nodes report that they are not the leader.
-func (q *requestHandler) admit(claim access.Claim, c *fsm.Command) error {
-	if err := q.replica.Leads(); err != nil {
-		return err
-	}
-	view := q.replica.View()
-	if needs, has := c.Level(), view.Level(); needs > has {
-		return &levelError{needs, has}
-	}
-	if view.Access().Enabled {
-		if err := authorize(view, claim, needsOf(c)...); err != nil {
-			return err
-		}
-	}
-	q.warnOfOmittedRetention(view, c)
-	return cmp.Or(checkLockout(view, claim, c.Access), q.checkMemberCertificates(c), q.checkTLSFlag(c), checkRetention(view, c))
 }
 
 // reauthorization returns a [replica.Proposal.Recheck] function. Callers take turns, so a

@@ -1,13 +1,10 @@
 package service
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/state/access"
-	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 // checkLockout rejects access changes that would leave no administrator with known credentials.
@@ -37,23 +34,4 @@ func checkLockout(view *fsm.State, claim access.Claim, changes []access.Change) 
 		return invalid("this change", "could lock out all administrators; create another administrator token first")
 	}
 	return nil
-}
-
-// admitExclusively is like the admit method, but allows only one removal of a user or token to be
-// in flight at a time. Two concurrent removals could each pass the lockout check by relying on
-// credentials that the other removal deletes. If admitExclusively returns no error, the caller must
-// call the returned reply function.
-func (q *requestHandler) admitExclusively(claim access.Claim, c *fsm.Command, reply func(*kvoncev1.Response)) (func(*kvoncev1.Response), error) {
-	removes := func(c access.Change) bool { return c.Verb == access.RemoveToken || c.Verb == access.RemoveUser }
-	if err := q.admit(claim, c); err != nil || !slices.ContainsFunc(c.Access, removes) {
-		return reply, err
-	}
-	if !q.removing.CompareAndSwap(false, true) {
-		return nil, fmt.Errorf("another user or token is being deleted: %w", replica.ErrBusy)
-	}
-	if err := q.admit(claim, c); err != nil { // check again, because another removal may have just finished
-		q.removing.Store(false)
-		return nil, err
-	}
-	return func(out *kvoncev1.Response) { q.removing.Store(false); reply(out) }, nil
 }

@@ -1,8 +1,13 @@
 package service
 
 import (
+	"cmp"
+	"fmt"
+	"slices"
+
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/registry"
 	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -68,6 +73,46 @@ func (q *requestHandler) replayStored(c transport.Caller, seq uint64, salt, comm
 		})
 	}
 	return true
+}
+
+// admitExclusively is like the admit method, but allows only one removal of a user or token to be
+// in flight at a time. Two concurrent removals could each pass the lockout check by relying on
+// credentials that the other removal deletes. If admitExclusively returns no error, the caller must
+// call the returned reply function.
+func (q *requestHandler) admitExclusively(claim access.Claim, c *fsm.Command, reply func(*kvoncev1.Response)) (func(*kvoncev1.Response), error) {
+	removes := func(c access.Change) bool { return c.Verb == access.RemoveToken || c.Verb == access.RemoveUser }
+	if err := q.admit(claim, c); err != nil || !slices.ContainsFunc(c.Access, removes) {
+		return reply, err
+	}
+	if !q.removing.CompareAndSwap(false, true) {
+		return nil, fmt.Errorf("another user or token is being deleted: %w", replica.ErrBusy)
+	}
+	if err := q.admit(claim, c); err != nil { // check again, because another removal may have just finished
+		q.removing.Store(false)
+		return nil, err
+	}
+	return func(out *kvoncev1.Response) { q.removing.Store(false); reply(out) }, nil
+}
+
+// admit validates a command before it is proposed. It rejects a command that needs a higher feature
+// level, so that older versions never see that command in the log. It also rejects a command that
+// the caller is not authorized to run, or that would disconnect nodes. Only the leader has the
+// current state that these checks need, so other nodes report that they are not the leader.
+func (q *requestHandler) admit(claim access.Claim, c *fsm.Command) error {
+	if err := q.replica.Leads(); err != nil {
+		return err
+	}
+	view := q.replica.View()
+	if needs, has := c.Level(), view.Level(); needs > has {
+		return &levelError{needs, has}
+	}
+	if view.Access().Enabled {
+		if err := authorize(view, claim, needsOf(c)...); err != nil {
+			return err
+		}
+	}
+	q.warnOfOmittedRetention(view, c)
+	return cmp.Or(checkLockout(view, claim, c.Access), q.checkMemberCertificates(c), q.checkTLSFlag(c), checkRetention(view, c))
 }
 
 // proposalFor returns a proposal with the fields that determine a command's turn and pace.

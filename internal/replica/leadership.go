@@ -213,7 +213,7 @@ func (l *leadership) housekeeping(ctx context.Context) {
 // proposeLevelUpgrade proposes an entry that raises the feature level. The same entry initializes
 // the settings that the new level adds or uncaps, because the genesis entry could not include them.
 func (l *leadership) proposeLevelUpgrade(view *fsm.State, to uint64) {
-	p := Proposal{internal: true, newLevel: to, Reply: func(fsm.Result, error) {}}
+	p := Proposal{Internal: true, NewLevel: to, Reply: func(fsm.Result, error) {}}
 	initial, from := l.genesis.Settings, view.Level()
 	changes := append(initial.AddedBetween(from, to), initial.UncappedBetween(from, to, view.Settings())...)
 	if len(changes) > 0 {
@@ -241,14 +241,14 @@ func (l *leadership) proposeRecords(ctx context.Context, view *fsm.State) {
 
 // tick proposes an entry that only advances cluster time.
 func (l *leadership) tick() {
-	l.propose.Propose(Proposal{internal: true, Reply: func(fsm.Result, error) {}})
+	l.propose.Propose(Proposal{Internal: true, Reply: func(fsm.Result, error) {}})
 }
 
 // proposeAndWait proposes an internal item and waits until the item is applied, the proposal fails,
 // or ctx is done.
 func (l *leadership) proposeAndWait(ctx context.Context, it fsm.Item) {
 	done := make(chan error, 1)
-	l.propose.Propose(Proposal{internal: true, Item: &it, Size: 512,
+	l.propose.Propose(Proposal{Internal: true, Item: &it, Size: 512,
 		Reply: func(_ fsm.Result, err error) { done <- err }})
 	select {
 	case err := <-done:

@@ -14,6 +14,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/replica/fairqueue"
 	"github.com/kvonce/kvonce/internal/replica/raftguard"
 	"github.com/kvonce/kvonce/internal/sys/faultpoint"
 	"github.com/kvonce/kvonce/registry"
@@ -31,18 +32,16 @@ const (
 	proposalTimeout = 10 * time.Second
 	// entryHeaderBytes is the space for the fields of an entry besides its proposals.
 	entryHeaderBytes = 128
-	// notMeasured takes the place of the time to apply an entry that has no result.
-	notMeasured time.Duration = -1
 )
 
 // Errors returned for proposals and reads. After ErrLeadershipLost or ErrTimeout, the outcome is
 // unknown. All others mean that the request was rejected and had no effect.
 var (
 	ErrNotLeader      = errors.New("this node is not the leader")
-	ErrBusy           = errors.New("the write queue is full")
+	ErrBusy           = fairqueue.ErrFull
 	ErrTransferring   = errors.New("a leadership transfer is in progress")
 	ErrNotReady       = errors.New("the cluster has no leader or is still starting")
-	ErrShuttingDown   = errors.New("the node is shutting down")
+	ErrShuttingDown   = fairqueue.ErrClosed
 	ErrLeadershipLost = errors.New("leadership was lost before the entry was known to be committed")
 	ErrTimeout        = errors.New("timed out waiting for the log entry to commit")
 	ErrTooLarge       = errors.New("the request is too large for the log")
@@ -54,40 +53,8 @@ var (
 	errResponseDropped = fmt.Errorf("%w, or its response was dropped to limit memory", ErrTimeout)
 )
 
-// Proposal is an item to append to the log, together with a callback for its result. It holds a
-// keepalive (Touch), a registered client's Request, or another Item. A proposal that has none of
-// these is a feature level upgrade or a tick.
-type Proposal struct {
-	// Caller determines the proposal's place in the queue. A keepalive needs none.
-	Caller Caller
-	Touch  *fsm.Touch
-	// Client and Verifier identify the client that sent Request.
-	Client   uint64
-	Verifier registry.Verifier
-	Request  *fsm.Request
-	Item     *fsm.Item
-	newLevel uint64 // feature level to upgrade to, or 0
-	internal bool   // whether the leader itself is the caller
-	// MayWait permits the leader to delay the proposal while a voter is behind.
-	MayWait bool
-	// Trace is the caller's encoded trace context, or nil; see package tracecontext.
-	Trace []byte
-	// Size is the approximate number of bytes that the proposal adds to an entry.
-	Size int
-	// Messages is the number of messages in a batch command, each of which counts as a request toward
-	// the limit of an entry. It is 0 for other proposals.
-	Messages int
-	// Cost is the result of CostOf for a proposal that has a command.
-	Cost time.Duration
-	// Lease is the result of LeaseOf for a proposal that has a command.
-	Lease time.Duration
-	// Recheck, if set, is called just before the proposal enters the log, and its error rejects the
-	// proposal. Other callers may have overtaken it and changed what admitted it. It must not block.
-	Recheck func() error
-	// Reply is called exactly once, with the state machine's result or one of the errors above. For
-	// an upgrade or a tick it is called only on rejection. It must not block.
-	Reply func(fsm.Result, error)
-}
+// Proposal is an item to append to the log, together with a callback for its result.
+type Proposal = fairqueue.Proposal
 
 // raftLog is the subset of *raft.Raft that the proposer uses.
 type raftLog interface {
@@ -102,7 +69,7 @@ type proposer struct {
 	clock   *clock
 	now     func() time.Time
 	wall    func(context.Context) uint64 // returns the wall time for an entry, in Unix milliseconds
-	queue   *queue
+	queue   *fairqueue.Queue
 	builder entryBuilder
 	slots   chan struct{}
 	mu      sync.Mutex
@@ -114,19 +81,20 @@ type proposer struct {
 	latency prometheus.Histogram
 	tracer  trace.Tracer // nil disables tracing
 	// observe is called with each applied entry's index, and the time that applying it took.
-	observe func(b *batch, index uint64, took time.Duration)
+	observe func(b *fairqueue.Batch, index uint64, took time.Duration)
 }
 
 func newProposer(log raftLog, g *gate, c *clock, now func() time.Time, limits Tuning) *proposer {
-	return &proposer{log: log, gate: g, clock: c, now: now, observe: func(*batch, uint64, time.Duration) {},
-		wall:  func(context.Context) uint64 { return uint64(now().UnixMilli()) },
-		queue: newQueue(limits), slots: make(chan struct{}, maxEntries),
+	return &proposer{log: log, gate: g, clock: c, now: now, observe: func(*fairqueue.Batch, uint64, time.Duration) {},
+		wall:    func(context.Context) uint64 { return uint64(now().UnixMilli()) },
+		queue:   fairqueue.New(fairqueue.Limits{BatchRequests: limits.BatchRequests, BatchBytes: limits.BatchBytes}),
+		slots:   make(chan struct{}, maxEntries),
 		latency: newLatencyHistogram("commit", "Time from proposing a log entry on this node to applying it, in seconds.")}
 }
 
 // Propose queues a proposal, or rejects it by calling its Reply with an error.
 func (p *proposer) Propose(x Proposal) {
-	if p.queue.draining.Load() {
+	if p.queue.Draining() {
 		x.Reply(fsm.Result{}, ErrShuttingDown)
 		return
 	}
@@ -134,7 +102,7 @@ func (p *proposer) Propose(x Proposal) {
 		x.Reply(fsm.Result{}, err)
 		return
 	}
-	if err := p.queue.push(x); err != nil {
+	if err := p.queue.Push(x); err != nil {
 		x.Reply(fsm.Result{}, err)
 	}
 }
@@ -159,13 +127,13 @@ func (p *proposer) Run(ctx context.Context) {
 }
 
 // awaitBatch returns the next batch, or nil once ctx is done.
-func (p *proposer) awaitBatch(ctx context.Context) *batch {
+func (p *proposer) awaitBatch(ctx context.Context) *fairqueue.Batch {
 	for ctx.Err() == nil {
-		if b := p.queue.next(); b != nil {
+		if b := p.queue.Next(); b != nil {
 			return b
 		}
 		select {
-		case <-p.queue.changed:
+		case <-p.queue.Changed():
 		case <-ctx.Done():
 		}
 	}
@@ -173,24 +141,24 @@ func (p *proposer) awaitBatch(ctx context.Context) *batch {
 }
 
 // Close rejects new proposals. Proposals that are already queued are still processed.
-func (p *proposer) Close() { p.queue.draining.Store(true) }
+func (p *proposer) Close() { p.queue.StartDraining() }
 
 func (p *proposer) rejectQueued() {
 	p.Close()
-	replyWithError(p.queue.close(), ErrShuttingDown)
+	replyWithError(p.queue.Close(), ErrShuttingDown)
 }
 
 // propose submits a batch to Raft as one entry, unless leadership was lost while the batch was
 // queued.
-func (p *proposer) propose(ctx context.Context, b *batch) {
+func (p *proposer) propose(ctx context.Context, b *fairqueue.Batch) {
 	if err := p.gate.check(); err != nil {
-		replyWithError(b.proposals, err)
-		p.release(b, notMeasured)
+		replyWithError(b.Proposals, err)
+		p.release(b, fairqueue.NotMeasured)
 		return
 	}
-	proposals := recheck(b.proposals)
+	proposals := recheck(b.Proposals)
 	if len(proposals) == 0 {
-		p.release(b, notMeasured)
+		p.release(b, fairqueue.NotMeasured)
 		return
 	}
 	wall, now := p.wall(ctx), p.now()
@@ -201,10 +169,10 @@ func (p *proposer) propose(ctx context.Context, b *batch) {
 	entry.Time, entry.Wall = p.clock.stamp(now), wall
 	p.begin(now)
 	endSpan := p.startSpan(proposals)
-	f := p.log.Apply(entry.Encode(make([]byte, 0, b.size+entryHeaderBytes)), enqueueTimeout)
+	f := p.log.Apply(entry.Encode(make([]byte, 0, b.Size+entryHeaderBytes)), enqueueTimeout)
 	p.waiters.Go(func() {
 		took := p.await(ctx, f, order, now)
-		if took != notMeasured {
+		if took != fairqueue.NotMeasured {
 			p.observe(b, f.Index(), took)
 		}
 		endSpan()
@@ -236,8 +204,8 @@ func recheck(batch []Proposal) []Proposal {
 }
 
 // release makes room for the next entry.
-func (p *proposer) release(b *batch, took time.Duration) {
-	p.queue.finish(b, took, time.Now())
+func (p *proposer) release(b *fairqueue.Batch, took time.Duration) {
+	p.queue.Finish(b, took, time.Now())
 	<-p.slots
 }
 
@@ -266,7 +234,7 @@ func (b *entryBuilder) build(batch []Proposal) *fsm.Entry {
 	e := &b.entry
 	for i := range batch {
 		x := &batch[i]
-		e.Rise = max(e.Rise, x.newLevel)
+		e.Rise = max(e.Rise, x.NewLevel)
 		switch {
 		case x.Touch != nil:
 			e.Touches = append(e.Touches, *x.Touch)
@@ -313,20 +281,20 @@ func (p *proposer) await(ctx context.Context, f raft.ApplyFuture, order []Propos
 	err := raftguard.Await(ctx, f)
 	if err != nil {
 		p.fail(order, outcomeError(err))
-		return notMeasured
+		return fairqueue.NotMeasured
 	}
 	done, ok := f.Response().(applied)
 	if errors.Is(done.err, errNotStored) {
 		p.fail(order, ErrLeadershipLost)
-		return notMeasured
+		return fairqueue.NotMeasured
 	}
 	if errors.Is(done.err, errResponseDropped) {
 		p.fail(order, done.err)
-		return notMeasured
+		return fairqueue.NotMeasured
 	}
 	if !ok || done.err != nil || len(done.results) != len(order) {
 		replyWithError(order, ErrTooLarge) // the entry could not be decoded and had no effect
-		return notMeasured
+		return fairqueue.NotMeasured
 	}
 	p.latency.Observe(p.now().Sub(began).Seconds())
 	faultpoint.Hit(faultpoint.BeforeAnswer)
@@ -402,7 +370,7 @@ func (p *proposer) Oldest() time.Time {
 func (p *proposer) Drain(ctx context.Context) {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	for !p.queue.idle() {
+	for !p.queue.Idle() {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/replica/fairqueue"
 )
 
 // stubLog accepts entries and lets the test decide when, if ever, their futures resolve.
@@ -122,7 +123,7 @@ func TestProposalsAreBatchedWhileEntriesAreInFlight(t *testing.T) {
 func TestProposalQueueIsLimitedByBytes(t *testing.T) {
 	p := newProposer(&stubLog{}, &gate{}, &clock{}, time.Now, DefaultTuning())
 	p.gate.open(1)
-	for range maxQueueBytes >> 20 {
+	for range fairqueue.MaxBytes >> 20 {
 		require.Empty(t, propose(p, 1<<20))
 	}
 	require.Equal(t, ErrBusy, <-propose(p, 1<<20))

@@ -150,7 +150,7 @@ func (r *Replica) Close(ctx context.Context) {
 }
 
 // Closed reports whether Close was called or Run has returned.
-func (r *Replica) Closed() bool { return r.propose.queue.draining.Load() }
+func (r *Replica) Closed() bool { return r.propose.queue.Draining() }
 
 // Shutdown aborts any snapshot in progress and stops Raft. It stops waiting when ctx is done. The
 // transport must be closed first, because Raft may be blocked receiving a snapshot that never

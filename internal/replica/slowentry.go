@@ -6,11 +6,12 @@ import (
 	"net"
 	"time"
 
+	"github.com/kvonce/kvonce/internal/replica/fairqueue"
 	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 )
 
 // slowEntry is the time to apply an entry from which the leader logs a warning.
-const slowEntry = 4 * entryBudget
+const slowEntry = 4 * fairqueue.EntryBudget
 
 // slowEntryLog reports slow entries, each with the caller that probably contributed most to it.
 type slowEntryLog struct {
@@ -18,27 +19,21 @@ type slowEntryLog struct {
 	throttle logthrottle.Throttle
 }
 
-func (s *slowEntryLog) observe(b *batch, index uint64, took time.Duration) {
+func (s *slowEntryLog) observe(b *fairqueue.Batch, index uint64, took time.Duration) {
 	if took < slowEntry {
 		return
 	}
-	var largest share
-	for _, x := range b.shares {
-		if x.cost > largest.cost {
-			largest = x
-		}
-	}
-	caller := &b.proposals[largest.first].Caller
+	caller, requests := b.CostliestCaller()
 	host, _, _ := net.SplitHostPort(caller.Address) // a caller may have many connections
 	if ok, suppressed := s.throttle.Allow(fmt.Sprint(caller.Client, " ", host), time.Now()); ok {
-		s.log.With(caller.attributes()...).Warn("a log entry was slow to apply, which delayed other writes",
-			"caller_requests", largest.requests, "requests", b.requests, "index", index,
+		s.log.With(callerAttributes(caller)...).Warn("a log entry was slow to apply, which delayed other writes",
+			"caller_requests", requests, "requests", b.Requests, "index", index,
 			"took", took.Round(time.Millisecond), "suppressed", suppressed)
 	}
 }
 
-// attributes describes the caller for the log. An entry of keepalives and expiry has no caller.
-func (c *Caller) attributes() (list []any) {
+// callerAttributes describes a caller for the log. An entry of keepalives and expiry has no caller.
+func callerAttributes(c *fairqueue.Caller) (list []any) {
 	if c.Client != 0 {
 		list = append(list, "client", c.Client)
 	}

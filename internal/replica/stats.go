@@ -55,7 +55,7 @@ func (r *Replica) Stats() Stats {
 		Proposals: r.propose.counts.proposals.Load(), Entries: r.propose.counts.entries.Load(),
 		Refusals: r.propose.counts.refused.Load(), Unknown: r.propose.counts.unknown.Load(),
 		Reads: r.reads.counts.reads.Load(), ReadRounds: r.reads.counts.rounds.Load(),
-		Queued: r.propose.queue.len(), LastDiskWrite: r.watched.LastWrite(),
+		Queued: r.propose.queue.Len(), LastDiskWrite: r.watched.LastWrite(),
 		DigestAlarms: r.digestCheck.alarms.Load(), DigestAlarm: r.digestCheck.alarm(), Restores: r.machine.restores.Load(),
 		ClockAlarm: r.clocks.alarm.Load(), ClockAhead: time.Duration(r.clocks.ahead.Load()), ClockMarkAhead: r.clocks.MarkAhead(),
 		SnapshotAt: at, SnapshotTook: took, Snapshot: snapshot, SnapshotFailures: r.snapshotter.failures.Load(),

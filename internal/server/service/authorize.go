@@ -129,7 +129,7 @@ func statusOf(err error) error {
 	return status.Error(codes.PermissionDenied, err.Error())
 }
 
-// reauthorization returns a [replica.Proposal.Recheck] function. Callers take turns, so a
+// reauthorization returns a proposal's Recheck function. Callers take turns, so a
 // revocation can be acknowledged while the revoked user's writes are still queued. Call it before
 // admitting the command. It takes the encoded command, which the proposal keeps in memory anyway.
 func (q *requestHandler) reauthorization(claim access.Claim, command []byte) func() error {

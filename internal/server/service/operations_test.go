@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/internal/replica/fairqueue"
 	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/registry"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -93,7 +93,7 @@ func (o operation) check(t *testing.T, text string) {
 	assert.Equal(t, o.level, transactionOf(op).Level(), "Kind.minLevel")
 	assert.Equal(t, need, needOf(&op), "needOf")
 	assert.Equal(t, o.grows, storesValue(op), "storesValue")
-	assert.Equal(t, o.cost, replica.CostOf(&fsm.Command{Op: op}, state), "costOfOp")
+	assert.Equal(t, o.cost, fairqueue.CostOf(&fsm.Command{Op: op}, state), "costOfOp")
 	assert.Equal(t, o.result, resultOfOps(state, wire, func() bool { return true }), "resultOfOps")
 
 	// An operation that creates its key must skip the revision that would put it in a lock's queue.

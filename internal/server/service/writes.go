@@ -7,6 +7,7 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica"
+	"github.com/kvonce/kvonce/internal/replica/fairqueue"
 	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/registry"
 	"github.com/kvonce/kvonce/transport"
@@ -120,13 +121,13 @@ func (q *requestHandler) proposalFor(caller transport.Caller, c *fsm.Command) re
 	view := q.replica.View()
 	return replica.Proposal{
 		Caller: q.queuedAs(caller), Messages: len(c.Calls),
-		Cost: replica.CostOf(c, view), MayWait: replica.MayWait(c), Lease: replica.LeaseOf(c, view),
+		Cost: fairqueue.CostOf(c, view), MayWait: fairqueue.MayWait(c), Lease: fairqueue.LeaseOf(c, view),
 	}
 }
 
 // queuedAs returns the identity under which a caller takes turns in the proposer.
-func (q *requestHandler) queuedAs(c transport.Caller) replica.Caller {
-	caller := replica.Caller{Client: c.ClientID, Secret: c.Verifier, Session: c.Session, Address: c.Claim.Address}
+func (q *requestHandler) queuedAs(c transport.Caller) fairqueue.Caller {
+	caller := fairqueue.Caller{Client: c.ClientID, Secret: c.Verifier, Session: c.Session, Address: c.Claim.Address}
 	view := q.replica.View()
 	if u, ok := view.Access().Who(c.Claim, view.Time()); ok {
 		caller.User = u.Name

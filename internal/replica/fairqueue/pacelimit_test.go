@@ -1,4 +1,4 @@
-package replica
+package fairqueue
 
 import (
 	"testing"
@@ -14,27 +14,27 @@ import (
 var bulkProposal = Proposal{Messages: 1000, MayWait: true}
 
 // takeReady returns all proposals that may start now.
-func takeReady(q *queue) (all []Proposal) {
-	for b := q.next(); b != nil; b = q.next() {
-		all = append(all, b.proposals...)
-		q.finish(b, 0, time.Now())
+func takeReady(q *Queue) (all []Proposal) {
+	for b := q.Next(); b != nil; b = q.Next() {
+		all = append(all, b.Proposals...)
+		q.Finish(b, 0, time.Now())
 	}
 	return all
 }
 
-func takeAfter(q *queue, d time.Duration) []Proposal {
+func takeAfter(q *Queue, d time.Duration) []Proposal {
 	time.Sleep(d)
 	synctest.Wait()
 	return takeReady(q)
 }
 
 // withPacedQueue runs a test in which a caller has done much work, and has ten batches waiting.
-func withPacedQueue(t *testing.T, test func(*testing.T, *queue)) {
+func withPacedQueue(t *testing.T, test func(*testing.T, *Queue)) {
 	synctest.Test(t, func(t *testing.T) {
-		q := newQueue(DefaultTuning())
+		q := New(testLimits)
 		pushAll(t, q, 100, bulkProposal)
 		require.Len(t, takeReady(q), 100)
-		q.votersBehind.Add(1)
+		q.AddVotersBehind(1)
 		pushAll(t, q, 10, bulkProposal)
 		require.Empty(t, takeReady(q))
 		test(t, q)
@@ -42,14 +42,14 @@ func withPacedQueue(t *testing.T, test func(*testing.T, *queue)) {
 }
 
 func TestPacingLimitsSilenceAndDelay(t *testing.T) {
-	withPacedQueue(t, func(t *testing.T, q *queue) {
+	withPacedQueue(t, func(t *testing.T, q *Queue) {
 		require.Len(t, takeAfter(q, 500*time.Millisecond), 1)
 		require.Len(t, takeAfter(q, 1500*time.Millisecond), 9)
 	})
 }
 
 func TestBusyCallersShareOneAllowance(t *testing.T) {
-	withPacedQueue(t, func(t *testing.T, q *queue) {
+	withPacedQueue(t, func(t *testing.T, q *Queue) {
 		for session := range uint64(8) {
 			pushAll(t, q, 10, Proposal{Caller: Caller{Session: 1 + session}, Messages: 500, MayWait: true})
 		}
@@ -60,7 +60,7 @@ func TestBusyCallersShareOneAllowance(t *testing.T) {
 }
 
 func TestPacingSparesLightCallersAndKeepalives(t *testing.T) {
-	withPacedQueue(t, func(t *testing.T, q *queue) {
+	withPacedQueue(t, func(t *testing.T, q *Queue) {
 		for session := range uint64(2 * maxSkipped) {
 			pushAll(t, q, 3, Proposal{Caller: Caller{Session: 2 + session}, Messages: 1000, MayWait: true})
 		}
@@ -75,7 +75,7 @@ func TestPacingSparesLightCallersAndKeepalives(t *testing.T) {
 }
 
 func TestNewHTTPConnectionDoesNotEscapePacing(t *testing.T) {
-	withPacedQueue(t, func(t *testing.T, q *queue) {
+	withPacedQueue(t, func(t *testing.T, q *Queue) {
 		pushAll(t, q, 1, Proposal{Caller: Caller{Address: "127.0.0.1:1"}, Messages: 500, MayWait: true})
 		require.Empty(t, takeReady(q))
 		pushAll(t, q, 1, Proposal{Caller: Caller{Address: "127.0.0.1:2"}, Messages: 50, MayWait: true})
@@ -84,7 +84,7 @@ func TestNewHTTPConnectionDoesNotEscapePacing(t *testing.T) {
 }
 
 func TestRenewalTakesEarlierBatchesAlong(t *testing.T) {
-	withPacedQueue(t, func(t *testing.T, q *queue) {
+	withPacedQueue(t, func(t *testing.T, q *Queue) {
 		pushAll(t, q, 1, Proposal{})
 		pushAll(t, q, 1, bulkProposal)
 		taken := takeAfter(q, paceRecheck)
@@ -94,16 +94,16 @@ func TestRenewalTakesEarlierBatchesAlong(t *testing.T) {
 }
 
 func TestDelayedProposalsAreReleased(t *testing.T) {
-	withPacedQueue(t, func(t *testing.T, q *queue) {
-		q.votersBehind.Add(-1)
+	withPacedQueue(t, func(t *testing.T, q *Queue) {
+		q.AddVotersBehind(-1)
 		require.Len(t, takeAfter(q, paceRecheck), 10)
 	})
-	withPacedQueue(t, func(t *testing.T, q *queue) {
-		q.draining.Store(true)
+	withPacedQueue(t, func(t *testing.T, q *Queue) {
+		q.StartDraining()
 		require.Len(t, takeAfter(q, paceRecheck), 10)
 	})
-	withPacedQueue(t, func(t *testing.T, q *queue) {
-		require.Len(t, q.close(), 10)
+	withPacedQueue(t, func(t *testing.T, q *Queue) {
+		require.Len(t, q.Close(), 10)
 		require.Empty(t, takeAfter(q, time.Minute))
 	})
 }

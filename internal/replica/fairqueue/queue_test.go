@@ -1,10 +1,7 @@
-package replica
+package fairqueue
 
 import (
-	"bytes"
-	"log/slog"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -12,62 +9,64 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-func pushAll(t *testing.T, q *queue, n int, x Proposal) {
+var testLimits = Limits{BatchRequests: 1024, BatchBytes: 1 << 20}
+
+func pushAll(t *testing.T, q *Queue, n int, x Proposal) {
 	for range n {
-		require.NoError(t, q.push(x))
+		require.NoError(t, q.Push(x))
 	}
 }
 
 // sessionsIn returns the session of each proposal in a batch.
-func sessionsIn(b *batch) (sessions []uint64) {
-	for _, x := range b.proposals {
+func sessionsIn(b *Batch) (sessions []uint64) {
+	for _, x := range b.Proposals {
 		sessions = append(sessions, x.Caller.Session)
 	}
 	return sessions
 }
 
 func TestMessagesOfABatchCountTowardTheLimitOfAnEntry(t *testing.T) {
-	q := newQueue(DefaultTuning())
+	q := New(testLimits)
 	pushAll(t, q, 1, Proposal{})
 	for range 2 {
-		q.finish(q.next(), 0, time.Now())
+		q.Finish(q.Next(), 0, time.Now())
 		pushAll(t, q, 1, Proposal{Messages: 512})
 	}
 	pushAll(t, q, 4, Proposal{Messages: 512})
-	require.Len(t, q.next().proposals, 2)
+	require.Len(t, q.Next().Proposals, 2)
 }
 
 func TestCheapCallerWaitsOnlyForTheSlowBatchInFlight(t *testing.T) {
 	const cheap = 100
 	for name, workers := range map[string]uint64{"one client": 1, "many clients": 16} {
 		t.Run(name, func(t *testing.T) {
-			q := newQueue(DefaultTuning())
+			q := New(testLimits)
 			for i := range uint64(16) {
 				pushAll(t, q, 1, Proposal{Caller: Caller{Session: i % workers}, Messages: 1000})
 			}
 			for range 16 {
-				slow := q.next()
-				require.Len(t, slow.proposals, 1)
-				require.Nil(t, q.next(), "the other place in the pipeline stays free")
+				slow := q.Next()
+				require.Len(t, slow.Proposals, 1)
+				require.Nil(t, q.Next(), "the other place in the pipeline stays free")
 				pushAll(t, q, 1, Proposal{Caller: Caller{Session: cheap}})
-				fast := q.next()
+				fast := q.Next()
 				require.Equal(t, []uint64{cheap}, sessionsIn(fast))
-				q.finish(slow, 300*time.Millisecond, time.Now())
-				q.finish(fast, 0, time.Now())
+				q.Finish(slow, 300*time.Millisecond, time.Now())
+				q.Finish(fast, 0, time.Now())
 			}
-			require.True(t, q.idle())
+			require.True(t, q.Idle())
 		})
 	}
 }
 
 func TestEntriesAreSizedByMeasuredCost(t *testing.T) {
-	q := newQueue(DefaultTuning())
+	q := New(testLimits)
 	pushAll(t, q, 10_000, Proposal{})
 	sizeAfter := func(entries int, perRequest time.Duration) (size int) {
 		for range entries {
-			b := q.next()
-			size = len(b.proposals)
-			q.finish(b, time.Duration(size)*perRequest, time.Now())
+			b := q.Next()
+			size = len(b.Proposals)
+			q.Finish(b, time.Duration(size)*perRequest, time.Now())
 		}
 		return size
 	}
@@ -77,17 +76,17 @@ func TestEntriesAreSizedByMeasuredCost(t *testing.T) {
 }
 
 func TestCheapCallersAndKeepalivesCannotStarveAnExpensiveOne(t *testing.T) {
-	q := newQueue(DefaultTuning())
+	q := New(testLimits)
 	pushAll(t, q, 1, Proposal{Cost: time.Second})
 	var served int
 	for session := range uint64(2) {
 		pushAll(t, q, 1, Proposal{Caller: Caller{Session: session + 1}})
 		pushAll(t, q, 2000, Proposal{Touch: &fsm.Touch{}})
-		b := q.next()
-		for _, x := range b.proposals {
+		b := q.Next()
+		for _, x := range b.Proposals {
 			served += int(x.Cost / time.Second)
 		}
-		q.finish(b, 0, time.Now())
+		q.Finish(b, 0, time.Now())
 	}
 	require.Equal(t, 1, served)
 }
@@ -101,40 +100,23 @@ func TestAClientHasOneLaneThatOthersCannotUse(t *testing.T) {
 }
 
 func TestQueueReusesItsMemoryButKeepsNoRequest(t *testing.T) {
-	q, x := newQueue(DefaultTuning()), Proposal{Request: &fsm.Request{}}
+	q, x := New(testLimits), Proposal{Request: &fsm.Request{}}
 	var last []Proposal
 	require.Zero(t, testing.AllocsPerRun(10_000, func() {
-		_ = q.push(x)
-		b := q.next()
-		last = b.proposals
-		q.finish(b, 0, time.Now())
+		_ = q.Push(x)
+		b := q.Next()
+		last = b.Proposals
+		q.Finish(b, 0, time.Now())
 	}))
 	require.Equal(t, []Proposal{{}}, last)
 }
 
 func TestIdleCallersAreForgotten(t *testing.T) {
-	q, now := newQueue(DefaultTuning()), time.Now()
+	q, now := New(testLimits), time.Now()
 	for session := range uint64(100) {
 		pushAll(t, q, 1, Proposal{Caller: Caller{Session: session}})
 		now = now.Add(sweepInterval)
-		q.finish(q.next(), 0, now)
+		q.Finish(q.Next(), 0, now)
 	}
 	require.Len(t, q.lanes, 1)
-}
-
-func TestSlowEntryIsLoggedWithItsCaller(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var out bytes.Buffer
-		p, log := startProposer(t)
-		p.observe = (&slowEntryLog{log: slog.New(slog.NewTextHandler(&out, nil))}).observe
-		for _, took := range []time.Duration{time.Millisecond, time.Second, time.Second} {
-			p.Propose(Proposal{Caller: Caller{Client: 7, User: "app", Address: "host:1"}, Messages: 1000,
-				Item: &fsm.Item{Kind: fsm.ItemUnregistered, Command: []byte("x")}, Reply: func(fsm.Result, error) {}})
-			f := <-log.entries
-			f.resp = applied{results: make([]fsm.Result, 1), took: took}
-			f.done <- nil
-			synctest.Wait()
-		}
-		require.Regexp(t, `^[^\n]*slow to apply.* client=7 user=app address=host:1 caller_requests=1000 .*took=1s[^\n]*\n$`, out.String())
-	})
 }

@@ -1,4 +1,4 @@
-package replica
+package fairqueue
 
 import (
 	"time"
@@ -38,7 +38,7 @@ func costOfOp(o *fsm.Op, s *fsm.State) time.Duration {
 	return opCost
 }
 
-// requests returns how much the proposal counts toward Tuning.BatchRequests.
+// requests returns how much the proposal counts toward Limits.BatchRequests.
 func (x *Proposal) requests() int { return max(1, x.Messages) }
 
 // estimate returns the time to apply the proposal, regardless of its caller.

@@ -1,4 +1,4 @@
-package replica
+package fairqueue
 
 import (
 	"cmp"
@@ -69,9 +69,15 @@ func (x *Proposal) prices() (caller, shared time.Duration) {
 	return min(callerPaceFactor*x.estimate(), maxPaceGap), sharedPaceFactor * x.estimate()
 }
 
+// AddVotersBehind changes the number of voters that are behind. Pacing applies while it is positive.
+func (q *Queue) AddVotersBehind(delta int32) { q.votersBehind.Add(delta) }
+
+// Delays returns how often pacing has made a lane wait.
+func (q *Queue) Delays() uint64 { return q.delays.Load() }
+
 // mustWait reports whether pacing delays a lane's first proposal. A proposal that may not wait takes
 // those ahead of it along, because it must not overtake them.
-func (q *queue) mustWait(l *lane) bool {
+func (q *Queue) mustWait(l *lane) bool {
 	if q.votersBehind.Load() == 0 || q.draining.Load() || q.now < l.leasedUntil {
 		return false
 	}
@@ -83,7 +89,7 @@ func (q *queue) mustWait(l *lane) bool {
 }
 
 // charge records that a lane's proposal enters the log.
-func (q *queue) charge(l *lane, x *Proposal) {
+func (q *Queue) charge(l *lane, x *Proposal) {
 	caller, shared := x.prices()
 	l.allowance.spend(caller, q.now)
 	q.allowance.spend(shared, q.now)
@@ -91,19 +97,19 @@ func (q *queue) charge(l *lane, x *Proposal) {
 }
 
 // delay sets aside a lane, which is not in the heap, so that it is in no other caller's way.
-func (q *queue) delay(l *lane) {
+func (q *Queue) delay(l *lane) {
 	q.delays.Add(1)
 	if q.delayed = append(q.delayed, l); len(q.delayed) == 1 {
 		time.AfterFunc(paceRecheck, q.recheckDelayed)
 	}
 }
 
-func (q *queue) recheckDelayed() {
+func (q *Queue) recheckDelayed() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, l := range q.delayed {
 		heap.Push(&q.waiting, l)
 	}
 	q.delayed = nil
-	signal(q.changed)
+	q.signal()
 }

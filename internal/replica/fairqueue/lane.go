@@ -1,4 +1,4 @@
-package replica
+package fairqueue
 
 import (
 	"sync"
@@ -18,19 +18,6 @@ const (
 	// entryOverhead is the part of an entry's time for which no caller is blamed, such as expiry.
 	entryOverhead = 2 * time.Millisecond
 )
-
-// Caller identifies the sender of a proposal. One caller's proposals enter the log in order, except
-// that keepalives may overtake the others.
-type Caller struct {
-	// Client is 0 for an unregistered caller. Secret is the hash of the client's secret, which keeps
-	// others from queueing work in the client's name.
-	Client uint64
-	Secret registry.Verifier
-	// Session distinguishes unregistered callers that share a connection. It may be 0.
-	Session uint64
-	Address string
-	User    string // only for the log; empty for an anonymous caller
-}
 
 // laneKey holds the fields of a Caller that determine its lane.
 type laneKey struct {

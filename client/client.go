@@ -172,6 +172,15 @@ func (c *Client) writeUnregistered(ctx context.Context, cmd command) (Result, er
 	return x.result(c.do(ctx, x))
 }
 
+// do runs a call until it finishes or ctx is done. If tracing is enabled, it wraps the call in a
+// span.
+func (c *Client) do(ctx context.Context, x *call) (*kvoncev1.Response, *Error) {
+	endSpan := c.startSpan(ctx, x)
+	out, err := c.await(ctx, x)
+	endSpan(err)
+	return out, err
+}
+
 // await submits a call and blocks until it finishes or ctx is done.
 func (c *Client) await(ctx context.Context, x *call) (*kvoncev1.Response, *Error) {
 	if err := c.begin(ctx, x); err != nil {

@@ -18,15 +18,6 @@ func WithTracerProvider(p trace.TracerProvider) Option {
 	return func(c *config) { c.tracer = p.Tracer("github.com/kvonce/kvonce/client") }
 }
 
-// do runs a call until it finishes or ctx is done. If tracing is enabled, it wraps the call in a
-// span.
-func (c *Client) do(ctx context.Context, x *call) (*kvoncev1.Response, *Error) {
-	endSpan := c.startSpan(ctx, x)
-	out, err := c.await(ctx, x)
-	endSpan(err)
-	return out, err
-}
-
 // startSpan starts the span of a call that is not queued yet, if tracing is enabled.
 func (c *Client) startSpan(ctx context.Context, x *call) (end func(*Error)) {
 	if c.config.tracer == nil {

@@ -236,6 +236,13 @@ func (e *engine) abandon(c *call, cause error) *Error {
 	return err
 }
 
+// abandonPart handles a caller that has stopped waiting for an unfinished write that may have run,
+// while other callers still wait for it. It returns that caller's error. The write continues.
+func (e *engine) abandonPart(c *call) *Error {
+	c.partlyAbandoned = true
+	return e.waitError(c)
+}
+
 // waitError returns an error that describes what an unfinished call is waiting for.
 func (e *engine) waitError(c *call) *Error {
 	switch {
@@ -303,6 +310,12 @@ func (e *engine) cancel(c *call, now time.Time) {
 	c.cancelling = true
 	c.backoffs = 0
 	e.resend(c, now)
+}
+
+// mayOutliveRegistration reports whether a write that has not run may be reissued after its
+// registration has expired. A write that any caller has given up must end with its registration.
+func (e *engine) mayOutliveRegistration(c *call) bool {
+	return !c.abandoned && !c.partlyAbandoned && !e.closing && c.reissues < maxReissues
 }
 
 // reissue requeues a write that is known not to have run, so that it is sent under the next

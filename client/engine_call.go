@@ -71,6 +71,8 @@ type call struct {
 	cluster []byte
 	// abandoned reports that the caller stopped waiting and was given an Unknown outcome.
 	abandoned bool
+	// partlyAbandoned reports the same for one of several callers that share the call.
+	partlyAbandoned bool
 	// disowned reports that no caller will use the grant that this call may return.
 	disowned bool
 	// cancelling reports that further attempts send a cancellation instead of the request.

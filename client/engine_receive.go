@@ -211,9 +211,9 @@ func (e *engine) endNonRetryable(c *call, r *kvoncev1.Response) {
 }
 
 // expire handles a write whose registration expired before the write ran. It moves the write to the
-// next registration if the caller is still waiting, and fails it otherwise.
+// next registration if all its callers are still waiting, and fails it otherwise.
 func (e *engine) expire(c *call, r *kvoncev1.Response) {
-	if c.abandoned || e.closing || c.reissues >= maxReissues {
+	if !e.mayOutliveRegistration(c) {
 		e.finish(c, nil, responseError(c, c.node, r, NotApplied), 0)
 		return
 	}

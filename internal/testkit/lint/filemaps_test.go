@@ -14,7 +14,9 @@ import (
 
 func TestDocumentedFileListsIncludeEverySourceFileOnce(t *testing.T) {
 	fileName := regexp.MustCompile("`(\\w+\\.go)`")
-	for _, dir := range []string{"client", "client/consume", "internal/replica", "internal/server/service", "internal/server/health"} {
+	for _, dir := range []string{
+		"client", "client/consume", "cmd/kvclient", "internal/replica", "internal/server/service", "internal/server/health",
+	} {
 		var mapped, present []string
 		for _, m := range fileName.FindAllStringSubmatch(doctest.Read(t, dir+"/DESIGN.md"), -1) {
 			mapped = append(mapped, m[1])

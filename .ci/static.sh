@@ -40,7 +40,7 @@ openapi() { REDOCLY_TELEMETRY=off lint_with_npx @redocly/cli@2.83.0 internal/ser
 
 dockerfile() { lint_with_npx dockerfile-utils@0.16.3 deploy/Dockerfile; }
 
-# Any finding fails the step. An unreachable database is reported, but does not fail it.
+# Any finding fails the step.
 vulnerabilities() {
 	local out
 	if out=$(go tool govulncheck ./... 2>&1); then
@@ -50,5 +50,5 @@ vulnerabilities() {
 	echo "$out"
 	grep -qE 'fetching vulnerabilities|vuln\.go\.dev|no such host|connection refused|dial tcp' <<<"$out" || return 1
 	if grep -q '^Vulnerability #' <<<"$out"; then return 1; fi
-	echo "SKIPPED: govulncheck: its database is unreachable"
+	skip "its database is unreachable"
 }

@@ -14,6 +14,15 @@ quick_tests() {
 	return "$status"
 }
 
+# Go downloads the toolchain that the installation guide selects.
+production_go() {
+	GOTOOLCHAIN=$(sed -n 's/^export GOTOOLCHAIN=//p' docs/operations/install.md)
+	export GOTOOLCHAIN
+	GOBIN=$logs go install ./cmd/kvnode ./cmd/kvclient
+	go version "$logs/kvnode" | grep -Fx "$logs/kvnode: $GOTOOLCHAIN"
+	go test ./...
+}
+
 # full_run ARGUMENTS... runs go test with slow tests enabled, and shows details only of failures.
 # It sets $log to the file with the complete output.
 full_run() {
@@ -117,6 +126,12 @@ adapters() {
 	passed TestMixedRun
 }
 
+one_broker() {
+	full_run -run '^TestConformance$' ./broker/kvrabbitmq
+	only_full_tests_skipped
+	passed TestConformance
+}
+
 sql_tests=client/sqlinbox/integration
 
 # SQLite needs cgo. With the race detector, this build shares most packages with that of the race step.
@@ -169,10 +184,7 @@ outbox_relays() {
 
 # Citus has no package that CI could install.
 on_citus() {
-	if [ -z "${KVONCE_TEST_CITUS:-}" ]; then
-		echo "SKIPPED: the tests on Citus did not run, because KVONCE_TEST_CITUS names no installation"
-		return
-	fi
+	[ -n "${KVONCE_TEST_CITUS:-}" ] || skip "KVONCE_TEST_CITUS names no installation"
 	use_sdks
 	full_run -count=1 -run ^TestCitus ./sdk/conformance
 	none_skipped ''
@@ -293,11 +305,19 @@ concurrent_packages() {
 # jepsen/jepsen_test.go builds a node with the same flags, which reuses the compiled packages.
 race_flags=(-race -tags 'faults,pebblegozstd')
 
+# with_race_detector PACKAGES...
+with_race_detector() {
+	CGO_ENABLED=1 go list -export -test -deps "${race_flags[@]}" "$@" >/dev/null # so that compilers starve no test
+	CGO_ENABLED=1 full_run -exec "$PWD/.ci/race-test" "${race_flags[@]}" "$@"
+}
+
+# These are the concurrent packages that a write passes through.
+race_core() { with_race_detector ./client ./transport ./internal/server/service ./internal/replica{,/raftguard}; }
+
 race() {
 	local all
 	mapfile -t all < <(concurrent_packages)
-	CGO_ENABLED=1 go list -export -test -deps "${race_flags[@]}" "${all[@]}" >/dev/null # so that compilers starve no test
 	# The node's tests take longest and wait much of the time, so they start first.
-	CGO_ENABLED=1 full_run -exec "$PWD/.ci/race-test" "${race_flags[@]}" ./internal/server/node "${all[@]}"
+	with_race_detector ./internal/server/node "${all[@]}"
 	passed TestCertificatesAreRenewedUnderLoad # shows that the slow tests of whole nodes ran
 }

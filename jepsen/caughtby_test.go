@@ -23,7 +23,7 @@ import (
 	"github.com/kvonce/kvonce/jepsen/scenario"
 )
 
-// testedModules lists the directories of the modules whose tests .ci/run runs.
+// testedModules lists the directories of the modules whose tests ".ci/run --all" runs.
 var testedModules = []string{".", "bench", "client/sqlinbox/integration", "examples"}
 
 // A planted fault stands for a real bug. If only the full run caught it, a commit with that bug

@@ -35,7 +35,7 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+      - run: .ci/run --all
         env:
           KVONCE_FULL_TESTS: ${{ github.event_name == 'schedule' && '1' || '' }}
 

@@ -17,7 +17,11 @@ const samplePlan = `
 work() { echo "panic: in $1"; seq 40; [[ $BROKEN != *$1* ]]; echo "finished $1"; }
 tools() { work tools; }
 lane() { step b work b; step c work c; }
-plan() { step a work a; in_background lane; wait_for_background; step d work d; full_step f work f; }
+unavailable() { skip "it is missing"; work u; }
+plan() {
+	step a work a; in_background lane; wait_for_background; step d work d
+	sample_step p work p; extended_step e work e; extended_step u unavailable; full_step f work f
+}
 run_plan "$@"
 `
 
@@ -34,13 +38,18 @@ func TestCIRunsSelectedStepsAndReportsEveryFailure(t *testing.T) {
 		code             int
 		lastLine         string
 	}{
-		{nil, "", "abcd", 0, "all green"},
-		{nil, "a b", "cd", 1, `a: panic: in a\nb: panic: in b\n\n.*\nKVONCE_CI_DIR=\S+ run a b`},
-		{nil, "c", "abd", 1, `KVONCE_CI_DIR=\S+ run c`},
-		{nil, "tools", "", 1, `KVONCE_CI_DIR=\S+ run a b c d`},
-		{[]string{"f", "b"}, "a", "bf", 0, "passed: f b"},
+		{nil, "", "abcdp", 0, "passed: tools a b c d p\nNOT RUN: e u f"},
+		{nil, "a b", "cdp", 1,
+			`passed: tools c d p\nNOT RUN: e u f\n\na: panic: in a\nb: panic: in b\n\n.*\nKVONCE_CI_DIR=\S+ run a b`},
+		{nil, "c", "abdp", 1, `KVONCE_CI_DIR=\S+ run c`},
+		{nil, "tools", "", 1, `KVONCE_CI_DIR=\S+ run a b c d p`},
+		{[]string{"--all"}, "", "abcde", 0, "passed: tools a b c d e\nNOT RUN: f\nNOT RUN: u, because it is missing"},
+		{[]string{"--all"}, "e", "abcd", 1, `KVONCE_CI_DIR=\S+ run e`},
+		{[]string{"--all", "a"}, "", "", 2, "usage: .*"},
+		{[]string{"f", "e", "b"}, "a", "bef", 0, "passed: tools b e f\nNOT RUN: the steps that were not named"},
+		{[]string{"u"}, "", "", 1, "passed: tools\n.*\nNOT RUN: u, because it is missing"},
 		{[]string{"a", "x"}, "", "", 2, "unknown step 'x'.*"},
-		{[]string{"--list"}, "", "", 0, "f"},
+		{[]string{"--list"}, "", "", 0, "d\np\ne\nu\nf"},
 	} {
 		run := exec.Command("bash", append([]string{"-c", script, "run"}, c.arguments...)...)
 		run.Env = []string{"PATH=" + os.Getenv("PATH"), "BROKEN=" + c.broken, "KVONCE_CI_DIR=" + filepath.Join(t.TempDir(), "ci")}

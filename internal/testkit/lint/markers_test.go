@@ -39,7 +39,7 @@ func TestPagesBesideCodeHaveNoRunBlocks(t *testing.T) {
 
 func TestDocumentedCIScriptsAndStepsExist(t *testing.T) {
 	var steps []string
-	for _, m := range regexp.MustCompile(`(?m)^\s*(?:full_)?step (\S+)`).FindAllStringSubmatch(doctest.Read(t, ".ci/run"), -1) {
+	for _, m := range regexp.MustCompile(`(?m)^\s*(?:\w+_)?step (\S+)`).FindAllStringSubmatch(doctest.Read(t, ".ci/run"), -1) {
 		steps = append(steps, m[1])
 	}
 	command := regexp.MustCompile("(\\.ci/\\w+)((?: \\w[\\w-]*)*)`")

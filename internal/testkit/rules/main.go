@@ -4,7 +4,7 @@
 //
 //	go run ./internal/testkit/rules DIRECTORY
 //
-// The directory has the test reports that .ci/run keeps. The tests of this package check that the
+// The directory has the test reports that CI keeps. The tests of this package check that the
 // table is complete, and generate the manual's page of differences from it.
 package main
 

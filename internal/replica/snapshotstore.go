@@ -36,7 +36,7 @@ func (s *watchedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, e
 // List implements raft.SnapshotStore.
 func (s *watchedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 	list, err := s.SnapshotStore.List()
-	if _, ok := errors.AsType[*raftguard.DamagedError](err); ok {
+	if _, ok := errors.AsType[*raftguard.DamagedError](err); ok || errors.Is(err, raftguard.ErrUnreadableSnapshot) {
 		// Do not wrap the error, so that it is not treated as corruption. A transient read error
 		// can also hide a snapshot, so the checks at the next startup decide whether the snapshot
 		// is corrupt.

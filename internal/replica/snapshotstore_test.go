@@ -14,9 +14,22 @@ import (
 )
 
 func TestG6CorruptSnapshotFileStopsTheLeaderThatSendsIt(t *testing.T) {
+	require.ErrorAs(t, sendTruncatedSnapshot(t, "state.bin"), new(*raftguard.DamagedError))
+}
+
+// The next startup decides whether the snapshot is corrupt.
+func TestUnreadableSnapshotMetadataRestartsTheLeaderThatSendsIt(t *testing.T) {
+	err := sendTruncatedSnapshot(t, "meta.json")
+	require.ErrorContains(t, err, "restart the node")
+	require.NotErrorAs(t, err, new(*raftguard.DamagedError))
+}
+
+// sendTruncatedSnapshot returns the error with which the leader stops.
+func sendTruncatedSnapshot(t *testing.T, file string) (fatal error) {
 	dir := t.TempDir()
 	onDisk := func(m *Node) {
-		m.Snapshots, m.Tuning.TrailingEntries = fileSnapshots(t, filepath.Join(dir, m.ID)), 0
+		own := filepath.Join(dir, m.ID)
+		m.Snapshots, m.Tuning.TrailingEntries = raftguard.NewCheckedSnapshots(fileSnapshots(t, own), own), 0
 	}
 	Run(t, 3, onDisk, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
@@ -28,13 +41,13 @@ func TestG6CorruptSnapshotFileStopsTheLeaderThatSendsIt(t *testing.T) {
 		require.NoError(t, l.Replica.Snapshot(t.Context()))
 		list, err := l.Snapshots.List()
 		require.NoError(t, err)
-		require.NoError(t, os.Truncate(filepath.Join(dir, l.ID, "snapshots", list[0].ID, "state.bin"), 10))
+		require.NoError(t, os.Truncate(filepath.Join(dir, l.ID, "snapshots", list[0].ID, file), 10))
 		c.Start(lagging)
 		select {
-		case err := <-l.Fatal:
-			require.ErrorAs(t, err, new(*raftguard.DamagedError))
+		case fatal = <-l.Fatal:
 		case <-time.After(time.Minute):
 			t.Fatal("the leader keeps running, and the follower cannot catch up")
 		}
 	})
+	return fatal
 }

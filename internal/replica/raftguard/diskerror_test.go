@@ -65,3 +65,17 @@ func TestOlderSnapshotMakesRoomForANewOne(t *testing.T) {
 	require.Equal(t, []string{newestDir}, kept(LogReserveBytes-1))
 	require.Equal(t, []string{newestDir}, kept(0), "the newest snapshot is never removed")
 }
+
+func TestNewSnapshotReplacesOneWithUnreadableMetadata(t *testing.T) {
+	_, newestDir, store := twoSnapshots(t, true)
+	metadata := filepath.Join(newestDir, snapshotMetadata)
+	require.NoError(t, errors.Join(os.Remove(metadata), os.Mkdir(metadata, 0o700))) // Each read fails.
+	_, err := store.List()
+	require.ErrorIs(t, err, ErrUnreadableSnapshot)
+	require.True(t, IsSystemError(err))
+
+	persist(t, store, newest.index+1, newest.term)
+	list, err := store.List()
+	require.NoError(t, err)
+	require.Equal(t, newest.index+1, list[0].Index)
+}

@@ -40,8 +40,8 @@
 //   - Transfer (#696): after two transfers to a dead node, a later leader rejects all writes.
 //   - Await (#498): futures never resolve if they race with shutdown.
 //   - Notify: Raft blocks unless its leadership channel is drained.
-//   - VerifySnapshots, CheckedSnapshots (#85): if the latest snapshot's metadata is corrupt, a node
-//     starts from an older snapshot and loses the writes in between.
+//   - VerifySnapshots, CheckedSnapshots (#85): if the latest snapshot's metadata is corrupt or
+//     unreadable, a node starts from an older snapshot and loses the writes in between.
 //   - PrepareSnapshotDir, OpenBolt: files left by crashes fill the disk, directories are
 //     world-readable, and a second process blocks forever on a locked data directory.
 //   - Config: without pre-vote, a returning node deposes the leader. Raft also shuts itself down on

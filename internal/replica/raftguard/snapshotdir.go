@@ -166,15 +166,6 @@ func NewCheckedSnapshots(inner raft.SnapshotStore, dir string) *CheckedSnapshots
 	return &CheckedSnapshots{SnapshotStore: inner, dir: filepath.Join(dir, snapshotsDir), free: freeSpace}
 }
 
-// List implements raft.SnapshotStore. It looks for the directory first, because Raft's store would
-// log its loss at every call.
-func (c *CheckedSnapshots) List() ([]*raft.SnapshotMeta, error) {
-	if _, err := os.Stat(c.dir); errors.Is(err, os.ErrNotExist) {
-		return nil, err
-	}
-	return c.SnapshotStore.List()
-}
-
 // Create implements raft.SnapshotStore.
 func (c *CheckedSnapshots) Create(v raft.SnapshotVersion, index, term uint64, members raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
 	if err := c.freeSpace(); err != nil {
@@ -191,6 +182,9 @@ func (c *CheckedSnapshots) Create(v raft.SnapshotVersion, index, term uint64, me
 // new snapshot, a node could neither truncate its log nor clean up its archive.
 func (c *CheckedSnapshots) freeSpace() error {
 	list, err := c.List()
+	if errors.Is(err, ErrUnreadableSnapshot) { // The new snapshot is the remedy.
+		return nil
+	}
 	if err != nil || len(list) < 2 {
 		return err
 	}

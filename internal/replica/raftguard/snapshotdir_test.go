@@ -149,7 +149,7 @@ func TestMissingMetadataIsAnErrorOnlyForNewestSnapshot(t *testing.T) {
 // continue from that snapshot.
 func TestListingSnapshotsFailsWhenNewestOneDisappears(t *testing.T) {
 	withAndWithoutGuard(t, func(t *testing.T, guarded bool) {
-		_, newestDir, store := twoSnapshots(t, true)
+		_, newestDir, store := twoSnapshots(t, false)
 		if guarded {
 			guard, err := NewSnapshotGuard(raft.NewInmemStore(), store)
 			require.NoError(t, err)

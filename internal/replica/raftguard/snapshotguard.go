@@ -146,8 +146,8 @@ type guardedSnapshots struct {
 	guard *SnapshotGuard
 }
 
-// List implements raft.SnapshotStore. It returns an error if the newest snapshot has become
-// unreadable. Raft sends the first listed snapshot to followers. Without the error, Raft would
+// List implements raft.SnapshotStore. It returns an error if the newest snapshot has been
+// deleted. Raft sends the first listed snapshot to followers. Without the error, Raft would
 // resend an older snapshot forever, because the log does not continue from that snapshot.
 func (s guardedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 	// Read the index before listing, because the list may miss a snapshot that completes later.

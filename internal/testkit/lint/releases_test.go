@@ -55,3 +55,17 @@ func TestUpgradePageListsEveryVersion(t *testing.T) {
 		assert.Regexp(t, row, table)
 	}
 }
+
+// The full run tests the toolchain that the installation guide selects.
+func TestProductionBuildsUseOneToolchain(t *testing.T) {
+	toolchain := regexp.MustCompile(`(?:GOTOOLCHAIN=go|FROM golang:)([\d.]+)`)
+	want := toolchain.FindStringSubmatch(doctest.Read(t, "docs/operations/install.md"))
+	require.NotNil(t, want)
+	for _, file := range []string{"README.md", "README.pt-BR.md", "SECURITY.md", "CONTRIBUTING.md", "deploy/Dockerfile"} {
+		found := toolchain.FindAllStringSubmatch(doctest.Read(t, file), -1)
+		assert.NotEmpty(t, found, file)
+		for _, m := range found {
+			assert.Equal(t, want[1], m[1], file)
+		}
+	}
+}

@@ -44,8 +44,20 @@ func (n *node) sessionResponses(ctx context.Context) (list []string, err error) 
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, c.Close(ctx)) }()
-	for _, s := range slices.Concat(session, reads, levelTwo, levelThree, levelThreeReads, levelFour, levelFourReads,
-		levelFive, levelSix, levelSixReads) {
+	list, err = n.responses(ctx, slices.Concat(session, reads, levelTwo, levelThree, levelThreeReads, levelFour,
+		levelFourReads, levelFive, levelSix, levelSixReads))
+	if err != nil {
+		return nil, err
+	}
+	if _, err := c.Lock(ctx, "inspected", client.LockTTL(client.MaxLockTTL)); err != nil { // Close releases it.
+		return nil, err
+	}
+	more, err := n.responses(ctx, inspection)
+	return append(list, more...), err
+}
+
+func (n *node) responses(ctx context.Context, steps []step) (list []string, err error) {
+	for _, s := range steps {
 		a, err := n.do(ctx, s)
 		if err != nil {
 			return nil, err

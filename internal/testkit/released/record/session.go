@@ -218,3 +218,19 @@ var levelSixReads = []step{
 	{Request: "kvclient inbox get vouchers redeemed"},
 	{Request: "POST /v1/inbox/process/vouchers/redeemed", Input: `{"body":"anything"}`},
 }
+
+// inspection exercises the commands that release 0.7.0 added, which need no feature level. It runs
+// while a lock is held. Client 1 is registered, and client 999 has never existed.
+var inspection = []step{
+	{Request: "kvclient locks"},
+	{Request: "GET /v1/locks"},
+	{Request: "kvclient clients show 1"},
+	{Request: "kvclient clients show 999"},
+	{Request: "GET /v1/clients/show?id=1"},
+	{Request: "kvclient list --count"},
+	{Request: "kvclient capacity --rate 200/s --txn-keys 2"},
+	{Request: "kvclient inbox list payments --idempotency-key unused"},
+	{Request: "kvclient inbox close-requests payments --older-than 24h"},
+	{Request: "kvclient inbox consumer requests --retention 24h --result-retention 24h"},
+	{Request: "kvclient inbox close-requests requests --older-than 24h"},
+}

@@ -1,0 +1,3 @@
+INSERT INTO kvonce_outbox_events (outbox, event_key, topic, order_key, headers, body, created_at, failures, retry_at, last_error) VALUES ('events', 'alice/failing', 'payments', 'alice', '{}', '\x', 1798869777935, 1, 1798869778934, 'no such topic');
+INSERT INTO kvonce_outbox_events (outbox, event_key, topic, order_key, headers, body, created_at, failures, retry_at, last_error) VALUES ('events', 'alice/blocked', 'payments', 'alice', '{}', '\x', 1798869777936, 0, 0, NULL);
+INSERT INTO kvonce_outbox_events (outbox, event_key, topic, order_key, headers, body, created_at, failures, retry_at, last_error) VALUES ('events', 'alice/new', 'payments', 'alice', '{"Trace-Id":"\"é\""}', '\x0001ff', 1798869778054, 0, 0, NULL);

@@ -16,7 +16,7 @@ import (
 
 var (
 	codeSpan = regexp.MustCompile("`([A-Za-z.]+)`")
-	ourFrame = regexp.MustCompile(`(?m)^github\.com/kvonce/kvonce/(?:internal/server/node|internal/server/cluster|internal/server/datadir|internal/replica|internal/server/service|internal/server/health|internal/replica/raftguard|transport)\.(\S+)\(`)
+	ourFrame = regexp.MustCompile(`(?m)^github\.com/kvonce/kvonce/(?:internal/server/node|internal/server/cluster|internal/server/datadir|internal/replica|internal/server/service|internal/server/health|internal/replica/fairqueue|internal/replica/raftguard|transport)\.(\S+)\(`)
 	// libraryGoroutine matches goroutines that were started by a library, even though they call
 	// into kvonce packages.
 	libraryGoroutine = regexp.MustCompile(`created by (github\.com/hashicorp/raft|google\.golang\.org/grpc)`)

@@ -85,6 +85,7 @@ func TestPrintedConsumers(t *testing.T) {
 	o.run(t, s.stores, slow.Size(5*time.Second, time.Minute))
 	running.Wait()
 	testTaskModules(t, s)
+	testCeleryOutages(t, s)
 }
 
 // balance checks that the ledger has exactly the payments that were published.

@@ -3,6 +3,8 @@
 package manual
 
 import (
+	"os"
+	"strings"
 	"sync"
 	"testing"
 
@@ -30,4 +32,48 @@ func testTaskModules(t *testing.T, s *servers) {
 		bullWorker(a, s)
 		require.Regexp(a.t, `# pass [1-9]`, a.run("node", "--test-reporter=tap", "bullmq_cases.mjs"))
 	})
+}
+
+const resultsInDatabase = `import os
+app.conf.update(
+    result_backend=os.environ["DATABASE_URL"].replace("postgresql", "db+postgresql+psycopg", 1),
+    database_create_tables_at_setup=False,  # The sender starts during the outage.
+    task_track_started=True,
+)
+`
+
+// testCeleryOutages stops the shared database, so no other test can run beside it.
+func testCeleryOutages(t *testing.T, s *servers) {
+	t.Run("celery-quorum", func(t *testing.T) {
+		a := newApplication(t, "celery-quorum", python, "sql", s)
+		outlastOutage(a, s, a.printed(taskQueuesGuide, "celery-quorum"))
+	})
+	t.Run("celery-results", func(t *testing.T) {
+		outlastOutage(newApplication(t, "celery-results", python, "sql", s), s, resultsInDatabase)
+	})
+}
+
+// outlastOutage checks that a worker with these settings retries its tasks, and rejects none.
+func outlastOutage(a *application, s *servers, settings string) {
+	q := celeryWorker(a, s)
+	sample, err := os.ReadFile(a.path("tasks.py"))
+	require.NoError(a.t, err)
+	const patience = "app.conf.update(broker_connection_timeout=120, worker_proc_alive_timeout=120)"
+	a.write("tasks.py", strings.Join([]string{string(sample), settings, patience}, "\n"))
+	a.keepRunning(append(q.worker, "--concurrency=1", "--loglevel=info")...)
+	a.await("the worker is ready", func() bool { return a.hasLogged(" ready.") })
+
+	s.postgres.Kill()
+	restart := sync.OnceFunc(func() { require.NoError(a.t, s.postgres.Start()) })
+	defer restart()
+	payments := a.payments("outage", 3)
+	q.publish(bodies(payments)...)
+	a.await("retries are retried", func() bool {
+		for _, symptom := range []string{"reject requeue", "raised outside body", "is a direct exchange"} {
+			require.False(a.t, a.hasLogged(symptom), "the worker logged %q", symptom)
+		}
+		return strings.Count(a.output.String(), "retry: Retry in") > len(payments)
+	})
+	restart()
+	a.awaitLedger(payments)
 }

@@ -14,6 +14,7 @@ from time import sleep
 from typing import Any
 
 from celery.exceptions import Reject, Retry, SoftTimeLimitExceeded  # type: ignore[import-untyped]
+from celery.local import Proxy  # type: ignore[import-untyped]
 from kombu.utils.imports import symbol_by_name
 
 from ._consumer.base import Consumer
@@ -27,6 +28,7 @@ __all__ = ["DeadTaskError", "consumer_task", "replay"]
 _log = logging.getLogger("kvonce")
 
 _ERROR_DELAY = 5.0
+_MIN_DELAY = 1.0  # With quorum queues, Kombu cannot publish a shorter countdown.
 _FIXED_OPTIONS = {
     "bind": True,
     "acks_late": True,
@@ -71,8 +73,9 @@ def consumer_task(
         runner.run(*signature.bind(*args, **kwargs).args)
 
     run.__signature__ = signature  # type: ignore[attr-defined]  # Celery checks each call against it.
-    request = _acknowledging(options.pop("Request", None) or (options.get("base") or app.Task).Request)
-    return app.task(run, name=name, Request=request, _kvonce=runner, **_FIXED_OPTIONS, **options)
+    request = _request_class(options.pop("Request", None) or (options.get("base") or app.Task).Request)
+    backend = _BackendAttribute(options.pop("backend", None))
+    return app.task(run, name=name, Request=request, backend=backend, _kvonce=runner, **_FIXED_OPTIONS, **options)
 
 
 def replay(task: Any, *, readmit: bool = False, unlabeled: bool = False) -> ReplayReport:
@@ -82,11 +85,16 @@ def replay(task: Any, *, readmit: bool = False, unlabeled: bool = False) -> Repl
     return runner.consumer._block(Replay(runner.consumer, readmit, unlabeled).run, runner)
 
 
-def _acknowledging(base: type | str) -> type:
-    """Celery would reject a dead task, and a dead-letter exchange would copy or redeliver it."""
-
+def _request_class(base: type | str) -> type:
     class Request(symbol_by_name(base)):  # type: ignore[misc]
+        def __init__(self, *args: Any, **kwargs: Any) -> None:
+            super().__init__(*args, **kwargs)
+            if self.task.app.conf.worker_deduplicate_successful_tasks:
+                # Celery would look up a redelivered task's result, and drop the task if that fails.
+                self.delivery_info["redelivered"] = False
+
         def on_failure(self, exc_info: Any, *args: Any, **kwargs: Any) -> Any:
+            """Celery would reject a dead task, and a dead-letter exchange would copy or redeliver it."""
             # It is wrapped unless it comes from another process.
             error = getattr(exc_info.exception, "exc", None) or exc_info.exception
             if isinstance(error, DeadTaskError):
@@ -96,6 +104,46 @@ def _acknowledging(base: type | str) -> type:
             return super().on_failure(exc_info, *args, **kwargs)
 
     return Request
+
+
+class _BackendAttribute:
+    """A task's `backend`, which is a `_TolerantBackend` while a worker runs the task."""
+
+    def __init__(self, own: Any) -> None:
+        self._own = own
+
+    def __set__(self, task: Any, backend: Any) -> None:
+        self._own = backend
+
+    def __get__(self, task: Any, owner: Any) -> Any:
+        if task is None:
+            return self
+
+        def resolve() -> Any:  # Creating a backend can connect to its database, and fail too.
+            base: Any = super(owner, task)
+            return self._own or base.backend
+
+        return resolve() if task.request.called_directly else _TolerantBackend(resolve)
+
+
+class _TolerantBackend(Proxy):  # type: ignore[misc]
+    """Celery would fail and reject an unfinished task whose state it cannot store."""
+
+    def store_result(self, task_id: str, result: object, state: str, *args: Any, **kwargs: Any) -> Any:
+        with _optional_state(task_id, state) if state == "STARTED" else nullcontext():
+            return self.__getattr__("store_result")(task_id, result, state, *args, **kwargs)
+
+    def mark_as_retry(self, task_id: str, *args: Any, **kwargs: Any) -> Any:
+        with _optional_state(task_id, "RETRY"):
+            return self.__getattr__("mark_as_retry")(task_id, *args, **kwargs)
+
+
+@contextmanager
+def _optional_state(task_id: str, state: str) -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:
+        _log.warning("the task %s continues, but its state %s is not stored: %s", task_id, state, describe_error(error))
 
 
 @dataclass
@@ -122,7 +170,7 @@ class _Runner:
         if decision.retry and decision.error and task.request.called_directly:
             raise decision.error  # Celery would report a retry, but publish none.
         if decision.retry:  # Other processes may have made the earlier attempts.
-            self._retry(task, max(decision.delay, self.consumer._delay(decision, task.request.retries)))
+            self._retry(task, max(_MIN_DELAY, decision.delay, self.consumer._delay(decision, task.request.retries)))
 
     def _attempt(self, request: Any, value: object) -> Decision:
         """In a direct call, a handler's `retry()` only raises, and publishes no second copy."""
@@ -140,8 +188,10 @@ class _Runner:
         except Retry:
             raise
         except Exception as error:  # Celery would drop a task whose retry it cannot publish.
+            text = "consumer %r: cannot publish a retry of the task %r, so it will be requeued: %s"
+            _log.error(text, self.consumer.name, task.name, describe_error(error))
             with suppress(SoftTimeLimitExceeded):
-                sleep(min(delay, _ERROR_DELAY))  # A requeued task returns at once.
+                sleep(_ERROR_DELAY)  # A requeued task returns at once, and counts toward a delivery limit.
             raise Reject(describe_error(error), requeue=True) from error
 
     def _connect(self) -> Any:

@@ -12,6 +12,9 @@ import celery
 import kombu
 import kvonce
 import pytest
+from celery.app.trace import build_tracer
+from celery.backends.cache import CacheBackend
+from celery.contrib.testing.mocks import TaskMessage
 from celery_debits import connect, consumer
 from celery_settings import QUEUE
 from kvonce.celery import DeadTaskError, consumer_task
@@ -145,6 +148,88 @@ def test_a_task_stays_if_the_broker_accepts_nothing(monkeypatch):
         deliver(debit, {"id": "unconfirmed", "fault": "gives up"})
     assert raised.value.requeue
     sleep.assert_called_once()
+
+
+def test_a_short_backoff_does_not_requeue_in_a_tight_loop(monkeypatch):
+    monkeypatch.setattr(kombu.Producer, "publish", Mock(side_effect=OSError("the broker is full")))
+    monkeypatch.setattr("kvonce.celery.sleep", sleep := Mock())
+    with pytest.raises(celery.exceptions.Reject):
+        deliver(debit, {"id": "paced", "fault": "retries"})
+    sleep.assert_called_once_with(5)
+
+
+class Tracked(celery.Task):
+    track_started = True
+
+
+# The settings of the app and of the task.
+TRACKING = {
+    "app": ({"task_track_started": True}, {}),
+    "task": ({}, {"track_started": True}),
+    "base": ({}, {"base": Tracked}),
+    "annotation": ({"task_annotations": {"*": {"track_started": True}}}, {}),
+}
+
+
+def new_task(settings, options):
+    own_app = celery.Celery(set_as_current=False, **settings)
+    return consumer_task(own_app, consumer, name="traced", queue=REJECTED, **SETTINGS, **options)
+
+
+def trace(task, payment, redelivered=False):
+    """Like `deliver`, but with the worker's steps around the task. Return its state."""
+    task = task.app.tasks[task.name]
+    message = TaskMessage(task.name, args=[payment])
+    message.delivery_info, message.properties = {"redelivered": redelivered}, {}
+    request = task.Request(message, app=task.app, task=task)
+    info = build_tracer(task.name, task, app=task.app)(request.id, [payment], {}, request.request_dict).info
+    return info.state if info else "SUCCESS"
+
+
+def watch_states(monkeypatch, backend, failing=()):
+    stored = []
+
+    def store_result(task_id, result, state, **kwargs):
+        if state in failing:
+            raise OSError("the result backend is down")
+        stored.append(state)
+
+    monkeypatch.setattr(backend, "store_result", store_result)
+    return stored
+
+
+@pytest.mark.parametrize("where", TRACKING)
+@pytest.mark.parametrize(("failing", "expected"), [([], ["STARTED", "SUCCESS"]), (["STARTED"], ["SUCCESS"])])
+def test_a_task_reports_its_start_if_it_can(monkeypatch, where, failing, expected):
+    task, key = new_task(*TRACKING[where]), celery.uuid()
+    stored = watch_states(monkeypatch, task.app.backend, failing)
+    assert (trace(task, {"id": key}), count(key), stored) == ("SUCCESS", 1, expected)
+
+
+@pytest.mark.parametrize(("failing", "expected"), [([], ["RETRY"]), (["RETRY"], [])])
+def test_a_task_reports_its_retry_if_it_can(monkeypatch, failing, expected):
+    task = new_task({}, {})
+    stored = watch_states(monkeypatch, task.app.backend, failing)
+    state = trace(task, {"id": celery.uuid(), "fault": "retries"})
+    assert (state, stored, len(take(REJECTED))) == ("RETRY", expected, 1)
+
+
+@pytest.mark.parametrize("where", ["task", "base", "attribute"])
+def test_a_task_keeps_its_own_backend(monkeypatch, where):
+    backend = CacheBackend(app, backend="memory")
+    options = {"task": {"backend": backend}, "base": {"base": type("Base", (celery.Task,), {"backend": backend})}}
+    task = new_task({"task_track_started": True}, options.get(where, {}))
+    if where == "attribute":
+        task.backend = backend
+    stored = watch_states(monkeypatch, backend, ["STARTED"])
+    assert task.backend is backend
+    assert (trace(task, {"id": celery.uuid()}), stored) == ("SUCCESS", ["SUCCESS"])
+
+
+def test_a_redelivered_task_runs_although_its_result_cannot_be_read(monkeypatch):
+    task = new_task({"worker_deduplicate_successful_tasks": True}, {})
+    monkeypatch.setattr(task.app.backend, "get_task_meta", Mock(side_effect=OSError("the result backend is down")))
+    assert (trace(task, {"id": "redelivered"}, redelivered=True), count("redelivered")) == ("SUCCESS", 1)
 
 
 def test_the_backoff_includes_the_retries_of_other_processes(monkeypatch):

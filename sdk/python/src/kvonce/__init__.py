@@ -39,6 +39,7 @@ from ._lifetime import Lifetime
 from ._outbox.outbox import SqlOutbox
 from ._outbox_attempt import OutboxAttempt
 from ._outbox_event import OutboxEvent, OutboxStatus
+from ._pickles import add_former_names as _add_former_names
 from ._result import Receipt, Serializer
 from ._sql.inbox import SqlInbox
 from ._sql.session import SqlConnection
@@ -118,3 +119,5 @@ __all__ = [
     "current_attempt",
     "idempotency_key_of",
 ]
+
+_add_former_names()

@@ -29,6 +29,10 @@ _UNDONE_COMMIT = (
 class Database:
     """Reuses the connections that have no pool, until they have an error."""
 
+    # An older pickle lacks these attributes.
+    _consumer = ""  # only for a warning
+    _has_warned = False
+
     def __init__(
         self, consumer: str, connect: Callable[[], Any], context: Context, dialect: str, is_async: bool
     ) -> None:
@@ -39,7 +43,6 @@ class Database:
         self._is_async = is_async
         self._idle: dict[tuple[int, int], list[Any]] = {}  # by process, and for SQLite by thread
         self._claims: dict[int, object] = {}  # by the ID of each connection that is in use or idle
-        self._has_warned = False
 
     async def transact(self, work: Work[T]) -> T:
         has_deferred_commit = False

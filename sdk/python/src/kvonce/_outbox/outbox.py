@@ -45,6 +45,9 @@ class SqlOutbox(SqlTables):
         max_event_bytes: The limit for the sum of an event's fields, up to 1 MiB.
     """
 
+    _STATEMENTS = STATEMENTS
+    _DEFAULT_PREFIX = "kvonce_outbox"
+
     def __init__(
         self,
         dialect: SqlDialect,
@@ -54,7 +57,7 @@ class SqlOutbox(SqlTables):
         schema: str | None = None,
         max_event_bytes: int = 256_000,
     ) -> None:
-        super().__init__(STATEMENTS, "kvonce_outbox", dialect, table_prefix, schema)
+        super().__init__(dialect, table_prefix, schema)
         check_text("the outbox's name", name)
         self._name = name
         self._rows = Rows(self._sql, dialect, name)

@@ -58,6 +58,9 @@ class SqlInbox(SqlTables):
         retention: How long a key is retained. An entity's sequence is retained twice as long.
     """
 
+    _STATEMENTS = STATEMENTS
+    _DEFAULT_PREFIX = "kvonce_inbox"
+
     def __init__(
         self,
         dialect: SqlDialect,
@@ -67,7 +70,7 @@ class SqlInbox(SqlTables):
         schema: str | None = None,
         retention: Duration = timedelta(days=14),
     ) -> None:
-        super().__init__(STATEMENTS, "kvonce_inbox", dialect, table_prefix, schema)
+        super().__init__(dialect, table_prefix, schema)
         self._consumer = _to_name("consumer", consumer, 1024)
         self._retention_ms = to_milliseconds("retention", retention)
 

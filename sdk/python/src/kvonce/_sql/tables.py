@@ -5,7 +5,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Literal
+from typing import Any, ClassVar, Literal
 
 from .._encoding import to_bytes
 from .._errors import AuthError, InvalidArgumentError, invalid
@@ -40,15 +40,11 @@ _HIDDEN_SETTING = re.compile(r"\[(1105|1193|1227|1235)\]|prohibited|authorizatio
 
 
 class SqlTables(ABC):
-    def __init__(
-        self,
-        statements: dict[str, dict[str, str]],
-        default_prefix: str,
-        dialect: SqlDialect,
-        table_prefix: str,
-        schema: str | None,
-    ) -> None:
-        if not isinstance(dialect, str) or dialect not in statements:
+    _STATEMENTS: ClassVar[dict[str, dict[str, str]]]
+    _DEFAULT_PREFIX: ClassVar[str]
+
+    def __init__(self, dialect: SqlDialect, table_prefix: str, schema: str | None) -> None:
+        if not isinstance(dialect, str) or dialect not in self._STATEMENTS:
             raise invalid(f"dialect must be postgres, mysql or sqlite, not {dialect!r}")
         if not isinstance(table_prefix, str) or not re.fullmatch(r"[a-z_][a-z0-9_]{0,39}", table_prefix):
             raise invalid("table_prefix must be a lowercase SQL identifier of at most 40 characters")
@@ -56,14 +52,24 @@ class SqlTables(ABC):
         self._dialect = dialect
         self._prefix = table_prefix
         self._quoted_schema = quote(dialect, schema) if schema else ""
-        self._sql = {
-            name: apply_names(text, dialect, default_prefix, table_prefix, schema)
-            for name, text in statements[dialect].items()
-        }
+        self._sql = self._build_statements()
         self._checked = False
         self._durability_checked = False
         self._warned_calls: set[str] = set()
         start_watcher()
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        """A pickle has the statements of the release that wrote it, which may not fit this code."""
+        vars(self).update(state)
+        self._sql.update(self._build_statements())  # A consumer or a relay shares this dictionary.
+        start_watcher()
+
+    def _build_statements(self) -> dict[str, str]:
+        schema = self._quoted_schema[1:-1] or None
+        return {
+            name: apply_names(text, self._dialect, self._DEFAULT_PREFIX, self._prefix, schema)
+            for name, text in self._STATEMENTS[self._dialect].items()
+        }
 
     def schema(self) -> str:
         """Return the statements that create the tables, for a migration tool. They can be repeated."""

@@ -66,9 +66,9 @@ func outlastOutage(a *application, s *servers, settings string) {
 	s.postgres.Kill()
 	restart := sync.OnceFunc(func() { require.NoError(a.t, s.postgres.Start()) })
 	defer restart()
-	payments := a.payments("outage", 3)
+	payments := a.payments("outage", 1) // Celery retries each write to its backend for seconds.
 	q.publish(bodies(payments)...)
-	a.await("retries are retried", func() bool {
+	a.await("a retry is retried", func() bool {
 		for _, symptom := range []string{"reject requeue", "raised outside body", "is a direct exchange"} {
 			require.False(a.t, a.hasLogged(symptom), "the worker logged %q", symptom)
 		}

@@ -15,6 +15,7 @@ from typing import Any
 
 from celery.exceptions import Reject, Retry, SoftTimeLimitExceeded  # type: ignore[import-untyped]
 from celery.local import Proxy  # type: ignore[import-untyped]
+from celery.states import RETRY, STARTED  # type: ignore[import-untyped]
 from kombu.utils.imports import symbol_by_name
 
 from ._consumer.base import Consumer
@@ -130,11 +131,11 @@ class _TolerantBackend(Proxy):  # type: ignore[misc]
     """Celery would fail and reject an unfinished task whose state it cannot store."""
 
     def store_result(self, task_id: str, result: object, state: str, *args: Any, **kwargs: Any) -> Any:
-        with _optional_state(task_id, state) if state == "STARTED" else nullcontext():
+        with _optional_state(task_id, state) if state == STARTED else nullcontext():
             return self.__getattr__("store_result")(task_id, result, state, *args, **kwargs)
 
     def mark_as_retry(self, task_id: str, *args: Any, **kwargs: Any) -> Any:
-        with _optional_state(task_id, "RETRY"):
+        with _optional_state(task_id, RETRY):
             return self.__getattr__("mark_as_retry")(task_id, *args, **kwargs)
 
 

@@ -104,7 +104,7 @@ def assert_current(loaded: Any, new: Any) -> None:
         assert loaded == new
 
 
-@pytest.mark.parametrize("name", ["inboxes", "outboxes", "consumer", "async_consumer", "rabbit_source"])
+@pytest.mark.parametrize("name", ["inboxes", "outboxes", "consumer", "async_consumer", "rabbit_source", "kafka_source"])
 def test_a_pickled_object_has_its_settings_and_the_current_statements(released: Any, name: str) -> None:
     assert_current(released[name], objects()[name])
 

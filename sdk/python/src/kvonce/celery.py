@@ -13,9 +13,9 @@ from queue import Empty
 from time import sleep
 from typing import Any
 
-from celery.exceptions import Reject, Retry, SoftTimeLimitExceeded  # type: ignore[import-untyped]
+from celery.exceptions import Ignore, Reject, Retry, SoftTimeLimitExceeded  # type: ignore[import-untyped]
 from celery.local import Proxy  # type: ignore[import-untyped]
-from celery.states import RETRY, STARTED  # type: ignore[import-untyped]
+from celery.states import RETRY, STARTED, SUCCESS  # type: ignore[import-untyped]
 from kombu.utils.imports import symbol_by_name
 
 from ._consumer.base import Consumer
@@ -30,6 +30,7 @@ _log = logging.getLogger("kvonce")
 
 _ERROR_DELAY = 5.0
 _MIN_DELAY = 1.0  # With quorum queues, Kombu cannot publish a shorter countdown.
+_CHECKS_RESULT = "kvonce_checks_result"
 _FIXED_OPTIONS = {
     "bind": True,
     "acks_late": True,
@@ -90,8 +91,10 @@ def _request_class(base: type | str) -> type:
     class Request(symbol_by_name(base)):  # type: ignore[misc]
         def __init__(self, *args: Any, **kwargs: Any) -> None:
             super().__init__(*args, **kwargs)
-            if self.task.app.conf.worker_deduplicate_successful_tasks:
-                # Celery would look up a redelivered task's result, and drop the task if that fails.
+            self.request_dict.pop(_CHECKS_RESULT, None)  # A retry inherits it as a header.
+            if self.task.app.conf.worker_deduplicate_successful_tasks and self.delivery_info["redelivered"]:
+                # Celery would drop the task if it cannot read the result, so `_has_succeeded` reads it.
+                self.request_dict[_CHECKS_RESULT] = True
                 self.delivery_info["redelivered"] = False
 
         def on_failure(self, exc_info: Any, *args: Any, **kwargs: Any) -> Any:
@@ -105,6 +108,13 @@ def _request_class(base: type | str) -> type:
             return super().on_failure(exc_info, *args, **kwargs)
 
     return Request
+
+
+def _has_succeeded(backend: Any, request: Any) -> bool:
+    if getattr(request, _CHECKS_RESULT, False):
+        with suppress(Exception):  # The inbox still detects a duplicate.
+            return bool(backend.persistent and backend.get_state(request.id) == SUCCESS)
+    return False
 
 
 class _BackendAttribute:
@@ -131,6 +141,8 @@ class _TolerantBackend(Proxy):  # type: ignore[misc]
     """Celery would fail and reject an unfinished task whose state it cannot store."""
 
     def store_result(self, task_id: str, result: object, state: str, *args: Any, **kwargs: Any) -> Any:
+        if state == STARTED and _has_succeeded(self, kwargs.get("request")):
+            return None
         with _optional_state(task_id, state) if state == STARTED else nullcontext():
             return self.__getattr__("store_result")(task_id, result, state, *args, **kwargs)
 
@@ -156,6 +168,8 @@ class _Runner:
     queue_arguments: Mapping[str, object] | None
 
     def run(self, task: Any, value: object) -> None:
+        if not task.request.called_directly and _has_succeeded(task.backend, task.request):
+            raise Ignore  # Its callbacks and its chain must not run again.
         try:
             decision = self._attempt(task.request, value)
             if decision.needs_dead_letter:

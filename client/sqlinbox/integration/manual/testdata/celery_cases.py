@@ -232,6 +232,17 @@ def test_a_redelivered_task_runs_although_its_result_cannot_be_read(monkeypatch)
     assert (trace(task, {"id": "redelivered"}, redelivered=True), count("redelivered")) == ("SUCCESS", 1)
 
 
+@pytest.mark.parametrize(
+    ("state", "redelivered", "runs"), [("SUCCESS", True, 0), ("SUCCESS", False, 1), ("STARTED", True, 1)]
+)
+def test_only_a_redelivered_task_that_has_succeeded_is_skipped(monkeypatch, state, redelivered, runs):
+    task = new_task({"worker_deduplicate_successful_tasks": True, "task_track_started": True}, {})
+    monkeypatch.setattr(task.app.backend, "get_task_meta", Mock(return_value={"status": state, "result": None}))
+    stored, key = watch_states(monkeypatch, task.app.backend), celery.uuid()
+    trace(task, {"id": key}, redelivered)
+    assert (count(key), stored) == (runs, ["STARTED", "SUCCESS"] * runs)
+
+
 def test_the_backoff_includes_the_retries_of_other_processes(monkeypatch):
     monkeypatch.setattr(kombu.Producer, "publish", Mock())
     monkeypatch.setattr(consumer, "_backoff", (1, 60))

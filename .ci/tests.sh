@@ -312,7 +312,9 @@ with_race_detector() {
 }
 
 # These are the concurrent packages that a write passes through.
-race_core() { with_race_detector ./client ./transport ./internal/server/service ./internal/replica{,/raftguard}; }
+race_core() {
+	with_race_detector ./client ./transport ./internal/server/service ./internal/replica{,/fairqueue,/raftguard}
+}
 
 race() {
 	local all

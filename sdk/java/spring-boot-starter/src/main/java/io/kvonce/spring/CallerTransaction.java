@@ -114,6 +114,11 @@ final class CallerTransaction implements TransactionSynchronization {
         }
     }
 
+    /** Whether a call to {@link Outbox} or {@link Inbox} has failed. */
+    boolean hasFailed() {
+        return failed;
+    }
+
     @Override
     public int getOrder() {
         return HIGHEST_PRECEDENCE;

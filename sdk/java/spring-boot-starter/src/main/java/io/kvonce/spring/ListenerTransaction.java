@@ -12,6 +12,7 @@ import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.interceptor.TransactionAttribute;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.util.ClassUtils;
 
@@ -31,9 +32,12 @@ final class ListenerTransaction {
             Connection.TRANSACTION_READ_COMMITTED, "READ_COMMITTED",
             Connection.TRANSACTION_REPEATABLE_READ, "REPEATABLE_READ",
             Connection.TRANSACTION_SERIALIZABLE, "SERIALIZABLE");
+    private static final String OTHER_TENANT =
+            " is meant for another tenant or data source than the listener's transaction uses";
 
     /** Null if the listener has its own {@code @Transactional}, which its services have always joined. */
     final @Nullable ServiceCalls services;
+    final ReplicaReads replicaReads;
     /** The definition of the service method that is about to start, if it joins this transaction. */
     @Nullable TransactionDefinition joining;
     /** The templates that have joined this transaction, and have not ended. */
@@ -53,6 +57,7 @@ final class ListenerTransaction {
         bound = plan.database().routes() ? new CheckedHolder() : holder;
         tenant = plan.tenant();
         outerTenant = plan.outerTenant();
+        replicaReads = new ReplicaReads(plan, holder, this::reportPossibleWrite);
         services = plan.definition() != TransactionPlan.SUPPLIED ? null
                 : new ServiceCalls(plan.method(), HAS_HIBERNATE ? HibernateEntities.of(plan.manager(), status) : null);
     }
@@ -72,6 +77,7 @@ final class ListenerTransaction {
         if (mismatch != null) {
             throw mismatch;
         }
+        replicaReads.checkAtCommit();
         checkTenantAtCommit();
         if (services != null) {
             checkDetached(services.detachedChanges());
@@ -124,7 +130,7 @@ final class ListenerTransaction {
     }
 
     private void check(String participant, TransactionDefinition wanted) {
-        checkTenant(participant, wanted.isReadOnly());
+        checkTenant(participant, wanted);
         int level = wanted.getIsolationLevel();
         if (level > plan.definition().getIsolationLevel() && level > actualIsolation()) {
             report(participant + " asks for " + LEVELS.get(level) + ", but joins the listener's transaction at "
@@ -147,17 +153,30 @@ final class ListenerTransaction {
     }
 
     /** An inner router often selects a replica, which is harmless for code that only reads. */
-    private void checkTenant(String participant, boolean mayOnlyRead) {
+    private void checkTenant(String participant, @Nullable TransactionDefinition wanted) {
         if (tenant.equals(plan.tenant())) {
             return;
         }
-        if (mayOnlyRead && outerTenant.equals(plan.outerTenant())) {
-            plan.method().warnOnce(participant + " selects another data source, but uses the listener's connection",
-                    "unless that is a replica, " + TransactionPlan.TENANT_REMEDY);
+        if (!outerTenant.equals(plan.outerTenant())) {
+            report(participant + OTHER_TENANT, TransactionPlan.TENANT_REMEDY);
+        } else if (wanted == null || wanted.isReadOnly()) {
+            replicaReads.noteUse();
+            warnOfReplica(participant);
+        } else if (wanted instanceof TransactionAttribute && replicaReads.admit(participant)) { // Not a template.
+            warnOfReplica(participant);
         } else {
-            report(participant + " is meant for another tenant or data source than the listener's transaction uses",
-                    TransactionPlan.TENANT_REMEDY);
+            reportPossibleWrite(participant);
         }
+    }
+
+    private void warnOfReplica(String participant) {
+        plan.method().warnOnce(participant + " selects another data source, but uses the listener's connection",
+                "unless that is a replica, " + TransactionPlan.TENANT_REMEDY);
+    }
+
+    private void reportPossibleWrite(String participant) {
+        report(participant + OTHER_TENANT,
+                "if it only reads from a replica, make it readOnly; otherwise " + TransactionPlan.TENANT_REMEDY);
     }
 
     private void report(String problem, String remedy) {
@@ -184,7 +203,7 @@ final class ListenerTransaction {
 
         @Override
         public Connection getConnection() {
-            checkTenant("a JDBC statement", true);
+            checkTenant("a JDBC statement", null);
             return super.getConnection();
         }
 

@@ -153,14 +153,18 @@ final class Participants implements BeanPostProcessor, SmartInitializingSingleto
         @Override
         public @Nullable Object invoke(MethodInvocation call) throws Throwable {
             ListenerTransaction transaction = currentTransaction();
-            if (transaction == null || transaction.services == null || transaction.joining == null) {
+            if (transaction == null || transaction.joining == null) {
                 return call.proceed();
             }
             TransactionDefinition wanted = transaction.joining;
             transaction.joining = null;
+            String name = describe(call.getMethod());
+            if (transaction.services == null) {
+                return transaction.replicaReads.run(name, call);
+            }
             try {
-                transaction.services.enter(describe(call.getMethod()), wanted);
-                Object result = call.proceed();
+                transaction.services.enter(name, wanted);
+                Object result = transaction.replicaReads.run(name, call);
                 transaction.services.complete(call.getArguments(), result);
                 return result;
             } finally {

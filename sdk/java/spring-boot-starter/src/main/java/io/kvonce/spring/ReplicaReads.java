@@ -17,6 +17,8 @@ import org.springframework.jdbc.datasource.DataSourceTransactionManager;
  */
 final class ReplicaReads {
     private static final String ABORTED_TRANSACTION = "25P02";
+    /** Read-only mode permits a few changes, such as NOTIFY. The query fails if the rollback would hide an error. */
+    private static final String DISCARD = "SELECT 1; ROLLBACK TO SAVEPOINT kvonce_reads; ";
 
     private final TransactionPlan plan;
     private final ConnectionHolder holder;
@@ -97,8 +99,9 @@ final class ReplicaReads {
             stop.accept(service);
         }
         try {
-            // This also restores the transaction's previous access mode.
-            SilentRollback.execute(holder.getConnection(), "RELEASE SAVEPOINT kvonce_reads");
+            // Leaving the savepoint also restores the transaction's previous access mode.
+            SilentRollback.execute(holder.getConnection(),
+                    (depth == 0 ? DISCARD : "") + "RELEASE SAVEPOINT kvonce_reads");
         } catch (SQLException e) {
             holder.setRollbackOnly();
             boolean explained = thrown != null && Failure.causes(thrown).anyMatch(ReplicaReads::isOriginalSqlError);

@@ -131,6 +131,19 @@ class ReplicaReadsTest extends WithBroker<KafkaBroker> {
     }
 
     @Test
+    void discardsChangesThatReadOnlyModePermits() throws Exception {
+        deliver(Listener.class, () -> {
+            Tenants.CURRENT.set("a");
+            script.jdbc.execute("CREATE TEMPORARY TABLE scratch (body text)");
+            Tenants.CURRENT.set("b");
+            service.call(() -> script.jdbc.update("INSERT INTO scratch VALUES ('written')"));
+            Tenants.CURRENT.set("a");
+            script.jdbc.update("INSERT INTO ledger (body) SELECT body FROM scratch");
+        });
+        awaitLedger("before", "after");
+    }
+
+    @Test
     void stopsIfTheServiceCatchesTheError() throws Exception {
         assertStops(() -> service.call(() -> catchThrowable(this::write)));
     }

@@ -13,6 +13,7 @@ import (
 type encryption struct {
 	certificate, key, ca string
 	client               *tls.Config
+	token                string // set if authentication is enabled
 }
 
 func newEncryption(dir string) (*encryption, error) {
@@ -24,5 +25,6 @@ func newEncryption(dir string) (*encryption, error) {
 	}
 	ca := filepath.Join(dir, certs.AuthorityCertificate)
 	client, err := secure.Caller(secure.Files{Authority: ca})
-	return &encryption{filepath.Join(dir, "node.crt"), filepath.Join(dir, "node.key"), ca, client}, err
+	return &encryption{certificate: filepath.Join(dir, "node.crt"), key: filepath.Join(dir, "node.key"),
+		ca: ca, client: client}, err
 }

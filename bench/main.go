@@ -5,6 +5,7 @@
 //	go run -C bench . batch   # messages, writes and failover: the newest release
 //	go run -C bench . forward # forwarded and direct writes: the last release without forwarding
 //	go run -C bench . uneven  # failover with slow followers: the last release without pacing
+//	go run -C bench . fleet   # faults and overload with many clients: etcd and a release
 //	go run -C bench . import  # importing and exporting keys: batches
 //	go run -C bench .         # keys, watches, locks and failover: etcd
 package main
@@ -69,6 +70,13 @@ func runCommand(ctx context.Context) error {
 		}
 		return inWorkspace(u.dir, func(dir string, port int) error { return u.run(ctx, dir, port) })
 	}
+	if len(os.Args) > 1 && os.Args[1] == "fleet" {
+		r, err := parseFleet(os.Args[2:])
+		if err != nil {
+			return err
+		}
+		return inWorkspace(r.dir, func(dir string, port int) error { return r.run(ctx, dir, port) })
+	}
 	if len(os.Args) > 1 && os.Args[1] == "import" {
 		o, err := parseImport(os.Args[2:])
 		if err != nil {
@@ -101,6 +109,7 @@ func parseOptions() (o options) {
 			"  bench batch [flags]   compare loads with the newest release; see bench batch -help\n" +
 			"  bench forward [flags] compare forwarded and direct writes; see bench forward -help\n" +
 			"  bench uneven [flags]  measure failover with slow followers; see bench uneven -help\n" +
+			"  bench fleet [flags]   measure faults and overload with many clients; see bench fleet -help\n" +
 			"  bench import [flags]  compare an import and an export with batches; see bench import -help\n" +
 			"  bench [flags]         compare keys, watches, locks and failover with etcd\n\nFlags:")
 		flag.PrintDefaults()

@@ -67,6 +67,9 @@ func openKvonce(endpoints []string, e *encryption) (store, error) {
 	options := []client.Option{client.WithEndpoints(endpoints...), client.WithLogger(slog.New(slog.DiscardHandler))}
 	if e != nil {
 		options = append(options, client.WithTLS(e.client))
+		if e.token != "" {
+			options = append(options, client.WithToken(e.token))
+		}
 	}
 	c, err := client.Open(context.Background(), options...)
 	return kvonce{c}, err
@@ -120,7 +123,7 @@ type etcd struct{ *clientv3.Client }
 func openEtcd(endpoints []string, e *encryption) (store, error) {
 	config := clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop()}
 	if e != nil {
-		config.TLS = e.client
+		config.TLS, config.Token = e.client, e.token
 	}
 	c, err := clientv3.New(config)
 	return etcd{c}, err

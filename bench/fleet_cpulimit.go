@@ -1,0 +1,72 @@
+package main
+
+import (
+	"context"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kvonce/kvonce/bench/internal/harness"
+)
+
+// quotaCheckInterval is how often the CPU time of a running node is read.
+const quotaCheckInterval = 2 * time.Millisecond
+
+// cpuLimit imitates a container's CPU limit without privileges: a node that has used its quota is
+// suspended for the rest of the throttlePeriod.
+type cpuLimit struct {
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+}
+
+func (l *cpuLimit) set(n *node, cores float64) {
+	if l.remove(); cores == 0 {
+		return
+	}
+	var ctx context.Context
+	ctx, l.cancel = context.WithCancel(context.Background())
+	l.running.Go(func() { n.enforceQuota(ctx, time.Duration(cores*float64(throttlePeriod))) })
+}
+
+// remove leaves the node running.
+func (l *cpuLimit) remove() {
+	if l.cancel != nil {
+		l.cancel()
+		l.running.Wait()
+	}
+}
+
+// enforceQuota runs until ctx is done or the node has exited. Only then does a signal fail.
+func (n *node) enforceQuota(ctx context.Context, quota time.Duration) {
+	used, err := n.cpuTime()
+	for allowed := used; err == nil && ctx.Err() == nil; {
+		// Unused time expires. An overrun is repaid, but only up to one quota, because a late check
+		// would otherwise suspend the node for long enough to cause an election.
+		allowed = min(max(allowed, used-quota), used) + quota
+		end := time.Now().Add(throttlePeriod)
+		if used < allowed {
+			_ = n.cmd.Process.Signal(syscall.SIGCONT)
+		}
+		for err == nil && used < allowed && time.Now().Before(end) {
+			time.Sleep(quotaCheckInterval)
+			used, err = n.cpuTime()
+		}
+		if used >= allowed {
+			_ = n.cmd.Process.Signal(syscall.SIGSTOP)
+			_ = harness.Sleep(ctx, time.Until(end)) // the loop checks ctx
+			used, err = n.cpuTime()
+		}
+	}
+	_ = n.cmd.Process.Signal(syscall.SIGCONT)
+}
+
+// cpuTime reads the clock that clock_getcpuclockid(3) returns on Linux. The times in /proc have a
+// resolution of 10 ms, which is a whole quota.
+func (n *node) cpuTime() (time.Duration, error) {
+	const schedulerClock = 2
+	var t unix.Timespec
+	err := unix.ClockGettime(int32(^n.cmd.Process.Pid<<3|schedulerClock), &t)
+	return time.Duration(t.Nano()), err
+}

@@ -1,0 +1,50 @@
+// Command kvonce is a process of kvonce clients for "bench fleet", which builds it against each
+// version.
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"log"
+
+	"google.golang.org/grpc"
+
+	"github.com/kvonce/kvonce/bench/internal/fleet"
+	"github.com/kvonce/kvonce/client"
+)
+
+func main() {
+	if err := fleet.Serve(open); err != nil {
+		log.Fatal(err)
+	}
+}
+
+type kvonce struct{ *client.Client }
+
+func open(job fleet.Job, config *tls.Config, dial fleet.Dialer) (fleet.Client, error) {
+	endpoints := client.WithEndpoints
+	if job.Pinned {
+		endpoints = client.WithPinnedEndpoints
+	}
+	c, err := client.Open(context.Background(), endpoints(job.Endpoints...), client.WithTLS(config),
+		client.WithToken(job.Token), client.WithDialOptions(grpc.WithContextDialer(dial)))
+	return kvonce{c}, err
+}
+
+// Write implements [fleet.Client].
+func (k kvonce) Write(ctx context.Context, key string, value []byte) error {
+	_, err := k.Put(ctx, key, value)
+	return err
+}
+
+// NotApplied implements [fleet.Client].
+func (kvonce) NotApplied(err error) bool { return client.OutcomeOf(err) == client.NotApplied }
+
+// Acquire implements [fleet.Client].
+func (k kvonce) Acquire(ctx context.Context, name string) (context.Context, error) {
+	lock, err := k.Lock(ctx, name, client.LockTTL(fleet.LockTTL))
+	if err != nil {
+		return nil, err
+	}
+	return lock.Context(), nil
+}

@@ -45,6 +45,8 @@ type Client struct {
 	journal *journal.Journal
 	locks   lockClients
 	watches *watchPool
+	// sessionConns and queryConns hold the connections that do not belong to watches.
+	sessionConns, queryConns *connPool
 	// leasedHandlers counts the running handlers that hold a grant.
 	leasedHandlers atomic.Int64
 	// committing counts the callers of all combiners.
@@ -97,6 +99,7 @@ func newClient(ctx context.Context, config config) *Client {
 	c.Commands = Commands{submit: c.write}
 	c.engine = newEngine(&c.config)
 	c.watches = newWatchPool(c)
+	c.sessionConns, c.queryConns = &connPool{c: c, linger: retryLinger}, &connPool{c: c, linger: retryLinger}
 	return c
 }
 

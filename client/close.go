@@ -173,7 +173,9 @@ func (c *Client) shutDown() {
 	c.engine.close()
 	c.mu.Unlock()
 	c.cancel()
-	c.watches.close()
+	c.watches.conns.close()
+	c.sessionConns.close()
+	c.queryConns.close()
 	c.goroutines.Wait()
 	c.mu.Lock()
 	c.engine.deregistering = true

@@ -121,6 +121,13 @@ func (e *endpoints) neverWorked(addr string) bool {
 	return e.records[addr].unproven && !e.records[addr].failed.IsZero()
 }
 
+// mayBeLoadBalancer reports whether the client may need a second connection to addr in order to reach
+// a healthy node. With as many endpoints as a cluster has nodes, it tries the others instead.
+func (e *endpoints) mayBeLoadBalancer(addr string) bool {
+	const smallestCluster = 3
+	return len(e.configured) < smallestCluster && slices.Contains(e.configured, addr)
+}
+
 // ordered returns all addresses. The preferred ones, which may be empty, come first. The rest follow
 // in the order in which they were last unusable, oldest first. In a tie, configured addresses precede
 // learned ones. Unproven addresses come last, because a firewall may silently drop all of them.

@@ -117,6 +117,7 @@ func (c *Client) openLeaderSession(ctx context.Context, term uint64) *session {
 		if addr := k.redirect(d.session); addr != "" && !slices.Contains(known, addr) {
 			known, nodes.untried = append(known, addr), append([]string{addr}, nodes.untried...)
 		}
+		d.session.conn.failed(nodeUnusable) // A load balancer may lead the next connection to the leader.
 		d.session.discard()
 	}
 	return nil

@@ -41,19 +41,24 @@ func (e *engine) warnOfForeignAddress(addr string) {
 	e.log.Warn("ignoring an address that the cluster advertises, because here it belongs to another cluster", "address", addr)
 }
 
-// dialKnown connects to a known address for a request that has no handshake. A learned address must
-// first prove its cluster.
-func (c *Client) dialKnown(ctx context.Context, addr string) (*grpc.ClientConn, error) {
+// clusterToProve returns the cluster that the node at addr must belong to before it gets a request
+// without a handshake. It returns nil for a configured address.
+func (c *Client) clusterToProve(addr string) []byte {
 	c.mu.Lock()
-	r := c.engine.endpoints.records[addr]
-	if r.cluster != nil && c.engine.incarnation != nil {
-		r.cluster = c.engine.incarnation
+	defer c.mu.Unlock()
+	learnedFrom := c.engine.endpoints.records[addr].cluster
+	if learnedFrom != nil && c.engine.incarnation != nil {
+		return c.engine.incarnation
 	}
-	c.mu.Unlock()
-	if r.cluster == nil {
-		return c.dial(addr)
+	return learnedFrom
+}
+
+// dialKnown connects to a known address for a request that has no handshake.
+func (c *Client) dialKnown(ctx context.Context, addr string) (*grpc.ClientConn, error) {
+	if cluster := c.clusterToProve(addr); cluster != nil {
+		return c.dialMemberOf(ctx, addr, cluster)
 	}
-	return c.dialMemberOf(ctx, addr, r.cluster)
+	return c.dial(addr)
 }
 
 // dialMemberOf connects to an address, and fails unless its node belongs to the given cluster.
@@ -62,13 +67,17 @@ func (c *Client) dialMemberOf(ctx context.Context, addr string, cluster []byte) 
 	if err != nil {
 		return nil, err
 	}
-	s, err := kvoncev1.NewClusterClient(conn).Status(ctx, &kvoncev1.StatusRequest{})
-	if err == nil && !bytes.Equal(s.GetIncarnation(), cluster) {
-		err = status.Error(codes.Unavailable, fmt.Sprintf("%s: %v", addr, errWrongCluster))
-	}
-	if err != nil {
+	if err := checkMember(ctx, conn, addr, cluster); err != nil {
 		_ = conn.Close() // the original error is more useful
 		return nil, err
 	}
 	return conn, nil
+}
+
+func checkMember(ctx context.Context, conn grpc.ClientConnInterface, addr string, cluster []byte) error {
+	s, err := kvoncev1.NewClusterClient(conn).Status(ctx, &kvoncev1.StatusRequest{})
+	if err == nil && !bytes.Equal(s.GetIncarnation(), cluster) {
+		return status.Error(codes.Unavailable, fmt.Sprintf("%s: %v", addr, errWrongCluster))
+	}
+	return err
 }

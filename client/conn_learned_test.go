@@ -115,7 +115,8 @@ func testRestoredClusterIsFollowedOnlyAtAConfiguredEndpoint(t *testing.T) {
 	require.Error(t, err)
 	require.Equal(t, original, cluster())
 
-	f.nodes[0].stop() // as if a load balancer were restarted
+	f.nodes[0].stop()                           // as if a load balancer were restarted
+	go func() { _ = c.put(t.Context(), "k") }() // An idle client would not reconnect.
 	require.Never(t, func() bool { return cluster() != original }, time.Second, time.Millisecond)
 
 	f.nodes[0].copied.Store(true)

@@ -6,10 +6,7 @@ import (
 
 // run is the connection manager goroutine. It keeps a session open while the client needs one.
 func (c *Client) run() {
-	for c.awaitDemand() {
-		if !c.waitToReconnect() {
-			return
-		}
+	for c.waitToReconnect() && c.awaitDemand() {
 		s, err := c.connect(c.ctx)
 		if err != nil {
 			c.recordConnError(err)
@@ -24,21 +21,33 @@ func (c *Client) run() {
 // awaitDemand blocks until a connection is needed. It returns false if the client is closed.
 func (c *Client) awaitDemand() bool {
 	for c.ctx.Err() == nil {
-		if c.needsConnection() {
+		c.mu.Lock()
+		needed, idle := c.engine.needsConnection(), time.Until(c.engine.idleUntil())
+		c.mu.Unlock()
+		var keepalive <-chan time.Time
+		if idle > 0 {
+			keepalive = time.After(idle)
+		} else if needed {
 			return true
 		}
 		select {
 		case <-c.connNeeded:
+		case <-keepalive:
 		case <-c.ctx.Done():
 		}
 	}
 	return false
 }
 
-func (c *Client) needsConnection() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.engine.needsConnection()
+// idleUntil returns the time of the next keepalive if the client has lost its connection and has no
+// other use for one. Otherwise it returns the zero time. An owner of locks or ephemeral keys is never
+// idle, because it must learn of a restore at once.
+func (e *engine) idleUntil() time.Time {
+	busy := e.open+e.resends.Len()+e.retries.Len() > 0 || e.closing || e.verifyCluster
+	if busy || e.connErr == nil || e.id == nil || e.id.ended || e.id.resumed || e.id.lifetime != nil {
+		return time.Time{}
+	}
+	return e.renewalDue()
 }
 
 // waitToReconnect sleeps before the next connection attempt. The first attempts are immediate, and
@@ -87,6 +96,7 @@ func (c *Client) serve(s *session) *session {
 	c.mu.Lock()
 	c.session = nil
 	c.mu.Unlock()
+	s.reportToPool()
 	s.drain(c.config.timing.drain)
 	return next
 }
@@ -101,6 +111,9 @@ func (c *Client) install(s *session) bool {
 	}
 	c.session = s
 	c.engine.install(s.stream, s.welcome.GetIncarnation())
+	if c.config.authenticatesConnections() {
+		s.stream.dial = s.conn.round
+	}
 	c.engine.startForwarding(s.stream, s.welcome.GetLeader())
 	return true
 }

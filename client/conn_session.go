@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,7 +9,6 @@ import (
 	"runtime"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -31,17 +31,17 @@ const flowWindow = 16 << 20
 
 var errWrongCluster = errors.New("the node belongs to another cluster")
 
-// session is one gRPC stream to one node, on a dedicated connection. Its sender goroutine sends the
-// engine's requests, and its receiver goroutine passes the responses to the engine.
+// session is one gRPC stream to one node. Its sender goroutine sends the engine's requests, and
+// its receiver goroutine passes the responses to the engine.
 type session struct {
 	c       *Client
 	stream  *stream
 	welcome *kvoncev1.Welcome
-	conn    *grpc.ClientConn
+	conn    *pooledConn
 	rpc     kvoncev1.KV_SessionClient
 	cancel  context.CancelFunc
-	// received counts the bytes that have arrived since the last check for an unresponsive node.
-	received *atomic.Uint64
+	// received is the connection's byte count at the last check for an unresponsive node.
+	received uint64
 	// wake signals the sender goroutine to check for requests to send.
 	wake chan struct{}
 	done chan struct{}
@@ -82,14 +82,12 @@ func (c *Client) dial(addr string, extra ...grpc.DialOption) (*grpc.ClientConn, 
 func (c *Client) openSession(ctx context.Context, addr string, id *identity, hello *kvoncev1.Hello) (*session, error) {
 	ctx, release := context.WithTimeout(ctx, c.config.timing.welcome)
 	defer release()
-	received := new(atomic.Uint64)
-	conn, err := c.dial(addr, grpc.WithTransportCredentials(countingCredentials{c.encryption(), received}))
+	conn, err := c.sessionConns.acquire(addr)
 	if err != nil {
 		return nil, err
 	}
 	streamCtx, cancel := context.WithCancel(c.ctx)
-	s := &session{c: c, conn: conn, cancel: cancel, received: received,
-		wake: make(chan struct{}, 1), done: make(chan struct{})}
+	s := &session{c: c, conn: conn, cancel: cancel, wake: make(chan struct{}, 1), done: make(chan struct{})}
 	stop := context.AfterFunc(ctx, cancel)
 	s.welcome, err = s.handshake(streamCtx, hello)
 	err = c.checkReferral(addr, hello, s.welcome, err)
@@ -98,10 +96,11 @@ func (c *Client) openSession(ctx context.Context, addr string, id *identity, hel
 	}
 	if err != nil {
 		stop()
+		conn.handshakeFailed(ctx, err)
 		s.discard()
 		return nil, fmt.Errorf("%s: %w", addr, err)
 	}
-	s.stream = newStream(addr, s.welcome.GetNodeId(), id)
+	s.stream, s.received = newStream(addr, s.welcome.GetNodeId(), id), conn.received.Load()
 	s.stream.forwards = s.welcome.GetForwards() && len(s.welcome.GetIncarnation()) > 0
 	return s, nil
 }
@@ -144,11 +143,11 @@ func checkWelcome(hello *kvoncev1.Hello, w *kvoncev1.Welcome) error {
 	return nil
 }
 
-// discard closes the session, which may be nil.
+// discard closes the session, which may be nil. It must be called only once.
 func (s *session) discard() {
 	if s != nil {
 		s.cancel()
-		_ = s.conn.Close() // a close error is irrelevant here
+		s.conn.release()
 	}
 }
 
@@ -220,7 +219,7 @@ func (s *session) receive() {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
 	if !s.stream.retired {
-		s.c.engine.connErr = err
+		s.c.engine.connErr, s.stream.failure = err, cmp.Or(s.stream.failure, connUnusable)
 		s.c.engine.endpoints.markFailed(s.stream.addr, time.Now())
 		s.c.config.log.Debug("stream closed", "endpoint", s.stream.addr, "node", s.stream.node, "err", err)
 	}
@@ -281,11 +280,14 @@ func (s *session) drain(limit time.Duration) {
 func (s *session) checkUnresponsive(now time.Time) bool {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
-	s.stream.noteReceived(s.received.Swap(0), now)
+	received := s.conn.received.Load()
+	s.stream.noteReceived(received-s.received, now)
+	s.received = received
 	if !s.stream.unresponsive(&s.c.config.timing, now) {
 		return false
 	}
 	s.stream.countTimeout()
+	s.stream.failure = nodeSilent
 	return true
 }
 
@@ -296,6 +298,7 @@ func (s *session) retireIfTooSlow(now time.Time) {
 	defer s.c.mu.Unlock()
 	if s.stream.endangersLifetime(now) {
 		s.c.engine.endpoints.markFailed(s.stream.addr, now)
+		s.stream.failure = nodeSilent
 		s.stream.retire()
 	}
 }

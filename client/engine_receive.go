@@ -47,7 +47,7 @@ func (s *stream) checkAuth(c *call, r *kvoncev1.Response) {
 		if s.authenticated || c != nil && s.dial <= c.dials {
 			r.Code = kvoncev1.Code_NOT_READY
 		}
-		s.retire()
+		s.renewCredentials()
 	}
 }
 
@@ -69,7 +69,7 @@ const authRetryDelay = time.Second
 // the request ran.
 func (s *stream) awaitToken(r *kvoncev1.Response) responseClass {
 	r.RetryAfterMs = max(r.GetRetryAfterMs(), uint64(authRetryDelay.Milliseconds()))
-	s.retire()
+	s.renewCredentials()
 	return refused
 }
 
@@ -93,7 +93,7 @@ func (e *engine) checkNode(s *stream, k kind, r *kvoncev1.Response, now time.Tim
 		if r.GetOutcome() != kvoncev1.Outcome_REFUSED {
 			e.reconnects = 0
 			if k != kindRead { // A node that cannot serve writes may still serve reads.
-				s.leaderlessSince = time.Time{}
+				s.leaderlessSince, s.served = time.Time{}, true
 			}
 		}
 	}
@@ -112,6 +112,7 @@ func (e *engine) markLeaderless(s *stream, now time.Time) {
 // leave retires the stream to a node that cannot serve requests.
 func (e *engine) leave(s *stream, now time.Time) {
 	e.endpoints.markUnusable(s.addr, now)
+	s.failure = nodeUnusable
 	s.retire()
 }
 
@@ -139,7 +140,7 @@ func (e *engine) handleTouchResponse(s *stream, r *kvoncev1.Response, now time.T
 		e.log.Warn("a keepalive was denied; retrying with the current credentials until the client expires",
 			"client", e.id.id, "reason", r.GetMessage())
 		e.nextTouch = now.Add(min(authRetryDelay, e.id.ttl()/10))
-		s.retire()
+		s.renewCredentials()
 	case r.GetCode() != kvoncev1.Code_OK:
 		e.nextTouch = now.Add(e.config.timing.refused.Delay(20))
 	default:

@@ -43,7 +43,7 @@ type stream struct {
 
 	// authenticated reports that the node has accepted a request with this stream's token.
 	authenticated bool
-	// dial is the round of connection attempts that opened the stream. See engine.dials.
+	// dial is the round of connection attempts that read the stream's credentials. See engine.dials.
 	dial uint64
 	// forwards reports that the node can forward requests to the leader, and forwarding that the
 	// client asks it to. term is the highest Raft term in any response.
@@ -71,6 +71,10 @@ type stream struct {
 	// leaderlessSince is the time at which the node first reported that it has no usable leader. It
 	// is zero if the node has a leader.
 	leaderlessSince time.Time
+	// served reports that a request has reached the log, and denied that the stream was retired to read
+	// the credentials again. failure is set if the node is why the stream ended.
+	served, denied bool
+	failure        failureKind
 }
 
 // attempt is one transmission of a request that awaits its response.
@@ -97,6 +101,12 @@ func (s *stream) retire() {
 		s.retired = true
 		close(s.retiredCh)
 	}
+}
+
+// renewCredentials retires a stream whose credentials were rejected.
+func (s *stream) renewCredentials() {
+	s.denied = true
+	s.retire()
 }
 
 // send records an attempt and returns its tag.

@@ -20,6 +20,7 @@ func (c *Client) crash(t testing.TB) {
 	t.Helper()
 	c.closing.Store(true)
 	c.cancel()
+	c.sessionConns.close()
 	c.goroutines.Wait()
 	require.NoError(t, c.journal.Close())
 	close(c.closed)

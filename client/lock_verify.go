@@ -101,7 +101,7 @@ func (l *Lock) verify() time.Duration {
 func (l *Lock) watchKey() {
 	owner := l.entry.owner
 	for held := true; held; held = l.pause(authRetryDelay) {
-		for batch, err := range owner.Watch(l.ctx, l.entry.key, WatchWithListing()) {
+		for batch, err := range owner.Watch(l.ctx, l.entry.key, WatchWithListing(), watchForHolder) {
 			if err != nil {
 				owner.config.log.Debug("the watch of a lock ended", "err", err)
 			} else if batch.Reset && len(batch.Events) == 0 || slices.ContainsFunc(batch.Events, l.entry.endedBy) {

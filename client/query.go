@@ -24,12 +24,28 @@ func query[R any](ctx context.Context, c *Client, addr string, request func(cont
 	if c.ctx.Err() != nil {
 		return none, ErrClosed
 	}
-	conn, err := c.dialKnown(ctx, addr)
+	conn, err := c.queryConns.acquire(addr)
 	if err != nil {
 		return none, err
 	}
-	defer conn.Close()
+	defer conn.finishQuery(ctx)
+	if cluster := c.clusterToProve(addr); cluster != nil {
+		if err := checkMember(ctx, conn, addr, cluster); err != nil {
+			return none, err
+		}
+	}
 	return request(ctx, kvoncev1.NewClusterClient(conn))
+}
+
+// finishQuery keeps the connection only for the retry of a query that timed out. Queries are rare, and
+// the next one should use the current certificate, and the node that the address leads to by then.
+func (conn *pooledConn) finishQuery(ctx context.Context) {
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		conn.failed(nodeSilent)
+	} else {
+		conn.retire()
+	}
+	conn.release()
 }
 
 // queryAny queries the nodes, possibly several at a time, until one responds. See firstSuccess.

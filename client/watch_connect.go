@@ -36,14 +36,12 @@ type watchRound struct {
 func (w *watcher) connect(ctx context.Context) (*watchStream, error) {
 	connErr := errors.New("no node has responded")
 	for fatalRounds, historyRounds := 0, 0; ; {
-		if w.failures++; w.failures > immediateAttempts {
-			w.c.sleep(ctx, w.c.config.timing.reconnect.Delay(w.failures-immediateAttempts-1))
-		}
+		w.waitToSearch(ctx)
 		if w.interrupted(ctx) {
 			return nil, w.interruption(ctx, connErr)
 		}
 		var r watchRound
-		if s := w.search(ctx, &r); s != nil {
+		if s := w.searchInTurn(ctx, &r); s != nil {
 			return s, nil
 		}
 		var err error
@@ -75,12 +73,6 @@ func (w *watcher) connect(ctx context.Context) (*watchStream, error) {
 // search tries the nodes, and returns a stream from the leader if possible, or else from a
 // follower.
 func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
-	select {
-	case w.c.watches.searches <- struct{}{}:
-		defer func() { <-w.c.watches.searches }()
-	case <-ctx.Done():
-		return nil
-	}
 	request, tried := w.request(), slices.Clone(w.lacking)
 	untried := func(addrs []string) []string {
 		return slices.DeleteFunc(addrs, func(addr string) bool { return slices.Contains(tried, addr) })

@@ -19,7 +19,7 @@ const (
 type WatchOption func(*watchOptions)
 
 type watchOptions struct {
-	prefix, listing, noReset, progress bool
+	prefix, listing, noReset, progress, forHolder bool
 
 	end       *string
 	after     *uint64
@@ -60,6 +60,8 @@ func WatchHeartbeat(d time.Duration) WatchOption { return func(o *watchOptions) 
 // has no listing, one as soon as it starts.
 func WatchProgress() WatchOption { return func(o *watchOptions) { o.progress = true } }
 
+func watchForHolder(o *watchOptions) { o.forHolder = true }
+
 func (c *Client) newWatcher(key string, options []WatchOption) (*watcher, error) {
 	o := watchOptions{heartbeat: defaultWatchHeartbeat}
 	for _, f := range options {
@@ -72,7 +74,7 @@ func (c *Client) newWatcher(key string, options []WatchOption) (*watcher, error)
 		return nil, invalidField("watch", problem)
 	}
 	w := &watcher{c: c, op: "watch", start: key, end: o.rangeEnd(key), heartbeat: o.heartbeat,
-		noReset: o.noReset, progress: o.progress}
+		noReset: o.noReset, progress: o.progress, forHolder: o.forHolder}
 	if cluster, _ := hex.DecodeString(o.cluster); len(cluster) > 0 {
 		w.cluster = string(cluster)
 	}

@@ -9,15 +9,15 @@ import (
 // probe detects a node that has stopped without closing its connections, long before the
 // heartbeats of its watches are overdue. It costs one health check per second on an idle
 // connection, however many watches share it.
-func (p *watchPool) probe(conn *watchConn) {
+func (p *watchPool) probe(open context.Context, conn *pooledConn) {
 	timing := &p.c.config.timing
-	for seen := uint64(0); conn.usable.Err() == nil && p.c.ctx.Err() == nil; p.c.sleep(conn.usable, timing.check) {
+	for seen := uint64(0); open.Err() == nil; p.c.sleep(open, timing.check) {
 		// No bytes are counted if the caller's dial options have replaced the credentials.
-		if received := conn.received.Load(); received != seen || received == 0 || !p.inUse(conn) {
+		if received := conn.received.Load(); received != seen || received == 0 || !conn.inUse() {
 			seen = received
 			continue
 		}
-		ctx, cancel := context.WithTimeout(conn.usable, timing.probe)
+		ctx, cancel := context.WithTimeout(open, timing.probe)
 		// Any data proves that the node is running. On a slow link, the response itself may be
 		// queued behind a large frame.
 		_, _ = healthv1.NewHealthClient(conn).Check(ctx, &healthv1.HealthCheckRequest{})
@@ -28,16 +28,32 @@ func (p *watchPool) probe(conn *watchConn) {
 	}
 }
 
-func (p *watchPool) inUse(conn *watchConn) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (conn *pooledConn) inUse() bool {
+	conn.pool.mu.Lock()
+	defer conn.pool.mu.Unlock()
 	return conn.streams > 0
 }
 
-// abandon makes the watches on a connection resume elsewhere.
-func (p *watchPool) abandon(conn *watchConn) {
+func (p *watchPool) startProbing(s *watchStream) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	conn.retired = true
-	conn.markUnusable()
+	p.probed[s] = struct{}{}
+}
+
+func (p *watchPool) stopProbing(s *watchStream) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.probed, s)
+}
+
+// abandon makes the watches on a connection resume elsewhere.
+func (p *watchPool) abandon(conn *pooledConn) {
+	conn.failed(nodeSilent)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for s := range p.probed {
+		if s.conn == conn {
+			s.timeOut()
+		}
+	}
 }

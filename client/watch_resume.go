@@ -26,6 +26,8 @@ type watcher struct {
 	start, end        string
 	heartbeat         time.Duration
 	noReset, progress bool
+	// forHolder reports that the watch only hastens what the reads of a lock holder would show.
+	forHolder bool
 
 	// cluster is the incarnation that the revision field refers to, or "" if any cluster is
 	// acceptable.

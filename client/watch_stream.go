@@ -17,7 +17,7 @@ var errWatchSilent = errors.New("the node did not respond in time")
 // watchStream is one Watch RPC to one node.
 type watchStream struct {
 	pool   *watchPool
-	conn   *watchConn
+	conn   *pooledConn
 	rpc    grpc.ClientStream
 	cancel context.CancelFunc
 	// silence is the timer for the response timeout. It runs only while the receive method is
@@ -44,7 +44,7 @@ type watchAttempt struct {
 // limits how long the watch may take to start.
 func (c *Client) openWatch(ctx, attempt context.Context, addr string, r *kvoncev1.WatchRequest) (watchAttempt, error) {
 	a := watchAttempt{addr: addr}
-	conn, err := c.watches.acquire(addr)
+	conn, err := c.watches.conns.acquire(addr)
 	if err != nil {
 		return a, err
 	}
@@ -53,8 +53,7 @@ func (c *Client) openWatch(ctx, attempt context.Context, addr string, r *kvoncev
 	s.cancel = cancel
 	s.silence = time.AfterFunc(c.config.timing.welcome, s.timeOut)
 	if r.GetMode() != kvoncev1.WatchRequest_LIST_ONLY { // a listing cannot resume, so it waits longer
-		unlink := context.AfterFunc(conn.usable, s.timeOut)
-		context.AfterFunc(streamCtx, func() { unlink() })
+		c.watches.startProbing(s)
 	}
 	stop := context.AfterFunc(attempt, s.cancel)
 	welcome, err := s.handshake(streamCtx, r, c.config.timing.welcome)
@@ -71,6 +70,7 @@ func (c *Client) openWatch(ctx, attempt context.Context, addr string, r *kvoncev
 		s.close()
 		return a, fmt.Errorf("%s: %w", addr, err)
 	}
+	conn.succeeded()
 	a.stream = s
 	return a, nil
 }
@@ -130,6 +130,7 @@ func (s *watchStream) close() {
 	if s != nil {
 		s.silence.Stop()
 		s.cancel()
-		s.pool.release(s.conn)
+		s.pool.stopProbing(s)
+		s.conn.release()
 	}
 }

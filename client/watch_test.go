@@ -261,9 +261,9 @@ func TestWatchesShareConnections(t *testing.T) {
 		require.EqualValues(t, 2, f.dials.Load())
 		cancel()
 		time.Sleep(watchLinger + time.Second)
-		c.watches.mu.Lock()
-		defer c.watches.mu.Unlock()
-		require.Empty(t, c.watches.conns)
+		c.watches.conns.mu.Lock()
+		defer c.watches.conns.mu.Unlock()
+		require.Empty(t, c.watches.conns.conns)
 	})
 }
 

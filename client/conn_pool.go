@@ -1,0 +1,181 @@
+package client
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
+)
+
+const (
+	// streamsPerConn stays below a node's limit of 1,024 streams per connection.
+	streamsPerConn = 1000
+	// retryLinger is how long sessions and queries keep an unused connection for their next attempt.
+	retryLinger = 10 * time.Second
+)
+
+// connPool lets attempts reuse connections, including those whose handshake is unfinished. If each
+// attempt dialed, a busy node would do nothing but handshakes for clients that have given up.
+// Sessions, watches and queries have separate pools, so that other traffic cannot hide a silent
+// session.
+type connPool struct {
+	c *Client
+	// linger is how long an unused connection stays open.
+	linger time.Duration
+	// redial is how old a broken connection must be before it is replaced.
+	redial  time.Duration
+	options []grpc.DialOption
+	// monitor, if set, runs for each connection. Its context ends when the connection is closed.
+	monitor func(context.Context, *pooledConn)
+
+	mu     sync.Mutex
+	conns  []*pooledConn // oldest first
+	closed bool
+}
+
+// pooledConn is a connection of a connPool.
+type pooledConn struct {
+	*grpc.ClientConn
+	traffic
+	pool   *connPool
+	addr   string
+	dialed time.Time
+	// round is the value of engine.dials when the connection was dialed.
+	round      uint64
+	linger     *time.Timer
+	markClosed context.CancelFunc
+
+	// The rest is guarded by the pool's lock. A retired connection gets no new streams.
+	streams  int
+	retired  bool
+	failures connFailures
+}
+
+// acquire returns a connection with capacity for one more stream. The caller must release it.
+func (p *connPool) acquire(addr string) (*pooledConn, error) {
+	p.c.mu.Lock()
+	balanced, round := p.c.engine.endpoints.mayBeLoadBalancer(addr), p.c.engine.dials
+	p.c.mu.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed {
+		return nil, ErrClosed
+	}
+	available := p.availableLocked(addr)
+	if conn := chooseConn(available, balanced); conn != nil {
+		conn.streams++
+		return conn, nil
+	}
+	if len(available) >= len(extraConnDelays) {
+		available[0].retireLocked()
+	}
+	return p.dialLocked(addr, round)
+}
+
+// availableLocked returns the connections to addr that can take a stream, oldest first.
+func (p *connPool) availableLocked(addr string) (conns []*pooledConn) {
+	for _, conn := range p.conns {
+		switch {
+		case conn.addr != addr || conn.retired:
+		case conn.brokenLocked():
+			conn.retireLocked()
+		case conn.streams < streamsPerConn:
+			conns = append(conns, conn)
+		}
+	}
+	return conns
+}
+
+// dialLocked adds a connection that has one stream. It does no I/O.
+func (p *connPool) dialLocked(addr string, round uint64) (_ *pooledConn, err error) {
+	conn := &pooledConn{pool: p, addr: addr, dialed: time.Now(), round: round, streams: 1}
+	counting := grpc.WithTransportCredentials(countingCredentials{p.c.encryption(), &conn.traffic})
+	if conn.ClientConn, err = p.c.dial(addr, append([]grpc.DialOption{counting}, p.options...)...); err != nil {
+		return nil, err
+	}
+	open, markClosed := context.WithCancel(p.c.ctx)
+	conn.markClosed, conn.linger = markClosed, time.AfterFunc(p.linger, conn.closeIfUnused)
+	if p.monitor != nil {
+		p.c.goroutines.Go(func() { p.monitor(open, conn) })
+	}
+	p.conns = append(p.conns, conn)
+	return conn, nil
+}
+
+// retireAll makes later attempts use new connections.
+func (p *connPool) retireAll() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, conn := range p.conns {
+		conn.retireLocked()
+	}
+}
+
+// close closes all connections in goroutines that the client then waits for.
+func (p *connPool) close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, conn := range p.conns {
+		p.c.goroutines.Go(conn.close)
+	}
+	p.conns, p.closed = nil, true
+}
+
+// brokenLocked reports whether the connection should be replaced. gRPC would reconnect it only after
+// its own backoff, which is much longer, and possibly to an outdated IP address.
+func (conn *pooledConn) brokenLocked() bool {
+	switch conn.GetState() {
+	case connectivity.TransientFailure:
+		return time.Since(conn.dialed) >= conn.pool.redial
+	case connectivity.Idle:
+		return conn.streams == 0
+	case connectivity.Connecting:
+		// The node has done no work yet, and the kernel repeats a connection request ever more rarely.
+		return conn.streams == 0 && !conn.accepted.Load()
+	default:
+		return false
+	}
+}
+
+func (conn *pooledConn) release() {
+	conn.pool.mu.Lock()
+	defer conn.pool.mu.Unlock()
+	switch conn.streams--; {
+	case conn.streams > 0 || conn.pool.closed:
+	case conn.retired || conn.brokenLocked():
+		conn.retireLocked()
+	default:
+		conn.linger.Reset(conn.pool.linger)
+	}
+}
+
+func (conn *pooledConn) retire() {
+	conn.pool.mu.Lock()
+	defer conn.pool.mu.Unlock()
+	conn.retireLocked()
+}
+
+func (conn *pooledConn) retireLocked() {
+	if conn.retired = true; conn.streams == 0 {
+		conn.linger.Reset(0)
+	}
+}
+
+func (conn *pooledConn) closeIfUnused() {
+	p := conn.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if i := slices.Index(p.conns, conn); i >= 0 && conn.streams == 0 {
+		p.conns = slices.Delete(p.conns, i, i+1)
+		p.c.goroutines.Go(conn.close) // closing can block if the node is unresponsive
+	}
+}
+
+func (conn *pooledConn) close() {
+	conn.linger.Stop()
+	conn.markClosed()
+	_ = conn.Close() // a close error is irrelevant here
+}

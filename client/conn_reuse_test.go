@@ -1,0 +1,177 @@
+package client
+
+import (
+	"context"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// busyPorts accepts connections at once, as the kernel does, and delays the node's first response.
+type busyPorts struct {
+	dial func(context.Context, string) (net.Conn, error)
+	// delay returns the delay for the nth connection, counted from 1. It may be nil.
+	delay       func(n int64) time.Duration
+	dials, open atomic.Int64
+}
+
+func (p *busyPorts) option() Option {
+	return WithDialOptions(grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+		n, ready := p.dials.Add(1), time.Now()
+		conn, err := p.dial(ctx, addr)
+		if err != nil {
+			return nil, err
+		}
+		if p.delay != nil {
+			ready = ready.Add(p.delay(n))
+		}
+		p.open.Add(1)
+		closed := make(chan struct{})
+		return &queuedConn{conn, ready, closed, sync.OnceFunc(func() { p.open.Add(-1); close(closed) })}, nil
+	}))
+}
+
+type queuedConn struct {
+	net.Conn
+	ready      time.Time
+	closed     chan struct{}
+	markClosed func()
+}
+
+func (c *queuedConn) Read(b []byte) (int, error) {
+	select {
+	case <-time.After(time.Until(c.ready)):
+	case <-c.closed:
+	}
+	return c.Conn.Read(b)
+}
+
+func (c *queuedConn) Close() error {
+	c.markClosed()
+	return c.Conn.Close()
+}
+
+func slowHandshake(int64) time.Duration { return 5 * time.Second }
+
+func TestAttemptsKeepAnUnfinishedHandshake(t *testing.T) {
+	for name, nodes := range map[string]int{"three endpoints": 3, "one endpoint": 1} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFakeCluster(t, nodes)
+				ports := &busyPorts{dial: f.dial, delay: slowHandshake}
+				require.NoError(t, f.open(ports.option()).put(within(t, time.Minute), "k"))
+				require.LessOrEqual(t, ports.dials.Load(), int64(3))
+				time.Sleep(20 * time.Second)
+				require.EqualValues(t, 1, ports.open.Load(), "only the session's connection stays open")
+			})
+		})
+	}
+}
+
+func TestQueriesAndWatchesKeepAnUnfinishedHandshake(t *testing.T) {
+	for name, call := range map[string]func(context.Context, *Client) error{
+		"query": func(ctx context.Context, c *Client) error { _, err := c.Settings(ctx); return err },
+		"watch": listConsistently,
+	} {
+		t.Run(name, func(t *testing.T) {
+			withLocks(t, func(t *testing.T, f *inboxFixture) {
+				ports := &busyPorts{delay: slowHandshake,
+					dial: func(ctx context.Context, _ string) (net.Conn, error) { return f.listener.Load().DialContext(ctx) }}
+				c, err := Open(t.Context(), WithPinnedEndpoints("127.0.0.1:1"), ports.option())
+				require.NoError(t, err)
+				defer func() { require.NoError(t, c.Close(t.Context())) }()
+				require.NoError(t, call(within(t, time.Minute), c))
+				require.LessOrEqual(t, ports.dials.Load(), int64(3))
+			})
+		})
+	}
+}
+
+func TestRegistrationRedirectsAndElectionsReuseConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(t, 3)
+		ports := &busyPorts{dial: f.dial}
+		c := f.open(ports.option())
+		require.NoError(t, c.put(testCtx(t), "k"))
+		require.EqualValues(t, 1, ports.dials.Load())
+
+		f.setLeader("nobody")
+		require.Error(t, c.put(within(t, 5*time.Second), "k"))
+		for _, leader := range []string{"n2", "n3", "n1"} {
+			f.setLeader(leader)
+			require.NoError(t, c.put(testCtx(t), "k"))
+		}
+		require.EqualValues(t, 3, ports.dials.Load())
+	})
+}
+
+func TestConnectionsToALeaderlessLoadBalancerAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(t, 1)
+		f.setScript(func(*fakeNode, *kvoncev1.Request) action { return refuse(kvoncev1.Code_NOT_READY) })
+		ports := &busyPorts{dial: f.dial}
+		c := f.open(ports.option())
+		for range 60 {
+			require.Error(t, c.put(within(t, time.Second), "k"))
+			synctest.Wait()
+			require.LessOrEqual(t, ports.open.Load(), int64(4))
+		}
+		require.Less(t, ports.dials.Load(), int64(25))
+	})
+}
+
+func TestClientEscapesFrozenNodesBehindLoadBalancers(t *testing.T) {
+	for name, endpoints := range map[string]int{"three endpoints": 3, "one endpoint": 1} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFakeCluster(t, endpoints)
+				ports := &busyPorts{dial: f.dial, delay: func(n int64) time.Duration {
+					if n <= 6 {
+						return time.Hour
+					}
+					return 0
+				}}
+				require.NoError(t, f.open(ports.option()).put(within(t, 30*time.Second), "k"))
+			})
+		})
+	}
+}
+
+func TestIdleClientReconnectsOnlyForACallOrKeepalive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(t, 1)
+		ports := &busyPorts{dial: f.dial}
+		c := f.open(ports.option(), WithTTL(5*time.Minute))
+		for range 2 {
+			require.NoError(t, c.put(testCtx(t), "k"))
+			ports.dials.Store(0)
+			f.stop()
+			time.Sleep(8 * time.Second)
+			require.Zero(t, ports.dials.Load())
+			f.nodes[0].start()
+		}
+		time.Sleep(2 * time.Minute)
+		require.Len(t, f.requests(func(r *kvoncev1.Request) bool { return r.GetTouch() != nil }), 1)
+	})
+}
+
+func TestOwnerOfAnEphemeralKeyReconnectsAtOnce(t *testing.T) {
+	withLocks(t, func(t *testing.T, f *inboxFixture) {
+		c, link := f.overFaultyLink(WithTTL(time.Hour))
+		_, err := c.Put(testCtx(t), "k", nil, Ephemeral())
+		require.NoError(t, err)
+		link.cut()
+		time.Sleep(time.Second)
+		require.Empty(t, connectedNode(c))
+		link.heal()
+		require.Eventually(t, func() bool { return connectedNode(c) != "" }, time.Second, 10*time.Millisecond)
+	})
+}

@@ -1,0 +1,54 @@
+package client
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+const (
+	// maxWatchSearches limits how many watches may search for a node concurrently. Otherwise, when
+	// thousands of watches lose their node at once, their attempts would queue up and time out.
+	maxWatchSearches = 256
+	// maxLockSearches is lower, because the watches of locks compete with their renewals.
+	maxLockSearches = 16
+	// failedSearchPause is how long a failed search keeps its slot. It bounds the rate of attempts
+	// during an outage, however many watches the client has.
+	failedSearchPause = 250 * time.Millisecond
+)
+
+// waitToSearch sleeps before a watch's next search for a node.
+func (w *watcher) waitToSearch(ctx context.Context) {
+	switch w.failures++; {
+	case w.forHolder && (w.started || w.failures > 1):
+		// After a failover, the renewals of all clients go first. Listing one key then costs less than
+		// catching up.
+		ttl := min(w.c.config.ttl, DefaultLockTTL)
+		w.c.sleep(ctx, ttl/2+rand.N(ttl))
+		w.mode, w.revision, w.lacking = kvoncev1.WatchRequest_LIST_AND_FOLLOW, 0, nil
+	case w.failures > immediateAttempts:
+		w.c.sleep(ctx, w.c.config.timing.reconnect.Delay(w.failures-immediateAttempts-1))
+	}
+}
+
+// searchInTurn searches for a node once a slot is free.
+func (w *watcher) searchInTurn(ctx context.Context, r *watchRound) *watchStream {
+	slots := w.c.watches.searches
+	if w.forHolder {
+		slots = w.c.watches.holderSearches
+	}
+	select {
+	case slots <- struct{}{}:
+	case <-ctx.Done():
+		return nil
+	}
+	s := w.search(ctx, r)
+	if s == nil && r.transient != nil && r.final == nil && len(w.lacking) == 0 {
+		time.AfterFunc(failedSearchPause, func() { <-slots })
+	} else {
+		<-slots
+	}
+	return s
+}

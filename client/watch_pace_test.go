@@ -1,0 +1,76 @@
+package client
+
+import (
+	"context"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+)
+
+func countWatchStreams(n *atomic.Int64) Option {
+	return WithDialOptions(grpc.WithChainStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc,
+		conn *grpc.ClientConn, method string, open grpc.Streamer, options ...grpc.CallOption) (grpc.ClientStream, error) {
+		if strings.HasSuffix(method, "/Watch") {
+			n.Add(1)
+		}
+		return open(ctx, desc, conn, method, options...)
+	}))
+}
+
+func TestLocksAreRenewedBeforeTheirWatchesRestart(t *testing.T) {
+	withLocks(t, func(t *testing.T, f *inboxFixture) {
+		var streams atomic.Int64
+		c, link := f.overFaultyLink(countWatchStreams(&streams))
+		locks := make([]*Lock, 50)
+		for i := range locks {
+			var err error
+			locks[i], err = c.Lock(testCtx(t), strconv.Itoa(i))
+			require.NoError(t, err)
+		}
+		allWatched := func() bool { return streams.Load() == int64(len(locks)) }
+		time.Sleep(time.Second)
+		require.True(t, allWatched())
+
+		streams.Store(0)
+		link.cut()
+		time.Sleep(2 * time.Second)
+		lifetime := locks[0].entry.lifetime
+		before := lifetime.validUntil()
+		link.heal()
+		require.Eventually(t, func() bool { return lifetime.validUntil().After(before) }, time.Minute, 10*time.Millisecond)
+		require.Zero(t, streams.Load())
+
+		require.Eventually(t, allWatched, time.Minute, time.Second)
+		for _, l := range locks {
+			require.NoError(t, l.Context().Err())
+			_, err := f.Delete(testCtx(t), l.Key())
+			require.NoError(t, err)
+			time.Sleep(monitorDelay)
+			require.ErrorIs(t, context.Cause(l.Context()), ErrLockLost)
+		}
+	})
+}
+
+func TestAttemptsInAnOutageDoNotGrowWithTheNumberOfWatches(t *testing.T) {
+	withLocks(t, func(t *testing.T, f *inboxFixture) {
+		var streams atomic.Int64
+		c, link := f.overFaultyLink(countWatchStreams(&streams))
+		link.cut()
+		var watches sync.WaitGroup
+		ctx := within(t, time.Second)
+		for range 1000 {
+			watches.Go(func() {
+				for range c.Watch(ctx, "k") {
+				}
+			})
+		}
+		watches.Wait()
+		require.LessOrEqual(t, streams.Load(), int64(5*maxWatchSearches))
+	})
+}

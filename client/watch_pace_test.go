@@ -63,7 +63,7 @@ func TestAttemptsInAnOutageDoNotGrowWithTheNumberOfWatches(t *testing.T) {
 		c, link := f.overFaultyLink(countWatchStreams(&streams))
 		link.cut()
 		var watches sync.WaitGroup
-		ctx := within(t, time.Second)
+		ctx := within(t, 900*time.Millisecond)
 		for range 1000 {
 			watches.Go(func() {
 				for range c.Watch(ctx, "k") {

@@ -76,7 +76,8 @@ func selectFleetCases(names string, override fleetCase) (cases []fleetCase, err 
 	return cases, nil
 }
 
-func (r fleetRun) run(ctx context.Context, dir string, port int) (err error) {
+// prepare issues the certificates and builds the programs.
+func (r *fleetRun) prepare(ctx context.Context, dir string, port int) (err error) {
 	if runtime.GOOS != "linux" {
 		return errors.New("the fleet benchmark needs Linux to read the CPU time and memory of the nodes")
 	}
@@ -87,7 +88,11 @@ func (r fleetRun) run(ctx context.Context, dir string, port int) (err error) {
 	if r.encryption, err = newEncryption(filepath.Join(dir, "certs")); err != nil {
 		return err
 	}
-	if err := r.build(ctx); err != nil {
+	return r.build(ctx)
+}
+
+func (r fleetRun) run(ctx context.Context, dir string, port int) error {
+	if err := r.prepare(ctx, dir, port); err != nil {
 		return err
 	}
 	return measureEach(ctx, r.cases, func(c fleetCase) (failures error) {

@@ -45,7 +45,7 @@ func TestScenarios(t *testing.T) {
 	for _, s := range selection() {
 		binary := binaries[s.Name]
 		t.Run(s.Name, func(t *testing.T) {
-			if !s.Race { // Nodes with the race detector need the whole machine, and would starve the others.
+			if !s.Race && !isExtended(s) { // Those need the whole machine, and would starve the others.
 				t.Parallel()
 			}
 			verdicts := run(t, s, binary, 1, machine.RLocker())

@@ -3,6 +3,7 @@
 package jepsen_test
 
 import (
+	"os"
 	"slices"
 	"testing"
 
@@ -17,9 +18,17 @@ import (
 // catches. Only the full run repeats them with real processes.
 var simulated = []string{"dropped-answers", "partitions", "delays"}
 
+// extendedVariable is set by ".ci/run --all", and adds the scenarios in extended. They need the whole
+// machine.
+const extendedVariable = "KVONCE_EXTENDED_TESTS"
+
+var extended = []string{"fleet"}
+
+func isExtended(s *scenario.Scenario) bool { return slices.Contains(extended, s.Name) }
+
 // runsOnEachCommit reports whether CI runs a scenario for every commit. The number of upgrades grows
 // with each release, so it upgrades only from the oldest and the newest. The exception is the only
-// scenario with a load balancer.
+// upgrade with a load balancer.
 func runsOnEachCommit(s *scenario.Scenario) bool {
 	if slices.Contains(simulated, s.Name) {
 		return false
@@ -37,6 +46,9 @@ func scenariosOnEachCommit() []*scenario.Scenario {
 func selection() []*scenario.Scenario {
 	if slow.Full() {
 		return scenario.All()
+	}
+	if os.Getenv(extendedVariable) == "" {
+		return slices.DeleteFunc(scenariosOnEachCommit(), isExtended)
 	}
 	return scenariosOnEachCommit()
 }

@@ -49,7 +49,7 @@ func All() []*Scenario {
 		stranger(), changeInDoubt(), succession(), recovery(),
 		archiveDisks(), archiveGenerations(), archiveCopy(), archiveDamage(), archiveTransfer(),
 		watchResets(), pausedHolders(),
-		batchLimits(), oneAddress(),
+		batchLimits(), oneAddress(), fleetFailover(),
 	})
 }
 

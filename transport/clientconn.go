@@ -40,8 +40,7 @@ func (p *clientConns) remove(c *clientConn) {
 	delete(p.conns, c)
 }
 
-// drain closes the connections that have not sent any data. Connections that are accepted later are
-// also closed.
+// drain closes the silent connections, and those that are accepted later.
 func (p *clientConns) drain() { p.closeIf((*clientConn).silent) }
 
 // closeAll closes all connections.
@@ -121,5 +120,6 @@ func (c *clientConn) Close() error {
 	return c.err
 }
 
-// silent reports whether the client has not sent any data yet.
-func (c *clientConn) silent() bool { return c.received.Load() == 0 }
+// silent reports whether either side has sent nothing yet, as while a TLS handshake is queued. No
+// request can have started on such a connection.
+func (c *clientConn) silent() bool { return c.received.Load() == 0 || c.sent.Load() == 0 }

@@ -40,7 +40,8 @@ const (
 	// budget is exhausted or its socket cannot send.
 	StallTimeout = 30 * time.Second
 
-	// ConnectionTimeout bounds connection setup, including the HTTP/2 handshake.
+	// ConnectionTimeout bounds connection setup, including the HTTP/2 handshake. It restarts after
+	// a TLS handshake has waited in the node's queue.
 	ConnectionTimeout = 5 * time.Second
 
 	// DefaultMaxConnections is the default for ServerOptions.MaxConnections.

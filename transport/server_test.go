@@ -15,6 +15,7 @@ import (
 	reflectionv1 "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvonce/kvonce/internal/wire/budget"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -200,6 +201,24 @@ func TestIdleConnectionDoesNotDelayStop(t *testing.T) {
 	server.GracefulStop(t.Context())
 	require.Less(t, time.Since(begin), ConnectionTimeout)
 	require.False(t, accepted())
+}
+
+func TestDrainClosesConnectionWithQueuedHandshake(t *testing.T) {
+	lis, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer lis.Close()
+	client, err := net.Dial("tcp", lis.Addr().String())
+	require.NoError(t, err)
+	defer client.Close()
+	conns := newClientConns()
+	c, err := clientListener{new(budget.Connections).Listen(lis, 1), conns}.Accept()
+	require.NoError(t, err)
+	_, err = client.Write([]byte("hello"))
+	require.NoError(t, err)
+	_, err = c.Read(make([]byte, 1))
+	require.NoError(t, err)
+	conns.drain()
+	require.Empty(t, conns.conns)
 }
 
 func TestFullServerServesOperatorsAndRejectsApplications(t *testing.T) {

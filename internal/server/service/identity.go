@@ -29,6 +29,8 @@ type Identity struct {
 	// CertificateEnd returns the expiry time of the node's certificate. If it is nil or returns the
 	// zero time, the node has no certificate.
 	CertificateEnd func() time.Time
+	// Handshakes counts the clients' queued and dropped TLS handshakes. It may be nil.
+	Handshakes func() (waiting int, dropped uint64)
 	// ConflictingCluster describes another live cluster that competes with this node's cluster. No
 	// alarm is raised if the function is nil or returns an empty string.
 	ConflictingCluster func() string

@@ -114,6 +114,9 @@ type Stats struct {
 	OpenToAll bool
 	// CertificateEnd is the expiry time of the node's certificate, or the zero time if it has none.
 	CertificateEnd time.Time
+	// HandshakesWaiting and HandshakesDropped describe the queue of clients' TLS handshakes.
+	HandshakesWaiting int
+	HandshakesDropped uint64
 	// SplitCluster reports that another live cluster competes with this one.
 	SplitCluster bool
 	// AuditLogFailing reports that the last write to the audit log failed or is stalled.
@@ -167,6 +170,9 @@ func (s *Service) Stats() Stats {
 		Memory: s.self.memory(), ContinuousBackup: s.self.continuousBackup(),
 		AuditLogFailing: s.audit.Err() != nil, AuditEventsLost: s.audit.Lost(),
 		BackupAgreement: s.self.backupAgreement(), Warnings: s.warnings(health.EveryWarning)}
+	if s.self.Handshakes != nil {
+		out.HandshakesWaiting, out.HandshakesDropped = s.self.Handshakes()
+	}
 	if s.self.DroppedLogLines != nil {
 		out.LogLinesDropped = s.self.DroppedLogLines()
 	}

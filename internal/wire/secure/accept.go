@@ -30,6 +30,8 @@ const tlsRecord = 22
 type peekedConn struct {
 	net.Conn
 	first []byte
+	// turnIn is set while the connection's handshake holds a turn in that queue.
+	turnIn *handshakeQueue
 }
 
 // NetConn returns the underlying connection, like tls.Conn.NetConn.
@@ -44,14 +46,27 @@ func (p *peekedConn) Read(b []byte) (int, error) {
 	return p.Conn.Read(b)
 }
 
+// Write ends the handshake's turn first, because a write can block on the client.
+func (p *peekedConn) Write(b []byte) (int, error) {
+	p.endTurn()
+	return p.Conn.Write(b)
+}
+
+func (p *peekedConn) endTurn() {
+	if p.turnIn != nil {
+		p.turnIn.release()
+		p.turnIn = nil
+	}
+}
+
 // detectTLS reads the first byte and reports whether it starts a TLS handshake. The returned
 // connection replays that byte.
-func detectTLS(c net.Conn) (isTLS bool, rest net.Conn, err error) {
+func detectTLS(c net.Conn) (isTLS bool, rest *peekedConn, err error) {
 	first := make([]byte, 1)
 	if _, err := c.Read(first); err != nil {
 		return false, nil, err
 	}
-	return first[0] == tlsRecord, &peekedConn{c, first}, nil
+	return first[0] == tlsRecord, &peekedConn{Conn: c, first: first}, nil
 }
 
 // AcceptNode accepts a connection from another node. If the peer uses TLS, AcceptNode completes the
@@ -75,6 +90,7 @@ func (k *Keys) accept(c net.Conn, config func() *tls.Config) (net.Conn, error) {
 	case isTLS && k.noCertificate():
 		return c, k.mismatchError()
 	case isTLS:
+		defer rest.endTurn()
 		encrypted := tls.Server(rest, config())
 		return encrypted, encrypted.Handshake()
 	}

@@ -51,6 +51,8 @@ type Keys struct {
 	required func() bool
 	log      *slog.Logger
 
+	handshakes handshakeQueue
+
 	mu        sync.Mutex
 	active    *keyMaterial
 	lastCheck time.Time

@@ -32,7 +32,8 @@ func (e dualCredentials) ServerHandshake(c net.Conn) (net.Conn, credentials.Auth
 	case isTLS && e.keys.noCertificate():
 		return nil, nil, rejectConn(c, e.keys.mismatchError())
 	case isTLS:
-		return credentials.NewTLS(e.keys.clientPortConfig()).ServerHandshake(rest)
+		defer rest.endTurn()
+		return credentials.NewTLS(e.keys.clientPortConfig(grpcPort)).ServerHandshake(rest)
 	}
 	c, info, err := e.TransportCredentials.ServerHandshake(rest)
 	return c, plaintextInfo{info, e.keys}, err
@@ -58,9 +59,12 @@ func (e dualCredentials) Clone() credentials.TransportCredentials { return e }
 
 // clientPortConfig returns the TLS configuration for connections from clients. A client certificate
 // is optional, but is verified if present.
-func (k *Keys) clientPortConfig() *tls.Config {
+func (k *Keys) clientPortConfig(p port) *tls.Config {
 	config := k.current().config()
 	config.ClientAuth = tls.VerifyClientCertIfGiven
+	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		return nil, k.handshakes.admit(hello, p)
+	}
 	return config
 }
 

@@ -32,6 +32,7 @@ func (k *Keys) ServeHTTP(s *http.Server, l net.Listener) error {
 		}
 		next.ServeHTTP(w, r)
 	})
+	defer k.handshakes.dropWaiting(httpPort) // A shutdown would wait for them.
 	return s.Serve(httpListener{l, k})
 }
 
@@ -65,7 +66,7 @@ type lazyTLSConn struct {
 // Read implements net.Conn.
 func (u *lazyTLSConn) Read(b []byte) (int, error) {
 	u.once.Do(func() {
-		c, err := u.keys.accept(u.Conn, u.keys.clientPortConfig)
+		c, err := u.keys.accept(u.Conn, func() *tls.Config { return u.keys.clientPortConfig(httpPort) })
 		u.err = err
 		u.detected.Store(&c)
 	})

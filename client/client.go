@@ -229,6 +229,9 @@ func (c *Client) begin(ctx context.Context, x *call) *Error {
 		err.Cause = grace.ContextError(ctx)
 		return err
 	}
+	if deadline, ok := ctx.Deadline(); ok {
+		x.setDeadline(&c.config, deadline, time.Now())
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err := c.engine.add(x); err != nil {

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"container/list"
 	"errors"
 	"fmt"
 	"slices"
@@ -43,7 +42,7 @@ type engine struct {
 	streams map[*stream]struct{}
 	// writes holds the writes that have no sequence number yet. others holds the reads and
 	// unregistered commands that have not been sent yet.
-	writes, others list.List
+	writes, others sendQueue
 	// resends holds the writes that need another attempt, and retries holds all other such calls.
 	resends, retries resendQueue
 
@@ -104,21 +103,23 @@ func (e *engine) add(c *call) *Error {
 	}
 	e.open++
 	c.dials = e.dials
-	if c.kind == kindWrite {
-		c.enqueue(&e.writes)
-	} else {
-		c.enqueue(&e.others)
-	}
+	c.enqueue(e.sendQueueOf(c))
 	return nil
 }
 
-func (c *call) enqueue(l *list.List) { c.waitList, c.element = l, l.PushBack(c) }
+func (e *engine) sendQueueOf(c *call) *sendQueue {
+	if c.kind == kindWrite {
+		return &e.writes
+	}
+	return &e.others
+}
+
+func (c *call) enqueue(q *sendQueue) { c.waitList, c.element = q, q.PushBack(c) }
 
 // dequeue removes a call from whichever queue it is in.
 func (e *engine) dequeue(c *call) {
 	if c.element != nil {
-		c.waitList.Remove(c.element)
-		c.element = nil
+		c.waitList.remove(c)
 	}
 	e.queueOf(c).remove(c)
 }
@@ -262,6 +263,8 @@ func (e *engine) waitError(c *call) *Error {
 		return c.fail(CodeUnavailable, NotApplied, "no connection: "+describeConnError(e.connErr.Error()))
 	case e.id != nil && c.kind == kindWrite && !e.hasCapacity():
 		return c.fail(CodeWindowFull, NotApplied, "too many earlier requests are unresolved")
+	case e.stream.loadOf(c).overloaded:
+		return c.fail(CodeNotSent, NotApplied, "the cluster responds too slowly for this rate of calls; send fewer")
 	}
 	return c.fail(CodeNotSent, NotApplied, "")
 }
@@ -329,7 +332,7 @@ func (e *engine) reissue(c *call) {
 			break
 		}
 	}
-	c.waitList = &e.writes
+	c.waitList, e.writes.passed = &e.writes, nil
 	if before == nil {
 		c.element = e.writes.PushBack(c)
 	} else {
@@ -391,7 +394,7 @@ func (e *engine) close() {
 
 // failUnsent fails all calls that have not been sent yet.
 func (e *engine) failUnsent(code Code, message string) {
-	for _, l := range []*list.List{&e.writes, &e.others} {
+	for _, l := range []*sendQueue{&e.writes, &e.others} {
 		for l.Len() > 0 {
 			c := l.Front().Value.(*call)
 			e.finish(c, nil, c.fail(code, NotApplied, message), 0)

@@ -36,6 +36,12 @@ type call struct {
 	read    *kvoncev1.Read
 	// conditional reports whether a failed comparison is returned as an error.
 	conditional bool
+	// sheddable reports that newer calls may overtake this kind of request under overload.
+	sheddable bool
+	// deadline is when the caller stops waiting, and timeout how long it waits in all. Both are zero
+	// for a call that always keeps its turn.
+	deadline time.Time
+	timeout  time.Duration
 	// fences is the number of lock checks at the start of the command. Their results are hidden
 	// from the caller.
 	fences int
@@ -92,7 +98,7 @@ type call struct {
 	// The call's queue position: in a list of unsent calls (element, waitList), or in a resend
 	// queue (index, due).
 	element  *list.Element
-	waitList *list.List
+	waitList *sendQueue
 	index    int // heap index in the resend queue, or -1
 	due      time.Time
 
@@ -112,6 +118,7 @@ func newCommand(k kind, cmd command) *call {
 	c := newCall(k, cmd.op)
 	c.command, c.conditional, c.fences = cloneCommand(cmd.pb, cmd.opaque), cmd.conditional, cmd.fences
 	c.size += c.command.SizeVT()
+	c.sheddable = isSheddable(cmd.pb)
 	if k == kindWrite {
 		c.salt = newSalt()
 	}
@@ -135,7 +142,7 @@ func cloneCommand(c *kvoncev1.Command, opaque bool) *kvoncev1.Command {
 
 func newRead(op string, r *kvoncev1.Read) *call {
 	c := newCall(kindRead, op)
-	c.read = r
+	c.read, c.sheddable = r, true
 	c.size += r.SizeVT()
 	return c
 }

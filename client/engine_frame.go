@@ -163,11 +163,11 @@ func (f *frame) sendDue(q *resendQueue) {
 // sendUnsequenced adds the first attempts of reads and unregistered commands to the frame.
 func (f *frame) sendUnsequenced() {
 	for f.e.others.Len() > 0 {
-		c := f.e.others.Front().Value.(*call)
-		if !f.hasCapacity(c.size) {
+		c := f.e.others.next(&f.s.otherLoad, f.now)
+		if c == nil || !f.hasCapacity(c.size) {
 			return
 		}
-		f.e.dequeue(c)
+		f.e.others.take(c)
 		f.send(c)
 	}
 }
@@ -184,11 +184,11 @@ func (f *frame) sendNewWrites() {
 		return
 	}
 	for e.writes.Len() > 0 && e.hasCapacity() {
-		c := e.writes.Front().Value.(*call)
-		if !f.hasCapacity(c.size) {
+		c := e.writes.next(&f.s.writeLoad, f.now)
+		if c == nil || !f.hasCapacity(c.size) {
 			return
 		}
-		e.dequeue(c)
+		e.writes.take(c)
 		if c.cluster != nil && !bytes.Equal(c.cluster, e.id.incarnation) {
 			e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), 0)
 			continue

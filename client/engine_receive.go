@@ -15,6 +15,7 @@ func (e *engine) receive(s *stream, r *kvoncev1.Response, now time.Time) {
 		return
 	}
 	s.term = max(s.term, r.GetTerm())
+	e.measure(s, f, r, now)
 	s.checkAuth(f.call, r)
 	e.checkCode(r)
 	e.checkNode(s, f.kind, r, now)

@@ -40,6 +40,8 @@ type stream struct {
 	bytes   int
 	// writes counts the pending attempts for which isWrite is true.
 	writes int
+	// writeLoad and otherLoad cover the calls from engine.writes and engine.others.
+	writeLoad, otherLoad load
 
 	// authenticated reports that the node has accepted a request with this stream's token.
 	authenticated bool
@@ -85,6 +87,8 @@ type attempt struct {
 	at   time.Time
 	// transfer is the time that the attempt and those ahead of it would take at minBandwidth.
 	transfer time.Duration
+	// depth is the value of load.inFlight just after the attempt was sent.
+	depth int
 }
 
 func (f attempt) isWrite() bool {
@@ -120,15 +124,25 @@ func (s *stream) send(f attempt) uint64 {
 		s.writes++
 	}
 	f.transfer = s.transferTime()
-	s.pending[s.lastTag] = f
 	if f.call != nil {
+		l := s.loadOf(f.call)
+		l.inFlight++
+		f.depth = l.inFlight
 		f.call.attempts.send()
 		s.slowdowns = max(s.slowdowns, min(f.call.timeouts, maxSlowdowns))
 		if f.call.sent.IsZero() {
 			f.call.sent = f.at
 		}
 	}
+	s.pending[s.lastTag] = f
 	return s.lastTag
+}
+
+func (s *stream) loadOf(c *call) *load {
+	if c.kind == kindWrite {
+		return &s.writeLoad
+	}
+	return &s.otherLoad
 }
 
 // take removes and returns the attempt with the given tag.
@@ -136,6 +150,9 @@ func (s *stream) take(tag uint64, now time.Time) (attempt, bool) {
 	f, ok := s.pending[tag]
 	delete(s.pending, tag)
 	s.bytes -= f.size
+	if f.call != nil {
+		s.loadOf(f.call).inFlight--
+	}
 	if ok && tag != s.probeTag {
 		if f.isWrite() {
 			s.writes--

@@ -73,7 +73,8 @@ func (c *Client) Settings(ctx context.Context) ([]*kvoncev1.SettingInfo, error) 
 }
 
 // TransferLeader transfers leadership to the voter with the given id, or to the most up-to-date
-// voter if id is empty. It returns the new leader as reported by the old leader.
+// voter if id is empty. It returns the new leader as reported by the old leader. It waits for the
+// given voter to catch up, and returns [ErrRefused] if it is still behind near the deadline of ctx.
 func (c *Client) TransferLeader(ctx context.Context, id string) (*kvoncev1.Leader, error) {
 	for attempt := 0; ; attempt++ {
 		conn, err := c.dialLeader(ctx, attempt)

@@ -169,6 +169,9 @@ func (s *Service) transfer(ctx context.Context, r *kvoncev1.TransferLeaderReques
 	if r.GetNodeId() == s.self.ID {
 		return &kvoncev1.TransferLeaderResponse{Leader: k.Leader()}, nil
 	}
+	if err := s.awaitTarget(ctx, k, r.GetNodeId()); err != nil {
+		return nil, err
+	}
 	if err := k.TransferTo(ctx, r.GetNodeId()); errors.Is(err, raftguard.ErrTransferOpen) {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	} else if err != nil {

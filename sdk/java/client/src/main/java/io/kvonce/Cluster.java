@@ -30,12 +30,17 @@ final class Cluster {
     // These are platform threads, so that busy handlers cannot starve a lease's renewal.
     static final ExecutorService THREADS = Executors.newCachedThreadPool(Cluster::daemon);
 
+    /** HttpClient opens a connection per concurrent request, and a node serves at most 256 requests at once. */
+    static final int MAX_CALLS = 100;
+
     private static final int MAX_COMPLETIONS = 1000;
     private static final int MAX_ORPHANS = 100;
     private static final long RETRY_PAUSE_MILLIS = 500;
 
     final List<String> urls;
     final Set<Registration> registrations = ConcurrentHashMap.newKeySet();
+    final Semaphore calls = new Semaphore(MAX_CALLS, true);
+    final Semaphore urgentCalls = new Semaphore(MAX_CALLS, true);
     private final HttpClient http;
     private final @Nullable Token token;
     private final AtomicInteger preferred;

@@ -135,6 +135,7 @@ final class Delivery {
     Decision call(String call, long fence, Json fields, long timeout) {
         Request<Decision> request = request(call, Json.of("fence", fence).putAll(fields));
         request.shielded = true;
+        request.urgent = true;
         return request.call(cluster, timeout);
     }
 

@@ -137,6 +137,12 @@ final class History<T> {
                 : new KvonceException("NOT_SENT", request.unsentOutcome, Action.RETRY, text, null).withStatus(status);
     }
 
+    KvonceException queueTimeout() {
+        String text = "timed out in the client's queue, because too many calls are in flight";
+        return maybeApplied ? KvonceException.unknown("TOO_MANY_WAITING", text, null)
+                : new KvonceException("TOO_MANY_WAITING", request.unsentOutcome, Action.RETRY, text, null);
+    }
+
     KvonceException giveUp() {
         String text = (maybeApplied ? "the request may have been applied: " : "no node is available: ")
                 + String.join("; ", failures.values());

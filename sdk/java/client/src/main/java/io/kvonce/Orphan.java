@@ -17,6 +17,7 @@ final class Orphan {
         this.delivery = delivery;
         this.begin = begin;
         begin.shielded = true;
+        begin.urgent = true;
     }
 
     void giveBack() {
@@ -24,6 +25,7 @@ final class Orphan {
         if (tryOnce(timeout)) {
             return;
         }
+        begin.urgent = false; // Background retries must leave the slots to renewals.
         // A short lease may start only after a stall, so this lasts at least the default lease.
         long deadline = Durations.now() + Math.max(delivery.options.leaseMillis, 60_000);
         // A node that resumes may apply a queued "begin" just after the first success.

@@ -144,6 +144,7 @@ final class Registration {
         Request<Json> request = new Request<>(Request.Kind.READ, "POST", "/v1/clients/" + name + "?" + query,
                 Bytes.EMPTY, response -> Json.parse(response.body()));
         request.headers.put(SECRET_HEADER, secret);
+        request.urgent = true;
         return request;
     }
 }

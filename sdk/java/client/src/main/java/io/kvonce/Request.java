@@ -8,6 +8,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.function.Function;
@@ -32,6 +33,8 @@ final class Request<T> {
     Outcome unsentOutcome = Outcome.NOT_APPLIED;
     /** If set, an interrupt does not end the call, because it records work that was done. */
     boolean shielded;
+    /** If set, the call does not wait behind ordinary calls, because it renews or ends a lease. */
+    boolean urgent;
     /** If positive, the next node is tried after at most this long, and slow attempts stay in flight. */
     long patienceMillis;
     /** Returns text to append to the target of the next attempt. It may throw to end the call. */
@@ -56,7 +59,13 @@ final class Request<T> {
     T call(Cluster cluster, long timeoutMillis, History<T> history) {
         long deadline = Durations.now() + timeoutMillis;
         interrupted = false;
+        Semaphore slots = urgent ? cluster.urgentCalls : cluster.calls;
+        // A call that started at its deadline would only lose its connection, and make the outcome unknown.
+        boolean admitted = acquire(slots, deadline - timeoutMillis / 10);
         try {
+            if (!admitted) {
+                throw isCancelled() ? history.cancelled() : history.queueTimeout();
+            }
             return retry(cluster, history, timeoutMillis, deadline);
         } catch (KvonceException e) {
             // Once the lease of a "begin" has expired, only a slow attempt can reveal its fencing token.
@@ -67,10 +76,25 @@ final class Request<T> {
         } finally {
             slow.forEach(attempt -> attempt.cancel(true));
             slow.clear();
+            if (admitted) {
+                slots.release();
+            }
             if (interrupted) {
                 Thread.currentThread().interrupt();
             }
         }
+    }
+
+    /** Waits for a slot, which covers all attempts of the call. */
+    private boolean acquire(Semaphore slots, long until) {
+        while (!isCancelled()) {
+            try {
+                return slots.tryAcquire(until - Durations.now(), TimeUnit.MILLISECONDS);
+            } catch (InterruptedException e) {
+                interrupted = true;
+            }
+        }
+        return false;
     }
 
     private T retry(Cluster cluster, History<T> history, long timeout, long deadline) {

@@ -20,6 +20,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Future;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -120,6 +121,41 @@ class ClientTest {
         assertThrows(KvonceException.class, () -> request.call(cluster, 60_000));
         assertTrue(Thread.interrupted());
         assertEquals(before, cluster.rotation());
+    }
+
+    @Test
+    void excessCallsWaitButCompletionsDoNot() throws Exception {
+        CompletableFuture<String> reply = new CompletableFuture<>();
+        List<Future<?>> calls = new ArrayList<>();
+        try {
+            client.once("c", MESSAGE, DEFAULTS, attempt -> {
+                for (int i = 0; i < Cluster.MAX_CALLS; i++) {
+                    calls.add(startBlockedCall("blocked" + i, reply));
+                }
+            });
+            assertTrue(requests.containsKey("complete/c/m"));
+            Client hurried = client.withTimeout(Duration.ofMillis(50));
+            KvonceException error = Checks.failsWith("TOO_MANY_WAITING", () -> hurried.put("k", "v"));
+            assertEquals(Outcome.NOT_APPLIED, error.outcome());
+            calls.add(Cluster.THREADS.submit(() -> client.once("c", Message.of("queued"), DEFAULTS, attempt -> { })));
+        } finally {
+            reply.complete(GRANTED);
+        }
+        for (Future<?> call : calls) {
+            call.get();
+        }
+    }
+
+    /** Returns once the node has received the call. */
+    private Future<?> startBlockedCall(String key, CompletableFuture<String> reply) {
+        Semaphore arrived = new Semaphore(0);
+        replies.put("begin/c/" + key, () -> {
+            arrived.release();
+            return reply.join();
+        });
+        Future<?> call = Cluster.THREADS.submit(() -> client.once("c", Message.of(key), DEFAULTS, attempt -> { }));
+        arrived.acquireUninterruptibly();
+        return call;
     }
 
     @Test

@@ -1,5 +1,6 @@
 import asyncio
 import contextlib
+import http.server
 import itertools
 import json
 import socket
@@ -220,3 +221,31 @@ def test_an_outage_is_logged_once(monkeypatch, caplog):
         assert next(watch).revision == 2
     [message] = [text for text in caplog.messages if "a watch is still reconnecting" in text]
     assert "connection refused" in message
+
+
+class LeaderlessNode(http.server.BaseHTTPRequestHandler):
+    """Rejects three requests, and then starts a stream."""
+
+    protocol_version = "HTTP/1.1"
+
+    def do_GET(self):
+        self.server.callers.append(self.client_address)
+        ready = len(self.server.callers) > 3
+        body = start(1) + change(2) if ready else b'{"code": "NOT_READY", "outcome": "refused", "detail": "no leader"}'
+        self.send_response(200 if ready else 503)
+        self.send_header("Content-Type", "text/event-stream" if ready else "application/problem+json")
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+def test_retries_after_a_rejection_reuse_the_connection(take):
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), LeaderlessNode) as server:
+        server.callers = []
+        server.client = lambda kind=kvonce.Client: kind(f"http://127.0.0.1:{server.server_port}", timeout=60)
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            assert len(take(server, 1, key="k")) == 1
+        finally:
+            server.shutdown()
+    assert server.callers == server.callers[:1] * 4

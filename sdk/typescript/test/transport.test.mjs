@@ -177,6 +177,14 @@ timedTest("calls beyond the limit queue, and leave the queue on a timeout or abo
   assert.equal(requests.length, 250);
 });
 
+timedTest("a queued call is not sent just before its deadline", async () => {
+  const { client, requests } = fakeClient(after(1000, noContent));
+  const writes = Array.from({ length: 100 }, () => client.put("k", "v"));
+  await assert.rejects(client.put("k", "v", { timeoutMs: 1050 }), { code: "TOO_MANY_WAITING", outcome: "refused" });
+  await Promise.all(writes);
+  assert.equal(requests.length, 100);
+});
+
 timedTest("the token is sent, but never shown", async () => {
   const echo = (request) => text(502, request.headers.Authorization)();
   const { client, requests } = fakeClient(echo, { token: "s3cret\n" });

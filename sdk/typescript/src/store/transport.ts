@@ -33,9 +33,11 @@ export class Transport {
   ): Promise<T> {
     const deadline = performance.now() + limits.timeoutMs;
     const limiter = request.urgent ? this.#urgentCalls : this.#calls;
-    if (!(await limiter.acquire(deadline, limits.signal))) {
+    // A call that started at its deadline would only lose its connection, and make the outcome unknown.
+    const waitMs = Math.ceil(limits.timeoutMs * 0.9);
+    if (!(await limiter.acquire(performance.now() + waitMs, limits.signal))) {
       if (limits.signal?.aborted) throw failures.cancelled(limits.signal.reason);
-      throw failures.queueTimeout(limits.timeoutMs);
+      throw failures.queueTimeout(waitMs);
     }
     try {
       const attempt = (endpoint: string, signal: AbortSignal) => this.#attempt(endpoint, request, signal);

@@ -25,6 +25,8 @@ class AsyncWatch:
     def __init__(self, state: WatchState, context: ssl.SSLContext, transport: httpx.AsyncBaseTransport | None) -> None:
         self._state, self._context, self._transport = state, context, transport
         self._connection = AsyncExitStack()
+        # The transport of each node that rejected the watch, so that a retry needs no TLS handshake.
+        self._idle: dict[tuple[str, bytes], httpx.AsyncBaseTransport] = {}
         self._chunks: AsyncIterator[bytes] | None = None
         self._wait: asyncio.Timeout | None = None
         self._closed = False
@@ -58,34 +60,39 @@ class AsyncWatch:
     async def _advance(self) -> None:
         if self._wait:
             raise RuntimeError("another task is already reading this watch")
-        keep = False
+        keep = retrying = False
         try:
             self._state.check()
             step = None if self._chunks else self._state.connect()
             async with asyncio.timeout(step.delay + step.timeout if step else self._state.silence_limit) as self._wait:
                 await (self._open(step) if step else self._read())
-            keep = self._state.connected
+            keep, retrying = self._state.connected, True
         except NETWORK_ERRORS as error:  # includes TimeoutError
             self._state.disconnect(error)
+            retrying = True
         finally:
             self._wait = None
             if not keep or self._closed:
-                await self._disconnect()
+                await self._disconnect(retrying)
 
     async def _open(self, step: Connect) -> None:
         await asyncio.sleep(step.delay)
-        transport = self._transport
+        transport, node = self._transport, (step.request.url.scheme, step.request.url.netloc)
         if not transport:
-            transport = httpx.AsyncHTTPTransport(**transport_options(self._context))
+            transport = self._idle.pop(node, None) or httpx.AsyncHTTPTransport(**transport_options(self._context))
             self._connection.push_async_callback(transport.aclose)
         step.request.extensions["trace"] = partial(self._trace, CancellationGuard())
         response = await transport.handle_async_request(step.request)
         self._connection.push_async_callback(response.aclose)
         if is_event_stream(response):
             self._chunks = response.aiter_bytes()
+            await self._close_idle()
         else:
             await response.aread()
             self._state.reject(response)
+            if not self._transport:
+                self._idle[node] = transport
+                self._connection.pop_all()
 
     async def _trace(self, guard: CancellationGuard, event: str, info: dict[str, Any]) -> None:
         await guard.trace(event, info)
@@ -100,6 +107,12 @@ class AsyncWatch:
         else:
             self._state.feed(chunk)
 
-    async def _disconnect(self) -> None:
+    async def _disconnect(self, retrying: bool = False) -> None:
         self._chunks = None
         await self._connection.pop_all().aclose()
+        if self._closed or not retrying:
+            await self._close_idle()
+
+    async def _close_idle(self) -> None:
+        while self._idle:
+            await self._idle.popitem()[1].aclose()

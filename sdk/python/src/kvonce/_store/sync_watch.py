@@ -49,6 +49,7 @@ class Watch:
             try:
                 if not self._busy:
                     self._drop_stream()
+                    self._connector.close_idle()
             finally:
                 self._reading.release()
 
@@ -60,10 +61,15 @@ class Watch:
                 self._stream = self._stream or self._connector.stream(self._state.connect())
                 next(self._stream, None)
                 keep = self._state.connected
+            except BaseException:
+                self._connector.close_idle()
+                raise
             finally:
                 self._busy = False
                 if not keep or self._connector.closed:
                     self._drop_stream()
+                if keep or self._connector.closed:
+                    self._connector.close_idle()
 
     def _drop_stream(self) -> None:
         stream, self._stream = self._stream, None
@@ -78,6 +84,9 @@ class _Connector:
         self._state, self._context, self._transport = state, context, transport
         self._closed = threading.Event()
         self._socket: socket.socket | None = None
+        # The transport and network stream of each node that rejected the watch, as during an
+        # election. Without them, every retry would cost the node a TLS handshake.
+        self._idle: dict[tuple[str, bytes], tuple[httpx.BaseTransport, Any]] = {}
 
     @property
     def closed(self) -> bool:
@@ -89,16 +98,27 @@ class _Connector:
             with suppress(OSError):  # it is already closed
                 connection.shutdown(socket.SHUT_RDWR)
 
+    def close_idle(self) -> None:
+        while self._idle:
+            _, (transport, _) = self._idle.popitem()
+            transport.close()
+
     def stream(self, step: Connect) -> Generator[None, None, None]:
         """Pass one response to the state, and yield after each chunk."""
         if self._closed.wait(step.delay):
             return
+        node = step.request.url.scheme, step.request.url.netloc
+        self._socket = None
         try:
-            with ExitStack() as stack:
-                response = self._open(step, stack)
+            with ExitStack() as owner, ExitStack() as stack:
+                transport = self._transport or owner.enter_context(self._take(node, stack))
+                response = self._open(step, transport, stack)
                 if not is_event_stream(response):
                     response.read()
                     self._state.reject(response)
+                    if not self._transport:
+                        self._idle[node] = transport, response.extensions["network_stream"]
+                        owner.pop_all()
                     return
                 for chunk in response.iter_bytes():
                     self._state.feed(chunk)
@@ -108,15 +128,21 @@ class _Connector:
         else:
             self._state.disconnect(None)
 
-    def _open(self, step: Connect, stack: ExitStack) -> httpx.Response:
+    def _take(self, node: tuple[str, bytes], stack: ExitStack) -> httpx.BaseTransport:
+        if node not in self._idle:
+            return httpx.HTTPTransport(**transport_options(self._context))
+        transport, network_stream = self._idle.pop(node)
+        with suppress(OSError):  # the connection is closed, so the transport opens another
+            self._track(network_stream, stack)
+        return transport
+
+    def _open(self, step: Connect, transport: httpx.BaseTransport, stack: ExitStack) -> httpx.Response:
         def trace(event: str, info: dict[str, Any]) -> None:
             if event == "connection.connect_tcp.complete":
                 self._track(info["return_value"], stack)
 
-        transport = self._transport or stack.enter_context(httpx.HTTPTransport(**transport_options(self._context)))
         timeouts = dict.fromkeys(("connect", "read", "write", "pool"), step.timeout)
         step.request.extensions.update(timeout=timeouts, trace=trace)
-        self._socket = None
         response = stack.enter_context(closing(transport.handle_request(step.request)))
         timeouts["read"] = self._state.silence_limit  # httpcore looks it up again for the body
         if not self._socket and "network_stream" in response.extensions:  # a reused connection

@@ -22,7 +22,7 @@ func WithToken(token string) Option {
 }
 
 // WithTokenFile is like [WithToken], but reads the token from a file. The file is read for each
-// connection, and again whenever the token is rejected. Surrounding white space and a UTF-8 byte
+// stream, and again whenever the token is rejected. Surrounding white space and a UTF-8 byte
 // order mark are ignored. If the file is a pipe, it is read only once.
 func WithTokenFile(path string) Option {
 	read := func() (string, error) {

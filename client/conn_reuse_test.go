@@ -175,3 +175,24 @@ func TestOwnerOfAnEphemeralKeyReconnectsAtOnce(t *testing.T) {
 		require.Eventually(t, func() bool { return connectedNode(c) != "" }, time.Second, 10*time.Millisecond)
 	})
 }
+
+// Without a token, a certificate may identify the client, and only a new connection reads it again.
+func TestRejectedCredentialsNeedANewConnectionOnlyWithoutAToken(t *testing.T) {
+	for wantDials, options := range map[int64][]Option{1: {WithToken("token")}, 2: nil} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFakeCluster(t, 3)
+			ports := &busyPorts{dial: f.dial}
+			c := f.open(append(options, ports.option())...)
+			require.NoError(t, c.put(testCtx(t), "k"))
+			var rejected atomic.Bool
+			f.setScript(func(*fakeNode, *kvoncev1.Request) action {
+				if rejected.Swap(true) {
+					return serve
+				}
+				return refuse(kvoncev1.Code_UNAUTHENTICATED)
+			})
+			require.NoError(t, c.put(testCtx(t), "k"))
+			require.Equal(t, wantDials, ports.dials.Load())
+		})
+	}
+}

@@ -23,6 +23,8 @@ type network struct {
 	conns     map[*conn]bool
 	links     map[[2]string]*link
 	latency   time.Duration
+	// acceptTime is how long a listener takes to accept each connection of a client.
+	acceptTime time.Duration
 }
 
 // link is one direction between two hosts. Their connections share it.
@@ -77,6 +79,19 @@ func (n *network) limit(from, to string, bytesPerSecond int) {
 
 // delay sets the one-way latency of all links.
 func (n *network) delay(latency time.Duration) { n.change(func() { n.latency = latency }) }
+
+// slowAccepts makes each listener accept the clients' connections one at a time, as a node does whose
+// CPU is busy with handshakes. A connection takes that time even if its client has closed it.
+func (n *network) slowAccepts(each time.Duration) { n.change(func() { n.acceptTime = each }) }
+
+func (n *network) timeToAccept(c *conn) time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if c.peer.host.name != clientHost {
+		return 0
+	}
+	return n.acceptTime
+}
 
 // heal undoes cut, limit and delay.
 func (n *network) heal() {
@@ -175,6 +190,7 @@ func (l *listener) Close() error   { l.close(); return nil }
 func (l *listener) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.backlog:
+		time.Sleep(l.host.network.timeToAccept(c))
 		return c, nil
 	case <-l.open.Done():
 		return nil, net.ErrClosed

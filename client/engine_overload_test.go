@@ -344,3 +344,14 @@ func TestOverloadEndsOnALinkThatStaysSlower(t *testing.T) {
 		require.Zero(t, f.failed(), "at %d ms", roundTrip)
 	}
 }
+
+func TestOverloadAlternatesBetweenProtectedAndOtherCalls(t *testing.T) {
+	m := newLoadModel(1)
+	e := m.engines[0]
+	e.stream.writeLoad = load{overloaded: true, timeout: time.Second}
+	short, endless := m.offer(modelPut, 0, time.Second), m.offer(modelPut, 0, 0)
+	m.begin(short, 2)
+	m.begin(endless, 2)
+	m.send(e, e.stream)
+	requireSentInOrder(t, []*call{endless.calls[0], short.calls[1], endless.calls[1], short.calls[0]})
+}

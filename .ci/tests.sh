@@ -100,7 +100,8 @@ compatibility() {
 }
 
 scenarios() {
-	full_run -parallel 3 -run '^TestScenarios$' ./jepsen # they wait most of the time
+	KVONCE_EXTENDED_TESTS=$extended full_run -parallel 3 -run '^TestScenarios$' ./jepsen # they wait most of the time
+	if [ -n "$extended" ]; then passed TestScenarios/fleet; fi
 	show_skips
 	grep -q -- '--- PASS: TestScenarios/upgrade' "$log" || { echo "an upgrade scenario must run in CI"; return 1; }
 	none_skipped TestScenarios/upgrade

@@ -20,6 +20,9 @@ const (
 	saturatingWrites = 1024
 	// gentleJoins is how many clients of a process connect at a time during a warm-up.
 	gentleJoins = 4
+	// fleetSettleTime outlasts the connections that a client keeps from its first search for the leader.
+	// They would spare it a handshake after the fault.
+	fleetSettleTime = 11 * time.Second
 )
 
 // fleetCase is one situation that the fleet command measures.
@@ -133,6 +136,9 @@ func recoveryFrom(fault fleetFault) func(*fleetTrial, context.Context) error {
 		if err := t.warmUp(ctx, "Offer", t.rate); err != nil {
 			return err
 		}
+		if err := t.settle(ctx); err != nil {
+			return err
+		}
 		if steady, err := t.awaitRate(ctx, time.Now(), t.hold/2); err != nil || steady == never {
 			return cmp.Or(err, errors.New("the cluster does not sustain the rate even before the fault"))
 		}
@@ -154,10 +160,21 @@ func (t *fleetTrial) warmUp(ctx context.Context, load string, size any) error {
 	if seconds, err := t.await(ctx, stallTimeout, t.allJoined); err != nil || seconds == never {
 		return cmp.Or(err, fmt.Errorf("only %d clients wrote during the warm-up: %s", t.total.Joined, t.total.LastError))
 	}
-	t.reportMemory(ctx)
 	t.counted = fleet.Progress{}
 	t.cluster.limitCPU(t.cpu)
 	return t.drivers.start(ctx, load, size)
+}
+
+// settle measures a large fleet's memory once only its lasting connections are open.
+func (t *fleetTrial) settle(ctx context.Context) error {
+	if t.clients < clientsForMemory {
+		return nil
+	}
+	t.cluster.limitCPU(0)
+	defer t.cluster.limitCPU(t.cpu)
+	_, err := t.await(ctx, fleetSettleTime, func() bool { return false })
+	t.reportMemory(ctx)
+	return err
 }
 
 func (t *fleetTrial) allJoined() bool { return t.total.Joined == t.clients }
@@ -224,7 +241,7 @@ func (t *fleetTrial) holdLocks(ctx context.Context) error {
 		return err
 	}
 	allLost := func() bool { return t.total.Lost == t.total.Acquired }
-	if _, err := t.await(ctx, fleet.LockTTL, allLost); err != nil {
+	if _, err := t.await(ctx, max(fleet.LockTTL, fleetSettleTime), allLost); err != nil {
 		return err
 	}
 	lostBefore := t.total.Lost

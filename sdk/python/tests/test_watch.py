@@ -224,13 +224,13 @@ def test_an_outage_is_logged_once(monkeypatch, caplog):
 
 
 class LeaderlessNode(http.server.BaseHTTPRequestHandler):
-    """Rejects three requests, and then starts a stream."""
+    """Rejects six requests, and then starts a stream."""
 
     protocol_version = "HTTP/1.1"
 
     def do_GET(self):
         self.server.callers.append(self.client_address)
-        ready = len(self.server.callers) > 3
+        ready = len(self.server.callers) > 6
         body = start(1) + change(2) if ready else b'{"code": "NOT_READY", "outcome": "refused", "detail": "no leader"}'
         self.send_response(200 if ready else 503)
         self.send_header("Content-Type", "text/event-stream" if ready else "application/problem+json")
@@ -239,7 +239,7 @@ class LeaderlessNode(http.server.BaseHTTPRequestHandler):
         self.wfile.write(body)
 
 
-def test_retries_after_a_rejection_reuse_the_connection(take):
+def test_retries_after_a_rejection_reuse_the_connection_a_few_times(take):
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), LeaderlessNode) as server:
         server.callers = []
         server.client = lambda kind=kvonce.Client: kind(f"http://127.0.0.1:{server.server_port}", timeout=60)
@@ -248,4 +248,4 @@ def test_retries_after_a_rejection_reuse_the_connection(take):
             assert len(take(server, 1, key="k")) == 1
         finally:
             server.shutdown()
-    assert server.callers == server.callers[:1] * 4
+    assert [len(list(requests)) for _, requests in itertools.groupby(server.callers)] == [4, 3]

@@ -90,7 +90,7 @@ class AsyncWatch:
         else:
             await response.aread()
             self._state.reject(response)
-            if not self._transport:
+            if not self._transport and self._state.count_rejection(step.request.url):
                 self._idle[node] = transport
                 self._connection.pop_all()
 

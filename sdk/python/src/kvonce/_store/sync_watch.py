@@ -116,7 +116,7 @@ class _Connector:
                 if not is_event_stream(response):
                     response.read()
                     self._state.reject(response)
-                    if not self._transport:
+                    if not self._transport and self._state.count_rejection(step.request.url):
                         self._idle[node] = transport, response.extensions["network_stream"]
                         owner.pop_all()
                     return

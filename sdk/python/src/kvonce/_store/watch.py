@@ -4,7 +4,7 @@ import logging
 import math
 import random
 import time
-from collections import deque
+from collections import Counter, deque
 from dataclasses import dataclass
 from typing import TypedDict
 
@@ -23,6 +23,8 @@ _EVENT_STREAM = "text/event-stream"
 _MAX_URL_LENGTH = 60_000  # httpx parses at most 65,536 characters
 # How long to wait for an unavailable node that may have the history which the others have lost.
 _HISTORY_GRACE = 3.0
+# Behind a load balancer, only a new connection can reach another node.
+_REJECTIONS_PER_CONNECTION = 4
 _QUIET_OUTAGE = 30.0  # an outage is logged after this long
 
 
@@ -84,6 +86,7 @@ class WatchState:
         self._nodes = _Nodes(cluster.urls, cluster.timeout_or_default(options.get("timeout")))
         self._parser = EventParser()
         self._last_id: str | None = None
+        self._rejections: Counter[bytes] = Counter()
         self._new_listing = False
         self._error: KvonceError | None = None
         self.silence_limit = 2 * heartbeat + 1
@@ -127,6 +130,11 @@ class WatchState:
             self._leave(text, "UNEXPECTED_RESPONSE", permanent=permanent)
         else:
             self._handle_problem(problem)
+
+    def count_rejection(self, url: httpx.URL) -> bool:
+        """Return whether the next attempt at this address should reuse the rejected connection."""
+        self._rejections[url.netloc] += 1
+        return self._rejections[url.netloc] % _REJECTIONS_PER_CONNECTION != 0
 
     def disconnect(self, error: BaseException | None) -> None:
         if rejection := tls_rejection(error):

@@ -137,10 +137,11 @@ final class History<T> {
                 : new KvonceException("NOT_SENT", request.unsentOutcome, Action.RETRY, text, null).withStatus(status);
     }
 
+    /** An outage also fills the queue, so the codes are those by which callers recognize an outage. */
     KvonceException queueTimeout() {
         String text = "timed out in the client's queue, because too many calls are in flight";
-        return maybeApplied ? KvonceException.unknown("TOO_MANY_WAITING", text, null)
-                : new KvonceException("TOO_MANY_WAITING", request.unsentOutcome, Action.RETRY, text, null);
+        return maybeApplied ? KvonceException.unknown("UNANSWERED", text, null)
+                : new KvonceException("UNAVAILABLE", request.unsentOutcome, Action.RETRY, text, null);
     }
 
     KvonceException giveUp() {

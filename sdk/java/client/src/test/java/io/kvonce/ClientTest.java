@@ -135,7 +135,7 @@ class ClientTest {
             });
             assertTrue(requests.containsKey("complete/c/m"));
             Client hurried = client.withTimeout(Duration.ofMillis(50));
-            KvonceException error = Checks.failsWith("TOO_MANY_WAITING", () -> hurried.put("k", "v"));
+            KvonceException error = Checks.failsWith("UNAVAILABLE", () -> hurried.put("k", "v"));
             assertEquals(Outcome.NOT_APPLIED, error.outcome());
             calls.add(Cluster.THREADS.submit(() -> client.once("c", Message.of("queued"), DEFAULTS, attempt -> { })));
         } finally {

@@ -23,6 +23,8 @@ const (
 	distantRoundTrips = 3
 	// futileTimeouts is how many timeouts shedding gets to restore the headroom.
 	futileTimeouts = 2
+	// recoveryTimeouts is for how many timeouts all queued calls must fit to end an overload.
+	recoveryTimeouts = 3
 	// A timeout is long if it exceeds the typical one by longTimeoutFactor.
 	longTimeoutFactor = 2
 	// timeoutSamples is roughly the number of calls that the typical timeout is an average of.
@@ -68,6 +70,8 @@ type load struct {
 	// since which the latency has left no headroom.
 	fixedLatency time.Duration
 	slowSince    time.Time
+	// fittingSince is the time since which all queued calls could have finished in their usual order.
+	fittingSince time.Time
 	// timeout is the typical timeout of the calls that the overload affects.
 	timeout time.Duration
 }
@@ -85,8 +89,14 @@ func (e *engine) measure(s *stream, f attempt, r *kvoncev1.Response, now time.Ti
 	}
 	// The retry of a call that has already timed out says nothing about this stream.
 	late := f.at.Before(c.deadline) && (now.After(c.deadline) || l.outgrows(c.timeout))
+	queued := e.sendQueueOf(c).Len()
+	if l.latencyBehind(queued) >= l.timeout {
+		l.fittingSince = now
+	}
 	switch {
-	case e.sendQueueOf(c).Len() == 0 && (!late || l.inFlight == 0):
+	case queued == 0 && (!late || l.inFlight == 0):
+		l.overloaded = false
+	case !late && now.Sub(l.fittingSince) > recoveryTimeouts*l.timeout: // A worker pool's queue never empties.
 		l.overloaded = false
 	case late && l.overloaded:
 		l.noteTimeout(c)
@@ -99,8 +109,11 @@ func (e *engine) measure(s *stream, f attempt, r *kvoncev1.Response, now time.Ti
 }
 
 // expectedLatency returns the latency of one more call, if it grows with the number in flight.
-func (l *load) expectedLatency() time.Duration {
-	return l.latency * time.Duration(l.inFlight+1) / time.Duration(max(l.depth, minInFlight))
+func (l *load) expectedLatency() time.Duration { return l.latencyBehind(0) }
+
+// latencyBehind is like expectedLatency, for a call that first waits for queued ones.
+func (l *load) latencyBehind(queued int) time.Duration {
+	return l.latency * time.Duration(l.inFlight+queued+1) / time.Duration(max(l.depth, minInFlight))
 }
 
 // outgrows reports whether the latency is already high, and about to exceed a timeout. By the first

@@ -37,6 +37,9 @@ type callFlow struct {
 	newCall func() *call
 	rate    int           // per second
 	timeout time.Duration // zero for no deadline
+	// workers is the number of callers that each start a call when their last one has ended.
+	workers int
+	waiting []*call
 
 	calls               []*call
 	notApplied, unknown int
@@ -75,7 +78,9 @@ func (m *loadModel) offer(newCall func() *call, rate int, timeout time.Duration)
 func (m *loadModel) begin(f *callFlow, calls int) {
 	for range calls {
 		e, c := m.engines[m.random.IntN(len(m.engines))], f.newCall()
-		f.calls = append(f.calls, c)
+		if f.calls = append(f.calls, c); f.workers > 0 {
+			f.waiting = append(f.waiting, c)
+		}
 		if f.timeout > 0 {
 			c.setDeadline(e.config, m.now.Add(f.timeout), m.now)
 			m.after(f.timeout, func() { f.count(e.abandon(c, context.DeadlineExceeded)) })
@@ -102,7 +107,8 @@ func perTick(rate int) int { return rate / int(time.Second/modelTick) }
 func (m *loadModel) run(d time.Duration) {
 	for range d / modelTick {
 		for _, f := range m.flows {
-			m.begin(f, perTick(f.rate))
+			f.waiting = slices.DeleteFunc(f.waiting, func(c *call) bool { return c.finished || c.abandoned })
+			m.begin(f, perTick(f.rate)+f.workers-len(f.waiting))
 		}
 		for _, e := range m.engines {
 			m.send(e, e.stream)
@@ -327,6 +333,39 @@ func TestOverloadEndsWithItsCause(t *testing.T) {
 				m.finish(time.Second)
 				require.Zero(t, f.failed())
 			})
+		}
+	}
+}
+
+// The queue of a worker pool never empties, although all its calls succeed in their usual order.
+func TestOverloadEndsForAWorkerPool(t *testing.T) {
+	for _, size := range [][2]int{{2000, 1200}, {2000, 1700}, {6000, 2000}} {
+		t.Run(fmt.Sprint(size), func(t *testing.T) {
+			m := newLoadModel(1)
+			f := m.offer(modelPut, 0, time.Second)
+			m.capacity, f.workers = size[0], size[1]
+			m.run(2 * time.Second)
+			require.Zero(t, f.failed())
+			m.capacity = 0
+			m.run(1200 * time.Millisecond)
+			m.capacity = size[0]
+			m.run(10 * time.Second)
+			before := f.failed()
+			m.run(2 * time.Second)
+			require.Equal(t, before, f.failed())
+		})
+	}
+}
+
+func TestSlightOverloadKeepsMostOfTheCapacity(t *testing.T) {
+	for _, clients := range []int{1, 16} {
+		for _, rate := range []int{2200, 2600, 3000} {
+			m := newLoadModel(clients)
+			f := m.offer(modelPut, rate, time.Second)
+			m.finish(30 * time.Second)
+			share := float64(f.succeeded()) / (30 * modelCapacity)
+			t.Logf("%d clients at %d/s: %.2f of the capacity, %d unknown, %d not applied", clients, rate, share, f.unknown, f.notApplied)
+			require.Greater(t, share, 0.7)
 		}
 	}
 }

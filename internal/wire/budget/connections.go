@@ -150,20 +150,36 @@ func (c *Conn) inUse() bool {
 }
 
 // Spare reports whether only operators and probes may use the connection. It first moves the
-// connection to a regular slot if one has become free.
+// connection to a regular slot if one has become free or idle.
 func (c *Conn) Spare() bool {
 	if !c.spare.Load() {
 		return false
 	}
+	if idle := c.promote(); idle != nil {
+		c.pool.evicted.Add(1)
+		_ = idle.Close() // the client may have closed it already
+	}
+	return c.spare.Load()
+}
+
+// promote gives a spare connection a regular slot if it can, and returns the slot's idle owner, if any.
+func (c *Conn) promote() (idle *Conn) {
 	p := c.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if _, open := p.spare[c]; open && len(p.regular) < p.limit {
-		delete(p.spare, c)
-		p.regular[c] = struct{}{}
-		c.spare.Store(false)
+	if _, open := p.spare[c]; !open {
+		return nil
 	}
-	return c.spare.Load()
+	if len(p.regular) >= p.limit {
+		if idle = longestUnused(p.regular, minIdle); idle == nil {
+			return nil
+		}
+		delete(p.regular, idle)
+	}
+	delete(p.spare, c)
+	p.regular[c] = struct{}{}
+	c.spare.Store(false)
+	return idle
 }
 
 // Reject records that an application uses a spare connection, which is then the first to be closed.

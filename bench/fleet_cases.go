@@ -20,9 +20,9 @@ const (
 	saturatingWrites = 1024
 	// gentleJoins is how many clients of a process connect at a time during a warm-up.
 	gentleJoins = 4
-	// fleetSettleTime outlasts the connections that a client keeps from its first search for the leader.
-	// They would spare it a handshake after the fault.
-	fleetSettleTime = 11 * time.Second
+	// fleetSettleTime lets the working tree's clients close the connections of their first search for
+	// the leader, and open their standby connections.
+	fleetSettleTime = 18 * time.Second
 )
 
 // fleetCase is one situation that the fleet command measures.
@@ -172,7 +172,7 @@ func (t *fleetTrial) settle(ctx context.Context) error {
 	}
 	t.cluster.limitCPU(0)
 	defer t.cluster.limitCPU(t.cpu)
-	_, err := t.await(ctx, fleetSettleTime, func() bool { return false })
+	_, err := t.await(ctx, fleetSettleTime, func() bool { return t.system.clients != fromTree })
 	t.reportMemory(ctx)
 	return err
 }
@@ -241,7 +241,7 @@ func (t *fleetTrial) holdLocks(ctx context.Context) error {
 		return err
 	}
 	allLost := func() bool { return t.total.Lost == t.total.Acquired }
-	if _, err := t.await(ctx, max(fleet.LockTTL, fleetSettleTime), allLost); err != nil {
+	if _, err := t.await(ctx, fleet.LockTTL, allLost); err != nil {
 		return err
 	}
 	lostBefore := t.total.Lost

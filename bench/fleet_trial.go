@@ -23,6 +23,7 @@ const (
 type fleetTrial struct {
 	fleetRun
 	fleetCase
+	system  fleetSystem
 	cluster *fleetCluster
 	drivers fleetDrivers
 
@@ -42,8 +43,8 @@ func (r fleetRun) trial(ctx context.Context, c fleetCase, system string, round i
 	ctx, cancel := context.WithTimeout(ctx, 3*stallTimeout+2*(r.patience+r.hold)+r.duration)
 	defer cancel()
 	r.logs = filepath.Join(r.logs, fmt.Sprintf("%s-%s-%d", c.name, system, round+1))
-	t := &fleetTrial{fleetRun: r, fleetCase: c, cluster: &fleetCluster{}}
-	err := t.setUp(ctx, fleetSystems[system])
+	t := &fleetTrial{fleetRun: r, fleetCase: c, system: fleetSystems[system], cluster: &fleetCluster{}}
+	err := t.setUp(ctx)
 	if err == nil {
 		err = c.measure(t, ctx)
 	}
@@ -56,23 +57,23 @@ func (r fleetRun) trial(ctx context.Context, c fleetCase, system string, round i
 	return t.measured, nil
 }
 
-func (t *fleetTrial) setUp(ctx context.Context, s fleetSystem) (err error) {
+func (t *fleetTrial) setUp(ctx context.Context) (err error) {
 	if err := os.MkdirAll(t.logs, 0o750); err != nil {
 		return err
 	}
-	if err := t.cluster.start(ctx, t.fleetRun, s.nodes); err != nil {
+	if err := t.cluster.start(ctx, t.fleetRun, t.system.nodes); err != nil {
 		return err
 	}
 	job := fleet.Job{Endpoints: t.cluster.endpoints, CA: t.encryption.ca, Token: t.cluster.encryption.token,
 		Clients: t.clients, Processes: min(t.processes, t.clients), Deadline: t.deadline}
-	if s.proxied {
+	if t.system.proxied {
 		address, err := t.cluster.startHAProxy(ctx)
 		if err != nil {
 			return err
 		}
 		job.Endpoints, job.Pinned = []string{address}, true
 	}
-	if t.drivers, err = startDrivers(ctx, t.driverProgram(s.clients), job, t.logs); err != nil {
+	if t.drivers, err = startDrivers(ctx, t.driverProgram(t.system.clients), job, t.logs); err != nil {
 		return err
 	}
 	if t.emptyMemory, err = t.cluster.memory(ctx); err != nil {

@@ -99,7 +99,8 @@ func newClient(ctx context.Context, config config) *Client {
 	c.Commands = Commands{submit: c.write}
 	c.engine = newEngine(&c.config)
 	c.watches = newWatchPool(c)
-	c.sessionConns, c.queryConns = &connPool{c: c, linger: retryLinger}, &connPool{c: c, linger: retryLinger}
+	c.sessionConns = &connPool{c: c, linger: retryLinger, standby: standbyAddrs(&c.config, c.engine.endpoints)}
+	c.queryConns = &connPool{c: c, linger: retryLinger}
 	return c
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/connectivity"
 )
 
@@ -15,7 +16,14 @@ const (
 	streamsPerConn = 1000
 	// retryLinger is how long sessions and queries keep an unused connection for their next attempt.
 	retryLinger = 10 * time.Second
+	// connectTimeout is longer than a handshake can wait in a node's queue.
+	connectTimeout = 20 * time.Second
 )
+
+// connectParams keeps gRPC from redialing a failed connection that nobody uses. The pool replaces one
+// that is needed.
+var connectParams = grpc.WithConnectParams(grpc.ConnectParams{MinConnectTimeout: connectTimeout,
+	Backoff: backoff.Config{BaseDelay: connectTimeout, Multiplier: 1, MaxDelay: connectTimeout}})
 
 // connPool lets attempts reuse connections, including those whose handshake is unfinished. If each
 // attempt dialed, a busy node would do nothing but handshakes for clients that have given up.
@@ -28,6 +36,8 @@ type connPool struct {
 	// redial is how old a broken connection must be before it is replaced.
 	redial  time.Duration
 	options []grpc.DialOption
+	// standby lists the addresses whose connections stay open while they are unused.
+	standby []string
 	// monitor, if set, runs for each connection. Its context ends when the connection is closed.
 	monitor func(context.Context, *pooledConn)
 
@@ -65,7 +75,7 @@ func (p *connPool) acquire(addr string) (*pooledConn, error) {
 		return nil, ErrClosed
 	}
 	available := p.availableLocked(addr)
-	if conn := chooseConn(available, balanced); conn != nil {
+	if conn := p.choose(available, balanced); conn != nil {
 		conn.streams++
 		return conn, nil
 	}
@@ -93,7 +103,8 @@ func (p *connPool) availableLocked(addr string) (conns []*pooledConn) {
 func (p *connPool) dialLocked(addr string, round uint64) (_ *pooledConn, err error) {
 	conn := &pooledConn{pool: p, addr: addr, dialed: time.Now(), round: round, streams: 1}
 	counting := grpc.WithTransportCredentials(countingCredentials{p.c.encryption(), &conn.traffic})
-	if conn.ClientConn, err = p.c.dial(addr, append([]grpc.DialOption{counting}, p.options...)...); err != nil {
+	options := append([]grpc.DialOption{counting, connectParams}, p.options...)
+	if conn.ClientConn, err = p.c.dial(addr, options...); err != nil {
 		return nil, err
 	}
 	open, markClosed := context.WithCancel(p.c.ctx)
@@ -131,7 +142,7 @@ func (conn *pooledConn) brokenLocked() bool {
 	case connectivity.TransientFailure:
 		return time.Since(conn.dialed) >= conn.pool.redial
 	case connectivity.Idle:
-		return conn.streams == 0
+		return conn.streams == 0 || conn.accepted.Load()
 	case connectivity.Connecting:
 		// The node has done no work yet, and the kernel repeats a connection request ever more rarely.
 		return conn.streams == 0 && !conn.accepted.Load()
@@ -152,12 +163,6 @@ func (conn *pooledConn) release() {
 	}
 }
 
-func (conn *pooledConn) retire() {
-	conn.pool.mu.Lock()
-	defer conn.pool.mu.Unlock()
-	conn.retireLocked()
-}
-
 func (conn *pooledConn) retireLocked() {
 	if conn.retired = true; conn.streams == 0 {
 		conn.linger.Reset(0)
@@ -169,10 +174,22 @@ func (conn *pooledConn) closeIfUnused() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if i := slices.Index(p.conns, conn); i >= 0 && conn.streams == 0 {
+		if conn.worthKeepingLocked() {
+			conn.linger.Reset(p.linger)
+			return
+		}
 		p.conns = slices.Delete(p.conns, i, i+1)
 		p.c.goroutines.Go(conn.close) // closing can block if the node is unresponsive
 	}
 }
+
+// worthKeepingLocked reports whether an unused connection should stay open after it has lingered.
+func (conn *pooledConn) worthKeepingLocked() bool {
+	return !conn.retired && !conn.brokenLocked() && (conn.handshaking() || slices.Contains(conn.pool.standby, conn.addr))
+}
+
+// handshaking reports whether the connection is being set up, which connectTimeout limits.
+func (conn *pooledConn) handshaking() bool { return conn.GetState() == connectivity.Connecting }
 
 func (conn *pooledConn) close() {
 	conn.linger.Stop()

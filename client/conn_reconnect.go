@@ -129,6 +129,7 @@ func (c *Client) monitorSession(s *session) *session {
 	defer ticker.Stop()
 	var direct leaderSearch
 	defer direct.stop()
+	standby := newStandbyDialer()
 	for {
 		select {
 		case <-s.done:
@@ -148,6 +149,7 @@ func (c *Client) monitorSession(s *session) *session {
 			}
 			s.retireIfTooSlow(now)
 			direct.startIfDue(s, now)
+			standby.dialIfDue(c, now)
 		}
 	}
 }

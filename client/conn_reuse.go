@@ -8,14 +8,18 @@ import (
 	"time"
 )
 
-// maxConnFailure is how long every attempt on a connection may fail before the connection is
+// maxConnFailure is how long every attempt on an established connection may fail before it is
 // replaced. By then, its address may lead to another node.
 const maxConnFailure = 8 * time.Second
 
 // extraConnDelays paces the connections to a load balancer, where only a new one can reach another
 // node. While n connections have all failed, the next is dialed extraConnDelays[n-1] after the newest.
 // Its length limits their number.
-var extraConnDelays = [...]time.Duration{100 * time.Millisecond, 500 * time.Millisecond, 2 * time.Second, 4 * time.Second}
+var extraConnDelays = [...]time.Duration{100 * time.Millisecond, 500 * time.Millisecond, 2 * time.Second, 8 * time.Second}
+
+// lockConnDelay replaces those delays for a lock client while the nodes respond, because its locks
+// expire unless it finds a healthy one soon.
+const lockConnDelay = 500 * time.Millisecond
 
 // failureKind says why an attempt on a connection failed.
 type failureKind int
@@ -49,11 +53,11 @@ func (conn *pooledConn) succeeded() {
 func (conn *pooledConn) failed(kind failureKind) {
 	conn.pool.mu.Lock()
 	defer conn.pool.mu.Unlock()
-	f := &conn.failures
-	if f.last = time.Now(); f.first.IsZero() {
-		f.first = f.last
+	f, now := &conn.failures, time.Now()
+	if now.Sub(f.last) > maxConnFailure || conn.handshaking() {
+		f.first = now
 	}
-	f.kind, f.received = kind, conn.received.Load()
+	f.last, f.kind, f.received = now, kind, conn.received.Load()
 	if kind == connUnusable || f.last.Sub(f.first) >= maxConnFailure {
 		conn.retireLocked()
 	}
@@ -65,9 +69,9 @@ func (conn *pooledConn) promisingLocked() bool {
 	return f.last.IsZero() || f.kind == nodeSilent && conn.received.Load() > f.received
 }
 
-// chooseConn picks one of an address's connections, which are sorted oldest first. It returns nil if
+// choose picks one of an address's connections, which are sorted oldest first. It returns nil if
 // another should be dialed.
-func chooseConn(conns []*pooledConn, balanced bool) *pooledConn {
+func (p *connPool) choose(conns []*pooledConn, balanced bool) *pooledConn {
 	if len(conns) == 0 {
 		return nil
 	}
@@ -77,6 +81,8 @@ func chooseConn(conns []*pooledConn, balanced bool) *pooledConn {
 	newest, responsive := conns[len(conns)-1], longestUntried(conns)
 	due := balanced && time.Since(newest.dialed) >= extraConnDelays[min(len(conns), len(extraConnDelays))-1]
 	switch {
+	case balanced && p.c.config.forLocks && newest.failures.kind == nodeUnusable && time.Since(newest.dialed) >= lockConnDelay:
+		return nil
 	// Between two dials, ask each node that responds whether it has a leader by now.
 	case responsive != nil && (!due || !responsive.failures.last.After(newest.dialed)):
 		return responsive
@@ -96,14 +102,18 @@ func longestUntried(conns []*pooledConn) (best *pooledConn) {
 	return best
 }
 
-// handshakeFailed records why a session could not be opened within the attempt's context.
-func (conn *pooledConn) handshakeFailed(attempt context.Context, err error) {
+// handshakeFailed records why the session could not be opened within the attempt's context.
+func (s *session) handshakeFailed(attempt context.Context, err error) {
+	conn := s.conn
 	switch {
 	case errors.Is(err, errWrongCluster) || isTLSMismatch(err):
 		conn.failed(connUnusable) // Only a new connection can confirm a permanent failure.
 	case attempt.Err() == nil:
 		conn.failed(nodeUnusable)
-	case errors.Is(attempt.Err(), context.DeadlineExceeded):
+	case errors.Is(attempt.Err(), context.Canceled): // Another node was faster.
+	case !conn.handshaking() && conn.received.Load() == s.received && time.Since(conn.dialed) >= maxConnFailure:
+		conn.failed(connUnusable) // A firewall may have forgotten an old connection.
+	default:
 		conn.failed(nodeSilent)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
+	"github.com/kvonce/kvonce/internal/testkit/memcluster"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -139,10 +140,24 @@ func TestClientEscapesFrozenNodesBehindLoadBalancers(t *testing.T) {
 					}
 					return 0
 				}}
-				require.NoError(t, f.open(ports.option()).put(within(t, 30*time.Second), "k"))
+				require.NoError(t, f.open(ports.option()).put(within(t, time.Minute), "k"))
 			})
 		})
 	}
+}
+
+func TestLockClientKeepsDialingWhileALoadBalancerChoosesAnIsolatedNode(t *testing.T) {
+	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+		followers := cluster.Others(cluster.Leader())
+		n.route(tunnel, followers[0])
+		lock, err := n.open(WithPinnedEndpoints(tunnel)).Lock(testCtx(t), "lock", LockTTL(15*time.Second))
+		require.NoError(t, err)
+		cluster.Isolate(followers[0])
+		time.Sleep(10 * time.Second)
+		n.route(tunnel, followers[1])
+		time.Sleep(lock.ttl())
+		require.NoError(t, lock.Unlock(testCtx(t)))
+	})
 }
 
 func TestIdleClientReconnectsOnlyForACallOrKeepalive(t *testing.T) {

@@ -43,7 +43,7 @@ func (conn *pooledConn) finishQuery(ctx context.Context) {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		conn.failed(nodeSilent)
 	} else {
-		conn.retire()
+		conn.failed(connUnusable)
 	}
 	conn.release()
 }

@@ -127,11 +127,8 @@ func grpcOptions(creds credentials.TransportCredentials) []grpc.ServerOption {
 			MinTime:             5 * time.Second,
 			PermitWithoutStream: true,
 		}),
-		grpc.KeepaliveParams(keepalive.ServerParameters{
-			MaxConnectionIdle: 15 * time.Minute,
-			Time:              20 * time.Second,
-			Timeout:           10 * time.Second,
-		}),
+		// Idle connections may be clients' standby connections, so only a full port closes them.
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 20 * time.Second, Timeout: 10 * time.Second}),
 	}
 	if creds != nil {
 		options = append(options, grpc.Creds(creds))

@@ -34,7 +34,7 @@ const (
 
 // acceptSlowdown multiplies the time to accept a connection. Behind the balancer, fewer clients move,
 // and they spread over both other nodes, so a queue forms only if accepting takes longer.
-var acceptSlowdown = map[route]time.Duration{direct: 1, balancedRoute: 4, pinnedRoute: 6}
+var acceptSlowdown = map[route]time.Duration{direct: 1, balancedRoute: 6, pinnedRoute: 6}
 
 // Clients that gave up on a connection and opened another would keep the nodes accepting
 // connections that nobody waits for any longer.

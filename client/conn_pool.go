@@ -68,6 +68,7 @@ type pooledConn struct {
 func (p *connPool) acquire(addr string) (*pooledConn, error) {
 	p.c.mu.Lock()
 	balanced, round := p.c.engine.endpoints.mayBeLoadBalancer(addr), p.c.engine.dials
+	urgent := p == p.c.sessionConns && p.c.engine.ownsShortLivedKeys()
 	p.c.mu.Unlock()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -75,7 +76,7 @@ func (p *connPool) acquire(addr string) (*pooledConn, error) {
 		return nil, ErrClosed
 	}
 	available := p.availableLocked(addr)
-	if conn := p.choose(available, balanced); conn != nil {
+	if conn := chooseConn(available, balanced, urgent); conn != nil {
 		conn.streams++
 		return conn, nil
 	}
@@ -103,7 +104,7 @@ func (p *connPool) availableLocked(addr string) (conns []*pooledConn) {
 func (p *connPool) dialLocked(addr string, round uint64) (_ *pooledConn, err error) {
 	conn := &pooledConn{pool: p, addr: addr, dialed: time.Now(), round: round, streams: 1}
 	counting := grpc.WithTransportCredentials(countingCredentials{p.c.encryption(), &conn.traffic})
-	options := append([]grpc.DialOption{counting, connectParams}, p.options...)
+	options := append([]grpc.DialOption{counting, connectParams, grpc.WithIdleTimeout(0)}, p.options...)
 	if conn.ClientConn, err = p.c.dial(addr, options...); err != nil {
 		return nil, err
 	}
@@ -188,8 +189,10 @@ func (conn *pooledConn) worthKeepingLocked() bool {
 	return !conn.retired && !conn.brokenLocked() && (conn.handshaking() || slices.Contains(conn.pool.standby, conn.addr))
 }
 
-// handshaking reports whether the connection is being set up, which connectTimeout limits.
-func (conn *pooledConn) handshaking() bool { return conn.GetState() == connectivity.Connecting }
+// handshaking reports whether the node has accepted the connection but not yet set it up.
+func (conn *pooledConn) handshaking() bool {
+	return conn.accepted.Load() && conn.GetState() == connectivity.Connecting
+}
 
 func (conn *pooledConn) close() {
 	conn.linger.Stop()

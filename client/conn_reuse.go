@@ -17,9 +17,9 @@ const maxConnFailure = 8 * time.Second
 // Its length limits their number.
 var extraConnDelays = [...]time.Duration{100 * time.Millisecond, 500 * time.Millisecond, 2 * time.Second, 8 * time.Second}
 
-// lockConnDelay replaces those delays for a lock client while the nodes respond, because its locks
-// expire unless it finds a healthy one soon.
-const lockConnDelay = 500 * time.Millisecond
+// urgentConnDelay replaces those delays while the nodes respond, if the client has locks or ephemeral
+// keys that expire unless it finds a healthy node soon.
+const urgentConnDelay = 500 * time.Millisecond
 
 // failureKind says why an attempt on a connection failed.
 type failureKind int
@@ -69,9 +69,9 @@ func (conn *pooledConn) promisingLocked() bool {
 	return f.last.IsZero() || f.kind == nodeSilent && conn.received.Load() > f.received
 }
 
-// choose picks one of an address's connections, which are sorted oldest first. It returns nil if
+// chooseConn picks one of an address's connections, which are sorted oldest first. It returns nil if
 // another should be dialed.
-func (p *connPool) choose(conns []*pooledConn, balanced bool) *pooledConn {
+func chooseConn(conns []*pooledConn, balanced, urgent bool) *pooledConn {
 	if len(conns) == 0 {
 		return nil
 	}
@@ -81,7 +81,7 @@ func (p *connPool) choose(conns []*pooledConn, balanced bool) *pooledConn {
 	newest, responsive := conns[len(conns)-1], longestUntried(conns)
 	due := balanced && time.Since(newest.dialed) >= extraConnDelays[min(len(conns), len(extraConnDelays))-1]
 	switch {
-	case balanced && p.c.config.forLocks && newest.failures.kind == nodeUnusable && time.Since(newest.dialed) >= lockConnDelay:
+	case balanced && urgent && newest.failures.kind == nodeUnusable && time.Since(newest.dialed) >= urgentConnDelay:
 		return nil
 	// Between two dials, ask each node that responds whether it has a leader by now.
 	case responsive != nil && (!due || !responsive.failures.last.After(newest.dialed)):
@@ -90,6 +90,11 @@ func (p *connPool) choose(conns []*pooledConn, balanced bool) *pooledConn {
 		return nil
 	}
 	return newest
+}
+
+// ownsShortLivedKeys reports whether the client may still have locks, or ephemeral keys with such a TTL.
+func (e *engine) ownsShortLivedKeys() bool {
+	return e.id != nil && e.id.lifetime != nil && e.id.lifetime.Err() == nil && e.id.ttl() <= MaxLockTTL
 }
 
 // longestUntried returns the connection whose last failure is the oldest, ignoring silent ones.
@@ -111,7 +116,7 @@ func (s *session) handshakeFailed(attempt context.Context, err error) {
 	case attempt.Err() == nil:
 		conn.failed(nodeUnusable)
 	case errors.Is(attempt.Err(), context.Canceled): // Another node was faster.
-	case !conn.handshaking() && conn.received.Load() == s.received && time.Since(conn.dialed) >= maxConnFailure:
+	case s.received > 0 && conn.received.Load() == s.received && time.Since(conn.dialed) >= connectTimeout:
 		conn.failed(connUnusable) // A firewall may have forgotten an old connection.
 	default:
 		conn.failed(nodeSilent)

@@ -9,16 +9,14 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
 )
 
-// asIfEncrypted makes a client behave as it does with TLS, although the test's nodes have none.
-func asIfEncrypted(c *config) {
-	WithTLS(&tls.Config{})(c)
-	WithDialOptions(grpc.WithTransportCredentials(insecure.NewCredentials()))(c)
+// asIfEncrypted gives a new client the standby addresses that it would have with TLS.
+func asIfEncrypted(c *Client) *Client {
+	c.sessionConns.standby = standbyAddrs(&config{tls: &tls.Config{}}, c.engine.endpoints)
+	return c
 }
 
 func TestLeaderChangeNeedsNoHandshake(t *testing.T) {
@@ -29,7 +27,7 @@ func TestLeaderChangeNeedsNoHandshake(t *testing.T) {
 			addrs = append(addrs, advertised(m))
 		}
 		ports := &busyPorts{dial: n.dial}
-		c := n.open(WithEndpoints(addrs...), asIfEncrypted)
+		c := asIfEncrypted(n.open(WithEndpoints(addrs...)))
 		ports.option()(&c.config)
 		require.NoError(t, c.put(testCtx(t), "k"))
 		time.Sleep(17 * time.Minute)
@@ -48,7 +46,7 @@ func TestStandbyConnectionReturnsWithItsNode(t *testing.T) {
 		f := newFakeCluster(t, 3)
 		f.nodes[2].stop()
 		ports := &busyPorts{dial: f.dial}
-		c := f.open(ports.option(), asIfEncrypted, WithTTL(15*time.Second))
+		c := asIfEncrypted(f.open(ports.option()))
 		require.NoError(t, c.put(testCtx(t), "k"))
 		time.Sleep(5 * time.Second)
 		require.EqualValues(t, 1, ports.dials.Load(), "a short-lived client needs one connection")
@@ -56,6 +54,9 @@ func TestStandbyConnectionReturnsWithItsNode(t *testing.T) {
 		require.Less(t, ports.dials.Load(), int64(16))
 		f.nodes[2].start()
 		require.Eventually(t, func() bool { return ports.open.Load() == 3 }, 2*time.Minute, time.Second)
+		ports.dials.Store(0)
+		time.Sleep(time.Hour)
+		require.Zero(t, ports.dials.Load(), "gRPC must not close a standby connection for being idle")
 	})
 }
 
@@ -69,10 +70,12 @@ func TestClientReplacesConnectionsThatAFirewallHasForgotten(t *testing.T) {
 			link.conns = append(link.conns, conn)
 			return faultyConn{conn, link}, err
 		}}
-		c := f.open(ports.option(), asIfEncrypted, WithTTL(15*time.Second))
+		c := asIfEncrypted(f.open(ports.option()))
 		require.NoError(t, c.put(testCtx(t), "k"))
 		time.Sleep(time.Minute)
+		require.EqualValues(t, 3, ports.open.Load())
 		link.freeze()
 		require.NoError(t, c.put(within(t, 6*time.Second), "k"))
+		require.Greater(t, ports.dials.Load(), int64(3))
 	})
 }

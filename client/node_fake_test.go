@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/kvonce/kvonce/internal/testkit/parallel"
@@ -113,7 +114,8 @@ func (n *fakeNode) start() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.lis = bufconn.Listen(1 << 20)
-	n.server = grpc.NewServer(grpc.MaxRecvMsgSize(32 << 20))
+	n.server = grpc.NewServer(grpc.MaxRecvMsgSize(32<<20),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}))
 	kvoncev1.RegisterKVServer(n.server, n)
 	kvoncev1.RegisterClusterServer(n.server, n)
 	server, lis := n.server, n.lis

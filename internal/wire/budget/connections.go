@@ -14,6 +14,8 @@ const (
 	spareGrace = 250 * time.Millisecond
 	// minIdle is how long a regular connection keeps its slot without any request or stream.
 	minIdle = 2 * time.Second
+	// idleScanInterval is how often the requests on spare connections search in vain for an idle one.
+	idleScanInterval = 100 * time.Millisecond
 	// slotPollInterval is how often a new connection looks for a slot while none is available.
 	slotPollInterval = 2 * time.Millisecond
 
@@ -27,6 +29,7 @@ type Connections struct {
 	mu             sync.Mutex
 	limit          int
 	regular, spare map[*Conn]struct{}
+	nextScan       time.Time
 
 	rejected, evicted atomic.Uint64
 }
@@ -171,7 +174,11 @@ func (c *Conn) promote() (idle *Conn) {
 		return nil
 	}
 	if len(p.regular) >= p.limit {
+		if time.Now().Before(p.nextScan) {
+			return nil
+		}
 		if idle = longestUnused(p.regular, minIdle); idle == nil {
+			p.nextScan = time.Now().Add(idleScanInterval)
 			return nil
 		}
 		delete(p.regular, idle)
@@ -179,6 +186,7 @@ func (c *Conn) promote() (idle *Conn) {
 	delete(p.spare, c)
 	p.regular[c] = struct{}{}
 	c.spare.Store(false)
+	c.lastUsed.Store(int64(uptime()))
 	return idle
 }
 

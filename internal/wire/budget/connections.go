@@ -14,7 +14,7 @@ const (
 	spareGrace = 250 * time.Millisecond
 	// minIdle is how long a regular connection keeps its slot without any request or stream.
 	minIdle = 2 * time.Second
-	// idleScanInterval is how often the requests on spare connections search in vain for an idle one.
+	// idleScanInterval is the pause after a request on a spare connection has found no idle one.
 	idleScanInterval = 100 * time.Millisecond
 	// slotPollInterval is how often a new connection looks for a slot while none is available.
 	slotPollInterval = 2 * time.Millisecond

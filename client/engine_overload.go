@@ -79,7 +79,7 @@ type load struct {
 // measure updates a stream's load from the response to an attempt.
 func (e *engine) measure(s *stream, f attempt, r *kvoncev1.Response, now time.Time) {
 	c := f.call
-	if c == nil || r.GetOutcome() == kvoncev1.Outcome_REFUSED { // A refusal does not wait in the node's queue.
+	if c == nil || r.GetOutcome() == kvoncev1.Outcome_REFUSED { // A rejected request does not wait in the node's queue.
 		return
 	}
 	l := s.loadOf(c)

@@ -63,7 +63,7 @@ func (a Acks) Recovery(fault, now time.Time, offered float64, hold time.Duration
 }
 
 // sustains reports whether the average since from never falls below the rate. A backlog succeeds in
-// a burst, which could hide another outage, so the second half must also reach the rate by itself.
+// a burst, which could hide another outage, so the second half must also reach the rate.
 func (a Acks) sustains(from time.Time, rate float64, hold time.Duration) bool {
 	const step = 200 * time.Millisecond // the longest pause of a node with a CPU limit
 	for d := step; d <= hold; d += step {

@@ -23,8 +23,6 @@ const (
 	distantRoundTrips = 3
 	// futileTimeouts is how many timeouts shedding gets to restore the headroom.
 	futileTimeouts = 2
-	// recoveryTimeouts is for how many timeouts all queued calls must fit to end an overload.
-	recoveryTimeouts = 3
 	// A timeout is long if it exceeds the typical one by longTimeoutFactor.
 	longTimeoutFactor = 2
 	// timeoutSamples is roughly the number of calls that the typical timeout is an average of.
@@ -70,8 +68,6 @@ type load struct {
 	// since which the latency has left no headroom.
 	fixedLatency time.Duration
 	slowSince    time.Time
-	// fittingSince is the time since which all queued calls could have finished in their usual order.
-	fittingSince time.Time
 	// timeout is the typical timeout of the calls that the overload affects.
 	timeout time.Duration
 }
@@ -89,14 +85,8 @@ func (e *engine) measure(s *stream, f attempt, r *kvoncev1.Response, now time.Ti
 	}
 	// The retry of a call that has already timed out says nothing about this stream.
 	late := f.at.Before(c.deadline) && (now.After(c.deadline) || l.outgrows(c.timeout))
-	queued := e.sendQueueOf(c).Len()
-	if l.latencyBehind(queued) >= l.timeout {
-		l.fittingSince = now
-	}
-	switch {
-	case queued == 0 && (!late || l.inFlight == 0):
-		l.overloaded = false
-	case !late && now.Sub(l.fittingSince) > recoveryTimeouts*l.timeout: // A worker pool's queue never empties.
+	switch q := e.sendQueueOf(c); {
+	case !late && q.passed == nil, q.Len() == 0 && l.inFlight == 0:
 		l.overloaded = false
 	case late && l.overloaded:
 		l.noteTimeout(c)
@@ -142,9 +132,12 @@ func (l *load) withHeadroom(latency time.Duration) time.Duration {
 
 func (l *load) noteTimeout(c *call) { l.timeout += (c.timeout - l.timeout) / timeoutSamples }
 
-// keepsTurn reports whether a call must be sent in its turn despite the overload.
-func (l *load) keepsTurn(c *call) bool {
-	return c.deadline.IsZero() || c.timeout/longTimeoutFactor > l.timeout
+// keepsTurn reports whether a call is sent in its turn despite the overload. That includes a call that
+// would succeed behind the whole queue. Otherwise a worker pool, whose queue never empties, would shed
+// calls forever.
+func (l *load) keepsTurn(c *call, queued int, now time.Time) bool {
+	return c.deadline.IsZero() || c.timeout/longTimeoutFactor > l.timeout ||
+		l.latencyBehind(queued) < c.timeout && l.expectedLatency() < c.deadline.Sub(now)
 }
 
 // admits reports whether a call is worth sending now.
@@ -168,7 +161,7 @@ func (q *sendQueue) next(l *load, now time.Time) *call {
 		q.passed = nil
 		return callAt(q.Front())
 	}
-	inTurn := q.passSheddable(l)
+	inTurn := q.passSheddable(l, now)
 	if newest := callAt(q.passed); newest != nil && (inTurn == nil || q.preferPassed) && l.admits(newest, now) {
 		return newest
 	}
@@ -177,12 +170,12 @@ func (q *sendQueue) next(l *load, now time.Time) *call {
 
 // passSheddable advances q.passed up to the first call that keeps its turn, and returns that call
 // or nil.
-func (q *sendQueue) passSheddable(l *load) *call {
+func (q *sendQueue) passSheddable(l *load, now time.Time) *call {
 	next := q.Front()
 	if q.passed != nil {
 		next = q.passed.Next()
 	}
-	for ; next != nil && !l.keepsTurn(callAt(next)); next = next.Next() {
+	for ; next != nil && !l.keepsTurn(callAt(next), q.Len(), now); next = next.Next() {
 		l.noteTimeout(callAt(next))
 		q.passed = next
 	}

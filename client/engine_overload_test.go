@@ -349,11 +349,24 @@ func TestOverloadEndsForAWorkerPool(t *testing.T) {
 			m.capacity = 0
 			m.run(1200 * time.Millisecond)
 			m.capacity = size[0]
-			m.run(10 * time.Second)
+			m.run(3 * time.Second)
 			before := f.failed()
 			m.run(2 * time.Second)
 			require.Equal(t, before, f.failed())
 		})
+	}
+}
+
+func TestHurriedCallsDoNotShedThoseThatFinishInTheirTurn(t *testing.T) {
+	for _, workers := range []int{700, 1400} {
+		m := newLoadModel(1)
+		m.capacity = workers / 700 * 1000
+		m.roundTrip = func() time.Duration { return time.Duration(5+m.random.IntN(40)) * time.Millisecond }
+		patient, hurried := m.offer(modelPut, 0, time.Second), m.offer(modelPut, 0, 550*time.Millisecond)
+		patient.workers, hurried.workers = workers, workers/10
+		m.run(10 * time.Second)
+		require.NotZero(t, hurried.failed())
+		require.Zero(t, patient.failed(), "with %d workers", workers)
 	}
 }
 
@@ -387,7 +400,7 @@ func TestOverloadEndsOnALinkThatStaysSlower(t *testing.T) {
 func TestOverloadAlternatesBetweenProtectedAndOtherCalls(t *testing.T) {
 	m := newLoadModel(1)
 	e := m.engines[0]
-	e.stream.writeLoad = load{overloaded: true, timeout: time.Second}
+	e.stream.writeLoad = load{overloaded: true, timeout: time.Second, latency: time.Second}
 	short, endless := m.offer(modelPut, 0, time.Second), m.offer(modelPut, 0, 0)
 	m.begin(short, 2)
 	m.begin(endless, 2)

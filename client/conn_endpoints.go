@@ -12,6 +12,8 @@ const (
 	// maxLearned limits the number of addresses that are learned from leader hints rather than
 	// configured.
 	maxLearned = 16
+	// smallestCluster is the fewest nodes that can fail over.
+	smallestCluster = 3
 	// hintCooldown is how long the client ignores leader hints for an address after failing to
 	// connect to it. The address that the leader advertises may be unreachable from this machine.
 	hintCooldown = time.Second
@@ -124,7 +126,6 @@ func (e *endpoints) neverWorked(addr string) bool {
 // mayBeLoadBalancer reports whether the client may need a second connection to addr in order to reach
 // a healthy node. With as many endpoints as a cluster has nodes, it tries the others instead.
 func (e *endpoints) mayBeLoadBalancer(addr string) bool {
-	const smallestCluster = 3
 	return len(e.configured) < smallestCluster && slices.Contains(e.configured, addr)
 }
 

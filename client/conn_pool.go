@@ -44,6 +44,8 @@ type connPool struct {
 	mu     sync.Mutex
 	conns  []*pooledConn // oldest first
 	closed bool
+	// lastWelcome is when any node last responded to a new stream.
+	lastWelcome time.Time
 }
 
 // pooledConn is a connection of a connPool.
@@ -62,13 +64,13 @@ type pooledConn struct {
 	streams  int
 	retired  bool
 	failures connFailures
+	node     string
 }
 
 // acquire returns a connection with capacity for one more stream. The caller must release it.
 func (p *connPool) acquire(addr string) (*pooledConn, error) {
 	p.c.mu.Lock()
 	balanced, round := p.c.engine.endpoints.mayBeLoadBalancer(addr), p.c.engine.dials
-	urgent := p == p.c.sessionConns && p.c.engine.ownsShortLivedKeys()
 	p.c.mu.Unlock()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -76,7 +78,7 @@ func (p *connPool) acquire(addr string) (*pooledConn, error) {
 		return nil, ErrClosed
 	}
 	available := p.availableLocked(addr)
-	if conn := chooseConn(available, balanced, urgent); conn != nil {
+	if conn := p.chooseLocked(available, balanced); conn != nil {
 		conn.streams++
 		return conn, nil
 	}
@@ -186,7 +188,9 @@ func (conn *pooledConn) closeIfUnused() {
 
 // worthKeepingLocked reports whether an unused connection should stay open after it has lingered.
 func (conn *pooledConn) worthKeepingLocked() bool {
-	return !conn.retired && !conn.brokenLocked() && (conn.handshaking() || slices.Contains(conn.pool.standby, conn.addr))
+	available := conn.pool.availableLocked(conn.addr)
+	standby := len(available) == 1 && slices.Contains(conn.pool.standby, conn.addr)
+	return slices.Contains(available, conn) && (standby || conn.handshaking())
 }
 
 // handshaking reports whether the node has accepted the connection but not yet set it up.

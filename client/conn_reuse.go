@@ -17,9 +17,9 @@ const maxConnFailure = 8 * time.Second
 // Its length limits their number.
 var extraConnDelays = [...]time.Duration{100 * time.Millisecond, 500 * time.Millisecond, 2 * time.Second, 8 * time.Second}
 
-// urgentConnDelay replaces those delays while the nodes respond, if the client has locks or ephemeral
-// keys that expire unless it finds a healthy node soon.
-const urgentConnDelay = 500 * time.Millisecond
+// sameNodeDelay replaces those delays while a load balancer keeps choosing one node that responds but
+// cannot serve. That node may be isolated from a healthy cluster.
+const sameNodeDelay = 500 * time.Millisecond
 
 // failureKind says why an attempt on a connection failed.
 type failureKind int
@@ -38,13 +38,13 @@ type connFailures struct {
 	received uint64
 }
 
-// succeeded also retires the address's silent connections, which would delay the next dial.
+// succeeded also retires the address's failed connections, which would delay the next dial.
 func (conn *pooledConn) succeeded() {
 	conn.pool.mu.Lock()
 	defer conn.pool.mu.Unlock()
 	conn.failures = connFailures{}
 	for _, other := range conn.pool.conns {
-		if other.addr == conn.addr && other.failures.kind == nodeSilent {
+		if other.addr == conn.addr && other.failures.kind != 0 {
 			other.retireLocked()
 		}
 	}
@@ -69,9 +69,9 @@ func (conn *pooledConn) promisingLocked() bool {
 	return f.last.IsZero() || f.kind == nodeSilent && conn.received.Load() > f.received
 }
 
-// chooseConn picks one of an address's connections, which are sorted oldest first. It returns nil if
+// chooseLocked picks one of an address's connections, which are sorted oldest first. It returns nil if
 // another should be dialed.
-func chooseConn(conns []*pooledConn, balanced, urgent bool) *pooledConn {
+func (p *connPool) chooseLocked(conns []*pooledConn, balanced bool) *pooledConn {
 	if len(conns) == 0 {
 		return nil
 	}
@@ -81,7 +81,7 @@ func chooseConn(conns []*pooledConn, balanced, urgent bool) *pooledConn {
 	newest, responsive := conns[len(conns)-1], longestUntried(conns)
 	due := balanced && time.Since(newest.dialed) >= extraConnDelays[min(len(conns), len(extraConnDelays))-1]
 	switch {
-	case balanced && urgent && newest.failures.kind == nodeUnusable && time.Since(newest.dialed) >= urgentConnDelay:
+	case p.pathIsAtFaultLocked(newest, balanced):
 		return nil
 	// Between two dials, ask each node that responds whether it has a leader by now.
 	case responsive != nil && (!due || !responsive.failures.last.After(newest.dialed)):
@@ -92,9 +92,34 @@ func chooseConn(conns []*pooledConn, balanced, urgent bool) *pooledConn {
 	return newest
 }
 
-// ownsShortLivedKeys reports whether the client may still have locks, or ephemeral keys with such a TTL.
-func (e *engine) ownsShortLivedKeys() bool {
-	return e.id != nil && e.id.lifetime != nil && e.id.lifetime.Err() == nil && e.id.ttl() <= MaxLockTTL
+// pathIsAtFaultLocked reports whether a connection's failure points to its network path rather than to
+// a busy or leaderless cluster, so that a new connection is likely to help.
+func (p *connPool) pathIsAtFaultLocked(conn *pooledConn, balanced bool) bool {
+	age := time.Since(conn.dialed)
+	if conn.failures.kind == nodeSilent {
+		// If no other node responds either, a firewall may have forgotten all old connections.
+		return age >= connectTimeout && p.lastWelcome.Before(conn.failures.first)
+	}
+	return age >= sameNodeDelay && p.stuckOnOneNodeLocked(balanced)
+}
+
+// reached records which node has welcomed a stream on the connection.
+func (conn *pooledConn) reached(node string) {
+	conn.pool.mu.Lock()
+	defer conn.pool.mu.Unlock()
+	conn.node, conn.pool.lastWelcome = node, time.Now()
+}
+
+// stuckOnOneNodeLocked reports whether a load balancer has led all rejected attempts to the same node.
+// If three addresses have led there, they must be load balancers too.
+func (p *connPool) stuckOnOneNodeLocked(balanced bool) bool {
+	var nodes []string
+	for _, conn := range p.conns {
+		if !conn.retired && conn.node != "" && conn.failures.kind == nodeUnusable {
+			nodes = append(nodes, conn.node)
+		}
+	}
+	return len(distinct(nodes)) == 1 && (balanced || len(nodes) >= smallestCluster)
 }
 
 // longestUntried returns the connection whose last failure is the oldest, ignoring silent ones.
@@ -107,17 +132,14 @@ func longestUntried(conns []*pooledConn) (best *pooledConn) {
 	return best
 }
 
-// handshakeFailed records why the session could not be opened within the attempt's context.
-func (s *session) handshakeFailed(attempt context.Context, err error) {
-	conn := s.conn
+// handshakeFailed records why a session could not be opened within the attempt's context.
+func (conn *pooledConn) handshakeFailed(attempt context.Context, err error) {
 	switch {
 	case errors.Is(err, errWrongCluster) || isTLSMismatch(err):
 		conn.failed(connUnusable) // Only a new connection can confirm a permanent failure.
 	case attempt.Err() == nil:
 		conn.failed(nodeUnusable)
 	case errors.Is(attempt.Err(), context.Canceled): // Another node was faster.
-	case s.received > 0 && conn.received.Load() == s.received && time.Since(conn.dialed) >= connectTimeout:
-		conn.failed(connUnusable) // A firewall may have forgotten an old connection.
 	default:
 		conn.failed(nodeSilent)
 	}

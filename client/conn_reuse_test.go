@@ -116,10 +116,13 @@ func TestRegistrationRedirectsAndElectionsReuseConnections(t *testing.T) {
 
 func TestConnectionsToALeaderlessLoadBalancerAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFakeCluster(t, 1)
+		f := newFakeCluster(t, 3)
 		f.setScript(func(*fakeNode, *kvoncev1.Request) action { return refuse(kvoncev1.Code_NOT_READY) })
-		ports := &busyPorts{dial: f.dial}
-		c := f.open(ports.option())
+		ports := &busyPorts{}
+		ports.dial = func(ctx context.Context, _ string) (net.Conn, error) {
+			return f.dial(ctx, f.nodes[ports.dials.Load()%3].addr)
+		}
+		c := f.open(ports.option(), WithPinnedEndpoints(tunnel))
 		for range 60 {
 			require.Error(t, c.put(within(t, time.Second), "k"))
 			synctest.Wait()
@@ -146,18 +149,25 @@ func TestClientEscapesFrozenNodesBehindLoadBalancers(t *testing.T) {
 	}
 }
 
-func TestLockClientKeepsDialingWhileALoadBalancerChoosesAnIsolatedNode(t *testing.T) {
-	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
-		followers := cluster.Others(cluster.Leader())
-		n.route(tunnel, followers[0])
-		lock, err := n.open(WithPinnedEndpoints(tunnel)).Lock(testCtx(t), "lock", LockTTL(15*time.Second))
-		require.NoError(t, err)
-		cluster.Isolate(followers[0])
-		time.Sleep(10 * time.Second)
-		n.route(tunnel, followers[1])
-		time.Sleep(lock.ttl())
-		require.NoError(t, lock.Unlock(testCtx(t)))
-	})
+func TestClientKeepsDialingWhileLoadBalancersChooseAnIsolatedNode(t *testing.T) {
+	for _, balancers := range [][]string{{tunnel}, {tunnel, "127.0.0.1:9001", "127.0.0.1:9002"}} {
+		withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+			followers := cluster.Others(cluster.Leader())
+			choose := func(node *memcluster.Node) {
+				for _, addr := range balancers {
+					n.route(addr, node)
+				}
+			}
+			choose(followers[0])
+			c := n.open(WithPinnedEndpoints(balancers...))
+			require.NoError(t, c.put(testCtx(t), "k"))
+			cluster.Isolate(followers[0])
+			require.Eventually(t, func() bool { return followers[0].Replica.Leader() == nil }, time.Minute, time.Millisecond)
+			require.Error(t, c.put(within(t, 4*time.Second), "k"))
+			choose(followers[1])
+			require.NoError(t, c.put(within(t, 2*time.Second), "k"))
+		})
+	}
 }
 
 func TestIdleClientReconnectsOnlyForACallOrKeepalive(t *testing.T) {

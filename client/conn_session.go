@@ -87,8 +87,7 @@ func (c *Client) openSession(ctx context.Context, addr string, id *identity, hel
 		return nil, err
 	}
 	streamCtx, cancel := context.WithCancel(c.ctx)
-	s := &session{c: c, conn: conn, cancel: cancel, received: conn.received.Load(),
-		wake: make(chan struct{}, 1), done: make(chan struct{})}
+	s := &session{c: c, conn: conn, cancel: cancel, wake: make(chan struct{}, 1), done: make(chan struct{})}
 	stop := context.AfterFunc(ctx, cancel)
 	s.welcome, err = s.handshake(streamCtx, hello)
 	err = c.checkReferral(addr, hello, s.welcome, err)
@@ -97,10 +96,11 @@ func (c *Client) openSession(ctx context.Context, addr string, id *identity, hel
 	}
 	if err != nil {
 		stop()
-		s.handshakeFailed(ctx, err)
+		conn.handshakeFailed(ctx, err)
 		s.discard()
 		return nil, fmt.Errorf("%s: %w", addr, err)
 	}
+	conn.reached(s.welcome.GetNodeId())
 	s.stream, s.received = newStream(addr, s.welcome.GetNodeId(), id), conn.received.Load()
 	s.stream.forwards = s.welcome.GetForwards() && len(s.welcome.GetIncarnation()) > 0
 	return s, nil

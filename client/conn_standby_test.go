@@ -76,7 +76,7 @@ func TestClientReplacesConnectionsThatAFirewallHasForgotten(t *testing.T) {
 		require.EqualValues(t, 3, ports.open.Load())
 		require.NoError(t, c.put(testCtx(t), "k")) // Otherwise a ping could detect the fault first.
 		link.freeze()
-		require.NoError(t, c.put(within(t, 6*time.Second), "k"))
+		require.NoError(t, c.put(within(t, 3500*time.Millisecond), "k"))
 		require.Greater(t, ports.dials.Load(), int64(3))
 	})
 }

@@ -12,8 +12,8 @@ const (
 	// maxWatchSearches limits how many watches may search for a node concurrently. Otherwise, when
 	// thousands of watches lose their node at once, their attempts would queue up and time out.
 	maxWatchSearches = 256
-	// maxLockSearches is lower, because the watches of locks compete with their renewals.
-	maxLockSearches = 16
+	// maxHolderSearches is lower, because the watches of held locks compete with their renewals.
+	maxHolderSearches = 16
 	// failedSearchPause is how long a failed search keeps its slot. It bounds the rate of attempts
 	// during an outage, however many watches the client has.
 	failedSearchPause = 250 * time.Millisecond

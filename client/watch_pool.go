@@ -38,12 +38,8 @@ type watchPool struct {
 }
 
 func newWatchPool(c *Client) *watchPool {
-	searches := maxWatchSearches
-	if c.config.forLocks {
-		searches = maxLockSearches
-	}
-	p := &watchPool{c: c, searches: make(chan struct{}, searches), holderSearches: make(chan struct{}, searches),
-		probed: map[*watchStream]struct{}{}, successors: map[string]string{}}
+	p := &watchPool{c: c, probed: map[*watchStream]struct{}{}, successors: map[string]string{},
+		searches: make(chan struct{}, maxWatchSearches), holderSearches: make(chan struct{}, maxHolderSearches)}
 	p.conns = &connPool{c: c, linger: watchLinger, redial: watchRedial, monitor: p.probe,
 		options: []grpc.DialOption{grpc.WithStaticStreamWindowSize(watchWindow)}}
 	return p

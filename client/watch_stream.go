@@ -59,6 +59,7 @@ func (c *Client) openWatch(ctx, attempt context.Context, addr string, r *kvoncev
 	welcome, err := s.handshake(streamCtx, r, c.config.timing.welcome)
 	if err = c.checkReferral(addr, r.GetHello(), welcome, err); err == nil {
 		s.node, a.leader = welcome.GetNodeId(), c.watches.redirect(addr, welcome)
+		conn.reached(s.node)
 		err = s.awaitStart(c.config.timing.response)
 	}
 	if !stop() {

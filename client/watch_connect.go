@@ -35,8 +35,8 @@ type watchRound struct {
 // connect returns a started stream. It fails only if the watch has to end.
 func (w *watcher) connect(ctx context.Context) (*watchStream, error) {
 	connErr := errors.New("no node has responded")
-	for fatalRounds, historyRounds := 0, 0; ; {
-		w.waitToSearch(ctx)
+	for round, fatalRounds, historyRounds := 0, 0, 0; ; round++ {
+		w.waitToSearch(ctx, round > 0)
 		if w.interrupted(ctx) {
 			return nil, w.interruption(ctx, connErr)
 		}

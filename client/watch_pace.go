@@ -19,10 +19,10 @@ const (
 	failedSearchPause = 250 * time.Millisecond
 )
 
-// waitToSearch sleeps before a watch's next search for a node.
-func (w *watcher) waitToSearch(ctx context.Context) {
+// waitToSearch sleeps before a watch's next search for a node, which may repeat a failed one.
+func (w *watcher) waitToSearch(ctx context.Context, repeated bool) {
 	switch w.failures++; {
-	case w.forHolder && (w.started || w.failures > 1):
+	case w.forHolder && (w.lostNode || repeated):
 		// After a failover, the renewals of all clients go first. Listing one key then costs less than
 		// catching up.
 		ttl := min(w.c.config.ttl, DefaultLockTTL)

@@ -28,6 +28,8 @@ type watcher struct {
 	noReset, progress bool
 	// forHolder reports that the watch only hastens what the reads of a lock holder would show.
 	forHolder bool
+	// lostNode reports that the last stream ended for a reason other than its credentials.
+	lostNode bool
 
 	// cluster is the incarnation that the revision field refers to, or "" if any cluster is
 	// acceptable.
@@ -83,6 +85,7 @@ func (w *watcher) run(ctx context.Context, yield func(WatchBatch) bool) error {
 // current token and determines whether the watch can continue.
 func (w *watcher) leave(s *watchStream, err error) {
 	w.c.config.log.Debug("watch interrupted; resuming", "endpoint", s.conn.addr, "err", err)
+	w.lostNode = !isDenied(err)
 	if errors.Is(err, errWatchSilent) {
 		w.silences++
 	}

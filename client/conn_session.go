@@ -39,6 +39,7 @@ type session struct {
 	welcome *kvoncev1.Welcome
 	conn    *pooledConn
 	rpc     kvoncev1.KV_SessionClient
+	opened  time.Time
 	cancel  context.CancelFunc
 	// received is the connection's byte count at the last check for an unresponsive node.
 	received uint64
@@ -102,6 +103,7 @@ func (c *Client) openSession(ctx context.Context, addr string, id *identity, hel
 	}
 	conn.reached(s.welcome.GetNodeId())
 	s.stream, s.received = newStream(addr, s.welcome.GetNodeId(), id), conn.received.Load()
+	s.stream.welcomeTime = time.Since(s.opened)
 	s.stream.forwards = s.welcome.GetForwards() && len(s.welcome.GetIncarnation()) > 0
 	return s, nil
 }
@@ -112,7 +114,7 @@ func (s *session) handshake(ctx context.Context, hello *kvoncev1.Hello) (*kvonce
 	if err != nil {
 		return nil, err
 	}
-	s.rpc = rpc
+	s.rpc, s.opened = rpc, time.Now()
 	// If Send returns io.EOF, the following Recv call returns the actual error.
 	if err := rpc.Send(&kvoncev1.SessionRequest{Hello: hello}); err != nil && err != io.EOF {
 		return nil, err

@@ -62,6 +62,9 @@ type engine struct {
 	// nextTouch is the earliest time for the next keepalive (a Touch request).
 	lastEntry, nextTouch time.Time
 
+	// fastestCommit is the lowest latency of any request that reached the log, or zero.
+	fastestCommit time.Duration
+
 	// reconnects counts the connections made since a request last got a final result. connErr is
 	// the most recent connection error.
 	reconnects int

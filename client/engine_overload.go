@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"container/list"
 	"slices"
 	"time"
@@ -62,7 +63,7 @@ type load struct {
 	// latency is that of the last response. Its attempt brought inFlight to depth.
 	latency time.Duration
 	depth   int
-	// roundTrip is the lowest latency so far.
+	// roundTrip estimates the latency without any queue.
 	roundTrip time.Duration
 	// fixedLatency is a high latency that sending less did not reduce, or zero. slowSince is the time
 	// since which the latency has left no headroom.
@@ -74,14 +75,18 @@ type load struct {
 
 // measure updates a stream's load from the response to an attempt.
 func (e *engine) measure(s *stream, f attempt, r *kvoncev1.Response, now time.Time) {
+	if latency := now.Sub(f.at); r.GetIndex() > 0 && f.kind != kindRead && !r.GetReplayed() {
+		e.fastestCommit = min(cmp.Or(e.fastestCommit, latency), latency)
+	}
 	c := f.call
 	if c == nil || r.GetOutcome() == kvoncev1.Outcome_REFUSED { // A rejected request does not wait in the node's queue.
 		return
 	}
 	l := s.loadOf(c)
 	l.latency, l.depth = now.Sub(f.at), f.depth
-	if l.roundTrip == 0 || l.latency < l.roundTrip {
-		l.roundTrip = l.latency
+	l.roundTrip = min(cmp.Or(l.roundTrip, l.latency), l.latency)
+	if e.fastestCommit > 0 { // On a stream that started with a backlog, every call has waited.
+		l.roundTrip = min(l.roundTrip, e.fastestCommit+s.welcomeTime)
 	}
 	// The retry of a call that has already timed out says nothing about this stream.
 	late := f.at.Before(c.deadline) && (now.After(c.deadline) || l.outgrows(c.timeout))

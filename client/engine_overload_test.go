@@ -370,6 +370,22 @@ func TestHurriedCallsDoNotShedThoseThatFinishInTheirTurn(t *testing.T) {
 	}
 }
 
+// Every response on the new stream has waited behind a backlog, as if the node were distant.
+func TestStreamThatStartsUnderOverloadShedsCalls(t *testing.T) {
+	m := newLoadModel(1)
+	m.capacity = 600
+	m.overload()
+	e := m.engines[0]
+	e.drop(e.stream, m.now)
+	e.install(newStream("b", "n", e.id), nil)
+	m.backlog = slices.Repeat([]func(){func() {}}, m.capacity/2)
+	m.run(5 * time.Second)
+	m.flows = nil
+	f := m.offer(modelPut, 2*m.capacity, time.Second)
+	m.finish(5 * time.Second)
+	require.Greater(t, f.succeeded(), 4*m.capacity)
+}
+
 func TestSlightOverloadKeepsMostOfTheCapacity(t *testing.T) {
 	for _, clients := range []int{1, 16} {
 		for _, rate := range []int{2200, 2600, 3000} {

@@ -43,6 +43,8 @@ type stream struct {
 	// writeLoad and otherLoad cover the calls from engine.writes and engine.others.
 	writeLoad, otherLoad load
 
+	// welcomeTime is the round trip of the stream's Hello message.
+	welcomeTime time.Duration
 	// authenticated reports that the node has accepted a request with this stream's token.
 	authenticated bool
 	// dial is the round of connection attempts that read the stream's credentials. See engine.dials.

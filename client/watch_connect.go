@@ -78,7 +78,7 @@ func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
 		return slices.DeleteFunc(addrs, func(addr string) bool { return slices.Contains(tried, addr) })
 	}
 	nodes := &search[watchAttempt]{
-		untried: untried(w.c.watches.candidates()), parallel: maxParallel, stagger: w.c.config.timing.stagger,
+		untried: untried(w.c.watches.candidates(w.forHolder)), parallel: w.parallelAttempts(), stagger: w.c.config.timing.stagger,
 		try: func(attempt context.Context, addr string) (watchAttempt, error) {
 			return w.c.openWatch(ctx, attempt, addr, request)
 		},
@@ -109,7 +109,7 @@ func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
 				nodes.untried = distinct([]string{a.leader}, nodes.untried)
 			}
 		case !w.interrupted(ctx):
-			if r.record(err); r.final != nil || r.successor != "" {
+			if r.record(err); r.final != nil || r.successor != "" || w.forHolder && errors.Is(err, errWatchSilent) {
 				return follower
 			}
 		}

@@ -33,6 +33,15 @@ func (w *watcher) waitToSearch(ctx context.Context, repeated bool) {
 	}
 }
 
+// parallelAttempts returns how many nodes a search may try at a time. The watch of a held lock waits
+// for the node that serves its renewals, because further handshakes would delay those of other clients.
+func (w *watcher) parallelAttempts() int {
+	if w.forHolder {
+		return 1
+	}
+	return maxParallel
+}
+
 // searchInTurn searches for a node once a slot is free.
 func (w *watcher) searchInTurn(ctx context.Context, r *watchRound) *watchStream {
 	slots := w.c.watches.searches

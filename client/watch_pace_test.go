@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"net"
 	"strconv"
 	"strings"
 	"sync"
@@ -54,6 +55,22 @@ func TestLocksAreRenewedBeforeTheirWatchesRestart(t *testing.T) {
 			time.Sleep(monitorDelay)
 			require.ErrorIs(t, context.Cause(l.Context()), ErrLockLost)
 		}
+	})
+}
+
+func TestWatchOfALockDoesNotDialMoreNodesBecauseOneIsBusy(t *testing.T) {
+	withLocks(t, func(t *testing.T, f *inboxFixture) {
+		ports := &busyPorts{delay: func(n int64) time.Duration { return time.Duration(min(n-1, 1)) * slowHandshake(n) },
+			dial: func(ctx context.Context, _ string) (net.Conn, error) { return f.listener.Load().DialContext(ctx) }}
+		c, err := Open(t.Context(), WithPinnedEndpoints("127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"), ports.option())
+		require.NoError(t, err)
+		defer func() { require.NoError(t, c.Close(t.Context())) }()
+		lock := f.mustLock(c)
+		time.Sleep(21 * time.Second)
+		require.EqualValues(t, 2, ports.dials.Load(), "one for the session and one for the watch")
+		f.forceRelease(lock)
+		time.Sleep(monitorDelay)
+		require.ErrorIs(t, context.Cause(lock.Context()), ErrLockLost)
 	})
 }
 

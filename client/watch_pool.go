@@ -62,15 +62,19 @@ func (p *watchPool) failed(conn *pooledConn, err error) {
 	}
 }
 
-// candidates returns the addresses to try, in order.
-func (p *watchPool) candidates() []string {
+// candidates returns the addresses to try, in order, optionally starting with the session's.
+func (p *watchPool) candidates(sessionFirst bool) []string {
 	p.c.mu.Lock()
 	defer p.c.mu.Unlock()
 	connected := ""
 	if s := p.c.engine.stream; s != nil {
 		connected = s.addr
 	}
-	return p.c.engine.endpoints.watchRound(connected, time.Now())
+	addrs := p.c.engine.endpoints.watchRound(connected, time.Now())
+	if sessionFirst && connected != "" {
+		return distinct([]string{connected}, addrs)
+	}
+	return addrs
 }
 
 // redirect records the leader that a node reported, and returns the leader's address if the watch

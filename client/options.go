@@ -150,7 +150,7 @@ func WithTLS(tlsConfig *tls.Config) Option {
 
 // WithDialOptions adds gRPC options, such as a dialer, to every connection. Transport credentials
 // given here take precedence over [WithTLS], but the client then cannot tell a slow download from a
-// silent node.
+// silent node, and does not keep an unfinished handshake for its next attempt.
 func WithDialOptions(o ...grpc.DialOption) Option {
 	return func(c *config) { c.dial = append(c.dial, o...) }
 }

@@ -50,12 +50,13 @@ func (g *Guard) Check() error {
 }
 
 func (g *Guard) accept(current record) error {
-	old, failure := g.compare(current)
+	old, known := g.read()
+	failure := g.compare(old, current)
 	if g.failure.Store(failure); failure != nil {
 		return failure
 	}
-	// A full data disk must not stop the backup, so a failed write is only retried.
-	if text, _ := json.Marshal(current); old == current || durable.WriteFile(g.Record, text) == nil {
+	// A full or failing data disk must not stop the backup, so a failed read or write is only retried.
+	if text, _ := json.Marshal(current); old == current || known && durable.WriteFile(g.Record, text) == nil {
 		g.accepted.Store(&current.MountPoint)
 	}
 	return nil
@@ -64,20 +65,29 @@ func (g *Guard) accept(current record) error {
 // Inspect is like Check, but records nothing.
 func (g *Guard) Inspect() error {
 	if current, err := locate(g.Dir); err == nil {
-		if _, failure := g.compare(current); failure != nil {
+		old, _ := g.read()
+		if failure := g.compare(old, current); failure != nil {
 			return failure
 		}
 	}
 	return nil
 }
 
-// compare treats a record that is missing or unreadable as that of a new directory.
-func (g *Guard) compare(current record) (old record, _ *NotMountedError) {
-	text, _ := os.ReadFile(g.Record)
-	if json.Unmarshal(text, &old) == nil && old.Dir == current.Dir && isBelow(old.MountPoint, current.MountPoint) {
-		return old, &NotMountedError{current.Dir, old.MountPoint, g.Record}
+// read treats a record that is missing, corrupt or another user's as that of a new directory. After
+// any other error, the record is not known and must not be replaced.
+func (g *Guard) read() (old record, known bool) {
+	text, err := os.ReadFile(g.Record)
+	if json.Unmarshal(text, &old) != nil {
+		old = record{}
 	}
-	return old, nil
+	return old, err == nil || errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission)
+}
+
+func (g *Guard) compare(old, current record) *NotMountedError {
+	if old.Dir == current.Dir && isBelow(old.MountPoint, current.MountPoint) {
+		return &NotMountedError{current.Dir, old.MountPoint, g.Record}
+	}
+	return nil
 }
 
 // Err returns the result of the last Check, without blocking.

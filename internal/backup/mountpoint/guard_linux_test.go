@@ -36,3 +36,15 @@ func TestGuardRejectsOnlyADirectoryThatLostItsVolume(t *testing.T) {
 	require.NoError(t, os.Remove(record))
 	require.NoError(t, g.Check())
 }
+
+func TestGuardKeepsARecordThatItFailedToRead(t *testing.T) {
+	dir := t.TempDir()
+	g, stored := &Guard{Dir: "/", Record: filepath.Join(dir, "record")}, filepath.Join(dir, "stored")
+	require.NoError(t, os.Symlink(stored, g.Record))
+	require.NoError(t, os.Symlink(stored, stored)) // reading this loop fails
+	require.NoError(t, g.Check())
+
+	require.NoError(t, os.Remove(stored))
+	require.NoError(t, os.WriteFile(stored, []byte(`{"directory":"/","mount_point":"/volume"}`), 0o600))
+	require.ErrorAs(t, g.Check(), new(*NotMountedError))
+}

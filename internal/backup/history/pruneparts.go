@@ -2,6 +2,7 @@ package history
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"path"
 	"slices"
@@ -10,6 +11,8 @@ import (
 
 // UnlistedPartLife is how long pruning spares a part that a base in progress may be about to list.
 const UnlistedPartLife = 48 * time.Hour
+
+var errNoManifest = errors.New("the store listed no manifest, although it had just listed one")
 
 // checkParts verifies the parts of a base that is to replace the older ones. It does not download a
 // part that all of those list too, because none of them would survive its corruption.
@@ -51,7 +54,16 @@ func (h *History) pruneParts(ctx context.Context, now time.Time, windowIndex uin
 	maps.DeleteFunc(expired, func(_ string, p ListedPart) bool {
 		return p.Index >= windowIndex && now.Sub(p.Modified) < UnlistedPartLife
 	})
-	return h.deleteUnlisted(ctx, expired, pruned)
+	if len(expired) == 0 {
+		return nil
+	}
+	// Prune always keeps a base, so a listing without one is wrong, and would condemn every part.
+	if manifests, err := h.spareListed(ctx, baseDir, expired); err != nil {
+		return err
+	} else if manifests == 0 {
+		return errNoManifest
+	}
+	return h.deleteUnlessAside(ctx, expired, pruned)
 }
 
 // DiscardParts deletes the parts of an interrupted base, unless another base needs them. It spares
@@ -67,16 +79,16 @@ func (h *History) DiscardParts(ctx context.Context, parts []Part) error {
 			expired[p.Name] = ListedPart{Index: p.Index}
 		}
 	}
-	return h.deleteUnlisted(ctx, expired, new(Pruned))
+	if _, err := h.spareListed(ctx, baseDir, expired); err != nil {
+		return err
+	}
+	return h.deleteUnlessAside(ctx, expired, new(Pruned))
 }
 
-func (h *History) deleteUnlisted(ctx context.Context, expired PartListing, pruned *Pruned) (err error) {
-	for _, dir := range []string{baseDir, asideDir} { // in the order in which a manifest moves
-		if err == nil && len(expired) > 0 {
-			err = h.spareListed(ctx, dir, expired)
-		}
-	}
-	if err != nil {
+// deleteUnlessAside deletes the parts that no manifest in asideDir lists. The caller must check
+// baseDir first, because a manifest moves from there.
+func (h *History) deleteUnlessAside(ctx context.Context, expired PartListing, pruned *Pruned) error {
+	if _, err := h.spareListed(ctx, asideDir, expired); err != nil {
 		return err
 	}
 	for batch := range slices.Chunk(slices.Sorted(maps.Keys(expired)), deleteBatch/3) {
@@ -97,15 +109,19 @@ func (h *History) deleteUnlisted(ctx context.Context, expired PartListing, prune
 }
 
 // spareListed removes from expired the parts that a manifest in a directory lists, or may list.
-func (h *History) spareListed(ctx context.Context, dir string, expired PartListing) error {
+func (h *History) spareListed(ctx context.Context, dir string, expired PartListing) (manifests int, _ error) {
+	if len(expired) == 0 {
+		return 0, nil
+	}
 	for o, err := range h.store.List(ctx, h.prefix+dir, "") {
 		if err != nil {
-			return err
+			return 0, err
 		}
 		b, suffix, ours := h.parseBaseName(h.prefix + baseDir + path.Base(o.Name))
 		if !ours || suffix != manifestSuffix {
 			continue
 		}
+		manifests++
 		var m Manifest
 		switch err := h.readJSON(ctx, o.Name, manifestKind, &m); {
 		case err == nil:
@@ -115,8 +131,8 @@ func (h *History) spareListed(ctx context.Context, dir string, expired PartListi
 		case Unreadable(err):
 			maps.DeleteFunc(expired, func(_ string, p ListedPart) bool { return p.Index <= b.Index })
 		default:
-			return err
+			return 0, err
 		}
 	}
-	return nil
+	return manifests, nil
 }

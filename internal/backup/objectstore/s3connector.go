@@ -123,7 +123,7 @@ func (c *connector) newClient(previous *client) (_ *client, err error) {
 	core, err := minio.NewCore(c.endpoint.String(), &minio.Options{
 		Creds:      credentials.NewStaticV4(keys.AccessKeyID, keys.SecretAccessKey, keys.SessionToken),
 		Secure:     c.endpoint.Scheme == "https",
-		Transport:  c.transport,
+		Transport:  checkedTransport{c.transport},
 		Region:     c.region,
 		MaxRetries: attempts,
 	})

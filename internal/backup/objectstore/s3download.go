@@ -46,6 +46,14 @@ func (b *bucket) getFrom(ctx context.Context, name string, offset int64) (io.Rea
 	return d, nil
 }
 
+// lacks reports whether a listing succeeds and does not contain an object.
+func (b *bucket) lacks(ctx context.Context, name string) bool {
+	for o, err := range b.List(ctx, name, "") {
+		return err == nil && o.Name != name
+	}
+	return true
+}
+
 // resumingDownload requests the rest of an object whenever a response breaks off after delivering
 // some of it, as it does behind a proxy that limits the size or duration of responses.
 type resumingDownload struct {
@@ -75,6 +83,10 @@ func (d *resumingDownload) request() error {
 	content, info, header, err := c.GetObject(ctx, b.name, b.prefix+d.name, options)
 	if err != nil {
 		defer timer.Close()
+		// Some proxies replace the store's own error with their page.
+		if errors.Is(err, errForeignNotFound) && b.lacks(ctx, d.name) {
+			return b.failure("read", d.name, ErrNotFound)
+		}
 		return explain(err)
 	}
 	body := &download{ctx, timer, content, explain}

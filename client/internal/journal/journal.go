@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"sync"
 	"time"
 
@@ -43,6 +42,9 @@ var (
 	registeredKey  = []byte("registered")
 	nextKey        = []byte("next")
 	outdatedKey    = []byte("outdated")
+
+	buckets    = [][]byte{clientBucket, requestBucket, commandBucket, responseBucket, ageBucket}
+	clientKeys = [][]byte{formatKey, incarnationKey, secretKey, registeredKey, nextKey, outdatedKey}
 )
 
 // Journal is an open journal file. It is safe for concurrent use.
@@ -58,35 +60,48 @@ type Journal struct {
 }
 
 // Open opens a journal, creating it if necessary. It returns ErrLocked if another client has the
-// file open.
+// file open. It rejects a corrupt file, and leaves it unchanged.
 func Open(path string) (*Journal, error) {
-	db, err := openDatabase(path)
+	j, err := openChecked(path)
 	if errors.Is(err, bolterrors.ErrTimeout) {
 		err = ErrLocked
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	err = db.Update(prepare)
-	if err == nil {
-		err = durable.SyncDir(filepath.Dir(path))
+	return j, nil
+}
+
+func openChecked(path string) (*Journal, error) {
+	if err := durable.PrepareBolt(path); err != nil {
+		return nil, err
+	}
+	if err := verify(path); err != nil {
+		return nil, err
+	}
+	return openUnchecked(path)
+}
+
+func openUnchecked(path string) (*Journal, error) {
+	if err := durable.RewriteBoltHead(path, lockWait); err != nil {
+		return nil, err
+	}
+	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockWait, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType})
+	if err != nil {
+		return nil, err
+	}
+	if err = db.Update(prepare); err == nil {
+		err = durable.SyncParent(path)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", path, errors.Join(err, db.Close()))
+		return nil, errors.Join(err, db.Close())
 	}
 	return &Journal{db: db}, nil
 }
 
-func openDatabase(path string) (*bbolt.DB, error) {
-	if err := durable.RewriteBoltHead(path, lockWait); err != nil {
-		return nil, err
-	}
-	return bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockWait, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType})
-}
-
 // prepare creates any missing buckets and checks the file's format version.
 func prepare(tx *bbolt.Tx) error {
-	for _, name := range [][]byte{clientBucket, requestBucket, commandBucket, responseBucket, ageBucket} {
+	for _, name := range buckets {
 		if _, err := tx.CreateBucketIfNotExists(name); err != nil {
 			return err
 		}

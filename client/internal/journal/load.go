@@ -1,7 +1,6 @@
 package journal
 
 import (
-	"fmt"
 	"slices"
 
 	"go.etcd.io/bbolt"
@@ -54,7 +53,7 @@ func (j *Journal) Load() (*State, error) {
 		if r := b.Get(registeredKey); r != nil {
 			s.Registered = &kvoncev1.Registered{}
 			if err := proto.Unmarshal(r, s.Registered); err != nil {
-				return fmt.Errorf("decode client registration: %w", err)
+				return corruptf("decode client registration: %w", err)
 			}
 		}
 		return tx.Bucket(requestBucket).ForEach(func(key, value []byte) error {
@@ -70,7 +69,7 @@ func (j *Journal) Load() (*State, error) {
 func decodeRequest(tx *bbolt.Tx, key, value []byte) (Request, error) {
 	r := Request{Label: string(key[8:]), Write: &kvoncev1.Write{}}
 	if err := proto.Unmarshal(value, r.Write); err != nil {
-		return r, fmt.Errorf("decode request: %w", err)
+		return r, corruptf("decode request: %w", err)
 	}
 	r.Write.Sequence = decodeUint64(key)
 	if r.Label == "" {
@@ -94,13 +93,13 @@ func find(tx *bbolt.Tx, label string) (e Entry, err error) {
 	if b := tx.Bucket(commandBucket).Get([]byte(label)); b != nil {
 		e.Command = &kvoncev1.Command{}
 		if err := proto.Unmarshal(b, e.Command); err != nil {
-			return e, fmt.Errorf("decode command for label %q: %w", label, err)
+			return e, corruptf("decode command for label %q: %w", label, err)
 		}
 	}
 	if b := tx.Bucket(responseBucket).Get([]byte(label)); len(b) > 8 {
 		e.Answer = &kvoncev1.Response{}
 		if err := proto.Unmarshal(b[8:], e.Answer); err != nil {
-			return e, fmt.Errorf("decode response for label %q: %w", label, err)
+			return e, corruptf("decode response for label %q: %w", label, err)
 		}
 	}
 	return e, nil

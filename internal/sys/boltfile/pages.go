@@ -1,4 +1,4 @@
-package raftguard
+package boltfile
 
 import (
 	"bytes"
@@ -16,6 +16,8 @@ const (
 	pageBranch  = 0x01
 	pageLeaf    = 0x02
 	pageMeta    = 0x04
+	pageFree    = 0x10
+	noFreeList  = 1<<64 - 1 // the page ID of a free list that is not stored
 	leafBucket  = 0x01
 	bucketSize  = 16 // bytes: root 8, sequence 8
 	metaSize    = 64
@@ -71,7 +73,19 @@ func openPages(file io.ReaderAt, fileSize int64) (p *boltPages, root uint64, err
 	if uint64(fileSize)/size < p.high {
 		return nil, 0, &pageError{fmt.Sprintf("file has %d bytes, expected %d", fileSize, p.high*size)}
 	}
-	return p, native.Uint64(newest[16:]), nil
+	return p, native.Uint64(newest[16:]), p.checkFreeList(native.Uint64(newest[32:]))
+}
+
+// checkFreeList checks the header of the stored free list, which every new file has.
+func (p *boltPages) checkFreeList(id uint64) error {
+	if id == noFreeList {
+		return nil
+	}
+	b, err := p.read(id)
+	if err == nil && native.Uint16(b[8:]) != pageFree {
+		return pageErrorf(id, "invalid free list")
+	}
+	return err
 }
 
 // readMeta reads and validates the meta page at offset.
@@ -102,25 +116,29 @@ func (p *boltPages) walk(id uint64, each visitFunc) error {
 }
 
 // keyOrder checks that the keys of a tree are sorted. Each key must be greater than the previous
-// one. The first key under a branch element must not be less than that element's key, or lookups
-// would miss it.
-type keyOrder struct{ last, lowerBound []byte }
+// one. The first key under a branch element must equal that element's key, because bbolt finds the
+// element by that key when it rewrites the page.
+type keyOrder struct{ last, branch []byte }
+
+func (o *keyOrder) matchesBranch(key []byte) bool {
+	return o.branch == nil || bytes.Equal(key, o.branch)
+}
 
 // put records the next leaf key and reports whether it is in order.
 func (o *keyOrder) put(key []byte) bool {
-	if len(key) == 0 || bytes.Compare(key, o.last) <= 0 || bytes.Compare(key, o.lowerBound) < 0 {
+	if len(key) == 0 || bytes.Compare(key, o.last) <= 0 || !o.matchesBranch(key) {
 		return false
 	}
-	o.last, o.lowerBound = key, nil
+	o.last, o.branch = key, nil
 	return true
 }
 
 // descend records the key of a branch element and reports whether it is in order.
 func (o *keyOrder) descend(first bool, key []byte) bool {
-	if !first && bytes.Compare(key, o.last) <= 0 || bytes.Compare(key, o.lowerBound) < 0 {
+	if !first && bytes.Compare(key, o.last) <= 0 || !o.matchesBranch(key) {
 		return false
 	}
-	o.lowerBound = key
+	o.branch = key
 	return true
 }
 
@@ -166,12 +184,17 @@ func (p *boltPages) read(id uint64) ([]byte, error) {
 }
 
 func (p *boltPages) walkBranch(id uint64, b []byte, depth int, keys *keyOrder, each visitFunc) error {
-	for i := range int(native.Uint16(b[10:])) {
+	count, next := elements(b)
+	if count == 0 {
+		return pageErrorf(id, "empty branch")
+	}
+	for i := range count {
 		at := pageHeader + i*pageElement
-		key, ok := elementKey(b, at, 0, 4)
+		key, ok := elementKey(b, at, next, 0, 4)
 		if !ok || !keys.descend(i == 0, key) {
 			return pageErrorf(id, "element %d has an invalid position", i)
 		}
+		next += len(key)
 		if err := p.walkFrom(native.Uint64(b[at+8:]), depth+1, keys, each); err != nil {
 			return err
 		}
@@ -180,18 +203,20 @@ func (p *boltPages) walkBranch(id uint64, b []byte, depth int, keys *keyOrder, e
 }
 
 func walkLeaf(id uint64, b []byte, keys *keyOrder, each visitFunc) error {
-	for i := range int(native.Uint16(b[10:])) {
+	count, next := elements(b)
+	for i := range count {
 		at := pageHeader + i*pageElement
-		key, ok := elementKey(b, at, 4, 8)
+		key, ok := elementKey(b, at, next, 4, 8)
 		if !ok || !keys.put(key) {
 			return pageErrorf(id, "element %d has an invalid position", i)
 		}
-		rest := b[at+int(native.Uint32(b[at+4:]))+len(key):]
+		rest := b[next+len(key):]
 		size := native.Uint32(b[at+12:])
 		flags := native.Uint32(b[at:])
 		if uint64(size) > uint64(len(rest)) || flags&^leafBucket != 0 {
 			return pageErrorf(id, "element %d has an invalid position", i)
 		}
+		next += len(key) + int(size)
 		if err := each(key, rest[:size], flags&leafBucket != 0); err != nil {
 			return err
 		}
@@ -199,16 +224,23 @@ func walkLeaf(id uint64, b []byte, keys *keyOrder, each visitFunc) error {
 	return nil
 }
 
+// elements returns the number of elements in a page, and the offset at which their keys and values
+// start. bbolt packs those without gaps, so a gap reveals a changed count or size.
+func elements(page []byte) (count, dataOffset int) {
+	count = int(native.Uint16(page[10:]))
+	return count, pageHeader + count*pageElement
+}
+
 // elementKey returns the key of the element that starts at b[at], where b is a page. posField and
 // sizeField are the offsets, within the element, of the fields that hold the key's position and
-// size.
-func elementKey(b []byte, at, posField, sizeField int) ([]byte, bool) {
+// size. The key must start at b[expected].
+func elementKey(b []byte, at, expected, posField, sizeField int) ([]byte, bool) {
 	if at+pageElement > len(b) {
 		return nil, false
 	}
 	from := uint64(at) + uint64(native.Uint32(b[at+posField:]))
 	to := from + uint64(native.Uint32(b[at+sizeField:]))
-	if from < uint64(at+pageElement) || to > uint64(len(b)) {
+	if from != uint64(expected) || to > uint64(len(b)) {
 		return nil, false
 	}
 	return b[from:to], true

@@ -1,0 +1,177 @@
+package journal
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/bbolt"
+
+	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+func orderLabel(seq uint64) string { return fmt.Sprintf("order-%07d", seq) }
+
+func applied(seq uint64) *kvoncev1.Response {
+	return &kvoncev1.Response{Outcome: kvoncev1.Outcome_APPLIED, Index: seq, Message: strings.Repeat("r", 60)}
+}
+
+// filledJournal returns the path of a closed journal with that many resolved labels, and one
+// unresolved label after them.
+func filledJournal(t testing.TB, labels uint64, more ...Change) string {
+	path := filepath.Join(t.TempDir(), "journal")
+	j := open(t, path)
+	changes := []Change{Registering([]byte("secret")), Registered(&kvoncev1.Registered{ClientId: 7, Window: 3})}
+	for seq := uint64(1); seq <= labels; seq++ {
+		changes = append(changes, Sent(orderLabel(seq), write(seq, "k")), Resolved(seq, orderLabel(seq), applied(seq), seq))
+		if seq%10_000 == 0 {
+			j.write(t, changes...)
+			changes = nil
+		}
+	}
+	j.write(t, slices.Concat(changes, []Change{Sent(orderLabel(labels+1), write(labels+1, "k"))}, more)...)
+	require.NoError(t, j.Close())
+	return path
+}
+
+func contentOf(t testing.TB, path string) []byte {
+	b, err := os.ReadFile(path)
+	require.NoError(t, err)
+	return b
+}
+
+func TestOpenRejectsInconsistentRecords(t *testing.T) {
+	remove := func(bucket, key []byte) Change {
+		return func(tx *bbolt.Tx) error { return tx.Bucket(bucket).Delete(key) }
+	}
+	set := func(bucket, key, value []byte) Change {
+		return func(tx *bbolt.Tx) error { return tx.Bucket(bucket).Put(key, value) }
+	}
+	for name, damage := range map[string]Change{
+		"lost response":  remove(responseBucket, []byte(orderLabel(2))),
+		"lost request":   remove(requestBucket, requestKey(4, orderLabel(4))),
+		"lost command":   remove(commandBucket, []byte(orderLabel(4))),
+		"lost format":    remove(clientBucket, formatKey),
+		"lost bucket":    func(tx *bbolt.Tx) error { return tx.DeleteBucket(responseBucket) },
+		"short response": set(responseBucket, []byte(orderLabel(2)), []byte("x")),
+		"short age":      set(ageBucket, []byte("x"), nil),
+		"short request":  set(requestBucket, []byte("x"), nil),
+		"renamed key":    set(clientBucket, []byte("registerec"), nil),
+		"high sequence":  set(clientBucket, nextKey, encodeUint64(1<<50)),
+		"low sequence":   set(clientBucket, nextKey, encodeUint64(4)),
+	} {
+		_, err := Open(filledJournal(t, 3, damage))
+		require.ErrorContains(t, err, "a new journal repeats every label", name)
+	}
+}
+
+// Damage to a page either is reported, or affects no label because the bytes were unused.
+func TestCorruptJournalIsRejectedOrComplete(t *testing.T) {
+	slow.Test(t)
+	const labels = 100
+	path := filledJournal(t, labels)
+	healthy, pageSize := contentOf(t, path), os.Getpagesize()
+	check := func(content []byte, what ...any) {
+		require.NoError(t, os.WriteFile(path, content, 0o600))
+		j, err := Open(path)
+		if err != nil {
+			require.ErrorContains(t, err, "a new journal repeats every label", what)
+			require.True(t, bytes.Equal(content, contentOf(t, path)), "a rejected file must not change: %v", what)
+			return
+		}
+		var changes []Change
+		for seq := uint64(1); seq <= labels; seq++ {
+			e, err := j.Find(orderLabel(seq))
+			require.NoError(t, err, what)
+			require.Equal(t, seq, e.Answer.GetIndex(), what)
+			changes = append(changes, Forget(orderLabel(seq)))
+		}
+		j.write(t, changes...)
+		require.NoError(t, j.Close())
+	}
+	for page := 0; page < len(bytes.TrimRight(healthy, "\x00")); page += pageSize {
+		check(healthy[:max(page, 1)], "truncated", page)
+		check(slices.Concat(healthy[:page], make([]byte, pageSize), healthy[page+pageSize:]), "zeroed", page)
+		for at := page; at < page+32; at += 2 { // the header and the first element
+			for _, value := range []byte{0, 8, healthy[at] - 1} {
+				if value != healthy[at] {
+					check(slices.Concat(healthy[:at], []byte{value}, healthy[at+1:]), "changed", at, value)
+				}
+			}
+		}
+	}
+}
+
+// A commit grows the file, writes free pages, syncs them, and then writes a meta page. A power cut
+// keeps any of the sectors of the step that it interrupts.
+func TestHealthyJournalOpensAfterPowerCut(t *testing.T) {
+	slow.Test(t)
+	const sector = 512
+	random, path, survivor := rand.New(rand.NewPCG(1, 2)), filledJournal(t, 0), filepath.Join(t.TempDir(), "survivor")
+	j, metaEnd, seq := open(t, path), 2*os.Getpagesize(), uint64(1)
+	// Long labels make a deep tree. They are reused, forgotten and expired.
+	anyLabel := func() string { n := random.IntN(150); return fmt.Sprint(n, strings.Repeat("x", 6*n)) }
+	for round := range uint64(60) {
+		before := contentOf(t, path)
+		var changes []Change
+		for range 20 {
+			seq++
+			label, now := anyLabel(), round*uint64(Retention.Milliseconds())/8
+			response := []*kvoncev1.Response{nil, applied(seq)}[random.IntN(2)]
+			changes = append(changes, Sent(label, write(seq, label+label)), Resolved(seq, label, response, now), Forget(anyLabel()))
+		}
+		j.write(t, changes...)
+		after := contentOf(t, path)
+		disk := append(before, make([]byte, len(after)-len(before))...)
+		for _, step := range [][2]int{{metaEnd, len(after)}, {0, metaEnd}} {
+			for at := step[0]; at < step[1]; at += sector {
+				if random.IntN(2) == 0 {
+					copy(disk[at:at+sector], after[at:])
+				}
+			}
+			require.NoError(t, os.WriteFile(survivor, disk, 0o600))
+			require.NoError(t, open(t, survivor).Close())
+			copy(disk[step[0]:step[1]], after[step[0]:])
+		}
+	}
+}
+
+func TestNewerFormatIsNotCalledCorrupt(t *testing.T) {
+	_, err := Open(filledJournal(t, 1, func(tx *bbolt.Tx) error {
+		_, err := tx.CreateBucket([]byte("new"))
+		require.NoError(t, err)
+		require.NoError(t, tx.DeleteBucket(ageBucket))
+		return tx.Bucket(clientBucket).Put(formatKey, encodeUint64(format+1))
+	}))
+	require.ErrorIs(t, err, errFormat)
+	require.NotContains(t, err.Error(), "corrupt")
+}
+
+// BenchmarkOpenMillionLabels compares opening a cached file with and without its verification.
+func BenchmarkOpenMillionLabels(b *testing.B) {
+	path := filledJournal(b, 1_000_000)
+	measure := func(open func(string) (*Journal, error)) float64 {
+		start := time.Now()
+		j, err := open(path)
+		require.NoError(b, err)
+		require.NoError(b, j.Close())
+		return time.Since(start).Seconds()
+	}
+	var checked, unchecked float64
+	for b.Loop() {
+		checked += measure(Open)
+		unchecked += measure(openUnchecked)
+	}
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(1000*checked/float64(b.N), "checked-ms")
+	b.ReportMetric(1000*unchecked/float64(b.N), "unchecked-ms")
+	b.ReportMetric(checked/unchecked, "ratio")
+}

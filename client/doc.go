@@ -84,6 +84,8 @@
 //   - A client with a journal can hold locks, but cannot write ephemeral keys.
 //   - If the journal cannot be written, the client stops: unsent calls fail with
 //     [ErrJournalFailed].
+//   - [Open] rejects a corrupt journal with the same error. It cannot detect a changed value or an
+//     emptied file. A new journal repeats every label.
 //
 // # Reads
 //

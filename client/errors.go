@@ -88,7 +88,7 @@ var (
 	ErrClosed = codes.Sentinel("ErrClosed", "client closed")
 	// ErrJournalLocked means that another client, in any process, has the journal open.
 	ErrJournalLocked = journal.ErrLocked
-	// ErrJournalFailed means that the client stopped because of a journal read or write error.
+	// ErrJournalFailed means that the journal is corrupt, or cannot be read or written.
 	ErrJournalFailed = codes.Sentinel("ErrJournalFailed", "journal failed")
 	// ErrJournalOutdated means that the journal is an old copy that lacks later requests.
 	ErrJournalOutdated = codes.Sentinel("ErrJournalOutdated", "journal is outdated")

@@ -158,7 +158,8 @@ func (f *frame) probe() {
 	f.assignAndSend(id.probe)
 }
 
-const outdatedMessage = "the journal is an outdated copy that lacks later requests; check which were applied, then remove it"
+const outdatedMessage = "the journal is an outdated copy that lacks later requests; check which were applied, then remove it; " +
+	"a new journal repeats every label"
 
 // recordResponse saves the final response of a command that may have run, so that it can be written
 // to the journal. It stops the client if the response shows that the journal is outdated. Otherwise

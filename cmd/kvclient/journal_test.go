@@ -94,6 +94,7 @@ func TestUnreadableJournalGivesUnknownOutcome(t *testing.T) {
 	r := kvclient("", "--journal", path, "incr", "n", "-o", "json")
 	require.Equal(t, exitUnknown, r.code, r.stderr)
 	require.Contains(t, r.stderr, `"code":"JOURNAL_FAILED"`)
+	require.Contains(t, r.stderr, "a new journal repeats every label")
 	require.Contains(t, r.stderr, `"outcome":"unknown"`)
 }
 

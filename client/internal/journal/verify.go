@@ -16,7 +16,7 @@ import (
 )
 
 // maxWindow exceeds the window of any registration. It bounds the work of resuming a client.
-const maxWindow = 1 << 24
+const maxWindow = 1 << 20
 
 // corruptf describes corruption, and adds the remedy.
 func corruptf(format string, args ...any) error {

@@ -98,6 +98,9 @@ func (m *Main) runBackup(ctx context.Context, args []string) error {
 	if fs.Arg(0) == "list" {
 		return m.listBackup(&o, catalogs)
 	}
+	if o.source.clusterID() != "" && len(catalogs) == 1 { // otherwise any successor is verified too
+		m.warnOfSuccessors(ctx, reader, catalogs[0])
+	}
 	return interruption(ctx, m.verifyBackup(ctx, &o, catalogs, target))
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 
 	"github.com/kvonce/kvonce/internal/backup/replay"
 	"github.com/kvonce/kvonce/internal/replica/archive"
@@ -27,7 +28,10 @@ func (m *Main) verifyBackup(ctx context.Context, o *backupOptions, catalogs []*r
 		return fmt.Errorf("%w; choose another directory with --temp-dir", err)
 	}
 	draft := archive.NewDraft(dir, archive.Options{})
-	defer func() { err = errors.Join(err, draft.Close(), os.RemoveAll(dir)) }()
+	defer func() {
+		err = explainDiskFailure(errors.Join(err, draft.Close()), filepath.Dir(dir), "--temp-dir")
+		err = errors.Join(err, os.RemoveAll(dir))
+	}()
 	m.tuneForReplay()
 	var reports []verificationJSON
 	var latest error
@@ -49,6 +53,21 @@ func (m *Main) verifyBackup(ctx context.Context, o *backupOptions, catalogs []*r
 		err = printClusters(m, reports)
 	}
 	return errors.Join(o.failure(latest, problems), err)
+}
+
+// warnOfSuccessors keeps the backup of a replaced cluster from silently vouching for the current one.
+// It only warns, because the other cluster may be a clone.
+func (m *Main) warnOfSuccessors(ctx context.Context, r *replay.Reader, c *replay.Catalog) {
+	relatives, err := r.Relatives(ctx, c)
+	if err != nil {
+		m.eprintf("warning: cannot check for a successor of this cluster: %v\n", err)
+	}
+	for _, other := range relatives {
+		if other.Successor {
+			m.eprintf("warning: %v. If it has replaced this cluster, verify its backup with --from-cluster %s\n",
+				other, other.Cluster)
+		}
+	}
 }
 
 // failure returns the error that determines the exit code of a completed verification.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvonce/kvonce/internal/backup/objectstore"
 	"github.com/kvonce/kvonce/internal/cli"
+	"github.com/kvonce/kvonce/internal/server/node"
 )
 
 const testStoreFlag = "test-backup-store"
@@ -70,7 +71,7 @@ func (m *Main) runConfig(ctx context.Context, args []string) error {
 		m.eprintf("warning: --backup-recipient has no effect without --backup-to\n")
 	}
 	if o.testStore {
-		if err := m.testStore(ctx, o.config.ContinuousBackup.Location); err != nil {
+		if err := m.testStore(ctx, &o.config); err != nil {
 			return err
 		}
 	}
@@ -78,7 +79,8 @@ func (m *Main) runConfig(ctx context.Context, args []string) error {
 	return nil
 }
 
-func (m *Main) testStore(ctx context.Context, location string) error {
+func (m *Main) testStore(ctx context.Context, c *node.Config) error {
+	location := c.ContinuousBackup.Location
 	if location == "" {
 		return usagef("--%s needs --backup-to", testStoreFlag)
 	}
@@ -87,6 +89,9 @@ func (m *Main) testStore(ctx context.Context, location string) error {
 		return &usageError{err}
 	}
 	if root := store.String(); !objectstore.IsURL(root) {
+		if err := m.testExistingBackup(ctx, store, c); err != nil {
+			return err
+		}
 		missing := missingDirectories(root)
 		if len(missing) > 0 {
 			m.eprintf("warning: %s does not exist; the node will create it, so check that its volume is mounted\n", root)

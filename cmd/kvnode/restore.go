@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -17,6 +18,7 @@ import (
 	"github.com/kvonce/kvonce/internal/backup"
 	"github.com/kvonce/kvonce/internal/backup/replay"
 	"github.com/kvonce/kvonce/internal/cli"
+	"github.com/kvonce/kvonce/internal/replica/archive"
 	"github.com/kvonce/kvonce/internal/server/datadir"
 	"github.com/kvonce/kvonce/internal/server/node"
 	"github.com/kvonce/kvonce/internal/sys/progress"
@@ -89,7 +91,7 @@ func (m *Main) runRestore(ctx context.Context, args []string) error {
 	}
 	s, err := restore(ctx, fs, &o)
 	if err != nil {
-		return interruption(ctx, err)
+		return interruption(ctx, explainDiskFailure(err, o.config.DataDir, "--data-dir"))
 	}
 	m.printRestoreSummary(s.State, &o, fs.Lookup("config").Value.String())
 	if c := &o.saved.config; c.Backups.Dir == "" && c.ContinuousBackup.Location == "" {
@@ -141,6 +143,22 @@ func interruption(ctx context.Context, err error) error {
 		return errors.New("interrupted; the unfinished data was removed")
 	}
 	return err
+}
+
+// explainDiskFailure gives the remedy for a full or failing disk under the directory that a flag
+// selects. It drops the archive's own remedy, which is for a running node.
+func explainDiskFailure(err error, dir, flag string) error {
+	if err == nil {
+		return nil
+	}
+	cause, _, _ := strings.Cut(err.Error(), "; check the disk")
+	// The text is compared, because Raft's stores do not wrap the errors of the operating system.
+	full := strings.Contains(cause, syscall.ENOSPC.Error()) || strings.Contains(cause, syscall.EDQUOT.Error())
+	if !full && !errors.Is(err, archive.ErrFailed) {
+		return err
+	}
+	return fmt.Errorf("%s; check the disk and the free space of %s, or choose another directory with %s, "+
+		"and run this command again", cause, dir, flag)
 }
 
 const oldClusterWarning = `

@@ -95,3 +95,23 @@ func TestRestoreAsksWhichHistory(t *testing.T) {
 	samePoint := strings.Fields(regexp.MustCompile(`--from-cluster .*`).FindString(first))
 	require.Equal(t, newClusterLine.FindString(first), newClusterLine.FindString(c.restore(append(samePoint, "--pause-consumers")...)))
 }
+
+func TestVerifyNamesTheSuccessorOfAReplacedCluster(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	c := storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa})
+	c.restoredAs(0xbb, c.location)
+	warnings := func(flags ...string) string {
+		code, _, errs := runMain(nil, append([]string{"backup", "verify", c.location}, flags...)...)
+		require.Zero(t, code, errs)
+		return errs
+	}
+	require.Contains(t, warnings("--from-cluster=aa", "-o=json"), "--from-cluster bb00")
+	c.requireVerifies(1, "--from-cluster bb00", "--from-cluster=aa", "--max-age=1ns")
+	require.NotContains(t, warnings("--from-cluster=bb"), "warning:")
+	require.NotContains(t, warnings(), "warning:", "the successor is verified too")
+
+	c.addSegment()
+	c.addSegment()
+	require.NotContains(t, warnings("--from-cluster=aa"), "warning:", "the cluster has outlived its clone")
+}

@@ -20,7 +20,8 @@ type StoredCluster struct {
 	history    *history.History
 }
 
-func parseClusterID(dir string) (fsm.Incarnation, bool) {
+// ParseClusterID returns the cluster whose objects are in the store's directory of the given name.
+func ParseClusterID(dir string) (fsm.Incarnation, bool) {
 	id, err := hex.DecodeString(dir)
 	if err != nil || len(id) != len(fsm.Incarnation{}) {
 		return fsm.Incarnation{}, false
@@ -38,19 +39,19 @@ func Clusters(ctx context.Context, store objectstore.Store) iter.Seq2[*StoredClu
 			return
 		}
 		for _, dir := range dirs {
-			id, ok := parseClusterID(dir)
+			id, ok := ParseClusterID(dir)
 			if !ok {
 				continue
 			}
-			if c, err := describeCluster(ctx, history.New(store, id, nil)); (c != nil || err != nil) && !yield(c, err) {
+			if c, err := DescribeCluster(ctx, history.New(store, id, nil)); (c != nil || err != nil) && !yield(c, err) {
 				return
 			}
 		}
 	}
 }
 
-// describeCluster returns nil if no manifest is usable.
-func describeCluster(ctx context.Context, h *history.History) (*StoredCluster, error) {
+// DescribeCluster reads a history's newest usable manifest. It returns nil if there is none.
+func DescribeCluster(ctx context.Context, h *history.History) (*StoredCluster, error) {
 	bases, err := h.Bases(ctx)
 	for _, b := range slices.Backward(bases) {
 		if m, err := h.Manifest(ctx, b); err == nil {

@@ -2,9 +2,12 @@ package replay
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/kvonce/kvonce/internal/replica/archive"
 )
 
 // maxClockLead is how far the latest point may lie in the future. Without a limit, one entry from a
@@ -17,7 +20,9 @@ func (c *Catalog) VerifyLatest(ctx context.Context, maxAge time.Duration, newArc
 	return c.despitePruning(ctx, func(c *Catalog) (*Verification, error) {
 		v := &Verification{skipsOtherKeys: true}
 		latest, err := c.VerifyPoint(ctx, Target{}, newArchive)
-		if err == nil {
+		if errors.Is(err, archive.ErrFailed) { // this host's disk is no problem of the backup
+			return nil, err
+		} else if err == nil {
 			v.Ends, err = []Verified{latest}, c.checkAge(latest.Point, maxAge)
 		}
 		if v.Latest = err; err != nil {

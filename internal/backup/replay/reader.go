@@ -51,7 +51,7 @@ func (r *Reader) Catalogs(ctx context.Context, idPrefix string) ([]*Catalog, err
 	var catalogs []*Catalog
 	var others []string
 	for _, dir := range dirs {
-		id, ok := parseClusterID(dir)
+		id, ok := ParseClusterID(dir)
 		if !ok {
 			continue
 		}

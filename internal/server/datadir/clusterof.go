@@ -1,0 +1,24 @@
+package datadir
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/kvonce/kvonce/fsm"
+)
+
+// ClusterOf returns the cluster id in a data directory, which may be in use. The id is zero until
+// the node has joined or founded a cluster.
+func ClusterOf(path string) (fsm.Incarnation, error) {
+	var id Identity
+	text, err := os.ReadFile(filepath.Join(path, identityFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return fsm.Incarnation{}, nil
+	} else if err == nil {
+		err = json.Unmarshal(text, &id)
+	}
+	return fsm.Incarnation(id.Cluster), err
+}

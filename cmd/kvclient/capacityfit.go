@@ -207,7 +207,7 @@ func (f *clusterFit) notes() []string {
 		return []string{fmt.Sprintf("No rate fits %s. Add space, or plan less data.", describeLimit(f.hardware))}
 	}
 	w := f.workload()
-	notes := planNotes(w, w.Plan())
+	notes := append(f.excessNotes(), planNotes(w, w.Plan())...)
 	add := func(applies bool, format string, args ...any) {
 		if applies {
 			notes = append(notes, fmt.Sprintf(format, args...))
@@ -252,6 +252,9 @@ func (a *app) printFit(f *clusterFit) error {
 	a.printf("\nrecord  %.0f bytes, %s\n", f.recordBytes(), source)
 	if f.hardware.Rate > 0 { // otherwise a note says so
 		a.printf("fits    %s, limited by %s\n", describeRates(f.workload()), describeLimit(f.hardware))
+		for _, e := range f.excesses() {
+			a.printf("        the cluster's %s already exceeds this; see below\n", e.By)
+		}
 	}
 	if f.quota.Rate == 0 {
 		a.printf("quotas  %s is too low at any rate\n", f.quota.Resource)
@@ -298,5 +301,6 @@ func (f *clusterFit) fields() fields {
 		"limited_by": fields{"resource": f.hardware.Resource, "node": f.hardware.Member},
 		"first_quota": fields{"name": f.quota.Resource, "messages_per_second": allowed.PerSecond,
 			"http_keys_per_second": allowed.HTTPPerSecond},
-		"settings": byName(f.raises), "fits": f.hardware.Rate > 0, "applied": f.applied, "notes": f.notes()}
+		"settings": byName(f.raises), "fits": f.hardware.Rate > 0, "applied": f.applied, "notes": f.notes(),
+		"exceeded": f.excesses()}
 }

@@ -180,3 +180,30 @@ func TestSizingRequiresEveryMember(t *testing.T) {
 		require.ErrorContains(t, err, want)
 	}
 }
+
+func TestCapacityReportsTrafficAndDataThatDoNotFit(t *testing.T) {
+	const retention = 14 * 86400
+	report := func(output string, stored, projected uint64) string {
+		// n1 has just restarted, so it has no projection.
+		nodes := []*kvoncev1.StatusResponse{sizedNode("n1", 1843<<20, 10<<30), sizedNode("n2", 1843<<20, 10<<30)}
+		for i, node := range nodes {
+			node.Sizing.Quotas = []*kvoncev1.QuotaUsage{{Name: "inbox_records", Used: stored, Projected: uint64(i) * projected},
+				{Name: "inbox_bytes", Used: 340 * stored, Projected: uint64(i) * 340 * projected}}
+		}
+		var out strings.Builder
+		a := &app{output: output, stdout: &cli.Output{Writer: &out}}
+		require.NoError(t, a.printFit(mustFit(t, shippedSurvey(nodes...))))
+		return out.String()
+	}
+	require.NotContains(t, report("text", 5000, 5*retention), "not fit")
+	require.Regexp(t, `"exceeded": ?\[\]`, report("json", 5000, 5*retention))
+
+	busy := report("text", 5000, 100*retention)
+	require.Regexp(t, `current traffic does not fit.* inbox_records to 121 million.*capacity --rate 100/s`, busy)
+	require.NotContains(t, busy, "stored data does not fit")
+
+	full := report("text", 30e6, 0)
+	require.Regexp(t, `stored data does not fit.* 30 million of inbox_records`, full)
+	require.NotContains(t, full, "traffic does not fit")
+	require.Regexp(t, `(?s)"by": ?"data".*"fits": ?true`, report("json", 30e6, 0))
+}

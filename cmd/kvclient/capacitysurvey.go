@@ -25,7 +25,8 @@ const (
 type survey struct {
 	capacity.Cluster
 	used                       map[fsm.Setting]float64
-	retention, entityRetention time.Duration // 0 if there are no records or no entities
+	projected                  map[fsm.Setting]float64 // the usage that the current traffic leads to
+	retention, entityRetention time.Duration           // 0 if there are no records or no entities
 }
 
 // surveyCluster fails unless every member reports its size.
@@ -121,10 +122,11 @@ func checkSizes(statuses []*kvoncev1.StatusResponse) error {
 }
 
 func newSurvey(statuses []*kvoncev1.StatusResponse) *survey {
-	s := &survey{used: map[fsm.Setting]float64{}}
+	s := &survey{used: map[fsm.Setting]float64{}, projected: map[fsm.Setting]float64{}}
 	newest := statuses[0]
 	for _, status := range statuses {
 		s.Members = append(s.Members, memberSize(status, statuses))
+		s.addProjections(status.GetSizing())
 		if status.GetAppliedIndex() > newest.GetAppliedIndex() {
 			newest = status
 		}
@@ -138,6 +140,15 @@ func newSurvey(statuses []*kvoncev1.StatusResponse) *survey {
 		}
 	}
 	return s
+}
+
+// addProjections keeps the highest projections, because a member that has just started has none.
+func (s *survey) addProjections(sizing *kvoncev1.Sizing) {
+	for _, q := range sizing.GetQuotas() {
+		if setting, ok := fsm.SettingByName(q.GetName()); ok {
+			s.projected[setting] = max(s.projected[setting], float64(q.GetProjected()))
+		}
+	}
 }
 
 // memberSize returns what a member can use. Members on one machine or disk get equal parts of it.

@@ -9894,7 +9894,10 @@ type QuotaUsage struct {
 	// The name of the quota's setting.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// For a per-consumer or per-user quota, the highest usage.
-	Used          uint64 `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
+	Used uint64 `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
+	// The level at which the usage settles if the rate of the last minutes continues. It is 0 if that
+	// is unknown, or if the quota does not depend on a retention.
+	Projected     uint64 `protobuf:"varint,3,opt,name=projected,proto3" json:"projected,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9939,6 +9942,13 @@ func (x *QuotaUsage) GetName() string {
 func (x *QuotaUsage) GetUsed() uint64 {
 	if x != nil {
 		return x.Used
+	}
+	return 0
+}
+
+func (x *QuotaUsage) GetProjected() uint64 {
+	if x != nil {
+		return x.Projected
 	}
 	return 0
 }
@@ -13269,11 +13279,12 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x06quotas\x18\t \x03(\v2\x15.kvonce.v1.QuotaUsageR\x06quotas\x12!\n" +
 	"\fretention_ms\x18\n" +
 	" \x01(\x04R\vretentionMs\x12.\n" +
-	"\x13entity_retention_ms\x18\v \x01(\x04R\x11entityRetentionMs\"4\n" +
+	"\x13entity_retention_ms\x18\v \x01(\x04R\x11entityRetentionMs\"R\n" +
 	"\n" +
 	"QuotaUsage\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
-	"\x04used\x18\x02 \x01(\x04R\x04used\"\x94\x01\n" +
+	"\x04used\x18\x02 \x01(\x04R\x04used\x12\x1c\n" +
+	"\tprojected\x18\x03 \x01(\x04R\tprojected\"\x94\x01\n" +
 	"\x0fBackupAgreement\x12+\n" +
 	"\x11expected_location\x18\x01 \x01(\tR\x10expectedLocation\x12\x1e\n" +
 	"\n" +

@@ -8399,6 +8399,11 @@ func (m *QuotaUsage) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Projected != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Projected))
+		i--
+		dAtA[i] = 0x18
+	}
 	if m.Used != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Used))
 		i--
@@ -14296,6 +14301,9 @@ func (m *QuotaUsage) SizeVT() (n int) {
 	}
 	if m.Used != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Used))
+	}
+	if m.Projected != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Projected))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -34483,6 +34491,25 @@ func (m *QuotaUsage) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.Used |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 3:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Projected", wireType)
+			}
+			m.Projected = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Projected |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

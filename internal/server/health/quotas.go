@@ -114,9 +114,15 @@ func projectedQuotas(view *fsm.State, p projection) []Quota {
 
 func (q Quota) amount(n uint64) string { return capacity.Amount(q.Name, float64(n)) }
 
+// IsPlanned reports whether "kvclient capacity --apply" can raise the named quota.
+func IsPlanned(quota string) bool {
+	_, ok := inboxParts[quota]
+	return ok
+}
+
 // remedy says how to get more of the quota.
 func (q Quota) remedy() string {
-	if _, sized := inboxParts[q.Name]; sized {
+	if IsPlanned(q.Name) {
 		return "raise the quotas as far as the nodes allow with 'kvclient capacity --apply', " +
 			"or shorten the retention as far as the broker's redelivery horizon allows"
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/replica/watch"
+	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/registry"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -253,6 +254,14 @@ func responseInto(out *kvoncev1.Response, r *fsm.Result) *kvoncev1.Response {
 	return out
 }
 
+// commandsToRaise names the commands that can raise a quota.
+func commandsToRaise(quota string) string {
+	if health.IsPlanned(quota) {
+		return "'kvclient capacity --apply', which checks what the nodes can hold, or with 'kvclient settings set'"
+	}
+	return "'kvclient settings set'"
+}
+
 // detail returns a message suffix that names the offending field or limit, unless the message for
 // the code already names it.
 func detail(a *fsm.Answer) string {
@@ -279,9 +288,10 @@ func detail(a *fsm.Answer) string {
 			a.Detail, a.Limit)
 	case a.Failure == inboxFailure(inbox.Full) && strings.HasPrefix(a.Detail, "http_key_"):
 		return fmt.Sprintf(" (%s=%d); no new Idempotency-Key fits until older ones expire, so retry later or "+
-			"raise the limit with 'kvclient settings set'", a.Detail, a.Limit)
+			"raise the limit with %s", a.Detail, a.Limit, commandsToRaise(a.Detail))
 	case a.Failure == inboxFailure(inbox.Full):
-		return fmt.Sprintf(" (%s=%d); records are never evicted before their retention ends, so raise the limit with 'kvclient settings set'", a.Detail, a.Limit)
+		return fmt.Sprintf(" (%s=%d); records are never evicted before their retention ends, so raise the limit with %s",
+			a.Detail, a.Limit, commandsToRaise(a.Detail))
 	case a.Failure == inboxFailure(inbox.RetentionTooShort):
 		return "; raise " + a.Detail
 	case a.Failure == inboxFailure(inbox.Invalid) && a.Detail == "lease_ms":

@@ -1,12 +1,14 @@
 package service
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/server/capacity"
 	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/registry"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -128,6 +130,18 @@ func TestInboxFullErrorIncludesQuotaAndRemedy(t *testing.T) {
 	require.Regexp(t, `\(http_key_records=10\); .*Idempotency-Key.*kvclient settings set`, failureMessage(a))
 	a.Detail = "inbox_memory_bytes"
 	require.Regexp(t, `^inbox quota exceeded \(inbox_memory_bytes=10\); .*dead letters.*kvclient settings set`, failureMessage(a))
+}
+
+func TestInboxFullErrorNamesCapacityOnlyForQuotasThatItRaises(t *testing.T) {
+	for _, info := range fsm.SettingInfos() {
+		setting, _ := fsm.SettingByName(info.Name)
+		message := failureMessage(&fsm.Answer{Failure: inboxFailure(inbox.Full), Limit: 10, Detail: info.Name})
+		if slices.Contains(capacity.PlannedQuotas(), setting) {
+			require.Contains(t, message, "'kvclient capacity --apply'")
+		} else {
+			require.NotContains(t, message, "kvclient capacity")
+		}
+	}
 }
 
 func TestErrorForUnknownNameIncludesObjectKind(t *testing.T) {

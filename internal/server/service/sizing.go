@@ -21,8 +21,12 @@ func (s *Service) sizing(q *requestHandler) *kvoncev1.Sizing {
 	sample := q.usage.LastSample()
 	out.SnapshotBytes = uint64(q.replica.Stats().Snapshot.Size)
 	out.RetentionMs, out.EntityRetentionMs = sample.RetentionMs, uint64(sample.EntityRetention.Milliseconds())
-	for _, quota := range sample.Used(q.replica.View()) {
-		out.Quotas = append(out.Quotas, &kvoncev1.QuotaUsage{Name: quota.Name, Used: quota.Used})
+	view, projected := q.replica.View(), map[string]uint64{}
+	for _, quota := range sample.Projected(view) {
+		projected[quota.Name] = quota.Used
+	}
+	for _, quota := range sample.Used(view) {
+		out.Quotas = append(out.Quotas, &kvoncev1.QuotaUsage{Name: quota.Name, Used: quota.Used, Projected: projected[quota.Name]})
 	}
 	return out
 }

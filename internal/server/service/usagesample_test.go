@@ -74,7 +74,7 @@ func TestPerCallerQuotasProduceWarningsAndRejectRequests(t *testing.T) {
 
 func TestWarningAppearsWhenCurrentRateWillExceedQuota(t *testing.T) {
 	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
-		s, stop := watchedService(t, c, service.Identity{})
+		s, stop := watchedService(t, c, service.Identity{Placement: func() *kvoncev1.Sizing { return &kvoncev1.Sizing{} }})
 		defer stop()
 		setSetting(t, c, "inbox_records", 1_000_000)
 		for i := range 90 { // 1 message/s for 14 days is 1.2 million records
@@ -88,6 +88,13 @@ func TestWarningAppearsWhenCurrentRateWillExceedQuota(t *testing.T) {
 		require.Len(t, warnings, 1)
 		require.Regexp(t, `will exceed quota inbox_records \(about 1\.[23] million of 1 million\)`, warnings["inbox_records_projected"])
 		require.InEpsilon(t, 1_209_600, s.Stats().Projected[0].Used, 0.05)
+		status, err := s.Status(t.Context(), &kvoncev1.StatusRequest{})
+		require.NoError(t, err)
+		projected := map[string]uint64{}
+		for _, q := range status.GetSizing().GetQuotas() {
+			projected[q.GetName()] = q.GetProjected()
+		}
+		require.InEpsilon(t, 1_209_600, projected["inbox_records"], 0.05, "kvclient capacity needs the projection")
 
 		time.Sleep(time.Minute)
 		require.Empty(t, s.Warnings(), "the average rate has dropped")

@@ -1,16 +1,20 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"sync/atomic"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/sys/textstream"
 	"github.com/kvonce/kvonce/internal/wire/kvjson"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 // importConcurrency is the number of keys in flight, which the client sends in batches.
@@ -24,54 +28,59 @@ A key that exists is left unchanged, so you can repeat an interrupted import.`,
 	prepare:  noFlags(func(ctx context.Context, a *app, _ []string) error { return a.importKeys(ctx) }),
 }
 
-// readListing reads and checks the whole input, so that no part of a bad listing is imported.
-func (a *app) readListing() ([]client.KeyValue, error) {
-	const expected = "expected the output of 'kvclient list --values -o json'"
-	if isTerminal(a.stdin) {
-		return nil, usagef("standard input is a terminal; %s", expected)
-	}
-	text, err := io.ReadAll(a.stdin)
-	if err != nil {
-		return nil, fmt.Errorf("standard input: %w", err)
-	}
-	listed, err := kvjson.ReadListing([]byte(decodeText(text)))
-	if err != nil {
-		return nil, usagef("standard input: %w; %s", err, expected)
-	}
-	keys := make([]client.KeyValue, len(listed))
-	for i, kv := range listed {
-		keys[i] = client.KeyValue{Key: string(kv.Key), Value: kv.Value, TTL: time.Duration(kv.TtlMs) * time.Millisecond}
-	}
-	return keys, nil
-}
+const expectedListing = "expected the output of 'kvclient list --values -o json'"
 
+// importKeys checks the whole input first, so that no part of a bad listing is imported.
 func (a *app) importKeys(ctx context.Context) error {
-	keys, err := a.readListing()
+	if isTerminal(a.stdin) {
+		return usagef("standard input is a terminal; %s", expectedListing)
+	}
+	var copied spool
+	defer copied.close()
+	reread, err := copied.rereadable(a, a.stdin)
 	if err != nil {
-		return err
+		return fmt.Errorf("standard input: %w", err)
+	}
+	total, err := kvjson.CheckListing(textstream.Decode(reread()))
+	if failedRead, ok := errors.AsType[*fs.PathError](err); ok {
+		return fmt.Errorf("standard input: %w", failedRead)
+	} else if err != nil {
+		return usagef("standard input: %w; %s", err, expectedListing)
 	}
 	var created atomic.Int64
 	err = a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
-		group, running := errgroup.WithContext(ctx)
-		group.SetLimit(importConcurrency)
-		for i := 0; i < len(keys) && running.Err() == nil; i++ {
-			group.Go(func() error { return createIfAbsent(ctx, c, keys[i], &created) })
-			a.watchdog.Renew()
-		}
-		if err := group.Wait(); err != nil {
-			return err
-		}
-		return context.Cause(ctx)
+		return a.createKeys(ctx, c, textstream.Decode(reread()), total, &created)
 	})
 	if err != nil {
-		a.hint("created at least %d of %d keys; repeat the command to continue", created.Load(), len(keys))
+		a.hint("created at least %d of %d keys; repeat the command to continue", created.Load(), total)
 		return err
 	}
-	existing := int64(len(keys)) - created.Load()
+	existing := int64(total) - created.Load()
 	if a.output == "json" {
 		return a.json(fields{"created": created.Load(), "existing": existing})
 	}
 	a.printf("%d created, %d already existed\n", created.Load(), existing)
+	return nil
+}
+
+// createKeys imports a listing that was checked, and had total keys then.
+func (a *app) createKeys(ctx context.Context, c *client.Client, listing io.Reader, total int, created *atomic.Int64) error {
+	group, running := errgroup.WithContext(ctx)
+	group.SetLimit(importConcurrency)
+	read, readErr := kvjson.ReadListing(listing, func(listed *kvoncev1.KeyValue) error {
+		kv := client.KeyValue{Key: string(listed.Key), Value: listed.Value, TTL: fromMs(listed.TtlMs)}
+		group.Go(func() error { return createIfAbsent(ctx, c, kv, created) })
+		a.watchdog.Renew()
+		return running.Err()
+	})
+	switch err := cmp.Or(group.Wait(), context.Cause(ctx)); {
+	case err != nil:
+		return err
+	case readErr != nil:
+		return fmt.Errorf("cannot read standard input a second time: %w", readErr)
+	case read != total:
+		return fmt.Errorf("standard input changed from %d to %d keys during the import", total, read)
+	}
 	return nil
 }
 

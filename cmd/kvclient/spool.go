@@ -3,13 +3,14 @@ package main
 import (
 	"bytes"
 	"io"
+	"math"
 	"os"
 )
 
 // listBuffer is how much of a listing is kept in memory.
 const listBuffer = 1 << 20
 
-// spool holds output that cannot be printed yet, and moves it to a temporary file as it grows.
+// spool holds a listing that is needed later, and moves it to a temporary file as it grows.
 type spool struct {
 	bytes.Buffer // what follows the contents of the file
 	file         *os.File
@@ -43,11 +44,33 @@ func (s *spool) writeFile() (err error) {
 }
 
 // reader returns everything that was written, and consumes the buffer.
-func (s *spool) reader() io.Reader {
+func (s *spool) reader() io.Reader { return s.fileFollowedBy(&s.Buffer) }
+
+func (s *spool) fileFollowedBy(rest io.Reader) io.Reader {
 	if s.file == nil {
-		return &s.Buffer
+		return rest
 	}
-	return io.MultiReader(io.NewSectionReader(s.file, 0, s.size), &s.Buffer)
+	return io.MultiReader(io.NewSectionReader(s.file, 0, s.size), rest)
+}
+
+// rereadable returns a function that starts a pass over the rest of the input. It first copies
+// anything but a regular file into the spool.
+func (s *spool) rereadable(a *app, in io.Reader) (func() io.Reader, error) {
+	if f, ok := in.(*os.File); ok {
+		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
+			if start, err := f.Seek(0, io.SeekCurrent); err == nil {
+				return func() io.Reader { return io.NewSectionReader(f, start, math.MaxInt64-start) }, nil
+			}
+		}
+	}
+	for {
+		if _, err := io.CopyN(s, in, listBuffer); err == io.EOF {
+			return func() io.Reader { return s.fileFollowedBy(bytes.NewReader(s.Bytes())) }, nil
+		} else if err != nil {
+			return nil, err
+		}
+		s.spill(a)
+	}
 }
 
 func (s *spool) close() {

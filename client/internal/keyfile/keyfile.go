@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
+	"github.com/kvonce/kvonce/internal/sys/textstream"
 )
 
 // Options selects the format. The default is one key per line.
@@ -36,7 +37,7 @@ const maxLine = 64 << 10
 // whole file before using any key.
 func Read(r io.Reader, o Options) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
-		p := &parser{Options: o, in: bufio.NewReaderSize(&stickyReader{r: r}, maxLine)}
+		p := &parser{Options: o, in: bufio.NewReaderSize(textstream.Sticky(r), maxLine)}
 		for {
 			text, err := p.next()
 			if err == io.EOF {

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
+	"github.com/kvonce/kvonce/internal/sys/textstream"
 )
 
 func collect(r io.Reader, o Options) (keys []Key, err error) {
@@ -28,7 +29,9 @@ func collect(r io.Reader, o Options) (keys []Key, err error) {
 	return keys, err
 }
 
-func read(text string, o Options) ([]Key, error) { return collect(Decode(strings.NewReader(text)), o) }
+func read(text string, o Options) ([]Key, error) {
+	return collect(textstream.Decode(strings.NewReader(text)), o)
+}
 
 func wide(text string, order binary.AppendByteOrder) string {
 	var b []byte
@@ -154,7 +157,7 @@ func TestRejectedFiles(t *testing.T) {
 
 func TestFailedReadYieldsNoPartialKey(t *testing.T) {
 	for text, o := range map[string]Options{"a": plain, "abcd": raw, "id\nab": byID, "id\n\"ab": byID, "\xff\xfea\x00": plain} {
-		keys, err := collect(Decode(iotest.TimeoutReader(strings.NewReader(text))), o) // It fails only once.
+		keys, err := collect(textstream.Decode(iotest.TimeoutReader(strings.NewReader(text))), o) // It fails only once.
 		require.ErrorIs(t, err, iotest.ErrTimeout, text)
 		require.Empty(t, keys)
 	}
@@ -189,7 +192,7 @@ func FuzzRead(f *testing.F) {
 				requireEveryLine(t, text, keys, o.Raw)
 			}
 			if utf8.ValidString(text) { // Neither the encoding nor the size of the reads matters.
-				again, errAgain := collect(Decode(iotest.OneByteReader(strings.NewReader(wide("\ufeff"+text, binary.BigEndian)))), o)
+				again, errAgain := collect(textstream.Decode(iotest.OneByteReader(strings.NewReader(wide("\ufeff"+text, binary.BigEndian)))), o)
 				require.Equal(t, keys, again)
 				require.Equal(t, err, errAgain)
 			}
@@ -238,7 +241,7 @@ func BenchmarkRead(b *testing.B) {
 	for name, o := range map[string]Options{"lines": plain, "csv": byID} {
 		b.Run(name, func(b *testing.B) {
 			file := io.MultiReader(strings.NewReader(o.Column+"\n"), endless("0b9e6f3c-58a1-4c0e-9d55-0c6f1e1a2b3c\n"))
-			for key, err := range Read(Decode(file), o) {
+			for key, err := range Read(textstream.Decode(file), o) {
 				if err != nil || key.Line > b.N {
 					require.NoError(b, err)
 					break

@@ -13,6 +13,7 @@ import (
 	"github.com/kvonce/kvonce/client/inboxfile"
 	"github.com/kvonce/kvonce/client/internal/keyfile"
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
+	"github.com/kvonce/kvonce/internal/sys/textstream"
 )
 
 // input starts a pass over the items of an import. The header is nil for a list of keys.
@@ -97,7 +98,7 @@ func (r *tailReader) Read(p []byte) (int, error) {
 
 // parse calls onOpenLine with the last key of a list that does not end with a line ending.
 func parse(file io.Reader, o inboxfile.ImportOptions, onOpenLine func(Text)) (*Header, iter.Seq2[Item, error], error) {
-	tail := &tailReader{Reader: keyfile.Decode(file)}
+	tail := &tailReader{Reader: textstream.Decode(file)}
 	in := bufio.NewReader(tail)
 	start, err := in.Peek(256)
 	if err != nil && err != io.EOF {

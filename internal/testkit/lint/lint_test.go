@@ -59,9 +59,9 @@ var allowedImports = map[string][]string{
 	"client/internal/journal":               {"internal/sys/boltfile", "internal/sys/durable", "transport/kvoncev1"},
 	"client/consume":                        {"client/internal/grace", "client/internal/label", "internal/sys/backoff", "internal/state/inboxlimits", "internal/sys/logthrottle", "internal/wire/codes"},
 	"client/inboxfile":                      {},
-	"client/internal/transfer":              {"client/consume", "client/inboxfile", "client/internal/keyfile", "client/internal/label", "internal/state/inboxlimits"},
+	"client/internal/transfer":              {"internal/sys/textstream", "client/consume", "client/inboxfile", "client/internal/keyfile", "client/internal/label", "internal/state/inboxlimits"},
 	"client/internal/grace":                 {},
-	"client/internal/keyfile":               {"internal/state/inboxlimits"},
+	"client/internal/keyfile":               {"internal/sys/textstream", "internal/state/inboxlimits"},
 	"client/internal/label":                 {"internal/state/inboxlimits"},
 	"client/internal/sourcetest":            {"client/consume"},
 	"client/sqlinbox":                       {"client/consume", "client/internal/grace", "client/internal/label", "client/inboxfile", "client/internal/transfer", "client/internal/sqldb", "internal/sys/backoff", "internal/sys/logthrottle", "internal/state/inboxlimits"},
@@ -78,6 +78,7 @@ var allowedImports = map[string][]string{
 	"internal/replica/archive/filter":       {},
 	"internal/sys/progress":                 {},
 	"internal/sys/durable":                  {},
+	"internal/sys/textstream":               {},
 	"internal/sys/typed":                    {},
 	"internal/cli/bench":                    {"client", "internal/cli/clientpool", "internal/cli/watchdog"},
 	"internal/cli/drill":                    {"client", "internal/cli/clientpool", "internal/cli/watchdog"},
@@ -154,7 +155,7 @@ var allowedImports = map[string][]string{
 	"sdk/conformance":                       {},
 	"docs/picture":                          {"client", "internal/cli/localcluster"},
 	"cmd/kvnode":                            {"*"},
-	"cmd/kvclient":                          {"*"},
+	"cmd/kvclient":                          {"internal/sys/textstream", "*"},
 
 	"broker/internal/conformance/servicebusdriver": {"broker/internal/conformance", "broker/kvservicebus", "client"},
 

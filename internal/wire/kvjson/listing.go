@@ -1,7 +1,11 @@
 package kvjson
 
 import (
-	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"io"
 	"maps"
 	"math"
 	"time"
@@ -11,23 +15,95 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// ReadListing parses a list of keys with their values and TTLs, each as [KeyValue] renders it.
-func ReadListing(b []byte) ([]*kvoncev1.KeyValue, error) {
-	values := map[string][]byte{}
-	distinctKey := func(f *fields) *kvoncev1.KeyValue {
-		kv := listedKey(f)
-		if earlier, ok := values[string(kv.Key)]; ok && !bytes.Equal(earlier, kv.Value) {
-			f.fail("repeats a key with another value")
+// CheckListing checks a whole listing, and returns its number of keys. It keeps only hashes of the
+// keys and values, to find a key that is repeated with another value.
+func CheckListing(r io.Reader) (int, error) {
+	first, second := maphash.MakeSeed(), maphash.MakeSeed()
+	values, index := map[[2]uint64]uint64{}, 0
+	return ReadListing(r, func(kv *kvoncev1.KeyValue) error {
+		// With 128 bits, two keys do not collide even in the longest listing.
+		key := [2]uint64{maphash.Bytes(first, kv.Key), maphash.Bytes(second, kv.Key)}
+		value := maphash.Bytes(first, kv.Value)
+		if earlier, ok := values[key]; ok && earlier != value {
+			return fmt.Errorf("keys[%d] repeats a key with another value", index)
 		}
-		values[string(kv.Key)] = kv.Value
-		return kv
+		values[key] = value
+		index++
+		return nil
+	})
+}
+
+// ReadListing parses a list of keys with their values and TTLs, each as [KeyValue] renders it. It
+// calls each as it reads them, stops at the first error, and returns the number of keys.
+func ReadListing(r io.Reader, each func(*kvoncev1.KeyValue) error) (int, error) {
+	l := listingReader{in: jsontext.NewDecoder(r), each: each}
+	err := l.readDocument()
+	if s, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		err = cmp.Or(structureError(s),
+			fmt.Errorf("invalid JSON in %s, at byte %d: %w", pathOf(s.JSONPointer), s.ByteOffset, s.Err))
 	}
-	return read(b, object(func(f *fields) []*kvoncev1.KeyValue {
-		for name := range f.present { // The other fields describe the response, not the data.
-			f.get(name)
+	return l.count, err
+}
+
+type listingReader struct {
+	in      *jsontext.Decoder
+	each    func(*kvoncev1.KeyValue) error
+	count   int
+	hasKeys bool
+}
+
+func (l *listingReader) readDocument() error {
+	switch err := l.readNested("input", jsontext.KindBeginObject, jsontext.KindEndObject, l.readField); {
+	case err == io.EOF:
+		return errors.New("input is empty")
+	case err != nil:
+		return err
+	case !l.hasKeys:
+		return errors.New("input must have keys")
+	}
+	if _, err := l.in.ReadToken(); err != io.EOF {
+		return cmp.Or(err, errors.New("input has more JSON after the listing"))
+	}
+	return nil
+}
+
+// readNested reads an object or an array, and calls readMember for each of its members.
+func (l *listingReader) readNested(path string, begin, end jsontext.Kind, readMember func() error) error {
+	if token, err := l.in.ReadToken(); err != nil {
+		return err
+	} else if token.Kind() != begin {
+		return fmt.Errorf("%s must be %s", path, kinds[begin])
+	}
+	for l.in.PeekKind() != end { // If peeking fails, the next read returns the error.
+		if err := readMember(); err != nil {
+			return err
 		}
-		return required(f, "keys", list(object(distinctKey)))
-	}))
+	}
+	_, err := l.in.ReadToken()
+	return err
+}
+
+func (l *listingReader) readField() error {
+	if name, err := l.in.ReadToken(); err != nil {
+		return err
+	} else if name.String() != "keys" { // The other fields describe the response, not the data.
+		return l.in.SkipValue()
+	}
+	l.hasKeys = true
+	return l.readNested("keys", jsontext.KindBeginArray, jsontext.KindEndArray, l.readKey)
+}
+
+func (l *listingReader) readKey() error {
+	raw, err := l.in.ReadValue()
+	if err != nil {
+		return err
+	}
+	kv := object(listedKey)(value{raw, fmt.Sprintf("keys[%d]", l.count), &err})
+	if err != nil {
+		return err
+	}
+	l.count++
+	return l.each(kv)
 }
 
 func listedKey(f *fields) *kvoncev1.KeyValue {

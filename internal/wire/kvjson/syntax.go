@@ -86,17 +86,25 @@ func syntaxError(text []byte, err error) error {
 	if !errors.As(err, &s) {
 		return err
 	}
-	path := pathOf(s.JSONPointer)
-	switch {
-	case errors.Is(s, jsontext.ErrDuplicateName):
-		return fmt.Errorf("%s is specified more than once", path)
-	case errors.Is(s, io.ErrUnexpectedEOF):
-		return errors.New("unexpected end of JSON input")
-	case !utf8.Valid(text):
+	if err := structureError(s); err != nil {
+		return err
+	}
+	if path := pathOf(s.JSONPointer); !utf8.Valid(text) {
 		return fmt.Errorf("%s is not valid UTF-8; send binary data as base64 in a field with the suffix _base64", path)
 	}
 	line, column := position(text, int(s.ByteOffset))
 	return fmt.Errorf("invalid JSON at line %d, column %d: %w", line, column, s.Err)
+}
+
+// structureError describes a syntax error that needs no position. It returns nil for any other.
+func structureError(s *jsontext.SyntacticError) error {
+	switch {
+	case errors.Is(s, jsontext.ErrDuplicateName):
+		return fmt.Errorf("%s is specified more than once", pathOf(s.JSONPointer))
+	case errors.Is(s, io.ErrUnexpectedEOF):
+		return errors.New("unexpected end of JSON input")
+	}
+	return nil
 }
 
 // pathOf formats a JSON pointer for error messages, as in then[0].put.value.

@@ -1,4 +1,5 @@
-package keyfile
+// Package textstream reads text of any size that may have passed through a Windows shell.
+package textstream
 
 import (
 	"bufio"
@@ -16,7 +17,7 @@ var errUTF16 = errors.New("the UTF-16 text is malformed or truncated; export the
 // UTF-16 is a read error, because a replacement character would change a key. Other input is
 // unchanged. Decode reads the start of r before it returns.
 func Decode(r io.Reader) io.Reader {
-	in := bufio.NewReader(&stickyReader{r: r})
+	in := bufio.NewReader(Sticky(r))
 	start, _ := in.Peek(3) // the next read repeats any error
 	switch {
 	case bytes.HasPrefix(start, []byte("\ufeff")):
@@ -31,7 +32,9 @@ func Decode(r io.Reader) io.Reader {
 	return in
 }
 
-// stickyReader repeats its first error, which a bufio.Reader reports only once.
+// Sticky returns a reader that repeats the first error of r, which a bufio.Reader reports only once.
+func Sticky(r io.Reader) io.Reader { return &stickyReader{r: r} }
+
 type stickyReader struct {
 	r   io.Reader
 	err error

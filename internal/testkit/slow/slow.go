@@ -24,6 +24,8 @@ const (
 	ListVariable = "KVONCE_SLOW_LIST"
 	// FullVariable is the environment variable that selects complete test matrices and full sizes.
 	FullVariable = "KVONCE_FULL_TESTS"
+	// ExtendedVariable is the environment variable with which ".ci/run --all" adds costly tests.
+	ExtendedVariable = "KVONCE_EXTENDED_TESTS"
 )
 
 // Test marks a test as slow. It skips the test unless slow tests are enabled. It never skips a
@@ -79,6 +81,15 @@ func FullOnly(t testing.TB) {
 		t.Skip("it runs when " + FullVariable + " is set")
 	}
 	Test(t)
+}
+
+// Extended marks a test that has its own extended step in CI. It skips the test unless
+// ExtendedVariable is set.
+func Extended(t testing.TB) {
+	t.Helper()
+	if os.Getenv(ExtendedVariable) == "" {
+		t.Skip("it runs when " + ExtendedVariable + " is set")
+	}
 }
 
 // Size returns the usual size of a test, or the full size if the run is [Full].

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"io/fs"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -259,8 +260,13 @@ func (in *snapshotReader) checkOrder(kind byte) {
 	in.table += at
 }
 
+// check keeps the first error. A failed file operation proves nothing about the snapshot's content.
 func (in *snapshotReader) check(err error) {
-	if in.err == nil && err != nil {
+	if in.err != nil || err == nil {
+		return
+	}
+	in.err = err
+	if _, fileError := errors.AsType[*fs.PathError](err); !fileError {
 		in.err = fmt.Errorf("%w: %w", errCorruptSnapshot, err)
 	}
 }
@@ -332,8 +338,10 @@ func (in *snapshotReader) end(b []byte, digest uint64) error {
 		in.fail("checksum mismatch")
 	}
 	if in.err == nil {
-		if _, err := in.r.ReadByte(); err != io.EOF {
+		if _, err := in.r.ReadByte(); err == nil {
 			in.fail("unexpected data after the end of the snapshot")
+		} else if err != io.EOF {
+			in.check(err)
 		}
 	}
 	return in.err

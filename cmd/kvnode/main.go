@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -171,12 +172,22 @@ func allFlags() *pflag.FlagSet {
 func exitCode(err error) int {
 	var usage *usageError
 	switch {
+	case errors.As(err, &usage) && isTransient(err):
+		return node.ExitOther // Supervisors do not restart a node after ExitUsage.
 	case errors.As(err, &usage), errors.Is(err, localcluster.ErrDiffers):
 		return node.ExitUsage
 	case errors.Is(err, localcluster.ErrLayout):
 		return node.ExitDoNotRestart
 	}
 	return node.ExitCode(err)
+}
+
+// isTransient reports whether a fault of the host, which may end without a change to the
+// configuration, caused err. It compares text, because the YAML decoder does not wrap read errors.
+func isTransient(err error) bool {
+	faults := []syscall.Errno{syscall.EIO, syscall.ENOSPC, syscall.EDQUOT, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM,
+		syscall.ESTALE, syscall.ENOTCONN, syscall.ETIMEDOUT, syscall.EHOSTDOWN} // the last four come from network mounts
+	return slices.ContainsFunc(faults, func(fault syscall.Errno) bool { return strings.Contains(err.Error(), fault.Error()) })
 }
 
 // eprintf prints to standard error. It ignores write errors, because there is nowhere to report

@@ -98,11 +98,12 @@ func TestSnapshotReadErrorAllowsARestart(t *testing.T) {
 	var snapshot bytes.Buffer
 	require.NoError(t, fsm.New().WriteSnapshot(&snapshot))
 	failure := &fs.PathError{Op: "read", Path: "state.bin", Err: syscall.EIO}
-	for size := range snapshot.Len() {
+	for size := range snapshot.Len() + 1 { // The last read only looks for trailing data.
 		file := io.MultiReader(bytes.NewReader(snapshot.Bytes()[:size]), iotest.ErrReader(failure))
 		var fatal error
 		require.Error(t, quietMachine(func(err error) { fatal = err }).Restore(io.NopCloser(file)))
 		require.ErrorIs(t, fatal, failure)
+		require.NotContains(t, fatal.Error(), "corrupt")
 		require.NotErrorAs(t, fatal, new(*UnrecoverableError))
 	}
 }

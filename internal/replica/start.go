@@ -1,9 +1,11 @@
 package replica
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"math"
+	"runtime"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -65,11 +67,25 @@ func (r *Replica) startRaft() (raft.LogStore, error) {
 	if err != nil {
 		return nil, err
 	}
-	machine := pinningMachine{r.machine, r.config.Directories}
-	if r.raft, err = raft.NewRaft(conf, machine, haltingLog{logs, &r.files}, r.guardVotes(), snapshots, r.transport); err != nil {
-		return nil, fmt.Errorf("raft: %w", err)
+	if r.raft, err = r.newRaft(conf, logs, snapshots); err != nil {
+		return nil, errors.Join(fmt.Errorf("raft: %w", err), r.transport.Close())
 	}
 	return logs, nil
+}
+
+// newRaft returns an error where Raft panics because it cannot write its term or read its log. The
+// guards report such a failure to Config.Fatal, but a node acts on that only once it has started.
+func (r *Replica) newRaft(conf *raft.Config, logs raft.LogStore, snapshots raft.SnapshotStore) (_ *raft.Raft, err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			_, isBug := v.(runtime.Error)
+			if err, _ = v.(error); err == nil || isBug {
+				panic(v)
+			}
+		}
+	}()
+	machine := pinningMachine{r.machine, r.config.Directories}
+	return raft.NewRaft(conf, machine, haltingLog{logs, &r.files}, r.guardVotes(), snapshots, r.transport)
 }
 
 // guardStores wraps the log and snapshot stores in their guards and the log cache. It also sets up

@@ -2,10 +2,13 @@ package replica_test
 
 import (
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
@@ -88,4 +91,20 @@ func TestOfflineReadIsCompleteOrFailsWithAnIOError(t *testing.T) {
 			})
 		})
 	}
+}
+
+type unwritableTerm struct{ raft.StableStore }
+
+func (unwritableTerm) SetUint64([]byte, uint64) error { return syscall.EIO }
+
+func TestFailedWriteOfTheTermAtStartupIsAnError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := raft.NewInmemStore()
+		_, network := raft.NewInmemTransport("n1")
+		_, err := replica.New(replica.Config{ID: "n1", Tuning: replica.DefaultTuning(), Transport: network,
+			Stores: replica.Stores{Logs: disk, Stable: unwritableTerm{disk}, Snapshots: raft.NewInmemSnapshotStore()},
+			Now:    time.Now, Log: slog.New(slog.DiscardHandler), Fatal: func(error) {}})
+		require.ErrorContains(t, err, syscall.EIO.Error())
+		require.NotErrorAs(t, err, new(*replica.UnrecoverableError))
+	})
 }

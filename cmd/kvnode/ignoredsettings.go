@@ -57,9 +57,14 @@ func (c clusterSettings) ignored(configured []fsm.Change) (messages []string) {
 	return messages
 }
 
+func (o *nodeOptions) isFirstStart() bool {
+	hasData, err := datadir.HasData(o.config.DataDir)
+	return err == nil && !hasData
+}
+
 // ignoredSettings compares --setting with the settings that the node last recorded.
 func (o *nodeOptions) ignoredSettings() []string {
-	if len(o.changes) == 0 || !datadir.HasData(o.config.DataDir) {
+	if len(o.changes) == 0 || o.isFirstStart() {
 		return nil
 	}
 	var recorded clusterSettings
@@ -74,7 +79,7 @@ func (o *nodeOptions) ignoredSettings() []string {
 // startRecordingSettings runs recordSettings until stop is called, which a hung disk cannot block.
 func (o *nodeOptions) startRecordingSettings(ctx context.Context, s *service.Service) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	done, firstStart := make(chan error, 1), !datadir.HasData(o.config.DataDir)
+	done, firstStart := make(chan error, 1), o.isFirstStart()
 	go func() { done <- nonblock.Run(ctx, func(ctx context.Context) { o.recordSettings(ctx, s, firstStart) }) }()
 	return func() { cancel(); <-done }
 }

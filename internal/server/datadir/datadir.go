@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -89,11 +88,20 @@ func Check(path, id, clusterName string) error {
 
 // HasData reports whether a directory holds Raft data, including data staged by an interrupted
 // recovery.
-func HasData(path string) bool {
-	return slices.ContainsFunc([]string{raftDir, filepath.Join(recoveredDir, raftDir)}, func(name string) bool {
-		_, err := os.Stat(filepath.Join(path, name))
-		return err == nil
-	})
+func HasData(path string) (bool, error) {
+	if found, err := exists(RaftPath(path)); found || err != nil {
+		return found, err
+	}
+	return exists(filepath.Join(path, recoveredDir, raftDir))
+}
+
+// exists distinguishes a missing file from one that cannot be inspected.
+func exists(path string) (bool, error) {
+	_, err := os.Stat(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return false, fmt.Errorf("data directory: %w", err)
+	}
+	return err == nil, nil
 }
 
 // RaftPath returns the subdirectory that holds the Raft stores.

@@ -126,7 +126,9 @@ func LevelError(level uint64) error {
 }
 
 func (d *Dir) newIdentity(id, clusterName string) error {
-	if _, err := os.Stat(d.raft()); err == nil {
+	if found, err := exists(d.raft()); err != nil {
+		return err
+	} else if found {
 		return replica.Unrecoverable("data directory %s has Raft data but no %s; %s", d.path, identityFile, replica.CorruptionAdvice)
 	}
 	d.id = Identity{Format: firstFormat, ID: id, ClusterName: clusterName}

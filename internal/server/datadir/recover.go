@@ -87,8 +87,10 @@ func Recover(dir, id string, confirmed bool) (*Survivor, error) {
 // RecoverWith reads a data directory and, if o.Confirmed is set, recovers a cluster from it. An
 // empty id matches any node.
 func RecoverWith(dir, id string, o RecoverOptions) (*Survivor, error) {
-	if _, err := os.Stat(filepath.Join(dir, identityFile)); err != nil {
+	if _, err := os.Stat(filepath.Join(dir, identityFile)); errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("data directory %s contains no node data: %w", dir, err)
+	} else if err != nil {
+		return nil, fmt.Errorf("data directory: %w", err)
 	}
 	d, err := Open(dir, id, "")
 	if err != nil {
@@ -212,7 +214,9 @@ func (d *Dir) finishRecovery() error {
 	if err := json.Unmarshal(text, &next); err != nil {
 		return fmt.Errorf("%s: %w", staged, err)
 	}
-	if _, err := os.Stat(filepath.Join(staged, raftDir)); err == nil {
+	if unmoved, err := exists(filepath.Join(staged, raftDir)); err != nil {
+		return err
+	} else if unmoved {
 		if err := d.setAside(fmt.Sprintf("%s%x", beforePrefix, next.Cluster)); err != nil {
 			return err
 		}

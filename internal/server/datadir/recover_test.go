@@ -46,7 +46,9 @@ func TestRecoveryIsCompletedAfterACrash(t *testing.T) {
 			}
 			require.NoError(t, d.Close())
 			require.NoError(t, os.MkdirAll(filepath.Join(dir, recoveredDir, raftNew), 0o700))
-			require.True(t, HasData(dir), "the node must start without --initial-cluster")
+			hasData, err := HasData(dir)
+			require.NoError(t, err)
+			require.True(t, hasData, "the node must start without --initial-cluster")
 
 			s, err := Recover(dir, "n1", true)
 			require.NoError(t, err)

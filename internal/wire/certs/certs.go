@@ -81,6 +81,8 @@ func checkAbsent(dir, name string) error {
 		file := filepath.Join(dir, name+ext)
 		if _, err := os.Lstat(file); err == nil {
 			return fmt.Errorf("%s %w", file, ErrExists)
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return err
 		}
 	}
 	return nil

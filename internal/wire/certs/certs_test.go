@@ -23,6 +23,12 @@ func TestExistingCAIsNotOverwritten(t *testing.T) {
 	require.Equal(t, before, after)
 }
 
+func TestFailedStatDoesNotPermitOverwriting(t *testing.T) {
+	loop := filepath.Join(t.TempDir(), "loop")
+	require.NoError(t, os.Symlink(loop, loop))
+	require.Error(t, checkAbsent(loop, authorityName))
+}
+
 func TestIssueFailsWithMissingOrCorruptCA(t *testing.T) {
 	for want, corrupt := range map[string]func(dir string) error{
 		"is missing":      func(dir string) error { return os.Remove(filepath.Join(dir, AuthorityKey)) },

@@ -100,6 +100,8 @@ func TestCorruptJournalIsRejectedOrComplete(t *testing.T) {
 	for page := 0; page < len(bytes.TrimRight(healthy, "\x00")); page += pageSize {
 		check(healthy[:max(page, 1)], "truncated", page)
 		check(slices.Concat(healthy[:page], make([]byte, pageSize), healthy[page+pageSize:]), "zeroed", page)
+		other := healthy[page^pageSize:][:pageSize]
+		check(slices.Concat(healthy[:page], other, healthy[page+pageSize:]), "replaced by its neighbor", page)
 		for at := page; at < page+32; at += 2 { // the header and the first element
 			for _, value := range []byte{0, 8, healthy[at] - 1} {
 				if value != healthy[at] {

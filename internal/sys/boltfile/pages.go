@@ -101,7 +101,7 @@ func readMeta(file io.ReaderAt, offset uint64) ([]byte, error) {
 	_, _ = h.Write(meta[:metaSize-8]) // writing to a hash never fails
 	ok := native.Uint16(b[8:])&pageMeta != 0 && native.Uint32(meta) == metaMagic && native.Uint32(meta[4:]) == metaVersion &&
 		native.Uint64(meta[metaSize-8:]) == h.Sum64()
-	if !ok {
+	if id := min(offset, 1); !ok || native.Uint64(b) != id { // A copy of the other page has a valid checksum.
 		return nil, &pageError{"invalid meta page"}
 	}
 	return meta, nil
@@ -164,7 +164,7 @@ func (p *boltPages) read(id uint64) ([]byte, error) {
 	if id < 2 || id >= p.high {
 		return nil, pageErrorf(id, "out of range: the file has %d pages", p.high)
 	}
-	head := make([]byte, pageHeader)
+	head := make([]byte, p.size)
 	if _, err := p.file.ReadAt(head, int64(id*p.size)); err != nil {
 		return nil, err
 	}
@@ -177,6 +177,9 @@ func (p *boltPages) read(id uint64) ([]byte, error) {
 			return nil, pageErrorf(i, "referenced twice")
 		}
 		p.seen[i] = true
+	}
+	if pages == 1 {
+		return head, nil
 	}
 	b := make([]byte, pages*p.size)
 	_, err := p.file.ReadAt(b, int64(id*p.size))

@@ -35,6 +35,7 @@ and data-dir. Flags override the environment, which overrides the file. Duration
 in 500ms or 30d. Sizes are in bytes or take a unit, as in 8GiB.
 
 SIGTERM or SIGINT shuts the node down gracefully. A second signal makes it exit immediately.
+A node that runs without a terminal, such as a service, ignores SIGHUP.
 
 Exit codes:
   0   clean shutdown

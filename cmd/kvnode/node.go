@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"os"
 	"os/signal"
 	"syscall"
 	"time"
@@ -56,6 +57,11 @@ func (m *Main) runNode(ctx context.Context, args []string) error {
 		}
 	}
 	signal.Ignore(syscall.SIGPIPE) // keep running if the reader of the log exits
+	if !hasTerminal() {
+		// Tools send SIGHUP to have a service reopen its logs and certificates, which needs no signal.
+		// Unlike signal.Ignore, this does not pass on to child processes.
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
+	}
 	n, log, err := o.build(fs, m.Stderr)
 	if err != nil {
 		return err
@@ -79,6 +85,15 @@ func (m *Main) runNode(ctx context.Context, args []string) error {
 	}
 	log.Info("stopped")
 	return nil
+}
+
+// hasTerminal reports whether the process has a controlling terminal, whose closing should end it.
+func hasTerminal() bool {
+	terminal, err := os.Open("/dev/tty")
+	if err == nil {
+		_ = terminal.Close() // Nothing was written.
+	}
+	return err == nil
 }
 
 // relaxTimers applies --timer-slack. A node is healthy without it, so a failure is not a warning.

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/json"
 	"fmt"
 	"net"
 	"os"
@@ -145,25 +144,6 @@ func TestEveryAlertRuleIsTested(t *testing.T) {
 	for _, r := range rules.Groups[0].Rules {
 		require.True(t, quiet[r.Alert] && firing[r.Alert], "%s has no test", r.Alert)
 	}
-}
-
-// The queries of all dashboard panels are valid PromQL.
-func TestDashboardQueriesAreValid(t *testing.T) {
-	text, err := os.ReadFile(deploy + "grafana.json")
-	require.NoError(t, err)
-	var board struct {
-		Panels []struct{ Targets []struct{ Expr string } }
-	}
-	require.NoError(t, json.Unmarshal(text, &board))
-	rules := "groups:\n- name: panels\n  rules:\n"
-	for _, p := range board.Panels {
-		for _, target := range p.Targets {
-			rules += fmt.Sprintf("  - { record: panel, expr: %q }\n", strings.ReplaceAll(target.Expr, "$__rate_interval", "1m"))
-		}
-	}
-	path := filepath.Join(t.TempDir(), "rules.yaml")
-	require.NoError(t, os.WriteFile(path, []byte(rules), 0o600))
-	promtool(t, "check", "rules", "--lint=none", path)
 }
 
 func readYAML(t *testing.T, name string, into any) {

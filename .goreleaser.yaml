@@ -55,12 +55,19 @@ nfpms:
       - {src: deploy/kvonce-verify.timer, dst: /usr/lib/systemd/system/kvonce-verify.timer}
       - {src: deploy/package/sysusers.conf, dst: /usr/lib/sysusers.d/kvonce.conf}
       - {src: deploy/package/completion.bash, dst: /usr/share/bash-completion/completions/kvclient}
-      - {src: deploy/kvnode.yaml, dst: /etc/kvonce/kvnode.yaml, type: config|noreplace}
-      - {src: deploy/kvnode.env, dst: /etc/kvonce/kvnode.env, type: config|noreplace, file_info: {mode: 0600}}
-      - {src: deploy/verify.env, dst: /etc/kvonce/verify.env, type: config|noreplace, file_info: {mode: 0600}}
+      # dpkg stops to ask about an edited conffile whose packaged version has changed, so on Debian
+      # postinstall.sh creates the configuration from these examples. RPM never asks.
+      - {src: deploy/kvnode.yaml, dst: /usr/share/kvonce/kvnode.yaml}
+      - {src: deploy/kvnode.env, dst: /usr/share/kvonce/kvnode.env}
+      - {src: deploy/verify.env, dst: /usr/share/kvonce/verify.env}
+      - {dst: /etc/kvonce, type: dir, packager: deb}
+      - {src: deploy/kvnode.yaml, dst: /etc/kvonce/kvnode.yaml, type: config|noreplace, packager: rpm}
+      - {src: deploy/kvnode.env, dst: /etc/kvonce/kvnode.env, type: config|noreplace, packager: rpm, file_info: {mode: 0600}}
+      - {src: deploy/verify.env, dst: /etc/kvonce/verify.env, type: config|noreplace, packager: rpm, file_info: {mode: 0600}}
     scripts:
       postinstall: deploy/package/postinstall.sh
       preremove: deploy/package/preremove.sh
+      postremove: deploy/package/postremove.sh
 
 release:
   github: {owner: kvonce, name: kvonce}

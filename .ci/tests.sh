@@ -83,7 +83,7 @@ slow_tests() {
 	mapfile -t directories < <(cut -d ' ' -f 2 <<<"$tests" | sort -u)
 	full_run -p 3 -run "^($names)\$" "${directories[@]}"
 	show_skips
-	passed TestNginxExample TestHAProxyExample
+	passed TestNginxExample TestHAProxyExample TestPackageUpgradeKeepsEditsWithoutAQuestion
 	passed TestAlertRulesFireWhenExpected TestDocumentedErasure TestDocumentedSQLErasure
 	passed TestVolumeRemedies/not_mounted
 	if can_mount_tmpfs; then passed TestVolumeRemedies/no_inodes; fi
@@ -91,6 +91,14 @@ slow_tests() {
 	if can_mount_fuse; then
 		passed TestHungDependencyDoesNotBlockTheNode/backup_directory{,_that_is_unmounted_by_force}
 	fi
+}
+
+in_guest() {
+	[ "$EUID $(uname -m)" = "0 x86_64" ] || skip "building the guest needs root on x86-64"
+	install_guest
+	KVONCE_TEST_GUEST=$brokers/guest full_run -count=1 -timeout 90m -run '^TestHostsInAGuest$' ./cmd/kvnode
+	passed TestHostsInAGuest
+	cat "$log"
 }
 
 # These tests skip without the Git history, which CI must have.
@@ -114,6 +122,12 @@ simulation() {
 	full_run -count=1 -timeout 0 ./jepsen/sim
 	only_full_tests_skipped
 	passed TestSeeds/{1,20}
+}
+
+archive_sweep() {
+	KVONCE_EXTENDED_TESTS=1 full_run -count=1 -timeout 60m -run '^TestFaultSweep$' ./internal/replica/archive
+	none_skipped ''
+	passed TestFaultSweep/{clean/io-error,restart/truncated-manifest,recover/power-cut,unseal}
 }
 
 adapters() {

@@ -3,13 +3,13 @@
 
 tools() {
 	local tool missing=
-	for tool in protoc strace ip nft nats-server pg_ctl systemd-analyze chromium nginx sqlite3 jq; do
+	for tool in protoc strace ip nft nats-server pg_ctl systemd-analyze chromium nginx sqlite3 jq shellcheck; do
 		command -v "$tool" /usr/lib/postgresql/*/bin/"$tool" >/dev/null || missing=1
 	done
 	if [ -n "$missing" ]; then
 		apt-get update -qq
 		apt-get install -y -qq protobuf-compiler strace iproute2 nftables nats-server postgresql systemd chromium \
-			nginx-light sqlite3 jq >/dev/null
+			nginx-light sqlite3 jq shellcheck >/dev/null
 	fi
 	# This MariaDB package has only the server's program, so no system service starts.
 	if [ ! -x /usr/sbin/mariadbd ] || [ ! -e /usr/include/sqlite3.h ]; then
@@ -35,6 +35,17 @@ tools() {
 	install_pypi import-linter
 	install_pypi python
 	go version
+}
+
+# Only the step that boots the guest installs it, because it takes minutes and 2 GB.
+install_guest() {
+	if ! type debootstrap qemu-system-x86_64 mke2fs ssh >/dev/null 2>&1; then
+		apt-get update -qq
+		apt-get install -y -qq --no-install-recommends debootstrap debian-archive-keyring qemu-system-x86 e2fsprogs \
+			openssh-client >/dev/null
+	fi
+	mkdir -p "$brokers/guest"
+	build_once "$brokers/guest" "$(cat .ci/guest-image)" .ci/guest-image "$brokers/guest"
 }
 
 install_servicebus_sdks() {

@@ -6,10 +6,11 @@ WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
     CGO_ENABLED=0 go build -trimpath -o /out/ ./cmd/kvnode ./cmd/kvclient
-RUN install -d -m 0700 /state/kvonce
+RUN install -d -m 0700 /state/kvonce && install -d -m 1777 /base/tmp
 
 FROM scratch
 LABEL org.opencontainers.image.version="0.8.0-dev"
+COPY --from=build /base/ /
 COPY --from=build /out/ /usr/bin/
 # The continuous backup needs the public CAs to verify an S3 endpoint.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/

@@ -23,17 +23,17 @@ services:
   n1:
     <<: *node
     environment: {<<: *cluster, KVNODE_ID: n1, KVNODE_ADVERTISE_CLIENT: "n1:4101", KVNODE_ADVERTISE_RAFT: "n1:4201", KVNODE_ADVERTISE_HTTP: "n1:4301"}
-    ports: ["127.0.0.1:4301:4301"]
+    ports: ["127.0.0.1:4101:4101", "127.0.0.1:4301:4301"]
     volumes: ["n1:/var/lib/kvonce"]
   n2:
     <<: *node
     environment: {<<: *cluster, KVNODE_ID: n2, KVNODE_ADVERTISE_CLIENT: "n2:4101", KVNODE_ADVERTISE_RAFT: "n2:4201", KVNODE_ADVERTISE_HTTP: "n2:4301"}
-    ports: ["127.0.0.1:4302:4301"]
+    ports: ["127.0.0.1:4102:4101", "127.0.0.1:4302:4301"]
     volumes: ["n2:/var/lib/kvonce"]
   n3:
     <<: *node
     environment: {<<: *cluster, KVNODE_ID: n3, KVNODE_ADVERTISE_CLIENT: "n3:4101", KVNODE_ADVERTISE_RAFT: "n3:4201", KVNODE_ADVERTISE_HTTP: "n3:4301"}
-    ports: ["127.0.0.1:4303:4301"]
+    ports: ["127.0.0.1:4103:4101", "127.0.0.1:4303:4301"]
     volumes: ["n3:/var/lib/kvonce"]
 
 volumes: {n1: , n2: , n3: }

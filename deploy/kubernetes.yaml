@@ -57,7 +57,8 @@ metadata: {name: kvonce}
 spec:
   serviceName: kvonce
   replicas: 3 # change it here: applying this file undoes kubectl scale
-  # Bootstrap needs all pods running at once. Rolling updates still replace one pod at a time.
+  # Bootstrap needs all pods running at once. A rolling update replaces one pod at a time, but does
+  # so even while another is down.
   podManagementPolicy: Parallel
   selector: {matchLabels: {app: kvonce}}
   template:
@@ -125,7 +126,9 @@ spec:
             - {name: data, mountPath: /var/lib/kvonce}
             - {name: config, mountPath: /etc/kvonce}
             - {name: tls, mountPath: /tls, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
       volumes:
+        - {name: tmp, emptyDir: {}}
         - {name: config, configMap: {name: kvonce}}
         - {name: tls, secret: {secretName: kvonce-tls, defaultMode: 0440}}
   volumeClaimTemplates:

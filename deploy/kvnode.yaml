@@ -4,7 +4,7 @@ id: n1
 data-dir: /var/lib/kvonce
 
 # Raft addresses of the initial members. Use the same list on every node.
-# Without a continuous backup, remove it once the cluster runs; see docs/operations/install.md.
+# Remove it once the cluster runs; see docs/operations/install.md.
 initial-cluster:
   n1: 10.0.0.1:4201
   n2: 10.0.0.2:4201
@@ -21,7 +21,7 @@ tls-ca: /etc/kvonce/ca.crt
 require-tls: true
 
 # For a continuous backup, set these on every node, and put the credentials into kvnode.env.
-# A directory also needs ReadWritePaths=DIRECTORY under [Service] in 'systemctl edit kvonce'.
+# A directory also needs a change to the service; see docs/operations/backup.md.
 # backup-to: s3://BUCKET/PREFIX
 # backup-recipient: AGE_PUBLIC_KEY # optional, encrypts the backup
 

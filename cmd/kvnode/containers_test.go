@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
@@ -121,6 +122,9 @@ func newImage(t *testing.T) *image {
 	require.NotNil(t, cas, "the image needs the public CAs")
 	i.publicCAs = filepath.Join(i.root, cas[2], cas[1])
 	require.NoError(t, os.MkdirAll(filepath.Dir(i.publicCAs), 0o755))
+	if strings.Contains(file, "install -d -m 1777 /base/tmp") && strings.Contains(file, "COPY --from=build /base/ /\n") {
+		requireCommand(t, "install", "-d", "-m", "1777", filepath.Join(i.root, "tmp"))
+	}
 	data := filepath.Join(i.root, instruction(t, file, "VOLUME"))
 	require.NoError(t, os.MkdirAll(data, 0o755))
 	require.Equal(t, "65532:65532", instruction(t, file, "USER"))
@@ -145,7 +149,8 @@ func TestContainerImageRunsNode(t *testing.T) {
 	}
 	i, base := newImage(t), freeport.Block(t)
 	require.Error(t, i.command(i.health...).Run(), "the health check must fail without a node")
-	node := i.command("kvnode", "--id=n1", "--initial-cluster=n1="+freeport.Address(base+2),
+	requireCommand(t, "install", "-d", "-o", "65532", filepath.Join(i.root, "backup"))
+	node := i.command("kvnode", "--id=n1", "--initial-cluster=n1="+freeport.Address(base+2), "--backup-to=/backup",
 		"--listen-client="+freeport.Address(base+1), "--listen-raft="+freeport.Address(base+2), "--listen-http="+freeport.Address(base+3))
 	node.Stdout, node.Stderr = t.Output(), t.Output()
 	require.NoError(t, node.Start())
@@ -153,6 +158,10 @@ func TestContainerImageRunsNode(t *testing.T) {
 	require.Eventually(t, func() bool { return i.command(i.health...).Run() == nil }, clustertest.ReadyTimeout, 100*time.Millisecond)
 	out, err := i.command("kvclient", "--endpoints", freeport.Address(base+1), "put", "greeting", "olá").CombinedOutput()
 	require.NoError(t, err, "%s", out)
+	require.EventuallyWithT(t, func(t *assert.CollectT) {
+		out, err := i.command("kvnode", "backup", "verify", "/backup").CombinedOutput()
+		require.NoError(t, err, "%s", out)
+	}, clustertest.ReadyTimeout, 200*time.Millisecond)
 	require.NoError(t, node.Process.Signal(syscall.SIGTERM))
 	require.NoError(t, node.Wait())
 	requireTrustsPublicCAs(t, i)

@@ -68,7 +68,7 @@ func installScript(t *testing.T, dir string) string {
 	script := step("install-certificates") + "mkdir -p n{1,2,3}/etc\n"
 	script += onHosts(dir, "cp ../kvonce-certs/{ca.crt,n1.crt,n1.key} .\n"+
 		appendTo("etc/kvnode.yaml", shipped(t, "kvnode.yaml"))+appendTo("etc/kvnode.env", shipped(t, "kvnode.env"))+
-		step("install-node"))
+		step("install-node")+step("install-start"))
 	// The operator repeats the status check until the cluster is ready.
 	script += "connect() {\n" + step("install-connect") + "}\nawait connect\n"
 	script += "await prints '^require_tls[ =]+1' kvclient settings\n"

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,16 +12,33 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
+	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // nfpm is the tool that goreleaser uses to build the packages described in .goreleaser.yaml.
 const nfpm = "github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0"
 
-// makePackages builds deb and rpm packages with the given version and returns the directory that
-// contains them.
-func makePackages(t *testing.T, version string) string {
-	text, err := os.ReadFile("../../.goreleaser.yaml")
+const repository = "../.."
+
+func currentPrograms(t *testing.T) released.Programs {
+	return released.Programs{Node: clustertest.Build(t), Client: clustertest.BuildClient(t)}
+}
+
+// releasedSource returns a directory with the source code of a release.
+func releasedSource(t *testing.T, commit string) string {
+	dir := t.TempDir()
+	err := released.Source(t.Context(), commit, dir)
+	if errors.Is(err, released.ErrNoHistory) {
+		t.Skip(err)
+	}
+	require.NoError(t, err)
+	return dir
+}
+
+// makePackages builds the deb and rpm packages of a source tree, and returns the path of the deb.
+func makePackages(t *testing.T, source string, programs released.Programs, version string) string {
+	text, err := os.ReadFile(filepath.Join(source, ".goreleaser.yaml"))
 	require.NoError(t, err)
 	var release struct {
 		Name     string           `yaml:"project_name"`
@@ -29,7 +47,7 @@ func makePackages(t *testing.T, version string) string {
 	require.NoError(t, yaml.Unmarshal(text, &release))
 	p := release.Packages[0]
 	p["name"], p["version"], p["arch"], p["depends"] = release.Name, version, runtime.GOARCH, p["dependencies"]
-	for name, path := range map[string]string{"kvnode": clustertest.Build(t), "kvclient": clustertest.BuildClient(t)} {
+	for name, path := range map[string]string{"kvnode": programs.Node, "kvclient": programs.Client} {
 		p["contents"] = append(p["contents"].([]any), map[string]string{"src": path, "dst": filepath.Join(p["bindir"].(string), name)})
 	}
 	// Compressing the binaries would take most of the test's time.
@@ -46,40 +64,58 @@ func makePackages(t *testing.T, version string) string {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "nfpm.yaml"), text, 0o600))
 	for _, format := range formats {
 		cmd := exec.Command("go", "run", nfpm, "package", "--config", filepath.Join(dir, "nfpm.yaml"), "--packager", format.(string), "--target", dir)
-		cmd.Dir = "../.."
+		cmd.Dir = source
 		out, err := cmd.CombinedOutput()
 		require.NoError(t, err, "%s", out)
 	}
-	return dir
+	debs, err := filepath.Glob(filepath.Join(dir, "*.deb"))
+	require.NoError(t, err)
+	require.Len(t, debs, 1)
+	return debs[0]
 }
 
-// The Debian package installs a user, a valid systemd unit and a configuration file. Local changes
-// to that file survive an upgrade. The test installs the package into a temporary directory.
-func TestDebianPackage(t *testing.T) {
-	slow.Test(t)
+// dpkgRoot is a directory into which dpkg installs packages.
+type dpkgRoot struct {
+	t   *testing.T
+	dir string
+}
+
+func newDpkgRoot(t *testing.T) dpkgRoot {
 	root := t.TempDir()
 	require.NoError(t, os.MkdirAll(filepath.Join(root, "var/lib/dpkg/updates"), 0o755))
 	require.NoError(t, os.MkdirAll(filepath.Join(root, "var/lib/dpkg/info"), 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(root, "var/lib/dpkg/status"), nil, 0o600))
-	dpkg := func(args ...string) {
-		t.Helper()
-		out, err := exec.Command("dpkg", append([]string{"--root=" + root, "--force-depends", "--force-script-chrootless"}, args...)...).CombinedOutput()
-		require.NoError(t, err, "%s", out)
-	}
-	read := func(name string) string {
-		t.Helper()
-		text, err := os.ReadFile(filepath.Join(root, name))
-		require.NoError(t, err)
-		return string(text)
-	}
-	install := func(version string) {
-		t.Helper()
-		files, err := filepath.Glob(filepath.Join(makePackages(t, version), "*.deb"))
-		require.NoError(t, err)
-		dpkg(append([]string{"--install"}, files...)...)
-	}
+	return dpkgRoot{t, root}
+}
 
-	install("1.0.0-dev.1800000000.gfffffff")
+// dpkg fails the test if dpkg asks a question, even if this machine is configured to answer it.
+func (r dpkgRoot) dpkg(args ...string) {
+	r.t.Helper()
+	flags := []string{"--root=" + r.dir, "--force-depends,script-chrootless", "--refuse-confold,confnew,confdef"}
+	requireCommand(r.t, "dpkg", append(flags, args...)...)
+}
+
+func requireCommand(t *testing.T, name string, args ...string) {
+	t.Helper()
+	out, err := exec.Command(name, args...).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+}
+
+func (r dpkgRoot) read(name string) string {
+	r.t.Helper()
+	text, err := os.ReadFile(filepath.Join(r.dir, name))
+	require.NoError(r.t, err)
+	return string(text)
+}
+
+var configurationFiles = []string{"kvnode.yaml", "kvnode.env", "verify.env"}
+
+// The Debian package installs a user, valid systemd units and the configuration files.
+func TestDebianPackage(t *testing.T) {
+	slow.Test(t)
+	host := newDpkgRoot(t)
+	root, read := host.dir, host.read
+	host.dpkg("--install", makePackages(t, repository, currentPrograms(t), "1.0.0-dev.1800000000.gfffffff"))
 	require.Contains(t, read("var/lib/dpkg/status"), "Version: 1.0.0~dev.1800000000.gfffffff\n", "~ sorts before the release")
 	require.Contains(t, read("etc/passwd"), "kvonce:")
 	require.Contains(t, read("usr/share/doc/kvonce/copyright"), "Apache License")
@@ -96,14 +132,49 @@ func TestDebianPackage(t *testing.T) {
 	verifyUnit(t, read("usr/lib/systemd/system/kvonce.service"), filepath.Join(root, "usr/bin/kvnode"))
 	out, err := exec.Command(filepath.Join(root, "usr/bin/kvclient"), "version").CombinedOutput()
 	require.NoError(t, err, "%s", out)
+	for _, name := range configurationFiles {
+		example, err := os.ReadFile(deploy + name)
+		require.NoError(t, err)
+		require.Equal(t, string(example), read("etc/kvonce/"+name))
+	}
+}
 
-	config := filepath.Join(root, "etc/kvonce/kvnode.yaml")
-	require.NoError(t, os.WriteFile(config, []byte("id: n2\n"), 0o600))
-	require.NoError(t, os.WriteFile(filepath.Join(root, "etc/kvonce/kvnode.env"), []byte("AWS_REGION=r\n"), 0o600))
-	install("1.0.0")
-	require.Equal(t, "AWS_REGION=r\n", read("etc/kvonce/kvnode.env"))
-	require.Equal(t, "id: n2\n", read("etc/kvonce/kvnode.yaml"))
-	dpkg("--remove", "kvonce")
-	require.Equal(t, "id: n2\n", read("etc/kvonce/kvnode.yaml"))
-	require.NoFileExists(t, filepath.Join(root, "usr/bin/kvnode"))
+// Only a purge touches an edited configuration file, and dpkg never asks about one.
+func TestPackageUpgradeKeepsEditsWithoutAQuestion(t *testing.T) {
+	slow.Test(t)
+	programs := released.Programs{Node: "/bin/true", Client: "/bin/true"}
+	next := makePackages(t, sourceWithChangedExamples(t), programs, "2.0.0")
+	for name, source := range map[string]string{
+		"0.6.0": releasedSource(t, released.V060), "0.7.0": releasedSource(t, released.V070), "current": repository,
+	} {
+		t.Run(name, func(t *testing.T) {
+			host, old := newDpkgRoot(t), makePackages(t, source, programs, "1.0.0")
+			host.dpkg("--install", old)
+			for _, file := range configurationFiles {
+				require.NoError(t, os.WriteFile(filepath.Join(host.dir, "etc/kvonce", file), []byte("# edited\n"), 0o600))
+			}
+			for _, args := range [][]string{
+				{"--install", next}, {"--install", old}, {"--install", next}, {"--remove", "kvonce"},
+			} {
+				host.dpkg(args...)
+				for _, file := range configurationFiles {
+					require.Equal(t, "# edited\n", host.read("etc/kvonce/"+file), args)
+				}
+			}
+			require.NoFileExists(t, filepath.Join(host.dir, "usr/bin/kvnode"))
+			host.dpkg("--purge", "kvonce")
+			require.NoDirExists(t, filepath.Join(host.dir, "etc/kvonce"))
+			require.DirExists(t, filepath.Join(host.dir, "var/lib/kvonce"))
+		})
+	}
+}
+
+// dpkg asks about an edited file only if the packaged version has changed too.
+func sourceWithChangedExamples(t *testing.T) string {
+	dir := t.TempDir()
+	requireCommand(t, "cp", "-R", repository+"/deploy", repository+"/.goreleaser.yaml", repository+"/LICENSE", dir)
+	for _, name := range configurationFiles {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "deploy", name), []byte("# a new example\n"), 0o600))
+	}
+	return dir
 }

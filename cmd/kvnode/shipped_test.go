@@ -5,6 +5,7 @@ package main
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"os"
 	"regexp"
 	"strconv"
@@ -17,7 +18,9 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/server/capacity"
+	"github.com/kvonce/kvonce/internal/server/node"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
+	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
@@ -127,6 +130,53 @@ func TestComposeBuildsEachTagOnce(t *testing.T) {
 // Go reads the listen backlog from /proc/sys, which ProcSubset=pid hides.
 func TestSystemdUnitDoesNotCapTheListenBacklog(t *testing.T) {
 	require.NotRegexp(t, `(?m)^\s*ProcSubset\s*=\s*pid`, shipped(t, "kvonce.service"))
+}
+
+// By default, systemd gives up after five quick failures, such as those on a full disk.
+func TestSystemdRestartsUnlessTheNodeNeedsAnOperator(t *testing.T) {
+	unit, service, _ := strings.Cut(shipped(t, "kvonce.service"), "\n[Service]\n")
+	require.Contains(t, unit, "\nStartLimitIntervalSec=0\n")
+	require.Contains(t, service, "\nRestart=always\n")
+	require.Contains(t, service, fmt.Sprintf("\nRestartPreventExitStatus=%d %d\n", node.ExitUsage, node.ExitDoNotRestart))
+}
+
+// Without the "-", systemd does not start a service while the path is missing.
+func TestDocumentedWritablePathsAreOptional(t *testing.T) {
+	for _, page := range append(doctest.Pages(t), "deploy/kvnode.yaml") {
+		require.Empty(t, regexp.MustCompile(`ReadWritePaths=[^-].*`).FindString(doctest.Read(t, page)), page)
+	}
+}
+
+// Kubernetes replaces a healthy pod even while another is down.
+func TestDocumentedRolloutsCheckTheStatusFirst(t *testing.T) {
+	rollouts := 0
+	for _, block := range doctest.AllBlocks(t, containersPage) {
+		for _, command := range block.Commands() {
+			if regexp.MustCompile(`kubectl (rollout restart|delete) statefulset`).MatchString(command) {
+				require.Regexp(t, `^kubectl rollout status statefulset kvonce &&\s+kubectl (rollout restart|delete)`, command)
+				rollouts++
+			}
+		}
+	}
+	require.NotZero(t, rollouts)
+}
+
+// These are the ports of "kvnode local", which the clients use by default.
+func TestComposePublishesClientPortsOnlyOnLoopback(t *testing.T) {
+	var file struct {
+		Services map[string]struct{ Ports []string }
+	}
+	readYAML(t, "compose.yaml", &file)
+	for _, n := range []string{"1", "2", "3"} {
+		require.Equal(t, []string{"127.0.0.1:410" + n + ":4101", "127.0.0.1:430" + n + ":4301"}, file.Services["n"+n].Ports)
+	}
+}
+
+// A pod's root file system is read-only, which includes the image's /tmp.
+func TestPodsHaveATemporaryDirectory(t *testing.T) {
+	for _, name := range []string{"kubernetes.yaml", "kubernetes-offline.json"} {
+		require.True(t, regexp.MustCompile(`mountPath"?: "?/tmp\b`).MatchString(shipped(t, name)), name)
+	}
 }
 
 func TestSnapshotVersionsSortByCommitTime(t *testing.T) {

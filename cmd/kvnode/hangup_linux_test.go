@@ -36,7 +36,7 @@ func TestServiceSurvivesSIGHUP(t *testing.T) {
 func TestClosingTheTerminalEndsItsNodes(t *testing.T) {
 	slow.Test(t)
 	for started, args := range map[string][]string{
-		"msg=starting":    nodeArgs(t.TempDir(), freeport.Block(t)),
+		"msg=starting": nodeArgs(t.TempDir(), freeport.Block(t)),
 		"started (pid": {"local", "--nodes=1", fmt.Sprint("--base-port=", freeport.Block(t)), "--data-dir=" + t.TempDir()},
 	} {
 		window, device := openTerminal(t)

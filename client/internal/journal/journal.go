@@ -110,7 +110,27 @@ func prepare(tx *bbolt.Tx) error {
 	if f := b.Get(formatKey); f != nil && decodeUint64(f) != format {
 		return errFormat
 	}
-	return b.Put(formatKey, encodeUint64(format))
+	return errors.Join(b.Put(formatKey, encodeUint64(format)), dropOrphanedRequests(tx))
+}
+
+// dropOrphanedRequests deletes the requests that release 0.1.0 could leave when a registration ended.
+// Nothing resumes them, and under the next registration they would look like corruption.
+func dropOrphanedRequests(tx *bbolt.Tx) error {
+	if client := tx.Bucket(clientBucket); client.Get(registeredKey) != nil || client.Get(nextKey) != nil {
+		return nil
+	}
+	requests := tx.Bucket(requestBucket).Cursor()
+	for key, _ := requests.First(); key != nil; key, _ = requests.First() {
+		if label := key[8:]; len(label) > 0 && tx.Bucket(responseBucket).Get(label) == nil {
+			if err := storeResponse(tx, string(label), nil, 0); err != nil {
+				return err
+			}
+		}
+		if err := requests.Delete(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Write applies the changes returned by the take function, and blocks until they and all earlier

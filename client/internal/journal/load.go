@@ -97,6 +97,9 @@ func find(tx *bbolt.Tx, label string) (e Entry, err error) {
 		}
 	}
 	if b := tx.Bucket(responseBucket).Get([]byte(label)); len(b) > 8 {
+		if e.Command == nil {
+			return e, corruptf("label %q has lost its command", label)
+		}
 		e.Answer = &kvoncev1.Response{}
 		if err := proto.Unmarshal(b[8:], e.Answer); err != nil {
 			return e, corruptf("decode response for label %q: %w", label, err)

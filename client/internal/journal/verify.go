@@ -111,7 +111,7 @@ func verifyRequests(tx *bbolt.Tx) (map[string]bool, error) {
 		if registered && (seq >= next || next-seq > maxWindow) {
 			return corruptf("request %d is unresolved, but the next sequence number is %d", seq, next)
 		}
-		if len(label) > 0 && tx.Bucket(commandBucket).Get(label) == nil {
+		if registered && len(label) > 0 && tx.Bucket(commandBucket).Get(label) == nil {
 			return corruptf("label %q has lost its command", label)
 		}
 		labels[string(label)] = true

@@ -76,8 +76,8 @@ func TestOpenRejectsInconsistentRecords(t *testing.T) {
 // Damage to a page either is reported, or affects no label because the bytes were unused.
 func TestCorruptJournalIsRejectedOrComplete(t *testing.T) {
 	slow.Test(t)
-	const labels = 100
-	path := filledJournal(t, labels)
+	const labels = 130 // enough for two leaves in the index of ages
+	path := filledJournal(t, labels, Resolved(labels+1, orderLabel(labels+1), nil, labels))
 	healthy, pageSize := contentOf(t, path), os.Getpagesize()
 	check := func(content []byte, what ...any) {
 		require.NoError(t, os.WriteFile(path, content, 0o600))
@@ -90,12 +90,17 @@ func TestCorruptJournalIsRejectedOrComplete(t *testing.T) {
 		var changes []Change
 		for seq := uint64(1); seq <= labels; seq++ {
 			e, err := j.Find(orderLabel(seq))
-			require.NoError(t, err, what)
+			if err != nil {
+				require.ErrorContains(t, err, "has lost its command", what)
+				continue
+			}
 			require.Equal(t, seq, e.Answer.GetIndex(), what)
+			require.NotNil(t, e.Command, what)
 			changes = append(changes, Forget(orderLabel(seq)))
 		}
-		j.write(t, changes...)
+		j.write(t, append(changes, Sent("z", write(labels+2, "k")), Resolved(labels+2, "z", nil, labels+2))...)
 		require.NoError(t, j.Close())
+		require.NoError(t, verifyPages(path), "writing must not spread the damage: %v", what)
 	}
 	for page := 0; page < len(bytes.TrimRight(healthy, "\x00")); page += pageSize {
 		check(healthy[:max(page, 1)], "truncated", page)
@@ -144,6 +149,33 @@ func TestHealthyJournalOpensAfterPowerCut(t *testing.T) {
 			copy(disk[step[0]:step[1]], after[step[0]:])
 		}
 	}
+}
+
+// Release 0.1.0 could end a registration without resolving a request that Close had given up on.
+func TestRequestOfAnEndedRegistrationIsNotCorruption(t *testing.T) {
+	label := orderLabel(4)
+	register := Registered(&kvoncev1.Registered{ClientId: 8, Window: 3})
+	retry := []Change{Ended(), register, Sent(label, write(1, "k")), Resolved(1, label, applied(1), 9), Ended()}
+	for name, history := range map[string][]Change{
+		"abandoned": {Ended()}, "retried": retry, "forgotten": append(retry, Forget(label)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			path := filledJournal(t, 3, history...)
+			j := open(t, path)
+			j.write(t, register)
+			require.NoError(t, j.Close())
+			e, err := open(t, path).Find(label)
+			require.NoError(t, err)
+			require.Equal(t, name == "retried", e.Answer != nil)
+		})
+	}
+}
+
+// Without its command, the response would be replayed for any other command with that label.
+func TestResponseWithoutItsCommandIsNotReplayed(t *testing.T) {
+	path := filledJournal(t, 1, func(tx *bbolt.Tx) error { return tx.Bucket(commandBucket).Delete([]byte(orderLabel(1))) })
+	_, err := open(t, path).Find(orderLabel(1))
+	require.ErrorContains(t, err, "has lost its command")
 }
 
 func TestNewerFormatIsNotCalledCorrupt(t *testing.T) {

@@ -154,6 +154,9 @@ func (p *boltPages) walkFrom(id uint64, depth int, keys *keyOrder, each visitFun
 	case pageBranch:
 		return p.walkBranch(id, b, depth, keys, each)
 	case pageLeaf:
+		if count, _ := elements(b); count == 0 && depth > 0 { // bbolt removes such a leaf when it commits.
+			return pageErrorf(id, "empty leaf")
+		}
 		return walkLeaf(id, b, keys, each)
 	}
 	return pageErrorf(id, "unexpected page type %#x", native.Uint16(b[8:]))

@@ -53,7 +53,7 @@ func (r *exportReader) atLine(err error) error {
 
 // next returns the next line that is not blank, or errTruncated if there is none.
 func (r *exportReader) next() ([]byte, error) {
-	for r.line++; r.lines.Scan(); r.line++ {
+	for r.line++; r.lines.Scan() && r.lines.Err() == nil; r.line++ { // A failed read leaves a partial line.
 		if line := bytes.TrimSpace(r.lines.Bytes()); len(line) > 0 {
 			return line, nil
 		}
@@ -116,8 +116,10 @@ func (r *exportReader) checkEnd(line []byte, count uint64) error {
 	case !bytes.Equal(end.SHA256, sum):
 		return errors.New("the checksum is wrong, so the export was edited or converted to another encoding")
 	}
-	if _, err := r.next(); err != errTruncated {
+	if _, err := r.next(); err == nil {
 		return errors.New("the file continues after the end of the export; import one file at a time")
+	} else if err != errTruncated {
+		return err
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"unicode/utf16"
 
 	"github.com/stretchr/testify/require"
@@ -218,4 +219,15 @@ func FuzzExportFile(f *testing.F) {
 		require.NoError(t, err)
 		require.Equal(t, []Item{item}, items)
 	})
+}
+
+func TestFailedReadIsNotBlamedOnTheExport(t *testing.T) {
+	file, failed := exported(t), errors.New("input/output error")
+	for end := range len(file) + 1 {
+		r, err := newExportReader(io.MultiReader(strings.NewReader(file[:end]), iotest.ErrReader(failed)))
+		if err == nil {
+			err = r.each(func(Item) bool { return true })
+		}
+		require.ErrorContains(t, err, failed.Error(), end)
+	}
 }

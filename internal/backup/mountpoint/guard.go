@@ -50,13 +50,16 @@ func (g *Guard) Check() error {
 }
 
 func (g *Guard) accept(current record) error {
+	// A full or failing data disk must not stop the backup, so a failed read or write is only retried.
 	old, known := g.read()
+	if !known {
+		return g.Err()
+	}
 	failure := g.compare(old, current)
 	if g.failure.Store(failure); failure != nil {
 		return failure
 	}
-	// A full or failing data disk must not stop the backup, so a failed read or write is only retried.
-	if text, _ := json.Marshal(current); old == current || known && durable.WriteFile(g.Record, text) == nil {
+	if text, _ := json.Marshal(current); old == current || durable.WriteFile(g.Record, text) == nil {
 		g.accepted.Store(&current.MountPoint)
 	}
 	return nil

@@ -47,4 +47,8 @@ func TestGuardKeepsARecordThatItFailedToRead(t *testing.T) {
 	require.NoError(t, os.Remove(stored))
 	require.NoError(t, os.WriteFile(stored, []byte(`{"directory":"/","mount_point":"/volume"}`), 0o600))
 	require.ErrorAs(t, g.Check(), new(*NotMountedError))
+
+	require.NoError(t, os.Remove(stored))
+	require.NoError(t, os.Symlink(stored, stored))
+	require.ErrorAs(t, g.Check(), new(*NotMountedError), "a failed read does not bring the volume back")
 }

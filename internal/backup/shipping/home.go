@@ -22,20 +22,28 @@ const CopyWarning = "backup_copy"
 type Home struct {
 	file, address   string
 	recorded, moved atomic.Bool
+	unread          bool // The last read failed. Only the base keeper uses this.
 }
 
 // OpenHome reads the record, without writing anything. A directory that has none counts as the
 // original, because older versions wrote none.
 func OpenHome(file, address string) *Home {
 	h := &Home{file: file, address: address}
-	text, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && len(text) == 0 {
-		return h
-	}
-	info, err := os.Stat(file)
-	h.recorded.Store(true)
-	h.moved.Store(err != nil || string(text) != h.describe(info))
+	h.read()
 	return h
+}
+
+// read treats the directory as a copy for as long as its record cannot be read.
+func (h *Home) read() {
+	text, err := os.ReadFile(h.file)
+	recorded := len(text) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist)
+	var info fs.FileInfo
+	if err == nil {
+		info, err = os.Stat(h.file)
+	}
+	h.unread = recorded && err != nil
+	h.recorded.Store(recorded)
+	h.moved.Store(h.unread || recorded && string(text) != h.describe(info))
 }
 
 func (h *Home) describe(file fs.FileInfo) string {
@@ -74,6 +82,9 @@ func (h *Home) save() error {
 // member is an original. Moving the members one at a time thus needs no confirmation.
 func (b *baseKeeper) reviewHome() {
 	home, k := b.config.Home, b.knowledge()
+	if home.copied() && home.unread {
+		home.read()
+	}
 	isOriginal := func(m member) bool { return m.ships() && !m.copied }
 	if home.copied() && (k.verified && k.chain.requiredBase == 0 || slices.ContainsFunc(b.members.last(), isOriginal)) {
 		home.confirm()

@@ -87,3 +87,21 @@ func TestCopyWithAnEmptyStoreNeedsNoConfirmation(t *testing.T) {
 		r.awaitNoCopies()
 	})
 }
+
+func TestFailedReadOfTheHomeNeedsNoConfirmation(t *testing.T) {
+	withBackup(t, func(t *testing.T, r *rig) {
+		r.writeFor(3 * time.Second)
+		r.homes = map[string]*Home{}
+		for _, m := range r.Nodes {
+			r.stops[m]()
+			file := filepath.Join(t.TempDir(), "home")
+			require.NoError(t, os.Mkdir(file, 0o700)) // reading it fails
+			r.homes[m.ID] = OpenHome(file, "a:1")
+			require.True(t, r.homes[m.ID].copied(), "a failed read must not permit pruning")
+			require.NoError(t, os.Remove(file))
+			require.NoError(t, OpenHome(file, "a:1").save())
+		}
+		r.ship(r.Nodes...)
+		r.awaitNoCopies()
+	})
+}

@@ -59,9 +59,11 @@ install_cluster() {
 	. "$manual/install-verify" | diff "$manual/install-result" -
 }
 
-# The containers share this mount. It has the manual's options, and a shorter timeout.
+# The containers share this mount. Its helper fails like that of a file server that is down.
 enable_backup() {
-	echo 'LABEL=backup /mnt/backup ext4 nofail,x-systemd.automount,x-systemd.device-timeout=10' >>/etc/fstab
+	printf '#!/bin/sh\n[ ! -e /root/share-down ] && mount -t ext4 LABEL=backup /mnt/backup\n' |
+		install /dev/stdin /usr/sbin/mount.share
+	echo 'backup /mnt/backup share nofail,x-systemd.automount' >>/etc/fstab
 	systemctl daemon-reload
 	systemctl start mnt-backup.automount
 	for host in "${hosts[@]}"; do
@@ -101,10 +103,16 @@ serves() { await acknowledged_over $(($(acknowledged) + 1)); }
 # The backup also holds the request of install-verify.
 backup_has() { (($(kvnode backup verify $location | grep -oP '\d+(?= messages)' || echo 0) > $1)); }
 
+# all_nodes_report METRIC VALUE
+all_nodes_report() {
+	[ "$(curl -sS --cacert kvonce-certs/ca.crt https://10.0.0.{1,2,3}:4301/metrics | grep -cx "$1 $2")" = 3 ]
+}
+
 serves_and_backs_up() {
 	await kvclient status
 	serves
 	await backup_has "$(acknowledged)"
+	await all_nodes_report kvonce_continuous_backup_failing 0
 }
 
 upgrade() {
@@ -132,14 +140,19 @@ invalid_configuration() {
 	on n3 'sed -i /no-such-option/d /etc/kvonce/kvnode.yaml; systemctl start kvonce'
 }
 
-hide_backup_disk() { e2label "$(findfs LABEL=backup)" hidden; }
+stop_backup_share() { touch share-down; }
 
-run_without_backup_disk() {
+run_without_backup_share() {
 	await kvclient status
 	serves
-	[ -z "$(findmnt --types ext4 --mountpoint /mnt/backup)" ]
-	e2label "$(findfs LABEL=hidden)" backup
+	for _ in {1..10}; do [ ! -e $location ]; done # more attempts than systemd allows by default
+	await all_nodes_report kvonce_continuous_backup_failing 1
+	rm share-down
 	serves_and_backs_up
+	# Each node has its own view of the mounts, and any of them may have to write next.
+	for host in "${hosts[@]}"; do
+		on "$host" "nsenter --mount --target $(property "$host" MainPID) test -w $location"
+	done
 }
 
 keeps_restarting() {

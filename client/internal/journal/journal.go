@@ -119,10 +119,11 @@ func dropOrphanedRequests(tx *bbolt.Tx) error {
 	if client := tx.Bucket(clientBucket); client.Get(registeredKey) != nil || client.Get(nextKey) != nil {
 		return nil
 	}
+	const neverExpires = 1 << 62 // The outcome is unknown, so the label stays reserved.
 	requests := tx.Bucket(requestBucket).Cursor()
 	for key, _ := requests.First(); key != nil; key, _ = requests.First() {
 		if label := key[8:]; len(label) > 0 && tx.Bucket(responseBucket).Get(label) == nil {
-			if err := storeResponse(tx, string(label), nil, 0); err != nil {
+			if err := storeResponse(tx, string(label), nil, neverExpires); err != nil {
 				return err
 			}
 		}

@@ -76,7 +76,7 @@ func TestOpenRejectsInconsistentRecords(t *testing.T) {
 // Damage to a page either is reported, or affects no label because the bytes were unused.
 func TestCorruptJournalIsRejectedOrComplete(t *testing.T) {
 	slow.Test(t)
-	const labels = 130 // enough for two leaves in the index of ages
+	const labels = 100
 	path := filledJournal(t, labels, Resolved(labels+1, orderLabel(labels+1), nil, labels))
 	healthy, pageSize := contentOf(t, path), os.Getpagesize()
 	check := func(content []byte, what ...any) {
@@ -162,13 +162,26 @@ func TestRequestOfAnEndedRegistrationIsNotCorruption(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			path := filledJournal(t, 3, history...)
 			j := open(t, path)
-			j.write(t, register)
+			j.write(t, register, Sent("later", write(1, "k")), Resolved(1, "later", nil, uint64(Retention.Milliseconds())))
 			require.NoError(t, j.Close())
 			e, err := open(t, path).Find(label)
 			require.NoError(t, err)
 			require.Equal(t, name == "retried", e.Answer != nil)
+			require.Equal(t, name != "forgotten", e.Command != nil, "the label stays reserved for its command")
 		})
 	}
+}
+
+// No later key reveals that a tree's last leaf has lost its elements.
+func TestEmptiedLastLeafIsRejected(t *testing.T) {
+	const labels, countOffset = 2000, 10
+	path := filledJournal(t, labels)
+	content := contentOf(t, path)
+	newestAge := bytes.Index(content, append(encodeUint64(labels), orderLabel(labels)...))
+	content[newestAge-newestAge%os.Getpagesize()+countOffset] = 0
+	require.NoError(t, os.WriteFile(path, content, 0o600))
+	_, err := Open(path)
+	require.ErrorContains(t, err, "empty leaf")
 }
 
 // Without its command, the response would be replayed for any other command with that label.

@@ -266,9 +266,14 @@ func (in *snapshotReader) check(err error) {
 		return
 	}
 	in.err = err
-	if _, fileError := errors.AsType[*fs.PathError](err); !fileError {
+	if !isFileError(err) {
 		in.err = fmt.Errorf("%w: %w", errCorruptSnapshot, err)
 	}
+}
+
+func isFileError(err error) bool {
+	_, ok := errors.AsType[*fs.PathError](err)
+	return ok
 }
 
 func (in *snapshotReader) fail(text string) { in.check(errors.New(text)) }
@@ -338,10 +343,10 @@ func (in *snapshotReader) end(b []byte, digest uint64) error {
 		in.fail("checksum mismatch")
 	}
 	if in.err == nil {
-		if _, err := in.r.ReadByte(); err == nil {
-			in.fail("unexpected data after the end of the snapshot")
-		} else if err != io.EOF {
+		if _, err := in.r.ReadByte(); isFileError(err) {
 			in.check(err)
+		} else if err != io.EOF { // A decompressor fails on such data.
+			in.fail("unexpected data after the end of the snapshot")
 		}
 	}
 	return in.err

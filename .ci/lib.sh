@@ -59,6 +59,23 @@ install_kafka() {
 # The ORMs are not in the TypeScript SDK's package.json, because an installation from Git would fetch them.
 install_orms() { install_once orms "$(cat "$ci/orms/package-lock.json")" install_npm orms orms; }
 
+# The package's own installation downloads a binary from GitHub, so its binding is compiled here.
+# That needs make, a C++ compiler, Python and Node's headers.
+install_confluent() {
+	local library=librdkafka=2.14.1
+	install_conda librdkafka "$library" &&
+		install_once confluent "$library $(node --version) $(cat "$ci/confluent/package-lock.json")" build_confluent
+}
+
+build_confluent() (
+	local library=$brokers/librdkafka node
+	node=$(node --print 'path.resolve(process.execPath, "../..")')
+	export BUILD_LIBRDKAFKA=0 CXXFLAGS="-isystem $library/include/librdkafka -w"
+	export LDFLAGS="-L$library/lib -Wl,-rpath,$library/lib"
+	install_npm confluent confluent && cd "$brokers/confluent" &&
+		npm explore @confluentinc/kafka-javascript -- node-gyp rebuild --nodedir="$node" --jobs=2 --loglevel=error
+)
+
 # install_npm NAME DIRECTORY installs the packages of .ci/DIRECTORY into $brokers/NAME.
 install_npm() {
 	local prefix=$brokers/$1

@@ -5,8 +5,8 @@ import { EventEmitter } from "node:events";
 import { test } from "node:test";
 
 import { Connection } from "../dist/brokers/amqp.js";
-import { correctFetches } from "../dist/brokers/kafka-fixes.js";
-import { Member } from "../dist/brokers/kafka-member.js";
+import { correctFetches } from "../dist/brokers/kafkajs-fixes.js";
+import { Member } from "../dist/brokers/kafkajs-member.js";
 
 async function fetchRecords(records) {
   const cluster = { findBroker: async () => ({ fetch: async () => ({ responses: [{ partitions: [records] }] }) }) };

@@ -5,8 +5,8 @@ import { createHash } from "node:crypto";
 import { mock, test } from "node:test";
 
 const internal = (file) => import(new URL(file, import.meta.resolve("kvonce")));
-const { rejectRecreatedTopics } = await internal("brokers/kafka-recreated.js");
-const { NO_ID, topicIds } = await internal("brokers/kafka-topic-ids.js");
+const { rejectRecreatedTopics } = await internal("brokers/kafkajs-recreated.js");
+const { NO_ID, topicIds } = await internal("brokers/kafkajs-topic-ids.js");
 
 const ID = "ab".repeat(16);
 

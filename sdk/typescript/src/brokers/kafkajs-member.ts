@@ -6,16 +6,8 @@ import { type Delivery, Lane, type Loop } from "../consumer/loop.js";
 import { describe } from "../consumer/message.js";
 import { sleepUntil } from "../core/timing.js";
 import { warnOfMissingMember } from "../sql/private-members.js";
-
-const COMMIT_MS = 1000;
-/** The records of all partitions. */
-const MAX_BUFFERED = 10_000;
-const MAX_BUFFERED_BYTES = 32 << 20;
-
-export interface Origin {
-  topic: string;
-  partition: number;
-}
+import { bufferLoad, COMMIT_MS } from "./kafka-progress.js";
+import type { Origin } from "./kafka-record.js";
 
 class Partition extends Lane {
   /** The offset of the first record that is not acknowledged. */
@@ -117,17 +109,11 @@ export class Member {
       if (this.skipTombstones && record.value === null) continue;
       const acknowledge = (): void => {
         partition.offset = `${BigInt(record.offset) + 1n}`;
-        if (this.#load(partition) <= 0.5) resume(partition);
+        if (bufferLoad(partition, this.#partitions.size) <= 0.5) resume(partition);
       };
       this.loop.add(partition, { ...this.toDelivery(origin, record), acknowledge });
     }
-    if (this.#load(partition) >= 1) partition.resume ??= payload.pause();
-  }
-
-  /** Returns how much of its share of the buffer the partition uses. */
-  #load({ deliveries, size }: Partition): number {
-    const used = Math.max(deliveries.length / MAX_BUFFERED, size / MAX_BUFFERED_BYTES);
-    return used * Math.min(Math.max(this.#partitions.size, 4), 100);
+    if (bufferLoad(partition, this.#partitions.size) >= 1) partition.resume ??= payload.pause();
   }
 
   async #commit(): Promise<void> {

@@ -5,7 +5,7 @@ import type { Kafka } from "kafkajs";
 
 import { warnOfMissingMember } from "../sql/private-members.js";
 import { misconfigured } from "../sql/tables.js";
-import type { Connection } from "./kafka-topic-ids.js";
+import type { Connection } from "./kafkajs-topic-ids.js";
 
 interface Records {
   abortedTransactions?: { producerId: string; firstOffset: string }[] | undefined;

@@ -4,10 +4,8 @@ import { setTimeout } from "node:timers/promises";
 
 import type { Admin, Consumer, KafkaMessage } from "kafkajs";
 
-export interface Entry {
-  record: KafkaMessage;
-  settle: (remove: boolean) => void;
-}
+import { ReplayProgress } from "./kafka-progress.js";
+import type { Entry } from "./kafka-record.js";
 
 /** KafkaJS cannot read without joining a group, so a rebalance ends the replay. */
 export class Reader {
@@ -15,8 +13,7 @@ export class Reader {
   readonly #ends = new Map<number, bigint>();
   readonly #unread = new Set<number>();
   readonly #batches: { partition: number; records: KafkaMessage[]; resume: () => void }[] = [];
-  /** The offset of the first dead letter that was left, or else of the next one. */
-  readonly #progress = new Map<number, { offset: bigint; hasLeft: boolean }>();
+  readonly #progress = new ReplayProgress();
   #failure: Error | undefined;
 
   constructor(
@@ -41,7 +38,7 @@ export class Reader {
         if (this.#failure) throw this.#failure;
         const batch = this.#batches.shift();
         if (!batch) await setTimeout(20);
-        for (const record of batch?.records ?? []) yield this.#entry(batch?.partition ?? 0, record);
+        for (const record of batch?.records ?? []) yield this.#progress.entry(batch?.partition ?? 0, record);
         if (batch && this.#unread.has(batch.partition)) batch.resume();
       }
     } finally {
@@ -74,18 +71,8 @@ export class Reader {
     });
   }
 
-  #entry(partition: number, record: KafkaMessage): Entry {
-    const settle = (remove: boolean): void => {
-      if (this.#progress.get(partition)?.hasLeft) return;
-      this.#progress.set(partition, { offset: BigInt(record.offset) + (remove ? 1n : 0n), hasLeft: !remove });
-    };
-    return { record, settle };
-  }
-
   async #commit(): Promise<void> {
-    if (this.#failure || this.#progress.size === 0) return;
-    const { topic } = this;
-    const offsets = [...this.#progress].map(([partition, { offset }]) => ({ topic, partition, offset: `${offset}` }));
-    await this.consumer.commitOffsets(offsets);
+    const offsets = this.#progress.offsets(this.topic);
+    if (!this.#failure && offsets.length > 0) await this.consumer.commitOffsets(offsets);
   }
 }

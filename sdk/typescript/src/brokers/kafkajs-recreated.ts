@@ -1,8 +1,8 @@
 // KafkaJS continues at its old offsets if a topic is deleted and created again, which skips records.
 // This notes each topic's ID before its offsets are read, and rejects records and commits once it changes.
 
-import { type Broker, type Cluster, patchBrokers, type TopicListener, type TopicsRequest } from "./kafka-fixes.js";
-import { hasTopicIds, NO_ID, topicIds } from "./kafka-topic-ids.js";
+import { type Broker, type Cluster, patchBrokers, type TopicListener, type TopicsRequest } from "./kafkajs-fixes.js";
+import { hasTopicIds, NO_ID, topicIds } from "./kafkajs-topic-ids.js";
 
 /** How often topics are checked while no record arrives. */
 const IDLE_CHECK_MS = 5000;

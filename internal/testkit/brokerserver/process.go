@@ -2,6 +2,7 @@
 package brokerserver
 
 import (
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
@@ -42,6 +43,13 @@ func find(t testing.TB, name string) *installation {
 	return &installation{prefix: prefix, home: home, env: env}
 }
 
+// file creates a file in the home directory, and returns its path.
+func (i *installation) file(t testing.TB, name, content string) string {
+	path := filepath.Join(i.home, name)
+	require.NoError(t, os.WriteFile(path, []byte(content), 0o600))
+	return path
+}
+
 func (i *installation) command(program string, args ...string) *exec.Cmd {
 	cmd := exec.Command(filepath.Join(i.prefix, program), args...)
 	cmd.Dir, cmd.Env = i.home, i.env
@@ -53,27 +61,55 @@ func (i *installation) command(program string, args ...string) *exec.Cmd {
 // or the returned stop function is called.
 func (i *installation) serve(t testing.TB, addr, program string, args ...string) (stop func(os.Signal)) {
 	t.Helper()
+	p := i.launch(t, program, args...)
+	p.await(t, addr)
+	return p.stop
+}
+
+// process is a server's program, which is killed when the test ends.
+type process struct {
+	cmd    *exec.Cmd
+	log    string // the file with its output
+	exited chan struct{}
+}
+
+func (i *installation) launch(t testing.TB, program string, args ...string) *process {
+	t.Helper()
 	log, err := os.CreateTemp(i.home, "output")
 	require.NoError(t, err)
 	defer log.Close()
-	cmd := i.command(program, args...)
-	cmd.Stdout, cmd.Stderr = log, log
-	require.NoError(t, cmd.Start())
-	exited := make(chan struct{})
+	p := &process{cmd: i.command(program, args...), log: log.Name(), exited: make(chan struct{})}
+	p.cmd.Stdout, p.cmd.Stderr = log, log
+	require.NoError(t, p.cmd.Start())
 	go func() {
-		_ = cmd.Wait() // An error is expected, because the server is stopped by a signal.
-		close(exited)
+		_ = p.cmd.Wait() // An error is expected, because the server is stopped by a signal.
+		close(p.exited)
 	}()
-	stop = func(signal os.Signal) {
-		_ = cmd.Process.Signal(signal) // The process may have exited already.
-		<-exited
+	t.Cleanup(func() { p.stop(os.Kill) })
+	return p
+}
+
+func (p *process) stop(signal os.Signal) {
+	_ = p.cmd.Process.Signal(signal) // The process may have exited already.
+	<-p.exited
+}
+
+func (p *process) await(t testing.TB, addr string) {
+	t.Helper()
+	if !awaitListener(addr, p.exited) {
+		output, _ := os.ReadFile(p.log)
+		t.Fatalf("%s did not listen on %s:\n%s", p.cmd.Path, addr, output)
 	}
-	t.Cleanup(func() { stop(os.Kill) })
-	if !awaitListener(addr, exited) {
-		output, _ := os.ReadFile(log.Name())
-		t.Fatalf("%s did not listen on %s:\n%s", program, addr, output)
+}
+
+// Freeze suspends a process. Its connections stay open and its ports accept new ones, but nothing
+// responds.
+func Freeze(t testing.TB, p *os.Process) (thaw func()) {
+	signal := func(name string) { // Package syscall lacks these signals on Windows.
+		require.NoError(t, exec.Command("sh", "-c", fmt.Sprintf("kill -%s %d", name, p.Pid)).Run())
 	}
-	return stop
+	signal("STOP")
+	return func() { signal("CONT") }
 }
 
 func awaitListener(addr string, exited <-chan struct{}) bool {

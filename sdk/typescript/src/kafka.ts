@@ -10,6 +10,7 @@ import { type TopicListener, withCluster } from "./brokers/kafkajs-fixes.js";
 import { Member } from "./brokers/kafkajs-member.js";
 import { Reader } from "./brokers/kafkajs-reader.js";
 import { rejectRecreatedTopics } from "./brokers/kafkajs-recreated.js";
+import { Sockets } from "./brokers/kafkajs-sockets.js";
 import { type Loop, Source } from "./consumer/loop.js";
 import { describe, type Labels } from "./consumer/message.js";
 import type { Letter } from "./consumer/replay.js";
@@ -27,13 +28,14 @@ export interface KafkaSourceOptions extends SourceOptions {
 /** Topics for `Consumer.run` and `Consumer.replay`. */
 export class KafkaSource extends Source {
   readonly #kafka: kafkajs.Kafka;
+  readonly #sockets: Sockets;
   readonly #options: KafkaSourceOptions;
 
   /** `config` is what you would pass to `new Kafka`. */
   constructor(config: KafkaConfig, options: KafkaSourceOptions) {
     super();
     checkOptions(options);
-    this.#kafka = toKafka(config);
+    [this.#kafka, this.#sockets] = toKafka(config);
     this.#options = options;
   }
 
@@ -41,7 +43,7 @@ export class KafkaSource extends Source {
   async receive(loop: Loop): Promise<void> {
     const { groupId, topics, fromBeginning = true, skipTombstones = false } = this.#options;
     if (!fromBeginning) warnOfStartAtEnd(loop.consumer.log);
-    const producer = new Producer(this.#kafka);
+    const producer = new Producer(this.#kafka, this.#sockets);
     const toDelivery = (origin: Origin, record: KafkaMessage) => ({
       message: toMessage(origin, record),
       copy: (labels: Labels) => this.#copy(producer, origin, record, labels),
@@ -58,7 +60,7 @@ export class KafkaSource extends Source {
       for (let failures = 0, isChecked = false; !loop.closing.aborted; failures++) {
         try {
           isChecked ||= await this.#checkTopics(loop);
-          await new Member(loop, newConsumer, toDelivery, skipTombstones).run(topics, fromBeginning);
+          await new Member(loop, newConsumer, this.#sockets, toDelivery, skipTombstones).run(topics, fromBeginning);
         } catch (error) {
           throwIfLasting(error, groupId, isChecked);
           loop.consumer.log.warn("reconnecting to Kafka", explain(error, groupId));
@@ -73,7 +75,9 @@ export class KafkaSource extends Source {
   /** @internal */
   async *letters(consumer: string): AsyncGenerator<Letter> {
     const groupId = replayGroup(this.#options.groupId, consumer);
-    const reader = new Reader(this.#consumer(groupId), this.#options.deadLetterTopic);
+    const client = this.#consumer(groupId);
+    client.on(client.events.REQUEST_TIMEOUT, this.#sockets.abandon);
+    const reader = new Reader(client, this.#options.deadLetterTopic);
     try {
       await this.#withAdmin([this.#options.deadLetterTopic], (admin) => reader.findEnds(admin, groupId));
       yield* toLetters(reader.read(), this.#options);
@@ -103,6 +107,7 @@ export class KafkaSource extends Source {
   /** Lists all topics, because a request for a missing one could create it. */
   async #withAdmin(topics: string[], work: (admin: kafkajs.Admin) => Promise<void>): Promise<void> {
     const admin = this.#kafka.admin({ retry: { retries: 2 } });
+    admin.on(admin.events.REQUEST_TIMEOUT, this.#sockets.abandon);
     try {
       await admin.connect();
       const existing = await admin.listTopics();
@@ -152,7 +157,7 @@ export class KafkaPublisher {
 
   /** `config` is what you would pass to `new Kafka`. */
   constructor(config: KafkaConfig) {
-    this.#producer = new Producer(toKafka(config));
+    this.#producer = new Producer(...toKafka(config));
   }
 
   readonly publish: Publisher = async (event) => {
@@ -171,13 +176,14 @@ class Producer {
   #connected: Promise<void> | undefined;
   #closed = false;
 
-  constructor(kafka: kafkajs.Kafka) {
+  constructor(kafka: kafkajs.Kafka, sockets: Sockets) {
     const config = {
       createPartitioner: kafkajs.Partitioners.DefaultPartitioner, // as in Go and Java
       allowAutoTopicCreation: false,
       retry: { retries: 2 }, // The callers retry too.
     };
     [this.#producer, this.#cluster] = withCluster(kafka, () => kafka.producer(config));
+    this.#producer.on(this.#producer.events.REQUEST_TIMEOUT, sockets.abandon);
   }
 
   async send(topic: string, message: Message, compression = None): Promise<void> {
@@ -203,12 +209,14 @@ class Producer {
   }
 }
 
-function toKafka(config: KafkaConfig): kafkajs.Kafka {
+function toKafka(config: KafkaConfig): [kafkajs.Kafka, Sockets] {
   const { brokers } = config as Partial<KafkaConfig>;
   if (typeof brokers !== "function" && !(Array.isArray(brokers) && brokers.length > 0 && brokers.every(Boolean))) {
     throw invalid("config must be the settings of KafkaJS, with an array of brokers");
   }
-  return new kafkajs.Kafka({ logLevel: kafkajs.logLevel.ERROR, ...config });
+  const sockets = new Sockets({ ...config });
+  const connections = { brokers: sockets.brokers, socketFactory: sockets.connect };
+  return [new kafkajs.Kafka({ logLevel: kafkajs.logLevel.ERROR, ...config, ...connections }), sockets];
 }
 
 /** Returns the names and the protocol's codes of an error and its causes. */

@@ -5,8 +5,8 @@ import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 
 import { Loop } from "../dist/consumer/loop.js";
-import { KafkaSource } from "../dist/kafka.js";
-import { ScriptedKafka } from "./scriptedkafka.mjs";
+import { KafkaPublisher, KafkaSource } from "../dist/kafka.js";
+import { FreezingKafka, ScriptedKafka } from "./scriptedkafka.mjs";
 
 const MOVED = ["heartbeat", "NOT_COORDINATOR_FOR_GROUP"];
 const REBALANCING = ["heartbeat", "REBALANCE_IN_PROGRESS"];
@@ -16,13 +16,13 @@ const FAILED_JOIN = ["joinGroup", "GROUP_LOAD_IN_PROGRESS"];
 const FAILED_SYNC = ["syncGroup", "GROUP_COORDINATOR_NOT_AVAILABLE"];
 
 async function eventually(condition) {
-  for (const deadline = Date.now() + 60_000; !condition(); await setTimeout(10)) {
+  for (const deadline = Date.now() + 60_000; !(await condition()); await setTimeout(10)) {
     assert.ok(Date.now() < deadline, `timed out: ${condition}`);
   }
 }
 
 function newSource(kafka) {
-  const consumer = { heartbeatInterval: 1, maxWaitTimeInMs: 25 };
+  const consumer = { heartbeatInterval: 1, maxWaitTimeInMs: 25, retry: kafka.config.retry };
   return new KafkaSource(kafka.config, { groupId: "debits", topics: ["payments"], deadLetterTopic: "dead", consumer });
 }
 
@@ -84,6 +84,42 @@ test("an idle worker returns to its group after an expired session and a failed 
   kafka.faults.push(EXPIRED, FAILED_JOIN);
   await withWorker(kafka, () => eventually(() => kafka.generation === 2));
 });
+
+for (const [index, role] of ["leader", "coordinator"].entries()) {
+  test(`the worker warns and resumes while its ${role} is frozen`, async (t) => {
+    const kafka = await new FreezingKafka(t).listen(t);
+    kafka.append("a", "b", "c");
+    const { applied, warnings } = await withWorker(kafka, async (worker) => {
+      await eventually(() => kafka.position === 3);
+      kafka.freeze(index);
+      kafka.append("d", "e");
+      worker.stuckAt = undefined;
+      await eventually(() => kafka.committed === 5);
+    });
+    assert.deepEqual([...applied], ["a", "b", "c", "d", "e"]);
+    assert.ok(warnings.includes("reconnecting to Kafka"));
+  });
+}
+
+test("a worker starts while its first address is frozen", async (t) => {
+  const kafka = await new FreezingKafka(t).listen(t);
+  kafka.freeze(0);
+  kafka.append("a");
+  await withWorker(kafka, () => eventually(() => kafka.committed === 1));
+});
+
+for (const when of ["before", "after"]) {
+  test(`a publisher leaves a leader that is frozen ${when} its first event`, async (t) => {
+    const kafka = await new FreezingKafka(t).listen(t);
+    const publisher = new KafkaPublisher(kafka.config);
+    t.after(() => publisher.close());
+    const event = { topic: "payments", key: "k", body: Buffer.of(), allHeaders: {} };
+    const isPublished = () => publisher.publish(event).then(() => true, () => false);
+    if (when === "after") await eventually(isPublished);
+    kafka.freeze(0);
+    await eventually(isPublished);
+  });
+}
 
 test("a replay skips no dead letter after a failed join", async (t) => {
   const [kafka, read] = [new ScriptedKafka(t), []];

@@ -8,6 +8,10 @@ import { sleepUntil } from "../core/timing.js";
 import { warnOfMissingMember } from "../sql/private-members.js";
 import { bufferLoad, COMMIT_MS } from "./kafka-progress.js";
 import type { Origin } from "./kafka-record.js";
+import type { Sockets } from "./kafkajs-sockets.js";
+
+/** These share a connection with a join, behind which they can time out on a healthy broker. */
+const BEHIND_A_JOIN = ["Heartbeat", "Metadata", "OffsetCommit"];
 
 class Partition extends Lane {
   /** The offset of the first record that is not acknowledged. */
@@ -35,10 +39,12 @@ export class Member {
   readonly #fetching = new Set<number>();
   #awaitsJoin = false;
   #failure: Error | undefined;
+  #abandonCommit: (() => void) | undefined;
 
   constructor(
     private readonly loop: Loop,
     create: (fail: (error: Error) => void, joining: () => void) => Consumer,
+    sockets: Sockets,
     private readonly toDelivery: (origin: Origin, record: KafkaMessage) => Omit<Delivery, "acknowledge">,
     private readonly skipTombstones: boolean,
   ) {
@@ -49,6 +55,11 @@ export class Member {
     const consumer = (this.consumer = create(fail, () => (this.#awaitsJoin = true)));
     const { CRASH, END_BATCH_PROCESS, FETCH, FETCH_START, GROUP_JOIN, REBALANCING } = consumer.events;
     consumer.on(CRASH, ({ payload }) => (this.#failure ??= payload.error));
+    consumer.on(consumer.events.REQUEST_TIMEOUT, (event) => {
+      if (this.#awaitsJoin && BEHIND_A_JOIN.includes(event.payload.apiName)) return;
+      fail(sockets.abandon(event));
+      this.#abandonCommit?.(); // KafkaJS would retry it with the same coordinator.
+    });
     consumer.on(FETCH_START, ({ payload }) => {
       this.#fetching.add(nodeOf(payload));
       // KafkaJS does not repeat a failed join. It fetches at its old position, even outside the group.
@@ -80,12 +91,12 @@ export class Member {
         this.#add(payload);
         return Promise.resolve();
       };
-      await this.consumer.run({ autoCommit: false, eachBatch });
+      if (!this.#failure) await this.consumer.run({ autoCommit: false, eachBatch });
       while (!this.#failure && !this.loop.closing.aborted) {
         await sleepUntil(performance.now() + COMMIT_MS, this.loop.closing);
-        await this.#commit();
+        await this.#awaitCommit();
       }
-      await this.#commit();
+      await this.#awaitCommit();
       if (this.#failure) throw this.#failure;
     } finally {
       this.#failure ??= new Error("the member has left");
@@ -114,6 +125,13 @@ export class Member {
       this.loop.add(partition, { ...this.toDelivery(origin, record), acknowledge });
     }
     if (bufferLoad(partition, this.#partitions.size) >= 1) partition.resume ??= payload.pause();
+  }
+
+  #awaitCommit(): Promise<void> {
+    return new Promise((resolve, reject) => {
+      this.#abandonCommit = resolve;
+      this.#commit().then(resolve, reject);
+    });
   }
 
   async #commit(): Promise<void> {

@@ -35,8 +35,9 @@ type deadLetterQueue struct {
 	source   string // the queue that the messages come from
 	consumer string
 	dial     func() (*amqp.Connection, error)
-	// confirmTimeout prevents an unconfirmed publish from blocking all later ones.
+	// confirmTimeout limits how long a caller waits.
 	confirmTimeout time.Duration
+	watchdog       watchdog
 
 	// mu prevents a reconnect from racing with the close method. That method cannot use the turn
 	// semaphore, because a blocked publish may hold it.
@@ -107,6 +108,16 @@ func (q *deadLetterQueue) store(ctx context.Context, batch ...failedMessage) []e
 
 // withSession connects if necessary, and runs publish with exclusive use of the session.
 func (q *deadLetterQueue) withSession(ctx context.Context, publish func() error) error {
+	limited, cancel := context.WithTimeout(ctx, q.confirmTimeout)
+	defer cancel()
+	err := q.takeTurn(limited, publish)
+	if err != nil && limited.Err() != nil && ctx.Err() == nil {
+		return fmt.Errorf("no confirmation within %v; check the queue and the broker's alarms", q.confirmTimeout)
+	}
+	return err
+}
+
+func (q *deadLetterQueue) takeTurn(ctx context.Context, publish func() error) error {
 	if err := q.turn.Acquire(ctx, 1); err != nil {
 		return err
 	}
@@ -133,12 +144,9 @@ func (q *deadLetterQueue) annotatedCopy(message amqp.Delivery, annotations amqp.
 // publish sends all letters, then waits for their confirmations, and returns a result for each. If
 // queue is empty, the broker discards them.
 func (q *deadLetterQueue) publish(queue string, letters ...amqp.Publishing) []error {
-	s, limit := q.session, q.confirmTimeout
-	// The limit includes the writes, which block when the broker stops reading.
-	timer := time.AfterFunc(limit, func() {
-		s.abort(fmt.Errorf("no confirmation within %v; check the queue and the broker's alarms", limit))
-	})
-	defer timer.Stop()
+	s, started, done := q.session, time.Now(), make(chan struct{})
+	defer close(done)
+	go q.reportSilence(s, started, done) // The writes can block too.
 	mandatory := queue != ""
 	confirmations, results := make([]*amqp.DeferredConfirmation, len(letters)), make([]error, len(letters))
 	for i, letter := range letters {
@@ -158,7 +166,24 @@ func (q *deadLetterQueue) publish(queue string, letters ...amqp.Publishing) []er
 			results[i] = err
 		}
 	}
+	if mandatory && slices.Contains(results, nil) {
+		q.watchdog.confirmed(q.name)
+	} else if slices.Contains(results, errRejected) {
+		q.watchdog.failed(s, q.name, started)
+	}
 	return results
+}
+
+// reportSilence lets the watchdog end an unconfirmed publish, which blocks all later ones.
+func (q *deadLetterQueue) reportSilence(s *session, started time.Time, done <-chan struct{}) {
+	for {
+		select {
+		case <-time.After(quorumTimeout):
+			q.watchdog.failed(s, q.name, started)
+		case <-done:
+			return
+		}
+	}
 }
 
 func (q *deadLetterQueue) awaitConfirmation(confirmation *amqp.DeferredConfirmation) error {

@@ -93,7 +93,7 @@ func testUnconfirmedDeadLetterFails(t *testing.T, f *fixture) {
 	f.publish(keyed("a"))
 	source := f.open()
 	e := f.receive(source)
-	source.deadLetters.confirmTimeout = time.Millisecond
+	source.deadLetters.confirmTimeout = time.Second
 	require.ErrorContains(t, e.Settler.DeadLetter(f.context(), errPoison), "no confirmation")
 	source.deadLetters.confirmTimeout = waitTimeout
 	require.NoError(t, e.Settler.DeadLetter(f.context(), errPoison))

@@ -74,16 +74,12 @@ func TestOpenGivesUpOnASilentBroker(t *testing.T) {
 
 // During a resource alarm, the broker stops reading, so the write itself can block.
 func testBlockedPublishTimesOut(t *testing.T, f *fixture) {
-	var source *Source
 	ctx := f.context()
-	f.beforeWriting("kvonce-reason", func() {
-		select {
-		case <-source.deadLetters.session.alive.Done():
-		case <-ctx.Done():
-		}
-	})
+	unblocked := make(chan struct{})
+	defer close(unblocked)
+	f.beforeWriting("kvonce-reason", func() { <-unblocked })
 	f.publish(keyed("a"))
-	source = f.open()
+	source := f.open()
 	source.deadLetters.confirmTimeout = time.Millisecond
 	require.ErrorContains(t, f.receive(source).Settler.DeadLetter(ctx, errPoison), "no confirmation")
 }

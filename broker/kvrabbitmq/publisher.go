@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"golang.org/x/sync/semaphore"
@@ -13,6 +14,8 @@ import (
 	"github.com/kvonce/kvonce/broker/internal/adapter"
 	"github.com/kvonce/kvonce/client/sqloutbox"
 )
+
+var errReturned = errors.New("the broker returned the message")
 
 // PublisherOptions configures [NewPublisherWithOptions].
 type PublisherOptions struct {
@@ -29,6 +32,7 @@ type Publisher struct {
 	options  PublisherOptions
 
 	dialFailure atomic.Pointer[error] // the latest one
+	watchdog    watchdog
 
 	turn    *semaphore.Weighted // guards the fields below
 	session *session
@@ -67,18 +71,34 @@ func (p *Publisher) Publish(ctx context.Context, e sqloutbox.Event) (err error) 
 }
 
 func (p *Publisher) publish(ctx context.Context, e sqloutbox.Event) error {
-	mandatory := p.options.AllowUnroutable == nil || !p.options.AllowUnroutable(e)
+	optional := p.options.AllowUnroutable != nil && p.options.AllowUnroutable(e)
 	s, idle, err := p.connect(ctx)
 	if err != nil {
 		return adapter.ExplainTimeout(err, "no connection to the broker; check its address and the network")
 	}
+	if err := s.awaitUnblocked(ctx); err != nil {
+		return err
+	}
+	started := time.Now()
+	switch err = p.send(ctx, s, idle, e); {
+	case err == nil:
+		p.watchdog.confirmed(e.Topic)
+	case errors.Is(err, errReturned) && optional:
+		return nil
+	case errors.Is(err, errRejected) || errors.Is(err, amqp.ErrChannelMax) || ctx.Err() != nil:
+		p.watchdog.failed(s, e.Topic, started)
+	}
+	return err
+}
+
+func (p *Publisher) send(ctx context.Context, s *session, idle chan *confirmChannel, e sqloutbox.Event) error {
 	c, err := takeChannel(ctx, s, idle)
 	if err != nil {
 		return err
 	}
-	err = await(ctx, func() error { return c.publish(p.exchange, e, mandatory) })
+	err = await(ctx, func() error { return c.publish(p.exchange, e) })
 	if err != nil && ctx.Err() != nil { // A late return would be attributed to the channel's next event.
-		go func() { _ = s.call(s.alive, c.Close) }()
+		go func() { _ = c.Close() }() // An alarm or a silent queue delays this too, so it has no timeout.
 		return fmt.Errorf("no confirmation; check the queue and the broker's alarms: %w", err)
 	}
 	idle <- c
@@ -120,32 +140,33 @@ func takeChannel(ctx context.Context, s *session, idle chan *confirmChannel) (*c
 				return c, nil
 			}
 		default:
-			return openConfirmChannel(ctx, s)
+			// A channel that opens too late serves another event.
+			if err := await(ctx, func() error { return addChannel(s, idle) }); err != nil {
+				return nil, fmt.Errorf("open a channel; check the broker's alarms and limits: %w", err)
+			}
 		}
 	}
 }
 
-func openConfirmChannel(ctx context.Context, s *session) (*confirmChannel, error) {
-	c := new(confirmChannel)
-	err := await(ctx, func() (err error) {
-		if c.Channel, err = s.conn.Channel(); err != nil {
-			return err
-		}
-		c.returns, c.failures = c.NotifyReturn(make(chan amqp.Return, 1)), c.NotifyClose(make(chan *amqp.Error, 1))
-		return c.Confirm(false)
-	})
-	switch {
-	case err == nil:
-		return c, nil
-	case errors.Is(err, amqp.ErrChannelMax):
-		return nil, fmt.Errorf("lower sqloutbox.WithConcurrency below the broker's channel_max: %w", err)
+func addChannel(s *session, idle chan<- *confirmChannel) error {
+	c, err := s.conn.Channel()
+	if errors.Is(err, amqp.ErrChannelMax) {
+		return fmt.Errorf("lower sqloutbox.WithConcurrency below the broker's channel_max: %w", err)
 	}
-	err = fmt.Errorf("open a channel; check the broker's alarms and limits: %w", err)
-	s.abort(err)
-	return nil, err
+	if err == nil {
+		err = c.Confirm(false)
+	}
+	if err != nil {
+		s.abort(err)
+		return err
+	}
+	idle <- &confirmChannel{c, c.NotifyReturn(make(chan amqp.Return, 1)), c.NotifyClose(make(chan *amqp.Error, 1))}
+	return nil
 }
 
-func (c *confirmChannel) publish(exchange string, e sqloutbox.Event, mandatory bool) error {
+func (c *confirmChannel) publish(exchange string, e sqloutbox.Event) error {
+	// Even a cut-off node confirms an unroutable message, which must not count as progress.
+	const mandatory = true
 	message := amqp.Publishing{MessageId: e.Key, Body: e.Body, DeliveryMode: amqp.Persistent, Headers: amqp.Table{}}
 	for name, value := range e.AllHeaders() {
 		if message.Headers[name] = value; strings.EqualFold(name, "Content-Type") && len(value) <= 255 {
@@ -158,8 +179,8 @@ func (c *confirmChannel) publish(exchange string, e sqloutbox.Event, mandatory b
 	}
 	switch confirmed := confirmation.Wait(); {
 	case len(c.returns) > 0: // The broker also confirms an unroutable message, but only after returning it.
-		return fmt.Errorf("the broker returned the message (%s); declare and bind a queue, or select the event "+
-			"with PublisherOptions.AllowUnroutable if it needs no listener", (<-c.returns).ReplyText)
+		return fmt.Errorf("%w (%s); declare and bind a queue, or select the event "+
+			"with PublisherOptions.AllowUnroutable if it needs no listener", errReturned, (<-c.returns).ReplyText)
 	case confirmed:
 		return nil
 	case len(c.failures) > 0:

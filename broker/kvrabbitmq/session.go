@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -17,6 +18,8 @@ const (
 	// requestTimeout is needed because the AMQP library has none, and a broker that cannot serve a
 	// request may still send heartbeats.
 	requestTimeout = time.Minute
+	// quorumTimeout limits a request that needs the queue's quorum, which a cut-off node never gets.
+	quorumTimeout = 15 * time.Second
 )
 
 var (
@@ -25,6 +28,7 @@ var (
 	errRecoveryEnabled = errors.New("the connection has automatic recovery, which can acknowledge the wrong " +
 		"message; remove amqp.Config.Recovery, because the source reconnects automatically")
 	errNoConnection      = errors.New("Config.Dial returned no connection")
+	errNoResponse        = errors.New("no response from the broker")
 	errConsumerCancelled = errors.New("the broker cancelled the consumer")
 )
 
@@ -37,6 +41,7 @@ type session struct {
 	alive     context.Context
 	abort     context.CancelCauseFunc // cancels the alive context, which closes the connection
 	closed    chan struct{}
+	alarm     atomic.Pointer[chan struct{}] // set while the broker blocks publishing, and then closed
 }
 
 // openSession dials and passes the new channel to setUp.
@@ -75,6 +80,7 @@ func (s *session) connect(dial func() (*amqp.Connection, error)) error {
 		return errRecoveryEnabled
 	}
 	s.conn, s.frameSize = conn, conn.Config.FrameSize
+	go s.watchAlarms(conn.NotifyBlocked(make(chan amqp.Blocking, 1)))
 	if s.channel, err = conn.Channel(); err != nil {
 		return err
 	}
@@ -93,6 +99,34 @@ func (s *session) watch(failures <-chan *amqp.Error, cancellations <-chan string
 	}
 }
 
+func (s *session) watchAlarms(changes <-chan amqp.Blocking) {
+	for change := range changes {
+		if change.Active {
+			s.alarm.CompareAndSwap(nil, new(make(chan struct{})))
+		} else if ended := s.alarm.Swap(nil); ended != nil {
+			close(*ended)
+		}
+	}
+}
+
+func (s *session) isBlocked() bool { return s.alarm.Load() != nil }
+
+// awaitUnblocked keeps retries from using up the channels while the broker reads nothing.
+func (s *session) awaitUnblocked(ctx context.Context) error {
+	ended := s.alarm.Load()
+	if ended == nil {
+		return nil
+	}
+	select {
+	case <-*ended:
+		return nil
+	case <-s.alive.Done():
+		return context.Cause(s.alive)
+	case <-ctx.Done():
+		return fmt.Errorf("the broker blocks publishers; check its memory and disk alarms: %w", ctx.Err())
+	}
+}
+
 // call is like await, but also limits the time. A timeout aborts the session, because the late
 // response could be mistaken for the response to another request.
 func (s *session) call(ctx context.Context, request func() error) error {
@@ -100,7 +134,7 @@ func (s *session) call(ctx context.Context, request func() error) error {
 	defer cancel()
 	err := await(limited, request)
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
-		err = fmt.Errorf("no response from the broker within %v", s.timeout)
+		err = fmt.Errorf("%w within %v", errNoResponse, s.timeout)
 		s.abort(err)
 	}
 	return err
@@ -137,7 +171,8 @@ func isPermanent(err error) bool {
 	failure, ok := errors.AsType[*amqp.Error](err)
 	// The library also reports ErrCredentials for a connection that drops during the handshake.
 	if !ok || !failure.Server {
-		return errors.Is(err, errRecoveryEnabled) || errors.Is(err, errNoConnection) || errors.Is(err, errStream)
+		return errors.Is(err, errRecoveryEnabled) || errors.Is(err, errNoConnection) || errors.Is(err, errStream) ||
+			errors.Is(err, errInvalidURL)
 	}
 	// A NotFound error with any reason other than "no queue" means that the queue's node is down.
 	deleted := failure.Code == amqp.NotFound && strings.Contains(failure.Reason, "no queue")

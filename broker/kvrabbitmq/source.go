@@ -24,6 +24,8 @@ const (
 	defaultPrefetch        = 2000
 	defaultMaxRedeliveries = 15
 	maxQueueNameBytes      = 255
+	// maxOpenAttempts gets past the largest minority of five nodes.
+	maxOpenAttempts = 3
 )
 
 // Config configures a [Source]. Dial, Queue, DeadLetterQueue and Key are required.
@@ -37,7 +39,7 @@ const (
 type Config struct {
 	// Dial opens a new connection, which the source owns and closes. The source uses one connection
 	// to consume and one for dead letters, and dials again if either fails. Dial may be called
-	// concurrently. Do not set [amqp.Config.Recovery].
+	// concurrently. For a cluster, use [Dialer]. Do not set [amqp.Config.Recovery].
 	Dial func() (*amqp.Connection, error)
 	// Queue is the existing quorum or classic queue to consume. A stream is rejected.
 	Queue string
@@ -112,7 +114,12 @@ func (s *Source) open(ctx context.Context, run consume.SourceConfig) (err error)
 	if s.deadLetters, err = openDeadLetterQueue(ctx, s.config, run.Consumer); err != nil {
 		return fmt.Errorf("open dead-letter queue %q: %w", s.config.DeadLetterQueue, err)
 	}
-	if s.subscription, err = s.subscribe(ctx); err != nil {
+	for range maxOpenAttempts {
+		if s.subscription, err = s.subscribe(ctx); !errors.Is(err, errNoSubscription) || ctx.Err() != nil {
+			break
+		}
+	}
+	if err != nil {
 		s.deadLetters.close(ctx)
 	}
 	return err

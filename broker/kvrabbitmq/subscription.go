@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -15,6 +17,7 @@ import (
 
 const (
 	consumerTag  = "kvonce" // needs to be unique only within its channel
+	probeTag     = "kvonce-probe"
 	quietPeriod  = 200 * time.Millisecond
 	idleInterval = 10 * time.Second
 	streamType   = "of queue type rabbit_stream_queue" // how the broker's errors identify a stream
@@ -22,6 +25,8 @@ const (
 
 var errStream = errors.New("it is a stream, which does not redeliver unacknowledged messages, so a restart " +
 	"would skip them; use a quorum or classic queue")
+
+var errNoSubscription = errors.New("the node did not start the subscription; check the queue and the cluster's status")
 
 // subscription is a session that consumes the source queue.
 type subscription struct {
@@ -33,6 +38,8 @@ type subscription struct {
 	ready         chan *amqp.Delivery // prefetched messages that have not exceeded MaxRedeliveries
 	stopScreening context.CancelFunc
 	screened      chan struct{} // closed when no more messages will be dead-lettered on arrival
+	unacked       atomic.Int64
+	requests      sync.Mutex // keeps an abandoned probe from taking the response to a later request
 }
 
 func (s *Source) subscribe(ctx context.Context) (*subscription, error) {
@@ -42,6 +49,7 @@ func (s *Source) subscribe(ctx context.Context) (*subscription, error) {
 		return channel.Qos(prefetch, 0, false)
 	})
 	if err == nil {
+		session.timeout = quorumTimeout
 		deliveries, err = startConsumer(ctx, session, config.Queue)
 	}
 	if err != nil {
@@ -79,6 +87,9 @@ func startConsumer(ctx context.Context, s *session, queue string) (<-chan amqp.D
 		}
 		return err
 	})
+	if errors.Is(err, errNoResponse) {
+		err = fmt.Errorf("%w: %w", errNoSubscription, err)
+	}
 	if err != nil {
 		s.abort(err)
 		return nil, adapter.RequestError(err, isPermanent)
@@ -99,16 +110,43 @@ func (s *subscription) next(ctx context.Context) (amqp.Delivery, bool) {
 	return amqp.Delivery{}, false
 }
 
-// checkQueue detects a deleted queue even if no consumer cancellation arrives. A failed declaration
-// closes the channel, which aborts the session.
+// checkQueue aborts the session if the queue is deleted, or the node is cut off from its cluster.
 func (s *subscription) checkQueue(ctx context.Context) {
-	_ = await(ctx, func() error {
-		// Do not request a response, because it could be mistaken for the response to a concurrent
-		// close.
-		const noWait = true
-		_, err := s.channel.QueueDeclarePassive(s.config.Queue, true, false, false, noWait, nil)
-		return err
+	if 2*int(s.unacked.Load()) >= cap(s.ready) {
+		return // The probe would take the messages that exceed the prefetch.
+	}
+	_ = s.call(ctx, func() error { // A timeout aborts the session too.
+		if err := s.probe(); err != nil {
+			s.abort(err)
+		}
+		return nil
 	})
+}
+
+// probe adds and cancels a consumer, which needs the queue's quorum. A declaration would not do,
+// because a cut-off leader responds to it from its own state. With its low priority, the consumer
+// gets a message only if a burst fills the prefetch meanwhile.
+func (s *subscription) probe() error {
+	s.requests.Lock()
+	defer s.requests.Unlock()
+	arguments := amqp.Table{"x-priority": int32(-1)}
+	deliveries, err := s.channel.Consume(s.config.Queue, probeTag, false, false, false, false, arguments)
+	if err != nil {
+		return err
+	}
+	if err := s.channel.Cancel(probeTag, false); err != nil {
+		return err
+	}
+	if _, received := <-deliveries; received {
+		return errors.New("a check of the queue received a message, so all messages are requeued to keep their order")
+	}
+	return nil
+}
+
+// ack must use the channel that delivered the message, because a delivery tag is valid only there.
+func (s *subscription) ack(message amqp.Delivery) error {
+	s.unacked.Add(-1)
+	return s.channel.Ack(message.DeliveryTag, false)
 }
 
 func (s *subscription) close(ctx context.Context) {
@@ -122,19 +160,20 @@ func (s *subscription) close(ctx context.Context) {
 func (s *subscription) drain() error {
 	s.stopScreening()
 	<-s.screened
+	s.requests.Lock()
+	defer s.requests.Unlock()
 	return s.flush()
 }
 
 func (s *subscription) settler(message amqp.Delivery) *settler {
-	return &settler{message: message, channel: s.channel, deadLetters: s.deadLetters}
+	return &settler{message: message, subscription: s, deadLetters: s.deadLetters}
 }
 
-// settler settles a message on the channel that delivered it, because a delivery tag is valid only
-// on that channel.
+// settler settles one message of a subscription.
 type settler struct {
-	message     amqp.Delivery
-	channel     *amqp.Channel
-	deadLetters *deadLetterQueue
+	message      amqp.Delivery
+	subscription *subscription
+	deadLetters  *deadLetterQueue
 }
 
 // Heartbeat does nothing: AMQP cannot extend the consumer timeout.
@@ -148,7 +187,7 @@ func (s *settler) DeadLetter(ctx context.Context, reason error) error {
 }
 
 func (s *settler) Ack(ctx context.Context) error {
-	return await(ctx, func() error { return s.channel.Ack(s.message.DeliveryTag, false) })
+	return await(ctx, func() error { return s.subscription.ack(s.message) })
 }
 
 // Release does nothing, because the broker requeues the message when its channel closes. If Release

@@ -33,26 +33,26 @@ import (
 )
 
 func main() {
-	url := flag.String("rabbitmq", "amqp://127.0.0.1:5672/", "`URL` of the RabbitMQ broker")
+	urls := flag.String("rabbitmq", "amqp://127.0.0.1:5672/", "comma-separated `URLs` of the RabbitMQ nodes")
 	endpoints := flag.String("endpoints", strings.Join(client.DefaultEndpoints, ","), "comma-separated `addresses` of kvonce nodes")
 	replay := flag.Bool("replay", false, "handle the dead letters once, instead of new payments")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, *url, strings.Split(*endpoints, ","), *replay); err != nil {
+	if err := run(ctx, *urls, strings.Split(*endpoints, ","), *replay); err != nil {
 		log.Fatal(err)
 	}
 }
 
 // run handles payments until ctx is cancelled, or replays the dead letters.
-func run(ctx context.Context, url string, endpoints []string, replay bool) error {
+func run(ctx context.Context, urls string, endpoints []string, replay bool) error {
 	c, err := client.Open(ctx, client.WithEndpoints(endpoints...))
 	if err != nil {
 		return err
 	}
 	defer closeClient(c)
 	source := kvrabbitmq.NewSource(kvrabbitmq.Config{
-		Dial:            func() (*amqp.Connection, error) { return amqp.Dial(url) },
+		Dial:            kvrabbitmq.Dialer(strings.Split(urls, ",")...),
 		Queue:           "payments",
 		DeadLetterQueue: "payments-dead",
 		Key:             func(m amqp.Delivery) (string, error) { return m.MessageId, nil },

@@ -11,7 +11,7 @@ import { BrokerMessage, CODE_HEADER, CONSUMER_HEADER, decide, describe, type Lab
 import { pick, REASON_HEADER, textHeaders, TIMESTAMP_HEADER } from "./consumer/message.js";
 import type { Letter } from "./consumer/replay.js";
 import { errorFor, invalid, KvonceError } from "./core/errors.js";
-import { onAbort } from "./core/timing.js";
+import { onAbort, sleepUntil } from "./core/timing.js";
 import { checkFields, checkString, checkUint64, optional } from "./core/validate.js";
 import type { OutboxEvent, Publisher } from "./outbox/event.js";
 import { property } from "./sql/adapter.js";
@@ -28,6 +28,7 @@ const ADDED = [...REASONS, ...DISPLACED, REPLAY, DELIVERY_COUNT];
 /** amqplib cannot encode more than 64 KiB of headers. */
 const MAX_OWN_HEADERS = 60 << 10;
 const MAX_PREFETCH = 2000;
+const IDLE_MS = 10_000;
 /** Half of a quorum queue's default delivery limit. */
 const RENEW_AT_DELIVERIES = 10;
 
@@ -85,6 +86,7 @@ export class RabbitSource extends Source {
     const state = { failures: 0, hasSubscribed: false };
     // These must not wait behind a stuck message. They outlast a subscription, which may be their last.
     const overLimit = new Lane();
+    let previous: Connection | undefined;
     try {
       while (!loop.closing.aborted) {
         if (overLimit.deliveries.length > 0) {
@@ -95,7 +97,7 @@ export class RabbitSource extends Source {
         try {
           // Other errors are ignored, because an alarm must not keep the consumer from draining its queue.
           if (!state.hasSubscribed) await publisher.publish("", "", Buffer.of(), {}).catch(throwIfMisconfigured);
-          connection = await this.#brokers.connect();
+          previous = connection = await this.#brokers.connect(previous);
           const subscribed = () => Object.assign(state, { failures: 0, hasSubscribed: true });
           await this.#subscribe(loop, connection, { publisher, overLimit, subscribed });
         } catch (error) {
@@ -160,7 +162,10 @@ export class RabbitSource extends Source {
   async #subscribe(loop: Loop, connection: Connection, { publisher, overLimit, subscribed }: Receiver) {
     const { channel, ending } = await this.#open(connection);
     const lanes = Array.from({ length: loop.concurrency }, () => new Lane());
+    const prefetch = Math.min(this.#prefetch * lanes.length, MAX_PREFETCH);
+    const activity = { at: performance.now() };
     const onMessage = (raw: ConsumeMessage): void => {
+      activity.at = performance.now();
       const message = toMessage(raw.fields.exchange, raw.fields.routingKey, { ...raw.properties }, raw.content);
       const rejection = this.#checkRedeliveries(loop, raw);
       const shortest = lanes.reduce((a, b) => (b.deliveries.length < a.deliveries.length ? b : a));
@@ -177,7 +182,7 @@ export class RabbitSource extends Source {
       ending.end(new Error("the consumer has stopped"));
     });
     try {
-      await inTime(channel.prefetch(Math.min(this.#prefetch * lanes.length, MAX_PREFETCH)));
+      await inTime(channel.prefetch(prefetch));
       const receive = (raw: ConsumeMessage | null): void => {
         if (raw) onMessage(raw);
         else ending.end(new Error("the broker cancelled the subscription"));
@@ -185,6 +190,10 @@ export class RabbitSource extends Source {
       // AMQP does not report a queue's type, but a stream rejects a consumer priority.
       await inTime(channel.consume(this.#queue, receive, { priority: 0 }));
       subscribed();
+      whenIdle(activity, ending, async () => {
+        const held = [...lanes, overLimit].reduce((sum, lane) => sum + lane.deliveries.length, 0);
+        if (2 * held < prefetch) await probe(channel, this.#queue, receive);
+      }).catch(ending.end);
       const error = await ending.ended;
       if (!loop.closing.aborted) throw error;
       await inTime(channel.checkQueue(this.#queue)); // The response follows the last acknowledgments.
@@ -239,6 +248,31 @@ export class RabbitSource extends Source {
       isForeign: origin.queue !== undefined && origin.queue !== this.#queue,
     };
   }
+}
+
+/** Runs the check after each period without activity, until the channel ends. */
+async function whenIdle(activity: { at: number }, ending: Ending, check: () => Promise<void>): Promise<void> {
+  const ended = new AbortController();
+  void ending.ended.then(() => {
+    ended.abort();
+  });
+  while (!ending.error) {
+    if (performance.now() >= activity.at + IDLE_MS) {
+      await check();
+      activity.at = performance.now();
+    }
+    await sleepUntil(activity.at + IDLE_MS, ended.signal);
+  }
+}
+
+/**
+ * Adds and cancels a consumer, which times out on a node that is frozen or cut off from its cluster.
+ * A declaration would not do, because a cut-off leader responds to it from its own state. With its
+ * low priority, the consumer gets only the messages that exceed the prefetch.
+ */
+async function probe(channel: Channel, queue: string, receive: (raw: ConsumeMessage | null) => void): Promise<void> {
+  const { consumerTag } = await inTime(channel.consume(queue, receive, { priority: -1 }));
+  await inTime(channel.cancel(consumerTag));
 }
 
 /** On a first delivery, the header can only be left over from another queue. */

@@ -7,11 +7,12 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
+from time import monotonic
 from typing import Any, Self
 
 import pika
 
-from ._brokers.amqp import Brokers, Channel, Parameters, Publisher
+from ._brokers.amqp import Brokers, Channel, Connection, Parameters, Publisher
 from ._consumer.loop import Delivery, Lane, Loop
 from ._consumer.replay import Letter, parse_time
 from ._consumer_message import (
@@ -36,6 +37,7 @@ _DISPLACED = ("kvonce-exchange", "kvonce-routing-key", "kvonce-expiration", "kvo
 _LABELS = (*_REASONS, *_DISPLACED, _REPLAY)
 _DELIVERY_COUNT = "x-delivery-count"
 _FRAME_OVERHEAD = 20
+_IDLE_SECONDS = 10.0
 _RENEW_AT_DELIVERIES = 10  # half of a quorum queue's default delivery limit
 
 
@@ -71,6 +73,7 @@ class RabbitSource:
         # An alarm blocks a connection that publishes, so acknowledgments have another one.
         with closing(Publisher(self._brokers)) as publisher:
             failures, has_subscribed = 0, False
+            connection: Connection | None = None
             over_limit = Lane()  # It outlasts a subscription, because the next delivery may be the last.
             while not loop.closing.is_set():
                 if over_limit.deliveries:
@@ -79,7 +82,7 @@ class RabbitSource:
                 try:
                     if not has_subscribed:
                         _check_can_publish(publisher)
-                    with closing(self._brokers.connect()) as connection:
+                    with closing(self._brokers.connect(connection)) as connection:
                         channel = Channel(connection)
                         channel.call("queue_declare", self._dead_letter_queue, passive=True)
                         with closing(_Subscription(self, loop, channel, publisher, over_limit)) as subscription:
@@ -219,11 +222,13 @@ class _Subscription:
         self._publisher = publisher
         self._lanes = [Lane() for _ in range(loop.concurrency)]
         self._over_limit = over_limit  # These must not wait behind a message that is stuck.
+        self._prefetch = min(source._prefetch * loop.concurrency, 2000)
+        self._idle_since = monotonic()
 
     def start(self) -> None:
         channel, cancelled = self._channel, ConnectionError("the broker cancelled the subscription")
         channel.connection.submit(lambda: channel.pika.add_on_cancel_callback(lambda _: channel.end(cancelled)))
-        channel.call("basic_qos", prefetch_count=min(self._source._prefetch * len(self._lanes), 2000))
+        channel.call("basic_qos", prefetch_count=self._prefetch)
         # AMQP does not report a queue's type, but a stream rejects a consumer priority.
         channel.call("basic_consume", self._source._queue, self._on_message, arguments={"x-priority": 0})
 
@@ -231,6 +236,8 @@ class _Subscription:
         while not self._loop.closing.wait(0.05):
             if error := self._channel.error():
                 raise error
+            if monotonic() - self._idle_since >= _IDLE_SECONDS:
+                self._probe()
         with suppress(Exception):  # The response follows the last acknowledgments.
             self._channel.call("queue_declare", self._source._queue, passive=True)
 
@@ -239,7 +246,20 @@ class _Subscription:
             lane.lost = True
         self._channel.close()
 
+    def _probe(self) -> None:
+        """Add and cancel a consumer, which times out on a node that is frozen or cut off from its cluster.
+
+        A declaration would not do, because a cut-off leader responds to it from its own state. With
+        its low priority, the consumer gets only the messages that exceed the prefetch.
+        """
+        if 2 * sum(len(lane.deliveries) for lane in (*self._lanes, self._over_limit)) < self._prefetch:
+            queue = self._source._queue
+            [frame] = self._channel.call("basic_consume", queue, self._on_message, arguments={"x-priority": -1})
+            self._channel.call("basic_cancel", frame.method.consumer_tag)
+        self._idle_since = monotonic()
+
     def _on_message(self, _: object, method: Any, properties: Any, body: bytes) -> None:
+        self._idle_since = monotonic()
         message = _to_message(as_text(method.exchange), as_text(method.routing_key), properties, body)
         delivery = Delivery(
             message, partial(self._channel.acknowledge, method.delivery_tag), partial(self._copy, message)

@@ -8,6 +8,7 @@ import amqplib, { type ChannelModel, type ConfirmChannel, type Options } from "a
 import { invalid } from "../core/errors.js";
 import { settleBy } from "../core/timing.js";
 import { warnOfMissingMember } from "../sql/private-members.js";
+import { Watchdog } from "./amqp-watchdog.js";
 
 /** Below the relay's `publishTimeoutMs`. */
 const TIMEOUT_MS = 15_000;
@@ -24,7 +25,7 @@ export interface RabbitConnection {
 export class Brokers {
   readonly #urls: (string | Options.Connect)[];
   readonly #socketOptions: object;
-  #connections = 0;
+  #next = 0;
 
   constructor({ url, socketOptions }: RabbitConnection) {
     this.#urls = [url].flat();
@@ -37,13 +38,17 @@ export class Brokers {
     this.#socketOptions = { noDelay: true, timeout: TIMEOUT_MS, ...socketOptions };
   }
 
-  async connect(tries = this.#urls.length): Promise<Connection> {
-    const url = this.#urls[this.#connections++ % this.#urls.length] ?? "";
-    try {
-      return new Connection(await amqplib.connect(url, this.#socketOptions));
-    } catch (error) {
-      if (tries > 1) return this.connect(tries - 1);
-      throw error;
+  /** A source has two connections, so without `previous`, it could return to the node that has just failed. */
+  async connect(previous?: Connection): Promise<Connection> {
+    const first = previous ? previous.node + 1 : this.#next;
+    for (let skipped = 0; ; skipped++) {
+      const node = (first + skipped) % this.#urls.length;
+      this.#next = node + 1;
+      try {
+        return new Connection(await amqplib.connect(this.#urls[node] ?? "", this.#socketOptions), node);
+      } catch (error) {
+        if (skipped + 1 === this.#urls.length) throw error;
+      }
     }
   }
 }
@@ -70,7 +75,7 @@ export class Ending {
 export class Connection extends Ending {
   blocked = false;
 
-  constructor(readonly model: ChannelModel) {
+  constructor(readonly model: ChannelModel, readonly node: number) {
     super(model);
     model.on("blocked", () => (this.blocked = true)).on("unblocked", () => (this.blocked = false));
   }
@@ -84,41 +89,70 @@ export class Connection extends Ending {
   }
 }
 
+/** A timeout or a rejection. A cut-off node rejects messages for a queue of which it has no replica. */
+class Unconfirmed extends Error {}
+
 export async function inTime<T>(request: Promise<T>): Promise<T> {
   const response = await settleBy(request.then((value) => ({ value })), performance.now() + TIMEOUT_MS);
   if (response) return response.value;
-  throw new Error(`no response from RabbitMQ within ${TIMEOUT_MS / 1000} s; check the queue and the alarms`);
+  throw new Unconfirmed(`no response from RabbitMQ within ${TIMEOUT_MS / 1000} s; check the queue and the alarms`);
 }
 
 interface Slot {
+  connection: Connection;
   channel: ConfirmChannel;
   ending: Ending;
-  returned?: boolean;
+  returned: boolean;
 }
 
 /** Publishes with confirmations. Each message in flight has a channel, so it affects no other one. */
 export class ConfirmedPublisher {
   #connection: Promise<Connection> | undefined;
   readonly #idle: Slot[] = [];
+  readonly #watchdog = new Watchdog();
+  #previous: Connection | undefined;
   #closed = false;
 
   constructor(private readonly brokers: Brokers) {}
 
   async publish(exchange: string, key: string, body: Buffer, options: Options.Publish): Promise<void> {
-    const slot = await this.#take();
+    if (this.#closed) throw invalid("the publisher is closed");
+    const connection = await (this.#connection ??= this.#connect());
+    const started = performance.now();
+    try {
+      const slot = await this.#take(connection);
+      // Even a cut-off node confirms an unroutable message, which must not count as progress.
+      if (await this.#send(slot, exchange, key, body, { ...options, mandatory: true })) this.#watchdog.confirmed(key);
+      else if (options.mandatory) throw new Error("the broker returned the message (NO_ROUTE); declare and bind a queue");
+    } catch (error) {
+      if (error instanceof Unconfirmed) this.#replaceIfSilent(connection, key, started);
+      throw error;
+    }
+  }
+
+  #replaceIfSilent(connection: Connection, key: string, started: number): void {
+    // An alarm blocks publishers on every node.
+    if (connection.blocked || connection.error || !this.#watchdog.failed(connection, key, started)) return;
+    connection.end(new Error("the node confirms nothing, so the connection is replaced"));
+    void connection.close();
+  }
+
+  /** Reports whether the message has reached a queue. */
+  async #send(slot: Slot, exchange: string, key: string, body: Buffer, options: Options.Publish): Promise<boolean> {
     const { channel, ending } = slot;
     try {
       const rejection = await inTime(new Promise((resolve) => channel.publish(exchange, key, body, options, resolve)));
-      if (rejection) await Promise.resolve(); // A closing channel reports its error after the callbacks.
-      if (rejection) throw ending.error ?? new Error("the broker rejected the message; check the queue's length limit");
+      if (rejection) {
+        await Promise.resolve(); // A closing channel reports its error after the callbacks.
+        throw ending.error ?? new Unconfirmed("the broker rejected the message; check the queue's length limit");
+      }
     } catch (error) {
       channel.close().catch(() => undefined); // A late return would be taken for that of the next message.
       throw error;
     }
     const { returned } = slot;
     this.#idle.push(Object.assign(slot, { returned: false }));
-    // The broker also confirms an unroutable message, but only after returning it.
-    if (returned) throw new Error("the broker returned the message (NO_ROUTE); declare and bind a queue");
+    return !returned; // The return precedes the confirmation.
   }
 
   async close(): Promise<void> {
@@ -126,19 +160,19 @@ export class ConfirmedPublisher {
     await (await this.#connection?.catch(() => undefined))?.close();
   }
 
-  async #take(): Promise<Slot> {
-    if (this.#closed) throw invalid("the publisher is closed");
-    const connection = await (this.#connection ??= this.#connect());
+  async #take(connection: Connection): Promise<Slot> {
     if (connection.blocked) throw new Error("the broker blocks publishers; check its memory and disk alarms");
-    for (let slot = this.#idle.pop(); slot; slot = this.#idle.pop()) if (!slot.ending.error) return slot;
+    for (let slot = this.#idle.pop(); slot; slot = this.#idle.pop()) {
+      if (slot.connection === connection && !slot.ending.error) return slot;
+    }
     const channel = await inTime(connection.model.createConfirmChannel());
-    const slot: Slot = { channel, ending: new Ending(channel, connection) };
+    const slot: Slot = { connection, channel, ending: new Ending(channel, connection), returned: false };
     channel.on("return", () => (slot.returned = true));
     return slot;
   }
 
   #connect(): Promise<Connection> {
-    const connecting = this.brokers.connect();
+    const connecting = this.brokers.connect(this.#previous).then((connection) => (this.#previous = connection));
     const forget = () => (this.#connection = undefined);
     void connecting.then((connection) => connection.ended).then(forget, forget);
     return connecting;

@@ -8,12 +8,14 @@ import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, InvalidStateError, wait
 from contextlib import suppress
+from time import monotonic
 from typing import Any
 
 import pika
 
 from .._errors import invalid
 from .._sql.private import private_member
+from .amqp_watchdog import Watchdog
 
 Parameters = str | pika.connection.Parameters | Sequence[str | pika.connection.Parameters]
 
@@ -35,7 +37,10 @@ class Brokers:
         self._nodes = itertools.cycle(nodes)
         self._count = len(nodes)
 
-    def connect(self) -> "Connection":
+    def connect(self, previous: "Connection | None" = None) -> "Connection":
+        # A source has two connections, so the next node in turn could be the one that has just failed.
+        while previous and next(self._nodes) is not previous.node:
+            pass
         for _ in range(self._count - 1):
             with suppress(Exception):
                 return Connection(next(self._nodes))
@@ -45,6 +50,7 @@ class Brokers:
 class Connection:
     def __init__(self, parameters: Any) -> None:
         self.closed: Future[BaseException] = Future()
+        self.node = parameters
         self.blocked = False
         opened: Future[Any] = Future()
         self.pika: Any = pika.SelectConnection(parameters, opened.set_result, self._end, self._end)
@@ -73,6 +79,11 @@ class Connection:
     def close(self) -> None:
         self.submit(self.pika.close)
         wait([self.closed], _CLOSE_SECONDS)
+
+    def abandon(self, error: BaseException) -> None:
+        """Fail all requests now, because the node may never respond to the close."""
+        self.submit(self.pika.close)
+        _finish(self.closed, error)
 
     def _serve(self) -> None:
         try:
@@ -145,14 +156,25 @@ class Publisher:
         self._lock = threading.Lock()
         self._connection: Connection | None = None
         self._idle: list[_ConfirmChannel] = []
+        self._watchdog = Watchdog()
         self._closed = False
 
     def publish(self, exchange: str, key: str, body: bytes, properties: Any, *, mandatory: bool = True) -> None:
-        channel = self._take()
+        connection = self._connect()
+        started = monotonic()
         try:
-            channel.publish(exchange, key, body, properties, mandatory)
-        finally:
-            self._idle.append(channel)
+            channel = self._take(connection)
+            try:
+                returned = channel.publish(exchange, key, body, properties)
+            finally:
+                self._idle.append(channel)
+        except (TimeoutError, ConnectionError):  # A cut-off node without a replica of the queue rejects.
+            self._replace_if_silent(connection, key, started)
+            raise
+        if not returned:
+            self._watchdog.confirmed(key, monotonic())
+        elif mandatory:
+            raise ConnectionError(f"the broker returned the message ({returned}); declare and bind a queue")
 
     def frame_size(self) -> int:
         return int(self._connect().pika.params.frame_max)
@@ -162,8 +184,13 @@ class Publisher:
         if self._connection:
             self._connection.close()
 
-    def _take(self) -> "_ConfirmChannel":
-        connection = self._connect()
+    def _replace_if_silent(self, connection: Connection, key: str, started: float) -> None:
+        if connection.blocked or connection.closed.done():  # An alarm blocks publishers on every node.
+            return
+        if self._watchdog.failed(connection, key, started, monotonic()):
+            connection.abandon(ConnectionError("the node confirms nothing, so the connection is replaced"))
+
+    def _take(self, connection: Connection) -> "_ConfirmChannel":
         if connection.blocked:
             raise ConnectionError("the broker blocks publishers; check its memory and disk alarms")
         with suppress(IndexError):
@@ -179,7 +206,7 @@ class Publisher:
             raise TimeoutError("no connection to the broker; check its address and the network")
         try:
             if self._connection is None or self._connection.closed.done():
-                self._connection = self._brokers.connect()
+                self._connection = self._brokers.connect(self._connection)
             return self._connection
         finally:
             self._lock.release()
@@ -192,13 +219,14 @@ class _ConfirmChannel(Channel):
         connection.submit(lambda: self.pika.add_on_return_callback(self._on_return))
         self.call("confirm_delivery", self.respond)
 
-    def publish(self, exchange: str, key: str, body: bytes, properties: Any, mandatory: bool) -> None:
+    def publish(self, exchange: str, key: str, body: bytes, properties: Any) -> str | None:
+        """Return the broker's reason if the message has reached no queue."""
         self._returned = None
-        [frame] = self.request(lambda: self.pika.basic_publish(exchange, key, body, properties, mandatory))
-        if self._returned:  # The broker also confirms an unroutable message, but only after returning it.
-            raise ConnectionError(f"the broker returned the message ({self._returned}); declare and bind a queue")
+        # Even a cut-off node confirms an unroutable message, which must not count as progress.
+        [frame] = self.request(lambda: self.pika.basic_publish(exchange, key, body, properties, mandatory=True))
         if not isinstance(frame.method, pika.spec.Basic.Ack):
             raise ConnectionError("the broker rejected the message; check the queue's length limit")
+        return self._returned  # The return precedes the confirmation.
 
     def _on_return(self, _channel: Any, method: Any, *_: object) -> None:
         self._returned = method.reply_text or "unroutable"

@@ -1,0 +1,147 @@
+package kvrabbitmq
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/sqloutbox"
+)
+
+func onFakeCluster(t *testing.T, name string, test func(*testing.T, *fakeCluster)) {
+	t.Run(name, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			t.Cleanup(func() { time.Sleep(time.Minute) }) // Replaced connections close in the background.
+			test(t, new(fakeCluster))
+		})
+	})
+}
+
+func within(t *testing.T, limit time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func (c *fakeCluster) publisher(t *testing.T) func(topic string) error {
+	p := NewPublisherWithOptions(c.dialer(), "", PublisherOptions{
+		AllowUnroutable: func(sqloutbox.Event) bool { return true },
+	})
+	t.Cleanup(p.Close)
+	return func(topic string) error { return p.Publish(within(t, 20*time.Second), sqloutbox.Event{Topic: topic}) }
+}
+
+// source sends dead letters through the first node, and subscribes on the second.
+func (c *fakeCluster) source(t *testing.T, deadLetters string) *Source {
+	config := testConfig("", "payments")
+	config.Dial, config.DeadLetterQueue = c.dialer(), deadLetters
+	source := NewSource(config)
+	require.NoError(t, source.Open(t.Context(), consume.SourceConfig{Logger: slog.New(slog.DiscardHandler)}))
+	t.Cleanup(func() { require.NoError(t, source.Close(context.Background())) })
+	return source
+}
+
+func deadLetter(t *testing.T, source *Source) error {
+	return source.subscription.settler(amqp.Delivery{}).DeadLetter(within(t, 20*time.Second), errPoison)
+}
+
+func failForTenMinutes(t *testing.T, attempt func() error) {
+	for start := time.Now(); time.Since(start) < 10*time.Minute; time.Sleep(time.Second) {
+		require.Error(t, attempt())
+	}
+}
+
+func TestPublisherLeavesAFailedNode(t *testing.T) {
+	onFakeCluster(t, "cut off", func(t *testing.T, c *fakeCluster) {
+		publish := c.publisher(t)
+		for node := range c {
+			c[node].cutOff.Store(true)
+			time.AfterFunc(19*time.Second, func() { _ = publish("unbound") })
+			require.Error(t, publish("orders"))
+			require.NoError(t, publish("orders"))
+			c[node].cutOff.Store(false)
+		}
+	})
+	onFakeCluster(t, "cut off without a replica", func(t *testing.T, c *fakeCluster) {
+		publish := c.publisher(t)
+		c[0].rejects.Store(true)
+		for range 2 {
+			require.ErrorIs(t, publish("orders"), errRejected)
+			time.Sleep(15 * time.Second)
+		}
+		require.NoError(t, publish("orders"))
+	})
+	onFakeCluster(t, "frozen", func(t *testing.T, c *fakeCluster) {
+		c[0].frozen.Store(true)
+		require.NoError(t, c.publisher(t)("orders"))
+	})
+}
+
+func TestSourceLeavesACutOffNode(t *testing.T) {
+	onFakeCluster(t, "dead letter", func(t *testing.T, c *fakeCluster) {
+		source := c.source(t, "dead")
+		c[0].cutOff.Store(true)
+		require.Error(t, deadLetter(t, source))
+		require.NoError(t, deadLetter(t, source))
+	})
+	onFakeCluster(t, "at startup", func(t *testing.T, c *fakeCluster) {
+		c[1].cutOff.Store(true)
+		c.source(t, "dead")
+		require.EqualValues(t, 1, c[2].subscriptions.Load())
+	})
+	onFakeCluster(t, "idle", func(t *testing.T, c *fakeCluster) {
+		source := c.source(t, "dead")
+		for subscriptions, cutOff := range []bool{false, true} {
+			c[1].cutOff.Store(cutOff)
+			_, err := source.Receive(within(t, 59*time.Second), 1)
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+			require.EqualValues(t, subscriptions, c[2].subscriptions.Load())
+		}
+	})
+}
+
+func TestNoReconnectLoop(t *testing.T) {
+	const replacements = 5 // with pauses of 30, 60, 120 and 240 s
+	onFakeCluster(t, "alarm", func(t *testing.T, c *fakeCluster) {
+		publish, source := c.publisher(t), c.source(t, "dead")
+		c[0].alarm.Store(true)
+		failForTenMinutes(t, func() error { return publish("orders") })
+		failForTenMinutes(t, func() error { return deadLetter(t, source) })
+		require.EqualValues(t, 3, c.connections())
+	})
+	onFakeCluster(t, "silent queue and a busy one", func(t *testing.T, c *fakeCluster) {
+		publish := c.publisher(t)
+		failForTenMinutes(t, func() error {
+			time.AfterFunc(15*time.Second, func() { _ = publish("orders") })
+			return publish("silent")
+		})
+		require.EqualValues(t, 1, c.connections())
+	})
+	onFakeCluster(t, "silent queue and a quiet one", func(t *testing.T, c *fakeCluster) {
+		publish := c.publisher(t)
+		failForTenMinutes(t, func() error {
+			require.NoError(t, publish("orders"))
+			return publish("silent")
+		})
+		require.EqualValues(t, 1+replacements, c.connections())
+	})
+	onFakeCluster(t, "only a silent queue", func(t *testing.T, c *fakeCluster) {
+		source := c.source(t, "silent")
+		failForTenMinutes(t, func() error { return deadLetter(t, source) })
+		require.EqualValues(t, 2+replacements, c.connections())
+	})
+}
+
+func TestDialerRejectsInvalidURLs(t *testing.T) {
+	for _, urls := range [][]string{nil, {""}, {"amqp://user:secret@127.0.0.1:port"}} {
+		_, err := Dialer(urls...)()
+		require.True(t, isPermanent(err), err)
+		require.NotContains(t, err.Error(), "secret")
+	}
+}

@@ -1,0 +1,131 @@
+"""How the RabbitMQ source and publisher leave a failed node, with a fake pika on virtual time."""
+
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import Mock
+
+import pika
+import pytest
+from kvonce import rabbitmq
+from kvonce._brokers import amqp
+
+URLS = ["amqp://a", "amqp://b", "amqp://c"]
+
+
+class Cluster:
+    """The queue "silent" never confirms, and the routing key "unbound" reaches no queue."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        self.faults: dict[str, str] = {}
+        self.dialed = ""
+        self.meanwhile: Callable[[], object] = lambda: None
+
+    def wait(self, futures: list[Any], timeout: float, *_: object) -> None:
+        if not any(each.done() for each in futures):
+            self.now += timeout
+            self.meanwhile()
+
+    def connect(self, node: Any, on_open: Callable[..., None], *_: object) -> Mock:
+        self.dialed += node.host
+        connection = Mock()
+        connection.ioloop.add_callback_threadsafe = lambda call: call()
+        connection.channel = lambda on_open_callback: on_open_callback() or self._channel(node.host, connection)
+        if self.faults.get(node.host) != "frozen":
+            on_open(connection)
+        return connection
+
+    def _channel(self, host: str, connection: Mock) -> Mock:
+        def respond(*_: object, callback: Callable[..., None], **__: object) -> None:
+            callback(Mock())
+
+        def publish(_exchange: str, key: str, _body: bytes, _properties: object, mandatory: bool) -> None:
+            fault, confirm = self.faults.get(host), channel.confirm_delivery.call_args.args[0]
+            if fault == "alarm":
+                connection.add_on_connection_blocked_callback.call_args.args[0]()
+            elif key in ("", "unbound"):
+                if mandatory:
+                    channel.add_on_return_callback.call_args.args[0](channel, pika.spec.Basic.Return())
+                confirm(SimpleNamespace(method=pika.spec.Basic.Ack()))
+            elif key != "silent" and fault != "cut off":
+                confirm(SimpleNamespace(method=pika.spec.Basic.Nack() if fault else pika.spec.Basic.Ack()))
+
+        channel = Mock(basic_publish=publish, queue_declare=respond, basic_qos=respond, basic_cancel=respond)
+        channel.confirm_delivery.side_effect = respond
+        channel.basic_consume = lambda *_, **options: host in self.faults or respond(**options)
+        return channel
+
+
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    cluster = Cluster()
+    monkeypatch.setattr(pika, "SelectConnection", cluster.connect)
+    monkeypatch.setattr(amqp, "wait", cluster.wait)
+    for module in (amqp, rabbitmq):
+        monkeypatch.setattr(module, "monotonic", lambda: cluster.now, raising=False)
+    return cluster
+
+
+@pytest.fixture
+def publish(cluster: Cluster) -> Callable[[str], bool]:
+    """Events, dead letters and replays all use this publisher."""
+    publisher = amqp.Publisher(amqp.Brokers(URLS))
+
+    def is_confirmed(key: str) -> bool:
+        cluster.now += 1
+        with suppress(TimeoutError, ConnectionError):
+            publisher.publish("", key, b"", None, mandatory=False)
+            return True
+        return False
+
+    return is_confirmed
+
+
+@pytest.mark.parametrize("fault", ["cut off", "cut off without a replica"])
+def test_a_publisher_leaves_a_cut_off_node(cluster: Cluster, publish: Callable[[str], bool], fault: str) -> None:
+    cluster.meanwhile = lambda: publish("unbound")
+    for node in "abc":
+        cluster.faults, deadline = {node: fault}, cluster.now + 20
+        while not publish("orders"):
+            assert cluster.now < deadline
+    assert cluster.dialed == "abca"
+
+
+def test_a_frozen_node_is_skipped(cluster: Cluster, publish: Callable[[str], bool]) -> None:
+    cluster.faults["a"] = "frozen"
+    assert publish("orders")
+    assert cluster.dialed == "ab"
+
+
+@pytest.mark.parametrize(("case", "replacements"), [("alarm", 0), ("busy", 0), ("quiet", 5), ("alone", 5)])
+def test_an_alarm_or_a_silent_queue_causes_no_reconnect_loop(
+    cluster: Cluster, publish: Callable[[str], bool], case: str, replacements: int
+) -> None:
+    if case == "alarm":
+        cluster.faults["a"] = "alarm"
+    if case == "busy":
+        cluster.meanwhile = lambda: publish("orders")
+    while cluster.now < 600:  # The pauses are 30, 60, 120 and 240 s.
+        assert not publish("silent")
+        assert case != "quiet" or publish("orders")
+    assert len(cluster.dialed) == 1 + replacements
+
+
+@pytest.mark.parametrize(("cut_off_at", "dialed"), [(0, "abc"), (60, "abc"), (1000, "ab")])
+def test_an_idle_consumer_leaves_a_cut_off_node(cluster: Cluster, cut_off_at: int, dialed: str) -> None:
+    class Closing(threading.Event):
+        def wait(self, timeout: float | None = None) -> bool:
+            cluster.now += timeout or 0
+            return self.is_set()
+
+        def is_set(self) -> bool:
+            if cluster.now >= cut_off_at:
+                cluster.faults["b"] = "cut off"
+            return cluster.now > 120
+
+    source = rabbitmq.RabbitSource(URLS, "payments", dead_letter_queue="dead")
+    source._receive(Mock(concurrency=1, closing=Closing()))
+    assert cluster.dialed == dialed

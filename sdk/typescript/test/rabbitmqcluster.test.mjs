@@ -1,0 +1,115 @@
+// How the RabbitMQ source and publisher leave a failed node, with a fake amqplib on virtual time.
+
+import assert from "node:assert/strict";
+import { EventEmitter } from "node:events";
+import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
+
+import amqplib from "amqplib";
+
+import { RabbitPublisher, RabbitSource } from "../dist/rabbitmq.js";
+
+const url = ["amqp://a", "amqp://b", "amqp://c"];
+const respond = async () => ({});
+
+/** The queue "silent" never confirms, and the routing key "unbound" reaches no queue. */
+function newChannel(model, fault) {
+  return Object.assign(new EventEmitter(), {
+    checkQueue: respond,
+    prefetch: respond,
+    cancel: respond,
+    close: respond,
+    consume: () => (fault() ? new Promise(() => undefined) : respond()),
+    publish(_exchange, key, _body, { mandatory }, confirm) {
+      if (fault() === "alarm") model.emit("blocked");
+      else if (["", "unbound"].includes(key)) {
+        if (mandatory) this.emit("return");
+        confirm();
+      } else if (key !== "silent" && fault() !== "cut off") confirm(fault() && new Error("nack"));
+    },
+  });
+}
+
+class Cluster {
+  now = 0;
+  dialed = "";
+  faults = {};
+  /** Dead letters and replays publish through the same code. */
+  #publisher = new RabbitPublisher({ url, exchange: "", allowUnroutable: () => true });
+
+  constructor({ mock }) {
+    this.timers = mock.timers;
+    mock.timers.enable({ apis: ["setTimeout"] });
+    mock.method(performance, "now", () => this.now);
+    mock.method(amqplib, "connect", async (address) => {
+      const node = new URL(address).host;
+      this.dialed += node;
+      if (this.faults[node] === "killed") throw new Error("ECONNREFUSED");
+      const model = Object.assign(new EventEmitter(), { close: respond, connection: { stream: { destroy: respond } } });
+      model.createChannel = model.createConfirmChannel = async () => newChannel(model, () => this.faults[node]);
+      return model;
+    });
+  }
+
+  async passSecond() {
+    await setImmediate();
+    this.now += 1000;
+    this.timers.tick(1000);
+    await setImmediate();
+  }
+
+  /** Reports whether the event is confirmed. Meanwhile, it can publish to another topic every second. */
+  async publish(topic, meanwhile) {
+    let confirmed;
+    const event = { key: "k", topic, headers: {}, body: "" };
+    void this.#publisher.publish(event).then(() => (confirmed = true), () => (confirmed = false));
+    while (confirmed === undefined) await (meanwhile ? this.publish(meanwhile) : this.passSecond());
+    return confirmed;
+  }
+}
+
+for (const fault of ["cut off", "cut off without a replica"]) {
+  test(`a publisher leaves a node that is ${fault}`, async (t) => {
+    const cluster = new Cluster(t);
+    for (const node of "abc") {
+      cluster.faults = { [node]: fault };
+      const deadline = cluster.now + 20_000;
+      while (!(await cluster.publish("orders", "unbound"))) assert.ok(cluster.now < deadline);
+    }
+    assert.equal(cluster.dialed, "abca");
+  });
+}
+
+test("a killed node is skipped", async (t) => {
+  const cluster = new Cluster(t);
+  cluster.faults = { a: "killed", b: "killed", c: "killed" };
+  assert.ok(!(await cluster.publish("orders")));
+  delete cluster.faults.b;
+  assert.ok(await cluster.publish("orders"));
+  assert.equal(cluster.dialed, "abcab");
+});
+
+for (const [name, replacements] of Object.entries({ alarm: 0, busy: 0, quiet: 5, alone: 5 })) {
+  test(`an alarm or a silent queue causes no reconnect loop: ${name}`, async (t) => {
+    const cluster = new Cluster(t);
+    if (name === "alarm") cluster.faults.a = "alarm";
+    while (cluster.now < 600_000) { // The pauses are 30, 60, 120 and 240 s.
+      assert.ok(!(await cluster.publish("silent", name === "busy" && "orders")));
+      if (name === "quiet") assert.ok(await cluster.publish("orders"));
+    }
+    assert.equal(cluster.dialed.length, 1 + replacements);
+  });
+}
+
+test("an idle consumer leaves a cut-off node", async (t) => {
+  const [cluster, stop] = [new Cluster(t), new AbortController()];
+  const loop = { concurrency: 1, closing: stop.signal, pause: respond, consumer: { log: { warn: respond } } };
+  const receiving = new RabbitSource({ url, queue: "payments", deadLetterQueue: "dead" }).receive(loop);
+  while (cluster.now < 60_000) await cluster.passSecond();
+  assert.equal(cluster.dialed, "ab");
+  cluster.faults.b = "cut off";
+  while (cluster.now < 120_000) await cluster.passSecond();
+  stop.abort();
+  await receiving;
+  assert.equal(cluster.dialed, "abc");
+});

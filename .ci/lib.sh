@@ -76,6 +76,9 @@ build_confluent() (
 		npm explore @confluentinc/kafka-javascript -- node-gyp rebuild --nodedir="$node" --jobs=2 --loglevel=error
 )
 
+# link_confluent DIRECTORY adds that package to an installation of the TypeScript SDK.
+link_confluent() { install_confluent && ln -sfn "$brokers/confluent/node_modules/@confluentinc" "$1/node_modules/@confluentinc"; }
+
 # install_npm NAME DIRECTORY installs the packages of .ci/DIRECTORY into $brokers/NAME.
 install_npm() {
 	local prefix=$brokers/$1

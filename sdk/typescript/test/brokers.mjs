@@ -14,9 +14,13 @@ import amqplib from "amqplib";
 import kafkajs from "kafkajs";
 import KafkaBroker from "kafkajs/src/broker/index.js";
 import { Client, ClusterConsumer, GiveUp, NotSent, RetryLater, SqlConsumer, SqlInbox, SqlOutbox } from "kvonce";
-import { KafkaPublisher, KafkaSource } from "kvonce/kafka";
 import { RabbitPublisher, RabbitSource } from "kvonce/rabbitmq";
 import pg from "pg";
+
+// With the argument --confluent, KafkaJS only prepares and inspects the topics.
+const IS_CONFLUENT = process.argv.includes("--confluent");
+const { KafkaPublisher, KafkaSource } = await import(IS_CONFLUENT ? "kvonce/confluent-kafka" : "kvonce/kafka");
+const adapted = (config) => (IS_CONFLUENT ? { "bootstrap.servers": config.brokers.join() } : config);
 
 const KAFKA = { brokers: [process.env.KVONCE_TEST_KAFKA], logLevel: kafkajs.logLevel.NOTHING };
 const WORKER = `amqp://worker:worker@${process.env.KVONCE_TEST_RABBITMQ}`;
@@ -58,7 +62,7 @@ async function newKafka(numPartitions = 1, configEntries = []) {
     return producer.send({ topic: to, messages });
   };
   const source = (topic = name, deadLetterTopic = dead, options = {}) =>
-    new KafkaSource(KAFKA, { groupId: name, topics: [topic], deadLetterTopic, ...options });
+    new KafkaSource(adapted(KAFKA), { groupId: name, topics: [topic], deadLetterTopic, ...options });
   const letters = async () => (await read(dead)).map(({ value, headers }) => [`${value}`, text(headers)]);
   return { name, dead, read, publish, source, letters };
 }
@@ -111,6 +115,8 @@ function newWorker(name, store = "sql", own = {}) {
   worker.runUntil = (source, body) => worker.runWhile(source, () => eventually(() => worker.bodies().includes(body)));
   return worker;
 }
+
+export { admin, event, eventually, KAFKA, newKafka, newName, newWorker, pool, producer, untilCommitted };
 
 const report = (applied, duplicates, skipped) => ({ applied, duplicates, skipped });
 
@@ -243,19 +249,33 @@ for (const bodies of [["c"], ["c", "d"], ["c", "d", "e", "f"]]) {
   });
 }
 
-test("a stalled commit that reaches a recreated topic is undone", async (t) => {
-  const { name, publish, source } = await newKafka();
-  const [worker, bodies] = [newWorker(name), ["c", "d", "e", "f"]];
+/** Calls `stall` with the first offset of each commit, just before the library sends it. */
+async function beforeCommits(t, stall) {
+  if (IS_CONFLUENT) {
+    const { prototype } = (await import("@confluentinc/kafka-javascript")).default.KafkaConsumer;
+    const { commit } = prototype;
+    return t.mock.method(prototype, "commit", function (offsets) {
+      stall(`${offsets[0].offset}`);
+      return commit.call(this, offsets);
+    });
+  }
   const { offsetCommit } = KafkaBroker.prototype;
-  let recreated = false;
-  t.mock.method(KafkaBroker.prototype, "offsetCommit", async function (request) {
-    if (!recreated && request.groupId === name && `${request.topics[0].partitions[0].offset}` === "2") {
-      recreated = true;
-      recreateUnnoticed(name, bodies);
-    }
+  return t.mock.method(KafkaBroker.prototype, "offsetCommit", async function (request) {
+    stall(`${request.topics[0].partitions[0].offset}`);
     const response = await offsetCommit.call(this, request);
     await setTimeout(1000); // A slow response lets a fetch notice the new topic first.
     return response;
+  });
+}
+
+test("a stalled commit that reaches a recreated topic is undone", async (t) => {
+  const { name, publish, source } = await newKafka();
+  const [worker, bodies] = [newWorker(name), ["c", "d", "e", "f"]];
+  let recreated = false;
+  await beforeCommits(t, (offset) => {
+    if (recreated || offset !== "2") return;
+    recreated = true;
+    recreateUnnoticed(name, bodies);
   });
   await publish(["a", "b"]);
   await worker.runWhile(source(), () => eventually(() => worker.bodies().includes("f")));
@@ -264,7 +284,8 @@ test("a stalled commit that reaches a recreated topic is undone", async (t) => {
 
 test("sources that would lose messages are rejected", async () => {
   const compacted = await newKafka(1, [{ name: "cleanup.policy", value: "compact" }]);
-  await assert.rejects(newWorker("any").consumer.run(compacted.source()), /compacted/);
+  // Confluent's client cannot read the settings of a topic.
+  if (!IS_CONFLUENT) await assert.rejects(newWorker("any").consumer.run(compacted.source()), /compacted/);
   await assert.rejects(newWorker("any").consumer.run((await newRabbit({ "x-queue-type": "stream" })).source()), /stream/);
 });
 
@@ -346,7 +367,7 @@ test("a denied group is an error that names the permission", async (t) => {
   const [name, dead, ownAdmin] = [newName(), newName(), new kafkajs.Kafka(config).admin()];
   t.after(() => ownAdmin.disconnect());
   await ownAdmin.createTopics({ topics: [name, dead].map((topic) => ({ topic, numPartitions: 1 })) });
-  const source = new KafkaSource(config, { groupId: "denied", topics: [name], deadLetterTopic: dead });
+  const source = new KafkaSource(adapted(config), { groupId: "denied", topics: [name], deadLetterTopic: dead });
   const { consumer } = newWorker(name);
   await assert.rejects(consumer.replay(source), { message: /Read permission on the group "denied\.replay\./ });
 });
@@ -497,7 +518,7 @@ function event(topic, orderKey) {
 
 test("the Kafka publisher partitions as Go does", async (t) => {
   const [{ name, read }, expected] = [await newKafka(7), JSON.parse(process.env.KVONCE_TEST_PARTITIONS)];
-  const publisher = new KafkaPublisher(KAFKA);
+  const publisher = new KafkaPublisher(adapted(KAFKA));
   t.after(() => publisher.close());
   await assert.rejects(publisher.publish(event("missing")));
   await Promise.all(Object.keys(expected).map((key) => publisher.publish(event(name, key))));
@@ -509,22 +530,24 @@ test("the Kafka publisher partitions as Go does", async (t) => {
 test("events and dead letters survive a leader election", async (t) => {
   const config = { ...KAFKA, brokers: [process.env.KVONCE_TEST_ELECTING_KAFKA] }; // rejects each topic's first request
   const [name, dead] = [newName(), newName()];
-  const [ownAdmin, publisher] = [new kafkajs.Kafka(config).admin(), new KafkaPublisher(config)];
+  const [ownAdmin, publisher] = [new kafkajs.Kafka(config).admin(), new KafkaPublisher(adapted(config))];
   t.after(() => Promise.all([ownAdmin.disconnect(), publisher.close()]));
   await ownAdmin.createTopics({ topics: [name, dead].map((topic) => ({ topic, numPartitions: 1 })) });
   const size = async (topic) => Number((await ownAdmin.fetchTopicOffsets(topic))[0].high);
 
-  await Promise.all(["a", "b", "c"].map((key) => publisher.publish(event(name, key))));
+  const publish = (key) => publisher.publish(event(name, key));
+  const retryUnconfirmed = (key) => (error) => (error.message.includes("no offset") ? publish(key) : Promise.reject(error));
+  await Promise.all(["a", "b", "c"].map((key) => publish(key).catch(retryUnconfirmed(key))));
   assert.equal(await size(name), 3);
 
   await publisher.publish({ ...event(name), body: Buffer.from("last") }); // The empty bodies are invalid keys.
-  const source = new KafkaSource(config, { groupId: name, topics: [name], deadLetterTopic: dead });
+  const source = new KafkaSource(adapted(config), { groupId: name, topics: [name], deadLetterTopic: dead });
   await newWorker(name).runUntil(source, "last");
   assert.ok((await size(dead)) >= 3);
 });
 
 test("a deleted topic does not stop the Kafka publisher", async (t) => {
-  const [{ name, dead }, publisher] = [await newKafka(), new KafkaPublisher(KAFKA)];
+  const [{ name, dead }, publisher] = [await newKafka(), new KafkaPublisher(adapted(KAFKA))];
   t.after(() => publisher.close());
   await publisher.publish(event(dead));
   await admin.deleteTopics({ topics: [dead] });
@@ -551,7 +574,7 @@ test("a relay keeps its events while the broker is down, and warns of an unknown
   const emitWarning = t.mock.method(process, "emitWarning", () => undefined);
   const warned = () => emitWarning.mock.calls.some((call) => `${call.arguments[0]}`.includes("type number"));
   for (const [publisher, kept] of [
-    [new KafkaPublisher({ ...KAFKA, brokers: [address] }), 1],
+    [new KafkaPublisher(adapted({ ...KAFKA, brokers: [address] })), 1],
     [new RabbitPublisher({ url: `amqp://${address}`, exchange: "" }), 1],
     [{ publish: () => Promise.resolve(1), close() {} }, 0],
   ]) {

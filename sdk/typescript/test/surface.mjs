@@ -56,7 +56,7 @@ function describeDeclaration(name, node) {
   for (const base of node.heritageClauses?.flatMap((clause) => clause.types) ?? []) {
     console.log(`${name} extends ${spell(base)}`);
   }
-  const members = node.members.filter(isPublic);
+  const members = [...node.members, ...inheritedMembers(node)].filter(isPublic);
   // Users write these objects, so a new required member would break them.
   if (/Options$|^(BatchItem|NewOutboxEvent)$/.test(name)) {
     const required = members.filter((member) => !isOptional(member)).map((member) => spell(member.name));
@@ -66,6 +66,13 @@ function describeDeclaration(name, node) {
     const isStatic = ts.getCombinedModifierFlags(member) & ts.ModifierFlags.Static;
     describeMember(`${isStatic ? "static " : ""}${name}.${spell(member.name) || "constructor"}`, member);
   }
+}
+
+/** A member may move to an interface's base. */
+function inheritedMembers(node) {
+  if (!ts.isInterfaceDeclaration(node)) return [];
+  const all = checker.getTypeAtLocation(node).getProperties().flatMap((property) => property.declarations ?? []);
+  return all.filter((member) => member.parent !== node);
 }
 
 function describeMember(name, member) {
@@ -100,9 +107,16 @@ function describeCodes() {
   }
 }
 
+/** Confluent's client needs a native build, so the adapter's exports are read without loading it. */
+async function exportedValues(specifier) {
+  if (specifier !== "kvonce/confluent-kafka") return Object.keys(await import(specifier));
+  const source = readFileSync(fileURLToPath(import.meta.resolve(specifier)), "utf8");
+  return Array.from(source.matchAll(/^export (?:class|const|function) (\w+)/gm), ([, name]) => name);
+}
+
 async function describeExports(entryPoint) {
   const specifier = entryPoint.replace(".", "kvonce");
-  for (const name of Object.keys(await import(specifier))) console.log(`${name} is a value in ${specifier}`);
+  for (const name of await exportedValues(specifier)) console.log(`${name} is a value in ${specifier}`);
   const file = program.getSourceFile(typesOf(entryPoint));
   for (const symbol of checker.getExportsOfModule(checker.getSymbolAtLocation(file))) {
     console.log(`${symbol.name} is exported by ${specifier}`);

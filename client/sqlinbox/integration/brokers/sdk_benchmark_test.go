@@ -48,7 +48,11 @@ func BenchmarkSDKs(b *testing.B) {
 	for broker, start := range brokers {
 		b.Run(broker, func(b *testing.B) {
 			addr, fill := start(b)
-			for _, language := range []string{"python", "typescript"} {
+			languages := []string{"python", "typescript"}
+			if broker == "kafka" && hasConfluent() {
+				languages = append(languages, "confluent")
+			}
+			for _, language := range languages {
 				b.Run(language, func(b *testing.B) {
 					c := comparison{b, commands[language], database, broker, addr, fill}
 					c.reportSpeed()

@@ -51,7 +51,8 @@ func TestSDKs(t *testing.T) {
 
 func testSDKsWithKafka(t *testing.T) {
 	commands := sdkCommands(t, "worker")
-	driver := kafkadriver.NewApache(t, 1).SpreadDriver()
+	kafka := kafkadriver.NewApache(t, 1)
+	driver := kafka.SpreadDriver()
 	unproxied := []string{"broker-disconnect", "connection-cut"} // librdkafka dials the advertised address.
 	runBindings(t, func(t *testing.T, b binding) {
 		b.runCases(t, driver, commands[b.language])
@@ -59,6 +60,28 @@ func testSDKsWithKafka(t *testing.T) {
 	},
 		binding{"python", slices.Concat(sdkLacks, sdkKafkaLacks, unproxied), "cluster"},
 		binding{"typescript", slices.Concat(sdkLacks, sdkKafkaLacks), "sql"})
+	if hasConfluent() {
+		runBindings(t, func(t *testing.T, b binding) {
+			b.runCases(t, compressingDriver(kafka, "snappy", "zstd"), commands[b.language])
+			b.runMixed(t, compressingDriver(kafka, "zstd", "snappy"), commands[b.language])
+		}, binding{"confluent", slices.Concat(sdkLacks, sdkKafkaLacks, unproxied), "sql"})
+	}
+}
+
+// hasConfluent reports whether to include TypeScript with Confluent's client, which needs the native
+// build of link_confluent in .ci/lib.sh.
+func hasConfluent() bool { return os.Getenv("KVONCE_TEST_CONFLUENT") != "" }
+
+// compressingDriver makes the broker store the source and the dead letters with these codecs.
+func compressingDriver(kafka *kafkadriver.Apache, source, dead string) conformance.Driver {
+	driver := kafka.SpreadDriver()
+	newQueue := driver.NewQueue
+	driver.NewQueue = func(t *testing.T, name string) conformance.Queue {
+		kafka.CreateTopic(t, name, conformance.Concurrency, map[string]string{"compression.type": source})
+		kafka.CreateTopic(t, name+kafkadriver.DeadSuffix, 1, map[string]string{"compression.type": dead})
+		return newQueue(t, name)
+	}
+	return driver
 }
 
 func testSDKsWithRabbitMQ(t *testing.T) {
@@ -127,5 +150,6 @@ func sdkCommands(t testing.TB, program string) map[string][]string {
 	return map[string][]string{
 		"python":     {python, "-B", filepath.Join(dir, program+".py")},
 		"typescript": {"node", filepath.Join(dir, program+".mjs")},
+		"confluent":  {"node", filepath.Join(dir, program+".mjs"), "--confluent"},
 	}
 }

@@ -30,12 +30,14 @@ func TestSDKCases(t *testing.T) {
 	}
 	t.Parallel()
 	env := startServersForCases(t)
-	run := func(t *testing.T, file, name, summary string, command ...string) {
+	run := func(t *testing.T, files map[string]string, summary string, command ...string) {
 		t.Parallel()
 		dir := t.TempDir()
-		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(doctest.Read(t, file)), 0o600))
+		for name, file := range files {
+			require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(doctest.Read(t, file)), 0o600))
+		}
 		require.NoError(t, os.Symlink(filepath.Join(nodeDir, "node_modules"), filepath.Join(dir, "node_modules")))
-		cmd := exec.CommandContext(t.Context(), command[0], append(command[1:], name)...)
+		cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)
 		cmd.Dir, cmd.Env = dir, env
 		output, err := cmd.CombinedOutput()
 		t.Logf("\n%s", output) // for the table of rules
@@ -43,13 +45,20 @@ func TestSDKCases(t *testing.T) {
 		require.Regexp(t, summary, string(output))
 	}
 	t.Run("python", func(t *testing.T) {
-		run(t, "sdk/python/tests/broker_cases.py", "test_brokers.py", `= \d+ passed in `,
-			python, "-m", "pytest", "--verbose", "--tb=short", "-W", "error")
+		run(t, map[string]string{"test_brokers.py": "sdk/python/tests/broker_cases.py"}, `= \d+ passed in `,
+			python, "-m", "pytest", "--verbose", "--tb=short", "-W", "error", "test_brokers.py")
 	})
-	t.Run("typescript", func(t *testing.T) {
-		run(t, "sdk/typescript/test/brokers.mjs", "brokers.mjs", `# pass [1-9]\d*\n# fail 0\n# cancelled 0\n# skipped 0\n`,
-			"node", "--no-warnings", "--test-reporter=tap")
-	})
+	runNode := func(t *testing.T, arguments ...string) {
+		files := map[string]string{
+			"brokers.mjs": "sdk/typescript/test/brokers.mjs", "confluent.mjs": "sdk/typescript/test/confluent.mjs",
+		}
+		run(t, files, `# pass [1-9]\d*\n# fail 0\n# cancelled 0\n# skipped 0\n`,
+			append([]string{"node", "--no-warnings", "--test-reporter=tap"}, arguments...)...)
+	}
+	t.Run("typescript", func(t *testing.T) { runNode(t, "brokers.mjs") })
+	if hasConfluent() {
+		t.Run("confluent", func(t *testing.T) { runNode(t, "confluent.mjs", "--confluent") })
+	}
 }
 
 func startServersForCases(t *testing.T) []string {
@@ -63,6 +72,7 @@ func startServersForCases(t *testing.T) []string {
 	return append(os.Environ(),
 		"PGHOST="+postgres.Dir, "PGHOSTADDR=", "PGPORT=5432", "PGUSER=postgres", "PGDATABASE=postgres",
 		"KVONCE_TEST_KAFKA="+kafka.Seeds()[0],
+		"KVONCE_TEST_SASL_KAFKA="+kafkadriver.User+"@"+kafka.Driver(kafkadriver.SASL).Addr,
 		"KVONCE_TEST_ELECTING_KAFKA="+kafkadriver.StartElecting(t).ListenAddrs()[0],
 		"KVONCE_TEST_DENYING_KAFKA="+kafkadriver.StartDenying(t).ListenAddrs()[0],
 		"KVONCE_TEST_RABBITMQ="+brokerserver.StartRabbitMQ(t).Addr,

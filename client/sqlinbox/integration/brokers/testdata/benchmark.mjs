@@ -7,12 +7,13 @@ import { readFileSync } from "node:fs";
 import { SqlConsumer, SqlInbox } from "kvonce";
 import pg from "pg";
 
-const config = JSON.parse(process.argv[2]);
+const config = JSON.parse(process.argv.at(-1));
+const isConfluent = process.argv.includes("--confluent");
 const { Queue: queue, Consumer: name, Prefetch: prefetch } = config;
 const { host, user, dbname, options } = Object.fromEntries(config.Database.split(" ").map((s) => s.split(/=(.*)/)));
 const pool = new pg.Pool({ host, user, database: dbname, options });
 const inbox = new SqlInbox("postgres", name);
-const kafkaSettings = { brokers: [config.Addr] };
+const kafkaSettings = isConfluent ? { "bootstrap.servers": config.Addr } : { brokers: [config.Addr] };
 const url = `amqp://worker:worker@${config.Addr}`;
 const done = new AbortController();
 const finished = once(done.signal, "abort");
@@ -27,7 +28,7 @@ async function insert(client, body) {
 
 async function newSource() {
   if (config.Broker === "kafka") {
-    const { KafkaSource } = await import("kvonce/kafka");
+    const { KafkaSource } = await import(isConfluent ? "kvonce/confluent-kafka" : "kvonce/kafka");
     return new KafkaSource(kafkaSettings, { groupId: name, topics: [queue], deadLetterTopic: `${queue}-dead` });
   }
   const { RabbitSource } = await import("kvonce/rabbitmq");
@@ -56,7 +57,23 @@ async function apply(key, body) {
   }
 }
 
+async function confluentLoop() {
+  const { Kafka, logLevel } = (await import("@confluentinc/kafka-javascript")).default.KafkaJS;
+  const kafkaJS = { groupId: name, fromBeginning: true, autoCommitInterval: 1000, logLevel: logLevel.ERROR };
+  const consumer = new Kafka().consumer({ ...kafkaSettings, kafkaJS });
+  await consumer.connect();
+  await consumer.subscribe({ topics: [queue] });
+  await consumer.run({ eachMessage });
+  await finished;
+  await consumer.disconnect();
+}
+
+async function eachMessage({ message }) {
+  if (!done.signal.aborted) await apply(message.headers["business-key"], message.value);
+}
+
 async function kafkaLoop() {
+  if (isConfluent) return confluentLoop();
   const { default: kafkajs } = await import("kafkajs");
   const kafka = new kafkajs.Kafka({ ...kafkaSettings, logLevel: kafkajs.logLevel.ERROR });
   const consumer = kafka.consumer({ groupId: name, maxWaitTimeInMs: 200 });
@@ -64,7 +81,7 @@ async function kafkaLoop() {
   await consumer.subscribe({ topics: [queue], fromBeginning: true });
   await consumer.run({
     autoCommitInterval: 1000, // KafkaJS commits only the records for which eachMessage has returned.
-    eachMessage: async ({ message }) => done.signal.aborted || apply(message.headers["business-key"], message.value),
+    eachMessage,
   });
   await finished;
   await consumer.disconnect();

@@ -1,7 +1,8 @@
 // A conformance worker on the TypeScript SDK's consumers. The protocol is in
 // broker/internal/conformance/README.md.
 //
-// With the argument --in-order, it has one handler. It touches the SDK's internals only to report events.
+// With the argument --in-order, it has one handler, and with --confluent, it uses Confluent's client for Kafka.
+// It touches the SDK's internals only to report events.
 
 import { createHash } from "node:crypto";
 import { writeFileSync } from "node:fs";
@@ -84,7 +85,17 @@ function wrap(object, method, change) {
   return object;
 }
 
+async function confluentSource() {
+  const { default: confluent } = await import("@confluentinc/kafka-javascript");
+  const { KafkaSource } = await import("kvonce/confluent-kafka");
+  wrap(confluent.KafkaConsumer.prototype, "subscribe", (client) => client.once("rebalance", () => emit("source-opened")));
+  const consumer = { "session.timeout.ms": 4000, "heartbeat.interval.ms": 300 };
+  const options = { groupId: name, topics: [name], deadLetterTopic: `${name}-dead`, consumer };
+  return new KafkaSource({ "bootstrap.servers": address }, options);
+}
+
 async function kafkaSource() {
+  if (process.argv.includes("--confluent")) return confluentSource();
   const [{ default: kafkajs }, { KafkaSource }] = await Promise.all([import("kafkajs"), import("kvonce/kafka")]);
   wrap(kafkajs.Kafka.prototype, "consumer", (consumer) => {
     consumer.on(consumer.events.GROUP_JOIN, () => emit("source-opened"));

@@ -49,6 +49,15 @@ var samples = []sample{
 	{"lambda-node", node, lambdaFunction, true},
 }
 
+// installedSamples includes Confluent's client for TypeScript only on request, because it needs
+// the native build of link_confluent in .ci/lib.sh.
+func installedSamples() []sample {
+	if os.Getenv("KVONCE_TEST_CONFLUENT") == "" {
+		return samples
+	}
+	return append(slices.Clone(samples), sample{"confluent-node", node, confluentWorker, false})
+}
+
 type servers struct {
 	stores
 	kafka               *kafkadriver.Apache
@@ -66,7 +75,7 @@ func TestPrintedConsumers(t *testing.T) {
 		rabbit: brokerserver.RabbitMQURL(brokerserver.StartRabbitMQ(t).Addr, "admin"), sqs: brokerserver.StartMoto(t)}
 	o := &outage{begun: make(chan struct{}), ended: make(chan struct{})}
 	var running sync.WaitGroup
-	for _, sample := range samples {
+	for _, sample := range installedSamples() {
 		for _, store := range []string{"sql", "cluster"} {
 			if store == "sql" || sample.alwaysOnCluster || slow.Full() {
 				name, p := sample.name+"-"+store, o.join()

@@ -29,9 +29,18 @@ func kafkaWorker(a *application, s *servers) queue {
 	if a.isPython() {
 		edit = []string{`"group.id"`, `"session.timeout.ms": 6000, "heartbeat.interval.ms": 1000, "group.id"`}
 	}
+	return kafkaSample(a, s, "kafka-worker", edit...)
+}
+
+func confluentWorker(a *application, s *servers) queue {
+	return kafkaSample(a, s, "confluent-worker",
+		"groupId:", `consumer: { "session.timeout.ms": 6000, "heartbeat.interval.ms": 1000 }, groupId:`)
+}
+
+func kafkaSample(a *application, s *servers, marker string, edit ...string) queue {
 	a.env = append(a.env, "KAFKA_BROKERS="+strings.Join(s.kafka.Seeds(), ","))
 	q := kafkaTopic(a, s)
-	q.worker, q.replay = a.script("worker"), a.replayer(a.copySample(consumersGuide, "kafka-worker", edit...))
+	q.worker, q.replay = a.script("worker"), a.replayer(a.copySample(consumersGuide, marker, edit...))
 	return q
 }
 

@@ -4,7 +4,7 @@ import type { LibrdKafkaError, Producer as Client } from "@confluentinc/kafka-ja
 
 import { invalid } from "../core/errors.js";
 import { Connection, hasCode, type ProblemListener, toError } from "./confluent-client.js";
-import { toHeaderList } from "./confluent-record.js";
+import { toHeaderList, toSendable } from "./confluent-record.js";
 import type { Settings } from "./confluent-settings.js";
 import type { NewRecord } from "./kafka-record.js";
 
@@ -32,7 +32,7 @@ export class Producer {
     const client = await this.#connection.open();
     try {
       const failure = await new Promise<Error | undefined>((settle) => {
-        client.produce(topic, BY_KEY, value, key, null, settle, toHeaderList(headers));
+        client.produce(topic, BY_KEY, value && toSendable(value), key && toSendable(key), null, settle, toHeaderList(headers));
         this.#unconfirmed.set(settle, client);
       });
       if (failure) throw failure;

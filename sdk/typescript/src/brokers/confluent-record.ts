@@ -6,6 +6,8 @@ import type { Message, MessageHeader } from "@confluentinc/kafka-javascript";
 
 import type { Headers, StoredRecord } from "./kafka-record.js";
 
+const EMPTY = Buffer.alloc(1).subarray(0, 0);
+
 export function toRecord({ key = null, value, offset, timestamp = -1, headers = [] }: Message): StoredRecord {
   const byName = new Map<string, Headers[string]>();
   for (const [name, value] of headers.flatMap((header) => Object.entries(header))) {
@@ -13,16 +15,17 @@ export function toRecord({ key = null, value, offset, timestamp = -1, headers = 
     byName.set(name, earlier === undefined ? value : [earlier, value].flat());
   }
   const position = { offset: `${offset}`, timestamp: `${timestamp}` };
-  return { key: key === null ? null : toBuffer(key), value, headers: Object.fromEntries(byName), ...position };
+  return { key: typeof key === "string" ? Buffer.from(key) : key, value, headers: Object.fromEntries(byName), ...position };
 }
 
-/** The library cuts a string at a zero byte, and can send an empty buffer as null. */
 export function toHeaderList(headers: Headers = {}): MessageHeader[] {
   return Object.entries(headers).flatMap(([name, values = []]) =>
-    [values].flat().map((value) => ({ [name]: value.length === 0 ? "" : toBuffer(value) })),
+    [values].flat().map((value) => ({ [name]: toSendable(value) })),
   );
 }
 
-function toBuffer(data: Buffer | string): Buffer {
+/** The library cuts a string at a zero byte. It sends a buffer without memory as null, which makes a tombstone. */
+export function toSendable(data: Buffer | string): Buffer {
+  if (data.length === 0) return EMPTY;
   return typeof data === "string" ? Buffer.from(data) : data;
 }

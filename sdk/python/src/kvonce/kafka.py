@@ -41,6 +41,7 @@ _CONSUMER_DEFAULTS = {
     "auto.offset.reset": "earliest",
     "isolation.level": "read_committed",
     "topic.metadata.refresh.interval.ms": 30_000,  # finds new partitions
+    "socket.timeout.ms": 30_000,  # as in Java; a fetch from a frozen leader would take a minute to fail
     # Pausing a partition discards what was prefetched, and resuming it waits for the current fetch.
     "queued.max.messages.kbytes": 8192,
     "fetch.queue.backoff.ms": 50,

@@ -136,7 +136,7 @@ func (a *Admin) findCoordinator(ctx context.Context, group string) (int32, error
 func (a *Admin) Lag(ctx context.Context, topic string, partitions int32) (int, error) {
 	var committed int
 	err := retry(ctx, func(ctx context.Context) (err error) {
-		committed, err = a.sumOfCommits(ctx, topic)
+		committed, err = a.SumOfCommits(ctx, topic)
 		return err
 	})
 	if err != nil {
@@ -146,8 +146,9 @@ func (a *Admin) Lag(ctx context.Context, topic string, partitions int32) (int, e
 	return size - committed, err
 }
 
-// sumOfCommits finds the coordinator itself, because franz-go would keep asking a dead one.
-func (a *Admin) sumOfCommits(ctx context.Context, group string) (sum int, _ error) {
+// SumOfCommits adds up a group's committed offsets, without retries. It finds the coordinator itself,
+// because franz-go would keep asking a dead one.
+func (a *Admin) SumOfCommits(ctx context.Context, group string) (sum int, _ error) {
 	id, err := a.findCoordinator(ctx, group)
 	if err != nil {
 		return 0, err

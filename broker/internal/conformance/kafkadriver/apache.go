@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/kvonce/kvonce/broker/internal/conformance"
+	"github.com/kvonce/kvonce/internal/testkit/brokerserver"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 )
 
@@ -85,16 +86,29 @@ func (a *Apache) KillLeader(t *testing.T, topic string) (restart func()) {
 	if a.kills++; a.kills%2 == 0 {
 		find = a.coordinator
 	}
-	victim := a.servers[find(t, topic)]
-	victim.stop(os.Kill)
-	return func() { a.restart(t, victim) }
+	return a.Stop(t, int(find(t, topic)), os.Kill)
+}
+
+// Stop ends a broker's process with a signal. restart waits until the broker has caught up.
+func (a *Apache) Stop(t *testing.T, id int, signal os.Signal) (restart func()) {
+	a.servers[id].stop(signal)
+	return func() { a.restart(t, a.servers[id]) }
+}
+
+// Freeze suspends a broker's process. thaw waits until the broker has caught up.
+func (a *Apache) Freeze(t *testing.T, id int) (thaw func()) {
+	resume := brokerserver.Freeze(t, a.servers[id].cmd.Process)
+	return func() {
+		resume()
+		a.waitForReplicas(t)
+	}
 }
 
 func (a *Apache) rollingRestart(t *testing.T, whileDown func()) {
-	for _, s := range a.servers {
-		s.stop(syscall.SIGTERM)
+	for id := range a.servers {
+		restart := a.Stop(t, id, syscall.SIGTERM)
 		whileDown()
-		a.restart(t, s)
+		restart()
 	}
 }
 

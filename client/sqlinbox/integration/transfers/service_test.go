@@ -31,13 +31,16 @@ const serviceVariable = "KVONCE_TEST_SERVICE"
 
 func TestMain(m *testing.M) {
 	settings := os.Getenv(serviceVariable)
-	if settings == "" {
+	if settings == "" && os.Getenv(roleVariable) == "" {
 		os.Exit(m.Run())
 	}
 	go func() {
 		_, _ = io.Copy(io.Discard, os.Stdin) // The pipe closes when the test ends.
 		os.Exit(1)
 	}()
+	if settings == "" {
+		log.Fatal(runFailoverProgram(context.Background()))
+	}
 	var s service
 	err := json.Unmarshal([]byte(settings), &s)
 	for ; err == nil || errors.Is(err, consume.ErrUnavailable); time.Sleep(100 * time.Millisecond) {

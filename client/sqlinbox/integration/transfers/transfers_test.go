@@ -195,12 +195,18 @@ func (s *system) await(what string, condition func() bool) {
 func (s *system) start(settings service) *process {
 	encoded, err := json.Marshal(settings)
 	require.NoError(s.t, err)
-	p := &process{service: settings, cmd: exec.Command(os.Args[0]), exited: make(chan error, 1)}
-	p.cmd.Env = append(os.Environ(), serviceVariable+"="+string(encoded), "GORACE=halt_on_error=1")
-	p.cmd.Stderr = &s.log
-	_, err = p.cmd.StdinPipe()
-	require.NoError(s.t, err)
-	require.NoError(s.t, p.cmd.Start())
+	cmd := exec.Command(os.Args[0])
+	cmd.Env = append(os.Environ(), serviceVariable+"="+string(encoded), "GORACE=halt_on_error=1")
+	cmd.Stderr = &s.log
+	return startProcess(s.t, settings, cmd)
+}
+
+// startProcess runs a program that exits when its standard input closes.
+func startProcess(t *testing.T, settings service, cmd *exec.Cmd) *process {
+	p := &process{service: settings, cmd: cmd, exited: make(chan error, 1)}
+	_, err := cmd.StdinPipe()
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
 	go func() { p.exited <- p.cmd.Wait() }()
 	return p
 }

@@ -2,6 +2,7 @@ package sqldb
 
 import (
 	"context"
+	"errors"
 	"regexp"
 )
 
@@ -26,13 +27,25 @@ func (d DB) AskCitus(ctx context.Context, t Tables, name string) (result bool, e
 
 // These errors have no SQLSTATE of their own, and Citus does not translate them. A connection that
 // breaks is not among them, because its message can be the cause, as by exceeding a timeout.
+const nodeDownText = `(connection to the remote node \S+:\d+ failed|could not establish any connections to the node|` +
+	`failure on connection marked as essential)`
+
 var (
-	nodeDown = regexp.MustCompile(
-		`remote node \S+:\d+ failed|establish any connections to the node|connection marked as essential`)
-	brokenLink = regexp.MustCompile(`remote node \S+:\d+ failed.*(not open|closed|terminating)`)
+	nodeDown        = regexp.MustCompile(nodeDownText)
+	printedNodeDown = regexp.MustCompile(`(ERROR|pq): ` + nodeDownText) // A handler may wrap an error with %v.
+	nodeDownState   = regexp.MustCompile(`^(08|XX)`)                    // Other errors can quote a message's data.
+	brokenLink      = regexp.MustCompile(`remote node \S+:\d+ failed.*(not open|closed|terminating)`)
 )
 
 // IsNodeDown reports whether Citus cannot reach one of its nodes. Other transactions may still succeed.
 func IsNodeDown(err error) bool {
-	return nodeDown.MatchString(err.Error()) && !brokenLink.MatchString(err.Error())
+	var coded interface {
+		error
+		SQLState() string
+	}
+	if !errors.As(err, &coded) {
+		return printedNodeDown.MatchString(err.Error()) && !brokenLink.MatchString(err.Error())
+	}
+	text := coded.Error()
+	return nodeDownState.MatchString(coded.SQLState()) && nodeDown.MatchString(text) && !brokenLink.MatchString(text)
 }

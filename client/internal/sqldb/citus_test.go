@@ -2,6 +2,7 @@ package sqldb
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -22,6 +23,17 @@ func TestOnlyAnUnreachableNodeIsDown(t *testing.T) {
 		"item 7 is marked as essential":                       false,
 		"the connection to the remote node was refused":       false,
 	} {
-		assert.Equal(t, want, IsNodeDown(errors.New(text)), text)
+		assert.Equal(t, want, IsNodeDown(fmt.Errorf("cannot debit: %w", serverError(text))), text)
+		for _, format := range []string{"ERROR: %s (SQLSTATE 08006)", "pq: %s"} { // as formatted with %v
+			assert.Equal(t, want, IsNodeDown(fmt.Errorf("cannot debit: "+format, text)), text)
+		}
+		assert.False(t, IsNodeDown(errors.New(text)), text)
+		assert.False(t, IsNodeDown(fmt.Errorf("cannot store the alert %q: %w", text, serverError("too long"))), text)
+		assert.False(t, IsNodeDown(fmt.Errorf("ERROR: invalid input syntax: %q (SQLSTATE 22P02)", text)), text)
 	}
 }
+
+type serverError string
+
+func (e serverError) Error() string  { return string(e) }
+func (serverError) SQLState() string { return "08006" }

@@ -214,6 +214,20 @@ def test_an_outage_of_a_citus_node_does_not_count(db):
 
 
 @on_postgres
+@pytest.mark.parametrize("statement", ["SELECT 1", "SELECT 1 / 0", "SELECT CAST('{}' AS integer)"])
+def test_the_text_of_a_citus_outage_in_another_error_counts(db, statement):
+    text = "connection marked as essential"
+
+    def handler(connection):
+        try:
+            execute(connection, statement.format(text))
+        finally:
+            raise ValueError(f"cannot store the alert: {text}")
+
+    assert consumer(db, handler).attempt(message()).status == "failed"
+
+
+@on_postgres
 def test_a_failed_commit_is_a_failure(db):
     db.execute("ALTER TABLE {}_effects ADD UNIQUE (n) DEFERRABLE INITIALLY DEFERRED")
     assert (consumer(db, db.effect(1)).attempt(message()).status, count(db)) == ("failed", 0)

@@ -81,6 +81,15 @@ for (const library of Object.keys(LIBRARIES)) {
     assert.deepEqual(await statuses(12, () => worker.attempt(message())), Array(12).fill("waiting"));
   });
 
+  test(`the text of a Citus outage in another error counts with ${library}`, async () => {
+    const { consumer } = await setUp(library);
+    const text = "connection marked as essential";
+    const fail = (cause) => Promise.reject(new Error(`cannot store the alert: ${text}`, { cause }));
+    for (const statement of ["SELECT 1", `SELECT 1 / 0, '${text}'`, `SELECT CAST('${text}' AS integer)`]) {
+      assert.equal((await consumer((run) => run(statement).then(fail, fail)).attempt(message())).status, "failed");
+    }
+  });
+
   test(`expired rows are deleted with ${library}`, async () => {
     const { consumer, count, insert } = await setUp(library);
     await consumer().attempt(message());

@@ -226,7 +226,9 @@ export class SqlConsumer<C = any> extends Consumer<C> {
 
 /** The depth is limited, because a chain of causes can have a cycle. */
 function isNodeDown(error: unknown, depth = 10): boolean {
-  return error instanceof Error && depth > 0 && (NODE_DOWN.test(error.message) || isNodeDown(error.cause, depth - 1));
+  if (!(error instanceof Error) || depth === 0) return false;
+  const isFromServer = /^(08|XX)/.test(sqlState(error)); // Other errors can quote a message's data.
+  return (isFromServer && NODE_DOWN.test(error.message)) || isNodeDown(error.cause, depth - 1);
 }
 
 function isTransient(error: unknown): boolean {

@@ -210,8 +210,10 @@ def _excuses(job: Job, error: BaseException) -> bool:
 def _is_node_down(error: BaseException | None, depth: int = 10) -> bool:
     if error is None or depth == 0:  # A chain of causes can have a cycle.
         return False
-    cause = error.__cause__ or error.__context__
-    return bool(_NODE_DOWN.search(describe_error(error))) or _is_node_down(cause, depth - 1)
+    state = str(getattr(error, "sqlstate", None) or getattr(error, "pgcode", None))
+    if state.startswith(("08", "XX")) and _NODE_DOWN.search(describe_error(error)):  # Others can quote a message.
+        return True
+    return _is_node_down(error.__cause__ or error.__context__, depth - 1)
 
 
 def _is_transient(error: BaseException) -> bool:

@@ -5,7 +5,6 @@ import io.kvonce.KvonceException;
 import io.kvonce.Message;
 import io.kvonce.Receipt;
 import java.sql.Connection;
-import java.sql.SQLException;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.Stream;
@@ -86,14 +85,9 @@ public final class Inbox {
     public static boolean isOutage(Throwable error) {
         Failure.Kind kind = Failure.ofHandler(error).kind;
         return kind == Failure.Kind.WAIT || kind == Failure.Kind.SUSPECT
-                || Stream.of(Dialect.values()).anyMatch(dialect -> dialect.isTransient(error))
-                || Failure.causes(error).anyMatch(cause -> isClosedConnection(cause)
-                        || cause instanceof KvonceException call && WAITING.contains(call.code()));
-    }
-
-    /** After a lost connection, the pool's error in the rollback replaces the original, and has no SQL state. */
-    private static boolean isClosedConnection(Throwable error) {
-        return error instanceof SQLException && "Connection is closed".equals(error.getMessage());
+                || Stream.of(Dialect.values()).anyMatch(dialect -> DatabaseOutage.caused(error, dialect))
+                || Failure.causes(error).anyMatch(
+                        cause -> cause instanceof KvonceException call && WAITING.contains(call.code()));
     }
 
     private void check(String consumer) {

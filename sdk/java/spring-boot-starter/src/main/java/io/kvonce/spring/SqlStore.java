@@ -8,7 +8,6 @@ import java.sql.SQLException;
 import java.time.Duration;
 import java.util.Locale;
 import java.util.function.Supplier;
-import java.util.regex.Pattern;
 import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.jdbc.datasource.ConnectionHolder;
@@ -20,9 +19,6 @@ import org.springframework.util.function.SingletonSupplier;
 
 /** Records keys in the application's database. It owns the transaction, which {@code @Transactional} joins. */
 final class SqlStore implements KeyStore {
-    private static final Pattern NODE_DOWN = Pattern.compile(
-            "remote node \\S+:\\d+ failed(?!.*(not open|closed|terminating))"
-            + "|establish any connections to the node|connection marked as essential");
     private final OnceMethod method;
     private final String consumer;
     private final InboxTables inboxes;
@@ -105,12 +101,12 @@ final class SqlStore implements KeyStore {
 
     private Failure classify(Throwable error, Tables tables, Delivery delivery) {
         Failure failure = delivery.classify(error);
-        if (!failure.isFollowUp() && Failure.causes(error).anyMatch(SqlStore::isNodeDown)) {
+        if (!failure.isFollowUp() && DatabaseOutage.isNodeDown(error)) {
             return Failure.waiting("a Citus node is unavailable", error);
         }
         // After a lost connection, the error of Spring's rollback can hide the method's.
-        boolean outage = tables.dialect().isTransient(error)
-                || delivery.thrown != null && tables.dialect().isTransient(delivery.thrown);
+        boolean outage = DatabaseOutage.caused(error, tables.dialect())
+                || DatabaseOutage.caused(delivery.thrown, tables.dialect());
         if (!outage || failure.isFollowUp()) {
             return failure;
         }
@@ -119,11 +115,6 @@ final class SqlStore implements KeyStore {
         return delivery.entered && failure.kind != Failure.Kind.WAIT
                 ? new Failure(Failure.Kind.SUSPECT, Failure.HANDLER_FAILED, reason, error)
                 : Failure.waiting(reason, error);
-    }
-
-    /** The key can be on another node than the method's rows. These errors have no SQL state of their own. */
-    private static boolean isNodeDown(Throwable error) {
-        return error instanceof SQLException && NODE_DOWN.matcher(String.valueOf(error.getMessage())).find();
     }
 
     private PlatformTransactionManager manager() {

@@ -20,6 +20,7 @@ import jakarta.persistence.EntityManagerFactory;
 import jakarta.persistence.Id;
 import jakarta.persistence.Table;
 import java.io.IOException;
+import java.sql.SQLException;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
@@ -284,5 +285,13 @@ class InboxTest extends Servers {
         assertThatThrownBy(() -> commit("a")).matches(Inbox::isOutage);
         assertThatThrownBy(() -> commit("a")).matches(Inbox::isOutage);
         assertThat(Inbox.isOutage(new IllegalStateException(new RetryLater("maintenance")))).isTrue();
+    }
+
+    @Test
+    void recognizesACitusOutageOnlyInAnErrorOfTheDatabase() {
+        String text = "failure on connection marked as essential: worker:5432";
+        assertThat(Inbox.isOutage(new IllegalStateException(new SQLException(text, "XX000")))).isTrue();
+        assertThat(Inbox.isOutage(new IllegalStateException(text))).isFalse();
+        assertThat(Inbox.isOutage(new SQLException("Failing row contains (" + text + ")", "23514"))).isFalse();
     }
 }

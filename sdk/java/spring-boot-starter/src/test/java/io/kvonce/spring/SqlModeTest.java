@@ -110,7 +110,8 @@ class SqlModeTest extends WithBroker<RabbitBroker> {
 
     @Test
     void waitsForACitusNode() throws Exception {
-        script.fail("a", new IllegalStateException(new SQLException("failure on connection marked as essential")));
+        var outage = new SQLException("failure on connection marked as essential", "XX000");
+        script.fail("a", new IllegalStateException(outage));
         send("a");
         start(RabbitTest.Plain.class, "kvonce.retry.max-attempts=1");
         awaitLog("a Citus node is unavailable");

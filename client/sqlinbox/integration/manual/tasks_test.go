@@ -25,7 +25,9 @@ func testTaskModules(t *testing.T, s *servers) {
 				"CELERY_CONFIG_MODULE=celery_settings", "QUEUE="+name)
 			a.write("debits.py", "from celery_debits import consumer\n")
 			a.start(append(q.worker, "--concurrency=1")...)
-			require.Regexp(a.t, `= \d+ passed in `, a.run(a.interpreter(), "-m", "pytest", "--tb=short", "celery_cases.py"))
+			for _, file := range []string{"celery_cases.py", "celery_silence.py"} {
+				require.Regexp(a.t, `= \d+ passed in `, a.run(a.interpreter(), "-m", "pytest", "--tb=short", file))
+			}
 		})
 	}
 	run("bullmq-cases", node, func(a *application) {

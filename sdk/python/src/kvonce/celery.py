@@ -18,6 +18,7 @@ from celery.local import Proxy  # type: ignore[import-untyped]
 from celery.states import RETRY, STARTED, SUCCESS  # type: ignore[import-untyped]
 from kombu.utils.imports import symbol_by_name
 
+from ._brokers.celery_sender import NoResponseError, new_connection, open_connection, send
 from ._consumer.base import Consumer
 from ._consumer.replay import Letter, Replay, parse_time
 from ._consumer_message import REASON_HEADER, TIMESTAMP_HEADER, BrokerMessage, Decision, as_text, describe_error
@@ -170,22 +171,23 @@ class _Runner:
     def run(self, task: Any, value: object) -> None:
         if not task.request.called_directly and _has_succeeded(task.backend, task.request):
             raise Ignore  # Its callbacks and its chain must not run again.
+        while (decision := self._decide(task, value)).retry:
+            if decision.error and task.request.called_directly:
+                raise decision.error  # Celery would report a retry, but publish none.
+            # Other processes may have made the earlier attempts.
+            self._retry(task, max(_MIN_DELAY, decision.delay, self.consumer._delay(decision, task.request.retries)))
+        if decision.needs_dead_letter:
+            raise DeadTaskError(decision.headers[REASON_HEADER])
+
+    def _decide(self, task: Any, value: object) -> Decision:
         try:
             decision = self._attempt(task.request, value)
             if decision.needs_dead_letter:
-                now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-                headers = {**decision.headers, TIMESTAMP_HEADER: now}
-                with self._dead_letters() as queue:
-                    queue.put({self.argument: value}, serializer=task.serializer, headers=headers)
+                send(task.app, partial(self._put_dead_letter, task, value, decision))
         except Exception as error:
             _log.error("consumer %r: the task %r is blocked: %s", self.consumer.name, task.name, describe_error(error))
-            decision = Decision("waiting", error, _ERROR_DELAY)
-        if decision.needs_dead_letter:
-            raise DeadTaskError(decision.headers[REASON_HEADER])
-        if decision.retry and decision.error and task.request.called_directly:
-            raise decision.error  # Celery would report a retry, but publish none.
-        if decision.retry:  # Other processes may have made the earlier attempts.
-            self._retry(task, max(_MIN_DELAY, decision.delay, self.consumer._delay(decision, task.request.retries)))
+            return Decision("waiting", error, _ERROR_DELAY)
+        return decision
 
     def _attempt(self, request: Any, value: object) -> Decision:
         """In a direct call, a handler's `retry()` only raises, and publishes no second copy."""
@@ -196,10 +198,9 @@ class _Runner:
             request.called_directly = was_direct
 
     def _retry(self, task: Any, delay: float) -> None:
+        """Raise `Retry` or `Reject`, or return when the next attempt is due in this worker."""
         try:
-            pool_confirms = self.app.conf.broker_transport_options.get("confirm_publish")
-            with nullcontext() if pool_confirms else self._connect() as connection:
-                task.retry(countdown=delay, connection=connection)
+            self._publish_retry(task, delay)
         except Retry:
             raise
         except Exception as error:  # Celery would drop a task whose retry it cannot publish.
@@ -209,17 +210,29 @@ class _Runner:
                 sleep(_ERROR_DELAY)  # A requeued task returns at once, and counts toward a delivery limit.
             raise Reject(describe_error(error), requeue=True) from error
 
-    def _connect(self) -> Any:
-        return self.app.connection_for_write(transport_options={"confirm_publish": True})
+    def _publish_retry(self, task: Any, delay: float) -> None:
+        retry = partial(task.retry, countdown=delay, throw=False)
+        if task.request.is_eager or task.request.called_directly:
+            raise retry()
+        try:
+            raise send(task.app, lambda connection: retry(connection=connection, retry=False))
+        except NoResponseError as error:  # Requeuing it throughout an alarm would reach a delivery limit.
+            text = "consumer %r: the task %r stays in this worker, because its retry is not confirmed: %s"
+            _log.error(text, self.consumer.name, task.name, error)
+        sleep(delay)
 
-    @contextmanager
-    def _dead_letters(self) -> Iterator[Any]:
-        options = {"accept": ["json", *self.app.conf.accept_content], "queue_args": self.queue_arguments}
-        with self._connect() as connection, connection.SimpleQueue(self.dead_letter_queue, **options) as queue:
-            yield queue
+    def _put_dead_letter(self, task: Any, value: object, decision: Decision, connection: Any) -> None:
+        headers = {**decision.headers, TIMESTAMP_HEADER: datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")}
+        with self._dead_letters(connection) as queue:
+            queue.put({self.argument: value}, serializer=task.serializer, headers=headers)
+
+    def _dead_letters(self, connection: Any) -> Any:
+        accept = ["json", *self.app.conf.accept_content]
+        return connection.SimpleQueue(self.dead_letter_queue, accept=accept, queue_args=self.queue_arguments)
 
     def _letters(self, consumer: str) -> Generator[Letter, None, None]:
-        with self._dead_letters() as queue, suppress(Empty):
+        connection = open_connection(new_connection(self.app))
+        with connection, self._dead_letters(connection) as queue, suppress(Empty):
             for _ in range(queue.queue.queue_declare().message_count):  # On Redis, qsize fails for an empty queue.
                 yield self._letter(queue, queue.get_nowait())
 

@@ -1,0 +1,86 @@
+"""The connection on which a process publishes the retries and dead letters of its Celery tasks.
+
+Celery's pool would wait without limit, and could take a late confirmation for the next message's.
+"""
+
+import os
+import threading
+from collections.abc import Callable, Iterator
+from functools import cache
+from typing import Any
+
+TIMEOUT = 10.0
+_MAX_CAUSES = 10
+
+
+class NoResponseError(Exception):
+    """The broker may still store the message later."""
+
+
+def new_connection(app: Any, **options: object) -> Any:
+    for_redis = {"socket_timeout": TIMEOUT, "socket_connect_timeout": TIMEOUT}
+    options = {**for_redis, **app.conf.broker_transport_options, **options, "confirm_publish": True}
+    return app.connection_for_write(transport_options=options)
+
+
+def open_connection(connection: Any) -> Any:
+    """Try each address. By itself, Kombu gives up after one that does not respond."""
+    connection.ensure_connection(max_retries=max(len(connection.alt) - 1, 0))
+    if connection.transport.driver_name == "py-amqp":
+        connection.connection.sock.settimeout(TIMEOUT)  # Its option read_timeout has no effect with TLS.
+    return connection
+
+
+def send(app: Any, publish: Callable[[Any], object]) -> Any:
+    """Call `publish` with a connection that waits for confirmations, and return its result."""
+    return _sender(app, os.getpid()).send(publish)
+
+
+class _Sender:
+    def __init__(self, app: Any) -> None:
+        self._lock = threading.Lock()
+        self._alarm = alarm = threading.Event()
+        self._connection = new_connection(app, on_blocked=lambda _: alarm.set(), on_unblocked=alarm.clear)
+
+    def send(self, publish: Callable[[Any], object]) -> object:
+        with self._lock:
+            if self._connection.connected:
+                try:
+                    return self._attempt(publish)
+                except Exception as error:  # The broker may have closed the connection while it was idle.
+                    is_lost = any(isinstance(each, self._connection.connection_errors) for each in _causes(error))
+                    if isinstance(error, NoResponseError) or not is_lost:
+                        raise
+            return self._attempt(publish)
+
+    def _attempt(self, publish: Callable[[Any], object]) -> object:
+        try:
+            if self._alarm.is_set():  # A new connection would be blocked too, and hold another copy.
+                self._connection.drain_events(timeout=TIMEOUT)
+                self._replace()
+            return publish(open_connection(self._connection))
+        except BaseException as error:
+            timed_out = any(type(each).__name__ == "TimeoutError" for each in _causes(error))  # Redis has its own.
+            if timed_out and self._alarm.is_set():
+                raise NoResponseError("the broker blocks publishers; check its memory and disk alarms") from error
+            self._replace()
+            if timed_out and isinstance(error, Exception):
+                raise NoResponseError("the broker has not responded in time") from error
+            raise
+
+    def _replace(self) -> None:
+        self._connection.collect()  # Closing it would wait for a response.
+        self._connection.maybe_switch_next()
+        self._alarm.clear()
+
+
+@cache
+def _sender(app: Any, _process_id: int) -> _Sender:
+    return _Sender(app)
+
+
+def _causes(error: BaseException | None) -> Iterator[BaseException]:
+    for _ in range(_MAX_CAUSES):
+        if error:
+            yield error
+            error = error.__cause__ or error.__context__

@@ -13,6 +13,7 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
@@ -77,7 +78,7 @@ func main() {
 	check(inbox.Run(ctx, source, debit))
 }
 
-func dial() (*amqp.Connection, error) { return amqp.Dial(os.Getenv("AMQP_URL")) }
+var dial = kvrabbitmq.Dialer(strings.Split(os.Getenv("AMQP_URL"), ",")...)
 
 func declareQueues() (*amqp.Connection, *amqp.Channel) {
 	conn, err := dial()

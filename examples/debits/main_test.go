@@ -78,7 +78,8 @@ func newReader(t *testing.T) *reader {
 	require.NoError(t, err)
 	t.Cleanup(func() { conn.Close() })
 	r := &reader{t: t, dir: t.TempDir(), conn: conn,
-		env: append(os.Environ(), "DATABASE_URL="+server.PostgresDSN(), "AMQP_URL="+url, "CLONE="+doctest.Path(t, "."))}
+		env: append(os.Environ(), "DATABASE_URL="+server.PostgresDSN(), "AMQP_URL="+url+","+url,
+			"CLONE="+doctest.Path(t, "."))}
 	require.NoError(t, os.WriteFile(filepath.Join(r.dir, "main.go"), []byte(r.block("excerpt")), 0o600))
 	return r
 }

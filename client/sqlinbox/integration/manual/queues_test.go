@@ -90,7 +90,7 @@ func kafkaTopic(a *application, s *servers) queue {
 }
 
 func rabbitWorker(a *application, s *servers) queue {
-	a.env = append(a.env, "AMQP_URL="+s.rabbit)
+	a.env = append(a.env, "AMQP_URL="+s.rabbit+","+s.rabbit)
 	a.run(a.script("poison", a.payment("poison", 400).body())...)
 	channel := rabbitChannel(a, s)
 	rabbitQueue(a, channel, a.name)

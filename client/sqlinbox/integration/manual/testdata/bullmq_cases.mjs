@@ -31,8 +31,8 @@ async function until(condition) {
   }
 }
 
-async function finish(payment) {
-  const { id } = await queue.add("debit", payment, { attempts: 3 });
+async function finish(payment, name = "debit") {
+  const { id } = await queue.add(name, payment, { attempts: 3 });
   await until(async () => (await queue.getJob(id)).finishedOn);
   return queue.getJob(id);
 }
@@ -56,6 +56,16 @@ test("the sample keeps old fingerprints valid, and stops at SIGTERM", async (t) 
   assert.equal((await finish(payment)).returnvalue, "duplicate");
   worker.kill();
   assert.deepEqual(await once(worker, "exit"), [0, null]);
+});
+
+test("the samples do not take a job with another name for a duplicate", async (t) => {
+  const payment = { id: "refunded", cents: 1 };
+  const worker = spawn("node", ["worker.mjs"], { stdio: "ignore" });
+  t.after(() => worker.kill("SIGKILL") && once(worker, "exit"));
+  assert.equal((await finish(payment)).returnvalue, "applied");
+  assert.match((await finish(payment, "refund")).failedReason, /no consumer/);
+  assert.match(execFileSync("node", ["replay.mjs"]).toString(), /duplicates: 0/);
+  assert.equal(await queue.getFailedCount(), 1);
 });
 
 test("an old job replays only while its record exists", async () => {

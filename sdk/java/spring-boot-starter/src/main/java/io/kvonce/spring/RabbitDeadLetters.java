@@ -46,6 +46,7 @@ final class RabbitDeadLetters {
     private final OnceListener listener;
     private final SimpleMessageListenerContainer container;
     private final ConnectionFactory publisher;
+    private final RabbitSilence silence = new RabbitSilence(System::nanoTime);
 
     RabbitDeadLetters(OnceListener listener, SimpleMessageListenerContainer container) {
         this.listener = listener;
@@ -106,7 +107,7 @@ final class RabbitDeadLetters {
     }
 
     /** Stores a persistent copy, without the fields that would make the broker expire, reject or route it. */
-    private static void send(Channel channel, String queue, AMQP.BasicProperties properties,
+    private void send(Channel channel, String queue, AMQP.BasicProperties properties,
             Map<String, ? extends @Nullable Object> labels, byte[] body) throws Exception {
         Map<String, Object> plain = new HashMap<>(Objects.requireNonNullElse(properties.getHeaders(), Map.of()));
         plain.keySet().removeAll(Set.of("CC", "BCC", "x-delivery-count"));
@@ -122,7 +123,7 @@ final class RabbitDeadLetters {
             }
         }
         channel.confirmSelect();
-        RabbitConfirm confirm = RabbitConfirm.await(channel, CONFIRM_MILLIS,
+        RabbitConfirm confirm = silence.await(channel, CONFIRM_MILLIS,
                 open -> open.basicPublish("", queue, true, copy.build(), body));
         if (confirm != RabbitConfirm.STORED) {
             throw new IOException("the broker did not store the message in " + queue);
@@ -158,7 +159,7 @@ final class RabbitDeadLetters {
         }
     }
 
-    private static void offer(Channel channel, String queue, GetResponse letter, BiPredicate<Message, Channel> action)
+    private void offer(Channel channel, String queue, GetResponse letter, BiPredicate<Message, Channel> action)
             throws Exception {
         boolean finished = false;
         try {

@@ -30,12 +30,18 @@ final class RabbitPublisher implements OutboxPublisher {
 
     private final OutboxProperties properties;
     private final ConnectionFactory factory;
+    private final RabbitSilence silence;
     private final Deque<Channel> idle = new ConcurrentLinkedDeque<>();
     private final AtomicReference<@Nullable Semaphore> channels = new AtomicReference<>();
     private final Lock connecting = new ReentrantLock();
     private volatile @Nullable Connection connection;
 
     RabbitPublisher(OutboxProperties properties, Object factory) {
+        this(properties, factory, new RabbitSilence(System::nanoTime));
+    }
+
+    RabbitPublisher(OutboxProperties properties, Object factory, RabbitSilence silence) {
+        this.silence = silence;
         this.properties = properties;
         Assert.state(properties.connectionFactory() != null || !(factory instanceof RoutingConnectionFactory),
                 "the outbox's relay selects no tenant, so a routing ConnectionFactory would send all events to its "
@@ -66,7 +72,7 @@ final class RabbitPublisher implements OutboxPublisher {
     private void publish(Event event, Channel channel) throws Exception {
         RabbitConfirm confirm;
         try {
-            confirm = RabbitConfirm.await(channel, RabbitConfirm.NO_TIMEOUT, open -> open.basicPublish(
+            confirm = silence.await(channel, RabbitConfirm.NO_TIMEOUT, open -> open.basicPublish(
                     properties.exchange(), event.topic(), !properties.allowUnroutable(), messageProperties(event),
                     event.body()));
         } catch (Exception e) {

@@ -93,15 +93,15 @@ func TestSourceLeavesACutOffNode(t *testing.T) {
 	onFakeCluster(t, "at startup", func(t *testing.T, c *fakeCluster) {
 		c[1].cutOff.Store(true)
 		c.source(t, "dead")
-		require.EqualValues(t, 1, c[2].subscriptions.Load())
+		require.True(t, c[2].subscribed.Load())
 	})
 	onFakeCluster(t, "idle", func(t *testing.T, c *fakeCluster) {
 		source := c.source(t, "dead")
-		for subscriptions, cutOff := range []bool{false, true} {
+		for _, cutOff := range []bool{false, true} {
 			c[1].cutOff.Store(cutOff)
 			_, err := source.Receive(within(t, 59*time.Second), 1)
 			require.ErrorIs(t, err, context.DeadlineExceeded)
-			require.EqualValues(t, subscriptions, c[2].subscriptions.Load())
+			require.Equal(t, cutOff, c[2].subscribed.Load())
 		}
 	})
 }

@@ -19,7 +19,7 @@ const (
 	channelOpen, channelClose          = 20<<16 | 10, 20<<16 | 40
 	queueDeclare, confirmSelect        = 50<<16 | 10, 85<<16 | 10
 	basicQos, basicConsume             = 60<<16 | 10, 60<<16 | 20
-	basicCancel, basicPublish          = 60<<16 | 30, 60<<16 | 40
+	basicPublish                       = 60<<16 | 40
 	basicReturn, basicAck, basicNack   = 60<<16 | 50, 60<<16 | 80, 60<<16 | 120
 	methodFrame, headerFrame, frameEnd = 1, 2, 0xCE
 )
@@ -28,7 +28,8 @@ const (
 // confirms, and the routing key "unbound" reaches no queue.
 type fakeNode struct {
 	cutOff, rejects, alarm, frozen atomic.Bool
-	connections, subscriptions     atomic.Int64
+	subscribed                     atomic.Bool
+	connections                    atomic.Int64
 }
 
 type fakeCluster [3]fakeNode
@@ -90,11 +91,8 @@ func (c *fakeConnection) respond(channel uint16, method uint32, fields []byte) {
 	case method == connectionStart+1:
 		c.send(0, connectionTune, zeros(8))
 	case method == basicConsume && !c.node.cutOff.Load():
-		c.node.subscriptions.Add(1)
+		c.node.subscribed.Store(true)
 		c.send(channel, method+1, zeros(1))
-	case method == basicCancel:
-		c.node.subscriptions.Add(-1)
-		c.send(channel, method+1, string(fields[:1+fields[0]]))
 	case method == basicPublish:
 		end := 4 + fields[3]
 		c.publish(channel, string(fields[4:end]), fields[end]&1 != 0)

@@ -17,8 +17,8 @@ import (
 
 const (
 	consumerTag  = "kvonce" // needs to be unique only within its channel
-	probeTag     = "kvonce-probe"
 	quietPeriod  = 200 * time.Millisecond
+	requeueDelay = time.Second
 	idleInterval = 10 * time.Second
 	streamType   = "of queue type rabbit_stream_queue" // how the broker's errors identify a stream
 )
@@ -39,7 +39,7 @@ type subscription struct {
 	stopScreening context.CancelFunc
 	screened      chan struct{} // closed when no more messages will be dead-lettered on arrival
 	unacked       atomic.Int64
-	requests      sync.Mutex // keeps an abandoned probe from taking the response to a later request
+	probing       sync.RWMutex // delays acknowledgements
 }
 
 func (s *Source) subscribe(ctx context.Context) (*subscription, error) {
@@ -113,9 +113,11 @@ func (s *subscription) next(ctx context.Context) (amqp.Delivery, bool) {
 // checkQueue aborts the session if the queue is deleted, or the node is cut off from its cluster.
 func (s *subscription) checkQueue(ctx context.Context) {
 	if 2*int(s.unacked.Load()) >= cap(s.ready) {
-		return // The probe would take the messages that exceed the prefetch.
+		return // The probe would take a waiting message, and use up its delivery limit.
 	}
 	_ = s.call(ctx, func() error { // A timeout aborts the session too.
+		s.probing.Lock()
+		defer s.probing.Unlock()
 		if err := s.probe(); err != nil {
 			s.abort(err)
 		}
@@ -123,28 +125,35 @@ func (s *subscription) checkQueue(ctx context.Context) {
 	})
 }
 
-// probe adds and cancels a consumer, which needs the queue's quorum. A declaration would not do,
-// because a cut-off leader responds to it from its own state. With its low priority, the consumer
-// gets a message only if a burst fills the prefetch meanwhile.
+// probe briefly adds a consumer, which needs the queue's quorum. A declaration would not do, because
+// a cut-off leader responds to it from its own state.
+//
+// With its low priority, the consumer gets a message only if a burst fills the prefetch meanwhile.
+// Closing the channel, unlike a cancellation, returns that message to the front. Until then, an
+// acknowledgement would let a later message overtake it.
 func (s *subscription) probe() error {
-	s.requests.Lock()
-	defer s.requests.Unlock()
-	arguments := amqp.Table{"x-priority": int32(-1)}
-	deliveries, err := s.channel.Consume(s.config.Queue, probeTag, false, false, false, false, arguments)
+	before := s.unacked.Load()
+	channel, err := s.conn.Channel()
 	if err != nil {
 		return err
 	}
-	if err := s.channel.Cancel(probeTag, false); err != nil {
+	if err := channel.Qos(1, 0, false); err != nil {
 		return err
 	}
-	if _, received := <-deliveries; received {
-		return errors.New("a check of the queue received a message, so all messages are requeued to keep their order")
+	arguments := amqp.Table{"x-priority": int32(-1)}
+	if _, err := channel.Consume(s.config.Queue, "kvonce-probe", false, false, false, false, arguments); err != nil {
+		return err
 	}
-	return nil
+	if err = channel.Close(); err == nil && s.unacked.Load() > before {
+		time.Sleep(requeueDelay) // The broker confirms the close before it requeues.
+	}
+	return err
 }
 
 // ack must use the channel that delivered the message, because a delivery tag is valid only there.
 func (s *subscription) ack(message amqp.Delivery) error {
+	s.probing.RLock()
+	defer s.probing.RUnlock()
 	s.unacked.Add(-1)
 	return s.channel.Ack(message.DeliveryTag, false)
 }
@@ -160,8 +169,6 @@ func (s *subscription) close(ctx context.Context) {
 func (s *subscription) drain() error {
 	s.stopScreening()
 	<-s.screened
-	s.requests.Lock()
-	defer s.requests.Unlock()
 	return s.flush()
 }
 

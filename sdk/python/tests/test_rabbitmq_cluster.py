@@ -53,7 +53,9 @@ class Cluster:
             elif key != "silent" and fault != "cut off":
                 confirm(SimpleNamespace(method=pika.spec.Basic.Nack() if fault else pika.spec.Basic.Ack()))
 
-        channel = Mock(basic_publish=publish, queue_declare=respond, basic_qos=respond, basic_cancel=respond)
+        channel = Mock(basic_publish=publish, queue_declare=respond, basic_qos=respond)
+        closed = pika.exceptions.ChannelClosedByClient(0, "")
+        channel.close = lambda: channel.add_on_close_callback.call_args.args[0](channel, closed)
         channel.confirm_delivery.side_effect = respond
         channel.basic_consume = lambda *_, **options: host in self.faults or respond(**options)
         return channel

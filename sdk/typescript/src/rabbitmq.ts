@@ -6,12 +6,13 @@ import { randomUUID } from "node:crypto";
 import type { Channel, ConsumeMessage, GetMessage, Options } from "amqplib";
 
 import { Brokers, ConfirmedPublisher, type Connection, Ending, inTime, type RabbitConnection } from "./brokers/amqp.js";
+import { IdleProbe } from "./brokers/amqp-probe.js";
 import { Lane, type Loop, Source } from "./consumer/loop.js";
 import { BrokerMessage, CODE_HEADER, CONSUMER_HEADER, decide, describe, type Labels } from "./consumer/message.js";
 import { pick, REASON_HEADER, textHeaders, TIMESTAMP_HEADER } from "./consumer/message.js";
 import type { Letter } from "./consumer/replay.js";
 import { errorFor, invalid, KvonceError } from "./core/errors.js";
-import { onAbort, sleepUntil } from "./core/timing.js";
+import { onAbort } from "./core/timing.js";
 import { checkFields, checkString, checkUint64, optional } from "./core/validate.js";
 import type { OutboxEvent, Publisher } from "./outbox/event.js";
 import { property } from "./sql/adapter.js";
@@ -28,7 +29,6 @@ const ADDED = [...REASONS, ...DISPLACED, REPLAY, DELIVERY_COUNT];
 /** amqplib cannot encode more than 64 KiB of headers. */
 const MAX_OWN_HEADERS = 60 << 10;
 const MAX_PREFETCH = 2000;
-const IDLE_MS = 10_000;
 /** Half of a quorum queue's default delivery limit. */
 const RENEW_AT_DELIVERIES = 10;
 
@@ -163,9 +163,9 @@ export class RabbitSource extends Source {
     const { channel, ending } = await this.#open(connection);
     const lanes = Array.from({ length: loop.concurrency }, () => new Lane());
     const prefetch = Math.min(this.#prefetch * lanes.length, MAX_PREFETCH);
-    const activity = { at: performance.now() };
+    const probe = new IdleProbe(connection, this.#queue);
     const onMessage = (raw: ConsumeMessage): void => {
-      activity.at = performance.now();
+      probe.postpone();
       const message = toMessage(raw.fields.exchange, raw.fields.routingKey, { ...raw.properties }, raw.content);
       const rejection = this.#checkRedeliveries(loop, raw);
       const shortest = lanes.reduce((a, b) => (b.deliveries.length < a.deliveries.length ? b : a));
@@ -173,7 +173,9 @@ export class RabbitSource extends Source {
         message,
         rejection,
         acknowledge: () => {
-          tryToAcknowledge(channel, raw);
+          void probe.finished.then(() => {
+            tryToAcknowledge(channel, raw);
+          });
         },
         copy: (labels) => this.#copy(publisher, message, { ...labels, [QUEUE]: this.#queue, ...timestampLabel() }),
       });
@@ -190,12 +192,11 @@ export class RabbitSource extends Source {
       // AMQP does not report a queue's type, but a stream rejects a consumer priority.
       await inTime(channel.consume(this.#queue, receive, { priority: 0 }));
       subscribed();
-      whenIdle(activity, ending, async () => {
-        const held = [...lanes, overLimit].reduce((sum, lane) => sum + lane.deliveries.length, 0);
-        if (2 * held < prefetch) await probe(channel, this.#queue, receive);
-      }).catch(ending.end);
+      const held = () => [...lanes, overLimit].reduce((sum, lane) => sum + lane.deliveries.length, 0);
+      void probe.watch(ending, () => 2 * held() < prefetch);
       const error = await ending.ended;
       if (!loop.closing.aborted) throw error;
+      await probe.finished;
       await inTime(channel.checkQueue(this.#queue)); // The response follows the last acknowledgments.
     } finally {
       stopListening();
@@ -248,31 +249,6 @@ export class RabbitSource extends Source {
       isForeign: origin.queue !== undefined && origin.queue !== this.#queue,
     };
   }
-}
-
-/** Runs the check after each period without activity, until the channel ends. */
-async function whenIdle(activity: { at: number }, ending: Ending, check: () => Promise<void>): Promise<void> {
-  const ended = new AbortController();
-  void ending.ended.then(() => {
-    ended.abort();
-  });
-  while (!ending.error) {
-    if (performance.now() >= activity.at + IDLE_MS) {
-      await check();
-      activity.at = performance.now();
-    }
-    await sleepUntil(activity.at + IDLE_MS, ended.signal);
-  }
-}
-
-/**
- * Adds and cancels a consumer, which times out on a node that is frozen or cut off from its cluster.
- * A declaration would not do, because a cut-off leader responds to it from its own state. With its
- * low priority, the consumer gets only the messages that exceed the prefetch.
- */
-async function probe(channel: Channel, queue: string, receive: (raw: ConsumeMessage | null) => void): Promise<void> {
-  const { consumerTag } = await inTime(channel.consume(queue, receive, { priority: -1 }));
-  await inTime(channel.cancel(consumerTag));
 }
 
 /** On a first delivery, the header can only be left over from another queue. */

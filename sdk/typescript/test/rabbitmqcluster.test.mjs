@@ -17,7 +17,6 @@ function newChannel(model, fault) {
   return Object.assign(new EventEmitter(), {
     checkQueue: respond,
     prefetch: respond,
-    cancel: respond,
     close: respond,
     consume: () => (fault() ? new Promise(() => undefined) : respond()),
     publish(_exchange, key, _body, { mandatory }, confirm) {

@@ -2,8 +2,9 @@
 
 import copy
 import secrets
+import threading
 from collections.abc import Callable, Generator, Mapping
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
@@ -38,6 +39,7 @@ _LABELS = (*_REASONS, *_DISPLACED, _REPLAY)
 _DELIVERY_COUNT = "x-delivery-count"
 _FRAME_OVERHEAD = 20
 _IDLE_SECONDS = 10.0
+_REQUEUE_SECONDS = 1.0
 _RENEW_AT_DELIVERIES = 10  # half of a quorum queue's default delivery limit
 
 
@@ -223,6 +225,8 @@ class _Subscription:
         self._lanes = [Lane() for _ in range(loop.concurrency)]
         self._over_limit = over_limit  # These must not wait behind a message that is stuck.
         self._prefetch = min(source._prefetch * loop.concurrency, 2000)
+        self._lock = threading.Lock()  # guards the next field
+        self._delayed_tags: list[int] | None = None
         self._idle_since = monotonic()
 
     def start(self) -> None:
@@ -238,6 +242,7 @@ class _Subscription:
                 raise error
             if monotonic() - self._idle_since >= _IDLE_SECONDS:
                 self._probe()
+                self._idle_since = monotonic()
         with suppress(Exception):  # The response follows the last acknowledgments.
             self._channel.call("queue_declare", self._source._queue, passive=True)
 
@@ -247,23 +252,44 @@ class _Subscription:
         self._channel.close()
 
     def _probe(self) -> None:
-        """Add and cancel a consumer, which times out on a node that is frozen or cut off from its cluster.
+        """Briefly add a consumer, which times out on a node that is frozen or cut off from its cluster.
 
         A declaration would not do, because a cut-off leader responds to it from its own state. With
-        its low priority, the consumer gets only the messages that exceed the prefetch.
+        its low priority, the consumer gets a message only if a burst fills the prefetch meanwhile.
         """
-        if 2 * sum(len(lane.deliveries) for lane in (*self._lanes, self._over_limit)) < self._prefetch:
-            queue = self._source._queue
-            [frame] = self._channel.call("basic_consume", queue, self._on_message, arguments={"x-priority": -1})
-            self._channel.call("basic_cancel", frame.method.consumer_tag)
-        self._idle_since = monotonic()
+        idle_since = self._idle_since
+        if 2 * sum(len(lane.deliveries) for lane in (*self._lanes, self._over_limit)) >= self._prefetch:
+            return  # It would take a waiting message, and use up its delivery limit.
+        with self._delaying_acknowledgments():
+            channel = Channel(self._channel.connection)
+            channel.call("basic_qos", prefetch_count=1)
+            channel.call("basic_consume", self._source._queue, lambda *_: None, arguments={"x-priority": -1})
+            channel.close_and_wait()  # Unlike a cancellation, this returns a message to the front.
+            if self._idle_since != idle_since:  # The broker confirms the close before it requeues.
+                self._loop.closing.wait(_REQUEUE_SECONDS)
+
+    @contextmanager
+    def _delaying_acknowledgments(self) -> Generator[None, None, None]:
+        """Keep later messages from overtaking one that the probe holds. An error ends the subscription."""
+        with self._lock:
+            self._delayed_tags = []
+        yield
+        with self._lock:
+            for tag in self._delayed_tags:
+                self._channel.acknowledge(tag)
+            self._delayed_tags = None
+
+    def _acknowledge(self, tag: int) -> None:
+        with self._lock:
+            if self._delayed_tags is None:
+                self._channel.acknowledge(tag)
+            else:
+                self._delayed_tags.append(tag)
 
     def _on_message(self, _: object, method: Any, properties: Any, body: bytes) -> None:
         self._idle_since = monotonic()
         message = _to_message(as_text(method.exchange), as_text(method.routing_key), properties, body)
-        delivery = Delivery(
-            message, partial(self._channel.acknowledge, method.delivery_tag), partial(self._copy, message)
-        )
+        delivery = Delivery(message, partial(self._acknowledge, method.delivery_tag), partial(self._copy, message))
         if (limit := self._source._limit) and (count := _redeliveries(method, properties)) > limit:
             self._loop.warnings.warn(
                 "consumer %r: dead-lettering messages that exceed max_redeliveries", self._loop.name

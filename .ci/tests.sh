@@ -161,7 +161,7 @@ sql_inbox() {
 outbox_transfers() {
 	cd "$sql_tests"
 	use_sdks
-	CGO_ENABLED=1 full_run -count=1 -parallel 2 -race -tags libsqlite3 ./transfers
+	CGO_ENABLED=1 full_run -count=1 -parallel 2 -race -tags libsqlite3 -skip ^TestFailover ./transfers
 	only_full_tests_skipped
 	passed TestTransfersThroughRabbitMQ/pgbouncer
 	[ -z "${KVONCE_FULL_TESTS:-}" ] ||

@@ -173,10 +173,13 @@ export class KafkaPublisher {
 class Producer {
   readonly #producer: kafkajs.Producer;
   readonly #cluster: Cluster;
+  readonly #timeoutMs: number;
   #connected: Promise<void> | undefined;
   #closed = false;
 
   constructor(kafka: kafkajs.Kafka, sockets: Sockets) {
+    // A leader that waits for a follower must respond before it counts as silent.
+    this.#timeoutMs = Math.ceil(Math.min(15_000, (sockets.config.requestTimeout ?? Infinity) / 2));
     const config = {
       createPartitioner: kafkajs.Partitioners.DefaultPartitioner, // as in Go and Java
       allowAutoTopicCreation: false,
@@ -193,7 +196,7 @@ class Producer {
       throw error;
     }));
     try {
-      const request = { topic, messages: [message], compression, acks: -1, timeout: 15_000 };
+      const request = { topic, messages: [message], compression, acks: -1, timeout: this.#timeoutMs };
       const confirmations = await this.#producer.send(request);
       if (confirmations.length === 0) throw new Error("no broker has confirmed the record");
     } catch (error) {

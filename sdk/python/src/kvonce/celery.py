@@ -30,6 +30,7 @@ __all__ = ["DeadTaskError", "consumer_task", "replay"]
 _log = logging.getLogger("kvonce")
 
 _ERROR_DELAY = 5.0
+_MAX_PAUSE = 60.0
 _MIN_DELAY = 1.0  # With quorum queues, Kombu cannot publish a shorter countdown.
 _CHECKS_RESULT = "kvonce_checks_result"
 _FIXED_OPTIONS = {
@@ -211,15 +212,20 @@ class _Runner:
             raise Reject(describe_error(error), requeue=True) from error
 
     def _publish_retry(self, task: Any, delay: float) -> None:
-        retry = partial(task.retry, countdown=delay, throw=False)
+        def retry(connection: Any) -> Any:
+            return task.retry(countdown=max(delay, _MIN_DELAY), connection=connection, retry=False, throw=False)
+
         if task.request.is_eager or task.request.called_directly:
-            raise retry()
-        try:
-            raise send(task.app, lambda connection: retry(connection=connection, retry=False))
-        except NoResponseError as error:  # Requeuing it throughout an alarm would reach a delivery limit.
-            text = "consumer %r: the task %r stays in this worker, because its retry is not confirmed: %s"
-            _log.error(text, self.consumer.name, task.name, error)
-        sleep(delay)
+            raise retry(None)
+        pause = _ERROR_DELAY
+        while delay > 0:
+            try:
+                raise send(task.app, retry)
+            except NoResponseError as error:  # Requeuing it throughout an alarm would reach a delivery limit.
+                text = "consumer %r: the task %r stays in this worker, because its retry is not confirmed: %s"
+                _log.error(text, self.consumer.name, task.name, error)
+            sleep(min(delay, pause))
+            delay, pause = delay - pause, min(2 * pause, _MAX_PAUSE)  # A slow broker may store each copy.
 
     def _put_dead_letter(self, task: Any, value: object, decision: Decision, connection: Any) -> None:
         headers = {**decision.headers, TIMESTAMP_HEADER: datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")}

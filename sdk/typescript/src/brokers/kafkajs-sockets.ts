@@ -15,7 +15,7 @@ export class Sockets {
   readonly #open = new Map<net.Socket, string>();
   readonly #silentAt = new Map<string, number>();
 
-  constructor(private readonly config: KafkaConfig) {}
+  constructor(readonly config: KafkaConfig) {}
 
   /** Each new client starts at the first address, so the latest silent one comes last. */
   readonly brokers = async (): Promise<string[]> => {

@@ -99,10 +99,21 @@ def test_a_task_is_retried_if_its_dead_letter_is_not_confirmed(node):
 
 
 def test_a_retry_replaces_a_connection_that_the_broker_has_closed(node):
-    task = new_task(node.url)
+    task = new_task(node.url, URL.geturl())
     assert outcome(task, "first") is Retry
     node.disconnect()
+    node.clients.clear()
     assert outcome(task, "second") is Retry
+    assert node.clients, "the other address may be a standby without workers"
+
+
+def test_a_long_backoff_returns_to_the_broker_after_a_timeout(node, monkeypatch):
+    monkeypatch.setattr(consumer, "_delay", Mock(return_value=600))
+    task = new_task(node.url, URL.geturl())
+    assert outcome(task, "first") is Retry
+    node.awake.clear()
+    assert start(task, "patient").exception(timeout=60).when < 600
+    assert consumer._handler.call_count == 2
 
 
 @pytest.mark.parametrize("fault", FAULTS)

@@ -43,34 +43,41 @@ class _Sender:
         self._connection = new_connection(app, on_blocked=lambda _: alarm.set(), on_unblocked=alarm.clear)
 
     def send(self, publish: Callable[[Any], object]) -> object:
-        with self._lock:
-            if self._connection.connected:
-                try:
-                    return self._attempt(publish)
-                except Exception as error:  # The broker may have closed the connection while it was idle.
-                    is_lost = any(isinstance(each, self._connection.connection_errors) for each in _causes(error))
-                    if isinstance(error, NoResponseError) or not is_lost:
-                        raise
-            return self._attempt(publish)
+        if not self._lock.acquire(timeout=TIMEOUT):
+            raise NoResponseError("the broker has not responded to the earlier tasks in time")
+        try:
+            return self._send(publish)
+        finally:
+            self._lock.release()
+
+    def _send(self, publish: Callable[[Any], object]) -> object:
+        if self._connection.connected:
+            try:
+                return self._attempt(publish)
+            except Exception as error:  # The broker may have closed the connection while it was idle.
+                is_lost = any(isinstance(each, self._connection.connection_errors) for each in _causes(error))
+                if isinstance(error, NoResponseError) or not is_lost:
+                    raise
+        return self._attempt(publish)
 
     def _attempt(self, publish: Callable[[Any], object]) -> object:
         try:
             if self._alarm.is_set():  # A new connection would be blocked too, and hold another copy.
                 self._connection.drain_events(timeout=TIMEOUT)
-                self._replace()
+                self._disconnect()
             return publish(open_connection(self._connection))
         except BaseException as error:
             timed_out = any(type(each).__name__ == "TimeoutError" for each in _causes(error))  # Redis has its own.
             if timed_out and self._alarm.is_set():
                 raise NoResponseError("the broker blocks publishers; check its memory and disk alarms") from error
-            self._replace()
+            self._disconnect()
             if timed_out and isinstance(error, Exception):
+                self._connection.maybe_switch_next()
                 raise NoResponseError("the broker has not responded in time") from error
             raise
 
-    def _replace(self) -> None:
+    def _disconnect(self) -> None:
         self._connection.collect()  # Closing it would wait for a response.
-        self._connection.maybe_switch_next()
         self._alarm.clear()
 
 

@@ -15,8 +15,8 @@ type RabbitMQCluster []*RabbitMQ
 // allRabbits lists the nodes of a cluster in Erlang.
 var allRabbits = fmt.Sprintf("[%s, %s, %s]", rabbitName(0), rabbitName(1), rabbitName(2))
 
-// StartRabbitMQCluster runs a cluster until the test ends. A setting is an Erlang term, such as
-// "{heartbeat, 10}".
+// StartRabbitMQCluster runs a cluster until the test ends, with the net_ticktime that the manual
+// recommends. A setting is an Erlang term, such as "{heartbeat, 10}".
 func StartRabbitMQCluster(t testing.TB, settings ...string) (cluster RabbitMQCluster) {
 	t.Helper()
 	epmdPort, cookie := startPortMapper(t), rand.Text()
@@ -24,6 +24,7 @@ func StartRabbitMQCluster(t testing.TB, settings ...string) (cluster RabbitMQClu
 	for number := range 3 {
 		node := newRabbitMQ(t, epmdPort, number, settings)
 		node.installation.file(t, ".erlang.cookie", cookie)
+		node.installation.env = append(node.installation.env, "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-kernel net_ticktime 20")
 		node.launch()
 		cluster = append(cluster, node)
 	}

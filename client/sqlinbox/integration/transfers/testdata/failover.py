@@ -13,6 +13,7 @@ from kvonce.kafka import KafkaPublisher, KafkaSource
 from kvonce.rabbitmq import RabbitPublisher, RabbitSource
 
 QUEUE, ADDRESSES = os.environ["FAILOVER_QUEUE"], os.environ["FAILOVER_ADDRESSES"]
+URLS = ADDRESSES.split(",")
 DEAD_LETTERS = f"{QUEUE}-dead"
 ON_KAFKA, WITH_CELERY = os.environ["FAILOVER_BROKER"] == "kafka", "celery" in sys.argv
 
@@ -26,7 +27,7 @@ def as_task(event: kvonce.OutboxEvent) -> kvonce.OutboxEvent:
 
 
 def relay() -> None:
-    publish = KafkaPublisher({"bootstrap.servers": ADDRESSES}) if ON_KAFKA else RabbitPublisher(ADDRESSES.split(","), "")
+    publish = KafkaPublisher({"bootstrap.servers": ADDRESSES}) if ON_KAFKA else RabbitPublisher(URLS, "")
     outbox = kvonce.SqlOutbox("postgres", "transfers")
     outbox.relay(connect, (lambda event: publish(as_task(event))) if WITH_CELERY else publish)
 
@@ -39,11 +40,13 @@ def run_celery(consumer: kvonce.SqlConsumer) -> None:
     from celery import Celery
     from kvonce.celery import consumer_task
 
-    app = Celery(broker=ADDRESSES.replace(",", ";"), broker_transport_options={"confirm_publish": True})
+    app = Celery(broker=";".join(URLS), broker_transport_options={"confirm_publish": True})
     app.conf.update(task_default_queue=QUEUE, task_default_queue_type="quorum", task_default_exchange_type="topic")
+    # The queues for remote control and gossip are not replicated, and the worker would wait for their node.
+    app.conf.update(broker_heartbeat=30, worker_enable_remote_control=False)
     app.conf.worker_proc_alive_timeout = 120  # for a busy machine
     consumer_task(app, consumer, name="credit", argument="transfer", dead_letter_queue=DEAD_LETTERS)
-    app.worker_main(["worker", "--concurrency=1"])
+    app.worker_main(["worker", "--concurrency=1", "--without-gossip", "--without-mingle", "--without-heartbeat"])
 
 
 def work() -> None:
@@ -55,7 +58,7 @@ def work() -> None:
         config = {"bootstrap.servers": ADDRESSES, "group.id": QUEUE}
         consumer.run(KafkaSource(config, [QUEUE], dead_letter_topic=DEAD_LETTERS))
     else:
-        consumer.run(RabbitSource(ADDRESSES.split(","), QUEUE, dead_letter_queue=DEAD_LETTERS, max_redeliveries=None))
+        consumer.run(RabbitSource(URLS, QUEUE, dead_letter_queue=DEAD_LETTERS, max_redeliveries=None))
 
 
 def exit_with_the_test() -> None:

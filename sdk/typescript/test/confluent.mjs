@@ -222,12 +222,26 @@ test("records are applied but not committed while topic IDs are unavailable", as
   });
 });
 
-test("clients of a silent broker leave threads for the application", async (t) => {
+async function startSilentBroker(t) {
   const server = createServer((socket) => socket.on("error", String).resume()).listen(0, "127.0.0.1");
   t.after(() => server.close());
   await once(server, "listening");
+  return { server, address: `127.0.0.1:${server.address().port}` };
+}
+
+test("a publisher passes over silent bootstrap servers", async (t) => {
+  const [{ name }, ...silent] = [await newKafka(), await startSilentBroker(t), await startSilentBroker(t)];
+  const config = { "bootstrap.servers": [...silent.map(({ address }) => address), ...KAFKA.brokers].join() };
+  for (let n = 0; n < 4; n++) { // Each picks a server at random.
+    const { publish } = newPublisher(t, config);
+    await eventually(() => publish(event(name)).then(() => true, () => false));
+  }
+});
+
+test("clients of a silent broker leave threads for the application", async (t) => {
+  const { server, address } = await startSilentBroker(t);
   const { mock } = t.mock.method(library.Producer.prototype, "connect");
-  const config = { "bootstrap.servers": `127.0.0.1:${server.address().port}` };
+  const config = { "bootstrap.servers": address };
   const publishers = Array.from({ length: 6 }, () => new confluent.KafkaPublisher(config));
   const failures = publishers.map(({ publish }) => assert.rejects(publish(event("any"))));
   await once(server, "connection");

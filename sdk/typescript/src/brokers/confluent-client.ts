@@ -10,6 +10,7 @@ import { misconfigured } from "../sql/tables.js";
 import type { Settings } from "./confluent-settings.js";
 
 export const REQUEST_MS = 5000;
+const CONNECT_MS = 10_000;
 const SYSLOG_WARNING = 4;
 
 /** libuv has four threads. The others remain for polls, and for the application's files and DNS lookups. */
@@ -73,7 +74,7 @@ export async function connect(client: Producer | KafkaConsumer, report?: Problem
   });
   (client as EventEmitter).on("connection.failure", () => (seen.isCreated = true));
   try {
-    await callBroker((done) => client.connect({ allTopics: false, timeout: REQUEST_MS }, done), signal);
+    await callBroker((done) => client.connect({ allTopics: false, timeout: CONNECT_MS }, done), signal);
   } catch (cause) {
     if (signal?.aborted) throw cause;
     if (!seen.isCreated) throw rejectedSettings(cause);

@@ -15,9 +15,15 @@ type Settle = (failure: Error | undefined) => void;
 export class Producer {
   readonly #connection: Connection;
   readonly #unconfirmed = new Map<Settle, Client>();
+  /** A timeout does not report its reason, such as an expired certificate. */
+  #lastProblem = "none";
 
   constructor(settings: Settings, report?: ProblemListener) {
-    this.#connection = new Connection(settings, report, (client) => {
+    const note = (text: string): void => {
+      this.#lastProblem = text;
+      report?.(text);
+    };
+    this.#connection = new Connection(settings, note, (client) => {
       this.#listen(client);
     });
   }
@@ -38,7 +44,8 @@ export class Producer {
       if (failure) throw failure;
     } catch (error) {
       if (hasCode(error, "ERR__FATAL")) this.#connection.discard(client); // It would reject every record.
-      throw error;
+      if (!hasCode(error, "ERR__MSG_TIMED_OUT")) throw error;
+      throw new Error(`Kafka has not confirmed the record (last warning: ${this.#lastProblem})`, { cause: error });
     }
   }
 

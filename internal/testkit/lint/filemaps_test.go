@@ -39,7 +39,7 @@ func TestSDKFileMapsIncludeEverySourceFileOnce(t *testing.T) {
 		{"sdk/java/client", "src/main/java/io/kvonce", ".java"},
 		{"sdk/java/spring-boot-starter", "src/main/java/io/kvonce/spring", ".java"},
 	} {
-		fileName := regexp.MustCompile("`([\\w/-]+" + regexp.QuoteMeta(sdk.extension) + ")`")
+		fileName := regexp.MustCompile("`([\\w/.-]+" + regexp.QuoteMeta(sdk.extension) + ")`")
 		var mapped []string
 		for _, m := range fileName.FindAllStringSubmatch(doctest.Read(t, sdk.dir+"/DESIGN.md"), -1) {
 			mapped = append(mapped, m[1])

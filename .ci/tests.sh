@@ -168,6 +168,18 @@ outbox_transfers() {
 		passed TestTransfersThroughRabbitMQ/{postgres,mysql,sqlite} TestTransfersWithMixedRelays/{postgres,mysql}
 }
 
+broker_failover() {
+	use_confluent
+	KVONCE_TEST_SPRING_JARS=$(mktemp -d -p "$logs")
+	export KVONCE_TEST_SPRING_JARS
+	.ci/spring install "$KVONCE_TEST_SPRING_JARS"
+	cd "$sql_tests"
+	KVONCE_FULL_TESTS=1 full_run -count=1 -timeout 60m -run ^TestFailover ./transfers
+	none_skipped ''
+	passed TestFailoverOf{Kafka,RabbitMQ,PausingRabbitMQ}
+	sed -n '/the longest pause/,/^\(===\|---\)/p' "$log"
+}
+
 sdks() (cd "$ci/.." && KVONCE_SDK_DIR=$work/sdks .ci/sdk "$@")
 
 java_client() (cd "$ci/.." && KVONCE_JAVA_DIR=$work/java .ci/java "$@")
@@ -178,7 +190,14 @@ use_scripting_sdks() {
 	export KVONCE_TEST_PYTHON=$work/sdks/python/bin/python KVONCE_TEST_NODE_DIR=$work/sdks/node
 }
 
-# use_sdks also enables those of Java.
+# use_confluent also enables those of TypeScript with Confluent's client, which it compiles once.
+use_confluent() {
+	use_scripting_sdks
+	link_confluent "$KVONCE_TEST_NODE_DIR"
+	export KVONCE_TEST_CONFLUENT=1
+}
+
+# use_sdks enables the tests of Python, TypeScript and Java.
 use_sdks() {
 	use_scripting_sdks
 	java_client install
@@ -235,6 +254,17 @@ sql_inbox_with_brokers() {
 	passed TestConformance/{kafka,rabbitmq,kafka-batches} TestSDKs/kafka/{python/cluster,typescript/sql} TestSDKCases/{python,typescript}
 	[ -z "${KVONCE_FULL_TESTS:-}" ] ||
 		passed TestSDKs/{kafka,rabbitmq}/{python,typescript}/{sql,cluster,mixed-{sql,cluster,external}}
+}
+
+confluent_adapter() {
+	use_confluent
+	.ci/confluent/check-types "$KVONCE_TEST_NODE_DIR"
+	cd "$sql_tests"
+	KVONCE_FULL_TESTS=1 full_run -count=1 -run '^TestSDKs$/kafka/confluent|^TestSDKCases$/confluent' ./brokers
+	none_skipped ''
+	passed TestSDKCases/confluent TestSDKs/kafka/confluent/{sql,cluster,mixed-{sql,cluster,external}}
+	full_run -count=1 -run '^TestPrintedConsumers$/confluent' ./manual
+	passed TestPrintedConsumers/confluent-node-sql
 }
 
 printed_consumers() {

@@ -14,7 +14,7 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ github.event_name == 'schedule' && 240 || 90 }}
+    timeout-minutes: ${{ github.event_name == 'schedule' && 300 || 120 }}
     # Debian pins the protoc version that the generated code was built with. Fault injection needs
     # network namespaces and FUSE, and an init process to reap killed nodes.
     container:

@@ -64,7 +64,7 @@ func sdkCodes(t *testing.T, dir, extension string) (list []string) {
 		source, err := os.ReadFile(filepath.Join("../../../sdk", dir, file))
 		require.NoError(t, err)
 		for _, match := range literal.FindAllStringSubmatch(string(source), -1) {
-			if !slices.Contains(foreign, match[1]) {
+			if !slices.Contains(foreign, match[1]) && !strings.HasPrefix(match[1], "ERR_") { // librdkafka
 				list = append(list, match[1])
 			}
 		}

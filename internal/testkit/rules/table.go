@@ -19,6 +19,9 @@ var (
 	mysqlInFullRun = fullRun("The tests run on MySQL 8.4 in the full run, and on MariaDB for every commit.")
 	onlyPostgres   = no("The TypeScript SDK has only PostgreSQL's statements.")
 
+	springKeepsItsNode = no("The application owns Spring's connections, so they " +
+		"[wait for the node](../brokers/rabbitmq.md#clusters).")
+
 	springSideEffect  = junit("neverRepeatsAFailedSideEffectUntilAnOperatorAllowsIt")
 	springDeadLetters = junit("skipsDuplicatesAndDeadLettersPoisonUntilAReplay")
 )
@@ -182,6 +185,9 @@ var outbox = section{
 				"test_confirmed_events_survive_a_leader_election_while_another_event_fails"),
 			node("events and dead letters survive a leader election"),
 			notApplicable("You supply the function that publishes.")),
+		row("A publisher leaves a RabbitMQ node that is cut off from its cluster.",
+			passes("broker/kvrabbitmq", "TestPublisherLeavesAFailedNode"), pytest("test_a_publisher_leaves_a_cut_off_node"),
+			node("a publisher leaves a node that is ${fault}"), springKeepsItsNode),
 	},
 }
 
@@ -195,6 +201,9 @@ var consumers = section{
 			goConsumers("random-kills"), springConsumer("random-kills"), sdkConsumers("random-kills"), noLoop),
 		row("A rebalance neither loses a message nor applies one twice.",
 			goConsumers("rebalance"), junit("skipsNoRecordIfADeferredCommitFails"), sdkConsumers("rebalance"), noLoop),
+		row("A worker leaves a RabbitMQ node that is cut off from its cluster.",
+			times(2, passes("broker/kvrabbitmq", "TestSourceLeavesACutOffNode")), springKeepsItsNode,
+			pytest("test_an_idle_consumer_leaves_a_cut_off_node"), node("an idle consumer leaves a cut-off node"), noLoop),
 		row("A message that cannot be applied is dead-lettered, and the others continue.",
 			goConsumers("poison"), springConsumer("poison"), sdkConsumers("poison"), noLoop),
 		row("An entity without a sequence is reported, so its messages are not dropped as stale.",

@@ -27,6 +27,8 @@ import org.springframework.util.Assert;
 final class RabbitPublisher implements OutboxPublisher {
     private static final int PERSISTENT = 2;
     private static final int MAX_PROPERTY_BYTES = 255;
+    /** Even a cut-off node confirms an unroutable event, which must not count as progress. */
+    private static final boolean MANDATORY = true;
 
     private final OutboxProperties properties;
     private final ConnectionFactory factory;
@@ -73,14 +75,14 @@ final class RabbitPublisher implements OutboxPublisher {
         RabbitConfirm confirm;
         try {
             confirm = silence.await(channel, RabbitConfirm.NO_TIMEOUT, open -> open.basicPublish(
-                    properties.exchange(), event.topic(), !properties.allowUnroutable(), messageProperties(event),
+                    properties.exchange(), event.topic(), MANDATORY, messageProperties(event),
                     event.body()));
         } catch (Exception e) {
             channel.abort(); // A late return would be attributed to the channel's next event.
             throw e;
         }
         idle.push(channel);
-        if (confirm == RabbitConfirm.RETURNED) {
+        if (confirm == RabbitConfirm.RETURNED && !properties.allowUnroutable()) {
             throw new IOException("RabbitMQ returned the event; declare and bind a queue, or set "
                     + "kvonce.outbox.allow-unroutable=true if events need no listener");
         } else if (confirm == RabbitConfirm.REJECTED) {

@@ -4,6 +4,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import com.rabbitmq.client.Channel;
+import com.rabbitmq.client.ReturnCallback;
 import io.kvonce.Event;
 import java.lang.reflect.Proxy;
 import java.time.Duration;
@@ -24,15 +25,22 @@ class RabbitSilenceTest {
 
     private final List<String> calls = new ArrayList<>();
     private long now;
+    private ReturnCallback returns;
     private Callable<Boolean> confirmation;
     private final RabbitPublisher publisher = new RabbitPublisher(
-            new OutboxProperties("orders", OutboxProperties.Broker.RABBITMQ, true, "", false, 1, TIMEOUT, TIMEOUT, 1,
+            new OutboxProperties("orders", OutboxProperties.Broker.RABBITMQ, true, "", true, 1, TIMEOUT, TIMEOUT, 1,
                     "outbox", null, null),
             fake(ConnectionFactory.class), new RabbitSilence(() -> now));
 
     private Object fake(Class<?> type) {
         return Proxy.newProxyInstance(type.getClassLoader(), new Class<?>[] {type}, (proxy, method, arguments) -> {
             calls.add(type.getSimpleName() + "." + method.getName());
+            if (method.getName().equals("addReturnListener")) {
+                returns = (ReturnCallback) arguments[0];
+            } else if (method.getName().equals("basicPublish") && arguments[1].equals("unbound")
+                    && (boolean) arguments[2]) {
+                returns.handle(null);
+            }
             return switch (method.getName()) {
                 case "createConnection" -> fake(Connection.class);
                 case "getDelegate", "getConnection" -> fake(com.rabbitmq.client.Connection.class);
@@ -46,12 +54,12 @@ class RabbitSilenceTest {
         });
     }
 
-    private void timeOut(boolean othersAreConfirmed) {
+    private void timeOut(Event... confirmedMeanwhile) {
         confirmation = () -> {
             now += TIMEOUT.toNanos();
-            if (othersAreConfirmed) {
+            for (Event other : confirmedMeanwhile) {
                 confirmation = () -> true;
-                publisher.publish(EVENT);
+                publisher.publish(other);
             }
             throw new InterruptedException();
         };
@@ -62,7 +70,7 @@ class RabbitSilenceTest {
     @Test
     void warnsButKeepsTheApplicationsConnection(CapturedOutput output) {
         for (int i = 0; i < 3; i++) {
-            timeOut(false);
+            timeOut();
         }
         assertThat(output.getAll()).containsOnlyOnce("confirmed nothing").contains("20 s on node-1", "stop that node");
         assertThat(calls).containsOnlyOnce("ConnectionFactory.createConnection")
@@ -70,9 +78,15 @@ class RabbitSilenceTest {
     }
 
     @Test
+    void anUnroutableEventDoesNotHideTheSilence(CapturedOutput output) {
+        timeOut(Event.of("key", "unbound", ""));
+        assertThat(output.getAll()).contains("confirmed nothing");
+    }
+
+    @Test
     void doesNotBlameTheNodeForOneSilentQueue(CapturedOutput output) {
-        timeOut(true);
-        timeOut(true);
+        timeOut(EVENT);
+        timeOut(EVENT);
         assertThat(output.getAll()).doesNotContain("confirmed nothing");
     }
 }

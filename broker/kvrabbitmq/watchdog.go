@@ -23,9 +23,8 @@ type watchdog struct {
 	confirmedAt  time.Time
 	failing      *session // has had a failure since the last confirmation
 	failingSince time.Time
-	suspect      string // the routing key that caused the last replacement
+	suspects     map[string]int // how many replacements each routing key has caused
 	replacedAt   time.Time
-	pause        time.Duration
 }
 
 // confirmed records that a queue has stored a message.
@@ -33,8 +32,8 @@ func (w *watchdog) confirmed(key string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.confirmedAt, w.failing = time.Now(), nil
-	if key == w.suspect {
-		w.pause = 0
+	if w.suspects[key] > 0 {
+		clear(w.suspects)
 	}
 }
 
@@ -50,10 +49,22 @@ func (w *watchdog) failed(s *session, key string, started time.Time) {
 		w.failing, w.failingSince = s, started
 	}
 	silence := min(time.Since(w.failingSince), time.Since(w.confirmedAt))
-	if silence < maxSilence || time.Since(w.replacedAt) < w.pause {
+	if silence < maxSilence || time.Since(w.replacedAt) < w.pause(key) {
 		return
 	}
-	w.suspect, w.replacedAt = key, time.Now()
-	w.pause = min(max(2*w.pause, minReplacePause), maxReplacePause)
+	if w.suspects == nil {
+		w.suspects = map[string]int{}
+	}
+	w.suspects[key]++
+	w.replacedAt = time.Now()
 	s.abort(errSilentNode)
+}
+
+// pause is separate for each key, so that a full queue does not delay the others' failover. It also
+// grows with the number of keys, because they may all lead to one queue.
+func (w *watchdog) pause(key string) (pause time.Duration) {
+	for range max(w.suspects[key], len(w.suspects)) {
+		pause = min(max(2*pause, minReplacePause), maxReplacePause)
+	}
+	return pause
 }

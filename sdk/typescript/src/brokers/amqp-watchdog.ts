@@ -12,12 +12,14 @@ const MAX_PAUSE_MS = 600_000;
 export class Watchdog {
   #confirmedAt = -Infinity;
   #silence: { connection: object; since: number } | undefined;
-  #replacement: { key: string; at: number; pauseMs: number } | undefined;
+  #replacedAt = -Infinity;
+  /** How many replacements each routing key has caused. */
+  readonly #suspects = new Map<string, number>();
 
   confirmed(key: string): void {
     this.#confirmedAt = performance.now();
     this.#silence = undefined;
-    if (key === this.#replacement?.key) this.#replacement = undefined;
+    if (this.#suspects.has(key)) this.#suspects.clear();
   }
 
   /** Records a timeout or a rejection, and reports whether to replace the connection. */
@@ -26,9 +28,13 @@ export class Watchdog {
       this.#silence = { connection, since: Math.max(started, this.#confirmedAt) };
     }
     const now = performance.now();
-    const { at, pauseMs } = this.#replacement ?? { at: now, pauseMs: 0 };
-    if (now - this.#silence.since < MAX_SILENCE_MS || now - at < pauseMs) return false;
-    this.#replacement = { key, at: now, pauseMs: Math.min(Math.max(2 * pauseMs, MIN_PAUSE_MS), MAX_PAUSE_MS) };
+    const caused = this.#suspects.get(key) ?? 0;
+    // A full queue must not delay other keys' failover, but many keys may lead to that queue.
+    const replacements = Math.max(caused, this.#suspects.size);
+    const pauseMs = replacements === 0 ? 0 : Math.min(MIN_PAUSE_MS * 2 ** (replacements - 1), MAX_PAUSE_MS);
+    if (now - this.#silence.since < MAX_SILENCE_MS || now - this.#replacedAt < pauseMs) return false;
+    this.#suspects.set(key, caused + 1);
+    this.#replacedAt = now;
     return true;
   }
 }

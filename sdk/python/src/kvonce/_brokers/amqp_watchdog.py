@@ -2,10 +2,10 @@
 
 import math
 import threading
+from collections import Counter
 
 _MAX_SILENCE_SECONDS = 10.0
-_MIN_PAUSE_SECONDS = 30.0
-_MAX_PAUSE_SECONDS = 600.0
+_PAUSE_SECONDS = (0, 30, 60, 120, 240, 480, 600)
 
 
 class Watchdog:
@@ -19,22 +19,26 @@ class Watchdog:
         self._lock = threading.Lock()
         self._failing: object = None  # the connection that has failed since the last confirmation
         self._confirmed_at = self._silent_since = self._replaced_at = -math.inf
-        self._suspect: str | None = None  # the routing key that caused the last replacement
-        self._pause = 0.0
+        self._suspects: Counter[str] = Counter()  # how many replacements each routing key has caused
 
     def confirmed(self, key: str, now: float) -> None:
         with self._lock:
             self._confirmed_at, self._failing = now, None
-            if key == self._suspect:
-                self._pause = 0.0
+            if key in self._suspects:
+                self._suspects.clear()
 
     def failed(self, connection: object, key: str, started: float, now: float) -> bool:
         """Record a timeout or a rejection, and report whether to replace the connection."""
         with self._lock:
             if self._failing is not connection:
                 self._failing, self._silent_since = connection, max(started, self._confirmed_at)
-            if now - self._silent_since < _MAX_SILENCE_SECONDS or now - self._replaced_at < self._pause:
+            if now - self._silent_since < _MAX_SILENCE_SECONDS or now - self._replaced_at < self._pause(key):
                 return False
-            self._suspect, self._replaced_at = key, now
-            self._pause = min(max(2 * self._pause, _MIN_PAUSE_SECONDS), _MAX_PAUSE_SECONDS)
+            self._suspects[key] += 1
+            self._replaced_at = now
             return True
+
+    def _pause(self, key: str) -> int:
+        """A full queue must not delay other keys' failover, but many keys may lead to that queue."""
+        replacements = max(self._suspects[key], len(self._suspects))
+        return _PAUSE_SECONDS[min(replacements, len(_PAUSE_SECONDS) - 1)]

@@ -77,6 +77,13 @@ func TestPublisherLeavesAFailedNode(t *testing.T) {
 		}
 		require.NoError(t, publish("orders"))
 	})
+	onFakeCluster(t, "cut off beside a silent queue", func(t *testing.T, c *fakeCluster) {
+		publish := c.publisher(t)
+		failForTenMinutes(t, func() error { return publish("silent") })
+		c[(c.connections()-1)%3].cutOff.Store(true)
+		require.Error(t, publish("orders"))
+		require.NoError(t, publish("orders"))
+	})
 	onFakeCluster(t, "frozen", func(t *testing.T, c *fakeCluster) {
 		c[0].frozen.Store(true)
 		require.NoError(t, c.publisher(t)("orders"))
@@ -86,6 +93,14 @@ func TestPublisherLeavesAFailedNode(t *testing.T) {
 func TestSourceLeavesACutOffNode(t *testing.T) {
 	onFakeCluster(t, "dead letter", func(t *testing.T, c *fakeCluster) {
 		source := c.source(t, "dead")
+		c[0].cutOff.Store(true)
+		require.Error(t, deadLetter(t, source))
+		require.NoError(t, deadLetter(t, source))
+	})
+	onFakeCluster(t, "dead letter after the subscription has moved", func(t *testing.T, c *fakeCluster) {
+		c[1].cutOff.Store(true)
+		source := c.source(t, "dead")
+		c[1].cutOff.Store(false)
 		c[0].cutOff.Store(true)
 		require.Error(t, deadLetter(t, source))
 		require.NoError(t, deadLetter(t, source))
@@ -103,6 +118,27 @@ func TestSourceLeavesACutOffNode(t *testing.T) {
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 			require.Equal(t, cutOff, c[2].subscribed.Load())
 		}
+	})
+}
+
+// When the majority returns, abandoned consumers of equal priority would get each message in turn.
+func TestAbandonedConsumersHaveRisingPriorities(t *testing.T) {
+	onFakeCluster(t, "no majority", func(t *testing.T, c *fakeCluster) {
+		source, unanswered := c.source(t, "dead"), make(chan int64, 100)
+		for node := range c {
+			c[node].unanswered = func(priority int64) { unanswered <- priority }
+			c[node].cutOff.Store(true)
+			time.AfterFunc(10*time.Minute, func() { c[node].cutOff.Store(false) })
+		}
+		_, err := source.Receive(within(t, 11*time.Minute), 1)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.NoError(t, source.subscription.alive.Err())
+		var priorities []int64
+		for len(unanswered) > 0 {
+			priorities = append(priorities, <-unanswered)
+		}
+		require.NotEmpty(t, priorities)
+		require.IsIncreasing(t, append(priorities, 0))
 	})
 }
 

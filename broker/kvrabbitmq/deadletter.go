@@ -60,7 +60,7 @@ func openDeadLetterQueue(ctx context.Context, config Config, consumer string) (*
 }
 
 func (q *deadLetterQueue) connect(ctx context.Context) error {
-	session, err := openSession(ctx, q.dial, func(channel *amqp.Channel) error {
+	session, err := openSession(ctx, q.session.redialer(q.dial), func(channel *amqp.Channel) error {
 		if _, err := channel.QueueDeclarePassive(q.name, true, false, false, false, nil); err != nil {
 			return err
 		}

@@ -1,6 +1,7 @@
 package kvrabbitmq
 
 import (
+	"bytes"
 	"encoding/binary"
 	"io"
 	"net"
@@ -30,6 +31,7 @@ type fakeNode struct {
 	cutOff, rejects, alarm, frozen atomic.Bool
 	subscribed                     atomic.Bool
 	connections                    atomic.Int64
+	unanswered                     func(priority int64) // reports a consumer that a cut-off node was asked to add
 }
 
 type fakeCluster [3]fakeNode
@@ -40,7 +42,7 @@ func (c *fakeCluster) dialer() func() (*amqp.Connection, error) {
 		node := &c[addr[0]-'a']
 		node.connections.Add(1)
 		go (&fakeConnection{Conn: server, node: node, published: map[uint16]uint64{}}).serve()
-		return withoutHeartbeats{client}, client.SetDeadline(time.Now().Add(handshakeTimeout))
+		return withoutHeartbeats{client, addr}, client.SetDeadline(time.Now().Add(handshakeTimeout))
 	}}, "amqp://a", "amqp://b", "amqp://c")
 }
 
@@ -49,7 +51,12 @@ func (c *fakeCluster) connections() int64 {
 }
 
 // withoutHeartbeats behaves as if the node's heartbeats kept arriving.
-type withoutHeartbeats struct{ net.Conn }
+type withoutHeartbeats struct {
+	net.Conn
+	addr string
+}
+
+func (c withoutHeartbeats) RemoteAddr() net.Addr { return &net.UnixAddr{Name: c.addr} }
 
 func (withoutHeartbeats) SetReadDeadline(time.Time) error { return nil }
 
@@ -93,6 +100,8 @@ func (c *fakeConnection) respond(channel uint16, method uint32, fields []byte) {
 	case method == basicConsume && !c.node.cutOff.Load():
 		c.node.subscribed.Store(true)
 		c.send(channel, method+1, zeros(1))
+	case method == basicConsume && c.node.unanswered != nil:
+		c.node.unanswered(consumerPriority(fields))
 	case method == basicPublish:
 		end := 4 + fields[3]
 		c.publish(channel, string(fields[4:end]), fields[end]&1 != 0)
@@ -129,6 +138,14 @@ func (c *fakeConnection) write(kind byte, channel uint16, payload []byte) {
 	}
 	frame := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint16([]byte{kind}, channel), uint32(len(payload)))
 	_, _ = c.Write(append(append(frame, payload...), frameEnd)) // The next read fails too.
+}
+
+func consumerPriority(fields []byte) int64 {
+	_, value, _ := bytes.Cut(fields, []byte("x-priority"))
+	if value[0] == 'I' {
+		return int64(int32(binary.BigEndian.Uint32(value[1:])))
+	}
+	return int64(binary.BigEndian.Uint64(value[1:]))
 }
 
 func zeros(count int) string { return strings.Repeat("\x00", count) }

@@ -88,6 +88,25 @@ func (s *session) connect(dial func() (*amqp.Connection, error)) error {
 	return s.alive.Err()
 }
 
+// redialer returns a dial function that skips the session's node once, if that node fell silent. A
+// source's two connections share one [Dialer], so it could be the next in turn. The session may be nil.
+func (s *session) redialer(dial func() (*amqp.Connection, error)) func() (*amqp.Connection, error) {
+	if s == nil {
+		return dial
+	}
+	if cause := context.Cause(s.alive); !errors.Is(cause, errSilentNode) && !errors.Is(cause, errNoResponse) {
+		return dial
+	}
+	return func() (*amqp.Connection, error) {
+		conn, err := dial()
+		if err != nil || conn == nil || conn.RemoteAddr().String() != s.conn.RemoteAddr().String() {
+			return conn, err
+		}
+		_ = conn.CloseDeadline(time.Now().Add(closeTimeout))
+		return dial()
+	}
+}
+
 // watch aborts the session when its consumer is cancelled or its channel closes.
 func (s *session) watch(failures <-chan *amqp.Error, cancellations <-chan string) {
 	if _, cancelled := <-cancellations; cancelled {

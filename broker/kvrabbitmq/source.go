@@ -92,6 +92,7 @@ type Source struct {
 	subscription *subscription
 	deadLetters  *deadLetterQueue
 	backoff      adapter.Backoff
+	timedOut     bool // The queue may have no quorum, so a probe must succeed before the next subscription.
 }
 
 var _ consume.DeadLetterSource = (*Source)(nil)
@@ -144,6 +145,7 @@ func (s *Source) Receive(ctx context.Context, _ int) ([]consume.Envelope, error)
 
 func (s *Source) resubscribe(ctx context.Context) error {
 	cause := context.Cause(s.subscription.alive)
+	s.timedOut = errors.Is(cause, errNoResponse)
 	for ctx.Err() == nil {
 		s.logger.Warn("lost the RabbitMQ subscription; reconnecting", "error", cause)
 		if err := s.backoff.Wait(ctx); err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,7 +19,6 @@ import (
 const (
 	consumerTag  = "kvonce" // needs to be unique only within its channel
 	quietPeriod  = 200 * time.Millisecond
-	requeueDelay = time.Second
 	idleInterval = 10 * time.Second
 	streamType   = "of queue type rabbit_stream_queue" // how the broker's errors identify a stream
 )
@@ -34,7 +34,7 @@ type subscription struct {
 	config        Config
 	logger        *slog.Logger
 	deadLetters   *deadLetterQueue
-	idleInterval  time.Duration       // how long to wait for a message before checking the queue
+	idleInterval  time.Duration       // the average wait for a message before checking the queue
 	ready         chan *amqp.Delivery // prefetched messages that have not exceeded MaxRedeliveries
 	stopScreening context.CancelFunc
 	screened      chan struct{} // closed when no more messages will be dead-lettered on arrival
@@ -45,12 +45,16 @@ type subscription struct {
 func (s *Source) subscribe(ctx context.Context) (*subscription, error) {
 	config, prefetch := s.config, s.prefetch
 	var deliveries <-chan amqp.Delivery
-	session, err := openSession(ctx, config.Dial, func(channel *amqp.Channel) error {
+	dial := config.Dial
+	if s.subscription != nil {
+		dial = s.subscription.redialer(dial)
+	}
+	session, err := openSession(ctx, dial, func(channel *amqp.Channel) error {
 		return channel.Qos(prefetch, 0, false)
 	})
 	if err == nil {
 		session.timeout = quorumTimeout
-		deliveries, err = startConsumer(ctx, session, config.Queue)
+		deliveries, err = s.startConsumer(ctx, session)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("consume queue %q: %w", config.Queue, err)
@@ -70,84 +74,58 @@ func (s *Source) subscribe(ctx context.Context) (*subscription, error) {
 // startConsumer waits for the broker's response for up to closeTimeout after ctx is done. The
 // broker counts deliveries as soon as it has the request, so the messages must be screened even if
 // the worker is already stopping.
-func startConsumer(ctx context.Context, s *session, queue string) (<-chan amqp.Delivery, error) {
+func (s *Source) startConsumer(ctx context.Context, session *session) (<-chan amqp.Delivery, error) {
 	lingering, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(closeTimeout, cancel) })
 	defer stop()
 	var deliveries <-chan amqp.Delivery
-	err := s.call(lingering, func() (err error) {
-		const autoAck = false
-		// AMQP does not report a queue's type, but a stream rejects a consumer priority. For other
-		// queues, 0 is the default.
-		arguments := amqp.Table{"x-priority": int32(0)}
-		deliveries, err = s.channel.Consume(queue, consumerTag, autoAck, false, false, false, arguments)
-		if failure, ok := errors.AsType[*amqp.Error](err); ok && strings.Contains(failure.Reason, streamType) {
-			return errStream
+	probeFirst, queue, prefetch := s.timedOut, s.config.Queue, s.prefetch
+	err := session.call(lingering, func() (err error) {
+		if probeFirst {
+			if err := session.probe(queue, prefetch); err != nil {
+				return err
+			}
+			time.Sleep(requeueDelay)
 		}
+		deliveries, err = addConsumer(session.channel, queue, consumerTag, 0)
 		return err
 	})
 	if errors.Is(err, errNoResponse) {
+		s.timedOut = true
 		err = fmt.Errorf("%w: %w", errNoSubscription, err)
 	}
 	if err != nil {
-		s.abort(err)
+		session.abort(err)
 		return nil, adapter.RequestError(err, isPermanent)
 	}
 	return deliveries, nil
 }
 
+func addConsumer(channel *amqp.Channel, queue, tag string, priority int64) (<-chan amqp.Delivery, error) {
+	const autoAck = false
+	// AMQP does not report a queue's type, but a stream rejects a consumer priority. For other
+	// queues, 0 is the default.
+	deliveries, err := channel.Consume(queue, tag, autoAck, false, false, false, amqp.Table{"x-priority": priority})
+	if failure, ok := errors.AsType[*amqp.Error](err); ok && strings.Contains(failure.Reason, streamType) {
+		return nil, errStream
+	}
+	return deliveries, err
+}
+
 // next waits for a message. It returns false if ctx is done, or the subscription is idle or lost.
 func (s *subscription) next(ctx context.Context) (amqp.Delivery, bool) {
+	// Workers that left in the order of their last deliveries would each pass a message to the next.
+	idle := s.idleInterval/2 + rand.N(s.idleInterval)
 	select {
 	case message := <-s.ready:
 		return *message, true
-	case <-time.After(s.idleInterval):
+	case <-time.After(idle):
 		s.checkQueue(ctx)
 	case <-s.alive.Done():
 	case <-ctx.Done():
 	}
 	return amqp.Delivery{}, false
-}
-
-// checkQueue aborts the session if the queue is deleted, or the node is cut off from its cluster.
-func (s *subscription) checkQueue(ctx context.Context) {
-	if 2*int(s.unacked.Load()) >= cap(s.ready) {
-		return // The probe would take a waiting message, and use up its delivery limit.
-	}
-	_ = s.call(ctx, func() error { // A timeout aborts the session too.
-		s.probing.Lock()
-		defer s.probing.Unlock()
-		if err := s.probe(); err != nil {
-			s.abort(err)
-		}
-		return nil
-	})
-}
-
-// probe briefly adds a consumer, which needs the queue's quorum. A declaration would not do, because
-// a cut-off leader responds to it from its own state.
-//
-// With its low priority, the consumer gets a message only if a burst fills the prefetch meanwhile.
-// Closing the channel, unlike a cancellation, returns that message to the front. Until then, an
-// acknowledgement would let a later message overtake it.
-func (s *subscription) probe() error {
-	before := s.unacked.Load()
-	channel, err := s.conn.Channel()
-	if err != nil {
-		return err
-	}
-	if err := channel.Qos(1, 0, false); err != nil {
-		return err
-	}
-	arguments := amqp.Table{"x-priority": int32(-1)}
-	if _, err := channel.Consume(s.config.Queue, "kvonce-probe", false, false, false, false, arguments); err != nil {
-		return err
-	}
-	if err = channel.Close(); err == nil && s.unacked.Load() > before {
-		time.Sleep(requeueDelay) // The broker confirms the close before it requeues.
-	}
-	return err
 }
 
 // ack must use the channel that delivered the message, because a delivery tag is valid only there.

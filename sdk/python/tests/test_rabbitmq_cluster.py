@@ -22,6 +22,7 @@ class Cluster:
         self.now = 0.0
         self.faults: dict[str, str] = {}
         self.dialed = ""
+        self.priorities: list[int] = []  # of the requested consumers
         self.meanwhile: Callable[[], object] = lambda: None
 
     def wait(self, futures: list[Any], timeout: float, *_: object) -> None:
@@ -53,11 +54,15 @@ class Cluster:
             elif key != "silent" and fault != "cut off":
                 confirm(SimpleNamespace(method=pika.spec.Basic.Nack() if fault else pika.spec.Basic.Ack()))
 
-        channel = Mock(basic_publish=publish, queue_declare=respond, basic_qos=respond)
+        def consume(*_: object, arguments: dict[str, int], callback: Callable[..., None]) -> None:
+            self.priorities.append(arguments["x-priority"])
+            if host not in self.faults:
+                callback(Mock())
+
+        channel = Mock(basic_consume=consume, basic_publish=publish, queue_declare=respond, basic_qos=respond)
         closed = pika.exceptions.ChannelClosedByClient(0, "")
         channel.close = lambda: channel.add_on_close_callback.call_args.args[0](channel, closed)
         channel.confirm_delivery.side_effect = respond
-        channel.basic_consume = lambda *_, **options: host in self.faults or respond(**options)
         return channel
 
 
@@ -68,6 +73,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     monkeypatch.setattr(amqp, "wait", cluster.wait)
     for module in (amqp, rabbitmq):
         monkeypatch.setattr(module, "monotonic", lambda: cluster.now, raising=False)
+    monkeypatch.setattr(rabbitmq, "time", lambda: cluster.now, raising=False)
     return cluster
 
 
@@ -96,6 +102,14 @@ def test_a_publisher_leaves_a_cut_off_node(cluster: Cluster, publish: Callable[[
     assert cluster.dialed == "abca"
 
 
+def test_a_silent_queue_does_not_delay_a_failover(cluster: Cluster, publish: Callable[[str], bool]) -> None:
+    while cluster.now < 600:
+        assert not publish("silent")
+    cluster.faults[cluster.dialed[-1]] = "cut off"
+    assert not publish("orders")
+    assert publish("orders")
+
+
 def test_a_frozen_node_is_skipped(cluster: Cluster, publish: Callable[[str], bool]) -> None:
     cluster.faults["a"] = "frozen"
     assert publish("orders")
@@ -116,18 +130,30 @@ def test_an_alarm_or_a_silent_queue_causes_no_reconnect_loop(
     assert len(cluster.dialed) == 1 + replacements
 
 
-@pytest.mark.parametrize(("cut_off_at", "dialed"), [(0, "abc"), (60, "abc"), (1000, "ab")])
-def test_an_idle_consumer_leaves_a_cut_off_node(cluster: Cluster, cut_off_at: int, dialed: str) -> None:
+def receive(cluster: Cluster, seconds: int, cut_off_nodes: Callable[[], str]) -> None:
     class Closing(threading.Event):
         def wait(self, timeout: float | None = None) -> bool:
             cluster.now += timeout or 0
             return self.is_set()
 
         def is_set(self) -> bool:
-            if cluster.now >= cut_off_at:
-                cluster.faults["b"] = "cut off"
-            return cluster.now > 120
+            cluster.faults = dict.fromkeys(cut_off_nodes(), "cut off")
+            return cluster.now > seconds
 
     source = rabbitmq.RabbitSource(URLS, "payments", dead_letter_queue="dead")
     source._receive(Mock(concurrency=1, closing=Closing()))
+
+
+@pytest.mark.parametrize(("cut_off_at", "dialed"), [(0, "abc"), (60, "abc"), (1000, "ab")])
+def test_an_idle_consumer_leaves_a_cut_off_node(cluster: Cluster, cut_off_at: int, dialed: str) -> None:
+    receive(cluster, 120, lambda: "b" if cluster.now >= cut_off_at else "")
     assert cluster.dialed == dialed
+
+
+def test_abandoned_consumers_have_rising_priorities(cluster: Cluster) -> None:
+    """When the majority returns, those of equal priority would get each message in turn."""
+    receive(cluster, 660, lambda: "abc" if 1 < cluster.now < 600 else "")
+    assert cluster.priorities.count(0) == 2  # before and after the outage
+    probes = [each for each in cluster.priorities if each]
+    assert probes == sorted(set(probes))
+    assert probes[-1] < 0

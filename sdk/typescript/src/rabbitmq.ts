@@ -6,6 +6,7 @@ import { randomUUID } from "node:crypto";
 import type { Channel, ConsumeMessage, GetMessage, Options } from "amqplib";
 
 import { Brokers, ConfirmedPublisher, type Connection, Ending, inTime, type RabbitConnection } from "./brokers/amqp.js";
+import { Unconfirmed } from "./brokers/amqp.js";
 import { IdleProbe } from "./brokers/amqp-probe.js";
 import { Lane, type Loop, Source } from "./consumer/loop.js";
 import { BrokerMessage, CODE_HEADER, CONSUMER_HEADER, decide, describe, type Labels } from "./consumer/message.js";
@@ -38,6 +39,8 @@ type Properties = Record<string, unknown> & { headers?: Record<string, unknown> 
 interface Receiver {
   publisher: ConfirmedPublisher;
   overLimit: Lane;
+  /** Whether a request has timed out since the last subscription began. */
+  timedOut: boolean;
   subscribed: () => void;
 }
 
@@ -83,7 +86,7 @@ export class RabbitSource extends Source {
   async receive(loop: Loop): Promise<void> {
     // An alarm blocks a connection that publishes, so acknowledgments have another one.
     const publisher = new ConfirmedPublisher(this.#brokers);
-    const state = { failures: 0, hasSubscribed: false };
+    const state = { failures: 0, hasSubscribed: false, timedOut: false };
     // These must not wait behind a stuck message. They outlast a subscription, which may be their last.
     const overLimit = new Lane();
     let previous: Connection | undefined;
@@ -98,10 +101,11 @@ export class RabbitSource extends Source {
           // Other errors are ignored, because an alarm must not keep the consumer from draining its queue.
           if (!state.hasSubscribed) await publisher.publish("", "", Buffer.of(), {}).catch(throwIfMisconfigured);
           previous = connection = await this.#brokers.connect(previous);
-          const subscribed = () => Object.assign(state, { failures: 0, hasSubscribed: true });
-          await this.#subscribe(loop, connection, { publisher, overLimit, subscribed });
+          const subscribed = () => Object.assign(state, { failures: 0, hasSubscribed: true, timedOut: false });
+          await this.#subscribe(loop, connection, { publisher, overLimit, timedOut: state.timedOut, subscribed });
         } catch (error) {
           if (!state.hasSubscribed) throwIfMisconfigured(error);
+          state.timedOut ||= error instanceof Unconfirmed;
           loop.consumer.log.warn("reconnecting to RabbitMQ", describe(error));
         } finally {
           await connection?.close();
@@ -159,11 +163,11 @@ export class RabbitSource extends Source {
   }
 
   /** One AMQP consumer serves all handlers. Several would pass their messages to each other in a stop. */
-  async #subscribe(loop: Loop, connection: Connection, { publisher, overLimit, subscribed }: Receiver) {
+  async #subscribe(loop: Loop, connection: Connection, { publisher, overLimit, timedOut, subscribed }: Receiver) {
     const { channel, ending } = await this.#open(connection);
     const lanes = Array.from({ length: loop.concurrency }, () => new Lane());
     const prefetch = Math.min(this.#prefetch * lanes.length, MAX_PREFETCH);
-    const probe = new IdleProbe(connection, this.#queue);
+    const probe = new IdleProbe(connection, this.#queue, prefetch);
     const onMessage = (raw: ConsumeMessage): void => {
       probe.postpone();
       const message = toMessage(raw.fields.exchange, raw.fields.routingKey, { ...raw.properties }, raw.content);
@@ -184,6 +188,7 @@ export class RabbitSource extends Source {
       ending.end(new Error("the consumer has stopped"));
     });
     try {
+      if (timedOut) await probe.checkQuorum();
       await inTime(channel.prefetch(prefetch));
       const receive = (raw: ConsumeMessage | null): void => {
         if (raw) onMessage(raw);

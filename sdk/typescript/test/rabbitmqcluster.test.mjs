@@ -13,12 +13,15 @@ const url = ["amqp://a", "amqp://b", "amqp://c"];
 const respond = async () => ({});
 
 /** The queue "silent" never confirms, and the routing key "unbound" reaches no queue. */
-function newChannel(model, fault) {
+function newChannel(model, fault, priorities) {
   return Object.assign(new EventEmitter(), {
     checkQueue: respond,
     prefetch: respond,
     close: respond,
-    consume: () => (fault() ? new Promise(() => undefined) : respond()),
+    consume(_queue, _receive, { priority }) {
+      priorities.push(priority);
+      return fault() ? new Promise(() => undefined) : respond();
+    },
     publish(_exchange, key, _body, { mandatory }, confirm) {
       if (fault() === "alarm") model.emit("blocked");
       else if (["", "unbound"].includes(key)) {
@@ -33,6 +36,8 @@ class Cluster {
   now = 0;
   dialed = "";
   faults = {};
+  /** Those of the requested consumers. */
+  priorities = [];
   /** Dead letters and replays publish through the same code. */
   #publisher = new RabbitPublisher({ url, exchange: "", allowUnroutable: () => true });
 
@@ -40,12 +45,14 @@ class Cluster {
     this.timers = mock.timers;
     mock.timers.enable({ apis: ["setTimeout"] });
     mock.method(performance, "now", () => this.now);
+    mock.method(Date, "now", () => this.now);
     mock.method(amqplib, "connect", async (address) => {
       const node = new URL(address).host;
       this.dialed += node;
       if (this.faults[node] === "killed") throw new Error("ECONNREFUSED");
       const model = Object.assign(new EventEmitter(), { close: respond, connection: { stream: { destroy: respond } } });
-      model.createChannel = model.createConfirmChannel = async () => newChannel(model, () => this.faults[node]);
+      model.createChannel = model.createConfirmChannel = async () =>
+        newChannel(model, () => this.faults[node], this.priorities);
       return model;
     });
   }
@@ -79,6 +86,14 @@ for (const fault of ["cut off", "cut off without a replica"]) {
   });
 }
 
+test("a silent queue does not delay a failover", async (t) => {
+  const cluster = new Cluster(t);
+  while (cluster.now < 600_000) assert.ok(!(await cluster.publish("silent")));
+  cluster.faults[cluster.dialed.at(-1)] = "cut off";
+  assert.ok(!(await cluster.publish("orders")));
+  assert.ok(await cluster.publish("orders"));
+});
+
 test("a killed node is skipped", async (t) => {
   const cluster = new Cluster(t);
   cluster.faults = { a: "killed", b: "killed", c: "killed" };
@@ -100,15 +115,35 @@ for (const [name, replacements] of Object.entries({ alarm: 0, busy: 0, quiet: 5,
   });
 }
 
-test("an idle consumer leaves a cut-off node", async (t) => {
-  const [cluster, stop] = [new Cluster(t), new AbortController()];
+function startConsumer() {
+  const stop = new AbortController();
   const loop = { concurrency: 1, closing: stop.signal, pause: respond, consumer: { log: { warn: respond } } };
   const receiving = new RabbitSource({ url, queue: "payments", deadLetterQueue: "dead" }).receive(loop);
+  return () => {
+    stop.abort();
+    return receiving;
+  };
+}
+
+// When the majority returns, those of equal priority would get each message in turn.
+test("abandoned consumers have rising priorities", async (t) => {
+  const [cluster, stop] = [new Cluster(t), startConsumer()];
+  while (cluster.now < 660_000) {
+    await cluster.passSecond();
+    cluster.faults = cluster.now < 600_000 ? { a: "cut off", b: "cut off", c: "cut off" } : {};
+  }
+  await stop();
+  const probes = cluster.priorities.filter((priority) => priority < 0);
+  assert.equal(cluster.priorities.length - probes.length, 2); // before and after the outage
+  assert.deepEqual(probes, [...new Set(probes)].sort((a, b) => a - b));
+});
+
+test("an idle consumer leaves a cut-off node", async (t) => {
+  const [cluster, stop] = [new Cluster(t), startConsumer()];
   while (cluster.now < 60_000) await cluster.passSecond();
   assert.equal(cluster.dialed, "ab");
   cluster.faults.b = "cut off";
   while (cluster.now < 120_000) await cluster.passSecond();
-  stop.abort();
-  await receiving;
+  await stop();
   assert.equal(cluster.dialed, "abc");
 });

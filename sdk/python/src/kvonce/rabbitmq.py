@@ -1,6 +1,7 @@
 """The source and the outbox publisher for RabbitMQ. They need pika."""
 
 import copy
+import random
 import secrets
 import threading
 from collections.abc import Callable, Generator, Mapping
@@ -8,7 +9,7 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
-from time import monotonic
+from time import monotonic, time
 from typing import Any, Self
 
 import pika
@@ -38,8 +39,10 @@ _DISPLACED = ("kvonce-exchange", "kvonce-routing-key", "kvonce-expiration", "kvo
 _LABELS = (*_REASONS, *_DISPLACED, _REPLAY)
 _DELIVERY_COUNT = "x-delivery-count"
 _FRAME_OVERHEAD = 20
-_IDLE_SECONDS = 10.0
-_REQUEUE_SECONDS = 1.0
+# Workers that left in the order of their last deliveries would each pass a message to the next.
+_IDLE_SECONDS_RANGE = (5.0, 15.0)
+_REQUEUE_SECONDS = 1.0  # The broker confirms a channel's close before it requeues.
+_LOWEST_PROBE_PRIORITY = -(2**48)
 _RENEW_AT_DELIVERIES = 10  # half of a quorum queue's default delivery limit
 
 
@@ -74,7 +77,7 @@ class RabbitSource:
     def _receive(self, loop: Loop) -> None:
         # An alarm blocks a connection that publishes, so acknowledgments have another one.
         with closing(Publisher(self._brokers)) as publisher:
-            failures, has_subscribed = 0, False
+            failures, has_subscribed, timed_out = 0, False, False
             connection: Connection | None = None
             over_limit = Lane()  # It outlasts a subscription, because the next delivery may be the last.
             while not loop.closing.is_set():
@@ -88,14 +91,15 @@ class RabbitSource:
                         channel = Channel(connection)
                         channel.call("queue_declare", self._dead_letter_queue, passive=True)
                         with closing(_Subscription(self, loop, channel, publisher, over_limit)) as subscription:
-                            subscription.start()
-                            failures, has_subscribed = 0, True
+                            subscription.start(probe_first=timed_out)
+                            failures, has_subscribed, timed_out = 0, True, False
                             subscription.wait()
                 except Exception as error:  # pika has several families of connection errors.
                     if not has_subscribed:
                         _raise_if_misconfigured(error)
                     loop.warnings.warn("consumer %r: reconnecting to RabbitMQ: %r", loop.name, error)
                     failures += 1
+                    timed_out |= isinstance(error, TimeoutError)
                     loop.closing.wait(min(5, 0.1 * 2 ** min(failures, 6)))
 
     def _copy(self, publisher: Publisher, message: BrokerMessage, labels: Mapping[str, object]) -> None:
@@ -229,7 +233,10 @@ class _Subscription:
         self._delayed_tags: list[int] | None = None
         self._idle_since = monotonic()
 
-    def start(self) -> None:
+    def start(self, *, probe_first: bool) -> None:
+        if probe_first:  # The queue may have no quorum, and only a probe is safe to abandon repeatedly.
+            self._probe()
+            self._loop.closing.wait(_REQUEUE_SECONDS)
         channel, cancelled = self._channel, ConnectionError("the broker cancelled the subscription")
         channel.connection.submit(lambda: channel.pika.add_on_cancel_callback(lambda _: channel.end(cancelled)))
         channel.call("basic_qos", prefetch_count=self._prefetch)
@@ -237,11 +244,12 @@ class _Subscription:
         channel.call("basic_consume", self._source._queue, self._on_message, arguments={"x-priority": 0})
 
     def wait(self) -> None:
+        idle_seconds = random.uniform(*_IDLE_SECONDS_RANGE)
         while not self._loop.closing.wait(0.05):
             if error := self._channel.error():
                 raise error
-            if monotonic() - self._idle_since >= _IDLE_SECONDS:
-                self._probe()
+            if monotonic() - self._idle_since >= idle_seconds:
+                self._check_queue()
                 self._idle_since = monotonic()
         with suppress(Exception):  # The response follows the last acknowledgments.
             self._channel.call("queue_declare", self._source._queue, passive=True)
@@ -251,22 +259,31 @@ class _Subscription:
             lane.lost = True
         self._channel.close()
 
-    def _probe(self) -> None:
-        """Briefly add a consumer, which times out on a node that is frozen or cut off from its cluster.
-
-        A declaration would not do, because a cut-off leader responds to it from its own state. With
-        its low priority, the consumer gets a message only if a burst fills the prefetch meanwhile.
-        """
+    def _check_queue(self) -> None:
+        """The probe gets messages only if a burst fills the prefetch meanwhile."""
         idle_since = self._idle_since
         if 2 * sum(len(lane.deliveries) for lane in (*self._lanes, self._over_limit)) >= self._prefetch:
-            return  # It would take a waiting message, and use up its delivery limit.
+            return  # It would take waiting messages, and use up their delivery limit.
         with self._delaying_acknowledgments():
-            channel = Channel(self._channel.connection)
-            channel.call("basic_qos", prefetch_count=1)
-            channel.call("basic_consume", self._source._queue, lambda *_: None, arguments={"x-priority": -1})
-            channel.close_and_wait()  # Unlike a cancellation, this returns a message to the front.
-            if self._idle_since != idle_since:  # The broker confirms the close before it requeues.
+            self._probe()
+            if self._idle_since != idle_since:
                 self._loop.closing.wait(_REQUEUE_SECONDS)
+
+    def _probe(self) -> None:
+        """Briefly add a consumer of low priority, which needs the queue's quorum.
+
+        A declaration would not do, because a cut-off leader responds to it from its own state.
+
+        When a queue regains its quorum, it adds every consumer that was requested meanwhile, and
+        then removes the abandoned ones, oldest first. With equal priorities, a message would pass
+        through all of them, and exceed its delivery limit. A rising priority sends it to the newest.
+        """
+        channel = Channel(self._channel.connection)
+        # Taking only some of a lost subscription's messages would requeue them behind the others.
+        channel.call("basic_qos", prefetch_count=self._prefetch)
+        priority = _LOWEST_PROBE_PRIORITY + int(time() * 1000)
+        channel.call("basic_consume", self._source._queue, lambda *_: None, arguments={"x-priority": priority})
+        channel.close_and_wait()  # Unlike a cancellation, this returns messages to the front.
 
     @contextmanager
     def _delaying_acknowledgments(self) -> Generator[None, None, None]:

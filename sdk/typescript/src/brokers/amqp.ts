@@ -90,7 +90,7 @@ export class Connection extends Ending {
 }
 
 /** A timeout or a rejection. A cut-off node rejects messages for a queue of which it has no replica. */
-class Unconfirmed extends Error {}
+export class Unconfirmed extends Error {}
 
 export async function inTime<T>(request: Promise<T>): Promise<T> {
   const response = await settleBy(request.then((value) => ({ value })), performance.now() + TIMEOUT_MS);

@@ -560,6 +560,35 @@ def test_a_replay_skips_tombstones():
     assert Worker(broker.name).consumer.replay(broker.source(skip_tombstones=True)).skipped == {"unlabeled": 1}
 
 
+@pytest.mark.parametrize(
+    "own", [{}, {"partition.assignment.strategy": "cooperative-sticky"}, {"group.protocol": "consumer"}]
+)
+def test_a_worker_starts_its_partitions_after_the_coordinator_has_moved(own, monkeypatch):
+    monkeypatch.setitem(KAFKA, "bootstrap.servers", os.environ["KVONCE_TEST_MOVING_KAFKA"])
+    broker = Kafka()
+    broker.publish([b"a", b"b"])
+    worker = Worker(broker.name)
+    worker.run_until(broker.source(own), b"b")
+    assert worker.bodies() == [b"a", b"b"]
+
+
+def test_a_replay_starts_after_the_coordinator_has_moved(monkeypatch):
+    monkeypatch.setitem(KAFKA, "bootstrap.servers", os.environ["KVONCE_TEST_MOVING_KAFKA"])
+    broker = Kafka()
+    broker.publish([b"a"], to=broker.dead)
+    worker = Worker(broker.name)
+    worker.replay(broker.source(), unlabeled=True)
+    assert worker.bodies() == [b"a"]
+
+
+def test_events_that_each_fit_a_topic_do_not_fail_as_a_batch():
+    broker = Kafka(dead={"max.message.bytes": "100000"})
+    events = [kvonce.OutboxEvent(f"key-{n}", broker.dead, bytes(40_000), None, {}) for n in range(8)]
+    with KafkaPublisher(KAFKA | {"linger.ms": 500}) as publish, ThreadPoolExecutor(len(events)) as pool:
+        list(pool.map(publish, events))
+    assert len(broker.read(broker.dead)) == len(events)
+
+
 @pytest.mark.parametrize("call", ["run", "replay"])
 def test_a_denied_group_is_an_error_that_names_the_permission(call, monkeypatch):
     class Late(confluent_kafka.Consumer):

@@ -18,6 +18,7 @@ import * as legacy from "kvonce/kafka";
 import { admin, event, eventually, KAFKA, newKafka, newName, newWorker, pool, producer, untilCommitted } from "./brokers.mjs";
 
 const CONFIG = { "bootstrap.servers": KAFKA.brokers.join() };
+const MOVING = { "bootstrap.servers": process.env.KVONCE_TEST_MOVING_KAFKA };
 const ADAPTERS = [
   { ...legacy, label: "KafkaJS", config: KAFKA },
   { ...confluent, label: "Confluent", config: CONFIG },
@@ -33,9 +34,14 @@ function newPublisher(t, config) {
   return publisher;
 }
 
+async function runScript(script, input) {
+  const args = ["--expose-gc", "--input-type=module", "--eval", script, JSON.stringify(input)];
+  return (await promisify(execFile)(process.execPath, args, { timeout: 120_000, killSignal: "SIGKILL" })).stdout;
+}
+
 /** Creates topics on one of the emulated clusters. */
-async function newTopicsAt(t, address) {
-  const [name, dead, own] = [newName(), newName(), new kafkajs.Kafka({ ...KAFKA, brokers: [address] }).admin()];
+async function newTopicsAt(t, address, name = newName()) {
+  const [dead, own] = [newName(), new kafkajs.Kafka({ ...KAFKA, brokers: [address] }).admin()];
   t.after(() => own.disconnect());
   await own.createTopics({ topics: [name, dead].map((topic) => ({ topic, numPartitions: 1 })) });
   return { name, dead, size: async () => Number((await own.fetchTopicOffsets(name))[0].high) };
@@ -142,6 +148,13 @@ test("a publisher replaces a producer that has had a fatal error", async (t) => 
   await publisher.publish(event(name));
 });
 
+test("events that each fit a topic do not fail as a batch", async (t) => {
+  const { dead: topic, read } = await newKafka(1, [{ name: "max.message.bytes", value: "100000" }]);
+  const { publish } = newPublisher(t, { "linger.ms": 500 });
+  await Promise.all(Array.from({ length: 8 }, () => publish({ ...event(topic), body: Buffer.alloc(40_000) })));
+  assert.equal((await read(topic)).length, 8);
+});
+
 test("settings cannot commit an unfinished record, or turn off confirmations", async (t) => {
   const topics = await newKafka();
   const unsafe = { acks: 0, "request.required.acks": 0, "delivery.report.only.error": true, dr_cb: false };
@@ -178,11 +191,57 @@ test("a denied group stops a running consumer", async (t) => {
   await assert.rejects(newWorker("any").consumer.run(source), { code: "NOT_ALLOWED", message: /group "denied"/ });
 });
 
+test("a denial that follows records stops a running consumer", async (t) => {
+  const config = { "bootstrap.servers": process.env.KVONCE_TEST_DENYING_KAFKA };
+  const topics = await newTopicsAt(t, config["bootstrap.servers"], `revoked-${newName()}`);
+  const { publish } = newPublisher(t, config);
+  await Promise.all(Array.from({ length: 1234 }, () => publish(event(topics.name))));
+  const run = newWorker(topics.name).consumer.run(sourceWith(config, topics), { signal: AbortSignal.timeout(120_000) });
+  await assert.rejects(run, { code: "NOT_ALLOWED", message: /Topic authorization/ });
+});
+
+test("a replay starts after the coordinator has moved", async (t) => {
+  const topics = await newTopicsAt(t, MOVING["bootstrap.servers"]);
+  await newPublisher(t, MOVING).publish({ ...event(topics.dead), body: "a" });
+  const { consumer, bodies } = newWorker(topics.name);
+  await consumer.replay(sourceWith(MOVING, topics), { unlabeled: true });
+  assert.deepEqual(bodies(), ["a"]);
+});
+
 for (const [protocol, settings] of Object.entries({
   eager: { "heartbeat.interval.ms": 100 },
   cooperative: { "heartbeat.interval.ms": 100, "partition.assignment.strategy": "cooperative-sticky" },
   "server-side": { "group.protocol": "consumer" },
 })) {
+  test(`a worker starts its partitions after the coordinator has moved under ${protocol} rebalances`, async (t) => {
+    const topics = await newTopicsAt(t, MOVING["bootstrap.servers"]);
+    const [worker, { publish }] = [newWorker(topics.name), newPublisher(t, MOVING)];
+    for (const body of ["a", "b"]) await publish({ ...event(topics.name), body });
+    await worker.runUntil(sourceWith({ ...MOVING, ...settings }, topics), "b");
+    assert.deepEqual(worker.bodies(), ["a", "b"]);
+  });
+
+  test(`a process can exit while its consumer disconnects under ${protocol} rebalances`, async () => {
+    const { name, dead, publish } = await newKafka();
+    await publish(["a"]);
+    const script = `
+      import library from "@confluentinc/kafka-javascript";
+      import { SqlConsumer, SqlInbox } from "kvonce";
+      import { KafkaSource } from "kvonce/confluent-kafka";
+      import pg from "pg";
+      const [config, topic, deadLetterTopic] = JSON.parse(process.argv[1]);
+      const [{ disconnect }, stop] = [library.KafkaConsumer.prototype, new AbortController()];
+      library.KafkaConsumer.prototype.disconnect = function (done) {
+        disconnect.call(this, done);
+        console.log("exiting");
+        process.exit();
+      };
+      const options = { key: (message) => message.body, handler: () => stop.abort() };
+      const source = new KafkaSource(config, { groupId: topic, topics: [topic], deadLetterTopic });
+      await new SqlConsumer(new SqlInbox("postgres", topic), new pg.Pool(), options).run(source, { signal: stop.signal });`;
+    assert.match(await runScript(script, [{ ...CONFIG, ...settings }, name, dead]), /exiting/);
+  });
+
   test(`paused partitions move and return without a gap under ${protocol} rebalances`, async () => {
     const topics = await newKafka(2);
     const [first, second] = [0, 1].map(() => newWorker(topics.name, "sql", { key: (m) => `${m.body}`.trim() }));
@@ -238,16 +297,46 @@ test("a publisher passes over silent bootstrap servers", async (t) => {
   }
 });
 
-test("clients of a silent broker leave threads for the application", async (t) => {
+test("clients of a silent broker leave threads for the application and for other clusters", async (t) => {
   const { server, address } = await startSilentBroker(t);
   const { mock } = t.mock.method(library.Producer.prototype, "connect");
   const config = { "bootstrap.servers": address };
   const publishers = Array.from({ length: 6 }, () => new confluent.KafkaPublisher(config));
   const failures = publishers.map(({ publish }) => assert.rejects(publish(event("any"))));
   await once(server, "connection");
-  assert.equal(mock.callCount(), 2);
+  assert.equal(mock.callCount(), 1);
   await Promise.all([...failures, ...publishers.map((publisher) => publisher.close())]);
 });
+
+for (const [form, refresh] of Object.entries({
+  promise: "() => token",
+  callback: "(_, done) => void token.then((value) => done(null, value))",
+})) {
+  test(`a late OAuth token from a ${form} does not end the process, and the next one is used`, async () => {
+    const script = `
+      import { createServer } from "node:net";
+      import { once } from "node:events";
+      import { KafkaPublisher } from "kvonce/confluent-kafka";
+      const server = createServer().listen(0, "127.0.0.1");
+      await once(server, "listening");
+      let issue;
+      const token = new Promise((resolve) => (issue = resolve));
+      const { publish } = new KafkaPublisher({
+        "bootstrap.servers": "127.0.0.1:" + server.address().port,
+        "security.protocol": "sasl_plaintext",
+        "sasl.mechanism": "OAUTHBEARER",
+        oauthbearer_token_refresh_cb: ${refresh},
+      });
+      const send = () => publish({ topic: "any", key: "k", body: "" }).catch(String);
+      await send();
+      issue({ tokenValue: "token", lifetime: Date.now() + 3_600_000, principal: "worker" });
+      void send();
+      await once(server, "connection"); // librdkafka connects only once it has a token.
+      console.log("connected");
+      process.exit();`;
+    assert.match(await runScript(script, []), /connected/);
+  });
+}
 
 test("a process with more sources than threads exits when they stop, and never loads KafkaJS", async () => {
   const { name, dead } = await newKafka();
@@ -272,6 +361,5 @@ test("a process with more sources than threads exits when they stop, and never l
     gc();
     assert.doesNotMatch(Object.keys(createRequire(import.meta.url).cache).join(), /node_modules.kafkajs/);
     console.log("left", left);`;
-  const args = ["--expose-gc", "--input-type=module", "--eval", script, JSON.stringify([CONFIG, name, dead])];
-  assert.match((await promisify(execFile)(process.execPath, args, { timeout: 120_000 })).stdout, /left 0/);
+  assert.match(await runScript(script, [CONFIG, name, dead]), /left 0/);
 });

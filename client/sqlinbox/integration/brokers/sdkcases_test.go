@@ -75,6 +75,7 @@ func startServersForCases(t *testing.T) []string {
 		"KVONCE_TEST_SASL_KAFKA="+kafkadriver.User+"@"+kafka.Driver(kafkadriver.SASL).Addr,
 		"KVONCE_TEST_ELECTING_KAFKA="+kafkadriver.StartElecting(t).ListenAddrs()[0],
 		"KVONCE_TEST_DENYING_KAFKA="+kafkadriver.StartDenying(t).ListenAddrs()[0],
+		"KVONCE_TEST_MOVING_KAFKA="+kafkadriver.StartMoving(t).ListenAddrs()[0],
 		"KVONCE_TEST_RABBITMQ="+brokerserver.StartRabbitMQ(t).Addr,
 		"KVONCE_TEST_HTTP=http://"+cluster.Nodes()[0].HTTPAddress(),
 		"KVONCE_TEST_PARTITIONS="+partitionsInGo(t))

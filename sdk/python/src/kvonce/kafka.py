@@ -2,6 +2,7 @@
 
 import logging
 import re
+import time
 from collections.abc import Generator, Iterable, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import replace
@@ -19,6 +20,7 @@ from ._brokers.kafka_client import (
     Producer,
     checked,
     create,
+    has_coordinator_moved,
     headers_of,
     log_error,
     partitions_of,
@@ -222,6 +224,9 @@ def _read(reader: Any, partition: Any, end: int) -> Generator[Any, None, None]:
         record = reader.poll(1)
         if record is not None and record.error() and record.error().code() == KafkaError._PARTITION_EOF:
             return
+        if has_coordinator_moved(record):
+            time.sleep(1)
+            reader.assign([partition])
         for each in checked(record, warnings):
             if each.offset() >= end:
                 return

@@ -15,8 +15,11 @@ const SYSLOG_WARNING = 4;
 
 /** libuv has four threads. The others remain for polls, and for the application's files and DNS lookups. */
 const waitingThreads = new Limiter(2);
+/** The clients of an unreachable cluster connect again and again, and must leave a thread for other clusters. */
+const connects = new Limiter(1);
 
 type Call<T> = (done: (error: LibrdKafkaError | null | undefined, result: T) => void) => unknown;
+type TokenRefresh = (config: unknown, done: (error: unknown, token?: unknown) => void) => unknown;
 
 /** Receives the warnings and errors that librdkafka logs. */
 export type ProblemListener = (text: string) => void;
@@ -30,6 +33,11 @@ export function hasCode(error: unknown, ...names: (keyof typeof confluent.CODES.
 
 export function isDenied(error: unknown): boolean {
   return hasCode(error, "ERR_TOPIC_AUTHORIZATION_FAILED", "ERR_GROUP_AUTHORIZATION_FAILED");
+}
+
+/** If its request for the committed offsets gets this error, librdkafka never starts the assigned partitions. */
+export function hasCoordinatorMoved(error: unknown): boolean {
+  return hasCode(error, "ERR_NOT_COORDINATOR", "ERR_COORDINATOR_NOT_AVAILABLE");
 }
 
 /** Some of the library's errors are plain objects. */
@@ -47,21 +55,42 @@ export function call<T>(start: Call<T>): Promise<T> {
 }
 
 /** Makes a call that occupies a thread until a broker responds. The signal cancels it only before it starts. */
-export async function callBroker<T>(start: Call<T>, signal?: AbortSignal): Promise<T> {
-  if (signal?.aborted || !(await waitingThreads.acquire(Infinity, signal))) throw new Error("the client is closed");
+export function callBroker<T>(start: Call<T>, signal?: AbortSignal): Promise<T> {
+  return withSlot(waitingThreads, () => call(start), signal);
+}
+
+async function withSlot<T>(limiter: Limiter, work: () => Promise<T>, signal?: AbortSignal): Promise<T> {
+  if (signal?.aborted || !(await limiter.acquire(Infinity, signal))) throw new Error("the client is closed");
   try {
-    return await call(start);
+    return await work();
   } finally {
-    waitingThreads.release();
+    limiter.release();
   }
 }
 
 export function create<T>(Client: new (settings: object) => T, settings: Settings): T {
+  const refresh = settings.oauthbearer_token_refresh_cb;
+  const oauth = typeof refresh === "function" && { oauthbearer_token_refresh_cb: dropLateTokens(refresh as TokenRefresh) };
   try {
-    return new Client(settings);
+    return new Client({ ...settings, ...oauth });
   } catch (error) {
     throw rejectedSettings(error);
   }
+}
+
+/** The library throws if a result arrives after its client has disconnected, which would end the process. */
+function dropLateTokens(refresh: TokenRefresh): TokenRefresh {
+  return (config, done) => {
+    const forward = (error: unknown, token?: unknown): void => {
+      try {
+        done(error, token);
+      } catch {
+        // The next client requests its own token.
+      }
+    };
+    const result = refresh(config, forward) as Partial<PromiseLike<unknown>> | undefined;
+    result?.then?.(forward.bind(undefined, null), forward);
+  };
 }
 
 /** The library's errors have only a code, so the reason for a failure comes from its log. */
@@ -73,8 +102,9 @@ export async function connect(client: Producer | KafkaConsumer, report?: Problem
     report?.(text);
   });
   (client as EventEmitter).on("connection.failure", () => (seen.isCreated = true));
+  const start: Call<unknown> = (done) => client.connect({ allTopics: false, timeout: CONNECT_MS }, done);
   try {
-    await callBroker((done) => client.connect({ allTopics: false, timeout: CONNECT_MS }, done), signal);
+    await withSlot(connects, () => callBroker(start, signal), signal);
   } catch (cause) {
     if (signal?.aborted) throw cause;
     if (!seen.isCreated) throw rejectedSettings(cause);

@@ -71,6 +71,7 @@ declare module "@confluentinc/kafka-javascript" {
 
   export class KafkaConsumer extends Client {
     assign(partitions: TopicPartition[]): this;
+    assignments(): TopicPartition[];
     commit(offsets: TopicPartitionOffset[]): this;
     committed(timeoutMs: number, done: Callback<TopicPartitionOffset[]>): this;
     consume(limit: number, done: Callback<Message[]>): void;
@@ -81,7 +82,9 @@ declare module "@confluentinc/kafka-javascript" {
     resume(partitions: TopicPartition[]): unknown;
     setDefaultConsumeTimeout(ms: number): void;
     subscribe(topics: string[]): this;
+    subscription(): string[];
     unassign(): this;
+    unsubscribe(): this;
   }
 
   export interface IAdminClient {

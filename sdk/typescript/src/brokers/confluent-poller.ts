@@ -6,10 +6,10 @@ import confluent, { type KafkaConsumer, type LibrdKafkaError, type Message } fro
 import type { TopicPartition, TopicPartitionOffset } from "@confluentinc/kafka-javascript";
 
 import { describe } from "../consumer/message.js";
-import { call, callBroker, connect, create, hasCode, isDenied, type ProblemListener } from "./confluent-client.js";
+import { call, callBroker, connect, create, hasCode, hasCoordinatorMoved, isDenied } from "./confluent-client.js";
+import { type ProblemListener, REQUEST_MS } from "./confluent-client.js";
 import type { Settings } from "./confluent-settings.js";
 
-const MAX_RECORDS = 500;
 const IDLE_MS = 10;
 
 interface Rebalance {
@@ -38,14 +38,14 @@ export class Poller {
   #isClosing = false;
 
   constructor(
-    settings: Settings,
+    private readonly settings: Settings,
     private readonly report: ProblemListener,
   ) {
     const callbacks = { rebalance_cb: this.#onRebalance.bind(this) };
     this.client = create(confluent.KafkaConsumer, { ...settings, ...callbacks }) as KafkaConsumer & Cooperative;
     this.client.setDefaultConsumeTimeout(0);
     this.client.on("offset.commit", this.#onCommit.bind(this));
-    // A poll that has records discards the error that follows them.
+    // A poll's error lacks the reason.
     this.client.on("event.log", ({ fac, message }: { fac: string; message: string }) => {
       if (fac === "FATAL") this.#fatal = new Error(message);
     });
@@ -58,7 +58,7 @@ export class Poller {
   /** Throws only the errors from which librdkafka does not recover. */
   async poll(): Promise<Message[]> {
     const records = await this.#consume().catch((error: unknown) => {
-      if (isDenied(error) || hasCode(error, "ERR__FATAL")) throw this.#fatal ?? error;
+      if (isDenied(error) || hasCoordinatorMoved(error) || hasCode(error, "ERR__FATAL")) throw this.#fatal ?? error;
       this.report(describe(error));
       return [];
     });
@@ -99,23 +99,40 @@ export class Poller {
     void Promise.allSettled([lastCommits]).then(() => {
       ended.abort();
     });
-    do {
-      await this.#consume().catch(() => undefined);
-      await setImmediate(); // delivers the poll's events
-      await this.rebalance().catch(() => undefined);
-    } while (!ended.signal.aborted);
+    await this.#discardUntil(() => ended.signal.aborted);
+    await this.#leave().catch(() => undefined);
     this.#isClosing = true;
     await callBroker((done) => this.client.disconnect(done));
     await lastCommits;
   }
 
+  /**
+   * A disconnect that revokes partitions waits for the event loop, so `process.exit` would deadlock with it.
+   * A static member keeps that risk, because it would otherwise lose its place in the group.
+   */
+  async #leave(): Promise<void> {
+    if (this.settings["group.instance.id"] || this.client.subscription().length === 0) return;
+    this.client.unsubscribe();
+    const deadline = performance.now() + REQUEST_MS;
+    await this.#discardUntil(() => this.client.assignments().length === 0 || performance.now() > deadline);
+  }
+
+  async #discardUntil(isDone: () => boolean): Promise<void> {
+    do {
+      await this.#consume().catch(() => undefined);
+      await setImmediate(); // delivers the poll's events
+      await this.rebalance().catch(() => undefined);
+    } while (!isDone());
+  }
+
+  /** Takes one record, because the library discards an error that follows records, and some are not repeated. */
   async #consume(): Promise<Message[]> {
     if (this.#isDrained) await setTimeout(IDLE_MS);
     this.#isDrained = true;
     const records = await call<Message[]>((done) => {
-      this.client.consume(MAX_RECORDS, done);
+      this.client.consume(1, done);
     });
-    this.#isDrained = records.length < MAX_RECORDS;
+    this.#isDrained = records.length === 0;
     return records;
   }
 

@@ -1,8 +1,11 @@
 // Reads a dead-letter topic once with Confluent's client, and stores the progress in the offsets of a group.
 
-import type { TopicPartition } from "@confluentinc/kafka-javascript";
+import { setTimeout } from "node:timers/promises";
 
-import { callBroker, REQUEST_MS } from "./confluent-client.js";
+import type { Message, TopicPartition } from "@confluentinc/kafka-javascript";
+
+import { describe } from "../consumer/message.js";
+import { callBroker, hasCoordinatorMoved, REQUEST_MS } from "./confluent-client.js";
 import { Poller } from "./confluent-poller.js";
 import { toRecord } from "./confluent-record.js";
 import type { Settings } from "./confluent-settings.js";
@@ -10,6 +13,7 @@ import { ReplayProgress } from "./kafka-progress.js";
 import type { Entry } from "./kafka-record.js";
 
 const SILENCE_MS = 60_000;
+const RETRY_MS = 1000;
 
 export class Reader {
   readonly #poller: Poller;
@@ -44,16 +48,29 @@ export class Reader {
   async *#readUntil(ends: Map<number, number>): AsyncGenerator<Entry> {
     const [{ client }, { topic }, unread] = [this.#poller, this, new Set(ends.keys())];
     client.on("partition.eof", ({ partition }: TopicPartition) => unread.delete(partition));
-    client.assign([...unread].map((partition) => ({ topic, partition })));
+    const assignment = [...unread].map((partition) => ({ topic, partition }));
+    client.assign(assignment);
     for (let deadline = performance.now() + SILENCE_MS; unread.size > 0; ) {
       if (performance.now() > deadline) throw new Error(`cannot read the topic "${topic}": ${this.#problem}`);
-      for (const message of await this.#poller.poll()) {
+      for (const message of await this.#poll(assignment)) {
         const { partition, offset } = message;
         if (offset < (ends.get(partition) ?? 0)) {
           yield this.#progress.entry(partition, toRecord(message));
           deadline = performance.now() + SILENCE_MS;
         } else unread.delete(partition);
       }
+    }
+  }
+
+  async #poll(assignment: TopicPartition[]): Promise<Message[]> {
+    try {
+      return await this.#poller.poll();
+    } catch (error) {
+      if (!hasCoordinatorMoved(error)) throw error;
+      this.#problem = describe(error);
+      await setTimeout(RETRY_MS);
+      this.#poller.client.assign(assignment); // One request has all offsets, so no partition has started.
+      return [];
     }
   }
 

@@ -22,6 +22,7 @@ const FORCED = {
 const PRODUCER_DEFAULTS = {
   partitioner: "murmur2_random", // as in Go, Java and KafkaJS
   "linger.ms": 1,
+  "batch.size": 16_384, // as in Java; a topic's size limit applies to whole batches
   "delivery.timeout.ms": 15_000, // below the relay's publishTimeoutMs
   "message.max.bytes": 1_000_000_000, // The topic has the limit that matters.
   "topic.metadata.propagation.max.ms": 2000,

@@ -82,10 +82,9 @@ export class TopicWatch {
 
   /** Returns whether Kafka has confirmed that no topic has changed. */
   async check(): Promise<boolean> {
-    const start = performance.now();
     try {
       this.#compare(await this.admin.find([...this.#ids.keys()]));
-      [this.#isFailing, this.#freshUntil] = [false, start + FRESH_MS];
+      [this.#isFailing, this.#freshUntil] = [false, performance.now() + FRESH_MS];
       return !this.change;
     } catch (error) {
       this.#isFailing = true;

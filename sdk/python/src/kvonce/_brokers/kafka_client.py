@@ -19,11 +19,13 @@ from .kafka_record import Headers, Record, check_cleanup_policy, warn_of_missing
 REQUEST_SECONDS = 10
 _DELETED = (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError._UNKNOWN_TOPIC, KafkaError._UNKNOWN_PARTITION)
 _DENIED = (KafkaError.TOPIC_AUTHORIZATION_FAILED, KafkaError.GROUP_AUTHORIZATION_FAILED)
+_MOVED = (KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE)
 _UNSUPPORTED = (KafkaError._UNSUPPORTED_FEATURE, KafkaError.UNSUPPORTED_VERSION)
 _NO_TOPIC_ID = str(confluent_kafka.Uuid(0, 0))
 _PRODUCER_DEFAULTS = {
     "partitioner": "murmur2_random",  # as in Go and Java
     "linger.ms": 1,
+    "batch.size": 16_384,  # as in Java; a topic's size limit applies to whole batches
     "allow.auto.create.topics": False,
     "delivery.timeout.ms": 15_000,  # below the relay's publish_timeout
     "message.max.bytes": 1_000_000_000,  # The topic has the limit that matters.
@@ -172,6 +174,11 @@ def checked(record: Any, warnings: Throttle) -> list[Any]:
         raise KafkaException(error)
     log_error(warnings, error)
     return []
+
+
+def has_coordinator_moved(event: Any) -> bool:
+    """If its request for the committed offsets gets this error, librdkafka never starts the assigned partitions."""
+    return event is not None and (error := event.error()) is not None and error.code() in _MOVED
 
 
 def _is_missing(error: BaseException | None) -> bool:

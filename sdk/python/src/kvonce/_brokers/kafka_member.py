@@ -13,7 +13,7 @@ from .._consumer.loop import Delivery, Lane, Loop
 from .._consumer_message import dead_letter
 from .._errors import invalid
 from .._sql.tables import misconfigured
-from .kafka_client import REQUEST_SECONDS, Admin, checked, headers_of, to_record
+from .kafka_client import REQUEST_SECONDS, Admin, checked, has_coordinator_moved, headers_of, to_record
 
 _log = logging.getLogger("kvonce")
 _COMMIT_SECONDS = 1.0
@@ -54,14 +54,14 @@ class Member:
 
     def run(self, consumer: Any, topic_ids: dict[str, str]) -> None:
         self._topic_ids = topic_ids
-        consumer.subscribe(self._topics, on_revoke=self._on_revoke, on_lost=self._on_lost)
+        self._subscribe(consumer)
         commit_at = resume_at = 0.0
         renew_at = time.monotonic() + _RENEW_SECONDS
         try:
             while not self._loop.closing.is_set():
                 if self._recreated:
                     raise misconfigured("a Kafka topic has been deleted and created again; restart to read all of it")
-                if (record := checked(consumer.poll(0.02), self._loop.warnings)) and self._may_apply(record[0]):
+                if (record := self._poll(consumer)) and self._may_apply(record[0]):
                     self._add(consumer, record[0])
                 if (now := time.monotonic()) >= resume_at:
                     resume_at = now + 0.02
@@ -83,6 +83,15 @@ class Member:
             self._has_unchecked_commit = True
             if not (error or each.error) and (partition := self._partitions.get((each.topic, each.partition))):
                 partition.committed = each.offset
+
+    def _subscribe(self, consumer: Any) -> None:
+        consumer.subscribe(self._topics, on_revoke=self._on_revoke, on_lost=self._on_lost)
+
+    def _poll(self, consumer: Any) -> list[Any]:
+        if has_coordinator_moved(event := consumer.poll(0.02)):
+            consumer.unsubscribe()
+            self._subscribe(consumer)
+        return checked(event, self._loop.warnings)
 
     def _check_topics(self) -> None:
         """librdkafka continues at its old offsets in a new topic of the same name, and skips its first records."""

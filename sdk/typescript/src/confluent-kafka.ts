@@ -67,7 +67,8 @@ export class KafkaSource extends Source {
       yield* toLetters(reader.read(partitions), this.#options);
     } catch (error) {
       throwIfLasting(error, groupId, false);
-      throw error;
+      if (!hasCode(error, "ERR__TIMED_OUT")) throw error;
+      throw new Error("a Kafka broker has not responded in time; run the replay again", { cause: error });
     }
   }
 
@@ -126,8 +127,8 @@ export class KafkaPublisher {
     this.#producer = new Producer(settings);
   }
 
-  readonly publish: Publisher = async (event) => {
-    await this.#producer.send(event.topic, eventRecord(event));
+  readonly publish: Publisher = async (event, signal) => {
+    await this.#producer.sendUntil(event.topic, eventRecord(event), signal);
   };
 
   /** Call this after the relay has returned. */

@@ -281,6 +281,32 @@ test("records are applied but not committed while topic IDs are unavailable", as
   });
 });
 
+test("an aborted publish names the last real warning", async (t) => {
+  const [{ name }, timeout] = [await newKafka(), new AbortController()];
+  const { publish } = newPublisher(t, { "linger.ms": 10_000 });
+  const { mock } = t.mock.method(library.Producer.prototype, "produce");
+  const result = publish(event(name), timeout.signal);
+  await eventually(() => mock.callCount() > 0);
+  for (const message of ["SASL authentication error", "Local: Broker handle destroyed without termination: retrying"]) {
+    mock.calls[0].this.emit("event.log", { severity: 4, message });
+  }
+  timeout.abort();
+  await assert.rejects(result, /last warning: SASL authentication error/);
+});
+
+test("a broker that closes each connection, as a TLS port does, names security.protocol", async (t) => {
+  const { server, address } = await startSilentBroker(t);
+  server.on("connection", (socket) => socket.on("data", () => socket.end()));
+  await assert.rejects(newPublisher(t, { "bootstrap.servers": address }).publish(event("any")), /security\.protocol/);
+});
+
+test("a replay that times out names the remedy", async (t) => {
+  const { name, source } = await newKafka();
+  const error = { code: library.CODES.ERRORS.ERR__TIMED_OUT, message: "Local: Timed out" };
+  t.mock.method(library.KafkaConsumer.prototype, "queryWatermarkOffsets", (...args) => args.at(-1)(error));
+  await assert.rejects(newWorker(name).consumer.replay(source()), /run the replay again/);
+});
+
 async function startSilentBroker(t) {
   const server = createServer((socket) => socket.on("error", String).resume()).listen(0, "127.0.0.1");
   t.after(() => server.close());

@@ -21,6 +21,12 @@ const connects = new Limiter(1);
 type Call<T> = (done: (error: LibrdKafkaError | null | undefined, result: T) => void) => unknown;
 type TokenRefresh = (config: unknown, done: (error: unknown, token?: unknown) => void) => unknown;
 
+interface LogEntry {
+  severity: number;
+  fac: string;
+  message: string;
+}
+
 /** Receives the warnings and errors that librdkafka logs. */
 export type ProblemListener = (text: string) => void;
 
@@ -109,19 +115,26 @@ export async function connect(client: Producer | KafkaConsumer, report?: Problem
     if (signal?.aborted) throw cause;
     if (!seen.isCreated) throw rejectedSettings(cause);
     if (seen.badLogin) throw new LoginError(seen.badLogin);
-    throw new Error(`cannot connect to Kafka: ${seen.problem || "no broker has responded"}`, { cause });
+    const reason = seen.problem || "no broker has responded; check bootstrap.servers and security.protocol";
+    throw new Error(`cannot connect to Kafka: ${reason}`, { cause });
   }
 }
 
 function onProblem(client: EventEmitter, report: ProblemListener): void {
-  client.on("event.log", ({ severity, fac, message }: { severity: number; fac: string; message: string }) => {
-    // All clients get the same settings, and each would warn of those that it does not use.
-    if (severity <= SYSLOG_WARNING && fac !== "CONFWARN") report(message.replace(/^\[thrd:.*?\]: /, ""));
+  client.on("event.log", (entry: LogEntry) => {
+    if (isProblem(entry)) report(entry.message.replace(/^\[thrd:.*?\]: /, ""));
   });
   // Without this listener, a failure to refresh an OAuth token would end the process.
   client.on("error", (error: unknown) => {
     report(describe(error));
   });
+}
+
+function isProblem({ severity, fac, message }: LogEntry): boolean {
+  // All clients get the same settings, and each would warn of those that it does not use.
+  if (fac === "CONFWARN") return false;
+  // A healthy start closes the connection to the bootstrap server, which may have a request in flight.
+  return severity <= SYSLOG_WARNING && !message.includes("Broker handle destroyed");
 }
 
 function rejectedSettings(error: unknown): Error {

@@ -3,6 +3,7 @@
 import type { LibrdKafkaError, Producer as Client } from "@confluentinc/kafka-javascript";
 
 import { invalid } from "../core/errors.js";
+import { settleBy } from "../core/timing.js";
 import { Connection, hasCode, type ProblemListener, toError } from "./confluent-client.js";
 import { toHeaderList, toSendable } from "./confluent-record.js";
 import type { Settings } from "./confluent-settings.js";
@@ -33,6 +34,12 @@ export class Producer {
     await this.#connection.open();
   }
 
+  /** While no broker is connected, librdkafka's own timeout can come after the signal. */
+  async sendUntil(topic: string, record: NewRecord, signal: AbortSignal | undefined): Promise<void> {
+    const confirmed = this.send(topic, record).then(() => true);
+    if (!(await settleBy(confirmed, Infinity, signal))) throw this.#timeout();
+  }
+
   async send(topic: string, { key, value, headers }: NewRecord): Promise<void> {
     if (this.#connection.closing.aborted) throw invalid("the publisher is closed");
     const client = await this.#connection.open();
@@ -44,13 +51,16 @@ export class Producer {
       if (failure) throw failure;
     } catch (error) {
       if (hasCode(error, "ERR__FATAL")) this.#connection.discard(client); // It would reject every record.
-      if (!hasCode(error, "ERR__MSG_TIMED_OUT")) throw error;
-      throw new Error(`Kafka has not confirmed the record (last warning: ${this.#lastProblem})`, { cause: error });
+      throw hasCode(error, "ERR__MSG_TIMED_OUT") ? this.#timeout({ cause: error }) : error;
     }
   }
 
   close(): Promise<void> {
     return this.#connection.close();
+  }
+
+  #timeout(options?: ErrorOptions): Error {
+    return new Error(`Kafka has not confirmed the record (last warning: ${this.#lastProblem})`, options);
   }
 
   #listen(client: Client): void {

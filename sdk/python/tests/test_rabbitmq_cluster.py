@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pika
 import pytest
-from kvonce import rabbitmq
+from kvonce import KvonceError, rabbitmq
 from kvonce._brokers import amqp
 
 URLS = ["amqp://a", "amqp://b", "amqp://c"]
@@ -157,3 +157,11 @@ def test_abandoned_consumers_have_rising_priorities(cluster: Cluster) -> None:
     probes = [each for each in cluster.priorities if each]
     assert probes == sorted(set(probes))
     assert probes[-1] < 0
+
+
+def test_urls_that_were_split_at_commas(cluster: Cluster) -> None:
+    brokers = amqp.Brokers(["amqp://a/ ", " amqp://b"])
+    assert [brokers.connect().node.virtual_host for _ in range(2)] == ["/", "/"]
+    assert cluster.dialed == "ab"
+    with pytest.raises(KvonceError, match="empty URL"):
+        amqp.Brokers(["amqp://a", " "])

@@ -147,3 +147,10 @@ test("an idle consumer leaves a cut-off node", async (t) => {
   await stop();
   assert.equal(cluster.dialed, "abc");
 });
+
+test("spaces around a URL are ignored", async (t) => {
+  new Cluster(t);
+  const publisher = new RabbitPublisher({ url: [" amqp://a/ "], exchange: "" });
+  await publisher.publish({ key: "k", topic: "orders", headers: {}, body: "" });
+  assert.equal(amqplib.connect.mock.calls[0].arguments[0], "amqp://a/");
+});

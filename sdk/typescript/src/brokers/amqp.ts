@@ -28,7 +28,7 @@ export class Brokers {
   #next = 0;
 
   constructor({ url, socketOptions }: RabbitConnection) {
-    this.#urls = [url].flat();
+    this.#urls = [url].flat().map((each) => (typeof each === "string" ? each.trim() : each));
     const isValid = (each: unknown) =>
       typeof each === "string" ? /^amqps?:\/\//.test(each) && URL.canParse(each) : Boolean(each);
     if (this.#urls.length === 0 || !this.#urls.every(isValid)) throw invalid("url must be an amqp:// or amqps:// URL");

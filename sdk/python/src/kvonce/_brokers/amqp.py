@@ -28,6 +28,9 @@ class Brokers:
 
     def __init__(self, parameters: Parameters) -> None:
         given = parameters if isinstance(parameters, list | tuple) else [parameters]
+        given = [each.strip() if isinstance(each, str) else each for each in given]
+        if len(given) > 1 and "" in given:  # pika would take it for localhost.
+            raise invalid("the list has an empty URL; check for a stray comma")
         try:
             nodes = [pika.URLParameters(each) if isinstance(each, str) else each for each in given]
         except Exception as error:  # The error may quote the password.

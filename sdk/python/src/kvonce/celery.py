@@ -224,7 +224,8 @@ class _Runner:
             except NoResponseError as error:  # Requeuing it throughout an alarm would reach a delivery limit.
                 text = "consumer %r: the task %r stays in this worker, because its retry is not confirmed: %s"
                 _log.error(text, self.consumer.name, task.name, error)
-            sleep(min(delay, pause))
+            with suppress(SoftTimeLimitExceeded):
+                sleep(min(delay, pause))
             delay, pause = delay - pause, min(2 * pause, _MAX_PAUSE)  # A slow broker may store each copy.
 
     def _put_dead_letter(self, task: Any, value: object, decision: Decision, connection: Any) -> None:

@@ -10,9 +10,10 @@ from unittest.mock import Mock
 from urllib.parse import urlsplit
 
 import celery
+import kombu
 import kvonce
 import pytest
-from celery.exceptions import Retry
+from celery.exceptions import Retry, SoftTimeLimitExceeded
 from celery_cases import DEAD, REJECTED, SETTINGS, deliver, eventually, take
 from celery_debits import consumer
 from kvonce.celery import DeadTaskError, consumer_task
@@ -44,6 +45,11 @@ class Node:
         with suppress(OSError):
             while (data := source.recv(65536)) and self.awake.wait():
                 target.sendall(data)
+
+    def freeze(self, fault):
+        self.awake.clear()
+        if fault == "alarm":
+            self.clients[-1].sendall(BLOCKED)
 
     def disconnect(self):
         for client in self.clients:
@@ -79,14 +85,9 @@ def outcome(task, key):
     return type(start(task, key).exception(timeout=60))
 
 
-@pytest.mark.parametrize("was_connected", [True, False])
-def test_a_retry_leaves_a_silent_node(node, was_connected):
-    task = new_task(node.url, URL.geturl())
-    if was_connected:
-        assert outcome(task, "first") is Retry
+def test_a_first_retry_skips_a_silent_node(node):
     node.awake.clear()
-    assert outcome(task, "moves") is Retry
-    assert {"id": "moves"} in [message.payload[0][0] for message in take(REJECTED)]
+    assert outcome(new_task(node.url, URL.geturl()), "skips") is Retry
 
 
 def test_a_task_is_retried_if_its_dead_letter_is_not_confirmed(node):
@@ -120,10 +121,8 @@ def test_a_long_backoff_returns_to_the_broker_after_a_timeout(node, monkeypatch)
 def test_a_task_stays_in_the_worker_while_nothing_is_confirmed(node, caplog, fault):
     task = new_task(node.url)
     assert outcome(task, "first") is Retry
-    node.awake.clear()
+    node.freeze(fault)
     connections = len(node.clients)
-    if fault == "alarm":
-        node.clients[-1].sendall(BLOCKED)
     caplog.clear()
     running = start(task, celery.uuid())
     eventually(lambda: caplog.text.count("stays in this worker") >= 2)
@@ -134,6 +133,22 @@ def test_a_task_stays_in_the_worker_while_nothing_is_confirmed(node, caplog, fau
     consumer._handler.side_effect = kvonce.RetryLater()
     node.awake.set()
     assert outcome(task, "last") is Retry
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_retry_leaves_a_node_that_stays_frozen(node, monkeypatch, fault):
+    monkeypatch.setattr("kvonce._brokers.celery_sender._ALARM_PATIENCE", 1)
+    task = new_task(node.url, URL.geturl())
+    assert outcome(task, "first") is Retry
+    node.freeze(fault)
+    assert outcome(task, "moves") is Retry
+    assert {"id": "moves"} in [message.payload[0][0] for message in take(REJECTED)]
+
+
+def test_a_soft_time_limit_does_not_requeue_an_unconfirmed_task(node, monkeypatch):
+    monkeypatch.setattr(kombu.Producer, "publish", Mock(side_effect=[SoftTimeLimitExceeded(), None]))
+    monkeypatch.setattr("kvonce.celery.sleep", Mock(side_effect=SoftTimeLimitExceeded))
+    assert outcome(new_task(node.url), "limited") is Retry
 
 
 def test_an_eager_retry_needs_no_broker(node):

@@ -7,9 +7,13 @@ import os
 import threading
 from collections.abc import Callable, Iterator
 from functools import cache
+from time import monotonic
 from typing import Any
 
 TIMEOUT = 10.0
+_ALARM_PATIENCE = 30.0
+_MAX_ALARM_PATIENCE = 600.0
+_TIMEOUTS = ("TimeoutError", "SoftTimeLimitExceeded")  # by name, because Redis has its own class
 _MAX_CAUSES = 10
 
 
@@ -36,11 +40,26 @@ def send(app: Any, publish: Callable[[Any], object]) -> Any:
     return _sender(app, os.getpid()).send(publish)
 
 
+class _Alarm:
+    """A new connection would be blocked too, and hold another copy. But a frozen node never ends its alarm."""
+
+    def __init__(self) -> None:
+        self.patience = _ALARM_PATIENCE
+        self.deadline = 0.0
+
+    def begin(self, _reason: str) -> None:
+        self.deadline = monotonic() + self.patience
+        self.patience = min(2 * self.patience, _MAX_ALARM_PATIENCE)
+
+    def end(self) -> None:
+        self.deadline = 0.0
+
+
 class _Sender:
     def __init__(self, app: Any) -> None:
         self._lock = threading.Lock()
-        self._alarm = alarm = threading.Event()
-        self._connection = new_connection(app, on_blocked=lambda _: alarm.set(), on_unblocked=alarm.clear)
+        self._alarm = alarm = _Alarm()
+        self._connection = new_connection(app, on_blocked=alarm.begin, on_unblocked=alarm.end)
 
     def send(self, publish: Callable[[Any], object]) -> object:
         if not self._lock.acquire(timeout=TIMEOUT):
@@ -62,23 +81,25 @@ class _Sender:
 
     def _attempt(self, publish: Callable[[Any], object]) -> object:
         try:
-            if self._alarm.is_set():  # A new connection would be blocked too, and hold another copy.
+            if self._alarm.deadline:
                 self._connection.drain_events(timeout=TIMEOUT)
                 self._disconnect()
-            return publish(open_connection(self._connection))
+            result = publish(open_connection(self._connection))
         except BaseException as error:
-            timed_out = any(type(each).__name__ == "TimeoutError" for each in _causes(error))  # Redis has its own.
-            if timed_out and self._alarm.is_set():
+            timed_out = any(type(each).__name__ in _TIMEOUTS for each in _causes(error))
+            if timed_out and monotonic() < self._alarm.deadline:
                 raise NoResponseError("the broker blocks publishers; check its memory and disk alarms") from error
             self._disconnect()
             if timed_out and isinstance(error, Exception):
                 self._connection.maybe_switch_next()
                 raise NoResponseError("the broker has not responded in time") from error
             raise
+        self._alarm.patience = _ALARM_PATIENCE
+        return result
 
     def _disconnect(self) -> None:
         self._connection.collect()  # Closing it would wait for a response.
-        self._alarm.clear()
+        self._alarm.end()
 
 
 @cache

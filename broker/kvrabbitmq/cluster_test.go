@@ -3,6 +3,7 @@ package kvrabbitmq
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -121,24 +122,31 @@ func TestSourceLeavesACutOffNode(t *testing.T) {
 	})
 }
 
-// When the majority returns, abandoned consumers of equal priority would get each message in turn.
-func TestAbandonedConsumersHaveRisingPriorities(t *testing.T) {
+func TestIdleSourceAddsNoConsumer(t *testing.T) {
+	for name, checks := range map[string]int{"accepted": 5, "refused": 1} {
+		onFakeCluster(t, name, func(t *testing.T, c *fakeCluster) {
+			c[1].refusesChecks.Store(name == "refused")
+			_, err := c.source(t, "dead").Receive(within(t, 59*time.Second), 1)
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+			require.EqualValues(t, 1, c[1].consumers.Load())
+			require.EqualValues(t, checks, c[1].checks.Load())
+			require.EqualValues(t, 2, c.connections())
+		})
+	}
 	onFakeCluster(t, "no majority", func(t *testing.T, c *fakeCluster) {
-		source, unanswered := c.source(t, "dead"), make(chan int64, 100)
+		source := c.source(t, "dead")
+		var log strings.Builder
+		source.logger = slog.New(slog.NewTextHandler(&log, nil))
 		for node := range c {
-			c[node].unanswered = func(priority int64) { unanswered <- priority }
 			c[node].cutOff.Store(true)
 			time.AfterFunc(10*time.Minute, func() { c[node].cutOff.Store(false) })
 		}
 		_, err := source.Receive(within(t, 11*time.Minute), 1)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.NoError(t, source.subscription.alive.Err())
-		var priorities []int64
-		for len(unanswered) > 0 {
-			priorities = append(priorities, <-unanswered)
-		}
-		require.NotEmpty(t, priorities)
-		require.IsIncreasing(t, append(priorities, 0))
+		require.EqualValues(t, 2, c[0].consumers.Load()+c[1].consumers.Load()+c[2].consumers.Load())
+		firstWarning, _, _ := strings.Cut(log.String(), "\n")
+		require.Contains(t, firstWarning, "majority")
 	})
 }
 

@@ -1,7 +1,6 @@
 package kvrabbitmq
 
 import (
-	"bytes"
 	"encoding/binary"
 	"io"
 	"net"
@@ -20,18 +19,20 @@ const (
 	channelOpen, channelClose          = 20<<16 | 10, 20<<16 | 40
 	queueDeclare, confirmSelect        = 50<<16 | 10, 85<<16 | 10
 	basicQos, basicConsume             = 60<<16 | 10, 60<<16 | 20
+	queueUnbind                        = 50<<16 | 50
 	basicPublish                       = 60<<16 | 40
 	basicReturn, basicAck, basicNack   = 60<<16 | 50, 60<<16 | 80, 60<<16 | 120
 	methodFrame, headerFrame, frameEnd = 1, 2, 0xCE
+	noWaitFlag                         = 1 << 4
 )
 
 // fakeNode speaks enough AMQP to imitate a node's faults on virtual time. The queue "silent" never
 // confirms, and the routing key "unbound" reaches no queue.
 type fakeNode struct {
 	cutOff, rejects, alarm, frozen atomic.Bool
-	subscribed                     atomic.Bool
+	subscribed, refusesChecks      atomic.Bool
 	connections                    atomic.Int64
-	unanswered                     func(priority int64) // reports a consumer that a cut-off node was asked to add
+	consumers, checks              atomic.Int64 // count requests, even those without a response
 }
 
 type fakeCluster [3]fakeNode
@@ -93,18 +94,31 @@ func (c *fakeConnection) respond(channel uint16, method uint32, fields []byte) {
 		basicQos: 0,
 	}
 	switch size, isEmpty := emptyResponses[method]; {
+	case method == queueDeclare && fields[3+fields[2]]&noWaitFlag != 0:
 	case isEmpty:
 		c.send(channel, method+1, zeros(size))
 	case method == connectionStart+1:
 		c.send(0, connectionTune, zeros(8))
-	case method == basicConsume && !c.node.cutOff.Load():
-		c.node.subscribed.Store(true)
-		c.send(channel, method+1, zeros(1))
-	case method == basicConsume && c.node.unanswered != nil:
-		c.node.unanswered(consumerPriority(fields))
+	case method == basicConsume:
+		c.node.consumers.Add(1)
+		if !c.node.cutOff.Load() {
+			c.node.subscribed.Store(true)
+			c.send(channel, method+1, zeros(1))
+		}
+	case method == queueUnbind:
+		c.unbind(channel)
 	case method == basicPublish:
 		end := 4 + fields[3]
 		c.publish(channel, string(fields[4:end]), fields[end]&1 != 0)
+	}
+}
+
+func (c *fakeConnection) unbind(channel uint16) {
+	c.node.checks.Add(1)
+	if c.node.refusesChecks.Load() {
+		c.send(channel, channelClose, string(binary.BigEndian.AppendUint16(nil, amqp.AccessRefused))+zeros(5))
+	} else if !c.node.cutOff.Load() {
+		c.send(channel, queueUnbind+1, "")
 	}
 }
 
@@ -138,14 +152,6 @@ func (c *fakeConnection) write(kind byte, channel uint16, payload []byte) {
 	}
 	frame := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint16([]byte{kind}, channel), uint32(len(payload)))
 	_, _ = c.Write(append(append(frame, payload...), frameEnd)) // The next read fails too.
-}
-
-func consumerPriority(fields []byte) int64 {
-	_, value, _ := bytes.Cut(fields, []byte("x-priority"))
-	if value[0] == 'I' {
-		return int64(int32(binary.BigEndian.Uint32(value[1:])))
-	}
-	return int64(binary.BigEndian.Uint64(value[1:]))
 }
 
 func zeros(count int) string { return strings.Repeat("\x00", count) }

@@ -40,7 +40,6 @@ func (s *subscription) screen(ctx context.Context, deliveries <-chan amqp.Delive
 
 // route passes a message on, and reports whether it is over the limit.
 func (s *subscription) route(message *amqp.Delivery, overLimit chan<- *amqp.Delivery) bool {
-	s.unacked.Add(1)
 	target := overLimit
 	if s.config.checkRedeliveries(*message) == nil {
 		target = s.ready
@@ -102,7 +101,7 @@ func (s *subscription) deadLetter(batch []failedMessage) error {
 		for i, err := range s.deadLetters.store(s.alive, batch[:size]...) {
 			if err != nil {
 				unstored, cause = append(unstored, batch[i]), err
-			} else if err := s.ack(batch[i].message); err != nil {
+			} else if err := s.channel.Ack(batch[i].message.DeliveryTag, false); err != nil {
 				return err
 			}
 		}

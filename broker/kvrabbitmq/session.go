@@ -18,7 +18,7 @@ const (
 	// requestTimeout is needed because the AMQP library has none, and a broker that cannot serve a
 	// request may still send heartbeats.
 	requestTimeout = time.Minute
-	// quorumTimeout limits a request that needs the queue's quorum, which a cut-off node never gets.
+	// quorumTimeout limits a request that needs a majority of nodes, which a cut-off node never gets.
 	quorumTimeout = 15 * time.Second
 )
 
@@ -42,6 +42,8 @@ type session struct {
 	abort     context.CancelCauseFunc // cancels the alive context, which closes the connection
 	closed    chan struct{}
 	alarm     atomic.Pointer[chan struct{}] // set while the broker blocks publishing, and then closed
+
+	refusesChecks atomic.Bool
 }
 
 // openSession dials and passes the new channel to setUp.

@@ -92,7 +92,7 @@ type Source struct {
 	subscription *subscription
 	deadLetters  *deadLetterQueue
 	backoff      adapter.Backoff
-	timedOut     bool // The queue may have no quorum, so a probe must succeed before the next subscription.
+	checkFirst   bool // The cluster may have no majority.
 }
 
 var _ consume.DeadLetterSource = (*Source)(nil)
@@ -145,7 +145,9 @@ func (s *Source) Receive(ctx context.Context, _ int) ([]consume.Envelope, error)
 
 func (s *Source) resubscribe(ctx context.Context) error {
 	cause := context.Cause(s.subscription.alive)
-	s.timedOut = errors.Is(cause, errNoResponse)
+	if s.checkFirst = errors.Is(s.subscription.checkErr, errNodeCheck); s.checkFirst {
+		cause = s.subscription.checkErr
+	}
 	for ctx.Err() == nil {
 		s.logger.Warn("lost the RabbitMQ subscription; reconnecting", "error", cause)
 		if err := s.backoff.Wait(ctx); err != nil {

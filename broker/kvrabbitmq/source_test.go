@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -83,7 +82,6 @@ func TestSourceWithRealBroker(t *testing.T) {
 		"DeadLetterWithLargestHeaders":    testDeadLetterWithLargestHeaders,
 		"UnstoredDeadLetterFails":         testUnstoredDeadLetterFails,
 		"UnconfirmedDeadLetterFails":      testUnconfirmedDeadLetterFails,
-		"IdleCheckKeepsOrder":             testIdleCheckKeepsOrder,
 		"IdleCheck":                       testIdleCheck,
 		"DeniedDeadLetterFails":           testDeniedDeadLetterFails,
 		"StreamIsRejected":                testStreamIsRejected,
@@ -200,6 +198,8 @@ func testConsumerTimeout(t *testing.T, f *fixture) {
 func testIdleCheck(t *testing.T, f *fixture) {
 	source := f.open()
 	subscription := source.subscription
+	require.NoError(t, subscription.checkNode(f.context(), f.config.Queue))
+	require.False(t, subscription.refusesChecks.Load())
 	subscription.checkQueue(f.context())
 	require.NoError(t, subscription.channel.Qos(1, 0, false), "a successful check leaves the channel usable")
 
@@ -209,21 +209,6 @@ func testIdleCheck(t *testing.T, f *fixture) {
 	subscription.idleInterval = 10 * time.Millisecond
 	_, err := source.Receive(f.context(), 1)
 	require.ErrorContains(t, err, "no queue")
-}
-
-// A burst fills the prefetch just as the check begins, so the probe gets the second message.
-func testIdleCheckKeepsOrder(t *testing.T, f *fixture) {
-	f.recreate(f.config.Queue, amqp.Table{"x-delivery-limit": -1})
-	f.config.Prefetch = 1
-	f.beforeWriting("kvonce-probe", sync.OnceFunc(func() { f.publish(keyed("a"), keyed("b"), keyed("c")) }))
-	source := f.open()
-	go source.subscription.checkQueue(f.context())
-	for _, key := range []string{"a", "b", "c"} {
-		e := f.receive(source)
-		require.Equal(t, keyed(key).Body, e.Message.Body)
-		require.Equal(t, key == "b", e.Redelivered)
-		require.NoError(t, e.Settler.Ack(f.context()))
-	}
 }
 
 func testConsumerCancellation(t *testing.T, f *fixture) {

@@ -5,10 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -34,12 +31,11 @@ type subscription struct {
 	config        Config
 	logger        *slog.Logger
 	deadLetters   *deadLetterQueue
-	idleInterval  time.Duration       // the average wait for a message before checking the queue
+	idleInterval  time.Duration       // how long to wait for a message before checking the node and queue
 	ready         chan *amqp.Delivery // prefetched messages that have not exceeded MaxRedeliveries
 	stopScreening context.CancelFunc
 	screened      chan struct{} // closed when no more messages will be dead-lettered on arrival
-	unacked       atomic.Int64
-	probing       sync.RWMutex // delays acknowledgements
+	checkErr      error         // the result of the last check of the node
 }
 
 func (s *Source) subscribe(ctx context.Context) (*subscription, error) {
@@ -80,19 +76,19 @@ func (s *Source) startConsumer(ctx context.Context, session *session) (<-chan am
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(closeTimeout, cancel) })
 	defer stop()
 	var deliveries <-chan amqp.Delivery
-	probeFirst, queue, prefetch := s.timedOut, s.config.Queue, s.prefetch
-	err := session.call(lingering, func() (err error) {
-		if probeFirst {
-			if err := session.probe(queue, prefetch); err != nil {
-				return err
-			}
-			time.Sleep(requeueDelay)
-		}
-		deliveries, err = addConsumer(session.channel, queue, consumerTag, 0)
-		return err
-	})
+	var err error
+	queue := s.config.Queue
+	if s.checkFirst { // When the majority returns, each abandoned consumer would count as a delivery.
+		err = session.checkNode(ctx, queue)
+	}
+	if err == nil {
+		err = session.call(lingering, func() (err error) {
+			deliveries, err = addConsumer(session.channel, queue)
+			return err
+		})
+	}
 	if errors.Is(err, errNoResponse) {
-		s.timedOut = true
+		s.checkFirst = true
 		err = fmt.Errorf("%w: %w", errNoSubscription, err)
 	}
 	if err != nil {
@@ -102,11 +98,11 @@ func (s *Source) startConsumer(ctx context.Context, session *session) (<-chan am
 	return deliveries, nil
 }
 
-func addConsumer(channel *amqp.Channel, queue, tag string, priority int64) (<-chan amqp.Delivery, error) {
+func addConsumer(channel *amqp.Channel, queue string) (<-chan amqp.Delivery, error) {
 	const autoAck = false
 	// AMQP does not report a queue's type, but a stream rejects a consumer priority. For other
 	// queues, 0 is the default.
-	deliveries, err := channel.Consume(queue, tag, autoAck, false, false, false, amqp.Table{"x-priority": priority})
+	deliveries, err := channel.Consume(queue, consumerTag, autoAck, false, false, false, amqp.Table{"x-priority": int32(0)})
 	if failure, ok := errors.AsType[*amqp.Error](err); ok && strings.Contains(failure.Reason, streamType) {
 		return nil, errStream
 	}
@@ -115,25 +111,29 @@ func addConsumer(channel *amqp.Channel, queue, tag string, priority int64) (<-ch
 
 // next waits for a message. It returns false if ctx is done, or the subscription is idle or lost.
 func (s *subscription) next(ctx context.Context) (amqp.Delivery, bool) {
-	// Workers that left in the order of their last deliveries would each pass a message to the next.
-	idle := s.idleInterval/2 + rand.N(s.idleInterval)
 	select {
 	case message := <-s.ready:
 		return *message, true
-	case <-time.After(idle):
-		s.checkQueue(ctx)
+	case <-time.After(s.idleInterval):
+		if s.checkErr = s.checkNode(ctx, s.config.Queue); s.checkErr == nil {
+			s.checkQueue(ctx)
+		}
 	case <-s.alive.Done():
 	case <-ctx.Done():
 	}
 	return amqp.Delivery{}, false
 }
 
-// ack must use the channel that delivered the message, because a delivery tag is valid only there.
-func (s *subscription) ack(message amqp.Delivery) error {
-	s.probing.RLock()
-	defer s.probing.RUnlock()
-	s.unacked.Add(-1)
-	return s.channel.Ack(message.DeliveryTag, false)
+// checkQueue detects a deleted queue even if no consumer cancellation arrives. A failed declaration
+// closes the channel, which aborts the session.
+func (s *subscription) checkQueue(ctx context.Context) {
+	_ = await(ctx, func() error {
+		// Do not request a response, because it could be mistaken for the response to a concurrent
+		// close.
+		const noWait = true
+		_, err := s.channel.QueueDeclarePassive(s.config.Queue, true, false, false, noWait, nil)
+		return err
+	})
 }
 
 func (s *subscription) close(ctx context.Context) {
@@ -151,14 +151,15 @@ func (s *subscription) drain() error {
 }
 
 func (s *subscription) settler(message amqp.Delivery) *settler {
-	return &settler{message: message, subscription: s, deadLetters: s.deadLetters}
+	return &settler{message: message, channel: s.channel, deadLetters: s.deadLetters}
 }
 
-// settler settles one message of a subscription.
+// settler settles a message on the channel that delivered it, because a delivery tag is valid only
+// on that channel.
 type settler struct {
-	message      amqp.Delivery
-	subscription *subscription
-	deadLetters  *deadLetterQueue
+	message     amqp.Delivery
+	channel     *amqp.Channel
+	deadLetters *deadLetterQueue
 }
 
 // Heartbeat does nothing: AMQP cannot extend the consumer timeout.
@@ -172,7 +173,7 @@ func (s *settler) DeadLetter(ctx context.Context, reason error) error {
 }
 
 func (s *settler) Ack(ctx context.Context) error {
-	return await(ctx, func() error { return s.subscription.ack(s.message) })
+	return await(ctx, func() error { return s.channel.Ack(s.message.DeliveryTag, false) })
 }
 
 // Release does nothing, because the broker requeues the message when its channel closes. If Release

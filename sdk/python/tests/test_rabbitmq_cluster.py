@@ -3,6 +3,7 @@
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock
@@ -22,7 +23,8 @@ class Cluster:
         self.now = 0.0
         self.faults: dict[str, str] = {}
         self.dialed = ""
-        self.priorities: list[int] = []  # of the requested consumers
+        self.consumers = self.checks = 0  # count requests, even those without a response
+        self.refuses_checks = False
         self.meanwhile: Callable[[], object] = lambda: None
 
     def wait(self, futures: list[Any], timeout: float, *_: object) -> None:
@@ -39,6 +41,14 @@ class Cluster:
             on_open(connection)
         return connection
 
+    def _unbind(self, host: str, channel: Mock, *_: object, callback: Callable[..., None]) -> None:
+        self.checks += 1
+        if self.refuses_checks:
+            refusal = pika.exceptions.ChannelClosedByBroker(403, "ACCESS_REFUSED")
+            channel.add_on_close_callback.call_args.args[0](channel, refusal)
+        elif host not in self.faults:
+            callback(Mock())
+
     def _channel(self, host: str, connection: Mock) -> Mock:
         def respond(*_: object, callback: Callable[..., None], **__: object) -> None:
             callback(Mock())
@@ -54,14 +64,13 @@ class Cluster:
             elif key != "silent" and fault != "cut off":
                 confirm(SimpleNamespace(method=pika.spec.Basic.Nack() if fault else pika.spec.Basic.Ack()))
 
-        def consume(*_: object, arguments: dict[str, int], callback: Callable[..., None]) -> None:
-            self.priorities.append(arguments["x-priority"])
+        def consume(*_: object, callback: Callable[..., None], **__: object) -> None:
+            self.consumers += 1
             if host not in self.faults:
                 callback(Mock())
 
         channel = Mock(basic_consume=consume, basic_publish=publish, queue_declare=respond, basic_qos=respond)
-        closed = pika.exceptions.ChannelClosedByClient(0, "")
-        channel.close = lambda: channel.add_on_close_callback.call_args.args[0](channel, closed)
+        channel.queue_unbind = partial(self._unbind, host, channel)
         channel.confirm_delivery.side_effect = respond
         return channel
 
@@ -73,7 +82,6 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     monkeypatch.setattr(amqp, "wait", cluster.wait)
     for module in (amqp, rabbitmq):
         monkeypatch.setattr(module, "monotonic", lambda: cluster.now, raising=False)
-    monkeypatch.setattr(rabbitmq, "time", lambda: cluster.now, raising=False)
     return cluster
 
 
@@ -150,13 +158,16 @@ def test_an_idle_consumer_leaves_a_cut_off_node(cluster: Cluster, cut_off_at: in
     assert cluster.dialed == dialed
 
 
-def test_abandoned_consumers_have_rising_priorities(cluster: Cluster) -> None:
-    """When the majority returns, those of equal priority would get each message in turn."""
+@pytest.mark.parametrize(("refused", "checks"), [(False, 5), (True, 1)])
+def test_an_idle_worker_adds_no_consumer(cluster: Cluster, refused: bool, checks: int) -> None:
+    cluster.refuses_checks = refused
+    receive(cluster, 59, lambda: "")
+    assert (cluster.consumers, cluster.checks, cluster.dialed) == (1, checks, "ab")
+
+
+def test_a_worker_does_not_subscribe_without_a_majority(cluster: Cluster) -> None:
     receive(cluster, 660, lambda: "abc" if 1 < cluster.now < 600 else "")
-    assert cluster.priorities.count(0) == 2  # before and after the outage
-    probes = [each for each in cluster.priorities if each]
-    assert probes == sorted(set(probes))
-    assert probes[-1] < 0
+    assert cluster.consumers == 2  # before and after the outage
 
 
 def test_urls_that_were_split_at_commas(cluster: Cluster) -> None:

@@ -39,8 +39,8 @@ type Properties = Record<string, unknown> & { headers?: Record<string, unknown> 
 interface Receiver {
   publisher: ConfirmedPublisher;
   overLimit: Lane;
-  /** Whether a request has timed out since the last subscription began. */
-  timedOut: boolean;
+  /** Whether a request has timed out, or a check has failed, since the last subscription began. */
+  checkFirst: boolean;
   subscribed: () => void;
 }
 
@@ -86,7 +86,7 @@ export class RabbitSource extends Source {
   async receive(loop: Loop): Promise<void> {
     // An alarm blocks a connection that publishes, so acknowledgments have another one.
     const publisher = new ConfirmedPublisher(this.#brokers);
-    const state = { failures: 0, hasSubscribed: false, timedOut: false };
+    const state = { failures: 0, hasSubscribed: false, checkFirst: false };
     // These must not wait behind a stuck message. They outlast a subscription, which may be their last.
     const overLimit = new Lane();
     let previous: Connection | undefined;
@@ -101,11 +101,11 @@ export class RabbitSource extends Source {
           // Other errors are ignored, because an alarm must not keep the consumer from draining its queue.
           if (!state.hasSubscribed) await publisher.publish("", "", Buffer.of(), {}).catch(throwIfMisconfigured);
           previous = connection = await this.#brokers.connect(previous);
-          const subscribed = () => Object.assign(state, { failures: 0, hasSubscribed: true, timedOut: false });
-          await this.#subscribe(loop, connection, { publisher, overLimit, timedOut: state.timedOut, subscribed });
+          const subscribed = () => Object.assign(state, { failures: 0, hasSubscribed: true, checkFirst: false });
+          await this.#subscribe(loop, connection, { publisher, overLimit, checkFirst: state.checkFirst, subscribed });
         } catch (error) {
           if (!state.hasSubscribed) throwIfMisconfigured(error);
-          state.timedOut ||= error instanceof Unconfirmed;
+          state.checkFirst ||= error instanceof Unconfirmed;
           loop.consumer.log.warn("reconnecting to RabbitMQ", describe(error));
         } finally {
           await connection?.close();
@@ -163,11 +163,10 @@ export class RabbitSource extends Source {
   }
 
   /** One AMQP consumer serves all handlers. Several would pass their messages to each other in a stop. */
-  async #subscribe(loop: Loop, connection: Connection, { publisher, overLimit, timedOut, subscribed }: Receiver) {
+  async #subscribe(loop: Loop, connection: Connection, { publisher, overLimit, checkFirst, subscribed }: Receiver) {
     const { channel, ending } = await this.#open(connection);
     const lanes = Array.from({ length: loop.concurrency }, () => new Lane());
-    const prefetch = Math.min(this.#prefetch * lanes.length, MAX_PREFETCH);
-    const probe = new IdleProbe(connection, this.#queue, prefetch);
+    const probe = new IdleProbe(connection, this.#queue);
     const onMessage = (raw: ConsumeMessage): void => {
       probe.postpone();
       const message = toMessage(raw.fields.exchange, raw.fields.routingKey, { ...raw.properties }, raw.content);
@@ -177,9 +176,7 @@ export class RabbitSource extends Source {
         message,
         rejection,
         acknowledge: () => {
-          void probe.finished.then(() => {
-            tryToAcknowledge(channel, raw);
-          });
+          tryToAcknowledge(channel, raw);
         },
         copy: (labels) => this.#copy(publisher, message, { ...labels, [QUEUE]: this.#queue, ...timestampLabel() }),
       });
@@ -188,8 +185,9 @@ export class RabbitSource extends Source {
       ending.end(new Error("the consumer has stopped"));
     });
     try {
-      if (timedOut) await probe.checkQuorum();
-      await inTime(channel.prefetch(prefetch));
+      // When the majority returns, each abandoned consumer would count as a delivery.
+      if (checkFirst) await probe.checkNode();
+      await inTime(channel.prefetch(Math.min(this.#prefetch * lanes.length, MAX_PREFETCH)));
       const receive = (raw: ConsumeMessage | null): void => {
         if (raw) onMessage(raw);
         else ending.end(new Error("the broker cancelled the subscription"));
@@ -197,11 +195,9 @@ export class RabbitSource extends Source {
       // AMQP does not report a queue's type, but a stream rejects a consumer priority.
       await inTime(channel.consume(this.#queue, receive, { priority: 0 }));
       subscribed();
-      const held = () => [...lanes, overLimit].reduce((sum, lane) => sum + lane.deliveries.length, 0);
-      void probe.watch(ending, () => 2 * held() < prefetch);
+      void probe.watch(ending);
       const error = await ending.ended;
       if (!loop.closing.aborted) throw error;
-      await probe.finished;
       await inTime(channel.checkQueue(this.#queue)); // The response follows the last acknowledgments.
     } finally {
       stopListening();

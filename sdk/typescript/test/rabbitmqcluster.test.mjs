@@ -13,13 +13,20 @@ const url = ["amqp://a", "amqp://b", "amqp://c"];
 const respond = async () => ({});
 
 /** The queue "silent" never confirms, and the routing key "unbound" reaches no queue. */
-function newChannel(model, fault, priorities) {
+function newChannel(model, fault, requests) {
   return Object.assign(new EventEmitter(), {
     checkQueue: respond,
     prefetch: respond,
     close: respond,
-    consume(_queue, _receive, { priority }) {
-      priorities.push(priority);
+    unbindQueue() {
+      requests.checks++;
+      if (fault() !== "refuses checks") return fault() ? new Promise(() => undefined) : respond();
+      const refusal = new Error("ACCESS_REFUSED");
+      this.emit("error", refusal);
+      return Promise.reject(refusal);
+    },
+    consume() {
+      requests.consumers++;
       return fault() ? new Promise(() => undefined) : respond();
     },
     publish(_exchange, key, _body, { mandatory }, confirm) {
@@ -36,8 +43,7 @@ class Cluster {
   now = 0;
   dialed = "";
   faults = {};
-  /** Those of the requested consumers. */
-  priorities = [];
+  requests = { consumers: 0, checks: 0 };
   /** Dead letters and replays publish through the same code. */
   #publisher = new RabbitPublisher({ url, exchange: "", allowUnroutable: () => true });
 
@@ -45,14 +51,13 @@ class Cluster {
     this.timers = mock.timers;
     mock.timers.enable({ apis: ["setTimeout"] });
     mock.method(performance, "now", () => this.now);
-    mock.method(Date, "now", () => this.now);
     mock.method(amqplib, "connect", async (address) => {
       const node = new URL(address).host;
       this.dialed += node;
       if (this.faults[node] === "killed") throw new Error("ECONNREFUSED");
       const model = Object.assign(new EventEmitter(), { close: respond, connection: { stream: { destroy: respond } } });
       model.createChannel = model.createConfirmChannel = async () =>
-        newChannel(model, () => this.faults[node], this.priorities);
+        newChannel(model, () => this.faults[node], this.requests);
       return model;
     });
   }
@@ -125,17 +130,26 @@ function startConsumer() {
   };
 }
 
-// When the majority returns, those of equal priority would get each message in turn.
-test("abandoned consumers have rising priorities", async (t) => {
+for (const [fault, checks] of [[undefined, 5], ["refuses checks", 1]]) {
+  test(`an idle worker adds no consumer on a node that ${fault ?? "is healthy"}`, async (t) => {
+    const [cluster, stop] = [new Cluster(t), startConsumer()];
+    await cluster.passSecond();
+    cluster.faults.b = fault;
+    while (cluster.now < 59_000) await cluster.passSecond();
+    await stop();
+    assert.deepEqual(cluster.requests, { consumers: 1, checks });
+    assert.equal(cluster.dialed, "ab");
+  });
+}
+
+test("a worker does not subscribe without a majority", async (t) => {
   const [cluster, stop] = [new Cluster(t), startConsumer()];
   while (cluster.now < 660_000) {
     await cluster.passSecond();
     cluster.faults = cluster.now < 600_000 ? { a: "cut off", b: "cut off", c: "cut off" } : {};
   }
   await stop();
-  const probes = cluster.priorities.filter((priority) => priority < 0);
-  assert.equal(cluster.priorities.length - probes.length, 2); // before and after the outage
-  assert.deepEqual(probes, [...new Set(probes)].sort((a, b) => a - b));
+  assert.equal(cluster.requests.consumers, 2); // before and after the outage
 });
 
 test("an idle consumer leaves a cut-off node", async (t) => {

@@ -1,15 +1,13 @@
 """The source and the outbox publisher for RabbitMQ. They need pika."""
 
 import copy
-import random
 import secrets
-import threading
 from collections.abc import Callable, Generator, Mapping
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
-from time import monotonic, time
+from time import monotonic
 from typing import Any, Self
 
 import pika
@@ -39,10 +37,7 @@ _DISPLACED = ("kvonce-exchange", "kvonce-routing-key", "kvonce-expiration", "kvo
 _LABELS = (*_REASONS, *_DISPLACED, _REPLAY)
 _DELIVERY_COUNT = "x-delivery-count"
 _FRAME_OVERHEAD = 20
-# Workers that left in the order of their last deliveries would each pass a message to the next.
-_IDLE_SECONDS_RANGE = (5.0, 15.0)
-_REQUEUE_SECONDS = 1.0  # The broker confirms a channel's close before it requeues.
-_LOWEST_PROBE_PRIORITY = -(2**48)
+_IDLE_SECONDS = 10.0
 _RENEW_AT_DELIVERIES = 10  # half of a quorum queue's default delivery limit
 
 
@@ -77,7 +72,7 @@ class RabbitSource:
     def _receive(self, loop: Loop) -> None:
         # An alarm blocks a connection that publishes, so acknowledgments have another one.
         with closing(Publisher(self._brokers)) as publisher:
-            failures, has_subscribed, timed_out = 0, False, False
+            failures, has_subscribed, check_first = 0, False, False
             connection: Connection | None = None
             over_limit = Lane()  # It outlasts a subscription, because the next delivery may be the last.
             while not loop.closing.is_set():
@@ -91,15 +86,15 @@ class RabbitSource:
                         channel = Channel(connection)
                         channel.call("queue_declare", self._dead_letter_queue, passive=True)
                         with closing(_Subscription(self, loop, channel, publisher, over_limit)) as subscription:
-                            subscription.start(probe_first=timed_out)
-                            failures, has_subscribed, timed_out = 0, True, False
+                            subscription.start(check_first=check_first)
+                            failures, has_subscribed, check_first = 0, True, False
                             subscription.wait()
                 except Exception as error:  # pika has several families of connection errors.
                     if not has_subscribed:
                         _raise_if_misconfigured(error)
                     loop.warnings.warn("consumer %r: reconnecting to RabbitMQ: %r", loop.name, error)
                     failures += 1
-                    timed_out |= isinstance(error, TimeoutError)
+                    check_first |= isinstance(error, TimeoutError | _NodeCheckError)
                     loop.closing.wait(min(5, 0.1 * 2 ** min(failures, 6)))
 
     def _copy(self, publisher: Publisher, message: BrokerMessage, labels: Mapping[str, object]) -> None:
@@ -216,6 +211,10 @@ class RabbitPublisher:
         self._publisher.close()
 
 
+class _NodeCheckError(ConnectionError):
+    """The node is frozen, or cut off from its cluster."""
+
+
 class _Subscription:
     """One AMQP consumer serves all handlers. Several would pass their messages to each other in a stop."""
 
@@ -228,28 +227,24 @@ class _Subscription:
         self._publisher = publisher
         self._lanes = [Lane() for _ in range(loop.concurrency)]
         self._over_limit = over_limit  # These must not wait behind a message that is stuck.
-        self._prefetch = min(source._prefetch * loop.concurrency, 2000)
-        self._lock = threading.Lock()  # guards the next field
-        self._delayed_tags: list[int] | None = None
+        self._refuses_checks = False
         self._idle_since = monotonic()
 
-    def start(self, *, probe_first: bool) -> None:
-        if probe_first:  # The queue may have no quorum, and only a probe is safe to abandon repeatedly.
-            self._probe()
-            self._loop.closing.wait(_REQUEUE_SECONDS)
+    def start(self, *, check_first: bool) -> None:
+        if check_first:  # When the majority returns, each abandoned consumer would count as a delivery.
+            self._check_node()
         channel, cancelled = self._channel, ConnectionError("the broker cancelled the subscription")
         channel.connection.submit(lambda: channel.pika.add_on_cancel_callback(lambda _: channel.end(cancelled)))
-        channel.call("basic_qos", prefetch_count=self._prefetch)
+        channel.call("basic_qos", prefetch_count=min(self._source._prefetch * len(self._lanes), 2000))
         # AMQP does not report a queue's type, but a stream rejects a consumer priority.
         channel.call("basic_consume", self._source._queue, self._on_message, arguments={"x-priority": 0})
 
     def wait(self) -> None:
-        idle_seconds = random.uniform(*_IDLE_SECONDS_RANGE)
         while not self._loop.closing.wait(0.05):
             if error := self._channel.error():
                 raise error
-            if monotonic() - self._idle_since >= idle_seconds:
-                self._check_queue()
+            if monotonic() - self._idle_since >= _IDLE_SECONDS:
+                self._check_node()
                 self._idle_since = monotonic()
         with suppress(Exception):  # The response follows the last acknowledgments.
             self._channel.call("queue_declare", self._source._queue, passive=True)
@@ -259,54 +254,28 @@ class _Subscription:
             lane.lost = True
         self._channel.close()
 
-    def _check_queue(self) -> None:
-        """The probe gets messages only if a burst fills the prefetch meanwhile."""
-        idle_since = self._idle_since
-        if 2 * sum(len(lane.deliveries) for lane in (*self._lanes, self._over_limit)) >= self._prefetch:
-            return  # It would take waiting messages, and use up their delivery limit.
-        with self._delaying_acknowledgments():
-            self._probe()
-            if self._idle_since != idle_since:
-                self._loop.closing.wait(_REQUEUE_SECONDS)
+    def _check_node(self) -> None:
+        """Remove a binding that does not exist, for which Khepri needs the cluster's majority.
 
-    def _probe(self) -> None:
-        """Briefly add a consumer of low priority, which needs the queue's quorum.
-
-        A declaration would not do, because a cut-off leader responds to it from its own state.
-
-        When a queue regains its quorum, it adds every consumer that was requested meanwhile, and
-        then removes the abandoned ones, oldest first. With equal priorities, a message would pass
-        through all of them, and exceed its delivery limit. A rising priority sends it to the newest.
+        A declaration would not do, because a cut-off node responds from its own state. No queue can
+        be named amq.default, and these two names need only the permissions that a source has anyway.
         """
-        channel = Channel(self._channel.connection)
-        # Taking only some of a lost subscription's messages would requeue them behind the others.
-        channel.call("basic_qos", prefetch_count=self._prefetch)
-        priority = _LOWEST_PROBE_PRIORITY + int(time() * 1000)
-        channel.call("basic_consume", self._source._queue, lambda *_: None, arguments={"x-priority": priority})
-        channel.close_and_wait()  # Unlike a cancellation, this returns messages to the front.
-
-    @contextmanager
-    def _delaying_acknowledgments(self) -> Generator[None, None, None]:
-        """Keep later messages from overtaking one that the probe holds. An error ends the subscription."""
-        with self._lock:
-            self._delayed_tags = []
-        yield
-        with self._lock:
-            for tag in self._delayed_tags:
-                self._channel.acknowledge(tag)
-            self._delayed_tags = None
-
-    def _acknowledge(self, tag: int) -> None:
-        with self._lock:
-            if self._delayed_tags is None:
-                self._channel.acknowledge(tag)
-            else:
-                self._delayed_tags.append(tag)
+        if self._refuses_checks:
+            return
+        try:
+            with closing(Channel(self._channel.connection)) as channel:
+                channel.call("queue_unbind", "amq.default", self._source._queue, "kvonce-check")
+        except pika.exceptions.ChannelClosedByBroker:  # It is a response too, but the broker logs each one.
+            self._refuses_checks = True
+        except Exception as error:
+            raise _NodeCheckError(f"the node may have lost its cluster's majority: {error}") from error
 
     def _on_message(self, _: object, method: Any, properties: Any, body: bytes) -> None:
         self._idle_since = monotonic()
         message = _to_message(as_text(method.exchange), as_text(method.routing_key), properties, body)
-        delivery = Delivery(message, partial(self._acknowledge, method.delivery_tag), partial(self._copy, message))
+        delivery = Delivery(
+            message, partial(self._channel.acknowledge, method.delivery_tag), partial(self._copy, message)
+        )
         if (limit := self._source._limit) and (count := _redeliveries(method, properties)) > limit:
             self._loop.warnings.warn(
                 "consumer %r: dead-lettering messages that exceed max_redeliveries", self._loop.name

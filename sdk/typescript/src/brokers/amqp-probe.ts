@@ -1,68 +1,50 @@
 // Ends an idle subscription whose RabbitMQ node is frozen, or cut off from its cluster.
 
 import { sleepUntil } from "../core/timing.js";
-import { type Connection, type Ending, inTime } from "./amqp.js";
+import { type Connection, type Ending, inTime, Unconfirmed } from "./amqp.js";
 
 const IDLE_MS = 10_000;
-/** The broker confirms a channel's close before it requeues. */
-const REQUEUE_MS = 1000;
-const LOWEST_PRIORITY = -(2 ** 48);
 
 /**
- * Briefly adds a consumer, which needs the queue's quorum. A declaration would not do, because a
- * cut-off leader responds to it from its own state. With its low priority, the consumer gets a
- * message only if a burst fills the prefetch meanwhile, or the queue has no subscription.
- *
- * When a queue regains its quorum, it adds every consumer that was requested meanwhile, and then
- * removes the abandoned ones, oldest first. With equal priorities, a message would pass through all
- * of them, and exceed its delivery limit. A priority that rises with time sends it to the newest.
+ * Removes a binding that does not exist, for which Khepri needs the cluster's majority. A declaration
+ * would not do, because a cut-off node responds from its own state. No queue can be named amq.default,
+ * and the binding's two names need only the permissions that a source has anyway.
  */
 export class IdleProbe {
-  /** Acknowledgments wait for this, or a later message would overtake one that the probe holds. */
-  finished = Promise.resolve();
-  /** Workers that left in the order of their last deliveries would each pass a message to the next. */
-  readonly #idleMs = IDLE_MS * (0.5 + Math.random());
-  #due = performance.now() + this.#idleMs;
+  #due = 0;
+  /** A channel error is a response too, but the broker logs each one. */
+  #refused = false;
 
-  constructor(
-    private readonly connection: Connection,
-    private readonly queue: string,
-    private readonly prefetch: number,
-  ) {}
+  constructor(private readonly connection: Connection, private readonly queue: string) {}
 
   postpone(): void {
-    this.#due = performance.now() + this.#idleMs;
+    this.#due = performance.now() + IDLE_MS;
   }
 
-  /** Precedes a subscription if the queue may have no quorum, because only a probe is safe to abandon repeatedly. */
-  async checkQuorum(): Promise<void> {
-    await this.#probe();
-    await sleepUntil(performance.now() + REQUEUE_MS, undefined);
-  }
-
-  /** Without spare prefetch, a probe would take a waiting message, and use up its delivery limit. */
-  async watch(subscription: Ending, hasSparePrefetch: () => boolean): Promise<void> {
+  async watch(subscription: Ending): Promise<void> {
     const ended = new AbortController();
     void subscription.ended.then(() => {
       ended.abort();
     });
-    while (!subscription.error) {
+    this.postpone();
+    while (!subscription.error && !this.#refused) {
       if (performance.now() >= this.#due) {
-        if (hasSparePrefetch()) await (this.finished = this.#probe().catch(subscription.end));
+        await this.checkNode().catch(subscription.end);
         this.postpone();
       }
       await sleepUntil(this.#due, ended.signal);
     }
   }
 
-  async #probe(): Promise<void> {
-    const due = this.#due;
-    const channel = await inTime(this.connection.model.createChannel());
-    channel.on("error", () => undefined); // The request fails too.
-    // Taking only some of a lost subscription's messages would requeue them behind the others.
-    await inTime(channel.prefetch(this.prefetch));
-    await inTime(channel.consume(this.queue, () => undefined, { priority: LOWEST_PRIORITY + Date.now() }));
-    await inTime(channel.close()); // Unlike a cancellation, this returns a message to the front.
-    if (this.#due !== due) await sleepUntil(performance.now() + REQUEUE_MS, undefined);
+  async checkNode(): Promise<void> {
+    try {
+      const channel = await inTime(this.connection.model.createChannel());
+      channel.on("error", () => (this.#refused = true));
+      await inTime(channel.unbindQueue("amq.default", this.queue, "kvonce-check"));
+      await inTime(channel.close());
+    } catch (cause) {
+      if (this.#refused) return;
+      throw new Unconfirmed(`the node may have lost its cluster's majority (${String(cause)})`, { cause });
+    }
   }
 }

@@ -136,19 +136,15 @@ class Channel:
         _finish(self.closed, error)
 
     def close(self) -> None:
+        def close() -> None:
+            # pika would cancel the subscription first. With a single active consumer, the next
+            # one would then get later messages before ours are returned.
+            if consumers := private_member("pika", self.pika, "_consumers"):
+                consumers.clear()
+            self.pika.close()
+
         self.end(ConnectionError("the channel was closed"))
-        self.connection.submit(self._close)
-
-    def close_and_wait(self) -> None:
-        with suppress(pika.exceptions.ChannelClosedByClient):
-            self.request(self._close)
-
-    def _close(self) -> None:
-        # pika would cancel the subscription first. With a single active consumer, the next one
-        # would then get later messages before ours are returned.
-        if consumers := private_member("pika", self.pika, "_consumers"):
-            consumers.clear()
-        self.pika.close()
+        self.connection.submit(close)
 
     def _open(self) -> None:
         self.pika = self.connection.pika.channel(on_open_callback=self.respond)

@@ -218,14 +218,14 @@ class _Runner:
         if task.request.is_eager or task.request.called_directly:
             raise retry(None)
         pause = _ERROR_DELAY
-        while delay > 0:
+        while delay > 0 or _has_soft_limit(task):  # That limit expires only once, so another attempt could hang.
             try:
                 raise send(task.app, retry)
             except NoResponseError as error:  # Requeuing it throughout an alarm would reach a delivery limit.
                 text = "consumer %r: the task %r stays in this worker, because its retry is not confirmed: %s"
                 _log.error(text, self.consumer.name, task.name, error)
             with suppress(SoftTimeLimitExceeded):
-                sleep(min(delay, pause))
+                sleep(min(delay, pause) if delay > 0 else pause)
             delay, pause = delay - pause, min(2 * pause, _MAX_PAUSE)  # A slow broker may store each copy.
 
     def _put_dead_letter(self, task: Any, value: object, decision: Decision, connection: Any) -> None:
@@ -251,6 +251,11 @@ class _Runner:
         labels = {name: as_text(value) for name, value in stored.headers.items()}
         times = [time.timestamp()] if (time := parse_time(labels.get(TIMESTAMP_HEADER))) else []
         return Letter(message, None, labels, times, is_foreign, partial(_settle, queue, stored))
+
+
+def _has_soft_limit(task: Any) -> bool:
+    _, of_call = task.request.timelimit or (None, None)
+    return bool(of_call or task.soft_time_limit or task.app.conf.task_soft_time_limit)
 
 
 def _settle(queue: Any, stored: Any, remove: bool) -> None:

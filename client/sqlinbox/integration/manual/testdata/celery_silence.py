@@ -148,7 +148,9 @@ def test_a_retry_leaves_a_node_that_stays_frozen(node, monkeypatch, fault):
 def test_a_soft_time_limit_does_not_requeue_an_unconfirmed_task(node, monkeypatch):
     monkeypatch.setattr(kombu.Producer, "publish", Mock(side_effect=[SoftTimeLimitExceeded(), None]))
     monkeypatch.setattr("kvonce.celery.sleep", Mock(side_effect=SoftTimeLimitExceeded))
-    assert outcome(new_task(node.url), "limited") is Retry
+    task = new_task(node.url)
+    task.soft_time_limit = 3
+    assert (outcome(task, "limited"), consumer._handler.call_count) == (Retry, 1)
 
 
 def test_an_eager_retry_needs_no_broker(node):

@@ -28,7 +28,7 @@ def new_connection(app: Any, **options: object) -> Any:
 
 
 def open_connection(connection: Any) -> Any:
-    """Try each address. By itself, Kombu gives up after one that does not respond."""
+    """Try each address. Kombu would stop after one that does not respond."""
     connection.ensure_connection(max_retries=max(len(connection.alt) - 1, 0))
     if connection.transport.driver_name == "py-amqp":
         connection.connection.sock.settimeout(TIMEOUT)  # Its option read_timeout has no effect with TLS.

@@ -47,6 +47,7 @@ class Member:
         self._topic_ids: dict[str, str] = {}
         self._recreated: set[str] = set()
         self._has_unchecked_commit = False
+        self._is_leaving = False
         self._check_at = 0.0
         self._copy = copy
         self._skip_tombstones = skip_tombstones
@@ -90,6 +91,9 @@ class Member:
     def _poll(self, consumer: Any) -> list[Any]:
         if has_coordinator_moved(event := consumer.poll(0.02)):
             consumer.unsubscribe()
+            self._is_leaving = True
+        if self._is_leaving and not consumer.assignment():  # Subscribing sooner could cancel the leave.
+            self._is_leaving = False
             self._subscribe(consumer)
         return checked(event, self._loop.warnings)
 

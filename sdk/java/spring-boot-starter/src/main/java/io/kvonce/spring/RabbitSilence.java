@@ -2,7 +2,9 @@ package io.kvonce.spring;
 
 import com.rabbitmq.client.Channel;
 import java.time.Duration;
+import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.LongSupplier;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.util.function.ThrowingConsumer;
@@ -17,6 +19,7 @@ final class RabbitSilence {
     private static final long WARNING_INTERVAL_NANOS = Duration.ofMinutes(1).toNanos();
 
     private final LongSupplier clock;
+    private final ReentrantLock lock = new ReentrantLock();
     private boolean failing;
     private long silentSince;
     private long nextWarning;
@@ -35,20 +38,25 @@ final class RabbitSilence {
             confirm = RabbitConfirm.await(channel, timeoutMillis, publish);
             return confirm;
         } finally {
-            if (confirm == RabbitConfirm.STORED) {
-                confirmed();
-            } else if (confirm != RabbitConfirm.RETURNED && channel.isOpen()) {
-                failed(channel, started);
-            }
+            record(confirm, channel, started);
         }
     }
 
-    private synchronized void confirmed() {
-        failing = false;
-        silentSince = clock.getAsLong();
+    private void record(@Nullable RabbitConfirm confirm, Channel channel, long started) {
+        lock.lock();
+        try {
+            if (confirm == RabbitConfirm.STORED) {
+                failing = false;
+                silentSince = clock.getAsLong();
+            } else if (confirm != RabbitConfirm.RETURNED && channel.isOpen()) {
+                failed(channel, started);
+            }
+        } finally {
+            lock.unlock();
+        }
     }
 
-    private synchronized void failed(Channel channel, long started) {
+    private void failed(Channel channel, long started) {
         if (!failing && started - silentSince > 0) {
             silentSince = started;
         }

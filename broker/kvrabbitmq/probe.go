@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 )
@@ -11,11 +12,11 @@ import (
 var errNodeCheck = errors.New("the node failed a check, so it may have lost its cluster's majority")
 
 // checkNode aborts the session if its node is frozen, or cut off from its cluster.
-func (s *session) checkNode(ctx context.Context, queue string) error {
+func (s *session) checkNode(ctx context.Context, queue string, logger *slog.Logger) error {
 	if s.refusesChecks.Load() {
 		return nil
 	}
-	err := s.call(ctx, func() error { return s.removeAbsentBinding(queue) })
+	err := s.call(ctx, func() error { return s.removeAbsentBinding(queue, logger) })
 	if err != nil && ctx.Err() == nil {
 		err = fmt.Errorf("%w: %w", errNodeCheck, err)
 		s.abort(err)
@@ -26,7 +27,7 @@ func (s *session) checkNode(ctx context.Context, queue string) error {
 // removeAbsentBinding changes nothing, but Khepri needs the cluster's majority for it. A declaration
 // would not do, because a cut-off node responds from its own state. No queue can be named
 // amq.default, and these two names need only the permissions that a source has anyway.
-func (s *session) removeAbsentBinding(queue string) error {
+func (s *session) removeAbsentBinding(queue string, logger *slog.Logger) error {
 	channel, err := s.conn.Channel()
 	if err != nil {
 		return err
@@ -34,6 +35,7 @@ func (s *session) removeAbsentBinding(queue string) error {
 	err = channel.QueueUnbind("amq.default", "kvonce-check", queue, nil)
 	if failure, ok := errors.AsType[*amqp.Error](err); ok && failure.Server && failure.Recover {
 		s.refusesChecks.Store(true) // A channel error is a response too, but the broker logs each one.
+		logger.Warn("RabbitMQ rejects the idle check, so this worker cannot detect a cut-off node", "error", err)
 		return nil
 	}
 	if err != nil {

@@ -198,7 +198,7 @@ func testConsumerTimeout(t *testing.T, f *fixture) {
 func testIdleCheck(t *testing.T, f *fixture) {
 	source := f.open()
 	subscription := source.subscription
-	require.NoError(t, subscription.checkNode(f.context(), f.config.Queue))
+	require.NoError(t, subscription.checkNode(f.context(), f.config.Queue, subscription.logger))
 	require.False(t, subscription.refusesChecks.Load())
 	subscription.checkQueue(f.context())
 	require.NoError(t, subscription.channel.Qos(1, 0, false), "a successful check leaves the channel usable")

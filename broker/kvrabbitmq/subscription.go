@@ -79,7 +79,7 @@ func (s *Source) startConsumer(ctx context.Context, session *session) (<-chan am
 	var err error
 	queue := s.config.Queue
 	if s.checkFirst { // When the majority returns, each abandoned consumer would count as a delivery.
-		err = session.checkNode(ctx, queue)
+		err = session.checkNode(ctx, queue, s.logger)
 	}
 	if err == nil {
 		err = session.call(lingering, func() (err error) {
@@ -115,7 +115,7 @@ func (s *subscription) next(ctx context.Context) (amqp.Delivery, bool) {
 	case message := <-s.ready:
 		return *message, true
 	case <-time.After(s.idleInterval):
-		if s.checkErr = s.checkNode(ctx, s.config.Queue); s.checkErr == nil {
+		if s.checkErr = s.checkNode(ctx, s.config.Queue, s.logger); s.checkErr == nil {
 			s.checkQueue(ctx)
 		}
 	case <-s.alive.Done():

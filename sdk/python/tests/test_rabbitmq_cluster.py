@@ -138,7 +138,7 @@ def test_an_alarm_or_a_silent_queue_causes_no_reconnect_loop(
     assert len(cluster.dialed) == 1 + replacements
 
 
-def receive(cluster: Cluster, seconds: int, cut_off_nodes: Callable[[], str]) -> None:
+def receive(cluster: Cluster, seconds: int, cut_off_nodes: Callable[[], str]) -> Mock:
     class Closing(threading.Event):
         def wait(self, timeout: float | None = None) -> bool:
             cluster.now += timeout or 0
@@ -149,7 +149,8 @@ def receive(cluster: Cluster, seconds: int, cut_off_nodes: Callable[[], str]) ->
             return cluster.now > seconds
 
     source = rabbitmq.RabbitSource(URLS, "payments", dead_letter_queue="dead")
-    source._receive(Mock(concurrency=1, closing=Closing()))
+    source._receive(loop := Mock(concurrency=1, closing=Closing()))
+    return loop.warnings.warn
 
 
 @pytest.mark.parametrize(("cut_off_at", "dialed"), [(0, "abc"), (60, "abc"), (1000, "ab")])
@@ -161,7 +162,7 @@ def test_an_idle_consumer_leaves_a_cut_off_node(cluster: Cluster, cut_off_at: in
 @pytest.mark.parametrize(("refused", "checks"), [(False, 5), (True, 1)])
 def test_an_idle_worker_adds_no_consumer(cluster: Cluster, refused: bool, checks: int) -> None:
     cluster.refuses_checks = refused
-    receive(cluster, 59, lambda: "")
+    assert receive(cluster, 59, lambda: "").call_count == int(refused)
     assert (cluster.consumers, cluster.checks, cluster.dialed) == (1, checks, "ab")
 
 

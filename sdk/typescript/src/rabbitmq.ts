@@ -166,7 +166,7 @@ export class RabbitSource extends Source {
   async #subscribe(loop: Loop, connection: Connection, { publisher, overLimit, checkFirst, subscribed }: Receiver) {
     const { channel, ending } = await this.#open(connection);
     const lanes = Array.from({ length: loop.concurrency }, () => new Lane());
-    const probe = new IdleProbe(connection, this.#queue);
+    const probe = new IdleProbe(connection, this.#queue, loop.consumer.log);
     const onMessage = (raw: ConsumeMessage): void => {
       probe.postpone();
       const message = toMessage(raw.fields.exchange, raw.fields.routingKey, { ...raw.properties }, raw.content);

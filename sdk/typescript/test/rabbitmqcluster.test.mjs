@@ -120,9 +120,9 @@ for (const [name, replacements] of Object.entries({ alarm: 0, busy: 0, quiet: 5,
   });
 }
 
-function startConsumer() {
+function startConsumer(warn = respond) {
   const stop = new AbortController();
-  const loop = { concurrency: 1, closing: stop.signal, pause: respond, consumer: { log: { warn: respond } } };
+  const loop = { concurrency: 1, closing: stop.signal, pause: respond, consumer: { log: { warn } } };
   const receiving = new RabbitSource({ url, queue: "payments", deadLetterQueue: "dead" }).receive(loop);
   return () => {
     stop.abort();
@@ -132,12 +132,14 @@ function startConsumer() {
 
 for (const [fault, checks] of [[undefined, 5], ["refuses checks", 1]]) {
   test(`an idle worker adds no consumer on a node that ${fault ?? "is healthy"}`, async (t) => {
-    const [cluster, stop] = [new Cluster(t), startConsumer()];
+    const warn = t.mock.fn();
+    const [cluster, stop] = [new Cluster(t), startConsumer(warn)];
     await cluster.passSecond();
     cluster.faults.b = fault;
     while (cluster.now < 59_000) await cluster.passSecond();
     await stop();
     assert.deepEqual(cluster.requests, { consumers: 1, checks });
+    assert.equal(warn.mock.callCount(), fault ? 1 : 0);
     assert.equal(cluster.dialed, "ab");
   });
 }

@@ -1,5 +1,6 @@
 // Ends an idle subscription whose RabbitMQ node is frozen, or cut off from its cluster.
 
+import type { Throttle } from "../consumer/log.js";
 import { sleepUntil } from "../core/timing.js";
 import { type Connection, type Ending, inTime, Unconfirmed } from "./amqp.js";
 
@@ -15,7 +16,7 @@ export class IdleProbe {
   /** A channel error is a response too, but the broker logs each one. */
   #refused = false;
 
-  constructor(private readonly connection: Connection, private readonly queue: string) {}
+  constructor(private readonly connection: Connection, private readonly queue: string, private readonly log: Throttle) {}
 
   postpone(): void {
     this.#due = performance.now() + IDLE_MS;
@@ -43,8 +44,9 @@ export class IdleProbe {
       await inTime(channel.unbindQueue("amq.default", this.queue, "kvonce-check"));
       await inTime(channel.close());
     } catch (cause) {
-      if (this.#refused) return;
-      throw new Unconfirmed(`the node may have lost its cluster's majority (${String(cause)})`, { cause });
+      const reason = String(cause);
+      if (!this.#refused) throw new Unconfirmed(`the node may have lost its cluster's majority (${reason})`, { cause });
+      this.log.warn("RabbitMQ rejects the idle check, so this worker cannot detect a cut-off node", reason);
     }
   }
 }

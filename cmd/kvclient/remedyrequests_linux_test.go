@@ -172,7 +172,7 @@ func testFindByIdempotencyKey(t *testing.T, s *site, orders webService) {
 	get := s.try("inbox get orders order-1 --timeout 1m")
 	require.Equal(t, exitNotFound, get.code)
 	require.Contains(t, get.stderr, "--idempotency-key")
-	s.runAsOperator("docs/messages/middleware.md", "find-request", "-o table", "--key-list | wc -l | grep -x 4")
+	s.runAsOperator("docs/messages/cluster-middleware.md", "find-request", "-o table", "--key-list | wc -l | grep -x 4")
 	require.Contains(t, s.works(`inbox list orders --idempotency-key "order-9528"`), "order-9528")
 	require.Contains(t, s.try("inbox list orders --idempotency-key order-1").stderr, "only state uncertain was searched")
 	require.Equal(t, exitUsage, s.try("inbox list orders --idempotency-key=").code)

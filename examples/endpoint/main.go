@@ -1,5 +1,5 @@
 // Command endpoint serves POST /charges, and runs its handler once for each Idempotency-Key, however
-// many instances run. See docs/messages/middleware.md.
+// many instances run. See docs/messages/cluster-middleware.md.
 package main
 
 import (

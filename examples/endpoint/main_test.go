@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	guide    = "docs/messages/middleware.md"
+	guide    = "docs/messages/cluster-middleware.md"
 	guideKey = "order-9527"
 )
 

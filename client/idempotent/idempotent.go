@@ -4,22 +4,17 @@
 package idempotent
 
 import (
-	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
-	"log"
 	"net/http"
-	"runtime/debug"
 	"slices"
 	"sync/atomic"
 	"time"
+	"weak"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
+	"github.com/kvonce/kvonce/client/internal/httponce"
 	"github.com/kvonce/kvonce/internal/wire/problem"
 	"github.com/kvonce/kvonce/internal/wire/requestkey"
 )
@@ -119,7 +114,6 @@ type contextKey struct{}
 
 // attempt is the per-request state that the middleware stores in the handler's context.
 type attempt struct {
-	key         string
 	owner       *handler
 	nothingDone atomic.Bool
 	finished    atomic.Bool
@@ -127,12 +121,7 @@ type attempt struct {
 
 // Key returns the idempotency key to send to downstream systems. It is unique to the request and
 // the same in every attempt. It is empty if the request has no key.
-func Key(ctx context.Context) string {
-	if a, ok := ctx.Value(contextKey{}).(*attempt); ok {
-		return a.key
-	}
-	return ""
-}
+func Key(ctx context.Context) string { return httponce.DownstreamKey(ctx) }
 
 // NothingDone declares that the handler has had no side effects that are unsafe to repeat, as when
 // it returns 503 because a database is unreachable. The response is not stored, whatever its
@@ -164,6 +153,9 @@ func (m Middleware) Wrap(next http.Handler) http.Handler {
 		options = append(options, client.WithExternal(0))
 	}
 	h := &handler{Middleware: m, next: next, consumer: m.Client.Consumer(m.Service, options...)}
+	h.options = httponce.Options{Store: weak.Make(m.Client), Service: m.Service, Principal: m.Principal,
+		KeyFunc: m.KeyFunc, FingerprintFunc: m.FingerprintFunc, Required: m.Required, Deciding: m.Deciding,
+		MaxRequest: m.MaxRequest, ErrorWriter: httponce.ErrorWriterOf(m.ErrorWriter)}
 	return http.HandlerFunc(h.serve)
 }
 
@@ -171,17 +163,11 @@ func (m *Middleware) setDefaults() {
 	if m.KeyFunc != nil {
 		m.NoOlderProcess = true // version 0.1.0 did not support KeyFunc
 	}
-	if m.Required == nil {
-		m.Required = []string{http.MethodPost, http.MethodPatch}
-	}
 	if m.Lease == 0 {
 		m.Lease = 10 * time.Second
 	}
 	if m.Grace == 0 {
 		m.Grace = time.Minute
-	}
-	if m.MaxRequest == 0 {
-		m.MaxRequest = 8 << 20
 	}
 	if m.MaxResponse == 0 {
 		m.MaxResponse = 256 << 10
@@ -193,84 +179,43 @@ type handler struct {
 	Middleware
 	next     http.Handler
 	consumer *client.Consumer
+	options  httponce.Options
 }
-
-var safeMethods = []string{http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace}
 
 func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
-	if slices.Contains(safeMethods, r.Method) {
+	if httponce.IsSafe(r) {
 		h.next.ServeHTTP(w, r)
 		return
 	}
-	if h.KeyFunc != nil {
-		h.serveWithKeyFunc(w, r)
-		return
-	}
-	key, err := idempotencykey.Parse(r.Header)
-	switch {
-	case err != nil:
-		h.writeProblem(w, r, invalid("%v", err))
-	case key != "":
-		if body, ok := h.readBody(w, r); ok {
-			h.serveOnce(w, r, key, body)
-		}
-	case slices.Contains(h.Required, r.Method):
-		h.writeProblem(w, r, problem.Details{Status: http.StatusBadRequest, Code: "IDEMPOTENCY_KEY_REQUIRED",
-			Detail: r.Method + " requires an Idempotency-Key header so that retries are safe"})
+	switch request, ok := h.options.Identify(w, r); {
+	case !ok:
+	case request.Key == "":
+		request.PassOn(h.next)
 	default:
-		h.next.ServeHTTP(w, r)
+		h.serveOnce(request)
 	}
-}
-
-// readBody returns the request's body, or responds with an error and returns false.
-func (h *handler) readBody(w http.ResponseWriter, r *http.Request) ([]byte, bool) {
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, h.MaxRequest))
-	switch {
-	case err != nil:
-		h.writeRefused(w, r, h.bodyReadProblem(err))
-	case len(body) == 0 && r.ContentLength > 0 && !hasParsedForm(r):
-		h.writeRefused(w, r, problem.Details{Status: http.StatusInternalServerError, Code: string(codeBodyConsumed), Detail: bodyConsumed})
-	default:
-		return body, true
-	}
-	return nil, false
 }
 
 // serveOnce runs the handler, or replays the stored response if the request is a duplicate.
-func (h *handler) serveOnce(w http.ResponseWriter, r *http.Request, key string, body []byte) {
-	var principal string
-	inspect(r, body, func() { principal = h.Principal(r) })
-	warn := h.warner(r, key)
-	if placeholder, only := placeholderIn(principal); only {
-		warn("Principal returned the placeholder %q, which does not identify a caller; "+
-			"authenticate before this middleware, and reject anonymous requests there", placeholder)
-		h.writeRefused(w, r, problem.Details{Status: http.StatusInternalServerError, Code: "INTERNAL",
-			Detail: "the service could not identify the caller"})
-		return
-	} else if placeholder != "" {
-		h.warnOnce(warn, "a principal contains the placeholder %q; check that the rest identifies the caller", placeholder)
-	}
-	claim := claim{h.Service, h.messageKey(r, principal, key)}
-	if outer := claim.holder(r.Context()); outer != nil {
-		r.Body = newBody(body)
-		h.serveNested(w, r, outer, warn)
+func (h *handler) serveOnce(r *httponce.Request) {
+	claim := claim{h.Service, r.MessageKey()}
+	if outer := claim.holder(r.HTTP.Context()); outer != nil {
+		h.serveNested(r, outer)
 		return
 	}
-	fingerprint, err := h.fingerprint(r, body)
-	if err != nil {
-		h.writeRefused(w, r, invalid("cannot fingerprint the request: %v", err))
+	fingerprint, ok := r.Fingerprint()
+	if !ok {
 		return
 	}
 	message := client.Message{Key: claim.messageKey, Fingerprint: fingerprint}
 	if h.KeyFunc != nil {
-		message.Body = body // stored in the dead letter if there is a conflict
+		message.Body = r.Body // stored in the dead letter if there is a conflict
 	}
-	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
+	ctx, cancel := context.WithCancel(context.WithoutCancel(r.HTTP.Context()))
 	defer cancel()
-	run := &run{handler: h, writer: w, request: r, body: body, message: message, claim: claim, warn: warn,
-		timeout: time.AfterFunc(clusterTimeout, cancel)}
+	run := &run{handler: h, request: r, message: message, claim: claim, timeout: time.AfterFunc(clusterTimeout, cancel)}
 	defer run.timeout.Stop()
-	receipt, err := h.handle(ctx, run, h.legacyMessage(r, principal, key, body, fingerprint))
+	receipt, err := h.handle(ctx, run, r.LegacyMessage(fingerprint))
 	run.finish(&receipt, err)
 }
 
@@ -279,16 +224,15 @@ func (r *run) finish(receipt *client.Receipt, err error) {
 	switch {
 	case r.response == nil && err != nil:
 		r.writeError(err)
-	case r.response == nil && receipt.ResultGone && r.KeyFunc != nil:
-		r.writer.Header().Set("Idempotent-Replayed", "true")
-		r.writer.WriteHeader(http.StatusOK)
+	case r.response == nil && receipt.ResultGone:
+		r.request.ReplayGone(httponce.ResponseGone)
 	case r.response == nil:
-		r.replay(r.writer, r.request, receipt)
+		r.request.Replay(receipt.Result)
 	case r.panicked != nil:
-		r.response.send()
+		r.response.Send()
 		panic(r.panicked)
-	case err == nil || errors.Is(err, errNotStored) || r.response.hijacked:
-		r.response.send()
+	case err == nil || errors.Is(err, errNotStored) || r.response.Hijacked():
+		r.response.Send()
 	default:
 		r.finishUnrecorded(err)
 	}
@@ -297,48 +241,25 @@ func (r *run) finish(receipt *client.Receipt, err error) {
 // finishUnrecorded withholds a response that a retry might not get. If it has already begun, it is
 // finished instead, because a truncated one can look complete.
 func (r *run) finishUnrecorded(err error) {
-	r.warn("cannot store the response: %v", err)
+	r.request.Warn("cannot store the response: %v", err)
 	if r.result != nil && mayRecordLater(err) {
 		go r.keepRecording()
 	}
-	if r.response.headSent {
+	if r.response.HeadSent() {
 		if r.result == nil { // The handler was cancelled.
 			panic(http.ErrAbortHandler)
 		}
-		r.response.send()
+		r.response.Send()
 		return
 	}
-	r.response.drop()
-	r.writeProblem(r.writer, r.request, problem.Details{Status: http.StatusGatewayTimeout, Code: string(codeNotRecorded),
+	r.response.Drop()
+	r.request.WriteProblem(problem.Details{Status: http.StatusGatewayTimeout, Code: string(httponce.CodeNotRecorded),
 		Outcome: problem.Unknown, RetryAfter: 1, Detail: "the request was executed, but its response may not have been stored"})
 }
 
 // clusterTimeout is how long the cluster may take to admit a request. The same timeout applies
 // separately to storing the response, where Consumer.Handle adds its own grace period.
 const clusterTimeout = 10 * time.Second
-
-// inspect calls f, which may read the request's body or parse its form, and then discards the
-// parsed form so that the handler finds the request unchanged.
-func inspect(r *http.Request, body []byte, f func()) {
-	form, posted, parts := r.Form, r.PostForm, r.MultipartForm
-	r.Body = newBody(body)
-	defer func() {
-		if parts == nil && r.MultipartForm != nil {
-			_ = r.MultipartForm.RemoveAll() // a leftover temporary file is harmless
-		}
-		r.Form, r.PostForm, r.MultipartForm = form, posted, parts
-	}()
-	f()
-}
-
-// newBody wraps body for use in an http.Request. Like net/http, it represents an empty body as
-// http.NoBody.
-func newBody(body []byte) io.ReadCloser {
-	if len(body) == 0 {
-		return http.NoBody
-	}
-	return io.NopCloser(bytes.NewReader(body))
-}
 
 // errNotStored means that the handler's response is not stored because the request did not
 // complete. "kvclient inbox close-requests" takes this text, without a reason, for a refusal.
@@ -355,16 +276,13 @@ var errAdmitTimeout = errors.New("timed out waiting for the cluster to admit the
 // run holds the state of one execution of the wrapped handler.
 type run struct {
 	*handler
-	writer   http.ResponseWriter
-	request  *http.Request
-	body     []byte
-	message  client.Message // identifies the request in the inbox
-	response *response      // nil until the handler runs
+	request  *httponce.Request
+	message  client.Message     // identifies the request in the inbox
+	response *httponce.Response // nil until the handler runs
 	claim    claim
 	panicked any
 	grant    *client.Grant
 	result   []byte // the response in its stored form, or nil if it is not to be stored
-	warn     warnFunc
 	// timeout cancels the context if the cluster is too slow. It is stopped while the handler runs.
 	timeout *time.Timer
 }
@@ -375,15 +293,15 @@ func (r *run) do(ctx context.Context, w *client.Work) ([]byte, error) {
 		return nil, client.NotSent(errAdmitTimeout)
 	}
 	defer r.timeout.Reset(clusterTimeout)
-	a := &attempt{key: downstreamKey(r.Service, w), owner: r.handler}
+	a := &attempt{owner: r.handler}
 	defer a.finished.Store(true)
-	ctx = context.WithValue(ctx, r.claim, a)
-	r.grant, r.response = w.Grant, newResponse(r.writer)
-	r.response.limit, r.response.watchWrite = max(r.MaxResponse, bufferBytes), r.watchWrite
-	r.response.onLateStatus = r.checkLateStatus
+	ctx = context.WithValue(httponce.WithDownstreamKey(ctx, w.Grant.IdempotencyKey()), r.claim, a)
+	r.grant, r.response = w.Grant, httponce.NewResponse(r.request.Writer)
+	r.response.Stream(r.MaxResponse, r.watchWrite)
+	r.response.OnLateStatus(r.checkLateStatus)
 	interrupted := r.supervise(context.WithValue(ctx, contextKey{}, a), w.Grant, r.callHandler)
-	status := r.response.status
-	missing, declared := r.response.missingBytes()
+	status := r.response.Status()
+	missing, declared := r.response.MissingBytes()
 	switch {
 	case interrupted && (!declared || missing > 0 || status >= http.StatusBadRequest) && !a.nothingDone.Load():
 		return nil, errCutShort
@@ -393,17 +311,17 @@ func (r *run) do(ctx context.Context, w *client.Work) ([]byte, error) {
 		return nil, r.notStored(fmt.Sprint("the handler panicked: ", r.panicked))
 	case status >= http.StatusInternalServerError || slices.Contains(transientStatuses, status):
 		return nil, r.notStored(fmt.Sprint("status ", status))
-	case r.response.silent() && r.writesErrorsLate():
+	case r.response.Silent() && r.writesErrorsLate():
 		return nil, r.notStored("the handler wrote nothing, and its router may still write an error")
 	case missing > 0:
 		return nil, r.notStored("the body is shorter than its Content-Length")
-	case r.KeyFunc != nil && (r.response.hijacked || r.response.size > r.MaxResponse):
-		r.result = r.response.statusOnly()
+	case r.KeyFunc != nil && (r.response.Hijacked() || r.response.Size() > r.MaxResponse):
+		r.result = r.response.StatusOnly()
 	default:
-		r.result = r.response.record(r.MaxResponse)
+		r.result = r.response.Record(r.MaxResponse)
 	}
 	if r.KeyFunc != nil && status >= http.StatusBadRequest {
-		r.warnOnce(r.warn, "status %d is stored, so no redelivery runs the handler; if one should, call NothingDone", status)
+		r.request.WarnOnce("status %d is stored, so no redelivery runs the handler; if one should, call NothingDone", status)
 	}
 	return r.result, nil
 }
@@ -416,11 +334,11 @@ func (r *run) acceptRefusal(status int) bool {
 	}
 	assumed := slices.Contains(r.assumedRefusals(), status)
 	if assumed && !r.Rerunnable {
-		r.warnOnce(r.warn, "status %d lets a retry run the handler again, even after a side effect; "+
+		r.request.WarnOnce("status %d lets a retry run the handler again, even after a side effect; "+
 			"set StrictRefusals, and list the status in Refusals only if it never follows a side effect", status)
 	}
 	if status == http.StatusTooManyRequests && !assumed && !r.Rerunnable {
-		r.warnOnce(r.warn, "status 429 makes a request uncertain; if only a rate limiter returns it, list it in Refusals")
+		r.request.WarnOnce("status 429 makes a request uncertain; if only a rate limiter returns it, list it in Refusals")
 	}
 	return assumed
 }
@@ -435,58 +353,11 @@ func (h *handler) assumedRefusals() []int {
 // notStored logs and returns the error for a failed handler that may have had side effects.
 func (r *run) notStored(reason string) error {
 	err := fmt.Errorf("%w: %s", errNotStored, reason)
-	r.warn("%v", err)
+	r.request.Warn("%v", err)
 	return err
 }
 
-// callHandler calls the wrapped handler and copies the handler's changes back to the original
-// request. This lets outer handlers see the route pattern and lets the server remove the temporary
-// files of a parsed form, just as they would without this middleware.
-func (r *run) callHandler(ctx context.Context) {
-	request := r.request.WithContext(ctx)
-	request.Body = newBody(r.body)
-	defer func() {
-		*r.request = *request.WithContext(r.request.Context())
-		if r.panicked = recover(); r.panicked != nil && r.panicked != http.ErrAbortHandler {
-			logPanic(r.request, r.panicked)
-		}
-	}()
-	r.next.ServeHTTP(r.response.withInterfaces(), request)
-}
-
-// logPanic logs a handler's panic with its stack trace, as net/http would. The server sees the
-// panic only when it is rethrown, with a different stack.
-func logPanic(r *http.Request, panicked any) {
-	errorLog(r).Printf("idempotent: panic serving %s: %v\n%s", r.RemoteAddr, panicked, debug.Stack())
-}
-
-type warnFunc func(format string, args ...any)
-
-// warner returns a function that logs a warning about a request. It omits the principal, which may
-// be a credential.
-func (h *handler) warner(r *http.Request, key string) warnFunc {
-	logger, method, path := errorLog(r), r.Method, r.URL.EscapedPath()
-	return func(format string, args ...any) {
-		logger.Printf("idempotent: %s: %s %.200s with key %.255q: %s", h.Service, method, path, key, fmt.Sprintf(format, args...))
-	}
-}
-
-func errorLog(r *http.Request) *log.Logger {
-	if server, ok := r.Context().Value(http.ServerContextKey).(*http.Server); ok && server.ErrorLog != nil {
-		return server.ErrorLog
-	}
-	return log.Default()
-}
+func (r *run) callHandler(ctx context.Context) { r.panicked = r.request.Call(ctx, r.next, r.response) }
 
 // transientStatuses ask for a retry, so they are never stored.
 var transientStatuses = []int{http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests}
-
-// downstreamKey returns the idempotency key for downstream systems. It prefers the grant's
-// idempotency key, because operators see that key.
-func downstreamKey(service string, w *client.Work) string {
-	if key := w.Grant.IdempotencyKey(); key != "" {
-		return key
-	}
-	sum := sha256.Sum256([]byte(requestkey.Join(service, w.Message.Key)))
-	return "kvonce-" + hex.EncodeToString(sum[:16])
-}

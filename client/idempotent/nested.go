@@ -2,10 +2,9 @@ package idempotent
 
 import (
 	"context"
-	"net/http"
 	"slices"
 
-	"github.com/kvonce/kvonce/internal/wire/problem"
+	"github.com/kvonce/kvonce/client/internal/httponce"
 )
 
 // claim is the context key of the attempt that runs under a message key.
@@ -30,15 +29,14 @@ func (h *handler) rerunsMoreThan(inner *handler) bool {
 
 // serveNested passes on a request that an outer instance deduplicates. The cluster would report it
 // as in progress, and the outer instance would store that response.
-func (h *handler) serveNested(w http.ResponseWriter, r *http.Request, outer *attempt, warn warnFunc) {
+func (h *handler) serveNested(r *httponce.Request, outer *attempt) {
 	if outer.owner.rerunsMoreThan(h) {
-		warn("the middleware is mounted twice, and only the outer instance is Rerunnable, or it has more refusals; " +
+		r.Warn("the middleware is mounted twice, and only the outer instance is Rerunnable, or it has more refusals; " +
 			"mount it once for each route")
 		outer.nothingDone.Store(true)
-		h.writeRefused(w, r, problem.Details{Status: http.StatusInternalServerError, Code: "INTERNAL",
-			Detail: "the service's idempotency middleware is misconfigured"})
+		r.WriteRefused(httponce.Internal("the service's idempotency middleware is misconfigured"))
 		return
 	}
-	h.warnOnce(warn, "the middleware is mounted twice, so the inner options are ignored; mount it once for each route")
-	h.next.ServeHTTP(w, r)
+	r.WarnOnce("the middleware is mounted twice, so the inner options are ignored; mount it once for each route")
+	r.PassOn(h.next)
 }

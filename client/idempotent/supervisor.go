@@ -32,13 +32,13 @@ type supervisor struct {
 func (r *run) supervise(lease context.Context, g *client.Grant, handle func(context.Context)) (interrupted bool) {
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(lease))
 	s := &supervisor{run: r, grant: g, cancel: cancel}
-	caller := r.request.Context()
+	caller := r.request.HTTP.Context()
 	s.watchers.Go(func() { s.watchCaller(ctx, caller) })
 	if deadline, ok := caller.Deadline(); ok {
 		s.watchers.Go(func() { s.watchDeadline(ctx, deadline) })
 	}
 	s.watchers.Go(func() { s.watchLease(ctx, lease) })
-	slow := time.AfterFunc(r.Grace, func() { r.warn("the handler is still running after %v", r.Grace) })
+	slow := time.AfterFunc(r.Grace, func() { r.request.Warn("the handler is still running after %v", r.Grace) })
 	func() {
 		defer s.watchers.Wait()
 		defer cancel(nil)
@@ -50,7 +50,7 @@ func (r *run) supervise(lease context.Context, g *client.Grant, handle func(cont
 
 // watchCaller ends a stream that nobody receives, which might otherwise block retries forever.
 func (s *supervisor) watchCaller(ctx, caller context.Context) {
-	if await(ctx, caller.Done()) && await(ctx, s.response.started) && await(ctx, time.After(s.Grace)) {
+	if await(ctx, caller.Done()) && await(ctx, s.response.Started()) && await(ctx, time.After(s.Grace)) {
 		s.interrupt(errCallerGone)
 	}
 }
@@ -58,7 +58,7 @@ func (s *supervisor) watchCaller(ctx, caller context.Context) {
 // watchDeadline only warns about an outer timeout, because slow handlers rely on outliving one.
 func (s *supervisor) watchDeadline(ctx context.Context, deadline time.Time) {
 	if await(ctx, time.After(time.Until(deadline))) {
-		s.warnOnce(s.warn, "the handler has outlived the request's deadline, which it does not see; "+
+		s.request.WarnOnce("the handler has outlived the request's deadline, which it does not see; " +
 			"if it should stop then, set a context deadline inside Wrap, but keep http.TimeoutHandler outside")
 	}
 }
@@ -69,9 +69,9 @@ func (r *run) watchWrite(write func()) {
 	expired := make(chan struct{})
 	timer := time.AfterFunc(r.Grace, func() {
 		defer close(expired)
-		r.warn("the caller has stopped reading for %v; closing its connection", r.Grace)
-		if err := http.NewResponseController(r.writer).SetWriteDeadline(time.Unix(1, 0)); err != nil {
-			r.warn("cannot interrupt the write: %v", err)
+		r.request.Warn("the caller has stopped reading for %v; closing its connection", r.Grace)
+		if err := http.NewResponseController(r.request.Writer).SetWriteDeadline(time.Unix(1, 0)); err != nil {
+			r.request.Warn("cannot interrupt the write: %v", err)
 		}
 	})
 	defer func() {
@@ -88,7 +88,7 @@ func (s *supervisor) watchLease(ctx, lease context.Context) {
 	if !await(ctx, lease.Done()) {
 		return
 	}
-	s.warn("the lease was lost while the handler was running")
+	s.request.Warn("the lease was lost while the handler was running")
 	err := context.Cause(lease)
 	for !isFenced(err) {
 		if err = s.extend(ctx); !isFenced(err) && !await(ctx, time.After(min(s.Lease/3, time.Second))) {
@@ -111,7 +111,7 @@ func (s *supervisor) extend(ctx context.Context) error {
 func (s *supervisor) interrupt(cause error) {
 	s.interruption.Do(func() {
 		s.interrupted = true
-		s.warn("cancelling the handler's context: %v", cause)
+		s.request.Warn("cancelling the handler's context: %v", cause)
 		s.cancel(cause)
 	})
 }
@@ -134,7 +134,7 @@ func (r *run) keepRecording() {
 		cancel()
 		if !mayRecordLater(err) {
 			if err != nil {
-				r.warn("stopped trying to store the response: %v", err)
+				r.request.Warn("stopped trying to store the response: %v", err)
 			}
 			return
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/wire/jsonsyntax"
 	"github.com/kvonce/kvonce/internal/wire/kvjson"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -49,7 +50,7 @@ func compareFailedError(r client.TxnResult) error {
 // input is invalid, the advice argument is appended to the error message.
 func (a *app) readTxn(advice string) (*kvoncev1.Txn, error) {
 	text, err := a.readStdin("the transaction as JSON")
-	if err != nil || kvjson.IsBlank(text) {
+	if err != nil || jsonsyntax.IsBlank(text) {
 		return nil, err
 	}
 	in, err := kvjson.ParseTxn(text)

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
-	"github.com/kvonce/kvonce/internal/wire/kvjson"
+	"github.com/kvonce/kvonce/internal/wire/jsonsyntax"
 	"github.com/kvonce/kvonce/internal/wire/problem"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -32,7 +32,7 @@ func (r *request) keyedRequest(key string, t *kvoncev1.Txn) *kvoncev1.ProcessKey
 func (r *request) identity() []byte {
 	content := r.body
 	if r.operation.path == "/v1/txn" {
-		if text, err := kvjson.Canonical(r.body); err == nil {
+		if text, err := jsonsyntax.Canonical(r.body); err == nil {
 			content = text
 		}
 	}

@@ -36,7 +36,7 @@ func TestEveryErrorCodeHasOneTableRow(t *testing.T) {
 		}
 	}
 	seen = append(seen, constants(t, module+"client.Code", module+"client/consume.Code",
-		module+"client/idempotent.ownCode", module+"internal/server/httpapi.httpOnlyCode")...)
+		module+"client/internal/httponce.ownCode", module+"internal/server/httpapi.httpOnlyCode")...)
 	python, typescript := sdkCodes(t, "python/src/kvonce", ".py"), sdkCodes(t, "typescript/src", ".ts")
 	for _, code := range slices.Concat(python, typescript) {
 		if !slices.Contains(seen, code) {

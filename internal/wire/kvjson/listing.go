@@ -12,6 +12,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
+	"github.com/kvonce/kvonce/internal/wire/jsonsyntax"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -39,8 +40,8 @@ func ReadListing(r io.Reader, each func(*kvoncev1.KeyValue) error) (int, error) 
 	l := listingReader{in: jsontext.NewDecoder(r), each: each}
 	err := l.readDocument()
 	if s, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
-		err = cmp.Or(structureError(s),
-			fmt.Errorf("invalid JSON in %s, at byte %d: %w", pathOf(s.JSONPointer), s.ByteOffset, s.Err))
+		err = cmp.Or(jsonsyntax.StructureError(s),
+			fmt.Errorf("invalid JSON in %s, at byte %d: %w", jsonsyntax.PathOf(s.JSONPointer), s.ByteOffset, s.Err))
 	}
 	return l.count, err
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
+	"github.com/kvonce/kvonce/internal/wire/jsonsyntax"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -29,7 +30,7 @@ func ParseCall(name string, b []byte) (*kvoncev1.InboxCall, error) {
 	if !ok {
 		return nil, fmt.Errorf("unknown inbox call %q", name)
 	}
-	if !IsBlank(b) {
+	if !jsonsyntax.IsBlank(b) {
 		return read(b, object(parse))
 	}
 	_, missing := read([]byte("{}"), object(parse))

@@ -13,6 +13,8 @@ import (
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/kvonce/kvonce/internal/wire/jsonsyntax"
 )
 
 // value is a JSON value that is being parsed. Each parsing function requires a specific type, and
@@ -29,7 +31,7 @@ type value struct {
 // read parses a complete JSON document with the given function.
 func read[T any](b []byte, parse func(value) T) (T, error) {
 	var firstErr error
-	b, firstErr = trimInput(b)
+	b, firstErr = jsonsyntax.Trim(b)
 	x := parse(value{raw: b, firstErr: &firstErr})
 	return x, firstErr
 }
@@ -186,7 +188,7 @@ func (f *fields) open() bool {
 	case f.raw.Kind() != jsontext.KindBeginObject && f.raw.Kind() != jsontext.KindInvalid:
 		f.mustBe("an object")
 	case err != nil && *f.firstErr == nil:
-		*f.firstErr = syntaxError(f.raw, err)
+		*f.firstErr = jsonsyntax.Explain(f.raw, err)
 	}
 	return *f.firstErr == nil
 }

@@ -1,10 +1,10 @@
-package idempotent
+package httponce
 
 import "net/http"
 
-// withInterfaces returns r as a writer with the same optional interfaces as the underlying writer.
+// Writer returns r as a writer with the same optional interfaces as the underlying writer.
 // Handlers detect these with type assertions and behave differently if they are missing.
-func (r *response) withInterfaces() http.ResponseWriter {
+func (r *Response) Writer() http.ResponseWriter {
 	_, flushes := r.inner.(http.Flusher)
 	_, hijacks := r.inner.(http.Hijacker)
 	pusher, pushes := r.inner.(http.Pusher)
@@ -13,91 +13,91 @@ func (r *response) withInterfaces() http.ResponseWriter {
 	switch [...]bool{flushes, hijacks, pushes, notifies} {
 	case [...]bool{true, false, false, false}:
 		return struct {
-			*response
+			*Response
 			flusher
 		}{r, flusher{r}}
 	case [...]bool{false, true, false, false}:
 		return struct {
-			*response
+			*Response
 			hijacker
 		}{r, hijacker{r}}
 	case [...]bool{true, true, false, false}:
 		return struct {
-			*response
+			*Response
 			flusher
 			hijacker
 		}{r, flusher{r}, hijacker{r}}
 	case [...]bool{false, false, true, false}:
 		return struct {
-			*response
+			*Response
 			http.Pusher
 		}{r, pusher}
 	case [...]bool{true, false, true, false}:
 		return struct {
-			*response
+			*Response
 			flusher
 			http.Pusher
 		}{r, flusher{r}, pusher}
 	case [...]bool{false, true, true, false}:
 		return struct {
-			*response
+			*Response
 			hijacker
 			http.Pusher
 		}{r, hijacker{r}, pusher}
 	case [...]bool{true, true, true, false}:
 		return struct {
-			*response
+			*Response
 			flusher
 			hijacker
 			http.Pusher
 		}{r, flusher{r}, hijacker{r}, pusher}
 	case [...]bool{false, false, false, true}:
 		return struct {
-			*response
+			*Response
 			http.CloseNotifier
 		}{r, notifier}
 	case [...]bool{true, false, false, true}:
 		return struct {
-			*response
+			*Response
 			flusher
 			http.CloseNotifier
 		}{r, flusher{r}, notifier}
 	case [...]bool{false, true, false, true}:
 		return struct {
-			*response
+			*Response
 			hijacker
 			http.CloseNotifier
 		}{r, hijacker{r}, notifier}
 	case [...]bool{true, true, false, true}:
 		return struct {
-			*response
+			*Response
 			flusher
 			hijacker
 			http.CloseNotifier
 		}{r, flusher{r}, hijacker{r}, notifier}
 	case [...]bool{false, false, true, true}:
 		return struct {
-			*response
+			*Response
 			http.Pusher
 			http.CloseNotifier
 		}{r, pusher, notifier}
 	case [...]bool{true, false, true, true}:
 		return struct {
-			*response
+			*Response
 			flusher
 			http.Pusher
 			http.CloseNotifier
 		}{r, flusher{r}, pusher, notifier}
 	case [...]bool{false, true, true, true}:
 		return struct {
-			*response
+			*Response
 			hijacker
 			http.Pusher
 			http.CloseNotifier
 		}{r, hijacker{r}, pusher, notifier}
 	case [...]bool{true, true, true, true}:
 		return struct {
-			*response
+			*Response
 			flusher
 			hijacker
 			http.Pusher

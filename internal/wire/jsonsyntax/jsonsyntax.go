@@ -1,4 +1,6 @@
-package kvjson
+// Package jsonsyntax canonicalizes JSON and explains its syntax errors. Unlike kvjson, it does not
+// link the protocol.
+package jsonsyntax
 
 import (
 	"bytes"
@@ -23,9 +25,9 @@ func IsBlank(text []byte) bool { return len(trimmed(text)) == 0 }
 
 func trimmed(text []byte) []byte { return bytes.TrimSpace(bytes.TrimPrefix(text, byteOrderMark)) }
 
-// trimInput removes a byte order mark and surrounding white space. It rejects input that is blank
+// Trim removes a byte order mark and surrounding white space. It rejects input that is blank
 // or encoded as UTF-16.
-func trimInput(text []byte) ([]byte, error) {
+func Trim(text []byte) ([]byte, error) {
 	for _, mark := range utf16Marks {
 		if bytes.HasPrefix(text, mark) {
 			return nil, errors.New("input is UTF-16, must be UTF-8")
@@ -66,7 +68,7 @@ func tooDeep(text []byte) bool {
 // field order or character escapes. Numbers are kept as written, because rounding them to float64
 // could make different documents equal.
 func Canonical(text []byte) ([]byte, error) {
-	text, err := trimInput(text)
+	text, err := Trim(text)
 	if err != nil {
 		return nil, err
 	}
@@ -75,40 +77,40 @@ func Canonical(text []byte) ([]byte, error) {
 	}
 	v := jsontext.Value(text).Clone()
 	if err := v.Format(jsontext.ReorderRawObjects(true)); err != nil {
-		return nil, syntaxError(text, err)
+		return nil, Explain(text, err)
 	}
 	return v, nil
 }
 
-// syntaxError converts a JSON syntax error to a message that gives its cause and location.
-func syntaxError(text []byte, err error) error {
+// Explain converts a JSON syntax error to a message that gives its cause and location.
+func Explain(text []byte, err error) error {
 	var s *jsontext.SyntacticError
 	if !errors.As(err, &s) {
 		return err
 	}
-	if err := structureError(s); err != nil {
+	if err := StructureError(s); err != nil {
 		return err
 	}
-	if path := pathOf(s.JSONPointer); !utf8.Valid(text) {
+	if path := PathOf(s.JSONPointer); !utf8.Valid(text) {
 		return fmt.Errorf("%s is not valid UTF-8; send binary data as base64 in a field with the suffix _base64", path)
 	}
 	line, column := position(text, int(s.ByteOffset))
 	return fmt.Errorf("invalid JSON at line %d, column %d: %w", line, column, s.Err)
 }
 
-// structureError describes a syntax error that needs no position. It returns nil for any other.
-func structureError(s *jsontext.SyntacticError) error {
+// StructureError describes a syntax error that needs no position. It returns nil for any other.
+func StructureError(s *jsontext.SyntacticError) error {
 	switch {
 	case errors.Is(s, jsontext.ErrDuplicateName):
-		return fmt.Errorf("%s is specified more than once", pathOf(s.JSONPointer))
+		return fmt.Errorf("%s is specified more than once", PathOf(s.JSONPointer))
 	case errors.Is(s, io.ErrUnexpectedEOF):
 		return errors.New("unexpected end of JSON input")
 	}
 	return nil
 }
 
-// pathOf formats a JSON pointer for error messages, as in then[0].put.value.
-func pathOf(p jsontext.Pointer) string {
+// PathOf formats a JSON pointer for error messages, as in then[0].put.value.
+func PathOf(p jsontext.Pointer) string {
 	path := ""
 	for name := range p.Tokens() {
 		if _, err := strconv.ParseUint(name, 10, 64); err == nil {

@@ -1,7 +1,8 @@
-package idempotent
+package httponce
 
 import (
 	"bufio"
+	"fmt"
 	"net"
 	"net/http"
 	"time"
@@ -9,10 +10,10 @@ import (
 
 // controller implements the methods that http.ResponseController looks for. It buffers flushes
 // and forwards everything else to the underlying writer.
-type controller struct{ *response }
+type controller struct{ *Response }
 
 // Unwrap returns the writer on which http.ResponseController calls its optional methods.
-func (r *response) Unwrap() http.ResponseWriter { return controller{r} }
+func (r *Response) Unwrap() http.ResponseWriter { return controller{r} }
 
 func (c controller) underlying() *http.ResponseController {
 	return http.NewResponseController(c.inner)
@@ -33,7 +34,7 @@ func (c controller) FlushError() error {
 	if !canFlush(c.inner) {
 		return http.ErrNotSupported
 	}
-	flusher{c.response}.Flush()
+	flusher{c.Response}.Flush()
 	return nil
 }
 
@@ -53,11 +54,11 @@ func canFlush(w http.ResponseWriter) bool {
 
 // Hijack hands the connection to the caller, which then writes the response itself.
 func (c controller) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	return hijacker{c.response}.Hijack()
+	return hijacker{c.Response}.Hijack()
 }
 
 // flusher implements http.Flusher.
-type flusher struct{ r *response }
+type flusher struct{ r *Response }
 
 func (f flusher) Flush() {
 	if !f.r.hijacked {
@@ -66,9 +67,13 @@ func (f flusher) Flush() {
 }
 
 // hijacker implements http.Hijacker.
-type hijacker struct{ r *response }
+type hijacker struct{ r *Response }
 
 func (h hijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	if h.r.withheld {
+		h.r.hijacked = true
+		return nil, nil, fmt.Errorf("cannot hijack a request that runs in a transaction: %w", http.ErrNotSupported)
+	}
 	conn, buffered, err := http.NewResponseController(h.r.inner).Hijack()
 	h.r.hijacked = h.r.hijacked || err == nil
 	return conn, buffered, err

@@ -1,4 +1,4 @@
-package idempotent
+package httponce
 
 import (
 	"bytes"
@@ -13,21 +13,27 @@ import (
 	"strings"
 
 	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
-	"github.com/kvonce/kvonce/internal/wire/kvjson"
+	"github.com/kvonce/kvonce/internal/wire/jsonsyntax"
 )
 
-// fingerprint returns the hash that a request and its retries have in common.
-func (h *handler) fingerprint(r *http.Request, body []byte) (fingerprint []byte, err error) {
-	if h.FingerprintFunc != nil {
-		inspect(r, body, func() { fingerprint, err = h.FingerprintFunc(r, body) })
-		sum := sha256.Sum256(fingerprint)
-		return sum[:], err
+// Fingerprint returns the hash that a request and its retries have in common, or responds with an
+// error and returns false.
+func (r *Request) Fingerprint() ([]byte, bool) {
+	if r.FingerprintFunc != nil {
+		var data []byte
+		var err error
+		r.inspect(func() { data, err = r.FingerprintFunc(r.HTTP, r.Body) })
+		if err != nil {
+			r.WriteRefused(invalid("cannot fingerprint the request: %v", err))
+		}
+		sum := sha256.Sum256(data)
+		return sum[:], err == nil
 	}
-	content := canonicalContent(r, body)
-	if h.KeyFunc != nil { // the message key does not include the method
-		content = idempotencykey.Joined([]byte(r.Method), content)
+	content := canonicalContent(r.HTTP, r.Body)
+	if r.KeyFunc != nil { // the message key does not include the method
+		content = idempotencykey.Joined([]byte(r.HTTP.Method), content)
 	}
-	return idempotencykey.Identity(r, idempotencykey.Path(r), content, h.Deciding...), nil
+	return idempotencykey.Identity(r.HTTP, idempotencykey.Path(r.HTTP), content, r.Deciding...), true
 }
 
 // hasParsedForm reports whether an outer handler has parsed the body as a form.
@@ -58,7 +64,7 @@ func canonicalContent(r *http.Request, body []byte) []byte {
 	case mediaType == "multipart/form-data":
 		content, err = multipartContent(body, parameters["boundary"])
 	case mediaType == "application/json" || strings.HasSuffix(mediaType, "+json"):
-		content, err = kvjson.Canonical(body)
+		content, err = jsonsyntax.Canonical(body)
 	}
 	if err != nil {
 		content = body // The body is not valid for its content type, so compare the raw bytes.

@@ -1,4 +1,4 @@
-package idempotent
+package httponce
 
 import (
 	"slices"
@@ -7,6 +7,20 @@ import (
 
 	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
 )
+
+// identifyCaller sets the principal, or responds with an error and returns false.
+func (r *Request) identifyCaller() bool {
+	r.inspect(func() { r.principal = r.Principal(r.HTTP) })
+	placeholder, only := placeholderIn(r.principal)
+	if only {
+		r.Warn("Principal returned the placeholder %q, which does not identify a caller; "+
+			"authenticate before this middleware, and reject anonymous requests there", placeholder)
+		r.WriteRefused(Internal("the service could not identify the caller"))
+	} else if placeholder != "" {
+		r.WarnOnce("a principal contains the placeholder %q; check that the rest identifies the caller", placeholder)
+	}
+	return !only
+}
 
 // placeholderIn returns the part of a principal that looks like an unset variable, or "", and
 // whether there is nothing else. Names and addresses may contain such a word, so beside other text

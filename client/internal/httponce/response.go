@@ -1,8 +1,10 @@
-package idempotent
+package httponce
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"hash"
 	"io"
@@ -12,10 +14,10 @@ import (
 	"strconv"
 )
 
-// response is the http.ResponseWriter passed to the wrapped handler. It buffers writes and flushes,
+// Response is the http.ResponseWriter passed to the wrapped handler. It buffers writes and flushes,
 // and later replays them in order to the underlying writer. It shares the underlying writer's
 // header map, so the handler can read and add to the headers set by outer handlers.
-type response struct {
+type Response struct {
 	inner http.ResponseWriter
 	// The before field is the header as outer handlers left it. The written field is the header at
 	// the start of the response, or nil if the response has not started.
@@ -23,8 +25,7 @@ type response struct {
 	status          int // 0 if the handler did not call WriteHeader
 	steps           [][]byte
 	hijacked        bool
-	// started is closed at the first byte of the body.
-	started chan struct{}
+	started         chan struct{}
 	// size is the length of the body, and buffered that of the part in steps. Beyond the limit, if
 	// it is set, the body cannot be stored anyway, and the buffer is passed on to the caller.
 	size, buffered, limit int
@@ -36,34 +37,73 @@ type response struct {
 	// it, so later calls are not buffered. If they begin the response, onLateStatus gets its status.
 	sent         bool
 	onLateStatus func(status int)
+	// withheld lets nothing reach the caller before Send. A hijack and writes beyond BufferBytes fail.
+	withheld bool
+	// ignoredStatus is the highest status that was written after the response had started.
+	ignoredStatus int
 }
 
-// bufferBytes is how much of a body is buffered, unless MaxResponse is larger.
-const bufferBytes = 8 << 20
+// BufferBytes is how much of a body is buffered, unless Stream raises the limit.
+const BufferBytes = 8 << 20
+
+var errBufferFull = errors.New("the response exceeds the 8 MiB that the idempotency middleware buffers")
 
 // pieceBytes limits a watched write, so that a slow caller is not taken for one that has stopped.
 const pieceBytes = 64 << 10
 
-// flush is the nil entry in response.steps that represents a call to Flush.
+// flush is the nil entry in Response.steps that represents a call to Flush.
 var flush []byte
 
-func newResponse(w http.ResponseWriter) *response {
-	return &response{inner: w, before: w.Header().Clone(), started: make(chan struct{})}
+// NewResponse buffers what a handler writes to w.
+func NewResponse(w http.ResponseWriter) *Response {
+	return &Response{inner: w, before: w.Header().Clone(), started: make(chan struct{})}
 }
 
+// Stream passes on the start of a body that is too large to store, with each write inside watch.
+func (r *Response) Stream(storable int, watch func(write func())) {
+	r.limit, r.watchWrite = max(storable, BufferBytes), watch
+}
+
+// Withhold lets no byte reach the caller before Send.
+func (r *Response) Withhold() { r.withheld = true }
+
+// OnLateStatus sets the function that gets a status that is written only after Send.
+func (r *Response) OnLateStatus(f func(status int)) { r.onLateStatus = f }
+
+// Status returns the handler's status, which is 200 by default.
+func (r *Response) Status() int { return cmp.Or(r.status, http.StatusOK) }
+
+// IgnoredStatus returns the highest status that came too late to take effect, or 0.
+func (r *Response) IgnoredStatus() int { return r.ignoredStatus }
+
+// Size returns the length of the body that the handler has tried to write.
+func (r *Response) Size() int { return r.size }
+
+// Hijacked reports whether the handler has taken the connection or, after Withhold, has tried to.
+func (r *Response) Hijacked() bool { return r.hijacked }
+
+// HeadSent reports whether the header has been passed on.
+func (r *Response) HeadSent() bool { return r.headSent }
+
+// Started is closed at the first byte of the body.
+func (r *Response) Started() <-chan struct{} { return r.started }
+
 // Header implements http.ResponseWriter.
-func (r *response) Header() http.Header { return r.inner.Header() }
+func (r *Response) Header() http.Header { return r.inner.Header() }
 
 // WriteHeader implements http.ResponseWriter. Informational (1xx) responses are only hints and are
-// sent immediately.
-func (r *response) WriteHeader(status int) {
+// sent immediately, or never if the response is withheld.
+func (r *Response) WriteHeader(status int) {
 	switch {
-	case !r.silent():
+	case !r.Silent():
+		r.ignoredStatus = max(r.ignoredStatus, status)
 	case status < 100 || status > 999:
 		// Panic as net/http does, and do so before the response is stored.
 		panic(fmt.Sprintf("invalid WriteHeader code %v", status))
 	case status < http.StatusOK && status != http.StatusSwitchingProtocols:
-		r.inner.WriteHeader(status)
+		if !r.withheld {
+			r.inner.WriteHeader(status)
+		}
 	case r.sent:
 		r.begin()
 		r.onLateStatus(status)
@@ -74,24 +114,29 @@ func (r *response) WriteHeader(status int) {
 	}
 }
 
-// silent reports whether the response has not started.
-func (r *response) silent() bool { return r.written == nil && !r.hijacked }
+// Silent reports whether the response has not started.
+func (r *Response) Silent() bool { return r.written == nil && !r.hijacked }
 
 // begin freezes the header. Any field set afterwards can only be a trailer.
-func (r *response) begin() {
+func (r *Response) begin() {
 	if r.written == nil {
 		r.written = r.Header().Clone()
 	}
 }
 
 // Write implements http.ResponseWriter.
-func (r *response) Write(b []byte) (int, error) {
+func (r *Response) Write(b []byte) (int, error) {
 	if r.hijacked {
 		return 0, http.ErrHijacked
 	}
 	if r.sent {
 		r.begin()
 		return r.inner.Write(b)
+	}
+	if r.withheld && r.size+len(b) > BufferBytes {
+		r.begin()
+		r.size += len(b)
+		return 0, errBufferFull
 	}
 	// The latest write is always held back, so that the response is recorded before it ends.
 	if r.limit > 0 && r.buffered > r.limit && len(b) > 0 {
@@ -107,7 +152,7 @@ func (r *response) Write(b []byte) (int, error) {
 }
 
 // passOn sends the buffer while the handler is still running.
-func (r *response) passOn() {
+func (r *Response) passOn() {
 	r.sendWith(func(step []byte) {
 		if len(step) == 0 {
 			r.watchWrite(func() { r.sendStep(step) })
@@ -118,7 +163,7 @@ func (r *response) passOn() {
 	})
 }
 
-func (r *response) addStep(step []byte) {
+func (r *Response) addStep(step []byte) {
 	r.begin()
 	if r.sent {
 		r.sendStep(step)
@@ -130,7 +175,7 @@ func (r *response) addStep(step []byte) {
 	r.steps = append(r.steps, step)
 }
 
-func (r *response) hasStarted() bool {
+func (r *Response) hasStarted() bool {
 	select {
 	case <-r.started:
 		return true
@@ -139,8 +184,8 @@ func (r *response) hasStarted() bool {
 	}
 }
 
-// missingBytes returns how much the body lacks of its Content-Length, if the handler declared one.
-func (r *response) missingBytes() (missing int, declared bool) {
+// MissingBytes returns how much the body lacks of its Content-Length, if the handler declared one.
+func (r *Response) MissingBytes() (missing int, declared bool) {
 	length, err := strconv.Atoi(r.written.Get("Content-Length"))
 	if err != nil || r.bodiless() || r.hijacked {
 		return 0, false
@@ -149,7 +194,7 @@ func (r *response) missingBytes() (missing int, declared bool) {
 }
 
 // bodyDigest adds the buffer to the digest. Call it only once for the same buffer.
-func (r *response) bodyDigest() hash.Hash {
+func (r *Response) bodyDigest() hash.Hash {
 	digest := r.digest
 	if digest == nil {
 		digest = sha256.New()
@@ -161,34 +206,34 @@ func (r *response) bodyDigest() hash.Hash {
 }
 
 // WriteString implements io.StringWriter.
-func (r *response) WriteString(s string) (int, error) { return r.Write([]byte(s)) }
+func (r *Response) WriteString(s string) (int, error) { return r.Write([]byte(s)) }
 
 // ReadFrom implements io.ReaderFrom.
-func (r *response) ReadFrom(from io.Reader) (int64, error) {
+func (r *Response) ReadFrom(from io.Reader) (int64, error) {
 	return io.Copy(struct{ io.Writer }{r}, from)
 }
 
 // bodiless reports whether the status forbids a body.
-func (r *response) bodiless() bool {
+func (r *Response) bodiless() bool {
 	return r.status == http.StatusNoContent || r.status == http.StatusNotModified
 }
 
 // body returns the buffered part of the body that the caller will receive.
-func (r *response) body() []byte {
+func (r *Response) body() []byte {
 	if r.bodiless() {
 		return nil
 	}
 	return bytes.Join(r.steps, nil)
 }
 
-// send writes the buffered response to the underlying writer. It ignores write errors, which mean
+// Send writes the buffered response to the underlying writer. It ignores write errors, which mean
 // that the caller has disconnected.
-func (r *response) send() {
+func (r *Response) Send() {
 	r.sendWith(r.sendStep)
 	r.sent = true
 }
 
-func (r *response) sendWith(sendStep func([]byte)) {
+func (r *Response) sendWith(sendStep func([]byte)) {
 	if r.written == nil {
 		return // the handler wrote nothing, or hijacked the connection
 	}
@@ -207,7 +252,7 @@ func (r *response) sendWith(sendStep func([]byte)) {
 	r.steps, r.buffered = nil, 0
 }
 
-func (r *response) sendStep(b []byte) {
+func (r *Response) sendStep(b []byte) {
 	if b == nil {
 		_ = http.NewResponseController(r.inner).Flush()
 		return
@@ -215,8 +260,8 @@ func (r *response) sendStep(b []byte) {
 	_, _ = r.inner.Write(b)
 }
 
-// drop discards the buffered response so that a different one can be sent.
-func (r *response) drop() { replace(r.Header(), r.before) }
+// Drop discards the buffered response so that a different one can be sent.
+func (r *Response) Drop() { replace(r.Header(), r.before) }
 
 func replace(h, with http.Header) {
 	clear(h)

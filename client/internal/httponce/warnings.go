@@ -1,0 +1,44 @@
+package httponce
+
+import (
+	"fmt"
+	"log"
+	"net/http"
+	"sync"
+)
+
+// Warn logs a warning about the request. It omits the principal, which may be a credential.
+func (r *Request) Warn(format string, args ...any) {
+	r.logger.Printf("idempotent: %s: %s %.200s with key %.255q: %s",
+		r.Service, r.method, r.path, r.Key, fmt.Sprintf(format, args...))
+}
+
+// mistake identifies a warning about the configuration of a service.
+type mistake struct {
+	store           any
+	service, format string
+}
+
+// mistakes is the set of mistakes that have been logged. It is not a field of Options, because
+// adapters such as echo.WrapMiddleware call Wrap for each request.
+var mistakes sync.Map
+
+// WarnOnce logs a warning about the configuration, which would otherwise recur with every request.
+func (r *Request) WarnOnce(format string, args ...any) {
+	if _, repeated := mistakes.LoadOrStore(mistake{r.Store, r.Service, format}, true); !repeated {
+		r.Warn(format, args...)
+	}
+}
+
+// HasWarned reports whether WarnOnce has logged a warning with this format.
+func (o *Options) HasWarned(format string) bool {
+	_, seen := mistakes.Load(mistake{o.Store, o.Service, format})
+	return seen
+}
+
+func errorLog(r *http.Request) *log.Logger {
+	if server, ok := r.Context().Value(http.ServerContextKey).(*http.Server); ok && server.ErrorLog != nil {
+		return server.ErrorLog
+	}
+	return log.Default()
+}

@@ -13,7 +13,7 @@ const (
 
 // Cleanup deletes the expired rows of all consumers, in small transactions, and returns their
 // number. Any number of processes may call it at the same time. Rejected and uncertain messages do
-// not expire. [Inbox.Run] calls Cleanup every minute.
+// not expire. [Inbox.Run] calls Cleanup every minute, and so does HTTP middleware that gets writes.
 func (x *Inbox) Cleanup(ctx context.Context) (deleted int64, err error) {
 	if err := x.detectCitus(ctx); err != nil {
 		return 0, err
@@ -70,10 +70,18 @@ func (x *Inbox) deleteBatch(ctx context.Context, suffix string, from int64) (bat
 func (x *Inbox) keepClean(ctx context.Context) {
 	for ctx.Err() == nil {
 		if _, err := x.Cleanup(ctx); err != nil && ctx.Err() == nil {
-			x.logger.Warn("failed to delete expired rows; trying again later", "consumer", x.consumer, "err", err)
+			x.warnOfFailedCleanup(err)
 		}
-		sleep(ctx, min(cleanupInterval, max(x.retention, time.Second)))
+		sleep(ctx, x.cleanupPause())
 	}
+}
+
+func (x *Inbox) cleanupPause() time.Duration {
+	return min(cleanupInterval, max(x.retention, time.Second))
+}
+
+func (x *Inbox) warnOfFailedCleanup(err error) {
+	x.logger.Warn("failed to delete expired rows; trying again later", "consumer", x.consumer, "err", err)
 }
 
 func sleep(ctx context.Context, d time.Duration) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/sqldb"
+	"github.com/kvonce/kvonce/client/internal/sqlrequest"
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 	"github.com/kvonce/kvonce/internal/sys/backoff"
 	"github.com/kvonce/kvonce/internal/sys/logthrottle"
@@ -33,6 +34,7 @@ type Inbox struct {
 	statements  map[string]string
 	staleLog    *logthrottle.Counter
 	distributed atomic.Bool // whether Citus manages the tables
+	requests    *sqlrequest.Store
 }
 
 // Handler applies a message through tx. It runs only if the message is new, and its result is
@@ -74,9 +76,9 @@ func WithSchema(name string) Option { return func(c *config) { c.schemaName = na
 // duplicate is applied again. An entity's sequence is retained twice as long.
 func WithRetention(d time.Duration) Option { return func(c *config) { c.retention = d } }
 
-// WithIsolation sets the isolation level of the transactions that [Inbox.Run] passes to its
-// handler. The default is the database's. Deduplication is safe at every level. SQLite ignores the
-// option.
+// WithIsolation sets the isolation level of the transactions that [Inbox.Run] and the HTTP
+// middleware pass to a handler. The default is the database's. Deduplication is safe at every level.
+// SQLite ignores the option.
 func WithIsolation(level sql.IsolationLevel) Option { return func(c *config) { c.isolation = level } }
 
 // WithHandlerTimeout cancels a handler's context after d. The default, 0, sets no limit. The handler
@@ -158,6 +160,7 @@ func Open(ctx context.Context, db *sql.DB, dialect Dialect, consumer string, opt
 	if err := x.checkSchema(ctx); err != nil {
 		return nil, err
 	}
+	x.requests = x.newRequestStore()
 	return x, nil
 }
 

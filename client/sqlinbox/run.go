@@ -2,7 +2,6 @@ package sqlinbox
 
 import (
 	"context"
-	"database/sql"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -78,32 +77,17 @@ type worker struct {
 	handler   Handler
 	batcher   *batcher // nil unless messages share transactions
 	replaying bool
-	prepared  map[string]*sql.Stmt
+	prepared  preparedStatements
 	// health is the number of applied messages minus the number of transient errors.
 	health atomic.Int64
 }
 
-// newWorker prepares the statements of healthy traffic, which saves a round trip for each on MySQL.
-// That is optional, so an error is ignored. PostgreSQL drivers have a cache for this, which users
-// of a connection pooler must be able to turn off.
 func (x *Inbox) newWorker(ctx context.Context, h Handler) *worker {
-	defer x.warnIfSlow("preparing statements")()
-	w := &worker{Inbox: x, handler: h, prepared: map[string]*sql.Stmt{}}
-	for _, name := range []string{"claim", "claim_read", "advance", "advance_read", "finish"} {
-		if text := x.statements[name]; text != "" && x.dialect != Postgres {
-			if statement, err := x.db.Pool.PrepareContext(ctx, text); err == nil {
-				w.prepared[name] = statement
-			}
-		}
-	}
-	return w
+	prepared := x.prepare(ctx, "claim", "claim_read", "advance", "advance_read", "finish")
+	return &worker{Inbox: x, handler: h, prepared: prepared}
 }
 
-func (w *worker) close() {
-	for _, statement := range w.prepared {
-		statement.Close()
-	}
-}
+func (w *worker) close() { w.prepared.close() }
 
 func (w *worker) store() consume.Store {
 	return consume.Store{

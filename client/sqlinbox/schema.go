@@ -70,7 +70,7 @@ func (c *config) names() sqldb.Names {
 // loadStatements returns the dialect's statements by name. See sql/statements.sql for the format.
 func (c *config) loadStatements() map[string]string {
 	text := c.readFile("statements") + c.readFile("worker") + c.readFile("batch") + c.readFile("citus") +
-		c.readFile("transfer")
+		c.readFile("transfer") + c.readFile("requests")
 	return sqldb.ParseStatements(text, string(c.dialect))
 }
 

@@ -15,8 +15,32 @@ type session struct {
 	// The other fields are set only in a transaction that the inbox has begun.
 	conn     *sql.Conn
 	tx       *sql.Tx
-	prepared map[string]*sql.Stmt // may lack any statement
-	citus    bool                 // Inbox.distributed, which must not change within a transaction
+	prepared preparedStatements // may lack any statement
+	citus    bool               // Inbox.distributed, which must not change within a transaction
+}
+
+type preparedStatements map[string]*sql.Stmt
+
+// prepare is for the statements of healthy traffic, and saves a round trip for each on MySQL. That is
+// optional, so an error is ignored. PostgreSQL drivers have a cache for this, which users of a
+// connection pooler must be able to turn off.
+func (x *Inbox) prepare(ctx context.Context, names ...string) preparedStatements {
+	defer x.warnIfSlow("preparing statements")()
+	prepared := preparedStatements{}
+	for _, name := range names {
+		if text := x.statements[name]; text != "" && x.dialect != Postgres {
+			if statement, err := x.db.Pool.PrepareContext(ctx, text); err == nil {
+				prepared[name] = statement
+			}
+		}
+	}
+	return prepared
+}
+
+func (p preparedStatements) close() {
+	for _, statement := range p {
+		statement.Close()
+	}
 }
 
 // exec returns the number of affected rows. That depends on the MySQL connection's flags, unless

@@ -57,11 +57,13 @@ import (
 	"github.com/kvonce/kvonce/client/clienttest"
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/idempotent"
+	"github.com/kvonce/kvonce/client/sqlidempotent"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/kvoncetest"
 )
 
-var _ = []any{errors.New, fmt.Println, http.Error, client.Open, idempotent.Key, otel.GetTracerProvider,
+var _ = []any{errors.New, fmt.Println, http.Error, client.Open, idempotent.Key, sqlidempotent.Tx,
+	otel.GetTracerProvider,
 	tls.Dial, x509.NewCertPool, os.ReadFile, time.Now, clienttest.Twice, consume.GiveUp}
 
 var (

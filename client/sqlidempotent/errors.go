@@ -1,0 +1,85 @@
+package sqlidempotent
+
+import (
+	"cmp"
+	"errors"
+	"net/http"
+
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/httponce"
+	"github.com/kvonce/kvonce/client/internal/sqlrequest"
+	"github.com/kvonce/kvonce/internal/wire/problem"
+)
+
+// Problem is an error that the middleware reports to a caller. See [Middleware.ErrorWriter].
+type Problem struct {
+	// Status is the HTTP status.
+	Status int
+	// Code identifies the error, such as "IN_PROGRESS" or "IDEMPOTENCY_KEY_REUSED".
+	Code string
+	// Outcome is "applied", "not_applied", "refused" or "unknown".
+	Outcome string
+	// Detail explains the error to a person.
+	Detail string
+}
+
+var (
+	unfinished = httponce.Internal("the handler did not finish its response, so its transaction was rolled back")
+	tooLarge   = problem.Details{Status: http.StatusInternalServerError, Code: "ANSWER_TOO_LARGE",
+		Detail: "the response is too large to store, so the transaction was rolled back"}
+	timedOut = problem.Details{Status: http.StatusServiceUnavailable, Code: "UNAVAILABLE", RetryAfter: 1,
+		Detail: "the handler exceeded its deadline, so its transaction was rolled back"}
+	inProgress = problem.Details{Status: http.StatusServiceUnavailable, Code: "IN_PROGRESS", RetryAfter: 1,
+		Outcome: problem.Unknown, Detail: "the request is still in progress; retry later"}
+	unconfirmed = problem.Details{Status: http.StatusServiceUnavailable, Code: "UNAVAILABLE", RetryAfter: 1,
+		Outcome: problem.Unknown, Detail: "the commit was not confirmed, so the request may or may not have been applied"}
+)
+
+// rolledBack replaces the handler's response with a problem.
+type rolledBack struct{ problem.Details }
+
+func (e rolledBack) Error() string { return e.Detail }
+
+// rollBack logs the cause, which the caller does not get.
+func (r *run) rollBack(p problem.Details, cause string, args ...any) error {
+	r.request.Warn("rolling back: "+cause, args...)
+	return rolledBack{p}
+}
+
+func (r *run) writeError(err error) {
+	if e, ok := errors.AsType[rolledBack](err); ok {
+		r.request.WriteRefused(e.Details)
+		return
+	}
+	p := r.problemOf(err)
+	if p.Status >= http.StatusInternalServerError {
+		r.request.Warn("responding with %d: %v", p.Status, err)
+	}
+	p.Outcome = cmp.Or(p.Outcome, problem.Refused)
+	r.request.WriteProblem(p)
+}
+
+func (r *run) problemOf(err error) (p problem.Details) {
+	switch {
+	case r.response != nil:
+		if p = unconfirmed; r.message.Key != "" {
+			p.Detail += "; retry with the same " + r.request.KeyName()
+		}
+	case errors.Is(err, sqlrequest.ErrRunning):
+		p = inProgress
+	case errors.Is(err, consume.ErrConflict):
+		if p = httponce.Reused; r.KeyFunc != nil {
+			p.Code, p.Detail = "CONFLICT", "a different request has the same ID"
+		}
+	case errors.Is(err, consume.ErrUncertain):
+		p = httponce.Uncertain
+		p.Code, p.Outcome = "UNCERTAIN", problem.Unknown
+	case errors.Is(err, consume.ErrDead), errors.Is(err, consume.ErrStale): // An import stores closed requests as stale.
+		p = httponce.Dead
+		p.Code = "DEAD"
+	default:
+		p = httponce.Unavailable
+		p.Code = "UNAVAILABLE"
+	}
+	return p
+}

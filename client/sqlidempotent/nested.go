@@ -1,0 +1,56 @@
+package sqlidempotent
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/sqlrequest"
+)
+
+// nestedWait replaces Wait in an inner mounting, because the outer one already holds a connection.
+const nestedWait = 20 * time.Millisecond
+
+// outerRun returns the enclosing run if it uses the same pool. A context can outlive its request.
+func (h *handler) outerRun(ctx context.Context) *run {
+	outer := runOf(ctx)
+	if outer == nil || outer.store.DB.Pool != h.store.DB.Pool {
+		return nil
+	}
+	select {
+	case <-outer.returned:
+		return nil
+	default:
+		return outer
+	}
+}
+
+// isCovered reports whether outer mountings already provide the transaction and the record.
+func (r *run) isCovered() bool {
+	for outer := r.outer; outer != nil; outer = outer.outer {
+		if r.message.Key == "" || outer.message.Key == r.message.Key && outer.store.Consumer == r.store.Consumer {
+			return true
+		}
+	}
+	return false
+}
+
+// applyNested records a key that the outer mounting does not know, such as a webhook's, in that
+// mounting's transaction.
+func (r *run) applyNested(m consume.Message) (consume.Receipt, error) {
+	ctx, done := context.WithCancel(r.request.HTTP.Context())
+	defer done()
+	patience, cancel := context.WithTimeout(ctx, nestedWait)
+	defer cancel()
+	if !r.store.Turns.Take(patience, ctx, m.Key) {
+		return consume.Receipt{}, sqlrequest.ErrRunning
+	}
+	r.outer.usedTx.Store(true)
+	receipt, err := r.Inbox.Once(ctx, r.outer.tx, m, r.handle)
+	r.store.MaintainIfDue()
+	if err == nil && bytes.HasPrefix(receipt.Result, []byte("HTTP/1.1 4")) { // a final rejection
+		r.outer.commitsRejection.Store(true)
+	}
+	return receipt, err
+}

@@ -1,0 +1,60 @@
+package sqlidempotent
+
+import (
+	"errors"
+	"net/http"
+
+	"github.com/kvonce/kvonce/client/internal/httponce"
+	"github.com/kvonce/kvonce/client/sqlinbox"
+)
+
+// errHandlerFailed rolls back a request whose handler has reported the failure itself.
+var errHandlerFailed = errors.New("the handler panicked or responded with an error status")
+
+// resultToStore returns the stored form of the handler's response, or the reason to roll back.
+func (r *run) resultToStore() ([]byte, error) {
+	if err := r.checkResponse(); err != nil {
+		return nil, err
+	}
+	if !r.usedTx.Load() && r.response.Status() < http.StatusMultipleChoices {
+		r.request.WarnOnce("the handler succeeded without calling Tx; if it writes through the pool, " +
+			"a retry can repeat those writes")
+	}
+	if r.message.Key == "" && r.response.Size() <= httponce.BufferBytes {
+		return nil, nil
+	}
+	if r.response.Size() <= sqlinbox.MaxResultBytes {
+		if result := r.response.Record(sqlinbox.MaxResultBytes); len(result) <= sqlinbox.MaxResultBytes {
+			return result, nil
+		}
+	}
+	if r.KeyFunc != nil {
+		return r.response.StatusOnly(), nil
+	}
+	return nil, r.rollBack(tooLarge, "the response has at least %d bytes, but the limit is 1 MiB with its header, "+
+		"or 8 MiB without a key; respond with a link to the content, or Skip the route", r.response.Size())
+}
+
+// checkResponse returns nil if the handler has written a complete response that commits.
+func (r *run) checkResponse() error {
+	status, failsFrom := r.response.Status(), http.StatusBadRequest
+	if r.commitsRejection.Load() {
+		failsFrom = http.StatusInternalServerError
+	}
+	switch missing, _ := r.response.MissingBytes(); {
+	case r.panicked != nil:
+		return errHandlerFailed
+	case r.response.Hijacked() || status == http.StatusSwitchingProtocols:
+		return r.rollBack(unfinished, "the handler tried to take over the connection; Skip the route")
+	case status >= failsFrom:
+		return errHandlerFailed
+	case r.response.Silent():
+		return r.rollBack(unfinished, "the handler wrote no response; write a status such as 204, and in Echo "+
+			"or Gin, wrap the whole router instead of using an adapter")
+	case r.response.IgnoredStatus() >= failsFrom: // as from an inner timeout or panic recovery
+		return r.rollBack(unfinished, "status %d was written after status %d", r.response.IgnoredStatus(), status)
+	case missing != 0 && r.response.Size() <= httponce.BufferBytes:
+		return r.rollBack(unfinished, "the response's body does not match its Content-Length")
+	}
+	return nil
+}

@@ -1,0 +1,124 @@
+package sqlidempotent
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/httponce"
+	"github.com/kvonce/kvonce/client/internal/sqlrequest"
+	"github.com/kvonce/kvonce/internal/state/downstream"
+)
+
+// run is one request's passage through a mounting.
+type run struct {
+	*handler
+	request *httponce.Request
+	message consume.Message // has no key if the request has none
+	outer   *run            // the enclosing mounting whose transaction this one shares, if any
+
+	// These are nil until the handler starts.
+	tx       *sql.Tx
+	response *httponce.Response
+	// returned is closed when the handler has returned, which can be after the rollback. Until then,
+	// its goroutine owns request.HTTP, response and panicked.
+	returned chan struct{}
+	panicked any
+
+	usedTx, commitsRejection atomic.Bool
+}
+
+// apply runs the request's transaction. A history that was imported from the cluster's middleware
+// can lead to the request's legacy key, under which it then stays.
+func (r *run) apply() (consume.Receipt, error) {
+	patience, cancel := context.WithTimeout(r.request.HTTP.Context(), r.Wait)
+	defer cancel()
+	var legacyKey string
+	if r.KeyFunc == nil {
+		legacyKey = r.request.LegacyKey()
+	}
+	receipt, err := r.applyAs(patience, r.message, legacyKey)
+	if errors.Is(err, sqlrequest.ErrLegacy) {
+		return r.applyAs(patience, r.request.LegacyMessage(r.message.Fingerprint), "")
+	}
+	if receipt.Duplicate {
+		if legacy, ok := httponce.DecodeReference(receipt.Result); ok {
+			return r.applyAs(patience, legacy, "")
+		}
+	}
+	return receipt, err
+}
+
+func (r *run) applyAs(patience context.Context, m consume.Message, legacyKey string) (consume.Receipt, error) {
+	if r.outer != nil {
+		return r.applyNested(m)
+	}
+	return r.store.Apply(patience, sqlrequest.Request{Message: m, LegacyKey: legacyKey, Label: r.request.Key,
+		Handle: func(tx *sql.Tx) ([]byte, error) { return r.handle(context.WithoutCancel(patience), tx, m) }})
+}
+
+// handle returns at the deadline even if the handler does not, which frees its locks and connection.
+// Handlers that wait for a second connection of a full pool would otherwise block each other forever.
+func (r *run) handle(ctx context.Context, tx *sql.Tx, m consume.Message) ([]byte, error) {
+	if m.Key != "" {
+		const userScope = 0
+		ctx = httponce.WithDownstreamKey(ctx, downstream.Key(userScope, r.store.Consumer, m.Key))
+	}
+	ctx, cancel := context.WithTimeout(context.WithValue(ctx, runKey{}, r), r.Timeout)
+	defer cancel()
+	r.tx, r.response, r.returned = tx, httponce.NewResponse(r.request.Writer), make(chan struct{})
+	r.response.Withhold()
+	go func() {
+		defer close(r.returned)
+		r.panicked = http.ErrAbortHandler // remains after runtime.Goexit
+		r.panicked = r.request.Call(ctx, r.next, r.response)
+	}()
+	select {
+	case <-r.returned:
+	case <-ctx.Done():
+	}
+	if ctx.Err() != nil {
+		return nil, r.rollBack(timedOut, "the handler exceeded its deadline (Timeout is %v); "+
+			"if it waited for a pooled connection, let it read through Tx instead", r.Timeout)
+	}
+	return r.resultToStore()
+}
+
+// finish responds to the caller, after the transaction has ended.
+func (r *run) finish(receipt consume.Receipt, err error) {
+	if r.response != nil {
+		<-r.returned
+	}
+	switch {
+	case r.response == nil && err != nil:
+		r.writeError(err)
+	case r.response == nil && string(receipt.Result) == sqlrequest.NoResult:
+		r.request.ReplayGone(httponce.OutcomeGone)
+	case r.response == nil:
+		r.request.Replay(receipt.Result)
+	case r.panicked != nil:
+		r.dropResponse()
+		panic(r.panicked)
+	case err != nil && !errors.Is(err, errHandlerFailed):
+		r.dropResponse()
+		r.writeError(err)
+	case r.response.Size() > httponce.BufferBytes: // Only a part of it was buffered.
+		r.response.Drop()
+		r.request.Writer.WriteHeader(r.response.Status())
+	default:
+		r.response.Send()
+	}
+}
+
+// dropResponse keeps a success that was rolled back from the caller. The usual adapters for Gin let
+// the handler bypass the buffer, and then only a failed write can do that.
+func (r *run) dropResponse() {
+	r.response.Drop()
+	if w, ok := r.request.Writer.(interface{ Written() bool }); ok && w.Written() {
+		_ = http.NewResponseController(r.request.Writer).SetWriteDeadline(time.Unix(1, 0)) // The cause is logged.
+	}
+}

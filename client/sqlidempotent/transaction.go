@@ -1,0 +1,71 @@
+package sqlidempotent
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/kvonce/kvonce/client/internal/httponce"
+	"github.com/kvonce/kvonce/client/internal/sqldb"
+	"github.com/kvonce/kvonce/client/sqlinbox"
+)
+
+// Transaction is a request's transaction, which only the middleware ends. GORM's ConnPool, sqlc's
+// DBTX and the outbox's AddWith accept it.
+//
+// A handler must not run COMMIT, ROLLBACK or DDL statements, or continue after an error of the
+// database. If it commits and then fails, retries get 409 until an operator resolves the request.
+// After the commit or rollback, all methods fail with [sql.ErrTxDone].
+type Transaction interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+	PrepareContext(ctx context.Context, query string) (*sql.Stmt, error)
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
+	StmtContext(ctx context.Context, stmt *sql.Stmt) *sql.Stmt
+	sqlinbox.Querier
+}
+
+// statements hides Commit and Rollback from type assertions too, which is how GORM finds them.
+type statements interface {
+	ExecContext(context.Context, string, ...any) (sql.Result, error)
+	PrepareContext(context.Context, string) (*sql.Stmt, error)
+	QueryContext(context.Context, string, ...any) (*sql.Rows, error)
+	QueryRowContext(context.Context, string, ...any) *sql.Row
+	StmtContext(context.Context, *sql.Stmt) *sql.Stmt
+}
+
+type transaction struct {
+	statements
+	sqlinbox.Querier
+}
+
+type runKey struct{}
+
+func runOf(ctx context.Context) *run {
+	r, _ := ctx.Value(runKey{}).(*run)
+	return r
+}
+
+// Tx returns the transaction of the request with this context. It returns nil for a safe method such
+// as GET, for a skipped request, and outside the middleware. In Gin, pass c.Request.Context().
+func Tx(ctx context.Context) Transaction {
+	r := runOf(ctx)
+	if r == nil {
+		return nil
+	}
+	r.usedTx.Store(true)
+	return &transaction{r.tx, sqldb.Tx{Tx: r.tx}}
+}
+
+// Key returns the idempotency key to send to downstream systems, or to give to an outbox event. It is
+// the same in every attempt, also if the caller corrects a request that was rolled back. It is empty
+// if the request has no key.
+func Key(ctx context.Context) string { return httponce.DownstreamKey(ctx) }
+
+// CommitRejection makes a 4xx response final, as for a declined payment: the transaction commits, and
+// retries get the same response. A 5xx status or a panic still rolls back. The call has no effect if
+// [Tx] would return nil.
+func CommitRejection(ctx context.Context) {
+	if r := runOf(ctx); r != nil {
+		r.commitsRejection.Store(true)
+	}
+}

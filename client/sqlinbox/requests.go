@@ -1,0 +1,133 @@
+package sqlinbox
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"regexp"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/sqldb"
+	"github.com/kvonce/kvonce/client/internal/sqlrequest"
+)
+
+func init() {
+	sqlrequest.StoreOf = func(inbox any) *sqlrequest.Store { return inbox.(*Inbox).requests }
+}
+
+// requestRunner runs the transactions of package sqlidempotent.
+type requestRunner struct {
+	*Inbox
+	prepared atomic.Pointer[preparedStatements]
+}
+
+func (x *Inbox) newRequestStore() *sqlrequest.Store {
+	return &sqlrequest.Store{Runner: &requestRunner{Inbox: x}, DB: x.db, Consumer: x.consumer,
+		HandlerTimeout: x.handlerTimeout, MaintenanceInterval: x.cleanupPause()}
+}
+
+// Attempt implements [sqlrequest.Runner].
+func (x *requestRunner) Attempt(ctx context.Context, request sqlrequest.Request) (consume.Receipt, error) {
+	if request.Message.Key == "" {
+		return consume.Receipt{}, x.transactRequest(ctx, func(s session) error { return s.runUnrecorded(request) })
+	}
+	start, r := time.Now(), x.newRecord(&request.Message)
+	duplicate, err := r.conclude(x.transactRequest(ctx, func(s session) error { return s.runRecorded(r, request) }))
+	if !errors.Is(err, sqlrequest.ErrLegacy) {
+		x.report(&consume.Message{Key: request.Label}, duplicate, err, start)
+	}
+	return consume.Receipt{Duplicate: duplicate, Result: r.result}, err
+}
+
+func (x *requestRunner) transactRequest(ctx context.Context, f func(session) error) error {
+	return x.transact(ctx, sqldb.TxOptions{Isolation: x.isolation, HasHandler: true}, func(s session) error {
+		if prepared := x.prepared.Load(); prepared != nil {
+			s.prepared = *prepared
+		}
+		if err := s.execIfDefined("begin_request"); err != nil {
+			return err
+		}
+		return f(s)
+	})
+}
+
+func (s session) runRecorded(r *record, request sqlrequest.Request) error {
+	hasLegacy, err := s.probeRequest(r, request.LegacyKey)
+	if err != nil {
+		return err
+	}
+	err = s.process(r, func() ([]byte, error) {
+		if hasLegacy {
+			return nil, sqlrequest.ErrLegacy
+		}
+		return request.Handle(s.tx)
+	})
+	if hasLegacy && err == errDuplicate && string(r.result) == sqlrequest.NoResult { // Its reference had expired.
+		return sqlrequest.ErrLegacy
+	}
+	return err
+}
+
+// rowIsLocked matches the errors of NOWAIT in MariaDB and MySQL.
+var rowIsLocked = regexp.MustCompile(`Error (1205|3572)\b`)
+
+func (s session) probeRequest(r *record, legacyKey string) (hasLegacy bool, err error) {
+	var lock any = r.id
+	if s.dialect == Postgres {
+		lock = int64(binary.BigEndian.Uint64(r.id))
+	}
+	var free bool
+	switch err := s.query("probe_request", []any{s.rowID(legacyKey), lock}, &hasLegacy, &free); {
+	case err != nil && !rowIsLocked.MatchString(err.Error()):
+		return false, err
+	case !free:
+		return false, sqlrequest.ErrRunning
+	}
+	return hasLegacy, s.execIfDefined("end_probe")
+}
+
+func (s session) runUnrecorded(request sqlrequest.Request) error {
+	if err := s.execIfDefined("begin_unrecorded"); err != nil {
+		return err
+	}
+	if _, err := request.Handle(s.tx); err != nil {
+		return handlerFailed(err)
+	}
+	err := s.execIfDefined("end_unrecorded")
+	if err != nil && strings.Contains(err.Error(), "Error 1305") { // The savepoint is gone.
+		return checkFinished(false, nil)
+	}
+	return err
+}
+
+// execIfDefined runs a statement that only some dialects have.
+func (s session) execIfDefined(name string) (err error) {
+	if s.statements[name] != "" {
+		_, err = s.exec(name)
+	}
+	return err
+}
+
+// Maintain implements [sqlrequest.Runner].
+func (x *requestRunner) Maintain() {
+	if x.prepared.Load() == nil {
+		x.prepareRequests()
+	}
+	// The application may have closed the pool since the request.
+	if _, err := x.Cleanup(context.Background()); err != nil && !strings.Contains(err.Error(), "database is closed") {
+		x.warnOfFailedCleanup(err)
+	}
+}
+
+func (x *requestRunner) prepareRequests() {
+	ctx, cancel := context.WithTimeout(context.Background(), cleanupInterval)
+	defer cancel()
+	if prepared := x.prepare(ctx, "probe_request", "claim", "claim_read", "finish"); len(prepared) > 0 {
+		x.prepared.Store(&prepared)
+		runtime.AddCleanup(x, func(p preparedStatements) { go p.close() }, prepared) // An inbox has no Close.
+	}
+}

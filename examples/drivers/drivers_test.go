@@ -34,17 +34,21 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// The outbox rejects the oversized event after the row was written, so that row must be rolled back.
-func TestRowKeyAndEventCommitTogether(t *testing.T) {
-	logtest.Watch(t, logtest.DeadLetters, "dropped a stale message")
-	ctx, js := t.Context(), brokerserver.StartNATS(t).Connect(t)
+func startPostgres(t *testing.T) *sqlserver.Server {
 	server, err := sqlserver.StartPostgres("fsync=on")
 	if errors.Is(err, sqlserver.ErrNotInstalled) {
 		t.Skip(err)
 	}
 	require.NoError(t, err)
-	defer server.Close()
-	pool := must(pgxpool.New(ctx, server.PostgresDSN()))
+	t.Cleanup(func() { server.Close() })
+	return server
+}
+
+// The outbox rejects the oversized event after the row was written, so that row must be rolled back.
+func TestRowKeyAndEventCommitTogether(t *testing.T) {
+	logtest.Watch(t, logtest.DeadLetters, "dropped a stale message")
+	ctx, js := t.Context(), brokerserver.StartNATS(t).Connect(t)
+	pool := must(pgxpool.New(ctx, startPostgres(t).PostgresDSN()))
 	defer pool.Close()
 	db, oversized := stdlib.OpenDBFromPool(pool), make([]byte, 300_000)
 	require.NoError(t, sqlinbox.CreateSchema(ctx, db, sqlinbox.Postgres))

@@ -1,4 +1,4 @@
-// Package drivers shows how to use the SQL inbox and outbox with pgx and with GORM.
+// Package drivers shows how to use the SQL inbox, its middleware and the outbox with pgx and GORM.
 package drivers
 
 import (

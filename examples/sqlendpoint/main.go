@@ -1,0 +1,96 @@
+// Command sqlendpoint serves POST /charges, and debits an account in SQLite once for each
+// Idempotency-Key. See docs/messages/middleware.md.
+package main
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"log"
+	"net/http"
+	"os"
+	"os/signal"
+	"strconv"
+	"syscall"
+	"time"
+
+	_ "modernc.org/sqlite"
+
+	"github.com/kvonce/kvonce/client/sqlidempotent"
+	"github.com/kvonce/kvonce/client/sqlinbox"
+)
+
+// These settings sync each commit, and make a transaction wait for other writers.
+const dsn = "shop.db?_journal_mode=WAL&_sync=FULL&_busy_timeout=5000&_txlock=immediate"
+
+const schema = `CREATE TABLE IF NOT EXISTS accounts (name text PRIMARY KEY, cents bigint NOT NULL);
+	INSERT INTO accounts VALUES ('ada', 1000) ON CONFLICT DO NOTHING`
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	if err := run(ctx); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(ctx context.Context) error {
+	db, err := sql.Open("sqlite", dsn)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	if _, err := db.ExecContext(ctx, schema); err != nil {
+		return err
+	}
+	if err := sqlinbox.CreateSchema(ctx, db, sqlinbox.SQLite); err != nil {
+		return err
+	}
+	inbox, err := sqlinbox.Open(ctx, db, sqlinbox.SQLite, "orders") // the same name on all instances
+	if err != nil {
+		return err
+	}
+
+	keys := sqlidempotent.Middleware{Inbox: inbox, Principal: userOf}
+	mux := http.NewServeMux()
+	mux.Handle("POST /charges", keys.Wrap(http.HandlerFunc(charge)))
+
+	address := cmp.Or(os.Getenv("LISTEN"), "127.0.0.1:8080")
+	server := &http.Server{Addr: address, Handler: mux, ReadTimeout: 10 * time.Second}
+	go func() {
+		if err := server.ListenAndServe(); err != http.ErrServerClosed {
+			log.Fatal(err)
+		}
+	}()
+	<-ctx.Done()
+	return server.Shutdown(context.Background()) // lets running handlers commit
+}
+
+// Replace this with the ID of the authenticated user.
+func userOf(*http.Request) string { return "ada" }
+
+func charge(w http.ResponseWriter, r *http.Request) {
+	cents, err := strconv.ParseInt(r.FormValue("cents"), 10, 64)
+	if err != nil || cents <= 0 {
+		http.Error(w, "cents must be a positive integer", http.StatusBadRequest)
+		return
+	}
+	ctx := r.Context()
+	var balance int64
+	err = sqlidempotent.Tx(ctx).QueryRowContext(ctx,
+		"UPDATE accounts SET cents = cents - $1 WHERE name = $2 AND cents >= $1 RETURNING cents",
+		cents, userOf(r)).Scan(&balance)
+	switch {
+	case errors.Is(err, sql.ErrNoRows):
+		sqlidempotent.CommitRejection(ctx) // A late retry must not succeed after a deposit.
+		http.Error(w, "declined", http.StatusPaymentRequired)
+	case err != nil:
+		log.Print(err)
+		http.Error(w, "internal error", http.StatusInternalServerError) // rolls back
+	default:
+		w.WriteHeader(http.StatusCreated)
+		fmt.Fprintf(w, "charged, %d cents left\n", balance)
+	}
+}

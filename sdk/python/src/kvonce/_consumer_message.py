@@ -1,7 +1,7 @@
 """What a consumer receives, and what it decides."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal
@@ -87,6 +87,14 @@ def dead_letter(consumer: str, error: Exception, key: str = "") -> Decision:
     if isinstance(error, KvonceError):
         headers[CODE_HEADER] = error.code
     return Decision("dead_letter", error, key=key, headers=headers)
+
+
+def causes(error: BaseException | None) -> Iterator[BaseException]:
+    """Yield an error and its first causes, whose chain can have a cycle."""
+    for _ in range(10):
+        if error is not None:
+            yield error
+            error = error.__cause__ or error.__context__
 
 
 def describe_error(error: BaseException | None) -> str:

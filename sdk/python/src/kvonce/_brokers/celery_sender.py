@@ -5,16 +5,17 @@ Celery's pool would wait without limit, and could take a late confirmation for t
 
 import os
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import cache
 from time import monotonic
 from typing import Any
+
+from .._consumer_message import causes
 
 TIMEOUT = 10.0
 _ALARM_PATIENCE = 30.0
 _MAX_ALARM_PATIENCE = 600.0
 _TIMEOUTS = ("TimeoutError", "SoftTimeLimitExceeded")  # by name, because Redis has its own class
-_MAX_CAUSES = 10
 
 
 class NoResponseError(Exception):
@@ -74,7 +75,7 @@ class _Sender:
             try:
                 return self._attempt(publish)
             except Exception as error:  # The broker may have closed the connection while it was idle.
-                is_lost = any(isinstance(each, self._connection.connection_errors) for each in _causes(error))
+                is_lost = any(isinstance(each, self._connection.connection_errors) for each in causes(error))
                 if isinstance(error, NoResponseError) or not is_lost:
                     raise
         return self._attempt(publish)
@@ -86,7 +87,7 @@ class _Sender:
                 self._disconnect()
             result = publish(open_connection(self._connection))
         except BaseException as error:
-            timed_out = any(type(each).__name__ in _TIMEOUTS for each in _causes(error))
+            timed_out = any(type(each).__name__ in _TIMEOUTS for each in causes(error))
             if timed_out and monotonic() < self._alarm.deadline:
                 raise NoResponseError("the broker blocks publishers; check its memory and disk alarms") from error
             self._disconnect()
@@ -105,10 +106,3 @@ class _Sender:
 @cache
 def _sender(app: Any, _process_id: int) -> _Sender:
     return _Sender(app)
-
-
-def _causes(error: BaseException | None) -> Iterator[BaseException]:
-    for _ in range(_MAX_CAUSES):
-        if error:
-            yield error
-            error = error.__cause__ or error.__context__

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, Unpack
 from uuid import UUID
 
-from .._consumer_message import BrokerMessage, Decision, describe_error, header_value
+from .._consumer_message import BrokerMessage, Decision, causes, describe_error, header_value
 from .._encoding import Data
 from .._errors import AuthError, InvalidArgumentError, KvonceError, invalid, is_retry_later
 from .._result import Codec
@@ -207,13 +207,12 @@ def _excuses(job: Job, error: BaseException) -> bool:
     return job.history.transient_errors <= _MAX_TRANSIENT_ERRORS
 
 
-def _is_node_down(error: BaseException | None, depth: int = 10) -> bool:
-    if error is None or depth == 0:  # A chain of causes can have a cycle.
-        return False
-    state = str(getattr(error, "sqlstate", None) or getattr(error, "pgcode", None))
-    if state.startswith(("08", "XX")) and _NODE_DOWN.search(describe_error(error)):  # Others can quote a message.
-        return True
-    return _is_node_down(error.__cause__ or error.__context__, depth - 1)
+def _is_node_down(error: BaseException | None) -> bool:
+    for cause in causes(error):
+        state = str(getattr(cause, "sqlstate", None) or getattr(cause, "pgcode", None))
+        if state.startswith(("08", "XX")) and _NODE_DOWN.search(describe_error(cause)):  # Others can quote a message.
+            return True
+    return False
 
 
 def _is_transient(error: BaseException) -> bool:

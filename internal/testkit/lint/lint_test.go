@@ -242,7 +242,7 @@ func TestConsumerPackagesDoNotDependOnTheClusterClient(t *testing.T) {
 	t.Parallel()
 	testcache.DependsOn(t, root)
 	list := exec.Command("go", "list", "-C", root, "-f", "{{.ImportPath}} {{join .Deps \" \"}}",
-		"./client/consume", "./client/sqlinbox", "./client/sqloutbox", "./client/kvpgx", "./broker/kv...")
+		"./client/consume", "./client/sql...", "./client/kvpgx", "./broker/kv...")
 	out, err := list.Output()
 	require.NoError(t, err)
 	require.Greater(t, strings.Count(string(out), "\n"), 5)

@@ -1,6 +1,7 @@
 // Package routers mounts the Idempotency-Key middleware in net/http, chi, Echo and Gin.
 //
-// In each function, keys is an idempotent.Middleware, and routes adds the application's handlers.
+// In each function, keys is a sqlidempotent.Middleware or an idempotent.Middleware, and routes adds
+// the application's handlers. The SQL middleware has its own Timeout, so it needs no other deadline.
 package routers
 
 import (

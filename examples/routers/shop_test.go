@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/labstack/echo/v5"
 
 	"github.com/kvonce/kvonce/client/idempotent"
+	"github.com/kvonce/kvonce/client/sqlidempotent"
 )
 
 // shop is one application, with a handler in the style of each router.
@@ -38,11 +40,22 @@ var mountings = map[string]func(*shop, wrapper, time.Duration) http.Handler{
 // charge returns the status to respond with, which is 0 for none.
 func (s *shop) charge(ctx context.Context, w http.ResponseWriter, outcome string) (int, error) {
 	s.runs.Add(1)
+	if err := record(ctx, outcome); err != nil {
+		return 0, err
+	}
 	switch outcome {
-	case "failed":
+	case "failed", "commit-and-fail":
 		return 0, errors.New("the bank hung up")
 	case "unavailable":
 		idempotent.NothingDone(ctx)
+	case "finally-declined":
+		sqlidempotent.CommitRejection(ctx)
+	case "short":
+		w.Header().Set("Content-Length", "1000")
+	case "hijack":
+		if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
+			return 0, conn.Close()
+		}
 	case "truncated":
 		_, _ = io.WriteString(w, "cha")
 		panic("bug")
@@ -60,7 +73,24 @@ func (s *shop) charge(ctx context.Context, w http.ResponseWriter, outcome string
 			panic(err)
 		}
 	}
-	return map[string]int{"paid": 201, "empty": 204, "declined": 402, "limited": 429, "unavailable": 503}[outcome], nil
+	return statuses[outcome], nil
+}
+
+var statuses = map[string]int{"paid": 201, "short": 201, "hijack": 201, "commit": 201, "empty": 204,
+	"declined": 402, "finally-declined": 402, "limited": 429, "unavailable": 503}
+
+// record inserts a row if the SQL middleware has given the request a transaction.
+func record(ctx context.Context, outcome string) error {
+	tx := sqlidempotent.Tx(ctx)
+	if tx == nil {
+		return nil
+	}
+	ctx = context.WithoutCancel(ctx) // On a busy machine, a brief deadline could pass before the insert.
+	_, err := tx.ExecContext(ctx, "INSERT INTO charges VALUES (100)")
+	if err == nil && strings.HasPrefix(outcome, "commit") {
+		_, err = tx.ExecContext(ctx, "COMMIT")
+	}
+	return err
 }
 
 func (s *shop) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
@@ -119,8 +120,8 @@ func (e *endpoint) committed() (references []string) {
 func (e *endpoint) requireOnePayment(write func(context.Context) error) {
 	for _, status := range []int{http.StatusBadGateway, http.StatusCreated, http.StatusCreated} {
 		require.Equal(e.t, status, e.post("order-1", "paid", func(w http.ResponseWriter, r *http.Request) {
-			require.NoError(e.t, write(r.Context()))
-			require.Empty(e.t, e.committed())
+			assert.NoError(e.t, write(r.Context()))
+			assert.Empty(e.t, e.committed())
 			w.WriteHeader(status)
 		}))
 	}
@@ -129,9 +130,9 @@ func (e *endpoint) requireOnePayment(write func(context.Context) error) {
 
 func (e *endpoint) testManualTransaction() {
 	e.requireOnePayment(func(ctx context.Context) error {
-		require.ErrorIs(e.t, createPaid(joinRequest(ctx, e.orm).Begin()), gorm.ErrInvalidTransaction)
-		require.ErrorContains(e.t, joinRequest(ctx, e.orm).Commit().Error, "to commit")
-		require.ErrorContains(e.t, joinRequest(ctx, e.orm).Rollback().Error, "to roll back")
+		assert.ErrorIs(e.t, createPaid(joinRequest(ctx, e.orm).Begin()), gorm.ErrInvalidTransaction)
+		assert.ErrorContains(e.t, joinRequest(ctx, e.orm).Commit().Error, "to commit")
+		assert.ErrorContains(e.t, joinRequest(ctx, e.orm).Rollback().Error, "to roll back")
 		return createPaid(joinRequest(ctx, e.orm))
 	})
 }
@@ -140,18 +141,18 @@ func (e *endpoint) testDBTX() {
 	e.requireOnePayment(func(ctx context.Context) error {
 		var tx dbtx = sqlidempotent.Tx(ctx)
 		var id int64
-		require.NoError(e.t, tx.QueryRowContext(ctx, "INSERT INTO payments DEFAULT VALUES RETURNING id").Scan(&id))
+		assert.NoError(e.t, tx.QueryRowContext(ctx, "INSERT INTO payments DEFAULT VALUES RETURNING id").Scan(&id))
 		must(tx.ExecContext(ctx, "UPDATE payments SET reference = 'PAID' WHERE id = $1", id))
 		must(must(tx.PrepareContext(ctx, "UPDATE payments SET reference = lower(reference)")).ExecContext(ctx))
 		rows := must(tx.QueryContext(ctx, "SELECT id FROM payments"))
-		require.True(e.t, rows.Next())
+		assert.True(e.t, rows.Next())
 		return rows.Close()
 	})
 }
 
 func (e *endpoint) testOutbox() {
 	e.requireOnePayment(func(ctx context.Context) error {
-		require.Zero(e.t, must(e.outbox.Status(ctx)).Events)
+		assert.Zero(e.t, must(e.outbox.Status(ctx)).Events)
 		return e.recordPayment(ctx, "paid")
 	})
 	// The outbox rejects the oversized event after the row was written.

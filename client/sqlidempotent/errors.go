@@ -60,7 +60,10 @@ func (r *run) writeError(err error) {
 }
 
 func (r *run) problemOf(err error) (p problem.Details) {
-	switch {
+	switch failure, _ := errors.AsType[*consume.Error](err); {
+	case r.response != nil && failure != nil && failure.Code == consume.CodeHandlerFailed &&
+		failure.Outcome == consume.NotApplied:
+		p = httponce.Internal("a statement of the handler failed, so its transaction was rolled back")
 	case r.response != nil:
 		if p = unconfirmed; r.message.Key != "" {
 			p.Detail += "; retry with the same " + r.request.KeyName()

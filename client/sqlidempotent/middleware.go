@@ -65,7 +65,7 @@ type Middleware struct {
 	Timeout time.Duration
 	// Wait is how long a request waits for an earlier attempt with its key, or for an unavailable
 	// database, before it gets 503. It holds no connection meanwhile. The default is 5 s, and a
-	// negative value turns waiting off.
+	// negative value turns waiting off. A full pool or a silent database results in 503 after 15 s.
 	Wait time.Duration
 	// MaxRequest is the maximum body size (default 8 MiB). Larger requests get 413.
 	MaxRequest int64
@@ -120,8 +120,8 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	if run.isCovered() {
-		request.PassOn(h.next)
+	if outer := run.coveringRun(); outer != nil {
+		run.passOnWithin(outer)
 		return
 	}
 	run.finish(run.apply())

@@ -26,14 +26,23 @@ func (h *handler) outerRun(ctx context.Context) *run {
 	}
 }
 
-// isCovered reports whether outer mountings already provide the transaction and the record.
-func (r *run) isCovered() bool {
+// coveringRun returns the outer run that already provides the transaction and the record, or nil.
+func (r *run) coveringRun() *run {
 	for outer := r.outer; outer != nil; outer = outer.outer {
 		if r.message.Key == "" || outer.message.Key == r.message.Key && outer.store.Consumer == r.store.Consumer {
-			return true
+			return outer
 		}
 	}
-	return false
+	return nil
+}
+
+func (r *run) passOnWithin(outer *run) {
+	otherFingerprint := r.message.Key != "" && !bytes.Equal(r.message.Fingerprint, outer.message.Fingerprint)
+	if otherFingerprint || r.Timeout != outer.Timeout {
+		r.request.WarnOnce("the middleware is mounted twice, so the inner Timeout and fingerprint are ignored; " +
+			"let the outer mounting Skip the route")
+	}
+	r.request.PassOn(r.next)
 }
 
 // applyNested records a key that the outer mounting does not know, such as a webhook's, in that
@@ -47,7 +56,7 @@ func (r *run) applyNested(m consume.Message) (consume.Receipt, error) {
 		return consume.Receipt{}, sqlrequest.ErrRunning
 	}
 	r.outer.usedTx.Store(true)
-	receipt, err := r.Inbox.Once(ctx, r.outer.tx, m, r.handle)
+	receipt, err := r.Inbox.Once(ctx, r.outer.guarded.tx, m, r.handle)
 	r.store.MaintainIfDue()
 	if err == nil && bytes.HasPrefix(receipt.Result, []byte("HTTP/1.1 4")) { // a final rejection
 		r.outer.commitsRejection.Store(true)

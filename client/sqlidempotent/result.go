@@ -53,7 +53,10 @@ func (r *run) checkResponse() error {
 			"or Gin, wrap the whole router instead of using an adapter")
 	case r.response.IgnoredStatus() >= failsFrom: // as from an inner timeout or panic recovery
 		return r.rollBack(unfinished, "status %d was written after status %d", r.response.IgnoredStatus(), status)
-	case missing != 0 && r.response.Size() <= httponce.BufferBytes:
+	case r.response.Size() > httponce.BufferBytes: // The middleware has cut it short.
+	case r.response.CopyError() != nil:
+		return r.rollBack(unfinished, "cannot read the source of the response's body: %v", r.response.CopyError())
+	case missing != 0:
 		return r.rollBack(unfinished, "the response's body does not match its Content-Length")
 	}
 	return nil

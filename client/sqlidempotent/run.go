@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"net/http"
 	"sync/atomic"
 	"time"
@@ -22,7 +23,7 @@ type run struct {
 	outer   *run            // the enclosing mounting whose transaction this one shares, if any
 
 	// These are nil until the handler starts.
-	tx       *sql.Tx
+	guarded  *guardedTx
 	response *httponce.Response
 	// returned is closed when the handler has returned, which can be after the rollback. Until then,
 	// its goroutine owns request.HTTP, response and panicked.
@@ -64,13 +65,17 @@ func (r *run) applyAs(patience context.Context, m consume.Message, legacyKey str
 // handle returns at the deadline even if the handler does not, which frees its locks and connection.
 // Handlers that wait for a second connection of a full pool would otherwise block each other forever.
 func (r *run) handle(ctx context.Context, tx *sql.Tx, m consume.Message) ([]byte, error) {
+	if err := r.request.HTTP.Context().Err(); err != nil { // It could overwrite the caller's next request.
+		return nil, fmt.Errorf("the request was abandoned before its handler started: %w", err)
+	}
 	if m.Key != "" {
 		const userScope = 0
 		ctx = httponce.WithDownstreamKey(ctx, downstream.Key(userScope, r.store.Consumer, m.Key))
 	}
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, runKey{}, r), r.Timeout)
 	defer cancel()
-	r.tx, r.response, r.returned = tx, httponce.NewResponse(r.request.Writer), make(chan struct{})
+	r.guarded = &guardedTx{tx: tx, db: r.store.DB, handling: ctx}
+	r.response, r.returned = httponce.NewResponse(r.request.Writer), make(chan struct{})
 	r.response.Withhold()
 	go func() {
 		defer close(r.returned)
@@ -101,8 +106,7 @@ func (r *run) finish(receipt consume.Receipt, err error) {
 	case r.response == nil:
 		r.request.Replay(receipt.Result)
 	case r.panicked != nil:
-		r.dropResponse()
-		panic(r.panicked)
+		r.rethrow()
 	case err != nil && !errors.Is(err, errHandlerFailed):
 		r.dropResponse()
 		r.writeError(err)
@@ -114,11 +118,26 @@ func (r *run) finish(receipt consume.Receipt, err error) {
 	}
 }
 
+// ginWriter is Gin's http.ResponseWriter, which only notes a status until the body begins.
+type ginWriter interface{ Written() bool }
+
+// rethrow leaves the response to the outer panic recovery. That may write nothing, which means 200:
+// Echo's does so if the response had begun, and Gin's for a broken connection to any server.
+func (r *run) rethrow() {
+	r.dropResponse()
+	if _, isGin := r.request.Writer.(ginWriter); isGin || !r.response.Silent() {
+		r.request.Writer.WriteHeader(http.StatusInternalServerError)
+	} else {
+		r.response.Send() // Echo's adapter still writes to it.
+	}
+	panic(r.panicked)
+}
+
 // dropResponse keeps a success that was rolled back from the caller. The usual adapters for Gin let
 // the handler bypass the buffer, and then only a failed write can do that.
 func (r *run) dropResponse() {
 	r.response.Drop()
-	if w, ok := r.request.Writer.(interface{ Written() bool }); ok && w.Written() {
+	if w, ok := r.request.Writer.(ginWriter); ok && w.Written() {
 		_ = http.NewResponseController(r.request.Writer).SetWriteDeadline(time.Unix(1, 0)) // The cause is logged.
 	}
 }

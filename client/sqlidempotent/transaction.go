@@ -5,7 +5,6 @@ import (
 	"database/sql"
 
 	"github.com/kvonce/kvonce/client/internal/httponce"
-	"github.com/kvonce/kvonce/client/internal/sqldb"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 )
 
@@ -14,27 +13,13 @@ import (
 //
 // A handler must not run COMMIT, ROLLBACK or DDL statements, or continue after an error of the
 // database. If it commits and then fails, retries get 409 until an operator resolves the request.
-// After the commit or rollback, all methods fail with [sql.ErrTxDone].
+// After the commit or rollback, all methods fail.
 type Transaction interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 	PrepareContext(ctx context.Context, query string) (*sql.Stmt, error)
 	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 	StmtContext(ctx context.Context, stmt *sql.Stmt) *sql.Stmt
-	sqlinbox.Querier
-}
-
-// statements hides Commit and Rollback from type assertions too, which is how GORM finds them.
-type statements interface {
-	ExecContext(context.Context, string, ...any) (sql.Result, error)
-	PrepareContext(context.Context, string) (*sql.Stmt, error)
-	QueryContext(context.Context, string, ...any) (*sql.Rows, error)
-	QueryRowContext(context.Context, string, ...any) *sql.Row
-	StmtContext(context.Context, *sql.Stmt) *sql.Stmt
-}
-
-type transaction struct {
-	statements
 	sqlinbox.Querier
 }
 
@@ -53,7 +38,7 @@ func Tx(ctx context.Context) Transaction {
 		return nil
 	}
 	r.usedTx.Store(true)
-	return &transaction{r.tx, sqldb.Tx{Tx: r.tx}}
+	return r.guarded
 }
 
 // Key returns the idempotency key to send to downstream systems, or to give to an outbox event. It is

@@ -59,6 +59,8 @@ func (s *shop) charge(ctx context.Context, w http.ResponseWriter, outcome string
 	case "truncated":
 		_, _ = io.WriteString(w, "cha")
 		panic("bug")
+	case "abort":
+		panic(http.ErrAbortHandler)
 	case "panic":
 		panic("bug")
 	case "slow":

@@ -10,6 +10,7 @@ import (
 
 	"github.com/gin-gonic/gin"
 	"github.com/labstack/echo/v5"
+	echomiddleware "github.com/labstack/echo/v5/middleware"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client/sqlinbox"
@@ -44,6 +45,7 @@ var sqlRequests = []sqlRequest{
 	{request: rolledBack("panic", 0)},
 	{request: rolledBack("truncated", 0), routers: "standard"},
 	{request: rolledBack("truncated", 500), routers: "chi echo gin", replaced: true},
+	{request: rolledBack("abort", 500), routers: "gin", replaced: true}, // Its recovery writes no status.
 	{request: rolledBack("short", 500), replaced: true},
 	{request: rolledBack("hijack", 500), replaced: true},
 	{request: rolledBack("slow", 503), deadline: brief, replaced: true},
@@ -133,7 +135,7 @@ func TestUncertainSQLRequestCanBeResolved(t *testing.T) {
 var wrongMountings = map[string]func(*shop, wrapper) http.Handler{
 	"echo.WrapMiddleware": func(s *shop, keys wrapper) http.Handler {
 		e := echo.New()
-		e.Use(echo.WrapMiddleware(keys.Wrap))
+		e.Use(echomiddleware.Recover(), echo.WrapMiddleware(keys.Wrap))
 		e.POST("/charges/:outcome", s.serveEcho)
 		return e
 	},

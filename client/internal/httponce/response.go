@@ -41,6 +41,7 @@ type Response struct {
 	withheld bool
 	// ignoredStatus is the highest status that was written after the response had started.
 	ignoredStatus int
+	copyErr       error
 }
 
 // BufferBytes is how much of a body is buffered, unless Stream raises the limit.
@@ -56,7 +57,7 @@ var flush []byte
 
 // NewResponse buffers what a handler writes to w.
 func NewResponse(w http.ResponseWriter) *Response {
-	return &Response{inner: w, before: w.Header().Clone(), started: make(chan struct{})}
+	return &Response{inner: w, before: w.Header().Clone(), started: make(chan struct{}), onLateStatus: func(int) {}}
 }
 
 // Stream passes on the start of a body that is too large to store, with each write inside watch.
@@ -210,8 +211,15 @@ func (r *Response) WriteString(s string) (int, error) { return r.Write([]byte(s)
 
 // ReadFrom implements io.ReaderFrom.
 func (r *Response) ReadFrom(from io.Reader) (int64, error) {
-	return io.Copy(struct{ io.Writer }{r}, from)
+	n, err := io.Copy(struct{ io.Writer }{r}, from)
+	if n > 0 {
+		r.copyErr = cmp.Or(r.copyErr, err)
+	}
+	return n, err
 }
+
+// CopyError returns the error with which io.Copy has left the body unfinished, if any.
+func (r *Response) CopyError() error { return r.copyErr }
 
 // bodiless reports whether the status forbids a body.
 func (r *Response) bodiless() bool {

@@ -4,6 +4,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptrace"
 	"net/textproto"
@@ -11,6 +12,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -64,6 +66,9 @@ var failingResponses = map[string]struct {
 		w.Header().Set("Content-Length", "1")
 		respondWithBytes(2)(w, r)
 	}},
+	"failed copy": {500, "body: timeout", func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.Copy(w, iotest.TimeoutReader(strings.NewReader("cre")))
+	}},
 	"hijack": {500, "take over the connection", func(w http.ResponseWriter, r *http.Request) {
 		_, _, _ = w.(http.Hijacker).Hijack()
 		respondCreated(w, r)
@@ -89,6 +94,34 @@ func TestMiddlewareStoresNothingAfterAFailure(t *testing.T) {
 		e.post(payment(0)).requireProblem(t, 422, "IDEMPOTENCY_KEY_REUSED", "refused")
 		require.Empty(t, e.logs.String())
 		b.requireBalances(corrected)
+	})
+}
+
+func TestMiddlewareHandlerCannotContinueAfterItsTransactionFailed(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		fatal := map[sqlinbox.Dialect]string{sqlinbox.Postgres: "INSERT INTO accounts VALUES (0, 0)",
+			sqlinbox.MySQL: "ROLLBACK", sqlinbox.SQLite: "INSERT OR ROLLBACK INTO accounts VALUES (0, 0)"}
+		got := b.serve(middlewareOn(b.open()).Wrap(creditAnd(func(w http.ResponseWriter, r *http.Request) {
+			_ = executeInRequest(r, fatal[b.Dialect])
+			_ = executeInRequest(r, "UPDATE accounts SET balance = 1")
+			respondCreated(w, r)
+		}))).post(payment(0))
+		b.requireBalances()
+		if b.Dialect == sqlinbox.Postgres {
+			got.requireProblem(t, 500, "INTERNAL", "refused")
+		} else {
+			got.requireProblem(t, 503, "UNAVAILABLE", "unknown")
+		}
+	})
+}
+
+func TestMiddlewarePanicIsNoSuccessIfRecoveryWritesNothing(t *testing.T) {
+	onEach(t, allDialects[2:], func(t *testing.T, b *bank) {
+		panics := middlewareOn(b.open()).Wrap(creditAnd(failingResponses["panic after a flush"].respond))
+		e := b.serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			assert.Panics(t, func() { panics.ServeHTTP(w, r) })
+		}))
+		require.Equal(t, 500, e.post(payment(0)).status)
 	})
 }
 
@@ -208,6 +241,12 @@ func TestNestedMiddlewareSharesOneTransaction(t *testing.T) {
 		require.Equal(t, []reply{created, replayed, {status: 402, replayed: true}},
 			[]reply{e.putWithoutKey(payment(2)), e.putWithoutKey(payment(2)), e.putWithoutKey(payment(3))})
 		require.Empty(t, twice.logs.String()+e.logs.String())
+
+		inner = outer
+		inner.Timeout *= 2
+		e = b.serve(outer.Wrap(inner.Wrap(http.NotFoundHandler())))
+		require.Equal(t, 404, e.post(payment(4)).status)
+		require.Contains(t, e.logs.String(), "mounted twice")
 		b.requireBalances(payments(4)...)
 	})
 }

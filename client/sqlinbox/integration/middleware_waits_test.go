@@ -1,11 +1,13 @@
 package integration
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
 	"fmt"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -143,5 +145,31 @@ func TestMiddlewareDeadlineFreesTheKeyAndConnectionOfAStuckHandler(t *testing.T)
 		resume()
 		(<-first).requireProblem(t, 503, "UNAVAILABLE", "refused")
 		b.requireBalances(payment(0))
+	})
+}
+
+func TestMiddlewareDeadlineEndsAStatementWithoutAContext(t *testing.T) {
+	onEach(t, serverDialects, func(t *testing.T, b *bank) {
+		m := middlewareOn(b.open())
+		m.Timeout = 200 * time.Millisecond
+		const update = "UPDATE accounts SET balance = 1"
+		e := b.serve(m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_, _ = sqlidempotent.Tx(r.Context()).ExecContext(context.Background(), update)
+		})))
+		require.NoError(t, execute(b.begin(), update))
+		e.post(payment(0)).requireProblem(t, 503, "UNAVAILABLE", "refused")
+	})
+}
+
+// It could otherwise overwrite a later request of the same caller.
+func TestMiddlewareDropsARequestThatWasAbandonedBeforeItsHandler(t *testing.T) {
+	onEach(t, allDialects[:1], func(t *testing.T, b *bank) {
+		ctx, disconnect := context.WithCancel(t.Context())
+		disconnect()
+		request := httptest.NewRequestWithContext(ctx, http.MethodPut, "/", bytes.NewReader(payment(0).Body))
+		response := httptest.NewRecorder()
+		middlewareOn(b.open()).Wrap(creditAnd(respondCreated)).ServeHTTP(response, request)
+		require.Equal(t, 503, response.Code)
+		b.requireBalances()
 	})
 }

@@ -129,7 +129,8 @@ func (c *Client) labeled(ctx context.Context, x *call) (Result, error) {
 }
 
 func (c *call) labelUsed() *Error {
-	return c.fail(CodeLabelUsed, NotApplied, "the label is already used for a different command; choose a new label")
+	return c.fail(CodeLabelUsed, NotApplied, "the label is already used for a different command, "+
+		"which may have been applied; check its outcome before you choose a new label")
 }
 
 // awaitEarlier blocks until any earlier request with the same label as x is resolved. Such a

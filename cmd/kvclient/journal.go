@@ -40,7 +40,8 @@ func (a *app) write(ctx context.Context, f func(context.Context, client.Commands
 	}
 	switch {
 	case errors.Is(err, client.ErrLabelUsed):
-		return usagef("--journal: %s belongs to another command; use a new file for each write", a.journal)
+		return usagef("--journal: %s belongs to another command, which may have been applied; "+
+			"use a new file for each write", a.journal)
 	case errors.Is(err, client.ErrJournalLocked):
 		return &client.Error{Code: "JOURNAL_LOCKED", Outcome: client.Unknown, Message: "another process is using this journal; rerun the command later to get its result", Cause: err}
 	}

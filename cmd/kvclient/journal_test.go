@@ -74,7 +74,7 @@ func TestJournalIsBoundToOneCommand(t *testing.T) {
 	for _, args := range [][]string{{"incr", "k"}, {"put", "k", "other"}, {"delete", "k"}} {
 		r := b.run("", append([]string{"--journal", path}, args...)...)
 		require.Equal(t, exitUsage, r.code, r.stderr)
-		require.Contains(t, r.stderr, "belongs to another command")
+		require.Contains(t, r.stderr, "belongs to another command, which may have been applied")
 	}
 	for command, args := range map[string][]string{"incr": {"incr", "k"}, "cas": {"cas", "k", "x", "--absent"}} {
 		for i := range 2 {

@@ -15,7 +15,8 @@ const MaxBytes = 255
 
 // Error details shared by the HTTP API and the middleware.
 const (
-	Reused       = "this Idempotency-Key was used for a different request; send this one with a new key"
+	Reused = "this Idempotency-Key was used for a different request, which may have been applied; " +
+		"check its outcome before you send this one with a new key"
 	ResponseGone = "the request was already applied, but its response is no longer stored"
 )
 

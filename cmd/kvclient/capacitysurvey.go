@@ -116,7 +116,7 @@ func checkSizes(statuses []*kvoncev1.StatusResponse) error {
 	}
 	if level := statuses[0].GetFeatureLevel(); level < fsm.GenerationsLevel {
 		return cannotSize(codeDegraded, "sizing requires feature level %d, but the cluster is at level %d; "+
-			"restart the members without --hold-feature-level", fsm.GenerationsLevel, level)
+			"start all members, without --hold-feature-level", fsm.GenerationsLevel, level)
 	}
 	return nil
 }

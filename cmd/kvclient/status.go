@@ -180,7 +180,7 @@ const firstHoldingLevel = 4
 
 // laggingMembers returns the highest feature level that any member supports, and the IDs of the
 // members that do not support it. It omits members that only hold the level, because the nodes
-// report those in a warning.
+// report those in a warning, and members that have never reported a version.
 func laggingMembers(members []*kvoncev1.Member) (level uint32, ids []string) {
 	for _, m := range members {
 		level = max(level, m.GetFeatureLevel())
@@ -188,7 +188,7 @@ func laggingMembers(members []*kvoncev1.Member) (level uint32, ids []string) {
 	for _, m := range members {
 		sameBuild := func(o *kvoncev1.Member) bool { return o.GetFeatureLevel() == level && o.GetVersion() == m.GetVersion() }
 		holds := level >= firstHoldingLevel && slices.ContainsFunc(members, sameBuild)
-		if m.GetFeatureLevel() < level && !holds {
+		if m.GetFeatureLevel() < level && !holds && m.GetVersion() != "" {
 			ids = append(ids, m.GetId())
 		}
 	}

@@ -49,3 +49,8 @@ func TestStatusDoesNotAskToUpgradeANodeThatHoldsTheLevel(t *testing.T) {
 	require.EqualValues(t, 4, level)
 	require.Equal(t, []string{"old"}, ids)
 }
+
+func TestMemberThatHasNeverStartedNeedsNoUpgrade(t *testing.T) {
+	_, ids := laggingMembers([]*kvoncev1.Member{{Id: "started", Version: "0.7.0", FeatureLevel: 6}, {Id: "absent"}})
+	require.Empty(t, ids)
+}

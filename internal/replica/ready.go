@@ -67,7 +67,13 @@ func (r *Replica) awaitApplied(ctx context.Context, commit uint64) bool {
 // the upgrade, the cluster would reject some commands even though all members support them. Call
 // AwaitsLevel only after the node has caught up.
 func (r *Replica) AwaitsLevel() bool {
-	return r.lead.upgrader.startup.continues(func() bool { return mayUpgradeLevel(r.View(), r.Members(), r.config.Peers.Records()) })
+	return r.lead.upgrader.startup.continues(func() bool { return r.MayUpgradeLevel(r.View()) })
+}
+
+// MayUpgradeLevel reports whether the view's feature level is expected to rise once all members
+// respond.
+func (r *Replica) MayUpgradeLevel(view *fsm.State) bool {
+	return mayUpgradeLevel(view, r.Members(), r.config.Peers.Records())
 }
 
 // mayUpgradeLevel reports whether a higher feature level exists and no member is known to block the

@@ -9,14 +9,27 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-const levelRemedy = "upgrade all members and release --hold-feature-level ('kvclient status' shows what is missing)"
-
 // levelError reports that a command needs a higher feature level than the cluster has.
-type levelError struct{ needs, has uint64 }
+type levelError struct {
+	needs, has uint64
+	pending    bool // no member is known to hold the level back, as in a new cluster
+}
 
 func (e *levelError) Error() string {
-	return fmt.Sprintf("the command requires feature level %d, but the cluster is at %d; %s",
-		e.needs, e.has, levelRemedy)
+	remedy := "upgrade all members and release --hold-feature-level"
+	if e.pending {
+		remedy = "it raises the level once all members have started and respond, so start any that are down, and retry"
+	}
+	return fmt.Sprintf("the command requires feature level %d, but the cluster is at %d; %s "+
+		"('kvclient status' shows what is missing)", e.needs, e.has, remedy)
+}
+
+// checkLevel returns a levelError if the view is below the given feature level.
+func (q *requestHandler) checkLevel(view *fsm.State, needs uint64) error {
+	if view.Level() >= needs {
+		return nil
+	}
+	return &levelError{needs: needs, has: view.Level(), pending: q.replica.MayUpgradeLevel(view)}
 }
 
 // requireLevel returns an error unless this node has applied the given feature level. It catches up
@@ -26,13 +39,10 @@ func (q *requestHandler) requireLevel(ctx context.Context, level uint64) error {
 		return nil
 	}
 	view, err := q.replica.Newest(ctx)
-	switch {
-	case err != nil:
+	if err != nil {
 		return replica.ErrNotReady
-	case view.Level() < level:
-		return &levelError{level, view.Level()}
 	}
-	return nil
+	return q.checkLevel(view, level)
 }
 
 // dropUnsupportedHints removes what the cluster's feature level cannot record and the caller can do
@@ -52,8 +62,11 @@ func (q *requestHandler) clarifyLevelError(out *kvoncev1.Response, m *kvoncev1.C
 		return out
 	}
 	c, err := commandOf(m)
-	if needs, has := c.Level(), q.replica.View().Level(); err == nil && needs > has {
-		return responseToError(&levelError{needs, has})
+	if err != nil {
+		return out
+	}
+	if err := q.checkLevel(q.replica.View(), c.Level()); err != nil {
+		return responseToError(err)
 	}
 	return out
 }

@@ -37,9 +37,6 @@ func encodeItems(c inbox.ConsumerKey, items []*kvoncev1.InboxItem) ([][]byte, er
 
 // checkImport reports what importing items would do.
 func checkImport(view *fsm.State, c inbox.ConsumerKey, m *kvoncev1.CheckImport) (*kvoncev1.ImportCheck, error) {
-	if view.Level() < fsm.ImportLevel {
-		return nil, &levelError{fsm.ImportLevel, view.Level()}
-	}
 	items, err := encodeItems(c, m.GetItems())
 	if err != nil {
 		return nil, err

@@ -87,6 +87,12 @@ func (q *requestHandler) respondToRead(view *fsm.State, claim access.Claim, m *k
 		return
 	}
 	i := m.GetInbox()
+	if i.GetCheckImport() != nil {
+		if err := q.checkLevel(view, fsm.ImportLevel); err != nil {
+			reply(responseToError(err))
+			return
+		}
+	}
 	bulk := i.GetExport() != nil || i.GetCheckImport() != nil
 	if !bulk && i.GetMessage() == nil && i.GetMessages() == nil && i.GetStopped() == nil || view.Inbox().Extent().Len() == 0 {
 		if !bulk && filterOf(i) == nil {

@@ -104,8 +104,8 @@ func (q *requestHandler) admit(claim access.Claim, c *fsm.Command) error {
 		return err
 	}
 	view := q.replica.View()
-	if needs, has := c.Level(), view.Level(); needs > has {
-		return &levelError{needs, has}
+	if err := q.checkLevel(view, c.Level()); err != nil {
+		return err
 	}
 	if view.Access().Enabled {
 		if err := authorize(view, claim, needsOf(c)...); err != nil {

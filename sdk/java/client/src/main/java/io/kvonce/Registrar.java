@@ -80,7 +80,7 @@ final class Registrar {
         try {
             return request.call(cluster, Durations.until(deadline));
         } catch (KvonceException e) {
-            if (e.is("UNKNOWN_COMMAND") || e.hasStatus(404, 405)) {
+            if (e.hasStatus(404, 405)) { // A node that has the route reports the cause itself.
                 String text = "sessions need feature level 4; upgrade all nodes, and remove any limit on the level";
                 throw KvonceException.notApplied("UNKNOWN_COMMAND", text, e).withStatus(e.status);
             }

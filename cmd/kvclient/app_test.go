@@ -268,6 +268,12 @@ func TestHelpListsEveryCommand(t *testing.T) {
 	}
 }
 
+func TestHelpGroupsCommandsUnderHeadings(t *testing.T) {
+	help := kvclient("", "--help").stdout
+	require.Contains(t, help, "\n\nKeys and values:\n  put ")
+	require.Contains(t, help, "\n\nAccess control:\n  auth ")
+}
+
 func TestBinaryDataIsEncodedAsBase64(t *testing.T) {
 	f := keyValue(client.KeyValue{Key: "k\xff", Value: []byte("olá")}, true)
 	require.Equal(t, "a/8=", f["key_base64"])

@@ -26,7 +26,11 @@ var clientsCommand = &command{
 		limit, filter := fs.Uint64("limit", 0, "maximum number of clients to list; 0 for all"), clientFilterFlags(fs)
 		return func(ctx context.Context, a *app, _ []string) error {
 			return a.withClient(ctx, func(ctx context.Context, c *client.Client) error {
-				return a.showClients(a.listClients(ctx, c, filter, *limit))
+				return a.showClients(ifEmpty(a.listClients(ctx, c, filter, *limit), func() {
+					if *filter != (clientFilter{}) {
+						a.hint(noClientMatches)
+					}
+				}))
 			})
 		}
 	},
@@ -45,6 +49,8 @@ var clientsExpireCommand = &command{
 	},
 }
 
+const noClientMatches = "no registered client matches; see 'kvclient clients -o table', where users appear from feature level 4"
+
 // clientFilter selects clients by user and name. An empty field matches every client.
 type clientFilter struct{ user, name string }
 
@@ -59,8 +65,15 @@ func clientFilterFlags(fs *pflag.FlagSet) *clientFilter {
 // it "locks", and scripts select it by that name.
 var defaultLockName = regexp.MustCompile(`^[\w.-]+@[\w.-]+:\d+\(locks\)$`)
 
+// processInName matches the result of holderName. Scripts select such clients without the process.
+var processInName = regexp.MustCompile(`^(kvclient [^@]+)@.*\[\d+\]`)
+
+// holderName returns the client name for a command that holds a lock or an ephemeral key.
+func holderName(command string) string { return "kvclient " + command + "@" + processName() }
+
 func (f *clientFilter) matches(c *kvoncev1.ClientInfo) bool {
-	named := f.name == c.GetName() || f.name == "locks" && defaultLockName.MatchString(c.GetName())
+	named := f.name == c.GetName() || f.name == processInName.ReplaceAllString(c.GetName(), "$1") ||
+		f.name == "locks" && defaultLockName.MatchString(c.GetName())
 	return (f.user == "" || f.user == c.GetUser()) && (f.name == "" || named)
 }
 
@@ -138,7 +151,7 @@ func (a *app) expireClients(ctx context.Context, f *clientFilter, args []string)
 			return err
 		}
 		if r.Clients == 0 {
-			a.hint("no registered client matches; see 'kvclient clients -o table', where users appear from feature level 4")
+			a.hint(noClientMatches)
 		}
 		text := fmt.Sprintf("Clients expired: %d. Ephemeral keys deleted: %d.\n", r.Clients, r.Keys)
 		return a.printResult(text, fields{"expired": r.Clients, "keys": r.Keys}, r.Meta)

@@ -17,3 +17,12 @@ func TestDefaultNamesDoNotChangeWhatANameSelects(t *testing.T) {
 		}
 	}
 }
+
+func TestCommandNameSelectsItsClientsOnEveryHost(t *testing.T) {
+	holder := &kvoncev1.ClientInfo{Name: "kvclient lock@web-1[7] (locks)"}
+	for name, selects := range map[string]bool{
+		holder.Name: true, "kvclient lock (locks)": true, "kvclient lock@web-2[7] (locks)": false, "kvclient": false,
+	} {
+		require.Equal(t, selects, (&clientFilter{name: name}).matches(holder), name)
+	}
+}

@@ -32,17 +32,32 @@ type command struct {
 
 type runner func(ctx context.Context, a *app, args []string) error
 
-// commands lists the top-level commands in the order in which the help shows them. The list is
-// assigned in init to avoid an initialization cycle, because the help code refers to the list.
-var commands []*command
+// helpSection is a heading of the main help, with its commands.
+type helpSection struct {
+	heading  string
+	commands []*command
+}
+
+// Both lists have the top-level commands in the order in which the help shows them. They are
+// assigned in init to avoid an initialization cycle, because the help code refers to them.
+var (
+	helpSections []helpSection
+	commands     []*command
+)
 
 func init() {
-	commands = []*command{
-		putCommand, getCommand, deleteCommand, listCommand, watchCommand, incrCommand, appendCommand, casCommand, txnCommand,
-		importCommand, onceCommand, lockCommand, locksCommand, holderCommand,
-		inboxCommand, statusCommand, clientsCommand, clockCommand, memberCommand, settingsCommand, authCommand, userCommand,
-		roleCommand, tokenCommand, snapshotCommand, capacityCommand, benchCommand, drillCommand,
-		completionCommand, versionCommand,
+	helpSections = []helpSection{
+		{"Keys and values", []*command{putCommand, getCommand, deleteCommand, listCommand, watchCommand, incrCommand,
+			appendCommand, casCommand, txnCommand, importCommand}},
+		{"Jobs, locks and messages", []*command{onceCommand, lockCommand, locksCommand, holderCommand, inboxCommand}},
+		{"Cluster administration", []*command{statusCommand, clientsCommand, clockCommand, memberCommand, settingsCommand,
+			snapshotCommand}},
+		{"Access control", []*command{authCommand, userCommand, roleCommand, tokenCommand}},
+		{"Sizing and testing", []*command{capacityCommand, benchCommand, drillCommand}},
+		{"Other commands", []*command{completionCommand, versionCommand}},
+	}
+	for _, s := range helpSections {
+		commands = append(commands, s.commands...)
 	}
 }
 
@@ -159,8 +174,11 @@ func (a *app) help(args []string) error {
 		a.print(c.help(fs))
 		return nil
 	}
-	a.print("kvclient is the command-line client for kvonce.\n\nUsage: kvclient COMMAND [flags] [arguments]\n\nCommands:\n")
-	a.print(summaries(commands) + "\nRun 'kvclient help COMMAND' for a command's flags and examples.\n")
+	a.print("kvclient is the command-line client for kvonce.\n\nUsage: kvclient COMMAND [flags] [arguments]\n")
+	for _, s := range helpSections {
+		a.printf("\n%s:\n%s", s.heading, summaries(s.commands))
+	}
+	a.print("\nRun 'kvclient help COMMAND' for a command's flags and examples.\n")
 	a.print(globalHelp(a.globalFlags("")) + exitHelp())
 	return nil
 }

@@ -30,7 +30,8 @@ var inboxDeadLettersCommand = &command{
 			}
 			return a.withInbox(ctx, args, func(ctx context.Context, x client.Inbox) error {
 				a.hintIfUnknown(ctx, x, args[0], options...)
-				return a.printLetters(x.FindDeadLetters(ctx, args[0], filter, options...), *keyList)
+				all := x.FindDeadLetters(ctx, args[0], filter, options...)
+				return a.printLetters(ifEmpty(all, func() { a.hintIfPattern(filter.KeyPrefix) }), *keyList)
 			})
 		})(fs)
 	},

@@ -141,8 +141,9 @@ func (l *messageListFlags) run(ctx context.Context, a *app, args []string, optio
 			all = x.FindMessages(ctx, args[0], client.MessageState(l.state), filter, options...)
 		}
 		if l.idempotencyKey != "" {
-			all = a.sentWithKey(all, l.idempotencyKey, l.state)
+			all = sentWithKey(all, l.idempotencyKey)
 		}
+		all = ifEmpty(all, func() { l.explainEmpty(a) })
 		if l.keyList {
 			return printKeyList(a, all, func(m *client.MessageRecord) client.MessageRef {
 				return client.MessageRef{Key: m.Key, Version: m.Version}
@@ -151,6 +152,14 @@ func (l *messageListFlags) run(ctx context.Context, a *app, args []string, optio
 		heading, row := listColumns(a, messageHeading, messageTable, messageDetails, messageRow)
 		return printRecords(a, "messages", heading, all, row, messageFields)
 	})
+}
+
+// explainEmpty does not mention a state that the user chose, so that a scheduled check stays silent.
+func (l *messageListFlags) explainEmpty(a *app) {
+	a.hintIfPattern(l.filters.filter.KeyPrefix)
+	if l.idempotencyKey != "" || !l.filters.fs.Changed("state") {
+		a.hint("only state %s was searched; --state selects one of %s", l.state, strings.Join(messageStates(), ", "))
+	}
 }
 
 func messageStates() (names []string) {

@@ -20,22 +20,18 @@ import (
 type messageSeq = iter.Seq2[client.MessageRecord, error]
 
 // sentWithKey selects the requests whose caller sent the key. Several callers may have used it.
-func (a *app) sentWithKey(all messageSeq, key, state string) messageSeq {
+func sentWithKey(all messageSeq, key string) messageSeq {
 	if unquoted, err := idempotencykey.Parse(http.Header{"Idempotency-Key": {key}}); err == nil {
 		key = unquoted
 	}
 	suffix := requestkey.Suffix(key)
 	return func(yield func(client.MessageRecord, error) bool) {
-		found := false
 		for m, err := range all {
 			if err != nil || m.Key == key || strings.HasSuffix(m.Key, suffix) {
-				if found = true; !yield(m, err) {
+				if !yield(m, err) {
 					return
 				}
 			}
-		}
-		if !found {
-			a.hint("only state %s was searched; --state selects one of %s", state, strings.Join(messageStates(), ", "))
 		}
 	}
 }

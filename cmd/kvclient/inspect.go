@@ -19,7 +19,7 @@ const inspectPermissions = "Requires the monitor permission, and omits the keys 
 var locksCommand = &command{
 	name: "locks", args: "[PREFIX]", maxArgs: 1, summary: "List the locks, with their holders and waiters.",
 	details: "Each holder is followed by its waiters, in arrival order. A long listing is not a snapshot.\n" +
-		"'kvclient list NAME# --values' shows their values, where 'kvclient lock' records its host and process.\n" +
+		"'kvclient list NAME# --values' shows their values.\n" +
 		inspectPermissions,
 	examples: "kvclient locks\nkvclient locks jobs/ -o json\n",
 	prepare: func(fs *pflag.FlagSet) runner {
@@ -46,6 +46,7 @@ func (a *app) listLocks(ctx context.Context, c *client.Client, prefix string, li
 		}
 		if count == 0 {
 			a.hint("no locks were found; any that you may not read are omitted")
+			a.hintIfPattern(prefix)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -21,6 +22,7 @@ func TestLockCommands(t *testing.T) {
 	c := clustertest.Start(t, localcluster.Config{Nodes: 1})
 	for name, test := range map[string]func(*testing.T, *jobFixture){
 		"queue":          testLockQueue,
+		"hosts":          testHoldersShowTheirHosts,
 		"exit codes":     testLockExitCodes,
 		"forced release": testLockForcedRelease,
 		"suspended":      testLockSuspended,
@@ -43,6 +45,17 @@ func (f *jobFixture) locked(script string, flags ...string) *jobProcess {
 func (f *jobFixture) awaitOutput(output interface{ String() string }, text string) {
 	f.t.Helper()
 	f.await(text, func() bool { return strings.Contains(output.String(), text) })
+}
+
+func testHoldersShowTheirHosts(t *testing.T, f *jobFixture) {
+	host, err := os.Hostname()
+	require.NoError(t, err)
+	holder := f.locked("kvclient locks").requireExit(0, "")
+	require.Contains(t, holder.stdout.String(), "kvclient lock@"+host+"[")
+
+	owner := f.process(f.path, "put", "--ephemeral", f.name, "up").start()
+	f.awaitOutput(&owner.stdout, "OK")
+	require.Contains(t, f.admin("clients", "--name", "kvclient put --ephemeral"), "@"+host+"[")
 }
 
 func testLockQueue(t *testing.T, f *jobFixture) {

@@ -27,7 +27,7 @@ type lockRun struct {
 }
 
 func (r *lockRun) run(ctx context.Context) error {
-	c, err := r.app.open(ctx, "kvclient lock")
+	c, err := r.app.open(ctx, holderName("lock"))
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ func (a *app) putEphemeral(ctx context.Context, key string, value []byte, ttl ti
 	}
 	starting := watchdog.New(ctx, a.timeout)
 	defer starting.End()
-	c, err := a.open(starting, "kvclient put --ephemeral", client.WithTTL(ttl))
+	c, err := a.open(starting, holderName("put --ephemeral"), client.WithTTL(ttl))
 	if err != nil {
 		return err
 	}

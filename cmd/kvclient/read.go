@@ -125,6 +125,7 @@ func (l *listing) printPrefix(ctx context.Context, prefix string) error {
 	if err != nil {
 		return err
 	}
+	l.prefix = prefix
 	if !l.values {
 		options = append(options, client.KeysOnly())
 	}
@@ -139,6 +140,7 @@ func (l *listing) printPrefix(ctx context.Context, prefix string) error {
 // listing prints a list of keys, or their number.
 type listing struct {
 	*app
+	prefix string
 	values bool
 	count  bool
 	limit  uint64
@@ -204,6 +206,9 @@ func (l *listing) keys(pages iter.Seq2[client.Page, error]) iter.Seq2[client.Key
 					return
 				}
 			}
+		}
+		if count == 0 {
+			l.hintIfPattern(l.prefix)
 		}
 	}
 }

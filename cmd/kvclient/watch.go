@@ -84,6 +84,7 @@ func (f *watchFlags) options() []client.WatchOption {
 }
 
 func (a *app) watch(ctx context.Context, key string, f *watchFlags) error {
+	a.hintIfPattern(key)
 	err := a.withReadClient(ctx, func(ctx context.Context, c *client.Client) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()

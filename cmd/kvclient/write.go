@@ -146,6 +146,9 @@ func (a *app) remove(ctx context.Context, key string, prefix bool) error {
 		if err != nil {
 			return err
 		}
+		if r.Deleted == 0 {
+			a.hintIfPattern(key)
+		}
 		return a.printResult(number(r.Deleted)+"\n", fields{"deleted": r.Deleted}, r.Meta)
 	})
 }

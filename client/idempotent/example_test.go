@@ -29,8 +29,7 @@ func Example() {
 		user, _, _ := r.BasicAuth()
 		return user
 	}
-	keys := idempotent.Middleware{Client: c, Service: "orders", Principal: userOf,
-		StrictRefusals: true, NoOlderProcess: true}
+	keys := idempotent.New(c, "orders", userOf)
 	mux := http.NewServeMux()
 	mux.Handle("POST /charges", keys.Wrap(http.HandlerFunc(charge)))
 
@@ -62,8 +61,8 @@ func ExampleMiddleware_errorWriter() {
 	}
 	defer c.Close(context.Background())
 
-	keys := idempotent.Middleware{Client: c, Service: "orders", Principal: func(*http.Request) string { return "" },
-		StrictRefusals: true, NoOlderProcess: true, ErrorWriter: stripeError}
+	keys := idempotent.New(c, "orders", func(*http.Request) string { return "" })
+	keys.ErrorWriter = stripeError
 	w := httptest.NewRecorder()
 	keys.Wrap(http.NotFoundHandler()).ServeHTTP(w, httptest.NewRequest("POST", "/charges", nil))
 	fmt.Print(w.Code, " ", w.Body)

@@ -22,7 +22,7 @@ import (
 // Middleware implements the Idempotency-Key header (draft-ietf-httpapi-idempotency-key-header):
 //
 //   - A retry gets the stored response, with an Idempotent-Replayed header and without cookies.
-//   - A retry gets 409 with Retry-After while the first attempt is running.
+//   - A retry waits briefly for a running attempt, and then gets 409 with Retry-After; see Wait.
 //   - A different request with the same key gets 422.
 //   - Responses with a status below 500 are stored, except 408, 425 and 429; see StrictRefusals.
 //   - After a status in Refusals, or a call to [NothingDone], a retry runs the handler again.
@@ -36,7 +36,8 @@ import (
 // as the original. Responses are retained for 14 days by default; to change the retention,
 // configure the consumer named by Service. Warnings go to the server's ErrorLog.
 //
-// To configure routes differently, copy the Middleware. Do not change fields after calling Wrap.
+// Create it with [New]. To configure routes differently, copy the Middleware. Do not change fields
+// after calling Wrap.
 type Middleware struct {
 	// Client is the connection to the cluster. It is required.
 	Client *client.Client
@@ -76,13 +77,16 @@ type Middleware struct {
 	// NoOlderProcess turns off compatibility with version 0.1.0 of this package. Set it only after
 	// all instances have run a later version for a full retention period. While compatibility is
 	// on, each request costs one extra write, and a key is scoped to the route pattern instead of a
-	// single path. Setting KeyFunc implies NoOlderProcess.
+	// single path. [New] sets it, and KeyFunc implies it.
 	NoOlderProcess bool
 	// Rerunnable lets a retry run the handler again after a failure. Set it only if every side
 	// effect is idempotent, or is deduplicated by a downstream system using the result of [Key].
 	Rerunnable bool
 	// Lease is how long a crashed instance blocks retries of its request. The default is 10 s.
 	Lease time.Duration
+	// Wait is how long a retry waits for a running attempt before it gets 409, which most HTTP
+	// clients do not retry. The default is 2 s, and a negative value turns waiting off.
+	Wait time.Duration
 	// Grace is how long a handler may continue to stream after its caller has disconnected. Its
 	// context is then cancelled, as it is when another attempt takes over. A handler that runs for
 	// longer than Grace is logged. The default is 1 minute.
@@ -90,9 +94,9 @@ type Middleware struct {
 	// Refusals lists statuses that the wrapped handler returns only before any side effect, such as
 	// 401 and 403 from an authentication or CSRF check. They have the effect of [NothingDone].
 	Refusals []int
-	// StrictRefusals makes 425 and 429 count like 5xx, unless they are listed in Refusals. Set it
-	// for every new service. Without it, they let a retry run the handler again, which repeats a
-	// side effect if the handler has passed on the status of a later downstream call.
+	// StrictRefusals makes 425 and 429 count like 5xx, unless they are listed in Refusals. [New]
+	// sets it. Without it, they let a retry run the handler again, which repeats a side effect
+	// if the handler has passed on the status of a later downstream call.
 	StrictRefusals bool
 	// MaxRequest is the maximum body size of a request that has a key (default 8 MiB). Larger
 	// requests get 413.
@@ -105,6 +109,14 @@ type Middleware struct {
 	// Set it if callers expect another format: stripe-node, for example, takes a JSON body without
 	// an "error" field for a success. It must send e.Status. Retry-After is already set.
 	ErrorWriter func(w http.ResponseWriter, r *http.Request, e Problem)
+}
+
+// New returns the middleware for a new service. Set any other fields before calling Wrap.
+//
+// A service that already uses a struct literal should read about NoOlderProcess and StrictRefusals
+// before it switches, because New sets both.
+func New(c *client.Client, service string, principal func(*http.Request) string) Middleware {
+	return Middleware{Client: c, Service: service, Principal: principal, NoOlderProcess: true, StrictRefusals: true}
 }
 
 // maxServiceBytes is the maximum length of a consumer name.
@@ -165,6 +177,9 @@ func (m *Middleware) setDefaults() {
 	}
 	if m.Lease == 0 {
 		m.Lease = 10 * time.Second
+	}
+	if m.Wait == 0 {
+		m.Wait = 2 * time.Second
 	}
 	if m.Grace == 0 {
 		m.Grace = time.Minute

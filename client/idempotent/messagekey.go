@@ -12,7 +12,7 @@ import (
 // response is stored.
 func (h *handler) handle(ctx context.Context, r *run, legacy client.Message) (receipt client.Receipt, err error) {
 	if h.NoOlderProcess {
-		receipt, err = h.consumer.Handle(ctx, r.message, r.do)
+		receipt, err = r.executeOrWait(ctx)
 	} else {
 		receipt, err = h.consumer.Process(ctx, r.message, nil, client.RecordResult(httponce.EncodeReference(&legacy)))
 	}
@@ -28,7 +28,7 @@ func (h *handler) handle(ctx context.Context, r *run, legacy client.Message) (re
 	}
 	if ok {
 		r.message = m
-		return h.consumer.Handle(ctx, m, r.do)
+		return r.executeOrWait(ctx)
 	}
 	return receipt, nil
 }

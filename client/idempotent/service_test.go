@@ -25,7 +25,7 @@ func serve(cluster string) error {
 		return err
 	}
 	once := idempotent.Middleware{Client: c, Service: "shop", Lease: 3 * time.Second, MaxResponse: 1000,
-		Principal: func(r *http.Request) string { return r.Header.Get("Tenant") }}
+		Wait: 50 * time.Millisecond, Principal: func(r *http.Request) string { return r.Header.Get("Tenant") }}
 	rerunnable := once
 	rerunnable.Rerunnable = true
 	mux := http.NewServeMux()

@@ -38,7 +38,7 @@ func newSupervised(t *testing.T) *supervised {
 	c, err := client.Open(t.Context(), cluster)
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, c.Close(context.Background())) })
-	return &supervised{t: t, Middleware: idempotent.Middleware{Client: c, Service: rand.Text(), NoOlderProcess: true,
+	return &supervised{t: t, Middleware: idempotent.Middleware{Client: c, Service: rand.Text(), NoOlderProcess: true, Wait: -1,
 		Lease: time.Minute, Grace: 10 * time.Millisecond, Principal: func(*http.Request) string { return "sk_secret" }}}
 }
 

@@ -32,6 +32,8 @@ var middlewareCases = map[string]func(*order){
 	"encodings":             testRequestEncodings,
 	"body parsers":          testBodyParsers,
 	"concurrent duplicates": testConcurrentRequests,
+	"waiting retries":       testWaitingRetries,
+	"amended request":       testAmendedRequest,
 	"disconnect":            testDisconnect,
 	"oversized request":     testOversizedRequest,
 	"oversized response":    testOversizedResponse,
@@ -372,6 +374,45 @@ func testConcurrentRequests(o *order) {
 		require.Equal(o, keyReused, problemOf(o.T, sendUntilDone(o.T, o.withBody("{}").request())))
 		return o.deadLetters(key) == 0
 	})
+}
+
+// Most HTTP clients do not retry a 409, so a retry waits for the running attempt.
+func testWaitingRetries(o *order) {
+	for _, variant := range []string{"waiting", "waiting-legacy", "waiting-custom"} {
+		o := o.another(variant)
+		o = o.withBody(fmt.Sprintf(`{"id": %q}`, o.id))
+		o.retriesSucceedDuring(o)
+		o.ran(1)
+	}
+	o = o.another("waiting")
+	o.retriesSucceedDuring(o.with("X-Status", "401"))
+	o.ran(2) // After the refusal, only one of the retries runs the handler.
+}
+
+// retriesSucceedDuring sends o once to every service while the handler of first is running.
+func (o *order) retriesSucceedDuring(first *order) {
+	release := o.downstream.hold(o.id)
+	original := sendInBackground(o.Context(), first.request())
+	o.downstream.await(o.T, o.id)
+	var retries []func() (httpResponse, error)
+	o.everywhere(func(o *order) { retries = append(retries, sendInBackground(o.Context(), o.request())) })
+	time.Sleep(300 * time.Millisecond) // Nothing shows that a retry is waiting. A late one succeeds too.
+	release()
+	for _, retry := range retries {
+		response, err := retry()
+		require.NoError(o, err)
+		require.Equal(o, "201 "+doneBody, fmt.Sprint(response.status, " ", string(response.body)))
+	}
+	_, err := original()
+	require.NoError(o, err)
+}
+
+// A caller that took a new key without checking would be charged twice.
+func testAmendedRequest(o *order) {
+	o.succeeds()
+	for _, response := range o.withBody(`{"amount": 300}`).rejected(keyReused) {
+		assert.Contains(o, string(response.body), "may have been applied")
+	}
 }
 
 // The caller disconnects before the handler parses the body, or while it streams its response.

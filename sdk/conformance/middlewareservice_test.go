@@ -88,6 +88,10 @@ func goVariants(common idempotent.Middleware) map[string]idempotent.Middleware {
 		m.Grace = 200 * time.Millisecond
 		variants["impatient"+suffix] = m
 	}
+	for suffix, m := range map[string]idempotent.Middleware{"": common, "-legacy": legacy, "-custom": custom} {
+		m.Wait = 10 * time.Minute
+		variants["waiting"+suffix] = m
+	}
 	return variants
 }
 
@@ -104,7 +108,7 @@ func startGoService(t *testing.T, c *cluster, d *downstream) string {
 	for name, m := range goVariants(idempotent.Middleware{
 		Client: kv, Service: middlewareConsumer, Principal: func(r *http.Request) string { return r.Header.Get("X-User") },
 		Lease: time.Minute, MaxRequest: maxRequestBytes, MaxResponse: maxResponseBytes, Deciding: []string{"account"},
-		NoOlderProcess: true, Refusals: []int{http.StatusUnauthorized},
+		NoOlderProcess: true, Refusals: []int{http.StatusUnauthorized}, Wait: 20 * time.Millisecond,
 	}) {
 		handlers[name] = m.Wrap(goHandler{d})
 		if name == "twice" {

@@ -6,10 +6,26 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 
 import { Client } from "./client.js";
 import { type Data, toBytes, toKey } from "./core/bytes.js";
-import { ConflictError, invalid, KvonceError, messageOf, NotSent, ResultUnavailableError } from "./core/errors.js";
+import {
+  ConflictError,
+  InProgressError,
+  invalid,
+  KvonceError,
+  messageOf,
+  NotSent,
+  ResultUnavailableError,
+} from "./core/errors.js";
 import { parseObject, readString } from "./core/json.js";
 import { onAbort } from "./core/timing.js";
-import { checkBoolean, checkFields, checkFunction, checkLease, optional, typeName } from "./core/validate.js";
+import {
+  checkBoolean,
+  checkDurationOrZero,
+  checkFields,
+  checkFunction,
+  checkLease,
+  optional,
+  typeName,
+} from "./core/validate.js";
 import { Digest, PrivateKey } from "./inbox/message.js";
 import { type Attempt, stopRenewing } from "./inbox/once.js";
 import { BufferedResponse, readBody } from "./middleware/buffer.js";
@@ -33,6 +49,7 @@ import {
   render,
   replay,
 } from "./middleware/stored-response.js";
+import { Wait } from "./middleware/wait.js";
 
 export type { Problem };
 
@@ -57,6 +74,8 @@ export interface IdempotencyOptions<Req extends IncomingMessage = IncomingMessag
   rerunnable?: boolean | undefined;
   /** How long a crashed instance blocks the retries of its requests. Default: 10,000. */
   leaseMs?: number | undefined;
+  /** How long a retry waits for a running attempt before it gets 409, or 0 for no wait. Default: 2,000. */
+  waitMs?: number | undefined;
   /**
    * How long a handler keeps its lease after its caller has disconnected. A retry can then take
    * over. A handler that streams for this long without a caller sees the disconnect. Default: 60,000.
@@ -76,7 +95,7 @@ export interface IdempotencyOptions<Req extends IncomingMessage = IncomingMessag
 }
 
 const OPTIONS = ["client", "service", "principal", "key", "fingerprint", "required", "deciding", "rerunnable"];
-const LIMITS = ["leaseMs", "graceMs", "maxRequest", "maxResponse"];
+const LIMITS = ["leaseMs", "waitMs", "graceMs", "maxRequest", "maxResponse"];
 const SAFE_METHODS = ["GET", "HEAD", "OPTIONS", "TRACE"];
 // These ask for a retry, so they are not stored. They do not show that the handler did nothing,
 // because Express also takes the status from an uncaught error, such as that of a downstream call.
@@ -138,6 +157,7 @@ function settingsOf<Req extends IncomingMessage>(options: IdempotencyOptions<Req
     deciding: optional("deciding", options.deciding, checkNames) ?? [],
     rerunnable: optional("rerunnable", options.rerunnable, checkBoolean),
     leaseMs: optional("leaseMs", options.leaseMs, checkLease) ?? 10_000,
+    waitMs: optional("waitMs", options.waitMs, checkDurationOrZero) ?? 2000,
     graceMs: optional("graceMs", options.graceMs, checkGrace) ?? 60_000,
     refusals: optional("refusals", options.refusals, checkStatuses) ?? [],
     maxRequest: optional("maxRequest", options.maxRequest, checkSize) ?? 8 << 20,
@@ -297,12 +317,25 @@ class Exchange<Req extends IncomingMessage> {
     return false;
   }
 
+  async #executeOrWait(name: PrivateKey, fingerprint: Digest): Promise<Buffer> {
+    const { client, service, key, rerunnable, leaseMs, waitMs } = this.settings;
+    const wait = new Wait(waitMs, () => this.req.socket.readable && !this.#isPreempted());
+    let body = key && this.#body; // for the dead letter of a conflict
+    for (;;) {
+      const options = { body, fingerprint, rerunnable, leaseMs, waitMs: 0, serializer: RAW };
+      try {
+        return await client.once(service, name, (attempt) => this.#execute(attempt), options);
+      } catch (error) {
+        const runsElsewhere = !this.#buffer && error instanceof InProgressError && !error.stopped;
+        if (!runsElsewhere || !(await wait.pause())) throw error;
+      }
+      body = undefined; // The fingerprint has matched.
+    }
+  }
+
   async #handle(name: PrivateKey, fingerprint: Digest): Promise<Buffer> {
-    const { client, service, key, rerunnable, leaseMs } = this.settings;
-    const body = key && this.#body; // for the dead letter of a conflict
-    const options = { body, fingerprint, rerunnable, leaseMs, waitMs: 0, serializer: RAW };
-    const call = client.once(service, name, (attempt) => this.#execute(attempt), options);
-    const stored = await call.catch(async (error: unknown) => {
+    const { client, service, key } = this.settings;
+    const stored = await this.#executeOrWait(name, fingerprint).catch(async (error: unknown) => {
       // The caller gets the error, so no operator needs to see the dead letter.
       if (error instanceof ConflictError && !key) await client.discard(service, name, fingerprint);
       throw error;
@@ -427,7 +460,9 @@ class Exchange<Req extends IncomingMessage> {
       if (!custom) throw gone();
       this.#respond(empty(200));
     } else if (error instanceof ConflictError) {
-      const detail = "this key was used for a different request; send this one with a new key";
+      const detail =
+        "this key was used for a different request, which may have been applied; " +
+        "check its outcome before you send this one with a new key";
       throw new Problem(422, custom ? error.code : "IDEMPOTENCY_KEY_REUSED", detail);
     } else if (!(error instanceof NotSent)) {
       if (!(error instanceof KvonceError)) throw error;

@@ -493,6 +493,43 @@ function mount(service, reply, handler) {
 
 const inProgress = () => Response.json({ code: "IN_PROGRESS", outcome: "not_applied" }, { status: 409 });
 
+const finished = () => Response.json({ status: "duplicate", result: "done" });
+const inTurn = (...decisions) => () => decisions.shift()();
+
+test("the default wait for a running attempt ends after a few calls", async (t) => {
+  const { post, calls } = await serve(t, { begin: inProgress });
+  assert.equal((await post()).status, 409);
+  assert.ok(calls.length >= 2 && calls.length <= 6, `${calls.length} calls`);
+});
+
+test("a stalled cluster does not use up the wait", async (t) => {
+  const { post } = await serve(t, { waitMs: 50, begin: inTurn(() => setTimeout(100, inProgress()), finished) });
+  assert.equal(await (await post()).text(), "done");
+});
+
+test("a waiting webhook sends its body once", async (t) => {
+  const { post, calls } = await serve(t, { key: () => "id", begin: inTurn(inProgress, finished) });
+  assert.equal(await (await post()).text(), "done");
+  assert.deepEqual(calls.map((call) => Object.values(call).includes("body")), [true, false]);
+});
+
+for (const [reason, waitMs, stopped] of [["that is turned off", 0, false], ["its request is stopped", 600_000, true]]) {
+  test(`a retry does not wait if ${reason}`, async (t) => {
+    const held = () => Response.json({ code: "IN_PROGRESS", outcome: "not_applied", stopped }, { status: 409 });
+    const { post } = await serve(t, { waitMs, begin: inTurn(held, finished) });
+    assert.equal((await post()).status, 409);
+  });
+}
+
+test("a retry stops waiting when its caller disconnects", async (t) => {
+  let response;
+  const { open, calls } = await serve(t, { waitMs: 600_000, outer: (_, res) => (response = res), begin: inProgress });
+  const socket = open();
+  await until(() => calls.length > 1);
+  socket.destroy();
+  await until(() => response.statusCode === 409);
+});
+
 test("a middleware that is mounted twice runs the handler", async (t) => {
   const other = t.mock.fn((url) => (String(url).includes("/begin/") ? Response.json(GRANT) : processed()));
   const echo = async (req, res) => res.end(await text(req));

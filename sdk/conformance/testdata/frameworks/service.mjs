@@ -21,6 +21,9 @@ const VARIANTS = {
   "brief-rerunnable": { leaseMs: 2000, rerunnable: true },
   impatient: { leaseMs: 2000, graceMs: 200 },
   "impatient-rerunnable": { leaseMs: 2000, graceMs: 200, rerunnable: true },
+  waiting: { waitMs: 600_000 },
+  "waiting-legacy": { waitMs: 600_000 },
+  "waiting-custom": { waitMs: 600_000, key: (_, body) => JSON.parse(body).id },
   formatted: { formatError: ({ code, outcome, status }) => ({ error: { code, outcome, status } }) },
   custom: { key: (_, body) => JSON.parse(body).id },
   fingerprinted: { fingerprint: (_, body) => JSON.parse(body).type },
@@ -68,7 +71,9 @@ async function handle(req, res) {
 }
 
 const client = new Client({ endpoints: process.env.KVONCE_ENDPOINTS, token: process.env.KVONCE_TOKEN });
-const common = { leaseMs: 60_000, maxRequest: 100_000, maxResponse: 1000, deciding: ["account"], refusals: [401] };
+const common = {
+  leaseMs: 60_000, waitMs: 20, maxRequest: 100_000, maxResponse: 1000, deciding: ["account"], refusals: [401],
+};
 const app = express();
 app.use((req, res, next) => {
   res.set("X-Request-Id", req.get("X-Request-Id") ?? "");

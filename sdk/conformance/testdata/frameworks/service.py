@@ -25,6 +25,9 @@ VARIANTS = {
     "brief-rerunnable": {"lease": 2, "rerunnable": True},
     "impatient": {"lease": 2, "grace": 0.2},
     "impatient-rerunnable": {"lease": 2, "grace": 0.2, "rerunnable": True},
+    "waiting": {"wait": 600},
+    "waiting-legacy": {"wait": 600},
+    "waiting-custom": {"wait": 600, "key": lambda _, body: json.loads(body).get("id")},
     "formatted": {"format_error": lambda p: {"error": {"code": p.code, "outcome": p.outcome, "status": p.status}}},
     "custom": {"key": lambda _, body: json.loads(body).get("id")},
     "fingerprinted": {"fingerprint": lambda _, body: json.loads(body)["type"]},
@@ -98,7 +101,7 @@ async def handle(request: Request):
 def service(variant):
     app = FastAPI(dependencies=[Depends(transaction, scope="function")])
     app.add_api_route("/{path:path}", handle, methods=["GET", "PUT", "POST", "PATCH"])
-    options = {"lease": 60, "max_request": 100_000, "max_response": 1000, "deciding": ["account"]}
+    options = {"lease": 60, "wait": 0.02, "max_request": 100_000, "max_response": 1000, "deciding": ["account"]}
     options |= {"refusals": [401], "principal": shop.user_of} | VARIANTS[variant]
     for _ in range(2 if variant == "twice" else 1):
         app.add_middleware(IdempotencyMiddleware, client=main.client, service="orders", **options)

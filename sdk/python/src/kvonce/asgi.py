@@ -12,8 +12,8 @@ from contextlib import suppress
 from urllib.parse import quote
 
 from ._async_client import AsyncClient
-from ._encoding import Data, Duration, dump_json, to_bytes, to_flag, to_integer, to_seconds
-from ._errors import ConflictError, KvonceError, NotSent, ResultUnavailableError, invalid
+from ._encoding import Data, Duration, Json, dump_json, to_bytes, to_flag, to_integer, to_seconds
+from ._errors import ConflictError, InProgressError, KvonceError, NotSent, ResultUnavailableError, invalid
 from ._fingerprint import Digest
 from ._frameworks import hides_failed_streams, late_dependencies
 from ._inbox.grant import Grant
@@ -34,6 +34,7 @@ from ._middleware.run import (
     nothing_done,
 )
 from ._middleware.stored_response import gone, record, rejection, replay
+from ._middleware.wait import Wait
 from ._stored_response import Problem, Response
 
 __all__ = ["IdempotencyMiddleware", "Problem", "nothing_done"]
@@ -67,6 +68,7 @@ class IdempotencyMiddleware:
         deciding: Headers of your own that a retry must repeat.
         rerunnable: A retry may run the handler again after status 408 or 5xx, an exception or a crash.
         lease: How long a crashed instance blocks the retries of its requests.
+        wait: How long a retry waits for a running attempt before it gets 409. 0 turns waiting off.
         grace: How long a handler may continue to stream after its caller has disconnected. It is
             then cancelled, as it is when another attempt takes over.
         refusals: Statuses that the application returns only before any side effect, such as 401
@@ -92,6 +94,7 @@ class IdempotencyMiddleware:
         deciding: Iterable[str] = (),
         rerunnable: bool = False,
         lease: Duration = 10,
+        wait: Duration = 2,
         grace: Duration = 60,
         refusals: Iterable[int] = (),
         strict_refusals: bool = False,
@@ -115,6 +118,7 @@ class IdempotencyMiddleware:
         self._max_request = to_integer("max_request", max_request, 1)
         self._max_response = to_integer("max_response", max_response, 1)
         self._applies_to, self._grace = applies_to or (lambda _: True), to_seconds("grace", grace)
+        self._wait = to_seconds("wait", wait, allow_zero=True)
         self._refusals = [to_integer("refusals", status, 100) for status in refusals]
         assumed = () if to_flag("strict_refusals", strict_refusals) else _ASSUMED_REFUSALS
         self._all_refusals = frozenset([*self._refusals, *assumed])
@@ -238,10 +242,20 @@ class IdempotencyMiddleware:
         self._warn_once("the middleware of %r is mounted twice, so the inner options are ignored; %s", remedy)
         await run.pass_through()
 
-    async def _handle(self, run: Run, name: PrivateKey, digest: Digest) -> bytes:
+    async def _acquire(self, run: Run, name: PrivateKey, digest: Digest) -> Grant | Json:
         body = run.body if self._key else None  # for the dead letter of a conflict
+        wait = Wait(run, self._wait)
+        while True:
+            try:
+                return await self._client._runner.run(acquire(Message(self._policy, name, body, digest)))
+            except InProgressError as error:
+                if error.stopped or not await wait.pause():
+                    raise
+            body = None  # The fingerprint has matched.
+
+    async def _handle(self, run: Run, name: PrivateKey, digest: Digest) -> bytes:
         try:
-            grant = await self._client._runner.run(acquire(Message(self._policy, name, body, digest)))
+            grant = await self._acquire(run, name, digest)
         except ConflictError:
             if not self._key:  # The caller gets the error, so no operator needs to see the dead letter.
                 await self._discard(name, digest)
@@ -344,7 +358,10 @@ class IdempotencyMiddleware:
                 return Response(200, [_REPLAYED])
             raise gone([_REPLAYED])
         if isinstance(error, ConflictError):
-            detail = "this key was used for a different request; send this one with a new key"
+            detail = (
+                "this key was used for a different request, which may have been applied; "
+                "check its outcome before you send this one with a new key"
+            )
             raise Problem(422, error.code if self._key else "IDEMPOTENCY_KEY_REUSED", detail)
         problem = rejection(error)
         if problem.status >= 500:

@@ -1,4 +1,4 @@
-// The message key and fingerprint of an HTTP request, computed as in Go's client/idempotent.
+// The message key and fingerprint of an HTTP request, computed as in Go's client/internal/httponce.
 // Text in this file has one character per byte (Latin-1), so that any request can be represented.
 
 import { Buffer } from "node:buffer";

@@ -1,4 +1,4 @@
-"""The middleware's errors, and the stored form of responses, as in Go's client/idempotent."""
+"""The middleware's errors, and the stored form of responses, as in Go's client/internal/httponce."""
 
 import base64
 import hashlib

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -30,15 +31,9 @@ func main() {
 		c.Close(ctx)
 	}()
 
-	keys := idempotent.Middleware{
-		Client:         c,
-		Service:        "orders", // the same on all instances
-		Principal:      userOf,
-		StrictRefusals: true,
-		NoOlderProcess: true,
-	}
+	keys := idempotent.New(c, "orders", userOf) // use the same name on all instances
 	mux := http.NewServeMux() // gRPC adds debug routes to the default mux
-	mux.Handle("POST /charges", keys.Wrap(http.HandlerFunc(charge)))
+	mux.Handle("POST /charges", validate(keys.Wrap(http.HandlerFunc(charge))))
 
 	stopping, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
@@ -58,9 +53,34 @@ func main() {
 // Replace this with the ID of the authenticated user.
 func userOf(*http.Request) string { return "ada" }
 
+// validate runs outside Wrap, so a corrected request can keep its key.
+func validate(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if amount, err := strconv.Atoi(r.FormValue("amount")); err != nil || amount <= 0 {
+			http.Error(w, "amount must be a positive integer", http.StatusBadRequest)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
 func charge(w http.ResponseWriter, r *http.Request) {
-	fmt.Println("charging", idempotent.Key(r.Context()))
-	time.Sleep(2 * time.Second) // stands for a call to a payment provider
+	// The file stands for a connection to a payment provider.
+	provider, err := os.OpenFile("charges.txt", os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	if err != nil {
+		idempotent.NothingDone(r.Context()) // Nothing was sent, so a retry may run the handler.
+		http.Error(w, "the provider is unreachable", http.StatusServiceUnavailable)
+		return
+	}
+	defer provider.Close()
+	key := idempotent.Key(r.Context())
+	fmt.Println("charging", key)
+	if _, err := fmt.Fprintln(provider, key, r.FormValue("amount")); err != nil {
+		// The charge may have arrived, so the request must become uncertain.
+		http.Error(w, "the charge was not confirmed", http.StatusBadGateway)
+		return
+	}
+	time.Sleep(2 * time.Second) // stands for the provider's response time
 	w.WriteHeader(http.StatusCreated)
 	fmt.Fprint(w, "charged")
 }

@@ -23,8 +23,9 @@ import (
 )
 
 const (
-	guide    = "docs/messages/cluster-middleware.md"
-	guideKey = "order-9527"
+	guide       = "docs/messages/cluster-middleware.md"
+	guideKey    = "order-9527"
+	guideAmount = "amount=100"
 )
 
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
@@ -45,6 +46,28 @@ func TestEndpointChargesOnce(t *testing.T) {
 	require.Equal(t, 1, s.charges())
 }
 
+func TestRetrySucceedsOnceTheProviderIsReachable(t *testing.T) {
+	slow.Test(t)
+	s := newService(t)
+	obstacle := filepath.Join(s.dir, "charges.txt")
+	require.NoError(t, os.Mkdir(obstacle, 0o700))
+	s.start(&s.stdout)
+	require.Equal(t, 2, strings.Count(s.run("send-request"), " 503\n"))
+	require.NoError(t, os.Remove(obstacle))
+	require.Equal(t, "charged 201\ncharged 201\n", s.run("send-request"))
+	require.Equal(t, 1, s.charges())
+}
+
+func TestCorrectedRequestCanKeepItsKey(t *testing.T) {
+	slow.Test(t)
+	s := newService(t)
+	s.start(&s.stdout)
+	s.amount = "amount=ten"
+	require.Contains(t, s.run("send-request"), " 400\n")
+	s.amount = guideAmount
+	require.Equal(t, "charged 201\ncharged 201\n", s.run("send-request"))
+}
+
 func TestEndpointServesNoDebugRoutes(t *testing.T) {
 	s := newService(t)
 	s.start(&s.stdout)
@@ -56,6 +79,23 @@ func TestEndpointServesNoDebugRoutes(t *testing.T) {
 
 func TestKilledRequestWaitsForAnOperator(t *testing.T) {
 	slow.Test(t)
+	s := newServiceWithUncertainRequest(t)
+	require.Contains(t, s.run("find-request"), s.key)
+	s.run("resolve-request")
+	require.Equal(t, "charged 200\ncharged 200\n", s.run("send-request"))
+	require.Zero(t, s.charges())
+}
+
+func TestRequestRunsAfterABulkRepair(t *testing.T) {
+	slow.Test(t)
+	s := newServiceWithUncertainRequest(t)
+	s.run("list-requests")
+	s.run("resolve-requests")
+	require.Equal(t, "charged 201\ncharged 201\n", s.run("send-request"))
+	require.Equal(t, 1, s.charges())
+}
+
+func newServiceWithUncertainRequest(t *testing.T) *service {
 	s := newService(t)
 	s.env = append(s.env, "PATH="+filepath.Dir(clustertest.BuildClient(t))+":"+os.Getenv("PATH"))
 	s.key = "order-9528"
@@ -71,24 +111,22 @@ func TestKilledRequestWaitsForAnOperator(t *testing.T) {
 
 	s.start(&s.stdout)
 	s.await(func() bool { return strings.Contains(s.run("send-request"), "UNCERTAIN") })
-	require.Contains(t, s.run("find-request"), s.key)
-	s.run("resolve-request")
-	require.Equal(t, "charged 200\ncharged 200\n", s.run("send-request"))
-	require.Zero(t, s.charges())
+	return s
 }
 
 // service is the example's binary, with a cluster of its own.
 type service struct {
 	t               *testing.T
 	binary, address string
-	key             string // replaces the key of the guide's request
+	dir             string
+	key, amount     string // replace those of the guide's request
 	env             []string
 	stdout          lockedbuffer.Buffer
 }
 
 func newService(t *testing.T) *service {
 	s := &service{t: t, binary: filepath.Join(t.TempDir(), "endpoint"), address: freeport.Address(freeport.Block(t) + 1)}
-	s.key = guideKey
+	s.dir, s.key, s.amount = t.TempDir(), guideKey, guideAmount
 	out, err := exec.Command("go", "build", "-o", s.binary, ".").CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	node := clustertest.Start(t, localcluster.Config{Nodes: 1}).Endpoints()[0]
@@ -98,7 +136,7 @@ func newService(t *testing.T) *service {
 
 func (s *service) start(stdout io.Writer) *exec.Cmd {
 	cmd := exec.CommandContext(s.t.Context(), s.binary)
-	cmd.Env, cmd.Stdout, cmd.Stderr = s.env, stdout, s.t.Output()
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = s.dir, s.env, stdout, s.t.Output()
 	require.NoError(s.t, cmd.Start())
 	s.t.Cleanup(func() { _ = cmd.Wait() }) // Cancelling the context has already killed the process.
 	s.await(func() bool {
@@ -110,10 +148,10 @@ func (s *service) start(stdout io.Writer) *exec.Cmd {
 
 // shell returns the command for the guide's block that has the marker.
 func (s *service) shell(marker string) *exec.Cmd {
-	localize := strings.NewReplacer("127.0.0.1:8080", s.address, "Key: "+guideKey, "Key: "+s.key)
+	localize := strings.NewReplacer("127.0.0.1:8080", s.address, "Key: "+guideKey, "Key: "+s.key, guideAmount, s.amount)
 	script := localize.Replace(doctest.Blocks(s.t, guide, marker)[0].Text)
 	cmd := exec.CommandContext(s.t.Context(), "bash", "-e", "-c", script)
-	cmd.Env = s.env
+	cmd.Dir, cmd.Env = s.dir, s.env
 	return cmd
 }
 

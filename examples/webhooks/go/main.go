@@ -52,8 +52,8 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer c.Close(context.Background())
-	once := idempotent.Middleware{Client: c, Service: "github", KeyFunc: deliveryID, FingerprintFunc: rawBody,
-		Principal: func(*http.Request) string { return "" }, MaxRequest: maxBodyBytes, StrictRefusals: true}
+	once := idempotent.New(c, "github", func(*http.Request) string { return "" })
+	once.KeyFunc, once.FingerprintFunc, once.MaxRequest = deliveryID, rawBody, maxBodyBytes
 	mux := http.NewServeMux() // gRPC adds debug routes to the default mux
 	mux.Handle("POST /webhook", verifySignature(secret, once.Wrap(http.HandlerFunc(handle))))
 	return serve(ctx, "127.0.0.1:"+cmp.Or(os.Getenv("PORT"), "8080"), mux)

@@ -300,6 +300,8 @@ type run struct {
 	result   []byte // the response in its stored form, or nil if it is not to be stored
 	// timeout cancels the context if the cluster is too slow. It is stopped while the handler runs.
 	timeout *time.Timer
+	// waitUntil ends the wait for another attempt. It is zero until one is found.
+	waitUntil time.Time
 }
 
 // do runs the handler and returns the response to store.

@@ -11,10 +11,13 @@ import (
 // handle executes the request at most once. It sets r.message to the message under which the
 // response is stored.
 func (h *handler) handle(ctx context.Context, r *run, legacy client.Message) (receipt client.Receipt, err error) {
+	execute := func() (client.Receipt, error) { return h.consumer.Handle(ctx, r.message, r.do) }
 	if h.NoOlderProcess {
-		receipt, err = r.executeOrWait(ctx)
+		receipt, err = r.poll(execute)
 	} else {
-		receipt, err = h.consumer.Process(ctx, r.message, nil, client.RecordResult(httponce.EncodeReference(&legacy)))
+		// An instance that has NoOlderProcess may be running the request under the current key.
+		reference := client.RecordResult(httponce.EncodeReference(&legacy))
+		receipt, err = r.poll(func() (client.Receipt, error) { return h.consumer.Process(ctx, r.message, nil, reference) })
 	}
 	if err != nil {
 		return receipt, err
@@ -28,7 +31,7 @@ func (h *handler) handle(ctx context.Context, r *run, legacy client.Message) (re
 	}
 	if ok {
 		r.message = m
-		return r.executeOrWait(ctx)
+		return r.poll(execute)
 	}
 	return receipt, nil
 }

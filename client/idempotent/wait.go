@@ -1,7 +1,6 @@
 package idempotent
 
 import (
-	"context"
 	"errors"
 	"time"
 
@@ -14,19 +13,21 @@ const (
 	maxPollDelay   = time.Second
 )
 
-// executeOrWait handles r.message, and polls for up to Wait while another attempt is running.
-func (r *run) executeOrWait(ctx context.Context) (client.Receipt, error) {
-	receipt, err := r.consumer.Handle(ctx, r.message, r.do)
-	// The wait starts only now, because a stalled cluster also delays the other attempt.
-	deadline := time.Now().Add(r.Wait)
-	for delay := firstPollDelay; r.runsElsewhere(err); delay = min(2*delay, maxPollDelay) {
-		if left := time.Until(deadline); left <= 0 || !r.pause(min(delay, left)) {
-			break
+// poll repeats the call for up to Wait while another attempt is running.
+func (r *run) poll(call func() (client.Receipt, error)) (client.Receipt, error) {
+	for delay := firstPollDelay; ; delay = min(2*delay, maxPollDelay) {
+		receipt, err := call()
+		if !r.runsElsewhere(err) {
+			return receipt, err
+		}
+		if r.waitUntil.IsZero() { // It starts only now, because a stalled cluster also delays the other attempt.
+			r.waitUntil = time.Now().Add(r.Wait)
+		}
+		if left := time.Until(r.waitUntil); left <= 0 || !r.pause(min(delay, left)) {
+			return receipt, err
 		}
 		r.message.Body = nil // Only a conflict needs it, and the fingerprint has matched.
-		receipt, err = r.consumer.Handle(ctx, r.message, r.do)
 	}
-	return receipt, err
 }
 
 func (r *run) runsElsewhere(err error) bool {

@@ -56,6 +56,7 @@ func userOf(*http.Request) string { return "ada" }
 // validate runs outside Wrap, so a corrected request can keep its key.
 func validate(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.Body = http.MaxBytesReader(w, r.Body, 1<<20)
 		if amount, err := strconv.Atoi(r.FormValue("amount")); err != nil || amount <= 0 {
 			http.Error(w, "amount must be a positive integer", http.StatusBadRequest)
 			return

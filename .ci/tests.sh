@@ -158,6 +158,14 @@ sql_inbox() {
 	passed TestConnectionCutAtCommit/{postgres,mysql,sqlite}
 }
 
+sql_endpoints() {
+	cd "$sql_tests"
+	CGO_ENABLED=1 full_run -count=1 -parallel 3 -race -tags libsqlite3 -bench . -benchtime 1x ./endpoints \
+		-args -rounds 1 -round-time 100ms
+	none_skipped ''
+	passed Test{Ledger,CutOver}/{postgres,mysql,sqlite}
+}
+
 outbox_transfers() {
 	cd "$sql_tests"
 	use_sdks
@@ -234,12 +242,17 @@ on_mysql() {
 	full_run -count=1 -run '^TestSQL(Inbox|Outbox)$/^(python|java)$' ./sdk/conformance
 	none_skipped ''
 	passed TestSQLInbox/{python,java/mysql} TestSQLOutbox/python
-	cd "$sql_tests"
+	cd examples
+	full_run -count=1 -run '^TestSQLMountings$/standard/mysql' ./routers
+	passed TestSQLMountings/standard/mysql
+	cd "../$sql_tests"
 	export CGO_ENABLED=1
 	local flags=(-count=1 -race -tags libsqlite3)
 	full_run "${flags[@]}" -parallel 4 -skip '^TestCitus|/^(postgres|sqlite)$' .
 	none_skipped ''
 	passed TestConnectionCutAtCommit/mysql
+	full_run "${flags[@]}" -run '/^mysql$' ./endpoints
+	passed Test{Ledger,CutOver}/mysql
 	full_run "${flags[@]}" -run '//^mysql$' ./relays
 	passed TestPagesEndAtAnyOrderKey/{go,python,java}/mysql
 	KVONCE_FULL_TESTS=1 full_run "${flags[@]}" -run '(RabbitMQ|MixedRelays)/^mysql$' ./transfers

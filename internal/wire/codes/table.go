@@ -119,7 +119,7 @@ var Table = []Group{
 			{"JOURNAL_LOCKED", "another process is using the journal", 0, 0, "", "", ""},
 		}},
 	{"HTTP middleware only",
-		"The [middleware](../messages/cluster-middleware.md) for Go, ASGI and Express returns these codes, with the status shown, in addition to those above.", []Row{
+		"The [cluster's middleware](../messages/cluster-middleware.md) returns these codes, with the status shown, in addition to those above. The [SQL middleware](../messages/middleware.md#what-a-retry-gets) has the last two, and sends `IN_PROGRESS` with 503 and `ANSWER_TOO_LARGE` with 500.", []Row{
 			{"NOT_RECORDED", "504: the handler ran, but its response may not be stored; retry with the same key", 0, 0, "", "", ""},
 			{"ANSWER_ENCODED", "406: the stored response has a content encoding that the retry does not accept", 0, 0, "", "", ""},
 			{"BODY_CONSUMED", "500: an outer handler consumed the body, so the request cannot be fingerprinted", 0, 0, "", "", ""},

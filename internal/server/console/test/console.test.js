@@ -150,6 +150,11 @@ describe("console", () => {
     await audited("operator", "inbox resolve", "payments", "order-1", "WAS_APPLIED");
   });
 
+  test("the list of uncertain messages leads to the bulk repair", async (t) => {
+    const page = await open(t, "operator", "consumer?consumer=payments&list=uncertain");
+    await sees(page, "--key-list", "kvclient inbox resolve CONSUMER --keys-from FILE");
+  });
+
   test("a verdict about an earlier attempt is rejected", async (t) => {
     await cluster.makeUncertain("payments/order-2");
     const page = await open(t, "operator", "message?consumer=payments&key=order-2");

@@ -15,7 +15,9 @@ const maxGroups = 10;
 
 /** Each list is named after its field in Counts. */
 export const lists = /** @type {const} */ ([
-  { id: "uncertain", label: "Uncertain", about: "The side effect may have occurred. These wait until you resolve them, one by one." },
+  { id: "uncertain", label: "Uncertain", about: "The side effect may have occurred. These wait until you resolve them. " +
+    "To resolve many, save the output of 'kvclient inbox list CONSUMER --key-list', check each message downstream, " +
+    "and run 'kvclient inbox resolve CONSUMER --keys-from FILE' for those that have the same verdict." },
   { id: "released", label: "Failing", about: "These wait for another delivery, after a failed attempt or an operator's retry." },
   { id: "in_progress", label: "In progress", about: "A worker has started these. If its lease has expired, it may have crashed." },
   { id: "stopped", label: "Stopped", about: "An operator has stopped these. Workers hold them until you resolve or unstop them." },

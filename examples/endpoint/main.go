@@ -32,6 +32,7 @@ func main() {
 	}()
 
 	keys := idempotent.New(c, "orders", userOf) // use the same name on all instances
+
 	mux := http.NewServeMux() // gRPC adds debug routes to the default mux
 	mux.Handle("POST /charges", validate(keys.Wrap(http.HandlerFunc(charge))))
 

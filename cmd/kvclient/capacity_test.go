@@ -113,6 +113,7 @@ func TestQuotaAboveTheMaximumOfAHeldLevelNamesTheRemedy(t *testing.T) {
 	in := startIncident(t, 4)
 	r := kvclientWithEnv(in.env, "", "settings", "set", "inbox_records=2000000000")
 	require.Equal(t, exitUsage, r.code)
-	require.Regexp(t, "at most 1000000000 below feature level 5.*--hold-feature-level", r.stderr)
+	require.Regexp(t, "at most 1000000000 below feature level 5.*'kvclient status' shows", r.stderr)
+	require.Contains(t, kvclientWithEnv(in.env, "", "status").stdout, "--hold-feature-level 0")
 	require.Regexp(t, `\ninbox_records .* 1000000000 +count`, kvclientWithEnv(in.env, "", "settings").stdout)
 }

@@ -39,7 +39,8 @@ var errorResponses = []struct {
 	{client.ErrKeyTooLong, problem.Details{Status: http.StatusRequestURITooLong, Detail: "the path is too long to record"}},
 	// The middleware builds only valid messages, so this error means that its options are invalid.
 	// A 4xx status would make the sender drop the request.
-	{client.ErrInvalid, httponce.Misconfigured},
+	{client.ErrInvalid, problem.Details{Status: http.StatusServiceUnavailable, RetryAfter: 60,
+		Detail: "the service's idempotency middleware is misconfigured; retry later"}},
 }
 
 // writeError writes the error response for a request whose handler did not run.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/httponce"
+	"github.com/kvonce/kvonce/client/internal/sqldb"
 	"github.com/kvonce/kvonce/client/internal/sqlrequest"
 	"github.com/kvonce/kvonce/internal/wire/problem"
 )
@@ -25,10 +26,13 @@ type Problem struct {
 
 var (
 	unfinished = httponce.Internal("the handler did not finish its response, so its transaction was rolled back")
+	notStored  = httponce.Internal("the response could not be stored, so the transaction was rolled back")
 	tooLarge   = problem.Details{Status: http.StatusInternalServerError, Code: "ANSWER_TOO_LARGE",
 		Detail: "the response is too large to store, so the transaction was rolled back"}
 	timedOut = problem.Details{Status: http.StatusServiceUnavailable, Code: "UNAVAILABLE", RetryAfter: 1,
 		Detail: "the handler exceeded its deadline, so its transaction was rolled back"}
+	cancelled = problem.Details{Status: http.StatusServiceUnavailable, Code: "UNAVAILABLE", RetryAfter: 1,
+		Detail: "the request was cancelled, so its transaction was rolled back"}
 	inProgress = problem.Details{Status: http.StatusServiceUnavailable, Code: "IN_PROGRESS", RetryAfter: 1,
 		Outcome: problem.Unknown, Detail: "the request is still in progress; retry later"}
 	unconfirmed = problem.Details{Status: http.StatusServiceUnavailable, Code: "UNAVAILABLE", RetryAfter: 1,
@@ -47,7 +51,7 @@ func (r *run) rollBack(p problem.Details, cause string, args ...any) error {
 }
 
 func (r *run) writeError(err error) {
-	if e, ok := errors.AsType[rolledBack](err); ok {
+	if e, ok := errors.AsType[rolledBack](r.explain(err)); ok {
 		r.request.WriteRefused(e.Details)
 		return
 	}
@@ -59,11 +63,25 @@ func (r *run) writeError(err error) {
 	r.request.WriteProblem(p)
 }
 
+// explain recognizes a handler that has left its transaction unable to store the response. Unlike an
+// outage, that happens again in every retry.
+func (r *run) explain(err error) error {
+	failure, ok := errors.AsType[*consume.Error](err)
+	if _, explained := errors.AsType[rolledBack](err); explained || !ok || r.response == nil ||
+		failure.Outcome != consume.NotApplied {
+		return err
+	}
+	switch failure.Code {
+	case consume.CodeHandlerFailed:
+		return r.rollBack(notStored, "%v; to commit after a failed statement, run it in a savepoint", err)
+	case sqldb.CodeNotAllowed, consume.CodeInvalidOption:
+		return r.rollBack(notStored, "%v; a handler that changes the role or search_path must restore it", err)
+	}
+	return err
+}
+
 func (r *run) problemOf(err error) (p problem.Details) {
-	switch failure, _ := errors.AsType[*consume.Error](err); {
-	case r.response != nil && failure != nil && failure.Code == consume.CodeHandlerFailed &&
-		failure.Outcome == consume.NotApplied:
-		p = httponce.Internal("a statement of the handler failed, so its transaction was rolled back")
+	switch {
 	case r.response != nil:
 		if p = unconfirmed; r.message.Key != "" {
 			p.Detail += "; retry with the same " + r.request.KeyName()

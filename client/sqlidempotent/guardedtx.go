@@ -3,6 +3,7 @@ package sqlidempotent
 import (
 	"context"
 	"database/sql"
+	"sync/atomic"
 
 	"github.com/kvonce/kvonce/client/internal/sqldb"
 )
@@ -13,6 +14,15 @@ type guardedTx struct {
 	tx       *sql.Tx
 	db       sqldb.DB
 	handling context.Context // the handler's
+	// closeLast closes the latest query's rows. A server's connection allows no others to be open.
+	closeLast atomic.Pointer[func() error]
+}
+
+// closeRows frees the connection from rows that the handler has left open, as sql.Tx.Commit would.
+func (t *guardedTx) closeRows() {
+	if closeLast := t.closeLast.Load(); closeLast != nil {
+		_ = (*closeLast)() // Commit would ignore the error too.
+	}
 }
 
 // guard returns the context for a statement. One that never ends would block the rollback at the
@@ -39,11 +49,17 @@ func (t *guardedTx) PrepareContext(ctx context.Context, query string) (*sql.Stmt
 }
 
 func (t *guardedTx) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
-	return t.tx.QueryContext(t.guard(ctx), query, args...)
+	rows, err := t.tx.QueryContext(t.guard(ctx), query, args...)
+	if err == nil {
+		t.closeLast.Store(new(rows.Close))
+	}
+	return rows, err
 }
 
 func (t *guardedTx) QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row {
-	return t.tx.QueryRowContext(t.guard(ctx), query, args...)
+	row := t.tx.QueryRowContext(t.guard(ctx), query, args...)
+	t.closeLast.Store(new(func() error { return row.Scan() }))
+	return row
 }
 
 func (t *guardedTx) StmtContext(ctx context.Context, stmt *sql.Stmt) *sql.Stmt {

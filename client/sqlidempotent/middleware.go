@@ -22,6 +22,7 @@ import (
 //   - The handler writes through [Tx]. Its response reaches the caller only after the commit.
 //   - Only a status below 400 commits, unless the handler calls [CommitRejection]. Any other status,
 //     a panic, and a missing or incomplete response roll back, so that a retry runs the handler again.
+//     A redirect with 301, 307 or 308 is stored only if the handler has called Tx.
 //   - A retry of a committed request gets the stored response, with an Idempotent-Replayed header
 //     and without cookies. A different request with the same key gets 422.
 //   - If the commit fails or its outcome is unknown, the caller gets 503 and should retry.
@@ -59,13 +60,14 @@ type Middleware struct {
 	Deciding []string
 	// Skip, if set, selects requests that bypass this mounting, such as uploads and streams.
 	Skip func(*http.Request) bool
-	// Timeout is how long a handler may run, whether or not its caller is still connected. Its
-	// context is then cancelled, its transaction rolls back, and the caller gets 503. The default is
-	// the inbox's handler timeout if it has one, and otherwise 30 s.
+	// Timeout is how long a handler may run. Its context is then cancelled, its transaction rolls
+	// back, and the caller gets 503. The default is the inbox's handler timeout if it has one, and
+	// otherwise 30 s. A disconnect has the same effect only if the request has no key.
 	Timeout time.Duration
 	// Wait is how long a request waits for an earlier attempt with its key, or for an unavailable
 	// database, before it gets 503. It holds no connection meanwhile. The default is 5 s, and a
-	// negative value turns waiting off. A full pool or a silent database results in 503 after 15 s.
+	// negative value turns waiting off. A full pool results in 503 after 15 s. So does a silent
+	// database, except with lib/pq and in MySQL's commit or rollback, which wait for the driver.
 	Wait time.Duration
 	// MaxRequest is the maximum body size (default 8 MiB). Larger requests get 413.
 	MaxRequest int64

@@ -55,9 +55,14 @@ func (r *run) applyNested(m consume.Message) (consume.Receipt, error) {
 	if !r.store.Turns.Take(patience, ctx, m.Key) {
 		return consume.Receipt{}, sqlrequest.ErrRunning
 	}
-	r.outer.usedTx.Store(true)
+	if r.outer.outliveCaller != nil {
+		r.outer.outliveCaller()
+	}
 	receipt, err := r.Inbox.Once(ctx, r.outer.guarded.tx, m, r.handle)
 	r.store.MaintainIfDue()
+	if err == nil {
+		r.outer.usedTx.Store(true)
+	}
 	if err == nil && bytes.HasPrefix(receipt.Result, []byte("HTTP/1.1 4")) { // a final rejection
 		r.outer.commitsRejection.Store(true)
 	}

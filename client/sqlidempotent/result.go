@@ -8,8 +8,8 @@ import (
 	"github.com/kvonce/kvonce/client/sqlinbox"
 )
 
-// errHandlerFailed rolls back a request whose handler has reported the failure itself.
-var errHandlerFailed = errors.New("the handler panicked or responded with an error status")
+// errNotApplied rolls back a request whose handler has told the caller so itself.
+var errNotApplied = errors.New("the handler panicked, responded with an error status, or only redirected")
 
 // resultToStore returns the stored form of the handler's response, or the reason to roll back.
 func (r *run) resultToStore() ([]byte, error) {
@@ -43,11 +43,11 @@ func (r *run) checkResponse() error {
 	}
 	switch missing, _ := r.response.MissingBytes(); {
 	case r.panicked != nil:
-		return errHandlerFailed
+		return errNotApplied
 	case r.response.Hijacked() || status == http.StatusSwitchingProtocols:
 		return r.rollBack(unfinished, "the handler tried to take over the connection; Skip the route")
-	case status >= failsFrom:
-		return errHandlerFailed
+	case status >= failsFrom, isMoved(status) && !r.usedTx.Load():
+		return errNotApplied
 	case r.response.Silent():
 		return r.rollBack(unfinished, "the handler wrote no response; write a status such as 204, and in Echo "+
 			"or Gin, wrap the whole router instead of using an adapter")
@@ -60,4 +60,11 @@ func (r *run) checkResponse() error {
 		return r.rollBack(unfinished, "the response's body does not match its Content-Length")
 	}
 	return nil
+}
+
+// isMoved reports a redirect that sends the request itself elsewhere, where it can have the same key.
+// Handlers use 302 and 303 to lead to the result of their work.
+func isMoved(status int) bool {
+	return status == http.StatusMovedPermanently || status == http.StatusTemporaryRedirect ||
+		status == http.StatusPermanentRedirect
 }

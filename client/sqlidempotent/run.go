@@ -2,6 +2,7 @@ package sqlidempotent
 
 import (
 	"context"
+	"crypto/rand"
 	"database/sql"
 	"errors"
 	"fmt"
@@ -31,6 +32,9 @@ type run struct {
 	panicked any
 
 	usedTx, commitsRejection atomic.Bool
+	afterCommit              callbacks
+	// outliveCaller is set if the request has no key. It hides a later disconnect from the handler.
+	outliveCaller func() bool
 }
 
 // apply runs the request's transaction. A history that was imported from the cluster's middleware
@@ -68,12 +72,33 @@ func (r *run) handle(ctx context.Context, tx *sql.Tx, m consume.Message) ([]byte
 	if err := r.request.HTTP.Context().Err(); err != nil { // It could overwrite the caller's next request.
 		return nil, fmt.Errorf("the request was abandoned before its handler started: %w", err)
 	}
-	if m.Key != "" {
-		const userScope = 0
-		ctx = httponce.WithDownstreamKey(ctx, downstream.Key(userScope, r.store.Consumer, m.Key))
-	}
-	ctx, cancel := context.WithTimeout(context.WithValue(ctx, runKey{}, r), r.Timeout)
+	ctx = httponce.WithDownstreamKey(context.WithValue(ctx, runKey{}, r), r.downstreamKey(m.Key))
+	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel()
+	if m.Key == "" { // No retry could get its response.
+		r.outliveCaller = context.AfterFunc(r.request.HTTP.Context(), cancel)
+		defer r.outliveCaller()
+	}
+	r.startHandler(ctx, tx)
+	select {
+	case <-r.returned:
+	case <-ctx.Done():
+	}
+	switch ctx.Err() {
+	case context.Canceled:
+		return nil, r.rollBack(cancelled, "the request has no key, and its caller or an outer handler cancelled it")
+	case context.DeadlineExceeded:
+		return nil, r.rollBack(timedOut, "the handler exceeded its deadline (Timeout is %v); "+
+			"if it waited for a pooled connection, let it read through Tx instead", r.Timeout)
+	}
+	result, err := r.resultToStore()
+	if err == nil {
+		r.guarded.closeRows()
+	}
+	return result, err
+}
+
+func (r *run) startHandler(ctx context.Context, tx *sql.Tx) {
 	r.guarded = &guardedTx{tx: tx, db: r.store.DB, handling: ctx}
 	r.response, r.returned = httponce.NewResponse(r.request.Writer), make(chan struct{})
 	r.response.Withhold()
@@ -82,21 +107,23 @@ func (r *run) handle(ctx context.Context, tx *sql.Tx, m consume.Message) ([]byte
 		r.panicked = http.ErrAbortHandler // remains after runtime.Goexit
 		r.panicked = r.request.Call(ctx, r.next, r.response)
 	}()
-	select {
-	case <-r.returned:
-	case <-ctx.Done():
+}
+
+// downstreamKey is random without a message key, so that two requests' outbox events never share one.
+func (r *run) downstreamKey(messageKey string) string {
+	if messageKey == "" {
+		messageKey = rand.Text()
 	}
-	if ctx.Err() != nil {
-		return nil, r.rollBack(timedOut, "the handler exceeded its deadline (Timeout is %v); "+
-			"if it waited for a pooled connection, let it read through Tx instead", r.Timeout)
-	}
-	return r.resultToStore()
+	return downstream.Key(downstream.UserScope, r.store.Consumer, messageKey)
 }
 
 // finish responds to the caller, after the transaction has ended.
 func (r *run) finish(receipt consume.Receipt, err error) {
 	if r.response != nil {
 		<-r.returned
+	}
+	if err == nil {
+		r.releaseCallbacks()
 	}
 	switch {
 	case r.response == nil && err != nil:
@@ -107,7 +134,7 @@ func (r *run) finish(receipt consume.Receipt, err error) {
 		r.request.Replay(receipt.Result)
 	case r.panicked != nil:
 		r.rethrow()
-	case err != nil && !errors.Is(err, errHandlerFailed):
+	case err != nil && !errors.Is(err, errNotApplied):
 		r.dropResponse()
 		r.writeError(err)
 	case r.response.Size() > httponce.BufferBytes: // Only a part of it was buffered.

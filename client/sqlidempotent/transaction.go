@@ -42,8 +42,8 @@ func Tx(ctx context.Context) Transaction {
 }
 
 // Key returns the idempotency key to send to downstream systems, or to give to an outbox event. It is
-// the same in every attempt, also if the caller corrects a request that was rolled back. It is empty
-// if the request has no key.
+// the same in every attempt, also if the caller corrects a request that was rolled back. A write
+// without a key gets a random one. It is empty if the request has bypassed the middleware.
 func Key(ctx context.Context) string { return httponce.DownstreamKey(ctx) }
 
 // CommitRejection makes a 4xx response final, as for a declined payment: the transaction commits, and

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/kvonce/kvonce/client/internal/label"
+	"github.com/kvonce/kvonce/client/internal/sqlrequest"
 	"github.com/kvonce/kvonce/client/internal/transfer"
 )
 
@@ -43,7 +44,7 @@ func (im *importer) rowOf(item *transfer.Item) messageRow {
 	case problem == "":
 		r.result = nullIfEmpty(string(item.Result))
 	case im.dropResults:
-		r.result = []byte("null")
+		r.result = []byte(sqlrequest.NoResult)
 	default:
 		r.unsupported = "a SQL inbox cannot store " + problem + "; set DropUnsupportedResults to give its duplicates null"
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"regexp"
 	"runtime"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -98,7 +97,7 @@ func (s session) runUnrecorded(request sqlrequest.Request) error {
 		return handlerFailed(err)
 	}
 	err := s.execIfDefined("end_unrecorded")
-	if err != nil && strings.Contains(err.Error(), "Error 1305") { // The savepoint is gone.
+	if err != nil && sqldb.IsMissingSavepoint(err) {
 		return checkFinished(false, nil)
 	}
 	return err
@@ -118,7 +117,7 @@ func (x *requestRunner) Maintain() {
 		x.prepareRequests()
 	}
 	// The application may have closed the pool since the request.
-	if _, err := x.Cleanup(context.Background()); err != nil && !strings.Contains(err.Error(), "database is closed") {
+	if _, err := x.Cleanup(context.Background()); err != nil && !sqldb.IsClosed(err) {
 		x.warnOfFailedCleanup(err)
 	}
 }

@@ -2,7 +2,6 @@ package drivers
 
 import (
 	"context"
-	"errors"
 	"log"
 	"net/http"
 
@@ -24,8 +23,8 @@ func joinRequest(ctx context.Context, orm *gorm.DB) *gorm.DB {
 // requestTx has the methods by which GORM recognizes a transaction.
 type requestTx struct{ sqlidempotent.Transaction }
 
-func (*requestTx) Commit() error   { return errors.New("to commit, respond with a status below 400") }
-func (*requestTx) Rollback() error { return errors.New("to roll back, respond with an error status") }
+func (*requestTx) Commit() error   { panic("to commit, respond with a status below 400") }
+func (*requestTx) Rollback() error { panic("to roll back, respond with an error status") }
 
 // createPayment is a handler for the SQL middleware.
 func (s *gormService) createPayment(w http.ResponseWriter, r *http.Request) {

@@ -128,13 +128,19 @@ func (e *endpoint) requireOnePayment(write func(context.Context) error) {
 	require.Equal(e.t, []string{"paid"}, e.committed())
 }
 
+// Code that checks no errors must not store a success without its row.
 func (e *endpoint) testManualTransaction() {
-	e.requireOnePayment(func(ctx context.Context) error {
-		assert.ErrorIs(e.t, createPaid(joinRequest(ctx, e.orm).Begin()), gorm.ErrInvalidTransaction)
-		assert.ErrorContains(e.t, joinRequest(ctx, e.orm).Commit().Error, "to commit")
-		assert.ErrorContains(e.t, joinRequest(ctx, e.orm).Rollback().Error, "to roll back")
-		return createPaid(joinRequest(ctx, e.orm))
-	})
+	for _, end := range []func(*gorm.DB) *gorm.DB{(*gorm.DB).Commit, (*gorm.DB).Rollback} {
+		require.Panics(e.t, func() {
+			e.post("order-1", "paid", func(w http.ResponseWriter, r *http.Request) {
+				tx := joinRequest(r.Context(), e.orm).Begin()
+				assert.ErrorIs(e.t, createPaid(tx), gorm.ErrInvalidTransaction)
+				end(tx)
+				w.WriteHeader(http.StatusCreated)
+			})
+		})
+	}
+	e.requireOnePayment(func(ctx context.Context) error { return createPaid(joinRequest(ctx, e.orm)) })
 }
 
 func (e *endpoint) testDBTX() {

@@ -30,8 +30,6 @@ func ErrorWriterOf[P ~Problem](
 var (
 	Unavailable = problem.Details{Status: http.StatusServiceUnavailable, RetryAfter: 1,
 		Detail: "this attempt was not executed; retry later"}
-	Misconfigured = problem.Details{Status: http.StatusServiceUnavailable, RetryAfter: 60,
-		Detail: "the service's idempotency middleware is misconfigured; retry later"}
 	Reused = problem.Details{Status: http.StatusUnprocessableEntity, Code: "IDEMPOTENCY_KEY_REUSED",
 		Detail: idempotencykey.Reused}
 	Uncertain = problem.Details{Status: http.StatusConflict, RetryAfter: 60,

@@ -57,6 +57,12 @@ func IsLoginRejected(err error) bool { return loginRejected.MatchString(ErrorTex
 // IsUnsupported reports whether PostgreSQL has rejected a statement as an unsupported feature.
 func IsUnsupported(err error) bool { return strings.Contains(ErrorText(err), "SQLSTATE 0A000") }
 
+// IsClosed reports whether the application has closed the pool. database/sql does not export that error.
+func IsClosed(err error) bool { return strings.Contains(err.Error(), "sql: database is closed") }
+
+// IsMissingSavepoint reports whether MySQL has lost a savepoint, because its transaction has ended.
+func IsMissingSavepoint(err error) bool { return strings.Contains(err.Error(), "Error 1305") }
+
 var readOnly = regexp.MustCompile(`SQLSTATE 25006|Error (1290|1792|1836)\b`)
 
 // isReadOnly reports whether err comes from a server that accepts no writes, such as a standby.
@@ -69,7 +75,7 @@ func (d DB) classify(err error) consume.Code {
 	switch patterns, text := errorPatterns[d.Dialect], ErrorText(err); {
 	case patterns.denied.MatchString(text):
 		return CodeNotAllowed
-	case patterns.misconfigured.MatchString(text), text == "sql: database is closed":
+	case patterns.misconfigured.MatchString(text), IsClosed(err):
 		return consume.CodeInvalidOption
 	}
 	return consume.CodeUnavailable

@@ -3,7 +3,6 @@ package sqldb
 import (
 	"context"
 	"database/sql"
-	"strings"
 
 	"github.com/kvonce/kvonce/client/consume"
 )
@@ -42,7 +41,7 @@ func (d DB) savepoint(ctx context.Context, tx Execer, name, command string) erro
 	if err == nil && d.Dialect == MySQL {
 		_, err = tx.Exec(ctx, command+" SAVEPOINT "+name)
 	}
-	if err != nil && (err == sql.ErrTxDone || ErrorText(err) == "SQLSTATE 25P01" || strings.Contains(err.Error(), "Error 1305")) {
+	if err != nil && (err == sql.ErrTxDone || ErrorText(err) == "SQLSTATE 25P01" || IsMissingSavepoint(err)) {
 		return d.ended(nil)
 	}
 	return d.Wrap(err)

@@ -30,7 +30,7 @@ var (
 	ErrLegacy = errors.New("the request is recorded under its legacy key")
 	// ErrRunning means that another attempt of the request has not ended.
 	ErrRunning error = &consume.Error{Op: "sql inbox", Code: "IN_PROGRESS", Outcome: consume.Unknown,
-		Message: "another attempt is still running, or the database has not yet ended a lost instance's transaction"}
+		Message: "the key is locked by a running attempt, by a lost instance's transaction or, on MariaDB, by a backup"}
 
 	errStalled = fmt.Errorf("waited %v for a connection, a lock or the database's response", databaseTimeout)
 	pauses     = backoff.New(10*time.Millisecond, 250*time.Millisecond)
@@ -95,10 +95,10 @@ func (s *Store) attemptInTime(
 ) (receipt consume.Receipt, handled bool, err error) {
 	timer := time.AfterFunc(databaseTimeout, cancel)
 	defer timer.Stop()
-	if s.DB.Dialect == sqldb.SQLite { // It has one writer, and the others would poll on their connections.
+	if s.DB.Dialect == sqldb.SQLite {
 		writing, done := context.WithCancel(ctx)
 		defer done()
-		if !s.Turns.Take(ctx, writing, "") {
+		if !writeLockOf(s.DB.Pool).take(writing) {
 			return receipt, false, s.DB.Wrap(errors.New("SQLite is busy with other requests"))
 		}
 	}

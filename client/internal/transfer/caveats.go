@@ -47,5 +47,6 @@ func (c *caveats) warn(f func(string)) {
 	warn(c.pins, "the SQL inbox retained %d entities forever, because they had dead letters; "+
 		"a cluster does not, so replay those within the entity retention")
 	warn(c.payloads, "a SQL inbox omits the payloads of %d dead letters; keep the export unless the broker has them")
-	warn(c.responses, "a SQL inbox keeps the results of %d messages, but omits their key-value responses")
+	warn(c.responses, "a SQL inbox keeps the results of %d messages, including any stored HTTP responses; "+
+		"it omits only the key-value responses of their cluster transactions")
 }

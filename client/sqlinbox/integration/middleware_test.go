@@ -209,7 +209,7 @@ func TestMiddlewareLeavesSafeAndSkippedRequestsAlone(t *testing.T) {
 		})))
 		require.Equal(t, "false false false", e.send(t.Context(), http.MethodGet, payment(0)).body)
 		require.Equal(t, "false false false", e.send(t.Context(), http.MethodPatch, payment(0)).body)
-		require.Equal(t, "true false false", e.putWithoutKey(payment(0)).body)
+		require.Equal(t, "true true false", e.putWithoutKey(payment(0)).body)
 		require.Equal(t, "true true false", e.post(payment(0)).body)
 	})
 }

@@ -9,6 +9,9 @@ import (
 	"github.com/kvonce/kvonce/internal/state/canon"
 )
 
+// UserScope is the inbox scope of the application's consumers.
+const UserScope = 0
+
 // Key returns the key for a message of a consumer in an inbox scope. It must never change, because
 // downstream systems have stored earlier results.
 func Key(scope byte, consumer, message string) string {

@@ -1,0 +1,63 @@
+package sqlidempotent
+
+import (
+	"context"
+	"sync"
+)
+
+// AfterCommit calls f when the request's changes are visible to other connections, before the caller
+// gets the response. Use it to invalidate a cache or to start a goroutine. If [Tx] would return nil,
+// it calls f at once. The context of f has the values of ctx, but no transaction or deadline.
+//
+// Copy route parameters before the call. A router reuses its context, such as *gin.Context or that of
+// chi.URLParam, once the handler has returned.
+//
+// f does not run for a replay or if the request rolls back, but a rollback to a savepoint keeps it. A
+// crash or an unconfirmed commit loses it, so use the outbox for work that must happen.
+func AfterCommit(ctx context.Context, f func(context.Context)) {
+	call := func() { f(context.WithValue(context.WithoutCancel(ctx), runKey{}, nil)) }
+	if r := runOf(ctx); r != nil {
+		r.afterCommit.add(call)
+	} else {
+		call()
+	}
+}
+
+// callbacks are the functions that wait for a commit.
+type callbacks struct {
+	mu        sync.Mutex
+	waiting   []func()
+	committed bool
+}
+
+// add also accepts a function from a goroutine that has outlived its handler.
+func (c *callbacks) add(f func()) {
+	c.mu.Lock()
+	late := c.committed
+	if !late {
+		c.waiting = append(c.waiting, f)
+	}
+	c.mu.Unlock()
+	if late {
+		f()
+	}
+}
+
+func (c *callbacks) run() {
+	c.mu.Lock()
+	waiting := c.waiting
+	c.waiting, c.committed = nil, true
+	c.mu.Unlock()
+	for _, f := range waiting {
+		f()
+	}
+}
+
+// releaseCallbacks follows a success. An inner mounting's changes commit with the outer one's.
+func (r *run) releaseCallbacks() {
+	if r.outer != nil {
+		r.outer.afterCommit.add(r.afterCommit.run)
+	} else {
+		r.afterCommit.run()
+	}
+}

@@ -154,10 +154,10 @@ func (l *messageListFlags) run(ctx context.Context, a *app, args []string, optio
 	})
 }
 
-// explainEmpty does not mention a state that the user chose, so that a scheduled check stays silent.
+// explainEmpty omits the states after --state or --older-than, so that a scheduled check is silent.
 func (l *messageListFlags) explainEmpty(a *app) {
 	a.hintIfPattern(l.filters.filter.KeyPrefix)
-	if l.idempotencyKey != "" || !l.filters.fs.Changed("state") {
+	if l.idempotencyKey != "" || !l.filters.fs.Changed("state") && !l.filters.fs.Changed("older-than") {
 		a.hint("only state %s was searched; --state selects one of %s", l.state, strings.Join(messageStates(), ", "))
 	}
 }

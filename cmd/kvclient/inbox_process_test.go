@@ -97,7 +97,7 @@ func resolveUncertain(t *testing.T, c *localcluster.Cluster) {
 	require.Equal(t, []string{"order-1", "uncertain"}, row[:2])
 	require.Equal(t, downstream, row[5])
 	require.Contains(t, b.runInbox(exitOK, "list", "payments", "-o", "table"), "KEY      STATE      AGE")
-	require.Empty(t, b.runInbox(exitOK, "list", "payments", "--state", "uncertain", "--older-than", "1h"))
+	require.Empty(t, b.runInbox(exitOK, "list", "payments", "--older-than", "1h"))
 	listed := b.runInboxJSON("list", "payments")["messages"].([]any)
 	require.Len(t, listed, 1)
 	require.Equal(t, downstream, listed[0].(map[string]any)["downstream_key"])

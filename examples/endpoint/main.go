@@ -82,7 +82,7 @@ func charge(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the charge was not confirmed", http.StatusBadGateway)
 		return
 	}
-	time.Sleep(2 * time.Second) // stands for the provider's response time
+	time.Sleep(time.Second) // stands for the provider's response time
 	w.WriteHeader(http.StatusCreated)
 	fmt.Fprint(w, "charged")
 }

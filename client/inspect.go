@@ -15,9 +15,9 @@ import (
 // ID without a record, all outcomes are unknown. Consistency, permissions and errors are as for
 // [Client.ListLocks].
 //
-// A request that was applied ran, but its comparison may have failed. One that was not applied may
-// have been sent again under a new ID, as this package does after an expiry. The libraries hold locks
-// under a separate ID, which ListLocks shows.
+// Applied means that the cluster executed the request; a comparison in it may still have failed. A
+// request that was not applied may have been sent again under a new ID, as this package does after an
+// expiry. The libraries hold locks under a separate ID, which ListLocks shows.
 func (c *Client) InspectClient(ctx context.Context, id uint64) (*kvoncev1.ClientView, error) {
 	return collectClientView(id, func(m *kvoncev1.ClientRead) (*kvoncev1.ClientView, error) {
 		o := readOptionsOf(nil)

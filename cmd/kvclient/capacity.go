@@ -19,7 +19,7 @@ import (
 var capacityCommand = &command{
 	name: "capacity", summary: "Show what message rate fits the cluster, and raise the quotas to it.",
 	details: "It reads every member's memory and disk space, and the size of the stored records. The flags describe\n" +
-		"what the cluster cannot tell, such as the messages of an empty cluster. Only --apply changes anything.\n" +
+		"what the cluster cannot measure, such as message sizes while it is empty. Only --apply changes anything.\n" +
 		"It never lowers a quota, and it changes nothing unless every member reports its size.\n" +
 		"\n" +
 		"With --rate alone, it needs no cluster, and estimates the quotas, memory and disk space for that rate.\n" +

@@ -11,9 +11,10 @@ import (
 var clockCommand = group("clock", "Repair the effects of a wrong clock.", "kvclient clock reset-mark\n", []*command{{
 	name:    "clock reset-mark",
 	summary: "Lower the clock mark to the time of a quorum's clocks.",
-	details: "The clock mark is the highest wall time of any leader. Correct the clocks first.\n" +
-		"Unfinished external work whose idempotency window can no longer be measured becomes uncertain,\n" +
-		"unless its worker completes it. A mark within max_clock_skew_ms is left unchanged.",
+	details: "The clock mark is the latest time that any leader's clock has ever shown. Correct the clocks first.\n" +
+		"An unfinished message with an external side effect becomes uncertain if the cluster can no longer\n" +
+		"tell whether its idempotency window has passed, unless its worker completes it.\n" +
+		"A mark that is ahead by at most max_clock_skew_ms is left unchanged.",
 	examples: "kvclient clock reset-mark\n",
 	prepare:  noFlags(func(ctx context.Context, a *app, _ []string) error { return a.withClient(ctx, a.resetClockMark) }),
 }})

@@ -73,8 +73,9 @@ func withListFlags(run inboxReader) func(*pflag.FlagSet) runner {
 var inboxGetCommand = &command{
 	name: "inbox get", args: "CONSUMER KEY", summary: "Show the record of a message. Exits with 3 if not found.", minArgs: 2, maxArgs: 2,
 	details: "age is the time in the current state, and known is the time since the first delivery.\n" +
-		"attempts counts grants; failures counts those that reported an error, most recently last-error.\n" +
-		"lost-grants counts leases that expired without a release, and crashes those of them during which\n" +
+		"attempts is how often a worker was granted a lease on the message. failures is how many attempts\n" +
+		"reported an error, and last-error is the latest of those errors.\n" +
+		"lost-grants counts leases that expired without a release. crashes counts the lost grants during which\n" +
 		"the worker ran no other message. Times are in UTC.",
 	examples: "kvclient inbox get debits order-9527\n",
 	prepare: withReadFlags(func(ctx context.Context, a *app, args []string, options []client.ReadOption) error {

@@ -10,9 +10,9 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-const bulkDetails = "A command for many messages prints those that it skips, and can be interrupted and repeated.\n" +
+const bulkDetails = "When it acts on many messages, the command prints those that it skips, and is safe to interrupt and repeat.\n" +
 	"It exits with 4 if a message changed meanwhile or a listed key was skipped, or with 3 if\n" +
-	"listed keys were only not found."
+	"the only problem is that some listed keys were not found."
 
 // bulkFlags holds the flags with which a verdict selects many messages instead of one KEY.
 type bulkFlags struct {

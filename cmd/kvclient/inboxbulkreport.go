@@ -83,13 +83,14 @@ func (r *bulkReport) finish(s *client.BulkSummary, err error) error {
 		r.a.printf("%s\n", r.summary(s))
 	}
 	if s.Unconditional > 0 {
-		r.a.hint("below feature level 4, a verdict also applies to a message that changed since it was listed")
+		r.a.hint("below feature level 4, this command also acts on a message that changed since it was listed")
 	}
 	if r.verb == "retried" && s.Applied > 0 && !r.dryRun {
 		r.a.hint("the keys are readmitted; now replay the messages from the broker's dead-letter queue")
 	}
 	if s.Skipped[client.BulkNotRejected] > 0 {
-		r.a.hint("not_rejected: a key conflict, or an operator's rejection; to retry the latter, add --reason resolved")
+		r.a.hint("not_rejected means that the dead letter is a key conflict, or that an operator rejected the message; " +
+			"to retry messages that an operator rejected, add --reason resolved")
 	}
 	if err != nil {
 		if r.seen > 0 && !r.dryRun {

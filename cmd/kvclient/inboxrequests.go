@@ -96,7 +96,8 @@ func (r *requestCloser) run(ctx context.Context, a *app, c *client.Client, servi
 		return err
 	}
 	if settings.ResultRetention < settings.Retention {
-		return failure("", client.CodeRefused, client.NotApplied, "once the stored 410 has expired, a retry would be "+
+		return failure("", client.CodeRefused, client.NotApplied, "this consumer retains results for less time than keys, "+
+			"so once a closed request's stored 410 response has expired, a retry would be "+
 			"reported as applied; first run 'kvclient inbox consumer %s --result-retention %v'", quoted(service), settings.Retention)
 	}
 	all := c.Inbox().FindMessages(ctx, service, client.MessageReleased, client.InboxFilter{}, client.OnPage(a.watchdog.Renew))

@@ -11,7 +11,8 @@ import (
 
 var inboxResolveCommand = &command{
 	name: "inbox resolve", args: "CONSUMER [KEY]", summary: "Record the outcome of uncertain or stopped messages.",
-	details: "With a KEY, exits with 4 if the message is neither, or if a worker may still complete it.\n" + bulkDetails,
+	details: "With a KEY, exits with 4 if the message is neither uncertain nor stopped, or if a worker may\n" +
+		"still complete it.\n" + bulkDetails,
 	examples: "kvclient inbox resolve debits order-9527 --applied --result paid\n" +
 		"kvclient inbox resolve debits --keys-from unpaid.txt --not-applied\n" +
 		"kvclient inbox resolve debits order-9527 --dead --reason 'refunded by hand'\n", minArgs: 1, maxArgs: 2,

@@ -95,7 +95,7 @@ type correctionFlags struct {
 func (c *correctionFlags) define(fs *pflag.FlagSet) {
 	c.fs = fs
 	fs.BoolVar(&c.conflict, "corrected", false,
-		"admit the corrected body that has already arrived and become the key's key_conflict dead letter")
+		"admit a corrected body that was already sent under this key, and was dead-lettered as a key_conflict")
 	fs.StringVar(&c.file, "corrected-body", "", "admit the corrected body in this `file`, byte for byte, or - for standard input; "+
 		"only if the workers set no fingerprint of their own")
 	fs.StringVar(&c.hex, "corrected-fingerprint", "", "admit the corrected body with this fingerprint in `hex`")

@@ -126,8 +126,9 @@ var clientStates = map[kvoncev1.ClientView_State]string{
 	kvoncev1.ClientView_RESTORED:   "belonged to the cluster from which this one was restored",
 }
 
-const outcomeCaveats = `A request that was applied ran, but its comparison or a message in it may have failed.
-One that was not applied may have been sent again, also under a new client ID, so check before you repeat it.
+const outcomeCaveats = `Applied means that the cluster executed the request; a comparison or a message in it may still have failed.
+A request that was not applied may have been sent again as a new request, possibly under a new client ID,
+so check the data before you repeat it.
 `
 
 func (a *app) printClientSummary(v *kvoncev1.ClientView) {

@@ -37,7 +37,7 @@ kvclient once migrate v42 --at-most-once -- psql -v ON_ERROR_STOP=1 -f v42.sql
 			"never retry a run that has started, unless an operator allows it with 'kvclient inbox resolve'")
 		fs.DurationVar(&j.lease, "lease", time.Minute,
 			"how long a crashed run blocks a retry; the command tolerates a cluster outage of half this time, "+
-				"and an unresponsive leader counts as at least 3s")
+				"and an unresponsive leader counts as an outage of at least 3s")
 		fs.BoolVar(&j.quiet, "quiet", false, "print nothing if the run has already succeeded or is in progress elsewhere")
 		return func(ctx context.Context, a *app, args []string) error {
 			if fs.ArgsLenAtDash() != 2 || len(args) == 2 {

@@ -74,7 +74,7 @@ func (j *job) recordSuccess(grant *client.Grant) error {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	warning := time.AfterFunc(j.app.timeout, func() {
-		j.app.hint("the command succeeded, but the cluster has not confirmed the record; trying for another %v", j.lease)
+		j.app.hint("the command succeeded, but the cluster has not confirmed that it recorded the success; trying for another %v", j.lease)
 	})
 	defer warning.Stop()
 	if _, err := grant.Complete(ctx, nil); err != nil {

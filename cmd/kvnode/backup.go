@@ -44,7 +44,7 @@ func (o *backupOptions) flags() *pflag.FlagSet {
 	o.source.define(fs)
 	fs.DurationVar(&o.maxAge, "max-age", 0, "make verify fail unless the latest point restores and is at most this old")
 	fs.StringVar(&o.tempDir, "temp-dir", "",
-		"`directory` for the messages that verify archives; defaults to the system's, which may be in memory")
+		"`directory` in which verify rebuilds the message archive; defaults to the system's temporary directory, which may be in memory")
 	fs.StringVarP(&o.output, "output", "o", "plain", "output `format`: plain or json")
 	cli.Enum(fs, "output", "plain", "json")
 	return fs

@@ -64,8 +64,8 @@ func (o *nodeOptions) flags() *pflag.FlagSet {
 	fs.BoolVar(&o.config.Join, "join", false, "on first start, wait to be added to a cluster with 'kvclient member add'")
 	fs.StringSliceVar(&o.cluster, "initial-cluster", nil,
 		"Raft addresses of all nodes of a new cluster, including this one, as a comma-separated `list` of id=host:port")
-	fs.BoolVar(&c.AllowNewCluster, "allow-new-cluster", false, "on first start, found an empty cluster even if --backup-to "+
-		"holds one of the same name, whose message keys are then forgotten; never saved")
+	fs.BoolVar(&c.AllowNewCluster, "allow-new-cluster", false, "on first start, create an empty cluster even if --backup-to "+
+		"holds a backup of one with the same name, whose messages can then run again; this flag is not saved for later starts")
 	fs.StringSliceVar(&o.settings, "setting", nil, "cluster setting as `name=value`; repeatable; ignored once the cluster has that setting")
 	fs.Uint64Var(&c.HoldLevel, holdFlag, 0, "keep the cluster's feature level from rising above this `level`, "+
 		"so that a downgrade stays possible; 0 releases the hold")
@@ -102,7 +102,7 @@ func (o *nodeOptions) flags() *pflag.FlagSet {
 		"`URL` of an OpenTelemetry gRPC collector, such as http://127.0.0.1:4317, for requests that clients trace")
 	tuningFlags(fs, &c.Tuning)
 	fs.DurationVar(&o.timerSlack, "timer-slack", time.Millisecond,
-		"how late Linux may end the node's sleeps to save CPU time, at most 5ms; 0 keeps the inherited setting")
+		"how long Linux may delay the node's timers to save CPU time, at most 5ms; 0 keeps the inherited setting")
 	cli.Size(fs, "batch-bytes", "snapshot-bytes", "watch-history-bytes")
 	cli.Enum(fs, "log-store", "wal", "boltdb")
 	cli.Enum(fs, "log-level", "debug", "info", "warn", "error")

@@ -106,7 +106,7 @@ Usage:
 For the continuous backup:
   kvnode admin backup-base [flags]    write a base now
   kvnode admin backup-resume [flags]  end a conflict: keep this cluster's history, set others aside
-  kvnode admin backup-off [flags]     confirm that the backup was meant to end
+  kvnode admin backup-off [flags]     confirm that you turned the backup off on purpose
 
 Exit codes: 0 on success, 2 for invalid arguments, 1 for other errors, such as no running node.
 `

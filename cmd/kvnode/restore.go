@@ -190,7 +190,7 @@ func (m *Main) printRestoreSummary(s *fsm.State, o *restoreOptions, configFile s
 	if configFile == "" {
 		m.out.Printf("Replace ... with the node's --listen-raft, --listen-client and --listen-http.\n")
 	}
-	m.out.Printf("Check that every node printed this digest. It is the new cluster's, so the backup's differs.\n")
+	m.out.Printf("Check that every node printed this digest. It covers the new cluster's ID, so it differs from the backup's digest.\n")
 	m.reportPause(s.Inbox().AllPaused())
 	if s.Settings()[fsm.RequireTLS] != 0 && start.config.TLS.Certificate == "" {
 		m.out.Printf("The node needs a certificate because require_tls is 1: add --tls-cert, --tls-key and --tls-ca.\n")

@@ -121,8 +121,8 @@ var messages = map[kvoncev1.Code]string{
 	kvoncev1.Code_NOT_RESOLVABLE:      "the message cannot be resolved: it is not uncertain, or a worker still holds its lease",
 	kvoncev1.Code_KEY_TAKEN:           "the new message key is in use, or the dead letter was already redriven",
 	kvoncev1.Code_VERSION_CHANGED:     "the message or dead letter has changed since it was read; read it again",
-	kvoncev1.Code_NOT_RUN: "the message was skipped: an earlier one of its entity needs a retry, or the batch was full; " +
-		"send it again in order, and singly if it was the first of its batch",
+	kvoncev1.Code_NOT_RUN: "the message was skipped: an earlier message for the same entity needs a retry, or the batch was full; " +
+		"send it again in order; if it was the first of its batch, send it on its own",
 }
 
 // inboxMessages holds the error messages for inbox failures that share a code, keyed by the

@@ -45,7 +45,8 @@ export const client = {
     return [
       facts(c),
       stateHints[c.state] && hint(stateHints[c.state]),
-      c.first_outstanding && hint("A request that was applied ran, but its comparison or a message in it may have failed."),
+      c.first_outstanding && hint(
+        "Applied means that the cluster executed the request; a comparison or a message in it may still have failed."),
       registered && section("Stored responses",
         hint("The outcome of a request without a stored response is unknown: it may be acknowledged or still in flight."),
         rows(c.responses, { Sequence: (r) => r.sequence, Outcome: outcome, Size: (r) => size(r.bytes), Term: (r) => String(r.term) })),

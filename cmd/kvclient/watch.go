@@ -15,7 +15,8 @@ import (
 var watchCommand = &command{
 	name: "watch", args: "KEY", summary: "Print the changes of a key, prefix or range as they happen.",
 	details: `Each line has the revision, the type (put, delete or expire), the key and the value, separated by
-tabs. A listing appears between a reset line and a listed line. With -o json, each line is a batch.
+tabs. A listing of the existing keys starts with a line of type reset, and ends with one of type
+listed. With -o json, each line is a batch.
 The watch resumes after a disconnect; --timeout limits only its start.`,
 	examples: "kvclient watch config/color\nkvclient watch --prefix config/ --list\n" +
 		"kvclient watch --prefix orders/ --after 42 --no-reset -o json\n",
@@ -50,7 +51,7 @@ func (f *watchFlags) define() {
 	fs.BoolVar(&f.noReset, "no-reset", false, "exit with 4 instead of listing the keys again when changes are missing")
 	fs.BoolVar(&f.progress, "progress", false, "also print the revision at the start and with each heartbeat")
 	fs.DurationVar(&f.heartbeat, "heartbeat", 10*time.Second, "how often an idle node must respond, 250ms to 1m")
-	fs.Uint64Var(&f.count, "count", 0, "exit after this `number` of changes, and the rest of their transaction; 0 for no limit")
+	fs.Uint64Var(&f.count, "count", 0, "exit after this `number` of changes, but first print the rest of the last transaction; 0 for no limit")
 }
 
 func (f *watchFlags) check(key string) error {

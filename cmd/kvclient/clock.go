@@ -11,7 +11,7 @@ import (
 var clockCommand = group("clock", "Repair the effects of a wrong clock.", "kvclient clock reset-mark\n", []*command{{
 	name:    "clock reset-mark",
 	summary: "Lower the clock mark to the time of a quorum's clocks.",
-	details: "The clock mark is the latest time that any leader's clock has ever shown. Correct the clocks first.\n" +
+	details: "The clock mark is the latest time that any leader has recorded since the last reset. Correct the clocks first.\n" +
 		"An unfinished message with an external side effect becomes uncertain if the cluster can no longer\n" +
 		"tell whether its idempotency window has passed, unless its worker completes it.\n" +
 		"A mark that is ahead by at most max_clock_skew_ms is left unchanged.",

@@ -90,7 +90,7 @@ func (r *bulkReport) finish(s *client.BulkSummary, err error) error {
 	}
 	if s.Skipped[client.BulkNotRejected] > 0 {
 		r.a.hint("not_rejected means that the dead letter is a key conflict, or that an operator rejected the message; " +
-			"to retry messages that an operator rejected, add --reason resolved")
+			"to retry such a rejected message if it cannot have had a side effect, add --reason resolved")
 	}
 	if err != nil {
 		if r.seen > 0 && !r.dryRun {

@@ -236,7 +236,7 @@ var consumers = section{
 
 var middleware = section{
 	"The middleware",
-	"The [`Idempotency-Key` middleware](../messages/cluster-middleware.md) needs a cluster. There is none for Java or Spring.",
+	"These rules are for the [cluster's middleware](../messages/cluster-middleware.md). There is none for Java or Spring.",
 	[]string{"Go", "ASGI", "Express"},
 	[]rule{
 		row("A retry gets the stored response, even from a service in another language.", allMiddlewares("replay")),

@@ -2,6 +2,7 @@ package sqlidempotent
 
 import (
 	"context"
+	"runtime/debug"
 	"sync"
 )
 
@@ -10,17 +11,28 @@ import (
 // it calls f at once. The context of f has the values of ctx, but no transaction or deadline.
 //
 // Copy route parameters before the call. A router reuses its context, such as *gin.Context or that of
-// chi.URLParam, once the handler has returned.
+// chi.URLParam, once the handler has returned:
+//
+//	id := c.Param("id")
+//	sqlidempotent.AfterCommit(c.Request.Context(), func(ctx context.Context) { cache.Del(ctx, id) })
 //
 // f does not run for a replay or if the request rolls back, but a rollback to a savepoint keeps it. A
-// crash or an unconfirmed commit loses it, so use the outbox for work that must happen.
+// crash or an unconfirmed commit loses it, so use the outbox for work that must happen. A panic after
+// the commit is logged, and does not change the response.
 func AfterCommit(ctx context.Context, f func(context.Context)) {
-	call := func() { f(context.WithValue(context.WithoutCancel(ctx), runKey{}, nil)) }
-	if r := runOf(ctx); r != nil {
-		r.afterCommit.add(call)
-	} else {
-		call()
+	r, detached := runOf(ctx), context.WithValue(context.WithoutCancel(ctx), runKey{}, nil)
+	if r == nil {
+		f(detached)
+		return
 	}
+	r.afterCommit.add(func() {
+		defer func() {
+			if panicked := recover(); panicked != nil {
+				r.request.Warn("panic after the commit: %v\n%s", panicked, debug.Stack())
+			}
+		}()
+		f(detached)
+	})
 }
 
 // callbacks are the functions that wait for a commit.

@@ -67,3 +67,18 @@ func TestMiddlewareRunsALateCallbackUnlessItRolledBack(t *testing.T) {
 		}
 	})
 }
+
+// An error status would make the caller repeat a write that has committed.
+func TestMiddlewareSendsItsResponseAfterACallbackPanics(t *testing.T) {
+	onEach(t, allDialects[2:], func(t *testing.T, b *bank) {
+		var continued atomic.Bool
+		e := b.serve(middlewareOn(b.open()).Wrap(creditAnd(func(w http.ResponseWriter, r *http.Request) {
+			sqlidempotent.AfterCommit(r.Context(), func(context.Context) { panic("no cache") })
+			sqlidempotent.AfterCommit(r.Context(), func(context.Context) { continued.Store(true) })
+			respondCreated(w, r)
+		})))
+		require.Equal(t, created, e.putWithoutKey(payment(0)))
+		require.True(t, continued.Load())
+		require.Contains(t, e.logs.String(), "no cache")
+	})
+}

@@ -99,8 +99,8 @@ def rabbit_source():
     from kvonce import rabbitmq
 
     class ObservedSubscription(rabbitmq._Subscription):
-        def start(self):
-            super().start()
+        def start(self, **options):
+            super().start(**options)
             emit("source-opened")
 
     rabbitmq._Subscription = ObservedSubscription

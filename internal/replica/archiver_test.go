@@ -97,6 +97,7 @@ func (m *archivingMachine) snapshot() string {
 func (m *archivingMachine) trySnapshot() (id string, err error) {
 	c, err := m.Snapshot()
 	require.NoError(m.t, err)
+	defer c.Release()
 	_, transport := raft.NewInmemTransport("")
 	sink, err := m.stores.Snapshots.Create(1, m.index, 1, raft.Configuration{}, 1, transport)
 	require.NoError(m.t, err)

@@ -31,7 +31,7 @@ type hclogBridge struct {
 }
 
 // benignMessages lists substrings of messages that Raft logs as errors during normal operation.
-var benignMessages = []string{raft.ErrNothingNewToSnapshot.Error(), errAbandoned.Error(),
+var benignMessages = []string{raft.ErrNothingNewToSnapshot.Error(), errAbandoned.Error(), errOvertaken.Error(),
 	"found temporary snapshot",                               // the snapshots were listed while one was being written
 	net.ErrClosed.Error(), raft.ErrTransportShutdown.Error()} // this node is stopping, or closed the connection
 

@@ -42,6 +42,8 @@ type machine struct {
 	digests digests
 	// restores counts the snapshots that have replaced the state.
 	restores atomic.Uint64
+	// snapshotOrder is a lock, held while the node completes its own snapshot or installs one.
+	snapshotOrder chan struct{}
 	// appliedBytes is the total size of the entries that this process has applied.
 	appliedBytes atomic.Int64
 	replay       replay
@@ -70,7 +72,8 @@ var errNotStored = errors.New("the node's storage has failed")
 
 func newMachine(log *slog.Logger, prepareLevel func(uint64) error, fatal func(error)) *machine {
 	m := &machine{log: log, prepareLevel: prepareLevel, fatal: fatal, waitStored: func(uint64) error { return nil }, state: fsm.New(), changed: make(chan struct{}),
-		latency: newLatencyHistogram("apply", "Time to apply one batch of log entries to the state machine, in seconds.")}
+		snapshotOrder: make(chan struct{}, 1),
+		latency:       newLatencyHistogram("apply", "Time to apply one batch of log entries to the state machine, in seconds.")}
 	m.publish()
 	return m
 }
@@ -284,7 +287,7 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	if m.failed.Load() {
 		return nil, errNotStored
 	}
-	return &pendingSnapshot{machine: m, state: m.state.Copy(), replayCost: m.replay.cost()}, nil
+	return &pendingSnapshot{machine: m, state: m.state.Copy(), replayCost: m.replay.cost(), restores: m.restores.Load()}, nil
 }
 
 // Restore implements raft.FSM. It replaces the whole state with the snapshot.
@@ -316,6 +319,8 @@ func (m *machine) Restore(r io.ReadCloser) error {
 
 // replaceState publishes a state from a snapshot, and returns its view.
 func (m *machine) replaceState(s *fsm.State) (*fsm.State, error) {
+	m.snapshotOrder <- struct{}{}
+	defer func() { <-m.snapshotOrder }()
 	m.stateMu.Lock()
 	defer m.stateMu.Unlock()
 	if m.failed.Load() {
@@ -334,35 +339,3 @@ func (m *machine) replaceState(s *fsm.State) (*fsm.State, error) {
 	}
 	return m.View(), nil
 }
-
-// pendingSnapshot is a copy of the state that is waiting to be written to disk.
-type pendingSnapshot struct {
-	machine    *machine
-	state      *fsm.State
-	replayCost time.Duration // log replay time that this snapshot will save
-}
-
-// Persist implements raft.FSMSnapshot.
-func (c *pendingSnapshot) Persist(sink raft.SnapshotSink) error {
-	began := time.Now()
-	if err := c.machine.flushArchive(c.state); err != nil {
-		return errors.Join(err, sink.Cancel())
-	}
-	var size byteCount
-	if err := c.state.WriteLocalSnapshot(io.MultiWriter(abandonable{sink, &c.machine.abandoned}, &size)); err != nil {
-		return errors.Join(c.machine.stopIfCorrupt(err), sink.Cancel())
-	}
-	faultpoint.Hit(faultpoint.BeforeSnapshot)
-	defer faultpoint.Hit(faultpoint.AfterSnapshot)
-	if err := sink.Close(); err != nil {
-		return err
-	}
-	c.machine.replay.saved(snapshotOf(c.state, size), c.replayCost, time.Since(began))
-	if a := c.machine.archiver; a != nil {
-		a.pins.snapshotted(c.state)
-	}
-	return nil
-}
-
-// Release implements raft.FSMSnapshot.
-func (c *pendingSnapshot) Release() {}

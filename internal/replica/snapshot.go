@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -151,6 +152,9 @@ func (s *Snapshotter) take(ctx context.Context) error {
 	s.reclaimer.snapshots.Add(1)
 	defer s.reclaimer.snapshots.Add(-1)
 	err := raftguard.Await(ctx, s.raft.Snapshot())
+	if err != nil && strings.HasSuffix(err.Error(), errOvertaken.Error()) { // Raft keeps only the text.
+		return nil // The installed snapshot serves the same purpose.
+	}
 	if !errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		return err
 	}

@@ -46,6 +46,8 @@
 //     world-readable, and a second process blocks forever on a locked data directory.
 //   - Config: without pre-vote, a returning node deposes the leader. Raft also shuts itself down on
 //     a removed node.
+//   - Snapshot order, in package replica: a follower's last index falls if its own snapshot
+//     completes after it has installed a newer one.
 //   - The stream layer, in package transport: receiving a snapshot from a dead peer blocks forever,
 //     and so does Raft's Shutdown.
 //

@@ -121,7 +121,7 @@ func (p *pins) snapshotted(s *fsm.State) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if n := len(p.candidates); s.Index() < p.horizon || n > 0 && s.Index() < p.candidates[n-1].Index {
-		return // a newer snapshot was installed while this one was being written
+		return // a newer snapshot was stored while this one was being written
 	}
 	if len(p.candidates) == maxCandidates {
 		p.candidates = slices.Delete(p.candidates, 1, 2)

@@ -75,9 +75,6 @@ func (p *replay) cost() time.Duration {
 func (p *replay) saved(s Snapshot, covered, took time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s.Index < p.last.Index { // a newer snapshot was received in the meantime
-		return
-	}
 	p.last, p.applyTime, p.snapshotTime, p.at = s, p.applyTime-covered, took, time.Now()
 }
 

@@ -222,7 +222,7 @@ func TestLocalSnapshotDeletesNoLogEntries(t *testing.T) {
 	require.ErrorIs(t, g.Logs().GetLog(snapIndex-1, &l), raft.ErrLogNotFound)
 }
 
-// A local snapshot completes after a newer snapshot from the leader has been installed.
+// A local snapshot completes after a newer snapshot from the leader has been stored.
 func TestOlderSnapshotDoesNotReplaceNewerOne(t *testing.T) {
 	g := newGuard(t, staleLog(t, 40))
 	own := sink(t, g.Snapshots(), 5, 1)

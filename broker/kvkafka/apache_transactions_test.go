@@ -91,10 +91,7 @@ func (q transactionalQueue) begin(
 	if err != nil {
 		return nil, err
 	}
-	if err = producer.BeginTransaction(); err == nil {
-		err = producer.ProduceSync(ctx, kafkadriver.Records(q.topic, messages)...).FirstErr()
-	}
-	if err != nil {
+	if err := beginWith(ctx, producer, kafkadriver.Records(q.topic, messages)...); err != nil {
 		producer.Close()
 		return nil, err
 	}

@@ -115,9 +115,28 @@ func (f *fixture) produce(records []*kgo.Record, opts ...kgo.Opt) {
 
 func (f *fixture) transact(id string, records []*kgo.Record, end kgo.TransactionEndTry) {
 	producer := f.client(kgo.TransactionalID(id))
-	require.NoError(f.t, producer.BeginTransaction())
-	require.NoError(f.t, producer.ProduceSync(f.ctx(), records...).FirstErr())
+	require.NoError(f.t, beginWith(f.ctx(), producer, records...))
 	require.NoError(f.t, producer.EndTransaction(f.ctx(), end))
+}
+
+// beginWith begins a transaction that contains the records. franz-go can deliver a topic's first
+// records before it has stored the topic's partitions. Until then, EndTransaction would take the
+// transaction for empty, and report success without committing it.
+func beginWith(ctx context.Context, producer *kgo.Client, records ...*kgo.Record) error {
+	if err := producer.BeginTransaction(); err != nil {
+		return err
+	}
+	if err := producer.ProduceSync(ctx, records...).FirstErr(); err != nil {
+		return err
+	}
+	for _, record := range records {
+		for ; ctx.Err() == nil; time.Sleep(time.Millisecond) {
+			if leader, _, err := producer.PartitionLeader(record.Topic, record.Partition); leader >= 0 || err != nil {
+				break
+			}
+		}
+	}
+	return ctx.Err()
 }
 
 func (f *fixture) receive(source *Source, count int) (all []client.Envelope) {

@@ -88,8 +88,7 @@ func TestSourceSkipsAbortedRecordsAndCommitsPastTransactionMarkers(t *testing.T)
 	f := newFixture(t, 1)
 	producer := f.client(kgo.TransactionalID("producer"))
 	for i, record := range numbered(4) {
-		require.NoError(t, producer.BeginTransaction())
-		require.NoError(t, producer.ProduceSync(f.ctx(), record).FirstErr())
+		require.NoError(t, beginWith(f.ctx(), producer, record))
 		require.NoError(t, producer.EndTransaction(f.ctx(), i%2 == 0))
 	}
 	source := f.open()

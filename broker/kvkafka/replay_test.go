@@ -191,8 +191,7 @@ func TestReplayEndsAtTheOffsetsThatItSawAtTheStart(t *testing.T) {
 	}
 	begin := func(id string, record *kgo.Record) *kgo.Client {
 		producer := f.client(kgo.TransactionalID(id), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-		require.NoError(t, producer.BeginTransaction())
-		require.NoError(t, producer.ProduceSync(f.ctx(), record).FirstErr())
+		require.NoError(t, beginWith(f.ctx(), producer, record))
 		return producer
 	}
 	// Partition 0 ends at an open transaction, right after an aborted record without its marker.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/cli/bench"
 	"github.com/kvonce/kvonce/internal/server/capacity"
 	"github.com/kvonce/kvonce/internal/sys/typed"
 )
@@ -80,9 +81,15 @@ func (t traffic) at(rate float64) capacity.Workload {
 	return w
 }
 
+// describesWorkload reports whether the stored records are a sample of real traffic. Those of
+// kvclient bench are recognized by their retention.
+func (s *survey) describesWorkload() bool {
+	return s.used[fsm.InboxRecords] >= minSample && s.retention != bench.Retention
+}
+
 // traffic combines the flags with the cluster's settings and data.
 func (s *survey) traffic(f *workloadFlags) traffic {
-	t := traffic{fixed: f.Workload, messages: 1, measured: s.used[fsm.InboxRecords] >= minSample}
+	t := traffic{fixed: f.Workload, messages: 1, measured: s.describesWorkload()}
 	w := &t.fixed
 	if !f.given("retention") {
 		w.Retention = fromMs(s.Settings[fsm.InboxRetention])
@@ -177,7 +184,7 @@ func (f *clusterFit) chooseRaises() {
 	}
 	rate := min(f.hardware.Rate, capacity.RoundDown(raised.FirstQuota(f.traffic.at).Rate))
 	f.capNote = fmt.Sprintf("Until records are measured, inbox_bytes is not raised above %s, which the disk of %s can hold "+
-		"even with large results. The quotas then allow %s. Run this command again once the cluster has %d records.",
+		"even with large results. The quotas then allow %s. Run this command again once real traffic has left %d records.",
 		capacity.Amount("inbox_bytes", maxBytes), member, describeRates(f.traffic.at(rate)), minSample)
 }
 
@@ -245,7 +252,7 @@ func (a *app) printFit(f *clusterFit) error {
 	if err := a.table("NODE MEMORY MEMORY-NEEDED DISK DISK-NEEDED FOR-CATCH-UP FOR-BACKUPS", rows); err != nil {
 		return err
 	}
-	source := describeSizes(f.traffic.fixed) + ", because the cluster has too few records"
+	source := describeSizes(f.traffic.fixed) + ", because the cluster has too few records of real traffic"
 	if f.traffic.measured {
 		source = fmt.Sprintf("based on %s stored records", capacity.Count(f.used[fsm.InboxRecords]))
 	}

@@ -12,6 +12,7 @@ import (
 )
 
 func debitOnce(ctx context.Context, db *sql.DB, queue consume.Source) error {
+	db.SetMaxIdleConns(16) // Run starts 16 handlers.
 	inbox, err := sqlinbox.Open(ctx, db, sqlinbox.Postgres, "debits")
 	if err != nil {
 		return err

@@ -9,7 +9,6 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/cli/bench"
 	"github.com/kvonce/kvonce/internal/server/capacity"
 	"github.com/kvonce/kvonce/internal/sys/typed"
 )
@@ -27,7 +26,11 @@ func (a *app) sizeCluster(ctx context.Context, f *workloadFlags, apply bool) err
 		if apply {
 			// Settings come from the connected node's local state. A linearizable read brings that up to
 			// date, so that an outdated value cannot make a lower quota look like a raise.
-			if _, err := c.Inbox().Stats(ctx); err != nil {
+			stats, err := c.Inbox().Stats(ctx)
+			if err != nil {
+				return err
+			}
+			if err := checkNoBenchmark(ctx, c, stats.GetRecords()); err != nil {
 				return err
 			}
 		}
@@ -81,15 +84,9 @@ func (t traffic) at(rate float64) capacity.Workload {
 	return w
 }
 
-// describesWorkload reports whether the stored records are a sample of real traffic. Those of
-// kvclient bench are recognized by their retention.
-func (s *survey) describesWorkload() bool {
-	return s.used[fsm.InboxRecords] >= minSample && s.retention != bench.Retention
-}
-
 // traffic combines the flags with the cluster's settings and data.
 func (s *survey) traffic(f *workloadFlags) traffic {
-	t := traffic{fixed: f.Workload, messages: 1, measured: s.describesWorkload()}
+	t := traffic{fixed: f.Workload, messages: 1, measured: s.used[fsm.InboxRecords] >= minSample}
 	w := &t.fixed
 	if !f.given("retention") {
 		w.Retention = fromMs(s.Settings[fsm.InboxRetention])
@@ -184,7 +181,7 @@ func (f *clusterFit) chooseRaises() {
 	}
 	rate := min(f.hardware.Rate, capacity.RoundDown(raised.FirstQuota(f.traffic.at).Rate))
 	f.capNote = fmt.Sprintf("Until records are measured, inbox_bytes is not raised above %s, which the disk of %s can hold "+
-		"even with large results. The quotas then allow %s. Run this command again once real traffic has left %d records.",
+		"even with large results. The quotas then allow %s. Run this command again once the cluster has %d records.",
 		capacity.Amount("inbox_bytes", maxBytes), member, describeRates(f.traffic.at(rate)), minSample)
 }
 
@@ -252,7 +249,7 @@ func (a *app) printFit(f *clusterFit) error {
 	if err := a.table("NODE MEMORY MEMORY-NEEDED DISK DISK-NEEDED FOR-CATCH-UP FOR-BACKUPS", rows); err != nil {
 		return err
 	}
-	source := describeSizes(f.traffic.fixed) + ", because the cluster has too few records of real traffic"
+	source := describeSizes(f.traffic.fixed) + ", because the cluster has too few records"
 	if f.traffic.measured {
 		source = fmt.Sprintf("based on %s stored records", capacity.Count(f.used[fsm.InboxRecords]))
 	}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/cli"
-	"github.com/kvonce/kvonce/internal/cli/bench"
 	"github.com/kvonce/kvonce/internal/server/capacity"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -154,16 +153,6 @@ func TestByteQuotasFitTheSmallestDiskUntilRecordsAreMeasured(t *testing.T) {
 	fit = mustFit(t, s)
 	require.Greater(t, float64(byName(fit.raises)["inbox_bytes"]), disk, "small records take less space than they count")
 	require.NotRegexp(t, "can hold", fit.notes())
-}
-
-func TestBenchmarkRecordsDoNotDescribeTheWorkload(t *testing.T) {
-	s := shippedSurvey(sizedNode("n1", 8e9, 76e9))
-	empty := mustFit(t, s)
-	s.used = map[fsm.Setting]float64{fsm.InboxRecords: 2 * minSample, fsm.InboxBytes: 2 * minSample * 400}
-	s.retention = bench.Retention
-	fit := mustFit(t, s)
-	require.Equal(t, empty.hardware, fit.hardware)
-	require.Equal(t, empty.raises, fit.raises)
 }
 
 func TestHardwareFromAnEstimateFitsItsRate(t *testing.T) {

@@ -5,6 +5,7 @@
 package fault
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,6 +78,8 @@ type Fault struct {
 	Inject Action
 	// Confirm returns nil once the fault has taken effect. It is polled until then.
 	Confirm Action
+	// ConfirmTimeout, if not zero, replaces the default limit for that polling.
+	ConfirmTimeout time.Duration
 	// Prolong, if not nil, runs after the fault's duration has elapsed, and delays its healing.
 	Prolong func(context.Context)
 	// Heal may be called more than once.
@@ -182,7 +185,8 @@ func (e *Env) AwaitReady(ctx context.Context) error {
 
 // confirmAndHold confirms that the fault has taken effect, and then keeps it active for d.
 func (f Fault) confirmAndHold(ctx context.Context, e *Env, targets []*cluster.Node, event history.Event, d time.Duration) error {
-	err := Until(ctx, confirmTimeout, func(ctx context.Context) error { return f.Confirm(ctx, e, targets) })
+	timeout := cmp.Or(f.ConfirmTimeout, confirmTimeout)
+	err := Until(ctx, timeout, func(ctx context.Context) error { return f.Confirm(ctx, e, targets) })
 	var violation *Misbehaviour
 	switch {
 	case errors.As(err, &violation):

@@ -25,10 +25,17 @@ const testTimeout = time.Minute
 // start starts a single node that is built with fault injection.
 func start(t *testing.T) *fault.Env {
 	t.Helper()
+	return startNodes(t, 1)
+}
+
+func startNodes(t *testing.T, nodes int, flags ...string) *fault.Env {
+	t.Helper()
 	slow.Test(t)
 	binary := clustertest.Build(t, "-tags", "faults")
 	clustertest.Exclusive(t)
-	c, err := cluster.New(cluster.Config{Nodes: 1, Dir: t.TempDir(), Binary: binary, Backend: cluster.Loopback})
+	c, err := cluster.New(cluster.Config{
+		Nodes: nodes, Dir: t.TempDir(), Binary: binary, Backend: cluster.Loopback, Flags: flags,
+	})
 	require.NoError(t, err)
 	require.NoError(t, c.Start(t.Context()))
 	t.Cleanup(func() { require.NoError(t, c.Close()) })

@@ -77,12 +77,16 @@ func Compact(ctx context.Context, e *Env, n *cluster.Node, index uint64) error {
 	return err
 }
 
+// heldSnapshotTimeout is how long a leader may take to give up on a snapshot that a proxy holds.
+// Its deadline grows by a second for each 16 KiB, and a proxy buffers up to 4 MiB.
+const heldSnapshotTimeout = 5 * time.Minute
+
 // LateSnapshot partitions a follower so that it needs a snapshot, and delays that snapshot until
 // the leader has sent a newer one. The older snapshot arrives when the fault is healed. This fault
 // requires the loopback backend.
 func LateSnapshot() Fault {
 	f := BlackHole(Follower)
-	f.Name = "late-snapshot"
+	f.Name, f.ConfirmTimeout = "late-snapshot", heldSnapshotTimeout
 	behind, before := f.Confirm, uint64(0)
 	installed := func(ctx context.Context, _ *Env, nodes []*cluster.Node) error {
 		s, err := nodes[0].Details(ctx)

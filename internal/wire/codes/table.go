@@ -133,7 +133,8 @@ var Table = []Group{
 		}},
 	{"kvclient only",
 		"The error message explains what to do.", []Row{
-			{"DEGRADED", "a node is down or not ready, or the cluster is split", 0, 9, "", "", ""},
+			{"DEGRADED", "a node is down or not ready, the cluster is split, or `capacity` cannot measure it yet",
+				0, 9, "", "", ""},
 			{"DAMAGED", "the backup is corrupt, incomplete or from a newer version", 0, 10, "", "", ""},
 			{"PAYLOAD_GONE", "the dead letter was redriven, but its payload was not stored", 0, 1, "", "", ""},
 			{"PAYLOAD_CUT", "the dead letter was redriven, but its stored payload is truncated", 0, 1, "", "", ""},

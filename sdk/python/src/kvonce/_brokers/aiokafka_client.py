@@ -11,9 +11,10 @@ from typing import Any
 from aiokafka import AIOKafkaProducer
 from aiokafka.admin.config_resource import ConfigResourceType
 from aiokafka.errors import KafkaError, MessageSizeTooLargeError, for_code
+from aiokafka.protocol import types
 from aiokafka.protocol.admin import DescribeConfigsRequest
 from aiokafka.protocol.api import Request, RequestStruct, Response
-from aiokafka.protocol.types import Boolean, CompactArray, CompactString, Int16, Int32, Int64, Schema, TaggedFields
+from aiokafka.protocol.types import Boolean, CompactArray, CompactString, Int16, Int32, Int64, Schema
 
 from .kafka_record import Record, check_cleanup_policy, warn_of_missing_topic_ids, warn_of_unknown_policy
 
@@ -86,9 +87,12 @@ class Connection:
 
 # Version 10 of Kafka's Metadata request is the first with topic IDs, and aiokafka does not have it.
 
+# Each structure ends with tags. They are a field in aiokafka 0.14, and a part of Schema from 0.15.
+_TAGS = getattr(types, "TaggedFields", None)
+
 
 def _struct(**fields: Any) -> Any:
-    return Schema(*fields.items(), ("tags", TaggedFields))
+    return Schema(*fields.items(), ("tags", _TAGS)) if _TAGS else Schema(*fields.items(), tagged_fields=())
 
 
 _TEXT, _NODES, _ID = CompactString("utf-8"), CompactArray(Int32), Schema(("high", Int64), ("low", Int64))
@@ -116,4 +120,5 @@ class _MetadataRequest(Request[_MetadataStruct]):
         self._topics = list(topics)
 
     def build(self, struct: Any) -> Any:
-        return struct([(_NO_ID, topic, {}) for topic in self._topics], False, False, False, {})
+        tags: list[dict[int, bytes]] = [{}] if _TAGS else []
+        return struct([(_NO_ID, topic, *tags) for topic in self._topics], False, False, False, *tags)

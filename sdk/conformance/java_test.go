@@ -17,6 +17,10 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
 
+// mysqlLogin suits both JDBC drivers. From version 4, MariaDB's requires TLS by default, which the
+// test server lacks.
+const mysqlLogin = "user=root&sslMode=DISABLED"
+
 const (
 	javaMessagesGuide = "docs/messages/java.md"
 	javaSQLGuide      = "docs/sql/java.md"
@@ -69,7 +73,7 @@ func testJavaSQL(t *testing.T, in installation) {
 					"innodb-log-file-size=8M", "innodb-file-per-table=0")
 			})
 			// Only one connection creates the database, because on MySQL that waits for open transactions.
-			address, connect := freeport.Address(port)+"/shared?user=root", in.java("io.kvonce.Deliver", "[]")
+			address, connect := freeport.Address(port)+"/shared?"+mysqlLogin, in.java("io.kvonce.Deliver", "[]")
 			project{t: t, env: []string{"KVONCE_TEST_JDBC_URL=jdbc:mariadb://" + address + "&createDatabaseIfNotExist=true"}}.
 				run(connect[0], connect[1:]...)
 			drivers := map[string]string{"MariaDB driver": "jdbc:mariadb://", "MySQL driver": "jdbc:mysql://"}

@@ -84,8 +84,8 @@ func (in installation) startProxiedWorkers(t *testing.T) map[string]*proxiedWork
 			workers["jdbc "+name] = server.startWorker(project{t: t}, in.java("io.kvonce.SilenceWorker", name, url)...)
 		}
 		jdbc(postgres, "postgresql", "postgres?user=postgres", "socketTimeout=60")
-		jdbc(mariaDB, "mariadb", "mysql?user=root", "socketTimeout=60000")
-		jdbc(mariaDB, "mysql", "mysql?user=root", "socketTimeout=60000")
+		jdbc(mariaDB, "mariadb", "mysql?"+mysqlLogin, "socketTimeout=60000")
+		jdbc(mariaDB, "mysql", "mysql?"+mysqlLogin, "socketTimeout=60000")
 	}
 	return workers
 }

@@ -100,7 +100,7 @@ final class RelayProgram {
         String mysqlDriver = "mysql".equals(System.getenv("KVONCE_TEST_MYSQL_SERVER")) ? "mysql" : "mariadb";
         return switch (DIALECT) {
             case POSTGRES -> "jdbc:postgresql" + address + "?user=postgres&sslmode=disable";
-            case MYSQL -> "jdbc:" + mysqlDriver + address + "?user=root";
+            case MYSQL -> "jdbc:" + mysqlDriver + address + "?user=root&sslMode=DISABLED";
             case SQLITE -> "jdbc:sqlite:" + setting("DATABASE") + "?synchronous=OFF&busy_timeout=60000";
         };
     }

@@ -38,6 +38,9 @@ _FIXED_OPTIONS = {
     "acks_late": True,
     "reject_on_worker_lost": True,
     "acks_on_failure_or_timeout": False,  # A hard time limit would drop the task.
+    "acks_on_failure": False,  # From Celery 5.7, these two override the option above.
+    "acks_on_timeout": False,
+    "retry_on_worker_lost": False,  # Celery would acknowledge the task without a confirmed retry.
     "max_retries": None,
     "autoretry_for": (),
 }
@@ -68,8 +71,9 @@ def consumer_task(
         raise invalid("pass a consumer with a blocking handler")
     if not name or not dead_letter_queue:
         raise invalid("pass a name and a dead_letter_queue")
-    for option in options.keys() & _FIXED_OPTIONS.keys():
-        raise invalid(f"remove {option}, because the consumer decides when a task is retried or acknowledged")
+    for option, fixed in _FIXED_OPTIONS.items():
+        if options.pop(option, fixed) != fixed:
+            raise invalid(f"remove {option}, because the consumer decides when a task is retried or acknowledged")
     runner = _Runner(app, consumer, argument, dead_letter_queue, dead_letter_queue_arguments)
     signature = Signature([Parameter(each, Parameter.POSITIONAL_OR_KEYWORD) for each in ("self", argument)])
 

@@ -12,6 +12,7 @@ import celery
 import kombu
 import kvonce
 import pytest
+from billiard.einfo import ExceptionInfo
 from celery.app.trace import build_tracer
 from celery.backends.cache import CacheBackend
 from celery.contrib.testing.mocks import TaskMessage
@@ -172,16 +173,20 @@ TRACKING = {
 
 
 def new_task(settings, options):
-    own_app = celery.Celery(set_as_current=False, **settings)
-    return consumer_task(own_app, consumer, name="traced", queue=REJECTED, **SETTINGS, **options)
+    own_app = celery.Celery(set_as_current=False, task_routes={"*": {"queue": REJECTED}}, **settings)
+    return consumer_task(own_app, consumer, name="traced", **SETTINGS | options)
+
+
+def new_request(task, payment, redelivered=False, **callbacks):
+    message = TaskMessage(task.name, args=[payment])
+    message.delivery_info, message.properties = {"redelivered": redelivered}, {}
+    return task.Request(message, app=task.app, task=task, **callbacks)
 
 
 def trace(task, payment, redelivered=False):
     """Like `deliver`, but with the worker's steps around the task. Return its state."""
     task = task.app.tasks[task.name]
-    message = TaskMessage(task.name, args=[payment])
-    message.delivery_info, message.properties = {"redelivered": redelivered}, {}
-    request = task.Request(message, app=task.app, task=task)
+    request = new_request(task, payment, redelivered)
     info = build_tracer(task.name, task, app=task.app)(request.id, [payment], {}, request.request_dict).info
     return info.state if info else "SUCCESS"
 
@@ -243,6 +248,34 @@ def test_only_a_redelivered_task_that_has_succeeded_is_skipped(monkeypatch, stat
     assert (count(key), stored) == (runs, ["STARTED", "SUCCESS"] * runs)
 
 
+# All but the first of these settings have an effect only from Celery 5.7.
+@pytest.mark.parametrize(
+    ("setting", "error", "requeued"),
+    [
+        ("task_acks_on_failure_or_timeout", celery.exceptions.TimeLimitExceeded, True),
+        ("task_acks_on_timeout", celery.exceptions.TimeLimitExceeded, True),
+        ("task_acks_on_failure", OSError, False),
+        ("task_retry_on_worker_lost", celery.exceptions.WorkerLostError, True),
+        ("task_retry_on_worker_lost", SystemExit, True),
+    ],
+)
+def test_no_setting_of_the_app_acknowledges_or_copies_an_unfinished_task(monkeypatch, setting, error, requeued):
+    monkeypatch.setattr(kombu.Producer, "publish", publish := Mock())
+    ack, reject = Mock(), Mock()
+    request = new_request(new_task({setting: True}, {}), {"id": "unfinished"}, on_ack=ack, on_reject=reject)
+    try:
+        raise error(1)
+    except error:
+        request.on_failure(ExceptionInfo())
+    assert (ack.call_count, publish.call_count) == (0, 0)
+    assert [call.args[-1] for call in reject.call_args_list] == [requeued]
+
+
+def test_an_option_may_repeat_a_fixed_value():
+    task = new_task({}, {"acks_late": True, "acks_on_timeout": False})
+    assert trace(task, {"id": celery.uuid()}) == "SUCCESS"
+
+
 def test_the_backoff_includes_the_retries_of_other_processes(monkeypatch):
     monkeypatch.setattr(kombu.Producer, "publish", Mock())
     monkeypatch.setattr(consumer, "_backoff", (1, 60))
@@ -252,8 +285,7 @@ def test_the_backoff_includes_the_retries_of_other_processes(monkeypatch):
 
 
 def test_a_dead_letter_has_the_serializer_of_its_task():
-    pickling = celery.Celery(set_as_current=False, accept_content=["pickle"])
-    task = consumer_task(pickling, consumer, name="pickled", serializer="pickle", queue=REJECTED, **SETTINGS)
+    task = new_task({"accept_content": ["pickle"]}, {"serializer": "pickle"})
     with pytest.raises(DeadTaskError):
         deliver(task, {"id": "pickled", "fault": "gives up", "tags": {1}})
     old_recipe({"id": "json", "fault": "gives up"})
@@ -270,7 +302,7 @@ def test_an_app_without_confirms_still_confirms_its_retries(monkeypatch):
         return publish(producer, *args, **kwargs)
 
     monkeypatch.setattr(kombu.Producer, "publish", watch)
-    task = consumer_task(celery.Celery(set_as_current=False), consumer, name="plain", queue=REJECTED, **SETTINGS)
+    task = new_task({}, {})
     with pytest.raises(celery.exceptions.Retry):
         deliver(task, {"id": "plain", "fault": "retries"})
     assert (confirms, len(take(REJECTED))) == ([True], 1)
@@ -280,8 +312,7 @@ def test_the_dead_letter_queue_can_be_a_quorum_queue():
     name, arguments = f"{DEAD}-quorum", {"x-queue-type": "quorum"}
     with app.connection_for_write() as connection:
         kombu.Queue(name, queue_arguments=arguments).declare(channel=connection.default_channel)
-    settings = SETTINGS | {"dead_letter_queue": name, "dead_letter_queue_arguments": arguments}
-    task = consumer_task(app, consumer, name="quorum", queue=REJECTED, **settings)
+    task = new_task({}, {"dead_letter_queue": name, "dead_letter_queue_arguments": arguments})
     with pytest.raises(DeadTaskError):
         deliver(task, {"id": "quorum", "fault": "gives up"})
     eventually(lambda: kvonce.celery.replay(task).skipped == {"rejected": 1})  # A quorum queue's count can lag.

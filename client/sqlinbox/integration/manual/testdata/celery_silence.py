@@ -72,9 +72,9 @@ def node(monkeypatch):
 
 def new_task(*urls):
     options = {"broker_write_url": ";".join(urls), "broker_transport_options": {"confirm_publish": True}}
-    app = celery.Celery(set_as_current=False)
+    app = celery.Celery(set_as_current=False, task_routes={"*": {"queue": REJECTED}})
     app.conf.update(broker_connection_timeout=3, **options)
-    return consumer_task(app, consumer, name="silent", queue=REJECTED, ignore_result=True, **SETTINGS)
+    return consumer_task(app, consumer, name="silent", ignore_result=True, **SETTINGS)
 
 
 def start(task, key):

@@ -13,7 +13,6 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/cli/bench"
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
@@ -67,28 +66,12 @@ func TestCapacityMeasuresRecordsAndRaisesQuotas(t *testing.T) {
 	require.Regexp(t, fmt.Sprintf(`\ninbox_bytes +%d `, uint64(8<<40)), settings)
 }
 
-func TestCapacityRaisesNoQuotaFromABenchmarksRecords(t *testing.T) {
+func TestCapacityIgnoresABenchmarksRecords(t *testing.T) {
 	in := startIncident(t, fsm.FeatureLevel)
-	run := func(args ...string) result { return kvclientWithEnv(in.env, "", args...) }
-	store := func(consumer string, count int) {
-		items := make([]client.BatchItem, count)
-		for i := range items {
-			items[i].Message.Key = fmt.Sprint(count, "-", i)
-		}
-		for _, r := range in.client.Consumer(consumer).ProcessBatch(t.Context(), items) {
-			require.NoError(t, r.Err)
-		}
-	}
-	store("orders", minSample)
-	store(bench.Consumer, 6)
-	require.True(t, fitFor(t, in.env, "--apply").Measured, "a few such records change little")
-
-	store(bench.Consumer, minSample)
-	require.Equal(t, exitOK, run("settings", "set", "inbox_records=5000").code)
-	r := run("capacity", "--apply")
-	require.NotEqual(t, exitOK, r.code, r.stdout)
-	require.Contains(t, r.stderr, "1006 of the 2006 stored records are from kvclient bench")
-	require.Regexp(t, `\ninbox_records +5000 `, run("settings").stdout)
+	r := kvclientWithEnv(in.env, "", "bench", "inbox", "--ops", fmt.Sprint(2*minSample), "--warm-up=0s", "--keys=10")
+	require.Equal(t, exitOK, r.code, r.stderr)
+	require.False(t, fitFor(t, in.env).Measured)
+	require.False(t, fitFor(t, in.env, "--apply").Measured)
 }
 
 func TestPlanMatchesRecordsOfAuthenticatedTransactions(t *testing.T) {

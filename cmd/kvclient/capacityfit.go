@@ -26,11 +26,7 @@ func (a *app) sizeCluster(ctx context.Context, f *workloadFlags, apply bool) err
 		if apply {
 			// Settings come from the connected node's local state. A linearizable read brings that up to
 			// date, so that an outdated value cannot make a lower quota look like a raise.
-			stats, err := c.Inbox().Stats(ctx)
-			if err != nil {
-				return err
-			}
-			if err := checkNoBenchmark(ctx, c, stats.GetRecords()); err != nil {
+			if _, err := c.Inbox().Stats(ctx); err != nil {
 				return err
 			}
 		}

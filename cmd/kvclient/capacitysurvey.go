@@ -2,15 +2,12 @@ package main
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/cli/bench"
 	"github.com/kvonce/kvonce/internal/server/capacity"
-	"github.com/kvonce/kvonce/internal/sys/typed"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -22,8 +19,6 @@ const (
 	hostMemoryShare = 0.9
 	// minArchiveSample is the number of records from which an archive's fixed costs are negligible.
 	minArchiveSample = 1_000_000
-	// maxBenchmarkShare is the part of the records that is too small to matter to their averages.
-	maxBenchmarkShare = 0.01
 )
 
 // survey is what the members have reported about their size and the cluster's data.
@@ -76,22 +71,6 @@ func awaitSizes(ctx context.Context, c *client.Client, endpoints []string) ([]*k
 
 func cannotSize(code client.Code, format string, args ...any) error {
 	return failure("capacity", code, client.NotApplied, format+"; no quota was changed", args...)
-}
-
-// checkNoBenchmark fails if the stored records are a sample, and a benchmark's records distort it.
-func checkNoBenchmark(ctx context.Context, c *client.Client, records uint64) error {
-	if records < minSample {
-		return nil
-	}
-	b, err := c.Inbox().Consumer(ctx, bench.Consumer)
-	if err != nil && !errors.Is(err, client.ErrNotFound) {
-		return err
-	}
-	if float64(b.Counts.Records) > maxBenchmarkShare*float64(records) {
-		return cannotSize(codeDegraded, "%d of the %d stored records are from kvclient bench, and would distort the "+
-			"estimate; try again in %s, when they have expired", b.Counts.Records, records, typed.InWords(b.Retention))
-	}
-	return nil
 }
 
 // memberStatuses returns the status of each member.

@@ -9771,8 +9771,9 @@ type Sizing struct {
 	// The retention of the continuous backup if it is on that file system; otherwise 0.
 	LocalBackupRetentionMs uint64 `protobuf:"varint,7,opt,name=local_backup_retention_ms,json=localBackupRetentionMs,proto3" json:"local_backup_retention_ms,omitempty"`
 	// The space that both kinds of backup now take on that file system.
-	LocalBackupBytes uint64        `protobuf:"varint,8,opt,name=local_backup_bytes,json=localBackupBytes,proto3" json:"local_backup_bytes,omitempty"`
-	Quotas           []*QuotaUsage `protobuf:"bytes,9,rep,name=quotas,proto3" json:"quotas,omitempty"`
+	LocalBackupBytes uint64 `protobuf:"varint,8,opt,name=local_backup_bytes,json=localBackupBytes,proto3" json:"local_backup_bytes,omitempty"`
+	// From 0.8.0, the current usage and retention_ms omit the records of "kvclient bench inbox".
+	Quotas []*QuotaUsage `protobuf:"bytes,9,rep,name=quotas,proto3" json:"quotas,omitempty"`
 	// The consumers' retention, averaged over their records; 0 if they have none.
 	RetentionMs uint64 `protobuf:"varint,10,opt,name=retention_ms,json=retentionMs,proto3" json:"retention_ms,omitempty"`
 	// The longest entity retention of any consumer that has entities.

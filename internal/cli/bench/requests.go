@@ -9,12 +9,13 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/server/capacity"
 )
 
 const (
 	// Consumer is the inbox consumer for all benchmark messages, and Retention is how long it
 	// retains them.
-	Consumer  = "kvclient bench"
+	Consumer  = capacity.BenchmarkConsumer
 	Retention = time.Minute
 )
 

@@ -7,6 +7,10 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
+// BenchmarkConsumer is the consumer of "kvclient bench inbox". Its records are small and expire in
+// a minute, so they must not count as a sample of the cluster's workload.
+const BenchmarkConsumer = "kvclient bench"
+
 const (
 	// diskReserve is the fixed part of the free space below which a node warns.
 	diskReserve = 512 << 20

@@ -2,13 +2,11 @@ package health
 
 import (
 	"context"
-	"math"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/replica"
 )
 
@@ -21,10 +19,11 @@ const (
 
 // UsageSample holds the values that are too expensive to compute for each request.
 type UsageSample struct {
-	largest   largestConsumers
+	largest, largestOfWorkload largestConsumers
+
 	projected projection
 	Forecasts []Forecast
-	// RetentionMs is the consumers' average retention, and EntityRetention is their longest.
+	// RetentionMs is the workload's average retention. EntityRetention is the consumers' longest.
 	RetentionMs     uint64
 	EntityRetention time.Duration
 }
@@ -84,20 +83,9 @@ func (m *UsageMonitor) sample(disk DiskSpace) (s UsageSample) {
 	view := m.replica.View()
 	now := sampleTime{wall: time.Now(), clusterMs: view.Time(), restores: m.replica.Stats().Restores}
 	s.largest, s.projected = findLargestConsumers(view.Inbox()), m.rates.update(view.Inbox(), now)
-	s.RetentionMs, s.EntityRetention = averageRetention(view.Inbox()), longestEntityRetention(view.Inbox())
+	s.largestOfWorkload, s.RetentionMs = sampleWorkload(view.Inbox())
+	s.EntityRetention = longestEntityRetention(view.Inbox())
 	s.Forecasts = m.trends.update(now, capacitySample{used: usedQuotas(view, s.largest), featureLevel: view.Level(),
 		projected: projectedQuotas(view, s.projected), entityRetention: s.EntityRetention, disk: disk})
 	return s
-}
-
-// averageRetention returns the consumers' retention in milliseconds, weighted by their records.
-func averageRetention(box *inbox.Inbox) uint64 {
-	var sum, records float64
-	box.Usages(func(k inbox.ConsumerKey, u inbox.Usage) bool {
-		if c, ok := box.Consumer(k); ok && k.Scope == inbox.ScopeUser {
-			sum, records = sum+float64(u.Records)*float64(c.Retention), records+float64(u.Records)
-		}
-		return true
-	})
-	return uint64(math.Round(sum / max(1, records)))
 }

@@ -25,7 +25,7 @@ func (s *Service) sizing(q *requestHandler) *kvoncev1.Sizing {
 	for _, quota := range sample.Projected(view) {
 		projected[quota.Name] = quota.Used
 	}
-	for _, quota := range sample.Used(view) {
+	for _, quota := range sample.UsedByWorkload(view) {
 		out.Quotas = append(out.Quotas, &kvoncev1.QuotaUsage{Name: quota.Name, Used: quota.Used, Projected: projected[quota.Name]})
 	}
 	return out

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/server/capacity"
 	"github.com/kvonce/kvonce/internal/server/service"
 	. "github.com/kvonce/kvonce/internal/testkit/memcluster"
 	"github.com/kvonce/kvonce/transport"
@@ -98,6 +99,38 @@ func TestWarningAppearsWhenCurrentRateWillExceedQuota(t *testing.T) {
 
 		time.Sleep(time.Minute)
 		require.Empty(t, s.Warnings(), "the average rate has dropped")
+	})
+}
+
+func TestSizingOmitsABenchmarkButWarningsCountIt(t *testing.T) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
+		s, stop := watchedService(t, c, service.Identity{Placement: func() *kvoncev1.Sizing { return &kvoncev1.Sizing{} }})
+		defer stop()
+		sizing := func() map[string]uint64 {
+			status, err := s.Status(t.Context(), &kvoncev1.StatusRequest{})
+			require.NoError(t, err)
+			values := map[string]uint64{"retention": status.GetSizing().GetRetentionMs()}
+			for _, q := range status.GetSizing().GetQuotas() {
+				values[q.GetName()] = q.GetUsed()
+			}
+			delete(values, "inbox_consumers") // The plan does not use it.
+			return values
+		}
+		require.Equal(t, kvoncev1.Code_OK, processMessage(c, "orders", 0).Code)
+		time.Sleep(10 * time.Second)
+		before := sizing()
+		require.EqualValues(t, 1, before["inbox_consumer_records"])
+
+		setSetting(t, c, "inbox_retention_ms", uint64(time.Minute.Milliseconds())) // for new consumers
+		setSetting(t, c, "inbox_records", 10)
+		for i := range 8 {
+			require.Equal(t, kvoncev1.Code_OK, processMessage(c, capacity.BenchmarkConsumer, i).Code)
+		}
+		require.Contains(t, warningsByName(s)["inbox_records"], "9 of 10")
+		for second := range 90 { // The records appear in the samples, and expire.
+			require.Equal(t, before, sizing(), "after %d s", second)
+			time.Sleep(time.Second)
+		}
 	})
 }
 

@@ -84,7 +84,7 @@ var allowedImports = map[string][]string{
 	"internal/sys/durable":                  {},
 	"internal/sys/textstream":               {},
 	"internal/sys/typed":                    {},
-	"internal/cli/bench":                    {"client", "internal/cli/clientpool", "internal/cli/watchdog"},
+	"internal/cli/bench":                    {"client", "internal/cli/clientpool", "internal/cli/watchdog", "internal/server/capacity"},
 	"internal/cli/drill":                    {"client", "internal/cli/clientpool", "internal/cli/watchdog"},
 	"internal/cli/clientpool":               {"client"},
 	"internal/cli/watchdog":                 {},

@@ -72,7 +72,7 @@ def consumer_task(
     if not name or not dead_letter_queue:
         raise invalid("pass a name and a dead_letter_queue")
     for option, fixed in _FIXED_OPTIONS.items():
-        if options.pop(option, fixed) != fixed:
+        if options.pop(option, None) not in (None, fixed):
             raise invalid(f"remove {option}, because the consumer decides when a task is retried or acknowledged")
     runner = _Runner(app, consumer, argument, dead_letter_queue, dead_letter_queue_arguments)
     signature = Signature([Parameter(each, Parameter.POSITIONAL_OR_KEYWORD) for each in ("self", argument)])
@@ -83,7 +83,8 @@ def consumer_task(
     run.__signature__ = signature  # type: ignore[attr-defined]  # Celery checks each call against it.
     request = _request_class(options.pop("Request", None) or (options.get("base") or app.Task).Request)
     backend = _BackendAttribute(options.pop("backend", None))
-    return app.task(run, name=name, Request=request, backend=backend, _kvonce=runner, **_FIXED_OPTIONS, **options)
+    options |= {**_FIXED_OPTIONS, "annotate": classmethod(_annotate)}
+    return app.task(run, name=name, Request=request, backend=backend, _kvonce=runner, **options)
 
 
 def replay(task: Any, *, readmit: bool = False, unlabeled: bool = False) -> ReplayReport:
@@ -91,6 +92,14 @@ def replay(task: Any, *, readmit: bool = False, unlabeled: bool = False) -> Repl
     if not isinstance(runner := getattr(task, "_kvonce", None), _Runner):
         raise invalid("pass the task that consumer_task returned")
     return runner.consumer._block(Replay(runner.consumer, readmit, unlabeled).run, runner)
+
+
+def _annotate(cls: Any) -> None:
+    """The app's `task_annotations` would override the fixed options."""
+    base: Any = super(cls, cls)
+    base.annotate()
+    for option in _FIXED_OPTIONS.keys() - {"bind"}:  # On the class, that is a method.
+        setattr(cls, option, _FIXED_OPTIONS[option])
 
 
 def _request_class(base: type | str) -> type:

@@ -271,8 +271,16 @@ def test_no_setting_of_the_app_acknowledges_or_copies_an_unfinished_task(monkeyp
     assert [call.args[-1] for call in reject.call_args_list] == [requeued]
 
 
+def test_annotations_change_only_the_other_options():
+    annotations = {"*": {"max_retries": 1, "acks_late": False, "rate_limit": "5/s"}}
+    task = new_task({"task_annotations": annotations}, {})
+    with pytest.raises(celery.exceptions.Retry):
+        deliver(task, {"id": "annotated", "fault": "retries"}, retries=1)
+    assert (task.acks_late, task.rate_limit) == (True, "5/s")
+
+
 def test_an_option_may_repeat_a_fixed_value():
-    task = new_task({}, {"acks_late": True, "acks_on_timeout": False})
+    task = new_task({}, {"acks_late": True, "acks_on_timeout": False, "acks_on_failure": None})
     assert trace(task, {"id": celery.uuid()}) == "SUCCESS"
 
 

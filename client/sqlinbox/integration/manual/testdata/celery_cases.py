@@ -262,7 +262,8 @@ def test_only_a_redelivered_task_that_has_succeeded_is_skipped(monkeypatch, stat
 def test_no_setting_of_the_app_acknowledges_or_copies_an_unfinished_task(monkeypatch, setting, error, requeued):
     monkeypatch.setattr(kombu.Producer, "publish", publish := Mock())
     ack, reject = Mock(), Mock()
-    request = new_request(new_task({setting: True}, {}), {"id": "unfinished"}, on_ack=ack, on_reject=reject)
+    task = new_task({setting: True}, {"ignore_result": True})  # Celery 5.6 cannot store a SystemExit.
+    request = new_request(task, {"id": "unfinished"}, on_ack=ack, on_reject=reject)
     try:
         raise error(1)
     except error:

@@ -123,15 +123,18 @@ func TestSourceLeavesACutOffNode(t *testing.T) {
 }
 
 func TestIdleSourceAddsNoConsumer(t *testing.T) {
-	for name, checks := range map[string]int{"accepted": 5, "refused": 1} {
+	for name, checks := range map[string]int{"accepted": 5, "refused": 1, "no free channel": 0} {
 		onFakeCluster(t, name, func(t *testing.T, c *fakeCluster) {
 			c[1].refusesChecks.Store(name == "refused")
+			if name == "no free channel" {
+				c[1].maxChannels.Store(1)
+			}
 			source := c.source(t, "dead")
 			var log strings.Builder
 			source.subscription.logger = slog.New(slog.NewTextHandler(&log, nil))
 			_, err := source.Receive(within(t, 59*time.Second), 1)
 			require.ErrorIs(t, err, context.DeadlineExceeded)
-			require.Equal(t, name == "refused", strings.Contains(log.String(), "cannot detect"))
+			require.Equal(t, name != "accepted", strings.Contains(log.String(), "cannot detect"))
 			require.EqualValues(t, 1, c[1].consumers.Load())
 			require.EqualValues(t, checks, c[1].checks.Load())
 			require.EqualValues(t, 2, c.connections())

@@ -31,7 +31,7 @@ const (
 type fakeNode struct {
 	cutOff, rejects, alarm, frozen atomic.Bool
 	subscribed, refusesChecks      atomic.Bool
-	connections                    atomic.Int64
+	connections, maxChannels       atomic.Int64
 	consumers, checks              atomic.Int64 // count requests, even those without a response
 }
 
@@ -98,7 +98,7 @@ func (c *fakeConnection) respond(channel uint16, method uint32, fields []byte) {
 	case isEmpty:
 		c.send(channel, method+1, zeros(size))
 	case method == connectionStart+1:
-		c.send(0, connectionTune, zeros(8))
+		c.send(0, connectionTune, string([]byte{0, byte(c.node.maxChannels.Load())})+zeros(6))
 	case method == basicConsume:
 		c.node.consumers.Add(1)
 		if !c.node.cutOff.Load() {

@@ -16,7 +16,13 @@ func (s *session) checkNode(ctx context.Context, queue string, logger *slog.Logg
 	if s.refusesChecks.Load() {
 		return nil
 	}
-	err := s.call(ctx, func() error { return s.removeAbsentBinding(queue, logger) })
+	err := s.call(ctx, func() error { return s.removeAbsentBinding(queue) })
+	failure, ok := errors.AsType[*amqp.Error](err)
+	if ok && failure.Server && failure.Recover || errors.Is(err, amqp.ErrChannelMax) {
+		s.refusesChecks.Store(true) // The node is not silent, and the broker would log each rejection.
+		logger.Warn("RabbitMQ rejects the idle check, so this worker cannot detect a cut-off node", "error", err)
+		return nil
+	}
 	if err != nil && ctx.Err() == nil {
 		err = fmt.Errorf("%w: %w", errNodeCheck, err)
 		s.abort(err)
@@ -27,18 +33,12 @@ func (s *session) checkNode(ctx context.Context, queue string, logger *slog.Logg
 // removeAbsentBinding changes nothing, but Khepri needs the cluster's majority for it. A declaration
 // would not do, because a cut-off node responds from its own state. No queue can be named
 // amq.default, and these two names need only the permissions that a source has anyway.
-func (s *session) removeAbsentBinding(queue string, logger *slog.Logger) error {
+func (s *session) removeAbsentBinding(queue string) error {
 	channel, err := s.conn.Channel()
 	if err != nil {
 		return err
 	}
-	err = channel.QueueUnbind("amq.default", "kvonce-check", queue, nil)
-	if failure, ok := errors.AsType[*amqp.Error](err); ok && failure.Server && failure.Recover {
-		s.refusesChecks.Store(true) // A channel error is a response too, but the broker logs each one.
-		logger.Warn("RabbitMQ rejects the idle check, so this worker cannot detect a cut-off node", "error", err)
-		return nil
-	}
-	if err != nil {
+	if err := channel.QueueUnbind("amq.default", "kvonce-check", queue, nil); err != nil {
 		return err
 	}
 	return channel.Close()

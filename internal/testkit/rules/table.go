@@ -21,6 +21,7 @@ var (
 
 	springKeepsItsNode = no("The application owns Spring's connections, so they " +
 		"[wait for the node](../brokers/rabbitmq.md#clusters).")
+	springChecksNoNode = notApplicable("The starter does not check an idle listener's node.")
 
 	springSideEffect  = junit("neverRepeatsAFailedSideEffectUntilAnOperatorAllowsIt")
 	springDeadLetters = junit("skipsDuplicatesAndDeadLettersPoisonUntilAReplay")
@@ -204,6 +205,10 @@ var consumers = section{
 		row("A worker leaves a RabbitMQ node that is cut off from its cluster.",
 			times(2, passes("broker/kvrabbitmq", "TestSourceLeavesACutOffNode")), springKeepsItsNode,
 			pytest("test_an_idle_consumer_leaves_a_cut_off_node"), node("an idle consumer leaves a cut-off node"), noLoop),
+		row("A handler that blocks its process does not fail the check of a RabbitMQ node.",
+			times(2, notApplicable("A handler cannot block other goroutines.")), springChecksNoNode,
+			pytest("test_a_handler_that_holds_the_gil_does_not_fail_a_check"),
+			node("a blocked event loop does not fail a check"), noLoop),
 		row("A message that cannot be applied is dead-lettered, and the others continue.",
 			goConsumers("poison"), springConsumer("poison"), sdkConsumers("poison"), noLoop),
 		row("An entity without a sequence is reported, so its messages are not dropped as stale.",

@@ -2,6 +2,7 @@
 
 import threading
 from collections.abc import Callable
+from concurrent.futures import wait
 from contextlib import suppress
 from functools import partial
 from types import SimpleNamespace
@@ -24,28 +25,45 @@ class Cluster:
         self.faults: dict[str, str] = {}
         self.dialed = ""
         self.consumers = self.checks = 0  # count requests, even those without a response
-        self.refuses_checks = False
+        self.refuses_checks = self.has_busy_handlers = False
+        self.max_channels: int | None = None  # for each connection
+        self.unread: list[Callable[[], object]] = []  # responses that arrive while a handler holds the GIL
         self.meanwhile: Callable[[], object] = lambda: None
 
-    def wait(self, futures: list[Any], timeout: float, *_: object) -> None:
-        if not any(each.done() for each in futures):
-            self.now += timeout
+    def wait(self, futures: list[Any], timeout: float, *_: object) -> Any:
+        if self.unread:
+            self.unread.pop()()
+        elif not any(each.done() for each in futures):
+            deadline = self.now + timeout
             self.meanwhile()
+            self.now = deadline
+        return wait(futures, 0)
 
     def connect(self, node: Any, on_open: Callable[..., None], *_: object) -> Mock:
         self.dialed += node.host
         connection = Mock()
         connection.ioloop.add_callback_threadsafe = lambda call: call()
-        connection.channel = lambda on_open_callback: on_open_callback() or self._channel(node.host, connection)
+        connection.channel.side_effect = partial(self._open, node.host, connection)
         if self.faults.get(node.host) != "frozen":
             on_open(connection)
         return connection
+
+    def _open(self, host: str, connection: Mock, on_open_callback: Callable[[], None]) -> Mock:
+        if self.max_channels and connection.channel.call_count > self.max_channels:
+            raise pika.exceptions.NoFreeChannels
+        on_open_callback()
+        return self._channel(host, connection)
+
+    def _hold_the_gil(self) -> None:
+        self.now += 16
 
     def _unbind(self, host: str, channel: Mock, *_: object, callback: Callable[..., None]) -> None:
         self.checks += 1
         if self.refuses_checks:
             refusal = pika.exceptions.ChannelClosedByBroker(403, "ACCESS_REFUSED")
             channel.add_on_close_callback.call_args.args[0](channel, refusal)
+        elif self.has_busy_handlers:  # The waiting thread runs again before the connection's thread.
+            self.unread = [callback, self._hold_the_gil]
         elif host not in self.faults:
             callback(Mock())
 
@@ -164,6 +182,19 @@ def test_an_idle_worker_adds_no_consumer(cluster: Cluster, refused: bool, checks
     cluster.refuses_checks = refused
     assert receive(cluster, 59, lambda: "").call_count == int(refused)
     assert (cluster.consumers, cluster.checks, cluster.dialed) == (1, checks, "ab")
+
+
+def test_a_handler_that_holds_the_gil_does_not_fail_a_check(cluster: Cluster) -> None:
+    cluster.has_busy_handlers = True
+    receive(cluster, 300, lambda: "").assert_not_called()
+    assert cluster.checks
+    assert cluster.dialed == "ab"
+
+
+def test_a_worker_without_a_free_channel_keeps_its_subscription(cluster: Cluster) -> None:
+    cluster.max_channels = 1
+    receive(cluster, 300, lambda: "").assert_called_once()
+    assert (cluster.consumers, cluster.dialed) == (1, "ab")
 
 
 def test_a_worker_does_not_subscribe_without_a_majority(cluster: Cluster) -> None:

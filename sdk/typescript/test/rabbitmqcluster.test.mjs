@@ -13,13 +13,15 @@ const url = ["amqp://a", "amqp://b", "amqp://c"];
 const respond = async () => ({});
 
 /** The queue "silent" never confirms, and the routing key "unbound" reaches no queue. */
-function newChannel(model, fault, requests) {
+function newChannel(model, fault, cluster) {
+  const { requests } = cluster;
   return Object.assign(new EventEmitter(), {
     checkQueue: respond,
     prefetch: respond,
     close: respond,
     unbindQueue() {
       requests.checks++;
+      if (fault() === "busy worker") return cluster.blockEventLoop();
       if (fault() !== "refuses checks") return fault() ? new Promise(() => undefined) : respond();
       const refusal = new Error("ACCESS_REFUSED");
       this.emit("error", refusal);
@@ -31,6 +33,7 @@ function newChannel(model, fault, requests) {
     },
     publish(_exchange, key, _body, { mandatory }, confirm) {
       if (fault() === "alarm") model.emit("blocked");
+      else if (fault() === "busy worker") void cluster.blockEventLoop().then(confirm);
       else if (["", "unbound"].includes(key)) {
         if (mandatory) this.emit("return");
         confirm();
@@ -56,8 +59,10 @@ class Cluster {
       this.dialed += node;
       if (this.faults[node] === "killed") throw new Error("ECONNREFUSED");
       const model = Object.assign(new EventEmitter(), { close: respond, connection: { stream: { destroy: respond } } });
-      model.createChannel = model.createConfirmChannel = async () =>
-        newChannel(model, () => this.faults[node], this.requests);
+      model.createChannel = model.createConfirmChannel = async () => {
+        if (this.faults[node] === "has no free channel") throw new Error("No channels left to allocate");
+        return newChannel(model, () => this.faults[node], this);
+      };
       return model;
     });
   }
@@ -66,6 +71,14 @@ class Cluster {
     await setImmediate();
     this.now += 1000;
     this.timers.tick(1000);
+    await setImmediate();
+  }
+
+  /** Resolves like a response that arrives meanwhile: Node runs the due timers before it reads a socket. */
+  async blockEventLoop() {
+    await setImmediate();
+    this.now += 16_000;
+    this.timers.tick(16_000);
     await setImmediate();
   }
 
@@ -130,7 +143,7 @@ function startConsumer(warn = respond) {
   };
 }
 
-for (const [fault, checks] of [[undefined, 5], ["refuses checks", 1]]) {
+for (const [fault, checks] of [[undefined, 5], ["refuses checks", 1], ["has no free channel", 0]]) {
   test(`an idle worker adds no consumer on a node that ${fault ?? "is healthy"}`, async (t) => {
     const warn = t.mock.fn();
     const [cluster, stop] = [new Cluster(t), startConsumer(warn)];
@@ -143,6 +156,22 @@ for (const [fault, checks] of [[undefined, 5], ["refuses checks", 1]]) {
     assert.equal(cluster.dialed, "ab");
   });
 }
+
+test("a blocked event loop does not fail a check", async (t) => {
+  const [cluster, stop] = [new Cluster(t), startConsumer()];
+  await cluster.passSecond();
+  cluster.faults.b = "busy worker";
+  while (cluster.now < 300_000) await cluster.passSecond();
+  await stop();
+  assert.ok(cluster.requests.checks > 0);
+  assert.equal(cluster.dialed, "ab");
+});
+
+test("a blocked event loop does not fail a publish", async (t) => {
+  const cluster = new Cluster(t);
+  cluster.faults.a = "busy worker";
+  assert.ok(await cluster.publish("orders"));
+});
 
 test("a worker does not subscribe without a majority", async (t) => {
   const [cluster, stop] = [new Cluster(t), startConsumer()];

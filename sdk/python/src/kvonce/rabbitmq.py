@@ -265,8 +265,8 @@ class _Subscription:
         try:
             with closing(Channel(self._channel.connection)) as channel:
                 channel.call("queue_unbind", "amq.default", self._source._queue, "kvonce-check")
-        except pika.exceptions.ChannelClosedByBroker as error:  # It is a response too, but the broker logs each one.
-            self._refuses_checks = True
+        except (pika.exceptions.ChannelClosedByBroker, pika.exceptions.NoFreeChannels) as error:
+            self._refuses_checks = True  # The node is not silent, and the broker would log each rejection.
             text = "consumer %r: RabbitMQ rejects the idle check, so this worker cannot detect a cut-off node: %r"
             self._loop.warnings.warn(text, self._loop.name, error)
         except Exception as error:

@@ -45,6 +45,7 @@ export class IdleProbe {
       await inTime(channel.close());
     } catch (cause) {
       const reason = String(cause);
+      this.#refused ||= reason.includes("No channels left"); // amqplib has no code for this error.
       if (!this.#refused) throw new Unconfirmed(`the node may have lost its cluster's majority (${reason})`, { cause });
       this.log.warn("RabbitMQ rejects the idle check, so this worker cannot detect a cut-off node", reason);
     }

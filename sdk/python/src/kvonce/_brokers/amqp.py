@@ -19,7 +19,7 @@ from .amqp_watchdog import Watchdog
 
 Parameters = str | pika.connection.Parameters | Sequence[str | pika.connection.Parameters]
 
-_TIMEOUT_SECONDS = 15.0  # below the relay's publish_timeout
+_TIMEOUT_SECONDS = 15  # below the relay's publish_timeout
 _CLOSE_SECONDS = 3.0
 
 
@@ -236,13 +236,16 @@ class _ConfirmChannel(Channel):
 
 
 def _await(response: Future[Any], *ends: Future[BaseException]) -> Any:
-    wait([response, *ends], _TIMEOUT_SECONDS, FIRST_COMPLETED)
+    """Wait in steps, because nothing is read while the GIL is held or the process is suspended."""
+    for _ in range(_TIMEOUT_SECONDS):
+        if wait([response, *ends], 1, FIRST_COMPLETED).done:
+            break
     if response.done():
         return response.result()
     for end in ends:
         if end.done():
             raise end.result()
-    raise TimeoutError(f"no response from RabbitMQ within {_TIMEOUT_SECONDS:.0f} s; check the queue and the alarms")
+    raise TimeoutError(f"no response from RabbitMQ within {_TIMEOUT_SECONDS} s; check the queue and the alarms")
 
 
 def _finish(future: Future[Any], value: object) -> None:

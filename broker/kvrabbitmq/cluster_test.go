@@ -115,7 +115,7 @@ func TestSourceLeavesACutOffNode(t *testing.T) {
 		source := c.source(t, "dead")
 		for _, cutOff := range []bool{false, true} {
 			c[1].cutOff.Store(cutOff)
-			_, err := source.Receive(within(t, 59*time.Second), 1)
+			_, err := source.Receive(within(t, 80*time.Second), 1)
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 			require.Equal(t, cutOff, c[2].subscribed.Load())
 		}
@@ -123,7 +123,7 @@ func TestSourceLeavesACutOffNode(t *testing.T) {
 }
 
 func TestIdleSourceAddsNoConsumer(t *testing.T) {
-	for name, checks := range map[string]int{"accepted": 5, "refused": 1, "no free channel": 0} {
+	for name, checks := range map[string]int{"accepted": 2, "refused": 1, "no free channel": 0} {
 		onFakeCluster(t, name, func(t *testing.T, c *fakeCluster) {
 			c[1].refusesChecks.Store(name == "refused")
 			if name == "no free channel" {
@@ -154,6 +154,29 @@ func TestIdleSourceAddsNoConsumer(t *testing.T) {
 		require.EqualValues(t, 2, c[0].consumers.Load()+c[1].consumers.Load()+c[2].consumers.Load())
 		firstWarning, _, _ := strings.Cut(log.String(), "\n")
 		require.Contains(t, firstWarning, "majority")
+	})
+}
+
+func TestIdleSourceChecksMoreRarelyUntilItsNextDelivery(t *testing.T) {
+	onFakeCluster(t, "one delivery", func(t *testing.T, c *fakeCluster) {
+		source, ctx := c.source(t, "dead"), within(t, 250*time.Second)
+		go func() {
+			for ctx.Err() == nil {
+				_, _ = source.Receive(ctx, 1)
+			}
+		}()
+		var times []int
+		for second := 1; ctx.Err() == nil; second++ {
+			time.Sleep(time.Second)
+			synctest.Wait()
+			if int(c[1].checks.Load()) > len(times) {
+				times = append(times, second)
+			}
+			if second == 205 {
+				source.subscription.ready <- new(amqp.Delivery)
+			}
+		}
+		require.Equal(t, []int{10, 30, 70, 130, 190, 215, 235}, times)
 	})
 }
 

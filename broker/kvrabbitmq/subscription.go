@@ -14,11 +14,14 @@ import (
 )
 
 const (
-	consumerTag  = "kvonce" // needs to be unique only within its channel
-	quietPeriod  = 200 * time.Millisecond
-	idleInterval = 10 * time.Second
-	streamType   = "of queue type rabbit_stream_queue" // how the broker's errors identify a stream
+	consumerTag = "kvonce" // needs to be unique only within its channel
+	quietPeriod = 200 * time.Millisecond
+	streamType  = "of queue type rabbit_stream_queue" // how the broker's errors identify a stream
 )
+
+// The interval between checks doubles while no message arrives, because each check writes to every
+// node's disk.
+const minIdleInterval, maxIdleInterval = 10 * time.Second, time.Minute
 
 var errStream = errors.New("it is a stream, which does not redeliver unacknowledged messages, so a restart " +
 	"would skip them; use a quorum or classic queue")
@@ -56,7 +59,7 @@ func (s *Source) subscribe(ctx context.Context) (*subscription, error) {
 		return nil, fmt.Errorf("consume queue %q: %w", config.Queue, err)
 	}
 	sub := &subscription{
-		session: session, config: config, logger: s.logger, deadLetters: s.deadLetters, idleInterval: idleInterval,
+		session: session, config: config, logger: s.logger, deadLetters: s.deadLetters, idleInterval: minIdleInterval,
 		ready: make(chan *amqp.Delivery, prefetch), screened: make(chan struct{}),
 	}
 	overLimit := make(chan *amqp.Delivery, prefetch)
@@ -113,8 +116,10 @@ func addConsumer(channel *amqp.Channel, queue string) (<-chan amqp.Delivery, err
 func (s *subscription) next(ctx context.Context) (amqp.Delivery, bool) {
 	select {
 	case message := <-s.ready:
+		s.idleInterval = minIdleInterval
 		return *message, true
 	case <-time.After(s.idleInterval):
+		s.idleInterval = min(2*s.idleInterval, maxIdleInterval)
 		if s.checkErr = s.checkNode(ctx, s.config.Queue, s.logger); s.checkErr == nil {
 			s.checkQueue(ctx)
 		}

@@ -1,5 +1,6 @@
 """How the RabbitMQ source and publisher leave a failed node, with a fake pika on virtual time."""
 
+import math
 import threading
 from collections.abc import Callable
 from concurrent.futures import wait
@@ -24,7 +25,10 @@ class Cluster:
         self.now = 0.0
         self.faults: dict[str, str] = {}
         self.dialed = ""
-        self.consumers = self.checks = 0  # count requests, even those without a response
+        self.consumers = 0  # counts requests, even those without a response
+        self.checks: list[int] = []  # the time of each request
+        self.deliver_at = math.inf
+        self.on_message: Callable[..., None] = Mock()
         self.refuses_checks = self.has_busy_handlers = False
         self.max_channels: int | None = None  # for each connection
         self.unread: list[Callable[[], object]] = []  # responses that arrive while a handler holds the GIL
@@ -58,7 +62,7 @@ class Cluster:
         self.now += 16
 
     def _unbind(self, host: str, channel: Mock, *_: object, callback: Callable[..., None]) -> None:
-        self.checks += 1
+        self.checks.append(round(self.now))
         if self.refuses_checks:
             refusal = pika.exceptions.ChannelClosedByBroker(403, "ACCESS_REFUSED")
             channel.add_on_close_callback.call_args.args[0](channel, refusal)
@@ -82,8 +86,9 @@ class Cluster:
             elif key != "silent" and fault != "cut off":
                 confirm(SimpleNamespace(method=pika.spec.Basic.Nack() if fault else pika.spec.Basic.Ack()))
 
-        def consume(*_: object, callback: Callable[..., None], **__: object) -> None:
+        def consume(_queue: str, on_message: Callable[..., None], callback: Callable[..., None], **_: object) -> None:
             self.consumers += 1
+            self.on_message = on_message
             if host not in self.faults:
                 callback(Mock())
 
@@ -160,6 +165,9 @@ def receive(cluster: Cluster, seconds: int, cut_off_nodes: Callable[[], str]) ->
     class Closing(threading.Event):
         def wait(self, timeout: float | None = None) -> bool:
             cluster.now += timeout or 0
+            if cluster.now >= cluster.deliver_at:
+                cluster.deliver_at = math.inf
+                cluster.on_message(None, pika.spec.Basic.Deliver(), pika.BasicProperties(), b"")
             return self.is_set()
 
         def is_set(self) -> bool:
@@ -177,11 +185,17 @@ def test_an_idle_consumer_leaves_a_cut_off_node(cluster: Cluster, cut_off_at: in
     assert cluster.dialed == dialed
 
 
-@pytest.mark.parametrize(("refused", "checks"), [(False, 5), (True, 1)])
+@pytest.mark.parametrize(("refused", "checks"), [(False, 2), (True, 1)])
 def test_an_idle_worker_adds_no_consumer(cluster: Cluster, refused: bool, checks: int) -> None:
     cluster.refuses_checks = refused
     assert receive(cluster, 59, lambda: "").call_count == int(refused)
-    assert (cluster.consumers, cluster.checks, cluster.dialed) == (1, checks, "ab")
+    assert (cluster.consumers, len(cluster.checks), cluster.dialed) == (1, checks, "ab")
+
+
+def test_an_idle_worker_checks_more_rarely_until_its_next_delivery(cluster: Cluster) -> None:
+    cluster.deliver_at = 205
+    receive(cluster, 250, lambda: "")
+    assert cluster.checks == [10, 30, 70, 130, 190, 215, 235]
 
 
 def test_a_handler_that_holds_the_gil_does_not_fail_a_check(cluster: Cluster) -> None:

@@ -1,6 +1,7 @@
 // How the RabbitMQ source and publisher leave a failed node, with a fake amqplib on virtual time.
 
 import assert from "node:assert/strict";
+import { Buffer } from "node:buffer";
 import { EventEmitter } from "node:events";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
@@ -27,8 +28,9 @@ function newChannel(model, fault, cluster) {
       this.emit("error", refusal);
       return Promise.reject(refusal);
     },
-    consume() {
+    consume(_queue, receive) {
       requests.consumers++;
+      cluster.deliver = () => receive({ fields: {}, properties: {}, content: Buffer.of() });
       return fault() ? new Promise(() => undefined) : respond();
     },
     publish(_exchange, key, _body, { mandatory }, confirm) {
@@ -135,7 +137,7 @@ for (const [name, replacements] of Object.entries({ alarm: 0, busy: 0, quiet: 5,
 
 function startConsumer(warn = respond) {
   const stop = new AbortController();
-  const loop = { concurrency: 1, closing: stop.signal, pause: respond, consumer: { log: { warn } } };
+  const loop = { concurrency: 1, closing: stop.signal, pause: respond, add: respond, consumer: { log: { warn } } };
   const receiving = new RabbitSource({ url, queue: "payments", deadLetterQueue: "dead" }).receive(loop);
   return () => {
     stop.abort();
@@ -143,7 +145,7 @@ function startConsumer(warn = respond) {
   };
 }
 
-for (const [fault, checks] of [[undefined, 5], ["refuses checks", 1], ["has no free channel", 0]]) {
+for (const [fault, checks] of [[undefined, 2], ["refuses checks", 1], ["has no free channel", 0]]) {
   test(`an idle worker adds no consumer on a node that ${fault ?? "is healthy"}`, async (t) => {
     const warn = t.mock.fn();
     const [cluster, stop] = [new Cluster(t), startConsumer(warn)];
@@ -156,6 +158,17 @@ for (const [fault, checks] of [[undefined, 5], ["refuses checks", 1], ["has no f
     assert.equal(cluster.dialed, "ab");
   });
 }
+
+test("an idle worker checks more rarely until its next delivery", async (t) => {
+  const [cluster, stop, times] = [new Cluster(t), startConsumer(), []];
+  while (cluster.now < 250_000) {
+    await cluster.passSecond();
+    if (cluster.requests.checks > times.length) times.push(cluster.now / 1000);
+    if (cluster.now === 205_000) cluster.deliver();
+  }
+  await stop();
+  assert.deepEqual(times, [10, 30, 70, 130, 190, 215, 235]);
+});
 
 test("a blocked event loop does not fail a check", async (t) => {
   const [cluster, stop] = [new Cluster(t), startConsumer()];

@@ -37,7 +37,7 @@ _DISPLACED = ("kvonce-exchange", "kvonce-routing-key", "kvonce-expiration", "kvo
 _LABELS = (*_REASONS, *_DISPLACED, _REPLAY)
 _DELIVERY_COUNT = "x-delivery-count"
 _FRAME_OVERHEAD = 20
-_IDLE_SECONDS = 10.0
+_MIN_IDLE_SECONDS, _MAX_IDLE_SECONDS = 10.0, 60.0
 _RENEW_AT_DELIVERIES = 10  # half of a quorum queue's default delivery limit
 
 
@@ -228,7 +228,7 @@ class _Subscription:
         self._lanes = [Lane() for _ in range(loop.concurrency)]
         self._over_limit = over_limit  # These must not wait behind a message that is stuck.
         self._refuses_checks = False
-        self._idle_since = monotonic()
+        self._idle_since, self._idle_interval = monotonic(), _MIN_IDLE_SECONDS
 
     def start(self, *, check_first: bool) -> None:
         if check_first:  # When the majority returns, each abandoned consumer would count as a delivery.
@@ -243,7 +243,9 @@ class _Subscription:
         while not self._loop.closing.wait(0.05):
             if error := self._channel.error():
                 raise error
-            if monotonic() - self._idle_since >= _IDLE_SECONDS:
+            if monotonic() - self._idle_since >= self._idle_interval:
+                # Each check writes to every node's disk.
+                self._idle_interval = min(2 * self._idle_interval, _MAX_IDLE_SECONDS)
                 self._check_node()
                 self._idle_since = monotonic()
         with suppress(Exception):  # The response follows the last acknowledgments.
@@ -273,7 +275,7 @@ class _Subscription:
             raise _NodeCheckError(f"the node may have lost its cluster's majority: {error}") from error
 
     def _on_message(self, _: object, method: Any, properties: Any, body: bytes) -> None:
-        self._idle_since = monotonic()
+        self._idle_since, self._idle_interval = monotonic(), _MIN_IDLE_SECONDS
         message = _to_message(as_text(method.exchange), as_text(method.routing_key), properties, body)
         delivery = Delivery(
             message, partial(self._channel.acknowledge, method.delivery_tag), partial(self._copy, message)

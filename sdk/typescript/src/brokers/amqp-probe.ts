@@ -4,7 +4,8 @@ import type { Throttle } from "../consumer/log.js";
 import { sleepUntil } from "../core/timing.js";
 import { type Connection, type Ending, inTime, Unconfirmed } from "./amqp.js";
 
-const IDLE_MS = 10_000;
+const MIN_IDLE_MS = 10_000;
+const MAX_IDLE_MS = 60_000;
 
 /**
  * Removes a binding that does not exist, for which Khepri needs the cluster's majority. A declaration
@@ -12,14 +13,17 @@ const IDLE_MS = 10_000;
  * and the binding's two names need only the permissions that a source has anyway.
  */
 export class IdleProbe {
-  #due = 0;
+  #idleSince = 0;
+  /** Doubles while no message arrives, because each check writes to every node's disk. */
+  #intervalMs = MIN_IDLE_MS;
   /** A channel error is a response too, but the broker logs each one. */
   #refused = false;
 
   constructor(private readonly connection: Connection, private readonly queue: string, private readonly log: Throttle) {}
 
   postpone(): void {
-    this.#due = performance.now() + IDLE_MS;
+    this.#idleSince = performance.now();
+    this.#intervalMs = MIN_IDLE_MS;
   }
 
   async watch(subscription: Ending): Promise<void> {
@@ -29,11 +33,13 @@ export class IdleProbe {
     });
     this.postpone();
     while (!subscription.error && !this.#refused) {
-      if (performance.now() >= this.#due) {
+      if (performance.now() >= this.#idleSince + this.#intervalMs) {
+        this.#intervalMs = Math.min(2 * this.#intervalMs, MAX_IDLE_MS);
         await this.checkNode().catch(subscription.end);
-        this.postpone();
+        this.#idleSince = performance.now();
       }
-      await sleepUntil(this.#due, ended.signal);
+      // A delivery can bring the next check forward, so no sleep exceeds the shortest interval.
+      await sleepUntil(Math.min(this.#idleSince + this.#intervalMs, performance.now() + MIN_IDLE_MS), ended.signal);
     }
   }
 

@@ -145,7 +145,8 @@ func TestPackageUpgradeKeepsEditsWithoutAQuestion(t *testing.T) {
 	programs := released.Programs{Node: "/bin/true", Client: "/bin/true"}
 	next := makePackages(t, sourceWithChangedExamples(t), programs, "2.0.0")
 	for name, source := range map[string]string{
-		"0.6.0": releasedSource(t, released.V060), "0.7.0": releasedSource(t, released.V070), "current": repository,
+		"0.6.0": releasedSource(t, released.V060), "0.7.0": releasedSource(t, released.V070),
+		"0.8.0": releasedSource(t, released.V080), "current": repository,
 	} {
 		t.Run(name, func(t *testing.T) {
 			host, old := newDpkgRoot(t), makePackages(t, source, programs, "1.0.0")

@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -20,12 +21,14 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
+// interfaceFile is in testdata, and holds the union of all releases' public interfaces.
+const interfaceFile = "interface.txt"
+
 // File names in the directory of a recorded version.
 const (
-	interfaceFile = "interface.txt"
-	stateFile     = "state.json"
-	dataFile      = "data.zip"
-	backupFile    = "backup" // stored inside the dataFile archive
+	stateFile  = "state.json"
+	dataFile   = "data.zip"
+	backupFile = "backup" // stored inside the dataFile archive
 )
 
 // recordDir returns the directory that holds a version's recording, relative to this package.
@@ -97,8 +100,7 @@ func recordVersion(ctx context.Context, version, releasedDir string) (err error)
 	return cmd.Run()
 }
 
-// record runs the given programs, and saves their public interface and sample data in the given
-// output directory.
+// record runs the given programs, and saves their public interface and sample data; see save.
 func record(ctx context.Context, programs released.Programs, out string) (err error) {
 	dir, err := os.MkdirTemp("", "kvonce-record-")
 	if err != nil {
@@ -130,14 +132,30 @@ func record(ctx context.Context, programs released.Programs, out string) (err er
 	return save(out, dir, s, items)
 }
 
-// save writes a recording to the output directory: the data in dir, its state and the interface.
+// save writes the data in dir and its state to the output directory, and extends the interface.
 func save(out, dir string, s *recordedState, items []string) error {
 	text, err := json.MarshalIndent(s, "", "\t")
 	if err != nil {
 		return err
 	}
-	return errors.Join(pack(dir, filepath.Join(out, dataFile)), os.WriteFile(filepath.Join(out, stateFile), append(text, '\n'), 0o644),
-		os.WriteFile(filepath.Join(out, interfaceFile), []byte(strings.Join(items, "\n")+"\n"), 0o644))
+	return errors.Join(extendInterface(filepath.Join(filepath.Dir(out), interfaceFile), items),
+		os.WriteFile(filepath.Join(out, stateFile), append(text, '\n'), 0o644), pack(dir, filepath.Join(out, dataFile)))
+}
+
+func readInterface(path string) ([]string, error) {
+	text, err := os.ReadFile(path)
+	return strings.Split(strings.TrimSpace(string(text)), "\n"), err
+}
+
+// extendInterface adds a release's items to those of the earlier releases, and removes none.
+func extendInterface(path string, items []string) error {
+	union, err := readInterface(path)
+	if err != nil {
+		return err
+	}
+	union = append(union, items...)
+	slices.Sort(union)
+	return os.WriteFile(path, []byte(strings.Join(slices.Compact(union), "\n")+"\n"), 0o644)
 }
 
 // atCurrentLevel reports whether the node has reached the current feature level. A 0.2.0 node

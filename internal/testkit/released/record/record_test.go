@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -71,12 +70,18 @@ func TestPublicInterfacesOfEarlierReleasesStillExist(t *testing.T) {
 	now, err := n.publicInterface(within(t))
 	require.NoError(t, err)
 	now = append(now, hiddenFlags(t, n, now)...)
-	for _, version := range released.Versions {
-		text, err := os.ReadFile(filepath.Join(recordDir(version), interfaceFile))
-		require.NoError(t, err)
-		was := strings.Split(strings.TrimSpace(string(text)), "\n")
-		require.Empty(t, missing(was, now), "missing from the public interface of release %s", released.Numbers[version])
-	}
+	was, err := readInterface(filepath.Join("testdata", interfaceFile))
+	require.NoError(t, err)
+	require.Empty(t, missing(was, now), "an earlier release had these in its public interface")
+}
+
+func TestRecordingAReleaseKeepsTheInterfaceOfEarlierOnes(t *testing.T) {
+	path := filepath.Join(t.TempDir(), interfaceFile)
+	require.NoError(t, os.WriteFile(path, []byte("kvnode --kept\nkvnode --old\n"), 0o644))
+	require.NoError(t, extendInterface(path, []string{"kvnode --new", "kvnode --kept"}))
+	union, err := readInterface(path)
+	require.NoError(t, err)
+	require.Equal(t, []string{"kvnode --kept", "kvnode --new", "kvnode --old"}, union)
 }
 
 // missing returns the elements of the first list that are not in the second list.

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/kvonce/kvonce/internal/replica/raftguard"
 	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 )
 
@@ -32,6 +33,7 @@ type hclogBridge struct {
 
 // benignMessages lists substrings of messages that Raft logs as errors during normal operation.
 var benignMessages = []string{raft.ErrNothingNewToSnapshot.Error(), errAbandoned.Error(), errOvertaken.Error(),
+	raftguard.ErrDeposed.Error(),
 	"found temporary snapshot",                               // the snapshots were listed while one was being written
 	net.ErrClosed.Error(), raft.ErrTransportShutdown.Error()} // this node is stopping, or closed the connection
 

@@ -15,6 +15,10 @@
 //     responses from non-voters, as well as responses to RPCs that were sent before the read.
 //   - Transport, delayed snapshots: a follower reverts to an old state and crashes on the next
 //     write, because Raft never compares a snapshot's index with the applied index.
+//   - Transport, redundant snapshots: a removed member becomes a voter again. Raft keeps the entries
+//     that follow an installed snapshot, but forgets the membership changes among them.
+//   - Transport, deposed leader: a follower's log has a later term than the follower itself, because
+//     a former leader's replication reads its successor's entries and sends them under the old term.
 //   - Transport and Paced, large RPCs: a follower that is missing large entries or has a slow link
 //     never catches up, because Raft sends 64 entries per RPC with a fixed timeout, regardless of
 //     their size.
@@ -46,8 +50,8 @@
 //     world-readable, and a second process blocks forever on a locked data directory.
 //   - Config: without pre-vote, a returning node deposes the leader. Raft also shuts itself down on
 //     a removed node.
-//   - Snapshot order, in package replica: a follower's last index falls if its own snapshot
-//     completes after it has installed a newer one.
+//   - Snapshot order (#248), in package replica: a follower's last index falls if its own
+//     snapshot completes after it has installed a newer one.
 //   - The stream layer, in package transport: receiving a snapshot from a dead peer blocks forever,
 //     and so does Raft's Shutdown.
 //

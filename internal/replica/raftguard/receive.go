@@ -80,8 +80,17 @@ func (t *Transport) receive(rpc raft.RPC) {
 		if t.filter != nil {
 			rpc.Reader = t.filter(rpc.Reader)
 		}
+		defer t.awaitInstall(req)
 	}
 	t.deliver(rpc)
+}
+
+// awaitInstall returns once Raft has finished with the snapshot that it was just given. Until then,
+// trimApplied would use the old applied index, and Raft would append a delayed request's entries to
+// the log that the snapshot has emptied. Raft accepts one RPC at a time, and ignores one without a term.
+func (t *Transport) awaitInstall(req *raft.InstallSnapshotRequest) {
+	ignored := &raft.AppendEntriesRequest{RPCHeader: req.RPCHeader}
+	t.deliver(raft.RPC{Command: ignored, RespChan: make(chan raft.RPCResponse, 1)})
 }
 
 // releaseAfter returns a request to forward, because isStaleSnapshot relies on being the only sender.
@@ -124,8 +133,9 @@ func (t *Transport) trimApplied(req *raft.AppendEntriesRequest) *raft.AppendEntr
 	return &trimmed
 }
 
-// isStaleSnapshot reports whether this node has already applied everything in a snapshot. Raft
-// would install such a snapshot anyway and roll back the state.
+// isStaleSnapshot reports whether this node has already applied or stored everything in a snapshot.
+// Raft would install such a snapshot anyway. That would roll back the state, or undo the membership
+// changes among the log's later entries.
 //
 // Before deciding, isStaleSnapshot sends Raft a heartbeat with the snapshot's term. The response
 // shows whether Raft accepts the sender as leader, and arrives only after Raft has processed all
@@ -137,10 +147,17 @@ func (t *Transport) isStaleSnapshot(req *raft.InstallSnapshotRequest) bool {
 	select {
 	case a := <-response:
 		r, ok := a.Response.(*raft.AppendEntriesResponse)
-		return ok && r.Success && req.LastLogIndex <= t.lastApplied()
+		return ok && r.Success && (req.LastLogIndex <= t.lastApplied() || t.logCovers(req))
 	case <-t.closed:
 		return false
 	}
+}
+
+// logCovers reports whether the log has a snapshot's last entry, and therefore all earlier ones.
+func (t *Transport) logCovers(req *raft.InstallSnapshotRequest) bool {
+	var l raft.Log
+	return t.logs != nil && t.logs.GetLog(req.LastLogIndex, &l) == nil && l.Type != placeholder &&
+		l.Term == req.LastLogTerm
 }
 
 // discardSnapshot drains a snapshot and responds as if it had been installed, so that the leader

@@ -3,6 +3,7 @@ package raftguard
 import (
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 
@@ -54,6 +55,7 @@ func startFollower(t *testing.T, guarded bool, logs raft.LogStore, snapshots raf
 	guard, err := NewSnapshotGuard(logs, snapshots)
 	require.NoError(t, err)
 	tr := NewTransport(trs[1], "f")
+	tr.SetLog(guard.Logs())
 	n.logs, n.snapshots, n.transport = guard.Logs(), guard.Snapshots(), tr
 	r := n.start(t)
 	tr.SetApplied(r.AppliedIndex)
@@ -66,13 +68,17 @@ func (f *follower) install(t *testing.T) {
 }
 
 // sendSnapshot sends the test snapshot to the follower and returns its response.
-func (f *follower) sendSnapshot(t *testing.T) (resp raft.InstallSnapshotResponse) {
+func (f *follower) sendSnapshot(t *testing.T) raft.InstallSnapshotResponse {
 	t.Helper()
-	data := snapshotData()
+	return f.sendSnapshotFrom(t, strings.NewReader(snapshotData()))
+}
+
+func (f *follower) sendSnapshotFrom(t *testing.T, content io.Reader) (resp raft.InstallSnapshotResponse) {
+	t.Helper()
 	req := &raft.InstallSnapshotRequest{RPCHeader: header("l"), SnapshotVersion: 1, Term: snapTerm,
-		LastLogIndex: snapIndex, LastLogTerm: snapTerm, Size: int64(len(data)),
+		LastLogIndex: snapIndex, LastLogTerm: snapTerm, Size: int64(len(snapshotData())),
 		Configuration: raft.EncodeConfiguration(voters("l", "f")), ConfigurationIndex: 1}
-	require.NoError(t, f.leader.InstallSnapshot("f", "f", req, &resp, strings.NewReader(data)))
+	require.NoError(t, f.leader.InstallSnapshot("f", "f", req, &resp, content))
 	return resp
 }
 

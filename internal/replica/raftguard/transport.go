@@ -35,6 +35,7 @@ type Transport struct {
 	filter      func(io.Reader) io.Reader
 	onConfirmed func(id raft.ServerID, index uint64)
 	applied     atomic.Pointer[func() uint64]
+	term        atomic.Pointer[func() uint64]
 	hold        atomic.Pointer[Hold]
 	stored      func() uint64
 	logs        raft.LogStore
@@ -68,8 +69,12 @@ func (t *Transport) SetSnapshotFilter(filter func(io.Reader) io.Reader) { t.filt
 // type. SetStored must be called before Raft starts.
 func (t *Transport) SetStored(index func() uint64) { t.stored = index }
 
-// SetLog sets the log from which AppendEntries adds entries to the requests for a lagging follower.
-// SetLog must be called before Raft starts.
+// SetTerm sets the function that returns Raft's current term. SetTerm must be called right after
+// Raft starts.
+func (t *Transport) SetTerm(term func() uint64) { t.term.Store(&term) }
+
+// SetLog sets the log from which AppendEntries adds entries to the requests for a lagging follower,
+// and with which incoming snapshots are compared. SetLog must be called before Raft starts.
 func (t *Transport) SetLog(logs raft.LogStore) { t.logs = logs }
 
 // SetConfirmed sets a callback that is invoked whenever an RPC shows that a peer has stored all
@@ -78,8 +83,24 @@ func (t *Transport) SetConfirmed(callback func(id raft.ServerID, index uint64)) 
 	t.onConfirmed = callback
 }
 
-// InstallSnapshot sends a snapshot unless the function set by SetInstallGate returns an error.
+// ErrDeposed means that a request was not sent, because this node's term has advanced.
+var ErrDeposed = errors.New("this node is no longer the leader of the request's term")
+
+// deposed reports whether the given term has ended for this node. Raft's replication outlives its
+// term, and could send what a later leader wrote. The follower would store that without learning the
+// later term, which looks like corruption at its next start. Raft raises its term before it stores
+// anything of that term, so check after reading the request's content.
+func (t *Transport) deposed(term uint64) bool {
+	current := t.term.Load()
+	return current != nil && (*current)() > term
+}
+
+// InstallSnapshot sends a snapshot, unless its term has ended or the function set by SetInstallGate
+// returns an error.
 func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, content io.Reader) error {
+	if t.deposed(req.Term) {
+		return ErrDeposed
+	}
 	if t.mayInstall != nil {
 		if err := t.mayInstall(); err != nil {
 			return err
@@ -115,6 +136,9 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 		return errCompacted
 	}
 	t.extendEntries(req)
+	if t.deposed(req.Term) {
+		return ErrDeposed
+	}
 	limitEntries(req)
 	sent := time.Now()
 	clamped := clampCommitIndex(req, t.stored())

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -35,6 +36,8 @@ const segmentSize = 16 << 20
 type WAL struct {
 	*wal.WAL
 	end *endMark
+	// deleting serializes deletions, because each derives the end mark from the log's bounds.
+	deleting sync.Mutex
 }
 
 // CreateWAL creates an empty log in dir, which must not exist. A crash during the call may leave a
@@ -77,7 +80,7 @@ func OpenTrackedWAL(dir string, files *inventory.Files) (*WAL, error) {
 	if err != nil {
 		return nil, errors.Join(err, w.Close(), end.Close())
 	}
-	return &WAL{w, end}, nil
+	return &WAL{WAL: w, end: end}, nil
 }
 
 // classifyOpenError converts errors for missing or corrupt files into a *DamagedError. Errors that
@@ -134,8 +137,10 @@ func (w *WAL) GetLog(index uint64, l *raft.Log) (err error) {
 
 // DeleteRange implements raft.LogStore. The range must be a prefix or a suffix of the log.
 func (w *WAL) DeleteRange(low, high uint64) error {
+	w.deleting.Lock()
+	defer w.deleting.Unlock()
 	first, last, err := Bounds(w)
-	if err != nil {
+	if err != nil || low > last { // An installed snapshot may just have emptied the log.
 		return err
 	}
 	// Lower the end mark before deleting. In the opposite order, a crash between the two steps

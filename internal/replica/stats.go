@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"strconv"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -11,16 +12,16 @@ import (
 
 // Stats is a point-in-time copy of a replica's counters and gauges.
 type Stats struct {
-	Leader                                     bool
-	Term, CommitIndex, AppliedIndex            uint64
-	FirstLogIndex, LastLogIndex, SnapshotIndex uint64
-	Proposals, Entries, Refusals, Unknown      uint64
-	Reads, ReadRounds                          uint64
-	Queued                                     int
-	LastDiskWrite                              time.Duration
-	DigestAlarms, Restores                     uint64
-	DigestAlarm, ClockAlarm                    bool
-	ClockAhead                                 time.Duration
+	Leader                                bool
+	Term, CommitIndex, AppliedIndex       uint64
+	LastLogIndex, SnapshotIndex           uint64
+	Proposals, Entries, Refusals, Unknown uint64
+	Reads, ReadRounds                     uint64
+	Queued                                int
+	LastDiskWrite                         time.Duration
+	DigestAlarms, Restores                uint64
+	DigestAlarm, ClockAlarm               bool
+	ClockAhead                            time.Duration
 	// ClockMarkAhead is the result of [ClockMonitor.MarkAhead].
 	ClockMarkAhead time.Duration
 	// DigestsCompared is the result of LastDigestComparison.
@@ -49,6 +50,7 @@ type Stats struct {
 // Stats returns the replica's current statistics.
 func (r *Replica) Stats() Stats {
 	at, took, snapshot := r.machine.replay.newest()
+	recorded, _ := strconv.ParseUint(r.raft.Stats()["last_snapshot_index"], 10, 64) // always a number
 	return Stats{
 		Leader: r.raft.State() == raft.Leader,
 		Term:   r.raft.CurrentTerm(), CommitIndex: r.raft.CommitIndex(), AppliedIndex: r.View().Index(), LastLogIndex: r.raft.LastIndex(),
@@ -61,7 +63,7 @@ func (r *Replica) Stats() Stats {
 		SnapshotAt: at, SnapshotTook: took, Snapshot: snapshot, SnapshotFailures: r.snapshotter.failures.Load(),
 		Archive: r.machine.archiveStats(), Watches: r.Watches().Stats(), UnreachableMembers: r.unreachableMembers(),
 		Replay: r.machine.replay.cost(), LeaderChanges: r.leaderChanges.Load(), DigestsCompared: r.LastDigestComparison(),
-		MemberLags: r.memberLags(),
+		MemberLags: r.memberLags(), SnapshotIndex: recorded,
 	}
 }
 

@@ -30,6 +30,7 @@ type conn struct {
 
 	mu             *sync.Mutex // the network's
 	incoming       []segment
+	retransmitAt   time.Time // no incoming segment arrives earlier
 	deadline       time.Time
 	closed, broken bool
 }
@@ -81,10 +82,10 @@ func (c *conn) take(b []byte) (n int, retry time.Time, err error) {
 		return 0, c.deadline, nil
 	case c.broken:
 		return 0, retry, syscall.ECONNRESET
-	case len(c.incoming) == 0 || c.expiredAt(c.incoming[0].due):
+	case len(c.incoming) == 0 || c.expiredAt(c.nextArrival()):
 		return 0, c.deadline, nil
-	case c.incoming[0].due.After(now):
-		return 0, c.incoming[0].due, nil
+	case c.nextArrival().After(now):
+		return 0, c.nextArrival(), nil
 	case c.incoming[0].data == nil:
 		return 0, retry, io.EOF
 	}
@@ -94,6 +95,13 @@ func (c *conn) take(b []byte) (n int, retry time.Time, err error) {
 		c.incoming = c.incoming[1:]
 	}
 	return n, retry, nil
+}
+
+func (c *conn) nextArrival() time.Time {
+	if due := c.incoming[0].due; due.After(c.retransmitAt) {
+		return due
+	}
+	return c.retransmitAt
 }
 
 func (c *conn) expiredAt(t time.Time) bool { return !c.deadline.IsZero() && !t.Before(c.deadline) }

@@ -3,7 +3,6 @@ package sim
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -120,35 +119,6 @@ func (r *round) fillLeader() {
 	m.full.Store(true)
 	r.await("the leader with a full disk to resign", func() bool { return r.leader() != m })
 	time.Sleep(time.Second)
-}
-
-// replaceMember replaces a running or a dead node.
-func (r *round) replaceMember() {
-	old, added := oneOf(r.random, r.members()...), r.newMember()
-	dead := oneOf(r.random, true, false)
-	if dead {
-		r.kill(old)
-	}
-	r.start(added)
-	r.administer(func(ctx context.Context) error { return r.admin.AddMember(ctx, added.id, added.config.ListenRaft) })
-	r.administer(func(ctx context.Context) error { return r.admin.PromoteMember(ctx, added.id) })
-	old.removed.Store(true)
-	r.slots[slices.Index(r.members(), old)].Store(added)
-	r.administer(func(ctx context.Context) error { return r.admin.RemoveMember(ctx, old.id) })
-	if !dead {
-		r.await("the removed node to exit", func() bool { return len(old.process.Load().ended) > 0 })
-	}
-	time.Sleep(2 * time.Second)
-}
-
-// administer repeats a membership change until it succeeds, as an operator would.
-func (r *round) administer(change func(context.Context) error) {
-	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
-	defer cancel()
-	for err := change(ctx); err != nil; err = change(ctx) {
-		workload.Sleep(ctx, 200*time.Millisecond)
-		require.NoError(r.t, ctx.Err(), "the membership change failed: %v", err)
-	}
 }
 
 func (r *round) restartInTurn() {

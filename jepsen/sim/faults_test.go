@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"math/rand/v2"
 	"time"
 
 	"github.com/kvonce/kvonce/jepsen/history"
@@ -25,6 +26,8 @@ var faults = []fault{
 	{"crash-all", (*round).killAll},
 	{"terminate", (*round).terminate},
 	{"isolate", (*round).isolate},
+	{"isolate-follower", (*round).isolateFollower},
+	{"split", (*round).split},
 	{"mute", func(r *round, m *member) { r.cut(m.id, r.anotherThan(m).id) }},
 	{"deaf", (*round).deafen},
 	{"cut-clients", func(r *round, _ *member) { r.holdResponses(); r.resetClients() }},
@@ -47,8 +50,13 @@ func (r *round) inject(f fault) {
 	f.begin(r, target)
 	time.Sleep(upTo(r.random, longestFault))
 	r.startStopped()
-	if r.random.IntN(4) > 0 { // Otherwise the next fault adds to this one.
-		r.repair()
+	switch r.random.IntN(6) {
+	case 0: // The next fault adds to this one.
+	case 1:
+		r.healLate(func() bool { return rand.N(2) == 0 })
+	default:
+		r.healLate(func() bool { return true })
+		r.repairNodes()
 		r.recorder.Event(history.Event{Type: history.FaultHealed, Fault: f.name})
 	}
 }
@@ -56,6 +64,10 @@ func (r *round) inject(f fault) {
 // repair ends all faults.
 func (r *round) repair() {
 	r.heal()
+	r.repairNodes()
+}
+
+func (r *round) repairNodes() {
 	for _, m := range r.members() {
 		m.full.Store(false)
 		m.applyDelay.Store(nil)
@@ -85,6 +97,25 @@ func (r *round) killAll(*member) {
 		r.kill(m)
 	}
 	r.heal()
+}
+
+// isolateFollower lasts until the leader's append has timed out, so that a snapshot can overtake it.
+func (r *round) isolateFollower(m *member) {
+	r.isolate(r.anotherThan(m))
+	time.Sleep(3 * time.Second)
+}
+
+// split separates the largest minority that includes m from the other nodes.
+func (r *round) split(m *member) {
+	others := r.others(m)
+	r.random.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
+	companions := len(r.slots)/2 - 1
+	for _, a := range append(others[:companions:companions], m) {
+		for _, b := range others[companions:] {
+			r.cut(a.id, b.id)
+			r.cut(b.id, a.id)
+		}
+	}
 }
 
 func (r *round) deafen(m *member) {

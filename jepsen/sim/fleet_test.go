@@ -82,7 +82,7 @@ func (f *fleet) startClients() (finish func()) {
 		return f.openWriter(ctx, append(options, withDialer(f.dialAndCount))...)
 	}
 	pool := &workload.Pool{Recorder: f.recorder, Seed: f.seed, Workers: fleetGroupSize, Rate: fleetGroupSize / 2,
-		WriteTimeout: 2 * time.Second, Open: open, Nodes: founders}
+		WriteTimeout: 2 * time.Second, Open: open, Nodes: len(f.slots)}
 	groups := slices.Repeat([]workload.Workload{workload.Counters()}, fleetGroups)
 	traffic, stop := context.WithCancel(f.t.Context())
 	var running sync.WaitGroup

@@ -48,17 +48,19 @@ func peer(number int) node.Peer {
 	return node.Peer{ID: fmt.Sprint("n", number), RaftAddress: loopback(raftPorts + number)}
 }
 
-// newMember configures the next node. The first three found the cluster, and later ones join it.
+// newMember configures the next node. The first ones found the cluster, and later ones join it.
 func (w *world) newMember() *member {
 	w.created++
 	p := peer(w.created)
 	m := &member{id: p.ID, address: loopback(clientPorts + w.created)}
 	m.config = node.Config{ID: m.id, DataDir: filepath.Join(w.dir, m.id), ClusterName: "sim", Version: "test",
 		ListenClient: m.address, ListenRaft: p.RaftAddress, ListenHTTP: loopback(httpPorts + w.created),
-		Settings: fsm.DefaultSettings(), Tuning: replica.DefaultTuning(), Join: w.created > founders,
-		DiskSpace: m.diskSpace, BeforeApply: m.beforeApply}
+		Settings: fsm.DefaultSettings(), Tuning: replica.DefaultTuning(), Join: w.created > len(w.slots),
+		DiskSpace: m.diskSpace, BeforeApply: m.beforeApply, WrapStores: disk{w, m}.wrap}
 	if !m.config.Join {
-		m.config.InitialCluster = []node.Peer{peer(1), peer(2), peer(3)}
+		for i := range w.slots {
+			m.config.InitialCluster = append(m.config.InitialCluster, peer(i+1))
+		}
 	}
 	m.config.Settings[fsm.ClientTTLMin] = 1000
 	for _, configure := range w.configure {
@@ -115,6 +117,14 @@ func (m *member) status() *kvoncev1.StatusResponse {
 	return nil
 }
 
+// stats returns zeros while the node is down.
+func (m *member) stats() (s service.Stats) {
+	if p := m.process.Load(); p != nil {
+		s = p.node.Service().Stats()
+	}
+	return s
+}
+
 func (m *member) ready() bool {
 	p := m.process.Load()
 	return p != nil && service.Ready(p.node.Service().Checks())
@@ -137,7 +147,7 @@ func (w *world) start(m *member) {
 	go func() {
 		err := p.node.Run(ctx)
 		if ctx.Err() == nil && !m.removed.Load() {
-			w.t.Errorf("%s exited: %v", m.id, err)
+			w.violation("%s exited: %v", m.id, err)
 		}
 		p.host.kill()
 		p.ended <- err

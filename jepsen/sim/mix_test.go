@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/kvonce/kvonce/internal/server/datadir"
 	"github.com/kvonce/kvonce/internal/server/node"
 )
 
@@ -29,6 +30,12 @@ type mix struct {
 	shortTTL bool
 	// compacts makes the nodes take snapshots and archive messages often.
 	compacts bool
+	// trailing is the number of entries that such a node keeps before its snapshot.
+	trailing uint64
+	// replaces changes the membership during the faults.
+	replaces bool
+	logStore string
+	voters   int
 }
 
 func drawMix(seed uint64) mix {
@@ -38,12 +45,16 @@ func drawMix(seed uint64) mix {
 		locks: coin(), batches: coin(), watches: coin(), shortTTL: coin(), compacts: coin()}
 	m.compacts = m.compacts || coin() // Most seeds should restore a snapshot.
 	m.copies = !m.roles               // A copier sends no token.
+	m.trailing, m.replaces = oneOf[uint64](random, 0, 0, 16, 32), coin()
+	m.logStore = oneOf(random, datadir.LogInWAL, datadir.LogInWAL, datadir.LogInBolt)
+	m.voters = oneOf(random, 3, 3, 3, 3, 5)
 	return m
 }
 
 func (m mix) tune(c *node.Config) {
+	c.LogStore = m.logStore
 	if m.compacts {
-		c.Tuning.SnapshotEntries, c.Tuning.TrailingEntries, c.Tuning.ArchiveRecords = 256, 32, 100
+		c.Tuning.SnapshotEntries, c.Tuning.TrailingEntries, c.Tuning.ArchiveRecords = 256, m.trailing, 100
 	}
 }
 

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"sync"
@@ -14,6 +15,8 @@ const (
 	usualLatency = time.Millisecond
 	// synInterval is how often a dial over a cut link tries again.
 	synInterval = time.Second
+	// longestBackoff limits how long after a cut a connection retransmits.
+	longestBackoff = 5 * time.Second
 )
 
 // network is TCP in memory, between named hosts. A node's host is named after its id.
@@ -93,12 +96,34 @@ func (n *network) timeToAccept(c *conn) time.Duration {
 	return n.acceptTime
 }
 
-// heal undoes cut, limit and delay.
+// heal undoes cut, limit and delay, and delivers what healLate has held back.
 func (n *network) heal() {
 	n.change(func() {
 		n.latency = usualLatency
 		for _, l := range n.links {
 			l.cut, l.bytesPerSecond = false, 0
+		}
+		for c := range n.conns {
+			c.retransmitAt = time.Time{}
+		}
+	})
+}
+
+// healLate is like heal, but only for the links for which heals returns true. New connections then
+// work at once. Half of those with bytes in flight stay silent for longer, as TCP's backoff does.
+func (n *network) healLate(heals func() bool) {
+	n.change(func() {
+		n.latency = usualLatency
+		wasCut := map[*link]bool{}
+		for _, l := range n.links {
+			if heals() {
+				wasCut[l], l.cut, l.bytesPerSecond = l.cut, false, 0
+			}
+		}
+		for c := range n.conns {
+			if wasCut[c.peer.out] && len(c.incoming) > 0 && rand.N(2) == 0 {
+				c.retransmitAt = time.Now().Add(rand.N(longestBackoff))
+			}
 		}
 	})
 }

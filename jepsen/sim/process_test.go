@@ -41,8 +41,14 @@ const (
 // simulate returns the directory of the results, which lasts until that test ends.
 func simulate(t *testing.T, test func(*world), configure ...func(*node.Config)) string {
 	t.Helper()
+	return simulateVoters(t, usualVoters, test, configure...)
+}
+
+// simulateVoters is like simulate, for a cluster of any size.
+func simulateVoters(t *testing.T, voters int, test func(*world), configure ...func(*node.Config)) string {
+	t.Helper()
 	if dir := os.Getenv(childVariable); dir != "" {
-		runAndExit(t, dir, func(t *testing.T) { test(newWorld(t, dir, configure)) })
+		runAndExit(t, dir, func(t *testing.T) { test(newWorld(t, dir, voters, configure)) })
 	}
 	dir, err := os.MkdirTemp(tmpfs(), "kvonce-sim-")
 	require.NoError(t, err)

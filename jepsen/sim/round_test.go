@@ -1,10 +1,12 @@
 package sim
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -18,6 +20,8 @@ import (
 
 const (
 	faultsPerRound = 5
+	// snapshotPause limits the pause between a node's snapshots during the faults.
+	snapshotPause = time.Second
 	// recoveryLimit is how soon every kind of operation must work again after the faults.
 	recoveryLimit = 15 * time.Second
 )
@@ -42,6 +46,7 @@ func (r *round) run() {
 	r.t.Logf("%+v", r.mix)
 	defer r.judge() // A round that ends early has a history too.
 	go r.observe()
+	go r.watchSnapshotIndexes()
 	r.setUpAccess()
 	finish := r.startTraffic()
 	time.Sleep(500 * time.Millisecond)
@@ -57,25 +62,46 @@ func (r *round) run() {
 	r.checkRoles()
 	finish()
 	r.await("all nodes to reach one index", r.recordDigests)
+	r.checkMembership()
 }
 
 // injectFaults returns once the cluster and its clients have recovered from them.
 func (r *round) injectFaults() {
+	injecting, stop := context.WithCancel(r.t.Context())
+	r.slowDisks(injecting)
+	if r.compacts {
+		r.snapshotOften(injecting)
+	}
+	var replacement sync.WaitGroup
+	if r.replaces {
+		replacement.Go(r.prepareReplacement())
+	}
 	for range faultsPerRound {
 		time.Sleep(200*time.Millisecond + upTo(r.random, time.Second))
 		r.inject(oneOf(r.random, faults...))
 	}
+	stop()
 	r.repair()
 	r.basis.Windows = append(r.basis.Windows,
 		check.Window{Name: "repaired", From: r.recorder.Now(), Recovery: recoveryLimit})
+	replacement.Wait()
 	r.awaitReady()
 	r.await("all nodes to reach one index", r.recordDigests)
+	r.checkMembership()
 	time.Sleep(3 * time.Second)
 }
 
-// violation records a failure that the recorded operations do not show.
-func (r *round) violation(format string, args ...any) {
-	r.basis.ProcessFailures = append(r.basis.ProcessFailures, fmt.Sprintf(format, args...))
+// snapshotOften makes each node take snapshots until ctx is done, as an operator could.
+func (r *round) snapshotOften(ctx context.Context) {
+	for i := range r.slots {
+		go func() {
+			for ; ctx.Err() == nil; workload.Sleep(ctx, rand.N(snapshotPause)) {
+				if p := r.slots[i].Load().process.Load(); p != nil {
+					_, _ = p.node.Service().Admin(r.clientLog).Snapshot(ctx, nil) // A fault may prevent it.
+				}
+			}
+		}()
+	}
 }
 
 // observe records the leaders, and the snapshots that nodes restore.
@@ -109,6 +135,7 @@ func (r *round) recordDigests() bool {
 // judge runs the checkers. An undecided verdict fails the test too.
 func (r *round) judge() {
 	ops, events := r.recorder.History()
+	r.basis.ProcessFailures = r.violationsSoFar()
 	verdicts := check.All(ops, events, r.basis)
 	for _, v := range verdicts {
 		if len(v.Violations) > 0 {

@@ -66,7 +66,7 @@ func selectedSeeds(t *testing.T) (first, last uint64) {
 
 func testSeed(t *testing.T, seed uint64, total *activity) {
 	m := drawMix(seed)
-	results := simulate(t, func(w *world) { newRound(w, m).run() }, m.tune)
+	results := simulateVoters(t, m.voters, func(w *world) { newRound(w, m).run() }, m.tune)
 	if t.Failed() {
 		t.Fatalf("seed %d failed. Its runs differ, so repeat it:\n%s", seed, rerunCommand(seed))
 	}

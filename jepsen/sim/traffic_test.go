@@ -66,19 +66,20 @@ func (r *round) startPool(traffic context.Context) finisher {
 	slot := 0
 	open := func(ctx context.Context, pinned int, options ...client.Option) (*client.Client, error) {
 		if pinned >= 0 { // With so few workers, the pool would pin them all to the first node.
-			slot = (slot + 1) % founders
+			slot = (slot + 1) % len(r.slots)
 			options = append(options, client.WithPinnedEndpoints(balancer), withDialer(r.dialSlot(slot)))
 		}
 		return r.openWriter(ctx, options...)
 	}
-	pool := &workload.Pool{Recorder: r.recorder, Seed: r.seed, Workers: 3, Rate: 12, Open: open, Nodes: founders}
+	pool := &workload.Pool{Recorder: r.recorder, Seed: r.seed, Workers: 3, Rate: 12, Open: open,
+		Nodes: len(r.slots)}
 	running.Go(func() { assert.NoError(r.t, pool.Run(traffic, workloads...)) })
 	return func(ctx context.Context) error { running.Wait(); return pool.Final(ctx) }
 }
 
 func (r *round) newCopier() *workload.Copier {
 	nodes := map[string]*grpc.ClientConn{}
-	for slot := range founders {
+	for slot := range r.slots {
 		conn, err := grpc.NewClient("passthrough:///"+balancer, grpc.WithContextDialer(r.dialSlot(slot)),
 			grpc.WithTransportCredentials(insecure.NewCredentials()))
 		require.NoError(r.t, err)

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -18,7 +19,7 @@ import (
 )
 
 const (
-	founders = 3
+	usualVoters = 3
 	// clientHost is the name of the host on which the clients run.
 	clientHost = "clients"
 	// balancer is an address that passes each connection to the next member.
@@ -36,14 +37,20 @@ type world struct {
 	configure []func(*node.Config)
 	created   int // the number of members so far
 	// slots holds the members. A replacement takes the slot of the member that it replaces.
-	slots     [founders]atomic.Pointer[member]
+	slots     []atomic.Pointer[member]
 	clients   *host
 	clientLog *slog.Logger
 	balanced  atomic.Uint64 // counts the balancer's connections
+
+	slowDisksWhile atomic.Pointer[context.Context]
+
+	violationsMu sync.Mutex
+	violations   []string
 }
 
-func newWorld(t *testing.T, dir string, configure []func(*node.Config)) *world {
-	w := &world{network: newNetwork(), t: t, dir: dir, configure: configure}
+func newWorld(t *testing.T, dir string, voters int, configure []func(*node.Config)) *world {
+	w := &world{network: newNetwork(), t: t, dir: dir, configure: configure,
+		slots: make([]atomic.Pointer[member], voters)}
 	w.clients, w.clientLog = w.newHost(clientHost), w.logger(clientHost, func() bool { return true })
 	for i := range w.slots {
 		m := w.newMember()
@@ -133,7 +140,7 @@ func addresses(members ...*member) (all []string) {
 // dial connects a client to a node or to the balancer.
 func (w *world) dial(ctx context.Context, address string) (net.Conn, error) {
 	if address == balancer {
-		address = w.slots[w.balanced.Add(1)%founders].Load().address
+		address = w.slots[w.balanced.Add(1)%uint64(len(w.slots))].Load().address
 	}
 	return w.clients.Dial(ctx, address)
 }

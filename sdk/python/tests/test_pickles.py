@@ -4,6 +4,7 @@ To record a release's pickles, run this file with that release's sdk/python/src 
 """
 
 import asyncio
+import copy
 import pickle
 import sqlite3
 import sys
@@ -107,6 +108,22 @@ def assert_current(loaded: Any, new: Any) -> None:
 @pytest.mark.parametrize("name", ["inboxes", "outboxes", "consumer", "async_consumer", "rabbit_source", "kafka_source"])
 def test_a_pickled_object_has_its_settings_and_the_current_statements(released: Any, name: str) -> None:
     assert_current(released[name], objects()[name])
+
+
+class TenantInbox(kvonce.SqlInbox):
+    __slots__ = ("tenant",)
+
+
+class TenantOutbox(kvonce.SqlOutbox):
+    __slots__ = ("tenant",)
+
+
+@pytest.mark.parametrize("subclass", [TenantInbox, TenantOutbox])
+def test_a_subclass_with_slots_can_be_copied(subclass: Any) -> None:
+    tables = subclass("sqlite", "name")
+    tables.tenant = "first"
+    for copied in copy.copy(tables), copy.deepcopy(tables), pickle.loads(pickle.dumps(tables)):
+        assert (copied.tenant, copied.schema()) == ("first", tables.schema())
 
 
 def test_pickled_classes_and_functions_are_the_current_ones(released: Any) -> None:

@@ -58,9 +58,12 @@ class SqlTables(ABC):
         self._warned_calls: set[str] = set()
         start_watcher()
 
-    def __setstate__(self, state: dict[str, Any]) -> None:
+    def __setstate__(self, state: dict[str, Any] | tuple[dict[str, Any], dict[str, Any]]) -> None:
         """A pickle has the statements of the release that wrote it, which may not fit this code."""
-        vars(self).update(state)
+        attributes, slots = state if isinstance(state, tuple) else (state, {})  # A subclass may have slots.
+        vars(self).update(attributes)
+        for name, value in slots.items():
+            object.__setattr__(self, name, value)
         self._sql.update(self._build_statements())  # A consumer or a relay shares this dictionary.
         start_watcher()
 

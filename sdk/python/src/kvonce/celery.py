@@ -34,7 +34,6 @@ _MAX_PAUSE = 60.0
 _MIN_DELAY = 1.0  # With quorum queues, Kombu cannot publish a shorter countdown.
 _CHECKS_RESULT = "kvonce_checks_result"
 _FIXED_OPTIONS = {
-    "bind": True,
     "acks_late": True,
     "reject_on_worker_lost": True,
     "acks_on_failure_or_timeout": False,  # A hard time limit would drop the task.
@@ -44,6 +43,8 @@ _FIXED_OPTIONS = {
     "max_retries": None,
     "autoretry_for": (),
 }
+# Existing programs pass these, so another value causes a warning instead of an error.
+_TOLERATED_OPTIONS = ("acks_on_failure", "acks_on_timeout", "retry_on_worker_lost")
 
 
 class DeadTaskError(Exception):
@@ -71,8 +72,10 @@ def consumer_task(
         raise invalid("pass a consumer with a blocking handler")
     if not name or not dead_letter_queue:
         raise invalid("pass a name and a dead_letter_queue")
-    for option, fixed in _FIXED_OPTIONS.items():
-        if options.pop(option, None) not in (None, fixed):
+    for option, fixed in {"bind": True, **_FIXED_OPTIONS}.items():
+        if options.get(option) is None:
+            options[option] = fixed
+        elif options[option] != fixed and option not in _TOLERATED_OPTIONS:
             raise invalid(f"remove {option}, because the consumer decides when a task is retried or acknowledged")
     runner = _Runner(app, consumer, argument, dead_letter_queue, dead_letter_queue_arguments)
     signature = Signature([Parameter(each, Parameter.POSITIONAL_OR_KEYWORD) for each in ("self", argument)])
@@ -83,7 +86,7 @@ def consumer_task(
     run.__signature__ = signature  # type: ignore[attr-defined]  # Celery checks each call against it.
     request = _request_class(options.pop("Request", None) or (options.get("base") or app.Task).Request)
     backend = _BackendAttribute(options.pop("backend", None))
-    options |= {**_FIXED_OPTIONS, "annotate": classmethod(_annotate)}
+    options |= {"on_bound": classmethod(_on_bound), "_kvonce_on_bound": options.get("on_bound")}
     return app.task(run, name=name, Request=request, backend=backend, _kvonce=runner, **options)
 
 
@@ -94,12 +97,19 @@ def replay(task: Any, *, readmit: bool = False, unlabeled: bool = False) -> Repl
     return runner.consumer._block(Replay(runner.consumer, readmit, unlabeled).run, runner)
 
 
-def _annotate(cls: Any) -> None:
-    """The app's `task_annotations` would override the fixed options."""
-    base: Any = super(cls, cls)
-    base.annotate()
-    for option in _FIXED_OPTIONS.keys() - {"bind"}:  # On the class, that is a method.
-        setattr(cls, option, _FIXED_OPTIONS[option])
+def _on_bound(cls: Any, app: Any) -> None:
+    """Celery calls this last, so neither annotations nor a base class can change the fixed options."""
+    (cls._kvonce_on_bound or _inherited(cls, cls).on_bound)(app)
+    for option, fixed in _FIXED_OPTIONS.items():
+        if (value := getattr(cls, option)) != fixed:
+            text = "the task %r ignores %s=%r, because its consumer decides when it is retried or acknowledged"
+            _log.warning(text, cls.name, option, value)
+            setattr(cls, option, fixed)
+
+
+def _inherited(cls: type, task: Any) -> Any:
+    """Return `super()` for the class that `consumer_task` created, of which `cls` may be a subclass."""
+    return super(next(each for each in reversed(cls.__mro__) if "_kvonce" in vars(each)), task)
 
 
 def _request_class(base: type | str) -> type:
@@ -146,10 +156,10 @@ class _BackendAttribute:
             return self
 
         def resolve() -> Any:  # Creating a backend can connect to its database, and fail too.
-            base: Any = super(owner, task)
-            return self._own or base.backend
+            return self._own or _inherited(owner, task).backend
 
-        return resolve() if task.request.called_directly else _TolerantBackend(resolve)
+        is_bound = task.request_stack is not None  # A base class's `__init__` runs before that.
+        return _TolerantBackend(resolve) if is_bound and not task.request.called_directly else resolve()
 
 
 class _TolerantBackend(Proxy):  # type: ignore[misc]
@@ -226,7 +236,10 @@ class _Runner:
 
     def _publish_retry(self, task: Any, delay: float) -> None:
         def retry(connection: Any) -> Any:
-            return task.retry(countdown=max(delay, _MIN_DELAY), connection=connection, retry=False, throw=False)
+            try:  # With throw=False, an override that returns nothing would look like a failure.
+                return task.retry(countdown=max(delay, _MIN_DELAY), connection=connection, retry=False)
+            except Retry as published:
+                return published
 
         if task.request.is_eager or task.request.called_directly:
             raise retry(None)

@@ -260,9 +260,26 @@ def test_only_a_redelivered_task_that_has_succeeded_is_skipped(monkeypatch, stat
     ],
 )
 def test_no_setting_of_the_app_acknowledges_or_copies_an_unfinished_task(monkeypatch, setting, error, requeued):
+    assert_kept(monkeypatch, {setting: True}, {}, error, requeued)
+
+
+@pytest.mark.parametrize(
+    ("option", "error", "requeued"),
+    [
+        ("acks_on_timeout", celery.exceptions.TimeLimitExceeded, True),
+        ("acks_on_failure", OSError, False),
+        ("retry_on_worker_lost", celery.exceptions.WorkerLostError, True),
+    ],
+)
+def test_an_option_of_newer_versions_is_ignored_with_a_warning(monkeypatch, caplog, option, error, requeued):
+    assert_kept(monkeypatch, {}, {option: True}, error, requeued)
+    assert caplog.text.count(f"ignores {option}=True") == 1
+
+
+def assert_kept(monkeypatch, settings, options, error, requeued):
     monkeypatch.setattr(kombu.Producer, "publish", publish := Mock())
     ack, reject = Mock(), Mock()
-    task = new_task({setting: True}, {"ignore_result": True})  # Celery 5.6 cannot store a SystemExit.
+    task = new_task(settings, options | {"ignore_result": True})  # Celery 5.6 cannot store a SystemExit.
     request = new_request(task, {"id": "unfinished"}, on_ack=ack, on_reject=reject)
     try:
         raise error(1)
@@ -280,9 +297,51 @@ def test_annotations_change_only_the_other_options():
     assert (task.acks_late, task.rate_limit) == (True, "5/s")
 
 
-def test_an_option_may_repeat_a_fixed_value():
+def test_an_option_may_repeat_a_fixed_value(caplog):
     task = new_task({}, {"acks_late": True, "acks_on_timeout": False, "acks_on_failure": None})
     assert trace(task, {"id": celery.uuid()}) == "SUCCESS"
+    assert "ignores" not in caplog.text
+
+
+def customize(cls, *_):
+    cls.max_retries, cls.rate_limit = 1, "5/s"
+
+
+@pytest.mark.parametrize("hook", ["annotate", "on_bound"])
+@pytest.mark.parametrize("where", ["task", "base"])
+def test_a_hook_changes_only_the_other_options(caplog, where, hook):
+    hooks = {hook: classmethod(customize)}
+    task = new_task({}, hooks if where == "task" else {"base": type("Base", (celery.Task,), hooks)})
+    assert (task.max_retries, task.rate_limit) == (None, "5/s")
+    assert caplog.text.count("ignores max_retries=1") == 1
+
+
+def test_a_base_class_can_read_its_backend_before_it_is_bound():
+    class Base(celery.Task):
+        def __init__(self):
+            self.store = self.backend
+
+    task = new_task({}, {"base": Base})
+    assert task.store is task.app.backend
+    assert trace(task, {"id": celery.uuid()}) == "SUCCESS"
+
+
+def test_the_class_of_a_task_can_be_a_base_class():
+    task = new_task({}, {})
+    derived = task.app.task(customize, name="derived", base=task.__class__, shared=False)
+    derived.annotate()
+    assert derived.backend is task.app.backend
+
+
+class Logged(celery.Task):
+    def retry(self, *args, **kwargs):
+        super().retry(*args, **kwargs)  # Celery raises Retry, so the override needs no return.
+
+
+def test_an_override_of_retry_does_not_double_the_task(monkeypatch):
+    monkeypatch.setattr("kvonce.celery.sleep", Mock())
+    state = trace(new_task({}, {"base": Logged}), {"id": celery.uuid(), "fault": "retries"})
+    assert (state, len(take(REJECTED))) == ("RETRY", 1)
 
 
 def test_the_backoff_includes_the_retries_of_other_processes(monkeypatch):

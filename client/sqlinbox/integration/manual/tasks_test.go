@@ -3,11 +3,14 @@
 package manual
 
 import (
+	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 )
 
@@ -30,6 +33,7 @@ func testTaskModules(t *testing.T, s *servers) {
 			}
 		})
 	}
+	run("celery-existing", python, func(a *application) { keepExistingQueue(a, s) })
 	run("bullmq-cases", node, func(a *application) {
 		bullWorker(a, s)
 		require.Regexp(a.t, `# pass [1-9]`, a.run("node", "--test-reporter=tap", "bullmq_cases.mjs"))
@@ -50,19 +54,51 @@ func testCeleryOutages(t *testing.T, s *servers) {
 		a := newApplication(t, "celery-quorum", python, "sql", s)
 		outlastOutage(a, s, a.printed(taskQueuesGuide, "celery-quorum"))
 	})
+	t.Run("celery-routed", func(t *testing.T) {
+		a := newApplication(t, "celery-routed", python, "sql", s)
+		outlastOutage(a, s, routedSettings(a, "routed"), "--queues=routed")
+		_, err := rabbitChannel(a, s).QueueDeclare("routed", true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
+		require.NoError(t, err, "the queue must be a quorum queue")
+	})
 	t.Run("celery-results", func(t *testing.T) {
 		outlastOutage(newApplication(t, "celery-results", python, "sql", s), s, resultsInDatabase)
 	})
 }
 
-// outlastOutage checks that a worker with these settings retries its tasks, and rejects none.
-func outlastOutage(a *application, s *servers, settings string) {
+// routedSettings returns the manual's settings for a cluster, with a route to the queue.
+func routedSettings(a *application, queue string) string {
+	route := fmt.Sprintf("\napp.conf.task_routes = {'tasks.debit': {'queue': %q}}", queue)
+	return a.printed(taskQueuesGuide, "celery-quorum") + route
+}
+
+// configuredWorker appends settings to the manual's sample.
+func configuredWorker(a *application, s *servers, settings string) queue {
 	q := celeryWorker(a, s)
 	sample, err := os.ReadFile(a.path("tasks.py"))
 	require.NoError(a.t, err)
 	const patience = "app.conf.update(broker_connection_timeout=120, worker_proc_alive_timeout=120)"
 	a.write("tasks.py", strings.Join([]string{string(sample), settings, patience}, "\n"))
-	a.keepRunning(append(q.worker, "--concurrency=1", "--loglevel=info")...)
+	return q
+}
+
+// keepExistingQueue checks that the settings for a cluster fail on a classic queue, which keeps its
+// task.
+func keepExistingQueue(a *application, s *servers) {
+	const name, rejection = "existing", "inequivalent arg 'x-queue-type'"
+	q := configuredWorker(a, s, routedSettings(a, name))
+	channel := rabbitChannel(a, s)
+	size := rabbitQueue(a, channel, name)
+	require.NoError(a.t, channel.Publish("", name, false, false, amqp.Publishing{}))
+	for _, command := range [][]string{a.script("enqueue", "{}"), append(q.worker, "--queues="+name)} {
+		require.Contains(a.t, a.run(append([]string{"sh", "-c", `! "$@"`, "sh"}, command...)...), rejection)
+	}
+	require.Equal(a.t, 1, size())
+}
+
+// outlastOutage checks that a worker with these settings retries its tasks, and rejects none.
+func outlastOutage(a *application, s *servers, settings string, flags ...string) {
+	q := configuredWorker(a, s, settings)
+	a.keepRunning(slices.Concat(q.worker, flags, []string{"--concurrency=1", "--loglevel=info"})...)
 	a.await("the worker is ready", func() bool { return a.hasLogged(" ready.") })
 
 	s.postgres.Kill()

@@ -288,6 +288,21 @@ printed_consumers() {
 	passed TestPrintedConsumers
 }
 
+# The other steps use the older version in requirements/python.txt.
+newer_celery() {
+	use_scripting_sdks
+	install_pypi newer-celery
+	local packages=("$brokers"/newer-celery/lib/python*/site-packages)
+	export PYTHONPATH=${packages[0]}
+	"$KVONCE_TEST_PYTHON" -c 'import celery; print(f"celery=={celery.__version__}")' | grep -xFf - "$requirements/newer-celery.txt"
+	full_run -count=1 -run '^TestRecipes$/^celery$' ./sdk/conformance
+	passed TestRecipes/celery
+	cd "$sql_tests"
+	full_run -count=1 -run '^TestPrintedConsumers$/^celery' ./manual
+	none_skipped ''
+	passed TestPrintedConsumers/celery-{sql,rabbitmq,redis,routed}
+}
+
 examples() {
 	use_scripting_sdks
 	cd examples

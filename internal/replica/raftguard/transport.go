@@ -98,13 +98,13 @@ func (t *Transport) deposed(term uint64) bool {
 // InstallSnapshot sends a snapshot, unless its term has ended or the function set by SetInstallGate
 // returns an error.
 func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, content io.Reader) error {
-	if t.deposed(req.Term) {
-		return ErrDeposed
-	}
 	if t.mayInstall != nil {
 		if err := t.mayInstall(); err != nil {
 			return err
 		}
+	}
+	if t.deposed(req.Term) {
+		return ErrDeposed
 	}
 	err := t.Inner.InstallSnapshot(id, target, req, resp, content)
 	if err == nil && resp.Success {

@@ -301,6 +301,7 @@ func (s *session) retireIfTooSlow(now time.Time) {
 	defer s.c.mu.Unlock()
 	if s.stream.endangersLifetime(now) {
 		s.c.engine.endpoints.markFailed(s.stream.addr, now)
+		s.stream.countTimeout()
 		s.stream.failure = nodeSilent
 		s.stream.retire()
 	}

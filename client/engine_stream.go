@@ -222,11 +222,11 @@ func (s *stream) unresponsive(t *timing, now time.Time) bool {
 	if len(s.pending) == 0 {
 		return false
 	}
-	allowed := t.silence + s.transferTime()<<s.slowdowns
 	sinceDownload := now.Sub(s.downloadingAt)
-	if min(s.silence(now), sinceDownload) > allowed {
+	if min(s.silence(now), sinceDownload) > t.silence+s.uploadPause()<<s.slowdowns {
 		return true
 	}
+	allowed := t.silence + s.transferTime()<<s.slowdowns
 	for _, f := range s.pending {
 		if min(now.Sub(f.at), sinceDownload) > max(t.response, allowed) {
 			return true
@@ -248,6 +248,23 @@ func (s *stream) transferTime() time.Duration {
 	return time.Duration(s.bytes) * time.Second / minBandwidth
 }
 
+// uploadPause returns how much silence the uploads in flight can explain. A node responds to each
+// frame without waiting for the next, so only one counts, unless an earlier timeout suggests that the
+// link is slow.
+func (s *stream) uploadPause() time.Duration {
+	if s.slowdowns > 0 {
+		return s.transferTime()
+	}
+	largest := frameBytes
+	for _, f := range s.pending {
+		if f.kind == kindUnregistered {
+			return s.transferTime() // Such a write cannot be retried after a timeout.
+		}
+		largest = max(largest, f.size)
+	}
+	return time.Duration(min(s.bytes, largest)) * time.Second / minBandwidth
+}
+
 // minPatience is the shortest silence after which a client tries another node.
 const minPatience = time.Second
 
@@ -256,7 +273,7 @@ const minPatience = time.Second
 // limit, because the response to a keepalive waits behind it.
 func (s *stream) endangersLifetime(now time.Time) bool {
 	return len(s.pending) > 0 && s.identity != nil && s.identity.lifetime != nil &&
-		s.silence(now) > max(s.identity.ttl()/5, minPatience)+s.transferTime()
+		s.silence(now) > max(s.identity.ttl()/5, minPatience)+s.uploadPause()
 }
 
 // redirect returns the leader's address if the leader is another node, and "" otherwise.

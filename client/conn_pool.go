@@ -55,6 +55,7 @@ type pooledConn struct {
 	pool   *connPool
 	addr   string
 	dialed time.Time
+	lookup *lookup
 	// round is the value of engine.dials when the connection was dialed.
 	round      uint64
 	linger     *time.Timer
@@ -104,10 +105,10 @@ func (p *connPool) availableLocked(addr string) (conns []*pooledConn) {
 
 // dialLocked adds a connection that has one stream. It does no I/O.
 func (p *connPool) dialLocked(addr string, round uint64) (_ *pooledConn, err error) {
-	conn := &pooledConn{pool: p, addr: addr, dialed: time.Now(), round: round, streams: 1}
+	conn := &pooledConn{pool: p, addr: addr, dialed: time.Now(), lookup: p.c.newLookup(addr), round: round, streams: 1}
 	counting := grpc.WithTransportCredentials(countingCredentials{p.c.encryption(), &conn.traffic})
 	options := append([]grpc.DialOption{counting, connectParams, grpc.WithIdleTimeout(0)}, p.options...)
-	if conn.ClientConn, err = p.c.dial(addr, options...); err != nil {
+	if conn.ClientConn, err = p.c.dialWith(addr, conn.lookup, options...); err != nil {
 		return nil, err
 	}
 	open, markClosed := context.WithCancel(p.c.ctx)
@@ -148,7 +149,8 @@ func (conn *pooledConn) brokenLocked() bool {
 		return conn.streams == 0 || conn.accepted.Load()
 	case connectivity.Connecting:
 		// The node has done no work yet, and the kernel repeats a connection request ever more rarely.
-		return conn.streams == 0 && !conn.accepted.Load()
+		// A new connection would, however, have to repeat a slow lookup.
+		return conn.streams == 0 && !conn.accepted.Load() && !conn.lookup.dominates(conn.dialed)
 	default:
 		return false
 	}
@@ -190,12 +192,12 @@ func (conn *pooledConn) closeIfUnused() {
 func (conn *pooledConn) worthKeepingLocked() bool {
 	available := conn.pool.availableLocked(conn.addr)
 	standby := len(available) == 1 && slices.Contains(conn.pool.standby, conn.addr)
-	return slices.Contains(available, conn) && (standby || conn.handshaking())
+	return slices.Contains(available, conn) && (standby || conn.settingUp())
 }
 
-// handshaking reports whether the node has accepted the connection but not yet set it up.
-func (conn *pooledConn) handshaking() bool {
-	return conn.accepted.Load() && conn.GetState() == connectivity.Connecting
+// settingUp reports whether the connection waits for its lookup, or for a node that has accepted it.
+func (conn *pooledConn) settingUp() bool {
+	return conn.lookup.running() || conn.accepted.Load() && conn.GetState() == connectivity.Connecting
 }
 
 func (conn *pooledConn) close() {

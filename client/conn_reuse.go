@@ -54,7 +54,7 @@ func (conn *pooledConn) failed(kind failureKind) {
 	conn.pool.mu.Lock()
 	defer conn.pool.mu.Unlock()
 	f, now := &conn.failures, time.Now()
-	if now.Sub(f.last) > maxConnFailure || conn.handshaking() {
+	if now.Sub(f.last) > maxConnFailure || conn.settingUp() {
 		f.first = now
 	}
 	f.last, f.kind, f.received = now, kind, conn.received.Load()

@@ -55,7 +55,11 @@ func (c *Client) encryption() credentials.TransportCredentials {
 	return credentials.NewTLS(c.config.tls)
 }
 
-func (c *Client) dial(addr string, extra ...grpc.DialOption) (*grpc.ClientConn, error) {
+func (c *Client) dial(addr string) (*grpc.ClientConn, error) {
+	return c.dialWith(addr, c.newLookup(addr))
+}
+
+func (c *Client) dialWith(addr string, dns *lookup, extra ...grpc.DialOption) (*grpc.ClientConn, error) {
 	options := []grpc.DialOption{
 		grpc.WithTransportCredentials(c.encryption()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
@@ -70,7 +74,8 @@ func (c *Client) dial(addr string, extra ...grpc.DialOption) (*grpc.ClientConn, 
 	if c.config.token != nil {
 		options = append(options, grpc.WithPerRPCCredentials(bearer{c.config.token, typed.Loopback(addr)}))
 	}
-	conn, err := grpc.NewClient(addr, slices.Concat(options, extra, c.config.dial)...)
+	// gRPC uses the first resolver for a scheme, so one in the caller's options takes precedence.
+	conn, err := grpc.NewClient(addr, append(slices.Concat(options, extra, c.config.dial), grpc.WithResolvers(dns))...)
 	// Match the text, because gRPC exports no error value for this case.
 	if err != nil && strings.Contains(err.Error(), "require transport level security") {
 		err = fmt.Errorf("%s: %w", addr, errPlaintextToken)

@@ -69,6 +69,8 @@ type engine struct {
 	// the most recent connection error.
 	reconnects int
 	connErr    error
+	// lookups needs no lock.
+	lookups lookups
 	// forwarded reports that the client has ever been unable to reach the leader, and used a follower.
 	forwarded bool
 	// dials counts the rounds of connection attempts. Each round reads the credentials again.
@@ -259,11 +261,12 @@ func (e *engine) waitError(c *call) *Error {
 		err.Message = "registration: " + err.Message
 		return err
 	case e.stream == nil && e.connErr == nil:
-		return c.fail(CodeUnavailable, NotApplied, "no connection to "+strings.Join(slices.Concat(e.endpoints.configured, e.endpoints.learned), ", "))
+		addrs := strings.Join(slices.Concat(e.endpoints.configured, e.endpoints.learned), ", ")
+		return c.fail(CodeUnavailable, NotApplied, "no connection to "+addrs+e.lookups.suffix())
 	case e.stream == nil && errors.Is(e.connErr, errWrongCluster):
 		return c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), NotApplied, e.connErr.Error())
 	case e.stream == nil:
-		return c.fail(CodeUnavailable, NotApplied, "no connection: "+describeConnError(e.connErr.Error()))
+		return c.fail(CodeUnavailable, NotApplied, "no connection: "+describeConnError(e.connErr.Error())+e.lookups.suffix())
 	case e.id != nil && c.kind == kindWrite && !e.hasCapacity():
 		return c.fail(CodeWindowFull, NotApplied, "too many earlier requests are unresolved")
 	case e.stream.loadOf(c).overloaded:

@@ -31,10 +31,11 @@ func query[R any](ctx context.Context, c *Client, addr string, request func(cont
 	defer conn.finishQuery(ctx)
 	if cluster := c.clusterToProve(addr); cluster != nil {
 		if err := checkMember(ctx, conn, addr, cluster); err != nil {
-			return none, err
+			return none, c.engine.lookups.explain(ctx, err)
 		}
 	}
-	return request(ctx, kvoncev1.NewClusterClient(conn))
+	r, err := request(ctx, kvoncev1.NewClusterClient(conn))
+	return r, c.engine.lookups.explain(ctx, err)
 }
 
 // finishQuery keeps the connection only for the retry of a query that timed out. Queries are rare, and

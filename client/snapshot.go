@@ -24,7 +24,15 @@ func (c *Client) Snapshot(ctx context.Context, options ...ReadOption) (io.ReadCl
 	r := &kvoncev1.SaveSnapshotRequest{Consistency: o.read.Consistency}
 	// A backup is expensive, so try one node at a time. The backup stream outlives the search, so
 	// it uses the caller's ctx instead of the search's context.
-	open := func(_ context.Context, addr string) (*snapshot, error) { return c.openSnapshot(ctx, addr, r) }
+	limit := queryTimeout
+	open := func(_ context.Context, addr string) (*snapshot, error) {
+		began := time.Now()
+		s, err := c.openSnapshot(ctx, addr, r, limit)
+		if time.Since(began) >= limit { // Each attempt has its own connection, and repeats a slow lookup.
+			limit = min(2*limit, connectTimeout)
+		}
+		return s, err
+	}
 	s, err := firstSuccess(ctx, c, "snapshot", []codes.Code{codes.Unimplemented, codes.Aborted}, searchKnown(ctx, c, 1, open))
 	if err != nil {
 		return nil, err
@@ -42,8 +50,9 @@ type snapshot struct {
 }
 
 // openSnapshot requests a backup from a node and waits for the first chunk.
-func (c *Client) openSnapshot(ctx context.Context, addr string, r *kvoncev1.SaveSnapshotRequest) (*snapshot, error) {
-	dialing, cancel := context.WithTimeout(ctx, queryTimeout)
+func (c *Client) openSnapshot(ctx context.Context, addr string, r *kvoncev1.SaveSnapshotRequest,
+	limit time.Duration) (*snapshot, error) {
+	dialing, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	conn, err := c.dialKnown(dialing, addr)
 	if err != nil {
@@ -51,7 +60,7 @@ func (c *Client) openSnapshot(ctx context.Context, addr string, r *kvoncev1.Save
 	}
 	s := &snapshot{conn: conn}
 	s.ctx, s.cancel = context.WithCancel(ctx)
-	timeout := time.AfterFunc(queryTimeout, s.cancel)
+	timeout := time.AfterFunc(limit, s.cancel)
 	if s.stream, err = kvoncev1.NewClusterClient(conn).SaveSnapshot(s.ctx, r); err == nil {
 		err = s.next()
 	}
@@ -60,6 +69,7 @@ func (c *Client) openSnapshot(ctx context.Context, addr string, r *kvoncev1.Save
 	}
 	if err != nil {
 		timeout.Stop()
+		err = c.engine.lookups.explain(ctx, err)
 		_ = s.Close() // the original error is more useful
 		return nil, err
 	}

@@ -211,7 +211,7 @@ func (w *watcher) interruption(ctx context.Context, connErr error) error {
 	}
 	err := w.fail(wireCode(kvoncev1.Code_CANCELLED), "")
 	if connErr != nil {
-		err = w.fail(CodeUnavailable, describeWatchFailure(connErr))
+		err = w.fail(CodeUnavailable, describeWatchFailure(connErr)+w.c.engine.lookups.suffix())
 	}
 	err.Cause = grace.ContextError(ctx)
 	return err

@@ -1,0 +1,191 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/resolver"
+
+	"github.com/kvonce/kvonce/internal/testkit/memcluster"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
+)
+
+// fakeDNS resolves the names that tests have defined, and leaves all others to gRPC's resolver.
+type fakeDNS struct{ resolver.Builder }
+
+type fakeRecord struct {
+	delay time.Duration
+	addrs []string
+}
+
+var (
+	fakeRecords sync.Map
+	fakeNames   atomic.Int64
+)
+
+func init() { resolver.Register(fakeDNS{resolver.Get("dns")}) }
+
+// hostName returns a new endpoint whose every lookup takes the given time.
+func hostName(delay time.Duration, addrs ...string) string {
+	name := fmt.Sprintf("host%d.test:4101", fakeNames.Add(1))
+	fakeRecords.Store(name, fakeRecord{delay, addrs})
+	return name
+}
+
+func (d fakeDNS) Build(t resolver.Target, cc resolver.ClientConn, o resolver.BuildOptions) (resolver.Resolver, error) {
+	found, ok := fakeRecords.Load(t.Endpoint())
+	if !ok {
+		return d.Builder.Build(t, cc, o)
+	}
+	record := found.(fakeRecord)
+	var state resolver.State
+	for _, addr := range record.addrs {
+		state.Endpoints = append(state.Endpoints, resolver.Endpoint{Addresses: []resolver.Address{{Addr: addr}}})
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	l := &fakeLookup{cancel: cancel}
+	l.running.Go(func() {
+		select {
+		case <-time.After(record.delay):
+			_ = cc.UpdateState(state)
+		case <-ctx.Done():
+			cc.ReportError(ctx.Err())
+		}
+	})
+	return l, nil
+}
+
+type fakeLookup struct {
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+}
+
+func (*fakeLookup) ResolveNow(resolver.ResolveNowOptions) {}
+func (l *fakeLookup) Close()                              { l.cancel(); l.running.Wait() }
+
+// openWithDNS is like open, but resolves host names.
+func (n *clientNetwork) openWithDNS(options ...Option) *Client {
+	c, err := Open(n.t.Context(), append(options, WithDialOptions(grpc.WithContextDialer(n.dial)))...)
+	require.NoError(n.t, err)
+	n.clients = append(n.clients, c)
+	return c
+}
+
+// slowNames gives each node a name whose lookup takes the given time.
+func (n *clientNetwork) slowNames(cluster *memcluster.Cluster, delay time.Duration) (names []string) {
+	for i, m := range cluster.Nodes {
+		addr := fmt.Sprintf("127.0.0.%d:4101", i+1)
+		n.route(addr, m)
+		names = append(names, hostName(delay, addr))
+	}
+	return names
+}
+
+// callsOfEachKind holds one call for each way in which a client gets a connection.
+var callsOfEachKind = map[string]func(context.Context, *Client) error{
+	"write": func(ctx context.Context, c *Client) error { return c.put(ctx, "k") },
+	"watch": listConsistently,
+	"query": func(ctx context.Context, c *Client) error { return err1(c.Settings(ctx)) },
+	"status": func(ctx context.Context, c *Client) error {
+		return err1(c.Status(ctx, c.config.endpoints[0]))
+	},
+	"backup": func(ctx context.Context, c *Client) error {
+		backup, err := c.Snapshot(ctx)
+		if err != nil {
+			return err
+		}
+		defer backup.Close()
+		return err1(io.Copy(io.Discard, backup))
+	},
+}
+
+func TestCallsWaitForSlowLookups(t *testing.T) {
+	slow.Test(t)
+	for name, call := range callsOfEachKind {
+		t.Run(name, func(t *testing.T) {
+			withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+				for _, delay := range []time.Duration{3 * time.Second, 5 * time.Second, 10 * time.Second} {
+					names := n.slowNames(cluster, delay)
+					for _, endpoints := range [][]string{names, names[:1]} {
+						c := n.openWithDNS(WithPinnedEndpoints(endpoints...))
+						require.NoError(t, call(within(t, 3*delay), c), "%v for %v", delay, endpoints)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestTimeoutNamesAnUnfinishedLookup(t *testing.T) {
+	for name, call := range callsOfEachKind {
+		t.Run(name, func(t *testing.T) {
+			withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+				for _, timeout := range []time.Duration{time.Second, 7 * time.Second} {
+					c := n.openWithDNS(WithEndpoints(n.slowNames(cluster, 20*time.Second)...))
+					err := call(within(t, timeout), c)
+					require.ErrorIs(t, err, context.DeadlineExceeded)
+					require.ErrorContains(t, err, "waiting for the DNS lookup of host")
+				}
+				n.route(tunnel, nil)
+				err := call(within(t, 7*time.Second), n.openWithDNS(WithEndpoints(hostName(time.Millisecond, tunnel))))
+				require.ErrorIs(t, err, context.DeadlineExceeded)
+				require.NotContains(t, err.Error(), "DNS")
+			})
+		})
+	}
+}
+
+func TestLookupThatEndsJustBeforeItsAttemptIsNotRepeated(t *testing.T) {
+	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+		n.distant = tunnel
+		n.route(tunnel, cluster.Leader())
+		name := hostName(defaultTiming().welcome-time.Millisecond, tunnel)
+		require.NoError(t, n.openWithDNS(WithPinnedEndpoints(name)).put(within(t, time.Minute), "k"))
+	})
+}
+
+func TestClientLeavesAnIsolatedNodeThatItsNameListsFirst(t *testing.T) {
+	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+		isolated := cluster.Others(cluster.Leader())[0]
+		var addrs []string
+		for i, m := range append([]*memcluster.Node{isolated}, cluster.Others(isolated)...) {
+			addrs = append(addrs, fmt.Sprintf("127.0.0.%d:4101", i+1))
+			n.route(addrs[i], m)
+		}
+		cluster.Isolate(isolated)
+		require.Eventually(t, func() bool { return isolated.Replica.Leader() == nil }, time.Minute, time.Millisecond)
+		for _, call := range []string{"write", "watch"} {
+			c := n.openWithDNS(WithPinnedEndpoints(hostName(0, addrs...)))
+			require.NoError(t, callsOfEachKind[call](within(t, 2*time.Minute), c), call)
+		}
+	})
+}
+
+// The resolver puts the family that works first, and trying the other could take 250 ms.
+func TestClientDialsThePreferredAddressFamilyFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(t, 1)
+		var wrong atomic.Int64
+		ports := &busyPorts{dial: func(ctx context.Context, addr string) (net.Conn, error) {
+			if strings.HasPrefix(addr, "[") {
+				wrong.Add(1)
+			}
+			return f.dial(ctx, addr)
+		}}
+		for range 20 {
+			c := f.open(ports.option(), WithEndpoints(hostName(0, f.nodes[0].addr, "[::1]:4101")))
+			require.NoError(t, c.put(testCtx(t), "k"))
+		}
+		require.Zero(t, wrong.Load())
+	})
+}

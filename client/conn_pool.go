@@ -129,6 +129,18 @@ func (p *connPool) retireAll() {
 	}
 }
 
+// retireWithOthers is like retireAll, but does nothing if conn is already retired. Each of its streams
+// would otherwise retire the replacement.
+func (conn *pooledConn) retireWithOthers() {
+	conn.pool.mu.Lock()
+	defer conn.pool.mu.Unlock()
+	if !conn.retired {
+		for _, other := range conn.pool.conns {
+			other.retireLocked()
+		}
+	}
+}
+
 // close closes all connections in goroutines that the client then waits for.
 func (p *connPool) close() {
 	p.mu.Lock()

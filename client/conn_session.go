@@ -12,8 +12,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/kvonce/kvonce/internal/sys/typed"
@@ -46,13 +44,6 @@ type session struct {
 	// wake signals the sender goroutine to check for requests to send.
 	wake chan struct{}
 	done chan struct{}
-}
-
-func (c *Client) encryption() credentials.TransportCredentials {
-	if c.config.tls == nil {
-		return insecure.NewCredentials()
-	}
-	return credentials.NewTLS(c.config.tls)
 }
 
 func (c *Client) dial(addr string) (*grpc.ClientConn, error) {

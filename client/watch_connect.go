@@ -80,7 +80,11 @@ func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
 	nodes := &search[watchAttempt]{
 		untried: untried(w.c.watches.candidates(w.forHolder)), parallel: w.parallelAttempts(), stagger: w.c.config.timing.stagger,
 		try: func(attempt context.Context, addr string) (watchAttempt, error) {
-			return w.c.openWatch(ctx, attempt, addr, request)
+			a, err := w.c.openWatch(ctx, attempt, addr, request)
+			if w.c.watches.needsNewCertificate(err) { // The denial is final only on a new connection.
+				return w.c.openWatch(ctx, attempt, addr, request)
+			}
+			return a, err
 		},
 		discard: func(a watchAttempt) { a.stream.close() },
 	}

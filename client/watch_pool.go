@@ -47,6 +47,9 @@ func newWatchPool(c *Client) *watchPool {
 
 // failed records why a stream ended, unless the reason is specific to that stream's watch.
 func (p *watchPool) failed(conn *pooledConn, err error) {
+	if p.needsNewCertificate(err) {
+		conn.retireWithOthers()
+	}
 	rejection, rejected := errors.AsType[*Error](err)
 	if rejected && !errors.Is(err, ErrUnavailable) {
 		return
@@ -60,6 +63,12 @@ func (p *watchPool) failed(conn *pooledConn, err error) {
 	case rejected && rejection.Code != wireCode(kvoncev1.Code_BUSY):
 		conn.failed(nodeUnusable)
 	}
+}
+
+// needsNewCertificate reports whether a denial may be due to the certificate, which only a new
+// connection reads again.
+func (p *watchPool) needsNewCertificate(err error) bool {
+	return errors.Is(err, ErrUnauthenticated) && p.c.config.authenticatesConnections()
 }
 
 // candidates returns the addresses to try, in order, optionally starting with the session's.

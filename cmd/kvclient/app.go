@@ -180,7 +180,7 @@ func (a *app) open(ctx context.Context, name string, more ...client.Option) (*cl
 		return nil, err
 	}
 	options := []client.Option{client.WithEndpoints(a.endpoints...), client.WithName(name), client.WithoutWaitingForRoom(),
-		client.WithLogger(slog.New(slog.DiscardHandler))}
+		client.WithLogger(slog.New(certificateWarnings{slog.DiscardHandler, a}))}
 	return client.Open(ctx, slices.Concat(options, a.tlsOptions, token, more)...)
 }
 

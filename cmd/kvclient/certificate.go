@@ -1,7 +1,9 @@
 package main
 
 import (
+	"context"
 	"crypto/tls"
+	"log/slog"
 	"os"
 	"sync/atomic"
 
@@ -31,4 +33,26 @@ func rereadCertificate(config *tls.Config, files secure.Files) {
 func isRegularFile(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.Mode().IsRegular()
+}
+
+// certificateWarnings prints the client's warning about a rejected certificate, because a command such
+// as watch would otherwise retry silently. It discards the rest of the client's log.
+type certificateWarnings struct {
+	slog.Handler
+	app *app
+}
+
+// Enabled implements slog.Handler.
+func (certificateWarnings) Enabled(_ context.Context, level slog.Level) bool {
+	return level == slog.LevelWarn
+}
+
+// Handle implements slog.Handler.
+func (w certificateWarnings) Handle(_ context.Context, r slog.Record) error {
+	for attr := range r.Attrs {
+		if r.Message == secure.CertificateWarning && attr.Key == "err" {
+			w.app.hint("%s: %v", r.Message, attr.Value)
+		}
+	}
+	return nil
 }

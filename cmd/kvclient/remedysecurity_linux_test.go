@@ -65,6 +65,7 @@ func TestTLSRemedies(t *testing.T) {
 		"wrong CA":                   remedyWrongCA,
 		"wrong name":                 remedyWrongName,
 		"expired certificate":        remedyExpiredCertificate,
+		"expired client certificate": remedyExpiredClientCertificate,
 		"expiring certificate":       remedyExpiringCertificate,
 		"rejected peer":              remedyRejectedPeer,
 		"node without a certificate": remedyNodeWithoutCertificate,
@@ -110,6 +111,18 @@ func remedyExpiredCertificate(_ *testing.T, s *site) {
 	s.fails(exitUnavailable, "certificate has expired or is not yet valid", readOverTLS)
 	h.certify()
 	s.works(readOverTLS)
+}
+
+func remedyExpiredClientCertificate(_ *testing.T, s *site) {
+	const read = readOverTLS + " --tls-cert @anna.crt --tls-key @anna.key"
+	h := s.secured()
+	s.kvnode("certs client anna --dir @")
+	s.newHost("anna", "").expire()
+	s.fails(exitUnavailable, "the node rejected the client certificate", read)
+	s.fails(exitUnavailable, secure.CertificateWarning, read)
+	h.logs("rejected a client certificate")
+	s.kvnode("certs client anna --dir @ --renew")
+	s.works(read)
 }
 
 func remedyExpiringCertificate(t *testing.T, s *site) {

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 	"github.com/kvonce/kvonce/internal/sys/typed"
 )
 
@@ -52,6 +53,7 @@ type Keys struct {
 	log      *slog.Logger
 
 	handshakes handshakeQueue
+	rejections logthrottle.Logger
 
 	mu        sync.Mutex
 	active    *keyMaterial
@@ -74,6 +76,7 @@ func Load(f Files, required func() bool, log *slog.Logger) (*Keys, error) {
 		return nil, err
 	}
 	k := &Keys{files: f, required: required, log: log, active: active, lastCheck: time.Now()}
+	k.rejections.Unthrottled = log
 	// The node starts even if the certificate is unusable, and loads a replacement as soon as the
 	// files change.
 	if err := k.Check(); err != nil {

@@ -33,7 +33,9 @@ func (e dualCredentials) ServerHandshake(c net.Conn) (net.Conn, credentials.Auth
 		return nil, nil, rejectConn(c, e.keys.mismatchError())
 	case isTLS:
 		defer rest.endTurn()
-		return credentials.NewTLS(e.keys.clientPortConfig(grpcPort)).ServerHandshake(rest)
+		encrypted, info, err := credentials.NewTLS(e.keys.clientPortConfig(grpcPort)).ServerHandshake(rest)
+		e.keys.logRejection(c, err)
+		return encrypted, info, err
 	}
 	c, info, err := e.TransportCredentials.ServerHandshake(rest)
 	return c, plaintextInfo{info, e.keys}, err

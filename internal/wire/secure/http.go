@@ -67,6 +67,7 @@ type lazyTLSConn struct {
 func (u *lazyTLSConn) Read(b []byte) (int, error) {
 	u.once.Do(func() {
 		c, err := u.keys.accept(u.Conn, func() *tls.Config { return u.keys.clientPortConfig(httpPort) })
+		u.keys.logRejection(c, err)
 		u.err = err
 		u.detected.Store(&c)
 	})

@@ -1,0 +1,93 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"strings"
+	"sync/atomic"
+
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/kvonce/kvonce/internal/wire/secure"
+)
+
+func (c *Client) encryption() credentials.TransportCredentials {
+	if c.config.tls == nil {
+		return insecure.NewCredentials()
+	}
+	config, creds := c.config.tls.Clone(), &tlsCredentials{c: c}
+	if get := config.GetClientCertificate; get != nil {
+		config.GetClientCertificate = func(r *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			certificate, err := get(r)
+			creds.presented.Store(certificate)
+			return certificate, err
+		}
+	} else if len(config.Certificates) == 1 {
+		creds.presented.Store(&config.Certificates[0])
+	}
+	creds.TransportCredentials = credentials.NewTLS(config)
+	return creds
+}
+
+// tlsCredentials reports that a node has rejected the client's certificate. The error is not permanent,
+// because the certificate may be renewed.
+type tlsCredentials struct {
+	credentials.TransportCredentials
+	c         *Client
+	presented atomic.Pointer[tls.Certificate]
+}
+
+// ClientHandshake implements credentials.TransportCredentials.
+func (t *tlsCredentials) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	conn, info, err := t.TransportCredentials.ClientHandshake(ctx, authority, raw)
+	if err != nil {
+		return nil, nil, err
+	}
+	return &tlsConn{Conn: conn, creds: t, addr: authority}, info, nil
+}
+
+// Clone implements credentials.TransportCredentials.
+func (t *tlsCredentials) Clone() credentials.TransportCredentials { return t.c.encryption() }
+
+func (t *tlsCredentials) describeCertificate() string {
+	if pair := t.presented.Load(); pair != nil && len(pair.Certificate) > 0 {
+		if leaf, err := x509.ParseCertificate(pair.Certificate[0]); err == nil {
+			return secure.Describe(leaf)
+		}
+	}
+	return "in the TLS configuration"
+}
+
+// tlsConn sees the node's verdict on the certificate, which in TLS 1.3 follows the client's handshake.
+type tlsConn struct {
+	net.Conn
+	creds       *tlsCredentials
+	addr        string
+	established atomic.Bool
+}
+
+// Read implements net.Conn. It matches the error's text, because crypto/tls does not export its type.
+func (c *tlsConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if err == nil {
+		c.established.Store(true)
+	} else if _, alert, _ := strings.Cut(err.Error(), "remote error: tls:"); strings.Contains(alert, "certificate") {
+		err = fmt.Errorf("the node rejected the client certificate %s: %w", c.creds.describeCertificate(), err)
+		c.creds.c.engine.log.Warn(secure.CertificateWarning, "endpoint", c.addr, "err", err)
+	}
+	return n, err
+}
+
+// Write implements net.Conn. Until the node has sent data, it leaves errors to Read, because gRPC would
+// report a broken pipe instead of the alert that explains it.
+func (c *tlsConn) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	if err != nil && !c.established.Load() {
+		return len(b), nil
+	}
+	return n, err
+}

@@ -47,6 +47,8 @@ type Client struct {
 	watches *watchPool
 	// sessionConns and queryConns hold the connections that do not belong to watches.
 	sessionConns, queryConns *connPool
+	// pingsForbidden reports that a proxy has closed a connection because of its pings.
+	pingsForbidden atomic.Bool
 	// leasedHandlers counts the running handlers that hold a grant.
 	leasedHandlers atomic.Int64
 	// committing counts the callers of all combiners.

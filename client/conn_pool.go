@@ -107,7 +107,9 @@ func (p *connPool) availableLocked(addr string) (conns []*pooledConn) {
 func (p *connPool) dialLocked(addr string, round uint64) (_ *pooledConn, err error) {
 	conn := &pooledConn{pool: p, addr: addr, dialed: time.Now(), lookup: p.c.newLookup(addr), round: round, streams: 1}
 	counting := grpc.WithTransportCredentials(countingCredentials{p.c.encryption(), &conn.traffic})
-	options := append([]grpc.DialOption{counting, connectParams, grpc.WithIdleTimeout(0)}, p.options...)
+	// A standby has no stream, so without pings its loss would show only in a failover.
+	pinged := slices.Contains(p.standby, addr) && !p.c.pingsForbidden.Load()
+	options := append([]grpc.DialOption{counting, connectParams, pings(pinged), grpc.WithIdleTimeout(0)}, p.options...)
 	if conn.ClientConn, err = p.c.dialWith(addr, conn.lookup, options...); err != nil {
 		return nil, err
 	}

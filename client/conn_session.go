@@ -46,6 +46,12 @@ type session struct {
 	done chan struct{}
 }
 
+// pings closes a connection whose node has vanished.
+func pings(withoutStream bool) grpc.DialOption {
+	return grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second,
+		PermitWithoutStream: withoutStream})
+}
+
 func (c *Client) dial(addr string) (*grpc.ClientConn, error) {
 	return c.dialWith(addr, c.newLookup(addr))
 }
@@ -54,7 +60,7 @@ func (c *Client) dialWith(addr string, dns *lookup, extra ...grpc.DialOption) (*
 	options := []grpc.DialOption{
 		grpc.WithTransportCredentials(c.encryption()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
+		pings(false),
 		grpc.WithDisableServiceConfig(),
 		grpc.WithStaticStreamWindowSize(flowWindow), grpc.WithStaticConnWindowSize(flowWindow),
 	}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/keepalive"
 
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
 )
@@ -60,16 +62,61 @@ func TestStandbyConnectionReturnsWithItsNode(t *testing.T) {
 	})
 }
 
+// throughLink returns ports whose connections the link can freeze.
+func throughLink(f *fakeCluster, link func(addr string) *faultyLink) *busyPorts {
+	return &busyPorts{dial: func(ctx context.Context, addr string) (net.Conn, error) {
+		conn, err := f.dial(ctx, addr)
+		l := link(addr)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.conns = append(l.conns, conn)
+		return faultyConn{conn, l}, err
+	}}
+}
+
+func TestSilentStandbyIsReplacedBeforeItIsNeeded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, leader, followers := newFakeCluster(t, 3), &faultyLink{}, &faultyLink{}
+		ports := throughLink(f, func(addr string) *faultyLink {
+			if addr == f.nodes[0].addr {
+				return leader
+			}
+			return followers
+		})
+		c := asIfEncrypted(f.open(ports.option()))
+		require.NoError(t, c.put(testCtx(t), "k"))
+		time.Sleep(time.Minute)
+		followers.freeze()
+		time.Sleep(35 * time.Second)
+		require.EqualValues(t, 5, ports.dials.Load())
+		require.EqualValues(t, 3, ports.open.Load())
+		f.setLeader("n2")
+		require.NoError(t, c.put(within(t, 100*time.Millisecond), "k"))
+		require.EqualValues(t, 5, ports.dials.Load())
+	})
+}
+
+func TestProxyThatForbidsPingsOnStandbysCausesNoReconnectLoop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, ca := newFakeCluster(t, 3), newTestCA(t)
+		for _, n := range f.nodes {
+			n.stop()
+			n.options = []grpc.ServerOption{grpc.Creds(ca.nodeKeys(t).Credentials()),
+				grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second})}
+			n.start()
+		}
+		ports := &busyPorts{dial: f.dial}
+		require.NoError(t, f.open(ports.option(), WithTLS(ca.clientConfig(t))).put(testCtx(t), "k"))
+		time.Sleep(30 * time.Minute)
+		require.EqualValues(t, 3, ports.open.Load())
+		require.EqualValues(t, 5, ports.dials.Load(), "each standby is replaced once")
+	})
+}
+
 func TestClientReplacesConnectionsThatAFirewallHasForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, link := newFakeCluster(t, 3), &faultyLink{}
-		ports := &busyPorts{dial: func(ctx context.Context, addr string) (net.Conn, error) {
-			conn, err := f.dial(ctx, addr)
-			link.mu.Lock()
-			defer link.mu.Unlock()
-			link.conns = append(link.conns, conn)
-			return faultyConn{conn, link}, err
-		}}
+		ports := throughLink(f, func(string) *faultyLink { return link })
 		c := asIfEncrypted(f.open(ports.option()))
 		require.NoError(t, c.put(testCtx(t), "k"))
 		time.Sleep(time.Minute)

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -62,7 +63,12 @@ func (t *tlsCredentials) describeCertificate() string {
 	return "in the TLS configuration"
 }
 
-// tlsConn sees the node's verdict on the certificate, which in TLS 1.3 follows the client's handshake.
+// tooManyPings is the error code and the data that end the GOAWAY frame of gRFC A8. gRPC responds by
+// pinging less often, but only on a ClientConn that reconnects, whereas the pool replaces it.
+var tooManyPings = []byte("\x00\x00\x00\x0btoo_many_pings")
+
+// tlsConn sees why the other side closes a connection. In TLS 1.3, its verdict on the certificate follows
+// the client's handshake.
 type tlsConn struct {
 	net.Conn
 	creds       *tlsCredentials
@@ -73,6 +79,9 @@ type tlsConn struct {
 // Read implements net.Conn. It matches the error's text, because crypto/tls does not export its type.
 func (c *tlsConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
+	if bytes.HasSuffix(b[:n], tooManyPings) {
+		c.creds.c.pingsForbidden.Store(true)
+	}
 	if err == nil {
 		c.established.Store(true)
 	} else if _, alert, _ := strings.Cut(err.Error(), "remote error: tls:"); strings.Contains(alert, "certificate") {

@@ -83,6 +83,8 @@ type fakeNode struct {
 	kvoncev1.UnimplementedClusterServer
 	cluster  *fakeCluster
 	id, addr string
+	// options apply when the node starts.
+	options []grpc.ServerOption
 
 	mu     sync.Mutex
 	lis    *bufconn.Listener
@@ -97,6 +99,8 @@ func newFakeCluster(t testing.TB, nodes int) *fakeCluster {
 	f := &fakeCluster{t: t, registry: newFakeRegistry(), leader: "n1"}
 	for i := range nodes {
 		n := &fakeNode{cluster: f, id: "n" + string(rune('1'+i)), addr: "127.0.0.1:410" + string(rune('1'+i))}
+		n.options = []grpc.ServerOption{
+			grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true})}
 		f.nodes = append(f.nodes, n)
 		n.start()
 	}
@@ -114,8 +118,7 @@ func (n *fakeNode) start() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.lis = bufconn.Listen(1 << 20)
-	n.server = grpc.NewServer(grpc.MaxRecvMsgSize(32<<20),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}))
+	n.server = grpc.NewServer(append(n.options, grpc.MaxRecvMsgSize(32<<20))...)
 	kvoncev1.RegisterKVServer(n.server, n)
 	kvoncev1.RegisterClusterServer(n.server, n)
 	server, lis := n.server, n.lis

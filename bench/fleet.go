@@ -32,7 +32,7 @@ func parseFleet(args []string) (r fleetRun, err error) {
 	var override fleetCase
 	fs := flag.NewFlagSet("bench fleet", flag.ExitOnError)
 	cases := fs.String("cases", "kill,start,overload1,overload16,overload128,kill-large,locks,holders,freeze",
-		"the cases; also transfer, rolling and restart")
+		"the cases; also transfer, rolling, restart and idle")
 	fs.StringVar(&override.systems, "systems", "", "replaces each case's systems: any of "+allFleetSystems)
 	fs.IntVar(&override.clients, "clients", 0, "replaces each case's number of clients")
 	fs.IntVar(&override.locks, "locks", 0, "replaces the number of locks per client in the cases with locks")

@@ -20,9 +20,11 @@ const (
 	saturatingWrites = 1024
 	// gentleJoins is how many clients of a process connect at a time during a warm-up.
 	gentleJoins = 4
-	// fleetSettleTime lets the working tree's clients close the connections of their first search for
-	// the leader, and open their standby connections.
+	// fleetSettleTime lets kvonce's clients close the connections of their first search for the
+	// leader, and open their standby connections.
 	fleetSettleTime = 18 * time.Second
+	// idleTime is a multiple of the intervals at which clients and nodes ping.
+	idleTime = 40 * time.Second
 )
 
 // fleetCase is one situation that the fleet command measures.
@@ -46,6 +48,7 @@ var fleetCases = []fleetCase{
 	{name: "locks", measure: (*fleetTrial).holdLocks, clients: 20, locks: 1000},
 	{name: "holders", measure: (*fleetTrial).holdLocks, clients: 1000, locks: 1},
 	{name: "freeze", measure: recoveryFrom(freezeLeader), clients: 1, rate: 100, systems: "current,release"},
+	{name: "idle", measure: (*fleetTrial).idle, clients: 2000, rate: 1, systems: "current,release"},
 }
 
 func overloadCase(clients int) fleetCase {
@@ -172,7 +175,7 @@ func (t *fleetTrial) settle(ctx context.Context) error {
 	}
 	t.cluster.limitCPU(0)
 	defer t.cluster.limitCPU(t.cpu)
-	_, err := t.await(ctx, fleetSettleTime, func() bool { return t.system.clients != fromTree })
+	_, err := t.await(ctx, fleetSettleTime, func() bool { return t.system.clients == fromEtcd })
 	t.reportMemory(ctx)
 	return err
 }
@@ -202,6 +205,26 @@ func (t *fleetTrial) startTogether(ctx context.Context) error {
 	seconds, err := t.await(ctx, t.patience, t.allJoined)
 	t.report("Time until all have written (s)", starting.Seconds()+seconds)
 	t.report("Clients that have written", float64(t.total.Joined))
+	return err
+}
+
+// idle measures what it costs the nodes to keep the connections of a fleet that hardly writes.
+func (t *fleetTrial) idle(ctx context.Context) error {
+	if err := t.warmUp(ctx, "Offer", t.rate); err != nil {
+		return err
+	}
+	if err := t.settle(ctx); err != nil {
+		return err
+	}
+	var before, after fleetTimeline
+	before.start(t.cluster)
+	_, err := t.await(ctx, idleTime, func() bool { return false })
+	after.start(t.cluster)
+	var used time.Duration
+	for i := range nodes {
+		used += after.cpu[i] - before.cpu[i]
+	}
+	t.report("CPU per node (% of a core)", 100*used.Seconds()/after.began.Sub(before.began).Seconds()/nodes)
 	return err
 }
 

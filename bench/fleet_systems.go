@@ -37,8 +37,8 @@ var (
 		"haproxy":     {nodes: fromTree, clients: fromTree, proxied: true},
 		"etcd":        {nodes: fromEtcd, clients: fromEtcd},
 	}
-	// fleetBaseline is the last release whose clients dialed again for every attempt.
-	fleetBaseline = released.V070
+	// fleetBaseline is the release that the working tree is compared with.
+	fleetBaseline = released.V080
 )
 
 func checkFleetSystem(name string) error {

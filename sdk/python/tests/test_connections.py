@@ -5,12 +5,17 @@ import http.server
 import os
 import socket
 import threading
+import time
 
+import httpx
 import kvonce
 import pytest
 from httpcore._backends.anyio import AnyIOStream
+from kvonce._store import async_runner, cluster, runner
+from kvonce._store.flow import Failure
 
 DEADLINE = 120
+FIRST_ATTEMPT_LIMIT = cluster._FIRST_ATTEMPT_LIMIT  # before a fixture raises it
 
 
 class PortEcho(http.server.BaseHTTPRequestHandler):
@@ -98,3 +103,52 @@ def test_a_cancelled_handshake_closes_its_socket():
     caller, closed = None, asyncio.Event()
     asyncio.run(main())
     assert caller.cancelled()
+
+
+class SlowLookups(httpx.HTTPTransport):
+    """Takes 5 s of a fake clock for each lookup, and 100 ms for each response."""
+
+    def __init__(self, monkeypatch):
+        self.now = round(time.monotonic())  # keeps the sums exact
+        monkeypatch.setattr(time, "monotonic", lambda: self.now)
+        monkeypatch.setattr(cluster, "_FIRST_ATTEMPT_LIMIT", FIRST_ATTEMPT_LIMIT)
+
+    def handle_request(self, request):
+        self.now += 5  # no timeout interrupts getaddrinfo
+        request.extensions["trace"]("connection.connect_tcp.complete", {})
+        if request.extensions["timeout"]["read"] < 0.1:
+            raise httpx.ReadTimeout("timed out")
+        return httpx.Response(200, json={"value": 1})
+
+    def close(self):
+        pass
+
+
+def test_a_blocking_lookup_does_not_use_up_its_attempt(monkeypatch):
+    transport = SlowLookups(monkeypatch)
+    monkeypatch.setattr(runner.Runner, "_send", lambda _, step: runner._exchange(transport, step))
+    with kvonce.Client("http://node.test") as client:
+        assert client.increment("n") == 1
+
+
+def test_the_second_attempt_outlasts_a_slow_lookup(monkeypatch):
+    clock = SlowLookups(monkeypatch)
+
+    async def send(_, step):
+        clock.now += min(step.timeout, 5)
+        if step.timeout <= 5:
+            return Failure(TimeoutError(), maybe_sent=False)
+        return httpx.Response(200, json={"value": 1})
+
+    async def main(timeout):
+        async with kvonce.AsyncClient("http://node.test", timeout=timeout) as client:
+            return await client.increment("n")
+
+    async def no_sleep(_):
+        pass
+
+    monkeypatch.setattr(async_runner.AsyncRunner, "_send", send)
+    monkeypatch.setattr(asyncio, "sleep", no_sleep)
+    assert asyncio.run(main(10)) == 1
+    with pytest.raises(kvonce.UnavailableError, match="DNS lookup"):
+        asyncio.run(main(0.1))

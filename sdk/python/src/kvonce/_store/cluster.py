@@ -19,6 +19,7 @@ from .problem import parse_problem, tls_rejection
 T = TypeVar("T")
 
 _FIRST_ATTEMPT_LIMIT = 3.0
+_SLOW_LOOKUP_LIMIT = 6.0  # a DNS lookup takes 5 s while the first name server is down
 _MAX_URL_LENGTH = 60_000  # httpx parses at most 65,536 characters
 _NOT_HTTP = re.compile("illegal (request|status) line")  # as h11 reports it
 _TLS_REQUIRED = (b"This port requires HTTPS", b"HTTP request to an HTTPS server")
@@ -111,7 +112,7 @@ class Cluster:
                 if time.monotonic() >= last_start or len(history.unusable) == len(self.urls):
                     raise history.give_up()
                 if time.monotonic() - started >= attempt_timeout:
-                    attempt_timeout *= 1.5  # the request may be slow on every node
+                    attempt_timeout = _next_limit(attempt_timeout, reply, deadline - time.monotonic())
             delay = min(backoff(rounds, history.delay_limit), last_start - time.monotonic())
             yield Sleep(max(delay, 0), request.protected)
             rounds += 1
@@ -119,7 +120,8 @@ class Cluster:
     def _attempt(self, url: str, request: Request[T], limit: float, remaining: float) -> Flow[httpx.Response | Failure]:
         limit = min(limit, remaining)
         timeout, patience = (limit, None) if request.patience is None else (remaining, limit)
-        reply: httpx.Response | Failure = yield Send(self._build(url, request), timeout, request.protected, patience)
+        step = Send(self._build(url, request), timeout, request.protected, patience, time.monotonic() + remaining)
+        reply: httpx.Response | Failure = yield step
         if isinstance(reply, Failure) and reply.in_flight:
             request.slow_attempts.append(reply.in_flight)
         return reply
@@ -230,6 +232,8 @@ class History(Generic[T]):
             self._failures[url] += "; the response is not HTTP/1.1; if this is the node's gRPC port, use its HTTP port"
         if failure.maybe_sent:
             self._note_maybe_sent()
+        elif isinstance(failure.cause, TimeoutError | httpx.ConnectTimeout):
+            self._failures[url] += "; the DNS lookup or the connection did not finish in time"
 
     def _note_foreign(self, url: str, response: httpx.Response) -> None:
         """Note a response from a proxy or another server, which may have forwarded the request."""
@@ -243,6 +247,14 @@ class History(Generic[T]):
         # The body is not quoted, because an error page may echo the Authorization header.
         self._failures[url] = f"HTTP {status} with a body that is not a kvonce response"
         self._note_maybe_sent()
+
+
+def _next_limit(limit: float, reply: httpx.Response | Failure, remaining: float) -> float:
+    """Return a longer limit than one that an attempt used up, because every node may be as slow."""
+    maybe_resolving = isinstance(reply, Failure) and (reply.in_flight or not reply.maybe_sent)
+    if maybe_resolving and limit == _FIRST_ATTEMPT_LIMIT and remaining > _SLOW_LOOKUP_LIMIT:
+        return _SLOW_LOOKUP_LIMIT
+    return 1.5 * limit
 
 
 def _reserve(timeout: float) -> float:

@@ -36,6 +36,7 @@ class Send:
     timeout: float
     protected: bool
     patience: float | None = None
+    call_deadline: float = 0  # on the monotonic clock
 
 
 @dataclass(frozen=True)

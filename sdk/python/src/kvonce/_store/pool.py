@@ -62,6 +62,7 @@ class Exchange:
     """Tracks one attempt through httpx's trace extension."""
 
     def __init__(self, step: Send, transport: object) -> None:
+        self._step = step
         self._deadline = time.monotonic() + step.timeout
         self._send_by = math.inf if step.patience is None else time.monotonic() + step.patience
         # Another transport may send the request without reporting any event.
@@ -76,6 +77,9 @@ class Exchange:
             raise httpx.ReadTimeout("timed out")
 
     def trace(self, event: str, info: object) -> None:
+        if event == "connection.connect_tcp.complete" and time.monotonic() >= self._deadline:
+            # A blocking DNS lookup has used up the attempt's time, and would do so again in a retry.
+            self._deadline = min(time.monotonic() + self._step.timeout, self._step.call_deadline)
         # httpx applies a timeout to each phase separately, so give each only the time that is left.
         self.timeouts.update(dict.fromkeys(self.timeouts, self.remaining()))
         if event.endswith(".send_request_headers.started") and time.monotonic() > self._send_by:

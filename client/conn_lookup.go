@@ -103,7 +103,9 @@ func (r lookupResults) ReportError(err error) {
 // shuffled lets a new connection reach another node, even if a name's addresses have a fixed order.
 // The preferred IP version stays first, unlike with gRPC's shuffle, because the other may not work.
 func shuffled(all []resolver.Endpoint) []resolver.Endpoint {
-	isIPv6 := func(e resolver.Endpoint) bool { return len(e.Addresses) > 0 && strings.HasPrefix(e.Addresses[0].Addr, "[") }
+	isIPv6 := func(e resolver.Endpoint) bool {
+		return len(e.Addresses) > 0 && strings.HasPrefix(e.Addresses[0].Addr, "[")
+	}
 	var first, last []resolver.Endpoint
 	for _, i := range rand.Perm(len(all)) {
 		if isIPv6(all[i]) == isIPv6(all[0]) {

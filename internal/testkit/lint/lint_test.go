@@ -100,7 +100,7 @@ var allowedImports = map[string][]string{
 	"internal/server/localadmin":            {},
 	"internal/wire/tracecontext":            {},
 	"internal/wire/certs":                   {"internal/sys/typed", "internal/sys/durable"},
-	"internal/wire/secure":                  {"internal/sys/typed"},
+	"internal/wire/secure":                  {"internal/sys/logthrottle", "internal/sys/typed"},
 	"internal/server/protection":            {"fsm", "internal/state/access", "internal/state/canon", "internal/sys/durable"},
 	"internal/replica":                      {"fsm", "registry", "internal/sys/faultpoint", "internal/replica/raftguard", "internal/replica/watch", "internal/wire/tracecontext", "transport/kvoncev1", "internal/sys/logthrottle", "inbox", "internal/replica/archive", "internal/sys/progress", "internal/replica/fairqueue"},
 	"internal/server/health":                {"fsm", "inbox", "internal/replica", "internal/server/capacity", "internal/state/access", "internal/sys/typed", "transport/kvoncev1", "internal/state/inboxlimits"},

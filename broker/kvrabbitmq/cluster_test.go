@@ -157,6 +157,24 @@ func TestIdleSourceAddsNoConsumer(t *testing.T) {
 	})
 }
 
+func TestSourceAtItsUsersChannelLimitReconnectsOnce(t *testing.T) {
+	onFakeCluster(t, "idle", func(t *testing.T, c *fakeCluster) {
+		source := c.source(t, "dead")
+		var log strings.Builder
+		source.subscription.logger = slog.New(slog.NewTextHandler(&log, nil))
+		source.logger = source.subscription.logger
+		for node := range c {
+			c[node].limitsUser.Store(true)
+		}
+		_, err := source.Receive(within(t, 5*time.Minute), 1)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.NoError(t, source.subscription.alive.Err())
+		require.EqualValues(t, 3, c.connections())
+		require.Contains(t, log.String(), "cannot detect")
+		require.NotContains(t, log.String(), "majority")
+	})
+}
+
 func TestIdleSourceChecksMoreRarelyUntilItsNextDelivery(t *testing.T) {
 	onFakeCluster(t, "one delivery", func(t *testing.T, c *fakeCluster) {
 		source, ctx := c.source(t, "dead"), within(t, 250*time.Second)

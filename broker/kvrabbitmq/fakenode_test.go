@@ -31,6 +31,7 @@ const (
 type fakeNode struct {
 	cutOff, rejects, alarm, frozen atomic.Bool
 	subscribed, refusesChecks      atomic.Bool
+	limitsUser                     atomic.Bool // A second channel exceeds the user's max-channels.
 	connections, maxChannels       atomic.Int64
 	consumers, checks              atomic.Int64 // count requests, even those without a response
 }
@@ -95,6 +96,8 @@ func (c *fakeConnection) respond(channel uint16, method uint32, fields []byte) {
 	}
 	switch size, isEmpty := emptyResponses[method]; {
 	case method == queueDeclare && fields[3+fields[2]]&noWaitFlag != 0:
+	case method == channelOpen && channel > 1 && c.node.limitsUser.Load():
+		c.send(0, connectionClose, string(binary.BigEndian.AppendUint16(nil, amqp.NotAllowed))+zeros(5))
 	case isEmpty:
 		c.send(channel, method+1, zeros(size))
 	case method == connectionStart+1:

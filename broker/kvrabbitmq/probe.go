@@ -13,12 +13,13 @@ var errNodeCheck = errors.New("the node failed a check, so it may have lost its 
 
 // checkNode aborts the session if its node is frozen, or cut off from its cluster.
 func (s *session) checkNode(ctx context.Context, queue string, logger *slog.Logger) error {
-	if s.refusesChecks.Load() {
+	if s.refusesChecks.Load() || s.atChannelLimit.Load() {
 		return nil
 	}
 	err := s.call(ctx, func() error { return s.removeAbsentBinding(queue) })
 	failure, ok := errors.AsType[*amqp.Error](err)
-	if ok && failure.Server && failure.Recover || errors.Is(err, amqp.ErrChannelMax) {
+	s.atChannelLimit.Store(ok && failure.Code == amqp.NotAllowed) // The broker has closed the connection.
+	if ok && failure.Server && failure.Recover || errors.Is(err, amqp.ErrChannelMax) || s.atChannelLimit.Load() {
 		s.refusesChecks.Store(true) // The node is not silent, and the broker would log each rejection.
 		logger.Warn("RabbitMQ rejects the idle check, so this worker cannot detect a cut-off node", "error", err)
 		return nil

@@ -43,7 +43,8 @@ type session struct {
 	closed    chan struct{}
 	alarm     atomic.Pointer[chan struct{}] // set while the broker blocks publishing, and then closed
 
-	refusesChecks atomic.Bool
+	refusesChecks  atomic.Bool
+	atChannelLimit *atomic.Bool // the source's, because it must outlast the connection
 }
 
 // openSession dials and passes the new channel to setUp.

@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"sync/atomic"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -93,6 +94,8 @@ type Source struct {
 	deadLetters  *deadLetterQueue
 	backoff      adapter.Backoff
 	checkFirst   bool // The cluster may have no majority.
+
+	atChannelLimit atomic.Bool // A check has exceeded a limit such as the user's max-channels.
 }
 
 var _ consume.DeadLetterSource = (*Source)(nil)

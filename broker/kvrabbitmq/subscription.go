@@ -52,7 +52,7 @@ func (s *Source) subscribe(ctx context.Context) (*subscription, error) {
 		return channel.Qos(prefetch, 0, false)
 	})
 	if err == nil {
-		session.timeout = quorumTimeout
+		session.timeout, session.atChannelLimit = quorumTimeout, &s.atChannelLimit
 		deliveries, err = s.startConsumer(ctx, session)
 	}
 	if err != nil {

@@ -31,6 +31,7 @@ class Cluster:
         self.on_message: Callable[..., None] = Mock()
         self.refuses_checks = self.has_busy_handlers = False
         self.max_channels: int | None = None  # for each connection
+        self.limits_user = False  # A second channel exceeds the user's max-channels.
         self.unread: list[Callable[[], object]] = []  # responses that arrive while a handler holds the GIL
         self.meanwhile: Callable[[], object] = lambda: None
 
@@ -43,9 +44,9 @@ class Cluster:
             self.now = deadline
         return wait(futures, 0)
 
-    def connect(self, node: Any, on_open: Callable[..., None], *_: object) -> Mock:
+    def connect(self, node: Any, on_open: Callable[..., None], _: object, on_close: Callable[..., None]) -> Mock:
         self.dialed += node.host
-        connection = Mock()
+        connection = Mock(on_close=on_close)
         connection.ioloop.add_callback_threadsafe = lambda call: call()
         connection.channel.side_effect = partial(self._open, node.host, connection)
         if self.faults.get(node.host) != "frozen":
@@ -55,7 +56,10 @@ class Cluster:
     def _open(self, host: str, connection: Mock, on_open_callback: Callable[[], None]) -> Mock:
         if self.max_channels and connection.channel.call_count > self.max_channels:
             raise pika.exceptions.NoFreeChannels
-        on_open_callback()
+        if self.limits_user and connection.channel.call_count > 1:
+            connection.on_close(connection, pika.exceptions.ConnectionClosedByBroker(530, "NOT_ALLOWED"))
+        else:
+            on_open_callback()
         return self._channel(host, connection)
 
     def _hold_the_gil(self) -> None:
@@ -209,6 +213,15 @@ def test_a_worker_without_a_free_channel_keeps_its_subscription(cluster: Cluster
     cluster.max_channels = 1
     receive(cluster, 300, lambda: "").assert_called_once()
     assert (cluster.consumers, cluster.dialed) == (1, "ab")
+
+
+@pytest.mark.parametrize("cut_off_until", [0, 5])  # After a timeout, the check precedes the first subscription.
+def test_a_worker_at_its_users_channel_limit_reconnects_once(cluster: Cluster, cut_off_until: int) -> None:
+    cluster.limits_user = True
+    warnings = str(receive(cluster, 300, lambda: "b" if cluster.now < cut_off_until else "").call_args_list)
+    assert (cluster.consumers, cluster.dialed) == (2, "abca" if cut_off_until else "abc")
+    assert "cannot detect" in warnings
+    assert "majority" not in warnings
 
 
 def test_a_worker_does_not_subscribe_without_a_majority(cluster: Cluster) -> None:

@@ -39,8 +39,12 @@ type Properties = Record<string, unknown> & { headers?: Record<string, unknown> 
 interface Receiver {
   publisher: ConfirmedPublisher;
   overLimit: Lane;
-  /** Whether a request has timed out, or a check has failed, since the last subscription began. */
-  checkFirst: boolean;
+  state: {
+    /** Whether a request has timed out, or a check has failed, since the last subscription began. */
+    checkFirst: boolean;
+    /** Whether a check has exceeded a limit such as the user's max-channels, which closes the connection. */
+    atChannelLimit: boolean;
+  };
   subscribed: () => void;
 }
 
@@ -86,7 +90,7 @@ export class RabbitSource extends Source {
   async receive(loop: Loop): Promise<void> {
     // An alarm blocks a connection that publishes, so acknowledgments have another one.
     const publisher = new ConfirmedPublisher(this.#brokers);
-    const state = { failures: 0, hasSubscribed: false, checkFirst: false };
+    const state = { failures: 0, hasSubscribed: false, checkFirst: false, atChannelLimit: false };
     // These must not wait behind a stuck message. They outlast a subscription, which may be their last.
     const overLimit = new Lane();
     let previous: Connection | undefined;
@@ -102,7 +106,7 @@ export class RabbitSource extends Source {
           if (!state.hasSubscribed) await publisher.publish("", "", Buffer.of(), {}).catch(throwIfMisconfigured);
           previous = connection = await this.#brokers.connect(previous);
           const subscribed = () => Object.assign(state, { failures: 0, hasSubscribed: true, checkFirst: false });
-          await this.#subscribe(loop, connection, { publisher, overLimit, checkFirst: state.checkFirst, subscribed });
+          await this.#subscribe(loop, connection, { publisher, overLimit, state, subscribed });
         } catch (error) {
           if (!state.hasSubscribed) throwIfMisconfigured(error);
           state.checkFirst ||= error instanceof Unconfirmed;
@@ -163,10 +167,10 @@ export class RabbitSource extends Source {
   }
 
   /** One AMQP consumer serves all handlers. Several would pass their messages to each other in a stop. */
-  async #subscribe(loop: Loop, connection: Connection, { publisher, overLimit, checkFirst, subscribed }: Receiver) {
+  async #subscribe(loop: Loop, connection: Connection, { publisher, overLimit, state, subscribed }: Receiver) {
     const { channel, ending } = await this.#open(connection);
     const lanes = Array.from({ length: loop.concurrency }, () => new Lane());
-    const probe = new IdleProbe(connection, this.#queue, loop.consumer.log);
+    const probe = new IdleProbe(connection, this.#queue, loop.consumer.log, state);
     const onMessage = (raw: ConsumeMessage): void => {
       probe.postpone();
       const message = toMessage(raw.fields.exchange, raw.fields.routingKey, { ...raw.properties }, raw.content);
@@ -186,7 +190,7 @@ export class RabbitSource extends Source {
     });
     try {
       // When the majority returns, each abandoned consumer would count as a delivery.
-      if (checkFirst) await probe.checkNode();
+      if (state.checkFirst) await probe.checkNode();
       await inTime(channel.prefetch(Math.min(this.#prefetch * lanes.length, MAX_PREFETCH)));
       const receive = (raw: ConsumeMessage | null): void => {
         if (raw) onMessage(raw);

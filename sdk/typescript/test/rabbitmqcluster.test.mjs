@@ -16,7 +16,9 @@ const respond = async () => ({});
 /** The queue "silent" never confirms, and the routing key "unbound" reaches no queue. */
 function newChannel(model, fault, cluster) {
   const { requests } = cluster;
-  return Object.assign(new EventEmitter(), {
+  const channel = new EventEmitter();
+  model.on("close", () => channel.emit("close")).setMaxListeners(0);
+  return Object.assign(channel, {
     checkQueue: respond,
     prefetch: respond,
     close: respond,
@@ -48,6 +50,8 @@ class Cluster {
   now = 0;
   dialed = "";
   faults = {};
+  /** Whether a second channel exceeds the user's max-channels. */
+  limitsUser = false;
   requests = { consumers: 0, checks: 0 };
   /** Dead letters and replays publish through the same code. */
   #publisher = new RabbitPublisher({ url, exchange: "", allowUnroutable: () => true });
@@ -61,8 +65,14 @@ class Cluster {
       this.dialed += node;
       if (this.faults[node] === "killed") throw new Error("ECONNREFUSED");
       const model = Object.assign(new EventEmitter(), { close: respond, connection: { stream: { destroy: respond } } });
+      let channels = 0;
       model.createChannel = model.createConfirmChannel = async () => {
         if (this.faults[node] === "has no free channel") throw new Error("No channels left to allocate");
+        if (this.limitsUser && ++channels > 1) {
+          model.emit("error", Object.assign(new Error("Connection closed: 530 (NOT-ALLOWED)"), { code: 530 }));
+          model.emit("close");
+          throw new Error("Channel ended, no reply will be forthcoming");
+        }
         return newChannel(model, () => this.faults[node], this);
       };
       return model;
@@ -137,7 +147,8 @@ for (const [name, replacements] of Object.entries({ alarm: 0, busy: 0, quiet: 5,
 
 function startConsumer(warn = respond) {
   const stop = new AbortController();
-  const loop = { concurrency: 1, closing: stop.signal, pause: respond, add: respond, consumer: { log: { warn } } };
+  const pause = () => setImmediate(); // A reconnect loop must not starve the test.
+  const loop = { concurrency: 1, closing: stop.signal, pause, add: respond, consumer: { log: { warn } } };
   const receiving = new RabbitSource({ url, queue: "payments", deadLetterQueue: "dead" }).receive(loop);
   return () => {
     stop.abort();
@@ -158,6 +169,17 @@ for (const [fault, checks] of [[undefined, 2], ["refuses checks", 1], ["has no f
     assert.equal(cluster.dialed, "ab");
   });
 }
+
+test("a worker at its user's channel limit reconnects once", async (t) => {
+  const warnings = [];
+  const [cluster, stop] = [new Cluster(t), startConsumer((...texts) => warnings.push(...texts))];
+  cluster.limitsUser = true;
+  while (cluster.now < 300_000) await cluster.passSecond();
+  await stop();
+  assert.deepEqual([cluster.requests.consumers, cluster.dialed], [2, "abc"]);
+  assert.match(warnings.join(), /cannot detect/);
+  assert.doesNotMatch(warnings.join(), /majority/);
+});
 
 test("an idle worker checks more rarely until its next delivery", async (t) => {
   const [cluster, stop, times] = [new Cluster(t), startConsumer(), []];

@@ -39,6 +39,7 @@ _DELIVERY_COUNT = "x-delivery-count"
 _FRAME_OVERHEAD = 20
 _MIN_IDLE_SECONDS, _MAX_IDLE_SECONDS = 10.0, 60.0
 _RENEW_AT_DELIVERIES = 10  # half of a quorum queue's default delivery limit
+_REJECTIONS = (pika.exceptions.ChannelClosedByBroker, pika.exceptions.NoFreeChannels)
 
 
 class RabbitSource:
@@ -72,7 +73,7 @@ class RabbitSource:
     def _receive(self, loop: Loop) -> None:
         # An alarm blocks a connection that publishes, so acknowledgments have another one.
         with closing(Publisher(self._brokers)) as publisher:
-            failures, has_subscribed, check_first = 0, False, False
+            failures, has_subscribed, check_first, can_check = 0, False, False, True
             connection: Connection | None = None
             over_limit = Lane()  # It outlasts a subscription, because the next delivery may be the last.
             while not loop.closing.is_set():
@@ -86,7 +87,7 @@ class RabbitSource:
                         channel = Channel(connection)
                         channel.call("queue_declare", self._dead_letter_queue, passive=True)
                         with closing(_Subscription(self, loop, channel, publisher, over_limit)) as subscription:
-                            subscription.start(check_first=check_first)
+                            subscription.start(check_first=check_first, can_check=can_check)
                             failures, has_subscribed, check_first = 0, True, False
                             subscription.wait()
                 except Exception as error:  # pika has several families of connection errors.
@@ -95,6 +96,7 @@ class RabbitSource:
                     loop.warnings.warn("consumer %r: reconnecting to RabbitMQ: %r", loop.name, error)
                     failures += 1
                     check_first |= isinstance(error, TimeoutError | _NodeCheckError)
+                    can_check &= not isinstance(error, _ChannelLimitError)
                     loop.closing.wait(min(5, 0.1 * 2 ** min(failures, 6)))
 
     def _copy(self, publisher: Publisher, message: BrokerMessage, labels: Mapping[str, object]) -> None:
@@ -215,6 +217,10 @@ class _NodeCheckError(ConnectionError):
     """The node is frozen, or cut off from its cluster."""
 
 
+class _ChannelLimitError(ConnectionError):
+    """A check has exceeded a limit such as the user's max-channels, and would on the next connection too."""
+
+
 class _Subscription:
     """One AMQP consumer serves all handlers. Several would pass their messages to each other in a stop."""
 
@@ -230,7 +236,8 @@ class _Subscription:
         self._refuses_checks = False
         self._idle_since, self._idle_interval = monotonic(), _MIN_IDLE_SECONDS
 
-    def start(self, *, check_first: bool) -> None:
+    def start(self, *, check_first: bool, can_check: bool) -> None:
+        self._refuses_checks = not can_check
         if check_first:  # When the majority returns, each abandoned consumer would count as a delivery.
             self._check_node()
         channel, cancelled = self._channel, ConnectionError("the broker cancelled the subscription")
@@ -267,12 +274,15 @@ class _Subscription:
         try:
             with closing(Channel(self._channel.connection)) as channel:
                 channel.call("queue_unbind", "amq.default", self._source._queue, "kvonce-check")
-        except (pika.exceptions.ChannelClosedByBroker, pika.exceptions.NoFreeChannels) as error:
+        except Exception as error:
+            is_at_limit = getattr(error, "reply_code", None) == pika.spec.NOT_ALLOWED
+            if not (is_at_limit or isinstance(error, _REJECTIONS)):
+                raise _NodeCheckError(f"the node may have lost its cluster's majority: {error}") from error
             self._refuses_checks = True  # The node is not silent, and the broker would log each rejection.
             text = "consumer %r: RabbitMQ rejects the idle check, so this worker cannot detect a cut-off node: %r"
             self._loop.warnings.warn(text, self._loop.name, error)
-        except Exception as error:
-            raise _NodeCheckError(f"the node may have lost its cluster's majority: {error}") from error
+            if is_at_limit:
+                raise _ChannelLimitError("the broker closed the connection during the idle check") from error
 
     def _on_message(self, _: object, method: Any, properties: Any, body: bytes) -> None:
         self._idle_since, self._idle_interval = monotonic(), _MIN_IDLE_SECONDS

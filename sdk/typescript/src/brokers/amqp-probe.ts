@@ -6,6 +6,7 @@ import { type Connection, type Ending, inTime, Unconfirmed } from "./amqp.js";
 
 const MIN_IDLE_MS = 10_000;
 const MAX_IDLE_MS = 60_000;
+const NOT_ALLOWED = 530;
 
 /**
  * Removes a binding that does not exist, for which Khepri needs the cluster's majority. A declaration
@@ -19,7 +20,12 @@ export class IdleProbe {
   /** A channel error is a response too, but the broker logs each one. */
   #refused = false;
 
-  constructor(private readonly connection: Connection, private readonly queue: string, private readonly log: Throttle) {}
+  constructor(
+    private readonly connection: Connection,
+    private readonly queue: string,
+    private readonly log: Throttle,
+    private readonly source: { atChannelLimit: boolean },
+  ) {}
 
   postpone(): void {
     this.#idleSince = performance.now();
@@ -44,14 +50,18 @@ export class IdleProbe {
   }
 
   async checkNode(): Promise<void> {
+    if (this.source.atChannelLimit) return;
     try {
       const channel = await inTime(this.connection.model.createChannel());
       channel.on("error", () => (this.#refused = true));
       await inTime(channel.unbindQueue("amq.default", this.queue, "kvonce-check"));
       await inTime(channel.close());
     } catch (cause) {
-      const reason = String(cause);
-      this.#refused ||= reason.includes("No channels left"); // amqplib has no code for this error.
+      const closed: (Error & { code?: unknown }) | undefined = this.connection.error;
+      this.source.atChannelLimit = closed?.code === NOT_ALLOWED;
+      const reason = String(closed ?? cause);
+      // amqplib has no code for the second error.
+      this.#refused ||= this.source.atChannelLimit || reason.includes("No channels left");
       if (!this.#refused) throw new Unconfirmed(`the node may have lost its cluster's majority (${reason})`, { cause });
       this.log.warn("RabbitMQ rejects the idle check, so this worker cannot detect a cut-off node", reason);
     }

@@ -6,13 +6,12 @@ import type { EventEmitter } from "node:events";
 import amqplib, { type ChannelModel, type ConfirmChannel, type Options } from "amqplib";
 
 import { invalid } from "../core/errors.js";
-import { settleBy } from "../core/timing.js";
+import { settleBy, settleWithin } from "../core/timing.js";
 import { warnOfMissingMember } from "../sql/private-members.js";
 import { Watchdog } from "./amqp-watchdog.js";
 
 /** Below the relay's `publishTimeoutMs`. */
 const TIMEOUT_MS = 15_000;
-const STEP_MS = 1000;
 const CLOSE_MS = 3000;
 
 export interface RabbitConnection {
@@ -93,13 +92,9 @@ export class Connection extends Ending {
 /** A timeout or a rejection. A cut-off node rejects messages for a queue of which it has no replica. */
 export class Unconfirmed extends Error {}
 
-/** Waits in steps, because after a blocked event loop, a timer fires before the response is read. */
 export async function inTime<T>(request: Promise<T>): Promise<T> {
-  const responded = request.then((value) => ({ value }));
-  for (let waitedMs = 0; waitedMs < TIMEOUT_MS; waitedMs += STEP_MS) {
-    const response = await settleBy(responded, performance.now() + STEP_MS);
-    if (response) return response.value;
-  }
+  const response = await settleWithin(request.then((value) => ({ value })), TIMEOUT_MS);
+  if (response) return response.value;
   throw new Unconfirmed(`no response from RabbitMQ within ${TIMEOUT_MS / 1000} s; check the queue and the alarms`);
 }
 

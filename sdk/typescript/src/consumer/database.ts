@@ -1,7 +1,7 @@
 // The transactions of a SqlConsumer.
 
 import { invalid, type InvalidArgumentError } from "../core/errors.js";
-import { onAbort, settleBy } from "../core/timing.js";
+import { onAbort, settleWithin } from "../core/timing.js";
 import { connectionOf, sqlState, toTransaction } from "../sql/client.js";
 import { enclosingClients } from "../sql/overlap.js";
 import { warnOfStrayWrite } from "../sql/stray-writes.js";
@@ -99,7 +99,7 @@ async function inPoolTransaction(pool: SqlPool, onDeferredCommit: () => void, wo
   survive(client);
   const stopListening = onAbort(signal, release.bind(null, true));
   try {
-    if (!(await settleBy(client.query("BEGIN"), performance.now() + BEGIN_MS))) {
+    if (!(await settleWithin(client.query("BEGIN"), BEGIN_MS))) {
       throw new Error(`the database has not responded for ${BEGIN_MS / 1000} s`);
     }
     await lend(client, onDeferredCommit, (lent) => {

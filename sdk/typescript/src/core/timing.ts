@@ -1,5 +1,7 @@
 // Timers and cancellation. Every timer is cleared when its wait ends, so none outlives a call.
 
+import { setImmediate } from "node:timers/promises";
+
 /** setTimeout fires immediately if its delay is longer than this. */
 const MAX_TIMER_MS = 2 ** 31 - 1;
 
@@ -69,6 +71,19 @@ export async function settleBy<T>(promise: Promise<T>, deadline: number, signal?
   let cancel: (() => void) | undefined;
   const over = new Promise<void>((resolve) => (cancel = onDeadlineOrAbort(deadline, signal, resolve)));
   return Promise.race([promise, over.then(() => undefined)]).finally(cancel);
+}
+
+/**
+ * Like `settleBy`, for a timeout that measures a server's silence. Nothing is read while the event
+ * loop is blocked, so this waits in steps, and a block of any length uses up only one.
+ */
+export async function settleWithin<T>(promise: Promise<T>, ms: number, signal?: AbortSignal): Promise<T | undefined> {
+  const stepMs = Math.min(ms / 4, 1000);
+  for (let leftMs = ms; leftMs > 0 && !signal?.aborted; leftMs -= stepMs) {
+    const value = await settleBy(promise, performance.now() + Math.min(leftMs, stepMs), signal);
+    if (value !== undefined) return value;
+  }
+  return Promise.race([promise, setImmediate(undefined)]); // Node runs due timers before it reads sockets.
 }
 
 /** Waits for an exponentially growing, jittered delay, but not beyond the deadline. */

@@ -1,7 +1,7 @@
 // One call of the publisher.
 
 import { GiveUp, messageOf } from "../core/errors.js";
-import { settleBy } from "../core/timing.js";
+import { settleBy, settleWithin } from "../core/timing.js";
 import { typeName } from "../core/validate.js";
 import { Nesting } from "../inbox/nesting.js";
 import type { Publisher } from "./event.js";
@@ -48,7 +48,7 @@ export async function attempt(
   attempts.set(controller.signal, { number: Number(row.failures) + 1, ageMs: performance.now() - row.addedAt });
   try {
     const confirmed = Promise.resolve(publish(toEvent(row), controller.signal)).then(checkConfirmed);
-    if (await settleBy(confirmed, performance.now() + timeoutMs, closed)) return undefined;
+    if (await settleWithin(confirmed, timeoutMs, closed)) return undefined;
     controller.abort();
     // Resolving is no confirmation any more, because the abort may have caused it.
     await settleBy(confirmed, performance.now() + ABANDON_MS, closed);

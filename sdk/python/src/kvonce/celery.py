@@ -21,7 +21,7 @@ from kombu.utils.imports import symbol_by_name
 from ._brokers.celery_sender import NoResponseError, new_connection, open_connection, send
 from ._consumer.base import Consumer
 from ._consumer.replay import Letter, Replay, parse_time
-from ._consumer_message import REASON_HEADER, TIMESTAMP_HEADER, BrokerMessage, Decision, as_text, describe_error
+from ._consumer_message import REASON_HEADER, TIMESTAMP_HEADER, BrokerMessage, Decision, as_text, causes, describe_error
 from ._consumer_replay import ReplayReport
 from ._errors import invalid
 
@@ -98,7 +98,7 @@ def replay(task: Any, *, readmit: bool = False, unlabeled: bool = False) -> Repl
 
 
 def _on_bound(cls: Any, app: Any) -> None:
-    """Celery calls this last, so neither annotations nor a base class can change the fixed options."""
+    """Restore the fixed options after annotations and `on_bound`. An instance's attributes still override them."""
     (cls._kvonce_on_bound or _inherited(cls, cls).on_bound)(app)
     for option, fixed in _FIXED_OPTIONS.items():
         if (value := getattr(cls, option)) != fixed:
@@ -238,8 +238,10 @@ class _Runner:
         def retry(connection: Any) -> Any:
             try:  # With throw=False, an override that returns nothing would look like a failure.
                 return task.retry(countdown=max(delay, _MIN_DELAY), connection=connection, retry=False)
-            except Retry as published:
-                return published
+            except Exception as error:  # An override may wrap the Retry, which is already published.
+                if published := next((each for each in causes(error) if isinstance(each, Retry)), None):
+                    return published
+                raise
 
         if task.request.is_eager or task.request.called_directly:
             raise retry(None)

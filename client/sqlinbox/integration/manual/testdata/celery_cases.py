@@ -338,9 +338,18 @@ class Logged(celery.Task):
         super().retry(*args, **kwargs)  # Celery raises Retry, so the override needs no return.
 
 
-def test_an_override_of_retry_does_not_double_the_task(monkeypatch):
+class Wrapping(celery.Task):
+    def retry(self, *args, **kwargs):
+        try:
+            return super().retry(*args, **kwargs)
+        except Exception as error:
+            raise RuntimeError("cannot retry") from error
+
+
+@pytest.mark.parametrize("base", [Logged, Wrapping])
+def test_an_override_of_retry_does_not_double_the_task(monkeypatch, base):
     monkeypatch.setattr("kvonce.celery.sleep", Mock())
-    state = trace(new_task({}, {"base": Logged}), {"id": celery.uuid(), "fault": "retries"})
+    state = trace(new_task({}, {"base": base}), {"id": celery.uuid(), "fault": "retries"})
     assert (state, len(take(REJECTED))) == ("RETRY", 1)
 
 

@@ -24,7 +24,7 @@ var (
 	// A follower's own snapshot is slowest, so that one from the leader can overtake it.
 	followerSnapshot = latency{1, 4 * time.Second}
 	leaderSnapshot   = latency{4, 500 * time.Millisecond}
-	snapshotInstall  = latency{3, 2 * time.Second}
+	snapshotInstall  = latency{1, time.Second}
 	snapshotSync     = latency{4, 300 * time.Millisecond}
 	snapshotLoad     = latency{4, 500 * time.Millisecond}
 )
@@ -32,19 +32,22 @@ var (
 // slowDisks makes the nodes' disks take virtual time until ctx is done.
 func (w *world) slowDisks(ctx context.Context) { w.slowDisksWhile.Store(&ctx) }
 
-func (w *world) awaitDisk(l latency) {
-	if ctx := w.slowDisksWhile.Load(); ctx != nil && rand.N(l.oneIn) == 0 {
-		select {
-		case <-time.After(rand.N(l.limit)):
-		case <-(*ctx).Done():
-		}
-	}
-}
-
 // disk wraps the stores of one process.
 type disk struct {
 	*world
 	member *member
+	// stopping ends all delays, because a stopping node abandons a snapshot between two real writes.
+	stopping <-chan struct{}
+}
+
+func (d disk) delay(l latency) {
+	if ctx := d.slowDisksWhile.Load(); ctx != nil && rand.N(l.oneIn) == 0 {
+		select {
+		case <-time.After(rand.N(l.limit)):
+		case <-(*ctx).Done():
+		case <-d.stopping:
+		}
+	}
 }
 
 func (d disk) wrap(s replica.Stores) replica.Stores {
@@ -63,8 +66,8 @@ type diskLog struct {
 func (l diskLog) IsMonotonic() bool { return l.LogStore.(raft.MonotonicLogStore).IsMonotonic() }
 
 func (l diskLog) StoreLogs(logs []*raft.Log) error {
-	l.disk.awaitDisk(beforeAppend)
-	defer l.disk.awaitDisk(afterAppend)
+	l.disk.delay(beforeAppend)
+	defer l.disk.delay(afterAppend)
 	id, first, newest := l.disk.member.id, logs[0], logs[len(logs)-1]
 	if last, err := l.LastIndex(); err == nil && last > 0 && first.Index > last+1 {
 		l.disk.violation("%s appended entry %d to a log that ends at %d", id, first.Index, last)
@@ -89,17 +92,18 @@ func (s diskSnapshots) Create(
 	}
 	switch stats := s.disk.member.stats(); {
 	case index > stats.AppliedIndex:
-		s.disk.awaitDisk(snapshotInstall)
+		s.disk.retransmitTo(s.disk.member.id) // Chance alone would rarely choose this moment.
+		s.disk.delay(snapshotInstall)
 	case stats.Leader:
-		s.disk.awaitDisk(leaderSnapshot)
+		s.disk.delay(leaderSnapshot)
 	default:
-		s.disk.awaitDisk(followerSnapshot)
+		s.disk.delay(followerSnapshot)
 	}
 	return diskSink{sink, s.disk}, nil
 }
 
 func (s diskSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	defer s.disk.awaitDisk(snapshotLoad)
+	defer s.disk.delay(snapshotLoad)
 	return s.SnapshotStore.Open(id)
 }
 
@@ -109,6 +113,6 @@ type diskSink struct {
 }
 
 func (s diskSink) Close() error {
-	defer s.disk.awaitDisk(snapshotSync)
+	defer s.disk.delay(snapshotSync)
 	return s.SnapshotSink.Close()
 }

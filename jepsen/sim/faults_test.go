@@ -99,9 +99,17 @@ func (r *round) killAll(*member) {
 	r.heal()
 }
 
-// isolateFollower lasts until the leader's append has timed out, so that a snapshot can overtake it.
-func (r *round) isolateFollower(m *member) {
-	r.isolate(r.anotherThan(m))
+// isolateFollower tries to hold back an append to a follower that has applied its whole log. It lasts
+// until that append has timed out, so that a snapshot can overtake it.
+func (r *round) isolateFollower(leader *member) {
+	m := r.anotherThan(leader)
+	for range 500 {
+		if s := m.stats(); s.AppliedIndex == s.LastLogIndex && leader.stats().LastLogIndex > s.LastLogIndex {
+			break
+		}
+		time.Sleep(usualLatency * 3 / 4)
+	}
+	r.isolate(m)
 	time.Sleep(3 * time.Second)
 }
 

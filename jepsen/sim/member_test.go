@@ -56,7 +56,7 @@ func (w *world) newMember() *member {
 	m.config = node.Config{ID: m.id, DataDir: filepath.Join(w.dir, m.id), ClusterName: "sim", Version: "test",
 		ListenClient: m.address, ListenRaft: p.RaftAddress, ListenHTTP: loopback(httpPorts + w.created),
 		Settings: fsm.DefaultSettings(), Tuning: replica.DefaultTuning(), Join: w.created > len(w.slots),
-		DiskSpace: m.diskSpace, BeforeApply: m.beforeApply, WrapStores: disk{w, m}.wrap}
+		DiskSpace: m.diskSpace, BeforeApply: m.beforeApply}
 	if !m.config.Join {
 		for i := range w.slots {
 			m.config.InitialCluster = append(m.config.InitialCluster, peer(i+1))
@@ -135,7 +135,7 @@ func (w *world) start(m *member) {
 	ctx, stop := context.WithCancel(context.Background())
 	p := &process{host: w.newHost(m.id), stop: stop, ended: make(chan error, 1)}
 	config := m.config
-	config.Network = p.host
+	config.Network, config.WrapStores = p.host, disk{w, m, ctx.Done()}.wrap
 	if config.Logger == nil {
 		// A crashed node winds down in the background, and must not confuse the log meanwhile.
 		config.Logger = w.logger(m.id, func() bool { return m.process.Load() == p })

@@ -110,7 +110,7 @@ func (n *network) heal() {
 }
 
 // healLate is like heal, but only for the links for which heals returns true. New connections then
-// work at once. Half of those with bytes in flight stay silent for longer, as TCP's backoff does.
+// work at once. Those with bytes in flight stay silent for longer, as TCP's backoff does.
 func (n *network) healLate(heals func() bool) {
 	n.change(func() {
 		n.latency = usualLatency
@@ -121,8 +121,19 @@ func (n *network) healLate(heals func() bool) {
 			}
 		}
 		for c := range n.conns {
-			if wasCut[c.peer.out] && len(c.incoming) > 0 && rand.N(2) == 0 {
+			if wasCut[c.peer.out] && len(c.incoming) > 0 {
 				c.retransmitAt = time.Now().Add(rand.N(longestBackoff))
+			}
+		}
+	})
+}
+
+// retransmitTo delivers to one host what healLate has held back.
+func (n *network) retransmitTo(name string) {
+	n.change(func() {
+		for c := range n.conns {
+			if c.host.name == name {
+				c.retransmitAt = time.Time{}
 			}
 		}
 	})

@@ -45,7 +45,7 @@ func (c *Client) fetchStatus(ctx context.Context, endpoint, id string) (*kvoncev
 	r, err := kvoncev1.NewClusterClient(conn).Status(ctx, &kvoncev1.StatusRequest{NodeId: id})
 	switch {
 	case err != nil:
-		return nil, c.engine.lookups.explain(ctx, err)
+		return nil, c.engine.lookups.explain(ctx, endpoint, err)
 	case r.GetAuthenticationError() != "":
 		return nil, status.Error(codes.Unauthenticated, r.GetAuthenticationError())
 	case r.GetRestricted():

@@ -68,7 +68,7 @@ type certifiedClient struct {
 	log         lockedbuffer.Buffer
 }
 
-func withCertifiedClient(f *inboxFixture, ca testCA, test func(*certifiedClient)) {
+func withCertifiedClient(f *inboxFixture, ca testCA, test func(*certifiedClient), more ...Option) {
 	t, listener := f.t, bufconn.Listen(1<<20)
 	server := transport.NewServer(f.cluster.Leader().Service,
 		transport.ServerOptions{Credentials: ca.nodeKeys(t).Credentials(), Logger: slog.New(slog.DiscardHandler)})
@@ -80,8 +80,8 @@ func withCertifiedClient(f *inboxFixture, ca testCA, test func(*certifiedClient)
 	}
 	c.ports.dial = func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }
 	var err error
-	c.Client, err = Open(t.Context(), WithPinnedEndpoints("127.0.0.1:1"), WithTLS(config), c.ports.option(),
-		WithLogger(slog.New(slog.NewTextHandler(&c.log, nil))))
+	c.Client, err = Open(t.Context(), append([]Option{WithPinnedEndpoints("127.0.0.1:1"), WithTLS(config),
+		c.ports.option(), WithLogger(slog.New(slog.NewTextHandler(&c.log, nil)))}, more...)...)
 	require.NoError(t, err)
 	defer c.shutDown()
 	test(c)
@@ -145,6 +145,21 @@ func TestWatchWithTheCertificateOfNoUserFails(t *testing.T) {
 			c.certificate.Store(ca.issue(t, "stranger"))
 			require.ErrorIs(t, receiveSoon(t, watchKey(t.Context(), c.Client)), ErrUnauthenticated)
 		})
+	})
+}
+
+func TestDeniedWatchesKeepTheirConnectionIfTheCertificateCannotChange(t *testing.T) {
+	withLocks(t, func(t *testing.T, f *inboxFixture) {
+		f.enableAuthentication()
+		ca := newTestCA(t)
+		fixed := ca.clientConfig(t)
+		fixed.Certificates = []tls.Certificate{*ca.issue(t, "stranger")}
+		withCertifiedClient(f, ca, func(c *certifiedClient) {
+			for range 10 {
+				require.ErrorIs(t, receiveSoon(t, watchKey(t.Context(), c.Client)), ErrUnauthenticated)
+			}
+			require.EqualValues(t, 1, c.ports.dials.Load())
+		}, WithTLS(fixed))
 	})
 }
 

@@ -18,23 +18,29 @@ import (
 // lookups holds a client's unfinished DNS lookups, so that a timeout can name them.
 type lookups struct{ addrs sync.Map } // from *lookup to its address
 
-// suffix returns the text to append to a timeout's message, or "" if no lookup is unfinished.
-func (l *lookups) suffix() string {
-	var addrs []string
+const waitingForLookup = "; waiting for the DNS lookup of "
+
+func (l *lookups) list() (addrs []string) {
 	for _, addr := range l.addrs.Range {
 		addrs = append(addrs, addr.(string))
 	}
-	if slices.Sort(addrs); len(addrs) == 0 {
-		return ""
-	}
-	return "; waiting for the DNS lookup of " + strings.Join(slices.Compact(addrs), ", ")
+	slices.Sort(addrs)
+	return slices.Compact(addrs)
 }
 
-// explain adds the unfinished lookups to the error of an RPC that has timed out.
-func (l *lookups) explain(ctx context.Context, err error) error {
+// suffix returns the text to append to a timeout's message, or "" if no lookup is unfinished.
+func (l *lookups) suffix() string {
+	if addrs := l.list(); len(addrs) > 0 {
+		return waitingForLookup + strings.Join(addrs, ", ")
+	}
+	return ""
+}
+
+// explain turns the timeout of an RPC into Unavailable if the lookup of its address is unfinished.
+func (l *lookups) explain(ctx context.Context, addr string, err error) error {
 	timedOut := slices.Contains([]codes.Code{codes.DeadlineExceeded, codes.Canceled}, status.Code(err))
-	if suffix := l.suffix(); timedOut && suffix != "" && !errors.Is(ctx.Err(), context.Canceled) {
-		return status.Error(codes.Unavailable, "no connection"+suffix)
+	if timedOut && slices.Contains(l.list(), addr) && !errors.Is(ctx.Err(), context.Canceled) {
+		return status.Error(codes.Unavailable, "no connection"+waitingForLookup+addr)
 	}
 	return err
 }

@@ -189,3 +189,30 @@ func TestClientDialsThePreferredAddressFamilyFirst(t *testing.T) {
 		require.Zero(t, wrong.Load())
 	})
 }
+
+// A backup is how an operator rescues the data after a quorum is lost, with a default timeout of 5 s.
+func TestBackupWaitsNoLongerForSilentHostsWithoutALookup(t *testing.T) {
+	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
+		n.route("127.0.0.1:1", nil)
+		n.route("127.0.0.2:1", nil)
+		n.route("127.0.0.3:1", cluster.Leader())
+		c := n.open(WithEndpoints("127.0.0.1:1", "127.0.0.2:1", "127.0.0.3:1"))
+		backup, err := c.Snapshot(within(t, 5*time.Second), Serializable())
+		require.NoError(t, err)
+		require.NoError(t, backup.Close())
+	})
+}
+
+func TestStatusOfASilentNodeDoesNotBlameAnotherLookup(t *testing.T) {
+	withNetwork(t, func(t *testing.T, _ *memcluster.Cluster, n *clientNetwork) {
+		n.route(tunnel, nil)
+		name := hostName(time.Minute, tunnel)
+		c := n.openWithDNS(WithEndpoints(name, tunnel))
+		var other sync.WaitGroup
+		other.Go(func() { _, _ = c.Status(within(t, 2*time.Second), name) })
+		_, err := c.Status(within(t, time.Second), tunnel)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.NotContains(t, err.Error(), "DNS")
+		other.Wait()
+	})
+}

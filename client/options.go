@@ -150,7 +150,9 @@ func WithTLS(tlsConfig *tls.Config) Option {
 
 // WithDialOptions adds gRPC options, such as a dialer, to every connection. Transport credentials
 // given here take precedence over [WithTLS], but the client then cannot tell a slow download from a
-// silent node, and does not keep an unfinished handshake for its next attempt.
+// silent node, does not keep an unfinished handshake for its next attempt, and does not warn of a
+// rejected certificate. It also cannot notice a proxy that forbids pings on idle connections; behind
+// one, add [grpc.WithKeepaliveParams] without PermitWithoutStream.
 func WithDialOptions(o ...grpc.DialOption) Option {
 	return func(c *config) { c.dial = append(c.dial, o...) }
 }

@@ -31,11 +31,11 @@ func query[R any](ctx context.Context, c *Client, addr string, request func(cont
 	defer conn.finishQuery(ctx)
 	if cluster := c.clusterToProve(addr); cluster != nil {
 		if err := checkMember(ctx, conn, addr, cluster); err != nil {
-			return none, c.engine.lookups.explain(ctx, err)
+			return none, c.engine.lookups.explain(ctx, addr, err)
 		}
 	}
 	r, err := request(ctx, kvoncev1.NewClusterClient(conn))
-	return r, c.engine.lookups.explain(ctx, err)
+	return r, c.engine.lookups.explain(ctx, addr, err)
 }
 
 // finishQuery keeps the connection only for the retry of a query that timed out. Queries are rare, and

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -28,8 +29,8 @@ func (c *Client) Snapshot(ctx context.Context, options ...ReadOption) (io.ReadCl
 	open := func(_ context.Context, addr string) (*snapshot, error) {
 		began := time.Now()
 		s, err := c.openSnapshot(ctx, addr, r, limit)
-		if time.Since(began) >= limit { // Each attempt has its own connection, and repeats a slow lookup.
-			limit = min(2*limit, connectTimeout)
+		if time.Since(began) >= limit && status.Code(err) == codes.Unavailable {
+			limit = min(2*limit, connectTimeout) // Each attempt has its own connection, and repeats a slow lookup.
 		}
 		return s, err
 	}
@@ -69,7 +70,7 @@ func (c *Client) openSnapshot(ctx context.Context, addr string, r *kvoncev1.Save
 	}
 	if err != nil {
 		timeout.Stop()
-		err = c.engine.lookups.explain(ctx, err)
+		err = c.engine.lookups.explain(ctx, addr, err)
 		_ = s.Close() // the original error is more useful
 		return nil, err
 	}

@@ -65,10 +65,11 @@ func (p *watchPool) failed(conn *pooledConn, err error) {
 	}
 }
 
-// needsNewCertificate reports whether a denial may be due to the certificate, which only a new
-// connection reads again.
+// needsNewCertificate reports whether another certificate may end a denial. Only a new connection
+// reads it again.
 func (p *watchPool) needsNewCertificate(err error) bool {
-	return errors.Is(err, ErrUnauthenticated) && p.c.config.authenticatesConnections()
+	tls := p.c.config.tls
+	return errors.Is(err, ErrUnauthenticated) && tls != nil && tls.GetClientCertificate != nil
 }
 
 // candidates returns the addresses to try, in order, optionally starting with the session's.

@@ -34,6 +34,9 @@ var store = section{
 	[]rule{
 		row("A write is applied once, even if its response is lost.",
 			goClient("TestRetryAfterLostResponseIsDeduplicated"), allSDKs("session lost responses")),
+		row("A client leaves an isolated node that is the first of a DNS name's addresses.",
+			goClient("TestClientLeavesAnIsolatedNodeThatItsNameListsFirst"),
+			times(3, no("The HTTP library chooses the address, so [list every node](../operations/network.md#one-address-is-enough)."))),
 		row("After a timeout, you can find out whether a write was applied.",
 			goClient("TestWaitReturnsResultOfTimedOutWrite"), allSDKs("session timeout")),
 		row("After a registration expires, only writes that did not run are sent again.",

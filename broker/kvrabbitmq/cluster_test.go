@@ -2,6 +2,7 @@ package kvrabbitmq
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"strings"
 	"testing"
@@ -172,6 +173,14 @@ func TestSourceAtItsUsersChannelLimitReconnectsOnce(t *testing.T) {
 		require.EqualValues(t, 3, c.connections())
 		require.Contains(t, log.String(), "cannot detect")
 		require.NotContains(t, log.String(), "majority")
+
+		for node := range c {
+			c[node].limitsUser.Store(false)
+		}
+		source.subscription.abort(errors.New("the broker has restarted"))
+		_, err = source.Receive(within(t, 20*time.Second), 1)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.EqualValues(t, 1, c[0].checks.Load()+c[1].checks.Load()+c[2].checks.Load(), "a later connection checks")
 	})
 }
 

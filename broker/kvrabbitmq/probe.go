@@ -13,7 +13,7 @@ var errNodeCheck = errors.New("the node failed a check, so it may have lost its 
 
 // checkNode aborts the session if its node is frozen, or cut off from its cluster.
 func (s *session) checkNode(ctx context.Context, queue string, logger *slog.Logger) error {
-	if s.refusesChecks.Load() || s.atChannelLimit.Load() {
+	if s.refusesChecks.Load() {
 		return nil
 	}
 	err := s.call(ctx, func() error { return s.removeAbsentBinding(queue) })

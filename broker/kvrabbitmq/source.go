@@ -95,7 +95,7 @@ type Source struct {
 	backoff      adapter.Backoff
 	checkFirst   bool // The cluster may have no majority.
 
-	atChannelLimit atomic.Bool // A check has exceeded a limit such as the user's max-channels.
+	atChannelLimit atomic.Bool // The last connection's check exceeded a limit such as max-channels.
 }
 
 var _ consume.DeadLetterSource = (*Source)(nil)

@@ -53,6 +53,7 @@ func (s *Source) subscribe(ctx context.Context) (*subscription, error) {
 	})
 	if err == nil {
 		session.timeout, session.atChannelLimit = quorumTimeout, &s.atChannelLimit
+		session.refusesChecks.Store(s.atChannelLimit.Swap(false))
 		deliveries, err = s.startConsumer(ctx, session)
 	}
 	if err != nil {

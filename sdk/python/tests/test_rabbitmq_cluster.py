@@ -46,7 +46,7 @@ class Cluster:
 
     def connect(self, node: Any, on_open: Callable[..., None], _: object, on_close: Callable[..., None]) -> Mock:
         self.dialed += node.host
-        connection = Mock(on_close=on_close)
+        self.newest = connection = Mock(on_close=on_close)
         connection.ioloop.add_callback_threadsafe = lambda call: call()
         connection.channel.side_effect = partial(self._open, node.host, connection)
         if self.faults.get(node.host) != "frozen":
@@ -222,6 +222,18 @@ def test_a_worker_at_its_users_channel_limit_reconnects_once(cluster: Cluster, c
     assert (cluster.consumers, cluster.dialed) == (2, "abca" if cut_off_until else "abc")
     assert "cannot detect" in warnings
     assert "majority" not in warnings
+
+
+def test_a_worker_checks_again_on_a_later_connection_because_the_limit_may_have_passed(cluster: Cluster) -> None:
+    def restart_the_broker() -> str:
+        if cluster.limits_user and cluster.now >= 60:
+            cluster.limits_user = False
+            cluster.newest.on_close(cluster.newest, pika.exceptions.StreamLostError())
+        return ""
+
+    cluster.limits_user = True
+    receive(cluster, 80, restart_the_broker)
+    assert cluster.checks == [70]
 
 
 def test_a_worker_does_not_subscribe_without_a_majority(cluster: Cluster) -> None:

@@ -42,7 +42,7 @@ interface Receiver {
   state: {
     /** Whether a request has timed out, or a check has failed, since the last subscription began. */
     checkFirst: boolean;
-    /** Whether a check has exceeded a limit such as the user's max-channels, which closes the connection. */
+    /** Whether the broker closed the last connection, because a check exceeded a limit such as max-channels. */
     atChannelLimit: boolean;
   };
   subscribed: () => void;

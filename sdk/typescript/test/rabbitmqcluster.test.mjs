@@ -65,6 +65,7 @@ class Cluster {
       this.dialed += node;
       if (this.faults[node] === "killed") throw new Error("ECONNREFUSED");
       const model = Object.assign(new EventEmitter(), { close: respond, connection: { stream: { destroy: respond } } });
+      this.newest = model;
       let channels = 0;
       model.createChannel = model.createConfirmChannel = async () => {
         if (this.faults[node] === "has no free channel") throw new Error("No channels left to allocate");
@@ -179,6 +180,17 @@ test("a worker at its user's channel limit reconnects once", async (t) => {
   assert.deepEqual([cluster.requests.consumers, cluster.dialed], [2, "abc"]);
   assert.match(warnings.join(), /cannot detect/);
   assert.doesNotMatch(warnings.join(), /majority/);
+});
+
+test("a worker checks again on a later connection, because its user's channel limit may have passed", async (t) => {
+  const [cluster, stop] = [new Cluster(t), startConsumer()];
+  cluster.limitsUser = true;
+  while (cluster.now < 60_000) await cluster.passSecond();
+  cluster.limitsUser = false;
+  cluster.newest.emit("close");
+  while (cluster.now < 80_000) await cluster.passSecond();
+  await stop();
+  assert.equal(cluster.requests.checks, 1);
 });
 
 test("an idle worker checks more rarely until its next delivery", async (t) => {

@@ -96,7 +96,7 @@ class RabbitSource:
                     loop.warnings.warn("consumer %r: reconnecting to RabbitMQ: %r", loop.name, error)
                     failures += 1
                     check_first |= isinstance(error, TimeoutError | _NodeCheckError)
-                    can_check &= not isinstance(error, _ChannelLimitError)
+                    can_check = not isinstance(error, _ChannelLimitError)
                     loop.closing.wait(min(5, 0.1 * 2 ** min(failures, 6)))
 
     def _copy(self, publisher: Publisher, message: BrokerMessage, labels: Mapping[str, object]) -> None:

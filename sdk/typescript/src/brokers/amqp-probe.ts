@@ -18,14 +18,16 @@ export class IdleProbe {
   /** Doubles while no message arrives, because each check writes to every node's disk. */
   #intervalMs = MIN_IDLE_MS;
   /** A channel error is a response too, but the broker logs each one. */
-  #refused = false;
+  #refused: boolean;
 
   constructor(
     private readonly connection: Connection,
     private readonly queue: string,
     private readonly log: Throttle,
     private readonly source: { atChannelLimit: boolean },
-  ) {}
+  ) {
+    [this.#refused, source.atChannelLimit] = [source.atChannelLimit, false]; // The limit may pass.
+  }
 
   postpone(): void {
     this.#idleSince = performance.now();
@@ -50,7 +52,7 @@ export class IdleProbe {
   }
 
   async checkNode(): Promise<void> {
-    if (this.source.atChannelLimit) return;
+    if (this.#refused) return;
     try {
       const channel = await inTime(this.connection.model.createChannel());
       channel.on("error", () => (this.#refused = true));

@@ -5,7 +5,7 @@ import { randomBytes } from "node:crypto";
 import { hostname } from "node:os";
 
 import { AuthError, invalid, InvalidArgumentError, messageOf } from "../core/errors.js";
-import { onAbort, settleWithin } from "../core/timing.js";
+import { onAbort, settleBy } from "../core/timing.js";
 import { queryNumber, queryRow, sqlState } from "../sql/client.js";
 import { explained, misconfigured } from "../sql/tables.js";
 import type { SqlClient, SqlPool } from "../sql/types.js";
@@ -209,7 +209,8 @@ export class Relay {
     const abandon = new AbortController();
     const call = explained("the relay cannot use its tables", withClient(this.pool, work, abandon.signal));
     const ended = call.then(() => true);
-    for (let waited = RENEW_MS; !(await settleWithin(ended, RENEW_MS)); waited += RENEW_MS) {
+    // Counting the steps keeps a blocked event loop from using up the timeout.
+    for (let waited = RENEW_MS; !(await settleBy(ended, performance.now() + RENEW_MS)); waited += RENEW_MS) {
       const problem = `no response for ${Math.round(waited / 1000)} s`;
       if (waited >= GRACE_MS && this.#isDue("database")) this.#warn(`${WAITING}: ${problem}`);
       if (waited >= (this.signal?.aborted ? GRACE_MS : this.#timeoutMs)) {

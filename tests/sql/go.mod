@@ -49,4 +49,4 @@ require (
 	google.golang.org/protobuf v1.36.12 // indirect
 )
 
-replace github.com/kvonce/kvonce => ../../../
+replace github.com/kvonce/kvonce => ../../

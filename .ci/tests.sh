@@ -147,7 +147,7 @@ one_broker() {
 	passed TestConformance
 }
 
-sql_tests=client/sqlinbox/integration
+sql_tests=tests/sql
 
 # SQLite needs cgo. With the race detector, this build shares most packages with that of the race step.
 sql_inbox() {

@@ -12,7 +12,7 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-// The tests that need a database are in the module in the directory "integration".
+// The tests that need a database are in the module in tests/sql.
 
 // Row IDs are stored, and the other clients compute them too.
 func TestRowIDIsStable(t *testing.T) {

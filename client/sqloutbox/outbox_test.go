@@ -13,7 +13,7 @@ import (
 	"github.com/kvonce/kvonce/client/consume"
 )
 
-// The tests that need a database are in the module in ../sqlinbox/integration.
+// The tests that need a database are in the module in tests/sql.
 
 func TestValidationMatchesTheSharedCases(t *testing.T) {
 	var cases []struct {

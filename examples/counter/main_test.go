@@ -20,7 +20,7 @@ func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
 func TestReadmeShowsTheSourceAndOutput(t *testing.T) {
 	doctest.Excerpts(t, readme, "examples/counter/main.go", "kvoncetest/readme_test.go",
-		"client/sqlinbox/integration/readme_test.go")
+		"tests/sql/readme_test.go")
 	cluster := clustertest.Start(t, localcluster.Config{})
 	cmd := exec.Command("sh", "-ec", strings.Join(doctest.Commands(t, readme, "counter-command"), "\n"))
 	cmd.Dir, cmd.Stderr = doctest.Path(t, "."), logtest.Writer(t)

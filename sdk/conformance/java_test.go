@@ -37,7 +37,7 @@ func (in installation) java(args ...string) []string {
 // Maven has run those tests on SQLite. The JDBC drivers need TCP.
 func testJavaSQL(t *testing.T, in installation) {
 	goDeliver, source := filepath.Join(t.TempDir(), "deliver"), filepath.Join(in.source, "conformance/testdata/deliver")
-	project{t, doctest.Path(t, "client/sqlinbox/integration"), []string{"CGO_ENABLED=1"}}.
+	project{t, doctest.Path(t, "tests/sql"), []string{"CGO_ENABLED=1"}}.
 		run("go", "build", "-tags", "libsqlite3", "-o", goDeliver, source+"/main.go", source+"/dialects.go")
 	deliverers := func(dialect, dsn, url string) map[string]deliverer {
 		p := project{env: []string{"KVONCE_TEST_DIALECT=" + dialect, "KVONCE_TEST_DSN=" + dsn,

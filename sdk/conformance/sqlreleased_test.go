@@ -15,7 +15,7 @@ import (
 var withSQLInbox = slow.OldestAndNewest(released.Supporting(4))
 
 // Each language uses the tables and rows that each language of a release wrote. Go's other dialects
-// are tested in client/sqlinbox/integration. Like TestConformance, this test is not parallel.
+// are tested in tests/sql. Like TestConformance, this test is not parallel.
 func TestSQLInboxAcrossVersions(t *testing.T) {
 	current := installed(t)
 	for _, version := range withSQLInbox {

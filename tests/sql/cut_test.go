@@ -8,7 +8,7 @@ import (
 	"net"
 	"sync/atomic"
 
-	"github.com/mattn/go-sqlite3"
+	"github.com/kvonce/kvonce/broker/sqlinboxtest/sqlitedriver"
 )
 
 // A handler runs one of these statements to have its connection cut at the next COMMIT.
@@ -53,7 +53,7 @@ func (c *cuttableConn) Write(data []byte) (int, error) {
 // sqliteConnector opens connections that fail in the same way, although SQLite has no socket.
 type sqliteConnector string
 
-func (sqliteConnector) Driver() driver.Driver { return &sqlite3.SQLiteDriver{} }
+func (sqliteConnector) Driver() driver.Driver { return sqlitedriver.New() }
 
 func (c sqliteConnector) Connect(context.Context) (driver.Conn, error) {
 	conn, err := c.Driver().Open(string(c))

@@ -10,7 +10,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -123,9 +122,7 @@ func newDatabase(t testing.TB, dialect sqlinbox.Dialect, start func() (*sqlserve
 	if dialect == sqlinbox.SQLite {
 		d.Path = filepath.Join(t.TempDir(), name)
 		d.db = d.connect(d.address)
-		if err := d.db.Ping(); err != nil && strings.Contains(err.Error(), "CGO_ENABLED=0") {
-			t.Skip(err)
-		}
+		require.NoError(t, d.db.Ping())
 		return d
 	}
 	var err error

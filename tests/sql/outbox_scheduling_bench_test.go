@@ -108,14 +108,14 @@ func buildWithBothVersions(b *testing.B, name string, files ...string) (current,
 func releasedModule(b *testing.B, version string) string {
 	source := b.TempDir()
 	require.NoError(b, released.Source(b.Context(), version, source))
-	return filepath.Join(source, "client/sqlinbox/integration")
+	return released.SQLTests(source)
 }
 
 func buildIn(b *testing.B, module, name string, files ...string) string {
 	program := filepath.Join(b.TempDir(), name)
 	cmd := exec.Command("go", "build", "-o", program)
 	for _, file := range append(files, "main.go") {
-		cmd.Args = append(cmd.Args, doctest.Path(b, "client/sqlinbox/integration/testdata/"+name+"/"+file))
+		cmd.Args = append(cmd.Args, doctest.Path(b, "tests/sql/testdata/"+name+"/"+file))
 	}
 	cmd.Dir, cmd.Env = module, append(cmd.Environ(), "CGO_ENABLED=0")
 	output, err := cmd.CombinedOutput()

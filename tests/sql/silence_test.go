@@ -49,7 +49,7 @@ func TestGuideShowsTheTestedTimeouts(t *testing.T) {
 	_, sample, found := strings.Cut(guide, "// limitReads")
 	require.True(t, found)
 	sample, _, _ = strings.Cut(sample, "```")
-	require.Contains(t, doctest.Read(t, "client/sqlinbox/integration/silence_test.go"), sample)
+	require.Contains(t, doctest.Read(t, "tests/sql/silence_test.go"), sample)
 }
 
 // proxiedWorker is a kind of worker that reaches its database through a proxy.

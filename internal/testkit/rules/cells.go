@@ -31,7 +31,7 @@ const (
 	nodeSuite   = "sdk/typescript"
 	javaSuite   = "sdk/java"
 	sharedSuite = "sdk/conformance"
-	sqlSuite    = "client/sqlinbox/integration"
+	sqlSuite    = "tests/sql"
 )
 
 func row(text string, cells ...[]cell) rule { return rule{text, slices.Concat(cells...)} }

@@ -1,6 +1,6 @@
 """Tests of the sources, the publishers and ClusterConsumer against real servers.
 
-TestSDKCases in client/sqlinbox/integration/brokers starts the servers. Faults are in the conformance suite.
+TestSDKCases in tests/sql/brokers starts the servers. Faults are in the conformance suite.
 """
 
 import asyncio

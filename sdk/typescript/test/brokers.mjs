@@ -1,5 +1,5 @@
 // Tests of the sources, the publishers and ClusterConsumer against real servers. TestSDKCases in
-// client/sqlinbox/integration/brokers starts the servers. Faults are in the conformance suite.
+// tests/sql/brokers starts the servers. Faults are in the conformance suite.
 
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";

@@ -65,7 +65,7 @@ func TestBatchesInAMixedRunBesideReleasedWorkers(t *testing.T) {
 	source := t.TempDir()
 	require.NoError(t, released.Source(t.Context(), released.V050, source))
 	old := filepath.Join(source, "worker")
-	output, err := exec.Command("go", "-C", filepath.Join(source, "client/sqlinbox/integration"), "test", "-c", "-o", old, "./brokers").CombinedOutput()
+	output, err := exec.Command("go", "-C", released.SQLTests(source), "test", "-c", "-o", old, "./brokers").CombinedOutput()
 	require.NoError(t, err, "%s", output)
 	current, err := os.Executable()
 	require.NoError(t, err)

@@ -16,7 +16,7 @@ import (
 const migrationGuide = "docs/operations/migration.md"
 
 func TestMigrationGuideShowsTheTestedCode(t *testing.T) {
-	doctest.Excerpts(t, migrationGuide, "client/sqlinbox/integration/brokers/migration_guide_test.go")
+	doctest.Excerpts(t, migrationGuide, "tests/sql/brokers/migration_guide_test.go")
 }
 
 func importFile(ctx context.Context, inbox *sqlinbox.Inbox, path string, options inboxfile.ImportOptions) error {

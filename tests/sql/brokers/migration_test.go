@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -156,7 +155,6 @@ func testDeadLettersMove(t *testing.T, m *migration) {
 func TestReleasedWorkerSeesAnImportedKeyAsAConflict(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	const module = "client/sqlinbox/integration"
 	ctx, source := t.Context(), t.TempDir()
 	err := released.Source(ctx, released.V050, source)
 	if errors.Is(err, released.ErrNoHistory) {
@@ -169,8 +167,8 @@ func TestReleasedWorkerSeesAnImportedKeyAsAConflict(t *testing.T) {
 	_, err = inbox.ImportKeys(ctx, []string{"payment-1"}, inboxfile.ImportOptions{})
 	require.NoError(t, err)
 
-	cmd := exec.CommandContext(ctx, "go", "run", "-trimpath", doctest.Path(t, module+"/brokers/testdata/once.go"), s.dsn)
-	cmd.Dir = filepath.Join(source, module)
+	cmd := exec.CommandContext(ctx, "go", "run", "-trimpath", doctest.Path(t, "tests/sql/brokers/testdata/once.go"), s.dsn)
+	cmd.Dir = released.SQLTests(source)
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	require.Contains(t, string(out), "CONFLICT")

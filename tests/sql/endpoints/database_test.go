@@ -10,10 +10,10 @@ import (
 
 	_ "github.com/go-sql-driver/mysql"
 	_ "github.com/jackc/pgx/v5/stdlib"
-	_ "github.com/mattn/go-sqlite3"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/broker/sqlinboxtest/sqlitedriver"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
@@ -66,7 +66,7 @@ func startDatabase(t testing.TB, dialect sqlinbox.Dialect, settings ...string) *
 		d.address = address{dialect, "mysql", "root@unix(" + d.socket + ")/mysql"}
 	default:
 		file := filepath.Join(t.TempDir(), "bank")
-		d.address = address{dialect, "sqlite3", file + "?_journal_mode=WAL&_sync=FULL&_busy_timeout=10000"}
+		d.address = address{dialect, sqlitedriver.Name, file + "?_journal_mode=WAL&_sync=FULL&_busy_timeout=10000"}
 	}
 	var err error
 	d.db, err = sql.Open(d.Driver, d.DSN)

@@ -3,6 +3,7 @@ package relayprocess
 import (
 	"fmt"
 
+	"github.com/kvonce/kvonce/broker/sqlinboxtest/sqlitedriver"
 	"github.com/kvonce/kvonce/client/sqloutbox"
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
@@ -36,5 +37,5 @@ func (a Address) DataSource() (driver, dsn string) {
 	case sqloutbox.MySQL:
 		return "mysql", fmt.Sprintf("root@tcp(127.0.0.1:%d)/%s?multiStatements=true", a.Port, a.Name)
 	}
-	return "sqlite3", a.Name + "?_journal_mode=WAL&_sync=OFF&_busy_timeout=60000"
+	return sqlitedriver.Name, a.Name + "?_journal_mode=WAL&_sync=OFF&_busy_timeout=60000"
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/kvonce/kvonce/broker/sqlinboxtest/sqlitedriver"
 	"github.com/kvonce/kvonce/client/sqloutbox"
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
@@ -22,8 +23,6 @@ const (
 	nodeVariable   = "KVONCE_TEST_NODE_DIR"
 	javaVariable   = "KVONCE_TEST_JAVA_CLASSPATH"
 )
-
-const module = "client/sqlinbox/integration"
 
 // Program is the relay of one language and version. It is built when it is first started.
 type Program struct {
@@ -61,7 +60,11 @@ func Programs(dir, version string) (programs []*Program) {
 			return build(b)
 		})})
 	}
-	add("go", all, builder.buildGo)
+	if version == "" || sqlitedriver.Cgo {
+		add("go", all, builder.buildGo)
+	} else {
+		add("go", all[:2], builder.buildGo) // A release's relay uses the SQLite driver that needs cgo.
+	}
 	if os.Getenv(pythonVariable) != "" {
 		add("python", all, builder.buildPython)
 	}
@@ -75,10 +78,10 @@ func Programs(dir, version string) (programs []*Program) {
 }
 
 func newBuilder(dir, version string) (b builder, err error) {
-	if b.source, err = filepath.Abs("../../../.."); err != nil {
+	if b.source, err = filepath.Abs("../../.."); err != nil {
 		return b, err
 	}
-	b.testdata, b.released = filepath.Join(b.source, module, "relayprocess/testdata"), version != ""
+	b.testdata, b.released = filepath.Join(b.source, "tests/sql/relayprocess/testdata"), version != ""
 	if b.dir, err = os.MkdirTemp(dir, "relays"); err != nil || !b.released {
 		return b, err
 	}
@@ -100,7 +103,7 @@ func (b builder) buildGo() (command, error) {
 		}
 	}
 	args = append(args, filepath.Join(b.testdata, "main.go"), filepath.Join(b.testdata, features))
-	return command{args: []string{binary}}, run(filepath.Join(b.source, module), args...)
+	return command{args: []string{binary}}, run(released.SQLTests(b.source), args...)
 }
 
 func (b builder) buildPython() (command, error) {

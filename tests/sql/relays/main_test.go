@@ -17,7 +17,6 @@ import (
 
 	_ "github.com/go-sql-driver/mysql"
 	_ "github.com/jackc/pgx/v5/stdlib"
-	_ "github.com/mattn/go-sqlite3"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/broker/sqlinboxtest/relayprocess"
@@ -94,9 +93,7 @@ func connect(t *testing.T, a relayprocess.Address) *sql.DB {
 	require.NoError(t, err)
 	t.Cleanup(func() { db.Close() })
 	db.SetMaxOpenConns(2)
-	if err := db.Ping(); err != nil && strings.Contains(err.Error(), "CGO_ENABLED=0") {
-		t.Skip(err)
-	}
+	require.NoError(t, db.Ping())
 	return db
 }
 

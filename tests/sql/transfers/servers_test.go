@@ -14,6 +14,7 @@ import (
 	"github.com/kvonce/kvonce/broker/internal/conformance"
 	"github.com/kvonce/kvonce/broker/internal/conformance/kafkadriver"
 	"github.com/kvonce/kvonce/broker/internal/conformance/rabbitdriver"
+	"github.com/kvonce/kvonce/broker/sqlinboxtest/sqlitedriver"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/client/sqloutbox"
 	"github.com/kvonce/kvonce/internal/testkit/brokerserver"
@@ -80,7 +81,7 @@ var databases = map[string]func(*testing.T) database{
 			faults: map[string]func() error{"crash": crash(server)}}
 	},
 	"sqlite": func(t *testing.T) database {
-		return database{Dialect: sqlinbox.SQLite, Driver: "sqlite3",
+		return database{Dialect: sqlinbox.SQLite, Driver: sqlitedriver.Name,
 			DSN: filepath.Join(t.TempDir(), "bank") + "?_journal_mode=WAL&_busy_timeout=10000"}
 	},
 }

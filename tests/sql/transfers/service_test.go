@@ -15,7 +15,6 @@ import (
 
 	_ "github.com/go-sql-driver/mysql"
 	_ "github.com/jackc/pgx/v5/stdlib"
-	_ "github.com/mattn/go-sqlite3"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/kvonce/kvonce/broker/internal/conformance/kafkadriver"

@@ -16,7 +16,7 @@ import (
 
 // Users have copied these statements into their migrations, so a change needs a new schema version
 // and a migration. The SDKs' statements are generated from the same files, and the tests in
-// client/sqlinbox/integration use the rows that are recorded next to them.
+// tests/sql use the rows that are recorded next to them.
 func TestReleasedSQLSchemaIsUnchanged(t *testing.T) {
 	requireRecordedSchemas(t, withLevel4, ".schema.sql", sqlinbox.Schema)
 	requireRecordedSchemas(t, withLevel5, ".outbox.schema.sql", sqloutbox.Schema)

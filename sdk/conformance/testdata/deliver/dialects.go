@@ -9,7 +9,7 @@ import (
 	"github.com/kvonce/kvonce/client/sqlinbox"
 )
 
-// This file is optional, because its drivers need cgo and the module in client/sqlinbox/integration.
+// This file is optional, because its drivers need cgo and the module in tests/sql.
 func init() {
 	dialect, dsn = sqlinbox.Dialect(os.Getenv("KVONCE_TEST_DIALECT")), os.Getenv("KVONCE_TEST_DSN")
 	driver = map[sqlinbox.Dialect]string{"postgres": "pgx", "mysql": "mysql", "sqlite": "sqlite3"}[dialect]

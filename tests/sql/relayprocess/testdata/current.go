@@ -4,8 +4,11 @@ import (
 	"context"
 	"time"
 
+	"github.com/kvonce/kvonce/broker/sqlinboxtest/sqlitedriver"
 	"github.com/kvonce/kvonce/client/sqloutbox"
 )
+
+const sqliteDriver = sqlitedriver.Name
 
 func attemptOf(ctx context.Context) (number int, age time.Duration) {
 	attempt := sqloutbox.AttemptOf(ctx)

@@ -17,7 +17,6 @@ import (
 
 	_ "github.com/go-sql-driver/mysql"
 	_ "github.com/jackc/pgx/v5/stdlib"
-	_ "github.com/mattn/go-sqlite3"
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/sqloutbox"
@@ -46,7 +45,7 @@ func connect(dialect sqloutbox.Dialect) (*sql.DB, error) {
 	case sqloutbox.MySQL:
 		return sql.Open("mysql", os.ExpandEnv("root@tcp(127.0.0.1:$RELAY_PORT)/$RELAY_DATABASE"))
 	}
-	return sql.Open("sqlite3", os.ExpandEnv("$RELAY_DATABASE?_sync=OFF&_busy_timeout=60000"))
+	return sql.Open(sqliteDriver, os.ExpandEnv("$RELAY_DATABASE?_sync=OFF&_busy_timeout=60000"))
 }
 
 func publish(ctx context.Context, e sqloutbox.Event) error {

@@ -4,8 +4,13 @@ import (
 	"context"
 	"time"
 
+	_ "github.com/mattn/go-sqlite3"
+
 	"github.com/kvonce/kvonce/client/sqloutbox"
 )
+
+// The module of every release requires this driver.
+const sqliteDriver = "sqlite3"
 
 // 0.5.0 has neither attempts nor destinations.
 

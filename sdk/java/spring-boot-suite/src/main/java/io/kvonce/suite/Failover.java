@@ -12,7 +12,7 @@ import org.springframework.context.annotation.Profile;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.kafka.annotation.KafkaListener;
 
-/** The relay and worker of the failover test in client/sqlinbox/integration/transfers. */
+/** The relay and worker of the failover test in tests/sql/transfers. */
 @EnableAutoConfiguration
 @Import({Failover.KafkaCredits.class, Failover.RabbitCredits.class})
 public final class Failover {

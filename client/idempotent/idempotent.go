@@ -14,6 +14,7 @@ import (
 	"weak"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/internal/gincontext"
 	"github.com/kvonce/kvonce/client/internal/httponce"
 	"github.com/kvonce/kvonce/internal/wire/problem"
 	"github.com/kvonce/kvonce/internal/wire/requestkey"
@@ -139,7 +140,7 @@ func Key(ctx context.Context) string { return httponce.DownstreamKey(ctx) }
 // it returns 503 because a database is unreachable. The response is not stored, whatever its
 // status, and a retry runs the handler again. For a request without a key the call has no effect.
 func NothingDone(ctx context.Context) {
-	if a, ok := ctx.Value(contextKey{}).(*attempt); ok {
+	if a, ok := gincontext.Value(ctx, contextKey{}).(*attempt); ok {
 		a.nothingDone.Store(true)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/kvonce/kvonce/client/internal/gincontext"
 	"github.com/kvonce/kvonce/client/internal/httponce"
 )
 
@@ -12,7 +13,7 @@ type claim struct{ service, messageKey string }
 
 // holder returns the attempt of an outer instance that is running the same request, or nil.
 func (c claim) holder(ctx context.Context) *attempt {
-	if a, ok := ctx.Value(c).(*attempt); ok && !a.finished.Load() {
+	if a, ok := gincontext.Value(ctx, c).(*attempt); ok && !a.finished.Load() {
 		return a
 	}
 	return nil

@@ -4,6 +4,9 @@ import (
 	"context"
 	"runtime/debug"
 	"sync"
+
+	"github.com/kvonce/kvonce/client/internal/gincontext"
+	"github.com/kvonce/kvonce/client/internal/httponce"
 )
 
 // AfterCommit calls f when the request's changes are visible to other connections, before the caller
@@ -20,7 +23,7 @@ import (
 // crash or an unconfirmed commit loses it, so use the outbox for work that must happen. A panic after
 // the commit is logged, and does not change the response.
 func AfterCommit(ctx context.Context, f func(context.Context)) {
-	r, detached := runOf(ctx), context.WithValue(context.WithoutCancel(ctx), runKey{}, nil)
+	r, detached := runOf(ctx), withoutTransaction(ctx)
 	if r == nil {
 		f(detached)
 		return
@@ -33,6 +36,11 @@ func AfterCommit(ctx context.Context, f func(context.Context)) {
 		}()
 		f(detached)
 	})
+}
+
+// withoutTransaction keeps the request's key, which a copy of Gin's context would hide.
+func withoutTransaction(ctx context.Context) context.Context {
+	return context.WithValue(httponce.WithDownstreamKey(gincontext.Detach(ctx), Key(ctx)), runKey{}, (*run)(nil))
 }
 
 // callbacks are the functions that wait for a commit.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 
+	"github.com/kvonce/kvonce/client/internal/gincontext"
 	"github.com/kvonce/kvonce/client/internal/httponce"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 )
@@ -26,12 +27,12 @@ type Transaction interface {
 type runKey struct{}
 
 func runOf(ctx context.Context) *run {
-	r, _ := ctx.Value(runKey{}).(*run)
+	r, _ := gincontext.Value(ctx, runKey{}).(*run)
 	return r
 }
 
 // Tx returns the transaction of the request with this context. It returns nil for a safe method such
-// as GET, for a skipped request, and outside the middleware. In Gin, pass c.Request.Context().
+// as GET, for a skipped request, and outside the middleware. In Gin, ctx can be c, but not c.Copy().
 func Tx(ctx context.Context) Transaction {
 	r := runOf(ctx)
 	if r == nil {

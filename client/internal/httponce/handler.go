@@ -4,6 +4,8 @@ import (
 	"context"
 	"net/http"
 	"runtime/debug"
+
+	"github.com/kvonce/kvonce/client/internal/gincontext"
 )
 
 // PassOn calls next as if the middleware were not there.
@@ -41,6 +43,6 @@ func WithDownstreamKey(ctx context.Context, key string) context.Context {
 
 // DownstreamKey returns the idempotency key for other systems, or "" if the request has no key.
 func DownstreamKey(ctx context.Context) string {
-	key, _ := ctx.Value(downstreamKey{}).(string)
+	key, _ := gincontext.Value(ctx, downstreamKey{}).(string)
 	return key
 }

@@ -1,0 +1,110 @@
+package routers
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/gin-gonic/gin"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client/sqlidempotent"
+	"github.com/kvonce/kvonce/client/sqlinbox"
+)
+
+type tenantKey struct{}
+
+// ginContexts are what Gin handlers pass to their stores.
+var ginContexts = map[string]func(*gin.Context) context.Context{
+	"c":       func(c *gin.Context) context.Context { return c },
+	"derived": func(c *gin.Context) context.Context { return context.WithValue(c, tenantKey{}, "acme") },
+}
+
+var ginMountings = map[string]func(wrapper, time.Duration, func(*gin.Engine)) http.Handler{"two routers": mountGin}
+
+// ginCase is one way in which a Gin service is set up.
+type ginCase struct {
+	database
+	mount     func(wrapper, time.Duration, func(*gin.Engine)) http.Handler
+	contextOf func(*gin.Context) context.Context
+	fallback  bool
+}
+
+func eachGinCase(t *testing.T, test func(*testing.T, ginCase)) {
+	for mounting, mount := range ginMountings {
+		for name, contextOf := range ginContexts {
+			for _, fallback := range []bool{false, true} {
+				t.Run(fmt.Sprintf("%s/%s/fallback=%t", mounting, name, fallback), func(t *testing.T) {
+					test(t, ginCase{newDatabase(t, sqlinbox.SQLite), mount, contextOf, fallback})
+				})
+			}
+		}
+	}
+}
+
+func (g ginCase) serve(keys wrapper, handler gin.HandlerFunc) http.Handler {
+	return g.mount(keys, time.Hour, func(api *gin.Engine) {
+		api.ContextWithFallback = g.fallback
+		api.POST("/charges/:outcome", handler)
+	})
+}
+
+func TestGinContextLeadsToItsRequest(t *testing.T) {
+	eachGinCase(t, func(t *testing.T, g ginCase) {
+		called := false
+		handler := g.serve(g.keys, func(c *gin.Context) {
+			ctx, key := g.contextOf(c), sqlidempotent.Key(c.Request.Context())
+			assert.Equal(t, key, sqlidempotent.Key(ctx))
+			assert.NoError(t, record(ctx, "paid"))
+			sqlidempotent.CommitRejection(ctx)
+			sqlidempotent.AfterCommit(ctx, func(context.Context) { called = true })
+			assert.False(t, called, "the callback ran before the commit")
+			c.Status(http.StatusPaymentRequired)
+		})
+		require.Equal(t, http.StatusPaymentRequired, request{outcome: "paid"}.send(t, handler, io.Discard).status)
+		require.Equal(t, 1, g.charges(t))
+		require.True(t, called)
+	})
+}
+
+func TestCopyOfGinContextHidesItsRequest(t *testing.T) {
+	eachGinCase(t, func(t *testing.T, g ginCase) {
+		handler := g.serve(g.keys, func(c *gin.Context) {
+			ctx, called := g.contextOf(c.Copy()), false
+			sqlidempotent.AfterCommit(ctx, func(context.Context) { called = true })
+			assert.Equal(t, g.fallback, !called, "callback waits")
+			assert.Equal(t, g.fallback, sqlidempotent.Tx(ctx) != nil, "has a transaction")
+			assert.Equal(t, g.fallback, sqlidempotent.Key(ctx) != "", "has a key")
+			c.Status(http.StatusCreated)
+		})
+		require.Equal(t, http.StatusCreated, request{outcome: "paid"}.send(t, handler, io.Discard).status)
+	})
+}
+
+func TestCallbackContextOutlivesGinContext(t *testing.T) {
+	eachGinCase(t, func(t *testing.T, g ginCase) {
+		var original *gin.Context
+		var kept context.Context
+		var key string
+		var tenant any
+		handler := g.serve(g.keys, func(c *gin.Context) {
+			if kept == nil {
+				original, key, tenant = c, sqlidempotent.Key(c.Request.Context()), g.contextOf(c).Value(tenantKey{})
+				sqlidempotent.AfterCommit(g.contextOf(c), func(ctx context.Context) { kept = ctx })
+				return
+			}
+			original.Request, original.Keys = c.Request, c.Keys // Gin's pool may or may not have reused it.
+			assert.Nil(t, sqlidempotent.Tx(kept))
+			assert.Equal(t, key, sqlidempotent.Key(kept))
+			assert.Equal(t, "ada", kept.Value(gin.AuthUserKey))
+			assert.Equal(t, tenant, kept.Value(tenantKey{}))
+			c.Status(http.StatusCreated)
+		})
+		require.Equal(t, http.StatusOK, request{outcome: "paid"}.send(t, handler, io.Discard).status)
+		require.Equal(t, http.StatusCreated, request{outcome: "paid", user: "bob"}.send(t, handler, io.Discard).status)
+	})
+}

@@ -1,10 +1,9 @@
-// Package kvpgx lets the SQL inbox and outbox use native pgx transactions.
+// Package kvpgx lets the SQL inbox, outbox and middleware use native pgx transactions.
 //
 // Open the inbox or outbox with [stdlib.OpenDBFromPool], so that it shares the application's pool.
 package kvpgx
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/sqldb"
+	"github.com/kvonce/kvonce/client/internal/sqljoin"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/client/sqloutbox"
 )
@@ -60,20 +60,25 @@ func adapt[In, Out any](h func(context.Context, pgx.Tx, In) (Out, error)) func(c
 }
 
 // withNative calls f with a pgx.Tx that stands for tx.
-func withNative(ctx context.Context, tx *sql.Tx, f func(pgx.Tx) error) (err error) {
-	conn := sqldb.ConnOf(ctx, tx)
-	if conn == nil {
+func withNative(ctx context.Context, tx *sql.Tx, f func(pgx.Tx) error) error {
+	found, err := sqljoin.Reserve(ctx, tx, func(t *sqljoin.Tx) error {
+		return withConn(t, func(conn *pgx.Conn) error { return callJoined(ctx, conn, f) })
+	})
+	if !found {
 		return sqldb.UnsupportedError("kvpgx.Adapt works only in Run, RunBatch and Replay; use kvpgx.Once")
 	}
-	rawErr := conn.Raw(func(driverConn any) error {
+	return err
+}
+
+// withConn calls f while database/sql cannot use the connection of t.
+func withConn(t *sqljoin.Tx, f func(*pgx.Conn) error) error {
+	return t.Raw(func(driverConn any) error {
 		if native, ok := driverConn.(*stdlib.Conn); ok {
-			err = callJoined(ctx, native.Conn(), f)
-			return nil // Some errors would make Raw close the connection, which waits for tx.
+			return f(native.Conn())
 		}
 		return sqldb.UnsupportedError(fmt.Sprintf("kvpgx needs the pgx driver, but the inbox's "+
 			"connections are of type %T; open it with stdlib.OpenDBFromPool", driverConn))
 	})
-	return cmp.Or(rawErr, err)
 }
 
 func callJoined(ctx context.Context, conn *pgx.Conn, f func(pgx.Tx) error) (err error) {
@@ -83,7 +88,7 @@ func callJoined(ctx context.Context, conn *pgx.Conn, f func(pgx.Tx) error) (err 
 	}
 	defer tx.leave(ctx)
 	defer func() {
-		if v := recover(); v != nil { // A panic would also make Raw close the connection.
+		if v := recover(); v != nil {
 			err = fmt.Errorf("handler panicked: %v\n%s", v, debug.Stack())
 		}
 	}()

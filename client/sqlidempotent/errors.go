@@ -24,15 +24,18 @@ type Problem struct {
 	Detail string
 }
 
+const soRolledBack = ", so the transaction was rolled back; writes outside it may have been applied"
+
 var (
-	unfinished = httponce.Internal("the handler did not finish its response, so its transaction was rolled back")
-	notStored  = httponce.Internal("the response could not be stored, so the transaction was rolled back")
+	unfinished = httponce.Internal("the handler did not finish its response" + soRolledBack)
+	notStored  = httponce.Internal("the response could not be stored" + soRolledBack)
+	lostWrite  = httponce.Internal("one of the handler's rollbacks undid another write" + soRolledBack)
 	tooLarge   = problem.Details{Status: http.StatusInternalServerError, Code: "ANSWER_TOO_LARGE",
-		Detail: "the response is too large to store, so the transaction was rolled back"}
+		Detail: "the response is too large to store" + soRolledBack}
 	timedOut = problem.Details{Status: http.StatusServiceUnavailable, Code: "UNAVAILABLE", RetryAfter: 1,
-		Detail: "the handler exceeded its deadline, so its transaction was rolled back"}
+		Detail: "the handler exceeded its deadline" + soRolledBack}
 	cancelled = problem.Details{Status: http.StatusServiceUnavailable, Code: "UNAVAILABLE", RetryAfter: 1,
-		Detail: "the request was cancelled, so its transaction was rolled back"}
+		Detail: "the request was cancelled" + soRolledBack}
 	inProgress = problem.Details{Status: http.StatusServiceUnavailable, Code: "IN_PROGRESS", RetryAfter: 1,
 		Outcome: problem.Unknown, Detail: "the request is still in progress; retry later"}
 	unconfirmed = problem.Details{Status: http.StatusServiceUnavailable, Code: "UNAVAILABLE", RetryAfter: 1,

@@ -19,10 +19,10 @@ import (
 
 // Middleware implements the Idempotency-Key header (draft-ietf-httpapi-idempotency-key-header):
 //
-//   - The handler writes through [Tx]. Its response reaches the caller only after the commit.
+//   - The handler writes through [Join] or [Tx]. Its response reaches the caller only after the commit.
 //   - Only a status below 400 commits, unless the handler calls [CommitRejection]. Any other status,
 //     a panic, and a missing or incomplete response roll back, so that a retry runs the handler again.
-//     A redirect with 301, 307 or 308 is stored only if the handler has called Tx.
+//     A redirect with 301, 307 or 308 is stored only if the handler has used its transaction.
 //   - A retry of a committed request gets the stored response, with an Idempotent-Replayed header
 //     and without cookies. A different request with the same key gets 422.
 //   - If the commit fails or its outcome is unknown, the caller gets 503 and should retry.
@@ -69,6 +69,11 @@ type Middleware struct {
 	// negative value turns waiting off. A full pool results in 503 after 15 s. So does a silent
 	// database, except with lib/pq and in MySQL's commit or rollback, which wait for the driver.
 	Wait time.Duration
+	// MaxRunning limits the requests that have a transaction at once. Others wait as for a full pool.
+	// If a handler still uses the pool directly, set it below the pool's size, or all handlers can end
+	// up waiting for a second connection. Mountings with the same pool and value share the limit. The
+	// default, 0, lets requests take all connections.
+	MaxRunning int
 	// MaxRequest is the maximum body size (default 8 MiB). Larger requests get 413.
 	MaxRequest int64
 	// ErrorWriter, if set, writes the middleware's own errors in place of RFC 9457 problem details.
@@ -77,17 +82,17 @@ type Middleware struct {
 }
 
 // Wrap runs next in a transaction, at most once for each request. It panics if Inbox or Principal is
-// not set, or if Timeout or MaxRequest is negative.
+// not set, or if Timeout, MaxRunning or MaxRequest is negative.
 //
 // Put authentication, rate limits and panic recovery outside Wrap. Whatever turns errors into
-// responses must be inside, so wrap a whole Echo or Gin router instead of using an adapter. Nested
-// mountings on one *sql.DB share the outermost one's transaction, within that one's limits.
+// responses must be inside, so in Gin, use package kvgin, and in Echo, do not use WrapMiddleware.
+// Nested mountings on one *sql.DB share the outermost one's transaction, within that one's limits.
 func (m Middleware) Wrap(next http.Handler) http.Handler {
 	if m.Inbox == nil || m.Principal == nil {
 		panic("sqlidempotent: Middleware requires Inbox and Principal")
 	}
-	if m.Timeout < 0 || m.MaxRequest < 0 {
-		panic("sqlidempotent: Middleware.Timeout and MaxRequest must not be negative")
+	if m.Timeout < 0 || m.MaxRunning < 0 || m.MaxRequest < 0 {
+		panic("sqlidempotent: Middleware.Timeout, MaxRunning and MaxRequest must not be negative")
 	}
 	store := sqlrequest.StoreOf(m.Inbox)
 	m.Timeout, m.Wait = cmp.Or(m.Timeout, store.HandlerTimeout, 30*time.Second), cmp.Or(m.Wait, 5*time.Second)
@@ -115,7 +120,7 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 	if !ok || !request.ReadBody() {
 		return
 	}
-	run := &run{handler: h, request: request, outer: h.outerRun(r.Context())}
+	run := &run{handler: h, request: request, enclosing: runOf(r.Context()), outer: h.outerRun(r.Context())}
 	if request.Key != "" {
 		run.message.Key = httponce.FitKey(request.MessageKey())
 		if run.message.Fingerprint, ok = request.Fingerprint(); !ok {

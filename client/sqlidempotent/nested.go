@@ -12,18 +12,16 @@ import (
 // nestedWait replaces Wait in an inner mounting, because the outer one already holds a connection.
 const nestedWait = 20 * time.Millisecond
 
-// outerRun returns the enclosing run if it uses the same pool. A context can outlive its request.
+// outerRun returns the nearest enclosing run on the same pool. A context can outlive its request.
 func (h *handler) outerRun(ctx context.Context) *run {
 	outer := runOf(ctx)
-	if outer == nil || outer.store.DB.Pool != h.store.DB.Pool {
+	for outer != nil && outer.store.DB.Pool != h.store.DB.Pool {
+		outer = outer.enclosing
+	}
+	if outer == nil || outer.hasReturned() {
 		return nil
 	}
-	select {
-	case <-outer.returned:
-		return nil
-	default:
-		return outer
-	}
+	return outer
 }
 
 // coveringRun returns the outer run that already provides the transaction and the record, or nil.
@@ -58,7 +56,9 @@ func (r *run) applyNested(m consume.Message) (consume.Receipt, error) {
 	if r.outer.outliveCaller != nil {
 		r.outer.outliveCaller()
 	}
-	receipt, err := r.Inbox.Once(ctx, r.outer.guarded.tx, m, r.handle)
+	receipt, err := r.Inbox.OnceWith(ctx, r.outer.view, m, func(ctx context.Context) ([]byte, error) {
+		return r.handle(ctx, r.outer.scope.Nest, m)
+	})
 	r.store.MaintainIfDue()
 	if err == nil {
 		r.outer.usedTx.Store(true)

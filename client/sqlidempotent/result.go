@@ -16,10 +16,6 @@ func (r *run) resultToStore() ([]byte, error) {
 	if err := r.checkResponse(); err != nil {
 		return nil, err
 	}
-	if !r.usedTx.Load() && r.response.Status() < http.StatusMultipleChoices {
-		r.request.WarnOnce("the handler succeeded without calling Tx; if it writes through the pool, " +
-			"a retry can repeat those writes")
-	}
 	if r.message.Key == "" && r.response.Size() <= httponce.BufferBytes {
 		return nil, nil
 	}
@@ -46,11 +42,11 @@ func (r *run) checkResponse() error {
 		return errNotApplied
 	case r.response.Hijacked() || status == http.StatusSwitchingProtocols:
 		return r.rollBack(unfinished, "the handler tried to take over the connection; Skip the route")
-	case status >= failsFrom, isMoved(status) && !r.usedTx.Load():
+	case status >= failsFrom, isMoved(status) && !r.hasUsedTx():
 		return errNotApplied
 	case r.response.Silent():
 		return r.rollBack(unfinished, "the handler wrote no response; write a status such as 204, and in Echo "+
-			"or Gin, wrap the whole router instead of using an adapter")
+			"or Gin, mount the middleware as its manual shows")
 	case r.response.IgnoredStatus() >= failsFrom: // as from an inner timeout or panic recovery
 		return r.rollBack(unfinished, "status %d was written after status %d", r.response.IgnoredStatus(), status)
 	case r.response.Size() > httponce.BufferBytes: // The middleware has cut it short.
@@ -67,4 +63,14 @@ func (r *run) checkResponse() error {
 func isMoved(status int) bool {
 	return status == http.StatusMovedPermanently || status == http.StatusTemporaryRedirect ||
 		status == http.StatusPermanentRedirect
+}
+
+func (r *run) hasUsedTx() bool { return r.usedTx.Load() || r.scope.Used() }
+
+// warnIfTxUnused follows the handler's return, when its router has set the request's pattern.
+func (r *run) warnIfTxUnused(err error) {
+	if !r.hasUsedTx() && (r.timedOut || err == nil && r.response.Status() < http.StatusMultipleChoices) {
+		r.request.WarnOnceForRoute("the handler ran without using its transaction; unless it writes through Join " +
+			"with the request's context, or through Tx, a retry can repeat its writes")
+	}
 }

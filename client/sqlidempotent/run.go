@@ -3,7 +3,6 @@ package sqlidempotent
 import (
 	"context"
 	"crypto/rand"
-	"database/sql"
 	"errors"
 	"fmt"
 	"net/http"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/httponce"
+	"github.com/kvonce/kvonce/client/internal/sqljoin"
 	"github.com/kvonce/kvonce/client/internal/sqlrequest"
 	"github.com/kvonce/kvonce/internal/state/downstream"
 )
@@ -19,18 +19,21 @@ import (
 // run is one request's passage through a mounting.
 type run struct {
 	*handler
-	request *httponce.Request
-	message consume.Message // has no key if the request has none
-	outer   *run            // the enclosing mounting whose transaction this one shares, if any
+	request   *httponce.Request
+	message   consume.Message // has no key if the request has none
+	enclosing *run            // the nearest enclosing mounting, on any pool
+	outer     *run            // the enclosing mounting whose transaction this one shares, if any
 
 	// These are nil until the handler starts.
-	guarded  *guardedTx
+	scope    *sqljoin.Scope
+	view     *sqljoin.View
 	response *httponce.Response
 	// returned is closed when the handler has returned, which can be after the rollback. Until then,
 	// its goroutine owns request.HTTP, response and panicked.
 	returned chan struct{}
 	panicked any
 
+	timedOut                 bool
 	usedTx, commitsRejection atomic.Bool
 	afterCommit              callbacks
 	// outliveCaller is set if the request has no key. It hides a later disconnect from the handler.
@@ -63,12 +66,17 @@ func (r *run) applyAs(patience context.Context, m consume.Message, legacyKey str
 		return r.applyNested(m)
 	}
 	return r.store.Apply(patience, sqlrequest.Request{Message: m, LegacyKey: legacyKey, Label: r.request.Key,
-		Handle: func(tx *sql.Tx) ([]byte, error) { return r.handle(context.WithoutCancel(patience), tx, m) }})
+		MaxRunning: r.MaxRunning, Handle: func(tx *sqljoin.Tx) ([]byte, error) {
+			return r.handle(context.WithoutCancel(patience), tx.Enter, m)
+		}})
 }
+
+// enterFunc starts the handler's use of its own or an outer mounting's transaction.
+type enterFunc func(ctx, handling context.Context) (context.Context, *sqljoin.Scope)
 
 // handle returns at the deadline even if the handler does not, which frees its locks and connection.
 // Handlers that wait for a second connection of a full pool would otherwise block each other forever.
-func (r *run) handle(ctx context.Context, tx *sql.Tx, m consume.Message) ([]byte, error) {
+func (r *run) handle(ctx context.Context, enter enterFunc, m consume.Message) ([]byte, error) {
 	if err := r.request.HTTP.Context().Err(); err != nil { // It could overwrite the caller's next request.
 		return nil, fmt.Errorf("the request was abandoned before its handler started: %w", err)
 	}
@@ -79,7 +87,16 @@ func (r *run) handle(ctx context.Context, tx *sql.Tx, m consume.Message) ([]byte
 		r.outliveCaller = context.AfterFunc(r.request.HTTP.Context(), cancel)
 		defer r.outliveCaller()
 	}
-	r.startHandler(ctx, tx)
+	r.startHandler(enter(ctx, ctx))
+	result, err := r.awaitHandler(ctx)
+	if err != nil {
+		r.scope.Abandon(!r.hasReturned())
+		return nil, err
+	}
+	return result, r.leave()
+}
+
+func (r *run) awaitHandler(ctx context.Context) ([]byte, error) {
 	select {
 	case <-r.returned:
 	case <-ctx.Done():
@@ -88,18 +105,36 @@ func (r *run) handle(ctx context.Context, tx *sql.Tx, m consume.Message) ([]byte
 	case context.Canceled:
 		return nil, r.rollBack(cancelled, "the request has no key, and its caller or an outer handler cancelled it")
 	case context.DeadlineExceeded:
-		return nil, r.rollBack(timedOut, "the handler exceeded its deadline (Timeout is %v); "+
-			"if it waited for a pooled connection, let it read through Tx instead", r.Timeout)
+		r.timedOut = true
+		return nil, r.rollBack(timedOut, "the handler exceeded its deadline (Timeout is %v); if it waited for a "+
+			"pooled connection, let it use Join or Tx, or set MaxRunning below the pool's size", r.Timeout)
 	}
-	result, err := r.resultToStore()
-	if err == nil {
-		r.guarded.closeRows()
-	}
-	return result, err
+	return r.resultToStore()
 }
 
-func (r *run) startHandler(ctx context.Context, tx *sql.Tx) {
-	r.guarded = &guardedTx{tx: tx, db: r.store.DB, handling: ctx}
+func (r *run) hasReturned() bool {
+	select {
+	case <-r.returned:
+		return true
+	default:
+		return false
+	}
+}
+
+func (r *run) leave() error {
+	undone, err := r.scope.Leave()
+	if err != nil {
+		return r.rollBack(lostWrite, "%v", err)
+	}
+	if undone {
+		r.request.Warn("rolled back a transaction that was still open when the handler returned; commit it " +
+			"before that, or start its goroutine with AfterCommit")
+	}
+	return nil
+}
+
+func (r *run) startHandler(ctx context.Context, scope *sqljoin.Scope) {
+	r.scope, r.view = scope, sqljoin.NewView(scope)
 	r.response, r.returned = httponce.NewResponse(r.request.Writer), make(chan struct{})
 	r.response.Withhold()
 	go func() {
@@ -121,6 +156,7 @@ func (r *run) downstreamKey(messageKey string) string {
 func (r *run) finish(receipt consume.Receipt, err error) {
 	if r.response != nil {
 		<-r.returned
+		r.warnIfTxUnused(err)
 	}
 	if err == nil {
 		r.releaseCallbacks()
@@ -128,7 +164,7 @@ func (r *run) finish(receipt consume.Receipt, err error) {
 	switch {
 	case r.response == nil && err != nil:
 		r.writeError(err)
-	case r.response == nil && string(receipt.Result) == sqlrequest.NoResult:
+	case r.response == nil && (len(receipt.Result) == 0 || string(receipt.Result) == sqlrequest.NoResult):
 		r.request.ReplayGone(httponce.OutcomeGone)
 	case r.response == nil:
 		r.request.Replay(receipt.Result)

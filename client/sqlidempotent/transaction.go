@@ -39,7 +39,7 @@ func Tx(ctx context.Context) Transaction {
 		return nil
 	}
 	r.usedTx.Store(true)
-	return r.guarded
+	return r.view
 }
 
 // Key returns the idempotency key to send to downstream systems, or to give to an outbox event. It is

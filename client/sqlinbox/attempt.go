@@ -151,7 +151,7 @@ func (t *task) handle(ctx context.Context, s session) (result []byte, err error)
 				"correlation", label.Text(t.message.CorrelationID), "err", err, "stack", string(debug.Stack()))
 		}
 	}()
-	return t.callHandler(sqldb.WithConn(ctx, s.tx, s.conn), func(ctx context.Context) ([]byte, error) {
+	return s.callJoinable(ctx, func(ctx context.Context) ([]byte, error) {
 		m := t.message
 		m.Body = bytes.Clone(m.Body) // A retry needs the original, even if the handler changes it.
 		return t.handler(ctx, s.tx, m)

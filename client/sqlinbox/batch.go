@@ -194,7 +194,7 @@ func (x *batch) handle(ctx context.Context, s session, fresh []*member) error {
 		defer cancel()
 	}
 	var results map[string][]byte
-	_, err := x.callHandler(sqldb.WithConn(ctx, s.tx, s.conn), func(ctx context.Context) (_ []byte, err error) {
+	_, err := s.callJoinable(ctx, func(ctx context.Context) (_ []byte, err error) {
 		defer func() {
 			if v := recover(); v != nil {
 				err = fmt.Errorf("handler panicked: %v\n%s", v, debug.Stack())

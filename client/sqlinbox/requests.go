@@ -63,7 +63,7 @@ func (s session) runRecorded(r *record, request sqlrequest.Request) error {
 		if hasLegacy {
 			return nil, sqlrequest.ErrLegacy
 		}
-		return request.Handle(s.tx)
+		return request.Handle(s.shared)
 	})
 	if hasLegacy && err == errDuplicate && string(r.result) == sqlrequest.NoResult { // Its reference had expired.
 		return sqlrequest.ErrLegacy
@@ -93,7 +93,7 @@ func (s session) runUnrecorded(request sqlrequest.Request) error {
 	if err := s.execIfDefined("begin_unrecorded"); err != nil {
 		return err
 	}
-	if _, err := request.Handle(s.tx); err != nil {
+	if _, err := request.Handle(s.shared); err != nil {
 		return handlerFailed(err)
 	}
 	err := s.execIfDefined("end_unrecorded")

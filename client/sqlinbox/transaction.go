@@ -5,6 +5,7 @@ import (
 	"database/sql"
 
 	"github.com/kvonce/kvonce/client/internal/sqldb"
+	"github.com/kvonce/kvonce/client/internal/sqljoin"
 )
 
 // session runs the inbox's named statements in one transaction.
@@ -13,8 +14,8 @@ type session struct {
 	ctx     context.Context
 	querier Querier
 	// The other fields are set only in a transaction that the inbox has begun.
-	conn     *sql.Conn
 	tx       *sql.Tx
+	shared   *sqljoin.Tx        // nil unless a handler runs in tx
 	prepared preparedStatements // may lack any statement
 	citus    bool               // Inbox.distributed, which must not change within a transaction
 }
@@ -80,7 +81,24 @@ func (x *Inbox) housekeep(ctx context.Context, f func(session) error) error {
 // transact commits if f returns nil or has found a finished message, and rolls back otherwise.
 func (x *Inbox) transact(ctx context.Context, options sqldb.TxOptions, f func(session) error) error {
 	options.CommitsAfter = foundFinished
-	return x.db.Transact(ctx, options, func(conn *sql.Conn, tx *sql.Tx) error {
-		return f(session{Inbox: x, ctx: ctx, querier: sqldb.Tx{Tx: tx}, conn: conn, tx: tx, citus: x.distributed.Load()})
+	s, committed := session{Inbox: x, ctx: ctx}, false
+	defer func() {
+		if s.shared != nil {
+			s.shared.End(committed)
+		}
+	}()
+	err := x.db.Transact(ctx, options, func(conn *sql.Conn, tx *sql.Tx) error {
+		s.querier, s.tx, s.citus = sqldb.Tx{Tx: tx}, tx, x.distributed.Load()
+		if options.HasHandler {
+			s.shared = sqljoin.New(x.db, conn, tx, options.Isolation)
+		}
+		return f(s)
 	})
+	committed = err == nil
+	return err
+}
+
+// callJoinable calls a handler whose context leads a joined pool to the transaction.
+func (s session) callJoinable(ctx context.Context, h func(context.Context) ([]byte, error)) ([]byte, error) {
+	return s.shared.Call(ctx, s.ctx, func(ctx context.Context) ([]byte, error) { return s.callHandler(ctx, h) })
 }

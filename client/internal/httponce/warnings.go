@@ -4,7 +4,10 @@ import (
 	"fmt"
 	"log"
 	"net/http"
+	"regexp"
+	"strings"
 	"sync"
+	"sync/atomic"
 )
 
 // Warn logs a warning about the request. It omits the principal, which may be a credential.
@@ -27,6 +30,30 @@ var mistakes sync.Map
 func (r *Request) WarnOnce(format string, args ...any) {
 	if _, repeated := mistakes.LoadOrStore(mistake{r.Store, r.Service, format}, true); !repeated {
 		r.Warn(format, args...)
+	}
+}
+
+// maxRouteWarnings bounds the log, because a path without a pattern can have any number of forms.
+const maxRouteWarnings = 1000
+
+var (
+	routeWarnings    atomic.Int64
+	segmentWithDigit = regexp.MustCompile(`[^/]*\d[^/]*`)
+)
+
+// WarnOnceForRoute is like WarnOnce for each route. Call it only after the handler has returned.
+func (r *Request) WarnOnceForRoute(warning string) {
+	route := r.HTTP.Pattern
+	if route == "" || strings.HasSuffix(route, "/") || strings.HasSuffix(route, "*") { // It can lead to another router.
+		route = segmentWithDigit.ReplaceAllString(r.path, "*")
+	}
+	key := mistake{r.Store, r.Service, fmt.Sprintf("%s %.200s: %s", r.method, route, warning)}
+	if routeWarnings.Load() >= maxRouteWarnings {
+		return
+	}
+	if _, repeated := mistakes.LoadOrStore(key, true); !repeated {
+		routeWarnings.Add(1)
+		r.Warn("%s", warning)
 	}
 }
 

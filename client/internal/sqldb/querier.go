@@ -26,19 +26,6 @@ func RowsAffected(result sql.Result, err error) (int64, error) {
 	return result.RowsAffected()
 }
 
-type connKey struct{ tx *sql.Tx }
-
-// WithConn records the connection of tx, because database/sql has no way from one to the other.
-func WithConn(ctx context.Context, tx *sql.Tx, conn *sql.Conn) context.Context {
-	return context.WithValue(ctx, connKey{tx}, conn)
-}
-
-// ConnOf returns the connection that [WithConn] recorded for tx, or nil.
-func ConnOf(ctx context.Context, tx *sql.Tx) *sql.Conn {
-	conn, _ := ctx.Value(connKey{tx}).(*sql.Conn)
-	return conn
-}
-
 // UnsupportedError is the error of a handler that cannot use the inbox's driver. Every message would
 // fail with it, so the inbox treats it as a configuration error.
 type UnsupportedError string

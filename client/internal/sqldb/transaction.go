@@ -30,6 +30,7 @@ type DB struct {
 
 // New returns the database of one inbox or outbox.
 func New(pool *sql.DB, dialect, op string, logger *slog.Logger) DB {
+	pool = PoolOf(pool)
 	return DB{Pool: pool, Dialect: dialect, Op: op, stalls: &stalls{pool: pool, logger: logger}}
 }
 

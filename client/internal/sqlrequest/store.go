@@ -4,7 +4,6 @@ package sqlrequest
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/sqldb"
+	"github.com/kvonce/kvonce/client/internal/sqljoin"
 	"github.com/kvonce/kvonce/internal/sys/backoff"
 )
 
@@ -38,11 +38,12 @@ var (
 
 // Request is an HTTP request as the inbox sees it.
 type Request struct {
-	Message   consume.Message // without a key, the transaction has no record
-	LegacyKey string
-	Label     string // stands for the message key in logs, because the principal may be a credential
+	Message    consume.Message // without a key, the transaction has no record
+	LegacyKey  string
+	Label      string // stands for the message key in logs, because the principal may be a credential
+	MaxRunning int    // 0 means no limit
 	// Handle runs the handler, and returns the response to store or the reason to roll back.
-	Handle func(*sql.Tx) ([]byte, error)
+	Handle func(*sqljoin.Tx) ([]byte, error)
 }
 
 // Runner is the inbox's part of a [Store].
@@ -95,15 +96,13 @@ func (s *Store) attemptInTime(
 ) (receipt consume.Receipt, handled bool, err error) {
 	timer := time.AfterFunc(databaseTimeout, cancel)
 	defer timer.Stop()
-	if s.DB.Dialect == sqldb.SQLite {
-		writing, done := context.WithCancel(ctx)
-		defer done()
-		if !writeLockOf(s.DB.Pool).take(writing) {
-			return receipt, false, s.DB.Wrap(errors.New("SQLite is busy with other requests"))
-		}
+	running, done := context.WithCancel(ctx)
+	defer done()
+	if err := s.admit(running, r.MaxRunning); err != nil {
+		return receipt, false, s.DB.Wrap(err)
 	}
 	handle := r.Handle
-	r.Handle = func(tx *sql.Tx) ([]byte, error) {
+	r.Handle = func(tx *sqljoin.Tx) ([]byte, error) {
 		if !timer.Stop() {
 			return nil, errStalled
 		}

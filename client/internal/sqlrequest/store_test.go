@@ -2,7 +2,6 @@ package sqlrequest
 
 import (
 	"context"
-	"database/sql"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -11,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/sqljoin"
 )
 
 type runnerFunc func(context.Context, Request) error
@@ -28,7 +28,7 @@ const wait, handlerTime = 5 * time.Second, time.Minute
 func apply(s *Store) error {
 	patience, cancel := context.WithTimeout(context.Background(), wait)
 	defer cancel()
-	_, err := s.Apply(patience, Request{Message: consume.Message{Key: "k"}, Handle: func(*sql.Tx) ([]byte, error) {
+	_, err := s.Apply(patience, Request{Message: consume.Message{Key: "k"}, Handle: func(*sqljoin.Tx) ([]byte, error) {
 		time.Sleep(handlerTime)
 		return nil, nil
 	}})

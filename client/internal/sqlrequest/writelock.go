@@ -2,11 +2,7 @@ package sqlrequest
 
 import (
 	"context"
-	"database/sql"
-	"runtime"
-	"sync"
 	"time"
-	"weak"
 
 	"golang.org/x/sync/semaphore"
 )
@@ -26,17 +22,6 @@ type writeLock struct {
 	turn     *semaphore.Weighted // also guards the other fields
 	busy     time.Duration
 	released time.Time
-}
-
-var writeLocks sync.Map // by weak.Pointer[sql.DB]
-
-func writeLockOf(pool *sql.DB) *writeLock {
-	key := any(weak.Make(pool))
-	lock, found := writeLocks.LoadOrStore(key, &writeLock{turn: semaphore.NewWeighted(1), released: time.Now()})
-	if !found {
-		runtime.AddCleanup(pool, writeLocks.Delete, key)
-	}
-	return lock.(*writeLock)
 }
 
 // take waits for the lock, and holds it until ctx is done.

@@ -1,0 +1,108 @@
+package kvpgx
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/kvonce/kvonce/client/internal/sqldb"
+	"github.com/kvonce/kvonce/client/internal/sqljoin"
+)
+
+// savepointTx implements pgx.Tx for a transaction that the application begins in a handler.
+type savepointTx struct {
+	statements // runs them through Run
+	savepoint  *sqljoin.Savepoint
+	closed     atomic.Bool
+	// These are set in a nested transaction.
+	parent *savepointTx
+	name   string
+}
+
+func begin(ctx context.Context, s *sqljoin.Scope, options pgx.TxOptions) (pgx.Tx, error) {
+	if options.BeginQuery != "" || options.CommitQuery != "" {
+		return nil, sqljoin.Failure(nil, "BeginQuery and CommitQuery cannot be used in a handler's transaction")
+	}
+	// In pgx, the end of ctx does not roll back.
+	savepoint, err := s.Begin(ctx, context.Background(), sqljoin.LevelNamed(string(options.IsoLevel)))
+	if err != nil {
+		return nil, err
+	}
+	return newSavepointTx(savepoint), nil
+}
+
+func newSavepointTx(savepoint *sqljoin.Savepoint) *savepointTx {
+	tx := &savepointTx{savepoint: savepoint}
+	tx.statements = statements{tx}
+	return tx
+}
+
+// Run implements sqljoin.Runner.
+func (tx *savepointTx) Run(ctx context.Context, f sqljoin.Action, text ...string) error {
+	switch {
+	case tx.closed.Load():
+		return pgx.ErrTxClosed
+	case tx.parent != nil:
+		return tx.parent.Run(ctx, f, text...)
+	}
+	return tx.savepoint.Run(ctx, f, text...)
+}
+
+var nestedCount atomic.Uint64
+
+func (tx *savepointTx) Begin(ctx context.Context) (pgx.Tx, error) {
+	nested := newSavepointTx(nil)
+	nested.parent, nested.name = tx, fmt.Sprint("kvonce_nested_", nestedCount.Add(1))
+	if _, err := tx.Exec(ctx, "SAVEPOINT "+nested.name); err != nil {
+		return nil, err
+	}
+	return nested, nil
+}
+
+func (tx *savepointTx) Commit(ctx context.Context) error {
+	if tx.closed.Swap(true) {
+		return pgx.ErrTxClosed
+	}
+	if tx.parent != nil {
+		_, err := tx.parent.Exec(ctx, "RELEASE SAVEPOINT "+tx.name)
+		return err
+	}
+	err := tx.savepoint.Commit(ctx)
+	if err != nil && sqldb.ErrorText(err) == "SQLSTATE 25P02" { // One of its statements has failed.
+		return pgx.ErrTxCommitRollback
+	}
+	return err
+}
+
+func (tx *savepointTx) Rollback(ctx context.Context) error {
+	if tx.closed.Swap(true) {
+		return pgx.ErrTxClosed
+	}
+	if tx.parent != nil {
+		_, err := tx.parent.Exec(ctx, "ROLLBACK TO SAVEPOINT "+tx.name)
+		return err
+	}
+	tx.savepoint.Rollback()
+	return nil
+}
+
+// Conn returns nil if the transaction has ended.
+func (tx *savepointTx) Conn() *pgx.Conn {
+	conn, _ := call(context.Background(), tx.statements, func(_ context.Context, conn *pgx.Conn) (*pgx.Conn, error) {
+		return conn, nil
+	}, sqljoin.Unknown)
+	return conn
+}
+
+// LargeObjects needs a transaction of pgx's own. After an error, that one is closed.
+func (tx *savepointTx) LargeObjects() pgx.LargeObjects {
+	standIn, err := call(context.Background(), tx.statements, join, sqljoin.Unknown)
+	if err != nil {
+		var b pgx.Batch
+		b.BeginTx(pgx.TxOptions{})
+		return pgx.FailedBatchResults(&b, err).Tx().LargeObjects()
+	}
+	return standIn.LargeObjects()
+}

@@ -1,0 +1,22 @@
+package sqlidempotent
+
+import (
+	"database/sql"
+
+	"github.com/kvonce/kvonce/client/internal/sqljoin"
+)
+
+// Join returns a database for repositories and ORMs to use in place of pool, on which the inbox is
+// open. A statement runs in the transaction that its context carries for pool, and otherwise in pool.
+// That transaction is a request's, or a message's in [sqlinbox.Inbox.Run], RunBatch or Replay.
+//
+//   - A statement without the handler's context escapes the transaction.
+//   - BeginTx creates a savepoint, so its Commit is undone if the handler then fails. It ignores
+//     ReadOnly, and fails for a stronger isolation level than that of [sqlinbox.WithIsolation]. If its
+//     rollback would undo a write that was made outside it, the handler's transaction cannot commit.
+//   - Goroutines take turns. A statement buffers the unread rows of an earlier query, up to 32 MiB.
+//   - After the handler has returned, a statement waits for the outcome. It runs in pool after a
+//     commit, and otherwise fails. Use pool itself for work that must survive a rollback.
+//
+// Call Join once, at startup. Set the limits on pool, which closing the result leaves open.
+func Join(pool *sql.DB) *sql.DB { return sqljoin.Open(pool) }

@@ -218,7 +218,7 @@ func TestMiddlewareWarnsOfAHandlerThatIgnoresItsTransaction(t *testing.T) {
 	onEach(t, allDialects[2:], func(t *testing.T, b *bank) {
 		e := b.serve(middlewareOn(b.open()).Wrap(http.HandlerFunc(respondCreated)))
 		require.Equal(t, []reply{created, created}, []reply{e.post(payment(0)), e.post(payment(1))})
-		require.Equal(t, 1, strings.Count(e.logs.String(), "without calling Tx"))
+		require.Equal(t, 1, strings.Count(e.logs.String(), "without using its transaction"))
 	})
 }
 

@@ -118,23 +118,16 @@ func (s *Scope) limit(ctx context.Context) (_ context.Context, release func()) {
 	if ctx.Done() == s.handling.Done() {
 		return ctx, func() {}
 	}
-	deadline, hasDeadline := ctx.Deadline()
-	if d, ok := s.handling.Deadline(); ok && (!hasDeadline || d.Before(deadline)) {
-		deadline, hasDeadline = d, true
-	}
-	var limited context.Context
-	var cancel context.CancelFunc
-	if hasDeadline {
-		limited, cancel = context.WithDeadline(context.WithoutCancel(ctx), deadline)
+	limited, cancel := context.WithoutCancel(ctx), context.CancelFunc(nil)
+	last, isLimited := s.handling.Deadline()
+	// A second timer for the handler's deadline could end the statement before the handler's context.
+	if deadline, ok := ctx.Deadline(); ok && (!isLimited || deadline.Before(last)) {
+		limited, cancel = context.WithDeadline(limited, deadline)
 	} else {
-		limited, cancel = context.WithCancel(context.WithoutCancel(ctx))
+		limited, cancel = context.WithCancel(limited)
 	}
 	stopOwn := context.AfterFunc(ctx, func() { time.AfterFunc(cancelDelay, cancel) })
-	stopHandler := context.AfterFunc(s.handling, func() {
-		if s.handling.Err() == context.Canceled { // At the deadline, the error must be DeadlineExceeded.
-			cancel()
-		}
-	})
+	stopHandler := context.AfterFunc(s.handling, cancel)
 	return limited, func() {
 		stopOwn()
 		stopHandler()

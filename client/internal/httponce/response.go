@@ -41,7 +41,10 @@ type Response struct {
 	withheld bool
 	// ignoredStatus is the highest status that was written after the response had started.
 	ignoredStatus int
-	copyErr       error
+	// rejectedBody is set after a write to a 204 or 304. That response is complete, so a later status
+	// only reports the write's error, and is no sign that the handler has failed.
+	rejectedBody bool
+	copyErr      error
 }
 
 // BufferBytes is how much of a body is buffered, unless Stream raises the limit.
@@ -96,6 +99,7 @@ func (r *Response) Header() http.Header { return r.inner.Header() }
 // sent immediately, or never if the response is withheld.
 func (r *Response) WriteHeader(status int) {
 	switch {
+	case r.rejectedBody:
 	case !r.Silent():
 		r.ignoredStatus = max(r.ignoredStatus, status)
 	case status < 100 || status > 999:
@@ -145,7 +149,8 @@ func (r *Response) Write(b []byte) (int, error) {
 		r.passOn()
 	}
 	r.addStep(append([]byte{}, b...))
-	if r.bodiless() {
+	if r.bodiless() && len(b) > 0 {
+		r.rejectedBody = true
 		return 0, http.ErrBodyNotAllowed
 	}
 	r.size, r.buffered = r.size+len(b), r.buffered+len(b)

@@ -24,7 +24,9 @@ var ginContexts = map[string]func(*gin.Context) context.Context{
 	"derived": func(c *gin.Context) context.Context { return context.WithValue(c, tenantKey{}, "acme") },
 }
 
-var ginMountings = map[string]func(wrapper, time.Duration, func(*gin.Engine)) http.Handler{"two routers": mountGin}
+var ginMountings = map[string]func(wrapper, time.Duration, func(*gin.Engine)) http.Handler{
+	"kvgin": mountGin, "two routers": mountTwoGins,
+}
 
 // ginCase is one way in which a Gin service is set up.
 type ginCase struct {

@@ -17,6 +17,9 @@ import (
 	"github.com/labstack/echo/v5"
 	echomiddleware "github.com/labstack/echo/v5/middleware"
 	"golang.org/x/time/rate"
+
+	"github.com/kvonce/kvonce/client/kvgin"
+	"github.com/kvonce/kvonce/examples/routers/echo5"
 )
 
 // wrapper lets the tests compare each mounting with and without the middleware.
@@ -39,29 +42,19 @@ func mountChi(keys wrapper, timeout time.Duration, routes func(chi.Router)) http
 }
 
 func mountEcho(keys wrapper, timeout time.Duration, routes func(*echo.Echo)) http.Handler {
-	api := echo.New() // set your HTTPErrorHandler on both routers
-	api.Use(echomiddleware.ContextTimeout(timeout))
+	api := echo.New()
+	api.Use(echomiddleware.Recover(), echomiddleware.BasicAuth(validate))
+	api.Use(echo5.Middleware(keys), echomiddleware.ContextTimeout(timeout))
 	routes(api)
-	front, protected := echo.New(), keys.Wrap(api)
-	front.Use(echomiddleware.Recover())
-	front.Any("/*", func(c *echo.Context) error {
-		c.Request().Pattern = "" // otherwise all routes can share one scope for keys
-		protected.ServeHTTP(c.Response(), c.Request())
-		return nil
-	}, echomiddleware.BasicAuth(validate))
-	return limitRate(front)
+	return limitRate(api)
 }
 
 func mountGin(keys wrapper, timeout time.Duration, routes func(*gin.Engine)) http.Handler {
 	api := gin.New()
-	api.Use(ginDeadline(timeout), writeErrors) // writeErrors is your middleware for c.Errors
-	api.Use(func(c *gin.Context) { c.Set(gin.AuthUserKey, userOf(c.Request)) })
+	api.Use(gin.Recovery(), gin.BasicAuth(passwords))
+	api.Use(kvgin.Middleware(keys), ginDeadline(timeout), writeErrors) // writeErrors is your middleware for c.Errors
 	routes(api)
-	front := gin.New()
-	front.Use(gin.Recovery())
-	resetStatus := func(c *gin.Context) { c.Status(http.StatusOK) } // NoRoute presets 404
-	front.NoRoute(gin.BasicAuth(passwords), resetStatus, gin.WrapH(keys.Wrap(api)))
-	return limitRate(front)
+	return limitRate(api)
 }
 
 // withDeadline waits for the handler, unlike http.TimeoutHandler. It responds with 504 for one that
@@ -118,7 +111,8 @@ func isValid(user, password string) bool {
 	return ok && subtle.ConstantTimeCompare([]byte(password), []byte(want)) == 1
 }
 
-func validate(_ *echo.Context, user, password string) (bool, error) {
+func validate(c *echo.Context, user, password string) (bool, error) {
+	c.Set("user", user)
 	return isValid(user, password), nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -60,8 +61,9 @@ var requests = []request{
 	{outcome: "paid", user: "bob", status: 201, retry: replayed, runs: 1},
 	{outcome: "paid", method: "GET", status: 201, retry: servedAgain, runs: 3},
 	{outcome: "empty", status: 204, retry: replayed, runs: 1},
+	{outcome: "null", status: 204, retry: replayed, runs: 1},
+	{outcome: "empty-write", status: 204, retry: replayed, runs: 1},
 	{outcome: "declined", status: 402, retry: replayed, runs: 1},
-	{status: 404, retry: replayed},
 	{outcome: "limited", status: 429, retry: uncertain, runs: 1},
 	{outcome: "failed", status: 500, retry: uncertain, runs: 1},
 	{outcome: "unavailable", status: 503, retry: servedAgain, runs: 3},
@@ -71,6 +73,14 @@ var requests = []request{
 	{outcome: "late", timeout: 10 * time.Millisecond, status: 201, retry: replayed, runs: 1},
 	{outcome: "stream", method: "GET", status: 200, retry: servedAgain, runs: 3},
 	{outcome: "silent", status: 200, retry: replayed, runs: 1},
+}
+
+// unknownRoute is stored unless the middleware is mounted where it can see that no route matches.
+func unknownRoute(router string) request {
+	if slices.Contains([]string{"gin", "echo", "echo4"}, router) {
+		return request{status: 404, retry: servedAgain}
+	}
+	return request{status: 404, retry: replayed}
 }
 
 // response is the zero value if the server closed the connection, as net/http does after a panic.
@@ -129,12 +139,13 @@ func TestMountings(t *testing.T) {
 	c, err := client.Open(t.Context(), client.WithEndpoints(cluster.Endpoints()...))
 	require.NoError(t, err)
 	defer c.Close(context.Background())
+	t.Run("adapters", func(t *testing.T) { testAdaptersOnCluster(t, c) })
 	// Without NoOlderProcess, a catch-all route pattern would make all paths share their keys.
 	keys := idempotent.Middleware{Client: c, Principal: userOf, StrictRefusals: true, Lease: 5 * time.Minute}
 	for name, mount := range mountings {
 		keys.Service = name
 		t.Run(name+"/rate limit", func(t *testing.T) { testRateLimit(t, mount(&shop{}, keys, time.Hour)) })
-		for _, r := range requests {
+		for _, r := range append(slices.Clone(requests), unknownRoute(name)) {
 			t.Run(name+"/"+r.outcome, func(t *testing.T) {
 				s, timeout := &shop{}, cmp.Or(r.timeout, time.Hour)
 				r.check(t, mount(&shop{}, noMiddleware{}, timeout), mount(s, keys, timeout))

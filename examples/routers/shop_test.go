@@ -11,6 +11,7 @@ import (
 
 	"github.com/gin-gonic/gin"
 	"github.com/go-chi/chi/v5"
+	echov4 "github.com/labstack/echo/v4"
 	"github.com/labstack/echo/v5"
 
 	"github.com/kvonce/kvonce/client/idempotent"
@@ -35,6 +36,15 @@ var mountings = map[string]func(*shop, wrapper, time.Duration) http.Handler{
 	"gin": func(s *shop, keys wrapper, timeout time.Duration) http.Handler {
 		return mountGin(keys, timeout, func(api *gin.Engine) { api.Any("/charges/:outcome", s.serveGin) })
 	},
+	"echo4": func(s *shop, keys wrapper, timeout time.Duration) http.Handler {
+		return mountEcho4(keys, timeout, func(api *echov4.Echo) { api.Any("/charges/:outcome", s.serveEcho4) })
+	},
+	"two-echos": func(s *shop, keys wrapper, timeout time.Duration) http.Handler {
+		return mountTwoEchos(keys, timeout, func(api *echo.Echo) { api.Any("/charges/:outcome", s.serveEcho) })
+	},
+	"two-gins": func(s *shop, keys wrapper, timeout time.Duration) http.Handler {
+		return mountTwoGins(keys, timeout, func(api *gin.Engine) { api.Any("/charges/:outcome", s.serveGin) })
+	},
 }
 
 // charge returns the status to respond with, which is 0 for none.
@@ -55,6 +65,16 @@ func (s *shop) charge(ctx context.Context, w http.ResponseWriter, outcome string
 	case "hijack":
 		if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
 			return 0, conn.Close()
+		}
+	case "null": // as from a JSON helper that always writes a body
+		w.WriteHeader(http.StatusNoContent)
+		if _, err := io.WriteString(w, "null"); err != nil {
+			http.Error(w, "internal error", http.StatusInternalServerError)
+		}
+	case "empty-write":
+		w.WriteHeader(http.StatusNoContent)
+		if _, err := w.Write(nil); err != nil {
+			panic(err)
 		}
 	case "truncated":
 		_, _ = io.WriteString(w, "cha")

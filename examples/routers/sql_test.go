@@ -36,6 +36,8 @@ var sqlRequests = []sqlRequest{
 	{request: request{outcome: "paid", method: "GET", status: 201, retry: servedAgain, runs: 3}},
 	{request: request{outcome: "stream", method: "GET", status: 200, retry: servedAgain, runs: 3}},
 	{request: request{outcome: "empty", status: 204, retry: replayed, runs: 1}, rows: 1},
+	{request: request{outcome: "null", status: 204, retry: replayed, runs: 1}, rows: 1},
+	{request: request{outcome: "empty-write", status: 204, retry: replayed, runs: 1}, rows: 1},
 	{request: request{outcome: "finally-declined", status: 402, retry: replayed, runs: 1}, rows: 1},
 	{request: request{status: 404, retry: servedAgain}},
 	{request: rolledBack("declined", 402)},
@@ -81,10 +83,15 @@ func testSQLRequests(t *testing.T, router string, dialect sqlinbox.Dialect) {
 	t.Run("rate limit", func(t *testing.T) { testRateLimit(t, mount(&shop{}, d.keys, time.Hour)) })
 	t.Run("commit", func(t *testing.T) { testSuccessAfterRawCommit(t, d, router, dialect) })
 	for _, r := range sqlRequests {
-		if strings.Contains(cmp.Or(r.routers, router), router) {
+		if r.routers == "" || strings.Contains(r.routers, frameworkOf(router)) {
 			t.Run(r.outcome, func(t *testing.T) { r.checkMounting(t, d, mount) })
 		}
 	}
+}
+
+// frameworkOf maps mountings such as "echo4" and "two-echos" to "echo".
+func frameworkOf(mounting string) string {
+	return strings.TrimRight(strings.TrimPrefix(mounting, "two-"), "s4")
 }
 
 func (r sqlRequest) checkMounting(t *testing.T, d database, mount func(*shop, wrapper, time.Duration) http.Handler) {

@@ -10,6 +10,7 @@ generated() {
 	go mod tidy
 	go -C examples mod tidy
 	go -C bench mod tidy
+	go -C client/kvgin mod tidy
 	go -C "$sql_tests" mod tidy
 	go generate ./...
 	local unformatted
@@ -26,10 +27,11 @@ lint_with_faults() {
 	go tool staticcheck -tags faults "${tagged[@]}"
 }
 
-lint_sql_tests() {
+# lint_module DIRECTORY uses the main module's staticcheck.
+lint_module() {
 	local staticcheck
 	staticcheck=$(go tool -n staticcheck)
-	cd "$sql_tests"
+	cd "$1"
 	go vet ./...
 	"$staticcheck" ./...
 }
@@ -43,7 +45,7 @@ dockerfile() { lint_with_npx dockerfile-utils@0.16.3 deploy/Dockerfile; }
 # Any finding fails the step.
 vulnerabilities() {
 	local out
-	if out=$(go tool govulncheck ./... 2>&1); then
+	if out=$(go tool govulncheck ./... 2>&1 && go tool govulncheck -C client/kvgin ./... 2>&1); then
 		echo "$out"
 		return
 	fi

@@ -24,7 +24,7 @@ import (
 )
 
 // testedModules lists the directories of the modules whose tests ".ci/run --all" runs.
-var testedModules = []string{".", "bench", "tests/sql", "examples"}
+var testedModules = []string{".", "bench", "client/kvgin", "tests/sql", "examples"}
 
 // A planted fault stands for a real bug. If only the full run caught it, a commit with that bug
 // would pass CI.

@@ -7,6 +7,7 @@ import (
 	"go/token"
 	"go/types"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -37,26 +38,42 @@ func loadReleased(ctx context.Context, version string) (m *module, err error) {
 	return load(ctx, dir)
 }
 
-// load loads the public packages of the module in dir.
+// libraryModules are the directories of the modules that users import.
+var libraryModules = []string{".", "client/kvgin"}
+
+// load loads the public packages of the source tree in dir.
 func load(ctx context.Context, dir string) (*module, error) {
-	pkgs, err := packages.Load(&packages.Config{Context: ctx, Dir: dir, BuildFlags: []string{"-trimpath"},
-		Mode: packages.NeedName | packages.NeedExportFile | packages.NeedModule}, "./...")
-	if err != nil {
-		return nil, err
-	}
 	exports := exportFiles{}
-	for _, p := range pkgs {
-		if len(p.Errors) > 0 {
-			return nil, p.Errors[0]
+	for _, library := range libraryModules {
+		root := filepath.Join(dir, library)
+		if _, err := os.Stat(root); errors.Is(err, os.ErrNotExist) {
+			continue // An earlier release does not have it.
 		}
-		if p.Name != "main" && importable(strings.TrimPrefix(p.PkgPath, p.Module.Path+"/")) {
-			exports[p.PkgPath] = p.ExportFile
+		if err := exports.addModule(ctx, root); err != nil {
+			return nil, err
 		}
 	}
 	if len(exports) == 0 {
 		return nil, fmt.Errorf("no public packages in %s", dir)
 	}
 	return exports.read(map[string]*types.Package{})
+}
+
+func (e exportFiles) addModule(ctx context.Context, dir string) error {
+	pkgs, err := packages.Load(&packages.Config{Context: ctx, Dir: dir, BuildFlags: []string{"-trimpath"},
+		Mode: packages.NeedName | packages.NeedExportFile | packages.NeedModule}, "./...")
+	if err != nil {
+		return err
+	}
+	for _, p := range pkgs {
+		if len(p.Errors) > 0 {
+			return p.Errors[0]
+		}
+		if p.Name != "main" && importable(strings.TrimPrefix(p.PkgPath, p.Module.Path+"/")) {
+			e[p.PkgPath] = p.ExportFile
+		}
+	}
+	return nil
 }
 
 // importable reports whether a package is public API. The jepsen packages are not, because they

@@ -150,8 +150,8 @@ func NothingDone(ctx context.Context) {
 //
 // Put authentication, rate limits and panic recovery outside Wrap. Set a context deadline inside,
 // because next does not see an outer one. Keep [http.TimeoutHandler] outside, because the attempt
-// ends when next returns. Whatever turns errors into responses must be inside, so wrap a whole Echo
-// or Gin router instead of using an adapter such as echo.WrapMiddleware.
+// ends when next returns. Whatever turns errors into responses must be inside, so use package kvgin
+// or the Echo adapter in examples/routers, and not a generic one such as echo.WrapMiddleware.
 func (m Middleware) Wrap(next http.Handler) http.Handler {
 	if m.Client == nil || m.Service == "" || m.Principal == nil {
 		panic("idempotent: Middleware requires Client, Service and Principal")

@@ -1,0 +1,100 @@
+package integration
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/kvpgx"
+	"github.com/kvonce/kvonce/client/sqlidempotent"
+)
+
+func onNativeJoin(t *testing.T, test func(*testing.T, *joinedBank)) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) { test(t, b.join(true)) })
+}
+
+func TestPgxJoinCoversBatchesCopiesAndTheOutbox(t *testing.T) {
+	onNativeJoin(t, func(t *testing.T, j *joinedBank) {
+		j.bank.exec("CREATE TABLE copies (id integer)")
+		outbox := j.openOutboxOn(j.pool, "events")
+		for _, result := range []error{errDeclined, nil} {
+			got, _ := j.request(func(ctx context.Context) error {
+				var b pgx.Batch
+				b.Queue(allAccounts).Query(func(ids pgx.Rows) error {
+					_, err := j.native.CopyFrom(ctx, pgx.Identifier{"copies"}, []string{"id"}, ids)
+					return err
+				})
+				b.Queue("INSERT INTO copies VALUES (-1)")
+				return cmp.Or(j.native.SendBatch(ctx, &b).Close(),
+					outbox.AddWith(ctx, sqlidempotent.Tx(ctx), event("through Tx")),
+					pgx.BeginFunc(ctx, j.native, func(tx pgx.Tx) error {
+						objects := tx.LargeObjects()
+						id, err := objects.Create(ctx, 0)
+						return cmp.Or(err, objects.Unlink(ctx, id), kvpgx.Add(ctx, outbox, tx, event("native")))
+					}), result)
+			})
+			require.Equal(t, result == nil, got == created, got.body)
+		}
+		require.EqualValues(t, accounts+1, j.number("SELECT COUNT(*) FROM copies"))
+		require.ElementsMatch(t, []string{"through Tx", "native"}, j.drain(outbox))
+	})
+}
+
+func TestPgxJoinRejectsWhatWouldEndTheRequestsTransaction(t *testing.T) {
+	onNativeJoin(t, func(t *testing.T, j *joinedBank) {
+		j.requireCommit(func(ctx context.Context) error {
+			var b pgx.Batch
+			b.BeginTx(pgx.TxOptions{})
+			assert.ErrorContains(t, j.native.SendBatch(ctx, &b).Close(), "call BeginTx first")
+			_, err := j.native.BeginTx(ctx, pgx.TxOptions{CommitQuery: "COMMIT"})
+			assert.ErrorContains(t, err, "CommitQuery")
+			return j.credit(ctx, 0)
+		})
+		j.requireBalances(payment(0))
+	})
+}
+
+// The handler has the connection itself, so another request must never get it.
+func TestPgxJoinClosesTheConnectionOfAStuckHandler(t *testing.T) {
+	onNativeJoin(t, func(t *testing.T, j *joinedBank) {
+		j.keys.Timeout = time.Second
+		j.await("a handler that gets its connection in time", func() (reached bool) {
+			got, _ := j.request(func(ctx context.Context) error {
+				tx, err := j.native.Begin(ctx)
+				if err != nil || repositoryOfPgx(tx).credit(ctx, 0) != nil {
+					return err
+				}
+				conn := tx.Conn()
+				if reached = conn != nil; reached {
+					assert.NoError(t, j.credit(context.Background(), 0))
+					assert.Error(t, repositoryOfPgx(conn).credit(context.Background(), 1))
+				}
+				return nil
+			})
+			require.Equal(t, 503, got.status)
+			return reached
+		})
+		j.requireBalances(payment(0))
+	})
+}
+
+func TestPgxAdaptRejectsJoinedStatementsInsteadOfWaiting(t *testing.T) {
+	onNativeJoin(t, func(t *testing.T, j *joinedBank) {
+		h := kvpgx.Adapt(func(ctx context.Context, tx pgx.Tx, _ consume.Message) ([]byte, error) {
+			assert.ErrorContains(t, j.credit(ctx, 1), "omit Adapt")
+			return nil, repositoryOfPgx(tx).credit(ctx, 0)
+		})
+		j.consume(j.keys.Inbox, newQueue(payment(0)), func(ctx context.Context, tx *sql.Tx, m consume.Message) ([]byte, error) {
+			_, err := h(ctx, tx, m)
+			return nil, cmp.Or(err, j.credit(ctx, 2))
+		})
+		j.requireBalances(payment(0), payment(2))
+	})
+}

@@ -36,6 +36,12 @@ lint_module() {
 	"$staticcheck" ./...
 }
 
+# vet_for SYSTEM ARCHITECTURE includes the package of the SQL tests that the quick run builds.
+vet_for() {
+	GOOS=$1 GOARCH=$2 go vet ./...
+	GOOS=$1 GOARCH=$2 go -C "$sql_tests" vet .
+}
+
 lint_with_npx() { npx --yes --prefer-offline --cache "$brokers/npx" "$1" lint "$2"; }
 
 openapi() { REDOCLY_TELEMETRY=off lint_with_npx @redocly/cli@2.83.0 internal/server/httpapi/openapi.json; }

@@ -149,7 +149,8 @@ one_broker() {
 
 sql_tests=tests/sql
 
-# SQLite needs cgo. With the race detector, this build shares most packages with that of the race step.
+# The quick run has the SQLite cases on the pure-Go driver, and cgo selects mattn/go-sqlite3 here. With
+# the race detector, this build shares most packages with that of the race step.
 sql_inbox() {
 	cd "$sql_tests"
 	CGO_ENABLED=1 full_run -count=1 -parallel 4 -race -tags libsqlite3 -skip ^TestCitus -bench . -benchtime 1x . \

@@ -39,6 +39,7 @@ func onEach(t *testing.T, dialects []sqlinbox.Dialect, test func(*testing.T, *ba
 
 // exclusively is like onEach, but no other test uses the servers at the same time.
 func exclusively(t *testing.T, dialects []sqlinbox.Dialect, test func(*testing.T, *bank)) {
+	skipWithoutDatabase(t, dialects)
 	for _, dialect := range dialects {
 		t.Run(string(dialect), func(t *testing.T) {
 			t.Parallel()
@@ -145,6 +146,7 @@ func (b *bank) observed(status string) int {
 func (b *bank) await(what string, condition func() bool) {
 	b.t.Helper()
 	for deadline := time.Now().Add(patience); !condition(); time.Sleep(2 * time.Millisecond) {
+		require.False(b.t, b.t.Failed(), "the test failed while it waited for %s", what)
 		require.True(b.t, time.Now().Before(deadline), "timed out waiting for %s", what)
 	}
 }

@@ -138,6 +138,7 @@ func TestRunBatchAppliesEachMessageOnceBesideOtherWorkers(t *testing.T) {
 
 // The rows must be those of Run, because workers of other versions and languages read them.
 func TestRunBatchDecidesLikeRun(t *testing.T) {
+	skipWithoutDatabase(t, onlyPostgres)
 	for _, mode := range []string{"cache_statement", "exec", "simple_protocol"} {
 		t.Run(mode, func(t *testing.T) {
 			onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
@@ -184,6 +185,7 @@ func TestRunBatchDecidesLikeRun(t *testing.T) {
 }
 
 func TestFailedBatchCountsOnlyAgainstTheMessageThatCausesIt(t *testing.T) {
+	skipWithoutDatabase(t, onlyPostgres)
 	t.Parallel()
 	for name, fail := range map[string]func(context.Context, *sql.Tx) error{
 		"error":    func(context.Context, *sql.Tx) error { return errors.New("failed") },
@@ -266,6 +268,7 @@ func TestHalvingABatchHasATimeLimit(t *testing.T) {
 }
 
 func TestRollbackStatementIsReportedAndNotRepeatedInEachHalf(t *testing.T) {
+	skipWithoutDatabase(t, onlyPostgres)
 	t.Parallel()
 	for name, result := range map[string]error{"success": nil, "error": errors.New("failed")} {
 		t.Run(name, func(t *testing.T) {
@@ -360,6 +363,7 @@ func TestLargeResultsOfABatchUseSeveralStatements(t *testing.T) {
 }
 
 func TestUnknownCommitOfABatchIsSettledByItsKeys(t *testing.T) {
+	skipWithoutDatabase(t, onlyPostgres)
 	t.Parallel()
 	for _, cut := range []string{cutBeforeCommit, cutAfterCommit} {
 		t.Run(cut, func(t *testing.T) {

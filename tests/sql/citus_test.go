@@ -52,6 +52,9 @@ func (b citusBank) on(node *sqlserver.Server) *database {
 }
 
 func TestCitusDistributesExistingTables(t *testing.T) {
+	if err := sqlserver.CheckCitus(); err != nil {
+		t.Skip(err)
+	}
 	t.Run("plain", func(t *testing.T) {
 		b := newCitusBank(t)
 		b.testConversion(b.distribute)

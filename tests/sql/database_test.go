@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -55,6 +56,19 @@ func TestMain(m *testing.M) {
 		if err := (<-started).Close(); err != nil {
 			log.Fatal(err)
 		}
+	}
+}
+
+// skipWithoutDatabase skips a test if none of the databases is installed. Go would otherwise report
+// a pass for a test whose subtests all skip.
+func skipWithoutDatabase(t *testing.T, dialects []sqlinbox.Dialect) {
+	t.Helper()
+	missing := map[sqlinbox.Dialect]error{
+		sqlinbox.Postgres: sqlserver.CheckPostgres(),
+		sqlinbox.MySQL:    sqlserver.CheckSelected(),
+	}
+	if !slices.ContainsFunc(dialects, func(d sqlinbox.Dialect) bool { return missing[d] == nil }) {
+		t.Skip(missing[dialects[0]])
 	}
 }
 

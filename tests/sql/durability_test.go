@@ -29,15 +29,17 @@ func (b *bank) requireRemedy(db *sql.DB, remedy string) {
 	}
 }
 
+// The cases for WAL mode set _sync, because the default is NORMAL in mattn/go-sqlite3, but FULL in
+// modernc.org/sqlite.
 func TestOpenWarnsOfUnsafeSQLiteSettings(t *testing.T) {
 	onEach(t, onlySQLite, func(t *testing.T, b *bank) {
 		for settings, remedy := range map[string]string{
-			"":                             "PRAGMA synchronous = EXTRA",
-			"_sync=FULL":                   "PRAGMA synchronous = EXTRA",
-			"_journal_mode=WAL":            "PRAGMA synchronous = FULL",
-			"_sync=EXTRA":                  "",
-			"_journal_mode=WAL&_sync=FULL": "",
-			"mode=memory":                  "",
+			"":                               "PRAGMA synchronous = EXTRA",
+			"_sync=FULL":                     "PRAGMA synchronous = EXTRA",
+			"_journal_mode=WAL&_sync=NORMAL": "PRAGMA synchronous = FULL",
+			"_sync=EXTRA":                    "",
+			"_journal_mode=WAL&_sync=FULL":   "",
+			"mode=memory":                    "",
 		} {
 			file := filepath.Join(t.TempDir(), "db")
 			b.requireRemedy(b.closing(sql.OpenDB(sqliteConnector("file:"+file+"?"+settings))), remedy)

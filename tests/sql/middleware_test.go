@@ -146,6 +146,7 @@ func TestMiddlewareRetryFindsOutAboutALostCommit(t *testing.T) {
 }
 
 func TestMiddlewareReplayWaitsForTheStandby(t *testing.T) {
+	skipWithoutDatabase(t, serverDialects)
 	t.Parallel()
 	for _, dialect := range serverDialects {
 		t.Run(string(dialect), func(t *testing.T) {

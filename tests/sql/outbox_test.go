@@ -18,6 +18,7 @@ import (
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/client/sqloutbox"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 var onlySQLite = []sqlinbox.Dialect{sqlinbox.SQLite}
@@ -89,15 +90,15 @@ func TestOutboxRejectsAnEventBeforeTheCommit(t *testing.T) {
 // A cursor would skip the event with the lower ID, and a locking scan would wait for it.
 func TestOutboxNeitherSkipsNorWaitsForAnOpenTransaction(t *testing.T) {
 	onEach(t, serverDialects, func(t *testing.T, b *bank) {
-		outbox, slow := b.openOutbox(), b.begin()
-		require.NoError(t, outbox.Add(t.Context(), slow, event("late")))
+		outbox, delayed := b.openOutbox(), b.begin()
+		require.NoError(t, outbox.Add(t.Context(), delayed, event("late")))
 		var d destination
 		b.relay(outbox, d.publish)
 		for _, n := range []int{1, 5, 300} {
 			b.add(outbox, numbered(fmt.Sprint(n, "-%d"), n)...)
 			b.awaitStatus(outbox, 0, 0)
 		}
-		require.NoError(t, slow.Commit())
+		require.NoError(t, delayed.Commit())
 		b.awaitStatus(outbox, 0, 0)
 		require.Equal(t, []string{"late"}, d.keys()[306:])
 	})
@@ -110,6 +111,8 @@ func TestOutboxFailureBlocksOnlyItsOrderKey(t *testing.T) {
 		d := destination{before: func(ctx context.Context, e sqloutbox.Event) error {
 			switch {
 			case repaired.Load():
+			case e.Key == "a/2":
+				t.Error("a/2 overtook a/1, which has failed")
 			case e.Key == "a/1" || strings.HasPrefix(e.Key, "unordered"):
 				return errors.New("no\x00 such \xfftopic")
 			case e.Key == "panic/0":
@@ -203,6 +206,7 @@ func TestOutboxRelayWaitsForTheLeaseOfADeadRelay(t *testing.T) {
 }
 
 func TestOutboxRelayThatOnlyFailsIsReplacedAndSaysWhy(t *testing.T) {
+	slow.Test(t)
 	onEach(t, onlySQLite, func(t *testing.T, b *bank) {
 		log, err := os.Create(filepath.Join(t.TempDir(), "log"))
 		require.NoError(t, err)

@@ -32,6 +32,7 @@ func pgxCredit(outbox *sqloutbox.Outbox, after func(pgx.Tx, consume.Message) err
 }
 
 func TestPgxOnce(t *testing.T) {
+	skipWithoutDatabase(t, onlyPostgres)
 	for _, mode := range []string{"cache_statement", "exec", "simple_protocol"} {
 		t.Run(mode, func(t *testing.T) {
 			onEach(t, onlyPostgres, func(t *testing.T, b *bank) {

@@ -93,6 +93,7 @@ func (b *bank) awaitSynchronousCommits() {
 // The key that a retry finds may come from a commit that no standby has received, because a primary
 // that restarts keeps such commits. A failover would then lose the acknowledged message.
 func TestRedeliveryWaitsForTheStandbyLikeAFirstDelivery(t *testing.T) {
+	skipWithoutDatabase(t, serverDialects)
 	t.Parallel()
 	for _, dialect := range serverDialects {
 		t.Run(string(dialect), func(t *testing.T) {

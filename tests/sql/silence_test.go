@@ -108,6 +108,7 @@ func (w proxiedWorker) start(b *bank, db *sql.DB, options ...sqlinbox.Option) *q
 
 // The cases mostly wait, so they all run at once, whatever the limit on parallel tests.
 func TestSilentlyDroppedConnectionsAreReplaced(t *testing.T) {
+	skipWithoutDatabase(t, serverDialects)
 	t.Parallel()
 	var cases sync.WaitGroup
 	defer cases.Wait()
@@ -138,6 +139,7 @@ func (w proxiedWorker) testSilence(t *testing.T, timeout time.Duration, triggers
 }
 
 func TestCommitThatTimesOutIsNotAcknowledged(t *testing.T) {
+	skipWithoutDatabase(t, serverDialects)
 	t.Parallel()
 	for _, name := range []string{"batches", "mysql"} { // After the batch, its messages run as in Run.
 		t.Run(name, func(t *testing.T) {

@@ -159,6 +159,7 @@ var allowedImports = map[string][]string{
 	"jepsen/cluster":                        {"client", "transport/kvoncev1", "internal/server/localadmin", "internal/cli/localcluster", "jepsen/proxy"},
 	"jepsen/lossfs":                         {},
 	"sdk/conformance":                       {},
+	"tests":                                 {},
 	"docs/picture":                          {"client", "internal/cli/localcluster"},
 	"cmd/kvnode":                            {"*"},
 	"cmd/kvclient":                          {"internal/sys/textstream", "*"},

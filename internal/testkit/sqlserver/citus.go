@@ -16,10 +16,18 @@ type Citus struct {
 	Workers     [2]*Server
 }
 
+// CheckCitus returns ErrNotInstalled if StartCitus would. It starts nothing.
+func CheckCitus() error {
+	if os.Getenv(CitusVariable) == "" {
+		return fmt.Errorf("%w; set %s to an installation of PostgreSQL with Citus", ErrNotInstalled, CitusVariable)
+	}
+	return nil
+}
+
 // StartCitus starts the nodes, and joins their databases named "postgres". The settings apply to all.
 func StartCitus(settings ...string) (*Citus, error) {
-	if os.Getenv(CitusVariable) == "" {
-		return nil, fmt.Errorf("%w; set %s to an installation of PostgreSQL with Citus", ErrNotInstalled, CitusVariable)
+	if err := CheckCitus(); err != nil {
+		return nil, err
 	}
 	c := new(Citus)
 	if err := c.start(settings); err != nil {

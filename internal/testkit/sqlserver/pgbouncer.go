@@ -23,9 +23,9 @@ server_login_retry = 1
 // StartPgBouncer starts PgBouncer in transaction mode in front of a PostgreSQL server. Connect to it
 // with its PostgresDSN.
 func StartPgBouncer(postgres *Server) (*Server, error) {
-	const program = "/usr/sbin/pgbouncer"
-	if _, err := os.Stat(program); err != nil {
-		return nil, fmt.Errorf("%w; on Debian, run apt-get install pgbouncer", ErrNotInstalled)
+	program, err := find("/usr/sbin/pgbouncer", "pgbouncer")
+	if err != nil {
+		return nil, err
 	}
 	s := &Server{user: "postgres", ready: "process up", crash: syscall.SIGKILL}
 	return s.create(func() error {

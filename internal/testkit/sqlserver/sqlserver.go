@@ -15,9 +15,6 @@ import (
 	"time"
 )
 
-// ErrNotInstalled means that the server's programs are missing.
-var ErrNotInstalled = errors.New("the database server is not installed")
-
 const startTimeout = 2 * time.Minute
 
 // Server is a database server with a temporary directory. Its methods are not safe for concurrent
@@ -35,11 +32,11 @@ type Server struct {
 
 // StartPostgres starts PostgreSQL. The settings, such as "fsync=on", override the defaults.
 func StartPostgres(settings ...string) (*Server, error) {
-	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres") // The pattern is valid.
-	if len(found) == 0 {
-		return nil, fmt.Errorf("%w; on Debian, run apt-get install postgresql", ErrNotInstalled)
+	program, err := findPostgres()
+	if err != nil {
+		return nil, err
 	}
-	return startPostgres(found[0], func(string) []string { return settings })
+	return startPostgres(program, func(string) []string { return settings })
 }
 
 // startPostgres passes the server's directory to settings.
@@ -59,9 +56,9 @@ func startPostgres(program string, settings func(dir string) []string) (*Server,
 // StartMariaDB starts MariaDB, with the user "root" and no password. The settings, such as
 // "innodb-buffer-pool-size=1G", replace the defaults that trade durability and size for speed.
 func StartMariaDB(settings ...string) (*Server, error) {
-	const program = "/usr/sbin/mariadbd"
-	if _, err := os.Stat(program); err != nil {
-		return nil, fmt.Errorf("%w; on Debian, run apt-get install mariadb-server-core", ErrNotInstalled)
+	program, err := findMariaDB()
+	if err != nil {
+		return nil, err
 	}
 	s := &Server{user: "nobody", ready: "ready for connections", crash: syscall.SIGKILL}
 	return s.create(func() error {

@@ -37,25 +37,26 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	db, err := sql.Open("sqlite", dsn)
+	pool, err := sql.Open("sqlite", dsn)
 	if err != nil {
 		return err
 	}
-	defer db.Close()
-	if _, err := db.ExecContext(ctx, schema); err != nil {
+	defer pool.Close()
+	if _, err := pool.ExecContext(ctx, schema); err != nil {
 		return err
 	}
-	if err := sqlinbox.CreateSchema(ctx, db, sqlinbox.SQLite); err != nil {
+	if err := sqlinbox.CreateSchema(ctx, pool, sqlinbox.SQLite); err != nil {
 		return err
 	}
-	inbox, err := sqlinbox.Open(ctx, db, sqlinbox.SQLite, "orders") // the same name on all instances
+	inbox, err := sqlinbox.Open(ctx, pool, sqlinbox.SQLite, "orders") // the same name on all instances
 	if err != nil {
 		return err
 	}
 
 	keys := sqlidempotent.Middleware{Inbox: inbox, Principal: userOf}
+	accounts := &accounts{db: sqlidempotent.Join(pool)}
 	mux := http.NewServeMux()
-	mux.Handle("POST /charges", keys.Wrap(http.HandlerFunc(charge)))
+	mux.Handle("POST /charges", keys.Wrap(http.HandlerFunc(accounts.charge)))
 
 	address := cmp.Or(os.Getenv("LISTEN"), "127.0.0.1:8080")
 	server := &http.Server{Addr: address, Handler: mux, ReadTimeout: 10 * time.Second}
@@ -71,15 +72,17 @@ func run(ctx context.Context) error {
 // Replace this with the ID of the authenticated user.
 func userOf(*http.Request) string { return "ada" }
 
-func charge(w http.ResponseWriter, r *http.Request) {
+type accounts struct{ db *sql.DB }
+
+func (a *accounts) charge(w http.ResponseWriter, r *http.Request) {
 	cents, err := strconv.ParseInt(r.FormValue("cents"), 10, 64)
 	if err != nil || cents <= 0 {
 		http.Error(w, "cents must be a positive integer", http.StatusBadRequest)
 		return
 	}
-	ctx := r.Context()
+	ctx := r.Context() // leads a.db to the request's transaction
 	var balance int64
-	err = sqlidempotent.Tx(ctx).QueryRowContext(ctx,
+	err = a.db.QueryRowContext(ctx,
 		"UPDATE accounts SET cents = cents - $1 WHERE name = $2 AND cents >= $1 RETURNING cents",
 		cents, userOf(r)).Scan(&balance)
 	switch {

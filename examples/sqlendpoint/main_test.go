@@ -30,8 +30,8 @@ const guide = "docs/messages/middleware.md"
 
 func TestGuideShowsTestedCode(t *testing.T) {
 	doctest.Program(t, guide, "examples/sqlendpoint/main.go")
-	doctest.Excerpts(t, guide, "examples/sqlendpoint/main.go", "examples/routers/routers.go",
-		"examples/drivers/endpoint.go")
+	doctest.Excerpts(t, guide, "examples/sqlendpoint/main.go", "examples/existing/existing.go",
+		"client/kvgin/example_test.go", "examples/drivers/endpoint.go")
 }
 
 func TestResponsesSurviveRestarts(t *testing.T) {
@@ -70,7 +70,8 @@ func TestStatementsAlsoRunOnPostgreSQL(t *testing.T) {
 	require.NoError(t, sqlinbox.CreateSchema(t.Context(), db, sqlinbox.Postgres))
 	inbox, err := sqlinbox.Open(t.Context(), db, sqlinbox.Postgres, "orders")
 	require.NoError(t, err)
-	server := httptest.NewServer(sqlidempotent.Middleware{Inbox: inbox, Principal: userOf}.Wrap(http.HandlerFunc(charge)))
+	charge := http.HandlerFunc((&accounts{db: sqlidempotent.Join(db)}).charge)
+	server := httptest.NewServer(sqlidempotent.Middleware{Inbox: inbox, Principal: userOf}.Wrap(charge))
 	defer server.Close()
 	sendRequests(t, server.Listener.Addr().String())
 }

@@ -76,11 +76,11 @@ func (e exportFiles) addModule(ctx context.Context, dir string) error {
 	return nil
 }
 
-// importable reports whether a package is public API. The jepsen packages are not, because they
+// importable reports whether a package is public API. Those in jepsen and tests are not, because they
 // exist only to test this module.
 func importable(path string) bool {
 	elements := strings.Split(path, "/")
-	return elements[0] != "jepsen" && !slices.Contains(elements, "internal")
+	return elements[0] != "jepsen" && elements[0] != "tests" && !slices.Contains(elements, "internal")
 }
 
 // read decodes the packages. A name that a package in imports already declares keeps its meaning.

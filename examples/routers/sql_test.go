@@ -177,7 +177,7 @@ func TestWrongSQLMountingsReportNoFalseSuccess(t *testing.T) {
 					require.Equal(t, rows, d.charges(t)-before, "%s got status %d", outcome, status)
 				}
 			}
-			require.Contains(t, logs.String(), "whole router")
+			require.Contains(t, logs.String(), "the handler wrote no response")
 		})
 	}
 }

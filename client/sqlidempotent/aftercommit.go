@@ -13,11 +13,8 @@ import (
 // gets the response. Use it to invalidate a cache or to start a goroutine. If [Tx] would return nil,
 // it calls f at once. The context of f has the values of ctx, but no transaction or deadline.
 //
-// Copy route parameters before the call. A router reuses its context, such as *gin.Context or that of
-// chi.URLParam, once the handler has returned:
-//
-//	id := c.Param("id")
-//	sqlidempotent.AfterCommit(c.Request.Context(), func(ctx context.Context) { cache.Del(ctx, id) })
+// If you wrap a whole router, copy route parameters before the call, because the router reuses its
+// context before f runs. A goroutine that f starts always needs such copies.
 //
 // f does not run for a replay or if the request rolls back, but a rollback to a savepoint keeps it. A
 // crash or an unconfirmed commit loses it, so use the outbox for work that must happen. A panic after

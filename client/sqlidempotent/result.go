@@ -46,7 +46,7 @@ func (r *run) checkResponse() error {
 		return errNotApplied
 	case r.response.Silent():
 		return r.rollBack(unfinished, "the handler wrote no response; write a status such as 204, and in Echo "+
-			"or Gin, mount the middleware as its manual shows")
+			"or Gin, use kvonce's adapter or wrap the whole router")
 	case r.response.IgnoredStatus() >= failsFrom: // as from an inner timeout or panic recovery
 		return r.rollBack(unfinished, "status %d was written after status %d", r.response.IgnoredStatus(), status)
 	case r.response.Size() > httponce.BufferBytes: // The middleware has cut it short.

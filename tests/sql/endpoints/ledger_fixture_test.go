@@ -49,7 +49,7 @@ type checkpoint struct {
 
 type report struct{ instance, detail string }
 
-func startLedger(t *testing.T, dialect sqlinbox.Dialect) *ledger {
+func startLedger(t *testing.T, dialect sqlinbox.Dialect, through access) *ledger {
 	l := &ledger{database: startDatabase(t, dialect), processes: map[string]*exec.Cmd{},
 		reports: map[checkpoint][]report{}, holds: map[checkpoint]context.Context{}}
 	l.db.SetMaxIdleConns(0) // A crash would break them.
@@ -58,7 +58,7 @@ func startLedger(t *testing.T, dialect sqlinbox.Dialect) *ledger {
 	l.exec(t, "CREATE TABLE entries (receipt text)")
 	receiver := httptest.NewServer(http.HandlerFunc(l.receiveReport))
 	t.Cleanup(receiver.Close)
-	l.service = service{Database: l.address, Test: receiver.URL}
+	l.service = service{Database: l.address, Access: through, Test: receiver.URL}
 	if l.server != nil {
 		l.cutter = startCommitCutter(t, l.socket)
 		l.service.Database = l.through(l.cutter.addr)

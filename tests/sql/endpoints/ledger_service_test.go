@@ -3,7 +3,6 @@ package endpoints
 import (
 	"context"
 	"crypto/rand"
-	"database/sql"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -45,9 +44,11 @@ type transfer struct {
 // service moves money. Only the middleware keeps it from doing so twice.
 type service struct {
 	Database     address
+	Access       access
 	Listen, Test string
 
-	outbox *sqloutbox.Outbox
+	outbox     *sqloutbox.Outbox
+	repository repositoryFunc
 }
 
 func runInstance(settings string) error {
@@ -59,11 +60,10 @@ func runInstance(settings string) error {
 	if err := json.Unmarshal([]byte(settings), &s); err != nil {
 		return err
 	}
-	db, err := sql.Open(s.Database.Driver, s.Database.DSN)
+	db, err := s.connect()
 	if err != nil {
 		return err
 	}
-	db.SetMaxOpenConns(poolSize)
 	inbox, inboxErr := sqlinbox.Open(context.Background(), db, s.Database.Dialect, "transfers")
 	s.outbox, err = sqloutbox.Open(context.Background(), db, s.Database.Dialect, "transfers")
 	if err = errors.Join(inboxErr, err); err != nil {
@@ -95,22 +95,23 @@ func (s *service) transfer(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *service) steps(ctx context.Context, t transfer, receipt string) []func() error {
-	tx := sqlidempotent.Tx(ctx)
+	r := s.repository(ctx)
 	exec := func(statement string, args ...any) func() error {
-		return func() error {
-			_, err := tx.ExecContext(ctx, s.Database.bind(statement), args...)
-			return err
-		}
+		return func() error { return r.exec(ctx, s.Database.bind(statement), args...) }
 	}
-	return []func() error{
-		exec("UPDATE accounts SET cents = cents - ? WHERE id = ?", t.Cents, t.From),
-		func() error { s.report(t.Key, debited, ""); return nil },
-		exec("UPDATE accounts SET cents = cents + ? WHERE id = ?", t.Cents, t.To),
-		exec("INSERT INTO entries VALUES (?)", receipt),
-		func() error {
-			return s.outbox.AddWith(ctx, tx, sqloutbox.Event{Key: t.Key, Topic: "transfers", Body: []byte(receipt)})
-		},
+	begin := func() error { return r.begin(ctx) }
+	debit := exec("UPDATE accounts SET cents = cents - ? WHERE id = ?", t.Cents, t.From)
+	pause := func() error { s.report(t.Key, debited, ""); return nil }
+	credit := exec("UPDATE accounts SET cents = cents + ? WHERE id = ?", t.Cents, t.To)
+	enter := exec("INSERT INTO entries VALUES (?)", receipt)
+	announce := func() error {
+		return r.add(ctx, s.outbox, sqloutbox.Event{Key: t.Key, Topic: "transfers", Body: []byte(receipt)})
 	}
+	commit := func() error { return r.commit(ctx) }
+	if t.IgnoreErrors { // Ignoring the failure of its own transaction would lose the transfer on a pool too.
+		return []func() error{debit, pause, credit, enter, begin, announce, commit}
+	}
+	return []func() error{begin, debit, pause, credit, enter, announce, commit}
 }
 
 func (s *service) report(key string, at stage, detail string) {

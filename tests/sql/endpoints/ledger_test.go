@@ -34,29 +34,39 @@ var faults = []struct {
 func TestLedger(t *testing.T) {
 	slow.Test(t)
 	for _, dialect := range dialects {
-		t.Run(string(dialect), func(t *testing.T) {
-			t.Parallel()
-			l := startLedger(t, dialect)
-			for i, fault := range faults {
-				if fault.needsServer && l.server == nil {
-					continue
-				}
-				passed := t.Run(fault.name, func(t *testing.T) {
-					stopTraffic := l.startTraffic(t)
-					fault.inject(t, l, transfer{Key: "victim-" + fault.name, From: 0, To: 1, Cents: 100 << i})
-					stopTraffic()
-					l.audit(t)
-				})
-				if !passed {
-					return // Every later audit would fail too.
-				}
-			}
-			for _, c := range l.callers { // A late retry also gets the original response.
-				l.send(t, c.transfer, patience).awaitSuccess(t)
-			}
+		t.Run(string(dialect), func(t *testing.T) { testLedger(t, dialect, throughTx) })
+	}
+}
+
+func TestLedgerThroughJoin(t *testing.T) {
+	slow.Test(t)
+	for _, dialect := range dialects {
+		t.Run(string(dialect), func(t *testing.T) { testLedger(t, dialect, throughJoin) })
+	}
+	t.Run("pgx", func(t *testing.T) { testLedger(t, sqlinbox.Postgres, throughPgx) })
+}
+
+func testLedger(t *testing.T, dialect sqlinbox.Dialect, through access) {
+	t.Parallel()
+	l := startLedger(t, dialect, through)
+	for i, fault := range faults {
+		if fault.needsServer && l.server == nil {
+			continue
+		}
+		passed := t.Run(fault.name, func(t *testing.T) {
+			stopTraffic := l.startTraffic(t)
+			fault.inject(t, l, transfer{Key: "victim-" + fault.name, From: 0, To: 1, Cents: 100 << i})
+			stopTraffic()
 			l.audit(t)
 		})
+		if !passed {
+			return // Every later audit would fail too.
+		}
 	}
+	for _, c := range l.callers { // A late retry also gets the original response.
+		l.send(t, c.transfer, patience).awaitSuccess(t)
+	}
+	l.audit(t)
 }
 
 // A network that drops packets closes no connection, and MySQL's driver then never returns from
@@ -66,7 +76,7 @@ func TestLedgerWithSilentCommit(t *testing.T) {
 	for _, dialect := range []sqlinbox.Dialect{sqlinbox.Postgres, sqlinbox.MySQL} {
 		t.Run(string(dialect), func(t *testing.T) {
 			t.Parallel()
-			l := startLedger(t, dialect)
+			l := startLedger(t, dialect, throughTx)
 			l.stop(t)
 			proxy := sqlserver.StartProxy(t, l.socket)
 			l.service.Database = l.through(proxy.Addr)

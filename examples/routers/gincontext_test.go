@@ -61,7 +61,7 @@ func TestGinContextLeadsToItsRequest(t *testing.T) {
 		handler := g.serve(g.keys, func(c *gin.Context) {
 			ctx, key := g.contextOf(c), sqlidempotent.Key(c.Request.Context())
 			assert.Equal(t, key, sqlidempotent.Key(ctx))
-			assert.NoError(t, record(ctx, "paid"))
+			assert.NoError(t, new(shop).record(ctx, "paid"))
 			sqlidempotent.CommitRejection(ctx)
 			sqlidempotent.AfterCommit(ctx, func(context.Context) { called = true })
 			assert.False(t, called, "the callback ran before the commit")

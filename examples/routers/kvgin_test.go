@@ -105,7 +105,7 @@ func (g ginChain) mount(t *testing.T, keys wrapper, log *logged) http.Handler {
 	if g.nested {
 		group.Use(kvgin.Middleware(keys))
 	}
-	group.POST("/:outcome", func(c *gin.Context) { assert.NoError(t, record(c, "")) }, g.handler)
+	group.POST("/:outcome", func(c *gin.Context) { assert.NoError(t, new(shop).record(c, "")) }, g.handler)
 	return api
 }
 

@@ -20,7 +20,8 @@ import (
 
 // shop is one application, with a handler in the style of each router.
 type shop struct {
-	runs atomic.Int64
+	runs   atomic.Int64
+	joined executor // replaces Tx if it is set
 }
 
 var mountings = map[string]func(*shop, wrapper, time.Duration) http.Handler{
@@ -50,7 +51,7 @@ var mountings = map[string]func(*shop, wrapper, time.Duration) http.Handler{
 // charge returns the status to respond with, which is 0 for none.
 func (s *shop) charge(ctx context.Context, w http.ResponseWriter, outcome string) (int, error) {
 	s.runs.Add(1)
-	if err := record(ctx, outcome); err != nil {
+	if err := s.record(ctx, outcome); err != nil {
 		return 0, err
 	}
 	switch outcome {
@@ -102,17 +103,29 @@ var statuses = map[string]int{"paid": 201, "short": 201, "hijack": 201, "commit"
 	"declined": 402, "finally-declined": 402, "limited": 429, "unavailable": 503}
 
 // record inserts a row if the SQL middleware has given the request a transaction.
-func record(ctx context.Context, outcome string) error {
-	tx := sqlidempotent.Tx(ctx)
+func (s *shop) record(ctx context.Context, outcome string) error {
+	tx, exec := sqlidempotent.Tx(ctx), s.joined
 	if tx == nil {
 		return nil
 	}
+	if exec == nil {
+		exec = executorOf(tx.ExecContext)
+	}
 	ctx = context.WithoutCancel(ctx) // On a busy machine, a brief deadline could pass before the insert.
-	_, err := tx.ExecContext(ctx, "INSERT INTO charges VALUES (100)")
+	err := exec(ctx, "INSERT INTO charges VALUES (100)")
 	if err == nil && strings.HasPrefix(outcome, "commit") {
-		_, err = tx.ExecContext(ctx, "COMMIT")
+		err = exec(ctx, "COMMIT")
 	}
 	return err
+}
+
+type executor func(ctx context.Context, statement string) error
+
+func executorOf[Result any](exec func(context.Context, string, ...any) (Result, error)) executor {
+	return func(ctx context.Context, statement string) error {
+		_, err := exec(ctx, statement)
+		return err
+	}
 }
 
 func (s *shop) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -70,16 +70,26 @@ func rolledBack(outcome string, status int) request {
 	return request{outcome: outcome, status: status, retry: servedAgain, runs: 3}
 }
 
-func TestSQLMountings(t *testing.T) {
-	for router := range mountings {
-		t.Run(router+"/sqlite", func(t *testing.T) { testSQLRequests(t, router, sqlinbox.SQLite) })
-	}
-	t.Run("standard/postgres", func(t *testing.T) { testSQLRequests(t, "standard", sqlinbox.Postgres) })
-	t.Run("standard/mysql", func(t *testing.T) { testSQLRequests(t, "standard", sqlinbox.MySQL) })
+func TestSQLMountings(t *testing.T) { testSQLMountings(t, newDatabase) }
+
+func TestSQLMountingsThroughJoin(t *testing.T) {
+	testSQLMountings(t, newJoinedDatabase)
+	t.Run("standard/pgx", func(t *testing.T) { testSQLRequests(t, newPgxDatabase(t), "standard", sqlinbox.Postgres) })
 }
 
-func testSQLRequests(t *testing.T, router string, dialect sqlinbox.Dialect) {
-	d, mount := newDatabase(t, dialect), mountings[router]
+func testSQLMountings(t *testing.T, open func(*testing.T, sqlinbox.Dialect) database) {
+	run := func(router string, dialect sqlinbox.Dialect) {
+		t.Run(router+"/"+string(dialect), func(t *testing.T) { testSQLRequests(t, open(t, dialect), router, dialect) })
+	}
+	for router := range mountings {
+		run(router, sqlinbox.SQLite)
+	}
+	run("standard", sqlinbox.Postgres)
+	run("standard", sqlinbox.MySQL)
+}
+
+func testSQLRequests(t *testing.T, d database, router string, dialect sqlinbox.Dialect) {
+	mount := mountings[router]
 	t.Run("rate limit", func(t *testing.T) { testRateLimit(t, mount(&shop{}, d.keys, time.Hour)) })
 	t.Run("commit", func(t *testing.T) { testSuccessAfterRawCommit(t, d, router, dialect) })
 	for _, r := range sqlRequests {
@@ -95,7 +105,7 @@ func frameworkOf(mounting string) string {
 }
 
 func (r sqlRequest) checkMounting(t *testing.T, d database, mount func(*shop, wrapper, time.Duration) http.Handler) {
-	s, timeout, before := &shop{}, cmp.Or(r.timeout, time.Hour), d.charges(t)
+	s, timeout, before := &shop{joined: d.joined}, cmp.Or(r.timeout, time.Hour), d.charges(t)
 	d.keys.Timeout = r.deadline
 	if protected := mount(s, d.keys, timeout); r.replaced {
 		for range 3 {
@@ -109,7 +119,7 @@ func (r sqlRequest) checkMounting(t *testing.T, d database, mount func(*shop, wr
 }
 
 func testSuccessAfterRawCommit(t *testing.T, d database, router string, dialect sqlinbox.Dialect) {
-	s, before, first := &shop{}, d.charges(t), http.StatusCreated
+	s, before, first := &shop{joined: d.joined}, d.charges(t), http.StatusCreated
 	if dialect == sqlinbox.SQLite { // It rejects the middleware's own COMMIT.
 		first = http.StatusServiceUnavailable
 	}

@@ -12,6 +12,7 @@ require (
 	github.com/go-chi/chi/v5 v5.5.0
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/jackc/pgx/v5 v5.13.0
+	github.com/jmoiron/sqlx v1.4.0
 	github.com/kvonce/kvonce v0.0.0
 	github.com/kvonce/kvonce/client/kvgin v0.0.0
 	github.com/labstack/echo/v4 v4.16.6

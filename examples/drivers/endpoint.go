@@ -2,29 +2,22 @@ package drivers
 
 import (
 	"context"
+	"database/sql"
 	"log"
 	"net/http"
 
+	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
 	"github.com/kvonce/kvonce/client/sqlidempotent"
 	"github.com/kvonce/kvonce/client/sqloutbox"
 )
 
-// joinRequest returns a GORM session that runs in the request's transaction, if it has one.
-func joinRequest(ctx context.Context, orm *gorm.DB) *gorm.DB {
-	session := orm.Session(&gorm.Session{NewDB: true, Context: ctx})
-	if tx := sqlidempotent.Tx(ctx); tx != nil {
-		session.Statement.ConnPool = &requestTx{tx}
-	}
-	return session
+// openGORM returns a database whose sessions join the request's transaction through WithContext.
+func openGORM(pool *sql.DB, config *gorm.Config) (*gorm.DB, error) {
+	joined := sqlidempotent.Join(pool)
+	return gorm.Open(postgres.New(postgres.Config{Conn: joined}), config)
 }
-
-// requestTx has the methods by which GORM recognizes a transaction.
-type requestTx struct{ sqlidempotent.Transaction }
-
-func (*requestTx) Commit() error   { panic("to commit, respond with a status below 400") }
-func (*requestTx) Rollback() error { panic("to roll back, respond with an error status") }
 
 // createPayment is a handler for the SQL middleware.
 func (s *gormService) createPayment(w http.ResponseWriter, r *http.Request) {
@@ -37,7 +30,7 @@ func (s *gormService) createPayment(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *gormService) recordPayment(ctx context.Context, reference string) error {
-	if err := joinRequest(ctx, s.orm).Create(&payment{Reference: reference}).Error; err != nil {
+	if err := s.orm.WithContext(ctx).Create(&payment{Reference: reference}).Error; err != nil {
 		return err
 	}
 	event := sqloutbox.Event{Key: sqlidempotent.Key(ctx) + "/paid", Topic: "paid", Body: []byte(reference)}

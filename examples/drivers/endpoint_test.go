@@ -3,6 +3,7 @@ package drivers
 import (
 	"context"
 	"database/sql"
+	_ "embed"
 	"errors"
 	"fmt"
 	"net/http"
@@ -12,13 +13,13 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
 
 	"github.com/kvonce/kvonce/client/sqlidempotent"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/client/sqloutbox"
+	"github.com/kvonce/kvonce/examples/drivers/sqlc/sqlstore"
 )
 
 type invoice struct {
@@ -60,30 +61,24 @@ var gormStyles = map[string]func(*gorm.DB) error{
 
 func createPaid(orm *gorm.DB) error { return orm.Create(&payment{Reference: "paid"}).Error }
 
-// dbtx is what the constructor that sqlc generates for database/sql accepts.
-type dbtx interface {
-	ExecContext(context.Context, string, ...any) (sql.Result, error)
-	PrepareContext(context.Context, string) (*sql.Stmt, error)
-	QueryContext(context.Context, string, ...any) (*sql.Rows, error)
-	QueryRowContext(context.Context, string, ...any) *sql.Row
-}
+//go:embed sqlc/schema.sql
+var schema string
 
 func TestMiddlewareCoversLibraries(t *testing.T) {
-	db := must(sql.Open("pgx", startPostgres(t).PostgresDSN()))
+	dsn := startPostgres(t).PostgresDSN()
+	db := must(sql.Open("pgx", dsn))
 	defer db.Close()
 	require.NoError(t, sqlinbox.CreateSchema(t.Context(), db, sqlinbox.Postgres))
 	require.NoError(t, sqloutbox.CreateSchema(t.Context(), db, sqloutbox.Postgres))
+	must(db.Exec(schema))
 	for _, prepared := range []bool{false, true} {
-		for name, write := range gormStyles {
-			t.Run(fmt.Sprintf("GORM/prepared=%t/%s", prepared, name), func(t *testing.T) {
-				e := newEndpoint(t, db, prepared)
-				e.requireOnePayment(func(ctx context.Context) error { return write(joinRequest(ctx, e.orm)) })
-			})
-		}
+		t.Run(fmt.Sprint("GORM/prepared=", prepared), func(t *testing.T) { testGORM(t, db, prepared) })
+		t.Run(fmt.Sprint("joinRequest/prepared=", prepared), func(t *testing.T) { testJoinRequest(t, db, prepared) })
+		t.Run(fmt.Sprint("sqlc/prepared=", prepared), func(t *testing.T) { testSqlc(t, db, prepared) })
 	}
-	t.Run("GORM cannot end the transaction", func(t *testing.T) { newEndpoint(t, db, false).testManualTransaction() })
-	t.Run("sqlc", func(t *testing.T) { newEndpoint(t, db, false).testDBTX() })
-	t.Run("outbox", func(t *testing.T) { newEndpoint(t, db, false).testOutbox() })
+	t.Run("sqlc/pgx", func(t *testing.T) { testSqlcOnPgx(t, dsn) })
+	t.Run("sqlc/Tx", func(t *testing.T) { newEndpoint(t, db, false).testDBTX() })
+	t.Run("sqlx", func(t *testing.T) { testSqlx(t, db) })
 }
 
 type endpoint struct {
@@ -91,14 +86,16 @@ type endpoint struct {
 	t *testing.T
 }
 
-func newEndpoint(t *testing.T, db *sql.DB, prepared bool) *endpoint {
+// newEndpoint opens the inbox and outbox on orm.DB(), which is the result of Join.
+func newEndpoint(t *testing.T, pool *sql.DB, prepared bool) *endpoint {
 	e := &endpoint{t: t}
-	config := &gorm.Config{PrepareStmt: prepared, Logger: logger.Discard}
-	e.orm = must(gorm.Open(postgres.New(postgres.Config{Conn: db}), config))
+	e.orm = must(openGORM(pool, &gorm.Config{PrepareStmt: prepared, Logger: logger.Discard}))
+	joined := must(e.orm.DB())
+	t.Cleanup(func() { joined.Close() })
 	require.NoError(t, e.orm.AutoMigrate(&payment{}, &invoice{}))
-	must(db.Exec("DELETE FROM invoice_payments; DELETE FROM payments"))
-	e.inbox = must(sqlinbox.Open(t.Context(), db, sqlinbox.Postgres, t.Name()))
-	e.outbox = must(sqloutbox.Open(t.Context(), db, sqloutbox.Postgres, "payments"))
+	must(pool.Exec("DELETE FROM invoice_payments; DELETE FROM payments"))
+	e.inbox = must(sqlinbox.Open(t.Context(), joined, sqlinbox.Postgres, t.Name()))
+	e.outbox = must(sqloutbox.Open(t.Context(), joined, sqloutbox.Postgres, t.Name()))
 	return e
 }
 
@@ -110,9 +107,9 @@ func (e *endpoint) post(key, reference string, handler http.HandlerFunc) (status
 	return w.Code
 }
 
-// committed also shows that joinRequest works without a transaction, as in a GET request.
+// committed reads without a transaction, as a GET request does.
 func (e *endpoint) committed() (references []string) {
-	require.NoError(e.t, joinRequest(e.t.Context(), e.orm).Model(&payment{}).Pluck("reference", &references).Error)
+	require.NoError(e.t, e.orm.WithContext(e.t.Context()).Model(&payment{}).Pluck("reference", &references).Error)
 	return references
 }
 
@@ -128,24 +125,9 @@ func (e *endpoint) requireOnePayment(write func(context.Context) error) {
 	require.Equal(e.t, []string{"paid"}, e.committed())
 }
 
-// Code that checks no errors must not store a success without its row.
-func (e *endpoint) testManualTransaction() {
-	for _, end := range []func(*gorm.DB) *gorm.DB{(*gorm.DB).Commit, (*gorm.DB).Rollback} {
-		require.Panics(e.t, func() {
-			e.post("order-1", "paid", func(w http.ResponseWriter, r *http.Request) {
-				tx := joinRequest(r.Context(), e.orm).Begin()
-				assert.ErrorIs(e.t, createPaid(tx), gorm.ErrInvalidTransaction)
-				end(tx)
-				w.WriteHeader(http.StatusCreated)
-			})
-		})
-	}
-	e.requireOnePayment(func(ctx context.Context) error { return createPaid(joinRequest(ctx, e.orm)) })
-}
-
 func (e *endpoint) testDBTX() {
 	e.requireOnePayment(func(ctx context.Context) error {
-		var tx dbtx = sqlidempotent.Tx(ctx)
+		var tx sqlstore.DBTX = sqlidempotent.Tx(ctx)
 		var id int64
 		assert.NoError(e.t, tx.QueryRowContext(ctx, "INSERT INTO payments DEFAULT VALUES RETURNING id").Scan(&id))
 		must(tx.ExecContext(ctx, "UPDATE payments SET reference = 'PAID' WHERE id = $1", id))

@@ -1,0 +1,4 @@
+CREATE TABLE payments (
+    id        bigserial PRIMARY KEY,
+    reference text NOT NULL
+);

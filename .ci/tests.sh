@@ -156,15 +156,18 @@ sql_inbox() {
 	CGO_ENABLED=1 full_run -count=1 -parallel 4 -race -tags libsqlite3 -skip ^TestCitus -bench . -benchtime 1x . \
 		-args -keys 1000 -messages 50 -rounds 1 -backlog 1000 -outage 100ms
 	none_skipped ''
-	passed TestConnectionCutAtCommit/{postgres,mysql,sqlite}
+	passed Test{ConnectionCutAtCommit,JoinAgreesWithThePool}/{postgres,mysql,sqlite} TestJoinAgreesWithThePgxPool/postgres
 }
 
 sql_endpoints() {
 	cd "$sql_tests"
-	CGO_ENABLED=1 full_run -count=1 -parallel 3 -race -tags libsqlite3 -bench . -benchtime 1x ./endpoints \
-		-args -rounds 1 -round-time 100ms
+	CGO_ENABLED=1 full_run -count=1 -parallel 4 -race -tags libsqlite3 -bench . -benchtime 1x ./endpoints \
+		-args -rounds 1 -round-time 30ms
 	none_skipped ''
-	passed Test{Ledger,CutOver}/{postgres,mysql,sqlite}
+	passed Test{Ledger,LedgerThroughJoin,CutOver}/{postgres,mysql,sqlite} TestLedgerThroughJoin/pgx
+	cd ../../examples # whose own step has no race detector
+	CGO_ENABLED=1 full_run -count=1 -race -run '^TestSQLMountingsThroughJoin$/^standard$' ./routers
+	passed TestSQLMountingsThroughJoin/standard/{postgres,mysql,sqlite,pgx}
 }
 
 outbox_transfers() {
@@ -253,7 +256,7 @@ on_mysql() {
 	none_skipped ''
 	passed TestConnectionCutAtCommit/mysql
 	full_run "${flags[@]}" -run '/^mysql$' ./endpoints
-	passed Test{Ledger,CutOver}/mysql
+	passed Test{Ledger,LedgerThroughJoin,CutOver}/mysql
 	full_run "${flags[@]}" -run '//^mysql$' ./relays
 	passed TestPagesEndAtAnyOrderKey/{go,python,java}/mysql
 	KVONCE_FULL_TESTS=1 full_run "${flags[@]}" -run '(RabbitMQ|MixedRelays)/^mysql$' ./transfers

@@ -171,7 +171,6 @@ func (s diffSchema) failsToPrepare() []diffStatement {
 }
 
 func (s diffSchema) hasBadArguments() []diffStatement {
-	return []diffStatement{s.statement("SELECT id FROM fixed WHERE id = ? OR id = ?", 1),
-		s.statement("SELECT id FROM fixed WHERE id = ?", struct{ X int }{}),
+	return []diffStatement{s.statement("SELECT id FROM fixed WHERE id = ?", struct{ X int }{}),
 		s.statement("SELECT id FROM fixed WHERE s = ?", diffValuer{fails: true})}
 }

@@ -47,7 +47,11 @@ const (
 	JoinLock Kind = 10
 	TryLock  Kind = 11
 	// CheckLock fails unless Op.Key is the current holder of its lock.
-	CheckLock   Kind = 12
+	CheckLock Kind = 12
+	// PutKeepTTL is a put that keeps the key's expiry and owner. It fails if the key does not exist.
+	PutKeepTTL Kind = 13
+	// Refresh sets the expiry of a key, without a revision or an event.
+	Refresh     Kind = 14
 	Transaction Kind = 32
 	SetSettings Kind = 33
 	SetAccess   Kind = 34
@@ -69,7 +73,7 @@ type Op struct {
 	End      []byte // exclusive end of a range; empty means unbounded
 	Delta    int64  // amount that an increment adds
 	Min      int64  // lower bound on the result of IncrementWithMin
-	TTL      uint64 // time to live of a put, in milliseconds of cluster time; 0 means no expiry
+	TTL      uint64 // time to live of a put or refresh, in milliseconds of cluster time; 0 means no expiry
 	Previous bool   // makes a put or delete return the previous value
 	Limit    uint64 // maximum number of keys in a range read; 0 means a full page
 	KeysOnly bool   // omits the values from a range read
@@ -103,8 +107,10 @@ func (k Kind) allowedFields() (fields uint64, ok bool) {
 		return hasDelta, true
 	case IncrementWithMin:
 		return hasDelta | hasMin, true
-	case PutEphemeral:
+	case PutEphemeral, PutKeepTTL:
 		return hasValue | hasPrevious, true
+	case Refresh:
+		return hasTTL, true
 	case Append, JoinLock, TryLock:
 		return hasValue, true
 	case Get, CheckLock:

@@ -118,7 +118,7 @@ func (s *State) enforceKeySpaceQuota(sizeBefore uint64, a *Answer) *Answer {
 		return failed(KeySpaceFull, limit, "key space")
 	}
 	a.Revision = s.keys.revision
-	if len(s.keys.undo) > 0 {
+	if s.keys.needsRevision() {
 		a.Revision++
 	}
 	return a
@@ -283,6 +283,10 @@ func (s *State) op(o *Op, out *OpResult) *Answer {
 	case PutEphemeral:
 		out.setPrevious(o.Previous, &old, s.time)
 		return s.putEphemeral(key, &old, o.Value)
+	case PutKeepTTL:
+		return s.putKeepTTL(o, key, &old, out)
+	case Refresh:
+		return s.refresh(o, &old, out)
 	case JoinLock, TryLock:
 		return s.joinLock(o, out)
 	case CheckLock:
@@ -388,12 +392,5 @@ func (s *State) write(key string, old *record, value []byte, deadline uint64) *A
 
 func (s *State) readRange(o *Op, out *OpResult) {
 	out.Page = true
-	out.Keys, out.More = s.page(o.Key, o.End, o.Limit, o.KeysOnly)
-}
-
-func (s *State) page(start, end []byte, limit uint64, keysOnly bool) ([]KeyValue, bool) {
-	if maxKeys := s.settings[PageKeys]; limit == 0 || limit > maxKeys {
-		limit = maxKeys
-	}
-	return s.keys.page(string(start), string(end), limit, s.settings[PageBytes], keysOnly, s.time)
+	out.Keys, out.More = s.page(s.keys.ascending(string(o.Key), string(o.End)), o.Limit, o.KeysOnly)
 }

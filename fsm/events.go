@@ -122,6 +122,8 @@ func (k *keyspace) recordMutations(now uint64, removal EventType) {
 	for i := range k.undo {
 		u := &k.undo[i]
 		switch {
+		case u.expiryOnly:
+			continue
 		case u.deleted != nil:
 			add(EventDelete, "", u.deleted)
 		case u.before.expired(now): // This case includes an expired key that was overwritten before it was removed.

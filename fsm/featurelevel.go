@@ -32,7 +32,8 @@ import (
 //	   messages in an entry
 //	6  retention periods that persist when omitted; inbox calls with an unset sequence or for an else
 //	   branch; duplicates that report an operator's verdict; ImportItems
-const FeatureLevel = 6
+//	7  PutKeepTTL and Refresh
+const FeatureLevel = 7
 
 // GenerationsLevel is the feature level from which the archive and the continuous backup may use
 // formats that divide the finished messages into immutable parts.
@@ -77,6 +78,9 @@ type atLevel uint64
 
 // minLevel returns the feature level that introduced the kind.
 func (k Kind) minLevel() atLevel {
+	if k == PutKeepTTL || k == Refresh {
+		return refreshLevel
+	}
 	if k == ImportItems {
 		return ImportLevel
 	}

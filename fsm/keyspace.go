@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/kvonce/kvonce/internal/state/cow"
 )
@@ -39,6 +40,7 @@ type undo struct {
 	key           string
 	before, after packed // "" if the key is absent
 	deleted       *deletedRange
+	expiryOnly    bool // the change is a refresh, which has neither a revision nor an event
 }
 
 func newKeyspace() keyspace {
@@ -57,8 +59,8 @@ func (k *keyspace) get(key string, now uint64) record {
 	return record{}
 }
 
-// set stores a record with the given value. All changes to keys go through the methods set, remove
-// and removeRange.
+// set stores a record with the given value. All changes to keys go through the methods set,
+// setDeadline, remove and removeRange.
 func (k *keyspace) set(r *record, value []byte) {
 	k.scratch = r.appendWithValue(k.scratch[:0], value)
 	p := packed(k.scratch)
@@ -66,10 +68,24 @@ func (k *keyspace) set(r *record, value []byte) {
 	k.index(p)
 	k.reindexQueueKey(key)
 	if n := len(k.undo); n > 0 && k.undo[n-1].key == key && k.undo[n-1].after != "" && k.undo[n-1].after.owner() == p.owner() {
-		k.undo[n-1].after = p // Reuse the undo entry, so that repeated appends do not retain every intermediate value.
+		// Reuse the undo entry, so that repeated appends do not retain every intermediate value.
+		k.undo[n-1].after, k.undo[n-1].expiryOnly = p, false
 		return
 	}
 	k.undo = append(k.undo, undo{key: key, before: old, after: p})
+}
+
+// setDeadline changes only the expiry of an existing key that is neither ephemeral nor in a queue.
+func (k *keyspace) setDeadline(r record, deadline uint64) {
+	r.deadline = deadline
+	k.scratch = r.appendWithValue(k.scratch[:0], []byte(r.value))
+	p := packed(k.scratch)
+	old := k.keys.Set(p)
+	if n := len(k.undo); n > 0 && k.undo[n-1].key == r.key {
+		k.undo[n-1].after = p
+		return
+	}
+	k.undo = append(k.undo, undo{key: p.Key(), before: old, after: p, expiryOnly: true})
 }
 
 func (k *keyspace) remove(key string) {
@@ -89,10 +105,15 @@ func (k *keyspace) removeRange(start, end string, now uint64) uint64 {
 	return uint64(n)
 }
 
-// keep commits the pending changes as one revision. The removal argument is the event type to
-// report for keys that were removed before their TTL had passed.
+// needsRevision reports whether any pending change is more than a refresh.
+func (k *keyspace) needsRevision() bool {
+	return slices.ContainsFunc(k.undo, func(u undo) bool { return !u.expiryOnly })
+}
+
+// keep commits the pending changes as at most one revision. The removal argument is the event type
+// to report for keys that were removed before their TTL had passed.
 func (k *keyspace) keep(now uint64, removal EventType) {
-	if len(k.undo) > 0 {
+	if k.needsRevision() {
 		k.revision++
 		k.recordMutations(now, removal)
 	}
@@ -137,31 +158,6 @@ func (k *keyspace) clearUndo() {
 	k.pruneOwners()
 	clear(k.undo)
 	k.undo = k.undo[:0]
-}
-
-// page reads keys in [start, end), up to limit keys and maxBytes bytes. It returns at least one key
-// if the range is not empty.
-func (k *keyspace) page(start, end string, limit, maxBytes uint64, keysOnly bool, now uint64) (page []KeyValue, more bool) {
-	var size uint64
-	k.keys.Ascend(start, func(p packed) bool {
-		if end != "" && p.Key() >= end {
-			return false
-		}
-		r := p.unpack()
-		if r.expired(now) {
-			return true
-		}
-		if keysOnly {
-			r.value = ""
-		}
-		size += uint64(len(r.key) + len(r.value))
-		if more = len(page) > 0 && (uint64(len(page)) >= limit || size > maxBytes); more {
-			return false
-		}
-		page = append(page, r.keyValue(now))
-		return true
-	})
-	return page, more
 }
 
 func (k *keyspace) load(b []byte) error {

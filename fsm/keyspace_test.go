@@ -69,6 +69,17 @@ func (m *model) op(o *Op) (out OpResult, changed, ok bool) {
 		if o.TTL > 0 {
 			next.deadline = m.time + o.TTL
 		}
+	case PutKeepTTL:
+		if old.version == 0 {
+			return out, false, false
+		}
+		next.value = string(o.Value)
+	case Refresh:
+		if old.version > 0 {
+			out.Number, old.deadline = 1, m.time+o.TTL
+			m.keys[old.key] = old
+		}
+		return out, false, true
 	case Append:
 		next.value = old.value + string(o.Value)
 		out.Length = uint64(len(next.value))
@@ -113,7 +124,19 @@ func (m *model) requireEqual(t require.TestingT, s *State) {
 	}
 	s.keys.keys.Ascend("", func(p packed) bool { got = append(got, p.unpack()); return true })
 	require.Equal(t, want, got)
+	slices.Reverse(got)
+	require.Equal(t, got, slices.Collect(s.keys.descending("", "")))
 	require.Equal(t, []uint64{sum, size, m.revision}, []uint64{s.keys.keys.Sum(), s.KeySpaceBytes(), s.Revision()})
+}
+
+// mixesAt returns the sets of kinds from which a transaction draws. Only a few have PutKeepTTL, which
+// fails most long transactions.
+func mixesAt(level uint64) [][]Kind {
+	basic := []Kind{Put, Put, Put, Put, Put, Put, Append, Increment, Delete, DeleteRange}
+	if level < refreshLevel {
+		return [][]Kind{basic}
+	}
+	return [][]Kind{basic, append(basic, Refresh, Refresh), append(basic, Refresh, PutKeepTTL), {Refresh}, {Refresh, PutKeepTTL}}
 }
 
 // TestKeySpaceMatchesMapModel runs the same transactions on a state and on a plain map while time
@@ -123,20 +146,27 @@ func TestKeySpaceMatchesMapModel(t *testing.T) {
 	const budget = 3
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t, Change{RemovalsPerEntry, budget})
+		if rapid.Bool().Draw(rt, "level 7") {
+			w.apply(&Entry{Rise: refreshLevel})
+		}
+		mixes := mixesAt(w.s.Level())
 		m := &model{keys: map[string]record{}}
 		key := func(n int) []byte { return fmt.Appendf(nil, "k%03d%s", n, strings.Repeat("x", n&1*150)) }
 		for range rapid.IntRange(1, 40).Draw(rt, "transactions") {
 			w.time += rapid.Uint64Range(0, 500).Draw(rt, "pass")
 			m.time = w.time
 			var ops []Op
+			kinds := rapid.SampledFrom(mixes).Draw(rt, "mix")
 			for range rapid.IntRange(1, 50).Draw(rt, "operations") {
 				n := rapid.IntRange(0, 200).Draw(rt, "key")
-				o := Op{Kind: rapid.SampledFrom([]Kind{Put, Put, Put, Put, Put, Put, Append, Increment, Delete, DeleteRange}).Draw(rt, "kind"), Key: key(n)}
+				o := Op{Kind: rapid.SampledFrom(kinds).Draw(rt, "kind"), Key: key(n)}
 				switch o.Kind {
+				case Refresh:
+					o.TTL = rapid.SampledFrom([]uint64{100, 1000}).Draw(rt, "ttl")
 				case Put:
 					o.Value = []byte(strings.Repeat("1", rapid.IntRange(0, 3).Draw(rt, "length")))
 					o.TTL = rapid.SampledFrom([]uint64{0, 100, 1000}).Draw(rt, "ttl")
-				case Append:
+				case Append, PutKeepTTL:
 					o.Value = []byte("2")
 				case Increment:
 					o.Delta = 5

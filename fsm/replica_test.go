@@ -139,7 +139,7 @@ func call(t *rapid.T) inbox.Call {
 
 func op(t *rapid.T) Op {
 	key := []byte(rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "key"))
-	switch rapid.IntRange(0, 5).Draw(t, "op") {
+	switch rapid.IntRange(0, 7).Draw(t, "op") {
 	case 0:
 		return Op{Kind: Put, Key: key, Value: []byte("text"), TTL: rapid.Uint64Range(0, 3000).Draw(t, "ttl"), Previous: true}
 	case 1:
@@ -148,6 +148,10 @@ func op(t *rapid.T) Op {
 		return Op{Kind: Append, Key: key, Value: []byte("xyz")}
 	case 3:
 		return Op{Kind: DeleteRange, Key: key}
+	case 4:
+		return Op{Kind: PutKeepTTL, Key: key, Value: []byte("7")}
+	case 5:
+		return Op{Kind: Refresh, Key: key, TTL: rapid.Uint64Range(0, 3000).Draw(t, "ttl")}
 	}
 	return Op{Kind: Increment, Key: key, Delta: 1}
 }

@@ -48,7 +48,9 @@ const (
 	// LocksSuspended means that a lock granted by the cluster's predecessor may still be held.
 	// Answer.Limit is the remaining duration of the suspension, in milliseconds.
 	LocksSuspended Failure = 21
-	numFailures    Failure = 22
+	// KeyNotFound means that the key of a PutKeepTTL operation is missing or has expired.
+	KeyNotFound Failure = 22
+	numFailures Failure = 23
 	// InboxFailure is the base value for inbox failures. Each inbox failure equals InboxFailure
 	// plus an [inbox.Code].
 	InboxFailure Failure = 64
@@ -86,7 +88,7 @@ type Answer struct {
 // OpResult is the result of one operation.
 type OpResult struct {
 	Deleted uint64     // number of keys that a delete removed
-	Number  int64      // value after an increment
+	Number  int64      // value after an increment; 1 if a refresh found its key
 	Length  uint64     // length of the value after an append
 	Keys    []KeyValue // previous value of a put or delete, result of a get, or page of a range
 	Page    bool       // true if Keys is a page of a range

@@ -33,7 +33,7 @@ func (s *State) sourcesOf(c *Command, succeeded bool) (list []Source) {
 		if o := &ops[i]; o.Kind == JoinLock || o.Kind == TryLock {
 			start, end := LockRange(o.Key)
 			list = append(list, Source{[]byte(start), true, []byte(end)})
-		} else if o.Kind != Put || o.Previous { // A plain put has an empty result, so it needs no source.
+		} else if o.Kind != Put && o.Kind != PutKeepTTL || o.Previous { // A plain put has an empty result, so it needs no source.
 			list = append(list, Source{o.Key, o.Kind == ReadRange || o.Kind == DeleteRange, o.End})
 		}
 	}

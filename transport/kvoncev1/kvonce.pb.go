@@ -140,9 +140,9 @@ func (Outcome) EnumDescriptor() ([]byte, []int) {
 // Code is the reason for an outcome. Numbers are never reused.
 //
 // Codes 10-20 reject a request before it is proposed (REFUSED). Codes 30-31 report a failure after
-// the proposal (UNKNOWN). Codes 40-53 come from the client registry. Codes 70-88 report a failed
-// command and are stored as its response (NOT_APPLIED). Code 89 ends a watch (REFUSED). Codes 90-98
-// come from the inbox, which records nothing (NOT_APPLIED).
+// the proposal (UNKNOWN). Codes 40-53 come from the client registry. Codes 70-88 and 100 report a
+// failed command and are stored as its response (NOT_APPLIED). Code 89 ends a watch (REFUSED). Codes
+// 90-98 come from the inbox, which records nothing (NOT_APPLIED).
 type Code int32
 
 const (
@@ -269,70 +269,73 @@ const (
 	Code_VERSION_CHANGED Code = 98
 	// A message of a batch was skipped (REFUSED); see ProcessBatch.
 	Code_NOT_RUN Code = 99
+	// The key of a put_keep_ttl is missing or has expired.
+	Code_NOT_FOUND Code = 100
 )
 
 // Enum value maps for Code.
 var (
 	Code_name = map[int32]string{
-		0:  "CODE_UNSPECIFIED",
-		1:  "OK",
-		10: "NOT_LEADER",
-		11: "BUSY",
-		12: "TRANSFERRING",
-		13: "NOT_READY",
-		14: "SHUTTING_DOWN",
-		15: "INVALID_ARGUMENT",
-		16: "REQUEST_TOO_LARGE",
-		17: "WRONG_CLUSTER",
-		18: "TOO_OLD",
-		19: "UNAUTHENTICATED",
-		20: "NOT_ALLOWED",
-		30: "LEADERSHIP_LOST",
-		31: "TIMEOUT",
-		40: "INVALID",
-		41: "WRONG_SECRET",
-		42: "CLIENT_EXPIRED",
-		43: "UNKNOWN_CLIENT",
-		44: "STALE_SEQUENCE",
-		45: "ANSWER_GONE",
-		46: "SEQUENCE_REUSED",
-		47: "WINDOW_EXCEEDED",
-		48: "OUT_OF_ORDER",
-		49: "ANSWERS_FULL",
-		50: "ANSWER_TOO_LARGE",
-		51: "CANCELLED",
-		52: "VERIFIER_USED",
-		53: "CLIENTS_FULL",
-		70: "NOT_A_NUMBER",
-		71: "OVERFLOW",
-		72: "KEY_EMPTY",
-		73: "KEY_TOO_LONG",
-		74: "VALUE_TOO_LARGE",
-		75: "TXN_TOO_LARGE",
-		76: "COMMAND_TOO_LARGE",
-		77: "KEY_SPACE_FULL",
-		78: "UNKNOWN_COMMAND",
-		79: "INVALID_SETTING",
-		80: "INVALID_COMMAND",
-		81: "BELOW_MIN",
-		82: "NAME_UNKNOWN",
-		83: "ACCESS_FULL",
-		84: "NO_ADMINISTRATOR",
-		85: "EPHEMERAL_FULL",
-		86: "LOCK_LOST",
-		87: "LOCK_HELD",
-		88: "LOCKS_SUSPENDED",
-		89: "HISTORY_GONE",
-		90: "INBOX_FULL",
-		91: "RESULT_TOO_LARGE",
-		92: "RETENTION_TOO_SHORT",
-		93: "SPAN_TOO_SHORT",
-		94: "CLOCK_BEHIND",
-		95: "MESSAGE_NOT_FOUND",
-		96: "NOT_RESOLVABLE",
-		97: "KEY_TAKEN",
-		98: "VERSION_CHANGED",
-		99: "NOT_RUN",
+		0:   "CODE_UNSPECIFIED",
+		1:   "OK",
+		10:  "NOT_LEADER",
+		11:  "BUSY",
+		12:  "TRANSFERRING",
+		13:  "NOT_READY",
+		14:  "SHUTTING_DOWN",
+		15:  "INVALID_ARGUMENT",
+		16:  "REQUEST_TOO_LARGE",
+		17:  "WRONG_CLUSTER",
+		18:  "TOO_OLD",
+		19:  "UNAUTHENTICATED",
+		20:  "NOT_ALLOWED",
+		30:  "LEADERSHIP_LOST",
+		31:  "TIMEOUT",
+		40:  "INVALID",
+		41:  "WRONG_SECRET",
+		42:  "CLIENT_EXPIRED",
+		43:  "UNKNOWN_CLIENT",
+		44:  "STALE_SEQUENCE",
+		45:  "ANSWER_GONE",
+		46:  "SEQUENCE_REUSED",
+		47:  "WINDOW_EXCEEDED",
+		48:  "OUT_OF_ORDER",
+		49:  "ANSWERS_FULL",
+		50:  "ANSWER_TOO_LARGE",
+		51:  "CANCELLED",
+		52:  "VERIFIER_USED",
+		53:  "CLIENTS_FULL",
+		70:  "NOT_A_NUMBER",
+		71:  "OVERFLOW",
+		72:  "KEY_EMPTY",
+		73:  "KEY_TOO_LONG",
+		74:  "VALUE_TOO_LARGE",
+		75:  "TXN_TOO_LARGE",
+		76:  "COMMAND_TOO_LARGE",
+		77:  "KEY_SPACE_FULL",
+		78:  "UNKNOWN_COMMAND",
+		79:  "INVALID_SETTING",
+		80:  "INVALID_COMMAND",
+		81:  "BELOW_MIN",
+		82:  "NAME_UNKNOWN",
+		83:  "ACCESS_FULL",
+		84:  "NO_ADMINISTRATOR",
+		85:  "EPHEMERAL_FULL",
+		86:  "LOCK_LOST",
+		87:  "LOCK_HELD",
+		88:  "LOCKS_SUSPENDED",
+		89:  "HISTORY_GONE",
+		90:  "INBOX_FULL",
+		91:  "RESULT_TOO_LARGE",
+		92:  "RETENTION_TOO_SHORT",
+		93:  "SPAN_TOO_SHORT",
+		94:  "CLOCK_BEHIND",
+		95:  "MESSAGE_NOT_FOUND",
+		96:  "NOT_RESOLVABLE",
+		97:  "KEY_TAKEN",
+		98:  "VERSION_CHANGED",
+		99:  "NOT_RUN",
+		100: "NOT_FOUND",
 	}
 	Code_value = map[string]int32{
 		"CODE_UNSPECIFIED":    0,
@@ -394,6 +397,7 @@ var (
 		"KEY_TAKEN":           97,
 		"VERSION_CHANGED":     98,
 		"NOT_RUN":             99,
+		"NOT_FOUND":           100,
 	}
 )
 
@@ -592,7 +596,7 @@ func (x WatchRequest_Mode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WatchRequest_Mode.Descriptor instead.
 func (WatchRequest_Mode) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{34, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{35, 0}
 }
 
 type Event_Type int32
@@ -645,7 +649,7 @@ func (x Event_Type) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Type.Descriptor instead.
 func (Event_Type) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{36, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{37, 0}
 }
 
 type Compare_Relation int32
@@ -700,7 +704,7 @@ func (x Compare_Relation) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Compare_Relation.Descriptor instead.
 func (Compare_Relation) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{39, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{40, 0}
 }
 
 type Resolve_Verdict int32
@@ -755,7 +759,7 @@ func (x Resolve_Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Resolve_Verdict.Descriptor instead.
 func (Resolve_Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{62, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{63, 0}
 }
 
 type InboxResult_Status int32
@@ -857,7 +861,7 @@ func (x InboxResult_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use InboxResult_Status.Descriptor instead.
 func (InboxResult_Status) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{75, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{76, 0}
 }
 
 // State is the processing state of a message.
@@ -925,7 +929,7 @@ func (x MessageRecord_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MessageRecord_State.Descriptor instead.
 func (MessageRecord_State) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{86, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{87, 0}
 }
 
 type DeadLetter_Reason int32
@@ -980,7 +984,7 @@ func (x DeadLetter_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeadLetter_Reason.Descriptor instead.
 func (DeadLetter_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{87, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{88, 0}
 }
 
 type InboxItem_Type int32
@@ -1035,7 +1039,7 @@ func (x InboxItem_Type) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use InboxItem_Type.Descriptor instead.
 func (InboxItem_Type) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{118, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{119, 0}
 }
 
 // With any status but IMPORTED, the item changed nothing.
@@ -1109,7 +1113,7 @@ func (x ImportItems_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ImportItems_Status.Descriptor instead.
 func (ImportItems_Status) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{119, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{120, 0}
 }
 
 // State tells which record the registry has.
@@ -1170,7 +1174,7 @@ func (x ClientView_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ClientView_State.Descriptor instead.
 func (ClientView_State) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{126, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{127, 0}
 }
 
 // SessionRequest is one frame from the client.
@@ -3494,6 +3498,65 @@ func (x *Append) GetSuffix() []byte {
 	return nil
 }
 
+// Refresh sets the expiry of a key and changes nothing else: the value, the version and all
+// revisions stay, including the store's, and no watcher gets an event. It fails with INVALID_COMMAND
+// for an ephemeral key or a key in a lock's queue.
+//
+// In the result, number is 1 if the key was refreshed, and 0 if it is missing or has expired.
+// Requires feature level 7.
+type Refresh struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Key   []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// The key expires after this much cluster time from now, even if that is sooner. Must be positive.
+	TtlMs         uint64 `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Refresh) Reset() {
+	*x = Refresh{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Refresh) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Refresh) ProtoMessage() {}
+
+func (x *Refresh) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Refresh.ProtoReflect.Descriptor instead.
+func (*Refresh) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *Refresh) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Refresh) GetTtlMs() uint64 {
+	if x != nil {
+		return x.TtlMs
+	}
+	return 0
+}
+
 // Get reads one key inside a transaction or a read.
 type Get struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3504,7 +3567,7 @@ type Get struct {
 
 func (x *Get) Reset() {
 	*x = Get{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[31]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3516,7 +3579,7 @@ func (x *Get) String() string {
 func (*Get) ProtoMessage() {}
 
 func (x *Get) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[31]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3529,7 +3592,7 @@ func (x *Get) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Get.ProtoReflect.Descriptor instead.
 func (*Get) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{31}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Get) GetKey() []byte {
@@ -3559,7 +3622,7 @@ type JoinLock struct {
 
 func (x *JoinLock) Reset() {
 	*x = JoinLock{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[32]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3571,7 +3634,7 @@ func (x *JoinLock) String() string {
 func (*JoinLock) ProtoMessage() {}
 
 func (x *JoinLock) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[32]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3584,7 +3647,7 @@ func (x *JoinLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinLock.ProtoReflect.Descriptor instead.
 func (*JoinLock) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{32}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *JoinLock) GetName() []byte {
@@ -3619,7 +3682,7 @@ type CheckLock struct {
 
 func (x *CheckLock) Reset() {
 	*x = CheckLock{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[33]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3631,7 +3694,7 @@ func (x *CheckLock) String() string {
 func (*CheckLock) ProtoMessage() {}
 
 func (x *CheckLock) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[33]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3644,7 +3707,7 @@ func (x *CheckLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckLock.ProtoReflect.Descriptor instead.
 func (*CheckLock) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{33}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CheckLock) GetKey() []byte {
@@ -3664,14 +3727,16 @@ type WatchRequest struct {
 	Mode          WatchRequest_Mode `protobuf:"varint,4,opt,name=mode,proto3,enum=kvonce.v1.WatchRequest_Mode" json:"mode,omitempty"`
 	AfterRevision uint64            `protobuf:"varint,5,opt,name=after_revision,json=afterRevision,proto3" json:"after_revision,omitempty"`
 	// The longest time without a frame: 250 ms to 60 s, or 0 for 10 s.
-	HeartbeatMs   uint32 `protobuf:"varint,6,opt,name=heartbeat_ms,json=heartbeatMs,proto3" json:"heartbeat_ms,omitempty"`
+	HeartbeatMs uint32 `protobuf:"varint,6,opt,name=heartbeat_ms,json=heartbeatMs,proto3" json:"heartbeat_ms,omitempty"`
+	// Omit the values from the listing, but not from changes. Nodes running 0.8.0 or older send them.
+	KeysOnly      bool `protobuf:"varint,7,opt,name=keys_only,json=keysOnly,proto3" json:"keys_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[34]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3683,7 +3748,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[34]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3696,7 +3761,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{34}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *WatchRequest) GetHello() *Hello {
@@ -3741,6 +3806,13 @@ func (x *WatchRequest) GetHeartbeatMs() uint32 {
 	return 0
 }
 
+func (x *WatchRequest) GetKeysOnly() bool {
+	if x != nil {
+		return x.KeysOnly
+	}
+	return false
+}
+
 // WatchResponse is a frame of a watch. The first frame has only the welcome, and the stream closes
 // unless its code is OK. The second has the incarnation and the starting revision, or an error.
 type WatchResponse struct {
@@ -3764,7 +3836,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[35]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3776,7 +3848,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[35]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3789,7 +3861,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{35}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *WatchResponse) GetWelcome() *Welcome {
@@ -3854,7 +3926,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[36]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3866,7 +3938,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[36]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3879,7 +3951,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{36}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Event) GetType() Event_Type {
@@ -3909,7 +3981,7 @@ type Txn struct {
 
 func (x *Txn) Reset() {
 	*x = Txn{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[37]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3921,7 +3993,7 @@ func (x *Txn) String() string {
 func (*Txn) ProtoMessage() {}
 
 func (x *Txn) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[37]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3934,7 +4006,7 @@ func (x *Txn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Txn.ProtoReflect.Descriptor instead.
 func (*Txn) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{37}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Txn) GetCompares() []*Compare {
@@ -3974,6 +4046,8 @@ type Op struct {
 	//	*Op_PutEphemeral
 	//	*Op_JoinLock
 	//	*Op_CheckLock
+	//	*Op_PutKeepTtl
+	//	*Op_Refresh
 	Kind          isOp_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3981,7 +4055,7 @@ type Op struct {
 
 func (x *Op) Reset() {
 	*x = Op{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[38]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3993,7 +4067,7 @@ func (x *Op) String() string {
 func (*Op) ProtoMessage() {}
 
 func (x *Op) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[38]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4006,7 +4080,7 @@ func (x *Op) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Op.ProtoReflect.Descriptor instead.
 func (*Op) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{38}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Op) GetKind() isOp_Kind {
@@ -4115,6 +4189,24 @@ func (x *Op) GetCheckLock() *CheckLock {
 	return nil
 }
 
+func (x *Op) GetPutKeepTtl() *Put {
+	if x != nil {
+		if x, ok := x.Kind.(*Op_PutKeepTtl); ok {
+			return x.PutKeepTtl
+		}
+	}
+	return nil
+}
+
+func (x *Op) GetRefresh() *Refresh {
+	if x != nil {
+		if x, ok := x.Kind.(*Op_Refresh); ok {
+			return x.Refresh
+		}
+	}
+	return nil
+}
+
 type isOp_Kind interface {
 	isOp_Kind()
 }
@@ -4164,6 +4256,17 @@ type Op_CheckLock struct {
 	CheckLock *CheckLock `protobuf:"bytes,11,opt,name=check_lock,json=checkLock,proto3,oneof"`
 }
 
+type Op_PutKeepTtl struct {
+	// Replaces the value of a key, and keeps its expiry and its owner. The put must have no TTL. The
+	// whole transaction fails with NOT_FOUND if the key is missing or has expired. Requires feature
+	// level 7.
+	PutKeepTtl *Put `protobuf:"bytes,12,opt,name=put_keep_ttl,json=putKeepTtl,proto3,oneof"`
+}
+
+type Op_Refresh struct {
+	Refresh *Refresh `protobuf:"bytes,13,opt,name=refresh,proto3,oneof"`
+}
+
 func (*Op_Put) isOp_Kind() {}
 
 func (*Op_Delete) isOp_Kind() {}
@@ -4186,6 +4289,10 @@ func (*Op_JoinLock) isOp_Kind() {}
 
 func (*Op_CheckLock) isOp_Kind() {}
 
+func (*Op_PutKeepTtl) isOp_Kind() {}
+
+func (*Op_Refresh) isOp_Kind() {}
+
 // Compare is a condition on one key. A missing key has version, mod revision and create revision 0.
 type Compare struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -4206,7 +4313,7 @@ type Compare struct {
 
 func (x *Compare) Reset() {
 	*x = Compare{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[39]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4218,7 +4325,7 @@ func (x *Compare) String() string {
 func (*Compare) ProtoMessage() {}
 
 func (x *Compare) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[39]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4231,7 +4338,7 @@ func (x *Compare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compare.ProtoReflect.Descriptor instead.
 func (*Compare) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{39}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Compare) GetKey() []byte {
@@ -4364,7 +4471,7 @@ type SetSettings struct {
 
 func (x *SetSettings) Reset() {
 	*x = SetSettings{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[40]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4376,7 +4483,7 @@ func (x *SetSettings) String() string {
 func (*SetSettings) ProtoMessage() {}
 
 func (x *SetSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[40]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4389,7 +4496,7 @@ func (x *SetSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings.ProtoReflect.Descriptor instead.
 func (*SetSettings) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{40}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SetSettings) GetSettings() []*SetSettings_Setting {
@@ -4414,6 +4521,7 @@ type Read struct {
 	//	*Read_Access
 	//	*Read_Client
 	//	*Read_Locks
+	//	*Read_ReverseRange
 	Kind          isRead_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4421,7 +4529,7 @@ type Read struct {
 
 func (x *Read) Reset() {
 	*x = Read{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[41]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4433,7 +4541,7 @@ func (x *Read) String() string {
 func (*Read) ProtoMessage() {}
 
 func (x *Read) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[41]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4446,7 +4554,7 @@ func (x *Read) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Read.ProtoReflect.Descriptor instead.
 func (*Read) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{41}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Read) GetConsistency() Consistency {
@@ -4524,6 +4632,15 @@ func (x *Read) GetLocks() *LocksRead {
 	return nil
 }
 
+func (x *Read) GetReverseRange() *Range {
+	if x != nil {
+		if x, ok := x.Kind.(*Read_ReverseRange); ok {
+			return x.ReverseRange
+		}
+	}
+	return nil
+}
+
 type isRead_Kind interface {
 	isRead_Kind()
 }
@@ -4552,6 +4669,12 @@ type Read_Locks struct {
 	Locks *LocksRead `protobuf:"bytes,8,opt,name=locks,proto3,oneof"`
 }
 
+type Read_ReverseRange struct {
+	// Reads the range from its last key to its first. The next page's end is the last key returned.
+	// Nodes running 0.8.0 or older reject it.
+	ReverseRange *Range `protobuf:"bytes,9,opt,name=reverse_range,json=reverseRange,proto3,oneof"`
+}
+
 func (*Read_Get) isRead_Kind() {}
 
 func (*Read_Range) isRead_Kind() {}
@@ -4564,6 +4687,8 @@ func (*Read_Client) isRead_Kind() {}
 
 func (*Read_Locks) isRead_Kind() {}
 
+func (*Read_ReverseRange) isRead_Kind() {}
+
 // AccessRead reads the access rules.
 type AccessRead struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4573,7 +4698,7 @@ type AccessRead struct {
 
 func (x *AccessRead) Reset() {
 	*x = AccessRead{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[42]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4585,7 +4710,7 @@ func (x *AccessRead) String() string {
 func (*AccessRead) ProtoMessage() {}
 
 func (x *AccessRead) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[42]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4598,7 +4723,7 @@ func (x *AccessRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRead.ProtoReflect.Descriptor instead.
 func (*AccessRead) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{42}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{43}
 }
 
 // Access holds the access rules: roles, users, tokens, and whether authentication is enabled.
@@ -4614,7 +4739,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[43]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4626,7 +4751,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[43]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4639,7 +4764,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{43}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Access) GetEnabled() bool {
@@ -4686,7 +4811,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[44]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4698,7 +4823,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[44]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4711,7 +4836,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{44}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Range) GetStart() []byte {
@@ -4787,7 +4912,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[45]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4799,7 +4924,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[45]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4812,7 +4937,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{45}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Response) GetTag() uint64 {
@@ -4991,7 +5116,7 @@ type BatchResponse struct {
 
 func (x *BatchResponse) Reset() {
 	*x = BatchResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[46]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5003,7 +5128,7 @@ func (x *BatchResponse) String() string {
 func (*BatchResponse) ProtoMessage() {}
 
 func (x *BatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[46]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5016,7 +5141,7 @@ func (x *BatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchResponse.ProtoReflect.Descriptor instead.
 func (*BatchResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{46}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *BatchResponse) GetCode() Code {
@@ -5079,7 +5204,7 @@ type CommandResult struct {
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[47]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5091,7 +5216,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[47]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5104,7 +5229,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{47}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *CommandResult) GetRevision() uint64 {
@@ -5140,7 +5265,7 @@ type OpResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of keys removed by Delete or DeleteRange.
 	Deleted uint64 `protobuf:"varint,1,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	// Value after an increment.
+	// Value after an increment. For Refresh, 1 if the key exists.
 	Number int64 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
 	// Length of the value after an append, in bytes.
 	Length uint64 `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
@@ -5156,7 +5281,7 @@ type OpResult struct {
 
 func (x *OpResult) Reset() {
 	*x = OpResult{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[48]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5168,7 +5293,7 @@ func (x *OpResult) String() string {
 func (*OpResult) ProtoMessage() {}
 
 func (x *OpResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[48]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5181,7 +5306,7 @@ func (x *OpResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpResult.ProtoReflect.Descriptor instead.
 func (*OpResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{48}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *OpResult) GetDeleted() uint64 {
@@ -5242,7 +5367,7 @@ type KeyValue struct {
 
 func (x *KeyValue) Reset() {
 	*x = KeyValue{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[49]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5254,7 +5379,7 @@ func (x *KeyValue) String() string {
 func (*KeyValue) ProtoMessage() {}
 
 func (x *KeyValue) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[49]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5267,7 +5392,7 @@ func (x *KeyValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyValue.ProtoReflect.Descriptor instead.
 func (*KeyValue) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{49}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *KeyValue) GetKey() []byte {
@@ -5328,7 +5453,7 @@ type Registered struct {
 
 func (x *Registered) Reset() {
 	*x = Registered{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[50]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5340,7 +5465,7 @@ func (x *Registered) String() string {
 func (*Registered) ProtoMessage() {}
 
 func (x *Registered) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[50]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5353,7 +5478,7 @@ func (x *Registered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Registered.ProtoReflect.Descriptor instead.
 func (*Registered) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{50}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Registered) GetClientId() uint64 {
@@ -5410,7 +5535,7 @@ type ReadResult struct {
 
 func (x *ReadResult) Reset() {
 	*x = ReadResult{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[51]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5422,7 +5547,7 @@ func (x *ReadResult) String() string {
 func (*ReadResult) ProtoMessage() {}
 
 func (x *ReadResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[51]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5435,7 +5560,7 @@ func (x *ReadResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResult.ProtoReflect.Descriptor instead.
 func (*ReadResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{51}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ReadResult) GetRevision() uint64 {
@@ -5533,7 +5658,7 @@ type InboxCall struct {
 
 func (x *InboxCall) Reset() {
 	*x = InboxCall{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[52]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5545,7 +5670,7 @@ func (x *InboxCall) String() string {
 func (*InboxCall) ProtoMessage() {}
 
 func (x *InboxCall) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[52]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5558,7 +5683,7 @@ func (x *InboxCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxCall.ProtoReflect.Descriptor instead.
 func (*InboxCall) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{52}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *InboxCall) GetConsumer() []byte {
@@ -5880,7 +6005,7 @@ type ProcessBatch struct {
 
 func (x *ProcessBatch) Reset() {
 	*x = ProcessBatch{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[53]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5892,7 +6017,7 @@ func (x *ProcessBatch) String() string {
 func (*ProcessBatch) ProtoMessage() {}
 
 func (x *ProcessBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[53]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5905,7 +6030,7 @@ func (x *ProcessBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessBatch.ProtoReflect.Descriptor instead.
 func (*ProcessBatch) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{53}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ProcessBatch) GetConsumer() []byte {
@@ -5933,7 +6058,7 @@ type BatchMessage struct {
 
 func (x *BatchMessage) Reset() {
 	*x = BatchMessage{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[54]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5945,7 +6070,7 @@ func (x *BatchMessage) String() string {
 func (*BatchMessage) ProtoMessage() {}
 
 func (x *BatchMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[54]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5958,7 +6083,7 @@ func (x *BatchMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchMessage.ProtoReflect.Descriptor instead.
 func (*BatchMessage) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{54}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *BatchMessage) GetMessageKey() []byte {
@@ -6002,7 +6127,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[55]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6014,7 +6139,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[55]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6027,7 +6152,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{55}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Delivery) GetFingerprint() []byte {
@@ -6097,7 +6222,7 @@ type Process struct {
 
 func (x *Process) Reset() {
 	*x = Process{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[56]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6109,7 +6234,7 @@ func (x *Process) String() string {
 func (*Process) ProtoMessage() {}
 
 func (x *Process) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[56]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6122,7 +6247,7 @@ func (x *Process) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Process.ProtoReflect.Descriptor instead.
 func (*Process) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{56}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Process) GetDelivery() *Delivery {
@@ -6183,7 +6308,7 @@ type Begin struct {
 
 func (x *Begin) Reset() {
 	*x = Begin{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[57]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6195,7 +6320,7 @@ func (x *Begin) String() string {
 func (*Begin) ProtoMessage() {}
 
 func (x *Begin) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[57]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6208,7 +6333,7 @@ func (x *Begin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Begin.ProtoReflect.Descriptor instead.
 func (*Begin) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{57}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Begin) GetDelivery() *Delivery {
@@ -6264,7 +6389,7 @@ type Extend struct {
 
 func (x *Extend) Reset() {
 	*x = Extend{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[58]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6276,7 +6401,7 @@ func (x *Extend) String() string {
 func (*Extend) ProtoMessage() {}
 
 func (x *Extend) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[58]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6289,7 +6414,7 @@ func (x *Extend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extend.ProtoReflect.Descriptor instead.
 func (*Extend) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{58}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Extend) GetFence() uint64 {
@@ -6323,7 +6448,7 @@ type Complete struct {
 
 func (x *Complete) Reset() {
 	*x = Complete{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[59]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6335,7 +6460,7 @@ func (x *Complete) String() string {
 func (*Complete) ProtoMessage() {}
 
 func (x *Complete) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[59]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6348,7 +6473,7 @@ func (x *Complete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complete.ProtoReflect.Descriptor instead.
 func (*Complete) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{59}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Complete) GetFence() uint64 {
@@ -6413,7 +6538,7 @@ type Abandon struct {
 
 func (x *Abandon) Reset() {
 	*x = Abandon{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[60]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6425,7 +6550,7 @@ func (x *Abandon) String() string {
 func (*Abandon) ProtoMessage() {}
 
 func (x *Abandon) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[60]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6438,7 +6563,7 @@ func (x *Abandon) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Abandon.ProtoReflect.Descriptor instead.
 func (*Abandon) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{60}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Abandon) GetFence() uint64 {
@@ -6498,7 +6623,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[61]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6510,7 +6635,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[61]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6523,7 +6648,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{61}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Release) GetFence() uint64 {
@@ -6554,7 +6679,7 @@ type Resolve struct {
 
 func (x *Resolve) Reset() {
 	*x = Resolve{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[62]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6566,7 +6691,7 @@ func (x *Resolve) String() string {
 func (*Resolve) ProtoMessage() {}
 
 func (x *Resolve) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[62]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6579,7 +6704,7 @@ func (x *Resolve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resolve.ProtoReflect.Descriptor instead.
 func (*Resolve) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{62}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Resolve) GetVerdict() Resolve_Verdict {
@@ -6619,7 +6744,7 @@ type Spans struct {
 
 func (x *Spans) Reset() {
 	*x = Spans{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[63]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6631,7 +6756,7 @@ func (x *Spans) String() string {
 func (*Spans) ProtoMessage() {}
 
 func (x *Spans) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[63]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6644,7 +6769,7 @@ func (x *Spans) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Spans.ProtoReflect.Descriptor instead.
 func (*Spans) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{63}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Spans) GetRetentionMs() uint64 {
@@ -6686,7 +6811,7 @@ type SetConsumer struct {
 
 func (x *SetConsumer) Reset() {
 	*x = SetConsumer{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[64]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6698,7 +6823,7 @@ func (x *SetConsumer) String() string {
 func (*SetConsumer) ProtoMessage() {}
 
 func (x *SetConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[64]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6711,7 +6836,7 @@ func (x *SetConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetConsumer.ProtoReflect.Descriptor instead.
 func (*SetConsumer) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{64}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *SetConsumer) GetSpans() *Spans {
@@ -6735,7 +6860,7 @@ type Redrive struct {
 
 func (x *Redrive) Reset() {
 	*x = Redrive{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[65]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6747,7 +6872,7 @@ func (x *Redrive) String() string {
 func (*Redrive) ProtoMessage() {}
 
 func (x *Redrive) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[65]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6760,7 +6885,7 @@ func (x *Redrive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redrive.ProtoReflect.Descriptor instead.
 func (*Redrive) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{65}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Redrive) GetFingerprint() []byte {
@@ -6794,7 +6919,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[66]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6806,7 +6931,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[66]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6819,7 +6944,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{66}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Discard) GetFingerprint() []byte {
@@ -6841,7 +6966,7 @@ type Attach struct {
 
 func (x *Attach) Reset() {
 	*x = Attach{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[67]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6853,7 +6978,7 @@ func (x *Attach) String() string {
 func (*Attach) ProtoMessage() {}
 
 func (x *Attach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[67]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6866,7 +6991,7 @@ func (x *Attach) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attach.ProtoReflect.Descriptor instead.
 func (*Attach) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{67}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Attach) GetFingerprint() []byte {
@@ -6903,7 +7028,7 @@ type Retry struct {
 
 func (x *Retry) Reset() {
 	*x = Retry{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6915,7 +7040,7 @@ func (x *Retry) String() string {
 func (*Retry) ProtoMessage() {}
 
 func (x *Retry) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6928,7 +7053,7 @@ func (x *Retry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retry.ProtoReflect.Descriptor instead.
 func (*Retry) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{68}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Retry) GetFingerprint() []byte {
@@ -6950,7 +7075,7 @@ type Pause struct {
 
 func (x *Pause) Reset() {
 	*x = Pause{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6962,7 +7087,7 @@ func (x *Pause) String() string {
 func (*Pause) ProtoMessage() {}
 
 func (x *Pause) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6975,7 +7100,7 @@ func (x *Pause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pause.ProtoReflect.Descriptor instead.
 func (*Pause) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{69}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Pause) GetAll() bool {
@@ -6996,7 +7121,7 @@ type Resume struct {
 
 func (x *Resume) Reset() {
 	*x = Resume{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7008,7 +7133,7 @@ func (x *Resume) String() string {
 func (*Resume) ProtoMessage() {}
 
 func (x *Resume) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7021,7 +7146,7 @@ func (x *Resume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resume.ProtoReflect.Descriptor instead.
 func (*Resume) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{70}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Resume) GetAll() bool {
@@ -7045,7 +7170,7 @@ type Stop struct {
 
 func (x *Stop) Reset() {
 	*x = Stop{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7057,7 +7182,7 @@ func (x *Stop) String() string {
 func (*Stop) ProtoMessage() {}
 
 func (x *Stop) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7070,7 +7195,7 @@ func (x *Stop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stop.ProtoReflect.Descriptor instead.
 func (*Stop) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{71}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Stop) GetReason() string {
@@ -7089,7 +7214,7 @@ type Unstop struct {
 
 func (x *Unstop) Reset() {
 	*x = Unstop{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7101,7 +7226,7 @@ func (x *Unstop) String() string {
 func (*Unstop) ProtoMessage() {}
 
 func (x *Unstop) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7114,7 +7239,7 @@ func (x *Unstop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Unstop.ProtoReflect.Descriptor instead.
 func (*Unstop) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{72}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{73}
 }
 
 // RetryCorrected is like Retry, but admits a corrected body in place of the rejected one. The old
@@ -7131,7 +7256,7 @@ type RetryCorrected struct {
 
 func (x *RetryCorrected) Reset() {
 	*x = RetryCorrected{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7143,7 +7268,7 @@ func (x *RetryCorrected) String() string {
 func (*RetryCorrected) ProtoMessage() {}
 
 func (x *RetryCorrected) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7156,7 +7281,7 @@ func (x *RetryCorrected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryCorrected.ProtoReflect.Descriptor instead.
 func (*RetryCorrected) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{73}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RetryCorrected) GetFingerprint() []byte {
@@ -7196,7 +7321,7 @@ type IfVersion struct {
 
 func (x *IfVersion) Reset() {
 	*x = IfVersion{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7208,7 +7333,7 @@ func (x *IfVersion) String() string {
 func (*IfVersion) ProtoMessage() {}
 
 func (x *IfVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7221,7 +7346,7 @@ func (x *IfVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IfVersion.ProtoReflect.Descriptor instead.
 func (*IfVersion) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{74}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *IfVersion) GetVersion() string {
@@ -7396,7 +7521,7 @@ type InboxResult struct {
 
 func (x *InboxResult) Reset() {
 	*x = InboxResult{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7408,7 +7533,7 @@ func (x *InboxResult) String() string {
 func (*InboxResult) ProtoMessage() {}
 
 func (x *InboxResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7421,7 +7546,7 @@ func (x *InboxResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxResult.ProtoReflect.Descriptor instead.
 func (*InboxResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{75}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *InboxResult) GetStatus() InboxResult_Status {
@@ -7578,7 +7703,7 @@ type InboxRead struct {
 
 func (x *InboxRead) Reset() {
 	*x = InboxRead{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7590,7 +7715,7 @@ func (x *InboxRead) String() string {
 func (*InboxRead) ProtoMessage() {}
 
 func (x *InboxRead) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7603,7 +7728,7 @@ func (x *InboxRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxRead.ProtoReflect.Descriptor instead.
 func (*InboxRead) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{76}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *InboxRead) GetConsumer() []byte {
@@ -7758,7 +7883,7 @@ type GetMessage struct {
 
 func (x *GetMessage) Reset() {
 	*x = GetMessage{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7770,7 +7895,7 @@ func (x *GetMessage) String() string {
 func (*GetMessage) ProtoMessage() {}
 
 func (x *GetMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7783,7 +7908,7 @@ func (x *GetMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMessage.ProtoReflect.Descriptor instead.
 func (*GetMessage) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{77}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GetMessage) GetMessageKey() []byte {
@@ -7811,7 +7936,7 @@ type ListMessages struct {
 
 func (x *ListMessages) Reset() {
 	*x = ListMessages{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7823,7 +7948,7 @@ func (x *ListMessages) String() string {
 func (*ListMessages) ProtoMessage() {}
 
 func (x *ListMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7836,7 +7961,7 @@ func (x *ListMessages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessages.ProtoReflect.Descriptor instead.
 func (*ListMessages) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{78}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListMessages) GetState() MessageRecord_State {
@@ -7899,7 +8024,7 @@ type ListDeadLetters struct {
 
 func (x *ListDeadLetters) Reset() {
 	*x = ListDeadLetters{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7911,7 +8036,7 @@ func (x *ListDeadLetters) String() string {
 func (*ListDeadLetters) ProtoMessage() {}
 
 func (x *ListDeadLetters) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7924,7 +8049,7 @@ func (x *ListDeadLetters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLetters.ProtoReflect.Descriptor instead.
 func (*ListDeadLetters) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{79}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListDeadLetters) GetMessageKey() []byte {
@@ -7994,7 +8119,7 @@ type InboxFilter struct {
 
 func (x *InboxFilter) Reset() {
 	*x = InboxFilter{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8006,7 +8131,7 @@ func (x *InboxFilter) String() string {
 func (*InboxFilter) ProtoMessage() {}
 
 func (x *InboxFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8019,7 +8144,7 @@ func (x *InboxFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxFilter.ProtoReflect.Descriptor instead.
 func (*InboxFilter) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{80}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *InboxFilter) GetKeyPrefix() []byte {
@@ -8085,7 +8210,7 @@ type InboxCursor struct {
 
 func (x *InboxCursor) Reset() {
 	*x = InboxCursor{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8097,7 +8222,7 @@ func (x *InboxCursor) String() string {
 func (*InboxCursor) ProtoMessage() {}
 
 func (x *InboxCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8110,7 +8235,7 @@ func (x *InboxCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxCursor.ProtoReflect.Descriptor instead.
 func (*InboxCursor) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{81}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *InboxCursor) GetMessageKey() []byte {
@@ -8146,7 +8271,7 @@ type ListStopped struct {
 
 func (x *ListStopped) Reset() {
 	*x = ListStopped{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8158,7 +8283,7 @@ func (x *ListStopped) String() string {
 func (*ListStopped) ProtoMessage() {}
 
 func (x *ListStopped) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8171,7 +8296,7 @@ func (x *ListStopped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStopped.ProtoReflect.Descriptor instead.
 func (*ListStopped) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{82}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListStopped) GetAfterMessageKey() []byte {
@@ -8200,7 +8325,7 @@ type ListConsumers struct {
 
 func (x *ListConsumers) Reset() {
 	*x = ListConsumers{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8212,7 +8337,7 @@ func (x *ListConsumers) String() string {
 func (*ListConsumers) ProtoMessage() {}
 
 func (x *ListConsumers) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8225,7 +8350,7 @@ func (x *ListConsumers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumers.ProtoReflect.Descriptor instead.
 func (*ListConsumers) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{83}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ListConsumers) GetLimit() uint64 {
@@ -8251,7 +8376,7 @@ type GetInboxStats struct {
 
 func (x *GetInboxStats) Reset() {
 	*x = GetInboxStats{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8263,7 +8388,7 @@ func (x *GetInboxStats) String() string {
 func (*GetInboxStats) ProtoMessage() {}
 
 func (x *GetInboxStats) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8276,7 +8401,7 @@ func (x *GetInboxStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetInboxStats.ProtoReflect.Descriptor instead.
 func (*GetInboxStats) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{84}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{85}
 }
 
 // InboxView is the result of an InboxRead. Only the field for the kind of query is set.
@@ -8305,7 +8430,7 @@ type InboxView struct {
 
 func (x *InboxView) Reset() {
 	*x = InboxView{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8317,7 +8442,7 @@ func (x *InboxView) String() string {
 func (*InboxView) ProtoMessage() {}
 
 func (x *InboxView) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8330,7 +8455,7 @@ func (x *InboxView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxView.ProtoReflect.Descriptor instead.
 func (*InboxView) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{85}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *InboxView) GetMessages() []*MessageRecord {
@@ -8461,7 +8586,7 @@ type MessageRecord struct {
 
 func (x *MessageRecord) Reset() {
 	*x = MessageRecord{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8473,7 +8598,7 @@ func (x *MessageRecord) String() string {
 func (*MessageRecord) ProtoMessage() {}
 
 func (x *MessageRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8486,7 +8611,7 @@ func (x *MessageRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MessageRecord.ProtoReflect.Descriptor instead.
 func (*MessageRecord) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{86}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *MessageRecord) GetMessageKey() []byte {
@@ -8717,7 +8842,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8729,7 +8854,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8742,7 +8867,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{87}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *DeadLetter) GetMessageKey() []byte {
@@ -8895,7 +9020,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8907,7 +9032,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8920,7 +9045,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{88}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Consumer) GetName() []byte {
@@ -8977,7 +9102,7 @@ type ConsumerCounts struct {
 
 func (x *ConsumerCounts) Reset() {
 	*x = ConsumerCounts{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8989,7 +9114,7 @@ func (x *ConsumerCounts) String() string {
 func (*ConsumerCounts) ProtoMessage() {}
 
 func (x *ConsumerCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9002,7 +9127,7 @@ func (x *ConsumerCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerCounts.ProtoReflect.Descriptor instead.
 func (*ConsumerCounts) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{89}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ConsumerCounts) GetRecords() uint64 {
@@ -9077,7 +9202,7 @@ type InboxStats struct {
 
 func (x *InboxStats) Reset() {
 	*x = InboxStats{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9089,7 +9214,7 @@ func (x *InboxStats) String() string {
 func (*InboxStats) ProtoMessage() {}
 
 func (x *InboxStats) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9102,7 +9227,7 @@ func (x *InboxStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxStats.ProtoReflect.Descriptor instead.
 func (*InboxStats) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{90}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *InboxStats) GetRecords() uint64 {
@@ -9202,7 +9327,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9214,7 +9339,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9227,7 +9352,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{91}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *StatusRequest) GetNodeId() string {
@@ -9254,7 +9379,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9266,7 +9391,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9279,7 +9404,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{92}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Member) GetId() string {
@@ -9418,7 +9543,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9430,7 +9555,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9443,7 +9568,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{93}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *StatusResponse) GetNodeId() string {
@@ -9784,7 +9909,7 @@ type Sizing struct {
 
 func (x *Sizing) Reset() {
 	*x = Sizing{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9796,7 +9921,7 @@ func (x *Sizing) String() string {
 func (*Sizing) ProtoMessage() {}
 
 func (x *Sizing) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9809,7 +9934,7 @@ func (x *Sizing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sizing.ProtoReflect.Descriptor instead.
 func (*Sizing) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{94}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Sizing) GetMemoryLimitBytes() uint64 {
@@ -9905,7 +10030,7 @@ type QuotaUsage struct {
 
 func (x *QuotaUsage) Reset() {
 	*x = QuotaUsage{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9917,7 +10042,7 @@ func (x *QuotaUsage) String() string {
 func (*QuotaUsage) ProtoMessage() {}
 
 func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9930,7 +10055,7 @@ func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaUsage.ProtoReflect.Descriptor instead.
 func (*QuotaUsage) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{95}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *QuotaUsage) GetName() string {
@@ -9971,7 +10096,7 @@ type BackupAgreement struct {
 
 func (x *BackupAgreement) Reset() {
 	*x = BackupAgreement{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9983,7 +10108,7 @@ func (x *BackupAgreement) String() string {
 func (*BackupAgreement) ProtoMessage() {}
 
 func (x *BackupAgreement) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9996,7 +10121,7 @@ func (x *BackupAgreement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupAgreement.ProtoReflect.Descriptor instead.
 func (*BackupAgreement) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{96}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *BackupAgreement) GetExpectedLocation() string {
@@ -10070,7 +10195,7 @@ type ContinuousBackup struct {
 
 func (x *ContinuousBackup) Reset() {
 	*x = ContinuousBackup{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10082,7 +10207,7 @@ func (x *ContinuousBackup) String() string {
 func (*ContinuousBackup) ProtoMessage() {}
 
 func (x *ContinuousBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10095,7 +10220,7 @@ func (x *ContinuousBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinuousBackup.ProtoReflect.Descriptor instead.
 func (*ContinuousBackup) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{97}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ContinuousBackup) GetLocation() string {
@@ -10219,7 +10344,7 @@ type Storage struct {
 
 func (x *Storage) Reset() {
 	*x = Storage{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10231,7 +10356,7 @@ func (x *Storage) String() string {
 func (*Storage) ProtoMessage() {}
 
 func (x *Storage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10244,7 +10369,7 @@ func (x *Storage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storage.ProtoReflect.Descriptor instead.
 func (*Storage) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{98}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Storage) GetDiskFreeBytes() uint64 {
@@ -10289,7 +10414,7 @@ type Warning struct {
 
 func (x *Warning) Reset() {
 	*x = Warning{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10301,7 +10426,7 @@ func (x *Warning) String() string {
 func (*Warning) ProtoMessage() {}
 
 func (x *Warning) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10314,7 +10439,7 @@ func (x *Warning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Warning.ProtoReflect.Descriptor instead.
 func (*Warning) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{99}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Warning) GetName() string {
@@ -10342,7 +10467,7 @@ type Times struct {
 
 func (x *Times) Reset() {
 	*x = Times{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10354,7 +10479,7 @@ func (x *Times) String() string {
 func (*Times) ProtoMessage() {}
 
 func (x *Times) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10367,7 +10492,7 @@ func (x *Times) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Times.ProtoReflect.Descriptor instead.
 func (*Times) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{100}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Times) GetCount() uint64 {
@@ -10395,7 +10520,7 @@ type TimeBound struct {
 
 func (x *TimeBound) Reset() {
 	*x = TimeBound{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10407,7 +10532,7 @@ func (x *TimeBound) String() string {
 func (*TimeBound) ProtoMessage() {}
 
 func (x *TimeBound) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10420,7 +10545,7 @@ func (x *TimeBound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeBound.ProtoReflect.Descriptor instead.
 func (*TimeBound) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{101}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *TimeBound) GetSeconds() float64 {
@@ -10453,7 +10578,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10465,7 +10590,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10478,7 +10603,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{102}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *AddMemberRequest) GetNodeId() string {
@@ -10518,7 +10643,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10530,7 +10655,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10543,7 +10668,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{103}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{104}
 }
 
 // PromoteMemberRequest is the request of the PromoteMember RPC.
@@ -10558,7 +10683,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10570,7 +10695,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10583,7 +10708,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{104}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *PromoteMemberRequest) GetNodeId() string {
@@ -10609,7 +10734,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10621,7 +10746,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10634,7 +10759,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{105}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{106}
 }
 
 // RemoveMemberRequest is the request of the RemoveMember RPC.
@@ -10649,7 +10774,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10661,7 +10786,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10674,7 +10799,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{106}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *RemoveMemberRequest) GetNodeId() string {
@@ -10700,7 +10825,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10712,7 +10837,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10725,7 +10850,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{107}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{108}
 }
 
 // SaveSnapshotRequest is the request of the SaveSnapshot RPC.
@@ -10740,7 +10865,7 @@ type SaveSnapshotRequest struct {
 
 func (x *SaveSnapshotRequest) Reset() {
 	*x = SaveSnapshotRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10752,7 +10877,7 @@ func (x *SaveSnapshotRequest) String() string {
 func (*SaveSnapshotRequest) ProtoMessage() {}
 
 func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10765,7 +10890,7 @@ func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{108}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SaveSnapshotRequest) GetConsistency() Consistency {
@@ -10785,7 +10910,7 @@ type SaveSnapshotResponse struct {
 
 func (x *SaveSnapshotResponse) Reset() {
 	*x = SaveSnapshotResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10797,7 +10922,7 @@ func (x *SaveSnapshotResponse) String() string {
 func (*SaveSnapshotResponse) ProtoMessage() {}
 
 func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10810,7 +10935,7 @@ func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{109}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SaveSnapshotResponse) GetData() []byte {
@@ -10833,7 +10958,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10845,7 +10970,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10858,7 +10983,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{110}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ListClientsRequest) GetAfterId() uint64 {
@@ -10898,7 +11023,7 @@ type ClientInfo struct {
 
 func (x *ClientInfo) Reset() {
 	*x = ClientInfo{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10910,7 +11035,7 @@ func (x *ClientInfo) String() string {
 func (*ClientInfo) ProtoMessage() {}
 
 func (x *ClientInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10923,7 +11048,7 @@ func (x *ClientInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientInfo.ProtoReflect.Descriptor instead.
 func (*ClientInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{111}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ClientInfo) GetId() uint64 {
@@ -11007,7 +11132,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[112]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11019,7 +11144,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[112]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11032,7 +11157,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{112}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ListClientsResponse) GetClients() []*ClientInfo {
@@ -11058,7 +11183,7 @@ type GetSettingsRequest struct {
 
 func (x *GetSettingsRequest) Reset() {
 	*x = GetSettingsRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[113]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11070,7 +11195,7 @@ func (x *GetSettingsRequest) String() string {
 func (*GetSettingsRequest) ProtoMessage() {}
 
 func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[113]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11083,7 +11208,7 @@ func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{113}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{114}
 }
 
 // SettingInfo describes a replicated setting and its current value.
@@ -11103,7 +11228,7 @@ type SettingInfo struct {
 
 func (x *SettingInfo) Reset() {
 	*x = SettingInfo{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[114]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11115,7 +11240,7 @@ func (x *SettingInfo) String() string {
 func (*SettingInfo) ProtoMessage() {}
 
 func (x *SettingInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[114]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11128,7 +11253,7 @@ func (x *SettingInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingInfo.ProtoReflect.Descriptor instead.
 func (*SettingInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{114}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SettingInfo) GetName() string {
@@ -11190,7 +11315,7 @@ type GetSettingsResponse struct {
 
 func (x *GetSettingsResponse) Reset() {
 	*x = GetSettingsResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[115]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11202,7 +11327,7 @@ func (x *GetSettingsResponse) String() string {
 func (*GetSettingsResponse) ProtoMessage() {}
 
 func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[115]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11215,7 +11340,7 @@ func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsResponse.ProtoReflect.Descriptor instead.
 func (*GetSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{115}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *GetSettingsResponse) GetSettings() []*SettingInfo {
@@ -11238,7 +11363,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[116]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11250,7 +11375,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[116]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11263,7 +11388,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{116}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *TransferLeaderRequest) GetNodeId() string {
@@ -11290,7 +11415,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[117]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11302,7 +11427,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[117]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11315,7 +11440,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{117}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *TransferLeaderResponse) GetLeader() *Leader {
@@ -11365,7 +11490,7 @@ type InboxItem struct {
 
 func (x *InboxItem) Reset() {
 	*x = InboxItem{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[118]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11377,7 +11502,7 @@ func (x *InboxItem) String() string {
 func (*InboxItem) ProtoMessage() {}
 
 func (x *InboxItem) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[118]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11390,7 +11515,7 @@ func (x *InboxItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxItem.ProtoReflect.Descriptor instead.
 func (*InboxItem) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{118}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *InboxItem) GetType() InboxItem_Type {
@@ -11603,7 +11728,7 @@ type ImportItems struct {
 
 func (x *ImportItems) Reset() {
 	*x = ImportItems{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[119]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11615,7 +11740,7 @@ func (x *ImportItems) String() string {
 func (*ImportItems) ProtoMessage() {}
 
 func (x *ImportItems) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[119]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11628,7 +11753,7 @@ func (x *ImportItems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportItems.ProtoReflect.Descriptor instead.
 func (*ImportItems) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{119}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ImportItems) GetConsumer() []byte {
@@ -11655,7 +11780,7 @@ type CheckImport struct {
 
 func (x *CheckImport) Reset() {
 	*x = CheckImport{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[120]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11667,7 +11792,7 @@ func (x *CheckImport) String() string {
 func (*CheckImport) ProtoMessage() {}
 
 func (x *CheckImport) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[120]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11680,7 +11805,7 @@ func (x *CheckImport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckImport.ProtoReflect.Descriptor instead.
 func (*CheckImport) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{120}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *CheckImport) GetItems() []*InboxItem {
@@ -11704,7 +11829,7 @@ type ImportCheck struct {
 
 func (x *ImportCheck) Reset() {
 	*x = ImportCheck{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[121]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11716,7 +11841,7 @@ func (x *ImportCheck) String() string {
 func (*ImportCheck) ProtoMessage() {}
 
 func (x *ImportCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[121]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11729,7 +11854,7 @@ func (x *ImportCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportCheck.ProtoReflect.Descriptor instead.
 func (*ImportCheck) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{121}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ImportCheck) GetStatuses() []byte {
@@ -11764,7 +11889,7 @@ type ExportItems struct {
 
 func (x *ExportItems) Reset() {
 	*x = ExportItems{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[122]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11776,7 +11901,7 @@ func (x *ExportItems) String() string {
 func (*ExportItems) ProtoMessage() {}
 
 func (x *ExportItems) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[122]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11789,7 +11914,7 @@ func (x *ExportItems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportItems.ProtoReflect.Descriptor instead.
 func (*ExportItems) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{122}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ExportItems) GetAfter() *ExportCursor {
@@ -11814,7 +11939,7 @@ type ExportCursor struct {
 
 func (x *ExportCursor) Reset() {
 	*x = ExportCursor{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[123]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11826,7 +11951,7 @@ func (x *ExportCursor) String() string {
 func (*ExportCursor) ProtoMessage() {}
 
 func (x *ExportCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[123]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11839,7 +11964,7 @@ func (x *ExportCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCursor.ProtoReflect.Descriptor instead.
 func (*ExportCursor) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{123}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ExportCursor) GetIncarnation() []byte {
@@ -11900,7 +12025,7 @@ type ExportPage struct {
 
 func (x *ExportPage) Reset() {
 	*x = ExportPage{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[124]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11912,7 +12037,7 @@ func (x *ExportPage) String() string {
 func (*ExportPage) ProtoMessage() {}
 
 func (x *ExportPage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[124]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11925,7 +12050,7 @@ func (x *ExportPage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPage.ProtoReflect.Descriptor instead.
 func (*ExportPage) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{124}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ExportPage) GetItems() []*InboxItem {
@@ -11972,7 +12097,7 @@ type ClientRead struct {
 
 func (x *ClientRead) Reset() {
 	*x = ClientRead{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[125]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11984,7 +12109,7 @@ func (x *ClientRead) String() string {
 func (*ClientRead) ProtoMessage() {}
 
 func (x *ClientRead) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[125]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11997,7 +12122,7 @@ func (x *ClientRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientRead.ProtoReflect.Descriptor instead.
 func (*ClientRead) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{125}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *ClientRead) GetId() uint64 {
@@ -12049,7 +12174,7 @@ type ClientView struct {
 
 func (x *ClientView) Reset() {
 	*x = ClientView{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[126]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12061,7 +12186,7 @@ func (x *ClientView) String() string {
 func (*ClientView) ProtoMessage() {}
 
 func (x *ClientView) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[126]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12074,7 +12199,7 @@ func (x *ClientView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientView.ProtoReflect.Descriptor instead.
 func (*ClientView) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{126}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *ClientView) GetState() ClientView_State {
@@ -12142,7 +12267,7 @@ type StoredResponse struct {
 
 func (x *StoredResponse) Reset() {
 	*x = StoredResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[127]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12154,7 +12279,7 @@ func (x *StoredResponse) String() string {
 func (*StoredResponse) ProtoMessage() {}
 
 func (x *StoredResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[127]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12167,7 +12292,7 @@ func (x *StoredResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredResponse.ProtoReflect.Descriptor instead.
 func (*StoredResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{127}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *StoredResponse) GetSequence() uint64 {
@@ -12212,7 +12337,7 @@ type VerdictRange struct {
 
 func (x *VerdictRange) Reset() {
 	*x = VerdictRange{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[128]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12224,7 +12349,7 @@ func (x *VerdictRange) String() string {
 func (*VerdictRange) ProtoMessage() {}
 
 func (x *VerdictRange) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[128]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12237,7 +12362,7 @@ func (x *VerdictRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerdictRange.ProtoReflect.Descriptor instead.
 func (*VerdictRange) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{128}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *VerdictRange) GetFirst() uint64 {
@@ -12276,7 +12401,7 @@ type LocksRead struct {
 
 func (x *LocksRead) Reset() {
 	*x = LocksRead{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[129]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12288,7 +12413,7 @@ func (x *LocksRead) String() string {
 func (*LocksRead) ProtoMessage() {}
 
 func (x *LocksRead) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[129]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12301,7 +12426,7 @@ func (x *LocksRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocksRead.ProtoReflect.Descriptor instead.
 func (*LocksRead) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{129}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *LocksRead) GetPrefix() []byte {
@@ -12344,7 +12469,7 @@ type LockEntry struct {
 
 func (x *LockEntry) Reset() {
 	*x = LockEntry{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[130]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12356,7 +12481,7 @@ func (x *LockEntry) String() string {
 func (*LockEntry) ProtoMessage() {}
 
 func (x *LockEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[130]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12369,7 +12494,7 @@ func (x *LockEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockEntry.ProtoReflect.Descriptor instead.
 func (*LockEntry) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{130}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *LockEntry) GetName() []byte {
@@ -12424,7 +12549,7 @@ type SetSettings_Setting struct {
 
 func (x *SetSettings_Setting) Reset() {
 	*x = SetSettings_Setting{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[131]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12436,7 +12561,7 @@ func (x *SetSettings_Setting) String() string {
 func (*SetSettings_Setting) ProtoMessage() {}
 
 func (x *SetSettings_Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[131]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12449,7 +12574,7 @@ func (x *SetSettings_Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings_Setting.ProtoReflect.Descriptor instead.
 func (*SetSettings_Setting) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{40, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{41, 0}
 }
 
 func (x *SetSettings_Setting) GetName() string {
@@ -12478,7 +12603,7 @@ type ImportCheck_Demand struct {
 
 func (x *ImportCheck_Demand) Reset() {
 	*x = ImportCheck_Demand{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[132]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12490,7 +12615,7 @@ func (x *ImportCheck_Demand) String() string {
 func (*ImportCheck_Demand) ProtoMessage() {}
 
 func (x *ImportCheck_Demand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[132]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12503,7 +12628,7 @@ func (x *ImportCheck_Demand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportCheck_Demand.ProtoReflect.Descriptor instead.
 func (*ImportCheck_Demand) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{121, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{122, 0}
 }
 
 func (x *ImportCheck_Demand) GetQuota() string {
@@ -12690,7 +12815,10 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x03min\x18\x03 \x01(\x03R\x03min\"2\n" +
 	"\x06Append\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x16\n" +
-	"\x06suffix\x18\x02 \x01(\fR\x06suffix\"\x17\n" +
+	"\x06suffix\x18\x02 \x01(\fR\x06suffix\"2\n" +
+	"\aRefresh\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x15\n" +
+	"\x06ttl_ms\x18\x02 \x01(\x04R\x05ttlMs\"\x17\n" +
 	"\x03Get\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\"M\n" +
 	"\bJoinLock\x12\x12\n" +
@@ -12698,14 +12826,15 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x17\n" +
 	"\ano_wait\x18\x03 \x01(\bR\x06noWait\"\x1d\n" +
 	"\tCheckLock\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\fR\x03key\"\xa8\x02\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\"\xc5\x02\n" +
 	"\fWatchRequest\x12&\n" +
 	"\x05hello\x18\x01 \x01(\v2\x10.kvonce.v1.HelloR\x05hello\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x03 \x01(\fR\x03end\x120\n" +
 	"\x04mode\x18\x04 \x01(\x0e2\x1c.kvonce.v1.WatchRequest.ModeR\x04mode\x12%\n" +
 	"\x0eafter_revision\x18\x05 \x01(\x04R\rafterRevision\x12!\n" +
-	"\fheartbeat_ms\x18\x06 \x01(\rR\vheartbeatMs\"L\n" +
+	"\fheartbeat_ms\x18\x06 \x01(\rR\vheartbeatMs\x12\x1b\n" +
+	"\tkeys_only\x18\a \x01(\bR\bkeysOnly\"L\n" +
 	"\x04Mode\x12\f\n" +
 	"\bFROM_NOW\x10\x00\x12\x12\n" +
 	"\x0eAFTER_REVISION\x10\x01\x12\x13\n" +
@@ -12732,7 +12861,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x03Txn\x12.\n" +
 	"\bcompares\x18\x01 \x03(\v2\x12.kvonce.v1.CompareR\bcompares\x12(\n" +
 	"\bthen_ops\x18\x02 \x03(\v2\r.kvonce.v1.OpR\athenOps\x12(\n" +
-	"\belse_ops\x18\x03 \x03(\v2\r.kvonce.v1.OpR\aelseOps\"\xba\x04\n" +
+	"\belse_ops\x18\x03 \x03(\v2\r.kvonce.v1.OpR\aelseOps\"\x9e\x05\n" +
 	"\x02Op\x12\"\n" +
 	"\x03put\x18\x01 \x01(\v2\x0e.kvonce.v1.PutH\x00R\x03put\x12+\n" +
 	"\x06delete\x18\x02 \x01(\v2\x11.kvonce.v1.DeleteH\x00R\x06delete\x12;\n" +
@@ -12746,7 +12875,10 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\tjoin_lock\x18\n" +
 	" \x01(\v2\x13.kvonce.v1.JoinLockH\x00R\bjoinLock\x125\n" +
 	"\n" +
-	"check_lock\x18\v \x01(\v2\x14.kvonce.v1.CheckLockH\x00R\tcheckLockB\x06\n" +
+	"check_lock\x18\v \x01(\v2\x14.kvonce.v1.CheckLockH\x00R\tcheckLock\x122\n" +
+	"\fput_keep_ttl\x18\f \x01(\v2\x0e.kvonce.v1.PutH\x00R\n" +
+	"putKeepTtl\x12.\n" +
+	"\arefresh\x18\r \x01(\v2\x12.kvonce.v1.RefreshH\x00R\arefreshB\x06\n" +
 	"\x04kind\"\xed\x02\n" +
 	"\aCompare\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x127\n" +
@@ -12768,7 +12900,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\bsettings\x18\x01 \x03(\v2\x1e.kvonce.v1.SetSettings.SettingR\bsettings\x1a3\n" +
 	"\aSetting\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value\"\xf2\x02\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value\"\xab\x03\n" +
 	"\x04Read\x128\n" +
 	"\vconsistency\x18\x01 \x01(\x0e2\x16.kvonce.v1.ConsistencyR\vconsistency\x12\x1c\n" +
 	"\n" +
@@ -12778,7 +12910,8 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05inbox\x18\x05 \x01(\v2\x14.kvonce.v1.InboxReadH\x00R\x05inbox\x12/\n" +
 	"\x06access\x18\x06 \x01(\v2\x15.kvonce.v1.AccessReadH\x00R\x06access\x12/\n" +
 	"\x06client\x18\a \x01(\v2\x15.kvonce.v1.ClientReadH\x00R\x06client\x12,\n" +
-	"\x05locks\x18\b \x01(\v2\x14.kvonce.v1.LocksReadH\x00R\x05locksB\x06\n" +
+	"\x05locks\x18\b \x01(\v2\x14.kvonce.v1.LocksReadH\x00R\x05locks\x127\n" +
+	"\rreverse_range\x18\t \x01(\v2\x10.kvonce.v1.RangeH\x00R\freverseRangeB\x06\n" +
 	"\x04kind\"\f\n" +
 	"\n" +
 	"AccessRead\"\x9a\x01\n" +
@@ -13519,7 +13652,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\aAPPLIED\x10\x01\x12\x0f\n" +
 	"\vNOT_APPLIED\x10\x02\x12\v\n" +
 	"\aREFUSED\x10\x03\x12\v\n" +
-	"\aUNKNOWN\x10\x04*\xc0\b\n" +
+	"\aUNKNOWN\x10\x04*\xcf\b\n" +
 	"\x04Code\x12\x14\n" +
 	"\x10CODE_UNSPECIFIED\x10\x00\x12\x06\n" +
 	"\x02OK\x10\x01\x12\x0e\n" +
@@ -13582,7 +13715,8 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x0eNOT_RESOLVABLE\x10`\x12\r\n" +
 	"\tKEY_TAKEN\x10a\x12\x13\n" +
 	"\x0fVERSION_CHANGED\x10b\x12\v\n" +
-	"\aNOT_RUN\x10c2\xc1\x01\n" +
+	"\aNOT_RUN\x10c\x12\r\n" +
+	"\tNOT_FOUND\x10d2\xc1\x01\n" +
 	"\x02KV\x12D\n" +
 	"\aSession\x12\x19.kvonce.v1.SessionRequest\x1a\x1a.kvonce.v1.SessionResponse(\x010\x01\x127\n" +
 	"\x04Call\x12\x16.kvonce.v1.CallRequest\x1a\x17.kvonce.v1.CallResponse\x12<\n" +
@@ -13610,7 +13744,7 @@ func file_kvonce_v1_kvonce_proto_rawDescGZIP() []byte {
 }
 
 var file_kvonce_v1_kvonce_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
-var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 133)
+var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 134)
 var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(Consistency)(0),               // 0: kvonce.v1.Consistency
 	(Outcome)(0),                   // 1: kvonce.v1.Outcome
@@ -13658,128 +13792,129 @@ var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(*Increment)(nil),              // 43: kvonce.v1.Increment
 	(*IncrementWithMin)(nil),       // 44: kvonce.v1.IncrementWithMin
 	(*Append)(nil),                 // 45: kvonce.v1.Append
-	(*Get)(nil),                    // 46: kvonce.v1.Get
-	(*JoinLock)(nil),               // 47: kvonce.v1.JoinLock
-	(*CheckLock)(nil),              // 48: kvonce.v1.CheckLock
-	(*WatchRequest)(nil),           // 49: kvonce.v1.WatchRequest
-	(*WatchResponse)(nil),          // 50: kvonce.v1.WatchResponse
-	(*Event)(nil),                  // 51: kvonce.v1.Event
-	(*Txn)(nil),                    // 52: kvonce.v1.Txn
-	(*Op)(nil),                     // 53: kvonce.v1.Op
-	(*Compare)(nil),                // 54: kvonce.v1.Compare
-	(*SetSettings)(nil),            // 55: kvonce.v1.SetSettings
-	(*Read)(nil),                   // 56: kvonce.v1.Read
-	(*AccessRead)(nil),             // 57: kvonce.v1.AccessRead
-	(*Access)(nil),                 // 58: kvonce.v1.Access
-	(*Range)(nil),                  // 59: kvonce.v1.Range
-	(*Response)(nil),               // 60: kvonce.v1.Response
-	(*BatchResponse)(nil),          // 61: kvonce.v1.BatchResponse
-	(*CommandResult)(nil),          // 62: kvonce.v1.CommandResult
-	(*OpResult)(nil),               // 63: kvonce.v1.OpResult
-	(*KeyValue)(nil),               // 64: kvonce.v1.KeyValue
-	(*Registered)(nil),             // 65: kvonce.v1.Registered
-	(*ReadResult)(nil),             // 66: kvonce.v1.ReadResult
-	(*InboxCall)(nil),              // 67: kvonce.v1.InboxCall
-	(*ProcessBatch)(nil),           // 68: kvonce.v1.ProcessBatch
-	(*BatchMessage)(nil),           // 69: kvonce.v1.BatchMessage
-	(*Delivery)(nil),               // 70: kvonce.v1.Delivery
-	(*Process)(nil),                // 71: kvonce.v1.Process
-	(*Begin)(nil),                  // 72: kvonce.v1.Begin
-	(*Extend)(nil),                 // 73: kvonce.v1.Extend
-	(*Complete)(nil),               // 74: kvonce.v1.Complete
-	(*Abandon)(nil),                // 75: kvonce.v1.Abandon
-	(*Release)(nil),                // 76: kvonce.v1.Release
-	(*Resolve)(nil),                // 77: kvonce.v1.Resolve
-	(*Spans)(nil),                  // 78: kvonce.v1.Spans
-	(*SetConsumer)(nil),            // 79: kvonce.v1.SetConsumer
-	(*Redrive)(nil),                // 80: kvonce.v1.Redrive
-	(*Discard)(nil),                // 81: kvonce.v1.Discard
-	(*Attach)(nil),                 // 82: kvonce.v1.Attach
-	(*Retry)(nil),                  // 83: kvonce.v1.Retry
-	(*Pause)(nil),                  // 84: kvonce.v1.Pause
-	(*Resume)(nil),                 // 85: kvonce.v1.Resume
-	(*Stop)(nil),                   // 86: kvonce.v1.Stop
-	(*Unstop)(nil),                 // 87: kvonce.v1.Unstop
-	(*RetryCorrected)(nil),         // 88: kvonce.v1.RetryCorrected
-	(*IfVersion)(nil),              // 89: kvonce.v1.IfVersion
-	(*InboxResult)(nil),            // 90: kvonce.v1.InboxResult
-	(*InboxRead)(nil),              // 91: kvonce.v1.InboxRead
-	(*GetMessage)(nil),             // 92: kvonce.v1.GetMessage
-	(*ListMessages)(nil),           // 93: kvonce.v1.ListMessages
-	(*ListDeadLetters)(nil),        // 94: kvonce.v1.ListDeadLetters
-	(*InboxFilter)(nil),            // 95: kvonce.v1.InboxFilter
-	(*InboxCursor)(nil),            // 96: kvonce.v1.InboxCursor
-	(*ListStopped)(nil),            // 97: kvonce.v1.ListStopped
-	(*ListConsumers)(nil),          // 98: kvonce.v1.ListConsumers
-	(*GetInboxStats)(nil),          // 99: kvonce.v1.GetInboxStats
-	(*InboxView)(nil),              // 100: kvonce.v1.InboxView
-	(*MessageRecord)(nil),          // 101: kvonce.v1.MessageRecord
-	(*DeadLetter)(nil),             // 102: kvonce.v1.DeadLetter
-	(*Consumer)(nil),               // 103: kvonce.v1.Consumer
-	(*ConsumerCounts)(nil),         // 104: kvonce.v1.ConsumerCounts
-	(*InboxStats)(nil),             // 105: kvonce.v1.InboxStats
-	(*StatusRequest)(nil),          // 106: kvonce.v1.StatusRequest
-	(*Member)(nil),                 // 107: kvonce.v1.Member
-	(*StatusResponse)(nil),         // 108: kvonce.v1.StatusResponse
-	(*Sizing)(nil),                 // 109: kvonce.v1.Sizing
-	(*QuotaUsage)(nil),             // 110: kvonce.v1.QuotaUsage
-	(*BackupAgreement)(nil),        // 111: kvonce.v1.BackupAgreement
-	(*ContinuousBackup)(nil),       // 112: kvonce.v1.ContinuousBackup
-	(*Storage)(nil),                // 113: kvonce.v1.Storage
-	(*Warning)(nil),                // 114: kvonce.v1.Warning
-	(*Times)(nil),                  // 115: kvonce.v1.Times
-	(*TimeBound)(nil),              // 116: kvonce.v1.TimeBound
-	(*AddMemberRequest)(nil),       // 117: kvonce.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),      // 118: kvonce.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),   // 119: kvonce.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),  // 120: kvonce.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),    // 121: kvonce.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),   // 122: kvonce.v1.RemoveMemberResponse
-	(*SaveSnapshotRequest)(nil),    // 123: kvonce.v1.SaveSnapshotRequest
-	(*SaveSnapshotResponse)(nil),   // 124: kvonce.v1.SaveSnapshotResponse
-	(*ListClientsRequest)(nil),     // 125: kvonce.v1.ListClientsRequest
-	(*ClientInfo)(nil),             // 126: kvonce.v1.ClientInfo
-	(*ListClientsResponse)(nil),    // 127: kvonce.v1.ListClientsResponse
-	(*GetSettingsRequest)(nil),     // 128: kvonce.v1.GetSettingsRequest
-	(*SettingInfo)(nil),            // 129: kvonce.v1.SettingInfo
-	(*GetSettingsResponse)(nil),    // 130: kvonce.v1.GetSettingsResponse
-	(*TransferLeaderRequest)(nil),  // 131: kvonce.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil), // 132: kvonce.v1.TransferLeaderResponse
-	(*InboxItem)(nil),              // 133: kvonce.v1.InboxItem
-	(*ImportItems)(nil),            // 134: kvonce.v1.ImportItems
-	(*CheckImport)(nil),            // 135: kvonce.v1.CheckImport
-	(*ImportCheck)(nil),            // 136: kvonce.v1.ImportCheck
-	(*ExportItems)(nil),            // 137: kvonce.v1.ExportItems
-	(*ExportCursor)(nil),           // 138: kvonce.v1.ExportCursor
-	(*ExportPage)(nil),             // 139: kvonce.v1.ExportPage
-	(*ClientRead)(nil),             // 140: kvonce.v1.ClientRead
-	(*ClientView)(nil),             // 141: kvonce.v1.ClientView
-	(*StoredResponse)(nil),         // 142: kvonce.v1.StoredResponse
-	(*VerdictRange)(nil),           // 143: kvonce.v1.VerdictRange
-	(*LocksRead)(nil),              // 144: kvonce.v1.LocksRead
-	(*LockEntry)(nil),              // 145: kvonce.v1.LockEntry
-	(*SetSettings_Setting)(nil),    // 146: kvonce.v1.SetSettings.Setting
-	(*ImportCheck_Demand)(nil),     // 147: kvonce.v1.ImportCheck.Demand
+	(*Refresh)(nil),                // 46: kvonce.v1.Refresh
+	(*Get)(nil),                    // 47: kvonce.v1.Get
+	(*JoinLock)(nil),               // 48: kvonce.v1.JoinLock
+	(*CheckLock)(nil),              // 49: kvonce.v1.CheckLock
+	(*WatchRequest)(nil),           // 50: kvonce.v1.WatchRequest
+	(*WatchResponse)(nil),          // 51: kvonce.v1.WatchResponse
+	(*Event)(nil),                  // 52: kvonce.v1.Event
+	(*Txn)(nil),                    // 53: kvonce.v1.Txn
+	(*Op)(nil),                     // 54: kvonce.v1.Op
+	(*Compare)(nil),                // 55: kvonce.v1.Compare
+	(*SetSettings)(nil),            // 56: kvonce.v1.SetSettings
+	(*Read)(nil),                   // 57: kvonce.v1.Read
+	(*AccessRead)(nil),             // 58: kvonce.v1.AccessRead
+	(*Access)(nil),                 // 59: kvonce.v1.Access
+	(*Range)(nil),                  // 60: kvonce.v1.Range
+	(*Response)(nil),               // 61: kvonce.v1.Response
+	(*BatchResponse)(nil),          // 62: kvonce.v1.BatchResponse
+	(*CommandResult)(nil),          // 63: kvonce.v1.CommandResult
+	(*OpResult)(nil),               // 64: kvonce.v1.OpResult
+	(*KeyValue)(nil),               // 65: kvonce.v1.KeyValue
+	(*Registered)(nil),             // 66: kvonce.v1.Registered
+	(*ReadResult)(nil),             // 67: kvonce.v1.ReadResult
+	(*InboxCall)(nil),              // 68: kvonce.v1.InboxCall
+	(*ProcessBatch)(nil),           // 69: kvonce.v1.ProcessBatch
+	(*BatchMessage)(nil),           // 70: kvonce.v1.BatchMessage
+	(*Delivery)(nil),               // 71: kvonce.v1.Delivery
+	(*Process)(nil),                // 72: kvonce.v1.Process
+	(*Begin)(nil),                  // 73: kvonce.v1.Begin
+	(*Extend)(nil),                 // 74: kvonce.v1.Extend
+	(*Complete)(nil),               // 75: kvonce.v1.Complete
+	(*Abandon)(nil),                // 76: kvonce.v1.Abandon
+	(*Release)(nil),                // 77: kvonce.v1.Release
+	(*Resolve)(nil),                // 78: kvonce.v1.Resolve
+	(*Spans)(nil),                  // 79: kvonce.v1.Spans
+	(*SetConsumer)(nil),            // 80: kvonce.v1.SetConsumer
+	(*Redrive)(nil),                // 81: kvonce.v1.Redrive
+	(*Discard)(nil),                // 82: kvonce.v1.Discard
+	(*Attach)(nil),                 // 83: kvonce.v1.Attach
+	(*Retry)(nil),                  // 84: kvonce.v1.Retry
+	(*Pause)(nil),                  // 85: kvonce.v1.Pause
+	(*Resume)(nil),                 // 86: kvonce.v1.Resume
+	(*Stop)(nil),                   // 87: kvonce.v1.Stop
+	(*Unstop)(nil),                 // 88: kvonce.v1.Unstop
+	(*RetryCorrected)(nil),         // 89: kvonce.v1.RetryCorrected
+	(*IfVersion)(nil),              // 90: kvonce.v1.IfVersion
+	(*InboxResult)(nil),            // 91: kvonce.v1.InboxResult
+	(*InboxRead)(nil),              // 92: kvonce.v1.InboxRead
+	(*GetMessage)(nil),             // 93: kvonce.v1.GetMessage
+	(*ListMessages)(nil),           // 94: kvonce.v1.ListMessages
+	(*ListDeadLetters)(nil),        // 95: kvonce.v1.ListDeadLetters
+	(*InboxFilter)(nil),            // 96: kvonce.v1.InboxFilter
+	(*InboxCursor)(nil),            // 97: kvonce.v1.InboxCursor
+	(*ListStopped)(nil),            // 98: kvonce.v1.ListStopped
+	(*ListConsumers)(nil),          // 99: kvonce.v1.ListConsumers
+	(*GetInboxStats)(nil),          // 100: kvonce.v1.GetInboxStats
+	(*InboxView)(nil),              // 101: kvonce.v1.InboxView
+	(*MessageRecord)(nil),          // 102: kvonce.v1.MessageRecord
+	(*DeadLetter)(nil),             // 103: kvonce.v1.DeadLetter
+	(*Consumer)(nil),               // 104: kvonce.v1.Consumer
+	(*ConsumerCounts)(nil),         // 105: kvonce.v1.ConsumerCounts
+	(*InboxStats)(nil),             // 106: kvonce.v1.InboxStats
+	(*StatusRequest)(nil),          // 107: kvonce.v1.StatusRequest
+	(*Member)(nil),                 // 108: kvonce.v1.Member
+	(*StatusResponse)(nil),         // 109: kvonce.v1.StatusResponse
+	(*Sizing)(nil),                 // 110: kvonce.v1.Sizing
+	(*QuotaUsage)(nil),             // 111: kvonce.v1.QuotaUsage
+	(*BackupAgreement)(nil),        // 112: kvonce.v1.BackupAgreement
+	(*ContinuousBackup)(nil),       // 113: kvonce.v1.ContinuousBackup
+	(*Storage)(nil),                // 114: kvonce.v1.Storage
+	(*Warning)(nil),                // 115: kvonce.v1.Warning
+	(*Times)(nil),                  // 116: kvonce.v1.Times
+	(*TimeBound)(nil),              // 117: kvonce.v1.TimeBound
+	(*AddMemberRequest)(nil),       // 118: kvonce.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),      // 119: kvonce.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),   // 120: kvonce.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),  // 121: kvonce.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),    // 122: kvonce.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),   // 123: kvonce.v1.RemoveMemberResponse
+	(*SaveSnapshotRequest)(nil),    // 124: kvonce.v1.SaveSnapshotRequest
+	(*SaveSnapshotResponse)(nil),   // 125: kvonce.v1.SaveSnapshotResponse
+	(*ListClientsRequest)(nil),     // 126: kvonce.v1.ListClientsRequest
+	(*ClientInfo)(nil),             // 127: kvonce.v1.ClientInfo
+	(*ListClientsResponse)(nil),    // 128: kvonce.v1.ListClientsResponse
+	(*GetSettingsRequest)(nil),     // 129: kvonce.v1.GetSettingsRequest
+	(*SettingInfo)(nil),            // 130: kvonce.v1.SettingInfo
+	(*GetSettingsResponse)(nil),    // 131: kvonce.v1.GetSettingsResponse
+	(*TransferLeaderRequest)(nil),  // 132: kvonce.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil), // 133: kvonce.v1.TransferLeaderResponse
+	(*InboxItem)(nil),              // 134: kvonce.v1.InboxItem
+	(*ImportItems)(nil),            // 135: kvonce.v1.ImportItems
+	(*CheckImport)(nil),            // 136: kvonce.v1.CheckImport
+	(*ImportCheck)(nil),            // 137: kvonce.v1.ImportCheck
+	(*ExportItems)(nil),            // 138: kvonce.v1.ExportItems
+	(*ExportCursor)(nil),           // 139: kvonce.v1.ExportCursor
+	(*ExportPage)(nil),             // 140: kvonce.v1.ExportPage
+	(*ClientRead)(nil),             // 141: kvonce.v1.ClientRead
+	(*ClientView)(nil),             // 142: kvonce.v1.ClientView
+	(*StoredResponse)(nil),         // 143: kvonce.v1.StoredResponse
+	(*VerdictRange)(nil),           // 144: kvonce.v1.VerdictRange
+	(*LocksRead)(nil),              // 145: kvonce.v1.LocksRead
+	(*LockEntry)(nil),              // 146: kvonce.v1.LockEntry
+	(*SetSettings_Setting)(nil),    // 147: kvonce.v1.SetSettings.Setting
+	(*ImportCheck_Demand)(nil),     // 148: kvonce.v1.ImportCheck.Demand
 }
 var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	17,  // 0: kvonce.v1.SessionRequest.hello:type_name -> kvonce.v1.Hello
 	23,  // 1: kvonce.v1.SessionRequest.requests:type_name -> kvonce.v1.Request
 	18,  // 2: kvonce.v1.SessionResponse.welcome:type_name -> kvonce.v1.Welcome
-	60,  // 3: kvonce.v1.SessionResponse.responses:type_name -> kvonce.v1.Response
+	61,  // 3: kvonce.v1.SessionResponse.responses:type_name -> kvonce.v1.Response
 	2,   // 4: kvonce.v1.Welcome.code:type_name -> kvonce.v1.Code
 	22,  // 5: kvonce.v1.Welcome.leader:type_name -> kvonce.v1.Leader
 	19,  // 6: kvonce.v1.Welcome.succession:type_name -> kvonce.v1.Succession
 	17,  // 7: kvonce.v1.CallRequest.hello:type_name -> kvonce.v1.Hello
 	23,  // 8: kvonce.v1.CallRequest.request:type_name -> kvonce.v1.Request
 	18,  // 9: kvonce.v1.CallResponse.welcome:type_name -> kvonce.v1.Welcome
-	60,  // 10: kvonce.v1.CallResponse.response:type_name -> kvonce.v1.Response
+	61,  // 10: kvonce.v1.CallResponse.response:type_name -> kvonce.v1.Response
 	26,  // 11: kvonce.v1.Request.write:type_name -> kvonce.v1.Write
 	27,  // 12: kvonce.v1.Request.cancel:type_name -> kvonce.v1.Cancel
 	28,  // 13: kvonce.v1.Request.touch:type_name -> kvonce.v1.Touch
 	29,  // 14: kvonce.v1.Request.register:type_name -> kvonce.v1.Register
 	30,  // 15: kvonce.v1.Request.close:type_name -> kvonce.v1.Close
 	31,  // 16: kvonce.v1.Request.unregistered:type_name -> kvonce.v1.Command
-	56,  // 17: kvonce.v1.Request.read:type_name -> kvonce.v1.Read
+	57,  // 17: kvonce.v1.Request.read:type_name -> kvonce.v1.Read
 	24,  // 18: kvonce.v1.Progress.received:type_name -> kvonce.v1.SequenceRange
 	25,  // 19: kvonce.v1.Write.progress:type_name -> kvonce.v1.Progress
 	31,  // 20: kvonce.v1.Write.command:type_name -> kvonce.v1.Command
@@ -13791,16 +13926,16 @@ var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	42,  // 26: kvonce.v1.Command.delete_range:type_name -> kvonce.v1.DeleteRange
 	43,  // 27: kvonce.v1.Command.increment:type_name -> kvonce.v1.Increment
 	45,  // 28: kvonce.v1.Command.append:type_name -> kvonce.v1.Append
-	52,  // 29: kvonce.v1.Command.txn:type_name -> kvonce.v1.Txn
-	55,  // 30: kvonce.v1.Command.set_settings:type_name -> kvonce.v1.SetSettings
-	67,  // 31: kvonce.v1.Command.inbox:type_name -> kvonce.v1.InboxCall
+	53,  // 29: kvonce.v1.Command.txn:type_name -> kvonce.v1.Txn
+	56,  // 30: kvonce.v1.Command.set_settings:type_name -> kvonce.v1.SetSettings
+	68,  // 31: kvonce.v1.Command.inbox:type_name -> kvonce.v1.InboxCall
 	44,  // 32: kvonce.v1.Command.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
 	34,  // 33: kvonce.v1.Command.change_access:type_name -> kvonce.v1.ChangeAccess
 	40,  // 34: kvonce.v1.Command.put_ephemeral:type_name -> kvonce.v1.Put
 	32,  // 35: kvonce.v1.Command.expire_clients:type_name -> kvonce.v1.ExpireClients
 	33,  // 36: kvonce.v1.Command.reset_clock_mark:type_name -> kvonce.v1.ResetClockMark
-	68,  // 37: kvonce.v1.Command.process_batch:type_name -> kvonce.v1.ProcessBatch
-	134, // 38: kvonce.v1.Command.import_items:type_name -> kvonce.v1.ImportItems
+	69,  // 37: kvonce.v1.Command.process_batch:type_name -> kvonce.v1.ProcessBatch
+	135, // 38: kvonce.v1.Command.import_items:type_name -> kvonce.v1.ImportItems
 	35,  // 39: kvonce.v1.ChangeAccess.changes:type_name -> kvonce.v1.AccessChange
 	36,  // 40: kvonce.v1.AccessChange.set_role:type_name -> kvonce.v1.Role
 	38,  // 41: kvonce.v1.AccessChange.set_user:type_name -> kvonce.v1.User
@@ -13811,173 +13946,176 @@ var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	17,  // 46: kvonce.v1.WatchRequest.hello:type_name -> kvonce.v1.Hello
 	5,   // 47: kvonce.v1.WatchRequest.mode:type_name -> kvonce.v1.WatchRequest.Mode
 	18,  // 48: kvonce.v1.WatchResponse.welcome:type_name -> kvonce.v1.Welcome
-	51,  // 49: kvonce.v1.WatchResponse.events:type_name -> kvonce.v1.Event
-	60,  // 50: kvonce.v1.WatchResponse.error:type_name -> kvonce.v1.Response
+	52,  // 49: kvonce.v1.WatchResponse.events:type_name -> kvonce.v1.Event
+	61,  // 50: kvonce.v1.WatchResponse.error:type_name -> kvonce.v1.Response
 	6,   // 51: kvonce.v1.Event.type:type_name -> kvonce.v1.Event.Type
-	64,  // 52: kvonce.v1.Event.kv:type_name -> kvonce.v1.KeyValue
-	54,  // 53: kvonce.v1.Txn.compares:type_name -> kvonce.v1.Compare
-	53,  // 54: kvonce.v1.Txn.then_ops:type_name -> kvonce.v1.Op
-	53,  // 55: kvonce.v1.Txn.else_ops:type_name -> kvonce.v1.Op
+	65,  // 52: kvonce.v1.Event.kv:type_name -> kvonce.v1.KeyValue
+	55,  // 53: kvonce.v1.Txn.compares:type_name -> kvonce.v1.Compare
+	54,  // 54: kvonce.v1.Txn.then_ops:type_name -> kvonce.v1.Op
+	54,  // 55: kvonce.v1.Txn.else_ops:type_name -> kvonce.v1.Op
 	40,  // 56: kvonce.v1.Op.put:type_name -> kvonce.v1.Put
 	41,  // 57: kvonce.v1.Op.delete:type_name -> kvonce.v1.Delete
 	42,  // 58: kvonce.v1.Op.delete_range:type_name -> kvonce.v1.DeleteRange
 	43,  // 59: kvonce.v1.Op.increment:type_name -> kvonce.v1.Increment
 	45,  // 60: kvonce.v1.Op.append:type_name -> kvonce.v1.Append
-	46,  // 61: kvonce.v1.Op.get:type_name -> kvonce.v1.Get
-	59,  // 62: kvonce.v1.Op.range:type_name -> kvonce.v1.Range
+	47,  // 61: kvonce.v1.Op.get:type_name -> kvonce.v1.Get
+	60,  // 62: kvonce.v1.Op.range:type_name -> kvonce.v1.Range
 	44,  // 63: kvonce.v1.Op.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
 	40,  // 64: kvonce.v1.Op.put_ephemeral:type_name -> kvonce.v1.Put
-	47,  // 65: kvonce.v1.Op.join_lock:type_name -> kvonce.v1.JoinLock
-	48,  // 66: kvonce.v1.Op.check_lock:type_name -> kvonce.v1.CheckLock
-	7,   // 67: kvonce.v1.Compare.relation:type_name -> kvonce.v1.Compare.Relation
-	146, // 68: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
-	0,   // 69: kvonce.v1.Read.consistency:type_name -> kvonce.v1.Consistency
-	46,  // 70: kvonce.v1.Read.get:type_name -> kvonce.v1.Get
-	59,  // 71: kvonce.v1.Read.range:type_name -> kvonce.v1.Range
-	91,  // 72: kvonce.v1.Read.inbox:type_name -> kvonce.v1.InboxRead
-	57,  // 73: kvonce.v1.Read.access:type_name -> kvonce.v1.AccessRead
-	140, // 74: kvonce.v1.Read.client:type_name -> kvonce.v1.ClientRead
-	144, // 75: kvonce.v1.Read.locks:type_name -> kvonce.v1.LocksRead
-	36,  // 76: kvonce.v1.Access.roles:type_name -> kvonce.v1.Role
-	38,  // 77: kvonce.v1.Access.users:type_name -> kvonce.v1.User
-	39,  // 78: kvonce.v1.Access.tokens:type_name -> kvonce.v1.Token
-	2,   // 79: kvonce.v1.Response.code:type_name -> kvonce.v1.Code
-	1,   // 80: kvonce.v1.Response.outcome:type_name -> kvonce.v1.Outcome
-	22,  // 81: kvonce.v1.Response.leader:type_name -> kvonce.v1.Leader
-	62,  // 82: kvonce.v1.Response.command:type_name -> kvonce.v1.CommandResult
-	65,  // 83: kvonce.v1.Response.registered:type_name -> kvonce.v1.Registered
-	66,  // 84: kvonce.v1.Response.read:type_name -> kvonce.v1.ReadResult
-	61,  // 85: kvonce.v1.Response.batch:type_name -> kvonce.v1.BatchResponse
-	2,   // 86: kvonce.v1.BatchResponse.code:type_name -> kvonce.v1.Code
-	1,   // 87: kvonce.v1.BatchResponse.outcome:type_name -> kvonce.v1.Outcome
-	62,  // 88: kvonce.v1.BatchResponse.command:type_name -> kvonce.v1.CommandResult
-	63,  // 89: kvonce.v1.CommandResult.ops:type_name -> kvonce.v1.OpResult
-	90,  // 90: kvonce.v1.CommandResult.inbox:type_name -> kvonce.v1.InboxResult
-	64,  // 91: kvonce.v1.OpResult.previous:type_name -> kvonce.v1.KeyValue
-	64,  // 92: kvonce.v1.OpResult.kvs:type_name -> kvonce.v1.KeyValue
-	64,  // 93: kvonce.v1.ReadResult.kvs:type_name -> kvonce.v1.KeyValue
-	100, // 94: kvonce.v1.ReadResult.inbox:type_name -> kvonce.v1.InboxView
-	58,  // 95: kvonce.v1.ReadResult.access:type_name -> kvonce.v1.Access
-	141, // 96: kvonce.v1.ReadResult.client:type_name -> kvonce.v1.ClientView
-	145, // 97: kvonce.v1.ReadResult.locks:type_name -> kvonce.v1.LockEntry
-	71,  // 98: kvonce.v1.InboxCall.process:type_name -> kvonce.v1.Process
-	72,  // 99: kvonce.v1.InboxCall.begin:type_name -> kvonce.v1.Begin
-	73,  // 100: kvonce.v1.InboxCall.extend:type_name -> kvonce.v1.Extend
-	74,  // 101: kvonce.v1.InboxCall.complete:type_name -> kvonce.v1.Complete
-	75,  // 102: kvonce.v1.InboxCall.abandon:type_name -> kvonce.v1.Abandon
-	77,  // 103: kvonce.v1.InboxCall.resolve:type_name -> kvonce.v1.Resolve
-	79,  // 104: kvonce.v1.InboxCall.set_consumer:type_name -> kvonce.v1.SetConsumer
-	80,  // 105: kvonce.v1.InboxCall.redrive:type_name -> kvonce.v1.Redrive
-	81,  // 106: kvonce.v1.InboxCall.discard:type_name -> kvonce.v1.Discard
-	82,  // 107: kvonce.v1.InboxCall.attach:type_name -> kvonce.v1.Attach
-	76,  // 108: kvonce.v1.InboxCall.release:type_name -> kvonce.v1.Release
-	83,  // 109: kvonce.v1.InboxCall.retry:type_name -> kvonce.v1.Retry
-	84,  // 110: kvonce.v1.InboxCall.pause:type_name -> kvonce.v1.Pause
-	85,  // 111: kvonce.v1.InboxCall.resume:type_name -> kvonce.v1.Resume
-	86,  // 112: kvonce.v1.InboxCall.stop:type_name -> kvonce.v1.Stop
-	87,  // 113: kvonce.v1.InboxCall.unstop:type_name -> kvonce.v1.Unstop
-	88,  // 114: kvonce.v1.InboxCall.retry_corrected:type_name -> kvonce.v1.RetryCorrected
-	89,  // 115: kvonce.v1.InboxCall.if_version:type_name -> kvonce.v1.IfVersion
-	69,  // 116: kvonce.v1.ProcessBatch.messages:type_name -> kvonce.v1.BatchMessage
-	71,  // 117: kvonce.v1.BatchMessage.process:type_name -> kvonce.v1.Process
-	70,  // 118: kvonce.v1.Process.delivery:type_name -> kvonce.v1.Delivery
-	52,  // 119: kvonce.v1.Process.txn:type_name -> kvonce.v1.Txn
-	70,  // 120: kvonce.v1.Begin.delivery:type_name -> kvonce.v1.Delivery
-	52,  // 121: kvonce.v1.Complete.txn:type_name -> kvonce.v1.Txn
-	8,   // 122: kvonce.v1.Resolve.verdict:type_name -> kvonce.v1.Resolve.Verdict
-	78,  // 123: kvonce.v1.SetConsumer.spans:type_name -> kvonce.v1.Spans
-	77,  // 124: kvonce.v1.IfVersion.resolve:type_name -> kvonce.v1.Resolve
-	80,  // 125: kvonce.v1.IfVersion.redrive:type_name -> kvonce.v1.Redrive
-	81,  // 126: kvonce.v1.IfVersion.discard:type_name -> kvonce.v1.Discard
-	83,  // 127: kvonce.v1.IfVersion.retry:type_name -> kvonce.v1.Retry
-	86,  // 128: kvonce.v1.IfVersion.stop:type_name -> kvonce.v1.Stop
-	87,  // 129: kvonce.v1.IfVersion.unstop:type_name -> kvonce.v1.Unstop
-	88,  // 130: kvonce.v1.IfVersion.retry_corrected:type_name -> kvonce.v1.RetryCorrected
-	9,   // 131: kvonce.v1.InboxResult.status:type_name -> kvonce.v1.InboxResult.Status
-	92,  // 132: kvonce.v1.InboxRead.message:type_name -> kvonce.v1.GetMessage
-	93,  // 133: kvonce.v1.InboxRead.messages:type_name -> kvonce.v1.ListMessages
-	94,  // 134: kvonce.v1.InboxRead.dead_letters:type_name -> kvonce.v1.ListDeadLetters
-	98,  // 135: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
-	99,  // 136: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
-	97,  // 137: kvonce.v1.InboxRead.stopped:type_name -> kvonce.v1.ListStopped
-	137, // 138: kvonce.v1.InboxRead.export:type_name -> kvonce.v1.ExportItems
-	135, // 139: kvonce.v1.InboxRead.check_import:type_name -> kvonce.v1.CheckImport
-	10,  // 140: kvonce.v1.ListMessages.state:type_name -> kvonce.v1.MessageRecord.State
-	95,  // 141: kvonce.v1.ListMessages.filter:type_name -> kvonce.v1.InboxFilter
-	95,  // 142: kvonce.v1.ListDeadLetters.filter:type_name -> kvonce.v1.InboxFilter
-	11,  // 143: kvonce.v1.InboxFilter.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	101, // 144: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
-	102, // 145: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
-	103, // 146: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
-	105, // 147: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
-	101, // 148: kvonce.v1.InboxView.stopped:type_name -> kvonce.v1.MessageRecord
-	96,  // 149: kvonce.v1.InboxView.next:type_name -> kvonce.v1.InboxCursor
-	139, // 150: kvonce.v1.InboxView.export:type_name -> kvonce.v1.ExportPage
-	136, // 151: kvonce.v1.InboxView.import_check:type_name -> kvonce.v1.ImportCheck
-	10,  // 152: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
-	11,  // 153: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	78,  // 154: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
-	104, // 155: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
-	22,  // 156: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
-	107, // 157: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
-	115, // 158: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
-	114, // 159: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
-	113, // 160: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
-	112, // 161: kvonce.v1.StatusResponse.continuous_backup:type_name -> kvonce.v1.ContinuousBackup
-	111, // 162: kvonce.v1.StatusResponse.backup_agreement:type_name -> kvonce.v1.BackupAgreement
-	109, // 163: kvonce.v1.StatusResponse.sizing:type_name -> kvonce.v1.Sizing
-	110, // 164: kvonce.v1.Sizing.quotas:type_name -> kvonce.v1.QuotaUsage
-	116, // 165: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
-	0,   // 166: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
-	126, // 167: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
-	129, // 168: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
-	22,  // 169: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
-	12,  // 170: kvonce.v1.InboxItem.type:type_name -> kvonce.v1.InboxItem.Type
-	10,  // 171: kvonce.v1.InboxItem.state:type_name -> kvonce.v1.MessageRecord.State
-	11,  // 172: kvonce.v1.InboxItem.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	133, // 173: kvonce.v1.ImportItems.items:type_name -> kvonce.v1.InboxItem
-	133, // 174: kvonce.v1.CheckImport.items:type_name -> kvonce.v1.InboxItem
-	147, // 175: kvonce.v1.ImportCheck.demands:type_name -> kvonce.v1.ImportCheck.Demand
-	78,  // 176: kvonce.v1.ImportCheck.spans:type_name -> kvonce.v1.Spans
-	138, // 177: kvonce.v1.ExportItems.after:type_name -> kvonce.v1.ExportCursor
-	133, // 178: kvonce.v1.ExportPage.items:type_name -> kvonce.v1.InboxItem
-	138, // 179: kvonce.v1.ExportPage.next:type_name -> kvonce.v1.ExportCursor
-	78,  // 180: kvonce.v1.ExportPage.spans:type_name -> kvonce.v1.Spans
-	14,  // 181: kvonce.v1.ClientView.state:type_name -> kvonce.v1.ClientView.State
-	126, // 182: kvonce.v1.ClientView.info:type_name -> kvonce.v1.ClientInfo
-	142, // 183: kvonce.v1.ClientView.responses:type_name -> kvonce.v1.StoredResponse
-	143, // 184: kvonce.v1.ClientView.verdicts:type_name -> kvonce.v1.VerdictRange
-	145, // 185: kvonce.v1.ClientView.locks:type_name -> kvonce.v1.LockEntry
-	140, // 186: kvonce.v1.ClientView.next:type_name -> kvonce.v1.ClientRead
-	1,   // 187: kvonce.v1.StoredResponse.outcome:type_name -> kvonce.v1.Outcome
-	1,   // 188: kvonce.v1.VerdictRange.outcome:type_name -> kvonce.v1.Outcome
-	15,  // 189: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
-	20,  // 190: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
-	49,  // 191: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
-	106, // 192: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
-	125, // 193: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
-	128, // 194: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
-	131, // 195: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
-	117, // 196: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
-	119, // 197: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
-	121, // 198: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
-	123, // 199: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
-	16,  // 200: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
-	21,  // 201: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
-	50,  // 202: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
-	108, // 203: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
-	127, // 204: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
-	130, // 205: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
-	132, // 206: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
-	118, // 207: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
-	120, // 208: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
-	122, // 209: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
-	124, // 210: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
-	200, // [200:211] is the sub-list for method output_type
-	189, // [189:200] is the sub-list for method input_type
-	189, // [189:189] is the sub-list for extension type_name
-	189, // [189:189] is the sub-list for extension extendee
-	0,   // [0:189] is the sub-list for field type_name
+	48,  // 65: kvonce.v1.Op.join_lock:type_name -> kvonce.v1.JoinLock
+	49,  // 66: kvonce.v1.Op.check_lock:type_name -> kvonce.v1.CheckLock
+	40,  // 67: kvonce.v1.Op.put_keep_ttl:type_name -> kvonce.v1.Put
+	46,  // 68: kvonce.v1.Op.refresh:type_name -> kvonce.v1.Refresh
+	7,   // 69: kvonce.v1.Compare.relation:type_name -> kvonce.v1.Compare.Relation
+	147, // 70: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
+	0,   // 71: kvonce.v1.Read.consistency:type_name -> kvonce.v1.Consistency
+	47,  // 72: kvonce.v1.Read.get:type_name -> kvonce.v1.Get
+	60,  // 73: kvonce.v1.Read.range:type_name -> kvonce.v1.Range
+	92,  // 74: kvonce.v1.Read.inbox:type_name -> kvonce.v1.InboxRead
+	58,  // 75: kvonce.v1.Read.access:type_name -> kvonce.v1.AccessRead
+	141, // 76: kvonce.v1.Read.client:type_name -> kvonce.v1.ClientRead
+	145, // 77: kvonce.v1.Read.locks:type_name -> kvonce.v1.LocksRead
+	60,  // 78: kvonce.v1.Read.reverse_range:type_name -> kvonce.v1.Range
+	36,  // 79: kvonce.v1.Access.roles:type_name -> kvonce.v1.Role
+	38,  // 80: kvonce.v1.Access.users:type_name -> kvonce.v1.User
+	39,  // 81: kvonce.v1.Access.tokens:type_name -> kvonce.v1.Token
+	2,   // 82: kvonce.v1.Response.code:type_name -> kvonce.v1.Code
+	1,   // 83: kvonce.v1.Response.outcome:type_name -> kvonce.v1.Outcome
+	22,  // 84: kvonce.v1.Response.leader:type_name -> kvonce.v1.Leader
+	63,  // 85: kvonce.v1.Response.command:type_name -> kvonce.v1.CommandResult
+	66,  // 86: kvonce.v1.Response.registered:type_name -> kvonce.v1.Registered
+	67,  // 87: kvonce.v1.Response.read:type_name -> kvonce.v1.ReadResult
+	62,  // 88: kvonce.v1.Response.batch:type_name -> kvonce.v1.BatchResponse
+	2,   // 89: kvonce.v1.BatchResponse.code:type_name -> kvonce.v1.Code
+	1,   // 90: kvonce.v1.BatchResponse.outcome:type_name -> kvonce.v1.Outcome
+	63,  // 91: kvonce.v1.BatchResponse.command:type_name -> kvonce.v1.CommandResult
+	64,  // 92: kvonce.v1.CommandResult.ops:type_name -> kvonce.v1.OpResult
+	91,  // 93: kvonce.v1.CommandResult.inbox:type_name -> kvonce.v1.InboxResult
+	65,  // 94: kvonce.v1.OpResult.previous:type_name -> kvonce.v1.KeyValue
+	65,  // 95: kvonce.v1.OpResult.kvs:type_name -> kvonce.v1.KeyValue
+	65,  // 96: kvonce.v1.ReadResult.kvs:type_name -> kvonce.v1.KeyValue
+	101, // 97: kvonce.v1.ReadResult.inbox:type_name -> kvonce.v1.InboxView
+	59,  // 98: kvonce.v1.ReadResult.access:type_name -> kvonce.v1.Access
+	142, // 99: kvonce.v1.ReadResult.client:type_name -> kvonce.v1.ClientView
+	146, // 100: kvonce.v1.ReadResult.locks:type_name -> kvonce.v1.LockEntry
+	72,  // 101: kvonce.v1.InboxCall.process:type_name -> kvonce.v1.Process
+	73,  // 102: kvonce.v1.InboxCall.begin:type_name -> kvonce.v1.Begin
+	74,  // 103: kvonce.v1.InboxCall.extend:type_name -> kvonce.v1.Extend
+	75,  // 104: kvonce.v1.InboxCall.complete:type_name -> kvonce.v1.Complete
+	76,  // 105: kvonce.v1.InboxCall.abandon:type_name -> kvonce.v1.Abandon
+	78,  // 106: kvonce.v1.InboxCall.resolve:type_name -> kvonce.v1.Resolve
+	80,  // 107: kvonce.v1.InboxCall.set_consumer:type_name -> kvonce.v1.SetConsumer
+	81,  // 108: kvonce.v1.InboxCall.redrive:type_name -> kvonce.v1.Redrive
+	82,  // 109: kvonce.v1.InboxCall.discard:type_name -> kvonce.v1.Discard
+	83,  // 110: kvonce.v1.InboxCall.attach:type_name -> kvonce.v1.Attach
+	77,  // 111: kvonce.v1.InboxCall.release:type_name -> kvonce.v1.Release
+	84,  // 112: kvonce.v1.InboxCall.retry:type_name -> kvonce.v1.Retry
+	85,  // 113: kvonce.v1.InboxCall.pause:type_name -> kvonce.v1.Pause
+	86,  // 114: kvonce.v1.InboxCall.resume:type_name -> kvonce.v1.Resume
+	87,  // 115: kvonce.v1.InboxCall.stop:type_name -> kvonce.v1.Stop
+	88,  // 116: kvonce.v1.InboxCall.unstop:type_name -> kvonce.v1.Unstop
+	89,  // 117: kvonce.v1.InboxCall.retry_corrected:type_name -> kvonce.v1.RetryCorrected
+	90,  // 118: kvonce.v1.InboxCall.if_version:type_name -> kvonce.v1.IfVersion
+	70,  // 119: kvonce.v1.ProcessBatch.messages:type_name -> kvonce.v1.BatchMessage
+	72,  // 120: kvonce.v1.BatchMessage.process:type_name -> kvonce.v1.Process
+	71,  // 121: kvonce.v1.Process.delivery:type_name -> kvonce.v1.Delivery
+	53,  // 122: kvonce.v1.Process.txn:type_name -> kvonce.v1.Txn
+	71,  // 123: kvonce.v1.Begin.delivery:type_name -> kvonce.v1.Delivery
+	53,  // 124: kvonce.v1.Complete.txn:type_name -> kvonce.v1.Txn
+	8,   // 125: kvonce.v1.Resolve.verdict:type_name -> kvonce.v1.Resolve.Verdict
+	79,  // 126: kvonce.v1.SetConsumer.spans:type_name -> kvonce.v1.Spans
+	78,  // 127: kvonce.v1.IfVersion.resolve:type_name -> kvonce.v1.Resolve
+	81,  // 128: kvonce.v1.IfVersion.redrive:type_name -> kvonce.v1.Redrive
+	82,  // 129: kvonce.v1.IfVersion.discard:type_name -> kvonce.v1.Discard
+	84,  // 130: kvonce.v1.IfVersion.retry:type_name -> kvonce.v1.Retry
+	87,  // 131: kvonce.v1.IfVersion.stop:type_name -> kvonce.v1.Stop
+	88,  // 132: kvonce.v1.IfVersion.unstop:type_name -> kvonce.v1.Unstop
+	89,  // 133: kvonce.v1.IfVersion.retry_corrected:type_name -> kvonce.v1.RetryCorrected
+	9,   // 134: kvonce.v1.InboxResult.status:type_name -> kvonce.v1.InboxResult.Status
+	93,  // 135: kvonce.v1.InboxRead.message:type_name -> kvonce.v1.GetMessage
+	94,  // 136: kvonce.v1.InboxRead.messages:type_name -> kvonce.v1.ListMessages
+	95,  // 137: kvonce.v1.InboxRead.dead_letters:type_name -> kvonce.v1.ListDeadLetters
+	99,  // 138: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
+	100, // 139: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
+	98,  // 140: kvonce.v1.InboxRead.stopped:type_name -> kvonce.v1.ListStopped
+	138, // 141: kvonce.v1.InboxRead.export:type_name -> kvonce.v1.ExportItems
+	136, // 142: kvonce.v1.InboxRead.check_import:type_name -> kvonce.v1.CheckImport
+	10,  // 143: kvonce.v1.ListMessages.state:type_name -> kvonce.v1.MessageRecord.State
+	96,  // 144: kvonce.v1.ListMessages.filter:type_name -> kvonce.v1.InboxFilter
+	96,  // 145: kvonce.v1.ListDeadLetters.filter:type_name -> kvonce.v1.InboxFilter
+	11,  // 146: kvonce.v1.InboxFilter.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	102, // 147: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
+	103, // 148: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
+	104, // 149: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
+	106, // 150: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
+	102, // 151: kvonce.v1.InboxView.stopped:type_name -> kvonce.v1.MessageRecord
+	97,  // 152: kvonce.v1.InboxView.next:type_name -> kvonce.v1.InboxCursor
+	140, // 153: kvonce.v1.InboxView.export:type_name -> kvonce.v1.ExportPage
+	137, // 154: kvonce.v1.InboxView.import_check:type_name -> kvonce.v1.ImportCheck
+	10,  // 155: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
+	11,  // 156: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	79,  // 157: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
+	105, // 158: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
+	22,  // 159: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
+	108, // 160: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
+	116, // 161: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
+	115, // 162: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
+	114, // 163: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
+	113, // 164: kvonce.v1.StatusResponse.continuous_backup:type_name -> kvonce.v1.ContinuousBackup
+	112, // 165: kvonce.v1.StatusResponse.backup_agreement:type_name -> kvonce.v1.BackupAgreement
+	110, // 166: kvonce.v1.StatusResponse.sizing:type_name -> kvonce.v1.Sizing
+	111, // 167: kvonce.v1.Sizing.quotas:type_name -> kvonce.v1.QuotaUsage
+	117, // 168: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
+	0,   // 169: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
+	127, // 170: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
+	130, // 171: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
+	22,  // 172: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
+	12,  // 173: kvonce.v1.InboxItem.type:type_name -> kvonce.v1.InboxItem.Type
+	10,  // 174: kvonce.v1.InboxItem.state:type_name -> kvonce.v1.MessageRecord.State
+	11,  // 175: kvonce.v1.InboxItem.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	134, // 176: kvonce.v1.ImportItems.items:type_name -> kvonce.v1.InboxItem
+	134, // 177: kvonce.v1.CheckImport.items:type_name -> kvonce.v1.InboxItem
+	148, // 178: kvonce.v1.ImportCheck.demands:type_name -> kvonce.v1.ImportCheck.Demand
+	79,  // 179: kvonce.v1.ImportCheck.spans:type_name -> kvonce.v1.Spans
+	139, // 180: kvonce.v1.ExportItems.after:type_name -> kvonce.v1.ExportCursor
+	134, // 181: kvonce.v1.ExportPage.items:type_name -> kvonce.v1.InboxItem
+	139, // 182: kvonce.v1.ExportPage.next:type_name -> kvonce.v1.ExportCursor
+	79,  // 183: kvonce.v1.ExportPage.spans:type_name -> kvonce.v1.Spans
+	14,  // 184: kvonce.v1.ClientView.state:type_name -> kvonce.v1.ClientView.State
+	127, // 185: kvonce.v1.ClientView.info:type_name -> kvonce.v1.ClientInfo
+	143, // 186: kvonce.v1.ClientView.responses:type_name -> kvonce.v1.StoredResponse
+	144, // 187: kvonce.v1.ClientView.verdicts:type_name -> kvonce.v1.VerdictRange
+	146, // 188: kvonce.v1.ClientView.locks:type_name -> kvonce.v1.LockEntry
+	141, // 189: kvonce.v1.ClientView.next:type_name -> kvonce.v1.ClientRead
+	1,   // 190: kvonce.v1.StoredResponse.outcome:type_name -> kvonce.v1.Outcome
+	1,   // 191: kvonce.v1.VerdictRange.outcome:type_name -> kvonce.v1.Outcome
+	15,  // 192: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
+	20,  // 193: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
+	50,  // 194: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
+	107, // 195: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
+	126, // 196: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
+	129, // 197: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
+	132, // 198: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
+	118, // 199: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
+	120, // 200: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
+	122, // 201: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
+	124, // 202: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
+	16,  // 203: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
+	21,  // 204: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
+	51,  // 205: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
+	109, // 206: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
+	128, // 207: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
+	131, // 208: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
+	133, // 209: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
+	119, // 210: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
+	121, // 211: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
+	123, // 212: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
+	125, // 213: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
+	203, // [203:214] is the sub-list for method output_type
+	192, // [192:203] is the sub-list for method input_type
+	192, // [192:192] is the sub-list for extension type_name
+	192, // [192:192] is the sub-list for extension extendee
+	0,   // [0:192] is the sub-list for field type_name
 }
 
 func init() { file_kvonce_v1_kvonce_proto_init() }
@@ -14020,7 +14158,7 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*AccessChange_RemoveToken)(nil),
 		(*AccessChange_Enable)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[38].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[39].OneofWrappers = []any{
 		(*Op_Put)(nil),
 		(*Op_Delete)(nil),
 		(*Op_DeleteRange)(nil),
@@ -14032,8 +14170,10 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*Op_PutEphemeral)(nil),
 		(*Op_JoinLock)(nil),
 		(*Op_CheckLock)(nil),
+		(*Op_PutKeepTtl)(nil),
+		(*Op_Refresh)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[39].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[40].OneofWrappers = []any{
 		(*Compare_Value)(nil),
 		(*Compare_Version)(nil),
 		(*Compare_ModRevision)(nil),
@@ -14041,21 +14181,22 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*Compare_Exists)(nil),
 		(*Compare_Number)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[41].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[42].OneofWrappers = []any{
 		(*Read_Get)(nil),
 		(*Read_Range)(nil),
 		(*Read_Inbox)(nil),
 		(*Read_Access)(nil),
 		(*Read_Client)(nil),
 		(*Read_Locks)(nil),
+		(*Read_ReverseRange)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[45].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[46].OneofWrappers = []any{
 		(*Response_Command)(nil),
 		(*Response_Registered)(nil),
 		(*Response_Read)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[51].OneofWrappers = []any{}
-	file_kvonce_v1_kvonce_proto_msgTypes[52].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[52].OneofWrappers = []any{}
+	file_kvonce_v1_kvonce_proto_msgTypes[53].OneofWrappers = []any{
 		(*InboxCall_Process)(nil),
 		(*InboxCall_Begin)(nil),
 		(*InboxCall_Extend)(nil),
@@ -14075,7 +14216,7 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*InboxCall_RetryCorrected)(nil),
 		(*InboxCall_IfVersion)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[74].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[75].OneofWrappers = []any{
 		(*IfVersion_Resolve)(nil),
 		(*IfVersion_Redrive)(nil),
 		(*IfVersion_Discard)(nil),
@@ -14084,8 +14225,8 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*IfVersion_Unstop)(nil),
 		(*IfVersion_RetryCorrected)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[75].OneofWrappers = []any{}
-	file_kvonce_v1_kvonce_proto_msgTypes[76].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[76].OneofWrappers = []any{}
+	file_kvonce_v1_kvonce_proto_msgTypes[77].OneofWrappers = []any{
 		(*InboxRead_Message)(nil),
 		(*InboxRead_Messages)(nil),
 		(*InboxRead_DeadLetters)(nil),
@@ -14101,7 +14242,7 @@ func file_kvonce_v1_kvonce_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvonce_v1_kvonce_proto_rawDesc), len(file_kvonce_v1_kvonce_proto_rawDesc)),
 			NumEnums:      15,
-			NumMessages:   133,
+			NumMessages:   134,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -32,7 +32,7 @@ func costOfOp(o *fsm.Op, s *fsm.State) time.Duration {
 	switch {
 	case o.Kind == fsm.DeleteRange, o.Kind == fsm.ReadRange:
 		return rangeCost
-	case o.Kind == fsm.Append, o.Kind == fsm.Get, o.Previous:
+	case o.Kind == fsm.Append, o.Kind == fsm.Get, o.Kind == fsm.Refresh, o.Previous:
 		return opCost + time.Duration(s.ValueSize(o.Key))*byteCost
 	}
 	return opCost

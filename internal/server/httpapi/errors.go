@@ -21,7 +21,6 @@ type httpOnlyCode string
 func (c httpOnlyCode) String() string { return string(c) }
 
 const (
-	notFound         httpOnlyCode = "NOT_FOUND"
 	noSuchPath       httpOnlyCode = "NO_SUCH_PATH"
 	methodNotAllowed httpOnlyCode = "METHOD_NOT_ALLOWED"
 	compareFailed    httpOnlyCode = "COMPARE_FAILED"
@@ -29,6 +28,8 @@ const (
 	keyReused        httpOnlyCode = "IDEMPOTENCY_KEY_REUSED"
 	notGivenUp       httpOnlyCode = "NOT_GIVEN_UP"
 )
+
+const notFound = kvoncev1.Code_NOT_FOUND
 
 // statusOf returns the HTTP status for an error code. Codes that have no HTTP status map to 500.
 // Those codes concern changes to access rules, which the HTTP API does not offer.

@@ -236,6 +236,8 @@ func needOfRead(m *kvoncev1.Read) access.Need {
 		n.Name = string(k.Get.GetKey())
 	case *kvoncev1.Read_Range:
 		return needOfRange(access.Read, k.Range.GetStart(), k.Range.GetEnd())
+	case *kvoncev1.Read_ReverseRange:
+		return needOfRange(access.Read, k.ReverseRange.GetStart(), k.ReverseRange.GetEnd())
 	case *kvoncev1.Read_Inbox:
 		n.Space, n.Name = access.Messages, string(k.Inbox.GetConsumer())
 		switch query := k.Inbox.GetKind().(type) {

@@ -58,6 +58,7 @@ var failureCodes = map[fsm.Failure]kvoncev1.Code{
 	fsm.LockLost:        kvoncev1.Code_LOCK_LOST,
 	fsm.LockHeld:        kvoncev1.Code_LOCK_HELD,
 	fsm.LocksSuspended:  kvoncev1.Code_LOCKS_SUSPENDED,
+	fsm.KeyNotFound:     kvoncev1.Code_NOT_FOUND,
 	fsm.AccessChanged:   accessChanged,
 
 	inboxFailure(inbox.Invalid):           kvoncev1.Code_INVALID_COMMAND,
@@ -111,6 +112,7 @@ var messages = map[kvoncev1.Code]string{
 	kvoncev1.Code_LOCK_LOST:         "the lock is no longer held, so the write had no effect",
 	kvoncev1.Code_LOCK_HELD:         "the lock is held by another client",
 	kvoncev1.Code_LOCKS_SUSPENDED:   "the cluster was restored and grants no locks for another %d ms, until earlier ones have expired",
+	kvoncev1.Code_NOT_FOUND:         "the key does not exist or has expired, so there is no TTL to keep",
 
 	kvoncev1.Code_INBOX_FULL:          "inbox quota exceeded",
 	kvoncev1.Code_RESULT_TOO_LARGE:    "the result and transaction response together are too large (inbox_result_bytes=%d)",
@@ -276,6 +278,8 @@ func detail(a *fsm.Answer) string {
 		return fmt.Sprintf(": the client's TTL is too long for a lock; register with ttl=%ds or less", a.Limit/1000)
 	case a.Failure == fsm.InvalidCommand && a.Detail == fsm.DetailQueueKeyTTL:
 		return ": a key in a lock's queue is deleted when its owner ends, so it cannot have a TTL"
+	case a.Failure == fsm.InvalidCommand && a.Detail == fsm.DetailRefreshOwned:
+		return ": an ephemeral key or a lock's key lasts as long as its client, so it cannot be refreshed"
 	case a.Failure == fsm.InvalidCommand && a.Detail == fsm.DetailQueueKeyTaken:
 		return ": data keys named NAME#NUMBER are in the way of this lock's queue; choose another lock name"
 	case a.Failure == inboxFailure(inbox.Full) && strings.HasPrefix(a.Detail, inbox.DetailShareOf):

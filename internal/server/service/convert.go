@@ -106,6 +106,22 @@ func putEphemeralOf(m *kvoncev1.Put) (fsm.Op, error) {
 	return o, nil
 }
 
+func putKeepTTLOf(m *kvoncev1.Put) (fsm.Op, error) {
+	o := putOf(m)
+	o.Kind = fsm.PutKeepTTL
+	if o.TTL != 0 {
+		return o, invalid("ttl_ms", "cannot be combined with keep_ttl, which leaves the key's expiry as it is")
+	}
+	return o, nil
+}
+
+func refreshOf(m *kvoncev1.Refresh) (fsm.Op, error) {
+	if m.GetTtlMs() == 0 {
+		return fsm.Op{}, invalid("ttl_ms", "must be positive for a refresh; a put without a TTL removes an expiry")
+	}
+	return fsm.Op{Kind: fsm.Refresh, Key: m.GetKey(), TTL: m.GetTtlMs()}, nil
+}
+
 func joinLockOf(m *kvoncev1.JoinLock) fsm.Op {
 	o := fsm.Op{Kind: fsm.JoinLock, Key: m.GetName(), Value: m.GetValue()}
 	if m.GetNoWait() {
@@ -171,9 +187,11 @@ func opsOf(field string, ms []*kvoncev1.Op) (ops []fsm.Op, err error) {
 		case *kvoncev1.Op_Put:
 			o = putOf(k.Put)
 		case *kvoncev1.Op_PutEphemeral:
-			if o, err = putEphemeralOf(k.PutEphemeral); err != nil {
-				return nil, err
-			}
+			o, err = putEphemeralOf(k.PutEphemeral)
+		case *kvoncev1.Op_PutKeepTtl:
+			o, err = putKeepTTLOf(k.PutKeepTtl)
+		case *kvoncev1.Op_Refresh:
+			o, err = refreshOf(k.Refresh)
 		case *kvoncev1.Op_JoinLock:
 			o = joinLockOf(k.JoinLock)
 		case *kvoncev1.Op_CheckLock:
@@ -193,7 +211,10 @@ func opsOf(field string, ms []*kvoncev1.Op) (ops []fsm.Op, err error) {
 		case *kvoncev1.Op_Range:
 			o = fsm.Op{Kind: fsm.ReadRange, Key: k.Range.GetStart(), End: k.Range.GetEnd(), Limit: k.Range.GetLimit(), KeysOnly: k.Range.GetKeysOnly()}
 		default:
-			return nil, invalid(fmt.Sprintf("%s[%d]", field, i), "is of an unknown kind")
+			err = invalid(fmt.Sprintf("%s[%d]", field, i), "is of an unknown kind")
+		}
+		if err != nil {
+			return nil, err
 		}
 		ops = append(ops, o)
 	}

@@ -69,6 +69,11 @@ var operations = map[string][]operation{
 		{`name: "k" no_wait: true`, 3, access.Write, lockQueue, false, fixedCost, 0},
 	},
 	"check_lock": {{`key: "k"`, 3, access.Read, oneKey, false, fixedCost, 0}},
+	"put_keep_ttl": {
+		{`key: "k"`, 7, access.Write, oneKey, true, fixedCost, 0},
+		{`key: "k" return_previous: true`, 7, access.Write, oneKey, true, copiesValue, storedBytes},
+	},
+	"refresh": {{`key: "k" ttl_ms: 1000`, 7, access.Write, oneKey, false, copiesValue, 0}},
 }
 
 func TestEveryOperationIsDescribed(t *testing.T) {
@@ -102,8 +107,9 @@ func (o operation) check(t *testing.T, text string) {
 	_, op = parseOp(t, strings.Replace(text, `"k"`, `"`+key+`"`, 1))
 	run(op)
 	_, created := state.Read([]byte(key))
-	assert.Equal(t, o.grows, created, "the key was created")
-	assert.Equal(t, o.grows, state.Revision() > token, "Kind.createsKey")
+	creates := o.grows && op.Kind != fsm.PutKeepTTL
+	assert.Equal(t, creates, created, "the key was created")
+	assert.Equal(t, creates, state.Revision() > token, "Kind.createsKey")
 }
 
 func parseOp(t *testing.T, text string) ([]*kvoncev1.Op, fsm.Op) {

@@ -121,6 +121,10 @@ func readResponse(view *fsm.State, m *kvoncev1.Read) *kvoncev1.Response {
 	case *kvoncev1.Read_Range:
 		kvs, more := view.ReadRange(k.Range.GetStart(), k.Range.GetEnd(), k.Range.GetLimit(), k.Range.GetKeysOnly())
 		result.Kvs, result.More = keyValuesTo(kvs), more
+	case *kvoncev1.Read_ReverseRange:
+		r := k.ReverseRange
+		kvs, more := view.ReadReverse(r.GetStart(), r.GetEnd(), r.GetLimit(), r.GetKeysOnly())
+		result.Kvs, result.More = keyValuesTo(kvs), more
 	case *kvoncev1.Read_Access:
 		result.Access = accessTo(view.Access(), view.Time())
 	case *kvoncev1.Read_Inbox:

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"sync"
 
 	"github.com/kvonce/kvonce/fsm"
@@ -94,7 +95,7 @@ func resultOfOps(view *fsm.State, ops []*kvoncev1.Op, mayScan func() bool) (size
 		case op.GetGet() != nil:
 			size += view.ValueSize(op.GetGet().GetKey())
 		case r == nil:
-			size += previousSize(view, op.GetPut(), op.GetDelete())
+			size += previousSize(view, cmp.Or(op.GetPut(), op.GetPutKeepTtl()), op.GetDelete())
 		case mayScan():
 			page, _ := view.ReadRange(r.GetStart(), r.GetEnd(), r.GetLimit(), r.GetKeysOnly())
 			for i := range page {

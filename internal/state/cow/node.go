@@ -153,3 +153,24 @@ func (n *node[R]) ascend(from string, f func(R) bool) bool {
 	}
 	return true
 }
+
+func (n *node[R]) descend(before string, f func(R) bool) bool {
+	records, branches := n.records, n.branches
+	if before != "" && n.leaf() {
+		i, _ := n.place(before)
+		records = records[:i]
+	} else if before != "" {
+		branches = branches[:n.branch(before)+1]
+	}
+	for _, r := range slices.Backward(records) {
+		if !f(r) {
+			return false
+		}
+	}
+	for _, b := range slices.Backward(branches) {
+		if !b.node.descend(before, f) {
+			return false
+		}
+	}
+	return true
+}

@@ -70,6 +70,10 @@ func (t *Ranges[R]) Due() R {
 // not modify the table.
 func (t *Ranges[R]) Ascend(from string, f func(R) bool) { t.root.ascend(from, f) }
 
+// Descend calls f for each record before the given key, in reverse order, until f returns false. An
+// empty key means no upper bound. f must not modify the table.
+func (t *Ranges[R]) Descend(before string, f func(R) bool) { t.root.descend(before, f) }
+
 // Set stores a record, and returns the one that it replaced, or "" if there was none.
 func (t *Ranges[R]) Set(r R) (old R) {
 	c := t.change()

@@ -51,7 +51,22 @@ func requireEqual(t require.TestingT, want plain, table *Ranges[timed]) {
 	var got []timed
 	table.Ascend("", func(r timed) bool { got = append(got, r); return true })
 	require.Equal(t, want.sorted(), got)
+	requireDescends(t, got, table)
 	requireValidTree(t, table)
+}
+
+// requireDescends checks reverse scans without a bound, and from bounds at and between records.
+func requireDescends(t require.TestingT, sorted []timed, table *Ranges[timed]) {
+	check := func(before string, want []timed) {
+		got := slices.Collect(func(yield func(timed) bool) { table.Descend(before, yield) })
+		slices.Reverse(got)
+		require.True(t, slices.Equal(want, got), "the records before %q", before)
+	}
+	check("", sorted)
+	for i := 0; i < len(sorted); i += 1 + len(sorted)/3 {
+		check(sorted[i].Key(), sorted[:i])
+		check(sorted[i].Key()+"\x00", sorted[:i+1])
+	}
 }
 
 // requireValidTree checks the structural invariants of the tree.

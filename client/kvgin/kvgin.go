@@ -7,6 +7,8 @@ import (
 	"net/http"
 
 	"github.com/gin-gonic/gin"
+
+	"github.com/kvonce/kvonce/client/internal/gincontext"
 )
 
 // Wrapper is a sqlidempotent.Middleware or an idempotent.Middleware.
@@ -86,9 +88,15 @@ func (ch *chain) resume(w http.ResponseWriter, r *http.Request) {
 func (ch *chain) resumeBuffered(w http.ResponseWriter, r *http.Request) {
 	c, outer, request, earlierErrors := ch.c, ch.c.Writer, ch.c.Request, len(ch.c.Errors)
 	defer func() { c.Writer, c.Request = outer, request }()
+	enclosing, _ := c.Get(gincontext.MountedKey)
+	defer c.Set(gincontext.MountedKey, enclosing)
+	c.Set(gincontext.MountedKey, r.Context())
 	inner := &writer{ResponseWriter: outer, to: w, status: outer.Status(), size: notWritten}
 	c.Writer, c.Request = inner, r
 	c.Next()
+	if outer.Written() { // Engine.HandleContext has bypassed inner, so its default status would be wrong.
+		return
+	}
 	ch.written = inner.Written()
 	if !ch.written && len(c.Errors) > earlierErrors && inner.status < http.StatusBadRequest {
 		inner.status = http.StatusInternalServerError

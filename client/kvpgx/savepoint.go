@@ -90,19 +90,27 @@ func (tx *savepointTx) Rollback(ctx context.Context) error {
 
 // Conn returns nil if the transaction has ended.
 func (tx *savepointTx) Conn() *pgx.Conn {
-	conn, _ := call(context.Background(), tx.statements, func(_ context.Context, conn *pgx.Conn) (*pgx.Conn, error) {
-		return conn, nil
-	}, sqljoin.Unknown)
+	conn, _ := expose(tx, func(_ context.Context, conn *pgx.Conn) (*pgx.Conn, error) { return conn, nil })
 	return conn
 }
 
 // LargeObjects needs a transaction of pgx's own. After an error, that one is closed.
 func (tx *savepointTx) LargeObjects() pgx.LargeObjects {
-	standIn, err := call(context.Background(), tx.statements, join, sqljoin.Unknown)
+	standIn, err := expose(tx, join)
 	if err != nil {
 		var b pgx.Batch
 		b.BeginTx(pgx.TxOptions{})
 		return pgx.FailedBatchResults(&b, err).Tx().LargeObjects()
 	}
 	return standIn.LargeObjects()
+}
+
+// expose returns something through which the handler can use the connection directly.
+func expose[T any](tx *savepointTx, f func(context.Context, *pgx.Conn) (T, error)) (result T, err error) {
+	err = tx.run(context.Background(), func(ctx context.Context, t *sqljoin.Tx, conn *pgx.Conn) (_ sqljoin.Reader, err error) {
+		t.Expose()
+		result, err = f(ctx, conn)
+		return nil, err
+	}, sqljoin.Unknown)
+	return result, err
 }

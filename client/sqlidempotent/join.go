@@ -14,7 +14,8 @@ import (
 //   - BeginTx creates a savepoint, so its Commit is undone if the handler then fails. It ignores
 //     ReadOnly, and fails for a stronger isolation level than that of [sqlinbox.WithIsolation]. If its
 //     rollback would undo a write that was made outside it, the handler's transaction cannot commit.
-//   - Goroutines take turns. A statement buffers the unread rows of an earlier query, up to 32 MiB.
+//   - Goroutines take turns, and their writes wait for each other's open transactions. A statement
+//     buffers the unread rows of an earlier query, up to 32 MiB.
 //   - After the handler has returned, a statement waits for the outcome. It runs in pool after a
 //     commit, and otherwise fails. Use pool itself for work that must survive a rollback.
 //

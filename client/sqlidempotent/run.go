@@ -89,11 +89,15 @@ func (r *run) handle(ctx context.Context, enter enterFunc, m consume.Message) ([
 	}
 	r.startHandler(enter(ctx, ctx))
 	result, err := r.awaitHandler(ctx)
-	if err != nil {
-		r.scope.Abandon(!r.hasReturned())
-		return nil, err
+	switch {
+	case err == nil:
+		return result, r.leave()
+	case r.hasReturned():
+		r.scope.Abandon(nil)
+	default:
+		r.scope.Abandon(r.returned)
 	}
-	return result, r.leave()
+	return nil, err
 }
 
 func (r *run) awaitHandler(ctx context.Context) ([]byte, error) {

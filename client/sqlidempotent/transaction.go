@@ -14,7 +14,8 @@ import (
 //
 // A handler must not run COMMIT, ROLLBACK or DDL statements, or continue after an error of the
 // database. If it commits and then fails, retries get 409 until an operator resolves the request.
-// After the commit or rollback, all methods fail.
+// After the commit or rollback, all methods fail. Goroutines take turns as in [Join], except when they
+// execute a prepared statement, so they must not do that in parallel.
 type Transaction interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 	PrepareContext(ctx context.Context, query string) (*sql.Stmt, error)

@@ -99,6 +99,13 @@ func (x *Inbox) transact(ctx context.Context, options sqldb.TxOptions, f func(se
 }
 
 // callJoinable calls a handler whose context leads a joined pool to the transaction.
-func (s session) callJoinable(ctx context.Context, h func(context.Context) ([]byte, error)) ([]byte, error) {
-	return s.shared.Call(ctx, s.ctx, func(ctx context.Context) ([]byte, error) { return s.callHandler(ctx, h) })
+func (s session) callJoinable(ctx context.Context, h func(context.Context) ([]byte, error)) (result []byte, _ error) {
+	undone, err := s.shared.Call(ctx, s.ctx, func(ctx context.Context) (err error) {
+		result, err = s.callHandler(ctx, h)
+		return err
+	})
+	if undone {
+		s.logger.Warn("rolled back a transaction that was still open when the handler returned", "consumer", s.consumer)
+	}
+	return result, err
 }

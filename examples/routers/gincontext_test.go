@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"testing"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/kvgin"
 	"github.com/kvonce/kvonce/client/sqlidempotent"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 )
@@ -109,4 +111,33 @@ func TestCallbackContextOutlivesGinContext(t *testing.T) {
 		require.Equal(t, http.StatusOK, request{outcome: "paid"}.send(t, handler, io.Discard).status)
 		require.Equal(t, http.StatusCreated, request{outcome: "paid", user: "bob"}.send(t, handler, io.Discard).status)
 	})
+}
+
+func TestGinRequestWhoseContextDerivesFromCKeepsItsTransaction(t *testing.T) {
+	api := gin.New()
+	api.Use(kvgin.Middleware(newDatabase(t, sqlinbox.SQLite).keys), func(c *gin.Context) {
+		c.Request = c.Request.WithContext(context.WithValue(c, tenantKey{}, "acme"))
+	})
+	api.PUT("/", func(c *gin.Context) {
+		c.String(http.StatusOK, "%t %t %t", sqlidempotent.Tx(c) != nil, sqlidempotent.Tx(c.Request.Context()) != nil,
+			sqlidempotent.Key(c) != "")
+	})
+	response := httptest.NewRecorder()
+	api.ServeHTTP(response, httptest.NewRequest(http.MethodPut, "/", nil))
+	require.Equal(t, "true true true", response.Body.String())
+}
+
+func TestGinInternalRedirectStoresNoSuccess(t *testing.T) {
+	api := gin.New()
+	api.PUT("/new", func(c *gin.Context) { c.String(http.StatusBadGateway, "failed") })
+	api.PUT("/old", kvgin.Middleware(newDatabase(t, sqlinbox.SQLite).keys), func(c *gin.Context) {
+		c.Request.URL.Path = "/new"
+		api.HandleContext(c)
+	})
+	for range 2 {
+		request, response := httptest.NewRequest(http.MethodPut, "/old", nil), httptest.NewRecorder()
+		request.Header.Set("Idempotency-Key", "key")
+		api.ServeHTTP(response, request)
+		require.Equal(t, http.StatusBadGateway, response.Code)
+	}
 }

@@ -73,8 +73,10 @@ func TestPgxJoinClosesTheConnectionOfAStuckHandler(t *testing.T) {
 				}
 				conn := tx.Conn()
 				if reached = conn != nil; reached {
-					assert.NoError(t, j.credit(context.Background(), 0))
-					assert.Error(t, repositoryOfPgx(conn).credit(context.Background(), 1))
+					assert.NoError(t, repositoryOfSQL(j.db).credit(context.Background(), 0)) // It waits for the row.
+					for range 20 {
+						assert.Error(t, repositoryOfPgx(conn).credit(context.Background(), 1))
+					}
 				}
 				return nil
 			})

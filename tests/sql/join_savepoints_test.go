@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -160,5 +161,98 @@ func TestBeginWithoutAContextFollowsItsFirstStatement(t *testing.T) {
 		j.requireBalances()
 		require.NoError(t, cmp.Or(transfer(t.Context()), j.open(context.Background(), 2).rollback()))
 		j.requireBalances(payments(2)...)
+	})
+}
+
+func TestStatementOfAHandlerCannotRunInATransactionOfThePool(t *testing.T) {
+	onEach(t, serverDialects, func(t *testing.T, b *bank) {
+		db := repositoryOfSQL(b.closing(sqlidempotent.Join(b.db)))
+		got := b.serve(middlewareOn(b.open()).Wrap(responding(func(ctx context.Context) error {
+			tx, err := db.begin(t.Context(), sql.LevelDefault)
+			return cmp.Or(err, tx.credit(ctx, 0), tx.commit())
+		}))).post(payment(0))
+		require.Contains(t, got.body, "pass that context to BeginTx")
+		b.requireBalances()
+	})
+}
+
+func TestParallelTransactionsLoseNoUpdate(t *testing.T) {
+	onEachJoin(t, allDialects, func(t *testing.T, j *joinedBank) {
+		read := "SELECT balance FROM accounts WHERE id = 0" + choose(j.Dialect == sqlinbox.SQLite, "", " FOR UPDATE")
+		add100 := func(ctx context.Context, commits bool) error {
+			tx := j.open(ctx)
+			defer tx.rollback()
+			balance, err := tx.read(ctx, read)
+			if err != nil {
+				return err
+			}
+			err = tx.exec(ctx, "UPDATE accounts SET balance = 100 + "+balance[0]+" WHERE id = 0")
+			if !commits {
+				return err
+			}
+			return cmp.Or(err, tx.commit())
+		}
+		j.requireCommit(func(ctx context.Context) error {
+			var group errgroup.Group
+			for range 5 {
+				group.Go(func() error { return add100(ctx, true) })
+				group.Go(func() error { return add100(ctx, false) })
+				group.Go(func() error {
+					return j.repository.exec(ctx, "UPDATE accounts SET balance = balance + 100 WHERE id = 0")
+				})
+			}
+			return group.Wait()
+		})
+		j.requireBalances(payment(0))
+	})
+}
+
+func TestOnlyWritesWaitForAnotherGoroutinesTransaction(t *testing.T) {
+	onEachJoin(t, allDialects, func(t *testing.T, j *joinedBank) {
+		j.requireCommit(func(ctx context.Context) error {
+			tx := j.open(ctx, 0)
+			var group errgroup.Group
+			group.Go(func() error { return cmp.Or(parallelReads(ctx, j.repository), tx.credit(ctx, 1)) })
+			err := group.Wait()
+			group.Go(func() error {
+				brief, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+				defer cancel()
+				return j.credit(brief, 2)
+			})
+			assert.ErrorIs(t, group.Wait(), context.DeadlineExceeded)
+			return cmp.Or(err, tx.commit())
+		})
+		j.requireBalances(payments(2)...)
+	})
+}
+
+func TestParallelTransactionsAddEvents(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		db := b.closing(sqlidempotent.Join(b.db))
+		outbox, keys := b.openOutbox(), []string{"a", "b", "c", "d"}
+		require.Equal(t, created, b.serve(middlewareOn(b.open()).Wrap(responding(func(ctx context.Context) error {
+			var group errgroup.Group
+			for _, key := range keys {
+				group.Go(func() error {
+					tx, err := db.BeginTx(ctx, nil)
+					return cmp.Or(err, outbox.Add(ctx, tx, event(key)), tx.Commit())
+				})
+			}
+			return group.Wait()
+		}))).post(payment(0)))
+		require.ElementsMatch(t, keys, b.drain(outbox))
+	})
+}
+
+func TestRollbackUndoesAStatementThatFailedHalfway(t *testing.T) {
+	onEach(t, onlySQLite, func(t *testing.T, b *bank) {
+		j := b.join(false)
+		got, _ := j.request(func(ctx context.Context) error {
+			tx := j.open(ctx)
+			assert.Error(t, tx.exec(ctx, "UPDATE accounts SET balance = 1; INSERT INTO accounts VALUES (0, 0)"))
+			return cmp.Or(j.credit(ctx, 0), tx.rollback())
+		})
+		require.Equal(t, 500, got.status)
+		j.requireBalances()
 	})
 }

@@ -125,7 +125,11 @@ func TestJoinStreamsAnyResultButLimitsWhatItBuffers(t *testing.T) {
 			err := j.each(ctx, query, func(string) error {
 				switch rows++; rows {
 				case 1:
-					assert.ErrorContains(t, j.credit(ctx, 0), "more than 32 MiB")
+					if _, err := j.read(ctx, allAccounts); j.Dialect == sqlinbox.SQLite {
+						assert.NoError(t, err)
+					} else {
+						assert.ErrorContains(t, err, "more than 32 MiB")
+					}
 				case 20:
 					return j.credit(ctx, 1)
 				}
@@ -312,5 +316,15 @@ func TestJoinKeepsResultSets(t *testing.T) {
 		}
 		require.NoError(t, call(t.Context()))
 		require.Equal(t, created, b.serve(middlewareOn(b.open()).Wrap(responding(call))).post(payment(0)))
+	})
+}
+
+func TestLimitOnAJoinedPoolMovesToThePool(t *testing.T) {
+	onEach(t, onlySQLite, func(t *testing.T, b *bank) {
+		db := b.closing(sqlidempotent.Join(b.db))
+		require.NoError(t, db.Ping())
+		db.SetMaxOpenConns(2)
+		require.NoError(t, db.Ping())
+		require.Equal(t, []int{0, 2}, []int{db.Stats().MaxOpenConnections, b.db.Stats().MaxOpenConnections})
 	})
 }

@@ -76,7 +76,7 @@ func TestWritesAfterARollbackStatementDoNotCommitOnTheirOwn(t *testing.T) {
 	onEach(t, allDialects, func(t *testing.T, b *bank) {
 		e := b.serve(middlewareOn(b.open()).Wrap(responding(func(ctx context.Context) error {
 			tx := repositoryOfSQL(sqlidempotent.Tx(ctx))
-			_, _ = tx.exec(ctx, "rollback;"), tx.credit(ctx, 0)
+			_, _ = tx.exec(ctx, "rollback /* route='/back to it' */"), tx.credit(ctx, 0)
 			return nil
 		})))
 		for range 3 {

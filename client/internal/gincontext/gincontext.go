@@ -11,6 +11,10 @@ import (
 // selfKey is gin.ContextKey, for which a *gin.Context returns itself.
 const selfKey = "_gin-gonic/gin/contextkey"
 
+// MountedKey is where package kvgin stores the middleware's context in c. The request loses that
+// context if a later handler replaces it with one that derives from c.
+const MountedKey = "_kvonce/context"
+
 // ginContext is the part of *gin.Context that can be named without Gin's types.
 type ginContext interface {
 	context.Context
@@ -35,7 +39,12 @@ func lookUp(ctx context.Context, key any, throughCopy bool) any {
 		return nil
 	}
 	if request := requestOf(ctx, c); request != nil {
-		return request.Context().Value(key)
+		if value := request.Context().Value(key); value != nil {
+			return value
+		}
+	}
+	if mounted, ok := ctx.Value(MountedKey).(context.Context); ok {
+		return mounted.Value(key)
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
+	"log/slog"
 
 	"github.com/kvonce/kvonce/client/internal/sqldb"
 )
@@ -15,25 +16,38 @@ const idleConns = 256
 // Open returns a database whose statements run in the transaction that their context carries for
 // pool, and otherwise in pool.
 func Open(pool *sql.DB) *sql.DB {
-	pool = sqldb.PoolOf(pool)
-	db := sql.OpenDB(connector{pool: pool})
-	db.SetMaxIdleConns(idleConns)
-	sqldb.SetPoolOf(db, pool)
-	return db
+	c := &connector{pool: sqldb.PoolOf(pool)}
+	c.joined = sql.OpenDB(c)
+	c.joined.SetMaxIdleConns(idleConns)
+	sqldb.SetPoolOf(c.joined, c.pool)
+	return c.joined
 }
 
 type connector struct {
-	pool   *sql.DB
-	pinned *Scope // if set, runs all statements
+	pool *sql.DB
+	// One of these is set.
+	joined *sql.DB
+	pinned *Scope // runs all statements
 }
 
-func (c connector) Connect(context.Context) (driver.Conn, error) { return &conn{connector: c}, nil }
-func (c connector) Driver() driver.Driver                        { return c.pool.Driver() }
+func (c *connector) Connect(context.Context) (driver.Conn, error) { return &conn{connector: c}, nil }
+func (c *connector) Driver() driver.Driver                        { return c.pool.Driver() }
+
+// moveLimit corrects a limit that an ORM's usual setup puts on the joined database. Handlers that wait
+// for a row lock would use it up, and so stop the handler that holds the lock.
+func (c *connector) moveLimit() {
+	if limit := c.joined.Stats().MaxOpenConnections; limit > 0 {
+		c.joined.SetMaxOpenConns(0)
+		c.pool.SetMaxOpenConns(limit)
+		slog.Warn("moved SetMaxOpenConns from the result of sqlidempotent.Join to its pool; call it on the pool, "+
+			"as well as SetMaxIdleConns and the limits on time, which have no effect otherwise", "limit", limit)
+	}
+}
 
 // conn implements driver.Conn. It has state only while database/sql has taken it from its pool, for
 // one statement, a transaction or a *sql.Conn.
 type conn struct {
-	connector
+	*connector
 	scope    *Scope    // of the latest statement, so that a *sql.Conn stays in one session
 	real     *sql.Conn // taken by the first statement outside a handler
 	prepared map[*sql.Stmt]bool
@@ -66,6 +80,10 @@ func (c *conn) run(ctx context.Context, f func(context.Context, session) (Reader
 	case c.savepoint != nil:
 		return c.savepoint.Run(ctx, inHandler, text...)
 	case c.tx != nil:
+		if s := find(ctx, c.pool); s != nil && !s.hasLeft() {
+			return Failure(nil, "the statement has a handler's context, but its transaction began without it and "+
+				"would commit on its own; pass that context to BeginTx, or use the pool itself")
+		}
 		_, err := f(ctx, c.tx)
 		return err
 	}
@@ -124,8 +142,13 @@ func (c *conn) Close() error {
 	return nil
 }
 
-// ResetSession lets database/sql keep c after it has rolled back a cancelled transaction.
-func (c *conn) ResetSession(context.Context) error { return nil }
+// ResetSession also lets database/sql keep c after it has rolled back a cancelled transaction.
+func (c *conn) ResetSession(context.Context) error {
+	if c.joined != nil {
+		c.moveLimit()
+	}
+	return nil
+}
 
 // CheckNamedValue leaves all conversions to the real driver.
 func (c *conn) CheckNamedValue(*driver.NamedValue) error { return nil }
@@ -149,7 +172,7 @@ func (c *conn) BeginTx(ctx context.Context, options driver.TxOptions) (driver.Tx
 	switch {
 	case c.pinned != nil:
 		return c, nil
-	case ctx == context.Background():
+	case ctx == context.Background(), ctx == context.TODO():
 		c.unbound = &options
 		return c, nil
 	}

@@ -3,6 +3,7 @@ package sqljoin
 import (
 	"context"
 	"database/sql"
+	"slices"
 	"time"
 
 	"github.com/kvonce/kvonce/client/internal/sqldb"
@@ -28,11 +29,11 @@ func (s *Scope) Run(ctx context.Context, f Action, text ...string) error {
 }
 
 func (s *Scope) run(ctx context.Context, in *Savepoint, f Action, text []string) error {
-	if err := s.takeTurn(ctx); err != nil {
+	if err := s.takeIsolatedTurn(ctx, in, text); err != nil {
 		return err
 	}
 	defer s.endTurn()
-	if endsTransaction.matchesAny(text) {
+	if slices.ContainsFunc(text, endsTransaction) {
 		s.abort()
 		return Failure(sql.ErrTxDone, "a handler must not run ROLLBACK; to roll back, let the handler fail")
 	}
@@ -41,7 +42,7 @@ func (s *Scope) run(ctx context.Context, in *Savepoint, f Action, text []string)
 	}
 	ctx, release := s.limit(ctx)
 	reader, err := f(ctx, s.Tx)
-	if err == nil {
+	if err == nil || in != nil { // A text with several statements may have been applied in part.
 		s.noteStatement(in, text)
 	}
 	if err != nil || reader == nil {
@@ -82,7 +83,7 @@ func (s *Scope) prepare(ctx context.Context) error {
 	case s.reserved.Load():
 		return Failure(nil, "a handler of kvpgx.Adapt must use its pgx.Tx; for a joined pool, omit Adapt")
 	}
-	if err := s.bufferRows(); err != nil {
+	if err := s.bufferRows(); err != nil && s.db.Dialect != sqldb.SQLite { // SQLite can leave them open.
 		return err
 	}
 	// An interrupted write ends SQLite's transaction, and later statements would commit on their own.

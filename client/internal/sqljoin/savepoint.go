@@ -5,15 +5,16 @@ import (
 	"database/sql"
 	"slices"
 	"strconv"
-	"sync/atomic"
 )
 
 // Savepoint is a transaction that the application has begun within a handler. It is created in the
-// database by its first statement. Several can be open at once, and end in any order.
+// database by its first statement. One goroutine can have several open, and end them in any order.
 type Savepoint struct {
 	scope     *Scope
-	lifetime  context.Context // rolls back when it is done
-	abandoned atomic.Bool     // makes the next turn roll back
+	goroutine string // which has begun it
+	// lifetime ends with the savepoint. If that is still open, the next turn rolls it back.
+	lifetime context.Context
+	end      context.CancelFunc
 
 	// The turn guards these.
 	name  string // empty unless it is in Tx.savepoints
@@ -36,7 +37,9 @@ func (s *Scope) Begin(ctx, lifetime context.Context, level sql.IsolationLevel) (
 	if err := s.Run(ctx, check); err != nil {
 		return nil, err
 	}
-	return &Savepoint{scope: s, lifetime: lifetime}, nil
+	p := &Savepoint{scope: s, goroutine: currentGoroutine()}
+	p.lifetime, p.end = context.WithCancel(lifetime)
+	return p, nil
 }
 
 // Run implements [Runner].
@@ -54,8 +57,8 @@ func (p *Savepoint) explain(err error) error {
 
 // Commit keeps the changes, subject to the handler's commit. After an error, they are rolled back.
 func (p *Savepoint) Commit(ctx context.Context) error {
+	defer p.end()
 	if err := p.scope.takeTurn(ctx); err != nil {
-		p.abandoned.Store(true)
 		return p.explain(err)
 	}
 	defer p.scope.endTurn()
@@ -72,13 +75,13 @@ func (p *Savepoint) Commit(ctx context.Context) error {
 // Rollback cannot fail: if the changes cannot be undone now, the next turn or the whole
 // transaction's rollback undoes them.
 func (p *Savepoint) Rollback() {
-	p.abandoned.Store(true)
+	p.end()
 	if p.scope.takeTurn(context.Background()) == nil {
 		p.scope.endTurn()
 	}
 }
 
-func (p *Savepoint) isAbandoned() bool { return p.abandoned.Load() || p.lifetime.Err() != nil }
+func (p *Savepoint) isAbandoned() bool { return p.lifetime.Err() != nil }
 
 // create does nothing for a statement outside all savepoints.
 func (p *Savepoint) create() error {
@@ -105,7 +108,7 @@ func (t *Tx) noteStatement(in *Savepoint, text []string) {
 	if len(t.savepoints) == 0 {
 		return
 	}
-	if in != nil && rollsBackTo.matchesAny(text) { // as for a nested transaction of GORM or pgx
+	if in != nil && slices.ContainsFunc(text, rollsBackTo.MatchString) { // as for a nested transaction of GORM or pgx
 		t.lostWrite = t.lostWrite || in.coversOthers()
 	}
 	if in != nil && len(t.savepoints) == 1 && in.writers[in] || !slices.ContainsFunc(text, mayWrite) {

@@ -66,14 +66,22 @@ func (s *Scope) Leave() (undone bool, err error) {
 	return undone, nil
 }
 
-// Abandon replaces Leave for a handler that has failed. If that is still running, it may be using a
-// native connection directly, which therefore must not return to its pool.
-func (s *Scope) Abandon(running bool) {
+// Abandon replaces Leave for a handler that has failed. running is nil if the handler has returned,
+// and is otherwise closed when it does. A running handler loses a native connection.
+func (s *Scope) Abandon(running <-chan struct{}) {
 	s.failed.Store(true)
-	_, _ = s.Leave()
-	if disconnect := s.disconnect.Load(); running && disconnect != nil {
-		(*disconnect)()
+	if running != nil {
+		s.turn <- struct{}{}
+		disconnect, exposed := s.disconnect, s.exposed
+		s.endTurn()
+		if disconnect != nil {
+			disconnect()
+		}
+		if exposed { // The locks are free, but the rollback must not use the connection at the same time.
+			<-running
+		}
 	}
+	_, _ = s.Leave()
 }
 
 func (s *Scope) hasLeft() bool {
@@ -134,17 +142,17 @@ func Reserve(ctx context.Context, tx *sql.Tx, f func(*Tx) error) (found bool, er
 
 type txKey struct{ tx *sql.Tx }
 
-// Call runs a message's handler in a scope. The handler also has the *sql.Tx itself.
-func (t *Tx) Call(ctx, handling context.Context, h func(context.Context) ([]byte, error)) ([]byte, error) {
+// Call runs a message's handler in a scope, and returns the results of both h and [Scope.Leave]. The
+// handler also has the *sql.Tx itself.
+func (t *Tx) Call(ctx, handling context.Context, h func(context.Context) error) (undone bool, err error) {
 	ctx, s := t.Enter(context.WithValue(ctx, txKey{t.tx}, t), handling)
 	defer func() {
 		if !s.hasLeft() {
-			s.Abandon(false)
+			s.Abandon(nil)
 		}
 	}()
-	result, err := h(ctx)
-	if err == nil {
-		_, err = s.Leave()
+	if err := h(ctx); err != nil {
+		return false, err
 	}
-	return result, err
+	return s.Leave()
 }

@@ -1,7 +1,6 @@
 package sqljoin
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -38,7 +37,7 @@ func (c *conn) PrepareContext(ctx context.Context, text string) (driver.Stmt, er
 		c.prepared[s.real] = true
 	case c.tx:
 	default:
-		s.scope = cmp.Or(c.pinned, c.scope)
+		s.scope = c.scope
 	}
 	return s, nil
 }

@@ -9,27 +9,25 @@ import (
 // Unknown stands for the text of a statement that may write.
 const Unknown = "unknown"
 
-type pattern struct{ *regexp.Regexp }
-
 // startsWith ignores case and leading comments, such as those of sqlc.
-func startsWith(words string) pattern {
-	return pattern{regexp.MustCompile(`(?is)^(?:\s|--[^\n]*\n|/\*(?:[^*]|\*+[^*/])*\*+/)*(?:` + words + `)`)}
-}
-
-func (p pattern) matchesAny(statements []string) bool {
-	return slices.ContainsFunc(statements, p.MatchString)
+func startsWith(words string) *regexp.Regexp {
+	return regexp.MustCompile(`(?is)^(?:\s|--[^\n]*\n|/\*(?:[^*]|\*+[^*/])*\*+/)*(?:` + words + `)`)
 }
 
 var (
-	endsTransaction = startsWith(`(?:ROLLBACK|ABORT)(?:\s+(?:WORK|TRANSACTION))?(?:\s+AND\s+NO\s+CHAIN)?\s*(?:;|$)`)
-	rollsBackTo     = startsWith(`ROLLBACK\b`)
-	selects         = startsWith(`SELECT\b`)
+	rollsBack   = startsWith(`(?:ROLLBACK|ABORT)\b`)
+	rollsBackTo = startsWith(`ROLLBACK\s+(?:\w+\s+){0,2}TO\b`)
+	selects     = startsWith(`SELECT\b`)
 
 	callOrWrite = regexp.MustCompile("(?i)([\\w\"`]+)\\s*\\(|\\b(?:INTO|UPDATE|SHARE)\\b|;\\s*\\S")
 	// harmless has the keywords and the common functions that precede a parenthesis in a query.
 	harmless = strings.Fields(`all and any array array_agg as avg by cast coalesce count else exists filter from
 		having in join length lower max min not now nullif on or over select sum then union upper using when where`)
 )
+
+func endsTransaction(statement string) bool {
+	return rollsBack.MatchString(statement) && !rollsBackTo.MatchString(statement)
+}
 
 // mayWrite errs on the side of a write, because any unknown function could make one. A row lock counts
 // too, because a rollback would release it.

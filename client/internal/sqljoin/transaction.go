@@ -21,9 +21,8 @@ type Tx struct {
 	ended     chan struct{}
 	committed bool // final once ended is closed
 
-	buffered   atomic.Int64           // the bytes in all cursors
-	disconnect atomic.Pointer[func()] // set by a native driver
-	reserved   atomic.Bool            // see Reserve
+	buffered atomic.Int64 // the bytes in all cursors
+	reserved atomic.Bool  // see Reserve
 
 	// turn is held for each statement, and guards the remaining fields.
 	turn       chan struct{}
@@ -32,7 +31,9 @@ type Tx struct {
 	reader     Reader       // of the latest query
 	savepoints []*Savepoint // those that exist in the database, oldest first
 	named      int
-	lostWrite  bool // whether a rollback has undone a statement outside its savepoint
+	disconnect func() // set by a native driver
+	exposed    bool   // whether the handler has the native connection itself
+	lostWrite  bool   // whether a rollback has undone a statement outside its savepoint
 }
 
 // New returns the shared form of tx. Call End after the commit or rollback.
@@ -64,8 +65,11 @@ func (t *Tx) Raw(f func(driverConn any) error) (err error) {
 	return err
 }
 
-// SetDisconnect sets the function with which [Scope.Abandon] closes the connection.
-func (t *Tx) SetDisconnect(f func()) { t.disconnect.Store(&f) }
+// SetDisconnect sets the function with which [Scope.Abandon] closes the connection. Call it in an [Action].
+func (t *Tx) SetDisconnect(f func()) { t.disconnect = f }
+
+// Expose records that the handler can use the connection without a turn. Call it in an [Action].
+func (t *Tx) Expose() { t.exposed = true }
 
 // abort rolls back, so that later statements fail instead of committing on their own.
 func (t *Tx) abort() { _ = t.tx.Rollback() } // The inbox's next statement reports it.

@@ -13,15 +13,14 @@ import (
 type View struct {
 	scope *Scope
 	// queries returns a transaction of this package's driver, because only database/sql can create Rows.
-	queries  func() *sql.Tx
-	prepared sync.Map // the statements of queries
+	queries func() *sql.Tx
 }
 
 // NewView returns the view of s.
 func NewView(s *Scope) *View { return &View{scope: s, queries: sync.OnceValue(s.openPinned)} }
 
 func (s *Scope) openPinned() *sql.Tx {
-	db := sql.OpenDB(connector{pool: s.db.Pool, pinned: s})
+	db := sql.OpenDB(&connector{pool: s.db.Pool, pinned: s})
 	tx, _ := db.Begin() // It does not use the database, so it cannot fail.
 	go func() {
 		<-s.left
@@ -49,21 +48,19 @@ func (v *View) QueryRowContext(ctx context.Context, query string, args ...any) *
 	return v.queries().QueryRowContext(ctx, query, args...)
 }
 
-// PrepareContext is like that of [sql.Tx].
-func (v *View) PrepareContext(ctx context.Context, query string) (*sql.Stmt, error) {
-	statement, err := v.queries().PrepareContext(ctx, query)
-	if err == nil {
-		v.prepared.Store(statement, true)
-	}
+// PrepareContext is like that of [sql.Tx]. The statement belongs to the pool, because GORM keeps it for
+// the pool's later transactions. Like that of StmtContext, it does not wait for its turn.
+func (v *View) PrepareContext(ctx context.Context, query string) (statement *sql.Stmt, err error) {
+	err = v.scope.Run(ctx, func(ctx context.Context, t *Tx) (_ Reader, err error) {
+		statement, err = t.tx.PrepareContext(ctx, query)
+		return nil, err
+	}, query)
 	return statement, err
 }
 
-// StmtContext is like that of [sql.Tx]. The text of a pool's statement is hidden, so that statement
-// uses the connection directly, without waiting for its turn.
+// StmtContext is like that of [sql.Tx]. The statement's text is hidden, so it uses the connection
+// directly, without waiting for its turn.
 func (v *View) StmtContext(ctx context.Context, statement *sql.Stmt) (bound *sql.Stmt) {
-	if _, own := v.prepared.Load(statement); own {
-		return v.queries().StmtContext(ctx, statement)
-	}
 	if v.scope.Run(ctx, func(ctx context.Context, t *Tx) (Reader, error) {
 		bound = t.tx.StmtContext(ctx, statement)
 		return nil, nil

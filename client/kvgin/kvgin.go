@@ -3,7 +3,9 @@
 package kvgin
 
 import (
+	"bytes"
 	"context"
+	"io"
 	"net/http"
 
 	"github.com/gin-gonic/gin"
@@ -61,6 +63,9 @@ func (ch *chain) runInside(protected http.Handler) {
 	c, original := ch.c, ch.c.Request
 	request := original.WithContext(context.WithValue(original.Context(), chainKey{}, ch))
 	c.Request = request
+	if body, ok := c.Value(gin.BodyBytesKey).([]byte); ok { // An earlier handler has called ShouldBindBodyWith.
+		request.Body = io.NopCloser(bytes.NewReader(body))
+	}
 	defer func() {
 		if request.MultipartForm != nil {
 			original.MultipartForm = request.MultipartForm // The server removes its temporary files.

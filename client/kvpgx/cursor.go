@@ -97,7 +97,7 @@ func (s *source) Close() error {
 // copyTypes lets rows be scanned while another goroutine uses the connection, whose map is not safe
 // for concurrent use.
 func copyTypes(from *pgtype.Map, fields []pgconn.FieldDescription) *pgtype.Map {
-	to := pgtype.NewMap()
+	to := from.Copy()
 	to.TryWrapScanPlanFuncs = from.TryWrapScanPlanFuncs
 	for _, field := range fields {
 		if t, ok := from.TypeForOID(field.DataTypeOID); ok {

@@ -3,6 +3,7 @@ package kvpgx
 import (
 	"context"
 	"database/sql"
+	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -17,6 +18,8 @@ import (
 type Pool struct {
 	pool *pgxpool.Pool
 	db   *sql.DB
+	// verified is set once a connection of db has had the settings of pool.
+	verified atomic.Bool
 }
 
 // Join is like sqlidempotent.Join for a pgxpool, with the same rules. db must be the result of
@@ -27,6 +30,27 @@ type Pool struct {
 // are not for parallel goroutines.
 func Join(pool *pgxpool.Pool, db *sql.DB) *Pool { return &Pool{pool: pool, db: sqldb.PoolOf(db)} }
 
+func (p *Pool) within(ctx context.Context, f func(*sqljoin.Scope) error) (joined bool, err error) {
+	return sqljoin.Within(ctx, p.db, func(s *sqljoin.Scope) error {
+		if !p.verified.Load() {
+			if err := (statements{s}).run(ctx, p.verify); err != nil {
+				return err
+			}
+		}
+		return f(s)
+	})
+}
+
+// verify keeps the statements of another pool, such as a replica's, out of the inbox's database.
+func (p *Pool) verify(_ context.Context, _ *sqljoin.Tx, conn *pgx.Conn) (sqljoin.Reader, error) {
+	if conn.Config().ConnString() != p.pool.Config().ConnString() {
+		return nil, sqljoin.Failure(nil, "the arguments of kvpgx.Join have different connection strings; "+
+			"the second must be stdlib.OpenDBFromPool of the first")
+	}
+	p.verified.Store(true)
+	return nil, nil
+}
+
 // executor has the methods that a pgxpool.Pool and a transaction have in common.
 type executor interface {
 	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
@@ -35,7 +59,7 @@ type executor interface {
 }
 
 func route[T any](ctx context.Context, p *Pool, f func(executor) (T, error)) (result T, err error) {
-	joined, err := sqljoin.Within(ctx, p.db, func(s *sqljoin.Scope) (err error) {
+	joined, err := p.within(ctx, func(s *sqljoin.Scope) (err error) {
 		result, err = f(statements{s})
 		return err
 	})
@@ -73,7 +97,7 @@ func (p *Pool) CopyFrom(
 
 // SendBatch is like [pgxpool.Pool.SendBatch].
 func (p *Pool) SendBatch(ctx context.Context, b *pgx.Batch) (results pgx.BatchResults) {
-	joined, err := sqljoin.Within(ctx, p.db, func(s *sqljoin.Scope) (err error) {
+	joined, err := p.within(ctx, func(s *sqljoin.Scope) (err error) {
 		results, err = statements{s}.sendBatch(ctx, b)
 		return err
 	})
@@ -91,7 +115,7 @@ func (p *Pool) Begin(ctx context.Context) (pgx.Tx, error) { return p.BeginTx(ctx
 
 // BeginTx is like [pgxpool.Pool.BeginTx]. In a handler, it creates a savepoint.
 func (p *Pool) BeginTx(ctx context.Context, options pgx.TxOptions) (tx pgx.Tx, err error) {
-	joined, err := sqljoin.Within(ctx, p.db, func(s *sqljoin.Scope) (err error) {
+	joined, err := p.within(ctx, func(s *sqljoin.Scope) (err error) {
 		tx, err = begin(ctx, s, options)
 		return err
 	})

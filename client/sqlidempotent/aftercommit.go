@@ -7,6 +7,7 @@ import (
 
 	"github.com/kvonce/kvonce/client/internal/gincontext"
 	"github.com/kvonce/kvonce/client/internal/httponce"
+	"github.com/kvonce/kvonce/client/internal/sqljoin"
 )
 
 // AfterCommit calls f when the request's changes are visible to other connections, before the caller
@@ -37,7 +38,8 @@ func AfterCommit(ctx context.Context, f func(context.Context)) {
 
 // withoutTransaction keeps the request's key, which a copy of Gin's context would hide.
 func withoutTransaction(ctx context.Context) context.Context {
-	return context.WithValue(httponce.WithDownstreamKey(gincontext.Detach(ctx), Key(ctx)), runKey{}, (*run)(nil))
+	detached := httponce.WithDownstreamKey(sqljoin.Pin(gincontext.Detach(ctx), ctx), Key(ctx))
+	return context.WithValue(detached, runKey{}, (*run)(nil))
 }
 
 // callbacks are the functions that wait for a commit.

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"time"
 
@@ -140,4 +141,45 @@ func TestGinInternalRedirectStoresNoSuccess(t *testing.T) {
 		api.ServeHTTP(response, request)
 		require.Equal(t, http.StatusBadGateway, response.Code)
 	}
+}
+
+func TestGinCallbackDoesNotJoinTheRequestThatReusesC(t *testing.T) {
+	d := newDatabase(t, sqlinbox.SQLite)
+	joined := sqlidempotent.Join(d.db)
+	defer joined.Close()
+	api := gin.New()
+	api.ContextWithFallback = true
+	api.Use(kvgin.Middleware(d.keys))
+	var reused *gin.Context
+	var kept context.Context
+	api.GET("/", func(c *gin.Context) {
+		reused = c
+		sqlidempotent.AfterCommit(context.WithValue(c, tenantKey{}, "acme"), func(ctx context.Context) { kept = ctx })
+	})
+	api.PUT("/", func(c *gin.Context) {
+		reused.Request = c.Request // Gin's pool need not have chosen the same context.
+		_, err := sqlidempotent.Tx(c).ExecContext(c, "CREATE TABLE uncommitted (id integer)")
+		assert.NoError(t, err)
+		_, err = joined.ExecContext(kept, "SELECT * FROM uncommitted")
+		assert.ErrorContains(t, err, "no such table")
+	})
+	for _, method := range []string{http.MethodGet, http.MethodPut} {
+		response := httptest.NewRecorder()
+		api.ServeHTTP(response, httptest.NewRequest(method, "/", nil))
+		require.Equal(t, http.StatusOK, response.Code)
+	}
+}
+
+func TestGinBodyThatAnEarlierHandlerHasBoundCanBeFingerprinted(t *testing.T) {
+	api := gin.New()
+	api.Use(func(c *gin.Context) { assert.NoError(t, c.ShouldBindBodyWithJSON(new(any))) })
+	api.POST("/", kvgin.Middleware(newDatabase(t, sqlinbox.SQLite).keys), created)
+	var statuses []int
+	for _, body := range []string{"1", "1", "2"} {
+		request, response := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(body)), httptest.NewRecorder()
+		request.Header.Set("Idempotency-Key", "key")
+		api.ServeHTTP(response, request)
+		statuses = append(statuses, response.Code)
+	}
+	require.Equal(t, []int{201, 201, 422}, statuses)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -98,5 +99,34 @@ func TestPgxAdaptRejectsJoinedStatementsInsteadOfWaiting(t *testing.T) {
 			return nil, cmp.Or(err, j.credit(ctx, 2))
 		})
 		j.requireBalances(payment(0), payment(2))
+	})
+}
+
+func TestPgxJoinRejectsTheDatabaseOfAnotherPool(t *testing.T) {
+	onNativeJoin(t, func(t *testing.T, j *joinedBank) {
+		other, err := pgxpool.NewWithConfig(t.Context(), j.poolConfig("application_name=other"))
+		require.NoError(t, err)
+		defer other.Close()
+		got, _ := j.request(func(ctx context.Context) error { return repositoryOfPgx(kvpgx.Join(other, j.pool)).credit(ctx, 0) })
+		require.Contains(t, got.body, "different connection strings")
+	})
+}
+
+func TestPgxJoinDecodesRegisteredTypesInsideARecord(t *testing.T) {
+	onNativeJoin(t, func(t *testing.T, j *joinedBank) {
+		j.bank.exec("CREATE TYPE mood AS ENUM ('calm')")
+		j.requireCommit(func(ctx context.Context) error {
+			return pgx.BeginFunc(ctx, j.native, func(tx pgx.Tx) error {
+				mood, err := tx.Conn().LoadType(ctx, "mood")
+				if err != nil {
+					return err
+				}
+				tx.Conn().TypeMap().RegisterType(mood)
+				var record any
+				err = tx.QueryRow(ctx, "SELECT ROW('calm'::mood)").Scan(&record)
+				assert.Equal(t, []any{"calm"}, record)
+				return err
+			})
+		})
 	})
 }

@@ -16,14 +16,15 @@ var ErrLostWrite = errors.New("the rollback of one of the handler's transactions
 // Scope is one handler's use of a transaction. Nested mountings of the middleware have one each.
 type Scope struct {
 	*Tx
-	outer    *Scope
+	outer    *Scope          // the enclosing scope of the same transaction
+	previous *Scope          // the enclosing scope on any pool
 	handling context.Context // interrupts the scope's statements
 	left     chan struct{}   // closed when the handler has returned or is abandoned
 	// failed is set if the handler's changes do not commit, even if the outer handler's do.
 	failed, used atomic.Bool
 }
 
-type scopeKey struct{ pool *sql.DB }
+type scopeKey struct{}
 
 // Enter returns the context for a handler. Its statements are interrupted when handling is done.
 func (t *Tx) Enter(ctx, handling context.Context) (context.Context, *Scope) {
@@ -37,13 +38,27 @@ func (s *Scope) Nest(ctx, handling context.Context) (context.Context, *Scope) {
 }
 
 func (s *Scope) addTo(ctx context.Context) (context.Context, *Scope) {
-	s.left = make(chan struct{})
-	return context.WithValue(ctx, scopeKey{s.db.Pool}, s), s
+	s.left, s.previous = make(chan struct{}), innermost(ctx)
+	return context.WithValue(ctx, scopeKey{}, s), s
+}
+
+func innermost(ctx context.Context) *Scope {
+	s, _ := gincontext.ValueThroughCopy(ctx, scopeKey{}).(*Scope)
+	return s
 }
 
 func find(ctx context.Context, pool *sql.DB) *Scope {
-	s, _ := gincontext.ValueThroughCopy(ctx, scopeKey{pool}).(*Scope)
+	s := innermost(ctx)
+	for s != nil && s.db.Pool != pool {
+		s = s.previous
+	}
 	return s
+}
+
+// Pin copies the current scopes of one context into another, so that no later lookup reaches a
+// *gin.Context that another request has taken over.
+func Pin(to, from context.Context) context.Context {
+	return context.WithValue(to, scopeKey{}, innermost(from))
 }
 
 // Used reports whether a statement has found the scope in its context.

@@ -17,9 +17,9 @@ func startsWith(words string) *regexp.Regexp {
 var (
 	rollsBack   = startsWith(`(?:ROLLBACK|ABORT)\b`)
 	rollsBackTo = startsWith(`ROLLBACK\s+(?:\w+\s+){0,2}TO\b`)
-	selects     = startsWith(`SELECT\b`)
+	selects     = startsWith(`(?:SELECT|WITH)\b`)
 
-	callOrWrite = regexp.MustCompile("(?i)([\\w\"`]+)\\s*\\(|\\b(?:INTO|UPDATE|SHARE)\\b|;\\s*\\S")
+	callOrWrite = regexp.MustCompile("(?i)([\\w\"`]+)\\s*\\(|\\b(?:INTO|UPDATE|DELETE|SHARE)\\b|;\\s*\\S")
 	// harmless has the keywords and the common functions that precede a parenthesis in a query.
 	harmless = strings.Fields(`all and any array array_agg as avg by cast coalesce count else exists filter from
 		having in join length lower max min not now nullif on or over select sum then union upper using when where`)

@@ -1,0 +1,33 @@
+package sqljoin
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+)
+
+func TestOnlyPlainQueriesCountAsReads(t *testing.T) {
+	for statement, writes := range map[string]bool{
+		"-- name: Count :one\nselect COUNT(*) FROM a WHERE id IN (1, 2);": false,
+		"/* a * b */ SELECT updated_at FROM a":                            false,
+		"WITH b AS (SELECT id FROM a) SELECT * FROM b":                    false,
+		"WITH b AS (DELETE FROM a RETURNING id) SELECT * FROM b":          true,
+		"SELECT * FROM a FOR UPDATE":                                      true,
+		"SELECT * INTO b FROM a":                                          true,
+		`SELECT "transfer" (1)`:                                           true,
+		"SELECT 1; TRUNCATE a":                                            true,
+		"/* SELECT */ CALL transfer":                                      true,
+		Unknown:                                                           true,
+	} {
+		assert.Equal(t, writes, mayWrite(statement), statement)
+	}
+}
+
+func TestRollbackEndsTheTransactionUnlessItNamesASavepoint(t *testing.T) {
+	for statement, ends := range map[string]bool{
+		"rollback": true, "\n-- undo\nABORT WORK;": true, "ROLLBACK /* back to it */": true, "ROLLBACK AND CHAIN": true,
+		"ROLLBACK TO a": false, "rollback transaction to savepoint a": false, "SELECT 'ROLLBACK'": false,
+	} {
+		assert.Equal(t, ends, endsTransaction(statement), statement)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"net/http"
+	"strings"
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/httponce"
@@ -70,8 +71,14 @@ func (r *run) writeError(err error) {
 // outage, that happens again in every retry.
 func (r *run) explain(err error) error {
 	failure, ok := errors.AsType[*consume.Error](err)
-	if _, explained := errors.AsType[rolledBack](err); explained || !ok || r.response == nil ||
-		failure.Outcome != consume.NotApplied {
+	if _, explained := errors.AsType[rolledBack](err); explained || !ok || r.response == nil {
+		return err
+	}
+	if strings.HasPrefix(sqldb.ErrorText(err), "SQLSTATE 23") {
+		return r.rollBack(notStored, "a deferred constraint was violated: %v; to get that error in the handler, "+
+			"run SET CONSTRAINTS ALL IMMEDIATE", failure.Cause)
+	}
+	if failure.Outcome != consume.NotApplied {
 		return err
 	}
 	switch failure.Code {

@@ -110,8 +110,9 @@ func (r *run) awaitHandler(ctx context.Context) ([]byte, error) {
 		return nil, r.rollBack(cancelled, "the request has no key, and its caller or an outer handler cancelled it")
 	case context.DeadlineExceeded:
 		r.timedOut = true
-		return nil, r.rollBack(timedOut, "the handler exceeded its deadline (Timeout is %v); if it waited for a "+
-			"pooled connection, let it use Join or Tx, or set MaxRunning below the pool's size", r.Timeout)
+		return nil, r.rollBack(timedOut, "the handler exceeded its deadline (Timeout is %v); a statement "+
+			"outside its transaction can wait for that transaction's locks, or for a connection unless MaxRunning "+
+			"is below the pool's size", r.Timeout)
 	}
 	return r.resultToStore()
 }

@@ -100,7 +100,7 @@ func (s session) runUnrecorded(request sqlrequest.Request) error {
 	if err != nil && sqldb.IsMissingSavepoint(err) {
 		return checkFinished(false, nil)
 	}
-	return err
+	return checkFinished(true, err)
 }
 
 // execIfDefined runs a statement that only some dialects have.

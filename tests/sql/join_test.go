@@ -6,7 +6,9 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -18,6 +20,7 @@ import (
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/sqlidempotent"
 	"github.com/kvonce/kvonce/client/sqlinbox"
+	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
 )
 
 var errDeclined = errors.New("declined")
@@ -326,5 +329,44 @@ func TestLimitOnAJoinedPoolMovesToThePool(t *testing.T) {
 		db.SetMaxOpenConns(2)
 		require.NoError(t, db.Ping())
 		require.Equal(t, []int{0, 2}, []int{db.Stats().MaxOpenConnections, b.db.Stats().MaxOpenConnections})
+	})
+}
+
+func TestConnOfThePoolRejectsTheStatementsOfAHandler(t *testing.T) {
+	onEach(t, onlySQLite, func(t *testing.T, b *bank) {
+		conn, err := b.closing(sqlidempotent.Join(b.db)).Conn(t.Context())
+		require.NoError(t, err)
+		defer conn.Close()
+		require.NoError(t, conn.PingContext(t.Context()))
+		credit := responding(func(ctx context.Context) error { return repositoryOfSQL(conn).credit(ctx, 0) })
+		require.Contains(t, b.serve(middlewareOn(b.open()).Wrap(credit)).post(payment(0)).body, "was started without it")
+	})
+}
+
+func TestReadingTransactionLeavesTheWritesOfAMessagesOwnTx(t *testing.T) {
+	onEachJoin(t, allDialects, func(t *testing.T, j *joinedBank) {
+		j.consume(j.keys.Inbox, newQueue(payment(0)), func(ctx context.Context, tx *sql.Tx, m consume.Message) ([]byte, error) {
+			reading := j.open(ctx)
+			defer reading.rollback()
+			if _, err := reading.read(ctx, allAccounts); err != nil {
+				return nil, err
+			}
+			return credit(ctx, tx, m)
+		})
+		j.requireBalances(payment(0))
+	})
+}
+
+func TestJoinWarnsOnceOfASharedSnapshotAndOfASessionLock(t *testing.T) {
+	onEach(t, []sqlinbox.Dialect{sqlinbox.MySQL}, func(t *testing.T, b *bank) {
+		for level, snapshots := range map[sql.IsolationLevel]int{sql.LevelDefault: 1, sql.LevelReadCommitted: 0} {
+			var logs lockedbuffer.Buffer
+			j := b.join(false, sqlinbox.WithIsolation(level), sqlinbox.WithLogger(slog.New(slog.NewTextHandler(&logs, nil))))
+			for range 2 {
+				j.requireCommit(func(ctx context.Context) error { return j.repository.exec(ctx, "DO GET_LOCK(DATABASE(), 0)") })
+			}
+			require.Equal(t, snapshots, strings.Count(logs.String(), "read one snapshot"))
+			require.Equal(t, 1, strings.Count(logs.String(), "session lock"))
+		}
 	})
 }

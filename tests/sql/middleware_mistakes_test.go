@@ -109,3 +109,13 @@ func TestTxKeepsPreparedStatementsInItsTransaction(t *testing.T) {
 		b.requireBalances(payment(0), payment(0), payment(0))
 	})
 }
+
+func TestViolatedDeferredConstraintIsNoUnknownOutcome(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		b.exec("CREATE TABLE cards (account integer REFERENCES accounts INITIALLY DEFERRED)")
+		j := b.join(false)
+		got, logs := j.request(func(ctx context.Context) error { return j.repository.exec(ctx, "INSERT INTO cards VALUES (-1)") })
+		got.requireProblem(t, 500, "INTERNAL", "refused")
+		require.Contains(t, logs, "SET CONSTRAINTS")
+	})
+}

@@ -190,10 +190,15 @@ func TestMiddlewareGivesAWriteWithoutAKeyATransaction(t *testing.T) {
 		require.Equal(t, 404, b.serve(m.Wrap(creditAnd(http.NotFound))).putWithoutKey(payment(1)).status)
 
 		// Like a deadlock, the statement undoes the credit, and the handler does not notice.
-		b.serve(m.Wrap(creditAnd(func(w http.ResponseWriter, r *http.Request) {
+		got := b.serve(m.Wrap(creditAnd(func(w http.ResponseWriter, r *http.Request) {
 			_ = executeInRequest(r, choose(b.Dialect == sqlinbox.Postgres, "SELECT 1/0", "ROLLBACK"))
 			respondCreated(w, r)
-		}))).putWithoutKey(payment(2)).requireProblem(t, 503, "UNAVAILABLE", "unknown")
+		}))).putWithoutKey(payment(2))
+		if b.Dialect == sqlinbox.Postgres {
+			got.requireProblem(t, 500, "INTERNAL", "refused")
+		} else {
+			got.requireProblem(t, 503, "UNAVAILABLE", "unknown")
+		}
 		require.Zero(t, b.rows("messages"))
 		b.requireBalances(payment(0), payment(0))
 	})

@@ -9,6 +9,7 @@ import (
 	"database/sql/driver"
 	"log/slog"
 	"strings"
+	"sync"
 
 	"github.com/kvonce/kvonce/client/consume"
 )
@@ -26,12 +27,20 @@ type DB struct {
 	Dialect string
 	Op      string // names the caller in errors
 	stalls  *stalls
+	warned  *sync.Map
 }
 
 // New returns the database of one inbox or outbox.
 func New(pool *sql.DB, dialect, op string, logger *slog.Logger) DB {
 	pool = PoolOf(pool)
-	return DB{Pool: pool, Dialect: dialect, Op: op, stalls: &stalls{pool: pool, logger: logger}}
+	return DB{Pool: pool, Dialect: dialect, Op: op, stalls: &stalls{pool: pool, logger: logger}, warned: new(sync.Map)}
+}
+
+// WarnOnce logs a warning about the application's code, which would otherwise recur with every handler.
+func (d DB) WarnOnce(warning string) {
+	if _, repeated := d.warned.LoadOrStore(warning, true); !repeated {
+		d.stalls.logger.Warn(warning)
+	}
 }
 
 // TxOptions describes a transaction.

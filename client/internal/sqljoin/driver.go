@@ -80,9 +80,8 @@ func (c *conn) run(ctx context.Context, f func(context.Context, session) (Reader
 	case c.savepoint != nil:
 		return c.savepoint.Run(ctx, inHandler, text...)
 	case c.tx != nil:
-		if s := find(ctx, c.pool); s != nil && !s.hasLeft() {
-			return Failure(nil, "the statement has a handler's context, but its transaction began without it and "+
-				"would commit on its own; pass that context to BeginTx, or use the pool itself")
+		if err := c.checkNoHandler(ctx); err != nil {
+			return err
 		}
 		_, err := f(ctx, c.tx)
 		return err
@@ -97,10 +96,28 @@ func (c *conn) run(ctx context.Context, f func(context.Context, session) (Reader
 }
 
 func (c *conn) within(ctx context.Context, f func(*Scope) error) (joined bool, err error) {
+	if c.real != nil {
+		err := c.checkNoHandler(ctx)
+		return err != nil, err
+	}
 	if s := find(ctx, c.pool); s != nil {
 		c.scope = s
 	}
 	return c.scope.within(ctx, f)
+}
+
+// checkNoHandler is for a transaction or *sql.Conn that has a session of the pool. A handler's statement
+// would commit on its own there, and would lack that session's state in the handler's transaction.
+func (c *conn) checkNoHandler(ctx context.Context) error {
+	s := find(ctx, c.pool)
+	switch {
+	case s == nil:
+		return nil
+	case s.hasLeft():
+		return s.awaitCommit(ctx)
+	}
+	return Failure(nil, "the statement has a handler's context, but its transaction or Conn was started without it; "+
+		"pass that context to BeginTx and to every statement, or use the pool itself")
 }
 
 // onPool calls f with c.real set. The pool itself would end its retries with a new connection, which

@@ -39,6 +39,15 @@ func (t *Tx) checkIsolation(ctx context.Context, level sql.IsolationLevel) error
 	return nil
 }
 
+// warnOfSharedSnapshot asks for a decision, because neither level suits every program: read committed
+// has no gap locks.
+func (t *Tx) warnOfSharedSnapshot() {
+	if t.db.Dialect == sqldb.MySQL && t.chosen == sql.LevelDefault {
+		t.db.WarnOnce("at MySQL's default isolation level, all joined statements of a handler read one snapshot, so a " +
+			"read after a lock can miss recent commits; choose a level with sqlinbox.WithIsolation, usually read committed")
+	}
+}
+
 // LevelNamed returns the level with a name such as "repeatable read", or the default level.
 func LevelNamed(name string) sql.IsolationLevel {
 	for level := range sql.LevelLinearizable {

@@ -37,6 +37,10 @@ func (s *Scope) run(ctx context.Context, in *Savepoint, f Action, text []string)
 		s.abort()
 		return Failure(sql.ErrTxDone, "a handler must not run ROLLBACK; to roll back, let the handler fail")
 	}
+	if slices.ContainsFunc(text, takesSessionLock) {
+		s.db.WarnOnce("a handler has taken a session lock, which it releases before the commit, or not at all after " +
+			"an error; lock rows or use pg_advisory_xact_lock instead")
+	}
 	if err := in.create(); err != nil {
 		return err
 	}

@@ -5,6 +5,8 @@ import (
 	"database/sql"
 	"slices"
 	"strconv"
+
+	"github.com/kvonce/kvonce/client/internal/sqldb"
 )
 
 // Savepoint is a transaction that the application has begun within a handler. It is created in the
@@ -49,8 +51,9 @@ func (p *Savepoint) Run(ctx context.Context, f Action, text ...string) error {
 
 func (p *Savepoint) explain(err error) error {
 	if err == sql.ErrTxDone && p.scope.hasLeft() {
-		return Failure(err, "the transaction was still open when its handler returned; "+
-			"start such work with sqlidempotent.AfterCommit")
+		const cause = "a transaction was still open when its handler returned; start such work with sqlidempotent.AfterCommit"
+		p.scope.db.WarnOnce(cause)
+		return Failure(err, cause)
 	}
 	return err
 }
@@ -182,7 +185,7 @@ func (t *Tx) undo(matches func(*Savepoint) bool) (hadChanges bool) {
 	case oldest == nil:
 	case oldestWriter != nil:
 		t.rollBackTo(oldestWriter)
-	case !oldest.coversOthers() || t.exec("SELECT 1") != nil: // It only has to clear an error or locks.
+	case t.db.Dialect == sqldb.Postgres && t.exec("SELECT 1") != nil: // It only has to clear an error.
 		t.rollBackTo(oldest)
 	}
 	if oldest != nil {

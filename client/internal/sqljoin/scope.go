@@ -118,7 +118,9 @@ func (s *Scope) within(ctx context.Context, f func(*Scope) error) (joined bool, 
 	if s == nil {
 		return false, nil
 	}
-	s.used.Store(true)
+	if !s.used.Swap(true) {
+		s.warnOfSharedSnapshot()
+	}
 	if err := f(s); err != sql.ErrTxDone || !s.hasLeft() {
 		return true, err
 	}

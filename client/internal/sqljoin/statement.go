@@ -57,10 +57,10 @@ func (s *statement) NumInput() int { return -1 }
 
 // Close must not wait for a handler, because database/sql may hold the lock of the whole pool. The
 // end of a transaction closes its statements anyway.
-func (s *statement) Close() error {
+func (s *statement) Close() (err error) {
 	if s.scope != nil {
-		s.scope.ifIdle(func() { _ = s.real.Close() })
-		return nil
+		s.scope.ifIdle(func() { err = s.real.Close() })
+		return err
 	}
 	delete(s.conn.prepared, s.real)
 	return s.real.Close()

@@ -29,6 +29,11 @@ func endsTransaction(statement string) bool {
 	return rollsBack.MatchString(statement) && !rollsBackTo.MatchString(statement)
 }
 
+func takesSessionLock(statement string) bool {
+	return strings.Contains(statement, "advisory_lock(") || strings.Contains(statement, "GET_LOCK(") ||
+		strings.Contains(statement, "get_lock(")
+}
+
 // mayWrite errs on the side of a write, because any unknown function could make one. A row lock counts
 // too, because a rollback would release it.
 func mayWrite(statement string) bool {

@@ -17,6 +17,8 @@ type Tx struct {
 	db   sqldb.DB
 	conn *sql.Conn
 	tx   *sql.Tx
+	// chosen is the inbox's option, and isolation also the database's default once that is known.
+	chosen sql.IsolationLevel
 
 	ended     chan struct{}
 	committed bool // final once ended is closed
@@ -38,7 +40,7 @@ type Tx struct {
 
 // New returns the shared form of tx. Call End after the commit or rollback.
 func New(db sqldb.DB, conn *sql.Conn, tx *sql.Tx, isolation sql.IsolationLevel) *Tx {
-	return &Tx{db: db, conn: conn, tx: tx, isolation: isolation,
+	return &Tx{db: db, conn: conn, tx: tx, chosen: isolation, isolation: isolation,
 		ended: make(chan struct{}), turn: make(chan struct{}, 1)}
 }
 

@@ -26,3 +26,6 @@ DELETE FROM kvonce_inbox_messages WHERE 0
 SAVEPOINT kvonce_request
 -- name: end_unrecorded mysql
 RELEASE SAVEPOINT kvonce_request
+-- A failed commit would not show that a failed statement has aborted the transaction.
+-- name: end_unrecorded postgres
+SELECT 1

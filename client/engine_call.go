@@ -36,6 +36,8 @@ type call struct {
 	read    *kvoncev1.Read
 	// conditional reports whether a failed comparison is returned as an error.
 	conditional bool
+	// refreshes reports that the call is a single refresh, for which a missing key is an error.
+	refreshes bool
 	// sheddable reports that newer calls may overtake this kind of request under overload.
 	sheddable bool
 	// deadline is when the caller stops waiting, and timeout how long it waits in all. Both are zero
@@ -118,7 +120,7 @@ func newCommand(k kind, cmd command) *call {
 	c := newCall(k, cmd.op)
 	c.command, c.conditional, c.fences = cloneCommand(cmd.pb, cmd.opaque), cmd.conditional, cmd.fences
 	c.size += c.command.SizeVT()
-	c.sheddable = isSheddable(cmd.pb)
+	c.sheddable, c.refreshes = isSheddable(cmd.pb), cmd.refreshes
 	if k == kindWrite {
 		c.salt = newSalt()
 	}
@@ -171,12 +173,16 @@ func (c *call) result(r *kvoncev1.Response, err *Error) (Result, error) {
 	if result.Ops = result.Ops[min(c.fences, len(result.Ops)):]; len(result.Ops) == 0 {
 		result.Ops = nil
 	}
-	if c.conditional && !result.Succeeded {
-		err := c.fail(CodeCompareFailed, NotApplied, "the condition is not met")
-		err.Meta = result.Meta
-		return result, err
+	switch {
+	case c.conditional && !result.Succeeded:
+		err = c.fail(CodeCompareFailed, NotApplied, "the condition is not met")
+	case c.refreshes && firstOp(result).Number == 0:
+		err = c.fail(CodeNotFound, NotApplied, "the key does not exist or has expired")
+	default:
+		return result, nil
 	}
-	return result, nil
+	err.Meta = result.Meta
+	return result, err
 }
 
 // storedBytes estimates how many bytes the cluster uses to store the call's response.

@@ -115,5 +115,5 @@ func responseError(c *call, node string, r *kvoncev1.Response, o Outcome) *Error
 	if r.GetPaused() {
 		return consume.NewHeldError(*e, ErrPaused)
 	}
-	return e
+	return explainUnknownOp(e, c.command)
 }

@@ -23,7 +23,7 @@ func (c *Client) InspectClient(ctx context.Context, id uint64) (*kvoncev1.Client
 		o := readOptionsOf(nil)
 		o.read.Kind = &kvoncev1.Read_Client{Client: m}
 		_, r, err := c.read(ctx, "inspect client", o)
-		return r.GetRead().GetClient(), explainUnknownRead(err)
+		return r.GetRead().GetClient(), explainUnknownRead(err, "show clients or locks")
 	})
 }
 
@@ -69,7 +69,7 @@ func (c *Client) ListLocks(ctx context.Context, prefix string) iter.Seq2[*kvonce
 			o.read.Kind = &kvoncev1.Read_Locks{Locks: &kvoncev1.LocksRead{Prefix: []byte(prefix), AfterKey: []byte(after)}}
 			_, r, err := c.read(ctx, "list locks", o)
 			if err != nil {
-				yield(nil, explainUnknownRead(err))
+				yield(nil, explainUnknownRead(err, "show clients or locks"))
 				return
 			}
 			for _, e := range r.GetRead().GetLocks() {
@@ -84,7 +84,7 @@ func (c *Client) ListLocks(ctx context.Context, prefix string) iter.Seq2[*kvonce
 
 // explainUnknownRead replaces the error of an older node with upgrade advice. Such a node demands
 // the administer permission for a read that it does not know, before it rejects the read as invalid.
-func explainUnknownRead(err error) error {
+func explainUnknownRead(err error, action string) error {
 	e, ok := errors.AsType[*Error](err)
 	if !ok {
 		return err
@@ -95,6 +95,6 @@ func explainUnknownRead(err error) error {
 		return err
 	}
 	return &Error{Op: e.Op, Code: wireCode(kvoncev1.Code_UNKNOWN_COMMAND), Outcome: e.Outcome, Meta: e.Meta,
-		Message: "the version of node " + e.Meta.Node + " cannot show clients or locks; upgrade it, or use only the " +
+		Message: "the version of node " + e.Meta.Node + " cannot " + action + "; upgrade it, or use only the " +
 			"endpoint of a newer node ('kvclient status' shows the versions)"}
 }

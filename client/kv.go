@@ -23,6 +23,8 @@ type command struct {
 	// conditional makes a failed comparison an error, even if the response is obtained later
 	// through UnknownError.Wait.
 	conditional bool
+	// refreshes does the same for the missing key of a single refresh.
+	refreshes bool
 	// fences is the number of lock checks that precede the caller's operations.
 	fences int
 	// opaque is true if only the node reads the command once it is submitted.
@@ -58,12 +60,12 @@ type AppendResult struct {
 	Length uint64
 }
 
-// PutOption configures a put. See [TTL], [Ephemeral] and [ReturnPrevious].
+// PutOption configures a put. See [TTL], [KeepTTL], [Ephemeral] and [ReturnPrevious].
 type PutOption interface{ applyPut(*putRequest) error }
 
 type putRequest struct {
 	*kvoncev1.Put
-	ephemeral bool
+	ephemeral, keepTTL bool
 }
 
 // DeleteOption configures a delete. See [ReturnPrevious].
@@ -87,7 +89,8 @@ func (o ttlOption) applyPut(p *putRequest) (err error) {
 
 // TTL makes the key expire after d of cluster time, rounded up to a millisecond. Cluster time
 // pauses during outages and never runs faster than real time, so d is a lower bound. A put without
-// a TTL, or with 0, removes any expiry; increments and appends preserve it. d must not be negative.
+// a TTL, or with 0, removes any expiry; increments, appends and [KeepTTL] preserve it. d must not be
+// negative.
 func TTL(d time.Duration) PutOption { return ttlOption(d) }
 
 // milliseconds converts d to milliseconds. It rounds up, because a short duration must not become
@@ -109,6 +112,8 @@ func (c Commands) Put(ctx context.Context, key string, value []byte, options ...
 	cmd := &kvoncev1.Command{Kind: &kvoncev1.Command_Put{Put: p.Put}}
 	if p.ephemeral {
 		cmd.Kind = &kvoncev1.Command_PutEphemeral{PutEphemeral: p.Put}
+	} else if p.keepTTL {
+		cmd.Kind = &kvoncev1.Command_Txn{Txn: &kvoncev1.Txn{ThenOps: []*kvoncev1.Op{p.op()}}}
 	}
 	r, err := c.submitForKey(ctx, "put", key, cmd)
 	return PutResult{r.Meta, firstOp(r).Previous, r.Lifetime}, err
@@ -122,7 +127,20 @@ func putOf(key string, value []byte, options []PutOption) (p putRequest, err err
 	if p.ephemeral && p.TtlMs > 0 {
 		err = errEphemeralTTL
 	}
+	if p.keepTTL && (p.ephemeral || p.TtlMs > 0) {
+		err = errKeepTTLCombined
+	}
 	return p, err
+}
+
+func (p putRequest) op() *kvoncev1.Op {
+	switch {
+	case p.ephemeral:
+		return &kvoncev1.Op{Kind: &kvoncev1.Op_PutEphemeral{PutEphemeral: p.Put}}
+	case p.keepTTL:
+		return &kvoncev1.Op{Kind: &kvoncev1.Op_PutKeepTtl{PutKeepTtl: p.Put}}
+	}
+	return &kvoncev1.Op{Kind: &kvoncev1.Op_Put{Put: p.Put}}
 }
 
 // Delete removes a key. If the key does not exist, it succeeds with Deleted set to 0.
@@ -152,7 +170,7 @@ func (c Commands) DeletePrefix(ctx context.Context, prefix string) (DeleteResult
 	if prefix == "" {
 		return DeleteResult{}, keyEmpty("delete prefix")
 	}
-	return c.DeleteRange(ctx, prefix, string(kvoncev1.PrefixEnd([]byte(prefix))))
+	return c.DeleteRange(ctx, prefix, PrefixEnd(prefix))
 }
 
 // Increment adds delta to a decimal integer value and returns the result. A missing key is treated

@@ -144,7 +144,7 @@ func (c *Client) awaitEarlier(ctx context.Context, x *call) error {
 	}
 	fences, same := x.repeats(earlier.command)
 	if same {
-		earlier.op, earlier.conditional, earlier.fences = x.op, x.conditional, fences
+		earlier.op, earlier.conditional, earlier.refreshes, earlier.fences = x.op, x.conditional, x.refreshes, fences
 	}
 	c.mu.Unlock()
 	if !same {

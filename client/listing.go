@@ -10,25 +10,75 @@ import (
 
 // Consistent makes [Client.List], [Client.Range] and [Client.Pages] read all keys at one revision,
 // regardless of the number of keys. The read is linearizable, does not block writes, and cannot be
-// combined with [Serializable] or [MaxAge]. In each page's Meta, only Revision and Node are set.
+// combined with [Serializable], [MaxAge] or [Reverse]. In each page's Meta, only Revision and Node
+// are set.
 //
 // One node streams the whole listing. If that node is lost after the first key was yielded, the
-// iteration fails with [ErrUnavailable] and must be repeated.
+// iteration fails with [ErrUnavailable] and must be repeated. [Client.GetPrefix] does that
+// automatically.
 func Consistent() ReadOption { return func(o *readOptions) { o.consistent = true } }
 
-// consistentPages implements [Consistent] as a watch that ends after its listing.
+// GetPrefix returns the keys that start with prefix, all at one revision. It holds the whole result
+// in memory, and starts again if its node is lost. To follow the changes since, pass the page's
+// Revision to [WatchAfter]. In the page's Meta, only Revision and Node are set.
+//
+// It honors [KeysOnly]. [Limit] caps the number of keys, and sets More if there are others. The read
+// is linearizable, so [Serializable] and [MaxAge] are invalid, and so is [Reverse].
+func (c *Client) GetPrefix(ctx context.Context, prefix string, options ...ReadOption) (Page, error) {
+	o := readOptionsOf(options)
+	if err := o.checkConsistent("get prefix", "GetPrefix"); err != nil {
+		return Page{}, err
+	}
+	w := c.newLister("get prefix", prefix, PrefixEnd(prefix), o)
+	w.relists = true
+	var all Page
+	err := w.run(ctx, func(b WatchBatch) bool {
+		if b.Reset {
+			all = Page{Meta: Meta{Revision: b.Revision, Node: w.node}, Age: Age{AgeKnown: true}}
+		}
+		for page := range o.pagesOf(b, w.node) {
+			all.KeyValues, all.More = append(all.KeyValues, page.KeyValues...), page.More
+		}
+		return o.limit == 0 || uint64(len(all.KeyValues)) < o.limit
+	})
+	if err != nil {
+		return Page{}, err
+	}
+	if o.limit > 0 && uint64(len(all.KeyValues)) > o.limit {
+		all.KeyValues, all.More = all.KeyValues[:o.limit], true
+	}
+	return all, nil
+}
+
+// checkConsistent rejects the options that a listing at one revision does not support.
+func (o *readOptions) checkConsistent(op, name string) error {
+	switch {
+	case o.read.Consistency != kvoncev1.Consistency_LINEARIZABLE:
+		return invalidField(op, name+" cannot be combined with Serializable or MaxAge")
+	case o.reverse:
+		return invalidField(op, name+" cannot be combined with Reverse")
+	}
+	return nil
+}
+
+// newLister returns a watch that ends after its listing.
+func (c *Client) newLister(op, start, end string, o *readOptions) *watcher {
+	return &watcher{c: c, op: op, start: start, end: end, heartbeat: defaultWatchHeartbeat,
+		mode: kvoncev1.WatchRequest_LIST_ONLY}
+}
+
+// consistentPages implements [Consistent].
 func (c *Client) consistentPages(ctx context.Context, start, end string, o *readOptions) iter.Seq2[Page, error] {
 	return func(yield func(Page, error) bool) {
-		if o.read.Consistency != kvoncev1.Consistency_LINEARIZABLE {
-			yield(Page{}, invalidField("range", "Consistent cannot be combined with Serializable or MaxAge"))
+		if err := o.checkConsistent("range", "Consistent"); err != nil {
+			yield(Page{}, err)
 			return
 		}
 		if end != "" && end <= start { // An empty range is handled by an ordinary read.
 			yield(c.page(ctx, start, end, nil))
 			return
 		}
-		w := &watcher{c: c, op: "range", start: start, end: end, heartbeat: defaultWatchHeartbeat,
-			mode: kvoncev1.WatchRequest_LIST_ONLY}
+		w := c.newLister("range", start, end, o)
 		err := w.run(ctx, func(b WatchBatch) bool {
 			for page := range o.pagesOf(b, w.node) {
 				if !yield(page, nil) {

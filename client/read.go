@@ -15,6 +15,7 @@ type readOptions struct {
 	read     kvoncev1.Read
 	limit    uint64
 	keysOnly bool
+	reverse  bool
 	// consistent streams all pages from one revision.
 	consistent bool
 	// onPage, if set, receives the cluster time of each page of an inbox listing.
@@ -39,11 +40,21 @@ func MaxAge(d time.Duration) ReadOption {
 	}
 }
 
-// Limit stops [Client.List] or [Client.Range] after n keys. For [Client.Pages] it limits each page.
+// Limit stops [Client.List], [Client.Range] or [Client.GetPrefix] after n keys. For [Client.Pages]
+// it limits each page.
 func Limit(n uint64) ReadOption { return func(o *readOptions) { o.limit = n } }
 
-// KeysOnly omits the values from [Client.List], [Client.Range] and [Client.Pages].
+// KeysOnly omits the values from [Client.List], [Client.Range], [Client.Pages] and [Client.GetPrefix].
 func KeysOnly() ReadOption { return func(o *readOptions) { o.keysOnly = true } }
+
+// Reverse makes [Client.List], [Client.Range] and [Client.Pages] start with the last key. The bounds
+// are still [start, end). With [Limit], it finds the newest of many ordered keys at the cost of the
+// keys returned. It cannot be combined with [Consistent] or [Client.GetPrefix].
+func Reverse() ReadOption { return func(o *readOptions) { o.reverse = true } }
+
+// PrefixEnd returns the exclusive end of the range of keys that start with prefix. It returns "",
+// which means no upper bound, if the prefix is empty or consists only of 0xff bytes.
+func PrefixEnd(prefix string) string { return string(kvoncev1.PrefixEnd([]byte(prefix))) }
 
 // GetResult is the result of [Client.Get].
 type GetResult struct {
@@ -122,9 +133,10 @@ func (c *Client) readPage(ctx context.Context, op string, o *readOptions) (Page,
 
 // List iterates over the keys that start with prefix, in byte order, and stops after an error. The
 // result is not a snapshot: each page is read at its own revision, unless [Consistent] is given.
-// See also [Client.Pages], and [WatchWithListing] for a listing followed by the changes.
+// See also [Client.GetPrefix], [Client.Pages], and [WatchWithListing] for a listing followed by the
+// changes.
 func (c *Client) List(ctx context.Context, prefix string, options ...ReadOption) iter.Seq2[KeyValue, error] {
-	return c.Range(ctx, prefix, string(kvoncev1.PrefixEnd([]byte(prefix))), options...)
+	return c.Range(ctx, prefix, PrefixEnd(prefix), options...)
 }
 
 // Range is like [Client.List] for the keys in [start, end). An empty end means no upper bound.
@@ -151,22 +163,33 @@ func (c *Client) Range(ctx context.Context, start, end string, options ...ReadOp
 // Pages iterates over the keys in [start, end) one page at a time, and stops after an error. Each
 // page has its own revision, unless [Consistent] is given. An empty end means no upper bound.
 func (c *Client) Pages(ctx context.Context, start, end string, options ...ReadOption) iter.Seq2[Page, error] {
-	if o := readOptionsOf(options); o.consistent {
+	o := readOptionsOf(options)
+	if o.consistent {
 		return c.consistentPages(ctx, start, end, o)
 	}
 	return func(yield func(Page, error) bool) {
-		for {
+		for start, end := start, end; ; {
 			page, err := c.page(ctx, start, end, options)
 			if !yield(page, err) || err != nil || !page.More || len(page.KeyValues) == 0 {
 				return
 			}
-			start = page.KeyValues[len(page.KeyValues)-1].Key + "\x00" // the smallest key after the last one
+			if last := page.KeyValues[len(page.KeyValues)-1].Key; o.reverse {
+				end = last
+			} else {
+				start = last + "\x00" // the smallest key after the last one
+			}
 		}
 	}
 }
 
 func (c *Client) page(ctx context.Context, start, end string, options []ReadOption) (Page, error) {
 	o := readOptionsOf(options)
-	o.read.Kind = &kvoncev1.Read_Range{Range: &kvoncev1.Range{Start: []byte(start), End: []byte(end), Limit: o.limit, KeysOnly: o.keysOnly}}
-	return c.readPage(ctx, "range", o)
+	keys := &kvoncev1.Range{Start: []byte(start), End: []byte(end), Limit: o.limit, KeysOnly: o.keysOnly}
+	if !o.reverse || o.invalid != nil {
+		o.read.Kind = &kvoncev1.Read_Range{Range: keys}
+		return c.readPage(ctx, "range", o)
+	}
+	o.read.Kind = &kvoncev1.Read_ReverseRange{ReverseRange: keys}
+	page, err := c.readPage(ctx, "range", o)
+	return page, explainUnknownRead(err, "read in reverse")
 }

@@ -91,10 +91,7 @@ type Op struct {
 // OpPut sets the value of a key.
 func OpPut(key string, value []byte, options ...PutOption) Op {
 	p, err := putOf(key, value, options)
-	if p.ephemeral {
-		return Op{&kvoncev1.Op{Kind: &kvoncev1.Op_PutEphemeral{PutEphemeral: p.Put}}, err}
-	}
-	return Op{&kvoncev1.Op{Kind: &kvoncev1.Op_Put{Put: p.Put}}, err}
+	return Op{p.op(), err}
 }
 
 // OpDelete removes a key.

@@ -46,8 +46,8 @@ type watcher struct {
 	// started reports that a node has accepted the watch before.
 	started bool
 	// listed reports that part of a listing was yielded. A list-only watch cannot restart after
-	// that.
-	listed bool
+	// that, unless relists is set.
+	listed, relists bool
 	// failures counts the attempts since the watch last made progress. silences counts how many of
 	// those attempts timed out.
 	failures, silences int
@@ -73,7 +73,7 @@ func (w *watcher) run(ctx context.Context, yield func(WatchBatch) bool) error {
 			return nil
 		case w.interrupted(ctx):
 			return w.interruption(ctx, nil)
-		case w.mode == kvoncev1.WatchRequest_LIST_ONLY && w.listed:
+		case w.mode == kvoncev1.WatchRequest_LIST_ONLY && w.listed && !w.relists:
 			w.leave(s, err)
 			return w.fail(CodeUnavailable, "the listing was interrupted; repeat it: "+describeWatchFailure(err))
 		}

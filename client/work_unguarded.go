@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -41,6 +42,6 @@ func (w *Work) mayLoseUpdate() bool {
 		return false
 	}
 	return slices.ContainsFunc(txn.GetThenOps(), func(o *kvoncev1.Op) bool {
-		return slices.Contains(s.noted, string(o.GetPut().GetKey()))
+		return slices.Contains(s.noted, string(cmp.Or(o.GetPut(), o.GetPutKeepTtl()).GetKey()))
 	})
 }

@@ -69,7 +69,7 @@ type KeyValue struct {
 // OpResult is the result of one operation.
 type OpResult struct {
 	Deleted   uint64     // the number of keys deleted
-	Number    int64      // the value after an increment
+	Number    int64      // the value after an increment; 1 if a refresh found its key
 	Length    uint64     // the length of the value after an append, in bytes
 	Previous  *KeyValue  // the key read by OpGet or requested with ReturnPrevious; nil if absent
 	KeyValues []KeyValue // the page read by OpRange

@@ -48,7 +48,7 @@ var (
 func init() {
 	helpSections = []helpSection{
 		{"Keys and values", []*command{putCommand, getCommand, deleteCommand, listCommand, watchCommand, incrCommand,
-			appendCommand, casCommand, txnCommand, importCommand}},
+			appendCommand, refreshCommand, casCommand, txnCommand, importCommand}},
 		{"Jobs, locks and messages", []*command{onceCommand, lockCommand, locksCommand, holderCommand, inboxCommand}},
 		{"Cluster administration", []*command{statusCommand, clientsCommand, clockCommand, memberCommand, settingsCommand,
 			snapshotCommand}},

@@ -147,6 +147,8 @@ func TestCommandsOnACluster(t *testing.T) {
 	require.Equal(t, largeValue, b.run("", "get", "large").stdout)
 	require.Contains(t, b.run("", "get", "session", "-o", "json").stdout, `"ttl_ms":`)
 	b.checkIncrementWithMinimum()
+	b.checkExpiryCommands()
+	b.checkReverseList()
 	b.checkReadsUseGivenNode(c)
 	b.checkBackupCommands()
 	b.checkBenchCommands()
@@ -170,6 +172,36 @@ func (b *binary) checkIncrementWithMinimum() {
 	const sell = `{"compare":[{"key":"stock","op":">","number":10}],"then":[{"increment":{"key":"stock","by":-10,"min":0}}]}`
 	require.Equal(b.t, exitRejected, b.run(sell, "txn").code)
 	require.Equal(b.t, "5", b.run("", "get", "stock").stdout)
+}
+
+func (b *binary) checkExpiryCommands() {
+	b.t.Helper()
+	for _, step := range []struct {
+		command string
+		code    int
+	}{
+		{"refresh lease --ttl 1h", exitNotFound},
+		{"put lease 0 --keep-ttl", exitNotFound},
+		{"put lease 1", exitOK},
+		{"refresh lease", exitUsage},
+		{"refresh lease --ttl 1h", exitOK},
+		{"put lease 2 --keep-ttl --ttl 1s", exitUsage},
+		{"put lease 2 --keep-ttl --ephemeral", exitUsage},
+		{"put lease 2 --keep-ttl", exitOK},
+	} {
+		r := b.run("", strings.Fields(step.command)...)
+		require.Equal(b.t, step.code, r.code, "%s: %s", step.command, r.stderr)
+	}
+	require.Regexp(b.t, `"ttl_ms":3\d{6},"value":"2","version":2`, b.run("", "get", "lease", "-o", "json").stdout)
+}
+
+func (b *binary) checkReverseList() {
+	b.t.Helper()
+	for _, key := range []string{"log/1", "log/2", "log/3"} {
+		require.Equal(b.t, exitOK, b.run("", "put", key, "v").code)
+	}
+	require.Equal(b.t, "log/3\nlog/2\n", b.run("", "list", "log/", "--reverse", "--limit", "2").stdout)
+	require.Equal(b.t, exitUsage, b.run("", "list", "--reverse", "--consistent").code)
 }
 
 // checkReadsUseGivenNode reads from each node and checks that the node serves the read itself,

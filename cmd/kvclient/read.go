@@ -9,7 +9,6 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/cli"
-	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 // readFlags holds the consistency flags of read commands such as get and list.
@@ -98,23 +97,27 @@ var listCommand = &command{
 Keys are read in pages, so a list or count is not a snapshot unless you pass --consistent. That flag
 also makes the node send the values.`,
 	examples: "kvclient list\nkvclient list session/ --values --limit 20\nkvclient list accounts/ --values --consistent\n" +
-		"kvclient list session/ --count\n",
+		"kvclient list session/ --count\nkvclient list orders/ --reverse --limit 1\n",
 	minArgs: 0, maxArgs: 1,
 	prepare: func(fs *pflag.FlagSet) runner {
 		var r readFlags
 		r.defineForListing(fs)
 		values := fs.Bool("values", false, "also print the values")
 		limit := fs.Uint64("limit", 0, "maximum number of keys to list or count; 0 for all")
+		reverse := fs.Bool("reverse", false, "start with the last key; not with --consistent")
 		count := fs.Bool("count", false, "print only the number of keys")
 		return func(ctx context.Context, a *app, args []string) error {
 			if *count && *values {
 				return usagef("--count cannot be combined with --values")
 			}
+			if *reverse && r.consistent {
+				return usagef("--reverse cannot be combined with --consistent")
+			}
 			prefix := ""
 			if len(args) > 0 {
 				prefix = args[0]
 			}
-			l := listing{app: a, values: *values, count: *count, limit: *limit, flags: r}
+			l := listing{app: a, values: *values, count: *count, reverse: *reverse, limit: *limit, flags: r}
 			return l.printPrefix(ctx, prefix)
 		}
 	},
@@ -129,23 +132,27 @@ func (l *listing) printPrefix(ctx context.Context, prefix string) error {
 	if !l.values {
 		options = append(options, client.KeysOnly())
 	}
+	if l.reverse {
+		options = append(options, client.Reverse())
+	}
 	if l.limit > 0 {
 		options = append(options, client.Limit(l.limit))
 	}
 	return l.withReadClient(ctx, func(ctx context.Context, c *client.Client) error {
-		return l.printPages(c.Pages(ctx, prefix, string(kvoncev1.PrefixEnd([]byte(prefix))), options...))
+		return l.printPages(c.Pages(ctx, prefix, client.PrefixEnd(prefix), options...))
 	})
 }
 
 // listing prints a list of keys, or their number.
 type listing struct {
 	*app
-	prefix string
-	values bool
-	count  bool
-	limit  uint64
-	flags  readFlags
-	oldest client.Page // the page with the lowest log index
+	prefix  string
+	values  bool
+	count   bool
+	reverse bool
+	limit   uint64
+	flags   readFlags
+	oldest  client.Page // the page with the lowest log index
 }
 
 func (l *listing) printPages(pages iter.Seq2[client.Page, error]) error {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"time"
 
 	"github.com/spf13/pflag"
 
@@ -69,6 +70,7 @@ It exits with 5 if the key expires, or if another client deletes or changes it.`
 		ttl := fs.Duration("ttl", 0, "expire the key after this much cluster time; 0 for never. "+
 			"With --ephemeral, how long the key outlives a crash; 10s by default")
 		ephemeral := fs.Bool("ephemeral", false, "keep running, and hold the key only for as long as kvclient runs")
+		keepTTL := fs.Bool("keep-ttl", false, "leave the key's expiry as it is; exit with 3 if the key does not exist")
 		prev := fs.Bool("prev", false, "print the previous value, if any")
 		return func(ctx context.Context, a *app, args []string) error {
 			if err := requireKey(args[0]); err != nil {
@@ -76,6 +78,13 @@ It exits with 5 if the key expires, or if another client deletes or changes it.`
 			}
 			if *ttl < 0 {
 				return usagef("--ttl is %v, must not be negative", *ttl)
+			}
+			expiry := client.TTL(*ttl)
+			if *keepTTL {
+				expiry = client.KeepTTL()
+			}
+			if *keepTTL && (*ephemeral || fs.Changed("ttl")) {
+				return usagef("--keep-ttl cannot be combined with --ttl or --ephemeral")
 			}
 			if *ephemeral && a.journal != "" {
 				return usagef("--ephemeral cannot be combined with a journal, because the key must not outlive the process")
@@ -89,7 +98,7 @@ It exits with 5 if the key expires, or if another client deletes or changes it.`
 				return a.putEphemeral(ctx, args[0], value, *ttl, *prev)
 			}
 			return a.write(ctx, func(ctx context.Context, c client.Commands) error {
-				_, err := a.putAndPrint(ctx, c, args[0], value, *prev, client.TTL(*ttl))
+				_, err := a.putAndPrint(ctx, c, args[0], value, *prev, expiry)
 				return err
 			})
 		}
@@ -120,6 +129,32 @@ func (a *app) formatValue(value []byte) string {
 		return string(value) + "\n"
 	}
 	return string(value)
+}
+
+var refreshCommand = &command{
+	name: "refresh", args: "KEY", summary: "Set the expiry of a key, without changing its value or waking watchers.",
+	details:  "Requires --ttl. Exits with 3 if the key does not exist or has expired.",
+	examples: "kvclient refresh session/7 --ttl 10m\n", minArgs: 1, maxArgs: 1, writes: true,
+	prepare: func(fs *pflag.FlagSet) runner {
+		ttl := fs.Duration("ttl", 0, "expire the key after this much cluster time from now")
+		return func(ctx context.Context, a *app, args []string) error { return a.refresh(ctx, args[0], *ttl) }
+	},
+}
+
+func (a *app) refresh(ctx context.Context, key string, ttl time.Duration) error {
+	if err := requireKey(key); err != nil {
+		return err
+	}
+	if ttl <= 0 {
+		return usagef("--ttl is required, and must be positive")
+	}
+	return a.write(ctx, func(ctx context.Context, c client.Commands) error {
+		meta, err := c.Refresh(ctx, key, ttl)
+		if err != nil {
+			return err
+		}
+		return a.printResult("OK\n", fields{}, meta)
+	})
 }
 
 var deleteCommand = &command{
@@ -205,7 +240,7 @@ func (a *app) append(ctx context.Context, key, suffix string) error {
 var casCommand = &command{
 	name: "cas", args: "KEY NEW", summary: "Compare and swap: set a key only if a condition holds.",
 	details: "Requires one of --expect, --expect-version and --absent. Exits with 4 if the condition fails.\n" +
-		"A successful swap removes the key's TTL; to set one, use 'kvclient txn' with ttl_ms.",
+		"A successful swap removes the key's TTL; to set or keep one, use 'kvclient txn' with ttl_ms or keep_ttl.",
 	examples: "kvclient cas greeting hello --expect olá\nkvclient cas leader me --absent\n", minArgs: 2, maxArgs: 2, writes: true,
 	prepare: func(fs *pflag.FlagSet) runner {
 		o := casOptions{set: fs.Changed}

@@ -52,11 +52,12 @@ type operation struct {
 }
 
 var operations = slices.Concat([]operation{
-	{http.MethodGet, "/v1/kv", []string{"prefix", "start", "limit", "keys_only", "consistency", "max_age"}, (*api).list},
+	{http.MethodGet, "/v1/kv", []string{"prefix", "start", "end", "reverse", "limit", "keys_only", "consistency", "max_age"}, (*api).list},
 	{http.MethodGet, "/v1/kv/{key}", []string{"consistency", "max_age"}, (*api).get},
-	{http.MethodPut, "/v1/kv/{key}", sequenced("ttl", "prev", "ephemeral"), (*api).put},
+	{http.MethodPut, "/v1/kv/{key}", sequenced("ttl", "prev", "ephemeral", "keep_ttl"), (*api).put},
 	{http.MethodDelete, "/v1/kv/{key}", sequenced("prev"), (*api).remove},
 	{http.MethodPost, "/v1/incr/{key}", sequenced("by", "min"), (*api).increment},
+	{http.MethodPost, "/v1/refresh/{key}", sequenced("ttl"), (*api).refresh},
 	{http.MethodPost, "/v1/txn", sequenced(), (*api).txn},
 	{http.MethodGet, watchPath, watchParameters, (*api).watch},
 	{http.MethodGet, "/v1/snapshot", []string{"consistency"}, (*api).snapshot},

@@ -18,13 +18,13 @@ var inboxCalls = []struct {
 	responses  map[int]*kvoncev1.Response
 }{
 	{"process", `{"body":"USD 100","txn":{"then":[{"increment":{"key":"n","by":1}}]}}`, map[int]*kvoncev1.Response{
-		200: inboxResponse(kvoncev1.InboxResult_DUPLICATE, &kvoncev1.OpResult{Number: 1}), 409: busy, 412: inboxResponse(kvoncev1.InboxResult_COMPARE_FAILED), 422: reused, 507: inboxFull}},
+		200: inboxResponse(kvoncev1.InboxResult_DUPLICATE, &kvoncev1.OpResult{Number: 1}), 404: noKey, 409: busy, 412: inboxResponse(kvoncev1.InboxResult_COMPARE_FAILED), 422: reused, 507: inboxFull}},
 	{"begin", `{"owner":"w1"}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_GRANTED), 409: busy, 422: reused, 507: inboxFull,
 		503: {Code: kvoncev1.Code_INBOX_FULL, Outcome: kvoncev1.Outcome_NOT_APPLIED, Paused: true},
 		504: inboxResponse(kvoncev1.InboxResult_Status(1000))}},
 	{"extend", `{"fence":7}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_GRANTED), 409: inboxResponse(kvoncev1.InboxResult_NOT_EXTENDED)}},
 	{"complete", `{"fence":7}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_PROCESSED), 409: inboxResponse(kvoncev1.InboxResult_FENCED),
-		412: inboxResponse(kvoncev1.InboxResult_COMPARE_FAILED), 507: full}},
+		404: noKey, 412: inboxResponse(kvoncev1.InboxResult_COMPARE_FAILED), 507: full}},
 	{"abandon", `{"fence":7,"give_up":true}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_DEAD), 409: inboxResponse(kvoncev1.InboxResult_ABANDONED), 507: inboxFull}},
 	{"resolve", `{"verdict":"dead"}`, map[int]*kvoncev1.Response{200: inboxResponse(kvoncev1.InboxResult_CHANGED), 404: missing,
 		409: errorResponse(kvoncev1.Code_NOT_RESOLVABLE, kvoncev1.Outcome_NOT_APPLIED), 507: inboxFull}},

@@ -90,17 +90,28 @@ func (a *api) read(w http.ResponseWriter, r *request, m *kvoncev1.Read) (*kvonce
 	return out, nil
 }
 
-// list returns one page of keys, with the URL of the next page.
-func (a *api) list(w http.ResponseWriter, r *request) *problem.Details {
+// listedRange returns the keys that satisfy all of the query's prefix, start and end.
+func (r *request) listedRange() *kvoncev1.Range {
 	prefix := parameter(r, "prefix", nil, parseText)
-	start := parameter(r, "start", nil, parseText)
+	start, end := parameter(r, "start", nil, parseText), parameter(r, "end", nil, parseText)
 	if bytes.Compare(start, prefix) < 0 {
 		start = prefix
 	}
-	keyRange := &kvoncev1.Range{Start: start, End: kvoncev1.PrefixEnd(prefix),
+	if limit := kvoncev1.PrefixEnd(prefix); len(end) == 0 || len(limit) > 0 && bytes.Compare(limit, end) < 0 {
+		end = limit
+	}
+	return &kvoncev1.Range{Start: start, End: end,
 		Limit: parameter(r, "limit", 0, parseUnsigned), KeysOnly: parameter(r, "keys_only", false, parseFlag)}
+}
+
+// list returns one page of keys, with the URL of the next page.
+func (a *api) list(w http.ResponseWriter, r *request) *problem.Details {
+	keyRange, reverse := r.listedRange(), parameter(r, "reverse", false, parseFlag)
 	m := r.newRead()
 	m.Kind = &kvoncev1.Read_Range{Range: keyRange}
+	if reverse {
+		m.Kind = &kvoncev1.Read_ReverseRange{ReverseRange: keyRange}
+	}
 	response, p := a.read(w, r, m)
 	if p != nil {
 		return p
@@ -109,8 +120,11 @@ func (a *api) list(w http.ResponseWriter, r *request) *problem.Details {
 	keys := objects(out.GetKvs(), func(kv *kvoncev1.KeyValue) kvjson.Object { return kvjson.KeyValue(kv, !keyRange.KeysOnly) })
 	page := kvjson.Object{"keys": keys, "revision": out.GetRevision()}
 	if out.GetMore() {
-		last := out.GetKvs()[len(keys)-1].GetKey()
-		page["next"] = r.nextPageURL("start", string(last)+"\x00")
+		if last := string(out.GetKvs()[len(keys)-1].GetKey()); reverse {
+			page["next"] = r.nextPageURL("end", last)
+		} else {
+			page["next"] = r.nextPageURL("start", last+"\x00")
+		}
 	}
 	writeJSON(w, page)
 	return nil

@@ -56,6 +56,7 @@ var (
 	gone           = inboxResponse(kvoncev1.InboxResult_DUPLICATE_RESULT_GONE)
 	busy           = inboxResponse(kvoncev1.InboxResult_IN_PROGRESS)
 	inboxFull      = errorResponse(kvoncev1.Code_INBOX_FULL, kvoncev1.Outcome_NOT_APPLIED)
+	noKey          = errorResponse(kvoncev1.Code_NOT_FOUND, kvoncev1.Outcome_NOT_APPLIED)
 	missing        = errorResponse(kvoncev1.Code_MESSAGE_NOT_FOUND, kvoncev1.Outcome_NOT_APPLIED)
 )
 
@@ -108,6 +109,7 @@ var exchanges = slices.Concat([]exchangeCase{
 	{"PUT /v1/kv/{key}", "k?ttl=1h", "", "v", okResponse(&kvoncev1.OpResult{}, &kvoncev1.OpResult{Kvs: []*kvoncev1.KeyValue{newKey}}), 201},
 	{"PUT /v1/kv/{key}", "k", "", "v", okResponse(&kvoncev1.OpResult{}, &kvoncev1.OpResult{Kvs: []*kvoncev1.KeyValue{someKey}}), 204},
 	{"PUT /v1/kv/{key}", "k?ttl=-1s", "", "v", nil, 400},
+	{"PUT /v1/kv/{key}", "k?keep_ttl", "", "v", noKey, 404},
 	{"PUT /v1/kv/{key}", "k", "If-None-Match: *", "v", okResponse(), 412},
 	{"PUT /v1/kv/{key}", "k", "", strings.Repeat("v", 1001), nil, 413},
 	{"PUT /v1/kv/{key}", "k", "", "v", unknownCommand, 501},
@@ -140,6 +142,17 @@ var exchanges = slices.Concat([]exchangeCase{
 	{"POST /v1/incr/{key}", "k", "Idempotency-Key: a", "", timeout, 504},
 	{"POST /v1/incr/{key}", "k", "Idempotency-Key: a", "", full, 507},
 
+	{"POST /v1/refresh/{key}", "k?ttl=1s", "Idempotency-Key: a", "", okResponse(&kvoncev1.OpResult{Number: 1}), 204},
+	{"POST /v1/refresh/{key}", "k", "Idempotency-Key: a", "", nil, 400},
+	{"POST /v1/refresh/{key}", "k?ttl=0s", "Idempotency-Key: a", "", nil, 400},
+	{"POST /v1/refresh/{key}", "k?ttl=1s", "Idempotency-Key: a", "v", nil, 400},
+	{"POST /v1/refresh/{key}", "k?ttl=1s", "Idempotency-Key: a", "", okResponse(&kvoncev1.OpResult{}), 404},
+	{"POST /v1/refresh/{key}", "k?ttl=1s", "Idempotency-Key: a", "", tooLong, 413},
+	{"POST /v1/refresh/{key}", "k?ttl=1s", "Idempotency-Key: a", "", unknownCommand, 501},
+	{"POST /v1/refresh/{key}", "k?ttl=1s", "Idempotency-Key: a", "", notReady, 503},
+	{"POST /v1/refresh/{key}", "k?ttl=1s", "Idempotency-Key: a", "", timeout, 504},
+
+	{"POST /v1/txn", "", "Idempotency-Key: a", someTxn, noKey, 404},
 	{"POST /v1/txn", "", "Idempotency-Key: a", someTxn, gone, 410},
 	{"POST /v1/txn", "", "Idempotency-Key: a", someTxn, reused, 422},
 	{"POST /v1/txn", "", "Idempotency-Key: a", someTxn, okResponse(&kvoncev1.OpResult{Previous: someKey}), 200},

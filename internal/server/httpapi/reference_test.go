@@ -142,8 +142,8 @@ func (p *apiPage) responses(heading string, responses map[string]*element) strin
 			text += "- " + annotate("**"+status+"**", p.bodyOf(r)) + ": " + r.Description + "\n"
 		}
 	}
-	if media := responses["200"].Content[jsonText]; media != nil {
-		text += p.index.Describe(heading, "Response field", p.fields("", media.Schema))
+	if ok := responses["200"]; ok != nil && ok.Content[jsonText] != nil {
+		text += p.index.Describe(heading, "Response field", p.fields("", ok.Content[jsonText].Schema))
 	}
 	return text
 }

@@ -52,6 +52,9 @@ func withSequence(all []exchangeCase) (list []exchangeCase) {
 		})]
 		key, _, _ := strings.Cut(e.target, "?")
 		e.target, e.headers = key+"?"+someSequence, withSecret
+		if slices.Contains(o.parameters, "ttl") { // a refresh requires it
+			e.target += "&ttl=1s"
+		}
 		for status, code := range map[int]kvoncev1.Code{409: kvoncev1.Code_CANCELLED, 410: kvoncev1.Code_CLIENT_EXPIRED,
 			422: kvoncev1.Code_SEQUENCE_REUSED, 507: kvoncev1.Code_ANSWERS_FULL} {
 			e.response, e.status = errorResponse(code, kvoncev1.Outcome_NOT_APPLIED), status

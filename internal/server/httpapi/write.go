@@ -15,7 +15,10 @@ import (
 func (a *api) put(w http.ResponseWriter, r *request) *problem.Details {
 	put := &kvoncev1.Put{Key: r.key, Value: r.body, TtlMs: parameter(r, "ttl", 0, parseMilliseconds), ReturnPrevious: parameter(r, "prev", false, parseFlag)}
 	readBack := &kvoncev1.Range{Start: r.key, End: append(r.key[:len(r.key):len(r.key)], 0), KeysOnly: true}
-	op := kvjson.PutOp(put, parameter(r, "ephemeral", false, parseFlag))
+	op, err := kvjson.PutOp(put, parameter(r, "ephemeral", false, parseFlag), parameter(r, "keep_ttl", false, parseFlag))
+	if err != nil {
+		return badRequest("a put %v", err)
+	}
 	ops, p := a.writeConditionally(w, r, op, &kvoncev1.Op{Kind: &kvoncev1.Op_Range{Range: readBack}})
 	if p != nil {
 		return p
@@ -90,6 +93,23 @@ func (a *api) increment(w http.ResponseWriter, r *request) *problem.Details {
 		return nil
 	}
 	writeRaw(w, strconv.AppendInt(nil, n, 10))
+	return nil
+}
+
+func (a *api) refresh(w http.ResponseWriter, r *request) *problem.Details {
+	if r.hasBody() || !r.query.Has("ttl") {
+		return badRequest("a refresh needs a TTL in the query, as in ?ttl=30s, and takes no request body")
+	}
+	refresh := &kvoncev1.Refresh{Key: r.key, TtlMs: parameter(r, "ttl", 0, parseMilliseconds)}
+	out, p := a.write(w, r, &kvoncev1.Txn{ThenOps: []*kvoncev1.Op{{Kind: &kvoncev1.Op_Refresh{Refresh: refresh}}}})
+	if p != nil {
+		return p
+	}
+	if out.GetOps()[0].GetNumber() == 0 {
+		// Replayed responses must be identical across versions, so this wording must not change.
+		return reject(notFound, "the key does not exist or has expired")
+	}
+	w.WriteHeader(http.StatusNoContent)
 	return nil
 }
 

@@ -1,6 +1,10 @@
 package kvjson
 
-import "github.com/kvonce/kvonce/transport/kvoncev1"
+import (
+	"errors"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
 
 // ParseTxn parses a transaction. An error names the invalid field and what was expected.
 func ParseTxn(b []byte) (*kvoncev1.Txn, error) { return read(b, object(readTxn)) }
@@ -85,19 +89,37 @@ var ops = []choice[*kvoncev1.Op]{
 	{"check_lock", object(func(f *fields) *kvoncev1.Op {
 		return &kvoncev1.Op{Kind: &kvoncev1.Op_CheckLock{CheckLock: &kvoncev1.CheckLock{Key: requiredBytes(f, "key")}}}
 	})},
+	{"refresh", object(readRefresh)},
 }
 
 func readPut(f *fields) *kvoncev1.Op {
 	put := &kvoncev1.Put{Key: requiredBytes(f, "key"), Value: requiredBytes(f, "value"), TtlMs: optional(f, "ttl_ms", 0, unsigned)}
-	return PutOp(put, optional(f, "ephemeral", false, flag))
+	op, err := PutOp(put, optional(f, "ephemeral", false, flag), optional(f, "keep_ttl", false, flag))
+	if err != nil {
+		f.fail("%v", err)
+	}
+	return op
 }
 
-// PutOp returns the operation for an ordinary or an ephemeral put.
-func PutOp(put *kvoncev1.Put, ephemeral bool) *kvoncev1.Op {
-	if ephemeral {
-		return &kvoncev1.Op{Kind: &kvoncev1.Op_PutEphemeral{PutEphemeral: put}}
+// PutOp returns the operation for a put. The error completes a sentence about the put.
+func PutOp(put *kvoncev1.Put, ephemeral, keepTTL bool) (*kvoncev1.Op, error) {
+	switch {
+	case keepTTL && (ephemeral || put.GetTtlMs() > 0):
+		return nil, errors.New("cannot combine keep_ttl with a TTL or ephemeral")
+	case keepTTL:
+		return &kvoncev1.Op{Kind: &kvoncev1.Op_PutKeepTtl{PutKeepTtl: put}}, nil
+	case ephemeral:
+		return &kvoncev1.Op{Kind: &kvoncev1.Op_PutEphemeral{PutEphemeral: put}}, nil
 	}
-	return &kvoncev1.Op{Kind: &kvoncev1.Op_Put{Put: put}}
+	return &kvoncev1.Op{Kind: &kvoncev1.Op_Put{Put: put}}, nil
+}
+
+func readRefresh(f *fields) *kvoncev1.Op {
+	refresh := &kvoncev1.Refresh{Key: requiredBytes(f, "key"), TtlMs: required(f, "ttl_ms", unsigned)}
+	if f.has("ttl_ms") && refresh.TtlMs == 0 {
+		f.fail("must have a positive ttl_ms")
+	}
+	return &kvoncev1.Op{Kind: &kvoncev1.Op_Refresh{Refresh: refresh}}
 }
 
 func readIncrement(f *fields) *kvoncev1.Op {

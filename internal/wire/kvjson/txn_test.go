@@ -166,3 +166,21 @@ func FuzzParseBatch(f *testing.F) {
 		}
 	})
 }
+
+func TestParseKeepTTLAndRefresh(t *testing.T) {
+	got, err := ParseTxn([]byte(`{"then":[{"put":{"key":"a","value":"1","keep_ttl":true}},{"refresh":{"key":"b","ttl_ms":5}}]}`))
+	require.NoError(t, err)
+	b, err := protojson.Marshal(got)
+	require.NoError(t, err)
+	require.JSONEq(t, `{"thenOps":[{"putKeepTtl":{"key":"YQ==","value":"MQ=="}},{"refresh":{"key":"Yg==","ttlMs":"5"}}]}`, string(b))
+
+	for op, want := range map[string]string{
+		`"put":{"key":"a","value":"","keep_ttl":true,"ttl_ms":5}`:       "then[0].put cannot combine keep_ttl",
+		`"put":{"key":"a","value":"","keep_ttl":true,"ephemeral":true}`: "then[0].put cannot combine keep_ttl",
+		`"refresh":{"key":"a"}`:            "ttl_ms",
+		`"refresh":{"key":"a","ttl_ms":0}`: "then[0].refresh must have a positive ttl_ms",
+	} {
+		_, err := ParseTxn([]byte(`{"then":[{` + op + `}]}`))
+		require.ErrorContains(t, err, want, op)
+	}
+}

@@ -64,7 +64,7 @@ func (o *readOptions) checkConsistent(op, name string) error {
 // newLister returns a watch that ends after its listing.
 func (c *Client) newLister(op, start, end string, o *readOptions) *watcher {
 	return &watcher{c: c, op: op, start: start, end: end, heartbeat: defaultWatchHeartbeat,
-		mode: kvoncev1.WatchRequest_LIST_ONLY}
+		mode: kvoncev1.WatchRequest_LIST_ONLY, keysOnly: o.keysOnly}
 }
 
 // consistentPages implements [Consistent].
@@ -103,7 +103,7 @@ func (o *readOptions) pagesOf(b WatchBatch, node string) iter.Seq[Page] {
 		for rest := b.Events; ; {
 			page := Page{Meta: Meta{Revision: b.Revision, Node: node}, Age: Age{AgeKnown: true}}
 			for _, e := range rest[:min(size, uint64(len(rest)))] {
-				if o.keysOnly {
+				if o.keysOnly { // An older node sends the values anyway.
 					e.Value = nil
 				}
 				page.KeyValues = append(page.KeyValues, e.KeyValue)

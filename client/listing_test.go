@@ -3,6 +3,7 @@ package client
 import (
 	"fmt"
 	"iter"
+	"strings"
 	"testing"
 	"time"
 
@@ -150,4 +151,19 @@ func TestPrefixEnd(t *testing.T) {
 	for prefix, want := range map[string]string{"a/": "a0", "a\xff": "b", "\xff": "", "": ""} {
 		require.Equal(t, want, PrefixEnd(prefix))
 	}
+}
+
+func TestKeysOnlyListingDownloadsNoValues(t *testing.T) {
+	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		const valueBytes = 100_000
+		f.store("a", strings.Repeat("v", valueBytes))
+		f.readTime.Store(int64(time.Microsecond)) // so that virtual time measures the bytes read
+		start := time.Now()
+		pages := <-consistentPagesOf(t, f.Client, KeysOnly())
+		page, err := f.GetPrefix(t.Context(), "a", KeysOnly())
+		require.NoError(t, err)
+		require.Equal(t, []string{"n1 1 false a="}, pages)
+		require.Equal(t, []KeyValue{{Key: "a", CreateRevision: 1, ModRevision: 1, Version: 1}}, page.KeyValues)
+		require.Less(t, time.Since(start), valueBytes*time.Microsecond)
+	})
 }

@@ -26,6 +26,7 @@ type watcher struct {
 	start, end        string
 	heartbeat         time.Duration
 	noReset, progress bool
+	keysOnly          bool
 	// forHolder reports that the watch only hastens what the reads of a lock holder would show.
 	forHolder bool
 	// lostNode reports that the last stream ended for a reason other than its credentials.
@@ -196,7 +197,8 @@ func (w *watcher) reset(reason string) error {
 
 func (w *watcher) request() *kvoncev1.WatchRequest {
 	return &kvoncev1.WatchRequest{Hello: &kvoncev1.Hello{Incarnation: []byte(w.cluster)}, Start: []byte(w.start),
-		End: []byte(w.end), Mode: w.mode, AfterRevision: w.revision, HeartbeatMs: uint32(w.heartbeat.Milliseconds())}
+		End: []byte(w.end), Mode: w.mode, AfterRevision: w.revision, HeartbeatMs: uint32(w.heartbeat.Milliseconds()),
+		KeysOnly: w.keysOnly}
 }
 
 func (w *watcher) interrupted(ctx context.Context) bool {

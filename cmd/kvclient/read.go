@@ -94,8 +94,7 @@ func (a *app) get(ctx context.Context, key string, r readFlags) error {
 var listCommand = &command{
 	name: "list", args: "[PREFIX]", summary: "List the keys that start with a prefix, in byte order.",
 	details: `PREFIX is literal: * is not a wildcard. With -o table, VALUE is empty unless you pass --values.
-Keys are read in pages, so a list or count is not a snapshot unless you pass --consistent. That flag
-also makes the node send the values.`,
+Keys are read in pages, so a list or count is not a snapshot unless you pass --consistent.`,
 	examples: "kvclient list\nkvclient list session/ --values --limit 20\nkvclient list accounts/ --values --consistent\n" +
 		"kvclient list session/ --count\nkvclient list orders/ --reverse --limit 1\n",
 	minArgs: 0, maxArgs: 1,

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"time"
 
 	"github.com/kvonce/kvonce/internal/wire/accept"
 	"github.com/kvonce/kvonce/internal/wire/budget"
@@ -16,7 +17,11 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-const watchPath = "/v1/watch"
+const (
+	watchPath = "/v1/watch"
+	// lastEventTimeout is how long a client that is not reading can delay a shutdown.
+	lastEventTimeout = 250 * time.Millisecond
+)
 
 // errStreamEnded is returned to the node to make it stop a watch after the handler has ended the
 // stream.
@@ -31,10 +36,14 @@ func (a *api) watch(w http.ResponseWriter, r *request) *problem.Details {
 	out := &budget.Stream{Format: "json", EncodedSize: jsonSize}
 	ctx, cancel := context.WithCancel(budget.WithStream(r.Context(), out))
 	defer cancel()
-	s := &watchStream{node: a.node, request: r, query: query, events: eventStream{w: w, out: out}}
+	s := &watchStream{node: a.node, request: r, query: query, events: eventStream{w: w, out: out}, running: a.running}
 	s.events.abort = func() { cancel(); s.events.interrupt() }
-	defer context.AfterFunc(a.running, s.events.abort)()
-	return s.report(ctx, a.admitWatch(ctx, s))
+	defer context.AfterFunc(a.running, func() { s.abortUnlessDone(ctx) })()
+	p = s.report(ctx, a.admitWatch(ctx, s))
+	if a.running.Err() != nil && s.events.started {
+		s.events.interrupt() // The server would otherwise wait to write the end of the response.
+	}
+	return p
 }
 
 func (a *api) admitWatch(ctx context.Context, s *watchStream) *problem.Details {
@@ -59,18 +68,32 @@ type watchStream struct {
 	request *request
 	query   *watchQuery
 	events  eventStream
+	// running is cancelled when the server shuts down.
+	running context.Context
 	// clusterID is reset to nil by the run method, and set when the first frame arrives.
 	clusterID []byte
 	// hasChanges reports that the unfinished event has at least one change.
 	hasChanges bool
 }
 
+// abortUnlessDone gives the node a moment to send its progress during a shutdown.
+func (s *watchStream) abortUnlessDone(ctx context.Context) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(lastEventTimeout):
+		s.events.abort()
+	}
+}
+
 // run serves the query until the stream ends, and returns the failure that the client should see.
 func (s *watchStream) run(ctx context.Context) (p *problem.Details) {
 	s.clusterID = nil
+	watching, stop := context.WithCancel(ctx) // A shutdown ends the watch before it ends the writes.
+	defer stop()
+	defer context.AfterFunc(s.running, stop)()
 	// The callback stores failures in p. Any other error means that the client has disconnected or
 	// the server is shutting down.
-	_ = s.node.Watch(ctx, s.query.request, func(frame *kvoncev1.WatchResponse) error {
+	_ = s.node.Watch(watching, s.query.request, func(frame *kvoncev1.WatchResponse) error {
 		if p = s.check(frame); p != nil {
 			return errStreamEnded
 		}

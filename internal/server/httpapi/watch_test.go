@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/testkit/memcluster"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -249,5 +250,22 @@ func TestShutdownDoesNotWaitForWatches(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		require.NoError(t, server.Shutdown(ctx))
+	})
+}
+
+func TestShutdownSendsAQuietWatchItsProgress(t *testing.T) {
+	memcluster.Run(t, 1, nil, func(t *testing.T, cluster *memcluster.Cluster) {
+		server, get := servePipes(t, cluster.Leader().Service)
+		stream, events := get("/v1/watch?prefix=quiet/"), make(chan []byte, 1)
+		go func() {
+			body, _ := io.ReadAll(stream.Body) // only the events matter, not how the stream ends
+			events <- body
+		}()
+		put := httptest.NewRecorder()
+		server.Handler.ServeHTTP(put, httptest.NewRequest(http.MethodPut, "/v1/kv/other", nil))
+		require.Equal(t, http.StatusCreated, put.Code)
+		synctest.Wait()
+		require.NoError(t, server.Shutdown(t.Context()))
+		require.Regexp(t, `event: heartbeat\ndata: {"revision":1}\nid: \w+-1\n\n$`, string(<-events))
 	})
 }

@@ -92,6 +92,9 @@ func (w *watchStream) run(ctx context.Context) error {
 		return err
 	}
 	if listing != nil {
+		if w.request.GetKeysOnly() {
+			listing = withoutValues(listing)
+		}
 		if err := w.list(ctx, listing, revision); err != nil || watcher == nil {
 			return err
 		}
@@ -179,6 +182,9 @@ func (w *watchStream) follow(ctx context.Context, watcher *watch.Watcher) error 
 		case <-heartbeat.C:
 			due = true
 		case <-ctx.Done():
+			// If the node is draining, a quiet watch must not resume from its last heartbeat, which
+			// the other nodes' history may no longer cover. This fails if the client has left.
+			_, _, _ = w.trySendNext(watcher, true)
 			return ctx.Err()
 		}
 		if due && w.slots.Overdrawn() {

@@ -80,3 +80,9 @@ func listingFrames(listing iter.Seq[fsm.KeyValue]) iter.Seq[*kvoncev1.WatchRespo
 		yield(&kvoncev1.WatchResponse{Events: events})
 	}
 }
+
+func withoutValues(listing iter.Seq[fsm.KeyValue]) iter.Seq[fsm.KeyValue] {
+	return func(yield func(fsm.KeyValue) bool) {
+		listing(func(kv fsm.KeyValue) bool { kv.Value = nil; return yield(kv) })
+	}
+}

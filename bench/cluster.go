@@ -64,6 +64,7 @@ type store interface {
 	// and then calls the received callback with the size of each batch of events.
 	watch(ctx context.Context, prefix string, started func(), received func(events int)) error
 	locker() (locker, error)
+	expiringKey(ctx context.Context, key string) (renewal, error) // creates the key
 	close()
 }
 

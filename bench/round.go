@@ -62,7 +62,8 @@ func encrypted(o options) []step {
 // coordination returns the steps for watches and locks.
 func coordination(o options) []step {
 	return []step{watcherMemory, writeAllKeys, watchLatency(2 * o.duration), lockHandoffs(o.duration),
-		watchThroughput(1, o.duration), watchThroughput(1000, o.duration), idleWatches(4 * o.duration)}
+		watchThroughput(1, o.duration), watchThroughput(1000, o.duration), idleWatches(4 * o.duration),
+		renewals(o.duration)}
 }
 
 // writeAllKeys writes every key once, so that later reads find existing keys.

@@ -95,3 +95,19 @@ func randomKeys(random *rand.Rand, n int) (keys []int) {
 	}
 	return keys
 }
+
+// BenchmarkReadTen reads the first and the last ten of a million keys.
+func BenchmarkReadTen(b *testing.B) {
+	s := filled(b, 0)
+	for name, read := range map[string]func(start, end []byte, limit uint64, keysOnly bool) ([]KeyValue, bool){
+		"first": s.ReadRange, "last": s.ReadReverse,
+	} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				if page, _ := read([]byte("key-"), []byte("key."), 10, false); len(page) != 10 {
+					b.Fatal(len(page))
+				}
+			}
+		})
+	}
+}

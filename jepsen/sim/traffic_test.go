@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"path/filepath"
@@ -24,7 +25,7 @@ type finisher func(context.Context) error
 // startTraffic starts the workloads of the mix.
 func (r *round) startTraffic() (finish func()) {
 	traffic, stop := context.WithCancel(r.t.Context())
-	finishers := []finisher{r.startPool(traffic)}
+	finishers := []finisher{r.startPool(traffic), r.startSessions(traffic)}
 	if r.watches {
 		watches := &workload.Watches{Recorder: r.recorder, Seed: r.seed, Open: r.openWriter}
 		require.NoError(r.t, watches.Start(traffic))
@@ -75,6 +76,21 @@ func (r *round) startPool(traffic context.Context) finisher {
 		Nodes: len(r.slots)}
 	running.Go(func() { assert.NoError(r.t, pool.Run(traffic, workloads...)) })
 	return func(ctx context.Context) error { running.Wait(); return pool.Final(ctx) }
+}
+
+// startSessions runs sessions one after another. The last one runs without faults, so it must succeed.
+func (r *round) startSessions(traffic context.Context) finisher {
+	c := r.client(r.as(writerUser)...)
+	var running sync.WaitGroup
+	running.Go(func() {
+		for i := 0; traffic.Err() == nil; i++ {
+			if err := workload.RunSession(traffic, c, fmt.Sprintf("sessions/%d/", i)); errors.Is(err, workload.ErrWrongSession) {
+				r.violation("%v", err)
+			}
+			workload.Sleep(traffic, 500*time.Millisecond)
+		}
+	})
+	return func(ctx context.Context) error { running.Wait(); return workload.RunSession(ctx, c, "sessions/last/") }
 }
 
 func (r *round) newCopier() *workload.Copier {

@@ -361,3 +361,27 @@ func TestEachPhaseReportsItsProgress(t *testing.T) {
 		require.Regexp(t, `listing cluster c1.*\nreading the base at index 1: .*\nreplaying the log: 1 of 3 entries`, w.messages.String())
 	})
 }
+
+// A refresh changes the state without a revision, so a revision means the last state that has it.
+func TestRefreshesAndKeptTTLsAreRestored(t *testing.T) {
+	const hour = 3_600_000
+	w := newWorld(t, 1)
+	w.add(fsm.Entry{Rise: fsm.FeatureLevel})
+	for _, op := range []fsm.Op{{Kind: fsm.Put}, {Kind: fsm.Refresh, TTL: hour}, {Kind: fsm.PutKeepTTL}, {Kind: fsm.Refresh, TTL: 2 * hour}} {
+		op.Key = []byte("k")
+		w.run(fsm.Command{Kind: op.Kind, Op: op}) // at index 3 to 6, one second apart
+	}
+	w.base(3)
+	w.ship(4, 5, 6)
+	requireTTL := func(want uint64, s *fsm.State) {
+		kv, _ := s.Read([]byte("k"))
+		require.Equal(t, want, kv.TTL)
+	}
+	for range 2 {
+		requireTTL(hour, w.requireRestores(toRevision(1), 4))
+		requireTTL(hour-1000, w.requireRestores(toIndex(5), 5))
+		requireTTL(2*hour, w.requireRestores(latest, 6))
+		require.Empty(t, w.verify().Problems)
+		w.base(5) // The second round reads both operations' results from a base.
+	}
+}

@@ -260,3 +260,24 @@ func TestRestoredClusterAcceptsNewMembers(t *testing.T) {
 		require.Greater(t, v.Index(), s.Index())
 	}
 }
+
+func TestRefreshedAndKeptTTLsSurviveARestore(t *testing.T) {
+	t.Parallel()
+	old := newNetCluster(t, 1)
+	old.start(old.nodes...)
+	old.ready(old.nodes...)
+	old.mustPut("k", "1")
+	k, ctx := old.open(), testContext(t)
+	_, err := k.Refresh(ctx, "k", time.Hour)
+	require.NoError(t, err)
+	_, err = k.Put(ctx, "k", []byte("2"), client.KeepTTL())
+	require.NoError(t, err)
+
+	restored := newNetCluster(t, 1)
+	restored.restore(old.nodes[0].backup(t), "")
+	restored.start(restored.nodes...)
+	got, err := restored.open().Get(ctx, "k")
+	require.NoError(t, err)
+	require.Equal(t, []any{"2", uint64(2)}, []any{string(got.Value), got.Version})
+	require.InDelta(t, time.Hour, got.TTL, float64(5*time.Minute))
+}

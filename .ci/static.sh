@@ -12,6 +12,7 @@ generated() {
 	go -C bench mod tidy
 	go -C client/kvgin mod tidy
 	go -C "$sql_tests" mod tidy
+	go -C tests/peers mod tidy
 	go generate ./...
 	local unformatted
 	unformatted=$(gofmt -l .)

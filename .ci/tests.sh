@@ -307,6 +307,13 @@ newer_celery() {
 	passed TestPrintedConsumers/celery-{sql,rabbitmq,redis,routed}
 }
 
+peers() {
+	cd tests/peers
+	full_run -count=1 .
+	none_skipped ''
+	passed Test{Valkeyrie,Vault} TestValkeyrie/{stable/TTL,kills/Atomic} TestVault/kills/HA
+}
+
 examples() {
 	use_scripting_sdks
 	cd examples

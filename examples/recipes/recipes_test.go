@@ -24,6 +24,8 @@ func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
 func TestManualShowsTheRecipes(t *testing.T) {
 	doctest.Excerpts(t, "docs/store/transactions.md", "examples/recipes/counter.go")
+	doctest.Excerpts(t, "docs/store/keys.md", "examples/recipes/etcd.go")
+	doctest.Excerpts(t, "docs/store/from-etcd.md", "examples/recipes/etcd.go")
 	doctest.Excerpts(t, "docs/messages/inbox.md", "examples/recipes/job.go")
 }
 
@@ -36,6 +38,10 @@ func TestRecipes(t *testing.T) {
 		return c
 	}
 	s := instances{open(), open()}
+	t.Run("a subscription misses no change", s.subscription) // first, to start at revision 0
+	t.Run("racing updates all count and keep the TTL", s.racingUpdates)
+	t.Run("a renewal reports lost keys", s.renewal)
+	t.Run("the newest key is the last", s.newest)
 	t.Run("racing first increments all count", s.racingIncrements)
 	t.Run("a busy counter expires", s.busyCounter)
 	t.Run("clocks and time zones differ", s.differentClocks)

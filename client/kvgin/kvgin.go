@@ -99,8 +99,9 @@ func (ch *chain) resumeBuffered(w http.ResponseWriter, r *http.Request) {
 	inner := &writer{ResponseWriter: outer, to: w, status: outer.Status(), size: notWritten}
 	c.Writer, c.Request = inner, r
 	c.Next()
-	if outer.Written() { // Engine.HandleContext has bypassed inner, so its default status would be wrong.
-		return
+	if outer.Written() && !inner.Written() { // Engine.HandleContext has bypassed inner, so only the status is known.
+		inner.status = outer.Status()
+		inner.WriteHeaderNow()
 	}
 	ch.written = inner.Written()
 	if !ch.written && len(c.Errors) > earlierErrors && inner.status < http.StatusBadRequest {

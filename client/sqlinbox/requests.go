@@ -2,6 +2,7 @@ package sqlinbox
 
 import (
 	"context"
+	"database/sql/driver"
 	"encoding/binary"
 	"errors"
 	"regexp"
@@ -99,6 +100,9 @@ func (s session) runUnrecorded(request sqlrequest.Request) error {
 	err := s.execIfDefined("end_unrecorded")
 	if err != nil && sqldb.IsMissingSavepoint(err) {
 		return checkFinished(false, nil)
+	}
+	if s.db.Dialect == sqldb.Postgres && errors.Is(err, driver.ErrBadConn) {
+		return nil // A prepared statement's rows may still be open. The commit closes them, or fails too.
 	}
 	return checkFinished(true, err)
 }

@@ -183,3 +183,25 @@ func TestGinBodyThatAnEarlierHandlerHasBoundCanBeFingerprinted(t *testing.T) {
 	}
 	require.Equal(t, []int{201, 201, 422}, statuses)
 }
+
+func TestGinInternalRedirectCommitsItsSuccess(t *testing.T) {
+	d := newDatabase(t, sqlinbox.SQLite)
+	api := gin.New()
+	api.Use(kvgin.Middleware(d.keys))
+	api.PUT("/new", func(c *gin.Context) {
+		require.NoError(t, new(shop).record(c, "paid"))
+		c.String(http.StatusCreated, "charged")
+	})
+	api.PUT("/old", func(c *gin.Context) {
+		c.Request.URL.Path = "/new"
+		api.HandleContext(c)
+	})
+	for _, body := range []string{"charged", ""} { // The body bypasses the middleware, so it is not stored.
+		request, response := httptest.NewRequest(http.MethodPut, "/old", nil), httptest.NewRecorder()
+		request.Header.Set("Idempotency-Key", "key")
+		api.ServeHTTP(response, request)
+		require.Equal(t, http.StatusCreated, response.Code)
+		require.Equal(t, body, response.Body.String())
+		require.EqualValues(t, 1, d.charges(t))
+	}
+}

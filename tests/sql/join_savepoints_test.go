@@ -256,3 +256,42 @@ func TestRollbackUndoesAStatementThatFailedHalfway(t *testing.T) {
 		j.requireBalances()
 	})
 }
+
+func TestTransactionsHandedToGoroutinesLoseNoUpdate(t *testing.T) {
+	onEachJoin(t, allDialects, func(t *testing.T, j *joinedBank) {
+		read := "SELECT balance FROM accounts WHERE id = 0" + choose(j.Dialect == sqlinbox.SQLite, "", " FOR UPDATE")
+		j.requireCommit(func(ctx context.Context) error {
+			var group errgroup.Group
+			for range 5 {
+				tx := j.open(ctx)
+				group.Go(func() error {
+					defer tx.rollback()
+					balance, err := tx.read(ctx, read)
+					if err != nil {
+						return err
+					}
+					time.Sleep(20 * time.Millisecond) // Another transaction could read the same balance now.
+					return cmp.Or(tx.exec(ctx, "UPDATE accounts SET balance = 100 + "+balance[0]+" WHERE id = 0"), tx.commit())
+				})
+			}
+			return group.Wait()
+		})
+		require.EqualValues(t, 500, j.number("SELECT balance FROM accounts WHERE id = 0"))
+	})
+}
+
+func TestRollbackThatUndoesAPreparedWriteOfTxFailsTheRequest(t *testing.T) {
+	onEachJoin(t, allDialects, func(t *testing.T, j *joinedBank) {
+		got, _ := j.request(func(ctx context.Context) error {
+			stmt, err := sqlidempotent.Tx(ctx).PrepareContext(ctx, "UPDATE accounts SET balance = 777 WHERE id = 1")
+			if err != nil {
+				return err
+			}
+			tx := j.open(ctx, 0)
+			_, err = stmt.ExecContext(ctx)
+			return cmp.Or(err, tx.rollback())
+		})
+		require.Equal(t, 500, got.status)
+		j.requireBalances()
+	})
+}

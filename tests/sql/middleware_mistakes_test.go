@@ -119,3 +119,16 @@ func TestViolatedDeferredConstraintIsNoUnknownOutcome(t *testing.T) {
 		require.Contains(t, logs, "SET CONSTRAINTS")
 	})
 }
+
+func TestRequestWithoutKeyCommitsWithAnUnreadPreparedRow(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		got := b.serve(middlewareOn(b.open()).Wrap(responding(func(ctx context.Context) error {
+			stmt, err := sqlidempotent.Tx(ctx).PrepareContext(ctx, "UPDATE accounts SET balance = 5 WHERE id = 1 RETURNING id")
+			if err != nil {
+				return err
+			}
+			return stmt.QueryRow().Err()
+		}))).putWithoutKey(payment(0))
+		require.Equal(t, created, got)
+	})
+}

@@ -26,7 +26,7 @@ func (s *Scope) takeIsolatedTurn(ctx context.Context, in *Savepoint, text []stri
 		case <-ctx.Done():
 		}
 		if err := ctx.Err(); err == context.DeadlineExceeded {
-			return Failure(err, "the statement waited for a transaction that another goroutine of its handler has begun")
+			return Failure(err, "the statement waited for a transaction that another goroutine of its handler is using")
 		}
 	}
 }
@@ -38,7 +38,7 @@ func (s *Scope) blockerOf(in *Savepoint, text []string) *Savepoint {
 	}
 	current := currentGoroutine()
 	for _, p := range s.savepoints {
-		if p.state == open && p.scope == s && p.goroutine != current && (in == nil || p.goroutine != in.goroutine) {
+		if p.state == open && p.scope == s && p.goroutine != current {
 			return p
 		}
 	}

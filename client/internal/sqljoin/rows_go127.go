@@ -3,8 +3,10 @@
 package sqljoin
 
 import (
+	"cmp"
 	"database/sql"
 	"database/sql/driver"
+	"errors"
 	"fmt"
 )
 
@@ -15,6 +17,9 @@ func (r *rows) NextRow() error { return r.advance() }
 
 // ScanColumn asks the real driver only for a destination that database/sql does not support.
 func (r *rows) ScanColumn(ctx driver.ScanContext, index int, dest any) error {
+	if index >= len(r.current.values) { // Another result set follows, so database/sql has not closed the rows.
+		return sql.ErrNoRows
+	}
 	err := sql.ConvertAssign(ctx, dest, r.current.values[index])
 	if _, isScanner := dest.(sql.Scanner); err == nil || isScanner {
 		return err
@@ -29,8 +34,7 @@ func (r *rows) ScanColumn(ctx driver.ScanContext, index int, dest any) error {
 	for i := range source.targets {
 		source.targets[i] = new(any)
 	}
-	if source.targets[index] = dest; source.Scan(source.targets...) == nil {
-		return nil
-	}
-	return err
+	source.targets[index] = dest
+	err = source.Scan(source.targets...)
+	return cmp.Or(errors.Unwrap(err), err) // database/sql names the column again.
 }

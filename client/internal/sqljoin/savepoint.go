@@ -12,15 +12,15 @@ import (
 // Savepoint is a transaction that the application has begun within a handler. It is created in the
 // database by its first statement. One goroutine can have several open, and end them in any order.
 type Savepoint struct {
-	scope     *Scope
-	goroutine string // which has begun it
+	scope *Scope
 	// lifetime ends with the savepoint. If that is still open, the next turn rolls it back.
 	lifetime context.Context
 	end      context.CancelFunc
 
 	// The turn guards these.
-	name  string // empty unless it is in Tx.savepoints
-	state state
+	name      string // empty unless it is in Tx.savepoints
+	goroutine string // which ran its first statement, because one goroutine may begin it for another
+	state     state
 	// writers has made changes since the creation. nil stands for statements outside all savepoints.
 	writers map[*Savepoint]bool
 }
@@ -39,7 +39,7 @@ func (s *Scope) Begin(ctx, lifetime context.Context, level sql.IsolationLevel) (
 	if err := s.Run(ctx, check); err != nil {
 		return nil, err
 	}
-	p := &Savepoint{scope: s, goroutine: currentGoroutine()}
+	p := &Savepoint{scope: s}
 	p.lifetime, p.end = context.WithCancel(lifetime)
 	return p, nil
 }
@@ -102,7 +102,11 @@ func (p *Savepoint) create() error {
 	if err := t.exec("SAVEPOINT " + name); err != nil {
 		return err
 	}
-	p.name, p.writers, t.savepoints = name, map[*Savepoint]bool{}, append(t.savepoints, p)
+	p.name, p.goroutine, p.writers = name, currentGoroutine(), map[*Savepoint]bool{}
+	if t.hiddenWrites {
+		p.writers[nil] = true
+	}
+	t.savepoints = append(t.savepoints, p)
 	return nil
 }
 

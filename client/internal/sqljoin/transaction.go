@@ -36,6 +36,8 @@ type Tx struct {
 	disconnect func() // set by a native driver
 	exposed    bool   // whether the handler has the native connection itself
 	lostWrite  bool   // whether a rollback has undone a statement outside its savepoint
+	// hiddenWrites is set once the handler has a prepared statement that may write without a turn.
+	hiddenWrites bool
 }
 
 // New returns the shared form of tx. Call End after the commit or rollback.

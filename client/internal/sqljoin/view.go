@@ -53,6 +53,7 @@ func (v *View) QueryRowContext(ctx context.Context, query string, args ...any) *
 func (v *View) PrepareContext(ctx context.Context, query string) (statement *sql.Stmt, err error) {
 	err = v.scope.Run(ctx, func(ctx context.Context, t *Tx) (_ Reader, err error) {
 		statement, err = t.tx.PrepareContext(ctx, query)
+		t.hiddenWrites = t.hiddenWrites || mayWrite(query)
 		return nil, err
 	}, query)
 	return statement, err
@@ -62,7 +63,7 @@ func (v *View) PrepareContext(ctx context.Context, query string) (statement *sql
 // directly, without waiting for its turn.
 func (v *View) StmtContext(ctx context.Context, statement *sql.Stmt) (bound *sql.Stmt) {
 	if v.scope.Run(ctx, func(ctx context.Context, t *Tx) (Reader, error) {
-		bound = t.tx.StmtContext(ctx, statement)
+		bound, t.hiddenWrites = t.tx.StmtContext(ctx, statement), true
 		return nil, nil
 	}, Unknown) != nil {
 		failed, cancel := context.WithCancel(ctx)

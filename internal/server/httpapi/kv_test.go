@@ -61,6 +61,9 @@ func TestKeepTTLAndRefresh(t *testing.T) {
 		c.want("204 final", c.write(1, "POST /v1/refresh/s?ttl=1h", ""))
 		c.want("404 NOT_FOUND not_applied final", c.write(2, "POST /v1/refresh/missing?ttl=1h", ""))
 		requireKey(`"2"`, time.Hour)
+
+		c.want("201 final", c.write(3, "PUT /v1/kv/owned?ephemeral", ""))
+		require.Contains(t, send("POST /v1/refresh/owned?ttl=1h", "owned").Body.String(), "invalid field: an ephemeral key")
 	})
 }
 

@@ -41,7 +41,8 @@ func (a *api) watch(w http.ResponseWriter, r *request) *problem.Details {
 	defer context.AfterFunc(a.running, func() { s.abortUnlessDone(ctx) })()
 	p = s.report(ctx, a.admitWatch(ctx, s))
 	if a.running.Err() != nil && s.events.started {
-		s.events.interrupt() // The server would otherwise wait to write the end of the response.
+		// This bounds the server's write of the end of the response, and fails only on a closed connection.
+		_ = s.events.setDeadline(time.Now().Add(lastEventTimeout))
 	}
 	return p
 }

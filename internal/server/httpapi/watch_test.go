@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
@@ -258,7 +259,8 @@ func TestShutdownSendsAQuietWatchItsProgress(t *testing.T) {
 		server, get := servePipes(t, cluster.Leader().Service)
 		stream, events := get("/v1/watch?prefix=quiet/"), make(chan []byte, 1)
 		go func() {
-			body, _ := io.ReadAll(stream.Body) // only the events matter, not how the stream ends
+			body, err := io.ReadAll(stream.Body)
+			assert.NoError(t, err, "after an error, a browser discards the events that it has buffered")
 			events <- body
 		}()
 		put := httptest.NewRecorder()

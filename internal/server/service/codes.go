@@ -333,7 +333,7 @@ func failureMessage(a *fsm.Answer) string {
 	}
 	code := failureCodes[a.Failure]
 	text, frozen := recordedMessages[code]
-	if !frozen || a.Inbox == nil {
+	if !frozen || a.Inbox == nil || a.Detail == fsm.DetailRefreshOwned { // No release has recorded this detail.
 		text = messages[code]
 	}
 	return formatLimit(text, a.Limit) + detail(a)

@@ -2,6 +2,7 @@ package consumers
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"log/slog"
 	"os"
@@ -41,6 +42,7 @@ func TestLevel7CallsWorkOrAreRejectedDuringAnUpgrade(t *testing.T) {
 		for i, node := range nodes {
 			c := u.open(u.appToken, client.WithPinnedEndpoints(node.ClientAddress()))
 			u.checkWrites(c, upgraded == len(nodes))
+			u.checkBatch(c, upgraded == len(nodes))
 			u.checkListings(c, i < upgraded)
 		}
 	}
@@ -63,8 +65,9 @@ func newSecuredUpgrade(t *testing.T, cluster *localcluster.Cluster) *securedUpgr
 	appToken, appHash := client.NewToken()
 	u := &securedUpgrade{fixture: newFixture(t, cluster), cluster: cluster, appToken: appToken}
 	grant := &kvoncev1.Grant{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_KEYS, Name: []byte("app/"), Beginning: true}
+	process := &kvoncev1.Grant{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_MESSAGES, Name: []byte("app")}
 	u.must(u.Unregistered().ChangeAccess(u.ctx, append(kvoncev1.NewAdministrator("root", rootHash), []*kvoncev1.AccessChange{
-		{Kind: &kvoncev1.AccessChange_SetRole{SetRole: &kvoncev1.Role{Name: "app", Grants: []*kvoncev1.Grant{grant}}}},
+		{Kind: &kvoncev1.AccessChange_SetRole{SetRole: &kvoncev1.Role{Name: "app", Grants: []*kvoncev1.Grant{grant, process}}}},
 		{Kind: &kvoncev1.AccessChange_SetUser{SetUser: &kvoncev1.User{Name: "app", Roles: []string{"app"}}}},
 		{Kind: &kvoncev1.AccessChange_AddToken{AddToken: &kvoncev1.Token{User: "app", Hash: appHash}}},
 		{Kind: &kvoncev1.AccessChange_Enable{Enable: true}}}...)...))
@@ -134,6 +137,23 @@ func (u *securedUpgrade) checkWrites(c *client.Client, supported bool) {
 	require.NoError(u.t, err)
 	require.Equal(u.t, value, string(got.Value))
 	require.InDelta(u.t, ttl, got.TTL, float64(10*time.Minute))
+}
+
+// checkBatch covers the only way in which the new operations can reach an older state machine: the
+// leader proposes a batch without decoding its messages.
+func (u *securedUpgrade) checkBatch(c *client.Client, supported bool) {
+	var items []client.BatchItem
+	for _, op := range []client.Op{client.OpRefresh("app/session", time.Hour), client.OpPut("app/session", nil, client.KeepTTL())} {
+		items = append(items, client.BatchItem{Message: client.Message{Key: rand.Text()}, Txn: c.Txn().Then(op)})
+	}
+	for _, r := range c.Consumer("app").ProcessBatch(u.ctx, items) {
+		if supported {
+			require.NoError(u.t, r.Err)
+		} else {
+			require.ErrorContains(u.t, r.Err, "upgrade")
+			require.Equal(u.t, client.NotApplied, client.OutcomeOf(r.Err))
+		}
+	}
 }
 
 func (u *securedUpgrade) checkListings(c *client.Client, nodeIsCurrent bool) {

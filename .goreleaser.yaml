@@ -29,8 +29,8 @@ snapshot:
   version_template: "0.9.0-dev.{{ .CommitTimestamp }}.g{{ .ShortCommit }}"
 
 archives:
-  - files: [LICENSE, README.md, CHANGELOG.md, deploy/kvonce.service, deploy/kvnode.yaml, deploy/kvnode.env,
-      deploy/kvonce-verify.service, deploy/kvonce-verify.timer, deploy/verify.env]
+  - files: [LICENSE, README.md, CHANGELOG.md, docs/operations/upgrade-steps.md, deploy/kvonce.service,
+      deploy/kvnode.yaml, deploy/kvnode.env, deploy/kvonce-verify.service, deploy/kvonce-verify.timer, deploy/verify.env]
 
 nfpms:
   - formats: [deb, rpm]

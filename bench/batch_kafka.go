@@ -40,7 +40,7 @@ func findKafka() (java, jars string, err error) {
 		java, err = exec.LookPath("java")
 	}
 	if err != nil {
-		err = fmt.Errorf("the row kafka needs Java and KVONCE_TEST_BROKERS (see CONTRIBUTING.md); "+
+		err = fmt.Errorf("the row kafka needs Java and KVONCE_TEST_BROKERS (see .ci/README.md); "+
 			"to skip it, list the others in -rows: %w", err)
 	}
 	return java, jars, err

@@ -32,5 +32,5 @@ func TestEveryCommandAndOperationDeclaresWhetherItIsSheddable(t *testing.T) {
 		require.NoError(t, prototext.Unmarshal([]byte(text), &c))
 		got[name] = isSheddable(&c)
 	}
-	require.Equal(t, sheddable, got, `see "Add an operation" in CONTRIBUTING.md`)
+	require.Equal(t, sheddable, got, `see "Add an operation" in docs/internals/changing.md`)
 }

@@ -26,7 +26,7 @@ func TestDocumentedCommands(t *testing.T) {
 	c := clustertest.Start(t, localcluster.Config{Flags: clustertest.Steady()})
 	binary := newBinary(t, c)
 	path := filepath.Dir(binary.path) + string(filepath.ListSeparator) + os.Getenv("PATH")
-	for _, page := range slices.Concat([]string{"README.md"}, doctest.Pages(t), []string{"CHANGELOG.md"}) {
+	for _, page := range slices.Concat([]string{"README.md"}, doctest.Pages(t)) {
 		blocks := doctest.AllBlocks(t, page)
 		script := scriptOf(blocks, c)
 		if script == "" {

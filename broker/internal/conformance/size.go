@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// fullSizeVariable names the environment variable that selects the full size. See CONTRIBUTING.md.
+// fullSizeVariable names the environment variable that selects the full size. See .ci/README.md.
 const fullSizeVariable = "KVONCE_CONFORMANCE_FULL"
 
 // sizes determines how long the cases with a backlog take.

@@ -82,7 +82,7 @@ func TestEveryOperationIsDescribed(t *testing.T) {
 	for i := range members.Len() {
 		name := string(members.Get(i).Name())
 		names = append(names, name)
-		require.NotEmpty(t, operations[name], `describe %s; see "Add an operation" in CONTRIBUTING.md`, name)
+		require.NotEmpty(t, operations[name], `describe %s; see "Add an operation" in docs/internals/changing.md`, name)
 		for _, o := range operations[name] {
 			t.Run(name, func(t *testing.T) { o.check(t, name+"{"+o.fields+"}") })
 		}

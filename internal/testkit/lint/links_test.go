@@ -24,7 +24,7 @@ var (
 func TestMarkdownLinksResolve(t *testing.T) {
 	t.Parallel()
 	followed := 0
-	for _, page := range markdownFiles(t, "../../..") {
+	for _, page := range append(markdownFiles(t, "../../.."), doctest.Path(t, ciPage)) {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		for _, l := range link.FindAllStringSubmatch(string(text), -1) {

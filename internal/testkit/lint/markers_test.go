@@ -14,12 +14,12 @@ import (
 )
 
 // Every shell code block in the docs has a test marker, and the target of each marker exists. See
-// CONTRIBUTING.md.
+// docs/internals/changing.md.
 func TestShellBlocksHaveMarkers(t *testing.T) {
 	tests := testSources(t)
 	ci := doctest.Read(t, ".ci/run") + doctest.Read(t, ".ci/tests.sh") + doctest.Read(t, ".ci/sdk") +
 		doctest.Read(t, ".ci/dependent") + doctest.Read(t, ".github/workflows/ci.yml")
-	for _, page := range checkedPages(t, "README.md", "CONTRIBUTING.md", "CHANGELOG.md") {
+	for _, page := range checkedPages(t, "README.md", "CONTRIBUTING.md") {
 		for _, b := range doctest.AllBlocks(t, page) {
 			if b.Language == "sh" {
 				assert.True(t, validMarker(b, tests, ci), "%s: nothing runs this block, marked %q:\n%s", page, b.Marker, b.Text)
@@ -43,12 +43,13 @@ func TestDocumentedCIScriptsAndStepsExist(t *testing.T) {
 		steps = append(steps, m[1])
 	}
 	command := regexp.MustCompile("(\\.ci/\\w+)((?: \\w[\\w-]*)*)`")
-	commands := command.FindAllStringSubmatch(doctest.Read(t, "CONTRIBUTING.md"), -1)
+	commands := command.FindAllStringSubmatch(doctest.Read(t, "CONTRIBUTING.md")+doctest.Read(t, ciPage)+
+		doctest.Read(t, changingPage), -1)
 	require.Greater(t, len(commands), 10)
 	for _, m := range commands {
 		assert.FileExists(t, doctest.Path(t, m[1]))
 		if m[1] == ".ci/run" {
-			assert.Subset(t, steps, strings.Fields(m[2]), "CONTRIBUTING.md names an unknown step")
+			assert.Subset(t, steps, strings.Fields(m[2]), "the documentation names an unknown step")
 		}
 	}
 }

@@ -9,6 +9,8 @@ import (
 
 const (
 	architecture   = "docs/internals/architecture.md"
+	changingPage   = "docs/internals/changing.md"
+	ciPage         = ".ci/README.md"
 	internalDesign = "internal/DESIGN.md"
 	nodeDesign     = "internal/server/node/DESIGN.md"
 )
@@ -24,6 +26,7 @@ var pagesBesideCode = []string{
 	"internal/replica/archive/DESIGN.md",
 	"internal/server/cluster/DESIGN.md",
 	"internal/server/datadir/DESIGN.md",
+	ciPage,
 	internalDesign,
 	nodeDesign,
 }

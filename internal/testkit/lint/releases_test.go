@@ -16,7 +16,10 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
-const upgradePage = "docs/operations/upgrade.md"
+const (
+	upgradePage  = "docs/operations/upgrade.md"
+	upgradeSteps = "docs/operations/upgrade-steps.md"
+)
 
 // versionOrCommit matches whole dotted numbers, so that a part of an IP address is not a version.
 var versionOrCommit = regexp.MustCompile(`\b[0-9a-f]{7,40}\b|\d+(?:\.\d+)+`)
@@ -30,11 +33,11 @@ func releasesIn(text string) []string {
 	})
 }
 
-// The reader has installed this tree, so what differs in a release belongs in the changelog.
+// The reader has installed this tree, so what differs in a release belongs in the upgrade steps.
 func TestOnlyTheUpgradePageNamesReleases(t *testing.T) {
 	for _, page := range checkedPages(t, "README.md", "README.pt-BR.md") {
-		if page != upgradePage {
-			assert.Empty(t, releasesIn(doctest.Read(t, page)), "%s names a release; move that to CHANGELOG.md", page)
+		if page != upgradePage && page != upgradeSteps {
+			assert.Empty(t, releasesIn(doctest.Read(t, page)), "%s names a release; move that to %s", page, upgradeSteps)
 		}
 	}
 }
@@ -61,7 +64,7 @@ func TestProductionBuildsUseOneToolchain(t *testing.T) {
 	toolchain := regexp.MustCompile(`(?:GOTOOLCHAIN=go|FROM golang:)([\d.]+)`)
 	want := toolchain.FindStringSubmatch(doctest.Read(t, "docs/operations/install.md"))
 	require.NotNil(t, want)
-	for _, file := range []string{"README.md", "README.pt-BR.md", "SECURITY.md", "CONTRIBUTING.md", "deploy/Dockerfile"} {
+	for _, file := range []string{"README.md", "README.pt-BR.md", "SECURITY.md", changingPage, "deploy/Dockerfile"} {
 		found := toolchain.FindAllStringSubmatch(doctest.Read(t, file), -1)
 		assert.NotEmpty(t, found, file)
 		for _, m := range found {

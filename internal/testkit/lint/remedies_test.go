@@ -43,7 +43,7 @@ func unmarkedRemedies(page string) (unmarked []string) {
 }
 
 // Each remedy in the troubleshooting page, or in another page's section of that name, names the
-// test that executes it. See CONTRIBUTING.md.
+// test that executes it. See docs/internals/changing.md.
 func TestEveryRemedyNamesItsTest(t *testing.T) {
 	for _, remedy := range unmarkedRemedies(doctest.Read(t, "docs/operations/troubleshooting.md")) {
 		t.Errorf("troubleshooting.md: add <!-- tested by: TestName --> to: %s", remedy)

@@ -1,5 +1,5 @@
 // Package relays runs the same scheduling cases against the outbox relay of every language. The
-// subtests are named LANGUAGE/DIALECT. CONTRIBUTING.md says how to enable a language.
+// subtests are named LANGUAGE/DIALECT. .ci/README.md says how to enable a language.
 package relays
 
 import (

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvonce/kvonce/bench/internal/harness"
 	"github.com/kvonce/kvonce/bench/internal/workload"
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
@@ -49,8 +48,9 @@ type batchOptions struct {
 	rows             []batchRow
 	rounds, requests int
 	duration         time.Duration
-	profiles, dir    string
-	variant          string
+	profiles         string
+	dirFlag
+	variant string
 }
 
 func parseBatch(args []string) (o batchOptions, err error) {
@@ -62,7 +62,7 @@ func parseBatch(args []string) (o batchOptions, err error) {
 	fs.DurationVar(&o.duration, "duration", 1500*time.Millisecond, "duration of each load, which also scales Kafka's backlog")
 	fs.IntVar(&o.requests, "requests", 2, "number of concurrent batches that share the messages in flight")
 	fs.StringVar(&o.profiles, "profiles", "", "save CPU profiles of the leader and the client in this directory")
-	fs.StringVar(&o.dir, "dir", "/var/tmp", harness.DirUsage)
+	o.defineDir(fs)
 	_ = fs.Parse(args) // exits on an error
 	if !slices.Contains(concurrentBatches, o.requests) {
 		return o, fmt.Errorf("-requests is %d, but must be one of %v", o.requests, concurrentBatches)
@@ -90,7 +90,7 @@ type batchRun struct {
 	trees     []tree // the working tree, the release, the control, and any variant
 }
 
-func runBatch(ctx context.Context, o batchOptions, dir string, port int) (err error) {
+func (o batchOptions) run(ctx context.Context, dir string, port int) (err error) {
 	if o.profiles != "" {
 		if err := os.MkdirAll(o.profiles, 0o750); err != nil {
 			return err

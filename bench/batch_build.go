@@ -25,8 +25,14 @@ func (t tree) with(name, flags string) tree {
 }
 
 // start launches a cluster, which the caller must close even after an error.
-func (t tree) start(dir string, firstPort int) (*cluster, error) {
-	return start(systems[0].withFlags(t.flags...), t.node, dir, firstPort, nil)
+// withCluster calls f with a new cluster of the tree, once that has reached the tree's feature level.
+func (t tree) withCluster(ctx context.Context, dir string, firstPort int, f func(*cluster) error) error {
+	return withCluster(systems[0].withFlags(t.flags...), t.node, dir, firstPort, func(c *cluster) error {
+		if err := c.awaitLevel(ctx, t.level); err != nil {
+			return c.withLog(err)
+		}
+		return f(c)
+	})
 }
 
 // buildTrees builds the working tree and a release.

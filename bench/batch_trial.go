@@ -28,17 +28,13 @@ type trial struct {
 	roundTrip time.Duration // if set, the client reaches only the leader, through a proxy
 }
 
-func (t trial) measure(ctx context.Context, dir string, firstPort int, f *figures) (err error) {
+func (t trial) measure(ctx context.Context, dir string, firstPort int, f *figures) error {
 	ctx, cancel := context.WithTimeout(ctx, stallTimeout+20*t.Duration)
 	defer cancel()
-	c, err := t.start(dir, firstPort)
-	defer func() { err = errors.Join(err, c.close()) }()
-	if err != nil {
-		return err
-	}
-	if err := c.awaitLevel(ctx, t.level); err != nil {
-		return c.withLog(err)
-	}
+	return t.withCluster(ctx, dir, firstPort, func(c *cluster) error { return t.measureOn(ctx, c, f) })
+}
+
+func (t trial) measureOn(ctx context.Context, c *cluster, f *figures) error {
 	if t.Call == workload.Failover {
 		gaps, err := t.killLeaders(ctx, c, killsPerRound)
 		if err == nil {

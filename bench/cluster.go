@@ -108,6 +108,15 @@ func start(s system, binary, dir string, firstPort int, e *encryption) (*cluster
 	return c, nil
 }
 
+// withCluster calls f with a new cluster without TLS, and then closes it.
+func withCluster(s system, binary, dir string, firstPort int, f func(*cluster) error) error {
+	c, err := start(s, binary, dir, firstPort, nil)
+	if err == nil {
+		err = f(c)
+	}
+	return errors.Join(err, c.close())
+}
+
 // waitReady waits until a write has succeeded through every client.
 func (c *cluster) waitReady(ctx context.Context) error {
 	for i := range c.clients {

@@ -31,7 +31,7 @@ type dedupOptions struct {
 	roundTrip time.Duration
 	stored    int64
 	systems   []deduplicator
-	dir       string
+	dirFlag
 }
 
 func parseDedup(args []string) (o dedupOptions, err error) {
@@ -46,7 +46,7 @@ func parseDedup(args []string) (o dedupOptions, err error) {
 	fs.Int64Var(&o.stored, "stored", 10_000_000, "records that kvonce stores before its last measurement; 0 skips it")
 	names := fs.String("peers", "etcd,postgres,valkey,valkey-pipelined",
 		"the systems to compare kvonce with; also kvonce-0.3.0")
-	fs.StringVar(&o.dir, "dir", "/var/tmp", harness.DirUsage)
+	o.defineDir(fs)
 	_ = fs.Parse(args) // exits on an error
 	o.rows = strings.Split(*rows, ",")
 	if err := o.validate(fs.Args()); err != nil {
@@ -134,7 +134,7 @@ type dedupRun struct {
 	deployment deployment
 }
 
-func runDedup(ctx context.Context, o dedupOptions, dir string, port int) error {
+func (o dedupOptions) run(ctx context.Context, dir string, port int) error {
 	paths, err := prepareSystems(ctx, o.systems, dir)
 	if err != nil {
 		return err

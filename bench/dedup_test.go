@@ -102,7 +102,7 @@ func TestMissingServerIsReportedBeforeAnyBuild(t *testing.T) {
 	t.Setenv("PATH", t.TempDir()) // a build would fail too, with another error
 	o, err := parseDedup([]string{"-peers", "valkey,etcd"})
 	require.NoError(t, err)
-	err = runDedup(t.Context(), o, t.TempDir(), 0)
+	err = o.run(t.Context(), t.TempDir(), 0)
 	require.ErrorContains(t, err, "valkey-server is not in PATH")
 	require.ErrorContains(t, err, "-peers")
 }

@@ -11,8 +11,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/kvonce/kvonce/bench/internal/harness"
 )
 
 // fleetRun is one run of the fleet command, which measures faults under many separate clients.
@@ -21,7 +19,8 @@ type fleetRun struct {
 	rounds, processes        int
 	patience, hold, duration time.Duration
 	timeline                 bool
-	logs, bin, dir           string
+	logs, bin                string
+	dirFlag
 
 	workspace  string
 	port       int
@@ -47,7 +46,7 @@ func parseFleet(args []string) (r fleetRun, err error) {
 	fs.BoolVar(&r.timeline, "timeline", false, "print the events of every second")
 	fs.StringVar(&r.logs, "logs", "", "keep the logs of the nodes, the clients and HAProxy in this directory")
 	fs.StringVar(&r.bin, "bin", "", "keep the programs in this directory, so that only changed ones are linked again")
-	fs.StringVar(&r.dir, "dir", "/var/tmp", harness.DirUsage)
+	r.defineDir(fs)
 	_ = fs.Parse(args) // exits on an error
 	switch {
 	case r.processes < 1 || r.patience <= 0 || r.hold <= 0:

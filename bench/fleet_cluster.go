@@ -19,15 +19,12 @@ import (
 
 // fleetCluster is three nodes with TLS, authentication and an optional CPU limit.
 type fleetCluster struct {
-	system
-	program, dir, logs string
-	port               func(node, service int) string
-	encryption         encryption
-	endpoints          []string
-	admin              fleetAdmin
-	haproxy            *node
+	cluster
+	program, logs string
+	encryption    encryption
+	admin         fleetAdmin
+	haproxy       *node
 
-	nodes  [nodes]*node
 	starts [nodes]int
 	down   [nodes]bool // killed or frozen
 	cores  float64
@@ -36,8 +33,9 @@ type fleetCluster struct {
 
 // start returns once authentication is enabled. The caller must close c even after an error.
 func (c *fleetCluster) start(ctx context.Context, r fleetRun, o origin) error {
-	*c = fleetCluster{system: systems[0], program: r.nodeProgram(o), dir: filepath.Join(r.workspace, "data"),
-		logs: r.logs, port: portsFrom(r.port), encryption: *r.encryption}
+	c.cluster = cluster{system: systems[0], dir: filepath.Join(r.workspace, "data"), port: portsFrom(r.port),
+		nodes: make([]*node, nodes)}
+	c.program, c.logs, c.encryption = r.nodeProgram(o), r.logs, *r.encryption
 	if o == fromEtcd {
 		// Unlike etcd's default tokens, a JWT survives restarts. Any secret serves as the key of HS256,
 		// which is the cheapest method to verify.
@@ -54,7 +52,7 @@ func (c *fleetCluster) start(ctx context.Context, r fleetRun, o origin) error {
 		}
 	}
 	if err := c.enableAuth(ctx, o); err != nil {
-		return (&cluster{nodes: c.nodes[:]}).withLog(err)
+		return c.withLog(err)
 	}
 	admin, err := c.open(c.endpoints, &c.encryption)
 	if err == nil {

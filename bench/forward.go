@@ -11,7 +11,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvonce/kvonce/bench/internal/harness"
 	"github.com/kvonce/kvonce/bench/internal/workload"
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
@@ -29,7 +28,7 @@ var forwardRows = []batchRow{
 type forwardOptions struct {
 	rounds, kills int
 	duration      time.Duration
-	dir           string
+	dirFlag
 }
 
 func parseForward(args []string) (o forwardOptions, err error) {
@@ -37,14 +36,14 @@ func parseForward(args []string) (o forwardOptions, err error) {
 	fs.IntVar(&o.rounds, "rounds", 6, "number of rounds")
 	fs.IntVar(&o.kills, "kills", 4, "leader kills in each round; 0 skips them")
 	fs.DurationVar(&o.duration, "duration", 2*time.Second, "duration of each load")
-	fs.StringVar(&o.dir, "dir", "/var/tmp", harness.DirUsage)
+	o.defineDir(fs)
 	_ = fs.Parse(args) // exits on an error
 	return o, validateCommon(fs.Args(), o.rounds, o.duration)
 }
 
-// runForward compares a client that reaches only a follower with one that reaches the leader, and
+// run compares a client that reaches only a follower with one that reaches the leader, and
 // the latter with the last release without forwarding.
-func runForward(ctx context.Context, o forwardOptions, dir string, port int) error {
+func (o forwardOptions) run(ctx context.Context, dir string, port int) error {
 	trees, err := buildTrees(ctx, dir, released.V050)
 	if err != nil {
 		return err
@@ -99,12 +98,11 @@ func (o forwardOptions) rotate(title string, trials [3]trial, measure func(trial
 func (t trial) failovers(ctx context.Context, dir string, firstPort, kills int) (slowest []float64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(kills+1)*stallTimeout)
 	defer cancel()
-	c, err := t.start(dir, firstPort)
-	defer func() { err = errors.Join(err, c.close()) }()
-	if err != nil {
-		return nil, err
-	}
-	return t.killLeaders(ctx, c, kills)
+	err = t.withCluster(ctx, dir, firstPort, func(c *cluster) (err error) {
+		slowest, err = t.killLeaders(ctx, c, kills)
+		return err
+	})
+	return slowest, err
 }
 
 func (t trial) killLeaders(ctx context.Context, c *cluster, kills int) (slowest []float64, err error) {

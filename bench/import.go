@@ -23,31 +23,31 @@ import (
 type importOptions struct {
 	keys     int64
 	duration time.Duration
-	dir      string
+	dirFlag
 }
 
 func parseImport(args []string) (o importOptions, err error) {
 	fs := flag.NewFlagSet("bench import", flag.ExitOnError)
 	fs.Int64Var(&o.keys, "keys", 10_000_000, "number of keys")
 	fs.DurationVar(&o.duration, "duration", 10*time.Second, "duration of the load with batches")
-	fs.StringVar(&o.dir, "dir", "/var/tmp", harness.DirUsage)
+	o.defineDir(fs)
 	_ = fs.Parse(args) // exits on an error
 	return o, validateCommon(fs.Args(), 1, o.duration)
 }
 
-// runImport compares kvclient's import and export with batches on the empty cluster.
-func runImport(ctx context.Context, o importOptions, dir string, port int) (err error) {
+// run compares kvclient's import and export with batches on the empty cluster.
+func (o importOptions) run(ctx context.Context, dir string, port int) error {
 	if _, err := harness.GoBuild(ctx, "..", nil, "-o", dir, "./cmd/kvnode", "./cmd/kvclient"); err != nil {
 		return err
 	}
 	if err := writeKeyFile(filepath.Join(dir, "keys"), o.keys); err != nil {
 		return err
 	}
-	c, err := start(systems[0], filepath.Join(dir, "kvnode"), filepath.Join(dir, "data"), port+1, nil)
-	defer func() { err = errors.Join(err, c.close()) }()
-	if err != nil {
-		return err
-	}
+	return withCluster(systems[0], filepath.Join(dir, "kvnode"), filepath.Join(dir, "data"), port+1,
+		func(c *cluster) error { return o.measure(ctx, c, dir) })
+}
+
+func (o importOptions) measure(ctx context.Context, c *cluster, dir string) error {
 	batchRate, err := c.batchRate(ctx, o.duration)
 	if err != nil {
 		return err

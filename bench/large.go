@@ -29,14 +29,13 @@ func large(ctx context.Context, o options, dir string, port int, r *results) err
 	ctx, cancel := context.WithTimeout(ctx, largeTimeout)
 	defer cancel()
 	for i, s := range systems {
-		c, err := start(s, filepath.Join(dir, s.name), filepath.Join(dir, s.name+"-data"), port+1+i*100, nil)
-		if err == nil {
-			err = c.waitReady(ctx)
-		}
-		if err == nil {
-			err = c.large(ctx, o.largeKeys, func(name, unit string, value float64) { r.add(name, unit, i, value) })
-		}
-		if err = errors.Join(err, c.close()); err != nil {
+		binary := filepath.Join(dir, s.name)
+		if err := withCluster(s, binary, binary+"-data", port+1+i*100, func(c *cluster) error {
+			if err := c.waitReady(ctx); err != nil {
+				return err
+			}
+			return c.large(ctx, o.largeKeys, func(name, unit string, value float64) { r.add(name, unit, i, value) })
+		}); err != nil {
 			return fmt.Errorf("%s with many keys: %w", s.name, err)
 		}
 	}

@@ -36,7 +36,7 @@ type options struct {
 	largeKeys int64
 	output    string
 	svg       string
-	dir       string
+	dirFlag
 }
 
 func main() {
@@ -49,51 +49,54 @@ func main() {
 }
 
 func runCommand(ctx context.Context) error {
-	if len(os.Args) > 1 && os.Args[1] == "batch" {
-		o, err := parseBatch(os.Args[2:])
-		if err != nil {
-			return err
-		}
-		return inWorkspace(o.dir, func(dir string, port int) error { return runBatch(ctx, o, dir, port) })
-	}
-	if len(os.Args) > 1 && os.Args[1] == "forward" {
-		o, err := parseForward(os.Args[2:])
-		if err != nil {
-			return err
-		}
-		return inWorkspace(o.dir, func(dir string, port int) error { return runForward(ctx, o, dir, port) })
-	}
-	if len(os.Args) > 1 && os.Args[1] == "uneven" {
-		u, err := parseUneven(os.Args[2:])
-		if err != nil {
-			return err
-		}
-		return inWorkspace(u.dir, func(dir string, port int) error { return u.run(ctx, dir, port) })
-	}
-	if len(os.Args) > 1 && os.Args[1] == "fleet" {
-		r, err := parseFleet(os.Args[2:])
-		if err != nil {
-			return err
-		}
-		return inWorkspace(r.dir, func(dir string, port int) error { return r.run(ctx, dir, port) })
-	}
-	if len(os.Args) > 1 && os.Args[1] == "import" {
-		o, err := parseImport(os.Args[2:])
-		if err != nil {
-			return err
-		}
-		return inWorkspace(o.dir, func(dir string, port int) error { return runImport(ctx, o, dir, port) })
-	}
-	if len(os.Args) < 2 || os.Args[1] != "dedup" {
-		o := parseOptions()
-		return inWorkspace(o.dir, func(dir string, port int) error { return run(ctx, o, dir, port) })
-	}
-	o, err := parseDedup(os.Args[2:])
+	c, err := parseCommand(os.Args[1:])
 	if err != nil {
 		return err
 	}
-	return inWorkspace(o.dir, func(dir string, port int) error { return runDedup(ctx, o, dir, port) })
+	port, release, err := freeport.Reserve()
+	if err != nil {
+		return err
+	}
+	defer release()
+	return harness.InTempDir(c.parentDir(), "kvonce-bench-", func(dir string) error { return c.run(ctx, dir, port) })
 }
+
+// command is a parsed command line.
+type command interface {
+	parentDir() string
+	// run gets a temporary directory in parentDir, and the first of a block of free ports.
+	run(ctx context.Context, dir string, port int) error
+}
+
+func parseCommand(args []string) (command, error) {
+	if len(args) == 0 {
+		return parseOptions(), nil
+	}
+	switch name, flags := args[0], args[1:]; name {
+	case "batch":
+		return parseBatch(flags)
+	case "dedup":
+		return parseDedup(flags)
+	case "fleet":
+		return parseFleet(flags)
+	case "forward":
+		return parseForward(flags)
+	case "import":
+		return parseImport(flags)
+	case "uneven":
+		return parseUneven(flags)
+	}
+	return parseOptions(), nil
+}
+
+// dirFlag is the flag -dir, which every command has.
+type dirFlag struct{ dir string }
+
+func (f *dirFlag) defineDir(fs *flag.FlagSet) {
+	fs.StringVar(&f.dir, "dir", "/var/tmp", harness.DirUsage)
+}
+
+func (f dirFlag) parentDir() string { return f.dir }
 
 func parseOptions() (o options) {
 	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds")
@@ -103,7 +106,7 @@ func parseOptions() (o options) {
 	flag.IntVar(&o.kills, "kills", 45, "leader kills for the failover percentiles; 0 skips them")
 	flag.StringVar(&o.output, "o", "table", "output format: table or json")
 	flag.StringVar(&o.svg, "svg", "", "write a chart to this file, relative to the bench directory")
-	flag.StringVar(&o.dir, "dir", "/var/tmp", harness.DirUsage)
+	o.defineDir(flag.CommandLine)
 	flag.Usage = func() {
 		logf("Usage:\n  bench dedup [flags]   deduplicate messages; see bench dedup -help\n" +
 			"  bench batch [flags]   compare loads with the newest release; see bench batch -help\n" +
@@ -147,17 +150,7 @@ func validateCommon(args []string, rounds int, duration time.Duration) error {
 	return nil
 }
 
-// inWorkspace calls f with a temporary directory in parent and a block of free ports.
-func inWorkspace(parent string, f func(dir string, port int) error) error {
-	port, release, err := freeport.Reserve()
-	if err != nil {
-		return err
-	}
-	defer release()
-	return harness.InTempDir(parent, "kvonce-bench-", func(dir string) error { return f(dir, port) })
-}
-
-func run(ctx context.Context, o options, dir string, port int) error {
+func (o options) run(ctx context.Context, dir string, port int) error {
 	logf("building kvnode and etcd; the first time takes minutes")
 	for _, s := range systems {
 		if err := build(ctx, filepath.Join(dir, s.name), s); err != nil {

@@ -23,7 +23,7 @@ const throttlePeriod = 100 * time.Millisecond
 type unevenRun struct {
 	rounds, batches int
 	duration        time.Duration
-	dir             string
+	dirFlag
 
 	data string
 	port int
@@ -41,7 +41,7 @@ func parseUneven(args []string) (u unevenRun, err error) {
 	fs.IntVar(&u.rounds, "rounds", 6, "number of rounds")
 	fs.IntVar(&u.batches, "batches", 4, "batches of 1,000 messages in flight")
 	fs.DurationVar(&u.duration, "duration", 6*time.Second, "duration of each load")
-	fs.StringVar(&u.dir, "dir", "/var/tmp", harness.DirUsage)
+	u.defineDir(fs)
 	_ = fs.Parse(args) // exits on an error
 	if u.batches < 1 {
 		return u, fmt.Errorf("-batches is %d, but must be at least 1", u.batches)
@@ -118,21 +118,24 @@ func (u unevenRun) onSlowFollowers(ctx context.Context, t trial, release tree, f
 
 // driveThrottled runs a job on a new cluster with two slow followers.
 func (u unevenRun) driveThrottled(ctx context.Context, t trial) (report workload.Report, err error) {
-	c, err := start(systems[0], t.node, u.data, u.port, nil)
 	ctx, cancel := context.WithTimeout(ctx, stallTimeout+20*t.Duration)
+	defer cancel()
+	err = t.withCluster(ctx, u.data, u.port, func(c *cluster) (err error) {
+		report, err = u.driveWithFaults(ctx, t, c)
+		return err
+	})
+	return report, err
+}
+
+func (u unevenRun) driveWithFaults(ctx context.Context, t trial, c *cluster) (report workload.Report, err error) {
+	ctx, cancel := context.WithCancel(ctx)
 	var faults sync.WaitGroup
 	var killed error
 	defer func() {
 		cancel()
 		faults.Wait()
-		err = errors.Join(err, killed, c.close())
+		err = errors.Join(err, killed)
 	}()
-	if err == nil {
-		err = c.awaitLevel(ctx, t.level)
-	}
-	if err != nil {
-		return report, err
-	}
 	leader, err := c.leader(ctx)
 	if err != nil {
 		return report, err

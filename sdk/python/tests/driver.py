@@ -129,12 +129,12 @@ class Call:
             options = arguments(request, "token", "token_file", "timeout_ms", "ca_file")
             clients[request["client"]] = self.client_class(request.get("endpoints"), **options)
             return None
-        options = arguments(request, "timeout_ms", "idempotency_key", "ttl_ms", "by", "min")
+        options = arguments(request, "timeout_ms", "idempotency_key", "ttl_ms", "keep_ttl", "by", "min")
         if op in SESSION_OPS:
             return self.invoke_session(clients[request["client"]], op, options)
         method = getattr(clients[request["client"]], op)
         if op in ("list", "list_consistent"):
-            return method(**options, **arguments(request, "prefix", "start", "end", "keys_only"))
+            return method(**options, **arguments(request, "prefix", "start", "end", "keys_only", "reverse"))
         if op == "watch":
             options |= arguments(request, "key", "prefix", "start", "end", "after", "listing", "reset")
             return self.follow(method(**options, **arguments(request, "heartbeat_ms", "progress")))

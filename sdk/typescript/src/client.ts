@@ -40,6 +40,7 @@ import { Session, type SessionOptions } from "./store/session.js";
 import { tokenSource } from "./store/token.js";
 import { Transport } from "./store/transport.js";
 import {
+  checkRefreshed,
   decodeTxnResult,
   encodeMessageTxn,
   encodeTxn,
@@ -59,6 +60,8 @@ import {
 } from "./store/watch-options.js";
 
 const DEFAULT_TIMEOUT_MS = 10_000;
+/** Most reverse listings want only the last few keys, so their pages start small and grow. */
+const REVERSE_GROWTH = 10;
 
 const CALL_OPTIONS = ["timeoutMs", "signal"];
 const WRITE_OPTIONS = [...CALL_OPTIONS, "idempotencyKey"];
@@ -130,12 +133,25 @@ export class Client {
     }
   }
 
-  /** Sets a key. Without `ttlMs`, this removes the key's TTL. */
+  /** Sets a key. Without `ttlMs` or `keepTtl`, this removes the key's TTL. */
   async put(key: Data, value: Data, options: PutOptions = {}): Promise<void> {
-    checkFields("options", options, [...WRITE_OPTIONS, "ttlMs"]);
-    const ttlMs = optional("ttlMs", options.ttlMs, checkDuration);
+    checkFields("options", options, [...WRITE_OPTIONS, "ttlMs", "keepTtl"]);
+    const { ttlMs: ttl, keepTtl, ...writeOptions } = options;
+    const ttlMs = optional("ttlMs", ttl, checkDuration);
+    if (optional("keepTtl", keepTtl, checkBoolean)) {
+      await this.txn({ then: [{ put: { key, value, ttlMs, keepTtl: true } }] }, writeOptions);
+      return;
+    }
     const path = `/v1/kv/${pathSegment(key)}${query({ ttl: ttlMs && `${ttlMs}ms` })}`;
     await this.#write({ method: "PUT", path, body: toBytes("value", value), decode: expectNoContent }, options);
+  }
+
+  /**
+   * Makes a key expire after `ttlMs` from now, or throws `NOT_FOUND` if it is missing.
+   * Nothing else changes, and no watcher gets an event. Ephemeral and lock keys are rejected.
+   */
+  async refresh(key: Data, ttlMs: number, options: WriteOptions = {}): Promise<void> {
+    checkRefreshed(await this.txn({ then: [{ refresh: { key, ttlMs } }] }, options));
   }
 
   /** Deletes a key. Deleting a missing key succeeds. */
@@ -155,21 +171,28 @@ export class Client {
   }
 
   /**
-   * Iterates over keys in byte order, fetching pages as needed. `timeoutMs` applies to each page,
-   * and different pages may be read at different revisions.
+   * Iterates over keys in byte order or in reverse, fetching pages as needed. `timeoutMs` applies
+   * to each page, and different pages may be read at different revisions.
    */
   list(options?: ListOptions & { keysOnly?: false | undefined }): AsyncGenerator<Entry, void>;
   list(options: ListOptions): AsyncGenerator<KeyInfo, void>;
   async *list(options: ListOptions = {}): AsyncGenerator<KeyInfo, void> {
-    checkFields("options", options, [...CALL_OPTIONS, "prefix", "start", "keysOnly"]);
+    checkFields("options", options, [...CALL_OPTIONS, "prefix", "start", "end", "keysOnly", "reverse"]);
     const keysOnly = optional("keysOnly", options.keysOnly, checkBoolean) ?? false;
     const prefix = optional("prefix", options.prefix, queryValue);
     const start = optional("start", options.start, queryValue);
-    let path: string | undefined = `/v1/kv${query({ prefix, start, keys_only: keysOnly || undefined })}`;
+    const end = optional("end", options.end, queryValue) ?? "";
+    const reverse = optional("reverse", options.reverse, checkBoolean) ?? false;
+    // Older nodes reject `end` and `reverse`, even with their default values.
+    const fixed = { keys_only: keysOnly || undefined, reverse: reverse || undefined };
+    const pathTo = (bound: string, limit: number | undefined): string =>
+      `/v1/kv${query({ prefix, start, end: bound || undefined, ...fixed, limit })}`;
+    let path: string | undefined = pathTo(end, reverse ? REVERSE_GROWTH : undefined);
     while (path !== undefined) {
       const page: Page = await this.#read(path, (reply) => decodePage(parseObject(reply.body), keysOnly), options);
+      const last = reverse && page.next !== undefined ? page.keys.at(-1) : undefined;
+      path = last ? pathTo(percentEncode(last.key), REVERSE_GROWTH * page.keys.length) : page.next;
       yield* page.keys;
-      path = page.next;
     }
   }
 
@@ -193,9 +216,9 @@ export class Client {
    * whether it did.
    */
   async compareAndSwap(key: Data, expected: Data | null, value: Data, options: PutOptions = {}): Promise<boolean> {
-    checkFields("options", options, [...WRITE_OPTIONS, "ttlMs"]);
-    const { ttlMs, ...writeOptions } = options;
-    const put = { key: toKey("key", key), value: toBytes("value", value), ttlMs };
+    checkFields("options", options, [...WRITE_OPTIONS, "ttlMs", "keepTtl"]);
+    const { ttlMs, keepTtl = false, ...writeOptions } = options;
+    const put = { key: toKey("key", key), value: toBytes("value", value), ttlMs, keepTtl };
     return (await this.txn({ compare: [expecting(key, expected)], then: [{ put }] }, writeOptions)).succeeded;
   }
 

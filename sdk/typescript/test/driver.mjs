@@ -72,14 +72,16 @@ const operations = {
     clients.set(r.client, new Client(pick(r, "endpoints", "token", "tokenFile", "timeoutMs")));
   },
   get: async (client, r, options) => entryJson(await client.get(r.key, options())),
-  put: (client, r, options) => client.put(r.key, r.value, options("idempotencyKey", "ttlMs")),
+  put: (client, r, options) => client.put(r.key, r.value, options("idempotencyKey", "ttlMs", "keepTtl")),
+  refresh: (client, r, options) => client.refresh(r.key, r.ttlMs, options("idempotencyKey")),
   delete: (client, r, options) => client.delete(r.key, options("idempotencyKey")),
   increment: (client, r, options) => client.increment(r.key, options("idempotencyKey", "by", "min")),
   compare_and_swap: (client, r, options) =>
-    client.compareAndSwap(r.key, r.expected, r.value, options("idempotencyKey", "ttlMs")),
+    client.compareAndSwap(r.key, r.expected, r.value, options("idempotencyKey", "ttlMs", "keepTtl")),
   async list(client, _, options) {
     const entries = [];
-    for await (const entry of client.list(options("prefix", "start", "keysOnly"))) entries.push(entryJson(entry));
+    const listing = client.list(options("prefix", "start", "end", "keysOnly", "reverse"));
+    for await (const entry of listing) entries.push(entryJson(entry));
     return entries;
   },
   async list_consistent(client, _, options) {

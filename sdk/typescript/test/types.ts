@@ -35,6 +35,8 @@ export async function aSerializerKeepsTheType(client: Client) {
 export async function mistakesDoNotCompile(client: Client) {
   // @ts-expect-error A listing of keys has no values.
   for await (const key of client.list({ keysOnly: true })) console.log(key.value);
+  // @ts-expect-error A refresh needs a TTL.
+  await client.txn({ then: [{ refresh: { key: "k" } }] });
   // @ts-expect-error A comparison needs a target.
   await client.txn({ compare: [{ key: "k" }] });
 }

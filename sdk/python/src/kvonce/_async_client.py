@@ -103,10 +103,20 @@ class AsyncClient:
         return await self._runner.run(kv.get(self._cluster, key, timeout))
 
     def list(
-        self, prefix: Data = "", *, start: Data = "", keys_only: bool = False, timeout: Duration | None = None
+        self,
+        prefix: Data = "",
+        *,
+        start: Data = "",
+        end: Data = "",
+        keys_only: bool = False,
+        reverse: bool = False,
+        timeout: Duration | None = None,
     ) -> AsyncIterator[Entry]:
-        """Iterate in key order from `start`. Each page is a separate read with its own timeout."""
-        return self._iterate(kv.Listing(self._cluster, prefix, start, keys_only, timeout))
+        """Iterate over the keys in [start, end), in key order or in reverse.
+
+        An empty `end` has no limit. Each page is a separate read with its own timeout.
+        """
+        return self._iterate(kv.Listing(self._cluster, prefix, start, end, keys_only, reverse, timeout))
 
     async def list_consistent(
         self,
@@ -134,11 +144,21 @@ class AsyncClient:
         value: Data,
         *,
         ttl: Duration | None = None,
+        keep_ttl: bool = False,
         idempotency_key: str | None = None,
         timeout: Duration | None = None,
     ) -> int:
-        """Set a key, and return the revision of the write. Without `ttl`, the key never expires."""
-        return await self._runner.run(kv.Write(self._cluster, idempotency_key, timeout).put(key, value, ttl))
+        """Set a key, and return the revision of the write. Without `ttl`, the key never expires.
+
+        `keep_ttl` leaves its expiry and owner as they are, and raises NOT_FOUND for a missing key.
+        """
+        return await self._runner.run(kv.Write(self._cluster, idempotency_key, timeout).put(key, value, ttl, keep_ttl))
+
+    async def refresh(
+        self, key: Data, ttl: Duration, *, idempotency_key: str | None = None, timeout: Duration | None = None
+    ) -> None:
+        """Like `Client.refresh`."""
+        await self._runner.run(kv.Write(self._cluster, idempotency_key, timeout).refresh(key, ttl))
 
     async def delete(self, key: Data, *, idempotency_key: str | None = None, timeout: Duration | None = None) -> None:
         """Delete a key if it exists."""
@@ -163,12 +183,13 @@ class AsyncClient:
         value: Data,
         *,
         ttl: Duration | None = None,
+        keep_ttl: bool = False,
         idempotency_key: str | None = None,
         timeout: Duration | None = None,
     ) -> bool:
         """Set a key if it has the expected value, or is absent for None. Report whether it did."""
         write = kv.Write(self._cluster, idempotency_key, timeout)
-        return await self._runner.run(write.compare_and_swap(key, expected, value, ttl))
+        return await self._runner.run(write.compare_and_swap(key, expected, value, ttl, keep_ttl))
 
     async def txn(
         self,

@@ -114,10 +114,20 @@ class Client:
         return self._runner.run(kv.get(self._cluster, key, timeout))
 
     def list(
-        self, prefix: Data = "", *, start: Data = "", keys_only: bool = False, timeout: Duration | None = None
+        self,
+        prefix: Data = "",
+        *,
+        start: Data = "",
+        end: Data = "",
+        keys_only: bool = False,
+        reverse: bool = False,
+        timeout: Duration | None = None,
     ) -> Iterator[Entry]:
-        """Iterate in key order from `start`. Each page is a separate read with its own timeout."""
-        return self._iterate(kv.Listing(self._cluster, prefix, start, keys_only, timeout))
+        """Iterate over the keys in [start, end), in key order or in reverse.
+
+        An empty `end` has no limit. Each page is a separate read with its own timeout.
+        """
+        return self._iterate(kv.Listing(self._cluster, prefix, start, end, keys_only, reverse, timeout))
 
     def list_consistent(
         self,
@@ -145,11 +155,24 @@ class Client:
         value: Data,
         *,
         ttl: Duration | None = None,
+        keep_ttl: bool = False,
         idempotency_key: str | None = None,
         timeout: Duration | None = None,
     ) -> int:
-        """Set a key, and return the revision of the write. Without `ttl`, the key never expires."""
-        return self._runner.run(kv.Write(self._cluster, idempotency_key, timeout).put(key, value, ttl))
+        """Set a key, and return the revision of the write. Without `ttl`, the key never expires.
+
+        `keep_ttl` leaves its expiry and owner as they are, and raises NOT_FOUND for a missing key.
+        """
+        return self._runner.run(kv.Write(self._cluster, idempotency_key, timeout).put(key, value, ttl, keep_ttl))
+
+    def refresh(
+        self, key: Data, ttl: Duration, *, idempotency_key: str | None = None, timeout: Duration | None = None
+    ) -> None:
+        """Make a key expire after `ttl` from now, or raise NOT_FOUND if it is missing.
+
+        Nothing else changes, and no watcher gets an event. Ephemeral and lock keys are rejected.
+        """
+        self._runner.run(kv.Write(self._cluster, idempotency_key, timeout).refresh(key, ttl))
 
     def delete(self, key: Data, *, idempotency_key: str | None = None, timeout: Duration | None = None) -> None:
         """Delete a key if it exists."""
@@ -174,12 +197,13 @@ class Client:
         value: Data,
         *,
         ttl: Duration | None = None,
+        keep_ttl: bool = False,
         idempotency_key: str | None = None,
         timeout: Duration | None = None,
     ) -> bool:
         """Set a key if it has the expected value, or is absent for None. Report whether it did."""
         write = kv.Write(self._cluster, idempotency_key, timeout)
-        return self._runner.run(write.compare_and_swap(key, expected, value, ttl))
+        return self._runner.run(write.compare_and_swap(key, expected, value, ttl, keep_ttl))
 
     def txn(
         self,

@@ -20,7 +20,7 @@ from ._encoding import (
     to_milliseconds,
 )
 from ._entry import Entry, parse_entry
-from ._errors import invalid
+from ._errors import KvonceError, invalid
 from ._lifetime import Lifetime
 
 T = TypeVar("T")
@@ -82,12 +82,27 @@ class Op:
         return cls({"get": _key_field(key)})
 
     @classmethod
-    def put(cls, key: Data, value: Data, *, ttl: Duration | None = None, ephemeral: bool = False) -> Self:
-        """Set a key. It never expires unless it has a `ttl`, or is an ephemeral key of a session."""
+    def put(
+        cls, key: Data, value: Data, *, ttl: Duration | None = None, ephemeral: bool = False, keep_ttl: bool = False
+    ) -> Self:
+        """Set a key. It never expires unless it has a `ttl`, or is an ephemeral key of a session.
+
+        `keep_ttl` leaves the key's expiry and owner as they are. If the key is missing or has
+        expired, the whole transaction then fails with NOT_FOUND.
+        """
         expiry: Json = {} if ttl is None else {"ttl_ms": to_milliseconds("ttl", ttl)}
         if to_flag("ephemeral", ephemeral):
             expiry["ephemeral"] = True
+        if to_flag("keep_ttl", keep_ttl):
+            if expiry:
+                raise invalid("keep_ttl cannot be combined with ttl or ephemeral")
+            expiry["keep_ttl"] = True
         return cls({"put": _key_field(key) | _data_field("value", value) | expiry})
+
+    @classmethod
+    def refresh(cls, key: Data, ttl: Duration) -> Self:
+        """Like `Client.refresh`, but a missing key only makes the result's `number` 0."""
+        return cls({"refresh": _key_field(key) | {"ttl_ms": to_milliseconds("ttl", ttl)}})
 
     @classmethod
     def delete(cls, key: Data) -> Self:
@@ -122,7 +137,7 @@ class OpResult:
 
     Attributes:
         entry: The key that `get` found.
-        number: The sum of `increment`.
+        number: The sum of `increment`, or 1 if `refresh` found its key.
         deleted: The number of keys that `delete` or `delete_range` removed.
         length: The size of the value after `append`.
     """
@@ -170,6 +185,12 @@ class StagedTxn:
 def expecting(key: Data, expected: Data | None) -> Compare:
     """Return the comparison of a compare-and-swap."""
     return Compare.exists(key, False) if expected is None else Compare.value(key, "=", to_bytes("expected", expected))
+
+
+def check_refreshed(result: TxnResult) -> None:
+    """Raise the error of a single refresh whose key is missing."""
+    if not result.results[0].number:
+        raise KvonceError("the key does not exist or has expired", "NOT_FOUND", "not_applied")
 
 
 def check_txn(

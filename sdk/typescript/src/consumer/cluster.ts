@@ -7,12 +7,12 @@ import { type Data, toKey } from "../core/bytes.js";
 import { AuthError, Declined, GiveUp, HandlerError, invalid, InvalidArgumentError } from "../core/errors.js";
 import { isRetryLater, KvonceError, NotSent } from "../core/errors.js";
 import { readInteger, readObjects } from "../core/json.js";
+import { isTxnBlocked } from "../inbox/grant.js";
 import type { Attempt } from "../inbox/once.js";
 import type { OnceOptions } from "../store/options.js";
 import { Consumer, type ConsumerOptions, type Verdict } from "./consumer.js";
 import type { Job } from "./job.js";
 
-const TXN_BLOCKED = [403, 501, 507];
 const ONCE_OPTIONS = ["rerunnable", "idempotencyWindowMs", "leaseMs", "maxCrashes"] as const;
 
 /**
@@ -119,8 +119,7 @@ export class ClusterConsumer extends Consumer<Attempt> {
 
 /** Reports whether a permission, the feature level or a quota has rejected the staged transaction. */
 function isBlocked(job: Job, error: unknown): boolean {
-  const cause = job.returned && error instanceof HandlerError ? error.cause : undefined;
-  return cause instanceof KvonceError && TXN_BLOCKED.includes(cause.status ?? 0);
+  return isTxnBlocked(job.returned && error instanceof HandlerError ? error.cause : undefined);
 }
 
 function verdictOf(job: Job, error: KvonceError): Verdict {

@@ -140,9 +140,10 @@ export class HeldGrant {
     } catch (cause) {
       if (!(cause instanceof KvonceError)) throw cause;
       const { code, status = 0 } = cause;
-      const rejected = [...TXN_FAILED, ...TXN_BLOCKED].includes(status) && !GRANT_ENDED.includes(code);
+      const failed = code === "NOT_FOUND" || TXN_FAILED.includes(status);
+      const rejected = (failed || isTxnBlocked(cause)) && !GRANT_ENDED.includes(code);
       if ("txn" in txn && rejected && !(result && status === 413)) {
-        await this.fail(cause, TXN_FAILED.includes(status));
+        await this.fail(cause, !isTxnBlocked(cause));
         const message = `the function succeeded, but its transaction was rejected: ${cause.message}`;
         throw new HandlerError(message, { code: "HANDLER_FAILED", outcome: "unknown", cause });
       }
@@ -178,6 +179,11 @@ export class HeldGrant {
     const { label } = this.#message.delivery;
     return this.#pending.persist(label, (signal) => report({ ...GRACE, signal })).catch(() => undefined);
   }
+}
+
+/** Reports whether a permission, the feature level or a quota has rejected a transaction. */
+export function isTxnBlocked(error: unknown): boolean {
+  return error instanceof KvonceError && (TXN_BLOCKED.includes(error.status ?? 0) || error.code === "UNKNOWN_COMMAND");
 }
 
 export function reasonFor(error: unknown): string {

@@ -24,6 +24,21 @@ const UNTRUSTED_CA = /^UNABLE_TO_(VERIFY_LEAF|GET_ISSUER)|SELF_SIGNED/;
 /** What a node, or a proxy written in Go, responds to plain HTTP on a TLS port. */
 const TLS_REQUIRED = /This port requires HTTPS|HTTP request to an HTTPS server/;
 
+/** How an older node, or the older leader of a newer one, rejects what it does not know. */
+const REMEDIES: readonly [RegExp, string][] = [
+  [
+    /(unknown|no) field "(keep_ttl|refresh)"|\] is of an unknown kind/,
+    "keepTtl and refresh need feature level 7; upgrade all nodes, and remove any limit on the level",
+  ],
+  [/(unknown query|no) parameter "(end|reverse)"/, "the node is too old to list in reverse or with an end; upgrade it"],
+];
+
+function withRemedy(problem: JsonObject): JsonObject {
+  if (problem.code !== "INVALID_ARGUMENT") return problem;
+  const remedy = REMEDIES.find(([rejection]) => rejection.test(String(problem.detail)))?.[1];
+  return remedy ? { ...problem, code: "UNKNOWN_COMMAND", detail: remedy } : problem;
+}
+
 /** Classifies a response that is not the expected success. */
 export function responseFailure(endpoint: string, response: Response, body: string): Failure {
   return problemFailure(tryParse(body) ?? {}, response.status) ?? unexpectedResponse(endpoint, response, body);
@@ -32,7 +47,7 @@ export function responseFailure(endpoint: string, response: Response, body: stri
 /** Classifies the error that a node reported. Returns undefined if the problem is not from a node. */
 export function problemFailure(problem: JsonObject, status: number): Failure | undefined {
   const outcome = OUTCOMES.find((known) => known === problem.outcome);
-  const { code, detail, retry_after_ms: retryAfterMs } = problem;
+  const { code, detail, retry_after_ms: retryAfterMs } = withRemedy(problem);
   if (status < 400 || typeof code !== "string" || !outcome) return undefined;
   // A paused consumer (503 INBOX_FULL) is paused on every node, until an operator resumes it.
   const temporary = (status === 503 && code !== "INBOX_FULL") || (status >= 500 && outcome === "unknown");
@@ -180,6 +195,7 @@ export class FailureLog {
     if (this.#kind === "read") return false;
     // A rejected transaction records nothing, so an earlier attempt can still apply it.
     if (this.#kind === "process" && this.#maybeApplied) return ["CONFLICT", "DEAD", "STALE"].includes(code);
+    if (this.#kind === "process" && code === "NOT_FOUND") return true;
     if (this.#kind !== "write") return [409, 412, 422].includes(status);
     return outcome === "applied" || (outcome === "not_applied" && ![401, 403, 503].includes(status));
   }

@@ -31,6 +31,8 @@ export interface WriteOptions extends CallOptions {
 export interface PutOptions extends WriteOptions {
   /** Expires the key after this much cluster time. */
   ttlMs?: number | undefined;
+  /** Leaves the key's expiry and owner as they are. A missing key fails with `NOT_FOUND`. */
+  keepTtl?: boolean | undefined;
 }
 
 export interface IncrementOptions extends WriteOptions {
@@ -44,6 +46,10 @@ export interface ListOptions extends CallOptions {
   prefix?: Data | undefined;
   /** The first key, inclusive. */
   start?: Data | undefined;
+  /** The end of the range, exclusive. An empty end has no limit. */
+  end?: Data | undefined;
+  /** Starts with the last key. The bounds stay the same. */
+  reverse?: boolean | undefined;
   /** Omits the values. */
   keysOnly?: boolean | undefined;
 }

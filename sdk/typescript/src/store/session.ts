@@ -14,7 +14,7 @@ import { closeAll, notApplied, Registrar } from "./registrar.js";
 import { type Registration, writeOf } from "./registration.js";
 import type { Limits } from "./request.js";
 import type { Transport } from "./transport.js";
-import { decodeTxnResult, encodeTxn, expecting, type Txn, type TxnResult } from "./txn.js";
+import { checkRefreshed, decodeTxnResult, encodeTxn, expecting, type Txn, type TxnResult } from "./txn.js";
 import type { Access } from "./watch.js";
 
 const CALL_OPTIONS = ["timeoutMs", "signal"];
@@ -58,11 +58,16 @@ abstract class Writer {
   /** Runs a transaction atomically. A failed comparison is not an error: check `succeeded`. */
   abstract txn(txn: Txn, options?: CallOptions): Promise<TxnResult>;
 
-  /** Sets a key. Without `ttlMs`, this removes the key's TTL. */
+  /** Sets a key. Without `ttlMs` or `keepTtl`, this removes the key's TTL. */
   async put(key: Data, value: Data, options: Sequenced<PutOptions> = {}): Promise<void> {
-    checkFields("options", options, [...CALL_OPTIONS, "ttlMs"]);
-    const { ttlMs, ...callOptions } = options;
-    await this.txn({ then: [{ put: { key, value, ttlMs } }] }, callOptions);
+    checkFields("options", options, [...CALL_OPTIONS, "ttlMs", "keepTtl"]);
+    const { ttlMs, keepTtl = false, ...callOptions } = options;
+    await this.txn({ then: [{ put: { key, value, ttlMs, keepTtl } }] }, callOptions);
+  }
+
+  /** Makes a key expire after `ttlMs` from now, or throws `NOT_FOUND` if it is missing. */
+  async refresh(key: Data, ttlMs: number, options: CallOptions = {}): Promise<void> {
+    checkRefreshed(await this.txn({ then: [{ refresh: { key, ttlMs } }] }, options));
   }
 
   /** Deletes a key. Deleting a missing key succeeds. */
@@ -84,9 +89,9 @@ abstract class Writer {
     value: Data,
     options: Sequenced<PutOptions> = {},
   ): Promise<boolean> {
-    checkFields("options", options, [...CALL_OPTIONS, "ttlMs"]);
-    const { ttlMs, ...callOptions } = options;
-    const txn = { compare: [expecting(key, expected)], then: [{ put: { key, value, ttlMs } }] };
+    checkFields("options", options, [...CALL_OPTIONS, "ttlMs", "keepTtl"]);
+    const { ttlMs, keepTtl = false, ...callOptions } = options;
+    const txn = { compare: [expecting(key, expected)], then: [{ put: { key, value, ttlMs, keepTtl } }] };
     return (await this.txn(txn, callOptions)).succeeded;
   }
 }

@@ -2,7 +2,7 @@
 // Defaults are explicit, as in the Python client: an idempotency key identifies one JSON value.
 
 import { bytesField, type Data, toBytes, toKey } from "../core/bytes.js";
-import { invalid } from "../core/errors.js";
+import { invalid, KvonceError } from "../core/errors.js";
 import { asObject, type JsonObject, readBoolean, readInteger, readObjects } from "../core/json.js";
 import {
   checkBoolean,
@@ -35,6 +35,10 @@ export type Operation =
   | { put: { key: Data; value: Data; ttlMs?: number | undefined } }
   /** In a session, the cluster deletes the key when the session closes or expires. */
   | { put: { key: Data; value: Data; ephemeral: boolean } }
+  /** Keeps the key's expiry and owner. A missing key fails the transaction with `NOT_FOUND`. */
+  | { put: { key: Data; value: Data; keepTtl: boolean } }
+  /** Like `Client.refresh`, but a missing key only makes the result's `number` 0. */
+  | { refresh: { key: Data; ttlMs: number } }
   /** Fails the whole transaction with LockLostError unless this `Lock.key` holds its lock. */
   | { checkLock: { key: Data } }
   | { delete: { key: Data } }
@@ -60,7 +64,7 @@ export interface MessageTxn extends Txn {
 export interface OperationResult {
   /** For `get`: the entry, or undefined if the key does not exist. */
   entry?: Entry | undefined;
-  /** For `increment`: the new value. */
+  /** For `increment`: the new value. For `refresh`: 1 if the key was found, and otherwise 0. */
   number?: bigint;
   /** For `delete` and `deleteRange`: the number of keys deleted. */
   deleted?: number;
@@ -87,6 +91,8 @@ const key: FieldEncoder = (path, value) => bytesField("key", toKey(path, value))
 
 const ephemeral: FieldEncoder = (path, value) => (optional(path, value, checkBoolean) ? { ephemeral: true } : {});
 
+const keepTtl: FieldEncoder = (path, value) => (optional(path, value, checkBoolean) ? { keep_ttl: true } : {});
+
 function data(name: string): FieldEncoder {
   return (path, value) => bytesField(name, toBytes(path, value));
 }
@@ -110,6 +116,16 @@ function operation(name: string, encoders: Record<string, FieldEncoder>): FieldE
   };
 }
 
+function put(path: string, value: unknown): JsonObject {
+  const ttlMs = omittable("ttl_ms", checkDuration);
+  const json = operation("put", { key, value: data("value"), ttlMs, ephemeral, keepTtl })(path, value);
+  const fields = asObject(json.put);
+  if (fields.keep_ttl && (fields.ttl_ms || fields.ephemeral)) {
+    throw invalid(`${path}.keepTtl cannot be combined with ttlMs or ephemeral`);
+  }
+  return json;
+}
+
 const TARGETS: Record<string, FieldEncoder> = {
   value: data("value"),
   number: required("number", checkInt64),
@@ -121,17 +137,24 @@ const TARGETS: Record<string, FieldEncoder> = {
 
 const OPERATIONS: Record<string, FieldEncoder> = {
   get: operation("get", { key }),
-  put: operation("put", { key, value: data("value"), ttlMs: omittable("ttl_ms", checkDuration), ephemeral }),
+  put,
   checkLock: operation("check_lock", { key }),
   delete: operation("delete", { key }),
   increment: operation("increment", { key, by: omittable("by", checkInt64, 1n), min: omittable("min", checkInt64) }),
   append: operation("append", { key, suffix: data("suffix") }),
   deleteRange: operation("delete_range", { start: data("start"), end: data("end") }),
+  refresh: operation("refresh", { key, ttlMs: required("ttl_ms", checkDuration) }),
 };
 
 /** Returns the comparison of a compare-and-swap. */
 export function expecting(key: Data, expected: Data | null): Compare {
   return expected === null ? { key, exists: false } : { key, value: toBytes("expected (null for absent)", expected) };
+}
+
+/** Throws the error of a single refresh whose key is missing. */
+export function checkRefreshed({ results }: TxnResult): void {
+  if (results[0]?.number) return;
+  throw new KvonceError("the key does not exist or has expired", { code: "NOT_FOUND", outcome: "not_applied" });
 }
 
 export function encodeTxn(txn: unknown): EncodedTxn {
@@ -210,7 +233,7 @@ const EVERY_KIND = { get: {}, increment: {}, append: {}, delete: {} };
 function decodeOperationResult(op: JsonObject, json: JsonObject): OperationResult {
   return {
     ...("get" in op && { entry: json.previous === undefined ? undefined : new Entry(asObject(json.previous)) }),
-    ...("increment" in op && { number: readInteger(json, "number") }),
+    ...(("increment" in op || "refresh" in op) && { number: readInteger(json, "number") }),
     ...("append" in op && { length: Number(readInteger(json, "length")) }),
     ...(("delete" in op || "delete_range" in op) && { deleted: Number(readInteger(json, "deleted")) }),
   };

@@ -22,14 +22,13 @@ from .._errors import (
     is_retry_later,
 )
 from .._frameworks import release_django_connections
+from .._inbox.grant import is_txn_blocked
 from .._inbox.lease import Attempt
 from .._inbox.message import Message, OnceOptions, Policy
 from .._sql.session import complete
 from .._store.cluster import Request
 from .base import Consumer, ConsumerOptions, KeyFunction
 from .job import Job
-
-_TXN_BLOCKED = (403, 501, 507)
 
 
 class ClusterConsumer(Consumer):
@@ -152,7 +151,7 @@ class ClusterConsumer(Consumer):
 
 def _is_blocked(job: Job, error: KvonceError) -> bool:
     """Report whether a permission, the feature level or a quota has rejected the staged transaction."""
-    return job.returned and isinstance(error, HandlerError) and getattr(error.__cause__, "status", None) in _TXN_BLOCKED
+    return job.returned and isinstance(error, HandlerError) and is_txn_blocked(error.__cause__)
 
 
 def _decide(job: Job, error: KvonceError) -> Decision:

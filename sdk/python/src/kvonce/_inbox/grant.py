@@ -156,9 +156,10 @@ class Grant:
         try:
             response = yield from self._call("complete", bytes_field("result", result) | self._txn.fields)
         except KvonceError as error:
-            rejected = error.status in _TXN_FAILED + _TXN_BLOCKED and error.code not in _GRANT_ENDED
+            failed = error.code == "NOT_FOUND" or error.status in _TXN_FAILED
+            rejected = (failed or is_txn_blocked(error)) and error.code not in _GRANT_ENDED
             if self._txn.fields and rejected and not (result and _is_too_large(error)):
-                yield from self._fail(error, counts=error.status in _TXN_FAILED)
+                yield from self._fail(error, counts=not is_txn_blocked(error))
                 text = f"the function ran, but its transaction was rejected: {error}"
                 raise HandlerError(text, "HANDLER_FAILED", "unknown") from error
             # The error's own outcome describes only the request, but the function has run.
@@ -258,6 +259,11 @@ class Grant:
     def _call(self, call: str, fields: Json) -> Flow[Json]:
         request = self._message.request(call, {"fence": self.attempt.fence} | fields, protected=True)
         return self._policy.cluster.call(request, self._policy.timeout)
+
+
+def is_txn_blocked(error: object) -> bool:
+    """Report whether a permission, the feature level or a quota has rejected a transaction."""
+    return isinstance(error, KvonceError) and (error.status in _TXN_BLOCKED or error.code == "UNKNOWN_COMMAND")
 
 
 def _is_outage(error: KvonceError) -> bool:

@@ -7,7 +7,7 @@ from typing import Self
 from .._encoding import Data, Duration
 from .._errors import LockLostError
 from .._lifetime import Lifetime
-from .._txn import Compare, Op, TxnResult, expecting
+from .._txn import Compare, Op, TxnResult, check_refreshed, expecting
 from .async_runner import AsyncRunner
 from .lock_queue import Place
 from .session_flows import SessionFlows
@@ -17,8 +17,19 @@ class _Writer:
     def __init__(self, runner: AsyncRunner, flows: SessionFlows, fence: Place | None = None) -> None:
         self._runner, self._flows, self._fence = runner, flows, fence
 
-    async def put(self, key: Data, value: Data, *, ttl: Duration | None = None, timeout: Duration | None = None) -> int:
-        return (await self.txn(then=[Op.put(key, value, ttl=ttl)], timeout=timeout)).revision
+    async def put(
+        self,
+        key: Data,
+        value: Data,
+        *,
+        ttl: Duration | None = None,
+        keep_ttl: bool = False,
+        timeout: Duration | None = None,
+    ) -> int:
+        return (await self.txn(then=[Op.put(key, value, ttl=ttl, keep_ttl=keep_ttl)], timeout=timeout)).revision
+
+    async def refresh(self, key: Data, ttl: Duration, *, timeout: Duration | None = None) -> None:
+        check_refreshed(await self.txn(then=[Op.refresh(key, ttl)], timeout=timeout))
 
     async def delete(self, key: Data, *, timeout: Duration | None = None) -> None:
         await self.txn(then=[Op.delete(key)], timeout=timeout)
@@ -35,9 +46,10 @@ class _Writer:
         value: Data,
         *,
         ttl: Duration | None = None,
+        keep_ttl: bool = False,
         timeout: Duration | None = None,
     ) -> bool:
-        compare, then = [expecting(key, expected)], [Op.put(key, value, ttl=ttl)]
+        compare, then = [expecting(key, expected)], [Op.put(key, value, ttl=ttl, keep_ttl=keep_ttl)]
         return (await self.txn(compare=compare, then=then, timeout=timeout)).succeeded
 
     async def txn(

@@ -21,11 +21,14 @@ from .._encoding import (
 )
 from .._entry import Entry, parse_entry
 from .._errors import KvonceError, Outcome
-from .._txn import Compare, Op, TxnResult, encode_txn, expecting, parse_txn
+from .._txn import Compare, Op, TxnResult, check_refreshed, encode_txn, expecting, parse_txn
 from .cluster import Cluster, Request
 from .flow import Flow
 
 T = TypeVar("T")
+
+# Most reverse listings want only the last few keys, so their pages start small and grow.
+_REVERSE_GROWTH = 10
 
 
 def get(cluster: Cluster, key: Data, timeout: Duration | None) -> Flow[Entry | None]:
@@ -40,18 +43,35 @@ def get(cluster: Cluster, key: Data, timeout: Duration | None) -> Flow[Entry | N
 class Listing:
     """The position of a listing. It validates its arguments before the first page is requested."""
 
-    def __init__(self, cluster: Cluster, prefix: Data, start: Data, keys_only: bool, timeout: Duration | None) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        prefix: Data,
+        start: Data,
+        end: Data,
+        keys_only: bool,
+        reverse: bool,
+        timeout: Duration | None,
+    ) -> None:
         self.done = False
         self._cluster = cluster
         self._prefix = to_bytes("prefix", prefix)
         self._start = to_bytes("start", start)
+        self._end = to_bytes("end", end)
         self._keys_only = to_flag("keys_only", keys_only)
+        self._reverse = to_flag("reverse", reverse)
+        self._reverse_limit = _REVERSE_GROWTH
         self._timeout = cluster.timeout_or_default(timeout)
 
     def next_page(self) -> Flow[list[Entry]]:
         query = f"prefix={escape(self._prefix)}&start={escape(self._start)}&keys_only={int(self._keys_only)}"
+        # Older nodes reject these parameters, even with their default values.
+        query += f"&end={escape(self._end)}" if self._end else ""
+        query += f"&reverse=1&limit={self._reverse_limit}" if self._reverse else ""
         entries, more = yield from _read(self._cluster, f"/v1/kv?{query}", self._parse, self._timeout)
-        if more:
+        if more and self._reverse:
+            self._end, self._reverse_limit = entries[-1].key, _REVERSE_GROWTH * len(entries)
+        elif more:
             self._start = entries[-1].key + b"\0"
         self.done = not more
         return entries
@@ -72,9 +92,14 @@ class Write:
     idempotency_key: str | None
     timeout: Duration | None
 
-    def put(self, key: Data, value: Data, ttl: Duration | None) -> Flow[int]:
+    def put(self, key: Data, value: Data, ttl: Duration | None, keep_ttl: bool) -> Flow[int]:
+        if to_flag("keep_ttl", keep_ttl):
+            return (yield from self.txn([], [Op.put(key, value, ttl=ttl, keep_ttl=True)], [])).revision
         query = "" if ttl is None else f"?ttl={to_milliseconds('ttl', ttl)}ms"
-        return self._send("PUT", _path("kv", key) + query, _parse_revision, to_bytes("value", value))
+        return (yield from self._send("PUT", _path("kv", key) + query, _parse_revision, to_bytes("value", value)))
+
+    def refresh(self, key: Data, ttl: Duration) -> Flow[None]:
+        check_refreshed((yield from self.txn([], [Op.refresh(key, ttl)], [])))
 
     def delete(self, key: Data) -> Flow[int]:
         return self._send("DELETE", _path("kv", key), _parse_revision)
@@ -83,8 +108,10 @@ class Write:
         query = f"?by={to_integer('by', by)}" + ("" if minimum is None else f"&min={to_integer('min', minimum)}")
         return self._send("POST", _path("incr", key) + query, lambda response: read(response.json(), "value", int))
 
-    def compare_and_swap(self, key: Data, expected: Data | None, value: Data, ttl: Duration | None) -> Flow[bool]:
-        result = yield from self.txn([expecting(key, expected)], [Op.put(key, value, ttl=ttl)], [])
+    def compare_and_swap(
+        self, key: Data, expected: Data | None, value: Data, ttl: Duration | None, keep_ttl: bool
+    ) -> Flow[bool]:
+        result = yield from self.txn([expecting(key, expected)], [Op.put(key, value, ttl=ttl, keep_ttl=keep_ttl)], [])
         return result.succeeded
 
     def txn(self, compare: Iterable[Compare], then: Iterable[Op], otherwise: Iterable[Op]) -> Flow[TxnResult]:

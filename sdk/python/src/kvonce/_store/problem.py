@@ -1,5 +1,6 @@
 """Conversion of error responses and network failures to exceptions."""
 
+import re
 import ssl
 from typing import get_args
 
@@ -28,6 +29,15 @@ _CLASSES_BY_STATUS: dict[int, type[KvonceError]] = {
     403: errors.AuthError,
     503: errors.UnavailableError,
 }
+# How an older node, or the older leader of a newer one, rejects what it does not know.
+_REMEDIES = {
+    re.compile(r'(unknown|no) field "(keep_ttl|refresh)"|\] is of an unknown kind'): (
+        "keep_ttl and refresh need feature level 7; upgrade all nodes, and remove any limit on the level"
+    ),
+    re.compile('(unknown query|no) parameter "(end|reverse)"'): (
+        "the node is too old to list in reverse or with an end; upgrade it"
+    ),
+}
 
 
 def parse_problem(response: httpx.Response) -> KvonceError:
@@ -40,9 +50,13 @@ def read_problem(fields: Json, status: int) -> KvonceError:
     outcome: Outcome = fields["outcome"] if reported in get_args(Outcome) else "unknown"
     action: Action = fields["action"] if fields.get("action") in get_args(Action) else "retry"
     delay = fields.get("retry_after_ms")
+    detail = str(fields.get("detail") or code)
+    for rejection, remedy in _REMEDIES.items():
+        if code == "INVALID_ARGUMENT" and rejection.search(detail):
+            code, detail = "UNKNOWN_COMMAND", remedy
     default = errors.OutcomeUnknownError if outcome == "unknown" else _CLASSES_BY_STATUS.get(status)
     error = (_CLASSES.get(code) or default or KvonceError)(
-        str(fields.get("detail") or code),
+        detail,
         code,
         outcome,
         status=status,

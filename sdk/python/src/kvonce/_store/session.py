@@ -7,7 +7,7 @@ from typing import Self
 from .._encoding import Data, Duration
 from .._errors import LockLostError
 from .._lifetime import Lifetime
-from .._txn import Compare, Op, TxnResult, expecting
+from .._txn import Compare, Op, TxnResult, check_refreshed, expecting
 from .lock_queue import Place
 from .runner import Runner
 from .session_flows import SessionFlows
@@ -19,9 +19,21 @@ class _Writer:
     def __init__(self, runner: Runner, flows: SessionFlows, fence: Place | None = None) -> None:
         self._runner, self._flows, self._fence = runner, flows, fence
 
-    def put(self, key: Data, value: Data, *, ttl: Duration | None = None, timeout: Duration | None = None) -> int:
+    def put(
+        self,
+        key: Data,
+        value: Data,
+        *,
+        ttl: Duration | None = None,
+        keep_ttl: bool = False,
+        timeout: Duration | None = None,
+    ) -> int:
         """Set a key, and return the revision of the write."""
-        return self.txn(then=[Op.put(key, value, ttl=ttl)], timeout=timeout).revision
+        return self.txn(then=[Op.put(key, value, ttl=ttl, keep_ttl=keep_ttl)], timeout=timeout).revision
+
+    def refresh(self, key: Data, ttl: Duration, *, timeout: Duration | None = None) -> None:
+        """Make a key expire after `ttl` from now, or raise NOT_FOUND if it is missing."""
+        check_refreshed(self.txn(then=[Op.refresh(key, ttl)], timeout=timeout))
 
     def delete(self, key: Data, *, timeout: Duration | None = None) -> None:
         """Delete a key if it exists."""
@@ -38,10 +50,11 @@ class _Writer:
         value: Data,
         *,
         ttl: Duration | None = None,
+        keep_ttl: bool = False,
         timeout: Duration | None = None,
     ) -> bool:
         """Set a key if it has the expected value, or is absent for None. Report whether it did."""
-        compare, then = [expecting(key, expected)], [Op.put(key, value, ttl=ttl)]
+        compare, then = [expecting(key, expected)], [Op.put(key, value, ttl=ttl, keep_ttl=keep_ttl)]
         return self.txn(compare=compare, then=then, timeout=timeout).succeeded
 
     def txn(

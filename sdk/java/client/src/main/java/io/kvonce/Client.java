@@ -9,7 +9,6 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.UUID;
 import java.util.function.Function;
-import java.util.function.UnaryOperator;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -21,6 +20,9 @@ import org.jspecify.annotations.Nullable;
  * thread interrupted. The forms that take bytes have all the options.
  */
 public final class Client implements AutoCloseable {
+    // Most reverse listings want only the last few keys, so their pages start small and grow.
+    private static final int REVERSE_GROWTH = 10;
+
     private final Cluster cluster;
     private final long timeoutMillis;
     private final @Nullable String idempotencyKey;
@@ -39,7 +41,11 @@ public final class Client implements AutoCloseable {
         @Nullable T handle(Attempt attempt) throws E;
     }
 
-    private record Page(List<Entry> entries, boolean more) {}
+    private record Page(List<Entry> entries, boolean more) {
+        String lastKey() {
+            return Bytes.escape(entries.get(entries.size() - 1).key());
+        }
+    }
 
     Client(Cluster cluster, long timeoutMillis, @Nullable String idempotencyKey) {
         this.cluster = cluster;
@@ -112,9 +118,24 @@ public final class Client implements AutoCloseable {
     /** Lists the keys with a prefix from a first key, optionally without their values. */
     public Stream<Entry> list(byte[] prefix, byte[] start, boolean keysOnly) {
         String query = "/v1/kv?prefix=" + Bytes.escape(prefix) + "&keys_only=" + (keysOnly ? 1 : 0) + "&start=";
-        UnaryOperator<@Nullable Page> next = page ->
-                page.more ? page(query + Bytes.escape(page.entries.get(page.entries.size() - 1).key()) + "%00") : null;
-        return Stream.iterate(page(query + Bytes.escape(start)), Objects::nonNull, next)
+        return pages(query + Bytes.escape(start), page -> query + page.lastKey() + "%00");
+    }
+
+    /** Like {@link #list(String)}, from the last key to the first. */
+    public Stream<Entry> listReverse(String prefix) {
+        return listReverse(Bytes.utf8("prefix", prefix), Bytes.EMPTY, Bytes.EMPTY, false);
+    }
+
+    /** Lists the keys with a prefix in [start, end), in reverse. An empty end is no limit. */
+    public Stream<Entry> listReverse(byte[] prefix, byte[] start, byte[] end, boolean keysOnly) {
+        String query = "/v1/kv?reverse=1&prefix=" + Bytes.escape(prefix) + "&keys_only=" + (keysOnly ? 1 : 0)
+                + "&start=" + Bytes.escape(start) + "&end=";
+        return pages(query + Bytes.escape(end) + "&limit=" + REVERSE_GROWTH,
+                page -> query + page.lastKey() + "&limit=" + REVERSE_GROWTH * page.entries.size());
+    }
+
+    private Stream<Entry> pages(String first, Function<Page, String> next) {
+        return Stream.iterate(page(first), Objects::nonNull, page -> page.more ? page(next.apply(page)) : null)
                 .flatMap(page -> page.entries.stream());
     }
 
@@ -138,6 +159,30 @@ public final class Client implements AutoCloseable {
     public long put(byte[] key, byte[] value, @Nullable Duration ttl) {
         String query = ttl == null ? "" : "?ttl=" + Durations.millis("ttl", ttl) + "ms";
         return write("PUT", path("kv", key) + query, value.clone(), Client::revision);
+    }
+
+    /** Applies {@link Op#putKeepTtl(String, String)}, and returns the revision. */
+    public long putKeepTtl(String key, String value) {
+        return txn(Txn.of(Op.putKeepTtl(key, value))).revision();
+    }
+
+    /** Like {@link #putKeepTtl(String, String)}, for a binary key. */
+    public long putKeepTtl(byte[] key, byte[] value) {
+        return txn(Txn.of(Op.putKeepTtl(key, value))).revision();
+    }
+
+    /**
+     * Makes a key expire after the TTL from now, or throws {@code NOT_FOUND} if it is missing or
+     * has expired. Nothing else changes, and no watcher gets an event. Ephemeral and lock keys are
+     * rejected.
+     */
+    public void refresh(String key, Duration ttl) {
+        refresh(Bytes.utf8("key", key), ttl);
+    }
+
+    /** Like {@link #refresh(String, Duration)}, for a binary key. */
+    public void refresh(byte[] key, Duration ttl) {
+        txn(Txn.of(Op.refresh(key, ttl))).results().get(0).checkRefreshed();
     }
 
     /** Deletes a key if it exists, and returns the revision. */

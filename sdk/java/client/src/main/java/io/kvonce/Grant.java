@@ -90,9 +90,10 @@ final class Grant {
                 store(Bytes.EMPTY);
                 throw Results.unavailable("RESULT_TOO_LARGE", "its result is too large and was not stored", e);
             }
-            boolean rejected = TXN_FAILED.contains(e.status) || TXN_BLOCKED.contains(e.status);
+            boolean blocked = TXN_BLOCKED.contains(e.status) || e.is("UNKNOWN_COMMAND");
+            boolean rejected = blocked || TXN_FAILED.contains(e.status) || e.is("NOT_FOUND");
             if (txn.has("txn") && rejected && !e.is("FENCED", "DEAD", "STALE", "UNCERTAIN")) {
-                fail(e, TXN_FAILED.contains(e.status));
+                fail(e, !blocked);
                 String text = "the handler ran, but its transaction was rejected: " + e.getMessage();
                 throw KvonceException.unknown("HANDLER_FAILED", text, e);
             }

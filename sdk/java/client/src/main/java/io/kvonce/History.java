@@ -21,6 +21,12 @@ final class History<T> {
     private static final Pattern TLS_REQUIRED =
             Pattern.compile("This port requires HTTPS|HTTP request to an HTTPS server");
     private static final Pattern TLS_REJECTED = Pattern.compile("certificate|unknown_ca|protocol_version|plaintext");
+    /** How an older node, or the older leader of a newer one, rejects what it does not know. */
+    private static final Map<Pattern, String> REMEDIES = Map.of(
+            Pattern.compile("(unknown|no) field \"(keep_ttl|refresh)\"|] is of an unknown kind"),
+            "putKeepTtl and refresh need feature level 7; upgrade all nodes, and remove any limit on the level",
+            Pattern.compile("(unknown query|no) parameter \"(end|reverse)\""),
+            "the node is too old to list in reverse; upgrade it");
 
     /** The endpoints that would fail in the same way again. */
     final Set<String> unusable = new HashSet<>();
@@ -162,8 +168,15 @@ final class History<T> {
 
     static KvonceException readProblem(Json json) {
         String code = json.string("code");
+        String detail = Objects.toString(json.get("detail"), code);
+        for (Map.Entry<Pattern, String> remedy : REMEDIES.entrySet()) {
+            if (code.equals("INVALID_ARGUMENT") && remedy.getKey().matcher(detail).find()) {
+                code = "UNKNOWN_COMMAND";
+                detail = remedy.getValue();
+            }
+        }
         KvonceException error = new KvonceException(code, named(json.string("outcome"), Outcome.UNKNOWN),
-                named(json.get("action"), Action.RETRY), Objects.toString(json.get("detail"), code), null);
+                named(json.get("action"), Action.RETRY), detail, null);
         error.stopped = json.flag("stopped");
         error.retryAfter = Duration.ofMillis(json.has("retry_after_ms") ? json.number("retry_after_ms") : 0);
         return error;

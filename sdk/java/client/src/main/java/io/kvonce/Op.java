@@ -11,7 +11,7 @@ public final class Op {
      * The result of an operation. The fields that it does not set are null or 0.
      *
      * @param entry the key that {@code get} found
-     * @param number the sum of {@code increment}
+     * @param number the sum of {@code increment}, or 1 if {@code refresh} found its key
      * @param deleted the number of keys that {@code delete} or {@code deleteRange} removed
      * @param length the size of the value after {@code append}
      */
@@ -19,6 +19,13 @@ public final class Op {
         static Result read(Json json) {
             return new Result(json.has("previous") ? Entry.read(json.object("previous")) : null,
                     json.number("number"), json.number("deleted"), json.number("length"));
+        }
+
+        /** Throws the error of a single refresh whose key is missing. */
+        void checkRefreshed() {
+            if (number == 0) {
+                throw KvonceException.notApplied("NOT_FOUND", "the key does not exist or has expired", null);
+            }
         }
     }
 
@@ -55,6 +62,29 @@ public final class Op {
     /** Like {@link #putEphemeral(String, String)}, for a binary key. */
     public static Op putEphemeral(byte[] key, byte[] value) {
         return new Op("put", keyed(key).putBytes("value", value).put("ephemeral", true));
+    }
+
+    /**
+     * Sets a key, and leaves its expiry and owner as they are. If the key is missing or has
+     * expired, the whole transaction fails with {@code NOT_FOUND}.
+     */
+    public static Op putKeepTtl(String key, String value) {
+        return putKeepTtl(Bytes.utf8("key", key), Bytes.utf8("value", value));
+    }
+
+    /** Like {@link #putKeepTtl(String, String)}, for a binary key. */
+    public static Op putKeepTtl(byte[] key, byte[] value) {
+        return new Op("put", keyed(key).putBytes("value", value).put("keep_ttl", true));
+    }
+
+    /** Like {@link Client#refresh}, but a missing key only makes the result's number 0. */
+    public static Op refresh(String key, Duration ttl) {
+        return refresh(Bytes.utf8("key", key), ttl);
+    }
+
+    /** Like {@link #refresh(String, Duration)}, for a binary key. */
+    public static Op refresh(byte[] key, Duration ttl) {
+        return new Op("refresh", keyed(key).put("ttl_ms", Durations.millis("ttl", ttl)));
     }
 
     /** Deletes a key if it exists. */

@@ -56,6 +56,26 @@ public final class Session implements AutoCloseable {
         return Objects.requireNonNull(txn(Txn.of(Op.putEphemeral(key, value))).lifetime());
     }
 
+    /** Applies {@link Op#putKeepTtl(String, String)}, and returns the revision. */
+    public long putKeepTtl(String key, String value) {
+        return txn(Txn.of(Op.putKeepTtl(key, value))).revision();
+    }
+
+    /** Like {@link #putKeepTtl(String, String)}, for a binary key. */
+    public long putKeepTtl(byte[] key, byte[] value) {
+        return txn(Txn.of(Op.putKeepTtl(key, value))).revision();
+    }
+
+    /** Like {@link Client#refresh(String, Duration)}. */
+    public void refresh(String key, Duration ttl) {
+        refresh(Bytes.utf8("key", key), ttl);
+    }
+
+    /** Like {@link #refresh(String, Duration)}, for a binary key. */
+    public void refresh(byte[] key, Duration ttl) {
+        txn(Txn.of(Op.refresh(key, ttl))).results().get(0).checkRefreshed();
+    }
+
     /** Deletes a key if it exists, and returns the revision. */
     public long delete(String key) {
         return delete(Bytes.utf8("key", key));

@@ -120,7 +120,12 @@ final class Driver extends Thread {
         Json r = request;
         session = r.has("timeout_ms") ? session.withTimeout(duration(r, "timeout_ms")) : session;
         return switch (r.string("op")) {
-            case "put" -> session.put(data(r, "key"), data(r, "value"), duration(r, "ttl_ms"));
+            case "put" -> r.flag("keep_ttl") ? session.putKeepTtl(data(r, "key"), data(r, "value"))
+                    : session.put(data(r, "key"), data(r, "value"), duration(r, "ttl_ms"));
+            case "refresh" -> {
+                session.refresh(data(r, "key"), duration(r, "ttl_ms"));
+                yield null;
+            }
             case "put_ephemeral" -> CLIENTS.put(r.string("as"), session.putEphemeral(data(r, "key"), data(r, "value")));
             case "delete" -> session.delete(data(r, "key"));
             case "increment" -> "" + session.increment(data(r, "key"), integer(r, "by", 1L), integer(r, "min", null));
@@ -165,11 +170,15 @@ final class Driver extends Thread {
         client = r.has("idempotency_key") ? client.withIdempotencyKey(r.string("idempotency_key")) : client;
         return switch (r.string("op")) {
             case "get" -> encode(client.get(data(r, "key")).orElse(null));
-            case "put" -> client.put(data(r, "key"), data(r, "value"), duration(r, "ttl_ms"));
+            case "put" -> r.flag("keep_ttl") ? client.putKeepTtl(data(r, "key"), data(r, "value"))
+                    : client.put(data(r, "key"), data(r, "value"), duration(r, "ttl_ms"));
+            case "refresh" -> {
+                client.refresh(data(r, "key"), duration(r, "ttl_ms"));
+                yield null;
+            }
             case "delete" -> client.delete(data(r, "key"));
             case "increment" -> "" + client.increment(data(r, "key"), integer(r, "by", 1L), integer(r, "min", null));
-            case "list" ->
-                client.list(data(r, "prefix"), data(r, "start"), r.flag("keys_only")).map(Driver::encode).toList();
+            case "list" -> list(client, r).map(Driver::encode).toList();
             case "compare_and_swap" -> client.compareAndSwap(data(r, "key"),
                     r.has("expected") ? data(r, "expected") : null, data(r, "value"), duration(r, "ttl_ms"));
             case "txn" -> encode(client.txn(txn(r)));
@@ -182,6 +191,13 @@ final class Driver extends Thread {
             case "handle" -> encode(once(client));
             default -> throw new UnsupportedOperationException(r.string("op"));
         };
+    }
+
+    private static Stream<Entry> list(Client client, Json r) {
+        if (r.flag("reverse")) {
+            return client.listReverse(data(r, "prefix"), data(r, "start"), data(r, "end"), r.flag("keys_only"));
+        }
+        return client.list(data(r, "prefix"), data(r, "start"), r.flag("keys_only"));
     }
 
     private Json encodeResult(BatchResult result) {
@@ -262,12 +278,14 @@ final class Driver extends Thread {
     }
 
     private static Op op(Json json) {
-        String name = oneOf(json, "get", "put", "delete", "increment", "append", "delete_range");
+        String name = oneOf(json, "get", "put", "refresh", "delete", "increment", "append", "delete_range");
         Json o = json.object(name);
         return switch (name) {
             case "get" -> Op.get(data(o, "key"));
             case "put" -> o.flag("ephemeral") ? Op.putEphemeral(data(o, "key"), data(o, "value"))
+                    : o.flag("keep_ttl") ? Op.putKeepTtl(data(o, "key"), data(o, "value"))
                     : Op.put(data(o, "key"), data(o, "value"), duration(o, "ttl_ms"));
+            case "refresh" -> Op.refresh(data(o, "key"), duration(o, "ttl_ms"));
             case "delete" -> Op.delete(data(o, "key"));
             case "increment" -> Op.increment(data(o, "key"), integer(o, "by", 1L), integer(o, "min", null));
             case "append" -> Op.append(data(o, "key"), data(o, "suffix"));

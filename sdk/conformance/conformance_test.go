@@ -41,6 +41,12 @@ var cases = []testCase{
 	{name: "compare and swap", run: testCompareAndSwap, released: true},
 	{name: "transactions", run: testTransactions, released: true},
 	{name: "comparisons", run: testComparisons},
+	{name: "reverse list", run: testReverseList},
+	{name: "keep TTL", run: testKeepTTL},
+	{name: "refresh", run: testRefresh},
+	{name: "TTL operations in messages", run: testTTLsInMessages},
+	{name: "TTL operations under a lock", run: testFencedTTLs, advanced: true},
+	{name: "unknown then an older node", run: testUnknownThenOlderNode},
 
 	{name: "endpoints", run: testEndpoints},
 	{name: "unreachable cluster", run: testUnreachableCluster},
@@ -240,6 +246,12 @@ func TestConformance(t *testing.T) {
 		t.Run("imported keys with released Java", func(t *testing.T) {
 			old := startDrivers(t, in.installJavaRelease(t, released.V050, "Driver").sdks(t), c)
 			testImportedKeys(newEnv(t, c, old[0], false))
+		})
+		t.Run("Java with nodes at level 6", func(t *testing.T) {
+			programs, err := released.Build(t.Context(), released.V080, clustertest.TempDir(t))
+			require.NoError(t, err)
+			old := startCluster(t, programs, clustertest.Steady()...)
+			testOlderNodes(t, old, startDrivers(t, installation{classpath: in.classpath}.sdks(t), old))
 		})
 	}
 	t.Run("concurrent duplicates", func(t *testing.T) { testConcurrentDuplicates(t, c, drivers) })

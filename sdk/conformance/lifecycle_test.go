@@ -137,6 +137,7 @@ func TestReleasedVersion(t *testing.T) {
 	// The status comes from one node, which may be a lagging follower.
 	eventually(t, "the feature level matches the release", func() bool { return c.featureLevel(t) == released.Levels[released.V020] })
 	t.Run("cases", func(t *testing.T) { runCases(t, c, drivers, cases, true) })
+	t.Run("newer calls", func(t *testing.T) { testOlderNodes(t, c, drivers) })
 
 	h := newHistory(t, c, drivers)
 	h.extend(t)

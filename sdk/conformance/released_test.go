@@ -72,6 +72,9 @@ func TestAcrossVersions(t *testing.T) {
 			if released.Levels[version] < 4 {
 				testSessionsUnsupported(t, c, drivers)
 			}
+			if released.Levels[version] < 7 {
+				testOlderNodes(t, c, drivers)
+			}
 		})
 		// This comes last, because it edits the release's files.
 		t.Run("API of "+number, func(t *testing.T) { testAPIStillExists(t, version, old, current) })

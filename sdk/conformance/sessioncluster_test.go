@@ -26,9 +26,13 @@ func TestSessions(t *testing.T) {
 	c := startCluster(t, currentVersion(t), "--hold-feature-level=3")
 	drivers := startDrivers(t, sdks, c)
 	t.Run("level 3", func(t *testing.T) { testSessionsUnsupported(t, c, drivers) })
+	c.flags = []string{"--hold-feature-level=6"}
+	c.restart(t)
+	eventually(t, "the feature level is 6", func() bool { return c.featureLevel(t) == 6 })
+	t.Run("level 6", func(t *testing.T) { testTTLsUnsupported(t, c, drivers, "upgrade") })
 	c.flags = []string{"--hold-feature-level=0"}
 	c.restart(t)
-	eventually(t, "the feature level rises", func() bool { return c.featureLevel(t) >= 4 })
+	eventually(t, "the feature level rises", func() bool { return c.featureLevel(t) >= 7 })
 
 	t.Run("volume", func(t *testing.T) { testVolume(t, c, drivers) })
 	if contenders := withLocks(drivers); len(contenders) > 0 {

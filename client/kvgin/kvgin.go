@@ -3,6 +3,7 @@
 package kvgin
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"io"
@@ -63,9 +64,7 @@ func (ch *chain) runInside(protected http.Handler) {
 	c, original := ch.c, ch.c.Request
 	request := original.WithContext(context.WithValue(original.Context(), chainKey{}, ch))
 	c.Request = request
-	if body, ok := c.Value(gin.BodyBytesKey).([]byte); ok { // An earlier handler has called ShouldBindBodyWith.
-		request.Body = io.NopCloser(bytes.NewReader(body))
-	}
+	restoreBoundBody(c)
 	defer func() {
 		if request.MultipartForm != nil {
 			original.MultipartForm = request.MultipartForm // The server removes its temporary files.
@@ -78,6 +77,19 @@ func (ch *chain) runInside(protected http.Handler) {
 	if ch.written {
 		c.Writer.WriteHeaderNow() // An outer middleware must not change a status that was final.
 	}
+}
+
+// restoreBoundBody undoes an earlier handler's ShouldBindBodyWith, unless it has also replaced the body.
+func restoreBoundBody(c *gin.Context) {
+	bound, ok := c.Value(gin.BodyBytesKey).([]byte)
+	if !ok {
+		return
+	}
+	body := bufio.NewReader(c.Request.Body)
+	if _, err := body.Peek(1); err != nil {
+		body.Reset(bytes.NewReader(bound))
+	}
+	c.Request.Body = io.NopCloser(body)
 }
 
 func (ch *chain) resume(w http.ResponseWriter, r *http.Request) {

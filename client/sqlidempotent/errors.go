@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"net/http"
-	"strings"
+	"regexp"
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/httponce"
@@ -67,6 +67,9 @@ func (r *run) writeError(err error) {
 	r.request.WriteProblem(p)
 }
 
+// deferredViolation matches the errors of PostgreSQL and SQLite. MySQL defers no constraint.
+var deferredViolation = regexp.MustCompile(`^SQLSTATE 23|FOREIGN KEY constraint failed`)
+
 // explain recognizes a handler that has left its transaction unable to store the response. Unlike an
 // outage, that happens again in every retry.
 func (r *run) explain(err error) error {
@@ -74,9 +77,9 @@ func (r *run) explain(err error) error {
 	if _, explained := errors.AsType[rolledBack](err); explained || !ok || r.response == nil {
 		return err
 	}
-	if strings.HasPrefix(sqldb.ErrorText(err), "SQLSTATE 23") {
+	if deferredViolation.MatchString(sqldb.ErrorText(err)) {
 		return r.rollBack(notStored, "a deferred constraint was violated: %v; to get that error in the handler, "+
-			"run SET CONSTRAINTS ALL IMMEDIATE", failure.Cause)
+			"run SET CONSTRAINTS ALL IMMEDIATE on PostgreSQL", failure.Cause)
 	}
 	if failure.Outcome != consume.NotApplied {
 		return err

@@ -48,6 +48,12 @@ func (r *run) passOnWithin(outer *run) {
 func (r *run) applyNested(m consume.Message) (consume.Receipt, error) {
 	ctx, done := context.WithCancel(r.request.HTTP.Context())
 	defer done()
+	select { // The rollback of one subrequest would also undo a parallel one.
+	case r.outer.nesting <- struct{}{}:
+		defer func() { <-r.outer.nesting }()
+	case <-ctx.Done():
+		return consume.Receipt{}, sqlrequest.ErrRunning
+	}
 	patience, cancel := context.WithTimeout(ctx, nestedWait)
 	defer cancel()
 	if !r.store.Turns.Take(patience, ctx, m.Key) {

@@ -27,6 +27,7 @@ type run struct {
 	// These are nil until the handler starts.
 	scope    *sqljoin.Scope
 	view     *sqljoin.View
+	nesting  chan struct{} // held by the inner mounting that is running
 	response *httponce.Response
 	// returned is closed when the handler has returned, which can be after the rollback. Until then,
 	// its goroutine owns request.HTTP, response and panicked.
@@ -139,7 +140,7 @@ func (r *run) leave() error {
 }
 
 func (r *run) startHandler(ctx context.Context, scope *sqljoin.Scope) {
-	r.scope, r.view = scope, sqljoin.NewView(scope)
+	r.scope, r.view, r.nesting = scope, sqljoin.NewView(scope), make(chan struct{}, 1)
 	r.response, r.returned = httponce.NewResponse(r.request.Writer), make(chan struct{})
 	r.response.Withhold()
 	go func() {

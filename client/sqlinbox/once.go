@@ -26,7 +26,7 @@ import (
 // If h does not run because of the message's record, the error matches [consume.ErrConflict],
 // [consume.ErrStale], [consume.ErrDead] or [consume.ErrUncertain]. It never matches them because of an
 // error of h. Call [Inbox.Cleanup] regularly, unless a process calls [Inbox.Run] on the same
-// tables.
+// tables. No other goroutine may write in tx during the call, because a rollback would undo that too.
 func (x *Inbox) Once(ctx context.Context, tx *sql.Tx, m consume.Message, h Handler) (consume.Receipt, error) {
 	if tx == nil || h == nil {
 		return consume.Receipt{}, failure(codeInvalidArgument, "the transaction and the handler must not be nil")

@@ -205,3 +205,21 @@ func TestGinInternalRedirectCommitsItsSuccess(t *testing.T) {
 		require.EqualValues(t, 1, d.charges(t))
 	}
 }
+
+func TestGinKeepsABodyThatAnEarlierHandlerHasReplaced(t *testing.T) {
+	api := gin.New()
+	api.Use(func(c *gin.Context) {
+		var envelope struct{ Payload string }
+		require.NoError(t, c.ShouldBindBodyWithJSON(&envelope))
+		c.Request.Body = io.NopCloser(strings.NewReader(envelope.Payload))
+	})
+	api.POST("/", kvgin.Middleware(newDatabase(t, sqlinbox.SQLite).keys), func(c *gin.Context) {
+		body, _ := c.GetRawData()
+		c.String(http.StatusCreated, "%s", body)
+	})
+	request := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(`{"Payload":"inner"}`))
+	response := httptest.NewRecorder()
+	request.Header.Set("Idempotency-Key", "key")
+	api.ServeHTTP(response, request)
+	require.Equal(t, "inner", response.Body.String())
+}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -109,6 +110,22 @@ func TestPgxJoinRejectsTheDatabaseOfAnotherPool(t *testing.T) {
 		defer other.Close()
 		got, _ := j.request(func(ctx context.Context) error { return repositoryOfPgx(kvpgx.Join(other, j.pool)).credit(ctx, 0) })
 		require.Contains(t, got.body, "different connection strings")
+	})
+}
+
+func TestPgxJoinAcceptsAPoolThatRotatesItsConnectionString(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		config := b.poolConfig("pool_max_conns=1")
+		config.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
+			*c = *b.poolConfig("application_name=rotated").ConnConfig
+			return nil
+		}
+		pool, err := pgxpool.NewWithConfig(t.Context(), config)
+		require.NoError(t, err)
+		t.Cleanup(pool.Close)
+		db := b.closing(stdlib.OpenDBFromPool(pool))
+		credit := responding(func(ctx context.Context) error { return repositoryOfPgx(kvpgx.Join(pool, db)).credit(ctx, 0) })
+		require.Equal(t, created, b.serve(middlewareOn(b.openOn(db)).Wrap(credit)).post(payment(0)))
 	})
 }
 

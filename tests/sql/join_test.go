@@ -325,10 +325,11 @@ func TestJoinKeepsResultSets(t *testing.T) {
 func TestLimitOnAJoinedPoolMovesToThePool(t *testing.T) {
 	onEach(t, onlySQLite, func(t *testing.T, b *bank) {
 		db := b.closing(sqlidempotent.Join(b.db))
-		require.NoError(t, db.Ping())
-		db.SetMaxOpenConns(2)
-		require.NoError(t, db.Ping())
-		require.Equal(t, []int{0, 2}, []int{db.Stats().MaxOpenConnections, b.db.Stats().MaxOpenConnections})
+		for _, limit := range []int{2, 3} { // before the first connection, and before a reused one
+			db.SetMaxOpenConns(limit)
+			require.NoError(t, db.Ping())
+			require.Equal(t, []int{0, limit}, []int{db.Stats().MaxOpenConnections, b.db.Stats().MaxOpenConnections})
+		}
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client/sqlidempotent"
+	"github.com/kvonce/kvonce/client/sqlinbox"
 )
 
 func TestMaxRunningLeavesAConnectionForHandlersThatUseThePool(t *testing.T) {
@@ -111,9 +112,13 @@ func TestTxKeepsPreparedStatementsInItsTransaction(t *testing.T) {
 }
 
 func TestViolatedDeferredConstraintIsNoUnknownOutcome(t *testing.T) {
-	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
-		b.exec("CREATE TABLE cards (account integer REFERENCES accounts INITIALLY DEFERRED)")
+	onEach(t, []sqlinbox.Dialect{sqlinbox.Postgres, sqlinbox.SQLite}, func(t *testing.T, b *bank) {
+		b.exec("CREATE TABLE cards (account integer REFERENCES accounts DEFERRABLE INITIALLY DEFERRED)")
 		j := b.join(false)
+		if b.Dialect == sqlinbox.SQLite {
+			_, err := j.pool.Exec("PRAGMA foreign_keys = ON") // The pool has one connection.
+			require.NoError(t, err)
+		}
 		got, logs := j.request(func(ctx context.Context) error { return j.repository.exec(ctx, "INSERT INTO cards VALUES (-1)") })
 		got.requireProblem(t, 500, "INTERNAL", "refused")
 		require.Contains(t, logs, "SET CONSTRAINTS")

@@ -12,6 +12,19 @@ type Execer interface {
 	Exec(ctx context.Context, statement string, args ...any) (int64, error)
 }
 
+// Shared is a transaction whose goroutines take turns.
+type Shared interface {
+	// InOneTurn runs the statements of f without another goroutine's in between.
+	InOneTurn(ctx context.Context, f func(context.Context, Execer) error) error
+}
+
+func inOneTurn(ctx context.Context, tx Execer, f func(context.Context, Execer) error) error {
+	if shared, ok := tx.(Shared); ok {
+		return shared.InOneTurn(ctx, f)
+	}
+	return f(ctx, tx)
+}
+
 // OpenSavepoint fails outside a transaction. A *sql.Tx can be outside one after a deadlock on
 // MySQL, or after a COMMIT or ROLLBACK statement.
 func (d DB) OpenSavepoint(ctx context.Context, tx Execer, name string) error {
@@ -37,10 +50,13 @@ func (d DB) savepoint(ctx context.Context, tx Execer, name, command string) erro
 			return err
 		}
 	}
-	_, err := tx.Exec(ctx, "SAVEPOINT "+name)
-	if err == nil && d.Dialect == MySQL {
-		_, err = tx.Exec(ctx, command+" SAVEPOINT "+name)
-	}
+	err := inOneTurn(ctx, tx, func(ctx context.Context, tx Execer) error {
+		_, err := tx.Exec(ctx, "SAVEPOINT "+name)
+		if err == nil && d.Dialect == MySQL {
+			_, err = tx.Exec(ctx, command+" SAVEPOINT "+name)
+		}
+		return err
+	})
 	if err != nil && (err == sql.ErrTxDone || ErrorText(err) == "SQLSTATE 25P01" || IsMissingSavepoint(err)) {
 		return d.ended(nil)
 	}

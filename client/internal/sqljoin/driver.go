@@ -30,12 +30,19 @@ type connector struct {
 	pinned *Scope // runs all statements
 }
 
-func (c *connector) Connect(context.Context) (driver.Conn, error) { return &conn{connector: c}, nil }
-func (c *connector) Driver() driver.Driver                        { return c.pool.Driver() }
+func (c *connector) Connect(context.Context) (driver.Conn, error) {
+	c.moveLimit()
+	return &conn{connector: c}, nil
+}
+
+func (c *connector) Driver() driver.Driver { return c.pool.Driver() }
 
 // moveLimit corrects a limit that an ORM's usual setup puts on the joined database. Handlers that wait
 // for a row lock would use it up, and so stop the handler that holds the lock.
 func (c *connector) moveLimit() {
+	if c.joined == nil {
+		return
+	}
 	if limit := c.joined.Stats().MaxOpenConnections; limit > 0 {
 		c.joined.SetMaxOpenConns(0)
 		c.pool.SetMaxOpenConns(limit)
@@ -161,9 +168,7 @@ func (c *conn) Close() error {
 
 // ResetSession also lets database/sql keep c after it has rolled back a cancelled transaction.
 func (c *conn) ResetSession(context.Context) error {
-	if c.joined != nil {
-		c.moveLimit()
-	}
+	c.moveLimit()
 	return nil
 }
 

@@ -5,35 +5,68 @@ import (
 	"context"
 	"runtime"
 	"slices"
+	"time"
 )
 
+// warnAfter is how long a statement waits for one transaction before a deadlock is suspected.
+const warnAfter = 5 * time.Second
+
 // takeIsolatedTurn keeps transactions and writes out of another goroutine's open transaction. They
-// share a session, so the database's locks would not do that, and updates would be lost.
-func (s *Scope) takeIsolatedTurn(ctx context.Context, in *Savepoint, text []string) error {
+// share a session, so the database's locks would not do that, and updates would be lost. It returns
+// the savepoint in which the statement runs.
+func (s *Scope) takeIsolatedTurn(ctx context.Context, in *Savepoint, text []string) (*Savepoint, error) {
+	if err := s.takeTurn(ctx); err != nil || s.blockerOf(in, text) == nil {
+		return in, err
+	}
+	if len(text) == 0 { // GORM blocks every user of a statement while one of them prepares it.
+		return nil, nil
+	}
+	s.endTurn()
+	select { // Only the first in the queue tries again, because each attempt costs a turn.
+	case s.queue <- struct{}{}:
+		defer func() { <-s.queue }()
+	case <-ctx.Done():
+		return nil, waitEnded(ctx)
+	}
 	for {
 		if err := s.takeTurn(ctx); err != nil {
-			return err
+			return nil, err
 		}
 		other := s.blockerOf(in, text)
 		if other == nil {
-			return nil
+			return in, nil
 		}
 		s.endTurn()
-		select {
-		case <-other.lifetime.Done():
-		case <-s.left:
-		case <-s.handling.Done():
-		case <-ctx.Done():
-		}
-		if err := ctx.Err(); err == context.DeadlineExceeded {
-			return Failure(err, "the statement waited for a transaction that another goroutine of its handler is using")
+		if s.await(ctx, other); ctx.Err() != nil {
+			return nil, waitEnded(ctx)
 		}
 	}
 }
 
+func (s *Scope) await(ctx context.Context, other *Savepoint) {
+	warning := time.AfterFunc(warnAfter, func() {
+		s.db.WarnOnce("a handler's write or transaction is waiting for a transaction of another goroutine, because they " +
+			"share a connection; if that goroutine waits for this one, commit first, or run the statement in that transaction")
+	})
+	defer warning.Stop()
+	select {
+	case <-other.lifetime.Done():
+	case <-s.left:
+	case <-s.handling.Done():
+	case <-ctx.Done():
+	}
+}
+
+func waitEnded(ctx context.Context) error {
+	if err := ctx.Err(); err != context.DeadlineExceeded {
+		return err
+	}
+	return Failure(ctx.Err(), "the statement waited for a transaction that another goroutine of its handler is using")
+}
+
 // blockerOf returns the savepoint that must end before a statement, or nil.
 func (s *Scope) blockerOf(in *Savepoint, text []string) *Savepoint {
-	if len(s.savepoints) == 0 || in != nil && in.name != "" || in == nil && !slices.ContainsFunc(text, mayWrite) {
+	if len(s.savepoints) == 0 || in != nil && in.name != "" || in == nil && !slices.ContainsFunc(text, isWrite) {
 		return nil
 	}
 	current := currentGoroutine()

@@ -29,7 +29,8 @@ func (s *Scope) Run(ctx context.Context, f Action, text ...string) error {
 }
 
 func (s *Scope) run(ctx context.Context, in *Savepoint, f Action, text []string) error {
-	if err := s.takeIsolatedTurn(ctx, in, text); err != nil {
+	in, err := s.takeIsolatedTurn(ctx, in, text)
+	if err != nil {
 		return err
 	}
 	defer s.endTurn()

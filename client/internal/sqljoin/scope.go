@@ -20,6 +20,7 @@ type Scope struct {
 	previous *Scope          // the enclosing scope on any pool
 	handling context.Context // interrupts the scope's statements
 	left     chan struct{}   // closed when the handler has returned or is abandoned
+	queue    chan struct{}   // held by the first statement that waits for another goroutine's transaction
 	// failed is set if the handler's changes do not commit, even if the outer handler's do.
 	failed, used atomic.Bool
 }
@@ -38,7 +39,7 @@ func (s *Scope) Nest(ctx, handling context.Context) (context.Context, *Scope) {
 }
 
 func (s *Scope) addTo(ctx context.Context) (context.Context, *Scope) {
-	s.left, s.previous = make(chan struct{}), innermost(ctx)
+	s.left, s.queue, s.previous = make(chan struct{}), make(chan struct{}, 1), innermost(ctx)
 	return context.WithValue(ctx, scopeKey{}, s), s
 }
 

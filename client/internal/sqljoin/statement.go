@@ -21,11 +21,15 @@ func (c *conn) Prepare(text string) (driver.Stmt, error) {
 // PrepareContext prepares in the current session, which reports errors and which lib/pq's COPY needs.
 func (c *conn) PrepareContext(ctx context.Context, text string) (driver.Stmt, error) {
 	s := &statement{conn: c, text: text}
+	var started []string
+	if copies.MatchString(text) { // lib/pq starts it here.
+		started = []string{text}
+	}
 	err := c.run(ctx, func(ctx context.Context, in session) (_ Reader, err error) {
 		s.real, err = in.PrepareContext(ctx, text)
 		s.session = in
 		return nil, err
-	})
+	}, started...)
 	if err != nil {
 		return nil, err
 	}

@@ -18,6 +18,8 @@ var (
 	rollsBack   = startsWith(`(?:ROLLBACK|ABORT)\b`)
 	rollsBackTo = startsWith(`ROLLBACK\s+(?:\w+\s+){0,2}TO\b`)
 	selects     = startsWith(`(?:SELECT|WITH)\b`)
+	modifies    = startsWith(`WITH\b.*\b(?:INSERT\s+INTO|UPDATE\s.*\bSET|DELETE\s+FROM|MERGE\s+INTO)\b`)
+	copies      = startsWith(`COPY\b`)
 
 	callOrWrite = regexp.MustCompile("(?i)([\\w\"`]+)\\s*\\(|\\b(?:INTO|UPDATE|DELETE|SHARE)\\b|;\\s*\\S")
 	// harmless has the keywords and the common functions that precede a parenthesis in a query.
@@ -32,6 +34,11 @@ func endsTransaction(statement string) bool {
 func takesSessionLock(statement string) bool {
 	return strings.Contains(statement, "advisory_lock(") || strings.Contains(statement, "GET_LOCK(") ||
 		strings.Contains(statement, "get_lock(")
+}
+
+// isWrite errs on the side of a read, because a query that waits needlessly can deadlock its handler.
+func isWrite(statement string) bool {
+	return !selects.MatchString(statement) || modifies.MatchString(statement)
 }
 
 // mayWrite errs on the side of a write, because any unknown function could make one. A row lock counts

@@ -23,6 +23,19 @@ func TestOnlyPlainQueriesCountAsReads(t *testing.T) {
 	}
 }
 
+func TestOnlyEvidentWritesWait(t *testing.T) {
+	for statement, waits := range map[string]bool{
+		"SELECT round(a) FROM b FOR UPDATE":                    false,
+		"WITH b AS (SELECT a FROM c FOR UPDATE) SELECT abs(a)": false,
+		"WITH b AS (SELECT 1) UPDATE a\nSET c = 1":             true,
+		"with b as (delete from a returning id) select 1":      true,
+		"CALL transfer": true,
+		Unknown:         true,
+	} {
+		assert.Equal(t, waits, isWrite(statement), statement)
+	}
+}
+
 func TestRollbackEndsTheTransactionUnlessItNamesASavepoint(t *testing.T) {
 	for statement, ends := range map[string]bool{
 		"rollback": true, "\n-- undo\nABORT WORK;": true, "ROLLBACK /* back to it */": true, "ROLLBACK AND CHAIN": true,

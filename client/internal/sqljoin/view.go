@@ -73,6 +73,13 @@ func (v *View) StmtContext(ctx context.Context, statement *sql.Stmt) (bound *sql
 	return bound
 }
 
+// InOneTurn implements [sqldb.Shared].
+func (v *View) InOneTurn(ctx context.Context, f func(context.Context, sqldb.Execer) error) error {
+	return v.scope.Run(ctx, func(ctx context.Context, t *Tx) (Reader, error) {
+		return nil, f(ctx, sqldb.Tx{Tx: t.tx})
+	}, Unknown)
+}
+
 // Exec implements sqlinbox.Querier.
 func (v *View) Exec(ctx context.Context, statement string, args ...any) (int64, error) {
 	return sqldb.RowsAffected(v.ExecContext(ctx, statement, args...))

@@ -1,0 +1,125 @@
+package integration
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/kvonce/kvonce/client/sqlidempotent"
+	"github.com/kvonce/kvonce/client/sqlinbox"
+	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
+)
+
+// inParallel calls f(0) to f(n-1) in goroutines of their own, and waits for them.
+func inParallel(n int, f func(i int) error) error {
+	var group errgroup.Group
+	for i := range n {
+		group.Go(func() error { return f(i) })
+	}
+	return group.Wait()
+}
+
+// Some ORMs put values into a statement's text, so even user input could look like a lock or a call.
+func TestQueryDoesNotWaitForTheTransactionOfAnotherGoroutine(t *testing.T) {
+	onEachJoin(t, allDialects, func(t *testing.T, j *joinedBank) {
+		j.requireCommit(func(ctx context.Context) error {
+			tx := j.open(ctx, 0)
+			return cmp.Or(inParallel(1, func(int) error {
+				_, err := j.read(ctx, "SELECT ABS(balance) FROM accounts WHERE 'Share' <> 'Acme (UK)'")
+				return err
+			}), tx.commit())
+		})
+		j.requireBalances(payment(0))
+	})
+}
+
+// GORM makes every other user of a statement wait while one transaction prepares it.
+func TestPreparingDoesNotWaitForTheTransactionOfAnotherGoroutine(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		j := b.join(false)
+		db := b.closing(sqlidempotent.Join(j.pool))
+		j.requireCommit(func(ctx context.Context) error {
+			first := j.open(ctx, 0)
+			return cmp.Or(inParallel(1, func(int) error {
+				second, err := db.BeginTx(ctx, nil)
+				if err != nil {
+					return err
+				}
+				_, err = second.PrepareContext(ctx, "DELETE FROM accounts")
+				return cmp.Or(err, second.Rollback())
+			}), first.commit())
+		})
+		j.requireBalances(payment(0))
+	})
+}
+
+func TestLongWaitForTheTransactionOfAnotherGoroutineIsLogged(t *testing.T) {
+	slow.Test(t)
+	onEach(t, onlySQLite, func(t *testing.T, b *bank) {
+		var logs lockedbuffer.Buffer
+		j := b.join(false, sqlinbox.WithLogger(slog.New(slog.NewTextHandler(&logs, nil))))
+		j.requireCommit(func(ctx context.Context) error {
+			tx := j.open(ctx, 0)
+			var group errgroup.Group
+			group.Go(func() error { return j.credit(ctx, 1) })
+			assert.Eventually(t, func() bool { return strings.Contains(logs.String(), "another goroutine") },
+				patience/2, 50*time.Millisecond)
+			return cmp.Or(tx.commit(), group.Wait())
+		})
+		j.requireBalances(payment(0), payment(1))
+	})
+}
+
+func TestRejectedSubrequestDoesNotUndoAParallelOne(t *testing.T) {
+	onEachJoin(t, allDialects, func(t *testing.T, j *joinedBank) {
+		rejecting, credited := make(chan struct{}), make(chan struct{})
+		inner := j.keys.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/1" {
+				assert.NoError(t, j.credit(r.Context(), 1))
+				w.WriteHeader(http.StatusCreated)
+				close(credited)
+				return
+			}
+			close(rejecting)
+			select {
+			case <-credited:
+			case <-time.After(200 * time.Millisecond): // The other one has to wait for its turn.
+			}
+			w.WriteHeader(http.StatusUnprocessableEntity)
+		}))
+		j.requireCommit(func(ctx context.Context) error {
+			return inParallel(2, func(i int) error {
+				if i == 1 {
+					<-rejecting
+				}
+				r, w := httptest.NewRequestWithContext(ctx, http.MethodPost, fmt.Sprint("/", i), nil), httptest.NewRecorder()
+				r.Header.Set("Idempotency-Key", fmt.Sprint("sub-", i))
+				inner.ServeHTTP(w, r)
+				assert.Equal(t, []int{422, 201}[i], w.Code)
+				return nil
+			})
+		})
+		j.requireBalances(payment(1))
+	})
+}
+
+func TestGoroutinesAddEventsThroughTx(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		outbox, keys := b.openOutbox(), strings.Split("abcdefghijklmnop", "")
+		require.Equal(t, created, b.serve(middlewareOn(b.open()).Wrap(responding(func(ctx context.Context) error {
+			return inParallel(len(keys), func(i int) error { return outbox.AddWith(ctx, sqlidempotent.Tx(ctx), event(keys[i])) })
+		}))).post(payment(0)))
+		require.ElementsMatch(t, keys, b.drain(outbox))
+	})
+}

@@ -13,8 +13,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 )
 
 const watchRoute = "/v1/watch"
@@ -217,6 +220,31 @@ func testWatchReset(e *env) {
 	require.Equal(e, []string{existing}, resetting.awaitListing())
 	require.True(e, slices.ContainsFunc(resetting.batches(), func(b batch) bool { return b.Reset }))
 	resetting.endsWithChanges(e.write(e.key("b"), "new"))
+}
+
+// A watch that resumed from its last regular heartbeat would be reset, although it has missed
+// nothing. The node sends its progress just before it closes the connection.
+func TestQuietWatchSurvivesAShutdown(t *testing.T) {
+	sdks := installed(t).sdks(t) // Java has no watches.
+	machine.take(t)
+	c := startCluster(t, currentVersion(t), append(clustertest.Steady(), "--watch-history-bytes=64KiB")...)
+	drivers := startDrivers(t, sdks, c)
+	var watches []*call
+	for _, d := range drivers {
+		watcher := connect(t, d, c, object{"endpoints": c.urls()[:1]})
+		watches = append(watches, watcher.startWatch(object{"key": "quiet", "heartbeat_ms": 60_000, "reset": false}))
+	}
+	e := newEnv(t, c, drivers[0], false)
+	for range 10 {
+		e.write("busy", large[:16<<10])
+	}
+	c.catchUp(t)
+	require.NoError(t, c.members[0].Restart(t.Context()))
+	clustertest.WaitReady(t, c.Cluster)
+	change := e.write("quiet", "new")
+	for _, w := range watches {
+		w.endsWithChanges(change)
+	}
 }
 
 func testWatchRevokedToken(e *env) {

@@ -94,13 +94,15 @@ func (w *Watcher) stopWaiting(revision uint64) {
 
 // Next returns the next events without waiting, and reuses the given buffer for them. A batch
 // without events still reports progress.
+//
+// If an interrupted watcher has read all its events, the error comes with the revision that it has reached.
 func (w *Watcher) Next(buffer []fsm.Event) (Batch, error) {
 	b := batchBuilder{Batch: Batch{Events: buffer[:0]}}
 	for {
 		c, revision, err := w.nextChunk()
 		switch {
 		case err != nil && len(b.Events) == 0:
-			return Batch{}, err
+			return Batch{Revision: revision}, err
 		case err == nil && c == nil:
 			b.Revision = revision
 			return b.Batch, nil
@@ -133,6 +135,8 @@ func (w *Watcher) nextChunk() (c *chunk, revision uint64, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
+	case w.interrupted != nil && w.waiting:
+		return nil, max(w.revision, h.history.head), w.interrupted
 	case w.interrupted != nil:
 		return nil, 0, w.interrupted
 	case w.waiting:

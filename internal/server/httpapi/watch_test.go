@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -269,5 +270,22 @@ func TestShutdownSendsAQuietWatchItsProgress(t *testing.T) {
 		synctest.Wait()
 		require.NoError(t, server.Shutdown(t.Context()))
 		require.Regexp(t, `event: heartbeat\ndata: {"revision":1}\nid: \w+-1\n\n$`, string(<-events))
+	})
+}
+
+// A real node stops its replica before its HTTP server.
+func TestStoppingReplicaSendsAQuietWatchItsProgress(t *testing.T) {
+	memcluster.Run(t, 1, nil, func(t *testing.T, cluster *memcluster.Cluster) {
+		leader := cluster.Leader()
+		server, get := servePipes(t, leader.Service)
+		stream := get("/v1/watch?prefix=quiet/")
+		put := httptest.NewRecorder()
+		server.Handler.ServeHTTP(put, httptest.NewRequest(http.MethodPut, "/v1/kv/other", nil))
+		require.Equal(t, http.StatusCreated, put.Code)
+		synctest.Wait()
+		leader.Replica.Watches().Interrupt(replica.ErrShuttingDown)
+		events, err := io.ReadAll(stream.Body)
+		require.NoError(t, err)
+		require.Contains(t, string(events), "event: heartbeat\ndata: {\"revision\":1}\n")
 	})
 }

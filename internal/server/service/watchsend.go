@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"iter"
 
@@ -61,6 +62,9 @@ func (w *watchStream) trySendNext(watcher *watch.Watcher, heartbeat bool) (sent 
 	memory := frameMemories.Get().(*frameMemory)
 	defer memory.release()
 	batch, err := watcher.Next(memory.events)
+	if err != nil && batch.Revision > 0 { // It lets a quiet watch resume on another node without a reset.
+		err = cmp.Or(w.deliver(&kvoncev1.WatchResponse{Revision: batch.Revision}), err)
+	}
 	if err != nil {
 		return false, 0, err
 	}

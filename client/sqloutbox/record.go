@@ -18,7 +18,7 @@ var (
 	notASCII     = regexp.MustCompile(`[^[:ascii:]]`)
 )
 
-// record stores the results of attempts, and then releases the chains that have ended. After an
+// record stores the results of attempts, and then releases the batches that have ended. After an
 // error, the next call continues with what is left.
 func (r *relay) record(ctx context.Context) error {
 	left := &r.unrecorded
@@ -35,8 +35,8 @@ func (r *relay) record(ctx context.Context) error {
 		}
 	}
 	r.sender.release(left.ended)
-	for _, w := range left.wanted {
-		w.wanted = true
+	for _, sc := range left.progressed {
+		sc.skipCooldown = true
 	}
 	*left = results{}
 	return nil

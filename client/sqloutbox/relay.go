@@ -27,7 +27,7 @@ type relay struct {
 	leased    bool
 	renewedAt time.Time
 
-	walks          []*walk
+	scans          []*scan
 	indexed        bool
 	indexCheckedAt time.Time
 	idsChecked     bool
@@ -72,7 +72,7 @@ func (o *Outbox) Relay(ctx context.Context, publish Publisher) error {
 	return nil
 }
 
-// round records results and starts more chains. It returns how long to wait before the next round.
+// round records results and starts more batches. It returns how long to wait before the next round.
 func (r *relay) round(ctx context.Context) (pause time.Duration, err error) {
 	if err := timed(ctx, r.record); err != nil {
 		return 0, err
@@ -88,17 +88,17 @@ func (r *relay) round(ctx context.Context) (pause time.Duration, err error) {
 	if r.isDue("topics") {
 		r.sender.forgetUnusedTopics()
 	}
-	if walks := slices.DeleteFunc(r.sender.usable(r.walks), (*walk).isResting); len(walks) > 0 {
-		chains, err := r.read(ctx, walks)
+	if scans := slices.DeleteFunc(r.sender.usable(r.scans), (*scan).isCoolingDown); len(scans) > 0 {
+		batches, err := r.read(ctx, scans)
 		if err == nil {
 			err = timed(ctx, r.renew) // After a slow read, the lease would have expired before every send.
 		}
 		if err != nil {
 			return 0, err
 		}
-		r.sender.send(chains)
+		r.sender.send(batches)
 	}
-	if slices.ContainsFunc(r.sender.usable(r.walks), (*walk).hasMore) {
+	if slices.ContainsFunc(r.sender.usable(r.scans), (*scan).hasMore) {
 		return 0, nil
 	}
 	return r.pollInterval, nil
@@ -111,7 +111,7 @@ func timed(ctx context.Context, step func(context.Context) error) error {
 	return step(ctx)
 }
 
-// checkIndex chooses the walks. An operator can create or drop the index while the relay runs.
+// checkIndex chooses the scans. An operator can create or drop the index while the relay runs.
 func (r *relay) checkIndex(ctx context.Context) error {
 	if time.Since(r.indexCheckedAt) < warnInterval {
 		return nil
@@ -121,10 +121,10 @@ func (r *relay) checkIndex(ctx context.Context) error {
 		return err
 	}
 	r.indexCheckedAt = time.Now()
-	if r.walks != nil && indexed == r.indexed {
+	if r.scans != nil && indexed == r.indexed {
 		return nil
 	}
-	r.walks, r.indexed = newWalks(indexed), indexed
+	r.scans, r.indexed = newScans(indexed), indexed
 	if !indexed {
 		r.logger.Warn("an outbox index is missing or invalid, so one backlog can delay other events",
 			"create_with", r.statements["create_index"])

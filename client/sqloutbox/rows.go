@@ -18,44 +18,44 @@ type querier interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
-// read takes a page from each walk, and returns the chains to send. No crash or synchronous failover
-// can lose their transactions any more.
-func (r *relay) read(ctx context.Context, walks []*walk) (chains []*chain, err error) {
+// read takes a page from each scan, and returns the batches to send. No crash or synchronous
+// failover can lose their transactions any more.
+func (r *relay) read(ctx context.Context, scans []*scan) (batches []*batch, err error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
 	if r.dialect == SQLite { // It has no replication, and a transaction might take the write lock.
-		chains, err = r.readChains(ctx, r.db.Pool, walks)
-		return chains, r.db.Wrap(err)
+		batches, err = r.readBatches(ctx, r.db.Pool, scans)
+		return batches, r.db.Wrap(err)
 	}
 	err = r.db.Transact(ctx, sqldb.Housekeeping, func(_ *sql.Conn, tx *sql.Tx) (err error) {
 		if configure := r.statements["configure"]; configure != "" {
 			_, err = tx.ExecContext(ctx, configure)
 		}
 		if err == nil {
-			chains, err = r.readChains(ctx, tx, walks)
+			batches, err = r.readBatches(ctx, tx, scans)
 		}
-		if err == nil && len(chains) > 0 {
+		if err == nil && len(batches) > 0 {
 			err = r.writeBarrier(ctx, tx)
 		}
 		return r.db.Wrap(err)
 	})
-	return chains, err
+	return batches, err
 }
 
-func (r *relay) readChains(ctx context.Context, q querier, walks []*walk) (chains []*chain, _ error) {
-	for _, w := range walks {
-		rows, err := r.readPage(ctx, q, w)
+func (r *relay) readBatches(ctx context.Context, q querier, scans []*scan) (batches []*batch, _ error) {
+	for _, sc := range scans {
+		rows, err := r.readPage(ctx, q, sc)
 		if err != nil {
 			return nil, err
 		}
-		chains = append(chains, toChains(w, rows)...)
+		batches = append(batches, toBatches(sc, rows)...)
 	}
-	return r.load(ctx, q, r.sender.choose(chains))
+	return r.load(ctx, q, r.sender.choose(batches))
 }
 
-func (r *relay) readPage(ctx context.Context, q querier, w *walk) (page []*row, _ error) {
-	statement, args, start := r.statements[w.kind], w.arguments(r.name), time.Now()
-	if w.kind == oldest {
+func (r *relay) readPage(ctx context.Context, q querier, sc *scan) (page []*row, _ error) {
+	statement, args, start := r.statements[sc.kind], sc.arguments(r.name), time.Now()
+	if sc.kind == oldest {
 		statement, args = r.withIDs(statement, args, append(r.sender.busyRows(), &row{})) // An empty list is invalid.
 	}
 	err := query(ctx, q, statement, args, func(rows *sql.Rows) error {
@@ -66,44 +66,44 @@ func (r *relay) readPage(ctx context.Context, q querier, w *walk) (page []*row, 
 	if err != nil {
 		return nil, err
 	}
-	if page = w.advance(page); w.midLap {
-		err = r.prepareNextPage(ctx, q, w, page)
+	if page = sc.advance(page); sc.midPass {
+		err = r.prepareNextPage(ctx, q, sc, page)
 	}
-	w.addReadTime(time.Since(start), len(page) > 0)
+	sc.addReadTime(time.Since(start), len(page) > 0)
 	return page, err
 }
 
-func (r *relay) prepareNextPage(ctx context.Context, q querier, w *walk, page []*row) error {
-	if w.top == noTop { // Most laps have one page, and need no limit.
+func (r *relay) prepareNextPage(ctx context.Context, q querier, sc *scan, page []*row) error {
+	if sc.upperBound == unbounded { // Most passes have one page, and need no limit.
 		var lastID, nowMs int64
 		if err := q.QueryRowContext(ctx, r.statements["top"]).Scan(&lastID, &nowMs); err != nil {
 			return err
 		}
-		w.setTop(lastID, nowMs)
+		sc.setUpperBound(lastID, nowMs)
 	}
-	if w.kind != keys || !hasOnlyBlockedKeys(page) {
+	if sc.kind != keys || !hasOnlyBlockedKeys(page) {
 		return nil
 	}
 	var next sql.NullString
-	err := q.QueryRowContext(ctx, r.statements["skip"], r.name, w.fromKey).Scan(&next)
+	err := q.QueryRowContext(ctx, r.statements["skip"], r.name, sc.fromKey).Scan(&next)
 	if next.Valid {
-		w.fromKey = next.String
+		sc.fromKey = next.String
 	}
 	return err
 }
 
-// hasOnlyBlockedKeys is false for a single key, because the next page passes its backlog anyway.
+// hasOnlyBlockedKeys is false for a single key, because the next page skips its backlog anyway.
 func hasOnlyBlockedKeys(page []*row) bool {
 	return page[0].orderKey != page[len(page)-1].orderKey &&
 		!slices.ContainsFunc(page, func(r *row) bool { return !r.blocked.Valid })
 }
 
 // load completes the rows, and leaves out those that another relay or an operator has deleted.
-func (o *Outbox) load(ctx context.Context, q querier, chains []*chain) ([]*chain, error) {
+func (o *Outbox) load(ctx context.Context, q querier, batches []*batch) ([]*batch, error) {
 	var chosen []*row
 	byID := map[int64]*row{}
-	for _, c := range chains {
-		for _, r := range c.rows {
+	for _, b := range batches {
+		for _, r := range b.rows {
 			chosen, byID[r.id] = append(chosen, r), r
 		}
 	}
@@ -122,9 +122,9 @@ func (o *Outbox) load(ctx context.Context, q querier, chains []*chain) ([]*chain
 		r.loaded, r.addedAt, r.key, r.headers, r.body = true, time.Now().Add(-age), key, headers, body
 		return nil
 	})
-	return slices.DeleteFunc(chains, func(c *chain) bool {
-		c.rows = slices.DeleteFunc(c.rows, func(r *row) bool { return !r.loaded })
-		return len(c.rows) == 0
+	return slices.DeleteFunc(batches, func(b *batch) bool {
+		b.rows = slices.DeleteFunc(b.rows, func(r *row) bool { return !r.loaded })
+		return len(b.rows) == 0
 	}), err
 }
 
@@ -139,14 +139,14 @@ func (o *Outbox) writeBarrier(ctx context.Context, tx *sql.Tx) error {
 	return err
 }
 
-func query(ctx context.Context, q querier, statement string, args []any, scan func(*sql.Rows) error) error {
+func query(ctx context.Context, q querier, statement string, args []any, readRow func(*sql.Rows) error) error {
 	rows, err := q.QueryContext(ctx, statement, args...)
 	if err != nil {
 		return err
 	}
 	defer rows.Close()
 	for rows.Next() {
-		if err := scan(rows); err != nil {
+		if err := readRow(rows); err != nil {
 			return err
 		}
 	}

@@ -11,16 +11,17 @@ import (
 )
 
 const (
-	// turnTime limits how long a chain ignores an operator's changes to its rows. Shorter turns would
-	// need more rounds than a busy database allows, because a backlog's page has only one chain.
-	turnTime = 5 * time.Second
-	// sharedTurnTime is how long a chain keeps its slot while other chains wait.
-	sharedTurnTime = time.Second
-	// Above maxLoadedBytes, new chains have only their first event.
+	// timeSlice limits how long a batch ignores an operator's changes to its rows. Shorter slices
+	// would need more rounds than a busy database allows, because a backlog's page has only one
+	// batch.
+	timeSlice = 5 * time.Second
+	// contendedTimeSlice is how long a batch keeps its slot while other batches wait.
+	contendedTimeSlice = time.Second
+	// Above maxLoadedBytes, new batches have only their first event.
 	maxLoadedBytes = 64 << 20
 )
 
-// sender runs a relay's chains in the background, each in one slot. It is safe for concurrent use.
+// sender runs a relay's batches in the background, each in one slot. It is safe for concurrent use.
 type sender struct {
 	ctx     context.Context // no attempt starts after it is done
 	attempt func(*row) error
@@ -29,8 +30,8 @@ type sender struct {
 
 	mu           sync.Mutex
 	leasedUntil  time.Time
-	busy         map[chainKey]*chain // from send until release
-	waiting      []*chain
+	busy         map[batchKey]*batch // from send until release
+	waiting      []*batch
 	running      int
 	retries      int // the retries that are waiting or running
 	loadedBytes  int
@@ -42,17 +43,17 @@ type sender struct {
 // results is what the database does not have yet.
 type results struct {
 	confirmed, failed []*row
-	ended             []*chain
-	wanted            []*walk // of the pages whose chains have all ended, with some progress
+	ended             []*batch
+	progressed        []*scan // of the pages whose batches have all ended, with some progress
 }
 
 func newSender(ctx context.Context, slots int, attempt func(*row) error) *sender {
 	return &sender{ctx: ctx, attempt: attempt, slots: slots, wake: make(chan struct{}, 1),
-		busy: map[chainKey]*chain{}, topics: map[string]*topic{}}
+		busy: map[batchKey]*batch{}, topics: map[string]*topic{}}
 }
 
-// choose returns the chains that are not busy, and for which there is room.
-func (s *sender) choose(candidates []*chain) (chosen []*chain) {
+// choose returns the batches that are not busy, and for which there is room.
+func (s *sender) choose(candidates []*batch) (chosen []*batch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	type kind struct {
@@ -60,30 +61,30 @@ func (s *sender) choose(candidates []*chain) (chosen []*chain) {
 		retry bool
 	}
 	planned, room := map[kind]int{}, s.roomForRetries()
-	taken := map[chainKey]bool{} // A row can change between two pages, and so appear in both.
-	for _, c := range candidates {
-		t := s.topic(c)
-		k := kind{t, c.isRetry()}
-		if s.busy[c.key] != nil || taken[c.key] {
+	taken := map[batchKey]bool{} // A row can change between two pages, and so appear in both.
+	for _, b := range candidates {
+		t := s.topic(b)
+		k := kind{t, b.isRetry()}
+		if s.busy[b.key] != nil || taken[b.key] {
 			continue
 		}
-		if !t.admits(c, planned[k], s.running+len(chosen), s.slots) {
+		if !t.admits(b, planned[k], s.running+len(chosen), s.slots) {
 			if t.isUndecided() {
-				c.page.walk.repeatPage()
+				b.page.scan.repeatPage()
 			}
 			continue
 		}
-		if c.isRetry() {
-			if room == 0 || !t.takeRetry(c.rows[0]) {
+		if b.isRetry() {
+			if room == 0 || !t.takeRetry(b.rows[0]) {
 				continue
 			}
 			room--
 		}
-		c.rows = c.rows[:min(len(c.rows), t.rowsPerTurn())]
+		b.rows = b.rows[:min(len(b.rows), t.rowsPerSlice())]
 		if s.loadedBytes > maxLoadedBytes {
-			c.rows = c.rows[:1]
+			b.rows = b.rows[:1]
 		}
-		chosen, taken[c.key] = append(chosen, c), true
+		chosen, taken[b.key] = append(chosen, b), true
 		planned[k]++
 	}
 	return chosen
@@ -92,29 +93,29 @@ func (s *sender) choose(candidates []*chain) (chosen []*chain) {
 // roomForRetries keeps half of the slots for first attempts, even if every retry hangs.
 func (s *sender) roomForRetries() int { return (s.slots+1)/2 - s.retries }
 
-// topic returns the topic of the chain's next event.
-func (s *sender) topic(c *chain) *topic {
-	name := c.rows[c.next].topic
+// topic returns the topic of the batch's next event.
+func (s *sender) topic(b *batch) *topic {
+	name := b.rows[b.next].topic
 	if s.topics[name] == nil {
 		s.topics[name] = &topic{running: map[bool]int{}}
 	}
 	return s.topics[name]
 }
 
-// send starts the chains as slots become free.
-func (s *sender) send(chains []*chain) {
+// send starts the batches as slots become free.
+func (s *sender) send(batches []*batch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, c := range chains {
-		for _, r := range c.rows {
-			c.bytes += len(r.headers) + len(r.body)
+	for _, b := range batches {
+		for _, r := range b.rows {
+			b.bytes += len(r.headers) + len(r.body)
 		}
-		if c.isRetry() {
+		if b.isRetry() {
 			s.retries++
 		}
-		s.busy[c.key], s.waiting = c, append(s.waiting, c)
-		s.loadedBytes += c.bytes
-		c.page.open++
+		s.busy[b.key], s.waiting = b, append(s.waiting, b)
+		s.loadedBytes += b.bytes
+		b.page.open++
 	}
 	s.startWaiting()
 }
@@ -128,54 +129,55 @@ func (s *sender) startWaiting() {
 
 func (s *sender) isActive() bool { return s.ctx.Err() == nil && time.Now().Before(s.leasedUntil) }
 
-// startNext starts the chain's next event, or ends the chain. It never skips an event.
-func (s *sender) startNext(c *chain) {
-	t := s.topic(c)
-	if !s.isActive() || !t.admits(c, 0, s.running, s.slots) {
-		s.end(c)
+// startNext starts the batch's next event, or ends the batch. It never skips an event.
+func (s *sender) startNext(b *batch) {
+	t := s.topic(b)
+	if !s.isActive() || !t.admits(b, 0, s.running, s.slots) {
+		s.end(b)
 		return
 	}
 	s.running++
-	t.start(c)
-	r := c.rows[c.next]
+	t.start(b)
+	r := b.rows[b.next]
 	go func() {
 		r.err = s.attempt(r)
 		r.parked = r.err != nil && consume.IsGiveUp(r.err)
-		s.finish(c, r, t)
+		s.finish(b, r, t)
 	}()
 }
 
-func (s *sender) finish(c *chain, r *row, t *topic) {
+func (s *sender) finish(b *batch, r *row, t *topic) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running--
-	t.finish(c, r)
+	t.finish(b, r)
 	s.failingSince = r.startOfFailures(s.failingSince)
 	if r.err == nil {
 		s.results.confirmed = append(s.results.confirmed, r)
 	} else {
 		s.results.failed = append(s.results.failed, r)
 	}
-	c.page.progressed = c.page.progressed || r.err == nil || r.parked
+	b.page.progressed = b.page.progressed || r.err == nil || r.parked
 	othersWait := len(s.waiting) > 0
-	elapsed := time.Since(c.startedAt)
-	if c.next++; r.err != nil || c.next == len(c.rows) || elapsed > turnTime || othersWait && elapsed > sharedTurnTime {
-		s.end(c)
+	elapsed := time.Since(b.startedAt)
+	sliceIsOver := elapsed > timeSlice || othersWait && elapsed > contendedTimeSlice
+	if b.next++; r.err != nil || b.next == len(b.rows) || sliceIsOver {
+		s.end(b)
 	} else {
-		s.startNext(c)
+		s.startNext(b)
 	}
 	if s.startWaiting(); othersWait && len(s.waiting) == 0 || s.running == 0 && !s.isActive() {
 		s.wakeRelay()
 	}
 }
 
-func (s *sender) end(c *chain) {
-	if c.isRetry() {
+func (s *sender) end(b *batch) {
+	if b.isRetry() {
 		s.retries--
 	}
-	s.results.ended = append(s.results.ended, c)
-	if c.page.open--; c.page.open == 0 && c.page.progressed {
-		s.results.wanted = append(s.results.wanted, c.page.walk)
+	s.results.ended = append(s.results.ended, b)
+	if b.page.open--; b.page.open == 0 && b.page.progressed {
+		s.results.progressed = append(s.results.progressed, b.page.scan)
 		s.wakeRelay()
 	}
 }
@@ -187,7 +189,7 @@ func (s *sender) wakeRelay() {
 	}
 }
 
-// moveResults adds the results since the last call to r. Their chains stay busy until release.
+// moveResults adds the results since the last call to r. Their batches stay busy until release.
 func (s *sender) moveResults(r *results) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -196,36 +198,36 @@ func (s *sender) moveResults(r *results) {
 	default:
 	}
 	r.confirmed, r.failed = append(r.confirmed, s.results.confirmed...), append(r.failed, s.results.failed...)
-	r.ended, r.wanted = append(r.ended, s.results.ended...), append(r.wanted, s.results.wanted...)
+	r.ended, r.progressed = append(r.ended, s.results.ended...), append(r.progressed, s.results.progressed...)
 	s.results = results{}
 }
 
-// release lets the keys of recorded chains be chosen again.
-func (s *sender) release(chains []*chain) {
+// release lets the keys of recorded batches be chosen again.
+func (s *sender) release(batches []*batch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, c := range chains {
-		delete(s.busy, c.key)
-		s.loadedBytes -= c.bytes
+	for _, b := range batches {
+		delete(s.busy, b.key)
+		s.loadedBytes -= b.bytes
 	}
 }
 
-// busyRows returns the last row of each busy chain.
+// busyRows returns the last row of each busy batch.
 func (s *sender) busyRows() (rows []*row) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, c := range s.busy {
-		rows = append(rows, c.rows[len(c.rows)-1])
+	for _, b := range s.busy {
+		rows = append(rows, b.rows[len(b.rows)-1])
 	}
 	return rows
 }
 
-// usable returns the walks whose chains could start, which are none while chains wait for slots.
-func (s *sender) usable(walks []*walk) []*walk {
+// usable returns the scans whose batches could start, which are none while batches wait for slots.
+func (s *sender) usable(scans []*scan) []*scan {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(walks), func(w *walk) bool {
-		return len(s.waiting) > 0 || w.kind == due && s.roomForRetries() == 0
+	return slices.DeleteFunc(slices.Clone(scans), func(sc *scan) bool {
+		return len(s.waiting) > 0 || sc.kind == due && s.roomForRetries() == 0
 	})
 }
 

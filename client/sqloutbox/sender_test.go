@@ -36,7 +36,7 @@ func (s *sender) takeResults() (r results) {
 	return r
 }
 
-func (s *sender) sendRows(rows []*row) { s.send(s.choose(toChains(&walk{kind: keys}, rows))) }
+func (s *sender) sendRows(rows []*row) { s.send(s.choose(toBatches(&scan{kind: keys}, rows))) }
 
 func TestSenderStartsAnEventOnlyAfterItsPredecessorIsConfirmed(t *testing.T) {
 	for seed := range uint64(50) {
@@ -78,7 +78,7 @@ func TestSenderStartsAnEventOnlyAfterItsPredecessorIsConfirmed(t *testing.T) {
 	}
 }
 
-func TestNoChainStartsAfterTheLeaseExpires(t *testing.T) {
+func TestNoBatchStartsAfterTheLeaseExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t.Context(), 1, func(*row) error { time.Sleep(2 * time.Second); return nil })
 		s.setLease(time.Now().Add(leaseTime))
@@ -90,33 +90,33 @@ func TestNoChainStartsAfterTheLeaseExpires(t *testing.T) {
 	})
 }
 
-func TestChainLoadsWhatItCanSendInATurn(t *testing.T) {
+func TestBatchLoadsWhatItCanSendInATimeSlice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := leasedSender(t.Context(), 1, func(*row) error { time.Sleep(300 * time.Millisecond); return nil })
 		s.sendRows(keyed("a", "t", 1))
 		time.Sleep(time.Second)
-		require.Len(t, s.choose(toChains(&walk{kind: keys}, keyed("b", "t", 100)))[0].rows, 17)
+		require.Len(t, s.choose(toBatches(&scan{kind: keys}, keyed("b", "t", 100)))[0].rows, 17)
 	})
 }
 
-func TestWalkWaitsBrieflyForATopicsFirstConfirmation(t *testing.T) {
+func TestScanWaitsBrieflyForATopicsFirstConfirmation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, w := leasedSender(t.Context(), 4, func(*row) error { <-t.Context().Done(); return nil }), &walk{kind: unordered}
+		s, sc := leasedSender(t.Context(), 4, func(*row) error { <-t.Context().Done(); return nil }), &scan{kind: unordered}
 		var page []*row
 		for id := range int64(pageRows) {
 			page = append(page, &row{id: id + 1})
 		}
 		for _, next := range []int64{0, 0, pageRows} {
-			w.arguments("")
-			s.send(s.choose(toChains(w, w.advance(page))))
-			require.Equal(t, next, w.afterID)
-			require.Equal(t, next > 0, w.hasMore())
+			sc.arguments("")
+			s.send(s.choose(toBatches(sc, sc.advance(page))))
+			require.Equal(t, next, sc.afterID)
+			require.Equal(t, next > 0, sc.hasMore())
 			time.Sleep(undecidedFor * 2 / 3)
 		}
 	})
 }
 
-func TestWalkDoesNotWaitForATopicThatParksItsEvents(t *testing.T) {
+func TestScanDoesNotWaitForATopicThatParksItsEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := leasedSender(t.Context(), 4, func(*row) error { return consume.GiveUp(errors.New("unwanted")) })
 		s.sendRows(keyed("a", "t", 1))
@@ -125,7 +125,7 @@ func TestWalkDoesNotWaitForATopicThatParksItsEvents(t *testing.T) {
 	})
 }
 
-func TestChainGivesItsSlotToAWaitingOneAfterItsTurn(t *testing.T) {
+func TestBatchGivesItsSlotToAWaitingOneAfterItsTimeSlice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := leasedSender(t.Context(), 1, func(*row) error { time.Sleep(300 * time.Millisecond); return nil })
 		s.sendRows(append(keyed("a", "t", 100), keyed("b", "u", 1)...))
@@ -136,7 +136,7 @@ func TestChainGivesItsSlotToAWaitingOneAfterItsTurn(t *testing.T) {
 	})
 }
 
-func TestLargeBodiesShortenNewChains(t *testing.T) {
+func TestLargeBodiesShortenNewBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := leasedSender(t.Context(), 100, func(*row) error { return nil })
 		large, body := keyed("a", "t", 65), make([]byte, 1<<20)
@@ -145,7 +145,7 @@ func TestLargeBodiesShortenNewChains(t *testing.T) {
 		}
 		s.topics["t"] = &topic{running: map[bool]int{}, confirmedAt: time.Now()}
 		s.sendRows(large)
-		next := func() []*row { return s.choose(toChains(&walk{kind: keys}, keyed("b", "t", 9)))[0].rows }
+		next := func() []*row { return s.choose(toBatches(&scan{kind: keys}, keyed("b", "t", 9)))[0].rows }
 		require.Len(t, next(), 1)
 		synctest.Wait()
 		s.release(s.takeResults().ended)
@@ -158,8 +158,8 @@ func TestKeyAtTheEndOfAPageStartsTheNextPage(t *testing.T) {
 		rows    int
 		fromKey string
 	}{199: {199, "b"}, 100: {200, "b\x01"}, 200: {200, "a\x01"}} {
-		w := &walk{kind: keys}
-		require.Len(t, w.advance(append(keyed("a", "t", first), keyed("b", "t", pageRows-first)...)), want.rows)
-		require.Equal(t, want.fromKey, w.fromKey)
+		sc := &scan{kind: keys}
+		require.Len(t, sc.advance(append(keyed("a", "t", first), keyed("b", "t", pageRows-first)...)), want.rows)
+		require.Equal(t, want.fromKey, sc.fromKey)
 	}
 }

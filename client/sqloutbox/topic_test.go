@@ -18,7 +18,7 @@ func (s *sender) retryFor(d time.Duration, rows []*row) (failures int, confirmed
 		now := time.Now().UnixMilli()
 		page := slices.DeleteFunc(slices.Clone(rows), func(r *row) bool { return r.retryAt > now })
 		slices.SortStableFunc(page, func(a, b *row) int { return cmp.Compare(a.retryAt, b.retryAt) })
-		s.send(s.choose(toChains(&walk{kind: due}, page)))
+		s.send(s.choose(toBatches(&scan{kind: due}, page)))
 		synctest.Wait()
 		taken := s.takeResults()
 		for _, r := range taken.failed {

@@ -143,7 +143,7 @@ FROM kvonce_outbox_events e INDEXED BY kvonce_outbox_events_lap
 WHERE outbox = ? AND retry_at = 0 AND order_key >= ? AND id + 0 <= ?
 ORDER BY order_key, id LIMIT 200
 
--- This passes many blocked keys faster than pages would. It returns the first key that is not
+-- This skips many blocked keys faster than pages would. It returns the first key that is not
 -- blocked, or else the last key that it has read, or NULL at the end.
 -- name: skip postgres
 SELECT COALESCE(MIN(CASE WHEN (
@@ -170,8 +170,8 @@ FROM (SELECT DISTINCT outbox, order_key FROM (
   SELECT outbox, order_key FROM kvonce_outbox_events INDEXED BY kvonce_outbox_events_lap
   WHERE outbox = ? AND retry_at = 0 AND order_key >= ? ORDER BY order_key LIMIT 5000) AS ahead) AS e
 
--- Without the index, this replaces unordered and keys. {ids} has an event of each busy chain. It
--- passes every event that is blocked or busy, so work_mem lets NOT IN use a hash table.
+-- Without the index, this replaces unordered and keys. {ids} has an event of each busy batch. It
+-- reads past every event that is blocked or busy, so work_mem lets NOT IN use a hash table.
 -- name: oldest postgres sqlite
 WITH own AS (SELECT CAST(? AS text) AS name)
 SELECT id, CAST(created_at AS bigint), CAST(failures AS bigint), CAST(retry_at AS bigint),
@@ -194,7 +194,7 @@ SELECT id, created_at, failures, retry_at, topic, order_key, NULL AS blocked FRO
   ORDER BY retry_at, id LIMIT 200
 ) AS untried STRAIGHT_JOIN kvonce_outbox_events FORCE INDEX (PRIMARY) ON id = next_id ORDER BY id
 
--- These end a lap: the ID for unordered and keys, and the time for due.
+-- This returns the upper bounds of a pass: the ID for unordered and keys, and the time for due.
 -- name: top
 SELECT COALESCE(MAX(id), 0) AS last_id, {now} AS now_ms FROM kvonce_outbox_events
 

@@ -475,7 +475,7 @@ def test_only_the_publishers_own_give_up_parks(db):
 
 
 @only("sqlite")
-def test_a_late_confirmation_does_not_continue_its_chain(db):
+def test_a_late_confirmation_does_not_continue_its_batch(db):
     def publish(event):
         sent.append(event.key)
         if len(sent) > 1:

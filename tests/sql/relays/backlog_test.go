@@ -76,7 +76,7 @@ func (f *fixture) rowsRead() int {
 }
 
 // A relay that moves past a key by the wrong comparison or encoding either skips the keys after it
-// in every lap, or never gets past it.
+// in every pass, or never gets past it.
 func TestPagesEndAtAnyOrderKey(t *testing.T) {
 	onEach(t, func(f *fixture) {
 		var blocked, free []event
@@ -118,7 +118,7 @@ func (f *fixture) postpone(condition string) {
 		time.Now().Add(time.Hour).UnixMilli(), condition))
 }
 
-// A chain has at most 21 of these events.
+// A batch has at most 21 of these events.
 func TestDeletedEventsAreNotPublishedForLong(t *testing.T) {
 	onEach(t, func(f *fixture) {
 		f.add(series("unwanted", "a", 1000)...)

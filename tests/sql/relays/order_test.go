@@ -58,7 +58,7 @@ func TestMalformedRowDoesNotStopOthers(t *testing.T) {
 
 func TestLateCommitWithALowerIDIsPublished(t *testing.T) {
 	onEach(t, func(f *fixture) {
-		f.add(append(series("blocked", "m", 250), series("blocked", "n", 250)...)...) // so that a lap has pages
+		f.add(append(series("blocked", "m", 250), series("blocked", "n", 250)...)...) // so that a pass has pages
 		f.postpone("event_key LIKE '%/0'")
 		tx, err := f.db.BeginTx(f.t.Context(), nil)
 		require.NoError(f.t, err)
@@ -82,7 +82,7 @@ func TestOrderDoesNotDependOnTheLeaseWithoutIndex(t *testing.T) {
 func testOrderWithTwoActiveRelays(f *fixture) {
 	topics := []string{"red", "green", "blue"}
 	var attempts [2]atomic.Int64
-	f.Concurrency = 8 // Chains wait for slots, and topics for admission.
+	f.Concurrency = 8 // Batches wait for slots, and topics for admission.
 	for i := range attempts {
 		f.start(unreliable(&attempts[i]))
 	}

@@ -64,7 +64,7 @@ func (f *fixture) startAndGoIdle(events []event) *atomic.Int64 {
 }
 
 // requireFlow waits until at least n attempts hang, and then for several batches of another topic.
-// Every walk has the hanging backlog before them.
+// Every scan has the hanging backlog before them.
 func (f *fixture) requireFlow(hanging *atomic.Int64, n int64) {
 	const batches, size = 3, 20
 	f.await("the hanging attempts", func() bool { return hanging.Load() >= n })

@@ -11,11 +11,11 @@ import { explained, misconfigured } from "../sql/tables.js";
 import type { SqlClient, SqlPool } from "../sql/types.js";
 import type { Failure } from "./attempt.js";
 import { MAX_NAME_BYTES } from "./event.js";
-import { readChains } from "./reader.js";
+import { readBatches } from "./reader.js";
 import { type Rows, type Statement, withRows } from "./rows.js";
+import { Scan } from "./scan.js";
 import { OtherSchemas } from "./schemas.js";
 import { Results, type Sender } from "./sender.js";
-import { Walk } from "./walk.js";
 
 /** As in the statement "lease". */
 const LEASE_MS = 5000;
@@ -37,7 +37,7 @@ export class Relay {
   readonly #lastTime = new Map<string, number>();
   readonly #others = new OtherSchemas();
   readonly #unrecorded = new Results();
-  #walks: Walk[] = [];
+  #scans: Scan[] = [];
   #indexed: boolean | undefined;
   #checked = false;
   #idsChecked = false;
@@ -80,7 +80,7 @@ export class Relay {
     }
   }
 
-  /** Records results and starts more chains. Returns how long to wait before the next round. */
+  /** Records results and starts more batches. Returns how long to wait before the next round. */
   async #round(): Promise<number> {
     if (!this.#checked) await this.#call((client) => this.rows.check(client));
     this.#checked = true;
@@ -95,22 +95,22 @@ export class Relay {
       if (status.oldestAgeMs > WARN_MS) this.#warn(`the outbox is behind: ${JSON.stringify(status)}`);
       await this.#call((client) => this.#others.warnOfUnrelayed(client, this.rows)).catch(ignore);
     }
-    const walks = this.sender.usable(this.#walks).filter((walk) => !walk.isResting());
-    if (walks.length > 0) {
-      const chains = await this.#call((client) => readChains(client, this.rows, walks, this.sender));
+    const scans = this.sender.usable(this.#scans).filter((scan) => !scan.isCoolingDown());
+    if (scans.length > 0) {
+      const batches = await this.#call((client) => readBatches(client, this.rows, scans, this.sender));
       await this.#renew(); // After a slow read, the lease would have expired before every send.
-      this.sender.send(chains);
+      this.sender.send(batches);
     }
-    return this.sender.usable(this.#walks).some((walk) => walk.hasMore()) ? 0 : this.pollIntervalMs;
+    return this.sender.usable(this.#scans).some((scan) => scan.hasMore()) ? 0 : this.pollIntervalMs;
   }
 
-  /** Chooses the walks. An operator can create or drop the index while the relay runs. */
+  /** Chooses the scans. An operator can create or drop the index while the relay runs. */
   async #checkIndex(): Promise<void> {
     const indexed = (await this.#call((client) => queryNumber(client, this.rows.sql("has_index")))) > 0;
     if (indexed === this.#indexed) return;
     this.#indexed = indexed;
-    const kinds: Walk["kind"][] = indexed ? ["due", "unordered", "keys"] : ["due", "oldest"];
-    this.#walks = kinds.map((kind) => new Walk(kind, this.rows));
+    const kinds: Scan["kind"][] = indexed ? ["due", "unordered", "keys"] : ["due", "oldest"];
+    this.#scans = kinds.map((kind) => new Scan(kind, this.rows));
     if (!indexed) this.#warn(`${UNINDEXED}: ${this.rows.sql("create_index")}`);
   }
 
@@ -127,7 +127,10 @@ export class Relay {
     return String(remedy);
   }
 
-  /** Stores the results, and then releases the chains that have ended. After an error, the next call continues. */
+  /**
+   * Stores the results, and then releases the batches that have ended. After an error, the next
+   * call continues.
+   */
   async #record(): Promise<void> {
     const results = this.#unrecorded;
     this.sender.moveResultsTo(results);

@@ -1,14 +1,14 @@
 // The rules that keep a failing topic from delaying the others.
 
 import type { Failure } from "./attempt.js";
-import { type AttemptKind, type Chain, kindOf } from "./chain.js";
+import { type AttemptKind, type Batch, kindOf } from "./batch.js";
 import type { Entry } from "./rows.js";
 
 const HEALTHY_MS = 1000;
-/** Limits how long a chain ignores an operator's changes to its rows. */
-export const TURN_MS = 5000;
-/** The length of chains while the topic's latency is unknown. */
-const FIRST_CHAIN_ROWS = 10;
+/** Limits how long a batch ignores an operator's changes to its rows. */
+export const TIME_SLICE_MS = 5000;
+/** The length of batches while the topic's latency is unknown. */
+const FIRST_BATCH_ROWS = 10;
 const UNDECIDED_MS = 500;
 const TRUSTED_MS = 60_000;
 const PROBE_AFTER_MS = 10_000;
@@ -23,8 +23,8 @@ export class Topic {
   readonly #running = { first: 0, retry: 0 };
   #probedAt = -Infinity;
   /** The most promising retry since the last probe. */
-  #favorite: { id: bigint; failures: number } | undefined;
-  #isFavoritesTurn = false;
+  #priorityRetry: { id: bigint; failures: number } | undefined;
+  #isPriorityProbeNext = false;
   #busySince = -Infinity;
   #latencyMs: number | undefined;
   #confirmedAt = -Infinity;
@@ -38,29 +38,31 @@ export class Topic {
    * waits for the other. The planned events are this topic's of that kind that are about to start, and
    * the used slots include all planned events.
    */
-  admits(chain: Chain<Entry>, planned: number, usedSlots: number, slots: number): boolean {
-    const isFirst = this.#running[kindOf(chain)] + planned === 0;
-    if (isFirst || chain.page.hidesOthers || this.#isHealthy()) return true;
+  admits(batch: Batch<Entry>, planned: number, usedSlots: number, slots: number): boolean {
+    const isFirst = this.#running[kindOf(batch)] + planned === 0;
+    if (isFirst || batch.page.hidesOthers || this.#isHealthy()) return true;
     return usedSlots < slots * (this.#isTrusted() ? 0.9 : 0.5);
   }
 
   /**
-   * Returns whether a retry may start. It paces them during an outage, because each failure rewrites its
-   * row. Events that always fail look like an outage too, and must not delay the others for long. A first
-   * retry is therefore exempt, and every second probe is for the favorite.
+   * Returns whether a retry may start. It paces them during an outage, because each failure
+   * rewrites its row. Events that always fail look like an outage too, and must not delay the
+   * others for long. A first retry is therefore exempt, and every second probe goes to the priority
+   * retry.
    */
   takeRetry(row: Entry): boolean {
     const [now, id, failures] = [performance.now(), BigInt(row.id), Number(row.failures)];
     if (failures <= 1 || !this.#hasOutage()) return true;
-    let best = this.#favorite;
+    let best = this.#priorityRetry;
     if (!best || failures < best.failures || (failures === best.failures && id > best.id)) best = { id, failures };
-    this.#favorite = best;
+    this.#priorityRetry = best;
     let waitMs = this.#running.retry > 0 ? SLOW_PROBE_INTERVAL_MS : PROBE_INTERVAL_MS;
-    if (this.#isFavoritesTurn && id !== best.id) waitMs = 2 * SLOW_PROBE_INTERVAL_MS; // The favorite may be gone.
+    // The priority retry may no longer exist.
+    if (this.#isPriorityProbeNext && id !== best.id) waitMs = 2 * SLOW_PROBE_INTERVAL_MS;
     if (now - this.#probedAt < waitMs) return false;
     this.#probedAt = now;
-    this.#favorite = undefined;
-    this.#isFavoritesTurn = !this.#isFavoritesTurn;
+    this.#priorityRetry = undefined;
+    this.#isPriorityProbeNext = !this.#isPriorityProbeNext;
     return true;
   }
 
@@ -69,9 +71,10 @@ export class Topic {
     return !this.#lastFailed && (this.#isIdle() || performance.now() - this.#busySince < UNDECIDED_MS);
   }
 
-  /** Keeps a chain from loading bodies that it has no time to send. */
-  rowsPerTurn(): number {
-    return this.#latencyMs === undefined ? FIRST_CHAIN_ROWS : Math.floor(TURN_MS / Math.max(this.#latencyMs, 1)) + 1;
+  /** Keeps a batch from loading bodies that it has no time to send. */
+  rowsPerSlice(): number {
+    if (this.#latencyMs === undefined) return FIRST_BATCH_ROWS;
+    return Math.floor(TIME_SLICE_MS / Math.max(this.#latencyMs, 1)) + 1;
   }
 
   start(kind: AttemptKind): void {

@@ -12,7 +12,7 @@ from .._frameworks import release_django_connections
 from .._nesting import Nesting
 from .._outbox_attempt import OutboxAttempt, current_outbox_attempt
 from .._outbox_event import OutboxEvent
-from .chain import Row
+from .batch import Row
 
 _log = logging.getLogger("kvonce")
 

@@ -13,12 +13,12 @@ import time
 from .._errors import AuthError, InvalidArgumentError
 from .._sql.session import describe
 from .._sql.tables import misconfigured
-from .chain import Row
+from .batch import Row
 from .database import GRACE_SECONDS, WAITING, WARN_SECONDS, Database
 from .rows import Rows
+from .scan import Scan, new_scans
 from .schemas import OtherSchemas
 from .sender import Results, Sender
-from .walk import Walk, new_walks
 
 _log = logging.getLogger("kvonce")
 
@@ -63,7 +63,7 @@ class Relay:
         self._leased: bool | None = None
         self._renewed_at = -math.inf
         self._unrecorded = Results()
-        self._walks: list[Walk] = []
+        self._scans: list[Scan] = []
         self._indexed: bool | None = None
         self._ids_checked = False
         self._last_time: dict[str, float] = {}
@@ -80,7 +80,7 @@ class Relay:
                 except Exception as error:
                     pause = _RENEW_SECONDS
                     self._last_time.pop("index", None)
-                    self._walks = [copy.copy(walk) for walk in self._walks]  # An abandoned read may still change them.
+                    self._scans = [copy.copy(scan) for scan in self._scans]  # An abandoned read may still change them.
                     self._warn(WAITING, repr(error))
                 self._sender.wait(pause)
         finally:
@@ -95,7 +95,7 @@ class Relay:
             raise
 
     def _round(self) -> float:
-        """Record results and start more chains. Return how long to wait before the next round."""
+        """Record results and start more batches. Return how long to wait before the next round."""
         self._record()
         self._renew()
         if not self._leased:
@@ -107,16 +107,16 @@ class Relay:
                 _log.warning("outbox %r is behind: %s, publishing %d", self._name, status, self._sender.running())
             self._others.warn_of_unrelayed(self._database)
             self._sender.forget_unused_topics()
-        if walks := [walk for walk in self._sender.usable(self._walks) if not walk.is_resting()]:
-            chains = self._database.call(self._rows.read, walks, self._sender)
+        if scans := [scan for scan in self._sender.usable(self._scans) if not scan.is_cooling_down()]:
+            batches = self._database.call(self._rows.read, scans, self._sender)
             self._renew()  # After a slow read, the lease would have expired before every send.
-            self._sender.send(chains)
-        return 0 if any(walk.has_more() for walk in self._sender.usable(self._walks)) else self._poll_interval
+            self._sender.send(batches)
+        return 0 if any(scan.has_more() for scan in self._sender.usable(self._scans)) else self._poll_interval
 
     def _check_index(self) -> None:
-        """Choose the walks. An operator can create or drop the index while the relay runs."""
+        """Choose the scans. An operator can create or drop the index while the relay runs."""
         if self._is_due("index") and (indexed := self._database.call(self._rows.has_index)) != self._indexed:
-            self._walks, self._indexed = new_walks(indexed), indexed
+            self._scans, self._indexed = new_scans(indexed), indexed
             if not indexed:
                 _log.warning(_NO_INDEX, self._name, self._rows.create_index())
 
@@ -134,7 +134,7 @@ class Relay:
             return ""
 
     def _record(self) -> None:
-        """Store the results, and then release the chains that have ended. The next call continues after an error."""
+        """Store the results, and then release the batches that have ended. The next call continues after an error."""
         left = self._unrecorded
         self._sender.move_results(left)
         if left.confirmed:
@@ -144,8 +144,8 @@ class Relay:
             self._record_failure(left.failed[0])
             del left.failed[0]
         self._sender.release(left.ended)
-        for walk in self._walks:
-            walk.wanted |= walk.kind in left.wanted
+        for scan in self._scans:
+            scan.skip_cooldown |= scan.kind in left.progressed
         self._unrecorded = Results()
 
     def _record_failure(self, row: Row) -> None:

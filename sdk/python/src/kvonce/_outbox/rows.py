@@ -6,9 +6,9 @@ from collections.abc import Iterable
 
 from .._outbox_event import OutboxStatus
 from .._sql.session import Session
-from .chain import Chain, Row, text, to_chains
+from .batch import Batch, Row, text, to_batches
+from .scan import UNBOUNDED, Scan
 from .sender import Sender
-from .walk import NO_TOP, Walk
 
 
 class Rows:
@@ -44,8 +44,8 @@ class Rows:
         events, failing, age_ms = await session.query(statement, *[self._name] * 3)
         return OutboxStatus(int(events), int(failing), max(int(age_ms), 0) / 1000)
 
-    async def read(self, session: Session, walks: list[Walk], sender: Sender) -> list[Chain]:
-        """Take a page from each walk, and return chains whose transactions no synchronous failover can lose.
+    async def read(self, session: Session, scans: list[Scan], sender: Sender) -> list[Batch]:
+        """Take a page from each scan, and return batches whose transactions no synchronous failover can lose.
 
         The connection must be in autocommit mode, and must be closed after an error.
         """
@@ -55,45 +55,45 @@ class Rows:
         elif self._dialect == "mysql":
             await session.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
             await session.execute("START TRANSACTION")
-        chains: list[Chain] = []
-        for walk in walks:
-            chains += to_chains(walk.kind, await self._read_page(session, walk, sender))
-        chosen = sender.choose(chains)
-        for walk in walks:
-            if any(chain.page.needs_repeat and chain.page.kind == walk.kind for chain in chains):
-                walk.repeat_page()
-        chains = await self._load(session, chosen)
+        batches: list[Batch] = []
+        for scan in scans:
+            batches += to_batches(scan.kind, await self._read_page(session, scan, sender))
+        chosen = sender.choose(batches)
+        for scan in scans:
+            if any(batch.page.needs_repeat and batch.page.kind == scan.kind for batch in batches):
+                scan.repeat_page()
+        batches = await self._load(session, chosen)
         if self._dialect != "sqlite":  # It has no replication, and a transaction might take the write lock.
-            if chains:  # A write makes the commit wait until the standby has all that was read.
+            if batches:  # A write makes the commit wait until the standby has all that was read.
                 barrier = secrets.token_hex(16)
                 await self.execute(session, "register", barrier)
                 await self.execute(session, "unregister", barrier)
             await session.execute("COMMIT")
-        return chains
+        return batches
 
-    async def _read_page(self, session: Session, walk: Walk, sender: Sender) -> list[Row]:
-        statement, start = self._sql[walk.kind], time.monotonic()
-        if walk.kind == "oldest":
+    async def _read_page(self, session: Session, scan: Scan, sender: Sender) -> list[Row]:
+        statement, start = self._sql[scan.kind], time.monotonic()
+        if scan.kind == "oldest":
             statement = self._with_ids("oldest", [0, *sender.busy_ids()])  # The list must not be empty.
-        rows = await session.rows(statement, self._name, *map(self.encode, walk.arguments()))
-        page = walk.advance([_to_row(*columns) for columns in rows])
-        if walk.mid_lap:
-            await self._prepare_next_page(session, walk, page)
-        walk.add_read_time(time.monotonic() - start, bool(page))
+        rows = await session.rows(statement, self._name, *map(self.encode, scan.arguments()))
+        page = scan.advance([_to_row(*columns) for columns in rows])
+        if scan.mid_pass:
+            await self._prepare_next_page(session, scan, page)
+        scan.add_read_time(time.monotonic() - start, bool(page))
         return page
 
-    async def _prepare_next_page(self, session: Session, walk: Walk, page: list[Row]) -> None:
-        if walk.top == NO_TOP:  # Most laps have one page, and need no limit.
+    async def _prepare_next_page(self, session: Session, scan: Scan, page: list[Row]) -> None:
+        if scan.upper_bound == UNBOUNDED:  # Most passes have one page, and need no limit.
             last_id, now_ms = await session.query(self._sql["top"])
-            walk.top = int(now_ms if walk.kind == "due" else last_id)
-        # The next page passes a single key's backlog anyway.
-        if walk.kind == "keys" and page[0].order_key != page[-1].order_key and all(row.blocked for row in page):
-            [next_key] = await session.query(self._sql["skip"], self._name, self.encode(walk.from_key))
-            walk.from_key = _to_key(next_key) or walk.from_key
+            scan.upper_bound = int(now_ms if scan.kind == "due" else last_id)
+        # The next page skips a single key's backlog anyway.
+        if scan.kind == "keys" and page[0].order_key != page[-1].order_key and all(row.blocked for row in page):
+            [next_key] = await session.query(self._sql["skip"], self._name, self.encode(scan.from_key))
+            scan.from_key = _to_key(next_key) or scan.from_key
 
-    async def _load(self, session: Session, chains: list[Chain]) -> list[Chain]:
+    async def _load(self, session: Session, batches: list[Batch]) -> list[Batch]:
         """Complete the rows, and leave out those that another relay or an operator has deleted."""
-        chosen = {row.id: row for chain in chains for row in chain.rows}
+        chosen = {row.id: row for batch in batches for row in batch.rows}
         if not chosen:
             return []
         for row_id, age_ms, key, headers, body in await session.rows(self._with_ids("load", chosen)):
@@ -101,9 +101,9 @@ class Rows:
             row.added_at = time.monotonic() - max(int(age_ms), 0) / 1000
             row.key, row.headers = text(key), headers
             row.body = str(body) if isinstance(body, int | float) else body  # SQLite's columns accept any type.
-        for chain in chains:
-            chain.rows = [row for row in chain.rows if row.id not in chosen]
-        return [chain for chain in chains if chain.rows]
+        for batch in batches:
+            batch.rows = [row for row in batch.rows if row.id not in chosen]
+        return [batch for batch in batches if batch.rows]
 
     def _with_ids(self, statement: str, ids: Iterable[int]) -> str:
         return self._sql[statement].replace("{ids}", _listed(ids))
@@ -119,7 +119,7 @@ def _to_row(row_id: int, created_at: int, failures: int, retry_at: int, topic: s
 
 
 def _to_key(column: str | bytes | None) -> str | None:
-    """A walk sends the key back to the database, so even invalid UTF-8 must keep its bytes."""
+    """A scan sends the key back to the database, so even invalid UTF-8 must keep its bytes."""
     return None if column is None else text(column, "surrogateescape")
 
 

@@ -4,11 +4,11 @@ import math
 import time
 from dataclasses import dataclass, field
 
-from .chain import TURN_SECONDS, Chain, Row
+from .batch import TIME_SLICE_SECONDS, Batch, Row
 
 _HEALTHY_SECONDS = 1.0  # after a confirmation
 _UNDECIDED_SECONDS = 0.5  # after an idle topic starts an attempt
-_FIRST_CHAIN_ROWS = 10  # while the topic's latency is unknown
+_FIRST_BATCH_ROWS = 10  # while the topic's latency is unknown
 _TRUSTED_SECONDS = 60.0  # after a confirmation, unless an outage follows
 _PROBE_AFTER_SECONDS = 10.0  # of only failures
 _PROBE_SECONDS = 1.0
@@ -27,18 +27,18 @@ class Topic:
     failing_since: float = math.inf  # the first failure after the last confirmed or parked event
     last_failed: bool = False  # also if the event was parked
     probed_at: float = -math.inf
-    favorite: tuple[int, int] | None = None  # the rank of the most promising retry since the last probe
-    favorites_turn: bool = False
+    priority_retry: tuple[int, int] | None = None  # the rank of the most promising retry since the last probe
+    priority_probe_next: bool = False
 
-    def admits(self, chain: Chain, planned: int, used_slots: int, slots: int) -> bool:
+    def admits(self, batch: Batch, planned: int, used_slots: int, slots: int) -> bool:
         """Keep half of the slots from topics that may never confirm, and a tenth from trusted ones.
 
         Retries and first attempts can each try one event regardless, so that neither waits for the other. The
         planned events are this topic's of that kind that are about to start, and the used slots include
         all planned events.
         """
-        is_first = self.running[chain.is_retry()] + planned == 0
-        if self._is_healthy() or is_first or chain.page.hides_others:
+        is_first = self.running[batch.is_retry()] + planned == 0
+        if self._is_healthy() or is_first or batch.page.hides_others:
             return True
         return used_slots < slots * (0.9 if self._is_trusted() else 0.5)
 
@@ -46,18 +46,18 @@ class Topic:
         """Return whether a retry may start. Pace them during an outage, because each failure rewrites its row.
 
         Events that always fail look like an outage too, and must not delay the others for long. A first
-        retry is therefore exempt, and every second probe is for the favorite.
+        retry is therefore exempt, and every second probe goes to the priority retry.
         """
         now, rank = time.monotonic(), (row.failures, -row.id)
         if row.failures <= 1 or not self._has_outage():
             return True
-        self.favorite = min(self.favorite or rank, rank)
+        self.priority_retry = min(self.priority_retry or rank, rank)
         wait = _SLOW_PROBE_SECONDS if self.running[True] else _PROBE_SECONDS
-        if self.favorites_turn and rank != self.favorite:
-            wait = 2 * _SLOW_PROBE_SECONDS  # The favorite may be gone.
+        if self.priority_probe_next and rank != self.priority_retry:
+            wait = 2 * _SLOW_PROBE_SECONDS  # The priority retry may no longer exist.
         if now - self.probed_at < wait:
             return False
-        self.probed_at, self.favorite, self.favorites_turn = now, None, not self.favorites_turn
+        self.probed_at, self.priority_retry, self.priority_probe_next = now, None, not self.priority_probe_next
         return True
 
     def is_undecided(self) -> bool:
@@ -65,20 +65,20 @@ class Topic:
         is_new = not any(self.running) or time.monotonic() - self.busy_since < _UNDECIDED_SECONDS
         return is_new and not self.last_failed
 
-    def rows_per_turn(self) -> int:
-        """Keep a chain from loading bodies that it has no time to send."""
-        return _FIRST_CHAIN_ROWS if self.latency is None else int(TURN_SECONDS / max(self.latency, 0.001)) + 1
+    def rows_per_slice(self) -> int:
+        """Keep a batch from loading bodies that it has no time to send."""
+        return _FIRST_BATCH_ROWS if self.latency is None else int(TIME_SLICE_SECONDS / max(self.latency, 0.001)) + 1
 
-    def start(self, chain: Chain) -> None:
+    def start(self, batch: Batch) -> None:
         if not any(self.running):
             self.busy_since = time.monotonic()
-        self.running[chain.is_retry()] += 1
+        self.running[batch.is_retry()] += 1
 
-    def finish(self, chain: Chain, row: Row) -> None:
-        self.running[chain.is_retry()] -= 1
+    def finish(self, batch: Batch, row: Row) -> None:
+        self.running[batch.is_retry()] -= 1
         if row.error is None:
             self.confirmed_at = time.monotonic()
-            self.latency = (self.confirmed_at - chain.started_at) / (chain.next + 1)
+            self.latency = (self.confirmed_at - batch.started_at) / (batch.next + 1)
         self.last_failed = row.error is not None
         self.failing_since = failing_since(self.failing_since, row)
 

@@ -27,13 +27,13 @@ final class Relay {
     private final long pollMillis;
     private final PublisherPool publisher;
     private final Sender sender;
-    private final ChainReader reader;
+    private final OutboxReader reader;
     private final @Nullable Object name;
     private final String owner;
     private final Map<String, Long> dueAt = new HashMap<>();
     private final OtherSchemas others = new OtherSchemas();
     private Sender.@Nullable Results unrecorded;
-    private List<Walk> walks = List.of();
+    private List<Scan> scans = List.of();
     private boolean indexed;
     private boolean checked;
     private boolean idsChecked;
@@ -48,7 +48,7 @@ final class Relay {
         pollMillis = Durations.millis("pollInterval", options.pollInterval());
         this.publisher = new PublisherPool(publisher, options);
         sender = new Sender(this.publisher, options.concurrency());
-        reader = new ChainReader(outbox, source, sender);
+        reader = new OutboxReader(outbox, source, sender);
         owner = Objects.toString(System.getenv("HOSTNAME"), "java").replace(' ', '-') + ":"
                 + ProcessHandle.current().pid() + ":" + HexFormat.of().formatHex(Bytes.token(), 0, 8)
                 + (outbox.destination.isEmpty() ? "" : " " + outbox.destination);
@@ -89,7 +89,7 @@ final class Relay {
                         || String.valueOf(cause.getMessage()).contains("no such index"));
     }
 
-    /** Records results and starts more chains. Returns how long to wait before the next round. */
+    /** Records results and starts more batches. Returns how long to wait before the next round. */
     private long round() {
         if (!checked) {
             outbox.check(source);
@@ -106,24 +106,24 @@ final class Relay {
         if (isDue("topics")) {
             sender.forgetUnusedTopics();
         }
-        List<Walk> ready = sender.usable(walks).stream().filter(walk -> !walk.isResting()).toList();
+        List<Scan> ready = sender.usable(scans).stream().filter(scan -> !scan.isCoolingDown()).toList();
         if (!ready.isEmpty()) {
-            List<Chain> chains = reader.read(ready);
+            List<OutboxBatch> batches = reader.read(ready);
             renew(); // After a slow read, the lease would have expired before every send.
-            sender.send(chains);
+            sender.send(batches);
         }
-        return sender.usable(walks).stream().anyMatch(Walk::hasMore) ? 0 : pollMillis;
+        return sender.usable(scans).stream().anyMatch(Scan::hasMore) ? 0 : pollMillis;
     }
 
-    /** Chooses the walks. An operator can create or drop the index while the relay runs. */
+    /** Chooses the scans. An operator can create or drop the index while the relay runs. */
     private void checkIndex() {
         if (!isDue("index")) {
             return;
         }
         boolean found = Jdbc.autoCommit(source, sql.dialect, jdbc -> jdbc.number(sql.get("has_index"))) > 0;
-        if (walks.isEmpty() || found != indexed) {
+        if (scans.isEmpty() || found != indexed) {
             indexed = found;
-            walks = Walk.all(indexed);
+            scans = Scan.all(indexed);
             if (!indexed) {
                 log(Level.WARNING, "an outbox index is missing or invalid, so one backlog can delay other events",
                         "create it with " + sql.get("create_index"));
@@ -188,7 +188,7 @@ final class Relay {
             }
         }
         sender.release(results.ended);
-        results.wanted.forEach(walk -> walk.wanted = true);
+        results.progressed.forEach(scan -> scan.skipCooldown = true);
     }
 
     private void recordFailure(Row row, Row.Failure failure) {

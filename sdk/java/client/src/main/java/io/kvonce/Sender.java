@@ -10,17 +10,17 @@ import java.util.Map;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/** Runs a relay's chains in the background, each in one slot. It is safe for concurrent use. */
+/** Runs a relay's batches in the background, each in one slot. It is safe for concurrent use. */
 final class Sender {
     static final long NO_LEASE = Long.MIN_VALUE;
     private static final long DRAIN_MILLIS = 5000;
-    private static final long MAX_LOADED_BYTES = 64 << 20; // Above this, new chains have only their first event.
+    private static final long MAX_LOADED_BYTES = 64 << 20; // Above this, new batches have only their first event.
 
     private final Thread relay = Thread.currentThread(); // No attempt starts after it is interrupted.
     private final PublisherPool publisher;
     private final int slots;
-    private final Map<Object, Chain> busy = new HashMap<>(); // from send until release
-    private final Deque<Chain> waiting = new ArrayDeque<>();
+    private final Map<Object, OutboxBatch> busy = new HashMap<>(); // from send until release
+    private final Deque<OutboxBatch> waiting = new ArrayDeque<>();
     private final Map<String, Topic> topics = new HashMap<>();
     private Results results = new Results();
     private long leasedUntil = NO_LEASE;
@@ -34,8 +34,9 @@ final class Sender {
     static final class Results {
         final List<Row> confirmed = new ArrayList<>();
         final Deque<Map.Entry<Row, Row.Failure>> failed = new ArrayDeque<>();
-        final List<Chain> ended = new ArrayList<>();
-        final List<Walk> wanted = new ArrayList<>(); // of the pages whose chains have all ended, with some progress
+        final List<OutboxBatch> ended = new ArrayList<>();
+        // The scans of the pages whose batches have all ended, with some progress.
+        final List<Scan> progressed = new ArrayList<>();
     }
 
     Sender(PublisherPool publisher, int slots) {
@@ -43,42 +44,42 @@ final class Sender {
         this.slots = slots;
     }
 
-    /** Returns the walks whose chains could start, which are none while chains wait for slots. */
-    synchronized List<Walk> usable(List<Walk> walks) {
-        return walks.stream().filter(walk -> waiting.isEmpty() && (walk.kind != Walk.Kind.DUE || roomForRetries() > 0))
+    /** Returns the scans whose batches could start, which are none while batches wait for slots. */
+    synchronized List<Scan> usable(List<Scan> scans) {
+        return scans.stream().filter(scan -> waiting.isEmpty() && (scan.kind != Scan.Kind.DUE || roomForRetries() > 0))
                 .toList();
     }
 
-    /** Returns the chains that are not busy, and for which there is room. */
-    synchronized List<Chain> choose(List<Chain> candidates) {
-        List<Chain> chosen = new ArrayList<>();
+    /** Returns the batches that are not busy, and for which there is room. */
+    synchronized List<OutboxBatch> choose(List<OutboxBatch> candidates) {
+        List<OutboxBatch> chosen = new ArrayList<>();
         record Kind(Topic topic, boolean retry) { }
 
         Map<Kind, Integer> planned = new HashMap<>();
         Set<Object> taken = new HashSet<>(); // A row can change between two pages, and so appear in both.
         int room = roomForRetries();
-        for (Chain chain : candidates) {
-            Topic topic = nextTopic(chain);
-            Kind kind = new Kind(topic, chain.isRetry());
-            if (busy.containsKey(chain.key) || taken.contains(chain.key)) {
+        for (OutboxBatch batch : candidates) {
+            Topic topic = nextTopic(batch);
+            Kind kind = new Kind(topic, batch.isRetry());
+            if (busy.containsKey(batch.key) || taken.contains(batch.key)) {
                 continue;
             }
-            if (!topic.admits(chain, planned.getOrDefault(kind, 0), running + chosen.size(), slots)) {
+            if (!topic.admits(batch, planned.getOrDefault(kind, 0), running + chosen.size(), slots)) {
                 if (topic.isUndecided()) {
-                    chain.page.walk.repeatPage();
+                    batch.page.scan.repeatPage();
                 }
                 continue;
             }
-            if (chain.isRetry()) {
-                if (room == 0 || !topic.takeRetry(chain.rows.get(0))) {
+            if (batch.isRetry()) {
+                if (room == 0 || !topic.takeRetry(batch.rows.get(0))) {
                     continue;
                 }
                 room--;
             }
-            int limit = loadedBytes > MAX_LOADED_BYTES ? 1 : topic.rowsPerTurn();
-            chain.rows.subList(Math.min(limit, chain.rows.size()), chain.rows.size()).clear();
-            chosen.add(chain);
-            taken.add(chain.key);
+            int limit = loadedBytes > MAX_LOADED_BYTES ? 1 : topic.rowsPerSlice();
+            batch.rows.subList(Math.min(limit, batch.rows.size()), batch.rows.size()).clear();
+            chosen.add(batch);
+            taken.add(batch.key);
             planned.merge(kind, 1, Integer::sum);
         }
         return chosen;
@@ -89,27 +90,27 @@ final class Sender {
         return (slots + 1) / 2 - retries;
     }
 
-    private Topic nextTopic(Chain chain) {
-        return topics.computeIfAbsent(chain.rows.get(chain.next).topic, name -> new Topic());
+    private Topic nextTopic(OutboxBatch batch) {
+        return topics.computeIfAbsent(batch.rows.get(batch.next).topic, name -> new Topic());
     }
 
-    /** Starts the chains as slots become free. */
-    synchronized void send(List<Chain> chains) {
-        for (Chain chain : chains) {
-            busy.put(chain.key, chain);
-            waiting.add(chain);
-            retries += chain.isRetry() ? 1 : 0;
-            loadedBytes += chain.bytes();
-            chain.page.open++;
+    /** Starts the batches as slots become free. */
+    synchronized void send(List<OutboxBatch> batches) {
+        for (OutboxBatch batch : batches) {
+            busy.put(batch.key, batch);
+            waiting.add(batch);
+            retries += batch.isRetry() ? 1 : 0;
+            loadedBytes += batch.bytes();
+            batch.page.open++;
         }
         startWaiting();
     }
 
     private void startWaiting() {
         while (!waiting.isEmpty() && running < slots) {
-            Chain chain = waiting.remove();
-            chain.startedAt = Durations.now();
-            startNext(chain);
+            OutboxBatch batch = waiting.remove();
+            batch.startedAt = Durations.now();
+            startNext(batch);
         }
     }
 
@@ -117,35 +118,35 @@ final class Sender {
         return !relay.isInterrupted() && Durations.now() < leasedUntil;
     }
 
-    /** Starts the chain's next event, or ends the chain. It never skips an event. */
-    private void startNext(Chain chain) {
-        Topic topic = nextTopic(chain);
-        if (!isActive() || !topic.admits(chain, 0, running, slots)) {
-            end(chain);
+    /** Starts the batch's next event, or ends the batch. It never skips an event. */
+    private void startNext(OutboxBatch batch) {
+        Topic topic = nextTopic(batch);
+        if (!isActive() || !topic.admits(batch, 0, running, slots)) {
+            end(batch);
             return;
         }
         running++;
-        topic.start(chain);
-        publisher.start(chain.rows.get(chain.next), failure -> finish(chain, topic, failure));
+        topic.start(batch);
+        publisher.start(batch.rows.get(batch.next), failure -> finish(batch, topic, failure));
     }
 
-    private synchronized void finish(Chain chain, Topic topic, Row.@Nullable Failure failure) {
+    private synchronized void finish(OutboxBatch batch, Topic topic, Row.@Nullable Failure failure) {
         running--;
-        topic.finish(chain, failure);
+        topic.finish(batch, failure);
         failingSince = Topic.failingSince(failingSince, failure);
-        Row row = chain.rows.get(chain.next++);
+        Row row = batch.rows.get(batch.next++);
         if (failure == null) {
             results.confirmed.add(row);
         } else {
             results.failed.add(Map.entry(row, failure));
         }
-        chain.page.progressed |= failure == null || failure.parked();
+        batch.page.progressed |= failure == null || failure.parked();
         boolean othersWait = !waiting.isEmpty();
-        if (failure != null || chain.next == chain.rows.size()
-                || Durations.now() - chain.startedAt > (othersWait ? Chain.SHARED_TURN_MILLIS : Chain.TURN_MILLIS)) {
-            end(chain);
+        long slice = othersWait ? OutboxBatch.CONTENDED_SLICE_MILLIS : OutboxBatch.TIME_SLICE_MILLIS;
+        if (failure != null || batch.next == batch.rows.size() || Durations.now() - batch.startedAt > slice) {
+            end(batch);
         } else {
-            startNext(chain);
+            startNext(batch);
         }
         startWaiting();
         if (othersWait && waiting.isEmpty() || running == 0 && !isActive()) {
@@ -153,11 +154,11 @@ final class Sender {
         }
     }
 
-    private void end(Chain chain) {
-        retries -= chain.isRetry() ? 1 : 0;
-        results.ended.add(chain);
-        if (--chain.page.open == 0 && chain.page.progressed) {
-            results.wanted.add(chain.page.walk);
+    private void end(OutboxBatch batch) {
+        retries -= batch.isRetry() ? 1 : 0;
+        results.ended.add(batch);
+        if (--batch.page.open == 0 && batch.page.progressed) {
+            results.progressed.add(batch.page.scan);
             wakeRelay();
         }
     }
@@ -167,7 +168,7 @@ final class Sender {
         notifyAll();
     }
 
-    /** Returns the results since the last call. Their chains stay busy until they are released. */
+    /** Returns the results since the last call. Their batches stay busy until they are released. */
     synchronized Results takeResults() {
         Results taken = results;
         results = new Results();
@@ -175,17 +176,17 @@ final class Sender {
         return taken;
     }
 
-    /** Lets the keys of recorded chains be chosen again. */
-    synchronized void release(List<Chain> chains) {
-        for (Chain chain : chains) {
-            busy.remove(chain.key);
-            loadedBytes -= chain.bytes();
+    /** Lets the keys of recorded batches be chosen again. */
+    synchronized void release(List<OutboxBatch> batches) {
+        for (OutboxBatch batch : batches) {
+            busy.remove(batch.key);
+            loadedBytes -= batch.bytes();
         }
     }
 
-    /** Returns the last row of each busy chain. */
+    /** Returns the last row of each busy batch. */
     synchronized List<Row> busyRows() {
-        return busy.values().stream().map(chain -> chain.rows.get(chain.rows.size() - 1)).toList();
+        return busy.values().stream().map(batch -> batch.rows.get(batch.rows.size() - 1)).toList();
     }
 
     synchronized void setLease(long until) {

@@ -7,7 +7,7 @@ final class Topic {
     static final long NOT_FAILING = Long.MAX_VALUE;
     private static final long HEALTHY_MILLIS = 1000; // after a confirmation
     private static final long UNDECIDED_MILLIS = 500; // after an idle topic starts an attempt
-    private static final int FIRST_CHAIN_ROWS = 10; // while the topic's latency is unknown
+    private static final int FIRST_BATCH_ROWS = 10; // while the topic's latency is unknown
     private static final long TRUSTED_MILLIS = 60_000; // after a confirmation, unless an outage follows
     private static final long PROBE_AFTER_MILLIS = 10_000; // of only failures
     private static final long PROBE_MILLIS = 1000;
@@ -16,14 +16,14 @@ final class Topic {
     private static final long FORGET_MILLIS = 3_600_000; // long, because failing relays take turns at the lease
 
     private long probedAt = Long.MIN_VALUE;
-    private long favoriteId; // the most promising retry since the last probe
-    private int favoriteFailures = Integer.MAX_VALUE;
-    private boolean favoritesTurn;
+    private long priorityId; // the most promising retry since the last probe
+    private int priorityFailures = Integer.MAX_VALUE;
+    private boolean priorityProbeNext;
     private int runningFirstAttempts;
     private int runningRetries;
     private long busySince;
     private boolean lastFailed; // also if the event was parked
-    private int rowsPerTurn = FIRST_CHAIN_ROWS;
+    private int rowsPerSlice = FIRST_BATCH_ROWS;
     private long confirmedAt = Long.MIN_VALUE;
     private long failingSince = NOT_FAILING; // the first failure after the last confirmed or parked event
 
@@ -38,35 +38,36 @@ final class Topic {
      * neither waits for the other. The planned events are this topic's of that kind that are about to
      * start, and the used slots include all planned events.
      */
-    boolean admits(Chain chain, int planned, int usedSlots, int slots) {
-        boolean first = (chain.isRetry() ? runningRetries : runningFirstAttempts) + planned == 0;
-        return isHealthy() || first || chain.page.hidesOthers || usedSlots < slots * (isTrusted() ? 0.9 : 0.5);
+    boolean admits(OutboxBatch batch, int planned, int usedSlots, int slots) {
+        boolean first = (batch.isRetry() ? runningRetries : runningFirstAttempts) + planned == 0;
+        return isHealthy() || first || batch.page.hidesOthers || usedSlots < slots * (isTrusted() ? 0.9 : 0.5);
     }
 
     /**
-     * Returns whether a retry may start. It paces them during an outage, because each failure rewrites
-     * its row. Events that always fail look like an outage too, and must not delay the others for long.
-     * A first retry is therefore exempt, and every second probe is for the favorite.
+     * Returns whether a retry may start. It paces them during an outage, because each failure
+     * rewrites its row. Events that always fail look like an outage too, and must not delay the
+     * others for long. A first retry is therefore exempt, and every second probe goes to the
+     * priority retry.
      */
     boolean takeRetry(Row row) {
         long now = Durations.now();
         if (row.failures <= 1 || !hasOutage()) {
             return true;
         }
-        if (row.failures < favoriteFailures || row.failures == favoriteFailures && row.id > favoriteId) {
-            favoriteId = row.id;
-            favoriteFailures = row.failures;
+        if (row.failures < priorityFailures || row.failures == priorityFailures && row.id > priorityId) {
+            priorityId = row.id;
+            priorityFailures = row.failures;
         }
         long wait = runningRetries > 0 ? SLOW_PROBE_MILLIS : PROBE_MILLIS;
-        if (favoritesTurn && row.id != favoriteId) {
-            wait = 2 * SLOW_PROBE_MILLIS; // The favorite may be gone.
+        if (priorityProbeNext && row.id != priorityId) {
+            wait = 2 * SLOW_PROBE_MILLIS; // The priority retry may no longer exist.
         }
         if (probedAt > now - wait) {
             return false;
         }
         probedAt = now;
-        favoriteFailures = Integer.MAX_VALUE;
-        favoritesTurn = !favoritesTurn;
+        priorityFailures = Integer.MAX_VALUE;
+        priorityProbeNext = !priorityProbeNext;
         return true;
     }
 
@@ -75,16 +76,16 @@ final class Topic {
         return !lastFailed && (isIdle() || busySince > Durations.now() - UNDECIDED_MILLIS);
     }
 
-    /** Keeps a chain from loading bodies that it has no time to send. */
-    int rowsPerTurn() {
-        return rowsPerTurn;
+    /** Keeps a batch from loading bodies that it has no time to send. */
+    int rowsPerSlice() {
+        return rowsPerSlice;
     }
 
-    void start(Chain chain) {
+    void start(OutboxBatch batch) {
         if (isIdle()) {
             busySince = Durations.now();
         }
-        addRunning(chain.isRetry(), 1);
+        addRunning(batch.isRetry(), 1);
     }
 
     private boolean isIdle() {
@@ -99,12 +100,12 @@ final class Topic {
         }
     }
 
-    void finish(Chain chain, Row.@Nullable Failure failure) {
-        addRunning(chain.isRetry(), -1);
+    void finish(OutboxBatch batch, Row.@Nullable Failure failure) {
+        addRunning(batch.isRetry(), -1);
         if (failure == null) {
             confirmedAt = Durations.now();
-            long latency = (confirmedAt - chain.startedAt) / (chain.next + 1);
-            rowsPerTurn = (int) (Chain.TURN_MILLIS / Math.max(latency, 1)) + 1;
+            long latency = (confirmedAt - batch.startedAt) / (batch.next + 1);
+            rowsPerSlice = (int) (OutboxBatch.TIME_SLICE_MILLIS / Math.max(latency, 1)) + 1;
         }
         lastFailed = failure != null;
         failingSince = failingSince(failingSince, failure);

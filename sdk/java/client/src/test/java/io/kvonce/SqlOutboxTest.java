@@ -150,7 +150,7 @@ class SqlOutboxTest extends Database {
     }
 
     @Test
-    void lateResultOfAnAbandonedAttemptDoesNotContinueItsChain() throws Exception {
+    void lateResultOfAnAbandonedAttemptDoesNotContinueItsBatch() throws Exception {
         Semaphore late = new Semaphore(0);
         add("a1", "a2");
         relay(Duration.ofMillis(100), event -> {

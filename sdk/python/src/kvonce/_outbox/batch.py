@@ -1,4 +1,4 @@
-"""A relay's rows, and the chains in which it sends them."""
+"""A relay's rows, and the batches in which it sends them."""
 
 import json
 from dataclasses import dataclass
@@ -7,7 +7,7 @@ from typing import Any
 from .._outbox_event import OutboxEvent
 
 PAGE_ROWS = 200  # the limit in the statements
-TURN_SECONDS = 5.0  # limits how long a chain ignores an operator's changes to its rows
+TIME_SLICE_SECONDS = 5.0  # limits how long a batch ignores an operator's changes to its rows
 
 
 @dataclass(eq=False, slots=True)
@@ -44,20 +44,20 @@ class Row:
 
 @dataclass(eq=False)
 class Page:
-    """Tracks the chains that were chosen from one page."""
+    """Tracks the batches that were chosen from one page."""
 
-    kind: str  # its walk's
+    kind: str  # its scan's
     hides_others: bool  # Later events can be read only after some of these have been tried.
-    open: int = 0  # the chains that have not ended
+    open: int = 0  # the batches that have not ended
     progressed: bool = False
     needs_repeat: bool = False  # It has events that will probably be admitted soon.
 
 
 @dataclass(eq=False, slots=True)
-class Chain:
+class Batch:
     """Events of one order key, from the oldest on, that one statement returned.
 
-    A retry or an unordered event is a chain of its own.
+    A retry or an unordered event is a batch of its own.
     """
 
     key: str | int  # the order key, or else the event's ID
@@ -71,14 +71,14 @@ class Chain:
         return self.page.kind == "due"
 
 
-def to_chains(kind: str, rows: list[Row]) -> list[Chain]:
+def to_batches(kind: str, rows: list[Row]) -> list[Batch]:
     """Group the rows that are not blocked."""
     groups: dict[str | int, list[Row]] = {}
     for row in rows:
         if not row.blocked:
             groups.setdefault(row.id if row.order_key is None else row.order_key, []).append(row)
     page = Page(kind, kind == "oldest" and len(rows) == PAGE_ROWS)
-    return [Chain(key, page, group) for key, group in groups.items()]
+    return [Batch(key, page, group) for key, group in groups.items()]
 
 
 def text(column: str | bytes, errors: str = "backslashreplace") -> str:

@@ -34,16 +34,16 @@ func (r *row) startOfFailures(start time.Time) time.Time {
 	return start
 }
 
-// chainKey is an order key, or the ID of an unordered event.
-type chainKey struct {
+// batchKey is an order key, or the ID of an unordered event.
+type batchKey struct {
 	orderKey sql.NullString
 	id       int64
 }
 
-// chain has events of one order key, from the oldest on, that one statement returned. A retry or an
-// unordered event is a chain of its own.
-type chain struct {
-	key       chainKey
+// batch has events of one order key, from the oldest on, that one statement returned. A retry or an
+// unordered event is a batch of its own.
+type batch struct {
+	key       batchKey
 	page      *page
 	rows      []*row
 	next      int // the row that is running or starts next
@@ -51,23 +51,23 @@ type chain struct {
 	startedAt time.Time
 }
 
-// page tracks the chains that were chosen from one page.
+// page tracks the batches that were chosen from one page.
 type page struct {
-	walk        *walk // only for the relay's goroutine
+	scan        *scan // only for the relay's goroutine
 	retries     bool
 	hidesOthers bool // later events can be read only after some of these have been tried
-	open        int  // the chains that have not ended
+	open        int  // the batches that have not ended
 	progressed  bool // an event was confirmed or parked
 }
 
-func (c *chain) isRetry() bool { return c.page.retries }
+func (b *batch) isRetry() bool { return b.page.retries }
 
-// toChains groups the rows that are not blocked.
-func toChains(w *walk, rows []*row) (chains []*chain) {
-	p := &page{walk: w, retries: w.kind == due, hidesOthers: w.kind == oldest && len(rows) == pageRows}
-	byKey := map[chainKey]*chain{}
+// toBatches groups the rows that are not blocked.
+func toBatches(sc *scan, rows []*row) (batches []*batch) {
+	p := &page{scan: sc, retries: sc.kind == due, hidesOthers: sc.kind == oldest && len(rows) == pageRows}
+	byKey := map[batchKey]*batch{}
 	for _, r := range rows {
-		key := chainKey{orderKey: r.orderKey}
+		key := batchKey{orderKey: r.orderKey}
 		if !r.orderKey.Valid {
 			key.id = r.id
 		}
@@ -75,10 +75,10 @@ func toChains(w *walk, rows []*row) (chains []*chain) {
 			continue
 		}
 		if byKey[key] == nil {
-			byKey[key] = &chain{key: key, page: p}
-			chains = append(chains, byKey[key])
+			byKey[key] = &batch{key: key, page: p}
+			batches = append(batches, byKey[key])
 		}
 		byKey[key].rows = append(byKey[key].rows, r)
 	}
-	return chains
+	return batches
 }

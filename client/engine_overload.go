@@ -147,7 +147,9 @@ func (l *load) keepsTurn(c *call, queued int, now time.Time) bool {
 
 // admits reports whether a call is worth sending now.
 func (l *load) admits(c *call, now time.Time) bool {
-	distant := l.timeout < distantRoundTrips*l.roundTrip // Its deadlines leave little headroom at any rate.
+	// A distant client sends every call, because its deadlines leave little headroom however few
+	// calls it sends.
+	distant := l.timeout < distantRoundTrips*l.roundTrip
 	return distant || l.inFlight < minInFlight || c.deadline.Sub(now) > l.withHeadroom(l.expectedLatency())
 }
 

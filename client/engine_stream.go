@@ -258,7 +258,9 @@ func (s *stream) uploadPause() time.Duration {
 	largest := frameBytes
 	for _, f := range s.pending {
 		if f.kind == kindUnregistered {
-			return s.transferTime() // Such a write cannot be retried after a timeout.
+			// An unregistered write cannot be retried after a timeout, so allow time for all
+			// uploads.
+			return s.transferTime()
 		}
 		largest = max(largest, f.size)
 	}

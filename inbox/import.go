@@ -76,7 +76,8 @@ func (b *Inbox) CheckImport(lim *Limits, item Item, growth *Usage) ImportStatus 
 	default:
 		old, ok := b.Entity(item.Entity.ConsumerKey, item.Entity.Entity)
 		if ok && old.Sequence < item.Entity.Sequence {
-			return Imported // It takes the place of the old one.
+			// The entity replaces one with a lower sequence, so the usage does not grow.
+			return Imported
 		} else if ok {
 			status = ImportFound
 		}

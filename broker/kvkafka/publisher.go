@@ -80,7 +80,8 @@ func (p *publisher) publish(ctx context.Context, e sqloutbox.Event) error {
 		if errors.Is(r.Err, kerr.MessageTooLarge) { // Another record of the batch may be the cause.
 			return p.produceAlone(ctx, eventRecord(e))
 		}
-		return adapter.ExplainTimeout(r.Err, unconfirmedAdvice) // It may be that of an earlier attempt.
+		// Attempts of one event share a call, so a timeout here may be that of an earlier attempt.
+		return adapter.ExplainTimeout(r.Err, unconfirmedAdvice)
 	case <-ctx.Done():
 		return unconfirmed(ctx)
 	}

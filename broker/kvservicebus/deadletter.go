@@ -40,7 +40,8 @@ func (s *settler) DeadLetter(ctx context.Context, reason error) error {
 		err := s.move(ctx, &azservicebus.DeadLetterOptions{
 			Reason: new(deadLetterReason), ErrorDescription: new(adapter.HeaderValue(reason.Error())), PropertiesToModify: labels,
 		})
-		if conditionOf(err) != amqp.ErrCondMessageSizeExceeded { // That limit depends on the tier.
+		// The message size limit depends on the Service Bus tier, so only the error reveals it.
+		if conditionOf(err) != amqp.ErrCondMessageSizeExceeded {
 			if err != nil { // The SDK reports a size error only on the link, which needs a new delivery.
 				s.hold.Lose()
 			}

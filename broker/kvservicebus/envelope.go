@@ -28,7 +28,8 @@ func (c Config) envelope(m *message) consume.Envelope {
 		Body: bytes.Join(body.Data, nil), Topic: cmp.Or(c.Queue, c.Topic), Headers: headers,
 	})
 	e.Redelivered = header != nil && header.DeliveryCount > 0
-	// Such messages would all have one fingerprint, so a conflict would pass as a duplicate.
+	// A message whose body is an AMQP value or sequence has an empty Body here. All such messages
+	// would have the same fingerprint, so a conflict would pass as a duplicate.
 	if (body.Value != nil || len(body.Sequence) > 0) && len(e.Message.Body)+len(e.Message.Fingerprint) == 0 {
 		e.Invalid = cmp.Or(e.Invalid, errors.New("the body is an AMQP value or sequence; convert it in Config.Prepare"))
 	}

@@ -72,7 +72,9 @@ func (r *receiver) poll(ctx context.Context, limit int) ([]stored, error) {
 	ctx, cancel := adapter.PollContext(ctx, 2*pollWait)
 	defer cancel()
 	if time.Since(r.unreadable) < 2*r.queue.visibility() {
-		limit = 1 // Otherwise the same messages would share the unreadable one's batch again.
+		// One unreadable message fails its whole batch. Receive singly for a while, or the same
+		// messages would share its batch again.
+		limit = 1
 	}
 	messages, err := r.client.receive(ctx, r.queue.name, limit)
 	if err != nil {

@@ -20,7 +20,9 @@ func (r *run) poll(call func() (client.Receipt, error)) (client.Receipt, error) 
 		if !r.runsElsewhere(err) {
 			return receipt, err
 		}
-		if r.waitUntil.IsZero() { // It starts only now, because a stalled cluster also delays the other attempt.
+		// The wait starts at the first response, and not before the call, because a stalled cluster
+		// also delays the other attempt.
+		if r.waitUntil.IsZero() {
 			r.waitUntil = time.Now().Add(r.Wait)
 		}
 		if left := time.Until(r.waitUntil); left <= 0 || !r.pause(min(delay, left)) {

@@ -93,7 +93,9 @@ func (b *batcher) attemptTogether(ctx context.Context, t *task) consume.Attempt 
 	if batch := b.join(m); batch != nil {
 		endTurn := b.takeTurn()
 		members := b.seal(batch)
-		if len(members) == 1 { // It keeps the turn, so that the next messages form a batch.
+		// A single message still makes later batches wait while it runs, so that the messages that
+		// arrive meanwhile form a batch.
+		if len(members) == 1 {
 			defer endTurn()
 			return b.attemptAlone(ctx, t)
 		}

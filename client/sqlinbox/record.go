@@ -205,7 +205,9 @@ func (s session) advanceEntity(r *record) error {
 // back its claim.
 func (r *record) markStale(lastSequence string) error {
 	r.lastSequence, _ = strconv.ParseUint(lastSequence, 10, 64)
-	if r.lastSequence == 0 && r.canDeadLetter { // It gets no row, so that a replay can apply it.
+	// The message probably lacks a sequence. Dead-letter it without a row, so that a replay can
+	// apply it.
+	if r.lastSequence == 0 && r.canDeadLetter {
 		return consume.NewUnsetSequenceError()
 	}
 	r.stale = staleError()

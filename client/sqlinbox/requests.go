@@ -66,7 +66,9 @@ func (s session) runRecorded(r *record, request sqlrequest.Request) error {
 		}
 		return request.Handle(s.shared)
 	})
-	if hasLegacy && err == errDuplicate && string(r.result) == sqlrequest.NoResult { // Its reference had expired.
+	// The request's own row was imported without a result, because its reference to the legacy key
+	// had expired. The response must then come from the legacy key's row.
+	if hasLegacy && err == errDuplicate && string(r.result) == sqlrequest.NoResult {
 		return sqlrequest.ErrLegacy
 	}
 	return err

@@ -67,7 +67,8 @@ func (f *workloadFlags) checkWithoutCluster() error {
 // traffic is a workload whose rate is still open.
 type traffic struct {
 	fixed capacity.Workload
-	// These grow with the rate, and hold their value for a rate of 1.
+	// The messages per second, HTTP keys per second and entities for a rate of 1, which traffic.at
+	// multiplies by the rate.
 	messages, httpKeys, entities float64
 	measured                     bool
 }

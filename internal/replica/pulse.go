@@ -147,7 +147,9 @@ func (r *Replica) probeRaft(ctx context.Context) {
 // watchPulse measures how long Raft is held up, and lets the other nodes continue without this one
 // if it is stuck. It runs until ctx is cancelled.
 func (r *Replica) watchPulse(ctx context.Context) {
-	go r.probeRaft(ctx) // It is not awaited, because a probe of a busy loop ends only with Raft.
+	// Nothing waits for this goroutine, because a probe of a busy Raft loop returns only when that
+	// loop responds or Raft shuts down.
+	go r.probeRaft(ctx)
 
 	var transfer errgroup.Group // A transfer takes seconds, which must still be measured.
 	transfer.SetLimit(1)

@@ -82,7 +82,8 @@ func stuckMessage(s *scenario) {
 		require.ElementsMatch(s.t, others, applied)
 	}
 
-	s.waitFor("the runbook to find the message", func() bool { // It alternates between two states.
+	// The stuck message alternates between two states, so one lookup can miss it.
+	s.waitFor("the runbook to find the message", func() bool {
 		return containsLine(s.runbook("find-stuck", stuck.key()), stuck.key())
 	})
 	s.runbook("stop-message", stuck.key())

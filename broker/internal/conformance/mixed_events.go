@@ -149,7 +149,9 @@ func failAfterEffects(m *mixedRun) {
 }
 
 func pauseConsumer(m *mixedRun) {
-	if m.command != nil { // Such a worker may never reach the batch while an earlier message waits.
+	// A worker in another language may process messages sequentially, and then never reaches the
+	// batch while an earlier message waits.
+	if m.command != nil {
 		m.waitForApplied(ids(m.ledger.healthy))
 	}
 	_, err := m.admin.Inbox().Pause(m.ctx, m.name)

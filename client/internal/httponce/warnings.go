@@ -44,7 +44,8 @@ var (
 // WarnOnceForRoute is like WarnOnce for each route. Call it only after the handler has returned.
 func (r *Request) WarnOnceForRoute(warning string) {
 	route := r.HTTP.Pattern
-	if route == "" || strings.HasSuffix(route, "/") || strings.HasSuffix(route, "*") { // It can lead to another router.
+	// A missing or wildcard pattern can lead to another router, so derive the route from the path.
+	if route == "" || strings.HasSuffix(route, "/") || strings.HasSuffix(route, "*") {
 		route = segmentWithDigit.ReplaceAllString(r.path, "*")
 	}
 	key := mistake{r.Store, r.Service, fmt.Sprintf("%s %.200s: %s", r.method, route, warning)}

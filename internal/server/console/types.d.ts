@@ -14,7 +14,10 @@ interface View {
   trail?(query: Query): Child[];
   /** Rendered once, so that refreshes leave the input alone and a denied user can still search. */
   search?(query: Query): Child;
-  /** It calls `loadMore` if the content is incomplete, so that the next load follows at once. */
+  /**
+   * Returns the view's content. If that is incomplete, it calls `loadMore`, so that the next load
+   * follows at once.
+   */
   load(query: Query, loadMore: () => void): Promise<Child[]>;
   refreshMs?: number;
 }

@@ -70,7 +70,8 @@ func (q *requestHandler) auditEvents(r *kvoncev1.Request, out *kvoncev1.Response
 		return []audit.Event{eventOfImport(m.GetImportItems(), out)}
 	case r.GetRead().GetInbox().GetExport() != nil:
 		return []audit.Event{eventOfExport(r.GetRead().GetInbox(), out)}
-	case denied && r.GetRead().GetInbox().GetCheckImport() != nil: // This is where an import is denied first.
+	// An import begins with a CheckImport read, so a denial of that read is audited as an import.
+	case denied && r.GetRead().GetInbox().GetCheckImport() != nil:
 		return []audit.Event{eventOfImport(&kvoncev1.ImportItems{Consumer: r.GetRead().GetInbox().GetConsumer()}, out)}
 	case !denied && (m == nil || !q.audit.Writes() && !m.Privileged()):
 		return nil

@@ -22,7 +22,8 @@ func (q *requestHandler) proposeIfSpace(c *fsm.Command, p replica.Proposal, repl
 		reply(q.rejection(lost))
 	case full == nil || !addsData(c):
 		q.replica.Propose(p)
-	case c.Kind == fsm.ProcessBatch: // Its duplicates succeed when the client sends them singly.
+	case c.Kind == fsm.ProcessBatch:
+		// The whole batch is rejected. Duplicates in it succeed when the client sends them singly.
 		q.rejectGrowth(diskFullResponse(full, kvoncev1.Code_INBOX_FULL), p, reply)
 	case c.Kind == fsm.ImportItems && p.Request == nil: // An operator must see this, so the client must not retry.
 		q.budgets.Disk.Add(1)

@@ -91,7 +91,9 @@ export class RabbitSource extends Source {
     // An alarm blocks a connection that publishes, so acknowledgments have another one.
     const publisher = new ConfirmedPublisher(this.#brokers);
     const state = { failures: 0, hasSubscribed: false, checkFirst: false, atChannelLimit: false };
-    // These must not wait behind a stuck message. They outlast a subscription, which may be their last.
+    // The deliveries that exceeded maxRedeliveries and await dead-lettering. They must not wait
+    // behind a stuck message, and they outlast a subscription, because the broker might not deliver
+    // them again.
     const overLimit = new Lane();
     let previous: Connection | undefined;
     try {

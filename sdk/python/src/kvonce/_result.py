@@ -18,7 +18,8 @@ T = TypeVar("T")
 
 _log = logging.getLogger("kvonce")
 
-# It is not JSON, so no result can be mistaken for it, and no reader can mistake it for a success.
+# The prefix of a stored result that holds a Declined. The prefix is not JSON, so no JSON result can
+# be mistaken for it, and no reader can mistake it for a success.
 _DECLINED = b"kvonce-declined:"
 
 

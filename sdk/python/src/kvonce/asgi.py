@@ -138,7 +138,8 @@ class IdempotencyMiddleware:
             if (response := await self._serve(run)) is not None:
                 await _respond(send, response)
         except Problem as problem:
-            if not run.buffer.passed_on:  # Otherwise the server aborts the unfinished response.
+            # If the response has already begun, send nothing more, and the server aborts it.
+            if not run.buffer.passed_on:
                 await _respond(send, self._render(problem))
         finally:
             run.responded.set()

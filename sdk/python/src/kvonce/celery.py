@@ -124,7 +124,8 @@ def _request_class(base: type | str) -> type:
 
         def on_failure(self, exc_info: Any, *args: Any, **kwargs: Any) -> Any:
             """Celery would reject a dead task, and a dead-letter exchange would copy or redeliver it."""
-            # It is wrapped unless it comes from another process.
+            # The exception is wrapped, with the original in `exc`, unless it comes from another
+            # process.
             error = getattr(exc_info.exception, "exc", None) or exc_info.exception
             if isinstance(error, DeadTaskError):
                 self.acknowledge()
@@ -246,7 +247,8 @@ class _Runner:
         if task.request.is_eager or task.request.called_directly:
             raise retry(None)
         pause = _ERROR_DELAY
-        while delay > 0 or _has_soft_limit(task):  # That limit expires only once, so another attempt could hang.
+        # A soft time limit expires only once, so another attempt in this call could hang.
+        while delay > 0 or _has_soft_limit(task):
             try:
                 raise send(task.app, retry)
             except NoResponseError as error:  # Requeuing it throughout an alarm would reach a delivery limit.

@@ -75,7 +75,9 @@ class RabbitSource:
         with closing(Publisher(self._brokers)) as publisher:
             failures, has_subscribed, check_first, can_check = 0, False, False, True
             connection: Connection | None = None
-            over_limit = Lane()  # It outlasts a subscription, because the next delivery may be the last.
+            # The deliveries that exceeded max_redeliveries and await dead-lettering. They outlast a
+            # subscription, because the broker might not deliver them again.
+            over_limit = Lane()
             while not loop.closing.is_set():
                 if over_limit.deliveries:
                     loop.closing.wait(0.05)
@@ -232,7 +234,8 @@ class _Subscription:
         self._channel = channel
         self._publisher = publisher
         self._lanes = [Lane() for _ in range(loop.concurrency)]
-        self._over_limit = over_limit  # These must not wait behind a message that is stuck.
+        # Deliveries over max_redeliveries have their own lane, so no stuck message delays them.
+        self._over_limit = over_limit
         self._refuses_checks = False
         self._idle_since, self._idle_interval = monotonic(), _MIN_IDLE_SECONDS
 

@@ -30,7 +30,10 @@ class Partition extends Lane {
   }
 }
 
-/** It only buffers records and continues to poll, so that the group keeps it however long a message takes. */
+/**
+ * A member of a consumer group. It only buffers records for the handlers and continues to poll, so
+ * that it stays in the group however long a message takes.
+ */
 export class Member {
   readonly #partitions = new Map<string, Partition>();
   readonly #commits: Commits;

@@ -79,7 +79,7 @@ export class Poller {
     }
   }
 
-  /** Its result arrives only during a poll. */
+  /** Commits the offsets. The promise settles only during a later poll. */
   commit(offsets: TopicPartitionOffset[]): Promise<void> {
     return call<undefined>((done) => {
       this.client.commit(offsets);

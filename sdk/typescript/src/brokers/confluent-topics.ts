@@ -13,7 +13,10 @@ const NO_ID = "0/0";
 
 export type Topics = Map<string, TopicDescription>;
 
-/** It borrows a producer's connections, because the library's own admin client blocks the event loop as it closes. */
+/**
+ * Looks up topics. It borrows a producer's connections, because the library's standalone admin
+ * client blocks the event loop as it closes.
+ */
 export class Admin {
   readonly #connection: Connection;
   #client: IAdminClient | undefined;

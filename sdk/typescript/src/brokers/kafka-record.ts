@@ -90,7 +90,11 @@ function toLetter({ record, settle }: Entry, topics: string[]): Letter {
   return { message, variant, labels, times, isForeign: topic !== "" && !topics.includes(topic), settle };
 }
 
-/** Neither library can encode a null value. KafkaJS also decodes an inherited one for a name such as "constructor". */
+/**
+ * Returns the record's headers without kvonce's dead-letter labels, in a form that can be sent
+ * again. Neither KafkaJS nor Confluent's client can encode a null value, so it becomes empty. For a
+ * name such as "constructor", KafkaJS also decodes an inherited function, which is dropped.
+ */
 function ownHeaders(record: StoredRecord): Headers {
   const own = Object.entries(pick(record.headers, (name) => !LABELS.includes(name)));
   const encodable = (value: unknown): Buffer | Buffer[] => {

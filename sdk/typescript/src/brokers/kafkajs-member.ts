@@ -10,7 +10,10 @@ import { bufferLoad, COMMIT_MS } from "./kafka-progress.js";
 import type { Origin } from "./kafka-record.js";
 import type { Sockets } from "./kafkajs-sockets.js";
 
-/** These share a connection with a join, behind which they can time out on a healthy broker. */
+/**
+ * The requests that share a connection with the request to join the group. While they wait behind a
+ * join, they can time out although the broker is healthy.
+ */
 const BEHIND_A_JOIN = ["Heartbeat", "Metadata", "OffsetCommit"];
 
 class Partition extends Lane {
@@ -27,7 +30,8 @@ class Partition extends Lane {
 }
 
 /**
- * It only buffers each batch, so that KafkaJS sends heartbeats however long a message takes.
+ * A member of a consumer group. It only buffers each batch for the handlers, so that KafkaJS sends
+ * heartbeats however long a message takes.
  *
  * KafkaJS's position is therefore ahead of the handlers, and only a completed join rewinds it to
  * the group's commits. A fetch that overlaps a join, or follows a failed one, could pass dropped
@@ -78,7 +82,8 @@ export class Member {
     consumer.on(GROUP_JOIN, () => {
       this.#drop();
       this.#awaitsJoin = false;
-      // That fetch would continue after the records that were just dropped, and we would commit past them.
+      // A fetch that is in flight would continue after the records that were just dropped, and we
+      // would commit past them.
       if (this.#fetching.size > 0) this.#failure ??= new Error("the group was joined again during a fetch");
     });
   }

@@ -93,7 +93,8 @@ export abstract class Consumer<C = never> {
   /** Lets a rejected message run again. Any other message is unaffected. */
   async readmit(message: BrokerMessageInit): Promise<void> {
     const job = await this.identify(toMessage(message)).catch((error: unknown) => {
-      if (error instanceof RetryLater) throw error; // Otherwise the message has no key, and so no record.
+      if (error instanceof RetryLater) throw error;
+      // Any other error means that the message has no key, and so no record to readmit.
     });
     if (job) await this.readmitJob(job);
   }

@@ -60,7 +60,8 @@ export class Database<C> {
       }
     }, signal);
     await Promise.resolve(commit).catch((error: unknown) => {
-      if (!end || "result" in end) end = { error }; // Otherwise this may be the error of the rollback.
+      // Keep an earlier error of the work, because this one may only be that of the rollback.
+      if (!end || "result" in end) end = { error };
     });
     if (!end) throw notTransact();
     if ("error" in end) throw end.error;

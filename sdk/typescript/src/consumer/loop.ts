@@ -198,7 +198,10 @@ export class Loop {
     return false;
   }
 
-  /** It takes a handler's turn, because the application may have only one connection. */
+  /**
+   * Deletes expired rows periodically until the loop stops. Each cleanup occupies a handler's slot,
+   * because the application may have only one database connection.
+   */
   async #keepClean(): Promise<void> {
     const { signal } = this.#stopping;
     for (let hasMore = false; this.consumer.clean; ) {

@@ -18,7 +18,7 @@ export async function inFlight<T>(hasLimit: boolean, run: (alone: boolean) => Pr
 }
 
 function isAlone(): boolean {
-  // That call would be blamed for this message's crash.
+  // A running call with maxCrashes would be blamed if this message crashed the process.
   if ([...calls].some((other) => other.hasLimit)) {
     const text = "maxCrashes requires that the process runs one message at a time; use more processes, or remove it";
     throw new InvalidArgumentError(text, { code: "INVALID_OPTION", outcome: "not_applied" });

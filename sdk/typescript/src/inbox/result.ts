@@ -52,7 +52,10 @@ export type Stored<T> = T extends ReturnType<() => void> ? null : AfterJson<T>;
 /** The highest value of the setting inbox_result_bytes. */
 const MAX_RESULT_BYTES = 4 << 20;
 
-/** It is not JSON, so no result can be mistaken for it, and no reader can mistake it for a success. */
+/**
+ * The prefix of a stored result that holds a Declined. The prefix is not JSON, so no JSON result
+ * can be mistaken for it, and no reader can mistake it for a success.
+ */
 const DECLINED = "kvonce-declined:";
 
 export function checkSerializer(name: string, value: unknown): Serializer<unknown> {

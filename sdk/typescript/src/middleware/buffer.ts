@@ -39,12 +39,15 @@ function peek(req: IncomingMessage, limit: number): Promise<Buffer | undefined> 
       req.off("readable", read).off("close", read);
       const body = Buffer.concat(chunks);
       peeked.set(req, body);
-      if (!req.destroyed) req.unshift(body); // It is too late for this in the next tick.
+      // Put the body back for the next reader now, because the stream may end in the next tick.
+      if (!req.destroyed) req.unshift(body);
       resolve(req.destroyed ? undefined : body);
       return true;
     };
     if (read()) return;
-    req.read(0); // Otherwise the listener schedules this call, which then ends an empty stream.
+    // Start reading now. Adding the "readable" listener would otherwise schedule this call for the
+    // next tick, where it would end an empty stream.
+    req.read(0);
     req.on("readable", read).on("close", read);
   });
 }
@@ -276,7 +279,8 @@ export class BufferedResponse {
     (this.#digest ??= createHash("sha256")).update(bytes);
     if (!this.#connection.isWritable) {
       this.#hasGap = true;
-      this.#drainSoon(); // Otherwise an endless stream might never yield.
+      // Make the handler wait for "drain", or an endless stream could block the event loop.
+      this.#drainSoon();
       return false;
     }
     this.#stallTimer ??= this.#connection.watchOutput(this.#supervision.stallMs, () => {

@@ -37,7 +37,10 @@ export class Connection {
     };
   }
 
-  /** It remains true if the caller has closed only its own direction. */
+  /**
+   * Whether a response can still be sent. This stays true if the caller has closed only its own
+   * direction of the connection.
+   */
   get isWritable(): boolean {
     return !this.#hasFailed && this.#socket.writable;
   }

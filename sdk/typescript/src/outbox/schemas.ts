@@ -7,7 +7,10 @@ import type { Rows } from "./rows.js";
 
 /** How long one status check may start queries in other schemas. */
 const BUDGET_MS = 250;
-/** This limits the cost of the search if each of many schemas has a relay. */
+/**
+ * Each schema adds this much to the interval between the starts of two searches, which limits their
+ * cost if each of many schemas has a relay.
+ */
 const PASS_MS_PER_SCHEMA = 1000;
 const MAX_NAMED = 10;
 const UNRELAYED =

@@ -15,7 +15,10 @@ const PROBE_AFTER_MS = 10_000;
 const PROBE_INTERVAL_MS = 1000;
 /** Applies while a retry is running, so that hanging probes hold few slots. */
 const SLOW_PROBE_INTERVAL_MS = 5000;
-/** This is long, because failing relays take turns at the lease. */
+/**
+ * How long the relay retains a failing topic's state. It is long, because relays that all fail hand
+ * the lease to each other.
+ */
 const FORGET_FAILING_MS = 3_600_000;
 
 /** What a relay has recently seen of one topic. */
@@ -29,7 +32,7 @@ export class Topic {
   #latencyMs: number | undefined;
   #confirmedAt = -Infinity;
   #failingSince = Infinity;
-  /** This is also true if the event was parked. */
+  /** Whether the last attempt failed, even if its event was parked. */
   #lastFailed = false;
 
   /**

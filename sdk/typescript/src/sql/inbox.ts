@@ -144,7 +144,8 @@ export class SqlInbox {
   async #checkKeysAreIn(db: SqlClient, own: string): Promise<void> {
     const hasKeys = (schema: string) => inSchema(this.#sql("has_keys"), schema, this.#consumer);
     const schemas = await otherSchemas(db, (name) => this.#sql(name));
-    if (schemas.length === 0 || (await queryNumber(db, hasKeys(own)))) return; // This can read a whole table.
+    // hasKeys can read a whole table, so it runs only if there are other schemas.
+    if (schemas.length === 0 || (await queryNumber(db, hasKeys(own)))) return;
     const query = (await hasTransaction(db)) ? queryNumberAndUnlock : queryNumber;
     for (const schema of schemas) {
       if (!(await query(db, hasKeys(schema)))) continue;

@@ -42,7 +42,10 @@ const BATCH_RESULT_BYTES = 1 << 20;
 const MAX_ATTEMPTS = 10;
 const PROGRESS_MS = 10_000;
 
-/** Such a key would match no message, so its redelivery would be applied again. */
+/**
+ * Signs that an imported key was read incorrectly. Such a key would match no message, so a
+ * redelivery of its message would be applied again.
+ */
 const MISREAD: [RegExp, string][] = [
   [/[\0\uFFFD]/, "contains NUL or U+FFFD, which suggests that it was read in the wrong encoding"],
   [/\uFEFF/, "contains a byte order mark"],

@@ -76,7 +76,7 @@ class Connection:
                 on_error(error)
 
         if not self.closed.done():
-            with suppress(Exception):  # It has been closed meanwhile.
+            with suppress(Exception):  # The connection may have closed since the check.
                 self.pika.ioloop.add_callback_threadsafe(guarded)
 
     def close(self) -> None:

@@ -32,7 +32,9 @@ def open_connection(connection: Any) -> Any:
     """Try each address. Kombu would stop after one that does not respond."""
     connection.ensure_connection(max_retries=max(len(connection.alt) - 1, 0))
     if connection.transport.driver_name == "py-amqp":
-        connection.connection.sock.settimeout(TIMEOUT)  # Its option read_timeout has no effect with TLS.
+        # Set the timeout on the socket, because py-amqp's option read_timeout has no effect with
+        # TLS.
+        connection.connection.sock.settimeout(TIMEOUT)
     return connection
 
 

@@ -119,7 +119,8 @@ class Producer:
 
     def _report(self, producer: Any) -> None:
         while not self._closed and self._current is producer:
-            with suppress(Exception):  # It raises a fatal error, and the errors of the caller's callbacks.
+            # poll() raises the producer's fatal error, and any error of the caller's callbacks.
+            with suppress(Exception):
                 producer.poll(0.1)
         with suppress(Exception):
             producer.purge()
@@ -197,10 +198,11 @@ def log_error(warnings: Throttle, error: Any) -> None:
 def headers_of(record: Any) -> Headers | None:
     """Return None if a name is not UTF-8, because confluent-kafka can then read none of the headers."""
     try:
-        # It then returns a corrupt list with an error pending, which an optimized direct call would miss.
+        # For such a name, headers() returns a corrupt list and leaves an exception pending. The
+        # interpreter would miss that exception in an optimized direct call, so use partial.
         return list(partial(record.headers)() or ())
     except (SystemError, UnicodeDecodeError):
-        record.set_headers([])  # It would return the corrupt list again.
+        record.set_headers([])  # The next headers() call would return the corrupt list again.
         return None
 
 

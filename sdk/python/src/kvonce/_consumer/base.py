@@ -272,7 +272,10 @@ class Consumer(ABC):
         except GiveUp as error:
             job.gave_up = not nesting.is_nested(error)
             raise
-        except asyncio.CancelledError as error:  # It would end the framework's loop, although nothing stops that.
+        except asyncio.CancelledError as error:
+            # If our own task was not cancelled, this error comes from a task that the handler
+            # awaited. Propagating it would end the framework's loop, although no stop was
+            # requested.
             if self._is_async and (task := asyncio.current_task()) and not task.cancelling():
                 raise RuntimeError("the handler awaited a task that was cancelled") from error
             raise

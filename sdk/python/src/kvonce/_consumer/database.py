@@ -114,7 +114,9 @@ class Database:
         if not is_lent and hasattr(pool, "putconn") and not getattr(pool, "close_returns", False):
             await self._resolve(pool.putconn(connection))
             raise misconfigured("pass pool.connection instead of pool.getconn, whose connections would never return")
-        if _is_django(connection) or hasattr(connection, "session_factory"):  # These are separate in each thread.
+        # Django's connection and SQLAlchemy's scoped session are proxies for a separate object in
+        # each thread, so the check below does not apply to them.
+        if _is_django(connection) or hasattr(connection, "session_factory"):
             return connection, is_lent
         # One transaction's commit or rollback would include half of another.
         claim, is_closed = object(), getattr(connection, "closed", False) in (True, 1)

@@ -137,7 +137,9 @@ class SqlConsumer(Consumer):
         inbox, record, reason = self._inbox, job.record, header_value(describe_error(error))
         # A handler that raises after its rollback is an ordinary failure. Only Django prevents later commits.
         if job.returned and str(error).startswith(_ENDED) and not session._is_django:
-            await inbox._claim_anew(session, record)  # It may have committed, so its row stays pending.
+            # The handler ended the transaction itself and may have committed, so the message's row
+            # must stay pending.
+            await inbox._claim_anew(session, record)
             return Decision("waiting", error)
         if not job.gave_up:
             values = record.id, inbox._consumer, record.key, inbox._retention_ms

@@ -33,7 +33,8 @@ def in_flight(message: Message) -> Iterator[None]:
 
 def _is_alone() -> bool:
     others = [message for message, process in _messages.copy().items() if process == os.getpid()]
-    if any(other.policy.max_crashes for other in others):  # It would be blamed for this message's crash.
+    # A running call with max_crashes would be blamed if this message crashed the process.
+    if any(other.policy.max_crashes for other in others):
         text = "max_crashes requires that the process runs one message at a time; use more processes, or remove it"
         raise InvalidArgumentError(text, "INVALID_OPTION", "not_applied")
     if others:

@@ -182,7 +182,9 @@ class Run:
         try:
             await self._app(self.scope, self._receive, self._send)
         except Exception as error:
-            if self._storable:  # It may be a failed commit, but also a background task after a charge.
+            # The error may be a failed commit, but it may also come from a background task that ran
+            # after a side effect such as a charge. The response is therefore still stored.
+            if self._storable:
                 text = "the handler of %r failed after its response was complete, and retries get that response: %r"
                 _log.error(text, self.label, error)
             raise
@@ -209,7 +211,8 @@ class Run:
 
     async def _pass_on(self, events: list[Event]) -> None:
         if self._has_gap or self.responded.is_set():
-            await asyncio.sleep(0)  # Otherwise an endless stream might never yield.
+            # Yield to the event loop, or a handler that streams endlessly could block it.
+            await asyncio.sleep(0)
             return
         writer, delivered = asyncio.create_task(self._write(events)), False
         try:

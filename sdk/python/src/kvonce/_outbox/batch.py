@@ -50,7 +50,7 @@ class Page:
     hides_others: bool  # Later events can be read only after some of these have been tried.
     open: int = 0  # the batches that have not ended
     progressed: bool = False
-    needs_repeat: bool = False  # It has events that will probably be admitted soon.
+    needs_repeat: bool = False  # The page has events that will probably be admitted soon.
 
 
 @dataclass(eq=False, slots=True)

@@ -8,12 +8,14 @@ from typing import Any
 
 from .._sql.alchemy import SqlAlchemyCursor, find_sessions, is_flushing
 
-# Both are set on SQLAlchemy's objects. A connection's deferred inserts always belong to its innermost
-# savepoint, because they are written before it opens another one.
+# Attributes that we set on SQLAlchemy's objects: a connection's list of deferred inserts, and a
+# session's mark that it has our listener. Deferred inserts always belong to the connection's
+# innermost savepoint, because they are written before it opens another one.
 _DEFERRED = "_kvonce_deferred_inserts"
 _LISTENING = "_kvonce_writes_deferred_inserts"
 
-# This also matches SQLAlchemy's own statements. Our savepoints never enclose an insert.
+# Matches a statement that opens or rolls back a savepoint, including those that SQLAlchemy sends.
+# It excludes kvonce's own savepoints, which never enclose an insert.
 _SAVEPOINT = re.compile(r"\s*(SAVEPOINT|ROLLBACK(?:\s+\w+)?\s+TO)\s+(?!\s|(?:SAVEPOINT )?kvonce_)", re.IGNORECASE)
 
 
@@ -43,7 +45,10 @@ def defer_insert(owner: Any, statement: str, values: tuple[object, ...]) -> bool
 
 
 def _is_about_to_write(session: Any) -> bool:
-    """This is true in before_flush and in mapper events, and false from after_flush on."""
+    """Return whether the session is in a flush that has not finished writing its rows.
+
+    The result is true in before_flush and in mapper events, and false from after_flush on.
+    """
     if not is_flushing(session):
         return False
     transaction = session._transaction

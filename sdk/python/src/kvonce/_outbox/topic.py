@@ -13,7 +13,9 @@ _TRUSTED_SECONDS = 60.0  # after a confirmation, unless an outage follows
 _PROBE_AFTER_SECONDS = 10.0  # of only failures
 _PROBE_SECONDS = 1.0
 _SLOW_PROBE_SECONDS = 5.0  # while a retry is running, so that hanging probes hold few slots
-_FORGET_FAILING_SECONDS = 3600.0  # This is long, because failing relays take turns at the lease.
+# How long the relay retains a failing topic's state. It is long, because relays that all fail hand
+# the lease to each other.
+_FORGET_FAILING_SECONDS = 3600.0
 
 
 @dataclass(eq=False)

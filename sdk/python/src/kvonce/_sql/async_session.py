@@ -57,7 +57,8 @@ async def run_async(connection: Any, dialect: str, work: Work[T]) -> T:
             return result
         try:
             return await _AwaitingSession(connection, dialect).run(work)
-        except asyncio.CancelledError:  # It may have interrupted the savepoint's release or rollback.
+        except asyncio.CancelledError:
+            # The cancellation may have interrupted the savepoint's release or rollback.
             if connection.info.transaction_status.name != "IDLE":
                 refuse_commit(connection, "a call of the SQL inbox or outbox was cancelled")
             raise

@@ -52,7 +52,9 @@ class _PsycopgHook:
         self.errors: list[Exception] = []
         self._connection = connection
         connection._exec_command = self
-        connection._commit_gen = partial(self, b"COMMIT")  # It sends nothing if no statement has run.
+        # psycopg's own _commit_gen sends no COMMIT if no statement has run, which would skip the
+        # hook.
+        connection._commit_gen = partial(self, b"COMMIT")
 
     def __call__(self, command: object, *args: Any, **kwargs: Any) -> Generator[Any, Any, Any]:
         execute = partial(type(self._connection)._exec_command, self._connection)

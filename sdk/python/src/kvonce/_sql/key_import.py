@@ -31,7 +31,8 @@ _CLOSED_CURSOR = ("named cursor isn't valid", "cursor cannot be created outside 
 _LOST = "the import is incomplete, so repeat it: the database has lost imported keys, as in a failover"
 _END = object()
 
-# Such a key would match no message, so its redelivery would be applied again.
+# Signs that an imported key was read incorrectly. Such a key would match no message, so a
+# redelivery of its message would be applied again.
 _MISREAD = {
     re.compile(r"[\x00\ufffd]"): "contains NUL or U+FFFD, which suggests that it was read in the wrong encoding",
     re.compile(r"\ufeff"): "contains a byte order mark, which the encoding utf-8-sig removes",
@@ -126,7 +127,9 @@ class KeyImport:
         except Exception as error:
             cause = describe(error)
             if self.dialect == "sqlite" and "database is locked" in cause:
-                async with self.session.transaction():  # This rolls back, because a failed commit keeps its lock.
+                # Raising inside this block rolls back, which releases the lock that a failed commit
+                # keeps.
+                async with self.session.transaction():
                     raise UnavailableError(_LOCKED, "UNAVAILABLE", self._outcome()) from error
             if cause.startswith("[34000]") or any(text in cause for text in _CLOSED_CURSOR):
                 text = "a commit closed the cursor that reads the keys; run its query on another connection"
@@ -142,7 +145,8 @@ class KeyImport:
             key = await _next(self.session, keys)
             if key is _END:
                 break
-            batch.append(bytes(key) if isinstance(key, bytearray | memoryview) else key)  # It may be reused.
+            # Copy a mutable buffer, because the iterator may reuse it for the next key.
+            batch.append(bytes(key) if isinstance(key, bytearray | memoryview) else key)
         await require_no_stream(self.session, keys)  # A generator runs its query only now.
         return batch
 

@@ -200,7 +200,8 @@ class SqlTables(ABC):
     async def _check_keys_are_here(self, session: Session, consumer: bytes) -> None:
         """Reject a schema that would make an inbox's consumer forget its keys."""
         schemas = await other_schemas(session, self._sql) if self._quoted_schema else []
-        if not schemas or await self._has_keys(session, self._quoted_schema, consumer):  # It can read a whole table.
+        # _has_keys can read a whole table, so it runs only if there are other schemas.
+        if not schemas or await self._has_keys(session, self._quoted_schema, consumer):
             return
         if schema := await self._find_keys(session, schemas, consumer):
             raise misconfigured(
@@ -227,7 +228,8 @@ class SqlTables(ABC):
         try:
             return await session.number(in_schema(self._sql["has_keys"], schema, consumer)) > 0
         except Exception as error:
-            if self._dialect == "mysql" and _DENIED.search(describe(error)):  # It also lists unreadable tables.
+            # MySQL's catalog also lists tables that this user may not read.
+            if self._dialect == "mysql" and _DENIED.search(describe(error)):
                 return False
             raise
 

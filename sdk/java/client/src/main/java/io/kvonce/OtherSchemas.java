@@ -13,7 +13,8 @@ import javax.sql.DataSource;
 /** Warns of events that were added to another schema's tables, where no relay runs. */
 final class OtherSchemas {
     private static final long BUDGET_MILLIS = 250; // how long one status check may start queries
-    // This limits the cost of the search if each of many schemas has a relay.
+    // Each schema adds this much to the interval between the starts of two searches, which limits
+    // their cost if each of many schemas has a relay.
     private static final long PASS_MILLIS_PER_SCHEMA = 1000;
     private static final int MAX_NAMED = 10;
 

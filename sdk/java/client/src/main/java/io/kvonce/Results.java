@@ -22,7 +22,8 @@ final class Results {
         }
     };
 
-    // It is not JSON, so no reader can mistake it for a success.
+    // The prefix of a stored result that holds a Declined. The prefix is not JSON, so no reader can
+    // mistake it for a success.
     private static final byte[] DECLINED = "kvonce-declined:".getBytes(UTF_8);
 
     private Results() {}

@@ -45,7 +45,10 @@ final class Schema {
         }
     }
 
-    /** This is not an error, because each tenant can have its own tables. */
+    /**
+     * Warns if another schema already has the tables. That is not an error, because each tenant can
+     * have its own tables.
+     */
     private void warnIfElsewhere(DataSource source) {
         String schemas = sql.has("found_elsewhere") ? Jdbc.transact(source, sql.dialect, this::foundElsewhere) : "";
         if (!schemas.isEmpty()) {
@@ -156,7 +159,8 @@ final class Schema {
     /** Rejects a schema that would make the consumer forget its keys. */
     private void checkKeysAreHere(Jdbc jdbc, byte[] name) throws SQLException {
         List<String> schemas = sql.otherSchemas(jdbc);
-        if (schemas.isEmpty() || hasKeys(jdbc, sql.quotedSchema(), name)) { // This can read a whole table.
+        // hasKeys can read a whole table, so it runs only if there are other schemas.
+        if (schemas.isEmpty() || hasKeys(jdbc, sql.quotedSchema(), name)) {
             return;
         }
         for (String schema : schemas) {

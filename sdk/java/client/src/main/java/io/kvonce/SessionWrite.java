@@ -7,7 +7,8 @@ import org.jspecify.annotations.Nullable;
 
 /** A transaction with a sequence number. It never moves to another registration. */
 final class SessionWrite {
-    // This cancels a write whose own body the nodes reject. If the write has run, the two do not match.
+    // A harmless body for the request that cancels a write, if the nodes reject the write's own
+    // body. If the write has already run, this body does not match the one that ran.
     private static final byte[] STAND_IN = Json.write(Txn.when(Compare.key("-").exists(true)).json());
 
     private record Settled(Session.@Nullable Result result, @Nullable KvonceException error) {}
@@ -107,7 +108,8 @@ final class SessionWrite {
         try {
             return call("", deadline);
         } catch (KvonceException e) {
-            boolean restored = e.is("WRONG_CLUSTER") && e.status == 410; // Its log has no such write.
+            // The cluster was restored, and the new cluster's log does not contain this write.
+            boolean restored = e.is("WRONG_CLUSTER") && e.status == 410;
             if (e.outcome() != Outcome.REFUSED || e.status == 0 || restored) {
                 throw e;
             }

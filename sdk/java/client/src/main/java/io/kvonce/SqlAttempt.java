@@ -111,7 +111,9 @@ final class SqlAttempt {
     private <T, E extends Throwable> @Nullable T call(SqlInbox.ResultHandler<T, E> handler) throws E {
         try {
             return handler.handle(jdbc.connection());
-        } catch (KvonceException | Declined e) { // It must not be mistaken for this message's outcome.
+        } catch (KvonceException | Declined e) {
+            // The exception of a nested kvonce call must not be mistaken for this message's
+            // outcome.
             throw KvonceException.notApplied("HANDLER_FAILED", "the handler failed: " + e, e);
         } catch (Verdict e) {
             e.markHandled();

@@ -21,7 +21,10 @@ final class SqlImport<K> {
     private static final int BATCH_KEYS = 500;
     private static final int MAX_ATTEMPTS = 10;
     private static final long PROGRESS_NANOS = Duration.ofSeconds(10).toNanos();
-    /** Such a key would match no message, so its redelivery would be applied again. */
+    /**
+     * Signs that an imported key was read incorrectly. Such a key would match no message, so a
+     * redelivery of its message would be applied again.
+     */
     private static final List<Map.Entry<Pattern, String>> MISREAD = List.of(
             Map.entry(Pattern.compile("[\\x00\\x{FFFD}]"),
                     "contains NUL or U+FFFD, which suggests that it was read in the wrong encoding"),

@@ -57,7 +57,9 @@ final class ClusterStore implements KeyStore {
             return delivery.entered ? "applied" : "duplicate";
         } catch (KvonceException e) {
             if (failure.get() != null && e.getCause() instanceof Declined) {
-                throw failure.get(); // It is a nested call's decline, for which the cluster never rejects the message.
+                // The listener failed with a nested call's Declined, for which the cluster never
+                // rejects the message.
+                throw failure.get();
             }
             if (failure.get() != null && !e.code().equals("DEAD")) {
                 throw afterFailure(failure.get(), delivery);

@@ -19,7 +19,8 @@ import org.springframework.util.ReflectionUtils;
 
 /** The data source of a transaction manager, which may route each tenant to its own database. */
 final class Database {
-    // These methods are for subclasses, and nothing public returns the current target.
+    // Spring offers these methods only to subclasses, and no public method returns the current
+    // target, so they are called by reflection.
     private static final Method TARGET = Internals.method(AbstractRoutingDataSource.class, "determineTargetDataSource");
     private static final Method KEY = Internals.method(AbstractRoutingDataSource.class, "determineCurrentLookupKey");
 

@@ -68,7 +68,9 @@ final class KafkaBinding extends AbstractDelegatingMessageListenerAdapter<Messag
         }
         if (delegate instanceof Advised advised) {
             advised.addAdvice((MethodInterceptor) Delivery::observeConversion);
-            properties.setAdviceChain(); // It must not also surround this listener.
+            // Clear the container's advice chain, which already surrounds the delegate and must not
+            // also surround this listener.
+            properties.setAdviceChain();
         }
         NoObservations.installIn(delegate);
         properties.setMessageListener(this);

@@ -24,7 +24,11 @@ import org.springframework.kafka.core.ProducerFactory;
 
 /** Publishes with a producer of its own, which has the address and credentials of the application's. */
 final class KafkaPublisher implements OutboxPublisher {
-    /** These expect the application's types, scatter an order key, or can conflict with acks=all. */
+    /**
+     * The application's producer settings that the outbox does not inherit. They expect the
+     * application's types, spread one order key over several partitions, or can conflict with
+     * acks=all.
+     */
     private static final Set<String> IGNORED = Set.of("key.serializer", "value.serializer", "interceptor.classes",
             "transactional.id", "transaction.two.phase.commit.enable", "partitioner.class", "partitioner.ignore.keys",
             "retries", "max.in.flight.requests.per.connection", "buffer.memory");

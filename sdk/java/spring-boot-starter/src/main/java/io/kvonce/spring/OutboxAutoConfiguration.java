@@ -46,7 +46,10 @@ public final class OutboxAutoConfiguration {
         return new Object();
     }
 
-    /** Either property is enough, so that the other one is reported as missing. */
+    /**
+     * Enables the outbox if its name or its broker is set. One is enough, so that the other one is
+     * reported as missing.
+     */
     static final class Requested implements Condition {
         @Override
         public boolean matches(ConditionContext context, AnnotatedTypeMetadata metadata) {

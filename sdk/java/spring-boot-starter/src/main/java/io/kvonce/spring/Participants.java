@@ -211,7 +211,9 @@ final class Participants implements BeanPostProcessor, SmartInitializingSingleto
             ListenerTransaction transaction = currentTransaction();
             if (transaction != null && transaction.services != null && transaction.templates.remove(status)) {
                 try {
-                    transaction.services.complete(new Object[0], new Object()); // It may have shared anything.
+                    // The template's arguments and result are unknown, so assume that it has shared
+                    // entities with its caller.
+                    transaction.services.complete(new Object[0], new Object());
                 } finally {
                     transaction.services.leave();
                 }

@@ -64,7 +64,7 @@ final class RabbitRedeliveries {
     private void add(BlockingQueueConsumer consumer) {
         subscriptions.values().removeIf(each -> !each.channel.isOpen() || each.cancelled.get());
         if (consumer.getChannel() instanceof ChannelProxy proxy && proxy.getTargetChannel() == null) {
-            return; // It has already ended.
+            return; // The consumer's channel has already closed.
         }
         subscriptions.put(consumer, new Subscription(RabbitDeadLetters.unwrap(consumer.getChannel()),
                 Objects.requireNonNull(Internals.field(consumer, PREFETCHED)), new AtomicBoolean()));

@@ -106,7 +106,8 @@ final class ReplicaReads {
             holder.setRollbackOnly();
             boolean explained = thrown != null && Failure.causes(thrown).anyMatch(ReplicaReads::isOriginalSqlError);
             if (!explained && ABORTED_TRANSACTION.equals(e.getSQLState())) {
-                stop.accept(service); // It has caught an error, which may be that of a write.
+                // The service has caught an SQL error, which may be that of a write.
+                stop.accept(service);
             } else if (!explained) {
                 throw new IllegalStateException("cannot make the transaction writable after " + service, e);
             }

@@ -110,7 +110,9 @@ record TransactionPlan(OnceMethod method, TransactionDefinition definition, Plat
             try {
                 return resolver == null ? null : ReflectionUtils.invokeMethod(resolve, resolver);
             } catch (RuntimeException e) {
-                return null; // It requires a tenant, but may belong to another EntityManagerFactory.
+                // The resolver requires a tenant, but it may belong to another
+                // EntityManagerFactory.
+                return null;
             }
         };
     }

@@ -109,7 +109,8 @@ export class ClusterConsumer extends Consumer<Attempt> {
     if (ageMs < retentionMs) return true;
     const record = await this.#client.inboxRequest("message", [this.#consumer, key]);
     if (record.state !== undefined && record.state !== "unrecorded") {
-      // It must not expire before the attempt.
+      // A completed record prevents a second effect only if it outlasts the replay's attempt, so at
+      // least half of its retention must remain.
       return record.state !== "completed" || Number(readInteger(record, "age_ms")) < retentionMs / 2;
     }
     const page = { dead_letters: [], ...(await this.#client.inboxRequest("dead-letters", [this.#consumer, key])) };

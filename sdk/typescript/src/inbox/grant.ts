@@ -26,7 +26,10 @@ export const GRACE: Limits = { timeoutMs: 5000 };
 const GRANT_ENDED = ["FENCED", "DEAD", "STALE", "UNCERTAIN"];
 /** The statuses with which the cluster rejects a transaction. These are the message's fault. */
 const TXN_FAILED = [400, 409, 412, 413];
-/** These are the fault of a permission, the feature level or a quota. */
+/**
+ * The statuses with which the cluster rejects a transaction because of a permission, the feature
+ * level or a quota. These are not the message's fault.
+ */
 const TXN_BLOCKED = [403, 501, 507];
 
 export interface Policy {

@@ -14,7 +14,10 @@ export interface Lifetime {
   check(): void;
 }
 
-/** It includes the wall clock, because the monotonic clock stops while the machine sleeps. */
+/**
+ * A point in time on two clocks. It includes the wall clock, because the monotonic clock stops
+ * while the machine sleeps.
+ */
 export interface Instant {
   monotonic: number;
   wall: number;

@@ -50,7 +50,11 @@ export function withOutcome(error: KvonceError, outcome: Outcome, message = erro
   return outcome === "applied" ? new ResultUnavailableError(message, details) : errorFor(message, details);
 }
 
-/** It is renewed while it has `writes` or `holders`, which are ephemeral keys and locks. */
+/**
+ * One entry in the cluster's client registry, which deduplicates a session's writes. The client
+ * renews it while it has `writes` in flight or `holders`, which are ephemeral keys and locks, and
+ * closes it after it has been idle for a while.
+ */
 export class Registration {
   readonly owner: Owner;
   readonly headers: Record<string, string>;

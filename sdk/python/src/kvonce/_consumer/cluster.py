@@ -124,7 +124,9 @@ class ClusterConsumer(Consumer):
         if age < retention:
             return True
         record = await self._request("message", job)
-        if record.get("state", "unrecorded") != "unrecorded":  # It must not expire before the attempt.
+        if record.get("state", "unrecorded") != "unrecorded":
+            # A completed record prevents a second effect only if it outlasts the replay's attempt,
+            # so at least half of its retention must remain.
             return bool(record["state"] != "completed" or record["age_ms"] / 1000 < retention / 2)
         letters = (await self._request("dead-letters", job)).get("dead_letters", [])
         return any(each.get("retried") and each["fingerprint"] == self._fingerprint(job) for each in letters)

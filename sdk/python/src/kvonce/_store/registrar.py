@@ -24,7 +24,11 @@ _DRAIN_POLL = 0.01
 
 
 class Registrar:
-    """It belongs to the process that created it."""
+    """Keeps a session registered with the cluster, and sends its writes.
+
+    It registers on first use, and again after a registration has ended. Only the process that
+    created it can use or close it, so a forked child never shares its parent's registration.
+    """
 
     def __init__(self, cluster: Cluster, background: Background, lost: Callable[[str], KvonceError], query: str):
         self.cluster, self.background, self.lost = cluster, background, lost

@@ -58,7 +58,11 @@ class Owner(Protocol):
 
 
 class Registration:
-    """It is renewed while it has `writes` or `holders`, which are ephemeral keys and locks."""
+    """One entry in the cluster's client registry, which deduplicates a session's writes.
+
+    The client renews it while it has `writes` in flight or `holders`, which are ephemeral keys and
+    locks, and closes it after it has been idle for a while.
+    """
 
     def __init__(self, owner: Owner, headers: dict[str, str], response: httpx.Response, sent: Instant) -> None:
         fields = response.json()

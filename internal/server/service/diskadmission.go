@@ -87,8 +87,10 @@ func addsData(c *fsm.Command) bool {
 	switch {
 	case c.Inbox == nil:
 		return stores || c.Kind == fsm.ProcessBatch || c.Kind == fsm.ImportItems
-	case c.Inbox.Scope == inbox.ScopeHTTP: // The SDKs send an Idempotency-Key with every delete.
-		return stores || !slices.ContainsFunc(ops, func(o fsm.Op) bool { return o.Kind == fsm.Delete || o.Kind == fsm.DeleteRange })
+	case c.Inbox.Scope == inbox.ScopeHTTP: // The SDKs send an Idempotency-Key with every delete and refresh.
+		return stores || !slices.ContainsFunc(ops, func(o fsm.Op) bool {
+			return o.Kind == fsm.Delete || o.Kind == fsm.DeleteRange || o.Kind == fsm.Refresh
+		})
 	}
 	return c.Inbox.Kind == inbox.Process || c.Inbox.Kind == inbox.Begin
 }

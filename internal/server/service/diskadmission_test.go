@@ -139,6 +139,10 @@ func TestFullDisksRejectOnlyGrowth(t *testing.T) {
 		remove := keyedWrite("remove", "x")
 		remove.GetCall().GetProcess().Txn = &kvoncev1.Txn{ThenOps: []*kvoncev1.Op{{Kind: &kvoncev1.Op_Delete{Delete: &kvoncev1.Delete{Key: []byte("x")}}}}}
 		require.Equal(t, kvoncev1.Code_OK, keyed(remove).GetCode())
+		refresh := keyedWrite("refresh", "x")
+		refresh.GetCall().GetProcess().Txn = &kvoncev1.Txn{ThenOps: []*kvoncev1.Op{
+			{Kind: &kvoncev1.Op_Refresh{Refresh: &kvoncev1.Refresh{Key: []byte("x"), TtlMs: 1000}}}}}
+		require.Equal(t, kvoncev1.Code_OK, keyed(refresh).GetCode(), "the key would expire otherwise")
 		require.Equal(t, kvoncev1.Code_OK, do(Get("x")).GetCode())
 		require.Equal(t, kvoncev1.Code_OK, do(unregistered(&kvoncev1.Command{Kind: &kvoncev1.Command_SetSettings{
 			SetSettings: &kvoncev1.SetSettings{Settings: []*kvoncev1.SetSettings_Setting{{Name: "max_clients", Value: 99}}}}})).GetCode())

@@ -112,6 +112,7 @@ func (ch *chain) resumeBuffered(w http.ResponseWriter, r *http.Request) {
 	c.Writer, c.Request = inner, r
 	c.Next()
 	if outer.Written() && !inner.Written() { // Engine.HandleContext has bypassed inner, so only the status is known.
+		inner.Header().Del("Content-Length") // The stored body is empty.
 		inner.status = outer.Status()
 		inner.WriteHeaderNow()
 	}

@@ -87,8 +87,8 @@ type Middleware struct {
 // Put authentication, rate limits and panic recovery outside Wrap. Whatever turns errors into
 // responses must be inside, so in Gin, use package kvgin, and in Echo, do not use WrapMiddleware.
 // Nested mountings on one *sql.DB share the outermost one's transaction, within that one's limits.
-// Parallel subrequests take turns. The outer handler must not write meanwhile, because a subrequest's
-// rollback would undo that write.
+// Parallel subrequests take turns. If one's rollback or replay also undoes a parallel write of the
+// outer handler, or of a subrequest without a key, the outer request fails.
 func (m Middleware) Wrap(next http.Handler) http.Handler {
 	if m.Inbox == nil || m.Principal == nil {
 		panic("sqlidempotent: Middleware requires Inbox and Principal")

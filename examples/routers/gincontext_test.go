@@ -190,6 +190,7 @@ func TestGinInternalRedirectCommitsItsSuccess(t *testing.T) {
 	api.Use(kvgin.Middleware(d.keys))
 	api.PUT("/new", func(c *gin.Context) {
 		require.NoError(t, new(shop).record(c, "paid"))
+		c.Header("Content-Length", "7")
 		c.String(http.StatusCreated, "charged")
 	})
 	api.PUT("/old", func(c *gin.Context) {

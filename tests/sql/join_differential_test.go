@@ -150,7 +150,7 @@ var joinDifferences = map[string]struct {
 		return c.succeeds(c.db, diffCredit+"1")
 	}, "true 201", "true 500"},
 	"unknown function while a transaction is open that rolls back": {allDialects, func(c diffCase) any {
-		return c.succeeds(c.db, "SELECT abs(1)") // It counts as a write.
+		return c.succeeds(c.db, "SELECT sign(1)") // It counts as a write.
 	}, "true 201", "true 500"},
 	"lost connection": {onlyPostgres, func(c diffCase) any {
 		return c.succeeds(c.tx, "SELECT pg_terminate_backend(pg_backend_pid())")

@@ -36,7 +36,8 @@ func TestQueryDoesNotWaitForTheTransactionOfAnotherGoroutine(t *testing.T) {
 		j.requireCommit(func(ctx context.Context) error {
 			tx := j.open(ctx, 0)
 			return cmp.Or(inParallel(1, func(int) error {
-				_, err := j.read(ctx, "SELECT ABS(balance) FROM accounts WHERE 'Share' <> 'Acme (UK)'")
+				query := "SELECT SIGN(balance) FROM accounts WHERE 'Share' <> 'Acme (UK)'"
+				_, err := j.read(ctx, choose(j.Dialect == sqlinbox.SQLite, query, "("+query+")"))
 				return err
 			}), tx.commit())
 		})
@@ -56,11 +57,22 @@ func TestPreparingDoesNotWaitForTheTransactionOfAnotherGoroutine(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				_, err = second.PrepareContext(ctx, "DELETE FROM accounts")
-				return cmp.Or(err, second.Rollback())
+				// On PostgreSQL, sending it now would abort the first transaction.
+				statement, err := second.PrepareContext(ctx, "DELETE FROM missing")
+				return cmp.Or(err, statement.Close(), second.Rollback())
 			}), first.commit())
 		})
 		j.requireBalances(payment(0))
+	})
+}
+
+func TestGoroutineDoesNotWaitForATransactionThatItBegan(t *testing.T) {
+	onEachJoin(t, allDialects, func(t *testing.T, j *joinedBank) {
+		j.requireCommit(func(ctx context.Context) error {
+			tx := j.open(ctx)
+			return cmp.Or(inParallel(1, func(int) error { return tx.credit(ctx, 0) }), j.credit(ctx, 1), tx.commit())
+		})
+		j.requireBalances(payment(0), payment(1))
 	})
 }
 
@@ -111,6 +123,36 @@ func TestRejectedSubrequestDoesNotUndoAParallelOne(t *testing.T) {
 			})
 		})
 		j.requireBalances(payment(1))
+	})
+}
+
+// A subrequest without a key writes as its outer request does.
+func TestRejectedSubrequestFailsItsRequestIfItUndoesAParallelWrite(t *testing.T) {
+	onEachJoin(t, allDialects, func(t *testing.T, j *joinedBank) {
+		got, logs := j.request(func(outer context.Context) error {
+			r := httptest.NewRequestWithContext(outer, http.MethodPost, "/", nil)
+			r.Header.Set("Idempotency-Key", "sub")
+			j.keys.Wrap(responding(func(context.Context) error {
+				return cmp.Or(inParallel(1, func(int) error { return j.credit(outer, 0) }), assert.AnError)
+			})).ServeHTTP(httptest.NewRecorder(), r)
+			return nil
+		})
+		require.Equal(t, 500, got.status)
+		require.Contains(t, logs, "also undid a write")
+		j.requireBalances()
+	})
+}
+
+func TestFailedOnceUndoesTheWritesOfItsOwnGoroutines(t *testing.T) {
+	onEachJoin(t, allDialects, func(t *testing.T, j *joinedBank) {
+		j.requireCommit(func(ctx context.Context) error {
+			_, err := j.keys.Inbox.OnceWith(ctx, sqlidempotent.Tx(ctx), payment(0), func(ctx context.Context) ([]byte, error) {
+				return nil, cmp.Or(inParallel(2, func(i int) error { return j.credit(ctx, i) }), assert.AnError)
+			})
+			assert.ErrorIs(t, err, assert.AnError)
+			return j.credit(ctx, 2)
+		})
+		j.requireBalances(payment(2))
 	})
 }
 

@@ -3,6 +3,7 @@ package sqljoin
 import (
 	"bytes"
 	"context"
+	"errors"
 	"runtime"
 	"slices"
 	"time"
@@ -11,34 +12,38 @@ import (
 // warnAfter is how long a statement waits for one transaction before a deadlock is suspected.
 const warnAfter = 5 * time.Second
 
+// withoutWaiting is a context key that makes a statement fail with errWouldWait instead of waiting.
+type withoutWaiting struct{}
+
+var errWouldWait = errors.New("another goroutine's transaction is open")
+
 // takeIsolatedTurn keeps transactions and writes out of another goroutine's open transaction. They
-// share a session, so the database's locks would not do that, and updates would be lost. It returns
-// the savepoint in which the statement runs.
-func (s *Scope) takeIsolatedTurn(ctx context.Context, in *Savepoint, text []string) (*Savepoint, error) {
+// share a session, so the database's locks would not do that, and updates would be lost.
+func (s *Scope) takeIsolatedTurn(ctx context.Context, in *Savepoint, text []string) error {
 	if err := s.takeTurn(ctx); err != nil || s.blockerOf(in, text) == nil {
-		return in, err
-	}
-	if len(text) == 0 { // GORM blocks every user of a statement while one of them prepares it.
-		return nil, nil
+		return err
 	}
 	s.endTurn()
+	if ctx.Value(withoutWaiting{}) != nil {
+		return errWouldWait
+	}
 	select { // Only the first in the queue tries again, because each attempt costs a turn.
 	case s.queue <- struct{}{}:
 		defer func() { <-s.queue }()
 	case <-ctx.Done():
-		return nil, waitEnded(ctx)
+		return waitEnded(ctx)
 	}
 	for {
 		if err := s.takeTurn(ctx); err != nil {
-			return nil, err
+			return err
 		}
 		other := s.blockerOf(in, text)
 		if other == nil {
-			return in, nil
+			return nil
 		}
 		s.endTurn()
 		if s.await(ctx, other); ctx.Err() != nil {
-			return nil, waitEnded(ctx)
+			return waitEnded(ctx)
 		}
 	}
 }
@@ -71,7 +76,7 @@ func (s *Scope) blockerOf(in *Savepoint, text []string) *Savepoint {
 	}
 	current := currentGoroutine()
 	for _, p := range s.savepoints {
-		if p.state == open && p.scope == s && p.goroutine != current {
+		if p.state == open && p.scope == s && p.goroutine != current && (in != nil || p.beginner != current) {
 			return p
 		}
 	}

@@ -29,8 +29,7 @@ func (s *Scope) Run(ctx context.Context, f Action, text ...string) error {
 }
 
 func (s *Scope) run(ctx context.Context, in *Savepoint, f Action, text []string) error {
-	in, err := s.takeIsolatedTurn(ctx, in, text)
-	if err != nil {
+	if err := s.takeIsolatedTurn(ctx, in, text); err != nil {
 		return err
 	}
 	defer s.endTurn()
@@ -49,6 +48,7 @@ func (s *Scope) run(ctx context.Context, in *Savepoint, f Action, text []string)
 	reader, err := f(ctx, s.Tx)
 	if err == nil || in != nil { // A text with several statements may have been applied in part.
 		s.noteStatement(in, text)
+		s.noteInGuards(ctx, text)
 	}
 	if err != nil || reader == nil {
 		release()

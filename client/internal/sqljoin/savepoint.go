@@ -12,7 +12,8 @@ import (
 // Savepoint is a transaction that the application has begun within a handler. It is created in the
 // database by its first statement. One goroutine can have several open, and end them in any order.
 type Savepoint struct {
-	scope *Scope
+	scope    *Scope
+	beginner string // the goroutine that began it
 	// lifetime ends with the savepoint. If that is still open, the next turn rolls it back.
 	lifetime context.Context
 	end      context.CancelFunc
@@ -39,7 +40,7 @@ func (s *Scope) Begin(ctx, lifetime context.Context, level sql.IsolationLevel) (
 	if err := s.Run(ctx, check); err != nil {
 		return nil, err
 	}
-	p := &Savepoint{scope: s}
+	p := &Savepoint{scope: s, beginner: currentGoroutine()}
 	p.lifetime, p.end = context.WithCancel(lifetime)
 	return p, nil
 }

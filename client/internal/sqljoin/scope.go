@@ -21,6 +21,7 @@ type Scope struct {
 	handling context.Context // interrupts the scope's statements
 	left     chan struct{}   // closed when the handler has returned or is abandoned
 	queue    chan struct{}   // held by the first statement that waits for another goroutine's transaction
+	guards   []*guard        // protected by the turn
 	// failed is set if the handler's changes do not commit, even if the outer handler's do.
 	failed, used atomic.Bool
 }

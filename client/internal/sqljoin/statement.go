@@ -21,16 +21,17 @@ func (c *conn) Prepare(text string) (driver.Stmt, error) {
 // PrepareContext prepares in the current session, which reports errors and which lib/pq's COPY needs.
 func (c *conn) PrepareContext(ctx context.Context, text string) (driver.Stmt, error) {
 	s := &statement{conn: c, text: text}
-	var started []string
-	if copies.MatchString(text) { // lib/pq starts it here.
-		started = []string{text}
+	if !copies.MatchString(text) { // GORM blocks every user of a statement while one of them prepares it.
+		ctx = context.WithValue(ctx, withoutWaiting{}, true)
 	}
 	err := c.run(ctx, func(ctx context.Context, in session) (_ Reader, err error) {
 		s.real, err = in.PrepareContext(ctx, text)
 		s.session = in
 		return nil, err
-	}, started...)
-	if err != nil {
+	})
+	if err == errWouldWait {
+		return s, nil // It sends its text instead.
+	} else if err != nil {
 		return nil, err
 	}
 	switch s.session {
@@ -62,6 +63,9 @@ func (s *statement) NumInput() int { return -1 }
 // Close must not wait for a handler, because database/sql may hold the lock of the whole pool. The
 // end of a transaction closes its statements anyway.
 func (s *statement) Close() (err error) {
+	if s.real == nil {
+		return nil
+	}
 	if s.scope != nil {
 		s.scope.ifIdle(func() { err = s.real.Close() })
 		return err

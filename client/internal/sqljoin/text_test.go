@@ -29,8 +29,11 @@ func TestOnlyEvidentWritesWait(t *testing.T) {
 		"WITH b AS (SELECT a FROM c FOR UPDATE) SELECT abs(a)": false,
 		"WITH b AS (SELECT 1) UPDATE a\nSET c = 1":             true,
 		"with b as (delete from a returning id) select 1":      true,
-		"CALL transfer": true,
-		Unknown:         true,
+		"(SELECT a FROM b) UNION (SELECT a FROM unnest($1))":   false,
+		"SELECT credit($1)":                                    true,
+		"SELECT a FROM bank.credit($1)":                        true,
+		"CALL transfer":                                        true,
+		Unknown:                                                true,
 	} {
 		assert.Equal(t, waits, isWrite(statement), statement)
 	}

@@ -1,0 +1,42 @@
+package sqljoin
+
+import (
+	"context"
+	"slices"
+)
+
+// guard notices the writes that a savepoint of the inbox covers, but that its handler has not made.
+type guard struct {
+	goroutine    string
+	coversOthers bool
+}
+
+// Guard implements [sqldb.Shared].
+func (v *View) Guard(ctx context.Context) (_ context.Context, end func(rolledBack bool)) {
+	s, g := v.scope, &guard{goroutine: currentGoroutine()}
+	s.whileOpen(func() { s.guards = append(s.guards, g) })
+	return context.WithValue(ctx, g, true), func(rolledBack bool) {
+		s.whileOpen(func() {
+			s.guards = slices.DeleteFunc(s.guards, func(other *guard) bool { return other == g })
+			s.lostWrite = s.lostWrite || rolledBack && g.coversOthers
+		})
+	}
+}
+
+// whileOpen calls f in a turn, unless the handler has returned.
+func (s *Scope) whileOpen(f func()) {
+	select {
+	case s.turn <- struct{}{}:
+		defer s.endTurn()
+		f()
+	case <-s.left:
+	}
+}
+
+func (s *Scope) noteInGuards(ctx context.Context, text []string) {
+	for _, g := range s.guards {
+		if ctx.Value(g) == nil && slices.ContainsFunc(text, isWrite) && currentGoroutine() != g.goroutine {
+			g.coversOthers = true
+		}
+	}
+}

@@ -54,18 +54,16 @@ func (x *Inbox) OnceWith(
 		return consume.Receipt{}, err
 	}
 	defer x.warnIfSlow("Once", label.LogArgs(m.Key, m.CorrelationID)...)()
-	endGuard := func(bool) {}
 	if shared, ok := tx.(sqldb.Shared); ok {
-		ctx, endGuard = shared.Guard(ctx)
+		guarded, end := shared.Guard(ctx)
+		defer end()
+		ctx = guarded
 	}
-	rolledBack := true // also after a panic
-	defer func() { endGuard(rolledBack) }()
 	start, r, s := time.Now(), x.newRecord(&m), session{Inbox: x, ctx: ctx, querier: tx}
 	// Calls can nest, and MySQL would replace a savepoint of the same name.
 	err := s.inSavepoint("kvonce_"+hex.EncodeToString(r.token[:8]), func() error {
 		return s.process(r, func() ([]byte, error) { return x.callHandler(ctx, h) })
 	})
-	rolledBack = err != nil
 	if err != nil && !foundFinished(err) && r.database.Valid {
 		s.restoreDatabase(r.database.String)
 	}

@@ -66,13 +66,23 @@ func TestPreparingDoesNotWaitForTheTransactionOfAnotherGoroutine(t *testing.T) {
 	})
 }
 
-func TestGoroutineDoesNotWaitForATransactionThatItBegan(t *testing.T) {
+func TestWriteWaitsForATransactionThatItsGoroutineHasHandedOver(t *testing.T) {
 	onEachJoin(t, allDialects, func(t *testing.T, j *joinedBank) {
 		j.requireCommit(func(ctx context.Context) error {
-			tx := j.open(ctx)
-			return cmp.Or(inParallel(1, func(int) error { return tx.credit(ctx, 0) }), j.credit(ctx, 1), tx.commit())
+			tx, hasRead := j.open(ctx), make(chan struct{})
+			var group errgroup.Group
+			group.Go(func() error {
+				balance, err := tx.read(ctx, "SELECT balance FROM accounts WHERE id = 0")
+				if close(hasRead); err != nil {
+					return err
+				}
+				time.Sleep(20 * time.Millisecond) // The other write could run now.
+				return cmp.Or(tx.exec(ctx, "UPDATE accounts SET balance = 1 + "+balance[0]+" WHERE id = 0"), tx.commit())
+			})
+			<-hasRead
+			return cmp.Or(j.repository.exec(ctx, "UPDATE accounts SET balance = balance + 1 WHERE id = 0"), group.Wait())
 		})
-		j.requireBalances(payment(0), payment(1))
+		require.EqualValues(t, 2, j.number("SELECT balance FROM accounts WHERE id = 0"))
 	})
 }
 
@@ -153,6 +163,24 @@ func TestFailedOnceUndoesTheWritesOfItsOwnGoroutines(t *testing.T) {
 			return j.credit(ctx, 2)
 		})
 		j.requireBalances(payment(2))
+	})
+}
+
+func TestDuplicateThatWaitedForATransactionUndoesNothing(t *testing.T) {
+	onEachJoin(t, allDialects, func(t *testing.T, j *joinedBank) {
+		j.requireCommit(func(ctx context.Context) error {
+			once := func() error {
+				_, err := j.keys.Inbox.OnceWith(ctx, sqlidempotent.Tx(ctx), payment(0),
+					func(ctx context.Context) ([]byte, error) { return nil, j.credit(ctx, 0) })
+				return err
+			}
+			err, tx := once(), j.open(ctx, 1)
+			var group errgroup.Group
+			group.Go(once)
+			time.Sleep(20 * time.Millisecond) // The duplicate is waiting now.
+			return cmp.Or(err, tx.credit(ctx, 2), tx.commit(), group.Wait())
+		})
+		j.requireBalances(payments(3)...)
 	})
 }
 

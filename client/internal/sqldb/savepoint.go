@@ -18,7 +18,7 @@ type Shared interface {
 	InOneTurn(ctx context.Context, f func(context.Context, Execer) error) error
 	// Guard precedes a savepoint, whose statements use the returned context. If its rollback has undone
 	// another goroutine's write, the transaction cannot commit.
-	Guard(ctx context.Context) (_ context.Context, end func(rolledBack bool))
+	Guard(ctx context.Context) (_ context.Context, end func())
 }
 
 func inOneTurn(ctx context.Context, tx Execer, f func(context.Context, Execer) error) error {

@@ -76,7 +76,7 @@ func (s *Scope) blockerOf(in *Savepoint, text []string) *Savepoint {
 	}
 	current := currentGoroutine()
 	for _, p := range s.savepoints {
-		if p.state == open && p.scope == s && p.goroutine != current && (in != nil || p.beginner != current) {
+		if p.state == open && p.scope == s && p.goroutine != current {
 			return p
 		}
 	}

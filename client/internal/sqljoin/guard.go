@@ -8,18 +8,16 @@ import (
 // guard notices the writes that a savepoint of the inbox covers, but that its handler has not made.
 type guard struct {
 	goroutine    string
+	started      bool // by its first statement, which creates the savepoint
 	coversOthers bool
 }
 
 // Guard implements [sqldb.Shared].
-func (v *View) Guard(ctx context.Context) (_ context.Context, end func(rolledBack bool)) {
+func (v *View) Guard(ctx context.Context) (_ context.Context, end func()) {
 	s, g := v.scope, &guard{goroutine: currentGoroutine()}
 	s.whileOpen(func() { s.guards = append(s.guards, g) })
-	return context.WithValue(ctx, g, true), func(rolledBack bool) {
-		s.whileOpen(func() {
-			s.guards = slices.DeleteFunc(s.guards, func(other *guard) bool { return other == g })
-			s.lostWrite = s.lostWrite || rolledBack && g.coversOthers
-		})
+	return context.WithValue(ctx, g, true), func() {
+		s.whileOpen(func() { s.guards = slices.DeleteFunc(s.guards, func(other *guard) bool { return other == g }) })
 	}
 }
 
@@ -35,7 +33,11 @@ func (s *Scope) whileOpen(f func()) {
 
 func (s *Scope) noteInGuards(ctx context.Context, text []string) {
 	for _, g := range s.guards {
-		if ctx.Value(g) == nil && slices.ContainsFunc(text, isWrite) && currentGoroutine() != g.goroutine {
+		switch {
+		case ctx.Value(g) != nil:
+			g.started = true
+			s.lostWrite = s.lostWrite || g.coversOthers && slices.ContainsFunc(text, rollsBackTo.MatchString)
+		case g.started && slices.ContainsFunc(text, mayWrite) && currentGoroutine() != g.goroutine:
 			g.coversOthers = true
 		}
 	}

@@ -12,8 +12,7 @@ import (
 // Savepoint is a transaction that the application has begun within a handler. It is created in the
 // database by its first statement. One goroutine can have several open, and end them in any order.
 type Savepoint struct {
-	scope    *Scope
-	beginner string // the goroutine that began it
+	scope *Scope
 	// lifetime ends with the savepoint. If that is still open, the next turn rolls it back.
 	lifetime context.Context
 	end      context.CancelFunc
@@ -40,7 +39,7 @@ func (s *Scope) Begin(ctx, lifetime context.Context, level sql.IsolationLevel) (
 	if err := s.Run(ctx, check); err != nil {
 		return nil, err
 	}
-	p := &Savepoint{scope: s, beginner: currentGoroutine()}
+	p := &Savepoint{scope: s}
 	p.lifetime, p.end = context.WithCancel(lifetime)
 	return p, nil
 }

@@ -21,13 +21,16 @@ var (
 	modifies    = startsWith(`WITH\b.*\b(?:INSERT\s+INTO|UPDATE\s.*\bSET|DELETE\s+FROM|MERGE\s+INTO)\b`)
 	copies      = startsWith(`COPY\b`)
 
-	from        = regexp.MustCompile(`(?i)\bFROM\b\s*(?:([\w."]+)\s*\()?`) // captures a function
-	callOrWrite = regexp.MustCompile("(?i)([\\w\"`]+)\\s*\\(|\\b(?:INTO|UPDATE|DELETE|SHARE)\\b|;\\s*\\S")
+	// from captures a function that takes the place of a table.
+	from          = regexp.MustCompile(`(?i)\bFROM\b\s*(?:([\w."]+)\s*\x00)?`)
+	textOrComment = regexp.MustCompile(`(?s)'[^']*'|--[^\n]*|/\*.*?\*/`)
+	parenthesized = regexp.MustCompile(`\([^()]*\)`)
+	callOrWrite   = regexp.MustCompile("(?i)([\\w\"`]+)\\s*\\(|\\b(?:INTO|UPDATE|DELETE|SHARE)\\b|;\\s*\\S")
 	// harmless has the keywords and the common functions that precede a parenthesis in a query.
-	harmless = strings.Fields(`abs all and any array array_agg as avg by cast coalesce concat count date date_trunc
-		distinct else exists extract filter from generate_series greatest having in join json_agg json_build_object least
-		length lower max min not now nullif on or over round row_number select string_agg sum then union unnest upper
-		using when where`)
+	harmless = strings.Fields(`abs age all and any array array_agg as avg by cast coalesce concat count current_setting
+		date date_trunc distinct else exists extract filter from gen_random_uuid generate_series greatest having in join
+		json_agg json_build_object jsonb_array_elements least length lower max min nextval not now nullif on or over round
+		row_number select string_agg sum then union unnest upper using when where`)
 )
 
 func endsTransaction(statement string) bool {
@@ -45,8 +48,20 @@ func isWrite(statement string) bool {
 	if !selects.MatchString(statement) || modifies.MatchString(statement) {
 		return true
 	}
-	source := from.FindStringSubmatch(statement)
-	return source == nil && mayWrite(statement) || source != nil && source[1] != "" && !isHarmless(source[1])
+	outline := topLevel(statement)
+	if source := from.FindStringSubmatch(outline); source != nil {
+		return source[1] != "" && !isHarmless(source[1])
+	}
+	return selects.MatchString(outline) && mayWrite(statement) // It does not match a union of parenthesized queries.
+}
+
+// topLevel removes strings and comments, and replaces each parenthesized part with a NUL.
+func topLevel(statement string) string {
+	statement = textOrComment.ReplaceAllString(statement, " ")
+	for parenthesized.MatchString(statement) {
+		statement = parenthesized.ReplaceAllString(statement, "\x00")
+	}
+	return statement
 }
 
 func isHarmless(function string) bool { return slices.Contains(harmless, strings.ToLower(function)) }

@@ -25,15 +25,18 @@ func TestOnlyPlainQueriesCountAsReads(t *testing.T) {
 
 func TestOnlyEvidentWritesWait(t *testing.T) {
 	for statement, waits := range map[string]bool{
-		"SELECT round(a) FROM b FOR UPDATE":                    false,
-		"WITH b AS (SELECT a FROM c FOR UPDATE) SELECT abs(a)": false,
-		"WITH b AS (SELECT 1) UPDATE a\nSET c = 1":             true,
-		"with b as (delete from a returning id) select 1":      true,
-		"(SELECT a FROM b) UNION (SELECT a FROM unnest($1))":   false,
-		"SELECT credit($1)":                                    true,
-		"SELECT a FROM bank.credit($1)":                        true,
-		"CALL transfer":                                        true,
-		Unknown:                                                true,
+		"SELECT round(a) FROM b FOR UPDATE":                            false,
+		"WITH b AS (SELECT a FROM c FOR UPDATE) SELECT sign(a) FROM b": false,
+		"WITH b AS (SELECT 1) UPDATE a\nSET c = 1":                     true,
+		"with b as (delete from a returning id) select 1":              true,
+		"(SELECT a FROM b) UNION (SELECT a FROM unnest($1))":           false,
+		"SELECT credit($1)":                                            true,
+		"SELECT a FROM bank.credit($1)":                                true,
+		"SELECT extract(year FROM age(born)) FROM a":                   false,
+		"SELECT nextval('orders')":                                     false,
+		"SELECT credit('gift from Ada') -- from a":                     true,
+		"CALL transfer": true,
+		Unknown:         true,
 	} {
 		assert.Equal(t, waits, isWrite(statement), statement)
 	}

@@ -54,14 +54,16 @@ func (x *Inbox) OnceWith(
 		return consume.Receipt{}, err
 	}
 	defer x.warnIfSlow("Once", label.LogArgs(m.Key, m.CorrelationID)...)()
+	start, r := time.Now(), x.newRecord(&m)
+	// Calls can nest, and MySQL would replace a savepoint of the same name.
+	name := "kvonce_" + hex.EncodeToString(r.token[:8])
 	if shared, ok := tx.(sqldb.Shared); ok {
-		guarded, end := shared.Guard(ctx)
+		guarded, end := shared.Guard(ctx, name)
 		defer end()
 		ctx = guarded
 	}
-	start, r, s := time.Now(), x.newRecord(&m), session{Inbox: x, ctx: ctx, querier: tx}
-	// Calls can nest, and MySQL would replace a savepoint of the same name.
-	err := s.inSavepoint("kvonce_"+hex.EncodeToString(r.token[:8]), func() error {
+	s := session{Inbox: x, ctx: ctx, querier: tx}
+	err := s.inSavepoint(name, func() error {
 		return s.process(r, func() ([]byte, error) { return x.callHandler(ctx, h) })
 	})
 	if err != nil && !foundFinished(err) && r.database.Valid {

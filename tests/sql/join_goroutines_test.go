@@ -184,6 +184,24 @@ func TestDuplicateThatWaitedForATransactionUndoesNothing(t *testing.T) {
 	})
 }
 
+func TestInnerRollbackAfterAParallelWriteUndoesNothing(t *testing.T) {
+	onEachJoin(t, allDialects, func(t *testing.T, j *joinedBank) {
+		j.requireCommit(func(outer context.Context) error {
+			tx := sqlidempotent.Tx(outer)
+			_, err := j.keys.Inbox.OnceWith(outer, tx, payment(0), func(ctx context.Context) ([]byte, error) {
+				err := inParallel(1, func(int) error { return j.credit(outer, 0) })
+				_, inner := j.keys.Inbox.OnceWith(ctx, tx, payment(1), func(context.Context) ([]byte, error) {
+					return nil, assert.AnError
+				})
+				assert.ErrorIs(t, inner, assert.AnError)
+				return nil, err
+			})
+			return err
+		})
+		j.requireBalances(payment(0))
+	})
+}
+
 func TestGoroutinesAddEventsThroughTx(t *testing.T) {
 	onEach(t, allDialects, func(t *testing.T, b *bank) {
 		outbox, keys := b.openOutbox(), strings.Split("abcdefghijklmnop", "")

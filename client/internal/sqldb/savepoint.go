@@ -16,9 +16,9 @@ type Execer interface {
 type Shared interface {
 	// InOneTurn runs the statements of f without another goroutine's in between.
 	InOneTurn(ctx context.Context, f func(context.Context, Execer) error) error
-	// Guard precedes a savepoint, whose statements use the returned context. If its rollback has undone
-	// another goroutine's write, the transaction cannot commit.
-	Guard(ctx context.Context) (_ context.Context, end func())
+	// Guard precedes the named savepoint, whose statements use the returned context. If its rollback has
+	// undone another goroutine's write, the transaction cannot commit.
+	Guard(ctx context.Context, name string) (_ context.Context, end func())
 }
 
 func inOneTurn(ctx context.Context, tx Execer, f func(context.Context, Execer) error) error {

@@ -10,11 +10,12 @@ type guard struct {
 	goroutine    string
 	started      bool // by its first statement, which creates the savepoint
 	coversOthers bool
+	undo         string // the statement that rolls back to it
 }
 
 // Guard implements [sqldb.Shared].
-func (v *View) Guard(ctx context.Context) (_ context.Context, end func()) {
-	s, g := v.scope, &guard{goroutine: currentGoroutine()}
+func (v *View) Guard(ctx context.Context, name string) (_ context.Context, end func()) {
+	s, g := v.scope, &guard{goroutine: currentGoroutine(), undo: "ROLLBACK TO SAVEPOINT " + name}
 	s.whileOpen(func() { s.guards = append(s.guards, g) })
 	return context.WithValue(ctx, g, true), func() {
 		s.whileOpen(func() { s.guards = slices.DeleteFunc(s.guards, func(other *guard) bool { return other == g }) })
@@ -36,7 +37,7 @@ func (s *Scope) noteInGuards(ctx context.Context, text []string) {
 		switch {
 		case ctx.Value(g) != nil:
 			g.started = true
-			s.lostWrite = s.lostWrite || g.coversOthers && slices.ContainsFunc(text, rollsBackTo.MatchString)
+			s.lostWrite = s.lostWrite || g.coversOthers && slices.Contains(text, g.undo)
 		case g.started && slices.ContainsFunc(text, mayWrite) && currentGoroutine() != g.goroutine:
 			g.coversOthers = true
 		}

@@ -19,6 +19,7 @@ var (
 	rollsBackTo = startsWith(`ROLLBACK\s+(?:\w+\s+){0,2}TO\b`)
 	selects     = startsWith(`[\s(]*(?:SELECT|WITH)\b`)
 	modifies    = startsWith(`WITH\b.*\b(?:INSERT\s+INTO|UPDATE\s.*\bSET|DELETE\s+FROM|MERGE\s+INTO)\b`)
+	withCall    = startsWith(`WITH\b[^(]*\([^()]*\bFROM\s+([\w."]+)\s*\(`)
 	copies      = startsWith(`COPY\b`)
 
 	// from captures a function that takes the place of a table.
@@ -48,16 +49,23 @@ func isWrite(statement string) bool {
 	if !selects.MatchString(statement) || modifies.MatchString(statement) {
 		return true
 	}
+	statement = textOrComment.ReplaceAllString(statement, " ")
+	if call := withCall.FindStringSubmatch(statement); call != nil && !isHarmless(call[1]) {
+		return true
+	}
+	if !from.MatchString(statement) {
+		return mayWrite(statement)
+	}
 	outline := topLevel(statement)
 	if source := from.FindStringSubmatch(outline); source != nil {
 		return source[1] != "" && !isHarmless(source[1])
 	}
-	return selects.MatchString(outline) && mayWrite(statement) // It does not match a union of parenthesized queries.
+	// Only subqueries have tables. The outline of a union of parenthesized queries has no SELECT.
+	return selects.MatchString(outline) && mayWrite(strings.ReplaceAll(outline, "\x00", "()"))
 }
 
-// topLevel removes strings and comments, and replaces each parenthesized part with a NUL.
+// topLevel replaces each parenthesized part with a NUL.
 func topLevel(statement string) string {
-	statement = textOrComment.ReplaceAllString(statement, " ")
 	for parenthesized.MatchString(statement) {
 		statement = parenthesized.ReplaceAllString(statement, "\x00")
 	}

@@ -35,8 +35,11 @@ func TestOnlyEvidentWritesWait(t *testing.T) {
 		"SELECT extract(year FROM age(born)) FROM a":                   false,
 		"SELECT nextval('orders')":                                     false,
 		"SELECT credit('gift from Ada') -- from a":                     true,
-		"CALL transfer": true,
-		Unknown:         true,
+		"SELECT EXISTS(SELECT 1 FROM a WHERE trim(b) = $1)":            false,
+		"WITH r AS (SELECT * FROM credit(1)) SELECT a FROM r":          true,
+		"(SELECT credit(1))":                                           true,
+		"CALL transfer":                                                true,
+		Unknown:                                                        true,
 	} {
 		assert.Equal(t, waits, isWrite(statement), statement)
 	}

@@ -3,6 +3,7 @@ package service_test
 import (
 	"context"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -51,9 +52,11 @@ func withTunedDisks(t *testing.T, nodes int, tune func(*Node), test func(*testin
 			d.nodes[m.ID] = n
 		}
 		ctx, stop := context.WithCancel(t.Context())
+		var watching sync.WaitGroup
+		defer watching.Wait() // A status request may need virtual time, which stops when the test returns.
 		defer stop()
 		for _, n := range d.nodes {
-			go n.WatchUsage(ctx)
+			watching.Go(func() { n.WatchUsage(ctx) })
 		}
 		test(t, c, d)
 	})

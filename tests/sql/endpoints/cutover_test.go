@@ -71,8 +71,9 @@ func (s setup) history() []pastRequest {
 		return history
 	}
 	return append(history,
-		pastRequest{key: "failed-was-applied", does: fail, retry: emptySuccess},
-		pastRequest{key: "crashed-was-applied", does: crash, retry: emptySuccess},
+		// Without a result, their rows look like those of an erased response, which may have been a rejection.
+		pastRequest{key: "failed-was-applied", does: fail, retry: gone},
+		pastRequest{key: "crashed-was-applied", does: crash, retry: gone},
 		pastRequest{key: "failed-with-result", does: fail, retry: resolvedResult},
 		pastRequest{key: "failed-is-dead", does: fail, retry: rejected})
 }

@@ -34,9 +34,9 @@ func (l local) metrics(t require.TestingT, query ...string) string {
 }
 
 // notAMetric matches names that look like metrics: the tables of the SQL inbox and outbox, their
-// prefixes, partitions and indexes, and a Python method.
+// prefixes, partitions and indexes, a Python method and a test file.
 var notAMetric = regexp.MustCompile(
-	`^kvonce_inbox(_|_messages(_p|_expiry)?|_unpartitioned|_entities|_failures|_schema)?$|^kvonce_outbox|^process_batch$`)
+	`^kvonce_inbox(_|_messages(_p|_expiry)?|_unpartitioned|_entities|_failures|_schema)?$|^kvonce_outbox|^process_(batch|test)$`)
 
 // occasionalMetric matches the metrics that appear only after an event, or while a condition holds.
 var occasionalMetric = regexp.MustCompile(`^kvonce_(raft_.*|warning|full_in_seconds)$`)

@@ -96,7 +96,7 @@ func (c *cluster) expireClients(t *testing.T) (remaining usage) {
 // testVolume checks that the cluster retains the same after every batch of concurrent writes.
 func testVolume(t *testing.T, c *cluster, drivers []*driver) {
 	before := c.expireClients(t)
-	require.Equal(t, usage{tombstones: before.tombstones}, before)
+	require.Equal(t, usage{inboxRecords: before.inboxRecords, tombstones: before.tombstones}, before)
 	for _, d := range drivers {
 		batches, size := slow.Size(2, 4), 250
 		// The other SDKs share one run of the suite, which has no time for 100,000 writes from each.
@@ -113,7 +113,8 @@ func testVolume(t *testing.T, c *cluster, drivers []*driver) {
 			s.increment(key).returns(strconv.Itoa((batch + 1) * size)) // acknowledges all others
 			if batch == 0 {
 				first = c.usage(t)
-				require.Equal(t, usage{clients: 1, tombstones: before.tombstones, answers: 1, answerBytes: first.answerBytes}, first)
+				require.Equal(t, usage{inboxRecords: before.inboxRecords, clients: 1, tombstones: before.tombstones,
+					answers: 1, answerBytes: first.answerBytes}, first)
 			}
 			got := c.usage(t)
 			require.InDelta(t, first.answerBytes, got.answerBytes, 8, "only the integers in the response may grow")
@@ -125,7 +126,7 @@ func testVolume(t *testing.T, c *cluster, drivers []*driver) {
 		require.Equal(t, before, c.usage(t))
 	}
 	connect(t, drivers[0], c).put("volume/plain", "").succeeds()
-	require.Equal(t, 1, c.usage(t).inboxRecords, "a write outside a session keeps a record")
+	require.Equal(t, before.inboxRecords+1, c.usage(t).inboxRecords, "a write outside a session keeps a record")
 }
 
 // requireConsecutive checks that each of count increments returned its own value.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"io"
 	"log/slog"
 	"slices"
 	"sync"
@@ -119,12 +120,34 @@ func (b *bank) rows(table string) int64 {
 	return b.number("SELECT COUNT(*) FROM kvonce_inbox_" + table)
 }
 
+// testOutput discards what the middleware's background cleanup logs after the test has ended.
+type testOutput struct {
+	mu sync.Mutex
+	to io.Writer
+}
+
+func outputUntilEnd(t testing.TB) *testOutput {
+	o := &testOutput{to: t.Output()}
+	t.Cleanup(func() {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.to = io.Discard
+	})
+	return o
+}
+
+func (o *testOutput) Write(p []byte) (int, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.to.Write(p)
+}
+
 func (b *bank) open(options ...sqlinbox.Option) *sqlinbox.Inbox { return b.openOn(b.db, options...) }
 
 func (b *bank) openOn(db *sql.DB, options ...sqlinbox.Option) *sqlinbox.Inbox {
 	b.t.Helper()
 	inbox, err := sqlinbox.Open(b.t.Context(), db, b.Dialect, consumer, slices.Concat([]sqlinbox.Option{
-		sqlinbox.WithLogger(slog.New(slog.NewTextHandler(b.t.Output(), nil))),
+		sqlinbox.WithLogger(slog.New(slog.NewTextHandler(outputUntilEnd(b.t), nil))),
 		sqlinbox.WithBackoff(time.Millisecond, 10*time.Millisecond),
 		sqlinbox.WithObserver(func(d client.Decision) {
 			b.mu.Lock()

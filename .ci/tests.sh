@@ -336,7 +336,7 @@ released_examples() {
 	version=$(sed -n 's/^const version = "\(.*\)"/\1/p' internal/cli/version.go)
 	git init --quiet "$logs/released"
 	archive_source ':!examples' | tar -x -C "$logs/released"
-	git archive "$release" examples docs README.md | tar -x -C "$logs/released"
+	git archive "$release" examples docs README.md '*/readme_test.go' | tar -x -C "$logs/released"
 	cd "$logs/released"
 	sed -i "/<artifactId>kvonce/{n;s,<version>.*<,<version>$version<,}" examples/spring/pom.xml
 	# This test sends a stale message on purpose, and the release did not warn of those.

@@ -24,7 +24,6 @@ func (t tree) with(name, flags string) tree {
 	return t
 }
 
-// start launches a cluster, which the caller must close even after an error.
 // withCluster calls f with a new cluster of the tree, once that has reached the tree's feature level.
 func (t tree) withCluster(ctx context.Context, dir string, firstPort int, f func(*cluster) error) error {
 	return withCluster(systems[0].withFlags(t.flags...), t.node, dir, firstPort, func(c *cluster) error {

@@ -41,7 +41,7 @@ func parseDedup(args []string) (o dedupOptions, err error) {
 	fs.DurationVar(&o.sustained, "sustained", 2*time.Minute,
 		"duration of the row sustained; up to twice that until each replica has sealed, checkpointed or rewritten its log")
 	fs.IntVar(&o.rounds, "rounds", 3, "number of rounds")
-	fs.DurationVar(&o.duration, "duration", time.Minute, "duration with 256 messages in flight; with one, a sixth of it")
+	fs.DurationVar(&o.duration, "duration", time.Minute, "duration with 256 messages in flight; with one, at most 10s")
 	fs.DurationVar(&o.batches, "batches", 20*time.Second, "duration of each load with batches; 0 skips them")
 	fs.Int64Var(&o.stored, "stored", 10_000_000, "records that kvonce stores before its last measurement; 0 skips it")
 	names := fs.String("peers", "etcd,postgres,valkey,valkey-pipelined",
@@ -254,7 +254,8 @@ func (d dedupRun) deliver(ctx context.Context, r *dedupResult, m *messages, stor
 func (r *dedupResult) measure(ctx context.Context, d time.Duration, run func(context.Context, load) (outcome, error)) (err error) {
 	var done [3]outcome
 	warmUp := load{inFlight: 256, duration: min(d/6, time.Second)}
-	for i, l := range []load{warmUp, {inFlight: 1, duration: d / 6}, {inFlight: 256, duration: d}} {
+	sequential := load{inFlight: 1, duration: min(d, 10*time.Second)}
+	for i, l := range []load{warmUp, sequential, {inFlight: 256, duration: d}} {
 		if done[i], err = run(ctx, l); err != nil {
 			return err
 		}

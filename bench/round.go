@@ -59,11 +59,12 @@ func encrypted(o options) []step {
 	}
 }
 
-// coordination returns the steps for watches and locks.
+// coordination returns the steps for watches and locks. Their loads are shorter than the others,
+// to limit the length of a run.
 func coordination(o options) []step {
-	return []step{watcherMemory, writeAllKeys, watchLatency(2 * o.duration), lockHandoffs(o.duration),
-		watchThroughput(1, o.duration), watchThroughput(1000, o.duration), idleWatches(4 * o.duration),
-		renewals(o.duration)}
+	d := min(o.duration, 3*time.Second)
+	return []step{watcherMemory, writeAllKeys, watchLatency(2 * d), lockHandoffs(d),
+		watchThroughput(1, d), watchThroughput(1000, d), idleWatches(4 * d), renewals(d)}
 }
 
 // writeAllKeys writes every key once, so that later reads find existing keys.

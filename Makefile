@@ -1,4 +1,4 @@
-# Shortcuts for the commands in CONTRIBUTING.md.
+# Shortcuts for the commands in CONTRIBUTING.md and .ci/README.md.
 .PHONY: test test-slow test-sdk lint generate run
 
 export CGO_ENABLED ?= 0

@@ -21,7 +21,7 @@ import (
 const module = "github.com/kvonce/kvonce/"
 
 // allowedImports lists what the deterministic core and the public libraries may import from this
-// module. The order of the layers constrains all other packages; see layers_test.go.
+// module. layers_test.go checks the order of the main packages and of the directories in internal.
 var allowedImports = map[string][]string{
 	"broker/kvkafka": {"broker/internal/adapter", "client/consume", "client/sqloutbox",
 		"internal/sys/logthrottle"},

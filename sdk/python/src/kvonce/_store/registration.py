@@ -278,7 +278,8 @@ class Write(Generic[T]):
         try:
             return (yield from self._call("", deadline - time.monotonic(), protected))
         except KvonceError as error:
-            restored = error.code == "WRONG_CLUSTER" and error.status == 410  # its log has no such write
+            # The cluster was restored, and the new cluster's log does not contain this write.
+            restored = error.code == "WRONG_CLUSTER" and error.status == 410
             if error.outcome != "refused" or error.status is None or restored:
                 raise
             refusal = error

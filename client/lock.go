@@ -52,8 +52,8 @@ type Lock struct {
 	released atomic.Bool
 }
 
-// lockContext is a lock's context. Like its parent lifetime, it checks the deadlines in its Err
-// and Done methods.
+// lockContext is a lock's context. Its Err and Done methods check the lock's deadlines before they
+// call the embedded context.
 type lockContext struct {
 	context.Context
 	lock *Lock

@@ -24,7 +24,7 @@ const settingsFile = "cluster-settings.json"
 type clusterSettings struct {
 	Level  uint64            `json:"feature_level"`
 	Values map[string]uint64 `json:"settings"`
-	// Adopted holds the configured values that the cluster has had, or that this node began with.
+	// Adopted holds the configured values that were once in effect, or set at the first start.
 	Adopted map[string]uint64 `json:"adopted"`
 }
 

@@ -26,7 +26,7 @@ export class ClusterConsumer extends Consumer<Attempt> {
   readonly #client: Client;
   readonly #consumer: Uint8Array;
   readonly #once: OnceOptions;
-  /** The rejection that would make every later message uncertain too. */
+  /** A rejection that stops the consumer, because each later message would also become uncertain. */
   #blocked: KvonceError | undefined;
 
   /** All processes that handle the same messages must use the same `consumer`. */
@@ -52,7 +52,7 @@ export class ClusterConsumer extends Consumer<Attempt> {
     }
   }
 
-  /** @internal A URL cannot contain every key. */
+  /** @internal Rejects a key that cannot be sent in a URL. */
   protected override extend(job: Job): Job {
     toKey("key", job.key);
     return job;

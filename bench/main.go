@@ -101,7 +101,7 @@ func (f dirFlag) parentDir() string { return f.dir }
 func parseOptions() (o options) {
 	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds")
 	flag.DurationVar(&o.duration, "duration", 15*time.Second,
-		"duration of each load; at most 3s for watches, locks and refreshes")
+		"duration of each load; watches, locks and refreshes use multiples of at most 3s")
 	flag.Int64Var(&o.fill, "fill", 30_000, "writes before memory is measured and the loads start; at least 10000")
 	flag.Int64Var(&o.largeKeys, "many", 1_000_000, "keys in the large-dataset rounds; 0 skips them")
 	flag.IntVar(&o.kills, "kills", 45, "leader kills for the failover percentiles; 0 skips them")

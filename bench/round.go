@@ -59,8 +59,8 @@ func encrypted(o options) []step {
 	}
 }
 
-// coordination returns the steps for watches and locks. Their loads are shorter than the others,
-// to limit the length of a run.
+// coordination returns the steps for watches and locks. Their durations are multiples of at most
+// 3 s, to limit the length of a run.
 func coordination(o options) []step {
 	d := min(o.duration, 3*time.Second)
 	return []step{watcherMemory, writeAllKeys, watchLatency(2 * d), lockHandoffs(d),

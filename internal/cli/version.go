@@ -1,7 +1,7 @@
 package cli
 
 // version is the kvonce version. The packages and SDKs repeat it in their own files;
-// TestVersionIsTheSameEverywhere lists those files, except Java's, which sdk/conformance checks.
+// TestVersionIsTheSameEverywhere lists most of those files, and sdk/conformance checks the rest.
 const version = "0.9.0"
 
 // Version returns the version of kvnode and kvclient. The value does not depend on how the programs

@@ -26,7 +26,7 @@ tools() {
 	fi
 	install_kafka
 	install_rabbitmq
-	[ -z "${KVONCE_FULL_TESTS:-}" ] || install_mysql
+	if [ -n "${KVONCE_FULL_TESTS:-}" ] || is_named mysql; then install_mysql; fi
 	install_servicebus_sdks
 	install_pypi moto
 	install_bullmq

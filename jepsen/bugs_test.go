@@ -1,3 +1,5 @@
+//go:build linux
+
 package jepsen_test
 
 import (
@@ -11,21 +13,13 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/jepsen/scenario"
 )
 
 // minReplayed is the minimum number of bug reports in BUGS.md that must name a Go test. The other
 // reports may name a scenario, or explain why the bug is not replayed.
 const minReplayed = 60
-
-// scenarios holds the scenario names that a row in BUGS.md may list instead of a Go test. Scenarios
-// are fault schedules that run against real processes.
-var scenarios = map[string]bool{
-	"dropped-answers": true, "kill-leader": true, "pause-leader": true,
-	"partitions": true, "silent-cut": true, "snapshot-install": true,
-	"restart-all": true, "clocks": true, "disk-faults": true,
-	"membership": true, "power-cut": true, "abuse": true, "majorities": true,
-	"delays": true, "crash-points": true, "damaged-files": true, "scarcity": true, "late-snapshot": true, "slow-link": true, "older-copy": true,
-}
 
 var (
 	rowName = regexp.MustCompile(`^[A-Z][0-9]+$`)
@@ -68,7 +62,7 @@ func checkRow(t *testing.T, known map[string]map[string]bool, r row) bool {
 	tested := false
 	for _, n := range names {
 		if s, ok := strings.CutPrefix(n[1], "scenario:"); ok {
-			require.True(t, scenarios[s], "row %s: scenario %s is unknown", r.name, s)
+			require.NotNil(t, scenario.Named(s), "row %s: scenario %s is unknown", r.name, s)
 			continue
 		}
 		dir, test, ok := strings.Cut(n[1], ".")

@@ -95,7 +95,7 @@ func (n *node) writeRemainingData(ctx context.Context, dir string) (s *recordedS
 		return nil, err
 	}
 	s.Responses, err = n.exchanges(ctx, slices.Concat(reads, userReads, levelThreeReads, ephemeralReads, levelFourReads,
-		batches, levelSixReads, retries(), []step{crashedMessage, sequenced}))
+		batches, levelSixReads, levelSevenReads, retries(), []step{crashedMessage, sequenced}))
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +117,8 @@ func hasArchived(metrics result) bool { return archivedRecords.MatchString(metri
 // retries returns the session's writes that have an Idempotency-Key. Repeating them returns the
 // original responses.
 func retries() []step {
-	return slices.DeleteFunc(slices.Concat(session, levelTwo, levelThree, authenticated), func(s step) bool { return s.Key == "" })
+	steps := slices.Concat(session, levelTwo, levelThree, levelSeven, authenticated)
+	return slices.DeleteFunc(steps, func(s step) bool { return s.Key == "" })
 }
 
 // createTombstone makes a client write and then stop sending requests, and waits until the client

@@ -234,3 +234,46 @@ var inspection = []step{
 	{Request: "kvclient inbox consumer requests --retention 24h --result-retention 24h"},
 	{Request: "kvclient inbox close-requests requests --older-than 24h"},
 }
+
+// levelSeven exercises the features that release 0.9.0 added (feature level 7). Each key ends with
+// a TTL that no other key has, which shows the request that set it.
+var levelSeven = []step{
+	{Request: "kvclient put carts/kept empty --ttl 2000h"},
+	{Request: "kvclient put carts/kept book --keep-ttl --prev"},
+	{Request: "PUT /v1/kv/carts/kept?keep_ttl=true", Input: "books", Key: "keep-ttl"},
+	{Request: "kvclient put carts/missing book --keep-ttl"},
+	{Request: "PUT /v1/kv/carts/missing?keep_ttl=true", Input: "book", Key: "keep-ttl-missing"},
+
+	{Request: "kvclient put carts/extended pen --ttl 1h"},
+	{Request: "kvclient refresh carts/extended --ttl 3000h"},
+	{Request: "kvclient put carts/limited ink"},
+	{Request: "POST /v1/refresh/carts/limited?ttl=4000h", Key: "refresh"},
+	{Request: "kvclient put carts/expired map --ttl 1000h"},
+	{Request: "kvclient refresh carts/expired --ttl 1ms"},
+	{Request: "kvclient refresh carts/missing --ttl 1h"},
+	{Request: "POST /v1/refresh/carts/missing?ttl=1h", Key: "refresh-missing"},
+
+	{Request: "kvclient put carts/ordered lamp"},
+	{Request: "kvclient txn", Input: renewalTxn},
+	{Request: "POST /v1/txn", Input: renewalTxn, Key: "renewal"},
+	renewalMessage,
+}
+
+// renewalTxn refreshes a key that exists and one that does not, and then changes the first.
+const renewalTxn = `{"then":[
+	{"refresh":{"key":"carts/ordered","ttl_ms":18000000000}},
+	{"refresh":{"key":"carts/missing","ttl_ms":18000000000}},
+	{"put":{"key":"carts/ordered","value":"lamps","keep_ttl":true}}]}`
+
+var renewalMessage = step{Request: "POST /v1/inbox/process/checkout/renewed", Input: `{"txn":` + renewalTxn + `}`}
+
+// levelSevenReads lists requests that return the state that levelSeven creates, with the options
+// for listings that came in the same release. Their bounds exclude the key that expires. The last
+// request is a duplicate, so it returns the original results.
+var levelSevenReads = []step{
+	{Request: "kvclient list carts/ --values --reverse --limit 2"},
+	{Request: "kvclient list carts/k --consistent"},
+	{Request: "GET /v1/kv?prefix=carts/&reverse=true&limit=2"},
+	{Request: "GET /v1/kv?start=carts/extended&end=carts/limited"},
+	renewalMessage,
+}

@@ -28,6 +28,21 @@ func (s *State) nextDue() (next expiringItem, found bool) {
 	return next, found
 }
 
+// NextKeyOrClientDeadline returns the earliest cluster time at which a key or a client expires, in
+// milliseconds. A client takes its ephemeral keys and locks with it. ok is false if there is no such
+// time.
+func (s *State) NextKeyOrClientDeadline() (deadline uint64, ok bool) {
+	key, keyExpires := s.dueKey()
+	client, clientExpires := s.dueClient()
+	switch {
+	case !clientExpires:
+		return key.Deadline, keyExpires
+	case !keyExpires:
+		return client.Deadline, true
+	}
+	return min(key.Deadline, client.Deadline), true
+}
+
 func (s *State) dueClient() (expiringItem, bool) {
 	due, ok := s.clients.NextClientDue()
 	return expiringItem{Due: due}, ok

@@ -2,6 +2,8 @@ package replica
 
 import (
 	"context"
+	"errors"
+	"math"
 	"strings"
 	"time"
 
@@ -51,6 +53,13 @@ func (r *Replica) Trust(p leadershipChecker) { r.reads.leaderCheck = p }
 
 // VerifyLeader calls Raft's own VerifyLeader.
 func (r *Replica) VerifyLeader() error { return r.raft.VerifyLeader().Error() }
+
+// Transferring reports whether Raft rejects entries because of a leadership transfer. It asks for
+// a change that cannot succeed, so it writes nothing.
+func (r *Replica) Transferring() bool {
+	err := r.raft.DemoteVoter("", math.MaxUint64, time.Second).Error()
+	return errors.Is(err, raft.ErrLeadershipTransferInProgress)
+}
 
 // BestVoter returns the voter that this node would transfer leadership to.
 func (r *Replica) BestVoter(ctx context.Context) (id string, ok bool) {

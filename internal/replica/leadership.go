@@ -51,7 +51,6 @@ type leadership struct {
 	pace             func(context.Context) // see pacer
 	digestCheck      *digestChecker
 	upgrader         *levelUpgrader
-	now              func() time.Time
 	log              *slog.Logger
 
 	// stopLeading stops the current term's goroutine and waits for it to exit. This field is owned
@@ -96,7 +95,7 @@ func (l *leadership) lead(ctx context.Context) {
 	if l.raft.State() != raft.Leader {
 		return
 	}
-	l.clock.reset(time.Duration(l.machine.View().Time())*time.Millisecond, l.now())
+	l.clock.reset()
 	l.gate.open(term)
 	defer l.gate.close()
 	l.log.Info("leading", "term", term)
@@ -161,12 +160,15 @@ func every(ctx context.Context, d time.Duration, f func(context.Context)) {
 	}
 }
 
-// advanceClock advances the cluster clock, and proposes a tick if no entry was written recently and
-// the state has data that can expire.
+// advanceClock advances the cluster clock, and proposes a tick if the state needs the new time.
 func (l *leadership) advanceClock(context.Context) {
-	now := l.now()
-	l.clock.advance(now, l.propose.Oldest())
-	if l.clock.tickDue(now) && l.machine.View().Expirable() {
+	l.clock.advance()
+	view := l.machine.View()
+	regularTick := l.clock.tickDue() && view.Expirable()
+	// Reads and watches see that a key has expired only once an entry has reached its deadline.
+	deadline, ok := view.NextKeyOrClientDeadline()
+	expiryTick := ok && l.clock.reachedSinceStamp(deadline)
+	if regularTick || expiryTick {
 		l.tick()
 	}
 }

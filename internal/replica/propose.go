@@ -72,8 +72,6 @@ type proposer struct {
 	queue   *fairqueue.Queue
 	builder entryBuilder
 	slots   chan struct{}
-	mu      sync.Mutex
-	started []time.Time // start times of the entries in flight, oldest first
 	waiters sync.WaitGroup
 	counts  struct {
 		proposals, entries, refused, unknown atomic.Uint64
@@ -161,22 +159,22 @@ func (p *proposer) propose(ctx context.Context, b *fairqueue.Batch) {
 		p.release(b, fairqueue.NotMeasured)
 		return
 	}
-	wall, now := p.wall(ctx), p.now()
+	wall := p.wall(ctx)
 	entry, order := p.builder.build(proposals), inResultOrder(proposals)
 	defer p.builder.reset()
 	p.counts.proposals.Add(uint64(len(proposals)))
 	p.counts.entries.Add(1)
-	entry.Time, entry.Wall = p.clock.stamp(now), wall
-	p.begin(now)
+	timestamp, stampedAt := p.clock.stamp()
+	entry.Time, entry.Wall = timestamp, wall
 	endSpan := p.startSpan(proposals)
 	f := p.log.Apply(entry.Encode(make([]byte, 0, b.Size+entryHeaderBytes)), enqueueTimeout)
 	p.waiters.Go(func() {
-		took := p.await(ctx, f, order, now)
+		took := p.await(ctx, f, order, stampedAt)
 		if took != fairqueue.NotMeasured {
 			p.observe(b, f.Index(), took)
 		}
 		endSpan()
-		p.end(now)
+		p.clock.finish(stampedAt)
 		p.release(b, took)
 	})
 }
@@ -336,34 +334,6 @@ func outcomeError(err error) error {
 		return ErrTimeout
 	}
 	return ErrLeadershipLost
-}
-
-func (p *proposer) begin(now time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.started = append(p.started, now)
-}
-
-func (p *proposer) end(now time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for i, t := range p.started {
-		if t.Equal(now) {
-			p.started = append(p.started[:i], p.started[i+1:]...)
-			return
-		}
-	}
-}
-
-// Oldest returns the time at which the oldest in-flight entry was proposed, or the zero time if no
-// entry is in flight.
-func (p *proposer) Oldest() time.Time {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.started) == 0 {
-		return time.Time{}
-	}
-	return p.started[0]
 }
 
 // Drain waits until no proposal is queued or in flight, or until ctx is done.

@@ -41,7 +41,7 @@ func startProposer(t *testing.T) (*proposer, *stubLog) {
 	log := &stubLog{entries: make(chan *stubFuture, 16)}
 	g := &gate{}
 	g.open(1)
-	p := newProposer(log, g, &clock{}, time.Now, DefaultTuning())
+	p := newProposer(log, g, &clock{local: time.Now, applied: fsm.New().Time}, time.Now, DefaultTuning())
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	go func() { p.Run(ctx); close(ended) }()
@@ -121,7 +121,7 @@ func TestProposalsAreBatchedWhileEntriesAreInFlight(t *testing.T) {
 }
 
 func TestProposalQueueIsLimitedByBytes(t *testing.T) {
-	p := newProposer(&stubLog{}, &gate{}, &clock{}, time.Now, DefaultTuning())
+	p := newProposer(&stubLog{}, &gate{}, &clock{local: time.Now, applied: fsm.New().Time}, time.Now, DefaultTuning())
 	p.gate.open(1)
 	for range fairqueue.MaxBytes >> 20 {
 		require.Empty(t, propose(p, 1<<20))

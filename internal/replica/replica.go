@@ -101,7 +101,7 @@ func New(c Config) (*Replica, error) {
 	leads := r.leadsMember
 	r.reconnect.leadsMember.Store(&leads)
 	r.sender.leadsMember.Store(&leads)
-	clock := &clock{}
+	clock := &clock{local: c.Now, applied: func() uint64 { return r.machine.View().Time() }}
 	r.propose = newProposer(r.raft, r.gate, clock, c.Now, c.Tuning)
 	r.propose.tracer, r.propose.wall = c.Tracer, r.clocks.entryWall
 	r.propose.observe = (&slowEntryLog{log: c.Log}).observe
@@ -109,7 +109,7 @@ func New(c Config) (*Replica, error) {
 	r.applyLag = &applyLag{raft: r.raft, machine: r.machine, log: logthrottle.Logger{Unthrottled: c.Log}}
 	r.transport.SetHold(r.applyLag.hold)
 	r.lead = &leadership{raft: r.raft, gate: r.gate, clock: clock, machine: r.machine, propose: r.propose,
-		records: c.Peers.Records, genesis: c.Genesis, now: c.Now, log: c.Log}
+		records: c.Peers.Records, genesis: c.Genesis, log: c.Log}
 	r.digestCheck.configuration, r.lead.digestCheck = r.Members, r.digestCheck
 	r.pacer = newPacer(r)
 	r.lead.correctAddresses, r.lead.pace = r.CorrectAddresses, r.pacer.run

@@ -132,6 +132,9 @@ func (c *conn) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.closed = true
+	if c.out.cutOnClose {
+		c.out.cut = true
+	}
 	delete(c.host.network.conns, c)
 	c.send(nil)
 	c.signal()

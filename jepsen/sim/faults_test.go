@@ -12,6 +12,8 @@ const (
 	longestFault = 3500 * time.Millisecond
 	// lossPeriod is long enough for every worker to send a request whose response is then lost.
 	lossPeriod = 300 * time.Millisecond
+
+	failedTransfer = "failed-transfer"
 )
 
 // fault may stop the cluster, and may overlap with other faults, so only safety is required during it.
@@ -38,6 +40,7 @@ var faults = []fault{
 	{"slow-apply", func(r *round, m *member) { m.slow(upTo(r.random, 50*time.Millisecond)) }},
 	{"fill-disk", func(_ *round, m *member) { m.full.Store(true) }},
 	{"transfer", (*round).transfer},
+	{failedTransfer, (*round).transferToSilentTarget},
 }
 
 // inject runs a fault, mostly against the leader.
@@ -156,4 +159,16 @@ func (r *round) transfer(*member) {
 	ctx, cancel := context.WithTimeout(r.t.Context(), longestFault)
 	defer cancel()
 	_, _ = r.admin.TransferLeader(ctx, "") // An earlier fault may prevent it.
+}
+
+func (r *round) transferToSilentTarget(m *member) {
+	if m == r.claimant() {
+		m = r.anotherThan(m)
+	}
+	ctx, cancel := context.WithTimeout(r.t.Context(), longestFault)
+	defer cancel()
+	if r.failTransfer(ctx, r.admin, m) {
+		r.recorder.Event(history.Event{Type: history.FaultConfirmed, Fault: failedTransfer})
+		time.Sleep(2 * time.Second) // Healing sooner would let the transfer complete.
+	}
 }

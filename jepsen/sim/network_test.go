@@ -32,7 +32,9 @@ type network struct {
 
 // link is one direction between two hosts. Their connections share it.
 type link struct {
-	cut            bool
+	cut bool
+	// cutOnClose cuts the link when its sender next closes a connection.
+	cutOnClose     bool
 	bytesPerSecond int // 0 means unlimited
 	busyUntil      time.Time
 }
@@ -49,6 +51,11 @@ func (n *network) link(from, to string) *link {
 		n.links[key] = &link{}
 	}
 	return n.links[key]
+}
+
+func (l *link) repair() {
+	l.cut, l.cutOnClose = false, false
+	l.bytesPerSecond = 0
 }
 
 // transmit queues bytes on the link, and returns when the last of them leaves.
@@ -74,6 +81,12 @@ func (n *network) change(f func()) {
 
 // cut holds the bytes that travel in one direction until heal, as retransmission would.
 func (n *network) cut(from, to string) { n.change(func() { n.link(from, to).cut = true }) }
+
+// cutAfterProbe cuts one direction as soon as the sender has probed the receiver. A probe uses a
+// connection of its own, and closes it.
+func (n *network) cutAfterProbe(from, to string) {
+	n.change(func() { n.link(from, to).cutOnClose = true })
+}
 
 // limit sets the bandwidth of one direction.
 func (n *network) limit(from, to string, bytesPerSecond int) {
@@ -101,7 +114,7 @@ func (n *network) heal() {
 	n.change(func() {
 		n.latency = usualLatency
 		for _, l := range n.links {
-			l.cut, l.bytesPerSecond = false, 0
+			l.repair()
 		}
 		for c := range n.conns {
 			c.retransmitAt = time.Time{}
@@ -117,7 +130,8 @@ func (n *network) healLate(heals func() bool) {
 		wasCut := map[*link]bool{}
 		for _, l := range n.links {
 			if heals() {
-				wasCut[l], l.cut, l.bytesPerSecond = l.cut, false, 0
+				wasCut[l] = l.cut
+				l.repair()
 			}
 		}
 		for c := range n.conns {

@@ -115,6 +115,7 @@ func (a *activity) add(t *testing.T, results string) {
 func (a *activity) requireEnough(t *testing.T) {
 	// Each cluster's first election counts as one of its leader changes.
 	expect := check.Expect{LeaderChanges: 2 * a.seeds, Replayed: a.seeds, Restores: a.seeds / 4, Kills: a.seeds / 2}
+	expect.Faults = []string{failedTransfer}
 	for _, e := range episodes {
 		expect.Faults = append(expect.Faults, e.name)
 	}

@@ -25,7 +25,7 @@ type finisher func(context.Context) error
 // startTraffic starts the workloads of the mix.
 func (r *round) startTraffic() (finish func()) {
 	traffic, stop := context.WithCancel(r.t.Context())
-	finishers := []finisher{r.startPool(traffic), r.startSessions(traffic)}
+	finishers := []finisher{r.startPool(traffic), r.startSessions(traffic), r.startTTLTrials(traffic)}
 	if r.watches {
 		watches := &workload.Watches{Recorder: r.recorder, Seed: r.seed, Open: r.openWriter}
 		require.NoError(r.t, watches.Start(traffic))

@@ -130,6 +130,19 @@ func (w *world) isolate(m *member) {
 	}
 }
 
+// failTransfer starts a leadership transfer, and cuts its target off once the leader has probed it.
+// It reports whether Raft began the transfer. Raft then rejects writes until its request to the
+// target times out, which is later than failTransfer returns.
+func (w *world) failTransfer(ctx context.Context, admin *client.Client, target *member) bool {
+	leader := w.claimant()
+	if leader == nil {
+		return false
+	}
+	w.cutAfterProbe(leader.id, target.id)
+	_, err := admin.TransferLeader(ctx, target.id)
+	return client.OutcomeOf(err) == client.Unknown && w.claimant() == leader
+}
+
 func addresses(members ...*member) (all []string) {
 	for _, m := range members {
 		all = append(all, m.address)

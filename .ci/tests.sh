@@ -339,8 +339,6 @@ released_examples() {
 	git archive "$release" examples docs README.md '*/readme_test.go' | tar -x -C "$logs/released"
 	cd "$logs/released"
 	sed -i "/<artifactId>kvonce/{n;s,<version>.*<,<version>$version<,}" examples/spring/pom.xml
-	# This test sends a stale message on purpose, and the release did not warn of those.
-	sed -i 's/logtest.DeadLetters)/logtest.DeadLetters, "dropped a stale message")/' examples/drivers/*_test.go
 	go -C examples mod tidy
 	unset KVONCE_TEST_RESULTS # The table of rules cites the current tests.
 	check examples

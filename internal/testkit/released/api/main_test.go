@@ -72,6 +72,23 @@ func TestBrokerAdaptersAreCompared(t *testing.T) {
 	require.ElementsMatch(t, want, breakingChanges(old, withoutAdapters))
 }
 
+// kvgin is a module of its own. If load missed it, both sides would lack it, and the check would pass.
+func TestGinAndPgxAdaptersAreCompared(t *testing.T) {
+	slow.Test(t)
+	old, err := loadReleased(t.Context(), released.V090)
+	if errors.Is(err, released.ErrNoHistory) {
+		t.Skip(err)
+	}
+	require.NoError(t, err)
+	for _, name := range []string{"client/kvgin.Middleware", "client/kvpgx.Join"} {
+		dir, _, _ := strings.Cut(name, ".")
+		path := "github.com/kvonce/kvonce/" + dir
+		emptied := &module{packages: maps.Clone(old.packages)}
+		emptied.packages[path] = types.NewPackage(path, filepath.Base(dir))
+		require.Contains(t, breakingChanges(old, emptied), "github.com/kvonce/kvonce/"+name+": removed")
+	}
+}
+
 func TestOnlyFeatureLevelMayIncrease(t *testing.T) {
 	was := packageP(t, "const FeatureLevel, MaxFeatureLevel = 2, 2")
 	for values, want := range map[string][]string{

@@ -210,7 +210,7 @@ func testTTLsUnsupported(t *testing.T, c *cluster, drivers []*driver, remedy str
 
 // testOlderNodes needs a release that predates feature level 7.
 func testOlderNodes(t *testing.T, c *cluster, drivers []*driver) {
-	testTTLsUnsupported(t, c, drivers, "feature level 7")
+	testTTLsUnsupported(t, c, drivers, "a node is too old for this operation")
 	for _, d := range drivers {
 		e := newEnv(t, c, d, false)
 		e.put(e.key("key"), "value").succeeds()

@@ -68,7 +68,17 @@ def test_only_an_older_node_gets_the_remedy(kind: Kind, detail: str, code: str) 
     with pytest.raises(kvonce.KvonceError) as caught:
         Nodes(rejection).client(kind).put("k", "v", keep_ttl=True)
     assert (caught.value.code, caught.value.outcome) == (code, "refused")
-    assert ("feature level 7" in caught.value.message) == (code == "UNKNOWN_COMMAND")
+    assert ("upgrade all nodes" in caught.value.message) == (code == "UNKNOWN_COMMAND")
+
+
+def test_the_remedy_for_an_unknown_operation_names_no_operation_or_level(kind: Kind) -> None:
+    detail = "then_ops[0] is of an unknown kind"
+    rejection = httpx.Response(400, json={"code": "INVALID_ARGUMENT", "outcome": "refused", "detail": detail})
+    with pytest.raises(kvonce.KvonceError) as caught:
+        Nodes(rejection).client(kind).txn(then=[Op.delete("k")])
+    assert caught.value.message == (
+        "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level"
+    )
 
 
 def test_a_reverse_listing_fetches_growing_pages_as_needed() -> None:

@@ -50,8 +50,16 @@ test("only the rejection of an older node gets the remedy", async () => {
     const { client } = fakeClient(problem(400, "INVALID_ARGUMENT", "refused", { detail }));
     const error = await failure(client.put("k", "v", { keepTtl: true }));
     assert.deepEqual([error.code, error.outcome], [code, "refused"]);
-    assert.equal(error.message.includes("feature level 7"), code === "UNKNOWN_COMMAND");
+    assert.equal(error.message.includes("upgrade all nodes"), code === "UNKNOWN_COMMAND");
   }
+});
+
+test("the remedy for an unknown operation names no operation or level", async () => {
+  const detail = "then_ops[0] is of an unknown kind";
+  const { client } = fakeClient(problem(400, "INVALID_ARGUMENT", "refused", { detail }));
+  const error = await failure(client.txn({ then: [{ delete: { key: "k" } }] }));
+  const remedy = "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level";
+  assert.equal(error.message, `UNKNOWN_COMMAND: ${remedy}`);
 });
 
 test("a reverse listing fetches growing pages as needed", async () => {

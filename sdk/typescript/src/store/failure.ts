@@ -28,7 +28,7 @@ const TLS_REQUIRED = /This port requires HTTPS|HTTP request to an HTTPS server/;
 const REMEDIES: readonly [RegExp, string][] = [
   [
     /(unknown|no) field "(keep_ttl|refresh)"|\] is of an unknown kind/,
-    "keepTtl and refresh need feature level 7; upgrade all nodes, and remove any limit on the level",
+    "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level",
   ],
   [/(unknown query|no) parameter "(end|reverse)"/, "the node is too old to list in reverse or with an end; upgrade it"],
 ];

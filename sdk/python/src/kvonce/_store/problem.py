@@ -32,7 +32,7 @@ _CLASSES_BY_STATUS: dict[int, type[KvonceError]] = {
 # How an older node, or the older leader of a newer one, rejects what it does not know.
 _REMEDIES = {
     re.compile(r'(unknown|no) field "(keep_ttl|refresh)"|\] is of an unknown kind'): (
-        "keep_ttl and refresh need feature level 7; upgrade all nodes, and remove any limit on the level"
+        "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level"
     ),
     re.compile('(unknown query|no) parameter "(end|reverse)"'): (
         "the node is too old to list in reverse or with an end; upgrade it"

@@ -24,7 +24,7 @@ final class History<T> {
     /** How an older node, or the older leader of a newer one, rejects what it does not know. */
     private static final Map<Pattern, String> REMEDIES = Map.of(
             Pattern.compile("(unknown|no) field \"(keep_ttl|refresh)\"|] is of an unknown kind"),
-            "putKeepTtl and refresh need feature level 7; upgrade all nodes, and remove any limit on the level",
+            "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level",
             Pattern.compile("(unknown query|no) parameter \"(end|reverse)\""),
             "the node is too old to list in reverse; upgrade it");
 

@@ -15,7 +15,6 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica/fairqueue"
 	"github.com/kvonce/kvonce/internal/state/access"
-	"github.com/kvonce/kvonce/registry"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -91,21 +90,21 @@ func TestEveryOperationIsDescribed(t *testing.T) {
 }
 
 func (o operation) check(t *testing.T, text string) {
-	state, run := newStateWithClient(t)
-	run(fsm.Op{Kind: fsm.Put, Key: []byte("k"), Value: make([]byte, storedBytes)})
+	state := newTestState(t)
+	state.runTxn(fsm.Op{Kind: fsm.Put, Key: []byte("k"), Value: make([]byte, storedBytes)})
 	wire, op := parseOp(t, text)
 	need := access.Need{Right: o.permission, Space: access.Keys, Name: o.keys.start, End: o.keys.end, Range: o.keys.end != ""}
 	assert.Equal(t, o.level, transactionOf(op).Level(), "Kind.minLevel")
 	assert.Equal(t, need, needOf(&op), "needOf")
 	assert.Equal(t, o.grows, storesValue(op), "storesValue")
-	assert.Equal(t, o.cost, fairqueue.CostOf(&fsm.Command{Op: op}, state), "costOfOp")
-	assert.Equal(t, o.result, resultOfOps(state, wire, func() bool { return true }), "resultOfOps")
+	assert.Equal(t, o.cost, fairqueue.CostOf(&fsm.Command{Op: op}, state.State), "costOfOp")
+	assert.Equal(t, o.result, resultOfOps(state.State, wire, func() bool { return true }), "resultOfOps")
 
 	// An operation that creates its key must skip the revision that would put it in a lock's queue.
 	token := state.Revision() + 1
 	key := fmt.Sprintf("k#%020d", token)
 	_, op = parseOp(t, strings.Replace(text, `"k"`, `"`+key+`"`, 1))
-	run(op)
+	state.runTxn(op)
 	_, created := state.Read([]byte(key))
 	creates := o.grows && op.Kind != fsm.PutKeepTTL
 	assert.Equal(t, creates, created, "the key was created")
@@ -122,23 +121,4 @@ func parseOp(t *testing.T, text string) ([]*kvoncev1.Op, fsm.Op) {
 
 func transactionOf(op fsm.Op) *fsm.Command {
 	return &fsm.Command{Kind: fsm.Transaction, Txn: fsm.Txn{Then: []fsm.Op{op}}}
-}
-
-// newStateWithClient returns a state, and a function that runs an operation as a registered client.
-func newStateWithClient(t *testing.T) (*fsm.State, func(fsm.Op)) {
-	state, verifier := fsm.New(), registry.Verifier{1}
-	apply := func(rise uint64, items ...fsm.Item) []fsm.Result {
-		results, err := state.Apply(state.Index()+1, 1, (&fsm.Entry{Rise: rise, Items: items}).Encode(nil))
-		require.NoError(t, err)
-		return results
-	}
-	apply(0, fsm.Item{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{ClusterName: "test", Settings: fsm.DefaultSettings()}})
-	apply(fsm.FeatureLevel)
-	id := apply(0, fsm.Item{Kind: fsm.ItemRegister, Register: registry.Registration{Verifier: verifier}})[0].Client.ID
-	var sequence uint64
-	return state, func(op fsm.Op) {
-		sequence++
-		requests := []fsm.Request{{Seq: sequence, Progress: registry.Progress{First: 1}, Command: transactionOf(op).Encode()}}
-		apply(0, fsm.Item{Kind: fsm.ItemGroup, Group: fsm.Group{Client: id, Verifier: verifier, Requests: requests}})
-	}
 }

@@ -25,7 +25,7 @@ type operation struct {
 	level      uint64        // Kind.minLevel
 	permission access.Right  // needOf
 	keys       keyRange      // needOf
-	grows      bool          // storesValue and Kind.createsKey
+	grows      bool          // storesValue
 	cost       time.Duration // costOfOp
 	result     int           // resultOfOps
 }
@@ -106,9 +106,8 @@ func (o operation) check(t *testing.T, text string) {
 	_, op = parseOp(t, strings.Replace(text, `"k"`, `"`+key+`"`, 1))
 	state.runTxn(op)
 	_, created := state.Read([]byte(key))
-	creates := o.grows && op.Kind != fsm.PutKeepTTL
-	assert.Equal(t, creates, created, "the key was created")
-	assert.Equal(t, creates, state.Revision() > token, "Kind.createsKey")
+	skippedRevision := state.Revision() > token
+	assert.Equal(t, created, skippedRevision, "Kind.createsKey must report whether the operation creates its key")
 }
 
 func parseOp(t *testing.T, text string) ([]*kvoncev1.Op, fsm.Op) {

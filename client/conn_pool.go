@@ -204,6 +204,11 @@ func (conn *pooledConn) closeIfUnused() {
 
 // worthKeepingLocked reports whether an unused connection should stay open after it has lingered.
 func (conn *pooledConn) worthKeepingLocked() bool {
+	if conn.retired {
+		// availableLocked would also retire this connection's replacement, if that is an unused
+		// standby that is still connecting.
+		return false
+	}
 	available := conn.pool.availableLocked(conn.addr)
 	standby := len(available) == 1 && slices.Contains(conn.pool.standby, conn.addr)
 	return slices.Contains(available, conn) && (standby || conn.settingUp())

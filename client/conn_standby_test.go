@@ -78,6 +78,7 @@ func TestSilentStandbyIsReplacedBeforeItIsNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, leader, followers := newFakeCluster(t, 3), &faultyLink{}, &faultyLink{}
 		ports := throughLink(f, func(addr string) *faultyLink {
+			time.Sleep(time.Millisecond) // The old connection then closes while its replacement connects.
 			if addr == f.nodes[0].addr {
 				return leader
 			}
@@ -93,6 +94,35 @@ func TestSilentStandbyIsReplacedBeforeItIsNeeded(t *testing.T) {
 		f.setLeader("n2")
 		require.NoError(t, c.put(within(t, 100*time.Millisecond), "k"))
 		require.EqualValues(t, 5, ports.dials.Load())
+	})
+}
+
+func TestClosingADeadStandbyKeepsItsReplacement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, link := newFakeCluster(t, 3), &faultyLink{}
+		ports := throughLink(f, func(string) *faultyLink {
+			time.Sleep(time.Millisecond)
+			return link
+		})
+		c := asIfEncrypted(f.open(ports.option()))
+		require.NoError(t, c.put(testCtx(t), "k"))
+		time.Sleep(time.Minute)
+
+		pool := c.sessionConns
+		pool.mu.Lock()
+		standbys := pool.availableLocked(f.nodes[1].addr)
+		for _, conn := range standbys {
+			conn.retired = true // Unlike retireLocked, this leaves the moment of closing to the test.
+		}
+		pool.mu.Unlock()
+		require.Len(t, standbys, 1)
+		require.True(t, pool.dialMissingStandbys(0))
+		time.Sleep(time.Millisecond / 2)
+		standbys[0].closeIfUnused()
+
+		time.Sleep(time.Second)
+		require.False(t, pool.dialMissingStandbys(0))
+		require.EqualValues(t, 3, ports.open.Load())
 	})
 }
 

@@ -74,7 +74,7 @@ func (w *watcher) run(ctx context.Context, yield func(WatchBatch) bool) error {
 			return nil
 		case w.interrupted(ctx):
 			return w.interruption(ctx, nil)
-		case w.mode == kvoncev1.WatchRequest_LIST_ONLY && w.listed && !w.relists:
+		case !w.canStartAgain():
 			w.leave(s, err)
 			return w.fail(CodeUnavailable, "the listing was interrupted; repeat it: "+describeWatchFailure(err))
 		}
@@ -125,12 +125,14 @@ func (w *watcher) consume(ctx context.Context, s *watchStream, yield func(WatchB
 // list yields a listing. The watch's position advances only when the listing is complete, so an
 // interrupted listing restarts from the beginning.
 func (w *watcher) list(ctx context.Context, s *watchStream, yield func(WatchBatch) bool) error {
+	w.stopProbingIfPatient(s)
 	for first := true; ; first = false {
 		f, err := w.receive(ctx, s)
 		if err != nil {
 			return err
 		}
 		w.listed = true
+		w.stopProbingIfPatient(s)
 		b := WatchBatch{Events: f.events, Revision: f.revision, Reset: first, Listing: true, More: f.partial}
 		if !yield(b) || !f.partial && w.mode == kvoncev1.WatchRequest_LIST_ONLY {
 			return errWatchDone
@@ -139,6 +141,21 @@ func (w *watcher) list(ctx context.Context, s *watchStream, yield func(WatchBatc
 			w.mode, w.revision, w.lacking = kvoncev1.WatchRequest_AFTER_REVISION, f.revision, nil
 			return nil
 		}
+	}
+}
+
+// canStartAgain reports whether the watch can continue on a new stream.
+func (w *watcher) canStartAgain() bool {
+	return w.mode != kvoncev1.WatchRequest_LIST_ONLY || !w.listed || w.relists
+}
+
+// stopProbingIfPatient makes a list-only watch wait for its own timeout, which is longer than a
+// probe's, if leaving the node would end the listing. It also waits once it has left a silent node,
+// because a long listing would otherwise never finish on a link that stalls now and then.
+func (w *watcher) stopProbingIfPatient(s *watchStream) {
+	stalledBefore := w.mode == kvoncev1.WatchRequest_LIST_ONLY && w.silences > 0
+	if stalledBefore || !w.canStartAgain() {
+		s.pool.stopProbing(s)
 	}
 }
 

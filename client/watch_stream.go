@@ -52,9 +52,7 @@ func (c *Client) openWatch(ctx, attempt context.Context, addr string, r *kvoncev
 	streamCtx, cancel := context.WithCancel(ctx)
 	s.cancel = cancel
 	s.silence = time.AfterFunc(c.config.timing.welcome, s.timeOut)
-	if r.GetMode() != kvoncev1.WatchRequest_LIST_ONLY { // a listing cannot resume, so it waits longer
-		c.watches.startProbing(s)
-	}
+	c.watches.startProbing(s)
 	stop := context.AfterFunc(attempt, s.cancel)
 	welcome, err := s.handshake(streamCtx, r, c.config.timing.welcome)
 	if err = c.checkReferral(addr, r.GetHello(), welcome, err); err == nil {

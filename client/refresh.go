@@ -30,6 +30,9 @@ func KeepTTL() PutOption { return keepTTLOption{} }
 // The value, the version and all revisions stay, and no watcher gets an event, so a watcher's copy
 // of the TTL goes stale. Refresh requires feature level 7 and a positive ttl. Ephemeral keys and the
 // keys of locks cannot be refreshed.
+//
+// Refresh does not check who created the key. If processes compete for it, use [Client.Lock], or
+// [OpRefresh] in a transaction that compares the key's [CreateRevision].
 func (c Commands) Refresh(ctx context.Context, key string, ttl time.Duration) (Meta, error) {
 	if key == "" {
 		return Meta{}, keyEmpty("refresh")

@@ -24,7 +24,7 @@ func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
 func TestManualShowsTheRecipes(t *testing.T) {
 	doctest.Excerpts(t, "docs/store/transactions.md", "examples/recipes/counter.go")
-	doctest.Excerpts(t, "docs/store/keys.md", "examples/recipes/etcd.go")
+	doctest.Excerpts(t, "docs/store/keys.md", "examples/recipes/etcd.go", "examples/recipes/claim.go")
 	doctest.Excerpts(t, "docs/store/from-etcd.md", "examples/recipes/etcd.go")
 	doctest.Excerpts(t, "docs/messages/inbox.md", "examples/recipes/job.go")
 }
@@ -41,6 +41,7 @@ func TestRecipes(t *testing.T) {
 	t.Run("a subscription misses no change", s.subscription) // first, to start at revision 0
 	t.Run("racing updates all count and keep the TTL", s.racingUpdates)
 	t.Run("a renewal reports lost keys", s.renewal)
+	t.Run("an expired claim cannot change its successor's key", s.expiredClaim)
 	t.Run("the newest key is the last", s.newest)
 	t.Run("racing first increments all count", s.racingIncrements)
 	t.Run("a busy counter expires", s.busyCounter)

@@ -88,9 +88,9 @@ func (o ttlOption) applyPut(p *putRequest) (err error) {
 }
 
 // TTL makes the key expire after d of cluster time, rounded up to a millisecond. Cluster time
-// pauses during outages and never runs faster than real time, so the key can outlast d, and expires
-// at most one step of that clock early. A put without a TTL, or with 0, removes any expiry;
-// increments, appends and [KeepTTL] preserve it. d must not be negative.
+// pauses during outages and never runs faster than real time, so d is a lower bound. A put without
+// a TTL, or with 0, removes any expiry; increments, appends and [KeepTTL] preserve it. d must not be
+// negative.
 func TTL(d time.Duration) PutOption { return ttlOption(d) }
 
 // milliseconds converts d to milliseconds. It rounds up, because a short duration must not become

@@ -6,9 +6,9 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// Cluster time may run slightly ahead of the harness's clock: it advances in steps, and clock
-// faults add a step or drift. The checker therefore allows a retention period to end early by these
-// margins.
+// Cluster time may run slightly ahead of the harness's clock: clock faults add a step or drift, and
+// the timestamps of older leaders lag. The checker therefore allows a retention period to end early
+// by these margins.
 const (
 	clockSlack        = 500 * time.Millisecond
 	clockDriftPercent = 2

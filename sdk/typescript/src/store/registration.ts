@@ -27,7 +27,7 @@ export interface Owner {
 
 export type Decode<T> = (registration: Registration, json: JsonObject) => T;
 
-/** Allows for 10% of clock drift, and for cluster time advancing in steps of up to 200 ms. */
+/** Allows for 10% of clock drift, and for older leaders, whose timestamps lag by up to 200 ms. */
 export function marginMs(ttlMs: number): number {
   return ttlMs / 10 + 250;
 }

@@ -39,7 +39,7 @@ _STAND_IN = b'{"compare":[{"key":"-","exists":true}]}'
 
 
 def margin(ttl: float) -> float:
-    """Allow for 10% of clock drift, and for cluster time advancing in steps of up to 200 ms."""
+    """Allow for 10% of clock drift, and for older leaders, whose timestamps lag by up to 200 ms."""
     return ttl / 10 + 0.25
 
 

@@ -29,7 +29,7 @@ public final class Lifetime {
 
     Lifetime(Moment sent, long ttlMillis) {
         renewed = sent;
-        // This allows for 10% of clock drift, and for cluster time advancing in steps of up to 200 ms.
+        // This allows for 10% of clock drift, and for older leaders, whose timestamps lag by up to 200 ms.
         termMillis = ttlMillis - ttlMillis / 10 - 250;
     }
 

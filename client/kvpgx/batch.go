@@ -10,6 +10,8 @@ import (
 
 // batchResults implements pgx.BatchResults for a cursor.
 type batchResults struct {
+	pgx.BatchResults // nil, as in rows
+
 	cursor *cursor
 	unread []*pgx.QueuedQuery
 	latest *rows

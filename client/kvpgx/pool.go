@@ -44,7 +44,8 @@ func (p *Pool) within(ctx context.Context, f func(*sqljoin.Scope) error) (joined
 // verify keeps the statements of another pool, such as a replica's, out of the inbox's database.
 func (p *Pool) verify(_ context.Context, _ *sqljoin.Tx, conn *pgx.Conn) (sqljoin.Reader, error) {
 	config := p.pool.Config() // Its BeforeConnect may replace the string, as when it rotates a password.
-	if config.BeforeConnect == nil && conn.Config().ConnString() != config.ConnString() {
+	// The pool's own string can also have its own settings, such as pool_max_conns.
+	if config.BeforeConnect == nil && conn.Config().ConnString() != config.ConnConfig.ConnString() {
 		return nil, sqljoin.Failure(nil, "the arguments of kvpgx.Join have different connection strings; "+
 			"the second must be stdlib.OpenDBFromPool of the first")
 	}

@@ -13,7 +13,11 @@ import (
 var errRowsClosed = errors.New("rows is closed")
 
 // rows implements pgx.Rows for one result of a cursor.
+//
+// pgx adds methods to its interfaces in minor releases. This package's implementations therefore embed
+// a nil interface, so that they still compile. Only a call of such a method then fails.
 type rows struct {
+	pgx.Rows
 	header
 	end
 	cursor *cursor // nil once the result has been read
@@ -105,10 +109,13 @@ func (r *rows) TypeMap() *pgtype.Map                         { return r.types }
 func (r *rows) Conn() *pgx.Conn { return nil }
 
 // row implements pgx.Row.
-type row struct{ rows pgx.Rows }
+type row struct {
+	pgx.Row // nil, as in rows
+	rows    pgx.Rows
+}
 
 // firstRow ignores the query's error, which the rows repeat.
-func firstRow(rows pgx.Rows, _ error) pgx.Row { return row{rows} }
+func firstRow(rows pgx.Rows, _ error) pgx.Row { return row{rows: rows} }
 
 func (r row) Scan(dest ...any) error {
 	defer r.rows.Close()

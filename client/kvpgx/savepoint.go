@@ -13,6 +13,7 @@ import (
 
 // savepointTx implements pgx.Tx for a transaction that the application begins in a handler.
 type savepointTx struct {
+	laterMethods
 	statements // runs them through Run
 	savepoint  *sqljoin.Savepoint
 	closed     atomic.Bool
@@ -20,6 +21,9 @@ type savepointTx struct {
 	parent *savepointTx
 	name   string
 }
+
+// laterMethods is nil, as in rows. The extra level lets the methods of statements take precedence.
+type laterMethods struct{ pgx.Tx }
 
 func begin(ctx context.Context, s *sqljoin.Scope, options pgx.TxOptions) (pgx.Tx, error) {
 	if options.BeginQuery != "" || options.CommitQuery != "" {
@@ -81,7 +85,7 @@ func (tx *savepointTx) Rollback(ctx context.Context) error {
 		return pgx.ErrTxClosed
 	}
 	if tx.parent != nil {
-		_, err := tx.parent.Exec(ctx, "ROLLBACK TO SAVEPOINT "+tx.name)
+		_, err := tx.parent.Exec(ctx, sqldb.RollbackTo(tx.name))
 		return err
 	}
 	tx.savepoint.Rollback()

@@ -113,6 +113,29 @@ func TestPgxJoinRejectsTheDatabaseOfAnotherPool(t *testing.T) {
 	})
 }
 
+// New2 removes the pool's own settings from the string of its connections.
+func TestPgxJoinAcceptsAPoolFromNew2(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		open := func(settings string) *pgxpool.Pool {
+			dsn := b.server.PostgresDSN() + " options=-csearch_path=" + b.Name + " " + settings
+			pool, err := pgxpool.New2(t.Context(), dsn, pgxpool.Options{})
+			require.NoError(t, err)
+			t.Cleanup(pool.Close)
+			return pool
+		}
+		pool := open("pool_max_conns=1")
+		db := b.closing(stdlib.OpenDBFromPool(pool))
+		creditThrough := func(pool *pgxpool.Pool) reply {
+			repository := repositoryOfPgx(kvpgx.Join(pool, db))
+			credit := responding(func(ctx context.Context) error { return repository.credit(ctx, 0) })
+			return b.serve(middlewareOn(b.openOn(db)).Wrap(credit)).putWithoutKey(payment(0))
+		}
+		require.Contains(t, creditThrough(open("application_name=other")).body, "different connection strings")
+		require.Equal(t, created, creditThrough(pool))
+		b.requireBalances(payment(0))
+	})
+}
+
 func TestPgxJoinAcceptsAPoolThatRotatesItsConnectionString(t *testing.T) {
 	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
 		config := b.poolConfig("pool_max_conns=1")

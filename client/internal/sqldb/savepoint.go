@@ -21,6 +21,10 @@ type Shared interface {
 	Guard(ctx context.Context, name string) (_ context.Context, end func())
 }
 
+// RollbackTo returns the statement that rolls back to a savepoint. [Shared.Guard] recognizes the
+// rollback by this text.
+func RollbackTo(savepoint string) string { return "ROLLBACK TO SAVEPOINT " + savepoint }
+
 func inOneTurn(ctx context.Context, tx Execer, f func(context.Context, Execer) error) error {
 	if shared, ok := tx.(Shared); ok {
 		return shared.InOneTurn(ctx, f)

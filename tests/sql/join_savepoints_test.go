@@ -97,7 +97,7 @@ func TestRollbackThatUndoesNoOtherWriteCommits(t *testing.T) {
 	onEachJoin(t, allDialects, func(t *testing.T, j *joinedBank) {
 		j.requireCommit(func(ctx context.Context) error {
 			tx := j.open(ctx, 7)
-			_, err := j.read(ctx, "-- name: Count :one\nSELECT COUNT(*) FROM accounts WHERE id IN (1, 2)")
+			_, err := j.read(ctx, "-- name: Count :one\nSELECT COUNT(*) FROM accounts WHERE id IN (1, 2) OR 'Acme (UK)' = ''")
 			return cmp.Or(err, j.open(ctx, 6).rollback(), tx.rollback(), j.credit(ctx, 0))
 		})
 		j.requireCommit(func(ctx context.Context) error {

@@ -25,8 +25,13 @@ var (
 	// from captures a function that takes the place of a table.
 	from          = regexp.MustCompile(`(?i)\bFROM\b\s*(?:([\w."]+)\s*\x00)?`)
 	textOrComment = regexp.MustCompile(`(?s)'[^']*'|--[^\n]*|/\*.*?\*/`)
-	parenthesized = regexp.MustCompile(`\([^()]*\)`)
-	callOrWrite   = regexp.MustCompile("(?i)([\\w\"`]+)\\s*\\(|\\b(?:INTO|UPDATE|DELETE|SHARE)\\b|;\\s*\\S")
+	// quoted matches a value, a name in any dialect's quotes, or a comment.
+	quoted = regexp.MustCompile(`(?s)'[^']*'|"[^"]*"|` + "`[^`]*`" + `|\[[^\]]*\]|--[^\n]*|/\*.*?\*/`)
+	// dialectSpecific matches what can hide a quote in some dialects only: a backslash, MySQL's own
+	// comments, a dollar quote, and a nested comment.
+	dialectSpecific = regexp.MustCompile(`[\\#]|/\*M?!|\$[\w[:^ascii:]]*\$|/\*(?:[^*]|\*+[^*/])*/\*`)
+	parenthesized   = regexp.MustCompile(`\([^()]*\)`)
+	callOrWrite     = regexp.MustCompile("(?i)([\\w\"`]+)\\s*\\(|\\b(?:INTO|UPDATE|DELETE|SHARE)\\b|;\\s*\\S")
 	// harmless has the keywords and the common functions that precede a parenthesis in a query.
 	harmless = strings.Fields(`abs age all and any array array_agg as avg by cast coalesce concat count current_setting
 		date date_trunc distinct else exists extract filter from gen_random_uuid generate_series greatest having in join
@@ -77,8 +82,29 @@ func isHarmless(function string) bool { return slices.Contains(harmless, strings
 // mayWrite errs on the side of a write, because any unknown function could make one. A row lock counts
 // too, because a rollback would release it.
 func mayWrite(statement string) bool {
-	return !selects.MatchString(statement) ||
-		slices.ContainsFunc(callOrWrite.FindAllStringSubmatch(statement, -1), func(match []string) bool {
-			return !isHarmless(match[1])
-		})
+	if !selects.MatchString(statement) {
+		return true
+	}
+	matches := callOrWrite.FindAllStringSubmatch(withoutValues(statement), -1)
+	return slices.ContainsFunc(matches, func(match []string) bool { return !isHarmless(match[1]) })
+}
+
+// withoutValues empties the quoted values, which some ORMs put into their statements. It changes
+// nothing unless each apostrophe evidently starts or ends a value, because it could hide a call.
+func withoutValues(statement string) string {
+	if !strings.Contains(statement, "'") || dialectSpecific.MatchString(statement) {
+		return statement
+	}
+	ambiguous := false
+	emptied := quoted.ReplaceAllStringFunc(statement, func(part string) string {
+		if strings.HasPrefix(part, "'") {
+			return "''"
+		}
+		ambiguous = ambiguous || strings.Contains(part, "'")
+		return part
+	})
+	if ambiguous {
+		return statement
+	}
+	return emptied
 }

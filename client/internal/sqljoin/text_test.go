@@ -23,6 +23,39 @@ func TestOnlyPlainQueriesCountAsReads(t *testing.T) {
 	}
 }
 
+func TestQuotedValuesDoNotCountAsWrites(t *testing.T) {
+	for _, statement := range []string{
+		`SELECT "c"."id" FROM "companies" AS "c" WHERE (name = 'Acme (UK)')`,
+		"SELECT `a` FROM b WHERE c IN ('delete', 'O''Brien (Ltd)', 'a; b')",
+		"-- name: Find :one\nSELECT a FROM b /* by name */ WHERE c = 'move into (x)' AND d = $1",
+		`SELECT a FROM b WHERE c = '{"tags": ["a (b)"]} -- /* '`,
+	} {
+		assert.False(t, mayWrite(statement), statement)
+	}
+}
+
+// In some dialect, each of these statements calls transfer, although that seems to be in a value.
+func TestAmbiguousQuotesHideNoWrite(t *testing.T) {
+	for _, statement := range []string{
+		"SELECT 'a', transfer(1), 'b'",
+		`SELECT 'it\'s', transfer(1), ''`,
+		"SELECT 1 # it's\n, transfer(1), ''",
+		"SELECT $$'$$, transfer(1), ''",
+		"SELECT $é$'$é$, transfer(1), ''",
+		"SELECT /*! '*/' , */ transfer(1), ''",
+		"SELECT /*M! transfer(1), */ ''",
+		`SELECT a AS "it's", transfer(1), ''`,
+		"SELECT a AS `it's`, transfer(1), ''",
+		"SELECT a AS [it's], transfer(1), ''",
+		"SELECT a -- it's\n, transfer(1), ''",
+		"SELECT a /* it's */, transfer(1), ''",
+		"SELECT 1--1, transfer(1), ''",
+		"SELECT /* /* */ it's */ transfer(1), ''",
+	} {
+		assert.True(t, mayWrite(statement), statement)
+	}
+}
+
 func TestOnlyEvidentWritesWait(t *testing.T) {
 	for statement, waits := range map[string]bool{
 		"SELECT round(a) FROM b FOR UPDATE":                            false,

@@ -42,7 +42,7 @@ func Once(ctx context.Context, inbox *sqlinbox.Inbox, tx pgx.Tx, m consume.Messa
 	return inbox.OnceWith(ctx, querier{tx}, m, func(ctx context.Context) ([]byte, error) { return h(ctx, tx, m) })
 }
 
-// Adapt returns a handler for [sqlinbox.Inbox.Run] and [sqlinbox.Inbox.Replay] that calls h in the
+// Adapt returns a handler for [sqlinbox.Inbox.Process], Run and Replay that calls h in the
 // message's transaction. If the inbox uses another driver than pgx, they stop with an error.
 func Adapt(h Handler) sqlinbox.Handler { return adapt(h) }
 
@@ -65,7 +65,7 @@ func withNative(ctx context.Context, tx *sql.Tx, f func(pgx.Tx) error) error {
 		return withConn(t, func(conn *pgx.Conn) error { return callJoined(ctx, conn, f) })
 	})
 	if !found {
-		return sqldb.UnsupportedError("kvpgx.Adapt works only in Run, RunBatch and Replay; use kvpgx.Once")
+		return sqldb.UnsupportedError("kvpgx.Adapt works only in Process, Run, RunBatch and Replay; use kvpgx.Once")
 	}
 	return err
 }

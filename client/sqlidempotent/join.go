@@ -8,7 +8,7 @@ import (
 
 // Join returns a database for repositories and ORMs to use in place of pool, on which the inbox is
 // open. A statement runs in the transaction that its context carries for pool, and otherwise in pool.
-// That transaction is a request's, or a message's in [sqlinbox.Inbox.Run], RunBatch or Replay.
+// That transaction is a request's, or a message's in [sqlinbox.Inbox.Process], Run, RunBatch or Replay.
 //
 //   - A statement without the handler's context escapes the transaction.
 //   - BeginTx creates a savepoint, so its Commit is undone if the handler then fails. It ignores

@@ -1,16 +1,11 @@
 package sqlinbox
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
-	"runtime/debug"
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
-	"github.com/kvonce/kvonce/client/internal/grace"
-	"github.com/kvonce/kvonce/client/internal/label"
 	"github.com/kvonce/kvonce/client/internal/sqldb"
 	"github.com/kvonce/kvonce/internal/sys/backoff"
 )
@@ -95,8 +90,7 @@ func (t *task) trackAndApply(ctx context.Context) consume.Attempt {
 		return t.resultOf(err)
 	case sqldb.IsNodeDown(err) && !t.replaying:
 		return t.wait(err)
-	case t.db.IsTransient(err) && !errors.Is(err, context.DeadlineExceeded) && !t.strike():
-		// Drivers close the connection when a deadline of the handler expires. That is a failure.
+	case t.mayPassOnRetry(err) && !t.strike():
 		return t.wait(err)
 	}
 	return t.fail(ctx, err)
@@ -106,30 +100,13 @@ func (t *task) trackAndApply(ctx context.Context) consume.Attempt {
 func (t *task) apply(ctx context.Context) (handled bool, err error) {
 	r := t.newRecord(&t.message)
 	r.canDeadLetter = true
-	lasting, cancel := grace.Extend(ctx)
-	defer cancel()
-	err = t.transact(lasting, sqldb.TxOptions{Isolation: t.isolation, HasHandler: true}, func(s session) error {
-		s.prepared = t.prepared
-		err := s.process(r, func() ([]byte, error) {
-			if err := t.interrupted(); err != nil { // The claim may have waited for long.
-				return nil, err
-			}
-			handled = true
-			return t.handle(ctx, s)
-		})
-		if err == nil && t.name != nil {
-			_, err = s.exec("delete_failures", r.id)
-		}
-		return err
-	})
-	if err == nil {
-		t.running = false
-		return handled, r.stale
+	handled, err = t.applyMessage(ctx, messageTx{record: r, handler: t.handler, prepared: t.prepared,
+		interrupted: t.interrupted, deletesFailures: t.name != nil})
+	if err != nil {
+		return handled, err
 	}
-	if e := outermost(err); !handled && e.Code == consume.CodeHandlerFailed {
-		e.Code = consume.CodeNotSent
-	}
-	return handled, err
+	t.running = false
+	return handled, r.stale
 }
 
 // interrupted returns an error if the worker is stopping, or the broker has taken the message back.
@@ -140,22 +117,6 @@ func (t *task) interrupted() error {
 		}
 	}
 	return nil
-}
-
-// handle calls the handler. A panic becomes an error, so that it affects only this message.
-func (t *task) handle(ctx context.Context, s session) (result []byte, err error) {
-	defer func() {
-		if v := recover(); v != nil {
-			err = fmt.Errorf("handler panicked: %v", v)
-			t.logger.Error("handler panicked", "consumer", t.consumer, "key", label.Text(t.message.Key),
-				"correlation", label.Text(t.message.CorrelationID), "err", err, "stack", string(debug.Stack()))
-		}
-	}()
-	return s.callJoinable(ctx, func(ctx context.Context) ([]byte, error) {
-		m := t.message
-		m.Body = bytes.Clone(m.Body) // A retry needs the original, even if the handler changes it.
-		return t.handler(ctx, s.tx, m)
-	})
 }
 
 // strike records a transient error, and reports whether the message is to blame. Under contention

@@ -13,7 +13,8 @@ const (
 
 // Cleanup deletes the expired rows of all consumers, in small transactions, and returns their
 // number. Any number of processes may call it at the same time. Rejected and uncertain messages do
-// not expire. [Inbox.Run] calls Cleanup every minute, and so does HTTP middleware that gets writes.
+// not expire. [Inbox.Run] calls Cleanup every minute. So do [Inbox.Process] while it gets
+// messages, and HTTP middleware while it gets writes.
 func (x *Inbox) Cleanup(ctx context.Context) (deleted int64, err error) {
 	if err := x.detectCitus(ctx); err != nil {
 		return 0, err

@@ -3,7 +3,8 @@
 // PostgreSQL, MySQL, MariaDB and SQLite through [database/sql], and imports no driver.
 //
 // [Inbox.Run] consumes from a broker, with the loop of [consume.Run], and [Inbox.RunBatch] commits
-// several messages at a time. [Inbox.Once] runs a function inside a transaction that the caller owns.
+// several messages at a time. [Inbox.Process] applies one message from a receive loop that the caller
+// owns, and [Inbox.Once] runs a function inside a transaction that the caller owns.
 // Errors are of type [*consume.Error].
 //
 // [Inbox.Import] and [Inbox.Export] move a consumer's history into and out of the inbox.

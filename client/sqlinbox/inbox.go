@@ -33,8 +33,12 @@ type Inbox struct {
 	consumer    string
 	statements  map[string]string
 	staleLog    *logthrottle.Counter
+	waitLog     *logthrottle.Logger
 	distributed atomic.Bool // whether Citus manages the tables
 	requests    *sqlrequest.Store
+	// lasting holds the prepared statements of the middleware and of Process, which have no end at
+	// which to close them. It is nil until their first maintenance.
+	lasting atomic.Pointer[preparedStatements]
 }
 
 // Handler applies a message through tx. It runs only if the message is new, and its result is
@@ -76,9 +80,9 @@ func WithSchema(name string) Option { return func(c *config) { c.schemaName = na
 // duplicate is applied again. An entity's sequence is retained twice as long.
 func WithRetention(d time.Duration) Option { return func(c *config) { c.retention = d } }
 
-// WithIsolation sets the isolation level of the transactions that [Inbox.Run] and the HTTP
-// middleware pass to a handler. The default is the database's. Deduplication is safe at every level.
-// SQLite ignores the option.
+// WithIsolation sets the isolation level of the transactions that [Inbox.Run], [Inbox.Process] and
+// the HTTP middleware pass to a handler. The default is the database's. Deduplication is safe at
+// every level. SQLite ignores the option.
 func WithIsolation(level sql.IsolationLevel) Option { return func(c *config) { c.isolation = level } }
 
 // WithHandlerTimeout cancels a handler's context after d. The default, 0, sets no limit. The handler
@@ -165,8 +169,9 @@ func Open(ctx context.Context, db *sql.DB, dialect Dialect, consumer string, opt
 }
 
 func newInbox(c config, db *sql.DB, consumer string) *Inbox {
+	logger := c.logger.With("consumer", consumer)
 	return &Inbox{config: c, consumer: consumer, statements: c.loadStatements(), staleLog: new(logthrottle.Counter),
-		db: sqldb.New(db, string(c.dialect), op, c.logger.With("consumer", consumer))}
+		waitLog: &logthrottle.Logger{Unthrottled: logger}, db: sqldb.New(db, string(c.dialect), op, logger)}
 }
 
 // report passes the result of an attempt to the log and the observer.

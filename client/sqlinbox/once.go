@@ -12,6 +12,7 @@ import (
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/client/internal/label"
 	"github.com/kvonce/kvonce/client/internal/sqldb"
+	"github.com/kvonce/kvonce/client/internal/sqljoin"
 )
 
 // Once runs h inside the caller's transaction, unless the message was already applied. A duplicate
@@ -27,6 +28,9 @@ import (
 // [consume.ErrStale], [consume.ErrDead] or [consume.ErrUncertain]. It never matches them because of an
 // error of h. Call [Inbox.Cleanup] regularly, unless a process calls [Inbox.Run] on the same
 // tables. No other goroutine may write in tx during the call, because a rollback would undo that too.
+//
+// A joined pool cannot find tx, so Once logs a warning if h uses one outside the transaction of a
+// request or message. Use [Inbox.Process] for such a handler.
 func (x *Inbox) Once(ctx context.Context, tx *sql.Tx, m consume.Message, h Handler) (consume.Receipt, error) {
 	if tx == nil || h == nil {
 		return consume.Receipt{}, failure(codeInvalidArgument, "the transaction and the handler must not be nil")
@@ -62,9 +66,10 @@ func (x *Inbox) OnceWith(
 		defer end()
 		ctx = guarded
 	}
+	watched := func(ctx context.Context) ([]byte, error) { return sqljoin.WarnOfEscapes(ctx, x.db, h) }
 	s := session{Inbox: x, ctx: ctx, querier: tx}
 	err := s.inSavepoint(name, func() error {
-		return s.process(r, func() ([]byte, error) { return x.callHandler(ctx, h) })
+		return s.process(r, func() ([]byte, error) { return x.callHandler(ctx, watched) })
 	})
 	if err != nil && !foundFinished(err) && r.database.Valid {
 		s.restoreDatabase(r.database.String)
@@ -101,7 +106,7 @@ func (s session) inSavepoint(name string, f func() error) (err error) {
 		// The caller may still commit after ctx is done.
 		ctx, cancel := grace.Extend(s.ctx)
 		defer cancel()
-		_, undoErr := s.querier.Exec(ctx, "ROLLBACK TO SAVEPOINT "+name)
+		_, undoErr := s.querier.Exec(ctx, sqldb.RollbackTo(name))
 		if undoErr == nil {
 			_, undoErr = s.querier.Exec(ctx, "RELEASE SAVEPOINT "+name)
 		}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"regexp"
 	"runtime"
-	"sync/atomic"
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
@@ -20,10 +19,7 @@ func init() {
 }
 
 // requestRunner runs the transactions of package sqlidempotent.
-type requestRunner struct {
-	*Inbox
-	prepared atomic.Pointer[preparedStatements]
-}
+type requestRunner struct{ *Inbox }
 
 func (x *Inbox) newRequestStore() *sqlrequest.Store {
 	return &sqlrequest.Store{Runner: &requestRunner{Inbox: x}, DB: x.db, Consumer: x.consumer,
@@ -45,9 +41,7 @@ func (x *requestRunner) Attempt(ctx context.Context, request sqlrequest.Request)
 
 func (x *requestRunner) transactRequest(ctx context.Context, f func(session) error) error {
 	return x.transact(ctx, sqldb.TxOptions{Isolation: x.isolation, HasHandler: true}, func(s session) error {
-		if prepared := x.prepared.Load(); prepared != nil {
-			s.prepared = *prepared
-		}
+		s.prepared = x.lastingStatements()
 		if err := s.execIfDefined("begin_request"); err != nil {
 			return err
 		}
@@ -119,7 +113,7 @@ func (s session) execIfDefined(name string) (err error) {
 
 // Maintain implements [sqlrequest.Runner].
 func (x *requestRunner) Maintain() {
-	if x.prepared.Load() == nil {
+	if x.lasting.Load() == nil {
 		x.prepareRequests()
 	}
 	// The application may have closed the pool since the request.
@@ -132,7 +126,7 @@ func (x *requestRunner) prepareRequests() {
 	ctx, cancel := context.WithTimeout(context.Background(), cleanupInterval)
 	defer cancel()
 	if prepared := x.prepare(ctx, "probe_request", "claim", "claim_read", "finish"); len(prepared) > 0 {
-		x.prepared.Store(&prepared)
-		runtime.AddCleanup(x, func(p preparedStatements) { go p.close() }, prepared) // An inbox has no Close.
+		x.lasting.Store(&prepared)
+		runtime.AddCleanup(x.Inbox, func(p preparedStatements) { go p.close() }, prepared) // An inbox has no Close.
 	}
 }

@@ -38,6 +38,13 @@ func (x *Inbox) prepare(ctx context.Context, names ...string) preparedStatements
 	return prepared
 }
 
+func (x *Inbox) lastingStatements() preparedStatements {
+	if prepared := x.lasting.Load(); prepared != nil {
+		return *prepared
+	}
+	return nil
+}
+
 func (p preparedStatements) close() {
 	for _, statement := range p {
 		statement.Close()

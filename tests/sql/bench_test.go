@@ -185,18 +185,25 @@ func (w *workload) run(messages []client.Message) time.Duration {
 }
 
 func (w *workload) applyByHand(messages []client.Message) time.Duration {
-	var next atomic.Int64
-	var workers sync.WaitGroup
-	start := time.Now()
-	for range w.concurrency {
-		workers.Go(func() {
-			for i := int(next.Add(1)); i <= len(messages); i = int(next.Add(1)) {
-				assert.NoError(w.t, w.transactByHand(w.t.Context(), messages[i-1]))
-			}
-		})
+	return w.inLoops(w.transactByHand)(messages)
+}
+
+// inLoops returns a function that shares its messages among concurrent loops.
+func (w *workload) inLoops(apply func(context.Context, client.Message) error) func([]client.Message) time.Duration {
+	return func(messages []client.Message) time.Duration {
+		var next atomic.Int64
+		var workers sync.WaitGroup
+		start := time.Now()
+		for range w.concurrency {
+			workers.Go(func() {
+				for i := int(next.Add(1)); i <= len(messages); i = int(next.Add(1)) {
+					assert.NoError(w.t, apply(w.t.Context(), messages[i-1]))
+				}
+			})
+		}
+		workers.Wait()
+		return time.Since(start)
 	}
-	workers.Wait()
-	return time.Since(start)
 }
 
 func (w *workload) transactByHand(ctx context.Context, m client.Message) error {

@@ -86,14 +86,15 @@ type address struct {
 	Durable, Plain bool
 }
 
-func (a address) connector() (driver.Connector, error) {
-	dial := func(ctx context.Context, network, path string) (net.Conn, error) {
-		conn, err := new(net.Dialer).DialContext(ctx, network, path)
-		if err != nil || a.Plain {
-			return conn, err
-		}
-		return &cuttableConn{Conn: conn}, nil
+func (a address) dial(ctx context.Context, network, path string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, path)
+	if err != nil || a.Plain {
+		return conn, err
 	}
+	return &cuttableConn{Conn: conn}, nil
+}
+
+func (a address) connector() (driver.Connector, error) {
 	switch a.Dialect {
 	case sqlinbox.Postgres:
 		config, err := pgx.ParseConfig(fmt.Sprintf(
@@ -102,13 +103,13 @@ func (a address) connector() (driver.Connector, error) {
 		if err != nil {
 			return nil, err
 		}
-		config.DialFunc = dial
+		config.DialFunc = a.dial
 		return stdlib.GetConnector(*config), nil
 	case sqlinbox.MySQL:
 		config := mysql.NewConfig()
 		config.Net, config.Addr, config.DBName, config.User = "unix", a.Path, a.Name, choose(a.Restricted, a.Name, "root")
 		config.Params = map[string]string{"innodb_lock_wait_timeout": choose(a.Impatient, "0", "120")}
-		config.ClientFoundRows, config.DialFunc, config.Logger = a.FoundRows, dial, &mysql.NopLogger{}
+		config.ClientFoundRows, config.DialFunc, config.Logger = a.FoundRows, a.dial, &mysql.NopLogger{}
 		return mysql.NewConnector(config)
 	}
 	return sqliteConnector(fmt.Sprintf("file:%s?_journal_mode=WAL&_foreign_keys=1&_sync=%s&_busy_timeout=%s&_query_only=%t",

@@ -103,7 +103,7 @@ func repositoryOfPgx(db pgxStatements) *repository {
 	}
 }
 
-// joinedBank has a pool of one connection, so a statement that escapes its request cannot finish.
+// joinedBank has an inbox, and a repository on its joined pool.
 type joinedBank struct {
 	*bank
 	*repository
@@ -112,17 +112,24 @@ type joinedBank struct {
 	keys   sqlidempotent.Middleware
 }
 
+// join uses a pool of one connection, so a statement that escapes its request cannot finish.
 func (b *bank) join(native bool, options ...sqlinbox.Option) *joinedBank {
+	return b.joinPoolOf(1, native, options...)
+}
+
+func (b *bank) joinPoolOf(connections int, native bool, options ...sqlinbox.Option) *joinedBank {
 	j := &joinedBank{bank: b}
 	if native {
-		pool, err := pgxpool.NewWithConfig(b.t.Context(), b.poolConfig("pool_max_conns=1"))
+		config := b.poolConfig(fmt.Sprint("pool_max_conns=", connections))
+		config.ConnConfig.DialFunc = b.dial
+		pool, err := pgxpool.NewWithConfig(b.t.Context(), config)
 		require.NoError(b.t, err)
 		b.t.Cleanup(pool.Close)
 		j.pool = b.closing(stdlib.OpenDBFromPool(pool))
 		j.native = kvpgx.Join(pool, j.pool)
 		j.repository = repositoryOfPgx(j.native)
 	} else {
-		j.pool = b.poolOf(1)
+		j.pool = b.poolOf(connections)
 		j.repository = repositoryOfSQL(b.closing(sqlidempotent.Join(j.pool)))
 	}
 	j.keys = middlewareOn(b.openOn(j.pool, options...))

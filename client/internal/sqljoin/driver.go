@@ -133,6 +133,7 @@ func (c *conn) onPool(ctx context.Context, f func() error) (err error) {
 	if c.real != nil {
 		return f()
 	}
+	noteEscape(ctx, c.pool)
 	for retries := 0; ; retries++ {
 		if c.real, err = c.pool.Conn(ctx); err != nil {
 			return err

@@ -3,6 +3,8 @@ package sqljoin
 import (
 	"context"
 	"slices"
+
+	"github.com/kvonce/kvonce/client/internal/sqldb"
 )
 
 // guard notices the writes that a savepoint of the inbox covers, but that its handler has not made.
@@ -15,7 +17,7 @@ type guard struct {
 
 // Guard implements [sqldb.Shared].
 func (v *View) Guard(ctx context.Context, name string) (_ context.Context, end func()) {
-	s, g := v.scope, &guard{goroutine: currentGoroutine(), undo: "ROLLBACK TO SAVEPOINT " + name}
+	s, g := v.scope, &guard{goroutine: currentGoroutine(), undo: sqldb.RollbackTo(name)}
 	s.whileOpen(func() { s.guards = append(s.guards, g) })
 	return context.WithValue(ctx, g, true), func() {
 		s.whileOpen(func() { s.guards = slices.DeleteFunc(s.guards, func(other *guard) bool { return other == g }) })

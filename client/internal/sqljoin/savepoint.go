@@ -202,7 +202,7 @@ func (t *Tx) undo(matches func(*Savepoint) bool) (hadChanges bool) {
 
 func (t *Tx) rollBackTo(p *Savepoint) {
 	t.lostWrite = t.lostWrite || p.coversOthers()
-	if t.exec("ROLLBACK TO SAVEPOINT "+p.name) != nil { // as after a deadlock on MySQL
+	if t.exec(sqldb.RollbackTo(p.name)) != nil { // as after a deadlock on MySQL
 		t.abort()
 	}
 	t.forget(slices.Index(t.savepoints, p) + 1)

@@ -113,7 +113,21 @@ func (s *Scope) hasLeft() bool {
 // Within calls f with the scope that ctx carries for pool. If it returns false, the statement has not
 // run and belongs on the pool.
 func Within(ctx context.Context, pool *sql.DB, f func(*Scope) error) (joined bool, err error) {
-	return find(ctx, pool).within(ctx, f)
+	joined, err = find(ctx, pool).within(ctx, f)
+	if !joined {
+		noteEscape(ctx, pool)
+	}
+	return joined, err
+}
+
+// InHandler reports whether ctx carries a transaction on pool whose handler is still running.
+func InHandler(ctx context.Context, pool *sql.DB) bool {
+	for s := find(ctx, pool); s != nil; s = s.outer {
+		if !s.hasLeft() {
+			return true
+		}
+	}
+	return false
 }
 
 func (s *Scope) within(ctx context.Context, f func(*Scope) error) (joined bool, err error) {

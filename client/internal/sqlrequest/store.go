@@ -114,7 +114,8 @@ func (s *Store) attemptInTime(
 	return receipt, handled, err
 }
 
-// MaintainIfDue lets requests drive the cleanup, so that the middleware needs no Close method.
+// MaintainIfDue lets requests and calls of Process drive the cleanup, so that neither needs a Close
+// method.
 func (s *Store) MaintainIfDue() {
 	if s.maintained.CompareAndSwap(false, true) {
 		go func() {

@@ -1,0 +1,138 @@
+package sqlinbox
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/grace"
+	"github.com/kvonce/kvonce/client/internal/label"
+	"github.com/kvonce/kvonce/client/internal/sqldb"
+	"github.com/kvonce/kvonce/client/internal/sqljoin"
+)
+
+// maxRepeats is how often Process calls a handler again after a transient error.
+const maxRepeats = 10
+
+// Process applies one message from your own receive loop, unless it was already applied. It commits
+// the key and the changes of h in a new transaction, which joined pools and kvpgx.Adapt find in the
+// context that h receives. It also deletes expired rows, in the background.
+//
+// Acknowledge the message if the error is nil or matches [consume.ErrStale]. No retry can help after
+// [consume.ErrConflict], [consume.ErrDead], [consume.ErrUncertain] or an error that
+// [consume.Message.Validate] also returns. After any other error, including a panic or timeout of h,
+// your loop decides when to retry or dead-letter the message. Process therefore ignores
+// [consume.Message.Delivery], [consume.GiveUp], [consume.RetryLater] and [WithMaxAttempts].
+//
+// Until ctx is done, Process waits while the database cannot start h, or while a Citus node is down.
+// It repeats h up to 10 times after a deadlock, a serialization failure, a lock timeout or a lost
+// connection. A rejected commit, a rejected login and a missing table are returned at once. The
+// error's outcome covers all attempts.
+//
+// Once ctx is done, no handler starts, and even a duplicate fails, so that a loop cannot commit its
+// offset past a message that failed in a shutdown. A running handler's context is cancelled. If it
+// still succeeds, its transaction has until 5 seconds after the end of ctx to commit.
+//
+// Process fails if ctx belongs to a running handler of a request or message on the same pool. Use
+// [Inbox.Once] there.
+func (x *Inbox) Process(ctx context.Context, m consume.Message, h Handler) (consume.Receipt, error) {
+	if err := x.checkProcess(ctx, &m, h); err != nil {
+		return consume.Receipt{}, err
+	}
+	defer x.requests.MaintainIfDue()
+	call := &processCall{Inbox: x, message: m, handler: h}
+	return call.run(ctx)
+}
+
+func (x *Inbox) checkProcess(ctx context.Context, m *consume.Message, h Handler) error {
+	switch {
+	case h == nil:
+		return failure(codeInvalidArgument, "the handler must not be nil")
+	case ctx.Err() != nil:
+		return &consume.Error{Op: op, Code: consume.CodeNotSent, Outcome: consume.NotApplied,
+			Cause: grace.ContextError(ctx)}
+	case sqljoin.InHandler(ctx, x.db.Pool):
+		return failure(codeInvalidArgument, "Process would commit separately from the request or message whose "+
+			"handler has called it, and could wait for it forever; call Once with that handler's transaction instead")
+	}
+	return m.Validate()
+}
+
+// processCall is one call of Process, across its attempts. Between attempts it holds no connection.
+type processCall struct {
+	*Inbox
+	message consume.Message
+	handler Handler
+	// waits counts all failed attempts, and repeats those that count toward maxRepeats.
+	waits, repeats int
+	// mayHaveCommitted is set once an attempt has had an unknown outcome.
+	mayHaveCommitted bool
+}
+
+func (c *processCall) run(ctx context.Context) (consume.Receipt, error) {
+	for {
+		receipt, handled, err := c.attempt(ctx)
+		if err == nil || !c.shouldRetry(handled, err) {
+			return receipt, err
+		}
+		c.wait(ctx, err)
+		if ctx.Err() != nil {
+			return consume.Receipt{}, &consume.Error{Op: op, Code: consume.CodeUnavailable, Outcome: consume.OutcomeOf(err),
+				Cause: fmt.Errorf("%w while waiting to retry: %w", grace.ContextError(ctx), err)}
+		}
+	}
+}
+
+// attempt runs one transaction, and reports whether the handler was called.
+func (c *processCall) attempt(ctx context.Context) (_ consume.Receipt, handled bool, err error) {
+	defer c.warnIfSlow("Process", label.LogArgs(c.message.Key, c.message.CorrelationID)...)()
+	start, r := time.Now(), c.newRecord(&c.message)
+	handled, err = c.applyMessage(ctx, messageTx{record: r, handler: c.handler, prepared: c.lastingStatements(),
+		interrupted: ctx.Err})
+	duplicate, err := r.conclude(err)
+	if err != nil {
+		c.includeEarlierAttempts(err)
+	}
+	c.report(&c.message, duplicate, err, start)
+	if err != nil {
+		return consume.Receipt{}, handled, err
+	}
+	return consume.Receipt{Duplicate: duplicate, Result: r.result}, handled, nil
+}
+
+// includeEarlierAttempts makes the outcome of err unknown if an earlier attempt may have committed,
+// unless this attempt has found or committed the key.
+func (c *processCall) includeEarlierAttempts(err error) {
+	switch e := outermost(err); {
+	case e.Outcome == consume.Unknown:
+		c.mayHaveCommitted = true
+	case c.mayHaveCommitted && !foundFinished(err):
+		e.Outcome = consume.Unknown
+	}
+}
+
+// shouldRetry also counts the retries that are limited.
+func (c *processCall) shouldRetry(handled bool, err error) bool {
+	switch {
+	case !handled:
+		return codeOf(err) == consume.CodeUnavailable
+	case stops(err):
+		return false
+	case sqldb.IsNodeDown(err):
+		return true
+	case c.mayPassOnRetry(err):
+		c.repeats++
+		return c.repeats <= maxRepeats
+	}
+	return false
+}
+
+func (c *processCall) wait(ctx context.Context, cause error) {
+	c.waits++
+	if c.waits > quietWaits && ctx.Err() == nil {
+		c.waitLog.Warn("a message is waiting for the database; trying again",
+			label.LogArgs(c.message.Key, c.message.CorrelationID, "attempts", c.waits, "err", cause)...)
+	}
+	sleep(ctx, waitBackoff.Delay(c.waits-1))
+}

@@ -147,6 +147,23 @@ func TestGetPrefixFinishesOnALinkThatKeepsStalling(t *testing.T) {
 	})
 }
 
+func TestLongGetPrefixOutlastsAStallNearItsEnd(t *testing.T) {
+	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
+		c, link := f.overStallingLink(WithPinnedEndpoints(watchAddress("n1")))
+		page := getPrefixOf(t, c, KeysOnly())
+		call := f.next("n1").start(5)
+		for _, key := range []string{"a1", "a2", "a3"} {
+			time.Sleep(time.Second)
+			call.partial(5, key)
+		}
+		link.stall(4 * time.Second)
+		time.Sleep(5 * time.Second)
+		require.Empty(t, f.calls, "the listing has started again")
+		call.puts(5, "a4").end(nil)
+		require.Equal(t, "n1 5 false a1= a2= a3= a4=", <-page)
+	})
+}
+
 func TestGetPrefixStaysOnASlowLink(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
 		c := f.open(WithDialOptions(grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {

@@ -125,14 +125,19 @@ func (w *watcher) consume(ctx context.Context, s *watchStream, yield func(WatchB
 // list yields a listing. The watch's position advances only when the listing is complete, so an
 // interrupted listing restarts from the beginning.
 func (w *watcher) list(ctx context.Context, s *watchStream, yield func(WatchBatch) bool) error {
-	w.stopProbingIfPatient(s)
+	began := time.Now()
+	if !w.leavesQuickly(began) {
+		s.pool.stopProbing(s)
+	}
 	for first := true; ; first = false {
 		f, err := w.receive(ctx, s)
 		if err != nil {
 			return err
 		}
 		w.listed = true
-		w.stopProbingIfPatient(s)
+		if !w.leavesQuickly(began) {
+			s.pool.stopProbing(s)
+		}
 		b := WatchBatch{Events: f.events, Revision: f.revision, Reset: first, Listing: true, More: f.partial}
 		if !yield(b) || !f.partial && w.mode == kvoncev1.WatchRequest_LIST_ONLY {
 			return errWatchDone
@@ -149,14 +154,18 @@ func (w *watcher) canStartAgain() bool {
 	return w.mode != kvoncev1.WatchRequest_LIST_ONLY || !w.listed || w.relists
 }
 
-// stopProbingIfPatient makes a list-only watch wait for its own timeout, which is longer than a
-// probe's, if leaving the node would end the listing. It also waits once it has left a silent node,
-// because a long listing would otherwise never finish on a link that stalls now and then.
-func (w *watcher) stopProbingIfPatient(s *watchStream) {
-	stalledBefore := w.mode == kvoncev1.WatchRequest_LIST_ONLY && w.silences > 0
-	if stalledBefore || !w.canStartAgain() {
-		s.pool.stopProbing(s)
+// leavesQuickly reports whether a listing that began at the given time should leave a node that fails
+// a probe. Otherwise it waits for its own timeout, which is longer.
+func (w *watcher) leavesQuickly(began time.Time) bool {
+	switch {
+	case w.mode != kvoncev1.WatchRequest_LIST_ONLY:
+		return true
+	case w.silences > 0: // On a link that keeps stalling, the listing would never finish.
+		return false
+	case time.Since(began) > w.c.config.timing.probe: // Starting again would discard too much.
+		return false
 	}
+	return w.canStartAgain()
 }
 
 // follow yields changes. Partial frames are held back until their revision is complete.

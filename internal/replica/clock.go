@@ -118,7 +118,7 @@ func (c *clock) tickDue() bool {
 }
 
 // reachedSinceStamp reports whether the clock has reached a cluster time, in milliseconds, that no
-// entry has reached yet.
+// proposed entry has reached yet.
 func (c *clock) reachedSinceStamp(deadline uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

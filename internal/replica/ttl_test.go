@@ -141,11 +141,12 @@ func TestExpiryCostsFewLogEntries(t *testing.T) {
 		keys       int
 		gap        time.Duration
 		maxEntries int
+		keysLeft   int
 	}{
-		"an idle cluster writes none":     {0, 0, 0},
-		"a distant deadline adds none":    {2, time.Hour, regularTicks},
-		"each key adds at most one":       {100, 430 * time.Millisecond, regularTicks + 100},
-		"a second adds at most 20 in all": {1000, 10 * time.Millisecond, regularTicks + 10*20},
+		"an idle cluster writes none":     {0, 0, 0, 0},
+		"a distant deadline adds none":    {2, time.Hour, regularTicks, 1},
+		"each key adds at most one":       {100, 430 * time.Millisecond, regularTicks + 100, 0},
+		"a second adds at most 20 in all": {1000, 10 * time.Millisecond, regularTicks + 10*20, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			Run(t, 1, nil, func(t *testing.T, c *Cluster) {
@@ -160,6 +161,7 @@ func TestExpiryCostsFewLogEntries(t *testing.T) {
 				entries := int(leader.Stats().LastLogIndex - before)
 				t.Logf("%d entries in a minute", entries)
 				require.LessOrEqual(t, entries, test.maxEntries)
+				require.Equal(t, test.keysLeft, leader.View().Keys())
 			})
 		})
 	}

@@ -41,18 +41,23 @@ func postTwice(handler http.Handler, path, key string) {
 	}
 }
 
-func TestRepositoriesJoinTheRequest(t *testing.T) {
+func startPostgres(t *testing.T) (dsn string) {
 	slow.Test(t)
 	postgres, err := sqlserver.StartPostgres("fsync=on")
 	if errors.Is(err, sqlserver.ErrNotInstalled) {
 		t.Skip(err)
 	}
 	require.NoError(t, err)
-	defer postgres.Close()
-	pool, err := sql.Open("pgx", postgres.PostgresDSN())
+	t.Cleanup(func() { postgres.Close() })
+	return postgres.PostgresDSN()
+}
+
+func TestRepositoriesJoinTheRequest(t *testing.T) {
+	dsn := startPostgres(t)
+	pool, err := sql.Open("pgx", dsn)
 	require.NoError(t, err)
 	defer pool.Close()
-	nativePool, err := pgxpool.New(t.Context(), postgres.PostgresDSN())
+	nativePool, err := pgxpool.New(t.Context(), dsn)
 	require.NoError(t, err)
 	defer nativePool.Close()
 	_, err = pool.Exec("CREATE TABLE orders (path text)")

@@ -31,7 +31,7 @@ const guide = "docs/messages/middleware.md"
 func TestGuideShowsTestedCode(t *testing.T) {
 	doctest.Program(t, guide, "examples/sqlendpoint/main.go")
 	doctest.Excerpts(t, guide, "examples/sqlendpoint/main.go", "examples/existing/existing.go",
-		"client/kvgin/example_test.go", "examples/drivers/endpoint.go")
+		"examples/existing/jobs.go", "client/kvgin/example_test.go", "examples/drivers/endpoint.go")
 }
 
 func TestResponsesSurviveRestarts(t *testing.T) {

@@ -1,0 +1,82 @@
+package ownloop
+
+import (
+	"context"
+	"log"
+	"time"
+
+	"github.com/IBM/sarama"
+
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/sqlinbox"
+)
+
+// consumer is a sarama.ConsumerGroupHandler.
+type consumer struct {
+	inbox      *sqlinbox.Inbox
+	handle     func(ctx context.Context, body []byte) error // Its repositories hold a joined pool.
+	producer   sarama.SyncProducer                          // Its RequiredAcks is sarama.WaitForAll.
+	retryDelay time.Duration
+}
+
+func (*consumer) Setup(sarama.ConsumerGroupSession) error { return nil }
+
+func (*consumer) Cleanup(sarama.ConsumerGroupSession) error { return nil }
+
+func (c *consumer) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
+	ctx := session.Context() // Add no deadline, so that Process waits out a database outage.
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case record, open := <-claim.Messages():
+			if !open || !c.settle(ctx, record) {
+				return nil // Marking a later record would commit the offset past this one.
+			}
+			session.MarkMessage(record, "")
+		}
+	}
+}
+
+// settle retries a record until it is applied or dead-lettered. It returns false if ctx ends first.
+func (c *consumer) settle(ctx context.Context, record *sarama.ConsumerMessage) bool {
+	m := consume.Message{Key: keyOf(record), Body: record.Value}
+	for {
+		err := applyOnce(ctx, c.inbox, m, func(ctx context.Context) error { return c.handle(ctx, record.Value) })
+		if needsDeadLetter(err) {
+			_, _, err = c.producer.SendMessage(deadLetterOf(record, err))
+		}
+		if err == nil {
+			return true
+		}
+		log.Printf("message %q will be retried: %v", m.Key, err)
+		select {
+		case <-ctx.Done():
+			return false
+		case <-time.After(c.retryDelay):
+		}
+	}
+}
+
+func keyOf(record *sarama.ConsumerMessage) string {
+	for _, header := range record.Headers {
+		if string(header.Key) == keyHeader {
+			return string(header.Value)
+		}
+	}
+	return ""
+}
+
+// deadLetterOf keeps the record's key and headers, so that an operator can publish it again.
+func deadLetterOf(record *sarama.ConsumerMessage, reason error) *sarama.ProducerMessage {
+	letter := &sarama.ProducerMessage{
+		Topic: record.Topic + "-dead",
+		Key:   sarama.ByteEncoder(record.Key),
+		Value: sarama.ByteEncoder(record.Value),
+	}
+	for _, header := range record.Headers {
+		letter.Headers = append(letter.Headers, *header)
+	}
+	letter.Headers = append(letter.Headers, sarama.RecordHeader{Key: []byte("reason"), Value: []byte(reason.Error())})
+	return letter
+}

@@ -1,0 +1,42 @@
+package ownloop
+
+import (
+	"context"
+	"errors"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/sqlinbox"
+)
+
+func addInbox(handler *message.Handler, inbox *sqlinbox.Inbox, retry middleware.Retry, dead message.Publisher) error {
+	// Without a poison queue, Watermill would redeliver a conflict forever.
+	poison, err := middleware.PoisonQueueWithFilter(dead, "payments-dead", needsDeadLetter)
+	if err != nil {
+		return err
+	}
+	// Retry goes before deduplicate. Inside the transaction, it would keep a failed attempt's writes.
+	handler.AddMiddleware(poison, retry.Middleware, deduplicate(inbox))
+	return nil
+}
+
+func deduplicate(inbox *sqlinbox.Inbox) message.HandlerMiddleware {
+	return func(next message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			outer := msg.Context()
+			defer msg.SetContext(outer) // A retry or a dead letter must not get the ended transaction.
+			// A duplicate whose body differs, even in a timestamp, is a conflict.
+			m := consume.Message{Key: msg.Metadata.Get(keyHeader), Body: msg.Payload}
+			return nil, applyOnce(outer, inbox, m, func(ctx context.Context) error {
+				msg.SetContext(ctx) // Otherwise the handler writes outside the transaction.
+				produced, err := next(msg)
+				if err == nil && len(produced) > 0 {
+					return errors.New("a crash would lose the returned messages; add them to the outbox")
+				}
+				return err
+			})
+		}
+	}
+}

@@ -133,7 +133,7 @@ var sqlInbox = section{
 			untested("The inbox takes a JDBC connection, which you must get from your ORM."),
 			junit("sharesTheConnectionWithJpaAndNoticesFlushErrors")),
 		row("Existing code keeps its isolation level and data source, or the difference is reported.",
-			times(4, notApplicable("You begin the transaction yourself, or configure it for Go's `Run`.")),
+			times(4, notApplicable("You begin the transaction yourself, or configure it for Go's `Run` and `Process`.")),
 			junit("stopsIfAServiceLosesItsIsolationEvenIfTheErrorIsCaught", "stopsIfTheListenerSelectsAnotherTenant")),
 		row("The schema option is rejected while the consumer's keys exist only in another schema.",
 			goSQL("TestInboxWithSchemaDoesNotForgetKeys"), pytest("test_inbox_with_schema_does_not_forget_keys"),

@@ -140,7 +140,7 @@ func TestProcessWaitsForAKilledServer(t *testing.T) {
 			<-reached
 			j.server.Kill()
 			close(killed)
-			j.await("more attempts than a handler gets", func() bool { return j.observed("unavailable") >= 8*loops })
+			j.await("several attempts of each loop", func() bool { return j.observed("unavailable") >= 8*loops })
 			require.NoError(t, j.server.Start())
 			running.Wait()
 
@@ -333,7 +333,7 @@ func TestProcessStartsNoHandlerAfterAClaimThatOutlastsItsContext(t *testing.T) {
 	})
 }
 
-func TestProcessStopsWaitingWhenItsContextEnds(t *testing.T) {
+func TestProcessWaitsUntilItsContextEnds(t *testing.T) {
 	onEach(t, allDialects, func(t *testing.T, b *bank) {
 		impatient := b.address
 		impatient.Impatient = true
@@ -343,10 +343,36 @@ func TestProcessStopsWaitingWhenItsContextEnds(t *testing.T) {
 		ctx, shutDown := context.WithCancel(t.Context())
 		defer shutDown()
 		done := processInBackground(ctx, inbox, payment(0), credit)
-		b.await("lock timeouts", func() bool { return b.observed("unavailable") >= 3 })
+		// A handler would get 11 attempts. The quick run has only SQLite, and no time for as many.
+		attempts := 12
+		if b.Dialect == sqlinbox.SQLite {
+			attempts = 3
+		}
+		b.await("lock timeouts", func() bool { return b.observed("unavailable") >= attempts || len(done) > 0 })
 		shutDown()
 		err = <-done
 		requireFailure(t, err, context.Canceled, consume.NotApplied)
 		require.ErrorIs(t, err, consume.ErrUnavailable)
+	})
+}
+
+// In an errgroup, one worker's error becomes the cause of the other workers' contexts.
+func TestProcessDoesNotReportTheVerdictOfAnotherMessage(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		_, err := b.open().Process(t.Context(), ordered(0, "order", 2), credit)
+		require.NoError(t, err)
+		_, stale := b.open().Process(t.Context(), ordered(1, "order", 1), credit)
+		require.ErrorIs(t, stale, consume.ErrStale)
+
+		ctx, stopGroup := context.WithCancelCause(t.Context())
+		defer stopGroup(nil)
+		inbox := b.open(sqlinbox.WithObserver(func(consume.Decision) { stopGroup(stale) }))
+		cut := creditThen(func(tx *sql.Tx, _ consume.Message) error { return execute(tx, cutBeforeCommit) })
+		for _, when := range []string{"while it waits", "before it starts"} {
+			_, err = inbox.Process(ctx, payment(2), cut)
+			require.ErrorIs(t, err, context.Canceled, when)
+			require.NotErrorIs(t, err, consume.ErrStale, when)
+		}
+		b.requireBalances(payment(0))
 	})
 }

@@ -5,8 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
+
+	"github.com/kvonce/kvonce/internal/wire/codes"
 )
 
 // Period is how long an attempt may take to record its result after its context is done.
@@ -59,11 +62,21 @@ func (s *Shared) Close() {
 	}
 }
 
-// ContextError returns an error that matches both ctx.Err() and context.Cause(ctx).
+// ContextError returns an error that matches both ctx.Err() and context.Cause(ctx). If the cause is the
+// verdict on a message, it has only the cause's text. In an errgroup, that verdict is another worker's,
+// and the caller would acknowledge or dead-letter its own message for it.
 func ContextError(ctx context.Context) error {
 	cause, err := context.Cause(ctx), ctx.Err()
-	if errors.Is(cause, err) {
+	switch {
+	case isVerdict(cause):
+		return fmt.Errorf("%w: %v", err, cause)
+	case errors.Is(cause, err):
 		return cause
 	}
 	return fmt.Errorf("%w: %w", err, cause)
+}
+
+func isVerdict(err error) bool {
+	names := []string{"ErrStale", "ErrConflict", "ErrDead", "ErrUncertain"}
+	return slices.ContainsFunc(names, func(name string) bool { return errors.Is(err, codes.Sentinel(name, "")) })
 }

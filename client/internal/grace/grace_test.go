@@ -2,12 +2,30 @@ package grace
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/internal/wire/codes"
 )
+
+func TestContextErrorMatchesItsCauseUnlessThatIsAVerdict(t *testing.T) {
+	for name, isVerdict := range map[string]bool{
+		"ErrStale": true, "ErrConflict": true, "ErrDead": true, "ErrUncertain": true, "ErrLockLost": false,
+	} {
+		sentinel := codes.Sentinel(name, "the cause")
+		ctx, cancel := context.WithCancelCause(t.Context())
+		cancel(fmt.Errorf("another worker: %w", sentinel))
+		err := ContextError(ctx)
+		require.ErrorIs(t, err, context.Canceled)
+		require.ErrorContains(t, err, "the cause")
+		require.Equal(t, !isVerdict, errors.Is(err, sentinel), name)
+	}
+}
 
 func TestEachAttemptOfASharedContextGetsAWholePeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -28,7 +28,11 @@ type Pool struct {
 // In a handler, [pgx.Batch.BeginTx] is rejected, and the source of CopyFrom must not run joined
 // statements. A transaction's Conn and LargeObjects use the connection without taking turns, so they
 // are not for parallel goroutines.
-func Join(pool *pgxpool.Pool, db *sql.DB) *Pool { return &Pool{pool: pool, db: sqldb.PoolOf(db)} }
+func Join(pool *pgxpool.Pool, db *sql.DB) *Pool {
+	db = sqldb.PoolOf(db)
+	sqldb.MarkJoined(db)
+	return &Pool{pool: pool, db: db}
+}
 
 func (p *Pool) within(ctx context.Context, f func(*sqljoin.Scope) error) (joined bool, err error) {
 	return sqljoin.Within(ctx, p.db, func(s *sqljoin.Scope) error {

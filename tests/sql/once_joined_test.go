@@ -78,3 +78,14 @@ func TestOnceDoesNotWarnOfCorrectPrograms(t *testing.T) {
 		require.NotContains(t, logs.String(), escapeWarning)
 	})
 }
+
+// A handler may assert the type of its context, as many do with a *gin.Context.
+func TestOnceWithoutAJoinedPoolPassesOnItsOwnContext(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		_, err := b.once(b.open(), payment(0), withRepositories(func(ctx context.Context) error {
+			require.Same(t, t.Context(), ctx)
+			return nil
+		}))
+		require.NoError(t, err)
+	})
+}

@@ -23,6 +23,9 @@ type unjoinableKey struct{ pool *sql.DB }
 // WarnOfEscapes calls a handler of Once. It logs a warning if a statement with the handler's context
 // goes through a joined pool to the pool of db, before the handler has returned.
 func WarnOfEscapes(ctx context.Context, db sqldb.DB, h func(context.Context) ([]byte, error)) ([]byte, error) {
+	if !sqldb.IsJoined(db.Pool) {
+		return h(ctx) // The handler may depend on the type of its caller's context.
+	}
 	handler := &unjoinable{db: db}
 	defer handler.returned.Store(true)
 	return h(context.WithValue(ctx, unjoinableKey{db.Pool}, handler))

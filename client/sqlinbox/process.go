@@ -27,12 +27,12 @@ const maxRepeats = 10
 //
 // Until ctx is done, Process waits while the database cannot start h, or while a Citus node is down.
 // It repeats h up to 10 times after a deadlock, a serialization failure, a lock timeout or a lost
-// connection. A rejected commit, a rejected login and a missing table are returned at once. The
-// error's outcome covers all attempts.
+// connection. A rejected commit, a wrong password, a missing permission and a missing table are
+// returned at once. The error's outcome covers all attempts.
 //
-// Once ctx is done, no handler starts, and even a duplicate fails, so that a loop cannot commit its
-// offset past a message that failed in a shutdown. A running handler's context is cancelled. If it
-// still succeeds, its transaction has until 5 seconds after the end of ctx to commit.
+// A call that starts after ctx is done fails even for a duplicate, so that a loop cannot commit its
+// offset past a message that failed in a shutdown. A call in progress starts no handler after that,
+// and cancels the context of a running one. Its transaction has 5 more seconds in which to commit.
 //
 // Process fails if ctx belongs to a running handler of a request or message on the same pool. Use
 // [Inbox.Once] there.
@@ -115,7 +115,7 @@ func (c *processCall) includeEarlierAttempts(err error) {
 // shouldRetry also counts the retries that are limited.
 func (c *processCall) shouldRetry(handled bool, err error) bool {
 	switch {
-	case !handled:
+	case !handled: // The message cannot be the cause, and many loops would skip it after an error.
 		return codeOf(err) == consume.CodeUnavailable
 	case stops(err):
 		return false
@@ -125,7 +125,7 @@ func (c *processCall) shouldRetry(handled bool, err error) bool {
 		c.repeats++
 		return c.repeats <= maxRepeats
 	}
-	return false
+	return false // The handler has failed, or the database has rejected its commit.
 }
 
 func (c *processCall) wait(ctx context.Context, cause error) {

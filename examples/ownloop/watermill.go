@@ -11,9 +11,13 @@ import (
 	"github.com/kvonce/kvonce/client/sqlinbox"
 )
 
-func addInbox(handler *message.Handler, inbox *sqlinbox.Inbox, retry middleware.Retry, dead message.Publisher) error {
+// addInbox must follow every other AddMiddleware, also the router's. Later middleware would run inside
+// the transaction.
+func addInbox(
+	handler *message.Handler, inbox *sqlinbox.Inbox, retry middleware.Retry, dead message.Publisher, deadTopic string,
+) error {
 	// Without a poison queue, Watermill would redeliver a conflict forever.
-	poison, err := middleware.PoisonQueueWithFilter(dead, "payments-dead", needsDeadLetter)
+	poison, err := middleware.PoisonQueueWithFilter(dead, deadTopic, needsDeadLetter)
 	if err != nil {
 		return err
 	}

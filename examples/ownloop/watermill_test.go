@@ -58,7 +58,7 @@ func startRouter(s *service) loop {
 	})
 	handler.AddMiddleware(l.countAcks)
 	retry := middleware.Retry{MaxRetries: 2, InitialInterval: retryDelay, MaxInterval: retryDelay, Multiplier: 1}
-	require.NoError(s.t, addInbox(handler, s.inbox, retry, deadLetterPublisher{&l.dead}))
+	require.NoError(s.t, addInbox(handler, s.inbox, retry, deadLetterPublisher{&l.dead}, "payments-dead"))
 
 	var running sync.WaitGroup
 	running.Go(func() { assert.NoError(s.t, router.Run(context.Background())) })

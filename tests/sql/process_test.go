@@ -14,6 +14,7 @@ import (
 	"github.com/kvonce/kvonce/client/kvpgx"
 	"github.com/kvonce/kvonce/client/sqlidempotent"
 	"github.com/kvonce/kvonce/client/sqlinbox"
+	"github.com/kvonce/kvonce/client/sqloutbox"
 	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
 )
 
@@ -53,6 +54,27 @@ func TestProcessCommitsJoinedWritesWithTheKey(t *testing.T) {
 			require.Equal(t, duplicate, receipt.Duplicate)
 		}
 		j.requireBalances(payments(2)...)
+	})
+}
+
+func TestProcessCommitsAnEventThatAJoinedTransactionAdds(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		inbox, outbox, joined := b.open(), b.openOutbox(), b.closing(sqlidempotent.Join(b.db))
+		addEvent := func(ctx context.Context) error {
+			tx, err := joined.BeginTx(ctx, nil)
+			require.NoError(t, err)
+			require.NoError(t, outbox.Add(ctx, tx, sqloutbox.Event{Key: "paid", Topic: "payments"}))
+			return tx.Commit()
+		}
+		_, err := inbox.Process(t.Context(), payment(0), withRepositories(func(ctx context.Context) error {
+			return cmp.Or(addEvent(ctx), errDeclined)
+		}))
+		require.ErrorIs(t, err, errDeclined)
+		for range 2 {
+			_, err = inbox.Process(t.Context(), payment(0), withRepositories(addEvent))
+			require.NoError(t, err)
+		}
+		require.EqualValues(t, 1, b.number("SELECT COUNT(*) FROM kvonce_outbox_events"))
 	})
 }
 

@@ -59,6 +59,9 @@ install_kafka() {
 # The ORMs are not in the TypeScript SDK's package.json, because an installation from Git would fetch them.
 install_orms() { install_once orms "$(cat "$ci/orms/package-lock.json")" install_npm orms orms; }
 
+# Jest and NestJS, which CommonJS projects typically use.
+install_commonjs() { install_once commonjs "$(cat "$ci/commonjs/package-lock.json")" install_npm commonjs commonjs; }
+
 # The package's own installation downloads a binary from GitHub, so its binding is compiled here.
 # That needs make, a C++ compiler, Python and Node's headers.
 install_confluent() {

@@ -7,7 +7,7 @@ import { PassThrough } from "node:stream";
 import { after, beforeEach, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 
-import { Declined, KvonceError, SqlInbox } from "kvonce";
+import { Declined, KvonceError, SqlInbox, SqlOutbox } from "kvonce";
 import pg from "pg";
 
 const pool = new pg.Pool();
@@ -272,6 +272,12 @@ test("createSchema runs in a transaction, and ignores tables later on the search
     await inbox.createSchema(client);
     assert.equal(await inbox.once(client, "k", () => 2), 2);
   });
+});
+
+test("postgresql is another name for the dialect", async () => {
+  await deliver("k", 1);
+  assert.equal(await deliver("k", 2, {}, new SqlInbox("postgresql", "payments", { tablePrefix: "ts" })), 1);
+  assert.equal(new SqlOutbox("postgresql", "events").schema(), new SqlOutbox("postgres", "events").schema());
 });
 
 test("invalid arguments", async () => {

@@ -59,7 +59,7 @@ export class SqlOutbox {
    * Name an outbox after the service and the destination, such as "orders-to-kafka". A relay publishes
    * every event that was added under its name.
    */
-  constructor(dialect: "postgres", name: string, options: SqlOutboxOptions = {}) {
+  constructor(dialect: "postgres" | "postgresql", name: string, options: SqlOutboxOptions = {}) {
     checkFields("options", options, ["tablePrefix", "schema", "maxEventBytes"]);
     checkText("the outbox's name", name);
     const prefix = checkPrefix(dialect, options.tablePrefix ?? "kvonce_outbox");

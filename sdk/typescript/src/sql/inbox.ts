@@ -84,7 +84,7 @@ export class SqlInbox {
   #checked = false;
 
   /** All processes that handle the same messages must use the same `consumer`. */
-  constructor(dialect: "postgres", consumer: Data, options: SqlInboxOptions = {}) {
+  constructor(dialect: "postgres" | "postgresql", consumer: Data, options: SqlInboxOptions = {}) {
     const fields = checkFields("options", options, ["tablePrefix", "schema", "retentionMs"]);
     const { tablePrefix = "kvonce_inbox", retentionMs } = fields;
     this.#consumer = toName("consumer", consumer, 1024);

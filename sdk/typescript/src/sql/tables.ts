@@ -11,7 +11,9 @@ const SCHEMA_VERSION = 1;
 const SLOW_MS = 30_000;
 
 export function checkPrefix(dialect: unknown, tablePrefix: unknown): string {
-  if (dialect !== "postgres") throw invalid('dialect must be "postgres", the only supported one');
+  if (dialect !== "postgres" && dialect !== "postgresql") {
+    throw invalid('dialect must be "postgres" or "postgresql", because only PostgreSQL is supported');
+  }
   if (typeof tablePrefix !== "string" || !/^[a-z_][a-z0-9_]{0,39}$/.test(tablePrefix)) {
     throw invalid("tablePrefix must be a lowercase SQL identifier of at most 40 characters");
   }

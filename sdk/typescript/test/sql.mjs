@@ -59,6 +59,17 @@ test("a serializer replaces JSON", async () => {
   }
 });
 
+test("the error for a result that is not JSON says what to return", async () => {
+  const circular = {};
+  circular.request = { response: circular }; // as in the responses of Express and Axios
+  for (const [response, reason] of [[new Response("ok"), "type Response"], [circular, "circular"]]) {
+    const respond = (client) => effect(1)(client).then(() => response);
+    const expected = { name: "TypeError", message: new RegExp(`return plain data.*${reason}`) };
+    await transaction((client) => assert.rejects(inbox.once(client, "k", respond), expected));
+  }
+  assert.deepEqual([await deliver("k", 2), await effects()], [2, [2]]);
+});
+
 test("a result that cannot be read back is not applied", async () => {
   const serializer = { encode: String, decode: () => assert.fail("unknown format") };
   const unreadable = failure("KvonceError", "RESULT_NOT_JSON", { message: /unknown format/ });

@@ -368,10 +368,21 @@ async function run<C>(fn: (client: C) => unknown, client: C, serializer?: Serial
     throw new HandlerError(text, { code: "HANDLER_FAILED", outcome: "not_applied", cause: value });
   }
   checkFinished(value);
-  const result = Buffer.from(serialize(value, serializer));
+  const result = Buffer.from(serializer ? serialize(value, serializer) : serializeAsJson(value));
   if (result.length <= MAX_RESULT_BYTES) return result;
   const text = `the result has ${result.length} bytes, but the limit is ${MAX_RESULT_BYTES}`;
   throw new KvonceError(text, { code: "RESULT_TOO_LARGE", outcome: "not_applied" });
+}
+
+/** Existing code often returns a response or an entity, and JSON's own error does not say what to do. */
+function serializeAsJson(value: unknown): Uint8Array {
+  try {
+    return serialize(value, undefined);
+  } catch (cause) {
+    if (!(cause instanceof TypeError)) throw cause;
+    const remedy = "return plain data or nothing, and build any response after the commit, or pass a serializer";
+    throw new TypeError(`the result of fn cannot be stored; ${remedy}: ${cause.message}`, { cause });
+  }
 }
 
 /** Decodes a new result. A failure rolls back the savepoint, so it must not advise acknowledging. */

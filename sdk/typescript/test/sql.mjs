@@ -182,6 +182,13 @@ test("a rollback that takes earlier messages is reported", async () => {
   assert.deepEqual(await effects(), []);
 });
 
+test("the report of a rollback quotes the function's own error", async () => {
+  const cause = new RangeError("out of stock");
+  const rollBack = (client) => client.query("ROLLBACK").then(() => Promise.reject(cause));
+  const delivery = transaction((client) => inbox.once(client, "k", rollBack));
+  await assert.rejects(delivery, { code: "HANDLER_FAILED", message: /out of stock$/, cause });
+});
+
 test("a slow call emits a warning", async (t) => {
   const warnings = t.mock.method(process, "emitWarning", () => {});
   const timers = t.mock.method(globalThis, "setTimeout");

@@ -452,7 +452,9 @@ function ended(cause?: unknown): HandlerError {
   const text =
     "the transaction ended before fn returned, so its earlier work may be undone too; " +
     "fn must not commit, roll back or ignore a database error";
-  return new HandlerError(text, { code: "HANDLER_FAILED", outcome: "unknown", cause });
+  // Many loggers omit an error's cause.
+  const failure = cause === undefined ? "" : `; it failed with: ${messageOf(cause)}`;
+  return new HandlerError(text + failure, { code: "HANDLER_FAILED", outcome: "unknown", cause });
 }
 
 function stale(): KvonceError {

@@ -29,6 +29,7 @@ func TestCommonJS(t *testing.T) {
 		env := []string{"NODE_OPTIONS=--experimental-vm-modules"}
 		commonJSProject(t, nodeDir, env, "jest.mjs").jest("jest.mjs")
 	})
+	t.Run("nestjs", func(t *testing.T) { testNestJS(t, nodeDir) })
 	t.Run("types", func(t *testing.T) { testCommonJSTypes(t, nodeDir) })
 }
 
@@ -68,4 +69,15 @@ func testCommonJSTypes(t *testing.T, nodeDir string) {
 			p.run(filepath.Join(nodeDir, "node_modules/.bin/tsc"), append(flags, arguments...)...)
 		})
 	}
+}
+
+// testNestJS compiles the guide's sample with the options of a NestJS project, and runs it.
+func testNestJS(t *testing.T, nodeDir string) {
+	env := postgresEnv(startDatabase(t, sqlserver.StartPostgres))
+	p := commonJSProject(t, nodeDir, env, "orders.service.ts", "nestjs.cjs")
+	p.writeRecipe(typescriptSQLGuide, "nestjs")
+	p.write("tsconfig.json", `{"compilerOptions": {"strict": true, "module": "nodenext", "target": "es2023",
+		"experimentalDecorators": true, "emitDecoratorMetadata": true, "skipLibCheck": true, "types": ["node"]}}`)
+	p.run(filepath.Join(nodeDir, "node_modules/.bin/tsc"))
+	p.nodeTest("nestjs.cjs")
 }

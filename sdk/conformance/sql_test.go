@@ -119,7 +119,7 @@ func testKilledDjangoWorker(t *testing.T, p project, python string) {
 
 func testTypeScriptSQL(t *testing.T, nodeDir string, env []string) {
 	p := nodeProject(t, nodeDir, env)
-	p.write("recipe.mjs", doctest.Blocks(t, typescriptSQLGuide, "node-postgres")[0].Text)
+	p.writeRecipe(typescriptSQLGuide, "node-postgres")
 	p.writeRecipe(typescriptSQLGuide, "import")
 	p.write("sql.mjs", doctest.Read(t, "sdk/typescript/test/sql.mjs"))
 	p.nodeTest("sql.mjs")

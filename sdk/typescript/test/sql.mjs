@@ -1,5 +1,5 @@
 // Tests of the SQL inbox against PostgreSQL, which PGHOST and PGUSER locate. TestSQLInbox in
-// sdk/conformance starts it, and runs this file next to recipe.mjs, which is the code in the guide.
+// sdk/conformance starts it, and runs this file next to the code in the guide.
 
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
@@ -310,11 +310,33 @@ test("invalid arguments", async () => {
   await assert.rejects(inbox.once(undefined, "k", effect(1)), invalid());
 });
 
-test("the recipe", async (t) => {
-  await pool.query(`CREATE TABLE payments (id text PRIMARY KEY); INSERT INTO payments VALUES ('ts-1'), ('ts-3');
+/** Creates the tables of the guide's samples for the duration of a test. */
+async function createDebits(t, payments) {
+  await pool.query(`CREATE TABLE payments (id text PRIMARY KEY);
     CREATE TABLE debits (id serial, payment text REFERENCES payments INITIALLY DEFERRED, cents integer)`);
-  const recipe = await import("./recipe.mjs");
-  t.after(() => recipe.pool.end());
+  t.after(() => pool.query("DROP TABLE debits, payments"));
+  await pool.query("INSERT INTO payments SELECT unnest($1::text[])", [payments]);
+}
+
+const firstSample = await import("./debits.mjs");
+after(() => firstSample.pool.end());
+
+test("the first sample", async (t) => {
+  await createDebits(t, ["first-1"]);
+  const receive = (id) => firstSample.receive({ id, cents: 250 });
+  const results = await Promise.all([1, 2, 3, 4].map(() => receive("first-1")));
+  assert.deepEqual(results, Array(4).fill({ debit: 1 }));
+
+  // The foreign key is deferred, so it is the commit that fails.
+  await assert.rejects(receive("first-2"), { code: "23503" });
+  await pool.query("INSERT INTO payments VALUES ('first-2')");
+  await receive("first-2");
+  assert.deepEqual(await column("SELECT payment FROM debits ORDER BY id"), ["first-1", "first-2"]);
+});
+
+test("the recipe", async (t) => {
+  await createDebits(t, ["ts-1", "ts-3"]);
+  const recipe = await import("./conflicts.mjs");
   const receive = (id, cents = 250) => recipe.receive(JSON.stringify({ id, cents }));
 
   const results = await Promise.all([1, 2, 3, 4].map(() => receive("ts-1")));

@@ -69,6 +69,10 @@ class TypeormAdapter implements SqlAdapter {
   }
 }
 
+const STRAY_WRITE_REMEDY =
+  "use the function's manager, or manager.withRepository(repository), or let injected repositories " +
+  "join the transaction with typeorm-transactional (docs/sql/typescript.md#nestjs-with-typeorm)";
+
 /** A TypeORM subscriber that warns of what the inbox cannot undo. */
 const observer = {
   beforeQuery({ queryRunner, query }: { queryRunner: QueryRunner; query: string }): void {
@@ -77,7 +81,7 @@ const observer = {
       .map(adapterOf)
       .findLast((adapter) => adapter instanceof TypeormAdapter && adapter.dataSource === dataSource);
     if (!handler || handler.transaction === queryRunner) return;
-    warnOfStrayWrite(dataSource, query, "use the function's manager, or manager.withRepository(repository)");
+    warnOfStrayWrite(dataSource, query, STRAY_WRITE_REMEDY);
   },
 
   afterTransactionRollback({ queryRunner }: { queryRunner: QueryRunner }): void {

@@ -1,0 +1,122 @@
+// Tests the guide's sample for NestJS. TestCommonJS in sdk/conformance starts PostgreSQL, compiles
+// the sample and orders.service.ts, and runs this file next to them.
+
+const assert = require("node:assert/strict");
+const { randomUUID } = require("node:crypto");
+const { test } = require("node:test");
+
+const { NestFactory } = require("@nestjs/core");
+const { TypeOrmModule } = require("@nestjs/typeorm");
+const { SqlConsumer, SqlInbox } = require("kvonce");
+const { DataSource, EntityManager } = require("typeorm");
+const { Propagation, runInTransaction } = require("typeorm-transactional");
+
+const { OrdersInbox } = require("./orders.inbox.js");
+const { Order, OrdersService } = require("./orders.service.js");
+
+const POOL_SIZE = 10;
+
+/** Starts an application with an empty table of orders, for the duration of a test. */
+async function startApplication(t) {
+  const options = { type: "postgres", entities: [Order], synchronize: true, poolSize: POOL_SIZE };
+  const database = TypeOrmModule.forRoot({ ...options, connectTimeoutMS: 60_000 }); // A deadlock fails the test.
+  const imports = [database, TypeOrmModule.forFeature([Order])];
+  const root = { module: function AppModule() {}, imports, providers: [OrdersService, OrdersInbox] };
+  const application = await NestFactory.createApplicationContext(root, { logger: ["error"] });
+  t.after(() => application.close());
+
+  const service = application.get(OrdersService);
+  await service.repository.clear();
+  const { mock } = t.mock.method(process, "emitWarning", () => {});
+  return {
+    service,
+    repository: service.repository,
+    inbox: application.get(OrdersInbox),
+    dataSource: application.get(DataSource),
+    injectedManager: application.get(EntityManager),
+    strayWrites: () => mock.calls.map((call) => call.arguments[0]).filter((text) => text.includes("writes outside")),
+  };
+}
+
+test("nestjs: more concurrent messages than connections are each applied once", async (t) => {
+  const { inbox, repository, strayWrites } = await startApplication(t);
+  const ids = Array.from({ length: 3 * POOL_SIZE }, () => randomUUID());
+  await Promise.all([...ids, ...ids].map((id) => inbox.receive({ id })));
+  const orders = await repository.find();
+  assert.deepEqual(orders.map((order) => order.event).sort(), ids.sort());
+  assert.deepEqual(strayWrites(), []);
+});
+
+test("nestjs: a consumer undoes a failed attempt's write to an injected repository", async (t) => {
+  const { dataSource, repository, service } = await startApplication(t);
+  let attempts = 0;
+  async function handler() {
+    await service.create({ id: "consumed" });
+    attempts++;
+    if (attempts === 1) throw new Error("out of stock");
+  }
+  const transact = (work) => runInTransaction(() => work(dataSource.manager));
+  const options = { key: () => "consumed", handler, logger: { warn() {}, error() {} } };
+  const consumer = new SqlConsumer(new SqlInbox("postgres", "orders"), transact, options);
+  for (const status of ["failed", "applied", "duplicate"]) {
+    assert.equal((await consumer.attempt({ body: "" })).status, status);
+  }
+  assert.equal(await repository.count(), 1);
+});
+
+test("nestjs: the warning for an injected repository names the recipe", async (t) => {
+  const { dataSource, service, strayWrites } = await startApplication(t);
+  const inbox = new SqlInbox("postgres", "orders");
+  await dataSource.transaction((manager) => inbox.once(manager, "stray", () => service.create({ id: "stray" })));
+  assert.match(strayWrites()[0], /typeorm-transactional.*docs\/sql\/typescript\.md#nestjs-with-typeorm/);
+});
+
+const INSERT = "INSERT INTO orders (event) VALUES ('written')";
+const save = (manager) => manager.save(Order, { event: "written" });
+const saveWith = (propagation) => (app) => runInTransaction(() => save(app.dataSource.manager), { propagation });
+
+// These are the two rows of the guide's table.
+const joiningWrites = {
+  "a repository": ({ repository }) => repository.save({ event: "written" }),
+  "dataSource.manager": ({ dataSource }) => save(dataSource.manager),
+  "dataSource.manager.transaction": ({ dataSource }) => dataSource.manager.transaction(save),
+  "dataSource.query": ({ dataSource }) => dataSource.query(INSERT),
+  "dataSource.createQueryBuilder": ({ dataSource }) =>
+    dataSource.createQueryBuilder().insert().into(Order).values({ event: "written" }).execute(),
+  "repository.manager.transaction": ({ repository }) => repository.manager.transaction(save),
+  "the default propagation": saveWith(undefined),
+};
+const separateWrites = {
+  "dataSource.transaction": ({ dataSource }) => dataSource.transaction(save),
+  "dataSource.createQueryRunner": ({ dataSource }) => {
+    const runner = dataSource.createQueryRunner();
+    return runner.query(INSERT).finally(() => runner.release());
+  },
+  "an injected manager's save": ({ injectedManager }) => save(injectedManager),
+  "an injected manager's transaction": ({ injectedManager }) => injectedManager.transaction(save),
+  "the propagation REQUIRES_NEW": saveWith(Propagation.REQUIRES_NEW),
+  "the propagation NESTED": saveWith(Propagation.NESTED),
+};
+
+/** Fails a message after a write, and counts the rows that remain and the warnings. */
+async function failAfter(t, write) {
+  const app = await startApplication(t);
+  t.mock.method(app.service, "create", async () => {
+    await write(app);
+    throw new Error("out of stock");
+  });
+  await assert.rejects(app.inbox.receive({ id: randomUUID() }), /out of stock/);
+  return { rows: await app.repository.count(), warnings: app.strayWrites().length };
+}
+
+for (const [name, write] of Object.entries(joiningWrites)) {
+  test(`nestjs: a write through ${name} joins the transaction`, async (t) => {
+    assert.deepEqual(await failAfter(t, write), { rows: 0, warnings: 0 });
+  });
+}
+
+for (const [name, write] of Object.entries(separateWrites)) {
+  test(`nestjs: a write through ${name} commits separately, and causes a warning`, async (t) => {
+    assert.deepEqual(await failAfter(t, write), { rows: 1, warnings: 1 });
+  });
+}

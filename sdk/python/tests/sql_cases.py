@@ -32,6 +32,7 @@ from alembic.operations import Operations
 from django.conf import settings
 from django.core.management import call_command
 from django.db import connections, transaction
+from django.http import HttpResponse
 from django.test import Client
 from sqlalchemy import orm
 
@@ -255,6 +256,13 @@ def test_a_caught_exception_undoes_only_the_key_and_its_effect(db, failure, expe
         db.effect(3)(connection)
     assert db.deliver("k", 4, entity="e", sequence=1) == 4
     assert db.effects() == [1, 3, 4]
+
+
+@only("django-postgres")
+def test_a_response_as_the_result_is_explained(db):
+    with db.transaction() as connection, pytest.raises(TypeError, match=r"HttpResponse.*return JSON data"):
+        db.inbox.once(connection, "k", lambda c: db.effect(1)(c) and HttpResponse())
+    assert (db.deliver("k", 2), db.effects()) == (2, [2])
 
 
 class Unreadable:
@@ -789,6 +797,39 @@ def test_committing_a_sessions_work_is_logged(db, engine, caplog, flush):
             session.flush()
         inbox.check(session)
     assert (caplog.text.count("check commits the open transaction"), db.effects()) == (1, [1])
+
+
+@only(*ENGINES)
+def test_sqlalchemys_dialect_names_are_accepted(db, engine):
+    name = "mariadb" if db.dialect == "mysql" else engine.dialect.name
+    inbox = kvonce.SqlInbox(name, "payments", table_prefix=db.prefix)
+    outbox = kvonce.SqlOutbox(name, "events", table_prefix=next(prefixes))
+    with engine.connect() as connection:
+        outbox.create_schema(connection)
+        inbox.once(connection, "k", lambda c: outbox.add(c, key="e", topic="t") or 1)
+        connection.commit()
+        assert outbox.status(connection).events == 1
+    assert db.deliver("k", 2) == 1
+
+
+@only("sqlite3")
+@pytest.mark.parametrize("kind", ["session", "connection"])
+def test_once_begins_the_transaction_of_a_default_sqlite_engine(db, kind):
+    engine = sqlalchemy.create_engine("sqlite:///inbox.db", poolclass=sqlalchemy.NullPool)
+    insert = sqlalchemy.text(f"INSERT INTO {db.prefix}_effects VALUES (1)")
+    with orm.Session(engine) if kind == "session" else engine.connect() as owner:
+        for end, effects in ((owner.rollback, []), (owner.commit, [1, 1])):
+            for key in ("a", "b"):
+                db.inbox.once(owner, key, lambda o: o.execute(insert).rowcount)
+            end()
+            assert db.effects() == effects
+
+
+@only("sqlite3")
+def test_once_begins_no_transaction_on_a_sqlite_engine_with_autocommit(db):
+    engine = sqlalchemy.create_engine("sqlite:///inbox.db", isolation_level="AUTOCOMMIT", poolclass=sqlalchemy.NullPool)
+    with engine.connect() as connection, pytest.raises(kvonce.InvalidArgumentError, match="not in a transaction"):
+        db.inbox.once(connection, "k", lambda _: 1)
 
 
 @only(*ENGINES)

@@ -60,6 +60,10 @@ class Codec:
         self._type = _typed.return_type(fn) if result_type is None else result_type
         self._plain = _typed.is_plain(self._type)
 
+    @property
+    def has_serializer(self) -> bool:
+        return self._serializer is not None
+
     def encode(self, value: object) -> bytes:
         if isinstance(value, Declined):
             return _DECLINED + dump_json(_typed.dump(value.result, Any))

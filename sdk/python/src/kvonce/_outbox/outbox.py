@@ -36,7 +36,7 @@ class SqlOutbox(SqlTables):
     It holds no connection, so threads and tasks can share it. Errors of the driver are raised unchanged.
 
     Args:
-        dialect: "postgres", "mysql" (also for MariaDB) or "sqlite".
+        dialect: "postgres" or "postgresql", "mysql" or "mariadb", or "sqlite".
         name: The service and the destination, such as "orders-to-kafka". A relay publishes every event
             that was added under its name.
         table_prefix: The start of the table names. Outboxes can share tables, but not with an inbox.
@@ -50,7 +50,7 @@ class SqlOutbox(SqlTables):
 
     def __init__(
         self,
-        dialect: SqlDialect,
+        dialect: SqlDialect | str,
         name: str,
         *,
         table_prefix: str = "kvonce_outbox",
@@ -60,7 +60,7 @@ class SqlOutbox(SqlTables):
         super().__init__(dialect, table_prefix, schema)
         check_text("the outbox's name", name)
         self._name = name
-        self._rows = Rows(self._sql, dialect, name)
+        self._rows = Rows(self._sql, self._dialect, name)
         self._max_event_bytes = to_integer("max_event_bytes", max_event_bytes, 1, 1 << 20)
 
     def add(

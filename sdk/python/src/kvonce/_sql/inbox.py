@@ -38,6 +38,10 @@ A = TypeVar("A", bound=AsyncSqlConnection)
 
 _TABLES = ("messages", "entities", "failures")
 _MAX_RESULT_BYTES = 1 << 20
+_WHAT_TO_RETURN = (
+    "return JSON data, such as a dict or None, and build any HTTP response from it after the commit; "
+    "to report a failure, raise an exception"
+)
 _LOCAL_TO_COORDINATOR = (
     "Citus can commit a change to a distributed table without the key, and so repeat it, "
     "because the inbox's tables are local; distribute them (docs/sql/growth.md)"
@@ -50,7 +54,7 @@ class SqlInbox(SqlTables):
     It holds no connection, so threads can share it. Errors of the driver are raised unchanged.
 
     Args:
-        dialect: "postgres", "mysql" (also for MariaDB) or "sqlite".
+        dialect: "postgres" or "postgresql", "mysql" or "mariadb", or "sqlite".
         consumer: The name that all processes which handle the same messages share.
         table_prefix: The start of the table names. Consumers can share tables.
         schema: The PostgreSQL schema or MySQL database of the tables. By default each connection chooses,
@@ -63,7 +67,7 @@ class SqlInbox(SqlTables):
 
     def __init__(
         self,
-        dialect: SqlDialect,
+        dialect: SqlDialect | str,
         consumer: Data,
         *,
         table_prefix: str = "kvonce_inbox",
@@ -373,7 +377,16 @@ async def _run(session: Session, call: Callable[[], object], codec: Codec) -> by
         text = "the SQL inbox cannot store Declined; return an ordinary result that describes the rejection"
         raise HandlerError(text, "HANDLER_FAILED", "not_applied") from value
     check_finished(value)
-    result = codec.encode(value)
+    return _encode(value, codec)
+
+
+def _encode(value: object, codec: Codec) -> bytes:
+    try:
+        result = codec.encode(value)
+    except TypeError as error:
+        if codec.has_serializer:
+            raise
+        raise TypeError(f"the function's result cannot be stored: {error}; {_WHAT_TO_RETURN}") from error
     if len(result) > _MAX_RESULT_BYTES:
         text = f"the result has {len(result)} bytes, but the limit is {_MAX_RESULT_BYTES}"
         raise KvonceError(text, "RESULT_TOO_LARGE", "not_applied")

@@ -184,6 +184,8 @@ class Session:
 
     @asynccontextmanager
     async def _nested(self, name: str) -> AsyncIterator[None]:
+        if self._dialect == "sqlite" and _begins_at_first_write(self._cursor.connection().connection):
+            await self.execute("BEGIN IMMEDIATE")
         await self.require_transaction(name)  # SQLAlchemy does not check that the database is in a transaction.
         connection = self._cursor.connection()
         transaction = connection.get_transaction()
@@ -251,6 +253,14 @@ def _in_transaction(driver: Any) -> bool:
     if hasattr(driver, "total_changes"):  # With autocommit=False, sqlite3 always has a transaction.
         return bool(getattr(driver, "in_transaction", False)) and getattr(driver, "autocommit", None) is not False
     return getattr(getattr(driver, "info", None), "transaction_status", None) == _LIBPQ_IN_TRANSACTION
+
+
+def _begins_at_first_write(driver: Any) -> bool:
+    """Report whether sqlite3 has autocommit off, but no transaction yet. A savepoint is not a write."""
+    if getattr(driver, "in_transaction", True):
+        return False
+    has_autocommit = driver.isolation_level is None or getattr(driver, "autocommit", None) is True
+    return not has_autocommit
 
 
 def run_blocking(connection: Any, dialect: str, work: Work[T]) -> T:

@@ -15,6 +15,7 @@ from .session import Session, SqlAlchemyConnection, SqlConnection, describe, run
 from .watcher import start_watcher
 
 SqlDialect = Literal["postgres", "mysql", "sqlite"]
+_DIALECT_ALIASES = {"postgresql": "postgres", "mariadb": "mysql"}  # as in SQLAlchemy's engine.dialect.name
 
 _log = logging.getLogger("kvonce")
 
@@ -43,9 +44,10 @@ class SqlTables(ABC):
     _STATEMENTS: ClassVar[dict[str, dict[str, str]]]
     _DEFAULT_PREFIX: ClassVar[str]
 
-    def __init__(self, dialect: SqlDialect, table_prefix: str, schema: str | None) -> None:
-        if not isinstance(dialect, str) or dialect not in self._STATEMENTS:
+    def __init__(self, dialect: SqlDialect | str, table_prefix: str, schema: str | None) -> None:
+        if not isinstance(dialect, str) or dialect not in (*self._STATEMENTS, *_DIALECT_ALIASES):
             raise invalid(f"dialect must be postgres, mysql or sqlite, not {dialect!r}")
+        dialect = _DIALECT_ALIASES.get(dialect, dialect)
         if not isinstance(table_prefix, str) or not re.fullmatch(r"[a-z_][a-z0-9_]{0,39}", table_prefix):
             raise invalid("table_prefix must be a lowercase SQL identifier of at most 40 characters")
         check_schema(dialect, schema)

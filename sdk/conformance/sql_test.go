@@ -88,8 +88,11 @@ class Payment(models.Model):
 	} {
 		p.write("payments/"+name, text)
 	}
+	p.write("payments/services.py", doctest.Read(t, "sdk/conformance/testdata/existing/services.py"))
+	p.write("wallets.py", doctest.Read(t, "sdk/conformance/testdata/existing/wallets.py"))
 	p.write("test_sql.py", doctest.Read(t, "sdk/python/tests/sql_cases.py"))
 	p.write("test_sql_consumer.py", doctest.Read(t, "sdk/python/tests/sql_consumer_cases.py"))
+	p.write("test_sql_existing.py", doctest.Read(t, "sdk/python/tests/sql_existing_cases.py"))
 	p.write("test_sql_import.py", doctest.Read(t, "sdk/python/tests/sql_import_cases.py"))
 	p.pytest(python)
 	testKilledDjangoWorker(t, p, python) // uses the tables and the account that those tests created

@@ -9,6 +9,7 @@ import sqlite3
 
 import anyio
 import asyncpg
+import httpx
 import kvonce
 import psycopg
 import pytest
@@ -265,6 +266,30 @@ async def test_the_recipe(monkeypatch, caplog):
     await scoped.remove()
     await async_ledger.engine.dispose()
     assert column("SELECT cents FROM debits") == [5]
+
+
+async def test_the_fastapi_recipe(monkeypatch):
+    monkeypatch.setenv("DATABASE_URL", "postgresql+asyncpg://")
+    column("CREATE DATABASE fastapi")
+    monkeypatch.setenv("PGDATABASE", "fastapi")
+    import api
+
+    async def post(key, cents):
+        response = await client.post("/payments", json={"id": key, "cents": cents})
+        return response.status_code, response.json()
+
+    column("CREATE TABLE payments (id text); CREATE TABLE wallet (cents integer CHECK (cents >= 0))")
+    column("INSERT INTO wallet VALUES (0)")
+    client = httpx.AsyncClient(transport=httpx.ASGITransport(api.app), base_url="http://test")
+    async with api.app.router.lifespan_context(api.app), client:
+        assert await post("refund", -5) == (409, {"detail": "insufficient funds"})
+        assert await asyncio.gather(*(post("credit", 7) for _ in range(4))) == [(200, {"balance": 7})] * 4
+        assert await post("refund", -5) == (200, {"balance": 2})
+        commits = []
+        sqlalchemy.event.listen(api.engine.sync_engine, "commit", commits.append)
+        assert (await post("credit", 7), len(commits)) == ((200, {"balance": 7}), 1)
+    await api.engine.dispose()
+    assert (column("SELECT id FROM payments"), column("SELECT cents FROM wallet")) == (["credit", "refund"], [2])
 
 
 async def test_an_import_commits_keys_from_either_kind_of_iterable(transaction):

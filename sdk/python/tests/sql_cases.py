@@ -1,7 +1,7 @@
 """Tests of the SQL inbox against real databases. TestSQLInbox in sdk/conformance starts them and runs this file.
 
 PGHOST and PGUSER locate PostgreSQL, and KVONCE_TEST_MYSQL is MariaDB's socket. The working directory
-holds the Django application "payments", ledger.py and Alembic's files, which consist of the code in the guide.
+holds the Django application "payments", the SQLAlchemy samples and Alembic's files from the guide.
 """
 
 import contextlib
@@ -15,6 +15,7 @@ import subprocess
 import sys
 import threading
 import time
+import unittest
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 
@@ -48,8 +49,6 @@ DATABASES = {
         "OPTIONS": {"transaction_mode": "IMMEDIATE", "timeout": 60, "init_command": "PRAGMA synchronous = OFF"},
     },
 }
-with open("payments/settings.py") as recipe_settings:
-    exec(recipe_settings.read())
 settings.configure(
     DATABASES=DATABASES,
     INSTALLED_APPS=["payments"],
@@ -902,9 +901,10 @@ def test_a_function_cannot_roll_back_earlier_messages(db, engine, kind):
 @only(*ENGINES)
 def test_a_function_that_ends_its_session(db, engine):
     add = add_effect(db)
-    for end in ("close", "commit"):
+    ends = {"close": lambda session: session.close(), "commit": lambda session: session.get_transaction().commit()}
+    for key, end in ends.items():
         with orm.Session(engine) as session, raises(kvonce.HandlerError, "HANDLER_FAILED", "unknown", match="earlier"):
-            db.inbox.once(session, end, lambda s, end=end: add(1)(s) and getattr(s, end)())
+            db.inbox.once(session, key, lambda s, end=end: add(1)(s) and end(s))
     with raises(kvonce.UncertainError, "UNCERTAIN", "unknown"):
         db.deliver("commit", 2)
     assert (db.deliver("close", 3), db.effects()) == (3, [1, 3])
@@ -957,31 +957,55 @@ def test_the_sqlalchemy_recipe(monkeypatch):
         assert len(commits) == 3
 
 
-def test_the_django_recipe():
-    from payments.models import Account, Payment
-    from payments.views import inbox
+def post_event(key, account=1, signature="valid", **fields):
+    event = json.dumps({"id": key, "account": account, "cents": 250} | fields)
+    client = Client(raise_request_exception=False, headers={"Stripe-Signature": signature})
+    return client.post("/", event, content_type="application/json")
 
-    def post(key, account=1, cents=250):
-        event = json.dumps({"id": key, "account": account, "cents": cents})
-        return Client(raise_request_exception=False).post("/", event, content_type="application/json")
 
+@pytest.fixture(scope="module")
+def migrated():
     os.rename("payments/migrations/0002_inbox.py", "inbox_migration")  # The project had migrations before.
     call_command("makemigrations", "payments")
     os.rename("inbox_migration", "payments/migrations/0002_inbox.py")
     importlib.invalidate_caches()
     call_command("migrate")
+
+
+@pytest.mark.usefixtures("migrated")
+def test_the_django_test_case_forgets_the_keys_of_earlier_tests():
+    from payments.models import Account, Payment
+    from payments.testing import InboxTestCase
+
+    class Case(InboxTestCase):
+        def runTest(self):  # noqa: N802
+            Account.objects.create(id=1)
+            assert (post_event("in every test").status_code, Payment.objects.count()) == (200, 1)
+
+    result = unittest.TestSuite([Case(), Case()]).run(unittest.TestResult())
+    assert (result.testsRun, result.errors, result.failures) == (2, [], [])
+
+
+@pytest.mark.usefixtures("migrated")
+def test_the_django_recipe():
+    from payments.models import Account, Payment
+    from payments.views import inbox
+
     Account.objects.create(id=1)
-    responses = concurrently(post, ["evt-1"] * 4)
-    assert [response.json() for response in responses] == [{"payment": Payment.objects.get().pk}] * 4
-    assert post("evt-1", cents=999).status_code == 422
-    assert post("").status_code == 422  # Its action is "retry", but no retry can help.
+    assert post_event("evt-1", signature="forged", cents=999).status_code == 403
+    responses = [*concurrently(post_event, ["evt-1"] * 4), post_event("evt-1", pending_webhooks=2)]
+    assert ([response.status_code for response in responses], Payment.objects.get().cents) == ([200] * 5, 250)
+    [(expires_at,)] = execute(
+        django.db.connection, "SELECT expires_at FROM kvonce_inbox_messages WHERE message_key = 'evt-1'"
+    )
+    assert (expires_at / 1000 - time.time()) / (24 * 3600) == pytest.approx(35, abs=0.1)
 
     # Django's foreign keys are deferred, so the commit fails after the function has run.
-    failed = post("evt-2", account=2)
+    failed = post_event("evt-2", account=2)
     assert failed.status_code == 500
     assert "_commit" in [entry.name for entry in pytest.ExceptionInfo.from_exc_info(failed.exc_info).traceback]
     Account.objects.create(id=2)
-    assert post("evt-2", account=2).json() == {"payment": Payment.objects.get(account=2).pk}
+    assert (post_event("evt-2", account=2).status_code, Payment.objects.filter(account=2).count()) == (200, 1)
     assert inbox.cleanup(django.db.connection) == 0
 
 

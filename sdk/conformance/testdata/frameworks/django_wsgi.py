@@ -1,7 +1,6 @@
 """Serves the SQL inbox guide's Django application. Inserting a payment is a downstream effect."""
 
 from importlib import import_module
-from runpy import run_path
 
 import shop
 from django.conf import settings
@@ -11,7 +10,6 @@ from django.http import HttpResponse
 from django.urls import path
 
 DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres"}}
-DATABASES = run_path("payments/settings.py", {"DATABASES": DATABASES})["DATABASES"]
 settings.configure(DATABASES=DATABASES, INSTALLED_APPS=["payments"], ROOT_URLCONF=__name__, DEBUG=True)
 application = get_wsgi_application()
 

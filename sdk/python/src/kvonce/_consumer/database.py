@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from .._consumer_message import describe_error
 from .._frameworks import release_django_connections
 from .._sql.async_session import run_async
+from .._sql.deferred_commit import UNDONE_COMMIT
 from .._sql.session import Session, run_blocking, type_name
 from .._sql.tables import misconfigured
 from .transaction import own_transaction
@@ -20,10 +21,6 @@ Work = Callable[[Any, Session], Awaitable[T]]
 Context = Callable[[], AbstractContextManager[object]]
 
 _log = logging.getLogger("kvonce")
-_UNDONE_COMMIT = (
-    "consumer %r: an attempt failed after its handler called commit(), which the consumer defers, so those changes "
-    "were rolled back too; a retry repeats any effect outside the database, so send such effects through the outbox"
-)
 
 
 class Database:
@@ -60,7 +57,7 @@ class Database:
         except Exception:
             if has_deferred_commit and not self._has_warned:
                 self._has_warned = True
-                _log.warning(_UNDONE_COMMIT, self._consumer)
+                _log.warning(UNDONE_COMMIT, self._consumer)
             raise
 
     async def use(self, work: Work[T]) -> T:

@@ -1,14 +1,12 @@
 """What the SQL inbox and outbox need of SQLAlchemy, without importing it."""
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
-from .._errors import invalid
 from .private import private_member
-
-_NO_ROLLBACK = "fn must not call rollback(), which would also undo the transaction's earlier work; raise an exception"
+from .second_session import watching_sessions
 
 
 class SqlAlchemyCursor:
@@ -42,9 +40,8 @@ class SqlAlchemyCursor:
 
 
 @contextmanager
-def nested_transaction(owner: Any, connection: Any) -> Iterator[None]:
+def nested_transaction(sessions: list[Any], connection: Any, on_second_session: Callable[[], None]) -> Iterator[None]:
     """A session must flush its buffered objects on both sides of the savepoint, or discard them."""
-    sessions = find_sessions(owner)
     with ExitStack() as stack:
         for session in sessions:  # One that joined inside the savepoint would open another, and not release it.
             stack.enter_context(_joined(session, connection))
@@ -53,13 +50,26 @@ def nested_transaction(owner: Any, connection: Any) -> Iterator[None]:
         if not sessions:
             stack.enter_context(connection.begin_nested())
         for session in sessions:
-            stack.enter_context(session.begin_nested())
+            stack.enter_context(_savepoint(session))
             session.connection(bind_arguments={"bind": connection})  # sends the SAVEPOINT
-        for guarded in (connection, *sessions):
-            stack.enter_context(_without_rollback(guarded))
+        stack.enter_context(watching_sessions(connection, on_second_session))
         yield
         for session in sessions:  # An error must reach every session before any releases its savepoint.
             session.flush()
+
+
+@contextmanager
+def _savepoint(session: Any) -> Iterator[None]:
+    with session.begin_nested() as savepoint:
+        try:
+            yield
+        except BaseException:
+            # After a failed flush, SQLAlchemy would only close the savepoint. The caller's commit
+            # would then write the objects that the block has changed since, without their key.
+            has_failed_flush = session.get_nested_transaction() is savepoint and not savepoint.is_active
+            if has_failed_flush and has_unflushed_objects(session):
+                savepoint.rollback()
+            raise
 
 
 def flush(owner: Any) -> None:
@@ -70,6 +80,11 @@ def flush(owner: Any) -> None:
 
 def is_flushing(session: Any) -> bool:
     return bool(private_member("SQLAlchemy", session, "_flushing"))
+
+
+def is_in_block(owner: Any) -> bool:
+    """Report whether a `with` block, such as that of begin(), controls the owner's transaction."""
+    return bool(private_member("SQLAlchemy", owner, "_trans_context_manager"))
 
 
 def has_begun(owner: Any) -> bool:
@@ -117,25 +132,3 @@ def _joined(session: Any, connection: Any) -> Iterator[None]:
     finally:
         if was_idle and not controls_connection and transaction.is_active:
             transaction.close()
-
-
-@contextmanager
-def _without_rollback(owner: Any) -> Iterator[None]:
-    """Refuse rollback(), after which a commit would succeed without the transaction's earlier messages."""
-    refused = False
-
-    def refuse() -> None:
-        nonlocal refused
-        refused = True
-        raise invalid(_NO_ROLLBACK)
-
-    outer = vars(owner).get("rollback")  # Calls can nest.
-    owner.rollback = refuse
-    try:
-        yield
-    finally:
-        del owner.rollback
-        if outer:
-            owner.rollback = outer
-    if refused:  # The function caught the refusal, but expects its changes to be undone.
-        raise invalid(_NO_ROLLBACK)

@@ -29,6 +29,7 @@ from .._sql_import import ImportReport
 from .async_session import AsyncSqlConnection, run_async
 from .cleanup import clean_table
 from .key_import import KeyImport, Keys, enclosed, iterate, require_no_stream
+from .second_session import listen_to_flushes
 from .session import Session, SqlAlchemyConnection, SqlConnection, ended, run_blocking
 from .tables import SqlDialect, SqlTables, misconfigured
 from .text import STATEMENTS
@@ -77,6 +78,7 @@ class SqlInbox(SqlTables):
         super().__init__(dialect, table_prefix, schema)
         self._consumer = _to_name("consumer", consumer, 1024)
         self._retention_ms = to_milliseconds("retention", retention)
+        listen_to_flushes()
 
     def once(
         self,
@@ -94,8 +96,11 @@ class SqlInbox(SqlTables):
         """Run `fn(connection)` in the connection's open transaction, unless the key is recorded.
 
         The key and the function's changes share a savepoint, so an exception rolls back both. The
-        call never commits or retries. Acknowledge or dead-letter the message only after your commit
-        succeeds, even if `fn` did not run: that commit waits for any synchronous replica.
+        call never retries. Acknowledge or dead-letter the message only after your commit succeeds,
+        even if `fn` did not run: that commit waits for any synchronous replica.
+
+        The call commits only if `fn` calls SQLAlchemy's `commit()`. That commit waits until the key
+        is recorded, or for the end of an enclosing `begin()` block.
 
         Args:
             body: The content. A different message with the same key raises ConflictError.
@@ -178,7 +183,7 @@ class SqlInbox(SqlTables):
     async def _once(self, record: "_Record", call: Callable[[], object], codec: Codec, session: Session) -> Any:
         try:
             # Calls can nest, and MySQL would replace a savepoint of the same name.
-            async with session.savepoint("kvonce_" + record.token[:8].hex()):
+            async with session.savepoint("kvonce_" + record.token[:8].hex(), self._warn_once):
                 if not self._checked:
                     await self._check(session)
                 await self._claim(session, record)
@@ -200,6 +205,11 @@ class SqlInbox(SqlTables):
         if stored is None:  # This is raised outside the savepoint, so that the caller can commit the record.
             raise _stale()
         return codec.decode(stored, replayed=True) if stored else None  # A Go handler may return no result.
+
+    def _warn_once(self, text: str) -> None:
+        if text not in self._warned_calls:
+            self._warned_calls.add(text)
+            logging.getLogger("kvonce").warning(text, self._consumer.decode(errors="replace"))
 
     async def _claim_anew(self, session: Session, record: "_Record") -> bool:
         """Make a failed message's row pending, unless it has been decided. Report whether it did."""
@@ -363,7 +373,8 @@ def _row_id(consumer: bytes, name: bytes) -> bytes:
 async def _run(session: Session, call: Callable[[], object], codec: Codec) -> bytes:
     nesting = Nesting()
     try:
-        value = await session.resolve(call())
+        with session.without_rollback():
+            value = await session.resolve(call())
     except Declined as error:
         if nesting.is_nested(error):
             raise handler_error(error) from error

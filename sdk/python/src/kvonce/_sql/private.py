@@ -17,7 +17,7 @@ _PURPOSES = {
     "_num_transactions": "reject an import inside a transaction block",
     "_result": "reject an import on a streaming connection",
     "_sessions": "find the sessions that use a Connection",
-    "_trans_context_manager": "reject an import inside a transaction block",
+    "_trans_context_manager": "reject an import inside a transaction block, or leave a commit to that block",
     "get_msg": "report a record whose unreadable header blocks its partition",
     "unbuffered_active": "reject an import on a streaming connection",
 }

@@ -9,12 +9,24 @@ import inspect
 import re
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, nullcontext, suppress
+from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from .._errors import HandlerError, InvalidArgumentError, KvonceError, OutcomeUnknownError, UnavailableError, invalid
-from .alchemy import SqlAlchemyCursor, flush, has_begun, has_unflushed_objects, nested_transaction
+from .alchemy import (
+    SqlAlchemyCursor,
+    find_sessions,
+    flush,
+    has_begun,
+    has_unflushed_objects,
+    is_in_block,
+    nested_transaction,
+)
+from .deferred_commit import UNDONE_COMMIT, committing_afterwards
 from .private import private_member
+from .rollback import without_rollback
+from .second_session import SECOND_SESSION
 from .watcher import calls
 
 T = TypeVar("T")
@@ -53,6 +65,7 @@ class Session:
         self._is_django = hasattr(connection, "in_atomic_block")
         self._placeholder = "?" if dialect == "sqlite" and not self._is_django else "%s"
         self._cursor = SqlAlchemyCursor(connection) if self._is_sqlalchemy else connection.cursor()
+        self._savepoint_users: list[Any] = []  # SQLAlchemy's connection and sessions in the latest savepoint
 
     async def resolve(self, value: Any) -> Any:
         """Return the result of a call to the driver or to the caller's function. Subclasses await it."""
@@ -117,7 +130,7 @@ class Session:
         """Report whether a `with` block of SQLAlchemy or psycopg owns the transaction, and so forbids a commit."""
         owner = self._connection() if hasattr(self._connection, "session_factory") else self._connection
         if self._is_sqlalchemy:
-            return bool(private_member("SQLAlchemy", owner, "_trans_context_manager"))
+            return is_in_block(owner)
         return hasattr(owner, "pgconn") and bool(private_member("psycopg", owner, "_num_transactions"))
 
     def is_streaming(self) -> bool:
@@ -137,14 +150,21 @@ class Session:
             return  # Django's default is that level.
         await self.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
 
-    def savepoint(self, name: str) -> AbstractAsyncContextManager[None]:
-        """Undo the block's changes if it raises. Reject a connection that is outside a transaction."""
+    def savepoint(self, name: str, warn: Callable[[str], None]) -> AbstractAsyncContextManager[None]:
+        """Undo the block's changes if it raises. Reject a connection that is outside a transaction.
+
+        `warn` gets the text of a warning, with a placeholder for the consumer's name.
+        """
         if self._is_sqlalchemy:
-            return self._nested(name)
+            return self._nested(name, warn)
         if not self._is_django:
             return self._savepoint(name)
         self._require_atomic_block()
         return self._atomic()
+
+    def without_rollback(self) -> AbstractContextManager[None]:
+        """Inside `savepoint`, keep the caller's function from rolling back SQLAlchemy's transaction."""
+        return without_rollback(self._savepoint_users) if self._is_sqlalchemy else nullcontext()
 
     async def require_transaction(self, name: str = "kvonce_probe") -> None:
         if self._is_django:
@@ -183,19 +203,25 @@ class Session:
             yield
 
     @asynccontextmanager
-    async def _nested(self, name: str) -> AsyncIterator[None]:
-        if self._dialect == "sqlite" and _begins_at_first_write(self._cursor.connection().connection):
+    async def _nested(self, name: str, warn: Callable[[str], None]) -> AsyncIterator[None]:
+        connection = self._cursor.connection()
+        if self._dialect == "sqlite" and _begins_at_first_write(connection.connection.dbapi_connection):
             await self.execute("BEGIN IMMEDIATE")
         await self.require_transaction(name)  # SQLAlchemy does not check that the database is in a transaction.
-        connection = self._cursor.connection()
         transaction = connection.get_transaction()
-        try:
-            with nested_transaction(self._connection, connection):
-                yield
-        except Exception as error:
-            if not transaction.is_active and not connection.invalidated:
-                raise ended(error) from error
-            raise
+        sessions = find_sessions(self._connection)
+        self._savepoint_users = [connection, *sessions]
+        committers = sessions[::-1]  # The last session has the innermost savepoint.
+        if connection is self._connection:  # Otherwise a session controls the connection's transaction.
+            committers.append(connection)
+        with committing_afterwards(committers, partial(warn, UNDONE_COMMIT)):
+            try:
+                with nested_transaction(sessions, connection, partial(warn, SECOND_SESSION)):
+                    yield
+            except Exception as error:
+                if not transaction.is_active and not connection.invalidated:
+                    raise ended(error) from error
+                raise
 
     @asynccontextmanager
     async def _transaction(self) -> AsyncIterator[None]:

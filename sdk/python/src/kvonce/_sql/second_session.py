@@ -1,0 +1,71 @@
+"""Detects a SQLAlchemy session that writes outside the transaction of the running function.
+
+It listens to flushes. An engine's listener would slow every statement, and report readers too.
+"""
+
+import importlib
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
+from functools import cache
+from typing import Any
+
+from .private import private_member
+
+SECOND_SESSION = (
+    "consumer %r: its handler wrote through another session on the same engine, which commits separately, so a "
+    "redelivery can repeat those writes; pass a Connection, and let the handler create its sessions with "
+    'bind=connection and join_transaction_mode="create_savepoint" (docs/sql/python.md)'
+)
+
+
+@dataclass
+class _Call:
+    connection: Any
+    on_second_session: Callable[[], None]
+    is_running: bool = True  # A task that the function starts inherits this object, and can outlast the call.
+
+
+_current_call: ContextVar[_Call | None] = ContextVar("kvonce_sqlalchemy_call", default=None)
+
+
+def listen_to_flushes() -> None:
+    """Register the listener, if the program uses SQLAlchemy.
+
+    Call this early, because SQLAlchemy does not support adding a listener while another thread
+    runs that event.
+    """
+    if sys.modules.get("sqlalchemy"):
+        _register_listener()
+
+
+@contextmanager
+def watching_sessions(connection: Any, on_second_session: Callable[[], None]) -> Iterator[None]:
+    """Report each flush in this thread or task that uses another connection of the same engine."""
+    listen_to_flushes()  # The inbox may have been constructed before SQLAlchemy was imported.
+    call = _Call(connection, on_second_session)
+    token = _current_call.set(call)
+    try:
+        yield
+    finally:
+        call.is_running = False
+        _current_call.reset(token)
+
+
+@cache  # once for each process
+def _register_listener() -> None:
+    session_class = importlib.import_module("sqlalchemy.orm").Session
+    importlib.import_module("sqlalchemy.event").listen(session_class, "after_flush", _check_flush)
+
+
+def _check_flush(session: Any, _: object) -> None:
+    call = _current_call.get()
+    if call is None or not call.is_running:
+        return
+    connections = private_member("SQLAlchemy", session.get_transaction(), "_connections") or {}
+    for connection, *_rest in connections.values():
+        # Engine.execution_options returns another engine with the same pool.
+        if connection is not call.connection and connection.engine.pool is call.connection.engine.pool:
+            call.on_second_session()

@@ -1,0 +1,482 @@
+"""Tests of existing SQLAlchemy code that commits, rolls back or opens sessions inside the SQL inbox.
+
+They run beside sql_cases.py, as test_sql, and each has its own tables.
+"""
+
+import asyncio
+import contextlib
+import functools
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import kvonce
+import pytest
+import sqlalchemy
+from sqlalchemy import orm
+from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
+from test_sql import DRIVERS, ENGINES, Database, add_effect, concurrently, throw
+
+UNDONE_COMMIT = "after its handler called commit()"
+SECOND_SESSION = "another session"
+MESSAGE = kvonce.BrokerMessage(b"{}")
+
+every_driver = pytest.mark.parametrize("db", ENGINES, indirect=True)
+every_async_driver = pytest.mark.parametrize("async_engine", ["asyncpg", "psycopg"], indirect=True)
+
+
+class BusinessError(Exception):
+    pass
+
+
+@pytest.fixture
+def db(request):
+    db = Database(getattr(request, "param", "psycopg"))
+    db.execute("CREATE UNIQUE INDEX {0}_unique ON {0}_effects (n)")
+    return db
+
+
+@pytest.fixture
+def add(db):
+    return add_effect(db)
+
+
+@pytest.fixture
+def engine(db):
+    engine = sqlalchemy.create_engine(ENGINES[db.driver], creator=lambda: DRIVERS[db.driver][1](False))
+    yield engine
+    engine.dispose()
+
+
+@pytest.fixture
+def async_engine(request):
+    return create_async_engine(f"postgresql+{request.param}://", poolclass=sqlalchemy.NullPool)
+
+
+def states(db):
+    return [state for (state,) in db.execute("SELECT state FROM {}_messages")]
+
+
+def insert(db, n):
+    return sqlalchemy.text(f"INSERT INTO {db.prefix}_effects VALUES ({n})")
+
+
+def consumer(db, connect, handler):
+    return kvonce.SqlConsumer(db.inbox, connect, key=lambda _: "k", handler=handler)
+
+
+@every_driver
+@pytest.mark.parametrize("kind", ["session", "scoped", "session's connection"])
+def test_a_sessions_commit_waits_for_the_key(db, engine, add, kind):
+    def commit_twice(_):
+        for n in (1, 2):
+            add(n)(session)
+            session.commit()
+        assert (states(db), db.effects()) == ([], [])
+        return "first"
+
+    session = orm.scoped_session(orm.sessionmaker(engine)) if kind == "scoped" else orm.Session(engine)
+    with contextlib.closing(session):
+        owner = session.connection() if kind == "session's connection" else session
+        assert db.inbox.once(owner, "k", commit_twice) == "first"
+    assert (states(db), db.effects(), db.deliver("k", 3)) == (["done"], [1, 2], "first")
+
+
+@every_driver
+def test_a_connections_commit_waits_for_the_key(db, engine):
+    def commit_twice(connection):
+        for n in (1, 2):
+            connection.execute(insert(db, n))
+            connection.commit()
+        assert db.effects() == []
+
+    with engine.connect() as connection:
+        db.inbox.once(connection, "k", commit_twice)
+    assert (states(db), db.effects()) == (["done"], [1, 2])
+
+
+@every_driver
+@pytest.mark.parametrize("kind", ["session", "connection"])
+def test_a_commit_inside_a_begin_block_only_flushes(db, engine, kind):
+    def commit(owner):
+        owner.execute(insert(db, 1))
+        owner.commit()
+
+    with orm.sessionmaker(engine).begin() if kind == "session" else engine.begin() as owner:
+        db.inbox.once(owner, "k", commit)
+        assert (states(db), db.effects()) == ([], [])
+        owner.execute(insert(db, 2))
+    assert (states(db), db.effects()) == (["done"], [1, 2])
+
+
+def test_a_nested_calls_commit_waits_for_the_outer_key(db, engine, add):
+    def inner(session):
+        add(1)(session)
+        session.commit()
+
+    def outer(session):
+        db.inbox.once(session, "inner", inner)
+        assert states(db) == []
+
+    with orm.Session(engine) as session:
+        db.inbox.once(session, "outer", outer)
+    assert (states(db), db.effects()) == (["done", "done"], [1])
+
+
+@pytest.mark.parametrize("mode", ["conditional_savepoint", "create_savepoint"])
+def test_a_bound_sessions_commit_leaves_the_connections_transaction_open(db, engine, add, mode):
+    def commit(_):
+        add(1)(session)
+        session.commit()
+
+    with engine.begin() as connection:
+        with orm.Session(connection, join_transaction_mode=mode) as session:
+            db.inbox.once(connection, "k", commit)
+        assert states(db) == []
+    assert (states(db), db.effects()) == (["done"], [1])
+
+
+def test_a_commit_that_the_application_has_replaced_is_left_alone(db, engine, add):
+    with orm.Session(engine) as session:
+        session.commit = session.flush  # as many test fixtures do
+        db.inbox.once(session, "k", lambda s: add(1)(s) and s.commit())
+        assert session.commit == session.flush
+    assert (states(db), db.effects()) == ([], [])
+
+
+@every_driver
+def test_a_failure_undoes_a_deferred_commit_and_warns_once(db, engine, add, caplog):
+    def commit_and_fail(session):
+        add(1)(session)
+        session.commit()
+        raise BusinessError
+
+    with orm.Session(engine) as session:
+        db.inbox.once(session, "committed", lambda s: s.commit())
+        with pytest.raises(BusinessError):
+            db.inbox.once(session, "k", lambda _: throw(BusinessError()))
+        assert UNDONE_COMMIT not in caplog.text
+        add(2)(session)
+        for _ in range(2):
+            with pytest.raises(BusinessError):
+                db.inbox.once(session, "k", commit_and_fail)
+        assert db.effects() == []
+        session.commit()
+    assert (states(db), db.effects(), caplog.text.count(UNDONE_COMMIT)) == (["done"], [2], 1)
+
+
+@every_async_driver
+@pytest.mark.parametrize("in_block", [False, True])
+def test_an_async_sessions_commit_waits_for_the_key(db, async_engine, add, in_block):
+    async def commit_twice(session):
+        for n in (1, 2):
+            add(n)(session)
+            await session.commit()
+        assert db.effects() == []
+
+    async def main():
+        async with AsyncSession(async_engine) as session, session.begin() if in_block else contextlib.nullcontext():
+            await db.inbox.once_async(session, "k", commit_twice)
+            assert states(db) == ([] if in_block else ["done"])
+
+    asyncio.run(main())
+    assert (states(db), db.effects()) == (["done"], [1, 2])
+
+
+@every_driver
+@pytest.mark.parametrize("translate", [False, True])
+def test_an_error_after_a_rollback_reaches_the_caller(db, engine, add, translate):
+    def insert_duplicate(session):
+        try:
+            add(1)(session)
+            session.commit()
+        except sqlalchemy.exc.IntegrityError as error:
+            session.rollback()
+            if translate:
+                raise BusinessError from error
+            raise
+
+    db.execute("INSERT INTO {}_effects VALUES (1)")
+    with orm.Session(engine) as session:
+        db.inbox.once(session, "earlier", add(2))
+        with pytest.raises(BusinessError if translate else sqlalchemy.exc.IntegrityError) as caught:
+            db.inbox.once(session, "k", insert_duplicate)
+        session.commit()
+    assert "must not call" not in str(caught.getrepr(style="native"))
+    assert (states(db), db.effects()) == (["done"], [1, 2])
+
+
+@every_driver
+@pytest.mark.parametrize("kind", ["flush", "statement"])
+@pytest.mark.parametrize("retry", [False, True])
+@pytest.mark.filterwarnings("ignore:Session's state has been changed on a non-active transaction")
+def test_a_function_that_continues_after_its_rollback_is_told_the_remedy(db, engine, add, kind, retry):
+    def write(session, n):
+        if kind == "flush":
+            add(n)(session)
+        else:
+            session.execute(insert(db, n))
+        session.commit()
+
+    def recover(session):
+        try:
+            write(session, 1)
+        except sqlalchemy.exc.IntegrityError:
+            session.rollback()
+            if retry:
+                write(session, 2)
+
+    db.execute("INSERT INTO {}_effects VALUES (1)")
+    with orm.Session(engine) as session:
+        with pytest.raises(kvonce.HandlerError, match="create_savepoint"):
+            db.inbox.once(session, "k", recover)
+        session.commit()
+    assert (states(db), db.effects()) == ([], [1])
+
+
+def test_a_loop_that_rolls_back_and_retries_is_ended(db, engine):
+    def retry(session):
+        for _ in range(1000):
+            session.rollback()
+        pytest.fail("the loop was not ended")
+
+    with orm.Session(engine) as session, pytest.raises(kvonce.HandlerError, match="create_savepoint"):
+        db.inbox.once(session, "k", retry)
+
+
+def test_a_consumer_reports_the_error_behind_the_rollbacks_of_several_layers(db, engine):
+    def handler(session, _):
+        with contextlib.ExitStack() as layers:
+            for _ in range(3):
+                layers.callback(session.rollback)
+            session.begin()  # fails, because a transaction has begun
+
+    decision = consumer(db, orm.sessionmaker(engine), handler).attempt(MESSAGE)
+    assert (decision.status, type(decision.error)) == ("failed", sqlalchemy.exc.InvalidRequestError)
+
+
+@every_async_driver
+def test_an_async_error_after_a_rollback_reaches_the_caller(db, async_engine, add):
+    async def fail(session, *_):
+        add(1)(session)
+        await session.rollback()
+        raise BusinessError
+
+    async def main():
+        async with AsyncSession(async_engine) as session:
+            with pytest.raises(BusinessError):
+                await db.inbox.once_async(session, "k", fail)
+            await session.commit()
+        return await consumer(db, async_sessionmaker(async_engine), fail).attempt_async(MESSAGE)
+
+    assert (type(asyncio.run(main()).error), states(db), db.effects()) == (BusinessError, [], [])
+
+
+@every_driver
+@pytest.mark.parametrize("caller", ["once", "consumer"])
+def test_sessions_in_savepoints_can_roll_back_and_retry(db, engine, add, caplog, caller):
+    def unit_of_work(connection, *_):
+        with orm.sessionmaker(engine)(bind=connection, join_transaction_mode="create_savepoint") as session:
+            add(1)(session)
+            with pytest.raises(sqlalchemy.exc.IntegrityError):
+                session.commit()
+            session.rollback()
+            add(2)(session)
+            session.commit()
+            add(3)(session)
+            session.flush()
+            session.rollback()
+
+    db.execute("INSERT INTO {}_effects VALUES (1)")
+    for _ in range(2):
+        if caller == "consumer":
+            assert not consumer(db, engine.connect, unit_of_work).attempt(MESSAGE).retry
+        else:
+            with engine.begin() as connection:
+                db.inbox.once(connection, "k", unit_of_work)
+    assert (states(db), db.effects()) == (["done"], [1, 2])
+    assert SECOND_SESSION not in caplog.text
+
+
+@every_driver
+def test_closed_sessions_of_earlier_messages_do_not_disturb_a_batch(db, engine, add):
+    def unit_of_work(n, connection):
+        with orm.Session(connection, join_transaction_mode="create_savepoint") as session:
+            sessions.append(session)  # A unit of work often keeps its session after closing it.
+            add(n)(session)
+            session.commit()
+        if n % 3 == 0:
+            raise BusinessError
+
+    sessions = []
+    with engine.connect() as connection:
+        for batch in ([1, 2, 3, 4], [5, 6, 7]):
+            for n in batch:
+                with contextlib.suppress(BusinessError):
+                    db.inbox.once(connection, str(n), functools.partial(unit_of_work, n))
+            connection.commit()
+    assert (states(db), db.effects()) == (["done"] * 5, [1, 2, 4, 5, 7])
+
+
+@every_async_driver
+def test_async_sessions_in_savepoints_can_roll_back_and_retry(db, async_engine, add, caplog):
+    async def unit_of_work(connection, *_):
+        async with AsyncSession(connection, join_transaction_mode="create_savepoint") as session:
+            add(1)(session)
+            await session.flush()
+            await session.rollback()
+            add(2)(session)
+            await session.commit()
+
+    async def main():
+        async with async_engine.connect() as connection:  # It does not commit.
+            await db.inbox.once_async(connection, "k", unit_of_work)
+        assert db.effects() == []
+        return await consumer(db, async_engine.connect, unit_of_work).attempt_async(MESSAGE)
+
+    assert (asyncio.run(main()).status, db.effects()) == ("applied", [2])
+    assert SECOND_SESSION not in caplog.text
+
+
+def write_separately(bind, write):
+    with orm.Session(bind) as session, session.begin():
+        write(session)
+
+
+@pytest.mark.parametrize("kind", ["session", "connection", "consumer", "engine with options"])
+def test_a_second_session_causes_one_warning(db, engine, add, caplog, kind):
+    def write_twice(*_):
+        bind = engine.execution_options(logging_token="other") if kind == "engine with options" else engine
+        for n in (1, 2):
+            write_separately(bind, add(n))
+
+    if kind == "consumer":
+        consumer(db, orm.sessionmaker(engine), write_twice).attempt(MESSAGE)
+    else:
+        with engine.begin() if kind == "connection" else orm.sessionmaker(engine).begin() as owner:
+            db.inbox.once(owner, "k", write_twice)
+    [warning] = [message for message in caplog.messages if SECOND_SESSION in message]
+    assert "create_savepoint" in warning
+    assert (states(db), db.effects()) == (["done"], [1, 2])
+
+
+def test_sessions_that_repeat_no_write_cause_no_warning(db, engine, add, caplog):
+    other_engine = sqlalchemy.create_engine(ENGINES[db.driver], poolclass=sqlalchemy.NullPool)
+
+    def apply(session):
+        add(1)(session)
+        session.flush()
+        write_separately(engine, lambda reader: reader.execute(sqlalchemy.text("SELECT 1")))
+        write_separately(session.connection(), add(2))
+        write_separately(other_engine, add(3))
+        write_separately(engine, lambda other: db.inbox.once(other, "with its own key", add(4)))
+        is_running.set()
+        other_request.result(60)
+
+    def serve_other_request():
+        assert is_running.wait(60)
+        write_separately(engine, add(5))
+
+    is_running = threading.Event()
+    with ThreadPoolExecutor(1) as pool, orm.sessionmaker(engine).begin() as session:
+        other_request = pool.submit(serve_other_request)
+        db.inbox.once(session, "k", apply)
+        write_separately(engine, add(6))
+    assert db.effects() == [1, 2, 3, 4, 5, 6]
+    assert SECOND_SESSION not in caplog.text
+
+
+@every_async_driver
+def test_only_the_running_functions_async_sessions_cause_a_warning(db, async_engine, add, caplog):
+    async def write(n, after=None):
+        if after:
+            await after.wait()
+        async with AsyncSession(async_engine) as session, session.begin():
+            add(n)(session)
+
+    async def main():
+        is_running, has_returned = asyncio.Event(), asyncio.Event()
+        tasks = [asyncio.create_task(write(1, after=is_running))]
+
+        async def apply(_):
+            is_running.set()
+            await tasks[0]
+            tasks.append(asyncio.create_task(write(2, after=has_returned)))
+
+        async with AsyncSession(async_engine) as session, session.begin():
+            await db.inbox.once_async(session, "correct", apply)
+            has_returned.set()
+            await tasks[1]
+            assert SECOND_SESSION not in caplog.text
+            await db.inbox.once_async(session, "mistake", lambda _: write(3))
+
+    asyncio.run(asyncio.wait_for(main(), 60))
+    assert (caplog.text.count(SECOND_SESSION), db.effects()) == (1, [1, 2, 3])
+
+
+@pytest.fixture
+def wallets(monkeypatch):
+    monkeypatch.setenv("DATABASE_URL", ENGINES["psycopg"])
+    import wallets
+
+    wallets.Base.metadata.create_all(wallets.engine)
+    write_separately(wallets.engine, lambda session: session.add(wallets.Wallet(id=1, cents=0)))
+    yield wallets
+    wallets.Base.metadata.drop_all(wallets.engine)
+    wallets.engine.dispose()
+
+
+def balance(wallets):
+    with wallets.SessionLocal() as session:
+        return session.get_one(wallets.Wallet, 1).cents
+
+
+def test_the_first_recipe(wallets):
+    from receiver import receive
+
+    with pytest.raises(sqlalchemy.exc.NoResultFound):
+        receive({"id": "credit-1", "wallet": 2, "cents": 5})
+    concurrently(receive, [{"id": "credit-1", "wallet": 1, "cents": 5}] * 4)
+    assert balance(wallets) == 5
+
+
+def test_the_unit_of_work_recipe_retries_after_an_optimistic_lock_fails(wallets, caplog):
+    from unit_of_work import receive
+
+    def credit_concurrently(*_):
+        with wallets.engine.begin() as connection:
+            connection.exec_driver_sql("UPDATE wallets SET cents = cents + 100, version = version + 1")
+
+    sqlalchemy.event.listen(wallets.SessionLocal, "before_flush", credit_concurrently, once=True)
+    concurrently(receive, [{"id": f"retried-{n % 3}", "wallet": 1, "cents": 5} for n in range(6)])
+    assert balance(wallets) == 115
+    assert SECOND_SESSION not in caplog.text
+
+
+LATE_IMPORT = """
+import sys
+import kvonce
+
+inbox = kvonce.SqlInbox("postgres", "late", table_prefix=sys.argv[1])
+assert "sqlalchemy" not in sys.modules
+
+from sqlalchemy import Column, Integer, create_engine, orm
+
+class Effect(orm.declarative_base()):
+    __tablename__ = sys.argv[1] + "_effects"
+    n = Column(Integer, primary_key=True)
+
+def write(_):
+    with sessions.begin() as session:
+        session.add(Effect(n=1))
+
+sessions = orm.sessionmaker(create_engine("postgresql+psycopg://"))
+with sessions.begin() as session:
+    inbox.once(session, "k", write)
+"""
+
+
+def test_an_inbox_that_precedes_the_import_of_sqlalchemy_warns_too(db):
+    command = [sys.executable, "-c", LATE_IMPORT, db.prefix]
+    assert SECOND_SESSION in subprocess.run(command, capture_output=True, text=True, timeout=120, check=True).stderr

@@ -32,7 +32,7 @@ def spell(annotation: object) -> str:
 def alternatives(annotation: object) -> list[str]:
     """Split a union, so that a later version may accept more."""
     if typing.get_origin(annotation) in (typing.Union, types.UnionType, typing.Literal):
-        return [spell(member) for member in typing.get_args(annotation)]
+        return [each for member in typing.get_args(annotation) for each in alternatives(member)]
     return [spell(annotation)]
 
 

@@ -72,6 +72,8 @@ func (d DB) Transact(ctx context.Context, options TxOptions, f func(*sql.Conn, *
 		err = d.Wrap(err)
 		defer restoreAutocommit(ctx, conn)
 	}
+	// If f panics or exits its goroutine, the calls above would commit the transaction or wait for it.
+	defer tx.Rollback()
 	if err == nil {
 		err = f(conn, tx)
 	}

@@ -76,7 +76,7 @@ func (c *processCall) run(ctx context.Context) (consume.Receipt, error) {
 		if err == nil || !c.shouldRetry(handled, err) {
 			return receipt, err
 		}
-		c.wait(ctx, err)
+		c.wait(ctx, handled, err)
 		if ctx.Err() != nil {
 			return consume.Receipt{}, &consume.Error{Op: op, Code: consume.CodeUnavailable, Outcome: consume.OutcomeOf(err),
 				Cause: fmt.Errorf("%w while waiting to retry: %w", grace.ContextError(ctx), err)}
@@ -86,7 +86,7 @@ func (c *processCall) run(ctx context.Context) (consume.Receipt, error) {
 
 // attempt runs one transaction, and reports whether the handler was called.
 func (c *processCall) attempt(ctx context.Context) (_ consume.Receipt, handled bool, err error) {
-	defer c.warnIfSlow("Process", label.LogArgs(c.message.Key, c.message.CorrelationID)...)()
+	defer whenSlow(func() { c.warn(slowWarning, "call", "Process", "elapsed", slowAfter) })()
 	start, r := time.Now(), c.newRecord(&c.message)
 	handled, err = c.applyMessage(ctx, messageTx{record: r, handler: c.handler, prepared: c.lastingStatements(),
 		interrupted: ctx.Err})
@@ -128,11 +128,19 @@ func (c *processCall) shouldRetry(handled bool, err error) bool {
 	return false // The handler has failed, or the database has rejected its commit.
 }
 
-func (c *processCall) wait(ctx context.Context, cause error) {
+func (c *processCall) wait(ctx context.Context, handled bool, cause error) {
 	c.waits++
-	if c.waits > quietWaits && ctx.Err() == nil {
-		c.waitLog.Warn("a message is waiting for the database; trying again",
-			label.LogArgs(c.message.Key, c.message.CorrelationID, "attempts", c.waits, "err", cause)...)
+	switch {
+	case ctx.Err() != nil:
+	case handled: // Even one deadlock can cost a second, and repeats the handler's other effects.
+		c.warn("the database has failed a handler's transaction; calling it again", "attempts", c.waits, "err", cause)
+	case c.waits > quietWaits:
+		c.warn("a message is waiting for the database; trying again", "attempts", c.waits, "err", cause)
 	}
 	sleep(ctx, waitBackoff.Delay(c.waits-1))
+}
+
+// warn is throttled, because an outage affects all of a service's loops at once.
+func (c *processCall) warn(text string, args ...any) {
+	c.waitLog.Warn(text, label.LogArgs(c.message.Key, c.message.CorrelationID, args...)...)
 }

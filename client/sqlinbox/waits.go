@@ -6,16 +6,23 @@ import (
 	"time"
 )
 
-// slowAfter is how long a call may take without a warning.
-const slowAfter = 30 * time.Second
+const (
+	// slowAfter is how long a call may take without a warning.
+	slowAfter   = 30 * time.Second
+	slowWarning = "a call of the SQL inbox is slow; it may be waiting for a connection, a lock or a standby"
+)
 
 // warnIfSlow logs a warning unless the returned function is called in time. The attempts of Run and
 // Replay do not need it, because the consumer loop watches them.
 func (x *Inbox) warnIfSlow(call string, args ...any) (finished func()) {
-	timer := time.AfterFunc(slowAfter, func() {
-		x.logger.With("consumer", x.consumer, "call", call, "elapsed", slowAfter).Warn(
-			"a call of the SQL inbox is slow; it may be waiting for a connection, a lock or a standby", args...)
+	return whenSlow(func() {
+		x.logger.With("consumer", x.consumer, "call", call, "elapsed", slowAfter).Warn(slowWarning, args...)
 	})
+}
+
+// whenSlow calls warn unless the returned function is called in time.
+func whenSlow(warn func()) (finished func()) {
+	timer := time.AfterFunc(slowAfter, warn)
 	return func() { timer.Stop() }
 }
 

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"log/slog"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -63,4 +64,25 @@ func TestLongWaitsOutsideTheLoopAreLogged(t *testing.T) {
 			require.Contains(t, <-log, "is slow")
 		})
 	}
+}
+
+func TestManySlowCallsOfProcessLogOneWarning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const calls = 20
+		log := make(logLines, 4*calls)
+		c, err := newConfig(MySQL, []Option{WithLogger(slog.New(slog.NewTextHandler(log, nil)))})
+		require.NoError(t, err)
+		x := newInbox(c, sql.OpenDB(hangingDatabase{}), "c")
+		defer x.db.Pool.Close()
+		ctx, cancel := context.WithTimeout(t.Context(), slowAfter+time.Second)
+		defer cancel()
+		var running sync.WaitGroup
+		for range calls {
+			call := &processCall{Inbox: x, message: consume.Message{Key: "k"}}
+			running.Go(func() { _, _ = call.run(ctx) })
+		}
+		running.Wait()
+		require.Len(t, log, 1)
+		require.Contains(t, <-log, "is slow")
+	})
 }

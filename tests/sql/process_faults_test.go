@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -174,6 +175,18 @@ func TestProcessRepeatsADeadlockedHandler(t *testing.T) {
 	})
 }
 
+func TestProcessLogsTheFirstRepeatOfAHandler(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		var logs lockedbuffer.Buffer
+		var first firstAttempts
+		_, err := b.open(logTo(&logs)).Process(t.Context(), payment(0), creditThen(func(tx *sql.Tx, m consume.Message) error {
+			return execute(tx, choose(first.is(m), cutBeforeCommit, "SELECT 1"))
+		}))
+		require.NoError(t, err)
+		require.Contains(t, logs.String(), "calling it again")
+	})
+}
+
 func TestProcessRepeatsATransientErrorTenTimes(t *testing.T) {
 	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
 		calls := 0
@@ -290,6 +303,24 @@ func TestProcessReturnsAHandlersTimeout(t *testing.T) {
 		requireFailure(t, err, context.DeadlineExceeded, consume.NotApplied)
 		require.Equal(t, 1, calls)
 		b.requireBalances()
+	})
+}
+
+// t.Fatal in a handler ends its goroutine in this way.
+func TestProcessRollsBackAHandlerThatExitsItsGoroutine(t *testing.T) {
+	onEachWideJoin(t, allDialects, func(t *testing.T, j *joinedBank) {
+		var exited atomic.Bool
+		go func() {
+			defer exited.Store(true)
+			_, _ = j.process(payment(0), func(ctx context.Context) error {
+				assert.NoError(t, j.credit(ctx, 0))
+				runtime.Goexit()
+				return nil
+			})
+		}()
+		j.await("the end of the goroutine", exited.Load)
+		j.requireBalances()
+		require.Zero(t, j.rows("messages"))
 	})
 }
 

@@ -10,7 +10,7 @@ import (
 
 const escapeWarning = "a handler of Once has used a joined pool, which does not join the transaction of Once: " +
 	"its writes commit before the key and can repeat, and even its reads need a second connection, so they can " +
-	"deadlock a full pool; call Process instead, or use only the handler's transaction"
+	"deadlock a full pool; use only the handler's transaction, or call Process instead of both BeginTx and Once"
 
 // unjoinable is a handler whose transaction belongs to its caller, so that a joined pool cannot find it.
 type unjoinable struct {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"log"
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/sqlinbox"
@@ -22,6 +23,7 @@ func applyOnce(ctx context.Context, inbox *sqlinbox.Inbox, m consume.Message, ha
 		return err // In a shutdown, even a dead letter could commit an offset past a failed message.
 	}
 	if err := m.Validate(); err != nil {
+		log.Printf("dead-lettering an invalid message: %v", err) // The inbox logs the other reasons.
 		return errors.Join(errInvalidMessage, err)
 	}
 	_, err := inbox.Process(ctx, m, func(ctx context.Context, _ *sql.Tx, _ consume.Message) ([]byte, error) {
@@ -33,7 +35,8 @@ func applyOnce(ctx context.Context, inbox *sqlinbox.Inbox, m consume.Message, ha
 	return err
 }
 
-// needsDeadLetter does not test for consume.ErrInvalid, which a missing table also matches.
+// needsDeadLetter does not test for consume.ErrInvalid, which a missing table also matches. Add the
+// handler's permanent errors, such as a malformed body, or one such message blocks those behind it.
 func needsDeadLetter(err error) bool {
 	return errors.Is(err, errInvalidMessage) || errors.Is(err, consume.ErrConflict) ||
 		errors.Is(err, consume.ErrDead) || errors.Is(err, consume.ErrUncertain)

@@ -15,7 +15,7 @@ import (
 )
 
 func TestGuideShowsTestedCode(t *testing.T) {
-	doctest.Excerpts(t, "docs/sql/inbox.md", "examples/debits/main.go",
+	doctest.Excerpts(t, "docs/sql/inbox.md", "examples/debits/main.go", "examples/ownloop/setup.go",
 		"examples/ownloop/ownloop.go", "examples/ownloop/watermill.go", "examples/ownloop/sarama.go")
 }
 

@@ -11,12 +11,13 @@ import (
 	"github.com/kvonce/kvonce/client/sqlinbox"
 )
 
+const retryPause = 250 * time.Millisecond
+
 // consumer is a sarama.ConsumerGroupHandler.
 type consumer struct {
-	inbox      *sqlinbox.Inbox
-	handle     func(ctx context.Context, body []byte) error // Its repositories hold a joined pool.
-	producer   sarama.SyncProducer                          // Its RequiredAcks is sarama.WaitForAll.
-	retryDelay time.Duration
+	inbox    *sqlinbox.Inbox
+	handle   func(ctx context.Context, body []byte) error // Its repositories hold a joined pool.
+	producer sarama.SyncProducer                          // Its RequiredAcks is sarama.WaitForAll.
 }
 
 func (*consumer) Setup(sarama.ConsumerGroupSession) error { return nil }
@@ -49,11 +50,11 @@ func (c *consumer) settle(ctx context.Context, record *sarama.ConsumerMessage) b
 		if err == nil {
 			return true
 		}
-		log.Printf("message %q will be retried: %v", m.Key, err)
+		log.Printf("retrying offset %d of %s/%d: %v", record.Offset, record.Topic, record.Partition, err)
 		select {
 		case <-ctx.Done():
 			return false
-		case <-time.After(c.retryDelay):
+		case <-time.After(retryPause):
 		}
 	}
 }

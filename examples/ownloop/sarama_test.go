@@ -76,7 +76,7 @@ func startGroup(s *service) *groupLoop {
 	s.t.Cleanup(func() { producer.Close() })
 
 	l := &groupLoop{t: s.t, broker: broker, client: client, producer: &faultyProducer{SyncProducer: producer}}
-	l.consumer = &consumer{inbox: s.inbox, handle: s.debit, producer: l.producer, retryDelay: retryDelay}
+	l.consumer = &consumer{inbox: s.inbox, handle: s.debit, producer: l.producer}
 	l.join()
 	return l
 }

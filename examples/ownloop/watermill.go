@@ -1,6 +1,7 @@
 package ownloop
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -16,7 +17,8 @@ import (
 func addInbox(
 	handler *message.Handler, inbox *sqlinbox.Inbox, retry middleware.Retry, dead message.Publisher, deadTopic string,
 ) error {
-	// Without a poison queue, Watermill would redeliver a conflict forever.
+	// Without a poison queue, Watermill would redeliver a conflict forever. Create deadTopic first, as
+	// with SubscribeInitialize, because RabbitMQ silently drops what it cannot route.
 	poison, err := middleware.PoisonQueueWithFilter(dead, deadTopic, needsDeadLetter)
 	if err != nil {
 		return err
@@ -31,8 +33,10 @@ func deduplicate(inbox *sqlinbox.Inbox) message.HandlerMiddleware {
 		return func(msg *message.Message) ([]*message.Message, error) {
 			outer := msg.Context()
 			defer msg.SetContext(outer) // A retry or a dead letter must not get the ended transaction.
+			// The UUID survives a redelivery, but a producer that resends often creates a new one.
+			key := cmp.Or(msg.Metadata.Get(keyHeader), msg.UUID)
 			// A duplicate whose body differs, even in a timestamp, is a conflict.
-			m := consume.Message{Key: msg.Metadata.Get(keyHeader), Body: msg.Payload}
+			m := consume.Message{Key: key, Body: msg.Payload}
 			return nil, applyOnce(outer, inbox, m, func(ctx context.Context) error {
 				msg.SetContext(ctx) // Otherwise the handler writes outside the transaction.
 				produced, err := next(msg)

@@ -18,6 +18,19 @@ func TestWatermill(t *testing.T) {
 	server := startPostgres(t)
 	testLoop(t, server, startRouter)
 
+	t.Run("the UUID is the key of a message without the header", func(t *testing.T) {
+		s := newService(t, server)
+		handler := deduplicate(s.inbox)(func(msg *message.Message) ([]*message.Message, error) {
+			return nil, s.debit(msg.Context(), msg.Payload)
+		})
+		first, second := message.NewMessage("a", []byte("one")), message.NewMessage("b", []byte("two"))
+		for _, msg := range []*message.Message{first, second, first.Copy()} {
+			_, err := handler(msg)
+			require.NoError(t, err)
+		}
+		s.requireDebits("one two")
+	})
+
 	t.Run("returned messages fail the attempt", func(t *testing.T) {
 		s := newService(t, server)
 		handler := deduplicate(s.inbox)(func(msg *message.Message) ([]*message.Message, error) {
@@ -33,8 +46,11 @@ func TestWatermill(t *testing.T) {
 	})
 }
 
-// newMessage has a new UUID each time, as after a producer's retry.
+// newMessage has a new UUID each time, as after a producer's retry. Without a key, it has no UUID either.
 func newMessage(key, body string) *message.Message {
+	if key == "" {
+		return message.NewMessage("", []byte(body))
+	}
 	msg := message.NewMessage(watermill.NewUUID(), []byte(body))
 	msg.Metadata.Set(keyHeader, key)
 	return msg

@@ -38,6 +38,20 @@ func onEachWideJoin(t *testing.T, dialects []sqlinbox.Dialect, test func(*testin
 	})
 }
 
+// onOwnServers runs a test with each driver, on a server that no other test uses.
+func onOwnServers(t *testing.T, test func(t *testing.T, b *bank, native bool)) {
+	t.Parallel()
+	skipWithoutDatabase(t, serverDialects)
+	for name, dialect := range map[string]sqlinbox.Dialect{
+		"postgres": sqlinbox.Postgres, "pgx": sqlinbox.Postgres, "mysql": sqlinbox.MySQL,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, ownBank(t, dialect), name == "pgx")
+		})
+	}
+}
+
 // processAll runs a loop that never retries, as one that logs each error and continues.
 func (j *joinedBank) processAll(messages int, beforeCommit func()) {
 	for i := range messages {
@@ -115,41 +129,34 @@ func TestProcessOutcomeCoversAllAttempts(t *testing.T) {
 
 // SQLite has no server.
 func TestProcessWaitsForAKilledServer(t *testing.T) {
-	t.Parallel()
-	skipWithoutDatabase(t, serverDialects)
-	for name, dialect := range map[string]sqlinbox.Dialect{
-		"postgres": sqlinbox.Postgres, "pgx": sqlinbox.Postgres, "mysql": sqlinbox.MySQL,
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			var logs lockedbuffer.Buffer
-			j := ownBank(t, dialect).joinPoolOf(4, name == "pgx", logTo(&logs))
-			const loops, messages = 6, 40
-			var calls atomic.Int64
-			reached, killed := make(chan struct{}), make(chan struct{})
-			var running sync.WaitGroup
-			for range loops {
-				running.Go(func() {
-					j.processAll(messages, func() {
-						if calls.Add(1) == messages/2 {
-							close(reached)
-							<-killed
-						}
-					})
+	onOwnServers(t, func(t *testing.T, b *bank, native bool) {
+		var logs lockedbuffer.Buffer
+		j := b.joinPoolOf(4, native, logTo(&logs))
+		const loops, messages = 6, 40
+		var calls atomic.Int64
+		reached, killed := make(chan struct{}), make(chan struct{})
+		var running sync.WaitGroup
+		for range loops {
+			running.Go(func() {
+				j.processAll(messages, func() {
+					if calls.Add(1) == messages/2 {
+						close(reached)
+						<-killed
+					}
 				})
-			}
-			<-reached
-			j.server.Kill()
-			close(killed)
-			j.await("several attempts of each loop", func() bool { return j.observed("unavailable") >= 8*loops })
-			require.NoError(t, j.server.Start())
-			running.Wait()
+			})
+		}
+		<-reached
+		j.server.Kill()
+		close(killed)
+		j.await("several attempts of each loop", func() bool { return j.observed("unavailable") >= 8*loops })
+		require.NoError(t, j.server.Start())
+		running.Wait()
 
-			j.db = j.connect(j.address)
-			j.requireBalances(payments(messages)...)
-			require.Equal(t, 1, strings.Count(logs.String(), "waiting for the database"), logs.String())
-		})
-	}
+		j.db = j.connect(j.address)
+		j.requireBalances(payments(messages)...)
+		require.Equal(t, 1, strings.Count(logs.String(), "waiting for the database"), logs.String())
+	})
 }
 
 func TestProcessRepeatsADeadlockedHandler(t *testing.T) {
@@ -218,34 +225,27 @@ func TestProcessWaitsForACitusNode(t *testing.T) {
 }
 
 func TestProcessWaitsForASynchronousStandby(t *testing.T) {
-	t.Parallel()
-	skipWithoutDatabase(t, serverDialects)
-	for name, dialect := range map[string]sqlinbox.Dialect{
-		"postgres": sqlinbox.Postgres, "pgx": sqlinbox.Postgres, "mysql": sqlinbox.MySQL,
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			j := ownBank(t, dialect).joinPoolOf(4, name == "pgx")
-			j.bank.exec("CREATE TABLE probe (n integer)", "INSERT INTO probe VALUES (0)")
-			j.consume(j.keys.Inbox, newQueue(payment(2)), giveUp)
-			applied, stale := ordered(0, "order", 2), ordered(1, "order", 1)
-			for _, c := range []struct {
-				message consume.Message
-				want    error
-			}{
-				{applied, nil}, {applied, nil}, {stale, consume.ErrStale}, {stale, consume.ErrStale},
-				{consume.Message{Key: applied.Key}, consume.ErrConflict}, {payment(2), consume.ErrDead},
-			} {
-				var err error
-				j.requireCommitWaits(func() error {
-					_, err = j.process(c.message, func(ctx context.Context) error { return j.credit(ctx, 0) })
-					return nil
-				})
-				require.ErrorIs(t, err, c.want)
-			}
-			j.requireBalances(applied)
-		})
-	}
+	onOwnServers(t, func(t *testing.T, b *bank, native bool) {
+		j := b.joinPoolOf(4, native)
+		j.bank.exec("CREATE TABLE probe (n integer)", "INSERT INTO probe VALUES (0)")
+		j.consume(j.keys.Inbox, newQueue(payment(2)), giveUp)
+		applied, stale := ordered(0, "order", 2), ordered(1, "order", 1)
+		for _, c := range []struct {
+			message consume.Message
+			want    error
+		}{
+			{applied, nil}, {applied, nil}, {stale, consume.ErrStale}, {stale, consume.ErrStale},
+			{consume.Message{Key: applied.Key}, consume.ErrConflict}, {payment(2), consume.ErrDead},
+		} {
+			var err error
+			j.requireCommitWaits(func() error {
+				_, err = j.process(c.message, func(ctx context.Context) error { return j.credit(ctx, 0) })
+				return nil
+			})
+			require.ErrorIs(t, err, c.want)
+		}
+		j.requireBalances(applied)
+	})
 }
 
 func TestProcessReturnsARejectedCommitAtOnce(t *testing.T) {

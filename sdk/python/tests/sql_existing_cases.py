@@ -137,6 +137,13 @@ def test_a_bound_sessions_commit_leaves_the_connections_transaction_open(db, eng
     assert (states(db), db.effects()) == (["done"], [1])
 
 
+def test_a_connection_without_commit_is_accepted(db, engine, monkeypatch):
+    monkeypatch.delattr(sqlalchemy.Connection, "commit")  # as in SQLAlchemy 1.4
+    with engine.begin() as connection:
+        db.inbox.once(connection, "k", lambda c: c.execute(insert(db, 1)).rowcount)
+    assert (states(db), db.effects()) == (["done"], [1])
+
+
 def test_a_commit_that_the_application_has_replaced_is_left_alone(db, engine, add):
     with orm.Session(engine) as session:
         session.commit = session.flush  # as many test fixtures do

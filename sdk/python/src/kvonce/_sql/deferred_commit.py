@@ -50,6 +50,8 @@ def committing_afterwards(owners: Sequence[Any], on_undone: Callable[[], None]) 
 def _can_defer(owner: Any) -> bool:
     if not hasattr(owner, "__dict__"):
         return False
+    if not hasattr(owner, "commit"):  # SQLAlchemy 1.4's legacy Connection
+        return False
     is_django = hasattr(owner, "in_atomic_block")  # It rejects the commit itself.
     is_replaced = "commit" in vars(owner)  # by a consumer, an outer call or the application
     return not (is_django or is_replaced or inspect.iscoroutinefunction(owner.commit))

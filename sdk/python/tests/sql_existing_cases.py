@@ -20,6 +20,7 @@ from test_sql import DRIVERS, ENGINES, Database, add_effect, concurrently, throw
 
 UNDONE_COMMIT = "after its handler called commit()"
 SECOND_SESSION = "another session"
+LOST_WRITE = "undid a write of another session"
 MESSAGE = kvonce.BrokerMessage(b"{}")
 
 every_driver = pytest.mark.parametrize("db", ENGINES, indirect=True)
@@ -344,6 +345,97 @@ def test_async_sessions_in_savepoints_can_roll_back_and_retry(db, async_engine, 
 
     assert (asyncio.run(main()).status, db.effects()) == ("applied", [2])
     assert SECOND_SESSION not in caplog.text
+
+
+def savepoint_sessions(connection):
+    return orm.sessionmaker(connection, join_transaction_mode="create_savepoint")
+
+
+@every_driver
+@pytest.mark.parametrize("ending", ["close", "rollback"])
+def test_a_reader_that_undoes_an_inner_sessions_commit_fails_the_attempt(db, engine, add, ending):
+    def overlap(connection, *_):
+        sessions = savepoint_sessions(connection)
+        with sessions() as reader:
+            reader.execute(sqlalchemy.text("SELECT 1"))
+            with sessions.begin() as writer:
+                add(1)(writer)
+            getattr(reader, ending)()
+
+    with engine.begin() as connection:
+        db.inbox.once(connection, "earlier", lambda c: c.execute(insert(db, 2)).rowcount)
+        with pytest.raises(kvonce.HandlerError, match=LOST_WRITE):
+            db.inbox.once(connection, "k", overlap)
+    assert (states(db), db.effects()) == (["done"], [2])
+    decision = consumer(db, engine.connect, overlap).attempt(MESSAGE)
+    assert (decision.status, states(db), db.effects()) == ("failed", ["done"], [2])
+    assert LOST_WRITE in str(decision.error)
+
+
+def test_a_reader_that_undoes_an_outer_sessions_flush_fails_the_attempt(db, engine, add):
+    def overlap(connection):
+        sessions = savepoint_sessions(connection)
+        with sessions.begin() as writer:
+            writer.execute(sqlalchemy.text("SELECT 1"))
+            with sessions() as reader:
+                reader.execute(sqlalchemy.text("SELECT 1"))
+                add(1)(writer)
+                writer.flush()
+
+    with engine.begin() as connection, pytest.raises(kvonce.HandlerError, match=LOST_WRITE):
+        db.inbox.once(connection, "k", overlap)
+    assert (states(db), db.effects()) == ([], [])
+
+
+@every_async_driver
+def test_an_async_reader_that_undoes_a_commit_fails_the_attempt(db, async_engine, add):
+    async def overlap(connection):
+        sessions = async_sessionmaker(connection, join_transaction_mode="create_savepoint")
+        async with sessions() as reader:
+            await reader.execute(sqlalchemy.text("SELECT 1"))
+            async with sessions.begin() as writer:
+                add(1)(writer)
+
+    async def main():
+        async with async_engine.begin() as connection:
+            with pytest.raises(kvonce.HandlerError, match=LOST_WRITE):
+                await db.inbox.once_async(connection, "k", overlap)
+
+    asyncio.run(main())
+    assert (states(db), db.effects()) == ([], [])
+
+
+@every_driver
+def test_overlapping_sessions_that_lose_nothing_are_accepted(db, engine, add):
+    def overlap(connection):
+        sessions = savepoint_sessions(connection)
+        with sessions.begin() as committing:
+            add(1)(committing)
+            committing.flush()
+            with sessions() as reader:
+                reader.execute(sqlalchemy.text("SELECT 1"))
+            with sessions.begin() as writer:
+                add(2)(writer)
+        with sessions() as reader:
+            reader.execute(sqlalchemy.text("SELECT 1"))
+            with sessions.begin() as committing_reader:
+                committing_reader.execute(sqlalchemy.text("SELECT 1"))
+            with sessions() as abandoned, abandoned.begin_nested():
+                add(9)(abandoned)
+        with sessions() as failed:
+            add(1)(failed)
+            with pytest.raises(sqlalchemy.exc.IntegrityError):
+                failed.flush()  # rolls back at once, so closing the session undoes nothing more
+            with sessions.begin() as writer:
+                add(3)(writer)
+        with sessions(join_transaction_mode="rollback_only") as without_savepoint:
+            without_savepoint.execute(sqlalchemy.text("SELECT 1"))
+            with sessions.begin() as writer:
+                add(4)(writer)
+
+    with engine.begin() as connection:
+        db.inbox.once(connection, "k", overlap)
+    assert (states(db), db.effects()) == (["done"], [1, 2, 3, 4])
 
 
 def write_separately(bind, write):

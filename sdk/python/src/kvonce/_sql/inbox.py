@@ -29,7 +29,7 @@ from .._sql_import import ImportReport
 from .async_session import AsyncSqlConnection, run_async
 from .cleanup import clean_table
 from .key_import import KeyImport, Keys, enclosed, iterate, require_no_stream
-from .second_session import listen_to_flushes
+from .second_session import listen_to_sessions
 from .session import Session, SqlAlchemyConnection, SqlConnection, ended, run_blocking
 from .tables import SqlDialect, SqlTables, misconfigured
 from .text import STATEMENTS
@@ -78,7 +78,7 @@ class SqlInbox(SqlTables):
         super().__init__(dialect, table_prefix, schema)
         self._consumer = _to_name("consumer", consumer, 1024)
         self._retention_ms = to_milliseconds("retention", retention)
-        listen_to_flushes()
+        listen_to_sessions()
 
     def once(
         self,

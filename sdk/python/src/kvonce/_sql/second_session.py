@@ -1,6 +1,7 @@
 """Detects a SQLAlchemy session that writes outside the transaction of the running function.
 
-It listens to flushes. An engine's listener would slow every statement, and report readers too.
+It listens to sessions, and also passes their events to the check for lost writes. An engine's
+listener would slow every statement, and report readers too.
 """
 
 import importlib
@@ -8,10 +9,11 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache
 from typing import Any
 
+from .lost_write import LostWrites
 from .private import private_member
 
 SECOND_SESSION = (
@@ -25,47 +27,79 @@ SECOND_SESSION = (
 class _Call:
     connection: Any
     on_second_session: Callable[[], None]
+    lost_writes: LostWrites = field(default_factory=LostWrites)
     is_running: bool = True  # A task that the function starts inherits this object, and can outlast the call.
 
 
 _current_call: ContextVar[_Call | None] = ContextVar("kvonce_sqlalchemy_call", default=None)
 
 
-def listen_to_flushes() -> None:
-    """Register the listener, if the program uses SQLAlchemy.
+def listen_to_sessions() -> None:
+    """Register the listeners, if the program uses SQLAlchemy.
 
     Call this early, because SQLAlchemy does not support adding a listener while another thread
     runs that event.
     """
     if sys.modules.get("sqlalchemy"):
-        _register_listener()
+        _register_listeners()
 
 
 @contextmanager
 def watching_sessions(connection: Any, on_second_session: Callable[[], None]) -> Iterator[None]:
-    """Report each flush in this thread or task that uses another connection of the same engine."""
-    listen_to_flushes()  # The inbox may have been constructed before SQLAlchemy was imported.
+    """Report each flush in this thread or task that uses another connection of the same engine.
+
+    Fail the block if one session on this connection has undone the write of another.
+    """
+    listen_to_sessions()  # The inbox may have been constructed before SQLAlchemy was imported.
     call = _Call(connection, on_second_session)
     token = _current_call.set(call)
     try:
         yield
+        call.lost_writes.require_none()
     finally:
         call.is_running = False
         _current_call.reset(token)
 
 
 @cache  # once for each process
-def _register_listener() -> None:
+def _register_listeners() -> None:
     session_class = importlib.import_module("sqlalchemy.orm").Session
-    importlib.import_module("sqlalchemy.event").listen(session_class, "after_flush", _check_flush)
+    listen = importlib.import_module("sqlalchemy.event").listen
+    listen(session_class, "after_begin", _after_begin)
+    listen(session_class, "after_flush", _after_flush)
+    listen(session_class, "after_commit", _after_commit)
+    listen(session_class, "after_transaction_end", _after_transaction_end)
 
 
-def _check_flush(session: Any, _: object) -> None:
+def _running_call() -> _Call | None:
     call = _current_call.get()
-    if call is None or not call.is_running:
+    return call if call and call.is_running else None
+
+
+def _after_begin(session: Any, transaction: Any, connection: Any) -> None:
+    call = _running_call()
+    if call and connection is call.connection:
+        call.lost_writes.record_begin(session, transaction, connection)
+
+
+def _after_flush(session: Any, _: object) -> None:
+    call = _running_call()
+    if call is None:
         return
-    connections = private_member("SQLAlchemy", session.get_transaction(), "_connections") or {}
-    for connection, *_rest in connections.values():
+    joined = private_member("SQLAlchemy", session.get_transaction(), "_connections") or {}
+    for connection in {connection for connection, *_rest in joined.values()}:
+        if connection is call.connection:
+            call.lost_writes.record_flush(session)
         # Engine.execution_options returns another engine with the same pool.
-        if connection is not call.connection and connection.engine.pool is call.connection.engine.pool:
+        elif connection.engine.pool is call.connection.engine.pool:
             call.on_second_session()
+
+
+def _after_commit(session: Any) -> None:
+    if call := _running_call():
+        call.lost_writes.record_commit(session)
+
+
+def _after_transaction_end(_: object, transaction: Any) -> None:
+    if call := _running_call():
+        call.lost_writes.record_end(transaction)

@@ -327,6 +327,29 @@ def test_closed_sessions_of_earlier_messages_do_not_disturb_a_batch(db, engine, 
     assert (states(db), db.effects()) == (["done"] * 5, [1, 2, 4, 5, 7])
 
 
+@every_driver
+@pytest.mark.parametrize("idle_sessions", [1, 2])
+def test_closing_an_idle_session_leaves_finished_calls_alone(db, engine, idle_sessions):
+    with engine.begin() as connection:
+        sessions = [savepoint_sessions(connection)() for _ in range(idle_sessions)]
+        for key, n in [("a", 1), ("a", 9), ("b", 2)]:
+            db.inbox.once(connection, key, lambda c, n=n: c.execute(insert(db, n)).rowcount)
+        with pytest.raises(BusinessError):
+            db.inbox.once(connection, "failed", lambda _: throw(BusinessError()))
+        for session in sessions:
+            session.close()
+    assert (states(db), db.effects()) == (["done", "done"], [1, 2])
+
+
+def test_an_idle_session_does_not_hide_the_error_of_a_lost_connection(db, engine):
+    def disconnect(connection):
+        connection.invalidate()
+        raise BusinessError
+
+    with engine.connect() as connection, savepoint_sessions(connection)(), pytest.raises(BusinessError):
+        db.inbox.once(connection, "k", disconnect)
+
+
 @every_async_driver
 def test_async_sessions_in_savepoints_can_roll_back_and_retry(db, async_engine, add, caplog):
     async def unit_of_work(connection, *_):

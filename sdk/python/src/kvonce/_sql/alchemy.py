@@ -121,14 +121,19 @@ def _joined(session: Any, connection: Any) -> Iterator[None]:
     """Make a session take part in the connection's transaction.
 
     An idle session becomes idle again. Otherwise it would outlast that transaction, and its next
-    commit() would commit nothing.
+    commit() would commit nothing, or its close() would roll back to its savepoint.
     """
     was_idle = not session.in_transaction()
+    earlier_savepoint = connection.get_nested_transaction()
     session.connection(bind_arguments={"bind": connection})
     transaction = session.get_transaction()
-    _, _, controls_connection, _ = transaction._connections[connection]
+    _, joined, controls_connection, _ = transaction._connections[connection]
     try:
         yield
     finally:
-        if was_idle and not controls_connection and transaction.is_active:
-            transaction.close()
+        if was_idle and transaction.is_active:
+            has_own_savepoint = joined is not earlier_savepoint and joined is connection.get_nested_transaction()
+            if not controls_connection:
+                transaction.close()
+            elif has_own_savepoint and not connection.invalidated:
+                transaction.commit()  # only releases that savepoint

@@ -576,6 +576,22 @@ def test_the_unit_of_work_recipe_retries_after_an_optimistic_lock_fails(wallets,
     assert SECOND_SESSION not in caplog.text
 
 
+def test_the_unit_of_work_recipe_has_a_complete_factory(wallets, monkeypatch):
+    import unit_of_work
+
+    def credit_in_block(sessions, event):
+        with sessions.begin() as session:
+            assert isinstance(session, wallets.SessionLocal.class_)
+            assert not session.autoflush
+            session.get_one(wallets.Wallet, event["wallet"]).cents += event["cents"]
+
+    monkeypatch.setitem(wallets.SessionLocal.kw, "autoflush", False)
+    monkeypatch.setattr(unit_of_work, "credit_with_retries", credit_in_block)
+    for _ in range(2):
+        unit_of_work.receive({"id": "in-block", "wallet": 1, "cents": 5})
+    assert balance(wallets) == 5
+
+
 LATE_IMPORT = """
 import sys
 import kvonce

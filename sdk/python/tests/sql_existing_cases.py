@@ -243,6 +243,19 @@ def test_a_function_that_continues_after_its_rollback_is_told_the_remedy(db, eng
     assert (states(db), db.effects()) == ([], [1])
 
 
+@pytest.mark.parametrize("ending", ["close", "remove"])
+def test_a_function_that_closes_its_session_is_told_the_remedy(db, engine, add, ending):
+    def commit_and_close(session):
+        add(1)(session)
+        session.commit()
+        getattr(session, ending)()
+
+    session = orm.scoped_session(orm.sessionmaker(engine))
+    with contextlib.closing(session), pytest.raises(kvonce.HandlerError, match=r"close its session.*create_savepoint"):
+        db.inbox.once(session, "k", commit_and_close)
+    assert (states(db), db.effects()) == ([], [])
+
+
 def test_a_loop_that_rolls_back_and_retries_is_ended(db, engine):
     def retry(session):
         for _ in range(1000):

@@ -331,10 +331,12 @@ def describe(error: BaseException) -> str:
 
 
 def ended(cause: Exception | None = None) -> KvonceError:
-    """Report that the function has committed or rolled back."""
+    """Report that the function has committed, rolled back or closed its session."""
     text = (
         "the transaction ended before fn returned, so its earlier work may be undone too; "
-        "fn must not commit, roll back, switch the schema or ignore a database error"
+        "fn must not commit, roll back, close its session, switch the schema or ignore a database error "
+        "(for SQLAlchemy code that closes its session, pass a Connection, and let fn create its sessions with "
+        'bind=connection and join_transaction_mode="create_savepoint")'
     )
     return HandlerError(f"{text}: {cause}" if cause else text, "HANDLER_FAILED", "unknown")
 

@@ -266,6 +266,20 @@ def test_a_loop_that_rolls_back_and_retries_is_ended(db, engine):
         db.inbox.once(session, "k", retry)
 
 
+def test_a_rollback_in_the_final_flush_leaves_earlier_messages_alone(db, engine, add):
+    def roll_back(session, *_):
+        session.rollback()
+        raise BusinessError
+
+    with orm.Session(engine) as session:
+        db.inbox.once(session, "earlier", add(1))
+        sqlalchemy.event.listen(session, "before_flush", roll_back, once=True)
+        with pytest.raises(BusinessError):
+            db.inbox.once(session, "k", add(2))
+        session.commit()
+    assert (states(db), db.effects()) == (["done"], [1])
+
+
 def test_a_consumer_reports_the_error_behind_the_rollbacks_of_several_layers(db, engine):
     def handler(session, _):
         with contextlib.ExitStack() as layers:

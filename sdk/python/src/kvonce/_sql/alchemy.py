@@ -6,6 +6,7 @@ from contextlib import ExitStack, contextmanager
 from typing import Any
 
 from .private import private_member
+from .rollback import without_rollback
 from .second_session import watching_sessions
 
 
@@ -55,7 +56,8 @@ def nested_transaction(sessions: list[Any], connection: Any, on_second_session: 
         stack.enter_context(watching_sessions(connection, on_second_session))
         yield
         for session in sessions:  # An error must reach every session before any releases its savepoint.
-            session.flush()
+            with without_rollback([connection, *sessions]):  # The flush runs the application's listeners.
+                session.flush()
 
 
 @contextmanager

@@ -99,8 +99,9 @@ class SqlInbox(SqlTables):
         call never retries. Acknowledge or dead-letter the message only after your commit succeeds,
         even if `fn` did not run: that commit waits for any synchronous replica.
 
-        The call commits only if `fn` calls SQLAlchemy's `commit()`. That commit waits until the key
-        is recorded, or for the end of an enclosing `begin()` block.
+        If `fn` calls `commit()` on the SQLAlchemy object that you passed, that only flushes. The call
+        repeats it after recording the key, except in a `with` block of `begin()` or `begin_nested()`.
+        Do not rely on that: always commit the object that you passed, or let its `begin()` block do so.
 
         Args:
             body: The content. A different message with the same key raises ConflictError.

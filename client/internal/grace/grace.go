@@ -63,8 +63,8 @@ func (s *Shared) Close() {
 }
 
 // ContextError returns an error that matches both ctx.Err() and context.Cause(ctx). If the cause is the
-// verdict on a message, it has only the cause's text. In an errgroup, that verdict is another worker's,
-// and the caller would acknowledge or dead-letter its own message for it.
+// verdict on a message or a key, it has only the cause's text. In an errgroup, that verdict is another
+// worker's, and the caller would acknowledge its own message for it, or take its own key for missing.
 func ContextError(ctx context.Context) error {
 	cause, err := context.Cause(ctx), ctx.Err()
 	switch {
@@ -77,6 +77,7 @@ func ContextError(ctx context.Context) error {
 }
 
 func isVerdict(err error) bool {
-	names := []string{"ErrStale", "ErrConflict", "ErrDead", "ErrUncertain"}
+	names := []string{"ErrStale", "ErrConflict", "ErrDead", "ErrUncertain",
+		"ErrNotFound", "ErrCompareFailed", "ErrLockHeld", "ErrBelowMin", "ErrVersionChanged"}
 	return slices.ContainsFunc(names, func(name string) bool { return errors.Is(err, codes.Sentinel(name, "")) })
 }

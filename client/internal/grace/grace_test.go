@@ -15,7 +15,9 @@ import (
 
 func TestContextErrorMatchesItsCauseUnlessThatIsAVerdict(t *testing.T) {
 	for name, isVerdict := range map[string]bool{
-		"ErrStale": true, "ErrConflict": true, "ErrDead": true, "ErrUncertain": true, "ErrLockLost": false,
+		"ErrStale": true, "ErrConflict": true, "ErrDead": true, "ErrUncertain": true,
+		"ErrNotFound": true, "ErrCompareFailed": true, "ErrLockHeld": true, "ErrBelowMin": true, "ErrVersionChanged": true,
+		"ErrLockLost": false,
 	} {
 		sentinel := codes.Sentinel(name, "the cause")
 		ctx, cancel := context.WithCancelCause(t.Context())

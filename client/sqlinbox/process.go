@@ -86,7 +86,7 @@ func (c *processCall) run(ctx context.Context) (consume.Receipt, error) {
 
 // attempt runs one transaction, and reports whether the handler was called.
 func (c *processCall) attempt(ctx context.Context) (_ consume.Receipt, handled bool, err error) {
-	defer whenSlow(func() { c.warn(slowWarning, "call", "Process", "elapsed", slowAfter) })()
+	defer c.warnWhileSlow()()
 	start, r := time.Now(), c.newRecord(&c.message)
 	handled, err = c.applyMessage(ctx, messageTx{record: r, handler: c.handler, prepared: c.lastingStatements(),
 		interrupted: ctx.Err})
@@ -138,6 +138,23 @@ func (c *processCall) wait(ctx context.Context, handled bool, cause error) {
 		c.warn("a message is waiting for the database; trying again", "attempts", c.waits, "err", cause)
 	}
 	sleep(ctx, waitBackoff.Delay(c.waits-1))
+}
+
+// warnWhileSlow repeats its warning until the returned function is called, because the throttle may
+// have suppressed the first one for another message.
+func (c *processCall) warnWhileSlow() (finished func()) {
+	start := time.Now()
+	running, stopRepeating := context.WithCancel(context.Background())
+	stopTimer := whenSlow(func() {
+		for running.Err() == nil {
+			c.warn(slowWarning, "call", "Process", "elapsed", time.Since(start).Round(time.Second))
+			sleep(running, slowAfter)
+		}
+	})
+	return func() {
+		stopTimer()
+		stopRepeating()
+	}
 }
 
 // warn is throttled, because an outage affects all of a service's loops at once.

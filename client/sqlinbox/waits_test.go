@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"log/slog"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -66,7 +67,7 @@ func TestLongWaitsOutsideTheLoopAreLogged(t *testing.T) {
 	}
 }
 
-func TestManySlowCallsOfProcessLogOneWarning(t *testing.T) {
+func TestSlowCallsOfProcessLogOneWarningPerMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const calls = 20
 		log := make(logLines, 4*calls)
@@ -74,7 +75,7 @@ func TestManySlowCallsOfProcessLogOneWarning(t *testing.T) {
 		require.NoError(t, err)
 		x := newInbox(c, sql.OpenDB(hangingDatabase{}), "c")
 		defer x.db.Pool.Close()
-		ctx, cancel := context.WithTimeout(t.Context(), slowAfter+time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), slowAfter+time.Minute+time.Second)
 		defer cancel()
 		var running sync.WaitGroup
 		for range calls {
@@ -82,7 +83,10 @@ func TestManySlowCallsOfProcessLogOneWarning(t *testing.T) {
 			running.Go(func() { _, _ = call.run(ctx) })
 		}
 		running.Wait()
-		require.Len(t, log, 1)
-		require.Contains(t, <-log, "is slow")
+		slow := 0
+		for len(log) > 0 {
+			slow += strings.Count(<-log, "is slow")
+		}
+		require.Equal(t, 2, slow)
 	})
 }

@@ -12,10 +12,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/kvpgx"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
 )
@@ -321,6 +323,26 @@ func TestProcessRollsBackAHandlerThatExitsItsGoroutine(t *testing.T) {
 		j.await("the end of the goroutine", exited.Load)
 		j.requireBalances()
 		require.Zero(t, j.rows("messages"))
+	})
+}
+
+func TestProcessRollsBackANativeHandlerThatExitsItsGoroutine(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		inbox := b.openOn(b.openFromPool("pool_max_conns=1"))
+		exit := kvpgx.Adapt(func(ctx context.Context, tx pgx.Tx, _ consume.Message) ([]byte, error) {
+			assert.NoError(t, repositoryOfPgx(tx).credit(ctx, 0))
+			runtime.Goexit()
+			return nil, nil
+		})
+		var exited atomic.Bool
+		go func() {
+			defer exited.Store(true)
+			_, _ = inbox.Process(t.Context(), payment(0), exit)
+		}()
+		b.await("the end of the goroutine", exited.Load)
+		_, err := inbox.Process(t.Context(), payment(0), credit)
+		require.NoError(t, err)
+		b.requireBalances(payment(0))
 	})
 }
 

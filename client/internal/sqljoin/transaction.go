@@ -57,8 +57,15 @@ func (t *Tx) End(committed bool) {
 func (t *Tx) Raw(f func(driverConn any) error) (err error) {
 	var panicked any
 	if rawErr := t.conn.Raw(func(driverConn any) error {
-		defer func() { panicked = recover() }()
+		returned := false
+		defer func() {
+			panicked = recover()
+			if !returned && panicked == nil {
+				go t.abort() // f has exited its goroutine, so Raw will wait for the end of the transaction.
+			}
+		}()
 		err = f(driverConn)
+		returned = true
 		return nil
 	}); rawErr != nil {
 		return sql.ErrTxDone

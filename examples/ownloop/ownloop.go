@@ -32,6 +32,9 @@ func applyOnce(ctx context.Context, inbox *sqlinbox.Inbox, m consume.Message, ha
 	if errors.Is(err, consume.ErrStale) {
 		return nil // A newer message of the same entity was applied.
 	}
+	if err != nil && ctx.Err() != nil {
+		return ctx.Err() // In an errgroup, err can include another worker's error.
+	}
 	return err
 }
 

@@ -124,6 +124,18 @@ func (r trial) shutdown() {
 	require.Empty(r.t, r.deadLetters())
 }
 
+// In an errgroup, one worker's error becomes the cause of the other workers' contexts.
+func TestApplyOnceDoesNotReturnAnotherWorkersError(t *testing.T) {
+	s := newService(t, startPostgres(t))
+	ctx, stopGroup := context.WithCancelCause(t.Context())
+	err := applyOnce(ctx, s.inbox, consume.Message{Key: "payment-1"}, func(ctx context.Context) error {
+		stopGroup(errInvalidMessage)
+		return context.Cause(ctx) // as an HTTP client does
+	})
+	require.ErrorIs(t, err, context.Canceled)
+	require.False(t, needsDeadLetter(err))
+}
+
 func TestApplyOnce(t *testing.T) {
 	s := newService(t, startPostgres(t))
 	apply := func(ctx context.Context, m consume.Message) error {

@@ -47,8 +47,8 @@ func (c *consumer) settle(ctx context.Context, record *sarama.ConsumerMessage) b
 		if needsDeadLetter(err) {
 			_, _, err = c.producer.SendMessage(deadLetterOf(record, err))
 		}
-		if err == nil {
-			return true
+		if err == nil || ctx.Err() != nil {
+			return err == nil
 		}
 		log.Printf("retrying offset %d of %s/%d: %v", record.Offset, record.Topic, record.Partition, err)
 		select {

@@ -2,6 +2,7 @@ package ownloop
 
 import (
 	"context"
+	"database/sql"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
@@ -10,13 +11,17 @@ import (
 	"github.com/kvonce/kvonce/client/sqlinbox"
 )
 
-// openInbox also returns the pool for the repositories. For a *sql.DB, that is sqlidempotent.Join(db).
-func openInbox(ctx context.Context, pool *pgxpool.Pool) (*sqlinbox.Inbox, *kvpgx.Pool, error) {
-	db := stdlib.OpenDBFromPool(pool) // Call this only once: Join finds an inbox only on the same db.
+// joinPool returns the database for all inboxes, and the pool for all repositories. Call it only once,
+// because a joined pool finds only the inboxes on its own db. For a *sql.DB, use sqlidempotent.Join(db).
+func joinPool(pool *pgxpool.Pool) (*sql.DB, *kvpgx.Pool) {
+	db := stdlib.OpenDBFromPool(pool)
+	return db, kvpgx.Join(pool, db)
+}
+
+// openInbox needs a different name for each handler, and for each topic that has its own IDs.
+func openInbox(ctx context.Context, db *sql.DB, name string) (*sqlinbox.Inbox, error) {
 	if err := sqlinbox.CreateSchema(ctx, db, sqlinbox.Postgres); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	// Keys are unique within this name. Each handler, and each topic with its own IDs, needs another.
-	inbox, err := sqlinbox.Open(ctx, db, sqlinbox.Postgres, "debits")
-	return inbox, kvpgx.Join(pool, db), err
+	return sqlinbox.Open(ctx, db, sqlinbox.Postgres, name)
 }

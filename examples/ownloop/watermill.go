@@ -33,7 +33,8 @@ func deduplicate(inbox *sqlinbox.Inbox) message.HandlerMiddleware {
 		return func(msg *message.Message) ([]*message.Message, error) {
 			outer := msg.Context()
 			defer msg.SetContext(outer) // A retry or a dead letter must not get the ended transaction.
-			// The UUID survives a redelivery, but a producer that resends often creates a new one.
+			// The UUID must differ between events. It survives a redelivery, but a producer that
+			// resends often creates a new one.
 			key := cmp.Or(msg.Metadata.Get(keyHeader), msg.UUID)
 			// A duplicate whose body differs, even in a timestamp, is a conflict.
 			m := consume.Message{Key: key, Body: msg.Payload}

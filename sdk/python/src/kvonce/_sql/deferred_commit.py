@@ -10,7 +10,7 @@ from .alchemy import is_in_block
 
 UNDONE_COMMIT = (
     "consumer %r: an attempt failed after its handler called commit(), which kvonce defers, so those changes "
-    "were rolled back too; a retry repeats any effect outside the database, so send such effects through the outbox"
+    "were rolled back too; a retry repeats any external side effect, so send such effects through the outbox"
 )
 
 

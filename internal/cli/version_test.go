@@ -30,6 +30,7 @@ func TestVersionIsTheSameEverywhere(t *testing.T) {
 		{"sdk/java/spring-boot-comparison/pom.xml", mavenArtifact, Version()},
 		{"sdk/java/spring-boot-starter/pom.xml", mavenArtifact, Version()},
 		{"sdk/java/spring-boot-suite/pom.xml", mavenArtifact, Version()},
+		{"sdk/java/spring-boot-testing/pom.xml", mavenArtifact, Version()},
 	} {
 		text, err := os.ReadFile(filepath.Join("../..", place.file))
 		require.NoError(t, err)

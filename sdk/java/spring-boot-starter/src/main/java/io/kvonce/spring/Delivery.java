@@ -4,6 +4,7 @@ import io.kvonce.Declined;
 import io.kvonce.Message;
 import java.sql.SQLException;
 import java.util.Map;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Predicate;
 import org.aopalliance.intercept.MethodInvocation;
 import org.jspecify.annotations.Nullable;
@@ -23,6 +24,8 @@ final class Delivery {
     final byte[] body;
     final Map<String, @Nullable String> headers;
     final long started = System.nanoTime();
+    /** The method's Kafka sends that have neither been confirmed nor failed. */
+    final AtomicInteger unfinishedSends = new AtomicInteger();
     volatile String key = "";
     @Nullable Message message;
     @Nullable String correlationId;
@@ -71,6 +74,7 @@ final class Delivery {
         TransactionStatus transaction = currentTransaction();
         try {
             Object result = invocation.proceed();
+            delivery.warnOfUnfinishedSends();
             if (transaction != null) {
                 delivery.requireCommittable(transaction);
                 if (transaction.isNewTransaction() && HAS_JDBC) {
@@ -87,13 +91,24 @@ final class Delivery {
         }
     }
 
+    /** Waiting here would block a callback that needs the commit, and with it the producer's only thread. */
+    private void warnOfUnfinishedSends() {
+        if (unfinishedSends.get() > 0) {
+            listener.method.warnOnce("it returns before Kafka has confirmed a KafkaTemplate send, so a crash can lose "
+                    + "that record: the redelivery is a duplicate",
+                    "wait with send(...).join(), or use the Outbox bean (docs/sql/spring-inbox.md#replies)");
+        }
+    }
+
     void noteRollback(String participant, Throwable error) {
         if (rollback == null) {
             String remedy = Failure.causes(error).anyMatch(SQLException.class::isInstance)
                     ? "check for the conflict before writing, or use ON CONFLICT"
                     : "add noRollbackFor to that @Transactional if it throws before any change, or return a value";
             rollback = new IllegalStateException("the method caught " + error.getClass().getSimpleName() + " from "
-                    + participant + ", which had marked the shared transaction rollback-only; " + remedy, error);
+                    + participant + ", which had marked the shared transaction rollback-only; to dead-letter such a "
+                    + "message at once, remove the catch and list the exception in giveUpOn; to continue, " + remedy,
+                    error);
         }
     }
 

@@ -1,6 +1,7 @@
 package io.kvonce.spring;
 
 import io.micrometer.observation.ObservationRegistry;
+import java.lang.reflect.Method;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 import org.springframework.beans.factory.ObjectProvider;
@@ -15,6 +16,8 @@ import org.springframework.kafka.listener.BatchMessageListener;
 import org.springframework.kafka.listener.ContainerProperties;
 import org.springframework.kafka.listener.MessageListenerContainer;
 import org.springframework.kafka.listener.adapter.KafkaBackoffAwareMessageListenerAdapter;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
 
 /** Gives each Kafka container of a {@link Once} method its own error handling, and leaves the others alone. */
 final class KafkaRegistry extends KafkaListenerEndpointRegistry {
@@ -66,7 +69,6 @@ final class KafkaRegistry extends KafkaListenerEndpointRegistry {
         super.start();
     }
 
-    @SuppressWarnings({"deprecation", "removal"})
     private static void check(OnceMethod method, KafkaListenerEndpoint endpoint, ContainerProperties properties) {
         method.requireOrInbox(!(properties.getMessageListener() instanceof BatchMessageListener),
                 "a batch has several keys", "set batch = \"false\" on the listener");
@@ -77,9 +79,14 @@ final class KafkaRegistry extends KafkaListenerEndpointRegistry {
         method.requireOrInbox(endpoint.getMainListenerId() == null
                 && !(properties.getMessageListener() instanceof KafkaBackoffAwareMessageListenerAdapter),
                 "retry topics reorder messages", "exclude its topics from the RetryTopicConfiguration");
-        method.requireOrInbox(properties.getKafkaAwareTransactionManager() == null
-                && properties.getTransactionManager() == null,
-                "container transactions bypass its error handling",
+        method.requireOrInbox(!hasTransactionManager(properties), "container transactions bypass its error handling",
                 "use a container factory without a transaction manager");
+    }
+
+    /** Spring plans to remove the older of the two properties, so it is read by name. */
+    private static boolean hasTransactionManager(ContainerProperties properties) {
+        Method deprecated = ClassUtils.getMethodIfAvailable(ContainerProperties.class, "getTransactionManager");
+        boolean hasDeprecated = deprecated != null && ReflectionUtils.invokeMethod(deprecated, properties) != null;
+        return hasDeprecated || properties.getKafkaAwareTransactionManager() != null;
     }
 }

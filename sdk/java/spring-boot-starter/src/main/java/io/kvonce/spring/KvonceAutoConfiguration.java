@@ -132,6 +132,11 @@ public final class KvonceAutoConfiguration {
         }
 
         @Bean
+        static KafkaSends kvonceKafkaSends() {
+            return new KafkaSends();
+        }
+
+        @Bean
         DefaultHandlerWarning kvonceDefaultHandlerWarning(ObjectProvider<KafkaListenerEndpointRegistry> registries) {
             return new DefaultHandlerWarning(registries);
         }

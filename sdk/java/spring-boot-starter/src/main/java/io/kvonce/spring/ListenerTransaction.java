@@ -43,6 +43,7 @@ final class ListenerTransaction {
     /** The templates that have joined this transaction, and have not ended. */
     final Set<TransactionStatus> templates = new HashSet<>();
     private final TransactionPlan plan;
+    private final SeparateTransactions separateTransactions;
     private final Connection connection;
     private final ConnectionHolder original;
     private final ConnectionHolder bound;
@@ -52,6 +53,7 @@ final class ListenerTransaction {
 
     ListenerTransaction(TransactionPlan plan, ConnectionHolder holder, TransactionStatus status) {
         this.plan = plan;
+        separateTransactions = new SeparateTransactions(plan);
         connection = holder.getConnection();
         original = holder;
         bound = plan.database().routes() ? new CheckedHolder() : holder;
@@ -117,8 +119,12 @@ final class ListenerTransaction {
 
     /** Checks code that asks for a transaction, and returns whether it joins this one. */
     boolean admit(String participant, @Nullable TransactionManager manager, TransactionDefinition wanted) {
-        if (manager != plan.manager() || plan.database().holder() != bound) {
-            return false; // It uses another database, or runs inside a new transaction.
+        if (plan.database().holder() != bound) {
+            return false; // It runs inside a service that has left this transaction.
+        }
+        separateTransactions.check(participant, manager, wanted);
+        if (manager != plan.manager()) {
+            return false;
         }
         boolean joins = JOINING.contains(wanted.getPropagationBehavior());
         if (joins) {

@@ -1,5 +1,6 @@
 package io.kvonce.spring;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
@@ -9,6 +10,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
+import java.util.Map;
 import java.util.regex.Pattern;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -30,9 +32,9 @@ class AdoptionTest extends WithBroker<RabbitBroker> {
         super(new RabbitBroker());
     }
 
-    private static List<String> blocks(String language) throws IOException {
+    private static List<String> blocks(String page, String language) throws IOException {
         return Pattern.compile("(?ms)^<!-- test: adoption -->\n```" + language + "\n(.*?)^```$")
-                .matcher(Files.readString(Path.of("../../../docs/sql/spring-inbox.md"))).results()
+                .matcher(Files.readString(Path.of("../../../docs/sql", page))).results()
                 .map(block -> block.group(1)).toList();
     }
 
@@ -40,16 +42,33 @@ class AdoptionTest extends WithBroker<RabbitBroker> {
     void guideQuotesTheTests() throws IOException {
         Path tests = Path.of("src/test/java/io/kvonce/spring");
         String sources = Files.readString(tests.resolve("TenantTest.java"))
-                + Files.readString(tests.resolve("ErrorHandlingTest.java"));
-        assertThat(blocks("java")).hasSize(2).allSatisfy(block -> assertThat(sources)
-                .containsIgnoringWhitespaces(block.replaceFirst("@Once\\(consumer.*", "")));
+                + Files.readString(tests.resolve("ErrorHandlingTest.java"))
+                + Files.readString(tests.resolve("AwaitedReplyTest.java"));
+        assertThat(blocks("spring-inbox.md", "java")).hasSize(3).allSatisfy(block -> assertThat(sources)
+                .containsIgnoringWhitespaces(block.replaceFirst("^@Once\\(consumer.*", "")));
+    }
+
+    private static String disabled() throws IOException {
+        return blocks("spring-testing.md", "properties").get(0);
+    }
+
+    @Test
+    void stillDeliversMessagesIfDisabled() throws Exception {
+        try (KafkaBroker kafka = new KafkaBroker()) {
+            kafka.create(name);
+            kafka.send(name, "a".getBytes(UTF_8), Map.of());
+            kafka.send(name, "a".getBytes(UTF_8), Map.of());
+        }
+        start(KafkaTest.Plain.class, (disabled() + "spring.kafka.consumer.auto-offset-reset=earliest").split("\n"));
+        awaitLedger("a", "a");
     }
 
     @Test
     void canBeDisabledForTestsWithoutServers() throws Exception {
         assertThatThrownBy(() -> start(KafkaTest.Plain.class, H2))
-                .hasStackTraceContaining("in tests, set kvonce.enabled=false");
-        start(KafkaTest.Plain.class, (blocks("properties").get(0) + H2 + "\nkvonce.cluster.token-file=absent"
+                .hasStackTraceContaining("in tests, use an embedded PostgreSQL (docs/sql/spring-testing.md)");
+        start(KafkaTest.Plain.class, (disabled() + H2 + "\nspring.kafka.listener.auto-startup=false"
+                + "\nkvonce.cluster.token-file=absent"
                 + "\nkvonce.cluster.endpoints=" + server("HTTP")).split("\n"));
         awaitLog("kvonce.enabled=false, so duplicates are applied again");
         script.jdbc.execute("CREATE TABLE ledger (body text)");

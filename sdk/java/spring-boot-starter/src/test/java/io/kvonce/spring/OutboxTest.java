@@ -271,7 +271,7 @@ class OutboxTest extends OutboxServers {
         assertThatThrownBy(() -> startOutbox("kafka", List.of(), "kvonce.sql.create-schema=false"))
                 .hasCauseInstanceOf(KvonceException.class).hasStackTraceContaining("kvonce.sql.create-schema=true");
         assertThatThrownBy(() -> startOutbox("kafka", List.of(), "spring.datasource.url=jdbc:h2:mem:" + name))
-                .hasStackTraceContaining("in tests, set kvonce.enabled=false");
+                .hasStackTraceContaining("in tests, use an embedded PostgreSQL");
         new ApplicationContextRunner().withConfiguration(AutoConfigurations.of(OutboxAutoConfiguration.class))
                 .withClassLoader(new FilteredClassLoader("org.springframework.amqp"))
                 .withBean(JdbcTransactionManager.class, () -> new JdbcTransactionManager(database.getDataSource()))

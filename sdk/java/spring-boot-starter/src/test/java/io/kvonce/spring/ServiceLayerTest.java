@@ -149,8 +149,26 @@ class ServiceLayerTest extends WithBroker<RabbitBroker> {
         script.action = body -> catchThrowable(accounts()::debit);
         send("a");
         assertThat(awaitLetters("HANDLER_FAILED").get(0).headers().get("kvonce-reason"))
-                .contains("caught ArithmeticException from Accounts.debit", "noRollbackFor", "insufficient funds");
+                .contains("caught ArithmeticException from Accounts.debit", "giveUpOn", "noRollbackFor",
+                        "insufficient funds");
         awaitLedger();
+    }
+
+    static class GivingUp extends Scripted {
+        @RabbitListener(queues = "${test.name}")
+        @Once(consumer = "${test.name}", key = KEY, giveUpOn = ArithmeticException.class)
+        public void on(String body) throws Exception {
+            script.run(body);
+        }
+    }
+
+    @Test
+    void givesUpOnAListedExceptionEvenIfItIsCaught() throws Exception {
+        start(List.of(GivingUp.class, Accounts.class));
+        script.action = body -> catchThrowable(accounts()::debit);
+        send("a");
+        awaitLetters("HANDLER_FAILED");
+        assertThat(script.calls).containsExactly("a");
     }
 
     @Test

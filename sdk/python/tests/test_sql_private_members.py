@@ -7,6 +7,7 @@ import sqlalchemy
 from kvonce._outbox.listeners import defer_insert
 from kvonce._sql import alchemy, private
 from kvonce._sql.commit import refuse_commit
+from kvonce._sql.find_sessions import find_sessions
 from kvonce._sql.session import Session
 from sqlalchemy import orm
 
@@ -32,9 +33,9 @@ def test_sqlalchemy(check):
     with engine.connect() as connection, orm.Session(connection) as session:
         session.begin()
         session.flush = lambda: None  # The real one needs _flushing.
-        check(orm.session, "_sessions", lambda: alchemy.find_sessions(connection))
-        check(session, "_close_state", lambda: alchemy.find_sessions(connection))
-        check(session.get_transaction(), "_connections", lambda: alchemy.find_sessions(connection))
+        check(orm.session, "_sessions", lambda: find_sessions(connection))
+        check(session, "_close_state", lambda: find_sessions(connection))
+        check(session.get_transaction(), "_connections", lambda: find_sessions(connection))
         check(session, "_flushing", lambda: alchemy.flush(session))
         check(session, "_flushing", lambda: defer_insert(connection, "", ()))
         for owner in (session, connection):

@@ -1,10 +1,10 @@
 """What the SQL inbox and outbox need of SQLAlchemy, without importing it."""
 
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
+from .find_sessions import find_sessions
 from .private import private_member
 from .rollback import without_rollback
 from .second_session import watching_sessions
@@ -95,27 +95,6 @@ def has_begun(owner: Any) -> bool:
 
 def has_unflushed_objects(owner: Any) -> bool:
     return any(getattr(owner, name, None) for name in ("new", "dirty", "deleted"))
-
-
-def find_sessions(owner: Any) -> list[Any]:
-    """Return the Session that is the owner, or those that use it or are bound to it."""
-    if not hasattr(owner, "exec_driver_sql"):
-        return [owner() if callable(owner) else owner]  # A scoped_session is a factory.
-    # SQLAlchemy has no public way from a Connection to its Session. valuerefs() is safe among threads.
-    registry = private_member("SQLAlchemy", sys.modules.get("sqlalchemy.orm.session"), "_sessions")
-    sessions = (reference() for reference in (registry.valuerefs() if registry else ()))
-    found = [session for session in sessions if session is not None and _may_use(session, owner)]
-    # A failed flush rolls back at once, so the session that is likely in use gets the innermost savepoint.
-    return sorted(found, key=lambda session: session.in_transaction())
-
-
-def _may_use(session: Any, connection: Any) -> bool:
-    transaction = session.get_transaction()
-    if connection in (private_member("SQLAlchemy", transaction, "_connections") or ()):
-        return True
-    is_closed = getattr(private_member("SQLAlchemy", session, "_close_state"), "name", "") == "CLOSED"
-    can_begin = getattr(session, "autobegin", True) and not is_closed
-    return getattr(session, "bind", None) is connection and (transaction is not None or can_begin)
 
 
 @contextmanager

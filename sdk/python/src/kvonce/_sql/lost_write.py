@@ -4,10 +4,12 @@ Savepoints form a stack, so a session that rolls back to its own also undoes wha
 sessions have written since. Closing a session without a commit is such a rollback.
 """
 
+import importlib
 from dataclasses import dataclass
 from typing import Any
 
 from .._errors import HandlerError
+from .find_sessions import find_sessions, joined_transactions
 
 _LOST_WRITE = (
     "a session that closed or rolled back also undid a write of another session, which was made on the same "
@@ -28,40 +30,54 @@ class _Overlap:
 
 
 class LostWrites:
-    """Follows the sessions on one call's connection, through SQLAlchemy's session events."""
+    """Follows the sessions that overlap on one call's connection.
 
-    def __init__(self) -> None:
-        self._savepoints: dict[Any, Any] = {}  # by the open transaction that owns each
+    Only those sessions get listeners, because one on the Session class slows the whole program.
+    """
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+        self._calls_savepoint = connection.get_nested_transaction()
         self._overlaps: set[_Overlap] = set()
-        self._committed: set[Any] = set()
+        self._followed: set[Any] = set()  # sessions
+        self._committed: set[Any] = set()  # their transactions
         self._ended: set[Any] = set()
 
-    def record_begin(self, session: Any, transaction: Any, connection: Any) -> None:
-        has_savepoint = getattr(session, "join_transaction_mode", None) in _SAVEPOINT_MODES
-        if has_savepoint and transaction.parent is None:
-            self._savepoints[transaction] = connection.get_nested_transaction()
-
-    def record_flush(self, session: Any) -> None:
-        for transaction, savepoint in self._savepoints.items():
-            is_foreign = transaction is not session.get_transaction()
-            is_open = savepoint is not None and savepoint.is_active  # A failed flush rolls back at once.
-            if is_foreign and is_open and _has_changes(session):
-                self._overlaps.add(_Overlap(_innermost_transaction(session), transaction, savepoint))
-
-    def record_commit(self, session: Any) -> None:
-        if self._overlaps:
-            self._committed.add(_innermost_transaction(session))
-
-    def record_end(self, transaction: Any) -> None:
-        self._savepoints.pop(transaction, None)
-        if self._overlaps:
-            self._ended.add(transaction)
+    def record_flush(self, writer: Any) -> None:
+        if self._connection.get_nested_transaction() is self._calls_savepoint:
+            return  # No session has a savepoint inside the call.
+        for other in find_sessions(self._connection):
+            if other is writer:
+                continue
+            savepoint = _open_savepoint(other, self._connection)
+            if savepoint is not None and _has_changes(writer):
+                self._overlaps.add(_Overlap(_innermost_transaction(writer), other.get_transaction(), savepoint))
+                self._follow(writer)
+                self._follow(other)
 
     def require_none(self) -> None:
         for overlap in self._overlaps:
             is_undone = not overlap.savepoint.is_active and overlap.enclosing not in self._committed
             if is_undone and not self._is_abandoned(overlap.writer):
                 raise HandlerError(_LOST_WRITE, "HANDLER_FAILED", "not_applied")
+
+    def close(self) -> None:
+        for session in self._followed:
+            _events().remove(session, "after_commit", self._after_commit)
+            _events().remove(session, "after_transaction_end", self._after_transaction_end)
+
+    def _follow(self, session: Any) -> None:
+        if session in self._followed:
+            return
+        self._followed.add(session)
+        _events().listen(session, "after_commit", self._after_commit)
+        _events().listen(session, "after_transaction_end", self._after_transaction_end)
+
+    def _after_commit(self, session: Any) -> None:
+        self._committed.add(_innermost_transaction(session))
+
+    def _after_transaction_end(self, _: object, transaction: Any) -> None:
+        self._ended.add(transaction)
 
     def _is_abandoned(self, transaction: Any) -> bool:
         """Report whether the transaction's own session has discarded its writes."""
@@ -70,6 +86,20 @@ class LostWrites:
                 return True
             transaction = transaction.parent
         return False
+
+
+def _events() -> Any:
+    return importlib.import_module("sqlalchemy.event")
+
+
+def _open_savepoint(session: Any, connection: Any) -> Any:
+    """Return the savepoint that closing the session would roll back to, or None."""
+    if getattr(session, "join_transaction_mode", None) not in _SAVEPOINT_MODES:
+        return None
+    savepoint = joined_transactions(session).get(connection)
+    if savepoint is None or not savepoint.is_active:  # A failed flush rolls back at once.
+        return None
+    return savepoint
 
 
 def _innermost_transaction(session: Any) -> Any:

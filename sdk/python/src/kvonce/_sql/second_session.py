@@ -1,7 +1,7 @@
 """Detects a SQLAlchemy session that writes outside the transaction of the running function.
 
-It listens to sessions, and also passes their events to the check for lost writes. An engine's
-listener would slow every statement, and report readers too.
+It listens to the flushes of sessions, and passes those inside the transaction to the check for lost
+writes. An engine's listener would slow every statement, and report readers too.
 """
 
 import importlib
@@ -9,12 +9,12 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import cache
 from typing import Any
 
+from .find_sessions import joined_transactions
 from .lost_write import LostWrites
-from .private import private_member
 
 SECOND_SESSION = (
     "consumer %r: its handler wrote through another session on the same engine, which commits separately, so a "
@@ -27,7 +27,7 @@ SECOND_SESSION = (
 class _Call:
     connection: Any
     on_second_session: Callable[[], None]
-    lost_writes: LostWrites = field(default_factory=LostWrites)
+    lost_writes: LostWrites
     is_running: bool = True  # A task that the function starts inherits this object, and can outlast the call.
 
 
@@ -35,13 +35,13 @@ _current_call: ContextVar[_Call | None] = ContextVar("kvonce_sqlalchemy_call", d
 
 
 def listen_to_sessions() -> None:
-    """Register the listeners, if the program uses SQLAlchemy.
+    """Register the listener, if the program uses SQLAlchemy.
 
     Call this early, because SQLAlchemy does not support adding a listener while another thread
     runs that event.
     """
     if sys.modules.get("sqlalchemy"):
-        _register_listeners()
+        _register_listener()
 
 
 @contextmanager
@@ -51,55 +51,30 @@ def watching_sessions(connection: Any, on_second_session: Callable[[], None]) ->
     Fail the block if one session on this connection has undone the write of another.
     """
     listen_to_sessions()  # The inbox may have been constructed before SQLAlchemy was imported.
-    call = _Call(connection, on_second_session)
+    call = _Call(connection, on_second_session, LostWrites(connection))
     token = _current_call.set(call)
     try:
         yield
         call.lost_writes.require_none()
     finally:
         call.is_running = False
+        call.lost_writes.close()
         _current_call.reset(token)
 
 
 @cache  # once for each process
-def _register_listeners() -> None:
+def _register_listener() -> None:
     session_class = importlib.import_module("sqlalchemy.orm").Session
-    listen = importlib.import_module("sqlalchemy.event").listen
-    listen(session_class, "after_begin", _after_begin)
-    listen(session_class, "after_flush", _after_flush)
-    listen(session_class, "after_commit", _after_commit)
-    listen(session_class, "after_transaction_end", _after_transaction_end)
-
-
-def _running_call() -> _Call | None:
-    call = _current_call.get()
-    return call if call and call.is_running else None
-
-
-def _after_begin(session: Any, transaction: Any, connection: Any) -> None:
-    call = _running_call()
-    if call and connection is call.connection:
-        call.lost_writes.record_begin(session, transaction, connection)
+    importlib.import_module("sqlalchemy.event").listen(session_class, "after_flush", _after_flush)
 
 
 def _after_flush(session: Any, _: object) -> None:
-    call = _running_call()
-    if call is None:
+    call = _current_call.get()
+    if call is None or not call.is_running:
         return
-    joined = private_member("SQLAlchemy", session.get_transaction(), "_connections") or {}
-    for connection in {connection for connection, *_rest in joined.values()}:
+    for connection in joined_transactions(session):
         if connection is call.connection:
             call.lost_writes.record_flush(session)
         # Engine.execution_options returns another engine with the same pool.
         elif connection.engine.pool is call.connection.engine.pool:
             call.on_second_session()
-
-
-def _after_commit(session: Any) -> None:
-    if call := _running_call():
-        call.lost_writes.record_commit(session)
-
-
-def _after_transaction_end(_: object, transaction: Any) -> None:
-    if call := _running_call():
-        call.lost_writes.record_end(transaction)

@@ -14,16 +14,9 @@ from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from .._errors import HandlerError, InvalidArgumentError, KvonceError, OutcomeUnknownError, UnavailableError, invalid
-from .alchemy import (
-    SqlAlchemyCursor,
-    find_sessions,
-    flush,
-    has_begun,
-    has_unflushed_objects,
-    is_in_block,
-    nested_transaction,
-)
+from .alchemy import SqlAlchemyCursor, flush, has_begun, has_unflushed_objects, is_in_block, nested_transaction
 from .deferred_commit import UNDONE_COMMIT, committing_afterwards
+from .find_sessions import find_sessions
 from .private import private_member
 from .rollback import without_rollback
 from .second_session import SECOND_SESSION

@@ -1,0 +1,34 @@
+"""Finds the SQLAlchemy sessions of a connection, and the connections of a session."""
+
+import sys
+from typing import Any
+
+from .private import private_member
+
+
+def find_sessions(owner: Any) -> list[Any]:
+    """Return the Session that is the owner, or those that use it or are bound to it."""
+    if not hasattr(owner, "exec_driver_sql"):
+        return [owner() if callable(owner) else owner]  # A scoped_session is a factory.
+    # SQLAlchemy has no public way from a Connection to its Session. valuerefs() is safe among threads.
+    registry = private_member("SQLAlchemy", sys.modules.get("sqlalchemy.orm.session"), "_sessions")
+    sessions = (reference() for reference in (registry.valuerefs() if registry else ()))
+    found = [session for session in sessions if session is not None and _may_use(session, owner)]
+    # A failed flush rolls back at once, so the session that is likely in use gets the innermost savepoint.
+    return sorted(found, key=lambda session: session.in_transaction())
+
+
+def joined_transactions(session: Any) -> dict[Any, Any]:
+    """Return the session's connections, each with the transaction or savepoint that it uses there."""
+    joined = private_member("SQLAlchemy", session.get_transaction(), "_connections") or {}
+    return {connection: transaction for connection, transaction, *_ in joined.values()}
+
+
+def _may_use(session: Any, connection: Any) -> bool:
+    """The session may belong to another thread, so this must not iterate over its connections."""
+    transaction = session.get_transaction()
+    if connection in (private_member("SQLAlchemy", transaction, "_connections") or ()):
+        return True
+    is_closed = getattr(private_member("SQLAlchemy", session, "_close_state"), "name", "") == "CLOSED"
+    can_begin = getattr(session, "autobegin", True) and not is_closed
+    return getattr(session, "bind", None) is connection and (transaction is not None or can_begin)

@@ -78,7 +78,18 @@ type Decision struct {
 	Client *Client
 }
 
+// refused rejects one attempt. Nothing is stored, so a later attempt is decided anew.
 func refused(code Code) Decision { return Decision{Code: code, Outcome: Refused} }
+
+// limitExceeded rejects one attempt because of a limit.
+func limitExceeded(code Code, limit uint64) Decision {
+	return Decision{Code: code, Outcome: Refused, Limit: limit}
+}
+
+// done is the decision for a successful registration, keep-alive or close.
+func done(at Stamp) Decision {
+	return Decision{Code: Done, Outcome: Applied, Index: at.Index, Term: at.Term}
+}
 
 // Stamp is the time and log position of a decision.
 type Stamp struct {

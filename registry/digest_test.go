@@ -13,7 +13,7 @@ import (
 
 // derived lists the fields that are not encoded, because they are recomputed when a snapshot is
 // loaded.
-var derived = map[string]bool{"Client.next": true, "Client.answers": true, "Client.answerBytes": true}
+var derived = map[string]bool{"Client.next": true, "Client.responses": true, "Client.responseBytes": true}
 
 func sampleClient() *Client {
 	return &Client{ID: 3, Verifier: verifierOf("a"), Name: "worker", TTL: 50, LastActive: 9, First: 2, Window: 8, Ordered: true, next: 2}

@@ -8,28 +8,30 @@ type Due struct {
 }
 
 // NextDue returns the client or tombstone with the earliest deadline, which may be in the future.
-func (r *Registry) NextDue(lim Limits) (Due, bool) {
-	client, okClient := r.NextClientDue()
-	tomb, okTomb := r.NextTombstoneDue(lim)
+func (r *Registry) NextDue(limits Limits) (Due, bool) {
+	client, hasClient := r.NextClientDue()
+	tombstone, hasTombstone := r.NextTombstoneDue(limits)
 	switch {
-	case okClient && (!okTomb || client.before(tomb)):
+	case hasClient && hasTombstone && tombstone.before(client):
+		return tombstone, true
+	case hasClient:
 		return client, true
-	case okTomb:
-		return tomb, true
+	case hasTombstone:
+		return tombstone, true
 	}
 	return Due{}, false
 }
 
 // NextClientDue is like NextDue, but ignores tombstones.
 func (r *Registry) NextClientDue() (Due, bool) {
-	c, ok := r.due.Min()
-	return Due{c.time, KindClient, c.id}, ok
+	earliest, ok := r.clientsByDeadline.Min()
+	return Due{Deadline: earliest.time, Kind: KindClient, ID: earliest.id}, ok
 }
 
 // NextTombstoneDue is like NextDue, but ignores clients.
-func (r *Registry) NextTombstoneDue(lim Limits) (Due, bool) {
-	t, ok := r.tombstonesByAge.Min()
-	return Due{t.time + lim.TombstoneSpan, KindTombstone, t.id}, ok
+func (r *Registry) NextTombstoneDue(limits Limits) (Due, bool) {
+	oldest, ok := r.tombstonesByAge.Min()
+	return Due{Deadline: oldest.time + limits.TombstoneSpan, Kind: KindTombstone, ID: oldest.id}, ok
 }
 
 // before reports whether item a is removed earlier than item b.
@@ -44,20 +46,20 @@ func (a Due) before(b Due) bool {
 }
 
 // RemoveDue removes the item that NextDue returned. A removed client leaves a tombstone.
-func (r *Registry) RemoveDue(d Due, now uint64) {
-	if d.Kind == KindClient {
-		if c, ok := r.clients.Get(d.ID); ok {
-			r.replaceWithTombstone(c, ReasonIdle, now)
-		}
+func (r *Registry) RemoveDue(due Due, now uint64) {
+	if due.Kind != KindClient {
+		r.dropTombstone(due.ID)
 		return
 	}
-	r.dropTombstone(d.ID)
+	if client, ok := r.clients.Get(due.ID); ok {
+		r.replaceWithTombstone(client, ReasonIdle, now)
+	}
 }
 
 // DropExcess evicts the tombstones that exceed the limit, oldest first, and returns how many it
 // evicted. The budget argument caps that number.
-func (r *Registry) DropExcess(lim Limits, budget uint64) (dropped uint64) {
-	for dropped < budget && uint64(r.tombstones.Len()) > lim.MaxTombstones {
+func (r *Registry) DropExcess(limits Limits, budget uint64) (dropped uint64) {
+	for dropped < budget && r.Excess(limits) {
 		oldest, _ := r.tombstonesByAge.Min()
 		r.dropTombstone(oldest.id)
 		dropped++
@@ -66,63 +68,65 @@ func (r *Registry) DropExcess(lim Limits, budget uint64) (dropped uint64) {
 }
 
 // Excess reports whether the number of tombstones exceeds the limit.
-func (r *Registry) Excess(lim Limits) bool { return uint64(r.tombstones.Len()) > lim.MaxTombstones }
+func (r *Registry) Excess(limits Limits) bool {
+	return uint64(r.tombstones.Len()) > limits.MaxTombstones
+}
 
-// replaceWithTombstone removes a client and adds a tombstone for it.
-func (r *Registry) replaceWithTombstone(c *Client, reason Reason, now uint64) {
-	t := &Tombstone{ID: c.ID, Verifier: c.Verifier, First: c.First, Reason: reason, Since: now}
-	for _, a := range r.open(c).stored(Range{c.First, MaxSequence}) {
-		if a.outcome == Applied {
-			t.markApplied(a.seq)
+// replaceWithTombstone removes a client, and records which of its unacknowledged requests took
+// effect. The verifier stays in the index, where it now refers to the tombstone.
+func (r *Registry) replaceWithTombstone(client *Client, reason Reason, now uint64) {
+	tombstone := &Tombstone{ID: client.ID, Verifier: client.Verifier, First: client.First, Reason: reason, Since: now}
+	for _, response := range r.responsesOf(client.ID, Range{client.First, MaxSequence}) {
+		if response.outcome == Applied {
+			tombstone.markApplied(response.seq)
 		}
 		if reason == ReasonRestored {
-			t.responses = append(t.responses, *a)
+			tombstone.responses = append(tombstone.responses, *response)
 		}
 	}
-	r.remove(c)
-	r.tombstones.Set(t.ID, t)
-	r.tombstonesByAge.Add(timedID{t.Since, t.ID})
+	r.removeClient(client)
+	r.tombstones.Set(tombstone.ID, tombstone)
+	r.tombstonesByAge.Add(timedID{tombstone.Since, tombstone.ID})
 }
 
-func (t *Tombstone) markApplied(seq uint64) {
-	i := seq - t.First
-	for uint64(len(t.Applied)) <= i/8 {
-		t.Applied = append(t.Applied, 0)
+// removeClient deletes a client and its stored responses. It leaves the verifier in the index.
+func (r *Registry) removeClient(client *Client) {
+	for _, response := range r.responsesOf(client.ID, Range{0, MaxSequence}) {
+		r.responses.Delete(response.key())
+		r.responseBytes -= response.size()
 	}
-	t.Applied[i/8] |= 1 << (i % 8)
+	r.clients.Delete(client.ID)
+	r.freeSlot(client)
+	r.clientsByDeadline.Remove(timedID{client.deadline(), client.ID})
 }
 
-// remove deletes a client and its stored responses. It leaves the client's verifier in the index.
-func (r *Registry) remove(c *Client) {
-	for _, a := range r.open(c).stored(Range{0, MaxSequence}) {
-		r.responses.Delete(responseKey{a.client, a.seq})
-		r.responseBytes -= a.size()
-	}
-	r.clients.Delete(c.ID)
-	r.freeSlot(c)
-	r.due.Remove(timedID{c.deadline(), c.ID})
-}
-
+// dropTombstone deletes the last record of a client.
 func (r *Registry) dropTombstone(id uint64) {
-	t, ok := r.tombstones.Delete(id)
+	tombstone, ok := r.tombstones.Delete(id)
 	if !ok {
 		return
 	}
-	r.tombstonesByAge.Remove(timedID{t.Since, id})
-	r.verifiers.Remove(verifierRef{verifier: t.Verifier})
+	r.tombstonesByAge.Remove(timedID{tombstone.Since, id})
+	r.verifiers.Remove(verifierRef{verifier: tombstone.Verifier})
 }
 
 // Restore replaces all clients of a predecessor cluster with tombstones that keep the clients'
-// stored responses. Existing tombstones are also marked with ReasonRestored, because the
-// predecessor cluster may have continued from a log entry at which those clients had not yet
-// expired. New clients get IDs above lastID.
+// stored responses. The predecessor is the cluster whose backup this one was restored from.
+//
+// Existing tombstones are also marked with ReasonRestored, because the predecessor may have
+// continued from a log entry at which those clients had not yet expired. New clients get IDs above
+// lastID.
 func (r *Registry) Restore(now, lastID uint64) {
-	r.tombstones.Copy().Scan(func(t *Tombstone) bool {
-		ended := *t
-		ended.Reason = ReasonRestored
-		r.tombstones.Set(t.ID, &ended)
+	// Both scans read a copy, because they change the table.
+	r.tombstones.Copy().Scan(func(tombstone *Tombstone) bool {
+		restored := *tombstone
+		restored.Reason = ReasonRestored
+		r.tombstones.Set(restored.ID, &restored)
 		return true
 	})
-	r.clients.Copy().Scan(func(c *Client) bool { r.replaceWithTombstone(c, ReasonRestored, now); return true })
+	r.clients.Copy().Scan(func(client *Client) bool {
+		r.replaceWithTombstone(client, ReasonRestored, now)
+		return true
+	})
 	r.lastID = lastID
 }

@@ -129,7 +129,7 @@ func checkInvariants(t require.TestingT, r *Registry) {
 		verifiers++
 		return true
 	})
-	require.Equal(t, r.clients.Len(), r.due.Len(), "clients by deadline")
+	require.Equal(t, r.clients.Len(), r.clientsByDeadline.Len(), "clients by deadline")
 	require.Equal(t, r.tombstones.Len(), r.tombstonesByAge.Len(), "tombstones by age")
 	require.Equal(t, verifiers, r.verifiers.Len(), "verifiers of clients and tombstones")
 }
@@ -156,7 +156,7 @@ func checkClient(t require.TestingT, r *Registry, c *Client) (size uint64) {
 	if c.Ordered {
 		require.Equal(t, next, c.next, "next sequence of ordered client %d", c.ID)
 	}
-	_, ok := r.due.Get(timedID{c.LastActive + c.TTL, c.ID})
+	_, ok := r.clientsByDeadline.Get(timedID{c.LastActive + c.TTL, c.ID})
 	require.True(t, ok, "client %d is missing from the expiry index", c.ID)
 	ref, ok := r.verifiers.Get(verifierRef{verifier: c.Verifier})
 	require.True(t, ok && ref.id == c.ID, "verifier of client %d", c.ID)

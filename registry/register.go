@@ -1,5 +1,7 @@
 package registry
 
+import "cmp"
+
 // Registration is a request to register a client.
 type Registration struct {
 	Verifier Verifier
@@ -20,77 +22,116 @@ type Registration struct {
 // tombstone is rejected, because the sender has lost track of its own identity. Limits are checked
 // last, so that changing a limit cannot cause the retry of a successful registration to be
 // rejected.
-func (r *Registry) Register(at Stamp, lim Limits, reg Registration) Decision {
-	if ref, ok := r.verifiers.Get(verifierRef{verifier: reg.Verifier}); ok {
-		return r.registerAgain(at, ref.id, reg)
+func (r *Registry) Register(at Stamp, limits Limits, registration Registration) Decision {
+	if owner, isKnown := r.verifiers.Get(verifierRef{verifier: registration.Verifier}); isKnown {
+		return r.registerAgain(at, owner.id, registration)
 	}
-	if max(len(reg.Name), len(reg.User)) > MaxNameBytes || reg.TTL != 0 && (reg.TTL < lim.MinTTL || reg.TTL > lim.MaxTTL) {
+	if !registration.valid(limits) {
 		return refused(Invalid)
 	}
-	d, full := r.ordinarySlotsFull(lim, reg.User)
-	if full && r.reserved >= reg.Reserve {
-		d.RetryAfter = r.untilNextExpiry(at)
-		return d
+	rejection, needsReservedSlot := r.ordinarySlotsFull(limits, registration.User)
+	hasReservedSlot := r.reservedSlots < registration.Reserve
+	if needsReservedSlot && !hasReservedSlot {
+		rejection.RetryAfter = r.untilNextExpiry(at)
+		return rejection
 	}
+
 	r.lastID++
-	c := &Client{ID: r.lastID, Verifier: reg.Verifier, Name: reg.Name, TTL: reg.TTL, LastActive: at.Time, First: 1,
-		Window: lim.Window, Ordered: reg.Ordered, Reserved: full, User: reg.User, next: 1}
-	if c.TTL == 0 {
-		c.TTL = lim.DefaultTTL
+	client := &Client{
+		ID:         r.lastID,
+		Verifier:   registration.Verifier,
+		Name:       registration.Name,
+		TTL:        cmp.Or(registration.TTL, limits.DefaultTTL),
+		LastActive: at.Time,
+		First:      1,
+		Window:     limits.Window,
+		Ordered:    registration.Ordered,
+		Reserved:   needsReservedSlot,
+		User:       registration.User,
+		next:       1,
 	}
-	r.clients.Set(c.ID, c)
-	r.occupySlot(c)
-	r.due.Add(timedID{c.deadline(), c.ID})
-	r.verifiers.Add(verifierRef{c.Verifier, c.ID})
-	return Decision{Code: Done, Outcome: Applied, Index: at.Index, Term: at.Term, Client: c}
+	r.addClient(client)
+
+	decision := done(at)
+	decision.Client = client
+	return decision
 }
 
-func (r *Registry) registerAgain(at Stamp, id uint64, reg Registration) Decision {
-	c, ok := r.clients.Get(id)
-	same := ok && c.First == 1 && c.answers == 0 &&
-		c.Name == reg.Name && c.Ordered == reg.Ordered && (reg.TTL == 0 || reg.TTL == c.TTL)
-	if !same {
+func (reg *Registration) valid(limits Limits) bool {
+	nameTooLong := len(reg.Name) > MaxNameBytes || len(reg.User) > MaxNameBytes
+	ttlOutOfRange := reg.TTL != 0 && (reg.TTL < limits.MinTTL || reg.TTL > limits.MaxTTL)
+	return !nameTooLong && !ttlOutOfRange
+}
+
+func (r *Registry) addClient(client *Client) {
+	r.clients.Set(client.ID, client)
+	r.occupySlot(client)
+	r.clientsByDeadline.Add(timedID{client.deadline(), client.ID})
+	r.verifiers.Add(verifierRef{client.Verifier, client.ID})
+}
+
+// registerAgain decides a registration whose verifier belongs to the client or tombstone with the
+// given ID.
+func (r *Registry) registerAgain(at Stamp, id uint64, registration Registration) Decision {
+	client, isRegistered := r.clients.Get(id)
+	if !isRegistered || !registration.isRetryFor(client) {
 		return refused(VerifierUsed)
 	}
-	o := r.open(c)
-	o.touch(at)
-	o.End()
-	c, _ = r.clients.Get(id)
-	return Decision{Code: Done, Outcome: Applied, Replayed: true, Index: at.Index, Term: at.Term, Client: c}
+	open := r.open(client)
+	open.recordActivity(at)
+	open.End()
+
+	decision := done(at)
+	decision.Replayed = true
+	decision.Client = open.saved
+	return decision
 }
 
+// isRetryFor reports whether this can be a retry of the registration that created the client. A
+// client that has sent a request already knows its ID, and so has no reason to retry.
+func (reg *Registration) isRetryFor(client *Client) bool {
+	hasSentRequests := client.First != 1 || client.responses > 0
+	sameTTL := reg.TTL == 0 || reg.TTL == client.TTL
+	sameOptions := reg.Name == client.Name && reg.Ordered == client.Ordered && sameTTL
+	return sameOptions && !hasSentRequests
+}
+
+// untilNextExpiry returns the cluster time that must pass before an expiry can free a slot.
 func (r *Registry) untilNextExpiry(at Stamp) uint64 {
-	next, ok := r.due.Min()
-	if !ok || next.time < at.Time {
+	earliest, ok := r.clientsByDeadline.Min()
+	if !ok || earliest.time < at.Time {
 		return 0
 	}
-	return next.time - at.Time
+	return earliest.time - at.Time
 }
 
 // Close unregisters a client. The argument named first is the client's first outstanding sequence
-// number. Close leaves a tombstone if unresolved is true, or if the client has stored responses at
-// or above that number. Otherwise it leaves no record. Even without a record, a delayed request
-// cannot be executed, because client IDs are never reused.
-func (r *Registry) Close(at Stamp, id uint64, v Verifier, first uint64, unresolved bool) Decision {
-	if first == 0 || first > MaxSequence {
+// number, and unresolved reports that the client does not know the outcome of some request.
+//
+// Close leaves a tombstone if unresolved is true, or if the client has stored responses at or above
+// that number. Otherwise it leaves no record. Even without a record, a delayed request cannot be
+// executed, because client IDs are never reused.
+func (r *Registry) Close(at Stamp, id uint64, verifier Verifier, first uint64, unresolved bool) Decision {
+	if !validSequence(first) {
 		return refused(Invalid)
 	}
-	o, d := r.Open(id, v)
-	if o == nil {
-		if d.Code == Expired {
-			d.Outcome = NotApplied
+	open, rejection := r.Open(id, verifier)
+	if open == nil {
+		if rejection.Code == Expired { // The client is already gone, so this close changes nothing.
+			rejection.Outcome = NotApplied
 		}
-		return d
+		return rejection
 	}
-	o.touch(at)
-	o.advance(Progress{First: first})
-	o.End()
-	c, _ := r.clients.Get(id)
-	if c.answers > 0 || unresolved {
-		r.replaceWithTombstone(c, ReasonClosed, at.Time)
+	open.recordActivity(at)
+	open.acknowledge(Progress{First: first})
+	open.End()
+
+	client := open.saved
+	if client.responses > 0 || unresolved {
+		r.replaceWithTombstone(client, ReasonClosed, at.Time)
 	} else {
-		r.remove(c)
-		r.verifiers.Remove(verifierRef{verifier: c.Verifier})
+		r.removeClient(client)
+		r.verifiers.Remove(verifierRef{verifier: client.Verifier})
 	}
-	return Decision{Code: Done, Outcome: Applied, Index: at.Index, Term: at.Term}
+	return done(at)
 }

@@ -2,29 +2,31 @@ package registry
 
 import (
 	"bytes"
-	"cmp"
-	"slices"
 
 	"github.com/kvonce/kvonce/internal/state/cow"
 )
 
 // Registry holds clients, their stored responses and tombstones. Create one with [New].
 type Registry struct {
-	lastID     uint64
+	// lastID is at least the ID of every client and tombstone.
+	lastID uint64
+	// An ID is in clients or in tombstones, but never in both.
 	clients    cow.Table[uint64, *Client]
-	responses  cow.Table[responseKey, *storedResponse]
 	tombstones cow.Table[uint64, *Tombstone]
+	// Every response belongs to a registered client.
+	responses cow.Table[responseKey, *storedResponse]
 
-	// Indexes and totals derived from the tables.
-	verifiers       cow.Index[verifierRef]
-	due             cow.Index[timedID] // clients by deadline
-	tombstonesByAge cow.Index[timedID] // tombstones by creation time
-	users           cow.Index[userSlots]
-	reserved        uint64 // number of clients in reserved slots
-	responseBytes   uint64
+	// The indexes and totals are derived from the tables, so a snapshot omits them.
+	verifiers         cow.Index[verifierRef] // one entry for each client and each tombstone
+	clientsByDeadline cow.Index[timedID]     // one entry for each client
+	tombstonesByAge   cow.Index[timedID]     // one entry for each tombstone, at its creation time
+	users             cow.Index[userSlots]   // one entry for each user who occupies an ordinary slot
+	reservedSlots     uint64                 // the number of clients in reserved slots
+	responseBytes     uint64                 // the sum of the sizes in the responses table
 }
 
-// verifierRef maps a verifier to the ID of its client or tombstone.
+// verifierRef maps a verifier to the ID of its client or tombstone. The index compares only the
+// verifier, so a lookup needs no ID.
 type verifierRef struct {
 	verifier Verifier
 	id       uint64
@@ -33,7 +35,12 @@ type verifierRef struct {
 // timedID is an index entry that orders client IDs by a cluster time.
 type timedID struct{ time, id uint64 }
 
-func (a timedID) less(b timedID) bool { return a.time < b.time || a.time == b.time && a.id < b.id }
+func (a timedID) less(b timedID) bool {
+	if a.time != b.time {
+		return a.time < b.time
+	}
+	return a.id < b.id
+}
 
 // New returns an empty registry.
 func New() *Registry {
@@ -45,19 +52,23 @@ func New() *Registry {
 		verifiers: cow.NewIndex(func(a, b verifierRef) bool {
 			return bytes.Compare(a.verifier[:], b.verifier[:]) < 0
 		}),
-		due:             cow.NewIndex(timedID.less),
-		tombstonesByAge: cow.NewIndex(timedID.less),
-		users:           newUserSlots(),
+		clientsByDeadline: cow.NewIndex(timedID.less),
+		tombstonesByAge:   cow.NewIndex(timedID.less),
+		users:             newUserSlots(),
 	}
 }
 
 // Copy returns an independent copy of the registry in O(1).
 func (r *Registry) Copy() *Registry {
-	c := *r
-	c.clients, c.responses, c.tombstones = r.clients.Copy(), r.responses.Copy(), r.tombstones.Copy()
-	c.verifiers, c.due, c.tombstonesByAge = r.verifiers.Copy(), r.due.Copy(), r.tombstonesByAge.Copy()
-	c.users = r.users.Copy()
-	return &c
+	copied := *r
+	copied.clients = r.clients.Copy()
+	copied.responses = r.responses.Copy()
+	copied.tombstones = r.tombstones.Copy()
+	copied.verifiers = r.verifiers.Copy()
+	copied.clientsByDeadline = r.clientsByDeadline.Copy()
+	copied.tombstonesByAge = r.tombstonesByAge.Copy()
+	copied.users = r.users.Copy()
+	return &copied
 }
 
 // LastID returns the most recently issued client ID.
@@ -83,11 +94,11 @@ func (r *Registry) Client(id uint64) (*Client, bool) { return r.clients.Get(id) 
 
 // Verifier returns the verifier of a registered or expired client.
 func (r *Registry) Verifier(id uint64) (Verifier, bool) {
-	if c, ok := r.clients.Get(id); ok {
-		return c.Verifier, true
+	if client, ok := r.clients.Get(id); ok {
+		return client.Verifier, true
 	}
-	if t, ok := r.tombstones.Get(id); ok {
-		return t.Verifier, true
+	if tombstone, ok := r.tombstones.Get(id); ok {
+		return tombstone.Verifier, true
 	}
 	return Verifier{}, false
 }
@@ -102,39 +113,45 @@ func (r *Registry) Tombstone(id uint64) (*Tombstone, bool) { return r.tombstones
 // EachAnswer calls f for each stored response of a registered client, starting at the given sequence
 // number, until f returns false. The size is the response's quota usage.
 func (r *Registry) EachAnswer(id, from uint64, f func(seq uint64, outcome Outcome, size, term uint64) bool) {
-	r.responses.Ascend(responseKey{id, from}, func(a *storedResponse) bool {
-		return a.client == id && f(a.seq, a.outcome, a.size(), a.term)
+	r.responses.Ascend(responseKey{id, from}, func(response *storedResponse) bool {
+		if response.client != id {
+			return false
+		}
+		return f(response.seq, response.outcome, response.size(), response.term)
 	})
+}
+
+// responsesOf returns a client's stored responses in a range. It iterates over the responses rather
+// than over the range, because the window bounds the number of responses, whereas the range may be
+// huge.
+func (r *Registry) responsesOf(id uint64, sequences Range) []*storedResponse {
+	return r.responses.Between(responseKey{id, sequences.Low}, responseKey{id, sequences.High})
 }
 
 // Stored returns the stored decision for a duplicate request, if the verifier and fingerprint
 // match. A stored response never changes, so a node may replay it without a log entry. However, a
 // node must not reject a request without a log entry, because the node's state may be out of date.
 // The fingerprint function is called only if a response is found.
-func (r *Registry) Stored(id uint64, v Verifier, seq uint64, fingerprint func() Fingerprint) (Decision, bool) {
-	a, ok := r.responses.Get(responseKey{id, seq})
-	if !ok {
-		a, ok = r.inherited(id, seq)
-	}
-	if !ok || a.dropped {
+func (r *Registry) Stored(id uint64, verifier Verifier, seq uint64, fingerprint func() Fingerprint) (Decision, bool) {
+	response, found := r.findResponse(id, seq)
+	if !found || response.dropped {
 		return Decision{}, false
 	}
-	if own, _ := r.Verifier(id); own != v || a.fingerprint != fingerprint() {
+	registeredVerifier, _ := r.Verifier(id)
+	isRetry := verifier == registeredVerifier && fingerprint() == response.fingerprint
+	if !isRetry {
 		return Decision{}, false
 	}
-	return a.replay(a.fingerprint), true
+	return response.replay(response.fingerprint), true
 }
 
-// inherited returns a response that a predecessor cluster stored for the client. Such responses are
-// kept in the client's tombstone.
-func (r *Registry) inherited(id, seq uint64) (*storedResponse, bool) {
-	t, ok := r.tombstones.Get(id)
-	if !ok {
-		return nil, false
+// findResponse also finds a response that a tombstone has kept since a restore.
+func (r *Registry) findResponse(id, seq uint64) (*storedResponse, bool) {
+	if response, ok := r.responses.Get(responseKey{id, seq}); ok {
+		return response, true
 	}
-	i, ok := slices.BinarySearchFunc(t.responses, seq, func(a storedResponse, seq uint64) int { return cmp.Compare(a.seq, seq) })
-	if !ok {
-		return nil, false
+	if tombstone, ok := r.tombstones.Get(id); ok {
+		return tombstone.response(seq)
 	}
-	return &t.responses[i], true
+	return nil, false
 }

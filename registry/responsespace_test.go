@@ -13,7 +13,7 @@ func TestResponseSpaceIsTheLongestResponseThatIsStored(t *testing.T) {
 	n := len(sizes)
 	for i := range n * n * n * n * 2 {
 		lim := Limits{ClientAnswerBytes: sizes[i%n], TotalAnswerBytes: sizes[i/n%n]}
-		o := OpenClient{r: &Registry{responseBytes: sizes[i/n/n%n]}, current: Client{First: 1, answerBytes: sizes[i/n/n/n%n]}}
+		o := OpenClient{registry: &Registry{responseBytes: sizes[i/n/n%n]}, current: Client{First: 1, responseBytes: sizes[i/n/n/n%n]}}
 		seq := uint64(1 + i/n/n/n/n)
 		stored := func(length uint64) bool {
 			a := &storedResponse{seq: seq, bytes: make([]byte, length)}

@@ -269,7 +269,7 @@ func (s *script) state() string {
 			fmt.Fprintf(&b, " next=%d", c.next)
 		}
 		fmt.Fprintln(&b)
-		for _, a := range s.r.open(c).stored(Range{0, MaxSequence}) {
+		for _, a := range s.r.responsesOf(c.ID, Range{0, MaxSequence}) {
 			fmt.Fprintf(&b, "  %d: %s", a.seq, s.decision(a.decision(), 0))
 		}
 		return true

@@ -9,7 +9,7 @@ import "github.com/kvonce/kvonce/internal/state/cow"
 // userSlots is the number of ordinary slots that one user's clients occupy.
 type userSlots struct {
 	user string
-	used uint64
+	used uint64 // at least 1
 }
 
 func newUserSlots() cow.Index[userSlots] {
@@ -17,43 +17,56 @@ func newUserSlots() cow.Index[userSlots] {
 }
 
 // ordinarySlotsFull returns a rejection and true if no ordinary slot is free for the user.
-func (r *Registry) ordinarySlotsFull(lim Limits, user string) (Decision, bool) {
-	own, _ := r.users.Get(userSlots{user: user})
-	switch {
-	case uint64(r.clients.Len())-r.reserved >= lim.MaxClients:
-		return Decision{Code: ClientsFull, Outcome: Refused, Limit: lim.MaxClients}, true
-	case lim.MaxUserClients > 0 && own.used >= lim.MaxUserClients:
-		return Decision{Code: UserClientsFull, Outcome: Refused, Limit: lim.MaxUserClients}, true
+func (r *Registry) ordinarySlotsFull(limits Limits, user string) (Decision, bool) {
+	ordinarySlots := uint64(r.clients.Len()) - r.reservedSlots
+	if ordinarySlots >= limits.MaxClients {
+		return limitExceeded(ClientsFull, limits.MaxClients), true
+	}
+	if limits.MaxUserClients > 0 && r.slotsOf(user) >= limits.MaxUserClients {
+		return limitExceeded(UserClientsFull, limits.MaxUserClients), true
 	}
 	return Decision{}, false
 }
 
-// occupySlot counts a client's slot as used, and freeSlot reverses that.
-func (r *Registry) occupySlot(c *Client) {
-	if c.Reserved {
-		r.reserved++
-	} else if c.User != "" {
-		own, _ := r.users.Get(userSlots{user: c.User})
-		r.users.Add(userSlots{c.User, own.used + 1})
+// slotsOf returns the number of ordinary slots that a user's clients occupy.
+func (r *Registry) slotsOf(user string) uint64 {
+	slots, _ := r.users.Get(userSlots{user: user})
+	return slots.used
+}
+
+// occupySlot counts a client's slot as used.
+func (r *Registry) occupySlot(client *Client) {
+	if client.Reserved {
+		r.reservedSlots++
+		return
+	}
+	if client.User != "" {
+		r.users.Add(userSlots{client.User, r.slotsOf(client.User) + 1}) // replaces the user's entry
 	}
 }
 
-func (r *Registry) freeSlot(c *Client) {
-	if c.Reserved {
-		r.reserved--
-	} else if own, ok := r.users.Get(userSlots{user: c.User}); ok && own.used > 1 {
-		r.users.Add(userSlots{c.User, own.used - 1})
-	} else if ok {
-		r.users.Remove(own)
+// freeSlot reverses occupySlot.
+func (r *Registry) freeSlot(client *Client) {
+	if client.Reserved {
+		r.reservedSlots--
+		return
+	}
+	used := r.slotsOf(client.User)
+	switch {
+	case used > 1:
+		r.users.Add(userSlots{client.User, used - 1})
+	case used == 1:
+		r.users.Remove(userSlots{client.User, used})
 	}
 }
 
 // LargestUser returns the user with the most clients, and their number. It does not count clients
 // in reserved slots. The user is empty if no client has one.
 func (r *Registry) LargestUser() (user string, clients uint64) {
-	r.users.Ascend(userSlots{}, func(u userSlots) bool {
-		if u.used > clients {
-			user, clients = u.user, u.used
+	r.users.Ascend(userSlots{}, func(slots userSlots) bool {
+		if slots.used > clients {
+			user = slots.user
+			clients = slots.used
 		}
 		return true
 	})

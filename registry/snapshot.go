@@ -9,14 +9,14 @@ import (
 
 // Records calls f for every record, in the order that Load expects, until f returns false.
 func (r *Registry) Records(f func(kind byte, rec cow.Record) bool) {
-	more := true
-	r.clients.Scan(func(c *Client) bool { more = f(KindClient, c); return more })
-	if more {
-		r.responses.Scan(func(a *storedResponse) bool { more = f(KindAnswer, a); return more })
+	wantsMore := true
+	visit := func(kind byte, record cow.Record) bool {
+		wantsMore = wantsMore && f(kind, record)
+		return wantsMore
 	}
-	if more {
-		r.tombstones.Scan(func(t *Tombstone) bool { more = f(KindTombstone, t); return more })
-	}
+	r.clients.Scan(func(client *Client) bool { return visit(KindClient, client) })
+	r.responses.Scan(func(response *storedResponse) bool { return visit(KindAnswer, response) })
+	r.tombstones.Scan(func(tombstone *Tombstone) bool { return visit(KindTombstone, tombstone) })
 }
 
 // SetLastID sets the client ID counter. Call it before Load.
@@ -25,17 +25,17 @@ func (r *Registry) SetLastID(id uint64) { r.lastID = id }
 // Load adds a snapshot record to the registry. It rejects records that violate an invariant.
 func (r *Registry) Load(kind byte, record []byte) error {
 	in := canon.NewReader(record)
-	var load func() error
+	var load func() error // runs only if the whole record has been decoded without an error
 	switch kind {
 	case KindClient:
-		c := decodeClient(in)
-		load = func() error { return r.loadClient(c) }
+		client := decodeClient(in)
+		load = func() error { return r.loadClient(client) }
 	case KindAnswer:
-		a := decodeResponse(in)
-		load = func() error { return r.loadAnswer(a) }
+		response := decodeResponse(in)
+		load = func() error { return r.loadResponse(response) }
 	case KindTombstone:
-		t := decodeTombstone(in)
-		load = func() error { return r.loadTombstone(t) }
+		tombstone := decodeTombstone(in)
+		load = func() error { return r.loadTombstone(tombstone) }
 	default:
 		return fmt.Errorf("unknown registry record kind %d", kind)
 	}
@@ -45,55 +45,59 @@ func (r *Registry) Load(kind byte, record []byte) error {
 	return load()
 }
 
-func (r *Registry) loadClient(c *Client) error {
-	if c.ID == 0 || c.ID > r.lastID || !c.valid() {
-		return fmt.Errorf("client %d exceeds the last issued ID %d or has values out of range", c.ID, r.lastID)
+// hasIssued reports whether the counter has produced the ID.
+func (r *Registry) hasIssued(id uint64) bool { return id >= 1 && id <= r.lastID }
+
+func (r *Registry) loadClient(client *Client) error {
+	if !r.hasIssued(client.ID) || !client.valid() {
+		return fmt.Errorf("client %d exceeds the last issued ID %d or has values out of range", client.ID, r.lastID)
 	}
-	if !r.clients.Push(c.ID, c) {
-		return fmt.Errorf("client %d is duplicated or out of order", c.ID)
+	isInOrder := r.clients.Push(client.ID, client)
+	if !isInOrder {
+		return fmt.Errorf("client %d is duplicated or out of order", client.ID)
 	}
-	r.occupySlot(c)
-	r.due.Add(timedID{c.deadline(), c.ID})
-	return r.loadVerifier(c.Verifier, c.ID)
+	r.occupySlot(client)
+	r.clientsByDeadline.Add(timedID{client.deadline(), client.ID})
+	return r.loadVerifier(client.Verifier, client.ID)
 }
 
-// valid reports whether the client's fields are in range and its deadline does not overflow.
-func (c *Client) valid() bool {
-	return c.First >= 1 && c.First <= MaxSequence && c.Window >= 1 && c.Window <= MaxWindow &&
-		c.TTL >= 1 && c.deadline() >= c.TTL
-}
-
-func (r *Registry) loadAnswer(a *storedResponse) error {
-	c, ok := r.clients.Get(a.client)
-	if !ok || a.seq < c.First || a.seq-c.First >= c.Window || a.seq > MaxSequence {
-		return fmt.Errorf("response (client %d, sequence %d) has no client or is outside its window", a.client, a.seq)
+func (r *Registry) loadResponse(response *storedResponse) error {
+	client, isRegistered := r.clients.Get(response.client)
+	if !isRegistered || !client.isInWindow(response.seq) {
+		return fmt.Errorf("response (client %d, sequence %d) has no client or is outside its window",
+			response.client, response.seq)
 	}
-	if !r.responses.Push(responseKey{a.client, a.seq}, a) {
-		return fmt.Errorf("response (client %d, sequence %d) is duplicated or out of order", a.client, a.seq)
+	isInOrder := r.responses.Push(response.key(), response)
+	if !isInOrder {
+		return fmt.Errorf("response (client %d, sequence %d) is duplicated or out of order",
+			response.client, response.seq)
 	}
-	o := r.open(c)
-	o.account(+1, a.size())
-	o.findNext()
-	o.End()
+	// Recompute the client's fields that a snapshot omits.
+	open := r.open(client)
+	open.countResponse(response)
+	open.advanceNext()
+	open.End()
 	return nil
 }
 
-func (r *Registry) loadTombstone(t *Tombstone) error {
-	_, alive := r.clients.Get(t.ID)
-	if alive || t.ID == 0 || t.ID > r.lastID {
-		return fmt.Errorf("tombstone %d belongs to a registered client or exceeds the last issued ID %d", t.ID, r.lastID)
+func (r *Registry) loadTombstone(tombstone *Tombstone) error {
+	_, isRegistered := r.clients.Get(tombstone.ID)
+	if isRegistered || !r.hasIssued(tombstone.ID) {
+		return fmt.Errorf("tombstone %d belongs to a registered client or exceeds the last issued ID %d",
+			tombstone.ID, r.lastID)
 	}
-	if !r.tombstones.Push(t.ID, t) {
-		return fmt.Errorf("tombstone %d is duplicated or out of order", t.ID)
+	isInOrder := r.tombstones.Push(tombstone.ID, tombstone)
+	if !isInOrder {
+		return fmt.Errorf("tombstone %d is duplicated or out of order", tombstone.ID)
 	}
-	r.tombstonesByAge.Add(timedID{t.Since, t.ID})
-	return r.loadVerifier(t.Verifier, t.ID)
+	r.tombstonesByAge.Add(timedID{tombstone.Since, tombstone.ID})
+	return r.loadVerifier(tombstone.Verifier, tombstone.ID)
 }
 
-func (r *Registry) loadVerifier(v Verifier, id uint64) error {
-	if other, taken := r.verifiers.Get(verifierRef{verifier: v}); taken {
-		return fmt.Errorf("clients %d and %d have the same verifier", other.id, id)
+func (r *Registry) loadVerifier(verifier Verifier, id uint64) error {
+	if owner, isTaken := r.verifiers.Get(verifierRef{verifier: verifier}); isTaken {
+		return fmt.Errorf("clients %d and %d have the same verifier", owner.id, id)
 	}
-	r.verifiers.Add(verifierRef{v, id})
+	r.verifiers.Add(verifierRef{verifier, id})
 	return nil
 }

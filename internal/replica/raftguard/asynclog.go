@@ -26,11 +26,13 @@ type Ahead struct {
 	isLeader atomic.Pointer[func() bool]
 
 	mu      sync.Mutex
-	changed *sync.Cond
-	pending []*raft.Log // entries not yet on disk, in order, including those being written
-	writing bool
-	stored  uint64
-	failed  error
+	changed *sync.Cond // signalled after each write
+	// pending holds the entries that are not yet on disk, including those being written. Their
+	// indexes are consecutive.
+	pending []*raft.Log
+	writing bool   // writePending is running
+	stored  uint64 // the index of the last entry that was written
+	failed  error  // the error of a failed write; it is never cleared
 }
 
 // NewAhead wraps a log store. The store must terminate the process when a write fails, as
@@ -95,11 +97,15 @@ func (a *Ahead) StoreLogs(logs []*raft.Log) error {
 
 func (a *Ahead) canWriteAsync(logs []*raft.Log) bool {
 	isLeader := a.isLeader.Load()
-	return isLeader != nil && (*isLeader)() && !slices.ContainsFunc(logs, func(l *raft.Log) bool { return l.Type != raft.LogCommand })
+	if isLeader == nil || !(*isLeader)() {
+		return false
+	}
+	hasOtherEntries := slices.ContainsFunc(logs, func(entry *raft.Log) bool { return entry.Type != raft.LogCommand })
+	return !hasOtherEntries
 }
 
 // storeSync waits until all pending entries are on disk, and then writes the given entries
-// synchronously.
+// synchronously. The caller must hold mu, which is released during the write.
 func (a *Ahead) storeSync(logs []*raft.Log) error {
 	if err := a.waitFlushed(); err != nil || len(logs) == 0 {
 		return err
@@ -161,14 +167,25 @@ func (a *Ahead) FirstIndex() (uint64, error) {
 
 // GetLog implements raft.LogStore.
 func (a *Ahead) GetLog(index uint64, out *raft.Log) error {
-	a.mu.Lock()
-	if len(a.pending) > 0 && index >= a.pending[0].Index && index-a.pending[0].Index < uint64(len(a.pending)) {
-		*out = *a.pending[index-a.pending[0].Index]
-		a.mu.Unlock()
+	if a.copyPending(index, out) {
 		return nil
 	}
-	a.mu.Unlock()
 	return a.LogStore.GetLog(index, out)
+}
+
+// copyPending copies an entry that is not yet on disk, and reports whether there was one.
+func (a *Ahead) copyPending(index uint64, out *raft.Log) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(a.pending) == 0 || index < a.pending[0].Index {
+		return false
+	}
+	offset := index - a.pending[0].Index
+	if offset >= uint64(len(a.pending)) {
+		return false
+	}
+	*out = *a.pending[offset]
+	return true
 }
 
 // DeleteRange implements raft.LogStore. It waits only for the pending entries whose index is at

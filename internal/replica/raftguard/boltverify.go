@@ -30,10 +30,13 @@ func VerifyBolt(path string) error {
 	return err
 }
 
-// storeSchema accepts only the buckets and keys that the store uses.
+// storeSchema returns the check for a bucket's keys, or nil for a bucket that the store does not use.
 func storeSchema(bucket string) func(key []byte) bool {
-	return map[string]func(key []byte) bool{
-		bucketLogs: func(k []byte) bool { return len(k) == 8 },
-		bucketConf: func(k []byte) bool { return slices.Contains(confKeys, string(k)) },
-	}[bucket]
+	switch bucket {
+	case bucketLogs:
+		return func(key []byte) bool { return len(key) == 8 } // a log index
+	case bucketConf:
+		return func(key []byte) bool { return slices.Contains(confKeys, string(key)) }
+	}
+	return nil
 }

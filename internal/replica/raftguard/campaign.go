@@ -10,7 +10,7 @@ import (
 type campaign struct {
 	ctx         context.Context
 	stillNeeded func() bool
-	done        chan bool
+	started     chan bool // receives exactly one result
 }
 
 // Stand starts an election immediately and reports whether the election was started. This election
@@ -18,10 +18,10 @@ type campaign struct {
 // leader is gone. A new leader may be elected while Stand is waiting, so stillNeeded is checked
 // after all earlier RPCs have reached Raft. Stand stops waiting when ctx is done.
 func (t *Transport) Stand(ctx context.Context, stillNeeded func() bool) bool {
-	s := campaign{ctx, stillNeeded, make(chan bool, 1)}
+	request := campaign{ctx: ctx, stillNeeded: stillNeeded, started: make(chan bool, 1)}
 	select {
-	case t.campaigns <- s:
-		return <-s.done
+	case t.campaigns <- request:
+		return <-request.started
 	case <-ctx.Done():
 	case <-t.closed:
 	}
@@ -30,19 +30,19 @@ func (t *Transport) Stand(ctx context.Context, stillNeeded func() bool) bool {
 
 // campaign sends the local Raft node a TimeoutNow RPC, which starts an election. The RPC needs a
 // protocol version, or Raft silently drops it.
-func (t *Transport) campaign(s campaign) {
-	if !s.stillNeeded() {
-		s.done <- false
+func (t *Transport) campaign(request campaign) {
+	if !request.stillNeeded() {
+		request.started <- false
 		return
 	}
-	message := raft.RPC{RespChan: make(chan raft.RPCResponse, 1),
-		Command: &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}}
+	timeoutNow := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
+	message := raft.RPC{Command: timeoutNow, RespChan: make(chan raft.RPCResponse, 1)}
 	select {
 	case t.consumer <- message:
-		s.done <- true
-	case <-s.ctx.Done():
-		s.done <- false
+		request.started <- true
+	case <-request.ctx.Done():
+		request.started <- false
 	case <-t.closed:
-		s.done <- false
+		request.started <- false
 	}
 }

@@ -63,10 +63,11 @@ func (c *CheckedLog) StoreLog(l *raft.Log) error { return c.StoreLogs([]*raft.Lo
 // Extensions.
 func (c *CheckedLog) StoreLogs(logs []*raft.Log) error {
 	sealed := make([]*raft.Log, len(logs))
-	for i, l := range logs {
-		s := *l
-		s.Extensions = appendSum(append([]byte(nil), l.Extensions...), sumOfLog(l))
-		sealed[i] = &s
+	for i, entry := range logs {
+		copied := *entry
+		extensions := append([]byte(nil), entry.Extensions...) // Raft may still use the original
+		copied.Extensions = appendSum(extensions, sumOfLog(entry))
+		sealed[i] = &copied
 	}
 	return c.LogStore.StoreLogs(sealed)
 }
@@ -74,7 +75,8 @@ func (c *CheckedLog) StoreLogs(logs []*raft.Log) error {
 // GetLog implements raft.LogStore.
 func (c *CheckedLog) GetLog(index uint64, out *raft.Log) error {
 	err := c.read(index, out)
-	if _, damaged := err.(*DamagedError); damaged || IsSystemError(err) {
+	_, isCorrupt := err.(*DamagedError)
+	if isCorrupt || IsSystemError(err) {
 		c.fatal(err)
 		<-time.After(panicGrace)
 	}
@@ -85,7 +87,7 @@ func (c *CheckedLog) read(index uint64, out *raft.Log) error {
 	what := fmt.Sprintf("log entry %d", index)
 	err := c.LogStore.GetLog(index, out)
 	switch {
-	case errors.Is(err, raft.ErrLogNotFound), errors.Is(err, bolterrors.ErrDatabaseNotOpen), errors.Is(err, wal.ErrClosed):
+	case errors.Is(err, raft.ErrLogNotFound), isStoreClosed(err):
 		return err
 	case IsSystemError(err):
 		return fmt.Errorf("cannot read %s (%w); check the disk, then restart the node", what, err)
@@ -105,6 +107,10 @@ func (c *CheckedLog) read(index uint64, out *raft.Log) error {
 	return nil
 }
 
+func isStoreClosed(err error) bool {
+	return errors.Is(err, bolterrors.ErrDatabaseNotOpen) || errors.Is(err, wal.ErrClosed)
+}
+
 // Verify reads the whole log and returns the term of the last entry, or 0 if the log is empty. It
 // returns a *DamagedError if an entry is missing or corrupt. A node calls it at startup, before
 // applying any entry.
@@ -117,14 +123,16 @@ func (c *CheckedLog) Verify() (lastTerm uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	for i := first; i <= last; i++ {
-		var l raft.Log
-		if err := c.read(i, &l); err == raft.ErrLogNotFound {
-			return 0, &DamagedError{fmt.Sprintf("log entry %d", i), "it is missing"}
-		} else if err != nil {
+	for index := first; index <= last; index++ {
+		var entry raft.Log
+		err := c.read(index, &entry)
+		if err == raft.ErrLogNotFound {
+			return 0, &DamagedError{fmt.Sprintf("log entry %d", index), "it is missing"}
+		}
+		if err != nil {
 			return 0, err
 		}
-		lastTerm = l.Term
+		lastTerm = entry.Term
 	}
 	return lastTerm, nil
 }
@@ -148,15 +156,15 @@ func appendSum(b []byte, sum uint64) []byte {
 
 // cutSum splits b into its content and its checksum. Empty content is returned as nil, to match the
 // value originally stored.
-func cutSum(b []byte) (rest []byte, sum uint64, ok bool) {
-	at := len(b) - sumSize
-	if at < 0 || b[at] != sumScheme {
+func cutSum(b []byte) (content []byte, sum uint64, ok bool) {
+	contentSize := len(b) - sumSize
+	if contentSize < 0 || b[contentSize] != sumScheme {
 		return nil, 0, false
 	}
-	if at > 0 {
-		rest = b[:at:at]
+	if contentSize > 0 {
+		content = b[:contentSize:contentSize]
 	}
-	return rest, binary.BigEndian.Uint64(b[at+1:]), true
+	return content, binary.BigEndian.Uint64(b[contentSize+1:]), true
 }
 
 // CheckedStable adds a checksum to stored terms and votes. A node that reads a corrupt term or vote
@@ -167,21 +175,22 @@ type CheckedStable struct{ raft.StableStore }
 func NewCheckedStable(inner raft.StableStore) *CheckedStable { return &CheckedStable{inner} }
 
 // Set implements raft.StableStore.
-func (c *CheckedStable) Set(key, v []byte) error {
-	return c.StableStore.Set(key, appendSum(append([]byte(nil), v...), sumOfValue(key, v)))
+func (c *CheckedStable) Set(key, value []byte) error {
+	copied := append([]byte(nil), value...)
+	return c.StableStore.Set(key, appendSum(copied, sumOfValue(key, value)))
 }
 
 // Get implements raft.StableStore. It returns a *DamagedError if the value is corrupt.
 func (c *CheckedStable) Get(key []byte) ([]byte, error) {
-	v, err := c.StableStore.Get(key)
-	if err != nil || len(v) == 0 { // the in-memory store returns an empty value for a missing key
-		return v, err
+	stored, err := c.StableStore.Get(key)
+	if err != nil || len(stored) == 0 { // the in-memory store returns an empty value for a missing key
+		return stored, err
 	}
-	rest, sum, ok := cutSum(v)
-	if !ok || sum != sumOfValue(key, rest) {
+	value, sum, ok := cutSum(stored)
+	if !ok || sum != sumOfValue(key, value) {
 		return nil, &DamagedError{"Raft " + string(key), "checksum mismatch"}
 	}
-	return rest, nil
+	return value, nil
 }
 
 // SetUint64 implements raft.StableStore.
@@ -212,19 +221,24 @@ func (c *CheckedStable) Verify(lastTerm uint64) error {
 		return err
 	}
 	votes := NewVoteStore(c)
-	voted, err := zeroIfNotFound(votes.GetUint64([]byte(keyVoteTerm)))
+	voteTerm, err := zeroIfNotFound(votes.GetUint64([]byte(keyVoteTerm)))
 	if err != nil {
 		return err
 	}
-	if newest := max(lastTerm, voted); term < newest {
-		return &DamagedError{"Raft term", fmt.Sprintf("stored term is %d, but a vote or log entry has term %d", term, newest)}
+	if newest := max(lastTerm, voteTerm); term < newest {
+		why := fmt.Sprintf("stored term is %d, but a vote or log entry has term %d", term, newest)
+		return &DamagedError{"Raft term", why}
 	}
 	return nil
 }
 
+// isNotFound reports whether a stable store lacks a key. Stores have no sentinel error for that, so
+// it matches the text, as Raft does.
+func isNotFound(err error) bool { return err != nil && err.Error() == "not found" }
+
 // zeroIfNotFound converts a "not found" error into the value 0.
 func zeroIfNotFound(v uint64, err error) (uint64, error) {
-	if err != nil && err.Error() == "not found" {
+	if isNotFound(err) {
 		return 0, nil
 	}
 	return v, err

@@ -42,7 +42,8 @@ func (c *deadlineConn) SetDeadline(t time.Time) error {
 // applies to reading the response, because the written bytes may still be in network buffers.
 func (c *deadlineConn) Write(b []byte) (int, error) {
 	if !c.deadline.IsZero() {
-		if err := c.SetDeadline(c.deadline.Add(time.Duration(len(b)) * time.Second / minLinkBytesPerSecond)); err != nil {
+		transferTime := time.Duration(len(b)) * time.Second / minLinkBytesPerSecond
+		if err := c.SetDeadline(c.deadline.Add(transferTime)); err != nil {
 			return 0, err
 		}
 	}

@@ -27,25 +27,33 @@ type trackedSegments struct {
 }
 
 func (t trackedSegments) Create(dir, name string, size uint64) (types.WritableFile, error) {
-	f, err := t.VFS.Create(dir, name, size)
-	return &markedSegment{WritableFile: f, files: t.files, path: filepath.Join(dir, name)}, t.opened(dir, name, err)
+	file, err := t.VFS.Create(dir, name, size)
+	if err == nil {
+		t.hold(dir, name)
+	}
+	return t.marked(file, dir, name), err
 }
 
 func (t trackedSegments) OpenWriter(dir, name string) (types.WritableFile, error) {
-	f, err := t.VFS.OpenWriter(dir, name)
-	return &markedSegment{WritableFile: f, files: t.files, path: filepath.Join(dir, name)}, t.opened(dir, name, err)
+	file, err := t.VFS.OpenWriter(dir, name)
+	if err == nil {
+		t.hold(dir, name)
+	}
+	return t.marked(file, dir, name), err
 }
 
 func (t trackedSegments) OpenReader(dir, name string) (types.ReadableFile, error) {
-	f, err := t.VFS.OpenReader(dir, name)
-	return f, t.opened(dir, name, err)
+	file, err := t.VFS.OpenReader(dir, name)
+	if err == nil {
+		t.hold(dir, name)
+	}
+	return file, err
 }
 
-func (t trackedSegments) opened(dir, name string, err error) error {
-	if err == nil {
-		t.files.Hold(filepath.Join(dir, name))
-	}
-	return err
+func (t trackedSegments) hold(dir, name string) { t.files.Hold(filepath.Join(dir, name)) }
+
+func (t trackedSegments) marked(file types.WritableFile, dir, name string) *markedSegment {
+	return &markedSegment{WritableFile: file, files: t.files, path: filepath.Join(dir, name)}
 }
 
 func (t trackedSegments) Delete(dir, name string) error {
@@ -57,18 +65,21 @@ func (t trackedSegments) Delete(dir, name string) error {
 // library never writes or syncs a segment concurrently.
 type markedSegment struct {
 	types.WritableFile
-	files  *inventory.Files
-	path   string
+	files *inventory.Files
+	path  string
+	// last holds the final bytes of the latest write, and offset is their position in the file.
 	offset int64
 	last   [inventory.MarkBytes]byte
 }
 
 func (s *markedSegment) WriteAt(b []byte, offset int64) (int, error) {
-	n, err := s.WritableFile.WriteAt(b, offset)
-	if at := n - inventory.MarkBytes; err == nil && at >= 0 {
-		s.offset, s.last = offset+int64(at), [inventory.MarkBytes]byte(b[at:])
+	written, err := s.WritableFile.WriteAt(b, offset)
+	markStart := written - inventory.MarkBytes
+	if err == nil && markStart >= 0 {
+		s.offset = offset + int64(markStart)
+		s.last = [inventory.MarkBytes]byte(b[markStart:])
 	}
-	return n, err
+	return written, err
 }
 
 func (s *markedSegment) Sync() error {
@@ -121,12 +132,16 @@ func (c *CheckedSnapshots) trackNewest() {
 		return
 	}
 	list, err := c.List()
-	if err != nil || len(list) == 0 || list[0].ID == c.tracked.ID || list[0].Index < c.tracked.Index {
+	if err != nil || len(list) == 0 {
+		return
+	}
+	newest := list[0]
+	if newest.ID == c.tracked.ID || newest.Index < c.tracked.Index {
 		return
 	}
 	for _, name := range []string{snapshotMetadata, snapshotState} {
 		c.files.Drop(filepath.Join(c.dir, c.tracked.ID, name))
-		c.files.Hold(filepath.Join(c.dir, list[0].ID, name))
+		c.files.Hold(filepath.Join(c.dir, newest.ID, name))
 	}
-	c.tracked = *list[0]
+	c.tracked = *newest
 }

@@ -17,9 +17,9 @@ type acks struct {
 	self raft.ServerID
 
 	mu      sync.Mutex
-	term    uint64
-	sent    map[raft.ServerID]time.Time
-	changed chan struct{} // closed and replaced on every response
+	term    uint64                      // the highest term of any RPC or response
+	sent    map[raft.ServerID]time.Time // covers only RPCs of that term
+	changed chan struct{}               // closed and replaced on every response
 }
 
 func newAcks(self raft.ServerID) *acks {
@@ -32,9 +32,11 @@ func (a *acks) recordResponse(id raft.ServerID, term, responseTerm uint64, sent 
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if newest := max(term, responseTerm); newest > a.term {
-		a.term, a.sent = newest, map[raft.ServerID]time.Time{}
+		a.term = newest
+		a.sent = map[raft.ServerID]time.Time{}
 	}
-	if term == a.term && responseTerm == term && sent.After(a.sent[id]) {
+	acceptsLatestTerm := term == a.term && responseTerm == term
+	if acceptsLatestTerm && sent.After(a.sent[id]) {
 		a.sent[id] = sent
 	}
 	close(a.changed)
@@ -56,21 +58,22 @@ func (a *acks) LastAck(id raft.ServerID) (time.Time, bool) {
 //
 // The since argument must come from time.Now, so that wall clock changes have no effect. The caller
 // must hold mu.
-func (a *acks) confirmed(term uint64, since time.Time, c raft.Configuration) bool {
+func (a *acks) confirmed(term uint64, since time.Time, configuration raft.Configuration) bool {
 	if a.term > term {
 		return false
 	}
-	voters, acked := 0, 0
-	for _, s := range c.Servers {
-		if s.Suffrage != raft.Voter {
+	var voters, confirmations int
+	for _, server := range configuration.Servers {
+		if server.Suffrage != raft.Voter {
 			continue
 		}
 		voters++
-		if s.ID == a.self || a.term == term && a.acceptedAfter(s.ID, since) {
-			acked++
+		hasAcknowledged := a.term == term && a.acceptedAfter(server.ID, since)
+		if server.ID == a.self || hasAcknowledged {
+			confirmations++
 		}
 	}
-	return acked > voters/2
+	return confirmations > voters/2
 }
 
 // acceptedAfter reports whether a peer acknowledged an RPC that was sent strictly after the given
@@ -87,21 +90,24 @@ func (a *acks) acceptedAfter(id raft.ServerID, since time.Time) bool {
 //
 // The caller triggers the RPCs by calling VerifyLeader, whose own result cannot be trusted. The
 // configuration function is called again after every response from a peer.
-func (a *acks) WaitConfirmed(ctx context.Context, term uint64, since time.Time, configuration func() raft.Configuration) error {
+func (a *acks) WaitConfirmed(
+	ctx context.Context, term uint64, since time.Time, configuration func() raft.Configuration,
+) error {
 	for {
-		voters := configuration()
+		members := configuration()
 		a.mu.Lock()
-		next, newest := a.changed, a.term
-		confirmed := a.confirmed(term, since, voters)
+		nextResponse := a.changed
+		newestTerm := a.term
+		confirmed := a.confirmed(term, since, members)
 		a.mu.Unlock()
 		switch {
 		case confirmed:
 			return nil
-		case newest > term:
+		case newestTerm > term:
 			return ErrTermPassed
 		}
 		select {
-		case <-next:
+		case <-nextResponse:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}

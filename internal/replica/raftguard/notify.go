@@ -43,16 +43,19 @@ func (n *Notify) Run(ctx context.Context, changed func(leader bool)) {
 // latestChange coalesces leadership changes while the callback is busy.
 type latestChange struct {
 	mu      sync.Mutex
-	leader  bool
+	leader  bool // the state after the latest change
 	lost    bool // leadership was lost since the last call
-	pending bool
+	pending bool // a change arrived since the last call
 	wake    chan struct{}
 }
 
 func (l *latestChange) put(leader bool) {
 	l.mu.Lock()
-	l.leader, l.pending = leader, true
-	l.lost = l.lost || !leader
+	l.pending = true
+	l.leader = leader
+	if !leader {
+		l.lost = true
+	}
 	l.mu.Unlock()
 	select {
 	case l.wake <- struct{}{}:
@@ -63,13 +66,15 @@ func (l *latestChange) put(leader bool) {
 func (l *latestChange) take() (leader, lost, pending bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	leader, lost, pending = l.leader, l.lost, l.pending
-	l.lost, l.pending = false, false
-	return leader, lost, pending
+	lost = l.lost
+	pending = l.pending
+	l.lost = false
+	l.pending = false
+	return l.leader, lost, pending
 }
 
 func (l *latestChange) deliver(ctx context.Context, changed func(bool)) {
-	leading := false
+	leading := false // the state that the callback was last told
 	for {
 		select {
 		case <-l.wake:
@@ -80,7 +85,8 @@ func (l *latestChange) deliver(ctx context.Context, changed func(bool)) {
 		if !pending {
 			continue
 		}
-		if leading && lost || leading && leader {
+		// A gain that follows a gain also implies a loss in between.
+		if leading && (lost || leader) {
 			changed(false)
 			leading = false
 		}

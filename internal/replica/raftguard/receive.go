@@ -29,7 +29,7 @@ func (t *Transport) lastApplied() uint64 {
 // Consumer returns the channel on which Raft receives RPCs. Entries and snapshots that this node
 // has already applied are filtered out.
 func (t *Transport) Consumer() <-chan raft.RPC {
-	t.once.Do(func() { go t.forward() })
+	t.forwardOnce.Do(func() { go t.forward() })
 	return t.consumer
 }
 
@@ -52,8 +52,8 @@ func (t *Transport) forward() {
 			t.receive(rpc)
 		case rpc := <-t.released:
 			t.receive(rpc)
-		case s := <-t.campaigns:
-			t.campaign(s)
+		case request := <-t.campaigns:
+			t.campaign(request)
 		case <-t.closed:
 			return
 		}
@@ -65,11 +65,9 @@ func (t *Transport) receive(rpc raft.RPC) {
 	case *raft.AppendEntriesRequest:
 		// A leader sends a commit index only if the entries up to that index are on its own disk.
 		t.onConfirmed(raft.ServerID(req.ID), req.LeaderCommitIndex)
-		if hold := t.hold.Load(); hold != nil && len(req.Entries) > 0 {
-			if wait := (*hold)(); wait != nil {
-				go t.releaseAfter(wait, rpc)
-				return
-			}
+		if wait := t.waitBefore(req); wait != nil {
+			go t.releaseAfter(wait, rpc)
+			return
 		}
 		rpc.Command = t.trimApplied(req)
 	case *raft.InstallSnapshotRequest:
@@ -83,6 +81,15 @@ func (t *Transport) receive(rpc raft.RPC) {
 		defer t.awaitInstall(req)
 	}
 	t.deliver(rpc)
+}
+
+// waitBefore returns the wait that the Hold imposes on a request, or nil if it may reach Raft now.
+func (t *Transport) waitBefore(req *raft.AppendEntriesRequest) (wait func() error) {
+	hold := t.hold.Load()
+	if hold == nil || len(req.Entries) == 0 {
+		return nil
+	}
+	return (*hold)()
 }
 
 // awaitInstall returns once Raft has finished with the snapshot that it was just given. Until then,
@@ -128,26 +135,33 @@ func (t *Transport) trimApplied(req *raft.AppendEntriesRequest) *raft.AppendEntr
 		return req
 	}
 	trimmed := *req // modify a copy, because the in-memory transport shares req with the sender
-	trimmed.PrevLogEntry, trimmed.PrevLogTerm = 0, 0
-	trimmed.Entries = req.Entries[min(applied-req.PrevLogEntry, uint64(len(req.Entries))):]
+	trimmed.PrevLogEntry = 0
+	trimmed.PrevLogTerm = 0
+	appliedEntries := min(applied-req.PrevLogEntry, uint64(len(req.Entries)))
+	trimmed.Entries = req.Entries[appliedEntries:]
 	return &trimmed
 }
 
 // isStaleSnapshot reports whether this node has already applied or stored everything in a snapshot.
 // Raft would install such a snapshot anyway. That would roll back the state, or undo the membership
 // changes among the log's later entries.
-//
-// Before deciding, isStaleSnapshot sends Raft a heartbeat with the snapshot's term. The response
-// shows whether Raft accepts the sender as leader, and arrives only after Raft has processed all
-// earlier RPCs.
 func (t *Transport) isStaleSnapshot(req *raft.InstallSnapshotRequest) bool {
-	response := make(chan raft.RPCResponse, 1)
+	if !t.acceptsSenderAsLeader(req) {
+		return false
+	}
+	return req.LastLogIndex <= t.lastApplied() || t.logCovers(req)
+}
+
+// acceptsSenderAsLeader sends Raft a heartbeat with the snapshot's term. The response arrives only
+// after Raft has processed all earlier RPCs, so the applied index and the log are then current.
+func (t *Transport) acceptsSenderAsLeader(req *raft.InstallSnapshotRequest) bool {
+	results := make(chan raft.RPCResponse, 1)
 	heartbeat := &raft.AppendEntriesRequest{RPCHeader: req.RPCHeader, Term: req.Term}
-	t.deliver(raft.RPC{Command: heartbeat, RespChan: response})
+	t.deliver(raft.RPC{Command: heartbeat, RespChan: results})
 	select {
-	case a := <-response:
-		r, ok := a.Response.(*raft.AppendEntriesResponse)
-		return ok && r.Success && (req.LastLogIndex <= t.lastApplied() || t.logCovers(req))
+	case result := <-results:
+		response, ok := result.Response.(*raft.AppendEntriesResponse)
+		return ok && response.Success
 	case <-t.closed:
 		return false
 	}
@@ -155,9 +169,14 @@ func (t *Transport) isStaleSnapshot(req *raft.InstallSnapshotRequest) bool {
 
 // logCovers reports whether the log has a snapshot's last entry, and therefore all earlier ones.
 func (t *Transport) logCovers(req *raft.InstallSnapshotRequest) bool {
-	var l raft.Log
-	return t.logs != nil && t.logs.GetLog(req.LastLogIndex, &l) == nil && l.Type != placeholder &&
-		l.Term == req.LastLogTerm
+	if t.logs == nil {
+		return false
+	}
+	var entry raft.Log
+	if err := t.logs.GetLog(req.LastLogIndex, &entry); err != nil {
+		return false
+	}
+	return entry.Type != placeholder && entry.Term == req.LastLogTerm
 }
 
 // discardSnapshot drains a snapshot and responds as if it had been installed, so that the leader

@@ -22,18 +22,27 @@ const maxVoteAttempts = 5
 const maxVoteTimeouts = 3
 
 // RequestVote implements raft.Transport.
-func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	for timeouts := 1; ; timeouts++ {
-		err := retryOnClosedConn(func() error { return t.Inner.RequestVote(id, target, req, resp) })
-		// Compare the text, which survives Raft's decoder whether or not it wraps the error.
-		if err == nil || timeouts == maxVoteTimeouts || !strings.Contains(err.Error(), os.ErrDeadlineExceeded.Error()) {
+func (t *Transport) RequestVote(
+	id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
+) (err error) {
+	for range maxVoteTimeouts {
+		err = retryOnClosedConn(func() error { return t.Inner.RequestVote(id, target, req, resp) })
+		if !isTimeout(err) {
 			return err
 		}
 	}
+	return err
+}
+
+// isTimeout compares the text, which survives Raft's decoder whether or not it wraps the error.
+func isTimeout(err error) bool {
+	return err != nil && strings.Contains(err.Error(), os.ErrDeadlineExceeded.Error())
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t *Transport) RequestPreVote(
+	id raft.ServerID, target raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
 	return retryOnClosedConn(func() error { return t.Inner.RequestPreVote(id, target, req, resp) })
 }
 
@@ -42,7 +51,8 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 func retryOnClosedConn(send func() error) (err error) {
 	for range maxVoteAttempts {
 		err = send()
-		if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
+		closedByPeer := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+		if !closedByPeer {
 			return err
 		}
 	}

@@ -60,21 +60,22 @@ func (g *SnapshotGuard) Logs() raft.LogStore { return guardedLogs{g} }
 // Snapshots returns the guarded snapshot store.
 func (g *SnapshotGuard) Snapshots() raft.SnapshotStore { return guardedSnapshots{g.snapshots, g} }
 
-// reconcile deletes the log up to position p, unless the log matches the snapshot at p. The
-// snapshot must already be on disk.
-func (g *SnapshotGuard) reconcile(p position) error {
-	if !g.advance(p) {
+// reconcile deletes the log up to a snapshot's position, unless the log has the entry at that
+// position. The snapshot must already be on disk.
+func (g *SnapshotGuard) reconcile(snapshot position) error {
+	isNewest := g.advance(snapshot)
+	if !isNewest {
 		return nil
 	}
-	var l raft.Log
-	err := g.GetLog(p.index, &l)
+	var entry raft.Log
+	err := g.GetLog(snapshot.index, &entry)
 	switch {
-	case err == nil && l.Term == p.term:
+	case err == nil && entry.Term == snapshot.term:
 		return nil
 	case err != nil && !errors.Is(err, raft.ErrLogNotFound):
-		return fmt.Errorf("compare the log with the snapshot at %d: %w", p.index, err)
+		return fmt.Errorf("compare the log with the snapshot at %d: %w", snapshot.index, err)
 	}
-	return g.discard(p.index)
+	return g.discard(snapshot.index)
 }
 
 // advance records p as the position of the newest snapshot. It returns false if a newer snapshot
@@ -132,9 +133,14 @@ func (guardedLogs) IsMonotonic() bool { return false }
 // GetLog implements raft.LogStore.
 func (l guardedLogs) GetLog(index uint64, out *raft.Log) error {
 	err := l.LogStore.GetLog(index, out)
-	p, ok := l.placeholderFor(index)
-	if ok && (errors.Is(err, raft.ErrLogNotFound) || err == nil && out.Term != p.term) {
-		*out = raft.Log{Index: p.index, Term: p.term, Type: placeholder}
+	snapshot, mayReplace := l.placeholderFor(index)
+	if !mayReplace {
+		return err
+	}
+	isMissing := errors.Is(err, raft.ErrLogNotFound)
+	conflicts := err == nil && out.Term != snapshot.term
+	if isMissing || conflicts {
+		*out = raft.Log{Index: snapshot.index, Term: snapshot.term, Type: placeholder}
 		return nil
 	}
 	return err
@@ -160,8 +166,11 @@ func (s guardedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 }
 
 // Create implements raft.SnapshotStore.
-func (s guardedSnapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
-	sink, err := s.SnapshotStore.Create(v, index, term, c, at, t)
+func (s guardedSnapshots) Create(
+	version raft.SnapshotVersion, index, term uint64, members raft.Configuration, membersIndex uint64,
+	transport raft.Transport,
+) (raft.SnapshotSink, error) {
+	sink, err := s.SnapshotStore.Create(version, index, term, members, membersIndex, transport)
 	if err != nil {
 		return nil, err
 	}

@@ -36,10 +36,16 @@ func (c *CheckedSnapshots) listOnce() ([]*raft.SnapshotMeta, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, e := range entries {
-		if at, ok := parseSnapshotName(e.Name()); ok && e.IsDir() && (len(list) == 0 || at.index > list[0].Index) {
+	for _, entry := range entries {
+		at, isSnapshot := parseSnapshotName(entry.Name())
+		if !isSnapshot || !entry.IsDir() {
+			continue
+		}
+		isNewerThanListed := len(list) == 0 || at.index > list[0].Index
+		if isNewerThanListed {
 			// Raft's store logs the cause, but does not return it.
-			return nil, fmt.Errorf("%w, %s: %w", ErrUnreadableSnapshot, filepath.Join(c.dir, e.Name()), syscall.EIO)
+			path := filepath.Join(c.dir, entry.Name())
+			return nil, fmt.Errorf("%w, %s: %w", ErrUnreadableSnapshot, path, syscall.EIO)
 		}
 	}
 	return list, nil

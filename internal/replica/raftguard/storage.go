@@ -30,7 +30,7 @@ const (
 // OpenBolt opens the bbolt store for the log, terms and votes, with options that keep single
 // appends fast after a large truncation. It returns ErrInUse if another process keeps the file
 // locked for more than one second.
-func OpenBolt(path string) (s *raftboltdb.BoltStore, err error) {
+func OpenBolt(path string) (store *raftboltdb.BoltStore, err error) {
 	defer func() { // bbolt panics on corruption that VerifyBolt missed
 		if r := recover(); r != nil {
 			err = &DamagedError{path, fmt.Sprint(r)}
@@ -39,9 +39,14 @@ func OpenBolt(path string) (s *raftboltdb.BoltStore, err error) {
 	if err := durable.RewriteBoltHead(path, boltTimeout); err != nil {
 		return nil, inUseIfLocked(path, err)
 	}
-	s, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{
-		Timeout: boltTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, InitialMmapSize: boltMmapSize}})
-	return s, inUseIfLocked(path, err)
+	options := &bbolt.Options{
+		Timeout:         boltTimeout,
+		NoFreelistSync:  true,
+		FreelistType:    bbolt.FreelistMapType,
+		InitialMmapSize: boltMmapSize,
+	}
+	store, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: options})
+	return store, inUseIfLocked(path, err)
 }
 
 func inUseIfLocked(path string, err error) error {
@@ -52,11 +57,12 @@ func inUseIfLocked(path string, err error) error {
 }
 
 // Bounds returns the indexes of the first and last log entries, or zeros if the log is empty.
-func Bounds(s raft.LogStore) (first, last uint64, err error) {
-	if first, err = s.FirstIndex(); err != nil {
+func Bounds(logs raft.LogStore) (first, last uint64, err error) {
+	first, err = logs.FirstIndex()
+	if err != nil {
 		return 0, 0, err
 	}
-	last, err = s.LastIndex()
+	last, err = logs.LastIndex()
 	return first, last, err
 }
 

@@ -63,8 +63,8 @@ type Transfer struct {
 	fatal func(error)
 
 	mu      sync.Mutex
-	running bool
-	failed  time.Time
+	running bool      // a call of To is in progress
+	failed  time.Time // when the last failed transfer ended, or zero
 }
 
 // NewTransfer returns a Transfer. The probe function checks that the target responds. It should
@@ -94,14 +94,21 @@ func (t *Transfer) To(ctx context.Context, id raft.ServerID, address raft.Server
 		return fmt.Errorf("leadership transfer: node %s cannot take over: %w", id, err)
 	}
 	err := Await(ctx, t.raft.LeadershipTransferToServer(id, address))
-	t.end(err != nil && !errors.Is(err, raft.ErrNotLeader)) // a follower never starts a transfer
-	switch {
-	case err == nil:
+	needsCooldown := err != nil && !errors.Is(err, raft.ErrNotLeader) // a follower never starts a transfer
+	t.end(needsCooldown)
+	if err == nil {
 		return nil
-	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrEnqueueTimeout), errors.Is(err, raft.ErrLeadershipTransferInProgress):
+	}
+	if wasNeverStarted(err) {
 		return fmt.Errorf("leadership transfer to %s: %w", id, err)
 	}
 	return fmt.Errorf("leadership transfer to %s: %w (%w)", id, err, ErrTransferOpen)
+}
+
+func wasNeverStarted(err error) bool {
+	return errors.Is(err, raft.ErrNotLeader) ||
+		errors.Is(err, raft.ErrEnqueueTimeout) ||
+		errors.Is(err, raft.ErrLeadershipTransferInProgress)
 }
 
 func (t *Transfer) begin() error {
@@ -110,8 +117,9 @@ func (t *Transfer) begin() error {
 	if t.running {
 		return ErrTransferRunning
 	}
-	if remaining := TransferRest - time.Since(t.failed); remaining > 0 && !t.failed.IsZero() {
-		return &TransferRestError{remaining}
+	cooldownLeft := TransferRest - time.Since(t.failed)
+	if !t.failed.IsZero() && cooldownLeft > 0 {
+		return &TransferRestError{cooldownLeft}
 	}
 	t.running = true
 	return nil
@@ -138,7 +146,7 @@ func (t *Transfer) idle() bool {
 func (t *Transfer) Run(ctx context.Context) {
 	tick := time.NewTicker(stuckProbeInterval)
 	defer tick.Stop()
-	stuck := 0
+	stuckProbes := 0
 	for {
 		select {
 		case <-tick.C:
@@ -146,10 +154,11 @@ func (t *Transfer) Run(ctx context.Context) {
 			return
 		}
 		if !t.stuck(ctx) {
-			stuck = 0
+			stuckProbes = 0
 			continue
 		}
-		if stuck++; stuck == stuckLimit {
+		stuckProbes++
+		if stuckProbes == stuckLimit {
 			t.fatal(&StuckTransferError{})
 		}
 	}

@@ -31,29 +31,44 @@ var (
 type Transport struct {
 	Inner
 	*acks
+
+	// These are set before Raft starts, and never change afterwards.
 	mayInstall  func() error
 	filter      func(io.Reader) io.Reader
 	onConfirmed func(id raft.ServerID, index uint64)
-	applied     atomic.Pointer[func() uint64]
-	term        atomic.Pointer[func() uint64]
-	hold        atomic.Pointer[Hold]
 	stored      func() uint64
 	logs        raft.LogStore
 
-	once      sync.Once
-	campaigns chan campaign
-	released  chan raft.RPC // the requests that a Hold has delayed
-	consumer  chan raft.RPC
+	// These can be set while Raft is running, and are nil until then.
+	applied atomic.Pointer[func() uint64]
+	term    atomic.Pointer[func() uint64]
+	hold    atomic.Pointer[Hold]
+
+	// Only the goroutine that runs forward sends on consumer. The channel is unbuffered, so a
+	// completed send shows that Raft has finished the previous RPC.
+	forwardOnce sync.Once
+	consumer    chan raft.RPC
+	campaigns   chan campaign
+	released    chan raft.RPC // the requests that a Hold has delayed
+
 	closeOnce sync.Once
-	closed    chan struct{}
-	refusing  chan struct{}
+	closed    chan struct{} // closed by Close
+	refusing  chan struct{} // closed by Refuse
 }
 
 // NewTransport wraps a node's transport. The self argument is that node's ID.
 func NewTransport(inner Inner, self raft.ServerID) *Transport {
-	return &Transport{Inner: inner, acks: newAcks(self), onConfirmed: func(raft.ServerID, uint64) {},
-		stored: func() uint64 { return math.MaxUint64 }, campaigns: make(chan campaign), consumer: make(chan raft.RPC),
-		released: make(chan raft.RPC), closed: make(chan struct{}), refusing: make(chan struct{})}
+	return &Transport{
+		Inner:       inner,
+		acks:        newAcks(self),
+		onConfirmed: func(raft.ServerID, uint64) {},
+		stored:      func() uint64 { return math.MaxUint64 },
+		consumer:    make(chan raft.RPC),
+		campaigns:   make(chan campaign),
+		released:    make(chan raft.RPC),
+		closed:      make(chan struct{}),
+		refusing:    make(chan struct{}),
+	}
 }
 
 // SetInstallGate sets a function that is called before a snapshot is sent to another node. If it
@@ -97,7 +112,10 @@ func (t *Transport) deposed(term uint64) bool {
 
 // InstallSnapshot sends a snapshot, unless its term has ended or the function set by SetInstallGate
 // returns an error.
-func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, content io.Reader) error {
+func (t *Transport) InstallSnapshot(
+	id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse,
+	content io.Reader,
+) error {
 	if t.mayInstall != nil {
 		if err := t.mayInstall(); err != nil {
 			return err
@@ -131,7 +149,9 @@ var errCompacted = errors.New("the log was compacted while this RPC was being bu
 //
 // AppendEntries never sends a placeholder entry. Raft gets a placeholder from the log store if the
 // log is compacted between the reads of two consecutive entries.
-func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *Transport) AppendEntries(
+	id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	if slices.ContainsFunc(req.Entries, func(l *raft.Log) bool { return l.Type == placeholder }) {
 		return errCompacted
 	}
@@ -142,14 +162,14 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	limitEntries(req)
 	sent := time.Now()
 	clamped := clampCommitIndex(req, t.stored())
-	err := t.Inner.AppendEntries(id, target, clamped, resp)
-	if err == nil {
-		t.recordResponse(id, req.Term, resp.Term, sent)
+	if err := t.Inner.AppendEntries(id, target, clamped, resp); err != nil {
+		return err
 	}
-	if err == nil && resp.Success {
+	t.recordResponse(id, req.Term, resp.Term, sent)
+	if resp.Success {
 		t.onConfirmed(id, clamped.LeaderCommitIndex)
 	}
-	return err
+	return nil
 }
 
 // maxMessageBytes limits the total size of the entries in one RPC. A single entry that exceeds the
@@ -171,16 +191,22 @@ func (t *Transport) extendEntries(req *raft.AppendEntriesRequest) {
 		return
 	}
 	size := 0
-	for _, l := range req.Entries {
-		size += len(l.Data)
+	for _, entry := range req.Entries {
+		size += len(entry.Data)
 	}
-	next := req.Entries[len(req.Entries)-1].Index + 1
-	for ; next <= req.LeaderCommitIndex && size < maxMessageBytes && len(req.Entries) < maxExtendedEntries; next++ {
-		l := new(raft.Log)
-		if t.logs.GetLog(next, l) != nil || l.Type == placeholder {
+	last := req.Entries[len(req.Entries)-1].Index
+	for index := last + 1; index <= req.LeaderCommitIndex; index++ {
+		isFull := size >= maxMessageBytes || len(req.Entries) >= maxExtendedEntries
+		if isFull {
+			return
+		}
+		entry := new(raft.Log)
+		err := t.logs.GetLog(index, entry)
+		if err != nil || entry.Type == placeholder {
 			return // Raft handles this when it reads the entry for the next RPC.
 		}
-		req.Entries, size = append(req.Entries, l), size+len(l.Data)
+		req.Entries = append(req.Entries, entry)
+		size += len(entry.Data)
 	}
 }
 
@@ -189,8 +215,9 @@ func (t *Transport) extendEntries(req *raft.AppendEntriesRequest) {
 // entry and continues from there.
 func limitEntries(req *raft.AppendEntriesRequest) {
 	size := 0
-	for i, l := range req.Entries {
-		if size += len(l.Data) + len(l.Extensions); size > maxMessageBytes && i > 0 {
+	for i, entry := range req.Entries {
+		size += len(entry.Data) + len(entry.Extensions)
+		if size > maxMessageBytes && i > 0 {
 			req.Entries = req.Entries[:i]
 			return
 		}

@@ -56,15 +56,17 @@ func (s *VoteStore) Set(key, v []byte) error {
 	if term == nil {
 		return errNoTerm
 	}
-	return s.StableStore.Set([]byte(keyVote), append(binary.BigEndian.AppendUint64(nil, *term), v...))
+	encoded := binary.BigEndian.AppendUint64(nil, *term)
+	encoded = append(encoded, v...)
+	return s.StableStore.Set([]byte(keyVote), encoded)
 }
 
 // GetUint64 implements raft.StableStore. For a missing key it returns the inner store's "not found"
 // error unchanged, because Raft matches on that text.
 func (s *VoteStore) GetUint64(key []byte) (uint64, error) {
 	if string(key) == keyVoteTerm {
-		if v, ok, err := s.vote(); ok || err != nil {
-			return binary.BigEndian.Uint64(v), err
+		if last, found, err := s.lastVote(); found || err != nil {
+			return last.term, err
 		}
 	}
 	return s.StableStore.GetUint64(key)
@@ -73,26 +75,31 @@ func (s *VoteStore) GetUint64(key []byte) (uint64, error) {
 // Get implements raft.StableStore.
 func (s *VoteStore) Get(key []byte) ([]byte, error) {
 	if string(key) == keyVoteCandidate {
-		if v, ok, err := s.vote(); ok || err != nil {
-			return v[8:], err
+		if last, found, err := s.lastVote(); found || err != nil {
+			return last.candidate, err
 		}
 	}
 	return s.StableStore.Get(key)
 }
 
-// vote reads the stored term and candidate as one value; ok is false if no vote is stored. v always
-// has at least 8 bytes. Stores have no sentinel error for a missing key, so this method matches the
-// error text "not found", as Raft does.
-func (s *VoteStore) vote() (v []byte, ok bool, err error) {
-	none := make([]byte, 8)
-	v, err = s.StableStore.Get([]byte(keyVote))
+// storedVote is the value of keyVote: the term in 8 bytes, followed by the candidate.
+type storedVote struct {
+	term      uint64
+	candidate []byte
+}
+
+// lastVote reads the vote that a VoteStore has written, if there is one.
+func (s *VoteStore) lastVote() (vote storedVote, found bool, err error) {
+	encoded, err := s.StableStore.Get([]byte(keyVote))
 	switch {
-	case err != nil && err.Error() == "not found", err == nil && len(v) == 0:
-		return none, false, nil
+	case isNotFound(err):
+		return storedVote{}, false, nil
 	case err != nil:
-		return none, false, err
-	case len(v) < 8:
-		return none, false, errors.New("the stored vote is corrupt")
+		return storedVote{}, false, err
+	case len(encoded) == 0: // the in-memory store returns an empty value for a missing key
+		return storedVote{}, false, nil
+	case len(encoded) < 8:
+		return storedVote{}, false, errors.New("the stored vote is corrupt")
 	}
-	return v, true, nil
+	return storedVote{term: binary.BigEndian.Uint64(encoded), candidate: encoded[8:]}, true, nil
 }

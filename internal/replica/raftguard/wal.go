@@ -1,7 +1,6 @@
 package raftguard
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -68,19 +67,22 @@ func OpenTrackedWAL(dir string, files *inventory.Files) (*WAL, error) {
 	if err := (segments{dir}).recoverTail(end.indexAtOpen); err != nil {
 		return nil, errors.Join(classifyOpenError(err), end.Close())
 	}
-	w, err := wal.Open(dir, wal.WithMetaStore(segmentList(dir, files)), wal.WithSegmentSize(segmentSize), wal.WithLogger(hclog.NewNullLogger()),
+	log, err := wal.Open(dir,
+		wal.WithMetaStore(segmentList(dir, files)),
+		wal.WithSegmentSize(segmentSize),
+		wal.WithLogger(hclog.NewNullLogger()),
 		wal.WithSegmentFiler(segmentFiler(dir, files)))
 	if err != nil {
 		return nil, errors.Join(classifyOpenError(err), end.Close())
 	}
-	last, err := w.LastIndex()
+	last, err := log.LastIndex()
 	if err == nil && last < end.indexAtOpen {
 		err = &DamagedError{dir, fmt.Sprintf("the log ends at entry %d, but entry %d was stored", last, end.indexAtOpen)}
 	}
 	if err != nil {
-		return nil, errors.Join(err, w.Close(), end.Close())
+		return nil, errors.Join(err, log.Close(), end.Close())
 	}
-	return &WAL{WAL: w, end: end}, nil
+	return &WAL{WAL: log, end: end}, nil
 }
 
 // classifyOpenError converts errors for missing or corrupt files into a *DamagedError. Errors that
@@ -105,10 +107,12 @@ func (w *WAL) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
 	}
+	err := w.WAL.StoreLogs(logs)
 	// The library does not report why it could not create the next segment.
-	if err := w.WAL.StoreLogs(logs); errors.Is(err, types.ErrSealed) {
+	if errors.Is(err, types.ErrSealed) {
 		return fmt.Errorf("cannot create a log segment; check whether the disk is full or out of inodes: %w", err)
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	return w.end.set(logs[len(logs)-1].Index)
@@ -120,19 +124,24 @@ func (w *WAL) StoreLogs(logs []*raft.Log) error {
 //   - Its decoder can panic on corrupt data.
 //   - It may close a segment during a read if the start of the log is being deleted. GetLog then
 //     retries, and may find that the entry is gone.
-func (w *WAL) GetLog(index uint64, l *raft.Log) (err error) {
-	if first, err := w.FirstIndex(); err != nil || index < first {
-		return cmp.Or(err, raft.ErrLogNotFound)
+func (w *WAL) GetLog(index uint64, out *raft.Log) (err error) {
+	first, err := w.FirstIndex()
+	if err != nil {
+		return err
+	}
+	if index < first {
+		return raft.ErrLogNotFound
 	}
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("%w: %v", types.ErrCorrupt, r)
 		}
 	}()
-	if err := w.WAL.GetLog(index, l); !errors.Is(err, fs.ErrClosed) {
-		return err
+	err = w.WAL.GetLog(index, out)
+	if errors.Is(err, fs.ErrClosed) {
+		return w.GetLog(index, out)
 	}
-	return w.GetLog(index, l)
+	return err
 }
 
 // DeleteRange implements raft.LogStore. The range must be a prefix or a suffix of the log.
@@ -169,15 +178,16 @@ func (s segments) path() string { return filepath.Join(s.dir, segmentsFile) }
 
 // Load implements types.MetaStore.
 func (s segments) Load(string) (state types.PersistentState, err error) {
-	b, err := os.ReadFile(s.path())
+	content, err := os.ReadFile(s.path())
 	if err != nil {
 		return state, err
 	}
-	text, sum, ok := cutSum(b)
+	text, sum, ok := cutSum(content)
 	if !ok || sum != sumOfValue([]byte(segmentsFile), text) {
 		return state, fmt.Errorf("%w: checksum mismatch in %s", types.ErrCorrupt, s.path())
 	}
-	return state, json.Unmarshal(text, &state)
+	err = json.Unmarshal(text, &state)
+	return state, err
 }
 
 // CommitState implements types.MetaStore.

@@ -48,25 +48,30 @@ func (s segments) recoverTail(mark uint64) (err error) {
 	if !tail.SealTime.IsZero() {
 		return nil
 	}
-	f, err := os.OpenFile(filepath.Join(s.dir, segment.FileName(tail)), os.O_RDWR, 0)
+	file, err := os.OpenFile(filepath.Join(s.dir, segment.FileName(tail)), os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) { // the segment is listed, but its file has not been created yet
 		return nil
-	} else if err != nil {
-		return err
 	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	found, err := scanSegment(bufio.NewReaderSize(f, 64<<10))
 	if err != nil {
 		return err
 	}
-	last := tail.BaseIndex + found.entries - 1
+	defer func() { err = errors.Join(err, file.Close()) }()
+	intact, err := scanSegment(bufio.NewReaderSize(file, 64<<10))
+	if err != nil {
+		return err
+	}
+	last := tail.BaseIndex + intact.entries - 1
 	if last < mark {
 		return nil
 	}
-	if err := rewriteSegment(f, found.content, int64(tail.SizeLimit)); err != nil || found.indexStart == 0 {
+	if err := rewriteSegment(file, intact.content, int64(tail.SizeLimit)); err != nil {
 		return err
 	}
-	return s.sealFullSegment(state, last, found.indexStart)
+	isFull := intact.indexStart != 0
+	if !isFull {
+		return nil
+	}
+	return s.sealFullSegment(state, last, intact.indexStart)
 }
 
 // scannedSegment describes a segment up to the end of an append.
@@ -79,37 +84,54 @@ type scannedSegment struct {
 // scanSegment reads a segment up to the last append that has a valid checksum. If an earlier append
 // is invalid, it is corrupt. scanSegment includes such an append in the result, so that the
 // entries' own checksums detect the corruption.
-func scanSegment(r io.Reader) (intact scannedSegment, err error) {
+func scanSegment(source io.Reader) (intact scannedSegment, err error) {
 	var (
 		read                bytes.Buffer
 		entries, indexStart uint64
 		appendStart         int
 	)
-	for skip := int64(segmentHeaderSize); ; {
-		if _, err := io.CopyN(&read, r, skip+frameHeaderSize); errors.Is(err, io.EOF) {
+	bytesBeforeFrame := int64(segmentHeaderSize)
+	for {
+		_, err := io.CopyN(&read, source, bytesBeforeFrame+frameHeaderSize)
+		if errors.Is(err, io.EOF) {
 			return intact, nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return intact, err
 		}
-		b, at := read.Bytes(), read.Len()-frameHeaderSize
-		field := binary.LittleEndian.Uint32(b[at+4:])
-		skip = (int64(field) + frameHeaderSize - 1) &^ (frameHeaderSize - 1)
-		switch b[at] {
+		content := read.Bytes() // ends with the next frame's header
+		frameStart := len(content) - frameHeaderSize
+		frameType := content[frameStart]
+		lengthOrChecksum := binary.LittleEndian.Uint32(content[frameStart+4:])
+
+		switch frameType {
 		case segment.FrameEntry:
 			entries++
+			bytesBeforeFrame = paddedLength(lengthOrChecksum)
 		case segment.FrameIndex:
-			indexStart = uint64(len(b))
+			indexStart = uint64(len(content))
+			bytesBeforeFrame = paddedLength(lengthOrChecksum)
 		case segment.FrameCommit:
-			// Ignore empty appends, because a real append is never empty. The integer 3 in a torn
-			// value looks like the commit frame of an empty append.
-			if at > appendStart && field == crc32.Checksum(b[appendStart:at], crc32.MakeTable(crc32.Castagnoli)) {
-				intact = scannedSegment{b, entries, indexStart}
+			if isIntactAppend(content[appendStart:frameStart], lengthOrChecksum) {
+				intact = scannedSegment{content: content, entries: entries, indexStart: indexStart}
 			}
-			appendStart, skip = len(b), 0
+			appendStart = len(content)
+			bytesBeforeFrame = 0 // a commit frame has no payload
 		default:
 			return intact, nil
 		}
 	}
+}
+
+// paddedLength rounds the length of a payload up to a multiple of the frame header size.
+func paddedLength(length uint32) int64 {
+	return (int64(length) + frameHeaderSize - 1) / frameHeaderSize * frameHeaderSize
+}
+
+// isIntactAppend rejects an empty append, because a real one is never empty. The integer 3 in a
+// torn value looks like the commit frame of an empty append.
+func isIntactAppend(frames []byte, checksum uint32) bool {
+	return len(frames) > 0 && checksum == crc32.Checksum(frames, crc32.MakeTable(crc32.Castagnoli))
 }
 
 // rewriteSegment writes a segment's content back in place and zeroes the rest of the file.

@@ -11,9 +11,19 @@ import (
 // the library reopens the full segment and rejects every append.
 func (s segments) sealFullSegment(state types.PersistentState, last, indexStart uint64) error {
 	tail := &state.Segments[len(state.Segments)-1]
-	tail.SealTime, tail.MaxIndex, tail.IndexStart = time.Now(), last, indexStart
-	state.Segments = append(state.Segments, types.SegmentInfo{ID: state.NextSegmentID, BaseIndex: last + 1, MinIndex: last + 1,
-		SizeLimit: tail.SizeLimit, Codec: tail.Codec, CreateTime: time.Now()})
+	tail.SealTime = time.Now()
+	tail.MaxIndex = last
+	tail.IndexStart = indexStart
+
+	next := types.SegmentInfo{
+		ID:         state.NextSegmentID,
+		BaseIndex:  last + 1,
+		MinIndex:   last + 1,
+		SizeLimit:  tail.SizeLimit,
+		Codec:      tail.Codec,
+		CreateTime: time.Now(),
+	}
+	state.Segments = append(state.Segments, next)
 	state.NextSegmentID++
 	return s.CommitState(state)
 }

@@ -40,9 +40,10 @@ type WatchedLog struct {
 	Took   func(time.Duration)
 	limit  time.Duration
 	fatal  func(error)
-	once   sync.Once
-	failed atomic.Pointer[LogStoreError]
+	once   sync.Once                     // calls fatal
+	failed atomic.Pointer[LogStoreError] // the first failure; it is never cleared
 
+	// These are the fields of LogStats.
 	last, writes, entries, bytes atomic.Int64
 }
 
@@ -104,7 +105,8 @@ func (w *WatchedLog) watch(write func() error) error {
 	if failed := w.failed.Load(); failed != nil {
 		return failed
 	}
-	defer nonblock.AfterStall(w.limit, func() { w.die(&DiskStallError{w.limit}) })()
+	stopWatching := nonblock.AfterStall(w.limit, func() { w.die(&DiskStallError{w.limit}) })
+	defer stopWatching()
 	err := write()
 	if err == nil {
 		return nil
@@ -134,16 +136,19 @@ func (w *WatchedLog) DeleteRange(low, high uint64) error {
 		return err
 	}
 	// Raft may pass indexes outside the log. For example, compacting an empty log starts at 0.
-	low, end := max(low, first), min(high, last)
+	low = max(low, first)
+	high = min(high, last)
+	isEmpty := first == 0 || low > high
+	isSuffix := low > first
 	switch {
-	case first == 0 || low > end:
+	case isEmpty:
 		return nil
 	case isMonotonic(w.LogStore):
-		return w.delete(low, end)
-	case low > first:
-		return w.deleteDescending(low, end)
+		return w.delete(low, high)
+	case isSuffix:
+		return w.deleteDescending(low, high)
 	default:
-		return w.deleteAscending(low, end)
+		return w.deleteAscending(low, high)
 	}
 }
 

@@ -101,8 +101,8 @@ func newClient(ctx context.Context, config config) *Client {
 	c.Commands = Commands{submit: c.write}
 	c.engine = newEngine(&c.config)
 	c.watches = newWatchPool(c)
-	c.sessionConns = &connPool{c: c, linger: retryLinger, standby: standbyAddrs(&c.config, c.engine.endpoints)}
-	c.queryConns = &connPool{c: c, linger: retryLinger}
+	c.sessionConns = &connPool{client: c, linger: retryLinger, standby: standbyAddrs(&c.config, c.engine.endpoints)}
+	c.queryConns = &connPool{client: c, linger: retryLinger}
 	return c
 }
 

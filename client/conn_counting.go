@@ -24,7 +24,9 @@ type countingCredentials struct {
 }
 
 // ClientHandshake implements credentials.TransportCredentials.
-func (c countingCredentials) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (c countingCredentials) ClientHandshake(
+	ctx context.Context, authority string, raw net.Conn,
+) (net.Conn, credentials.AuthInfo, error) {
 	c.traffic.accepted.Store(true)
 	return c.TransportCredentials.ClientHandshake(ctx, authority, countingConn{raw, &c.traffic.received})
 }

@@ -22,10 +22,13 @@ const (
 )
 
 // endpoints is the address book. It chooses the order in which sessions and watches try the nodes.
+// Client.mu guards it, except that pinned and configured never change.
 type endpoints struct {
+	// pinned restricts the client to the configured addresses, so that it learns no others.
 	pinned     bool
 	configured []string
-	// learned holds the leader addresses that nodes have reported, oldest first.
+	// learned holds the leader addresses that nodes have reported, oldest first. It has at most
+	// maxLearned elements, none of which is configured.
 	learned []string
 	records map[string]addressRecord
 	// hint is the address that a session tries first. It applies only to the next round. watchHint
@@ -80,13 +83,22 @@ func (e *endpoints) suggest(addr string, cluster []byte) bool {
 // learn adds an address that a node of the given cluster has named. It returns false if the cluster
 // is unknown, or if the endpoints are pinned and addr is not one of them.
 func (e *endpoints) learn(addr string, cluster []byte) bool {
-	if configured := slices.Contains(e.configured, addr); configured || e.pinned || len(cluster) == 0 {
-		return configured && len(cluster) > 0
+	switch {
+	case len(cluster) == 0:
+		return false
+	case slices.Contains(e.configured, addr):
+		return true
+	case e.pinned:
+		return false
 	}
 	if !bytes.Equal(e.records[addr].cluster, cluster) {
-		e.update(addr, func(r *addressRecord) { r.cluster, r.unproven = cluster, true })
+		e.update(addr, func(r *addressRecord) {
+			r.cluster = cluster
+			r.unproven = true
+		})
 	}
-	if e.learned = distinct(e.learned, []string{addr}); len(e.learned) > maxLearned {
+	e.learned = distinct(e.learned, []string{addr})
+	if len(e.learned) > maxLearned {
 		delete(e.records, e.learned[0])
 		e.learned = e.learned[1:]
 	}
@@ -95,7 +107,9 @@ func (e *endpoints) learn(addr string, cluster []byte) bool {
 
 // inherit copies what another client has learned, and prefers the given address.
 func (e *endpoints) inherit(from *endpoints, first string) {
-	e.learned, e.records, e.hint = slices.Clone(from.learned), maps.Clone(from.records), first
+	e.learned = slices.Clone(from.learned)
+	e.records = maps.Clone(from.records)
+	e.hint = first
 }
 
 // markFailed records that a connection to addr failed or broke.
@@ -123,30 +137,37 @@ func (e *endpoints) neverWorked(addr string) bool {
 	return e.records[addr].unproven && !e.records[addr].failed.IsZero()
 }
 
-// mayBeLoadBalancer reports whether the client may need a second connection to addr in order to reach
-// a healthy node. With as many endpoints as a cluster has nodes, it tries the others instead.
+// mayBeLoadBalancer reports whether the client may need a second connection to addr in order to
+// reach a healthy node. With as many endpoints as a cluster has nodes, it tries the others instead.
 func (e *endpoints) mayBeLoadBalancer(addr string) bool {
 	return len(e.configured) < smallestCluster && slices.Contains(e.configured, addr)
 }
 
-// ordered returns all addresses. The preferred ones, which may be empty, come first. The rest follow
-// in the order in which they were last unusable, oldest first. In a tie, configured addresses precede
-// learned ones. Unproven addresses come last, because a firewall may silently drop all of them.
+// ordered returns all addresses. The preferred ones, which may be empty, come first. The rest
+// follow in the order in which they were last unusable, oldest first. In a tie, configured
+// addresses precede learned ones. Unproven addresses come last, because a firewall may silently
+// drop all of them.
 func (e *endpoints) ordered(preferred ...string) []string {
-	addrs := slices.Concat(e.configured, e.learned)
-	slices.SortStableFunc(addrs, func(a, b string) int { return e.records[a].unusable.Compare(e.records[b].unusable) })
-	addrs = moveLast(addrs, func(addr string) bool { return e.records[addr].unproven })
-	return slices.DeleteFunc(distinct(preferred, addrs), func(addr string) bool { return !slices.Contains(addrs, addr) })
+	known := slices.Concat(e.configured, e.learned)
+	slices.SortStableFunc(known, func(a, b string) int { return e.records[a].unusable.Compare(e.records[b].unusable) })
+	known = moveLast(known, func(addr string) bool { return e.records[addr].unproven })
+	// A preferred address may be empty, or may have been evicted from the learned ones.
+	isUnknown := func(addr string) bool { return !slices.Contains(known, addr) }
+	return slices.DeleteFunc(distinct(preferred, known), isUnknown)
 }
 
+// moveLast returns the addresses with the matching ones at the end, and otherwise in the same
+// order.
 func moveLast(addrs []string, match func(string) bool) []string {
-	return distinct(slices.DeleteFunc(slices.Clone(addrs), match), addrs)
+	others := slices.DeleteFunc(slices.Clone(addrs), match)
+	return distinct(others, addrs)
 }
 
 // round returns the addresses for a session to try, and consumes the hint.
 func (e *endpoints) round(now time.Time) []string {
 	hint := e.hint
-	if e.hint = ""; e.inCooldown(hint, now) {
+	e.hint = ""
+	if e.inCooldown(hint, now) {
 		return e.ordered()
 	}
 	return e.ordered(hint)
@@ -156,7 +177,9 @@ func (e *endpoints) round(now time.Time) []string {
 // where a watch has just failed come last, followed only by addresses that have never worked.
 func (e *endpoints) watchRound(connected string, now time.Time) []string {
 	addrs := e.ordered(e.watchHint, connected)
-	slices.SortStableFunc(addrs, func(a, b string) int { return cmp.Compare(e.watchPenalty(a, now), e.watchPenalty(b, now)) })
+	slices.SortStableFunc(addrs, func(a, b string) int {
+		return cmp.Compare(e.watchPenalty(a, now), e.watchPenalty(b, now))
+	})
 	return moveLast(addrs, e.neverWorked)
 }
 

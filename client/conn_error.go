@@ -25,7 +25,9 @@ func describeConnError(text string) string {
 	if err != nil {
 		return text
 	}
-	if strings.Contains(reason, "looked like an HTTP/1.1 header") || strings.Contains(reason, "missing selected ALPN property") {
+	lacksHTTP2 := strings.Contains(reason, "looked like an HTTP/1.1 header") ||
+		strings.Contains(reason, "missing selected ALPN property")
+	if lacksHTTP2 {
 		reason = "the endpoint does not speak gRPC: use a node's client port (--listen-client) or an HTTP/2 proxy"
 	}
 	if strings.Contains(reason, "first record does not look like a TLS handshake") {

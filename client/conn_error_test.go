@@ -41,9 +41,9 @@ func TestDescribeConnErrorStripsGRPCWrapping(t *testing.T) {
 func TestTimeoutErrorReportsRefusedRegistration(t *testing.T) {
 	e := newEngine(&config{endpoints: []string{"a"}, timing: defaultTiming()})
 	e.registering = newCall(kindRegister, "register")
-	e.registering.refusal = &kvoncev1.Response{Code: kvoncev1.Code_NOT_READY, Message: "the cluster has no leader"}
+	e.registering.rejection = &kvoncev1.Response{Code: kvoncev1.Code_NOT_READY, Message: "the cluster has no leader"}
 	require.EqualError(t, e.waitError(newCall(kindWrite, "put")), "put: NOT_READY: registration: the cluster has no leader (outcome not_applied)")
-	e.registering.refusal = &kvoncev1.Response{Code: kvoncev1.Code_NOT_LEADER, Message: "this node is not the leader"}
+	e.registering.rejection = &kvoncev1.Response{Code: kvoncev1.Code_NOT_LEADER, Message: "this node is not the leader"}
 	require.ErrorContains(t, e.waitError(newCall(kindWrite, "put")), "registration: this node is not the leader; no leader is known")
 }
 

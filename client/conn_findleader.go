@@ -25,16 +25,17 @@ type dialResult struct {
 }
 
 // connector picks a session from one round of connection attempts, and records why the other
-// attempts failed.
+// attempts failed. Only the goroutine that runs the round uses it.
 type connector struct {
-	c     *Client
-	hello *kvoncev1.Hello
+	client *Client
+	hello  *kvoncev1.Hello
 	// Whether any endpoint failed in each of these ways.
 	wrongCluster, tlsMismatch, unreachable bool
 	// followed reports that the client switched to a restored cluster, so the Hello message for
 	// this round is out of date.
 	followed bool
-	err      error
+	// err is the error to report if the round finds no session.
+	err error
 }
 
 // connect opens a session, preferably to the leader.
@@ -44,19 +45,31 @@ func (c *Client) connect(ctx context.Context) (*session, error) {
 	c.engine.dials++
 	id, hello := c.engine.hello()
 	addrs := c.engine.endpoints.round(time.Now())
-	var doubtful []string
-	if c.engine.forwarded && c.engine.reconnects < lastResortRounds {
-		doubtful = slices.DeleteFunc(slices.Clone(addrs), func(addr string) bool { return !c.engine.endpoints.records[addr].unproven })
-	}
+	doubtful := c.engine.doubtfulAmong(addrs)
 	c.mu.Unlock()
-	k := &connector{c: c, hello: hello, err: errors.New("no endpoint is reachable")}
-	if found := k.pick(ctx, c.impatientWith(doubtful, c.searchSessions(addrs, id, hello))); found != nil {
+
+	round := &connector{client: c, hello: hello, err: errors.New("no endpoint is reachable")}
+	nodes := c.impatientWith(doubtful, c.searchSessions(addrs, id, hello))
+	found := round.pick(ctx, nodes)
+	if found != nil {
 		return found, nil
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.engine.roundFailed(k)
-	return nil, k.err
+	c.engine.roundFailed(round)
+	return nil, round.err
+}
+
+// doubtfulAmong returns the addresses that get only a short attempt in this round. If the client
+// has needed forwarding before, those that it has learned but never reached are probably
+// unreachable.
+func (e *engine) doubtfulAmong(addrs []string) []string {
+	if !e.forwarded || e.reconnects >= lastResortRounds {
+		return nil
+	}
+	isProven := func(addr string) bool { return !e.endpoints.records[addr].unproven }
+	return slices.DeleteFunc(slices.Clone(addrs), isProven)
 }
 
 // searchSessions returns a search that opens a session at each address.
@@ -71,8 +84,8 @@ func (c *Client) searchSessions(addrs []string, id *identity, hello *kvoncev1.He
 	}
 }
 
-// impatientWith shortens a search's attempts at some addresses. A firewall may silently drop them, and
-// the next round cannot retry a load balancer until they have ended.
+// impatientWith shortens a search's attempts at some addresses. A firewall may silently drop them,
+// and the next round cannot retry a load balancer until they have ended.
 func (c *Client) impatientWith(addrs []string, s *search[dialResult]) *search[dialResult] {
 	try := s.try
 	s.try = func(ctx context.Context, addr string) (dialResult, error) {
@@ -88,26 +101,29 @@ func (c *Client) impatientWith(addrs []string, s *search[dialResult]) *search[di
 
 // hello returns the client's current identity and the handshake message for a new stream.
 func (e *engine) hello() (*identity, *kvoncev1.Hello) {
-	h := &kvoncev1.Hello{Incarnation: e.incarnation}
+	hello := &kvoncev1.Hello{Incarnation: e.incarnation}
 	if e.id == nil || e.id.clusterLost {
-		return nil, h
+		return nil, hello
 	}
-	h.ClientId, h.Secret = e.id.id, e.id.secret
-	return e.id, h
+	hello.ClientId, hello.Secret = e.id.id, e.id.secret
+	return e.id, hello
 }
 
 // roundFailed records a round of connection attempts that found no usable endpoint. It fails the
 // waiting calls after maxFatalRounds consecutive rounds of permanent failures. An unreachable
 // endpoint is not a permanent failure, because its node may come back.
-func (e *engine) roundFailed(k *connector) {
-	if k.followed || k.unreachable || !k.tlsMismatch && !k.wrongCluster {
+func (e *engine) roundFailed(round *connector) {
+	mayRecover := round.followed || round.unreachable
+	misconfigured := round.tlsMismatch || round.wrongCluster
+	if mayRecover || !misconfigured {
 		e.fatalRounds = 0
 		return
 	}
-	if e.fatalRounds++; e.fatalRounds < maxFatalRounds {
+	e.fatalRounds++
+	if e.fatalRounds < maxFatalRounds {
 		return
 	}
-	if k.tlsMismatch {
+	if round.tlsMismatch {
 		e.failUnsent(CodeUnavailable, "no connection: "+describeConnError(e.connErr.Error()))
 		return
 	}
@@ -116,39 +132,46 @@ func (e *engine) roundFailed(k *connector) {
 	if e.recorder == nil {
 		e.dropIdentity()
 	}
-	e.failUnsent(wireCode(kvoncev1.Code_WRONG_CLUSTER), "all endpoints belong to another cluster; check the endpoints and the journal, if any")
+	e.failUnsent(wireCode(kvoncev1.Code_WRONG_CLUSTER),
+		"all endpoints belong to another cluster; check the endpoints and the journal, if any")
 }
 
 // pick returns the first session whose node does not redirect to another node. It follows the first
 // redirect, and falls back to the redirecting follower if the leader is unreachable, slow to
 // accept the connection, or in another cluster.
-func (k *connector) pick(ctx context.Context, s *search[dialResult]) *session {
+func (cn *connector) pick(ctx context.Context, nodes *search[dialResult]) *session {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var follower *session
-	for d, err := range s.results(ctx) {
+	for dialed, err := range nodes.results(ctx) {
 		if follower != nil {
-			err = k.checkAgainst(follower, d, err)
+			err = cn.checkAgainst(follower, dialed, err)
 		}
-		if k.record(ctx, d.addr, err); k.followed {
+		cn.record(ctx, dialed.addr, err)
+		if cn.followed {
 			follower.discard()
 			return nil
 		}
 		if err != nil {
 			continue
 		}
-		switch leader := k.redirect(d.session); {
+		leader := cn.redirect(dialed.session)
+		switch {
 		case leader == "":
 			follower.discard()
-			return d.session
+			return dialed.session
 		case follower == nil:
-			follower, s.untried = d.session, []string{leader}
+			follower = dialed.session
+			nodes.untried = []string{leader}
 			if follower.stream.forwards {
-				giveUp := time.AfterFunc(k.c.config.timing.redirect, func() { k.c.markFailed(leader); cancel() })
+				giveUp := time.AfterFunc(cn.client.config.timing.redirect, func() {
+					cn.client.markFailed(leader)
+					cancel()
+				})
 				defer giveUp.Stop()
 			}
 		default:
-			d.session.discard()
+			dialed.session.discard()
 		}
 	}
 	return follower
@@ -161,61 +184,71 @@ func (c *Client) markFailed(addr string) {
 	c.engine.endpoints.markFailed(addr, time.Now())
 }
 
-// checkAgainst rejects a node that is not in the cluster of the follower that sent the client on.
-// The handshake does not ensure that, because a new client accepts any cluster.
-func (k *connector) checkAgainst(follower *session, d dialResult, err error) error {
+// checkAgainst rejects a node that is not in the cluster of the follower that redirected the
+// client. The handshake does not ensure that, because a new client accepts any cluster.
+func (cn *connector) checkAgainst(follower *session, dialed dialResult, err error) error {
 	if _, restored := errors.AsType[*successorError](err); restored {
-		return errWrongCluster // The follower has a leader, so this is a copy.
+		return errWrongCluster // The follower has a leader, so its cluster has not been replaced.
 	}
-	if err != nil || bytes.Equal(d.session.welcome.GetIncarnation(), follower.welcome.GetIncarnation()) {
+	if err != nil || bytes.Equal(dialed.session.welcome.GetIncarnation(), follower.welcome.GetIncarnation()) {
 		return err
 	}
-	d.session.discard()
-	k.c.mu.Lock()
-	defer k.c.mu.Unlock()
-	k.c.engine.warnOfForeignAddress(d.addr)
+	dialed.session.discard()
+	cn.client.mu.Lock()
+	defer cn.client.mu.Unlock()
+	cn.client.engine.warnOfForeignAddress(dialed.addr)
 	return errWrongCluster
 }
 
 // redirect returns the leader's address if the node is a follower and the leader may be tried.
-func (k *connector) redirect(x *session) string {
-	addr := x.stream.redirect(x.welcome.GetLeader())
-	k.c.mu.Lock()
-	defer k.c.mu.Unlock()
-	e := k.c.engine.endpoints
-	if !k.c.engine.worthTrying(x.stream, addr, time.Now()) || !e.suggest(addr, x.welcome.GetIncarnation()) {
+func (cn *connector) redirect(s *session) string {
+	addr := s.stream.redirect(s.welcome.GetLeader())
+	cn.client.mu.Lock()
+	defer cn.client.mu.Unlock()
+	engine := cn.client.engine
+	if !engine.worthTrying(s.stream, addr, time.Now()) {
 		return ""
 	}
-	e.hint = "" // Clear the hint, because the caller tries this address immediately.
+	accepted := engine.endpoints.suggest(addr, s.welcome.GetIncarnation())
+	if !accepted {
+		return ""
+	}
+	engine.endpoints.hint = "" // Clear the hint, because the caller tries this address immediately.
 	return addr
 }
 
 // record updates the endpoint's history with the result of a connection attempt.
-func (k *connector) record(ctx context.Context, addr string, err error) {
-	next, follow := errors.AsType[*successorError](err)
-	k.c.mu.Lock()
-	defer k.c.mu.Unlock()
-	switch e := k.c.engine; {
+func (cn *connector) record(ctx context.Context, addr string, err error) {
+	successor, restored := errors.AsType[*successorError](err)
+	cn.client.mu.Lock()
+	defer cn.client.mu.Unlock()
+	engine := cn.client.engine
+	switch {
 	case err == nil:
-		e.endpoints.markReachable(addr)
-	case follow:
-		k.followed = true
-		e.follow(k.hello, next.welcome)
-		e.endpoints.suggest(addr, next.welcome.GetIncarnation())
-	case ctx.Err() == nil:
-		e.endpoints.markFailed(addr, time.Now())
-		e.config.log.Debug("connection attempt failed", "endpoint", addr, "err", err)
-		switch {
-		case errors.Is(err, errWrongCluster):
-			k.wrongCluster = true
-		case isTLSMismatch(err):
-			k.tlsMismatch = true
-		default:
-			k.unreachable = true
-		}
-		// Keep a wrong-cluster error, which is more informative than a connection failure.
-		if !errors.Is(k.err, errWrongCluster) {
-			k.err = err
-		}
+		engine.endpoints.markReachable(addr)
+	case restored:
+		cn.followed = true
+		engine.follow(cn.hello, successor.welcome)
+		engine.endpoints.suggest(addr, successor.welcome.GetIncarnation())
+	case ctx.Err() == nil: // The node is not at fault if the round was cancelled.
+		engine.endpoints.markFailed(addr, time.Now())
+		engine.config.log.Debug("connection attempt failed", "endpoint", addr, "err", err)
+		cn.noteFailure(err)
+	}
+}
+
+// noteFailure records how an attempt failed, for roundFailed and for the round's error.
+func (cn *connector) noteFailure(err error) {
+	switch {
+	case errors.Is(err, errWrongCluster):
+		cn.wrongCluster = true
+	case isTLSMismatch(err):
+		cn.tlsMismatch = true
+	default:
+		cn.unreachable = true
+	}
+	// Keep a wrong-cluster error, which is more informative than a connection failure.
+	if !errors.Is(cn.err, errWrongCluster) {
+		cn.err = err
 	}
 }

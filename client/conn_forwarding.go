@@ -8,23 +8,30 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// startForwarding asks the stream's node to forward later requests, because the client cannot reach
+// startForwarding makes the stream's node forward later requests, because the client cannot reach
 // the leader that the node has named.
 func (e *engine) startForwarding(s *stream, leader *kvoncev1.Leader) {
-	if s.forwarding || !s.forwards || leader.GetNodeId() == "" || leader.GetNodeId() == s.node {
+	leaderIsOtherNode := leader.GetNodeId() != "" && leader.GetNodeId() != s.node
+	if s.forwarding || !s.forwards || !leaderIsOtherNode {
 		return
 	}
-	s.forwarding, e.forwarded = true, true
+	s.forwarding = true
+	e.forwarded = true
 	e.config.log.Debug("the leader is unreachable; its follower forwards the requests",
 		"leader", leader.GetNodeId(), "address", leader.GetClientAddress(), "node", s.node)
 }
 
 // worthTrying reports whether calls should wait for a connection to the leader's address, which may
-// be empty. If the stream's node forwards, an address that has never worked is left to leaderSearch,
-// unless the node keeps failing, as it does if the leader is too old to accept forwarded requests.
+// be empty. If the stream's node forwards, an address that has never worked is left to
+// leaderSearch, unless the node keeps failing, as it does if the leader is too old to accept
+// forwarded requests.
 func (e *engine) worthTrying(s *stream, addr string, now time.Time) bool {
+	if addr == "" || e.endpoints.inCooldown(addr, now) {
+		return false
+	}
 	failing := !s.leaderlessSince.IsZero() && now.Sub(s.leaderlessSince) > e.config.timing.leaderless
-	return addr != "" && !e.endpoints.inCooldown(addr, now) && (!s.forwards || failing || !e.endpoints.neverWorked(addr))
+	canForward := s.forwards && !failing
+	return !canForward || !e.endpoints.neverWorked(addr)
 }
 
 // responder returns the ID of the node that produced a response, which is the leader's if the
@@ -36,8 +43,9 @@ func (s *stream) responder(r *kvoncev1.Response) string {
 	return s.node
 }
 
-// leaderSearch looks for a direct connection to the leader while a session's requests are forwarded.
-// The session keeps working meanwhile. Only the connection manager goroutine uses this type.
+// leaderSearch looks for a direct connection to the leader while a session's requests are
+// forwarded. The session keeps working meanwhile. Only the connection manager goroutine uses this
+// type.
 type leaderSearch struct {
 	// result delivers the session that was found, or nil. It is nil unless a search is running.
 	result chan *session
@@ -48,41 +56,50 @@ type leaderSearch struct {
 	term     uint64
 }
 
-// startIfDue starts a search, if the session is forwarded and the client has other addresses to try.
+// startIfDue starts a search, if the session is forwarded and the client has other addresses to
+// try.
 func (l *leaderSearch) startIfDue(s *session, now time.Time) {
-	c := s.c
-	c.mu.Lock()
-	e := c.engine.endpoints
-	needed, term := s.stream.forwarding && (!e.pinned || len(e.configured) > 1), s.stream.term
-	c.mu.Unlock()
-	if term > l.term {
-		l.term, l.failures, l.due = term, 0, now
+	client := s.client
+	client.mu.Lock()
+	endpoints := client.engine.endpoints
+	hasOtherAddrs := !endpoints.pinned || len(endpoints.configured) > 1
+	needed := s.stream.forwarding && hasOtherAddrs
+	term := s.stream.term
+	client.mu.Unlock()
+
+	if term > l.term { // The new term's leader may be reachable.
+		l.term = term
+		l.failures = 0
+		l.due = now
 	}
-	if !needed || l.result != nil || now.Before(l.due) {
+	running := l.result != nil
+	if !needed || running || now.Before(l.due) {
 		return
 	}
-	ctx, cancel := context.WithCancel(c.ctx)
+	ctx, cancel := context.WithCancel(client.ctx)
 	result := make(chan *session, 1)
-	l.result, l.cancel = result, cancel
-	c.goroutines.Go(func() { result <- c.openLeaderSession(ctx, term) })
+	l.result = result
+	l.cancel = cancel
+	client.goroutines.Go(func() { result <- client.openLeaderSession(ctx, term) })
 }
 
 // finish handles the result of a search. It returns the session that replaces s, if any.
 func (l *leaderSearch) finish(s, found *session) *session {
 	l.cancel()
-	l.result, l.due = nil, time.Now().Add(s.c.config.timing.leaderSearch.Delay(l.failures))
+	l.result = nil
+	l.due = time.Now().Add(s.client.config.timing.leaderSearch.Delay(l.failures))
 	l.failures++
 	if found == nil {
 		return nil
 	}
-	s.c.mu.Lock()
+	s.client.mu.Lock()
 	elected := found.stream.node == s.stream.node
 	if elected {
 		s.stream.forwarding = false
 	} else {
 		s.stream.retire()
 	}
-	s.c.mu.Unlock()
+	s.client.mu.Unlock()
 	if elected {
 		found.discard()
 		return nil
@@ -106,19 +123,25 @@ func (c *Client) openLeaderSession(ctx context.Context, term uint64) *session {
 	c.engine.dials++
 	id, hello := c.engine.hello()
 	c.mu.Unlock()
-	k, nodes := &connector{c: c, hello: hello}, c.searchSessions(slices.Clone(known), id, hello)
-	for d, err := range nodes.results(ctx) {
+	round := &connector{client: c, hello: hello}
+	nodes := c.searchSessions(slices.Clone(known), id, hello)
+	for dialed, err := range nodes.results(ctx) {
 		if err != nil {
 			continue
 		}
-		if leader := d.session.welcome.GetLeader(); leader.GetNodeId() == d.session.stream.node && leader.GetTerm() >= term {
-			return d.session
+		leader := dialed.session.welcome.GetLeader()
+		isLeader := leader.GetNodeId() == dialed.session.stream.node
+		if isLeader && leader.GetTerm() >= term {
+			return dialed.session
 		}
-		if addr := k.redirect(d.session); addr != "" && !slices.Contains(known, addr) {
-			known, nodes.untried = append(known, addr), append([]string{addr}, nodes.untried...)
+		leaderAddr := round.redirect(dialed.session)
+		if leaderAddr != "" && !slices.Contains(known, leaderAddr) {
+			known = append(known, leaderAddr)
+			nodes.untried = append([]string{leaderAddr}, nodes.untried...)
 		}
-		d.session.conn.failed(nodeUnusable) // A load balancer may lead the next connection to the leader.
-		d.session.discard()
+		// A load balancer may lead the next connection to the leader.
+		dialed.session.conn.failed(nodeUnusable)
+		dialed.session.discard()
 	}
 	return nil
 }

@@ -15,30 +15,37 @@ import (
 
 // checkReferral checks the result of a handshake with a learned address, and returns the error to
 // use instead. Configured endpoints need no proof.
-func (c *Client) checkReferral(addr string, hello *kvoncev1.Hello, w *kvoncev1.Welcome, err error) error {
+func (c *Client) checkReferral(addr string, hello *kvoncev1.Hello, welcome *kvoncev1.Welcome, err error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r := c.engine.endpoints.records[addr]
-	if r.cluster == nil {
+	learnedFrom := c.engine.endpoints.records[addr].cluster
+	if learnedFrom == nil {
 		return err
 	}
+	// A copy that was restored from the cluster's backup also claims to replace it, so only a
+	// configured endpoint can lead to a restored cluster.
 	_, restored := errors.AsType[*successorError](err)
-	// A copy that was restored from the cluster's backup also claims to replace it, so only a configured
-	// endpoint can lead to a restored cluster.
-	if restored || err == nil && len(hello.GetIncarnation()) == 0 && !bytes.Equal(w.GetIncarnation(), r.cluster) {
+	// The handshake accepts any cluster if the Hello message names none.
+	unchecked := err == nil && len(hello.GetIncarnation()) == 0
+	foreign := unchecked && !bytes.Equal(welcome.GetIncarnation(), learnedFrom)
+	if restored || foreign {
 		err = errWrongCluster
 	}
 	if errors.Is(err, errWrongCluster) {
 		c.engine.warnOfForeignAddress(addr)
 	}
 	if err == nil {
-		c.engine.endpoints.update(addr, func(r *addressRecord) { r.cluster, r.unproven = w.GetIncarnation(), false })
+		c.engine.endpoints.update(addr, func(r *addressRecord) {
+			r.cluster = welcome.GetIncarnation()
+			r.unproven = false
+		})
 	}
 	return err
 }
 
 func (e *engine) warnOfForeignAddress(addr string) {
-	e.log.Warn("ignoring an address that the cluster advertises, because here it belongs to another cluster", "address", addr)
+	e.log.Warn("ignoring an address that the cluster advertises, because here it belongs to another cluster",
+		"address", addr)
 }
 
 // clusterToProve returns the cluster that the node at addr must belong to before it gets a request

@@ -45,8 +45,8 @@ func (l *lookups) explain(ctx context.Context, addr string, err error) error {
 	return err
 }
 
-// lookup observes gRPC's DNS resolver for one connection. It stays unused if the caller's dial options
-// have their own resolver.
+// lookup observes gRPC's DNS resolver for one connection. It stays unused if the caller's dial
+// options have their own resolver.
 type lookup struct {
 	resolver.Builder
 	unfinished *lookups
@@ -82,8 +82,12 @@ func (l *lookup) running() bool {
 
 // dominates reports whether most of the time since the dial was spent on the lookup.
 func (l *lookup) dominates(dialed time.Time) bool {
-	running, ended := l.running(), l.ended.Load()
-	return running || ended != nil && ended.Sub(dialed) > time.Since(*ended)
+	if l.running() {
+		return true
+	}
+	// The end method stores the time before it stops the lookup, so it must be read second.
+	ended := l.ended.Load()
+	return ended != nil && ended.Sub(dialed) > time.Since(*ended)
 }
 
 // lookupResults gets a result or an error even if its lookup is cancelled.
@@ -94,7 +98,8 @@ type lookupResults struct {
 
 // UpdateState implements resolver.ClientConn.
 func (r lookupResults) UpdateState(s resolver.State) error {
-	if r.lookup.end(); r.lookup.shuffle {
+	r.lookup.end()
+	if r.lookup.shuffle {
 		s.Endpoints = shuffled(s.Endpoints)
 	}
 	return r.ClientConn.UpdateState(s)

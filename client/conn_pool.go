@@ -14,14 +14,15 @@ import (
 const (
 	// streamsPerConn stays below a node's limit of 1,024 streams per connection.
 	streamsPerConn = 1000
-	// retryLinger is how long sessions and queries keep an unused connection for their next attempt.
+	// retryLinger is how long sessions and queries keep an unused connection for their next
+	// attempt.
 	retryLinger = 10 * time.Second
 	// connectTimeout is longer than a handshake can wait in a node's queue.
 	connectTimeout = 20 * time.Second
 )
 
-// connectParams keeps gRPC from redialing a failed connection that nobody uses. The pool replaces one
-// that is needed.
+// connectParams keeps gRPC from redialing a failed connection that nobody uses. The pool replaces
+// one that is needed.
 var connectParams = grpc.WithConnectParams(grpc.ConnectParams{MinConnectTimeout: connectTimeout,
 	Backoff: backoff.Config{BaseDelay: connectTimeout, Multiplier: 1, MaxDelay: connectTimeout}})
 
@@ -30,7 +31,8 @@ var connectParams = grpc.WithConnectParams(grpc.ConnectParams{MinConnectTimeout:
 // Sessions, watches and queries have separate pools, so that other traffic cannot hide a silent
 // session.
 type connPool struct {
-	c *Client
+	// The fields above mu do not change once the pool is in use.
+	client *Client
 	// linger is how long an unused connection stays open.
 	linger time.Duration
 	// redial is how old a broken connection must be before it is replaced.
@@ -41,6 +43,8 @@ type connPool struct {
 	// monitor, if set, runs for each connection. Its context ends when the connection is closed.
 	monitor func(context.Context, *pooledConn)
 
+	// mu guards the remaining fields, and part of each pooledConn. Methods whose names end in
+	// Locked require it. A closed pool has no connections.
 	mu     sync.Mutex
 	conns  []*pooledConn // oldest first
 	closed bool
@@ -61,18 +65,23 @@ type pooledConn struct {
 	linger     *time.Timer
 	markClosed context.CancelFunc
 
-	// The rest is guarded by the pool's lock. A retired connection gets no new streams.
-	streams  int
+	// The pool's lock guards the remaining fields.
+
+	// streams counts the users that have acquired the connection and not yet released it.
+	streams int
+	// retired reports that the connection gets no new streams, and closes after its last one.
 	retired  bool
 	failures connFailures
-	node     string
+	// node is the ID of the node that last welcomed a stream, or empty.
+	node string
 }
 
 // acquire returns a connection with capacity for one more stream. The caller must release it.
 func (p *connPool) acquire(addr string) (*pooledConn, error) {
-	p.c.mu.Lock()
-	balanced, round := p.c.engine.endpoints.mayBeLoadBalancer(addr), p.c.engine.dials
-	p.c.mu.Unlock()
+	p.client.mu.Lock()
+	balanced := p.client.engine.endpoints.mayBeLoadBalancer(addr)
+	round := p.client.engine.dials
+	p.client.mu.Unlock()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -89,7 +98,8 @@ func (p *connPool) acquire(addr string) (*pooledConn, error) {
 	return p.dialLocked(addr, round)
 }
 
-// availableLocked returns the connections to addr that can take a stream, oldest first.
+// availableLocked returns the connections to addr that can take a stream, oldest first. It also
+// retires the broken ones.
 func (p *connPool) availableLocked(addr string) (conns []*pooledConn) {
 	for _, conn := range p.conns {
 		switch {
@@ -104,19 +114,30 @@ func (p *connPool) availableLocked(addr string) (conns []*pooledConn) {
 }
 
 // dialLocked adds a connection that has one stream. It does no I/O.
-func (p *connPool) dialLocked(addr string, round uint64) (_ *pooledConn, err error) {
-	conn := &pooledConn{pool: p, addr: addr, dialed: time.Now(), lookup: p.c.newLookup(addr), round: round, streams: 1}
-	counting := grpc.WithTransportCredentials(countingCredentials{p.c.encryption(), &conn.traffic})
+func (p *connPool) dialLocked(addr string, round uint64) (*pooledConn, error) {
+	conn := &pooledConn{
+		pool:    p,
+		addr:    addr,
+		dialed:  time.Now(),
+		lookup:  p.client.newLookup(addr),
+		round:   round,
+		streams: 1,
+	}
+	counting := grpc.WithTransportCredentials(countingCredentials{p.client.encryption(), &conn.traffic})
 	// A standby has no stream, so without pings its loss would show only in a failover.
-	pinged := slices.Contains(p.standby, addr) && !p.c.pingsForbidden.Load()
+	pinged := slices.Contains(p.standby, addr) && !p.client.pingsForbidden.Load()
 	options := append([]grpc.DialOption{counting, connectParams, pings(pinged), grpc.WithIdleTimeout(0)}, p.options...)
-	if conn.ClientConn, err = p.c.dialWith(addr, conn.lookup, options...); err != nil {
+	clientConn, err := p.client.dialWith(addr, conn.lookup, options...)
+	if err != nil {
 		return nil, err
 	}
-	open, markClosed := context.WithCancel(p.c.ctx)
-	conn.markClosed, conn.linger = markClosed, time.AfterFunc(p.linger, conn.closeIfUnused)
+	conn.ClientConn = clientConn
+
+	open, markClosed := context.WithCancel(p.client.ctx)
+	conn.markClosed = markClosed
+	conn.linger = time.AfterFunc(p.linger, conn.closeIfUnused)
 	if p.monitor != nil {
-		p.c.goroutines.Go(func() { p.monitor(open, conn) })
+		p.client.goroutines.Go(func() { p.monitor(open, conn) })
 	}
 	p.conns = append(p.conns, conn)
 	return conn, nil
@@ -131,8 +152,8 @@ func (p *connPool) retireAll() {
 	}
 }
 
-// retireWithOthers is like retireAll, but does nothing if conn is already retired. Each of its streams
-// would otherwise retire the replacement.
+// retireWithOthers is like retireAll, but does nothing if conn is already retired. Each of its
+// streams would otherwise retire the replacement.
 func (conn *pooledConn) retireWithOthers() {
 	conn.pool.mu.Lock()
 	defer conn.pool.mu.Unlock()
@@ -148,13 +169,14 @@ func (p *connPool) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, conn := range p.conns {
-		p.c.goroutines.Go(conn.close)
+		p.client.goroutines.Go(conn.close)
 	}
-	p.conns, p.closed = nil, true
+	p.conns = nil
+	p.closed = true
 }
 
-// brokenLocked reports whether the connection should be replaced. gRPC would reconnect it only after
-// its own backoff, which is much longer, and possibly to an outdated IP address.
+// brokenLocked reports whether the connection should be replaced. gRPC would reconnect it only
+// after its own backoff, which is much longer, and possibly to an outdated IP address.
 func (conn *pooledConn) brokenLocked() bool {
 	switch conn.GetState() {
 	case connectivity.TransientFailure:
@@ -162,44 +184,51 @@ func (conn *pooledConn) brokenLocked() bool {
 	case connectivity.Idle:
 		return conn.streams == 0 || conn.accepted.Load()
 	case connectivity.Connecting:
-		// The node has done no work yet, and the kernel repeats a connection request ever more rarely.
-		// A new connection would, however, have to repeat a slow lookup.
+		// The node has done no work yet, and the kernel repeats a connection request ever more
+		// rarely. A new connection would, however, have to repeat a slow lookup.
 		return conn.streams == 0 && !conn.accepted.Load() && !conn.lookup.dominates(conn.dialed)
 	default:
 		return false
 	}
 }
 
+// release ends one use of the connection. After the last, the connection lingers or is closed.
 func (conn *pooledConn) release() {
 	conn.pool.mu.Lock()
 	defer conn.pool.mu.Unlock()
-	switch conn.streams--; {
-	case conn.streams > 0 || conn.pool.closed:
-	case conn.retired || conn.brokenLocked():
+	conn.streams--
+	if conn.streams > 0 || conn.pool.closed {
+		return
+	}
+	if conn.retired || conn.brokenLocked() {
 		conn.retireLocked()
-	default:
+	} else {
 		conn.linger.Reset(conn.pool.linger)
 	}
 }
 
 func (conn *pooledConn) retireLocked() {
-	if conn.retired = true; conn.streams == 0 {
+	conn.retired = true
+	if conn.streams == 0 {
 		conn.linger.Reset(0)
 	}
 }
 
+// closeIfUnused runs when the linger timer fires.
 func (conn *pooledConn) closeIfUnused() {
-	p := conn.pool
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if i := slices.Index(p.conns, conn); i >= 0 && conn.streams == 0 {
-		if conn.worthKeepingLocked() {
-			conn.linger.Reset(p.linger)
-			return
-		}
-		p.conns = slices.Delete(p.conns, i, i+1)
-		p.c.goroutines.Go(conn.close) // closing can block if the node is unresponsive
+	pool := conn.pool
+	pool.mu.Lock()
+	defer pool.mu.Unlock()
+	index := slices.Index(pool.conns, conn)
+	if index < 0 || conn.streams != 0 {
+		return
 	}
+	if conn.worthKeepingLocked() {
+		conn.linger.Reset(pool.linger)
+		return
+	}
+	pool.conns = slices.Delete(pool.conns, index, index+1)
+	pool.client.goroutines.Go(conn.close) // Closing can block if the node is unresponsive.
 }
 
 // worthKeepingLocked reports whether an unused connection should stay open after it has lingered.
@@ -214,9 +243,13 @@ func (conn *pooledConn) worthKeepingLocked() bool {
 	return slices.Contains(available, conn) && (standby || conn.settingUp())
 }
 
-// settingUp reports whether the connection waits for its lookup, or for a node that has accepted it.
+// settingUp reports whether the connection waits for its lookup, or for a node that has accepted
+// it.
 func (conn *pooledConn) settingUp() bool {
-	return conn.lookup.running() || conn.accepted.Load() && conn.GetState() == connectivity.Connecting
+	if conn.lookup.running() {
+		return true
+	}
+	return conn.accepted.Load() && conn.GetState() == connectivity.Connecting
 }
 
 func (conn *pooledConn) close() {

@@ -22,7 +22,8 @@ func (c *Client) run() {
 func (c *Client) awaitDemand() bool {
 	for c.ctx.Err() == nil {
 		c.mu.Lock()
-		needed, idle := c.engine.needsConnection(), time.Until(c.engine.idleUntil())
+		needed := c.engine.needsConnection()
+		idle := time.Until(c.engine.idleUntil())
 		c.mu.Unlock()
 		var keepalive <-chan time.Time
 		if idle > 0 {
@@ -40,11 +41,14 @@ func (c *Client) awaitDemand() bool {
 }
 
 // idleUntil returns the time of the next keepalive if the client has lost its connection and has no
-// other use for one. Otherwise it returns the zero time. An owner of locks or ephemeral keys is never
-// idle, because it must learn of a restore at once.
+// other use for one. Otherwise it returns the zero time. An owner of locks or ephemeral keys is
+// never idle, because it must learn of a restore at once.
 func (e *engine) idleUntil() time.Time {
-	busy := e.open+e.resends.Len()+e.retries.Len() > 0 || e.closing || e.verifyCluster
-	if busy || e.connErr == nil || e.id == nil || e.id.ended || e.id.resumed || e.id.lifetime != nil {
+	hasCalls := e.open+e.resends.Len()+e.retries.Len() > 0
+	busy := hasCalls || e.closing || e.verifyCluster
+	disconnected := e.connErr != nil
+	needsOnlyKeepalives := e.id != nil && !e.id.ended && !e.id.resumed && e.id.lifetime == nil
+	if busy || !disconnected || !needsOnlyKeepalives {
 		return time.Time{}
 	}
 	return e.renewalDue()
@@ -67,12 +71,12 @@ const immediateAttempts = 3
 func (c *Client) nextReconnectDelay() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n := c.engine.reconnects
+	earlier := c.engine.reconnects
 	c.engine.reconnects++
-	if n < immediateAttempts {
+	if earlier < immediateAttempts {
 		return 0
 	}
-	return c.config.timing.reconnect.Delay(n - immediateAttempts)
+	return c.config.timing.reconnect.Delay(earlier - immediateAttempts)
 }
 
 // recordConnError records why a round of connection attempts failed.
@@ -83,8 +87,8 @@ func (c *Client) recordConnError(err error) {
 	c.config.log.Debug("no connection", "err", err)
 }
 
-// serve uses a session until it fails or is retired. If the session was forwarded and the leader has
-// become reachable, it returns a session to the leader.
+// serve uses a session until it fails or is retired. If the session was forwarded and the leader
+// has become reachable, it returns a session to the leader.
 func (c *Client) serve(s *session) *session {
 	if !c.install(s) {
 		s.discard()
@@ -137,7 +141,8 @@ func (c *Client) monitorSession(s *session) *session {
 		case <-s.stream.retiredCh:
 			return nil
 		case found := <-direct.result:
-			if next := direct.finish(s, found); next != nil {
+			next := direct.finish(s, found)
+			if next != nil {
 				return next
 			}
 		case now := <-ticker.C:

@@ -13,15 +13,15 @@ import (
 const maxConnFailure = 8 * time.Second
 
 // extraConnDelays paces the connections to a load balancer, where only a new one can reach another
-// node. While n connections have all failed, the next is dialed extraConnDelays[n-1] after the newest.
-// Its length limits their number.
+// node. While n connections have all failed, the next is dialed extraConnDelays[n-1] after the
+// newest. Its length limits their number.
 var extraConnDelays = [...]time.Duration{100 * time.Millisecond, 500 * time.Millisecond, 2 * time.Second, 8 * time.Second}
 
-// sameNodeDelay replaces those delays while a load balancer keeps choosing one node that responds but
-// cannot serve. That node may be isolated from a healthy cluster.
+// sameNodeDelay replaces those delays while a load balancer keeps choosing one node that responds
+// but cannot serve. That node may be isolated from a healthy cluster.
 const sameNodeDelay = 500 * time.Millisecond
 
-// failureKind says why an attempt on a connection failed.
+// failureKind is the reason why an attempt on a connection failed. Zero means that none has.
 type failureKind int
 
 const (
@@ -30,7 +30,8 @@ const (
 	connUnusable                        // no later attempt should use the connection
 )
 
-// connFailures describes the consecutive failed attempts on a connection.
+// connFailures describes the consecutive failed attempts on a connection. It is zero if there
+// are none. The pool's lock guards it.
 type connFailures struct {
 	first, last time.Time
 	// kind and received are the last failure's kind, and the bytes that had arrived until then.
@@ -38,7 +39,8 @@ type connFailures struct {
 	received uint64
 }
 
-// succeeded also retires the address's failed connections, which would delay the next dial.
+// succeeded clears the connection's failures. It also retires the address's failed connections,
+// which would delay the next dial.
 func (conn *pooledConn) succeeded() {
 	conn.pool.mu.Lock()
 	defer conn.pool.mu.Unlock()
@@ -50,27 +52,36 @@ func (conn *pooledConn) succeeded() {
 	}
 }
 
+// failed records a failed attempt, and retires the connection if it has failed for too long.
 func (conn *pooledConn) failed(kind failureKind) {
 	conn.pool.mu.Lock()
 	defer conn.pool.mu.Unlock()
-	f, now := &conn.failures, time.Now()
-	if now.Sub(f.last) > maxConnFailure || conn.settingUp() {
-		f.first = now
+	failures := &conn.failures
+	now := time.Now()
+	startsNewSeries := now.Sub(failures.last) > maxConnFailure || conn.settingUp()
+	if startsNewSeries {
+		failures.first = now
 	}
-	f.last, f.kind, f.received = now, kind, conn.received.Load()
-	if kind == connUnusable || f.last.Sub(f.first) >= maxConnFailure {
+	failures.last = now
+	failures.kind = kind
+	failures.received = conn.received.Load()
+
+	failedTooLong := failures.last.Sub(failures.first) >= maxConnFailure
+	if kind == connUnusable || failedTooLong {
 		conn.retireLocked()
 	}
 }
 
 // promisingLocked reports whether the connection has not failed, or its silence has ended.
 func (conn *pooledConn) promisingLocked() bool {
-	f := conn.failures
-	return f.last.IsZero() || f.kind == nodeSilent && conn.received.Load() > f.received
+	if conn.failures.last.IsZero() {
+		return true
+	}
+	return conn.failures.kind == nodeSilent && conn.received.Load() > conn.failures.received
 }
 
-// chooseLocked picks one of an address's connections, which are sorted oldest first. It returns nil if
-// another should be dialed.
+// chooseLocked picks one of an address's connections, which are sorted oldest first. It returns nil
+// if another should be dialed.
 func (p *connPool) chooseLocked(conns []*pooledConn, balanced bool) *pooledConn {
 	if len(conns) == 0 {
 		return nil
@@ -78,22 +89,29 @@ func (p *connPool) chooseLocked(conns []*pooledConn, balanced bool) *pooledConn 
 	if i := slices.IndexFunc(conns, (*pooledConn).promisingLocked); i >= 0 {
 		return conns[i]
 	}
-	newest, responsive := conns[len(conns)-1], longestUntried(conns)
-	due := balanced && time.Since(newest.dialed) >= extraConnDelays[min(len(conns), len(extraConnDelays))-1]
-	switch {
-	case p.pathIsAtFaultLocked(newest, balanced):
+
+	// Every connection has failed.
+	newest := conns[len(conns)-1]
+	dialDelay := extraConnDelays[min(len(conns), len(extraConnDelays))-1]
+	dialDue := balanced && time.Since(newest.dialed) >= dialDelay
+	if p.pathIsAtFaultLocked(newest, balanced) {
 		return nil
-	// Between two dials, ask each node that responds whether it has a leader by now.
-	case responsive != nil && (!due || !responsive.failures.last.After(newest.dialed)):
-		return responsive
-	case due:
+	}
+	// Between two dials, try each node that responds, because it may have a leader by now.
+	if responsive := longestUntried(conns); responsive != nil {
+		triedSinceDial := responsive.failures.last.After(newest.dialed)
+		if !dialDue || !triedSinceDial {
+			return responsive
+		}
+	}
+	if dialDue {
 		return nil
 	}
 	return newest
 }
 
-// pathIsAtFaultLocked reports whether a connection's failure points to its network path rather than to
-// a busy or leaderless cluster, so that a new connection is likely to help.
+// pathIsAtFaultLocked reports whether a connection's failure points to its network path rather than
+// to a busy or leaderless cluster, so that a new connection is likely to help.
 func (p *connPool) pathIsAtFaultLocked(conn *pooledConn, balanced bool) bool {
 	age := time.Since(conn.dialed)
 	if conn.failures.kind == nodeSilent {
@@ -107,11 +125,12 @@ func (p *connPool) pathIsAtFaultLocked(conn *pooledConn, balanced bool) bool {
 func (conn *pooledConn) reached(node string) {
 	conn.pool.mu.Lock()
 	defer conn.pool.mu.Unlock()
-	conn.node, conn.pool.lastWelcome = node, time.Now()
+	conn.node = node
+	conn.pool.lastWelcome = time.Now()
 }
 
-// stuckOnOneNodeLocked reports whether a load balancer has led all rejected attempts to the same node.
-// If three addresses have led there, they must be load balancers too.
+// stuckOnOneNodeLocked reports whether a load balancer has led all rejected attempts to the same
+// node. If three addresses have led there, they must be load balancers too.
 func (p *connPool) stuckOnOneNodeLocked(balanced bool) bool {
 	var nodes []string
 	for _, conn := range p.conns {
@@ -125,7 +144,10 @@ func (p *connPool) stuckOnOneNodeLocked(balanced bool) bool {
 // longestUntried returns the connection whose last failure is the oldest, ignoring silent ones.
 func longestUntried(conns []*pooledConn) (best *pooledConn) {
 	for _, conn := range conns {
-		if conn.failures.kind != nodeSilent && (best == nil || conn.failures.last.Before(best.failures.last)) {
+		if conn.failures.kind == nodeSilent {
+			continue
+		}
+		if best == nil || conn.failures.last.Before(best.failures.last) {
 			best = conn
 		}
 	}
@@ -147,22 +169,25 @@ func (conn *pooledConn) handshakeFailed(attempt context.Context, err error) {
 
 // reportToPool tells the pool how the session ended, before the next one chooses a connection.
 func (s *session) reportToPool() {
-	s.c.mu.Lock()
-	served, failure, denied := s.stream.served, s.stream.failure, s.stream.denied
-	s.c.mu.Unlock()
+	s.client.mu.Lock()
+	served := s.stream.served
+	failure := s.stream.failure
+	denied := s.stream.denied
+	s.client.mu.Unlock()
 	if served {
 		s.conn.succeeded()
 	}
 	switch {
-	case denied && s.c.config.authenticatesConnections():
+	case denied && s.client.config.authenticatesConnections():
 		s.conn.pool.retireAll()
 	case denied || failure != 0:
 		s.conn.failed(cmp.Or(failure, nodeUnusable))
 	}
 }
 
-// authenticatesConnections reports whether the client may be identified by a certificate. Each stream
-// reads the token again, but only a new connection reads the certificate.
+// authenticatesConnections reports whether the client may be identified by a certificate. Each
+// stream reads the token again, but only a new connection reads the certificate.
 func (c *config) authenticatesConnections() bool {
-	return c.token == nil || c.tls != nil && c.tls.GetClientCertificate != nil
+	reloadsCertificate := c.tls != nil && c.tls.GetClientCertificate != nil
+	return c.token == nil || reloadsCertificate
 }

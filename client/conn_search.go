@@ -16,7 +16,8 @@ const (
 )
 
 // search is one round of staggered attempts over a list of endpoints. Sessions, administrative
-// queries and backups all use it to find a node. It is never used to send a write.
+// queries and backups all use it to find a node. It is never used to send a write. Only the
+// goroutine that iterates over the results may access untried.
 type search[R any] struct {
 	untried  []string // the caller may replace this slice between results
 	parallel int      // maximum number of concurrent attempts
@@ -34,11 +35,13 @@ func (s *search[R]) results(ctx context.Context) iter.Seq2[R, error] {
 	}
 	return func(yield func(R, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
-		finished, running := make(chan result), 0
+		finished := make(chan result)
+		running := 0
 		defer func() {
 			cancel()
 			for range running {
-				if r := <-finished; r.err == nil && s.discard != nil {
+				r := <-finished
+				if r.err == nil && s.discard != nil {
 					s.discard(r.value)
 				}
 			}
@@ -46,8 +49,12 @@ func (s *search[R]) results(ctx context.Context) iter.Seq2[R, error] {
 		for {
 			if len(s.untried) > 0 && running < s.parallel && ctx.Err() == nil {
 				addr := s.untried[0]
-				s.untried, running = s.untried[1:], running+1
-				go func() { v, err := s.try(ctx, addr); finished <- result{v, err} }()
+				s.untried = s.untried[1:]
+				running++
+				go func() {
+					value, err := s.try(ctx, addr)
+					finished <- result{value, err}
+				}()
 			}
 			if running == 0 {
 				return
@@ -55,7 +62,8 @@ func (s *search[R]) results(ctx context.Context) iter.Seq2[R, error] {
 			select {
 			case <-time.After(s.stagger):
 			case r := <-finished:
-				if running--; !yield(r.value, r.err) {
+				running--
+				if !yield(r.value, r.err) {
 					return
 				}
 			}

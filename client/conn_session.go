@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -32,21 +33,27 @@ var errWrongCluster = errors.New("the node belongs to another cluster")
 // session is one gRPC stream to one node. Its sender goroutine sends the engine's requests, and
 // its receiver goroutine passes the responses to the engine.
 type session struct {
-	c       *Client
+	// These fields are set by openSession and do not change afterwards. Client.mu guards the
+	// contents of stream. After the handshake, only the sender sends on rpc and only the receiver
+	// receives.
+	client  *Client
 	stream  *stream
 	welcome *kvoncev1.Welcome
 	conn    *pooledConn
 	rpc     kvoncev1.KV_SessionClient
 	opened  time.Time
 	cancel  context.CancelFunc
-	// received is the connection's byte count at the last check for an unresponsive node.
-	received uint64
 	// wake signals the sender goroutine to check for requests to send.
 	wake chan struct{}
+	// done is closed when the receiver goroutine has dropped the stream and released conn.
 	done chan struct{}
+
+	// received is the connection's byte count at the last check for an unresponsive node. Only the
+	// connection manager goroutine uses it.
+	received uint64
 }
 
-// pings closes a connection whose node has vanished.
+// pings returns the option that closes a connection whose node no longer responds to pings.
 func pings(withoutStream bool) grpc.DialOption {
 	return grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second,
 		PermitWithoutStream: withoutStream})
@@ -72,7 +79,8 @@ func (c *Client) dialWith(addr string, dns *lookup, extra ...grpc.DialOption) (*
 		options = append(options, grpc.WithPerRPCCredentials(bearer{c.config.token, typed.Loopback(addr)}))
 	}
 	// gRPC uses the first resolver for a scheme, so one in the caller's options takes precedence.
-	conn, err := grpc.NewClient(addr, append(slices.Concat(options, extra, c.config.dial), grpc.WithResolvers(dns))...)
+	options = append(slices.Concat(options, extra, c.config.dial), grpc.WithResolvers(dns))
+	conn, err := grpc.NewClient(addr, options...)
 	// Match the text, because gRPC exports no error value for this case.
 	if err != nil && strings.Contains(err.Error(), "require transport level security") {
 		err = fmt.Errorf("%s: %w", addr, errPlaintextToken)
@@ -90,21 +98,23 @@ func (c *Client) openSession(ctx context.Context, addr string, id *identity, hel
 		return nil, err
 	}
 	streamCtx, cancel := context.WithCancel(c.ctx)
-	s := &session{c: c, conn: conn, cancel: cancel, wake: make(chan struct{}, 1), done: make(chan struct{})}
-	stop := context.AfterFunc(ctx, cancel)
+	s := &session{client: c, conn: conn, cancel: cancel, wake: make(chan struct{}, 1), done: make(chan struct{})}
+	// The stream outlives ctx, which may cancel it only during the handshake.
+	detach := context.AfterFunc(ctx, cancel)
 	s.welcome, err = s.handshake(streamCtx, hello)
 	err = c.checkReferral(addr, hello, s.welcome, err)
-	if err == nil && !stop() {
+	detached := detach()
+	if err == nil && !detached {
 		err = ctx.Err()
 	}
 	if err != nil {
-		stop()
 		conn.handshakeFailed(ctx, err)
 		s.discard()
 		return nil, fmt.Errorf("%s: %w", addr, err)
 	}
 	conn.reached(s.welcome.GetNodeId())
-	s.stream, s.received = newStream(addr, s.welcome.GetNodeId(), id), conn.received.Load()
+	s.received = conn.received.Load()
+	s.stream = newStream(addr, s.welcome.GetNodeId(), id)
 	s.stream.welcomeTime = time.Since(s.opened)
 	s.stream.forwards = s.welcome.GetForwards() && len(s.welcome.GetIncarnation()) > 0
 	return s, nil
@@ -116,7 +126,8 @@ func (s *session) handshake(ctx context.Context, hello *kvoncev1.Hello) (*kvonce
 	if err != nil {
 		return nil, err
 	}
-	s.rpc, s.opened = rpc, time.Now()
+	s.rpc = rpc
+	s.opened = time.Now()
 	// If Send returns io.EOF, the following Recv call returns the actual error.
 	if err := rpc.Send(&kvoncev1.SessionRequest{Hello: hello}); err != nil && err != io.EOF {
 		return nil, err
@@ -130,19 +141,21 @@ func (s *session) handshake(ctx context.Context, hello *kvoncev1.Hello) (*kvonce
 
 // checkWelcome returns an error unless the node accepted the Hello message and belongs to the
 // cluster that the message names.
-func checkWelcome(hello *kvoncev1.Hello, w *kvoncev1.Welcome) error {
+func checkWelcome(hello *kvoncev1.Hello, welcome *kvoncev1.Welcome) error {
+	expected := hello.GetIncarnation()
+	actual := welcome.GetIncarnation()
+	clustersDiffer := len(expected) > 0 && len(actual) > 0 && !bytes.Equal(expected, actual)
 	switch {
 	// A restored 0.2.0 node claims to replace the old cluster even without a quorum.
-	case w.GetSuccession() != nil && w.GetLeader() == nil:
+	case welcome.GetSuccession() != nil && welcome.GetLeader() == nil:
 		return errors.New("the node belongs to a restored cluster that has no leader")
-	case w.GetSuccession() != nil:
-		return &successorError{w}
-	case w.GetCode() == kvoncev1.Code_WRONG_CLUSTER, len(w.GetIncarnation()) > 0 && len(hello.GetIncarnation()) > 0 &&
-		string(w.GetIncarnation()) != string(hello.GetIncarnation()):
+	case welcome.GetSuccession() != nil:
+		return &successorError{welcome}
+	case welcome.GetCode() == kvoncev1.Code_WRONG_CLUSTER || clustersDiffer:
 		return errWrongCluster
-	case w.GetCode() != kvoncev1.Code_OK:
-		return fmt.Errorf("the node rejected the handshake: %v %s", w.GetCode(), w.GetMessage())
-	case len(w.GetIncarnation()) == 0 && len(hello.GetIncarnation()) > 0:
+	case welcome.GetCode() != kvoncev1.Code_OK:
+		return fmt.Errorf("the node rejected the handshake: %v %s", welcome.GetCode(), welcome.GetMessage())
+	case len(expected) > 0 && len(actual) == 0:
 		return errors.New("the node has not joined a cluster yet")
 	}
 	return nil
@@ -158,8 +171,8 @@ func (s *session) discard() {
 
 // start starts the session's sender and receiver goroutines.
 func (s *session) start() {
-	s.c.goroutines.Go(s.send)
-	s.c.goroutines.Go(s.receive)
+	s.client.goroutines.Go(s.send)
+	s.client.goroutines.Go(s.receive)
 }
 
 // send sends frames until the stream is retired or the stream ends.
@@ -194,7 +207,7 @@ func (s *session) send() {
 // transmit writes pending changes to the journal and then sends a frame. It reports whether the
 // session can send more frames.
 func (s *session) transmit(requests []*kvoncev1.Request) bool {
-	if err := s.c.persist(requests); err != nil {
+	if err := s.client.persist(requests); err != nil {
 		s.journalFailed(requests, err)
 		return false
 	}
@@ -206,13 +219,13 @@ func (s *session) transmit(requests []*kvoncev1.Request) bool {
 }
 
 func (s *session) collect() ([]*kvoncev1.Request, time.Time) {
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
+	s.client.mu.Lock()
+	defer s.client.mu.Unlock()
 	if s.stream.retired {
 		return nil, time.Time{}
 	}
-	requests := s.c.engine.collect(s.stream, time.Now())
-	return requests, s.c.engine.next(s.stream)
+	requests := s.client.engine.collect(s.stream, time.Now())
+	return requests, s.client.engine.next(s.stream)
 }
 
 // receive handles responses until the stream closes, and then treats the attempts still in flight
@@ -221,15 +234,16 @@ func (s *session) receive() {
 	defer close(s.done)
 	defer s.discard()
 	err := s.receiveAll()
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
+	s.client.mu.Lock()
+	defer s.client.mu.Unlock()
 	if !s.stream.retired {
-		s.c.engine.connErr, s.stream.failure = err, cmp.Or(s.stream.failure, connUnusable)
-		s.c.engine.endpoints.markFailed(s.stream.addr, time.Now())
-		s.c.config.log.Debug("stream closed", "endpoint", s.stream.addr, "node", s.stream.node, "err", err)
+		s.client.engine.connErr = err
+		s.stream.failure = cmp.Or(s.stream.failure, connUnusable)
+		s.client.engine.endpoints.markFailed(s.stream.addr, time.Now())
+		s.client.config.log.Debug("stream closed", "endpoint", s.stream.addr, "node", s.stream.node, "err", err)
 	}
-	s.c.engine.drop(s.stream, time.Now())
-	s.c.wakeLocked()
+	s.client.engine.drop(s.stream, time.Now())
+	s.client.wakeLocked()
 }
 
 func (s *session) receiveAll() error {
@@ -238,7 +252,8 @@ func (s *session) receiveAll() error {
 		if err != nil {
 			return err
 		}
-		if s.handleResponses(frame.GetResponses()) {
+		drained := s.handleResponses(frame.GetResponses())
+		if drained {
 			s.cancel()
 		}
 	}
@@ -247,15 +262,19 @@ func (s *session) receiveAll() error {
 // handleResponses passes a frame's responses to the engine. It reports whether the stream is
 // retired and fully drained, so that it can be closed.
 func (s *session) handleResponses(responses []*kvoncev1.Response) bool {
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
-	e, now := s.c.engine, time.Now()
-	id, wasIdle := e.id, e.idle(s.stream)
+	s.client.mu.Lock()
+	defer s.client.mu.Unlock()
+	engine := s.client.engine
+	now := time.Now()
+	previousID := engine.id
+	wasIdle := engine.idle(s.stream)
 	for _, r := range responses {
-		e.receive(s.stream, r, now)
+		engine.receive(s.stream, r, now)
 	}
-	if !wasIdle || !e.idle(s.stream) || e.id != id { // avoid waking a sender that has nothing to do
-		s.c.wakeLocked()
+	// Avoid waking a sender that has nothing to do.
+	stillIdle := wasIdle && engine.idle(s.stream) && engine.id == previousID
+	if !stillIdle {
+		s.client.wakeLocked()
 	}
 	return s.stream.retired && len(s.stream.pending) == 0
 }
@@ -263,14 +282,14 @@ func (s *session) handleResponses(responses []*kvoncev1.Response) bool {
 // drain closes a retired session once its last response has arrived, or after limit. It does not
 // block.
 func (s *session) drain(limit time.Duration) {
-	s.c.mu.Lock()
+	s.client.mu.Lock()
 	idle := len(s.stream.pending) == 0
-	s.c.mu.Unlock()
+	s.client.mu.Unlock()
 	if idle {
 		s.cancel()
 		return
 	}
-	s.c.goroutines.Go(func() {
+	s.client.goroutines.Go(func() {
 		timer := time.NewTimer(limit)
 		defer timer.Stop()
 		select {
@@ -281,14 +300,15 @@ func (s *session) drain(limit time.Duration) {
 	})
 }
 
-// checkUnresponsive records the session's progress, and reports whether its node has stopped responding.
+// checkUnresponsive records the session's progress, and reports whether its node has stopped
+// responding.
 func (s *session) checkUnresponsive(now time.Time) bool {
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
+	s.client.mu.Lock()
+	defer s.client.mu.Unlock()
 	received := s.conn.received.Load()
 	s.stream.noteReceived(received-s.received, now)
 	s.received = received
-	if !s.stream.unresponsive(&s.c.config.timing, now) {
+	if !s.stream.unresponsive(&s.client.config.timing, now) {
 		return false
 	}
 	s.stream.countTimeout()
@@ -299,10 +319,10 @@ func (s *session) checkUnresponsive(now time.Time) bool {
 // retireIfTooSlow moves a client with a short TTL to another node early. The stream is not closed,
 // so a late response still counts.
 func (s *session) retireIfTooSlow(now time.Time) {
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
+	s.client.mu.Lock()
+	defer s.client.mu.Unlock()
 	if s.stream.endangersLifetime(now) {
-		s.c.engine.endpoints.markFailed(s.stream.addr, now)
+		s.client.engine.endpoints.markFailed(s.stream.addr, now)
 		s.stream.countTimeout()
 		s.stream.failure = nodeSilent
 		s.stream.retire()

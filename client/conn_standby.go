@@ -22,7 +22,8 @@ func standbyAddrs(config *config, e *endpoints) []string {
 	return slices.DeleteFunc(slices.Clone(e.configured), e.mayBeLoadBalancer)
 }
 
-// standbyDialer restores the standby connections for as long as one session lasts.
+// standbyDialer restores the standby connections for as long as one session lasts. Only the
+// connection manager goroutine uses it.
 type standbyDialer struct {
 	due time.Time
 	// incomplete counts the consecutive checks that found a connection missing.
@@ -40,7 +41,10 @@ func (d *standbyDialer) dialIfDue(c *Client, now time.Time) {
 	c.mu.Lock()
 	round := c.engine.dials
 	c.mu.Unlock()
-	if d.incomplete++; !c.sessionConns.dialMissingStandbys(round) {
+	missing := c.sessionConns.dialMissingStandbys(round)
+	if missing {
+		d.incomplete++
+	} else {
 		d.incomplete = 0
 	}
 	d.due = now.Add(standbyDelay.Delay(d.incomplete - 1))
@@ -55,10 +59,12 @@ func (p *connPool) dialMissingStandbys(round uint64) (missing bool) {
 			continue
 		}
 		missing = true
-		if conn, err := p.dialLocked(addr, round); err == nil { // A session's attempt would report the error.
-			conn.streams = 0
-			conn.Connect()
+		conn, err := p.dialLocked(addr, round)
+		if err != nil {
+			continue // A session's attempt would report the error.
 		}
+		conn.streams = 0 // Unlike acquire, this function does not use the connection.
+		conn.Connect()
 	}
 	return missing
 }

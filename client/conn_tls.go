@@ -20,7 +20,8 @@ func (c *Client) encryption() credentials.TransportCredentials {
 	if c.config.tls == nil {
 		return insecure.NewCredentials()
 	}
-	config, creds := c.config.tls.Clone(), &tlsCredentials{c: c}
+	config := c.config.tls.Clone()
+	creds := &tlsCredentials{client: c}
 	if get := config.GetClientCertificate; get != nil {
 		config.GetClientCertificate = func(r *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			certificate, err := get(r)
@@ -34,16 +35,19 @@ func (c *Client) encryption() credentials.TransportCredentials {
 	return creds
 }
 
-// tlsCredentials reports that a node has rejected the client's certificate. The error is not permanent,
-// because the certificate may be renewed.
+// tlsCredentials reports that a node has rejected the client's certificate. The error is not
+// permanent, because the certificate may be renewed.
 type tlsCredentials struct {
 	credentials.TransportCredentials
-	c         *Client
+	client *Client
+	// presented is the client certificate that was last selected, or nil if that is unknown.
 	presented atomic.Pointer[tls.Certificate]
 }
 
 // ClientHandshake implements credentials.TransportCredentials.
-func (t *tlsCredentials) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (t *tlsCredentials) ClientHandshake(
+	ctx context.Context, authority string, raw net.Conn,
+) (net.Conn, credentials.AuthInfo, error) {
 	conn, info, err := t.TransportCredentials.ClientHandshake(ctx, authority, raw)
 	if err != nil {
 		return nil, nil, err
@@ -52,7 +56,7 @@ func (t *tlsCredentials) ClientHandshake(ctx context.Context, authority string, 
 }
 
 // Clone implements credentials.TransportCredentials.
-func (t *tlsCredentials) Clone() credentials.TransportCredentials { return t.c.encryption() }
+func (t *tlsCredentials) Clone() credentials.TransportCredentials { return t.client.encryption() }
 
 func (t *tlsCredentials) describeCertificate() string {
 	if pair := t.presented.Load(); pair != nil && len(pair.Certificate) > 0 {
@@ -63,36 +67,41 @@ func (t *tlsCredentials) describeCertificate() string {
 	return "in the TLS configuration"
 }
 
-// tooManyPings is the error code and the data that end the GOAWAY frame of gRFC A8. gRPC responds by
-// pinging less often, but only on a ClientConn that reconnects, whereas the pool replaces it.
+// tooManyPings is the error code and the data that end the GOAWAY frame of gRFC A8. gRPC responds
+// by pinging less often, but only on a ClientConn that reconnects, whereas the pool replaces it.
 var tooManyPings = []byte("\x00\x00\x00\x0btoo_many_pings")
 
-// tlsConn sees why the other side closes a connection. In TLS 1.3, its verdict on the certificate follows
-// the client's handshake.
+// tlsConn sees why the other side closes a connection. In TLS 1.3, its verdict on the certificate
+// follows the client's handshake.
 type tlsConn struct {
 	net.Conn
-	creds       *tlsCredentials
-	addr        string
+	creds *tlsCredentials
+	addr  string
+	// established reports that a read has succeeded, so the node has accepted the certificate.
 	established atomic.Bool
 }
 
-// Read implements net.Conn. It matches the error's text, because crypto/tls does not export its type.
+// Read implements net.Conn. It matches the error's text, because crypto/tls does not export its
+// type.
 func (c *tlsConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if bytes.HasSuffix(b[:n], tooManyPings) {
-		c.creds.c.pingsForbidden.Store(true)
+		c.creds.client.pingsForbidden.Store(true)
 	}
 	if err == nil {
 		c.established.Store(true)
-	} else if _, alert, _ := strings.Cut(err.Error(), "remote error: tls:"); strings.Contains(alert, "certificate") {
+		return n, nil
+	}
+	_, alert, _ := strings.Cut(err.Error(), "remote error: tls:")
+	if strings.Contains(alert, "certificate") {
 		err = fmt.Errorf("the node rejected the client certificate %s: %w", c.creds.describeCertificate(), err)
-		c.creds.c.engine.log.Warn(secure.CertificateWarning, "endpoint", c.addr, "err", err)
+		c.creds.client.engine.log.Warn(secure.CertificateWarning, "endpoint", c.addr, "err", err)
 	}
 	return n, err
 }
 
-// Write implements net.Conn. Until the node has sent data, it leaves errors to Read, because gRPC would
-// report a broken pipe instead of the alert that explains it.
+// Write implements net.Conn. Until the node has sent data, it leaves errors to Read, because gRPC
+// would report a broken pipe instead of the alert that explains it.
 func (c *tlsConn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
 	if err != nil && !c.established.Load() {

@@ -20,11 +20,16 @@ const maxReissues = 8
 // requests in flight. Callers and the sender and receiver goroutines drive it while holding the
 // client's mutex. It does no I/O, starts no goroutines and takes the time as an argument, so tests
 // can simulate long histories quickly.
+//
+// Client.mu guards every field except config, log and lookups. It also guards the calls, streams,
+// identities and endpoints that the engine refers to.
 type engine struct {
 	config    *config
 	log       logthrottle.Logger
 	endpoints *endpoints
 
+	// id is the current registration, or nil. registering is the unfinished request for the next
+	// one, or nil. At most one of them is set.
 	id          *identity
 	registering *call
 	// eager requests a registration even if no write is waiting.
@@ -46,11 +51,13 @@ type engine struct {
 	// resends holds the writes that need another attempt, and retries holds all other such calls.
 	resends, retries resendQueue
 
-	// open counts the application's unfinished calls. abandoned counts the unfinished calls whose
-	// callers have stopped waiting.
+	// open counts the unfinished calls, except registration and close requests. abandoned counts
+	// those among them that have call.abandoned set.
 	open, abandoned int
-	lateResponses   responseCache
+	// lateResponses holds the responses to abandoned calls.
+	lateResponses responseCache
 
+	// closing reports that the engine accepts no more calls. It is never cleared.
 	closing bool
 	// deregistering reports that Close has stopped waiting for calls and is ending the
 	// registration.
@@ -69,9 +76,10 @@ type engine struct {
 	// the most recent connection error.
 	reconnects int
 	connErr    error
-	// lookups needs no lock.
+	// lookups is safe for concurrent use, because gRPC's resolvers update it.
 	lookups lookups
-	// forwarded reports that the client has ever been unable to reach the leader, and used a follower.
+	// forwarded reports that the client has ever been unable to reach the leader, and used a
+	// follower.
 	forwarded bool
 	// dials counts the rounds of connection attempts. Each round reads the credentials again.
 	dials uint64
@@ -90,8 +98,15 @@ type engine struct {
 }
 
 func newEngine(c *config) *engine {
-	return &engine{config: c, log: logthrottle.Logger{Unthrottled: c.log}, endpoints: newEndpoints(c.endpoints, c.pinned),
-		streams: make(map[*stream]struct{}), drained: make(chan struct{}), resends: resendQueue{ordered: c.ordered}, eager: c.eager}
+	return &engine{
+		config:    c,
+		log:       logthrottle.Logger{Unthrottled: c.log},
+		endpoints: newEndpoints(c.endpoints, c.pinned),
+		eager:     c.eager,
+		streams:   make(map[*stream]struct{}),
+		resends:   resendQueue{ordered: c.ordered},
+		drained:   make(chan struct{}),
+	}
 }
 
 // add queues a new call, or returns an error if the client cannot accept it.
@@ -101,7 +116,7 @@ func (e *engine) add(c *call) *Error {
 		return c.fail(CodeClosed, NotApplied, "")
 	case e.stopped != nil:
 		return c.fail(e.stopped.Code, NotApplied, e.stopped.Message)
-	case e.recorder != nil && c.kind == kindWrite && (wroteEphemeral(c.command, true) || wroteEphemeral(c.command, false)):
+	case e.recorder != nil && c.mayWriteEphemeral():
 		return c.fail(wireCode(kvoncev1.Code_INVALID_ARGUMENT), NotApplied, ephemeralWithJournal)
 	case e.writes.Len()+e.others.Len() >= MaxWaiting:
 		return c.fail(CodeTooManyWaiting, NotApplied, fmt.Sprintf("%d calls are already queued; retry later", MaxWaiting))
@@ -112,6 +127,13 @@ func (e *engine) add(c *call) *Error {
 	return nil
 }
 
+// mayWriteEphemeral reports whether a write puts an ephemeral key, whether or not its condition
+// holds.
+func (c *call) mayWriteEphemeral() bool {
+	return c.kind == kindWrite && (wroteEphemeral(c.command, true) || wroteEphemeral(c.command, false))
+}
+
+// sendQueueOf returns the queue in which a call waits for its first attempt.
 func (e *engine) sendQueueOf(c *call) *sendQueue {
 	if c.kind == kindWrite {
 		return &e.writes
@@ -119,17 +141,21 @@ func (e *engine) sendQueueOf(c *call) *sendQueue {
 	return &e.others
 }
 
-func (c *call) enqueue(q *sendQueue) { c.waitList, c.element = q, q.PushBack(c) }
+func (c *call) enqueue(q *sendQueue) {
+	c.waitList = q
+	c.element = q.PushBack(c)
+}
 
 // dequeue removes a call from whichever queue it is in.
 func (e *engine) dequeue(c *call) {
 	if c.element != nil {
 		c.waitList.remove(c)
 	}
-	e.queueOf(c).remove(c)
+	e.resendQueueOf(c).remove(c)
 }
 
-func (e *engine) queueOf(c *call) *resendQueue {
+// resendQueueOf returns the queue in which a call waits for its later attempts.
+func (e *engine) resendQueueOf(c *call) *resendQueue {
 	if c.kind == kindWrite {
 		return &e.resends
 	}
@@ -138,7 +164,12 @@ func (e *engine) queueOf(c *call) *resendQueue {
 
 // needsConnection reports whether the client has work that requires a connection.
 func (e *engine) needsConnection() bool {
-	return e.journalErr == nil && (e.id != nil || e.verifyCluster || e.needsIdentity() || e.others.Len() > 0 || e.retries.Len() > 0)
+	if e.journalErr != nil {
+		return false
+	}
+	// Writes are not counted here, because they imply that the client has or needs an identity.
+	hasOtherCalls := e.others.Len() > 0 || e.retries.Len() > 0
+	return e.id != nil || e.needsIdentity() || e.verifyCluster || hasOtherCalls
 }
 
 func (e *engine) needsIdentity() bool {
@@ -148,9 +179,12 @@ func (e *engine) needsIdentity() bool {
 // finish completes a call with a response or an error. storedBytes is passed to window.resolve.
 func (e *engine) finish(c *call, r *kvoncev1.Response, err *Error, storedBytes int) {
 	e.dequeue(c)
-	c.finished, c.response, c.err = true, r, err
+	c.finished = true
+	c.response = r
+	c.err = err
 	if c.seq != 0 {
-		if c.identity == e.id && !e.deregistering { // calls failed by Close stay unresolved in the journal
+		// Calls that Close fails stay unresolved in the journal, for the next process to resolve.
+		if c.identity == e.id && !e.deregistering {
 			e.recorder.resolved(c)
 		}
 		c.identity.window.resolve(c.seq, storedBytes)
@@ -172,7 +206,7 @@ func (e *engine) finish(c *call, r *kvoncev1.Response, err *Error, storedBytes i
 // count as resolved, so their identity stays in the journal.
 func (e *engine) updateLifecycle() {
 	e.endLifetime(e.id)
-	if e.id != nil && e.id.ended && !e.id.resumed && !e.deregistering && e.id.window.unresolved == 0 {
+	if e.id != nil && e.id.spent() && !e.deregistering {
 		e.config.log.Warn("client registration is no longer valid; the next write registers a new client", "client", e.id.id)
 		e.id = nil
 		e.recorder.record(journal.Ended())
@@ -190,14 +224,14 @@ func (e *engine) updateLifecycle() {
 }
 
 // retryWithBackoff schedules another attempt of a call, honoring any delay that the cluster
-// requested.
+// requested. A call from a retired stream needs no backoff, because it goes to a new stream.
 func (e *engine) retryWithBackoff(c *call, s *stream, now time.Time) {
 	due := time.Time{}
 	if s == nil || !s.retired {
-		due = now.Add(e.config.timing.refused.Delay(c.backoffs))
+		due = now.Add(e.config.timing.rejected.Delay(c.backoffs))
 		c.backoffs++
 	}
-	if after := c.refusal.GetRetryAfterMs(); after > 0 {
+	if after := c.rejection.GetRetryAfterMs(); after > 0 {
 		requested := min(time.Duration(after)*time.Millisecond, e.config.timing.maxRetry)
 		due = now.Add(max(requested, due.Sub(now)))
 	}
@@ -209,8 +243,9 @@ func (e *engine) retryWithBackoff(c *call, s *stream, now time.Time) {
 func (e *engine) resend(c *call, due time.Time) {
 	switch {
 	case e.journalErr == nil:
-		e.queueOf(c).add(c, due)
+		e.resendQueueOf(c).add(c, due)
 	case c.attempts.inFlight > 0:
+		// The response to that attempt, or its loss, ends the call.
 	case c.kind == kindRead || c.attempts.noEffect():
 		e.finish(c, nil, c.fail(CodeJournalFailed, NotApplied, e.journalErr.Error()), 0)
 	default:
@@ -254,10 +289,10 @@ func (e *engine) waitError(c *call) *Error {
 	switch {
 	case c.attempts.inFlight > 0 || c.attempts.lost:
 		return c.noResponseError("the request was sent but no response arrived")
-	case c.refusal != nil:
-		return e.refusalError(c, c.refusal)
-	case e.registrationRefused(c):
-		err := e.refusalError(c, e.registering.refusal)
+	case c.rejection != nil:
+		return e.rejectionError(c, c.rejection)
+	case e.registrationRejected(c):
+		err := e.rejectionError(c, e.registering.rejection)
 		err.Message = "registration: " + err.Message
 		return err
 	case e.stream == nil && e.connErr == nil:
@@ -275,25 +310,27 @@ func (e *engine) waitError(c *call) *Error {
 	return c.fail(CodeNotSent, NotApplied, "")
 }
 
-// registrationRefused reports whether a write is waiting because reachable nodes refused to
+// registrationRejected reports whether a write is waiting because reachable nodes rejected to
 // register the client.
-func (e *engine) registrationRefused(c *call) bool {
-	return c.kind == kindWrite && e.id == nil && e.registering != nil && e.registering.refusal != nil && (e.stream != nil || e.connErr == nil)
+func (e *engine) registrationRejected(c *call) bool {
+	awaitsRegistration := c.kind == kindWrite && e.id == nil && e.registering != nil
+	connectionFailed := e.stream == nil && e.connErr != nil
+	return awaitsRegistration && e.registering.rejection != nil && !connectionFailed
 }
 
 // noResponseError returns the error for a call that may or may not have run. If a retry of the call
 // failed authentication or authorization, the error message mentions that failure.
 func (c *call) noResponseError(message string) *Error {
-	if isAuthFailure(c.refusal.GetCode()) {
-		message += "; the retry was denied: " + c.refusal.GetMessage()
+	if isAuthFailure(c.rejection.GetCode()) {
+		message += "; the retry was denied: " + c.rejection.GetMessage()
 	}
 	return c.fail(CodeUnanswered, Unknown, message)
 }
 
-// refusalError returns the error for a call whose attempts were all refused. Where applicable, the
-// message adds that no leader is known, or that the leader's advertised address is unreachable from
-// this machine.
-func (e *engine) refusalError(c *call, r *kvoncev1.Response) *Error {
+// rejectionError returns the error for a call whose attempts were all rejected. Where applicable,
+// the message adds that no leader is known, or that the leader's advertised address is unreachable
+// from this machine.
+func (e *engine) rejectionError(c *call, r *kvoncev1.Response) *Error {
 	err := responseError(c, "", r, NotApplied)
 	addr := r.GetLeader().GetClientAddress()
 	if !e.endpoints.records[addr].failed.IsZero() {
@@ -307,7 +344,8 @@ func (e *engine) refusalError(c *call, r *kvoncev1.Response) *Error {
 // hasCapacity reports whether a new write may be sent under the identity.
 func (e *engine) hasCapacity() bool {
 	limit := e.config.maxUnresolved
-	return e.id.window.hasCapacity() && (limit == 0 || e.abandoned < limit)
+	tooManyAbandoned := limit != 0 && e.abandoned >= limit
+	return e.id.window.hasCapacity() && !tooManyAbandoned
 }
 
 // cancel switches an abandoned request to cancellation: every further attempt sends a cancellation
@@ -331,36 +369,52 @@ func (e *engine) mayOutliveRegistration(c *call) bool {
 // registration. Reissued writes keep their original order and precede writes that were never sent.
 func (e *engine) reissue(c *call) {
 	e.dequeue(c)
-	before := e.writes.Front()
-	for ; before != nil; before = before.Next() {
-		other := before.Value.(*call)
-		if other.identity != c.identity || other.seq > c.seq {
-			break
-		}
-	}
-	c.waitList, e.writes.passed = &e.writes, nil
-	if before == nil {
-		c.element = e.writes.PushBack(c)
-	} else {
-		c.element = e.writes.InsertBefore(c, before)
-	}
-	c.attempts, c.refusal, c.backoffs, c.salt = attemptTracker{}, nil, 0, newSalt()
+	e.writes.insertReissued(c)
+
+	// Under the next registration, this is a new request without a history.
+	c.attempts = attemptTracker{}
+	c.rejection = nil
+	c.backoffs = 0
+	c.salt = newSalt()
 	c.reissues++
+
 	e.recorder.resolved(c)
 	c.identity.window.resolve(c.seq, 0)
 	e.updateLifecycle()
 }
 
+// insertReissued queues a write behind the reissued writes that preceded it under its registration,
+// and ahead of all others. A reissued write keeps its old identity and sequence number until it is
+// sent again.
+func (q *sendQueue) insertReissued(c *call) {
+	successor := q.Front()
+	for successor != nil {
+		other := callAt(successor)
+		if other.identity != c.identity || other.seq > c.seq {
+			break
+		}
+		successor = successor.Next()
+	}
+	q.passed = nil // The order has changed, so the calls that keep their turn must be found again.
+	c.waitList = q
+	if successor == nil {
+		c.element = q.PushBack(c)
+	} else {
+		c.element = q.InsertBefore(c, successor)
+	}
+}
+
 const clusterGone = "the request was sent to a cluster that has since been replaced"
 
 // dropIdentity discards a registration whose cluster is permanently unreachable. Writes that were
-// sent and not refused fail with outcome Unknown.
+// sent and not rejected fail with outcome Unknown.
 func (e *engine) dropIdentity() {
 	id := e.id
 	if id == nil {
 		return
 	}
-	id.ended, id.clusterLost = true, true
+	id.ended = true
+	id.clusterLost = true
 	e.config.log.Warn("all endpoints belong to another cluster; dropping the client registration", "client", id.id)
 	e.releaseUnapplied()
 	for _, c := range slices.Clone(e.resends.calls) {
@@ -373,11 +427,13 @@ func (e *engine) dropIdentity() {
 // current stream, because that stream's handshake had no client ID.
 func (e *engine) registered(c *call, r *kvoncev1.Registered) {
 	e.id = newIdentity(c.secret, r)
-	e.id.resumed, e.secret = e.secret != nil, nil
+	e.id.resumed = e.secret != nil
+	e.secret = nil
 	e.id.confirmed = c.sent
 	e.recorder.record(journal.Registered(r))
 	e.incarnation = r.GetIncarnation()
-	e.registering, e.eager = nil, false
+	e.registering = nil
+	e.eager = false
 	e.nextTouch = e.lastEntry.Add(e.touchInterval())
 	e.config.log.Debug("registered", "client", e.id.id, "name", e.config.name)
 }
@@ -393,16 +449,17 @@ func (e *engine) touchInterval() time.Duration {
 
 // close fails all unsent calls and makes the engine reject new ones.
 func (e *engine) close() {
-	e.closing, e.eager = true, false
+	e.closing = true
+	e.eager = false
 	e.failUnsent(CodeClosed, "")
 	e.updateLifecycle()
 }
 
 // failUnsent fails all calls that have not been sent yet.
 func (e *engine) failUnsent(code Code, message string) {
-	for _, l := range []*sendQueue{&e.writes, &e.others} {
-		for l.Len() > 0 {
-			c := l.Front().Value.(*call)
+	for _, queue := range []*sendQueue{&e.writes, &e.others} {
+		for queue.Len() > 0 {
+			c := callAt(queue.Front())
 			e.finish(c, nil, c.fail(code, NotApplied, message), 0)
 		}
 	}
@@ -410,23 +467,32 @@ func (e *engine) failUnsent(code Code, message string) {
 
 // responseCache retains responses for UnknownError.Wait, oldest first.
 type responseCache struct {
+	// calls holds finished calls that still have their response. bytes is the sum of their
+	// storedBytes. They stay within MaxKeptAnswers and MaxKeptBytes.
 	calls []*call
 	bytes int
 }
 
-func (k *responseCache) add(c *call) {
+func (rc *responseCache) add(c *call) {
 	if c.response == nil {
 		return
 	}
-	k.calls = append(k.calls, c)
-	k.bytes += c.storedBytes()
-	for len(k.calls) > MaxKeptAnswers || k.bytes > MaxKeptBytes {
-		old := k.calls[0]
-		k.calls[0] = nil
-		k.calls = k.calls[1:]
-		k.bytes -= old.storedBytes()
-		old.err = responseError(old, old.node, old.response, Applied)
-		old.err.Code, old.err.Message = wireCode(kvoncev1.Code_ANSWER_GONE), "the response was evicted from the client's cache; call Wait sooner"
-		old.response = nil
+	rc.calls = append(rc.calls, c)
+	rc.bytes += c.storedBytes()
+	for len(rc.calls) > MaxKeptAnswers || rc.bytes > MaxKeptBytes {
+		rc.evictOldest()
 	}
+}
+
+// evictOldest replaces the oldest response with an error that still reports the write as applied.
+func (rc *responseCache) evictOldest() {
+	oldest := rc.calls[0]
+	rc.calls[0] = nil
+	rc.calls = rc.calls[1:]
+	rc.bytes -= oldest.storedBytes()
+
+	oldest.err = responseError(oldest, oldest.node, oldest.response, Applied)
+	oldest.err.Code = wireCode(kvoncev1.Code_ANSWER_GONE)
+	oldest.err.Message = "the response was evicted from the client's cache; call Wait sooner"
+	oldest.response = nil
 }

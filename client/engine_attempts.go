@@ -9,13 +9,17 @@ type attemptTracker struct {
 
 func (a *attemptTracker) send() { a.inFlight++ }
 
-// refuse records that the cluster reported an attempt as having had no effect.
-func (a *attemptTracker) refuse() { a.inFlight-- }
+// settle records that an attempt's result is known. Either the attempt had no effect, or its result
+// is final and the engine finishes the call.
+func (a *attemptTracker) settle() { a.inFlight-- }
 
 // lose records that an attempt's result is unknown, because its stream closed or the node could not
 // determine the result.
-func (a *attemptTracker) lose() { a.inFlight, a.lost = a.inFlight-1, true }
+func (a *attemptTracker) lose() {
+	a.inFlight--
+	a.lost = true
+}
 
-// noEffect reports whether every attempt was refused or none was sent. In that case the request has
-// not been applied, and never will be unless it is sent again.
+// noEffect reports whether every attempt was rejected or none was sent. In that case the request
+// has not been applied, and never will be unless it is sent again.
 func (a *attemptTracker) noEffect() bool { return a.inFlight == 0 && !a.lost }

@@ -28,7 +28,11 @@ const (
 const frameOverhead = 96
 
 // call is one request made by the application, or a registration or close request made by the
-// client itself. The engine owns the call until its done channel is closed.
+// client itself. DESIGN.md has a diagram of its states.
+//
+// Once the call is queued, the engine owns it under Client.mu until its done channel is closed.
+// The result of an abandoned call needs that lock even afterwards, because responseCache may evict
+// the response.
 type call struct {
 	kind    kind
 	op      string
@@ -40,8 +44,8 @@ type call struct {
 	refreshes bool
 	// sheddable reports that newer calls may overtake this kind of request under overload.
 	sheddable bool
-	// deadline is when the caller stops waiting, and timeout how long it waits in all. Both are zero
-	// for a call that always keeps its turn.
+	// deadline is when the caller stops waiting, and timeout how long it waits in all. Both are
+	// zero for a call that always keeps its turn.
 	deadline time.Time
 	timeout  time.Duration
 	// fences is the number of lock checks at the start of the command. Their results are hidden
@@ -54,7 +58,8 @@ type call struct {
 	// trace is the call's trace context, or nil if it is not traced.
 	trace []byte
 
-	// done is closed when the call's result is final.
+	// done is closed, and finished is set, when the call's result is final. Exactly one of response
+	// and err is then set. node is the ID of the node that responded last.
 	done     chan struct{}
 	finished bool
 	response *kvoncev1.Response
@@ -62,7 +67,7 @@ type call struct {
 	err      *Error
 
 	// For writes only: the registration and sequence number under which the write was sent, and the
-	// salt that all of its attempts share.
+	// salt that all of its attempts share. identity is nil and seq is 0 until the first attempt.
 	identity *identity
 	seq      uint64
 	salt     []byte
@@ -73,10 +78,14 @@ type call struct {
 	decision *kvoncev1.Response
 	// sent is the time at which the first attempt was sent, or zero if no attempt has been sent.
 	sent time.Time
-	// lost, if not nil, is an earlier request that may have done this call's work, and cluster is the
-	// only cluster incarnation that the call may then be sent to.
+	// lost, if not nil, is an earlier request that may have done this call's work, and cluster is
+	// the only cluster incarnation that the call may then be sent to.
 	lost    *call
 	cluster []byte
+
+	// The next four flags record how callers gave up. They are set only on writes, and are never
+	// cleared. DESIGN.md lists their legal combinations.
+
 	// abandoned reports that the caller stopped waiting and was given an Unknown outcome.
 	abandoned bool
 	// partlyAbandoned reports the same for one of several callers that share the call.
@@ -85,6 +94,7 @@ type call struct {
 	disowned bool
 	// cancelling reports that further attempts send a cancellation instead of the request.
 	cancelling bool
+
 	// reissues counts how often the call was moved to a new registration before it had been
 	// applied.
 	reissues int
@@ -94,11 +104,11 @@ type call struct {
 	dials uint64
 	// backoffs counts the retries since the backoff delay was last reset.
 	backoffs int
-	// refusal is the response to the last refused attempt.
-	refusal *kvoncev1.Response
+	// rejection is the response to the last rejected attempt.
+	rejection *kvoncev1.Response
 
 	// The call's queue position: in a list of unsent calls (element, waitList), or in a resend
-	// queue (index, due).
+	// queue (index, due). A call is in at most one queue, and a finished call is in none.
 	element  *list.Element
 	waitList *sendQueue
 	index    int // heap index in the resend queue, or -1
@@ -118,9 +128,12 @@ func newCall(k kind, op string) *call {
 // command may be resent after the caller has stopped waiting and has reused its buffers.
 func newCommand(k kind, cmd command) *call {
 	c := newCall(k, cmd.op)
-	c.command, c.conditional, c.fences = cloneCommand(cmd.pb, cmd.opaque), cmd.conditional, cmd.fences
+	c.command = cloneCommand(cmd.pb, cmd.opaque)
 	c.size += c.command.SizeVT()
-	c.sheddable, c.refreshes = isSheddable(cmd.pb), cmd.refreshes
+	c.conditional = cmd.conditional
+	c.refreshes = cmd.refreshes
+	c.fences = cmd.fences
+	c.sheddable = isSheddable(cmd.pb)
 	if k == kindWrite {
 		c.salt = newSalt()
 	}
@@ -132,7 +145,8 @@ func cloneCommand(c *kvoncev1.Command, opaque bool) *kvoncev1.Command {
 		k.Put.Value = bytes.Clone(k.Put.Value)
 		return c
 	}
-	if opaque { // A message sends its unknown fields unchanged, and encoding is far cheaper than cloning.
+	if opaque {
+		// A message sends its unknown fields unchanged, and encoding is far cheaper than cloning.
 		if encoded, err := c.MarshalVT(); err == nil {
 			clone := new(kvoncev1.Command)
 			clone.ProtoReflect().SetUnknown(encoded)
@@ -144,7 +158,8 @@ func cloneCommand(c *kvoncev1.Command, opaque bool) *kvoncev1.Command {
 
 func newRead(op string, r *kvoncev1.Read) *call {
 	c := newCall(kindRead, op)
-	c.read, c.sheddable = r, true
+	c.read = r
+	c.sheddable = true
 	c.size += r.SizeVT()
 	return c
 }
@@ -155,10 +170,13 @@ func (c *call) newResend() *call {
 }
 
 // after marks c as repeating work of a request whose response was lost, unless that request is nil.
-// It binds c to the same cluster. Use it only for commands that are deduplicated by their own key (G10).
+// It binds c to the same cluster. Use it only for commands that are deduplicated by their own key
+// (G10).
 func (c *call) after(lost *call) *call {
 	if lost != nil {
-		c.lost, c.sent, c.cluster = lost, lost.sent, lost.identity.incarnation
+		c.lost = lost
+		c.sent = lost.sent
+		c.cluster = lost.identity.incarnation
 	}
 	return c
 }
@@ -170,7 +188,9 @@ func (c *call) result(r *kvoncev1.Response, err *Error) (Result, error) {
 		return Result{}, err
 	}
 	result := resultOf(c.node, r)
-	if result.Ops = result.Ops[min(c.fences, len(result.Ops)):]; len(result.Ops) == 0 {
+	lockChecks := min(c.fences, len(result.Ops))
+	result.Ops = result.Ops[lockChecks:]
+	if len(result.Ops) == 0 {
 		result.Ops = nil
 	}
 	switch {

@@ -2,12 +2,13 @@ package client
 
 import "github.com/kvonce/kvonce/transport/kvoncev1"
 
-// responseClass describes what the response to one attempt means for the whole request.
+// responseClass describes what the response to one attempt means for the whole request. The
+// order of the values matters: those from appliedWithResponse on are final.
 type responseClass uint8
 
 const (
-	// refused: this attempt had no effect and may be retried.
-	refused responseClass = iota
+	// rejected: this attempt had no effect and may be retried.
+	rejected responseClass = iota
 	// nonRetryable: this attempt had no effect, and a retry would fail in the same way.
 	nonRetryable
 	// lost: the result of this attempt is unknown; a retry can determine it.
@@ -47,7 +48,7 @@ func classify(r *kvoncev1.Response) responseClass {
 		if isNonRetryable(r.GetCode()) {
 			return nonRetryable
 		}
-		return refused
+		return rejected
 	}
 	if isUnknowable(r.GetCode()) {
 		return unknowable
@@ -59,8 +60,8 @@ func classify(r *kvoncev1.Response) responseClass {
 // cluster's feature level.
 func isNonRetryable(c kvoncev1.Code) bool {
 	switch c {
-	case kvoncev1.Code_INVALID_ARGUMENT, kvoncev1.Code_KEY_TOO_LONG, kvoncev1.Code_REQUEST_TOO_LARGE, kvoncev1.Code_INVALID, kvoncev1.Code_WRONG_SECRET,
-		kvoncev1.Code_UNKNOWN_COMMAND:
+	case kvoncev1.Code_INVALID_ARGUMENT, kvoncev1.Code_KEY_TOO_LONG, kvoncev1.Code_REQUEST_TOO_LARGE,
+		kvoncev1.Code_INVALID, kvoncev1.Code_WRONG_SECRET, kvoncev1.Code_UNKNOWN_COMMAND:
 		return true
 	}
 	return isAuthFailure(c)
@@ -74,8 +75,8 @@ func isAuthFailure(c kvoncev1.Code) bool {
 // isUnknowable reports whether a code means that no retry can resolve an unknown outcome.
 func isUnknowable(c kvoncev1.Code) bool {
 	switch c {
-	case kvoncev1.Code_STALE_SEQUENCE, kvoncev1.Code_SEQUENCE_REUSED, kvoncev1.Code_UNKNOWN_CLIENT, kvoncev1.Code_CLIENT_EXPIRED,
-		kvoncev1.Code_WRONG_CLUSTER:
+	case kvoncev1.Code_STALE_SEQUENCE, kvoncev1.Code_SEQUENCE_REUSED, kvoncev1.Code_UNKNOWN_CLIENT,
+		kvoncev1.Code_CLIENT_EXPIRED, kvoncev1.Code_WRONG_CLUSTER:
 		return true
 	}
 	return false

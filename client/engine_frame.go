@@ -8,10 +8,11 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// frame collects the requests that can be sent on a stream now, as one gRPC message.
+// frame collects the requests that can be sent on a stream now, as one gRPC message. It exists only
+// during one call of engine.collect, under Client.mu.
 type frame struct {
-	e        *engine
-	s        *stream
+	engine   *engine
+	stream   *stream
 	now      time.Time
 	requests []*kvoncev1.Request
 	bytes    int
@@ -29,7 +30,7 @@ func (e *engine) collect(s *stream, now time.Time) []*kvoncev1.Request {
 	if s.retired || s.identity != e.id {
 		return nil
 	}
-	f := &frame{e: e, s: s, now: now}
+	f := &frame{engine: e, stream: s, now: now}
 	e.register(now)
 	f.touch()
 	f.sendDue(&e.retries)
@@ -47,9 +48,12 @@ func (e *engine) collect(s *stream, now time.Time) []*kvoncev1.Request {
 // is woken anyway when a response frees capacity.
 func (e *engine) next(s *stream) time.Time {
 	var next time.Time
-	for _, t := range []time.Time{e.retries.next(s), e.resends.next(s), e.touchDue(s)} {
-		if !t.IsZero() && (next.IsZero() || t.Before(next)) {
-			next = t
+	for _, due := range []time.Time{e.retries.next(s), e.resends.next(s), e.touchDue(s)} {
+		if due.IsZero() {
+			continue
+		}
+		if next.IsZero() || due.Before(next) {
+			next = due
 		}
 	}
 	return next
@@ -59,10 +63,20 @@ func (e *engine) next(s *stream) time.Time {
 // keepalive.
 func (e *engine) idle(s *stream) bool {
 	queued := e.writes.Len() + e.others.Len() + e.resends.Len() + e.retries.Len()
-	return queued == 0 && s == e.stream && !s.retired && s.hasCapacity(frameOverhead) &&
-		!s.touching && !e.closing && !e.verifyCluster && !e.needsIdentity() && !e.fromOldCluster(e.id)
+	if queued > 0 {
+		return false
+	}
+	isCurrent := s == e.stream && !s.retired
+	// The sender has a timer for the next keepalive only if it could send one. See touchDue.
+	canTouch := !s.touching && s.hasCapacity(frameOverhead)
+	if !isCurrent || !canTouch {
+		return false
+	}
+	identityMustChange := e.needsIdentity() || e.fromOldCluster(e.id)
+	return !identityMustChange && !e.closing && !e.verifyCluster
 }
 
+// next returns when the first call is due, or the zero time if there is none or it does not fit.
 func (q *resendQueue) next(s *stream) time.Time {
 	c, due := q.head()
 	if c == nil || !s.hasCapacity(c.size) {
@@ -74,7 +88,12 @@ func (q *resendQueue) next(s *stream) time.Time {
 // touchDue returns the time at which the next keepalive is due, or the zero time if no keepalive
 // should be sent.
 func (e *engine) touchDue(s *stream) time.Time {
-	if e.id == nil || e.id.ended || s.touching || e.deregistering || s.identity != e.id || !s.hasCapacity(frameOverhead) {
+	renewable := e.id != nil && !e.id.ended && !e.deregistering
+	if !renewable {
+		return time.Time{}
+	}
+	canTouch := s.identity == e.id && !s.touching && s.hasCapacity(frameOverhead)
+	if !canTouch {
 		return time.Time{}
 	}
 	due := e.renewalDue()
@@ -95,15 +114,17 @@ func (e *engine) renewalDue() time.Time {
 
 // hasCapacity reports whether one more request fits.
 func (f *frame) hasCapacity(size int) bool {
-	return f.s.hasCapacity(size) && (len(f.requests) == 0 || f.bytes+size <= frameBytes)
+	fitsInFrame := len(f.requests) == 0 || f.bytes+size <= frameBytes
+	return fitsInFrame && f.stream.hasCapacity(size)
 }
 
+// add appends a request to the frame and records it as in flight. The call is nil for a keepalive.
 func (f *frame) add(k kind, c *call, r *kvoncev1.Request) {
 	size := frameOverhead
 	if c != nil {
 		size = c.size
 	}
-	r.Tag = f.s.send(attempt{kind: k, call: c, size: size, at: f.now})
+	r.Tag = f.stream.send(attempt{kind: k, call: c, size: size, at: f.now})
 	f.requests = append(f.requests, r)
 	f.bytes += size
 }
@@ -111,7 +132,7 @@ func (f *frame) add(k kind, c *call, r *kvoncev1.Request) {
 // nextProgress returns the Progress message for the frame's next request. The message specifies
 // which stored responses the cluster may discard.
 func (f *frame) nextProgress() *kvoncev1.Progress {
-	window := f.e.id.window
+	window := f.engine.id.window
 	if f.progress != nil {
 		return f.progress
 	}
@@ -135,16 +156,20 @@ func (e *engine) register(now time.Time) {
 	e.retries.add(e.registering, now)
 }
 
+// touch adds a keepalive to the frame if one is due.
 func (f *frame) touch() {
-	due := f.e.touchDue(f.s)
+	due := f.engine.touchDue(f.stream)
 	if due.IsZero() || due.After(f.now) || !f.hasCapacity(frameOverhead) {
 		return
 	}
-	f.s.touching, f.s.touchedAt = true, f.now
-	f.e.id.window.resetAcks()
-	f.add(kindTouch, nil, &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{Touch: &kvoncev1.Touch{Progress: f.nextProgress()}}})
-	if f.now.Before(f.e.renewalDue()) {
-		f.s.probeTag = f.s.lastTag
+	f.stream.touching = true
+	f.stream.touchedAt = f.now
+	f.engine.id.window.resetAcks()
+	touch := &kvoncev1.Touch{Progress: f.nextProgress()}
+	f.add(kindTouch, nil, &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{Touch: touch}})
+	isProbe := f.now.Before(f.engine.renewalDue())
+	if isProbe {
+		f.stream.probeTag = f.stream.lastTag
 	}
 }
 
@@ -162,12 +187,12 @@ func (f *frame) sendDue(q *resendQueue) {
 
 // sendUnsequenced adds the first attempts of reads and unregistered commands to the frame.
 func (f *frame) sendUnsequenced() {
-	for f.e.others.Len() > 0 {
-		c := f.e.others.next(&f.s.otherLoad, f.now)
+	for f.engine.others.Len() > 0 {
+		c := f.engine.others.next(&f.stream.otherLoad, f.now)
 		if c == nil || !f.hasCapacity(c.size) {
 			return
 		}
-		f.e.others.take(c)
+		f.engine.others.take(c)
 		f.send(c)
 	}
 }
@@ -175,21 +200,24 @@ func (f *frame) sendUnsequenced() {
 // sendNewWrites assigns sequence numbers to queued writes and adds them to the frame, while the
 // window has capacity. An ordered client sends no new write while retries are queued.
 func (f *frame) sendNewWrites() {
-	e := f.e
+	e := f.engine
 	if e.id != nil && e.id.resumed {
 		f.probe()
 		return
 	}
-	if e.id == nil || e.id.ended || e.resends.ordered && e.resends.Len() > 0 {
+	registered := e.id != nil && !e.id.ended
+	retriesGoFirst := e.resends.ordered && e.resends.Len() > 0
+	if !registered || retriesGoFirst {
 		return
 	}
 	for e.writes.Len() > 0 && e.hasCapacity() {
-		c := e.writes.next(&f.s.writeLoad, f.now)
+		c := e.writes.next(&f.stream.writeLoad, f.now)
 		if c == nil || !f.hasCapacity(c.size) {
 			return
 		}
 		e.writes.take(c)
-		if c.cluster != nil && !bytes.Equal(c.cluster, e.id.incarnation) {
+		boundToOtherCluster := c.cluster != nil && !bytes.Equal(c.cluster, e.id.incarnation)
+		if boundToOtherCluster {
 			e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), 0)
 			continue
 		}
@@ -199,35 +227,42 @@ func (f *frame) sendNewWrites() {
 
 // assignAndSend assigns a write its sequence number and adds its first attempt to the frame.
 func (f *frame) assignAndSend(c *call) {
-	c.identity, c.seq = f.e.id, f.e.id.window.assign()
-	f.e.recorder.sent(c)
+	c.identity = f.engine.id
+	c.seq = c.identity.window.assign()
+	f.engine.recorder.sent(c)
 	f.send(c)
 }
 
 // send adds one attempt of a call to the frame.
 func (f *frame) send(c *call) {
-	r := &kvoncev1.Request{Trace: c.trace}
-	k := c.kind
+	request := &kvoncev1.Request{Trace: c.trace}
+	attemptKind := c.kind
 	switch {
 	case c.cancelling:
-		k = kindCancel
-		r.Kind = &kvoncev1.Request_Cancel{Cancel: &kvoncev1.Cancel{Sequence: c.seq, Progress: f.nextProgress(), Salt: c.salt, Command: c.command}}
-	case k == kindWrite:
-		r.Kind = &kvoncev1.Request_Write{Write: &kvoncev1.Write{Sequence: c.seq, Progress: f.nextProgress(), Salt: c.salt, Command: c.command}}
-	case k == kindUnregistered:
-		r.Kind = &kvoncev1.Request_Unregistered{Unregistered: c.command}
-	case k == kindRead:
-		r.Kind = &kvoncev1.Request_Read{Read: c.read}
-	case k == kindRegister:
-		f.e.recorder.record(journal.Registering(c.secret))
-		r.Kind = &kvoncev1.Request_Register{Register: f.e.registration(c)}
-	case k == kindClose:
-		r.Kind = &kvoncev1.Request_Close{Close: c.closeRequest}
+		attemptKind = kindCancel
+		cancel := &kvoncev1.Cancel{Sequence: c.seq, Progress: f.nextProgress(), Salt: c.salt, Command: c.command}
+		request.Kind = &kvoncev1.Request_Cancel{Cancel: cancel}
+	case c.kind == kindWrite:
+		write := &kvoncev1.Write{Sequence: c.seq, Progress: f.nextProgress(), Salt: c.salt, Command: c.command}
+		request.Kind = &kvoncev1.Request_Write{Write: write}
+	case c.kind == kindUnregistered:
+		request.Kind = &kvoncev1.Request_Unregistered{Unregistered: c.command}
+	case c.kind == kindRead:
+		request.Kind = &kvoncev1.Request_Read{Read: c.read}
+	case c.kind == kindRegister:
+		f.engine.recorder.record(journal.Registering(c.secret))
+		request.Kind = &kvoncev1.Request_Register{Register: f.engine.registration(c)}
+	case c.kind == kindClose:
+		request.Kind = &kvoncev1.Request_Close{Close: c.closeRequest}
 	}
-	f.add(k, c, r)
+	f.add(attemptKind, c, request)
 }
 
 func (e *engine) registration(c *call) *kvoncev1.Register {
-	return &kvoncev1.Register{Verifier: verifierOf(c.secret), Name: e.config.name,
-		TtlMs: uint64(e.config.ttl.Milliseconds()), Ordered: e.config.ordered}
+	return &kvoncev1.Register{
+		Verifier: verifierOf(c.secret),
+		Name:     e.config.name,
+		TtlMs:    uint64(e.config.ttl.Milliseconds()),
+		Ordered:  e.config.ordered,
+	}
 }

@@ -14,7 +14,7 @@ const (
 )
 
 // identity is the client-side state of a registration: everything needed to keep sending requests
-// under one client ID.
+// under one client ID. Client.mu guards it. The ID, secret, incarnation and TTL never change.
 type identity struct {
 	id          uint64
 	secret      []byte
@@ -26,7 +26,7 @@ type identity struct {
 	// requests are sent under this registration.
 	ended bool
 	// clusterLost reports that the registration's cluster is gone, so its requests cannot be
-	// resolved.
+	// resolved. It implies ended.
 	clusterLost bool
 	// resumed reports that the identity was loaded from a journal that may be an outdated copy.
 	// probe is the request that checks whether the journal is outdated.
@@ -45,6 +45,11 @@ func newIdentity(secret []byte, r *kvoncev1.Registered) *identity {
 }
 
 func (id *identity) ttl() time.Duration { return time.Duration(id.ttlMs) * time.Millisecond }
+
+// spent reports whether the registration has ended and has nothing left to resolve or to probe.
+func (id *identity) spent() bool {
+	return id.ended && !id.resumed && id.window.unresolved == 0
+}
 
 // newSecret generates a random secret for a registration.
 func newSecret() []byte { return random(secretBytes) }

@@ -16,7 +16,8 @@ import (
 // This file only chooses among unsent calls, which have no sequence number and no journal record.
 
 const (
-	// minInFlight calls are sent whatever their deadlines are, so the latency is always measured again.
+	// minInFlight calls are sent whatever their deadlines are, so the latency is always measured
+	// again.
 	minInFlight = 4
 	// latencyHeadroom is how many times its expected latency a call must have left.
 	latencyHeadroom = 2
@@ -30,8 +31,8 @@ const (
 	timeoutSamples = 8
 )
 
-// isSheddable reports whether newer calls may overtake a command. That excludes an entity's messages,
-// calls under a lease, ephemeral puts and administration.
+// isSheddable reports whether newer calls may overtake a command. That excludes an entity's
+// messages, calls under a lease, ephemeral puts and administration.
 func isSheddable(cmd *kvoncev1.Command) bool {
 	switch k := cmd.GetKind().(type) {
 	case *kvoncev1.Command_Put, *kvoncev1.Command_Delete, *kvoncev1.Command_DeleteRange, *kvoncev1.Command_Txn,
@@ -51,22 +52,26 @@ func isUnordered(d *kvoncev1.Delivery) bool { return d != nil && len(d.GetEntity
 
 // setDeadline records when the caller of a new call stops waiting, if overload may shed that call.
 func (c *call) setDeadline(config *config, deadline, now time.Time) {
-	if c.sheddable && c.lost == nil && !config.ordered && !config.forLocks {
-		c.deadline, c.timeout = deadline, deadline.Sub(now)
+	clientKeepsOrder := config.ordered || config.forLocks
+	if c.sheddable && c.lost == nil && !clientKeepsOrder {
+		c.deadline = deadline
+		c.timeout = deadline.Sub(now)
 	}
 }
 
-// load describes how one stream's node copes with the calls of one sendQueue.
+// load describes how one stream's node copes with the calls of one sendQueue. Client.mu guards it.
 type load struct {
-	inFlight   int
+	// inFlight counts the stream's pending attempts of those calls.
+	inFlight int
+	// overloaded reports that calls may be shed. timeout and slowSince matter only while it is set.
 	overloaded bool
 	// latency is that of the last response. Its attempt brought inFlight to depth.
 	latency time.Duration
 	depth   int
 	// roundTrip estimates the latency without any queue.
 	roundTrip time.Duration
-	// fixedLatency is a high latency that sending less did not reduce, or zero. slowSince is the time
-	// since which the latency has left no headroom.
+	// fixedLatency is a high latency that sending less did not reduce, or zero. slowSince is the
+	// time since which the latency has left no headroom.
 	fixedLatency time.Duration
 	slowSince    time.Time
 	// timeout is the typical timeout of the calls that the overload affects.
@@ -74,32 +79,46 @@ type load struct {
 }
 
 // measure updates a stream's load from the response to an attempt.
-func (e *engine) measure(s *stream, f attempt, r *kvoncev1.Response, now time.Time) {
-	if latency := now.Sub(f.at); r.GetIndex() > 0 && f.kind != kindRead && !r.GetReplayed() {
+func (e *engine) measure(s *stream, sent attempt, r *kvoncev1.Response, now time.Time) {
+	latency := now.Sub(sent.at)
+	if sent.reachedLog(r) {
 		e.fastestCommit = min(cmp.Or(e.fastestCommit, latency), latency)
 	}
-	c := f.call
-	if c == nil || r.GetOutcome() == kvoncev1.Outcome_REFUSED { // A rejected request does not wait in the node's queue.
+	c := sent.call
+	// A rejected request does not wait in the node's queue, so its latency does not show the load.
+	if c == nil || r.GetOutcome() == kvoncev1.Outcome_REFUSED {
 		return
 	}
-	l := s.loadOf(c)
-	l.latency, l.depth = now.Sub(f.at), f.depth
-	l.roundTrip = min(cmp.Or(l.roundTrip, l.latency), l.latency)
+	load := s.loadOf(c)
+	load.latency = latency
+	load.depth = sent.depth
+	load.roundTrip = min(cmp.Or(load.roundTrip, latency), latency)
 	if e.fastestCommit > 0 { // On a stream that started with a backlog, every call has waited.
-		l.roundTrip = min(l.roundTrip, e.fastestCommit+s.welcomeTime)
+		load.roundTrip = min(load.roundTrip, e.fastestCommit+s.welcomeTime)
 	}
-	// The retry of a call that has already timed out says nothing about this stream.
-	late := f.at.Before(c.deadline) && (now.After(c.deadline) || l.outgrows(c.timeout))
-	switch q := e.sendQueueOf(c); {
-	case !late && q.passed == nil, q.Len() == 0 && l.inFlight == 0:
+	load.updateOverloaded(e.sendQueueOf(c), sent, now)
+	if load.overloaded {
+		load.learnFixedLatency(now)
+	}
+}
+
+// updateOverloaded starts or ends the overload, given an attempt whose response has just arrived.
+func (l *load) updateOverloaded(queue *sendQueue, sent attempt, now time.Time) {
+	c := sent.call
+	// The retry of a call that has already timed out shows nothing about this stream.
+	sentInTime := sent.at.Before(c.deadline)
+	late := sentInTime && (now.After(c.deadline) || l.outgrows(c.timeout))
+	caughtUp := !late && queue.passed == nil
+	drained := queue.Len() == 0 && l.inFlight == 0
+	switch {
+	case caughtUp || drained:
 		l.overloaded = false
 	case late && l.overloaded:
 		l.noteTimeout(c)
 	case late:
-		l.overloaded, l.timeout, l.slowSince = true, c.timeout, now
-	}
-	if l.overloaded {
-		l.learnFixedLatency(now)
+		l.overloaded = true
+		l.timeout = c.timeout
+		l.slowSince = now
 	}
 }
 
@@ -120,13 +139,17 @@ func (l *load) outgrows(timeout time.Duration) bool {
 // learnFixedLatency detects a link or disk that has become slower. The client would otherwise send
 // less and less, although all calls could succeed.
 func (l *load) learnFixedLatency(now time.Time) {
+	leavesHeadroom := latencyHeadroom*l.latency < l.timeout
+	missesTimeout := l.latency > l.timeout
 	switch {
-	case latencyHeadroom*l.latency < l.timeout || l.latency > l.timeout:
-		l.fixedLatency, l.slowSince = 0, now
-	case l.withHeadroom(l.latency) < l.timeout:
+	case leavesHeadroom || missesTimeout:
+		l.fixedLatency = 0
 		l.slowSince = now
-	case now.Sub(l.slowSince) > futileTimeouts*l.timeout:
-		l.fixedLatency, l.slowSince = l.latency, now
+	case l.withHeadroom(l.latency) < l.timeout: // The known fixed latency explains the slowness.
+		l.slowSince = now
+	case now.Sub(l.slowSince) > futileTimeouts*l.timeout: // Sending less has not helped.
+		l.fixedLatency = l.latency
+		l.slowSince = now
 	}
 }
 
@@ -135,14 +158,20 @@ func (l *load) withHeadroom(latency time.Duration) time.Duration {
 	return l.fixedLatency + latencyHeadroom*max(latency-l.fixedLatency, 0)
 }
 
+// noteTimeout adds a call's timeout to the moving average.
 func (l *load) noteTimeout(c *call) { l.timeout += (c.timeout - l.timeout) / timeoutSamples }
 
-// keepsTurn reports whether a call is sent in its turn despite the overload. That includes a call that
-// would succeed behind the whole queue. Otherwise a worker pool, whose queue never empties, would shed
-// calls forever.
+// keepsTurn reports whether a call is sent in its turn despite the overload. That includes a call
+// that would succeed behind the whole queue. Otherwise a worker pool, whose queue never empties,
+// would shed calls forever.
 func (l *load) keepsTurn(c *call, queued int, now time.Time) bool {
-	return c.deadline.IsZero() || c.timeout/longTimeoutFactor > l.timeout ||
-		l.latencyBehind(queued) < c.timeout && l.expectedLatency() < c.deadline.Sub(now)
+	neverShed := c.deadline.IsZero()
+	hasLongTimeout := c.timeout/longTimeoutFactor > l.timeout
+	if neverShed || hasLongTimeout {
+		return true
+	}
+	outlastsQueue := l.latencyBehind(queued) < c.timeout
+	return outlastsQueue && l.expectedLatency() < c.deadline.Sub(now)
 }
 
 // admits reports whether a call is worth sending now.
@@ -153,7 +182,7 @@ func (l *load) admits(c *call, now time.Time) bool {
 	return distant || l.inFlight < minInFlight || c.deadline.Sub(now) > l.withHeadroom(l.expectedLatency())
 }
 
-// sendQueue holds unsent calls, oldest first.
+// sendQueue holds unsent calls, oldest first. Client.mu guards it.
 type sendQueue struct {
 	list.List
 	// The calls up to and including passed have lost their turn. It is nil if none has.
@@ -169,8 +198,10 @@ func (q *sendQueue) next(l *load, now time.Time) *call {
 		return callAt(q.Front())
 	}
 	inTurn := q.passSheddable(l, now)
-	if newest := callAt(q.passed); newest != nil && (inTurn == nil || q.preferPassed) && l.admits(newest, now) {
-		return newest
+	newestPassed := callAt(q.passed)
+	passedGoesNext := inTurn == nil || q.preferPassed
+	if newestPassed != nil && passedGoesNext && l.admits(newestPassed, now) {
+		return newestPassed
 	}
 	return inTurn
 }

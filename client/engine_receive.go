@@ -10,29 +10,29 @@ import (
 
 // receive handles one response from a stream.
 func (e *engine) receive(s *stream, r *kvoncev1.Response, now time.Time) {
-	f, ok := s.take(r.GetTag(), now)
+	sent, ok := s.take(r.GetTag(), now)
 	if !ok {
 		return
 	}
 	s.term = max(s.term, r.GetTerm())
-	e.measure(s, f, r, now)
-	s.checkAuth(f.call, r)
+	e.measure(s, sent, r, now)
+	s.checkAuth(sent.call, r)
 	e.checkCode(r)
-	e.checkNode(s, f.kind, r, now)
-	e.updateIdentity(s, f, r)
-	switch f.kind {
+	e.checkNode(s, sent.kind, r, now)
+	e.updateIdentity(s, sent, r)
+	switch sent.kind {
 	case kindTouch:
 		e.handleTouchResponse(s, r, now)
 	case kindRegister:
-		e.handleRegisterResponse(s, f.call, r, now)
+		e.handleRegisterResponse(s, sent.call, r, now)
 	case kindClose:
-		e.handleCloseResponse(s, f.call, r, now)
+		e.handleCloseResponse(s, sent.call, r, now)
 	case kindRead:
-		e.handleReadResponse(s, f.call, r, now)
+		e.handleReadResponse(s, sent.call, r, now)
 	case kindUnregistered:
-		e.handleUnregisteredResponse(s, f.call, r, now)
+		e.handleUnregisteredResponse(s, sent.call, r, now)
 	default:
-		e.handleWriteResponse(s, f, r, now)
+		e.handleWriteResponse(s, sent, r, now)
 	}
 	e.updateLifecycle()
 }
@@ -45,7 +45,8 @@ func (s *stream) checkAuth(c *call, r *kvoncev1.Response) {
 	case kvoncev1.Code_OK:
 		s.authenticated = true
 	case kvoncev1.Code_UNAUTHENTICATED:
-		if s.authenticated || c != nil && s.dial <= c.dials {
+		readBeforeCall := c != nil && s.dial <= c.dials
+		if s.authenticated || readBeforeCall {
 			r.Code = kvoncev1.Code_NOT_READY
 		}
 		s.renewCredentials()
@@ -71,32 +72,51 @@ const authRetryDelay = time.Second
 func (s *stream) awaitToken(r *kvoncev1.Response) responseClass {
 	r.RetryAfterMs = max(r.GetRetryAfterMs(), uint64(authRetryDelay.Milliseconds()))
 	s.renewCredentials()
-	return refused
+	return rejected
 }
 
 // checkNode retires the stream if a response shows that the client should switch to another node.
 func (e *engine) checkNode(s *stream, k kind, r *kvoncev1.Response, now time.Time) {
 	switch r.GetCode() {
 	case kvoncev1.Code_NOT_LEADER:
-		addr := s.redirect(r.GetLeader())
-		// If the stream is older than the cluster, a new handshake must first tell its ID.
-		if e.worthTrying(s, addr, now) && (e.incarnation == nil || e.endpoints.suggest(addr, e.incarnation)) {
-			e.leave(s, now)
-			return
-		}
-		e.startForwarding(s, r.GetLeader())
-		e.markLeaderless(s, now)
+		e.handleNotLeader(s, r.GetLeader(), now)
 	case kvoncev1.Code_NOT_READY, kvoncev1.Code_TRANSFERRING, kvoncev1.Code_TIMEOUT, kvoncev1.Code_LEADERSHIP_LOST:
 		e.markLeaderless(s, now)
 	case kvoncev1.Code_SHUTTING_DOWN, kvoncev1.Code_WRONG_CLUSTER:
 		e.leave(s, now)
 	default:
 		if r.GetOutcome() != kvoncev1.Outcome_REFUSED {
-			e.reconnects = 0
-			if k != kindRead { // A node that cannot serve writes may still serve reads.
-				s.leaderlessSince, s.served = time.Time{}, true
-			}
+			e.noteProgress(s, k)
 		}
+	}
+}
+
+// handleNotLeader leaves a follower for the leader that it names. If that leader cannot be tried,
+// the client stays and requests forwarding.
+func (e *engine) handleNotLeader(s *stream, leader *kvoncev1.Leader, now time.Time) {
+	addr := s.redirect(leader)
+	if e.worthTrying(s, addr, now) {
+		if e.incarnation == nil {
+			// The stream is older than the cluster, so a new handshake must first report its ID.
+			e.leave(s, now)
+			return
+		}
+		accepted := e.endpoints.suggest(addr, e.incarnation)
+		if accepted {
+			e.leave(s, now)
+			return
+		}
+	}
+	e.startForwarding(s, leader)
+	e.markLeaderless(s, now)
+}
+
+// noteProgress records that the stream's node has served a request of the given kind.
+func (e *engine) noteProgress(s *stream, k kind) {
+	e.reconnects = 0
+	if k != kindRead { // A node that cannot serve writes may still serve reads.
+		s.leaderlessSince = time.Time{}
+		s.served = true
 	}
 }
 
@@ -119,18 +139,25 @@ func (e *engine) leave(s *stream, now time.Time) {
 
 // updateIdentity updates the registration's state from a response, which may show that the
 // registration was renewed or has ended.
-func (e *engine) updateIdentity(s *stream, f attempt, r *kvoncev1.Response) {
-	if s.identity == nil && f.kind != kindRegister {
+func (e *engine) updateIdentity(s *stream, sent attempt, r *kvoncev1.Response) {
+	if s.identity == nil && sent.kind != kindRegister {
 		return
 	}
-	if r.GetIndex() > 0 && !r.GetReplayed() && f.kind != kindRead && f.kind != kindUnregistered && f.at.After(e.lastEntry) {
-		e.lastEntry = f.at
+	addedOwnEntry := sent.reachedLog(r) && sent.kind != kindUnregistered
+	if addedOwnEntry && sent.at.After(e.lastEntry) {
+		e.lastEntry = sent.at
 	}
-	if r.GetCode() == kvoncev1.Code_OK && r.GetIndex() > 0 && (f.kind == kindTouch || f.kind == kindWrite) {
-		s.identity.confirm(f, r)
+
+	succeeded := r.GetCode() == kvoncev1.Code_OK && r.GetIndex() > 0
+	restartsTTL := sent.kind == kindTouch || sent.kind == kindWrite
+	if succeeded && restartsTTL {
+		s.identity.confirm(sent, r)
 	}
-	if s.identity == e.id && e.id != nil && !e.id.ended && endsIdentity(r.GetCode()) && f.kind != kindClose {
-		e.id.ended = true // The receive method calls updateLifecycle after it has handled the response.
+
+	usesCurrentIdentity := e.id != nil && s.identity == e.id
+	if usesCurrentIdentity && endsIdentity(r.GetCode()) && sent.kind != kindClose {
+		// The receive method calls updateLifecycle after it has handled the response.
+		e.id.ended = true
 	}
 }
 
@@ -143,26 +170,26 @@ func (e *engine) handleTouchResponse(s *stream, r *kvoncev1.Response, now time.T
 		e.nextTouch = now.Add(min(authRetryDelay, e.id.ttl()/10))
 		s.renewCredentials()
 	case r.GetCode() != kvoncev1.Code_OK:
-		e.nextTouch = now.Add(e.config.timing.refused.Delay(20))
+		e.nextTouch = now.Add(e.config.timing.rejected.Delay(20))
 	default:
 		s.committedAt = now
 	}
 }
 
 // handleWriteResponse handles the response to one attempt of a write or a cancellation.
-func (e *engine) handleWriteResponse(s *stream, f attempt, r *kvoncev1.Response, now time.Time) {
-	c := f.call
+func (e *engine) handleWriteResponse(s *stream, sent attempt, r *kvoncev1.Response, now time.Time) {
+	c := sent.call
 	if c.finished {
 		return
 	}
 	e.translateOldClusterError(c, r)
 	class := classify(r)
 	c.node = s.responder(r)
-	c.refusal = nil
+	c.rejection = nil
 	if class == lost {
 		c.attempts.lose()
 	} else {
-		c.attempts.refuse()
+		c.attempts.settle()
 	}
 	if class == nonRetryable && c.attempts.lost && isAuthFailure(r.GetCode()) {
 		class = s.awaitToken(r)
@@ -171,8 +198,8 @@ func (e *engine) handleWriteResponse(s *stream, f attempt, r *kvoncev1.Response,
 		e.recordResponse(c, class, r)
 	}
 	switch class {
-	case refused, lost:
-		e.retryWrite(s, f, r, class, now)
+	case rejected, lost:
+		e.retryWrite(s, sent, r, class, now)
 	case nonRetryable:
 		e.endNonRetryable(c, r)
 	case expired:
@@ -189,15 +216,17 @@ func (e *engine) handleWriteResponse(s *stream, f attempt, r *kvoncev1.Response,
 }
 
 // retryWrite schedules another attempt of a write, unless a cancellation in flight will resolve it.
-func (e *engine) retryWrite(s *stream, f attempt, r *kvoncev1.Response, class responseClass, now time.Time) {
-	c := f.call
-	if class == refused {
-		c.refusal = r
+func (e *engine) retryWrite(s *stream, sent attempt, r *kvoncev1.Response, class responseClass, now time.Time) {
+	c := sent.call
+	if class == rejected {
+		c.rejection = r
 	}
 	if r.GetCode() == kvoncev1.Code_ANSWERS_FULL {
 		c.identity.window.resetAcks()
 	}
-	if c.index < 0 && (c.attempts.inFlight == 0 || f.kind == kindCancel) {
+	retryQueued := c.index >= 0
+	cancellationInFlight := c.attempts.inFlight != 0 && sent.kind != kindCancel
+	if !retryQueued && !cancellationInFlight {
 		e.retryWithBackoff(c, s, now)
 	}
 }
@@ -229,18 +258,19 @@ func (e *engine) handleReadResponse(s *stream, c *call, r *kvoncev1.Response, no
 		return
 	}
 	c.node = s.node
-	c.attempts.refuse()
+	c.attempts.settle()
 	switch {
 	case r.GetCode() == kvoncev1.Code_OK:
 		e.finish(c, r, nil, 0)
 	case readFails(r):
 		e.finish(c, nil, responseError(c, s.node, r, NotApplied), 0)
 	default:
-		c.refusal = r
+		c.rejection = r
 		e.retryWithBackoff(c, s, now)
 	}
 }
 
+// readFails reports whether a retry of a read would fail in the same way.
 func readFails(r *kvoncev1.Response) bool {
 	if isNonRetryable(r.GetCode()) || r.GetOutcome() == kvoncev1.Outcome_NOT_APPLIED {
 		return true
@@ -249,13 +279,13 @@ func readFails(r *kvoncev1.Response) bool {
 }
 
 // handleUnregisteredResponse handles the response to a write without deduplication. Such a write is
-// retried only if its attempt was refused.
+// retried only if its attempt was rejected.
 func (e *engine) handleUnregisteredResponse(s *stream, c *call, r *kvoncev1.Response, now time.Time) {
 	if c.finished {
 		return
 	}
 	c.node = s.responder(r)
-	c.attempts.refuse()
+	c.attempts.settle()
 	switch classify(r) {
 	case appliedWithResponse:
 		e.finish(c, r, nil, 0)
@@ -263,8 +293,8 @@ func (e *engine) handleUnregisteredResponse(s *stream, c *call, r *kvoncev1.Resp
 		e.finish(c, nil, responseError(c, c.node, r, Applied), 0)
 	case failed, expired, nonRetryable:
 		e.finish(c, nil, responseError(c, c.node, r, NotApplied), 0)
-	case refused:
-		c.refusal = r
+	case rejected:
+		c.rejection = r
 		e.retryWithBackoff(c, s, now)
 	default:
 		e.finish(c, nil, responseError(c, c.node, r, Unknown), 0)
@@ -276,15 +306,16 @@ func (e *engine) handleRegisterResponse(s *stream, c *call, r *kvoncev1.Response
 	if c.finished || c != e.registering {
 		return
 	}
-	c.attempts.refuse()
-	full := r.GetCode() == kvoncev1.Code_CLIENTS_FULL
+	c.attempts.settle()
+	permanent := isNonRetryable(r.GetCode()) || r.GetOutcome() == kvoncev1.Outcome_NOT_APPLIED
+	failsBecauseFull := r.GetCode() == kvoncev1.Code_CLIENTS_FULL && e.config.failWhenFull
 	switch {
 	case r.GetRegistered() != nil:
 		e.registered(c, r.GetRegistered())
 		e.finish(c, r, nil, 0)
 		e.endpoints.suggest(s.addr, e.incarnation)
 		e.retireAll(s)
-	case isNonRetryable(r.GetCode()) || r.GetOutcome() == kvoncev1.Outcome_NOT_APPLIED || full && e.config.failWhenFull:
+	case permanent || failsBecauseFull:
 		e.registrationFailed(c, r)
 	default:
 		e.retryRegistration(s, c, r, now)
@@ -303,19 +334,20 @@ func (e *engine) retryRegistration(s *stream, c *call, r *kvoncev1.Response, now
 		e.finish(c, nil, responseError(c, s.node, r, NotApplied), 0)
 		return
 	}
-	c.refusal = r
+	c.rejection = r
 	e.retryWithBackoff(c, s, now)
 }
 
 // registrationFailed fails a rejected registration and all writes that are waiting for it.
 func (e *engine) registrationFailed(c *call, r *kvoncev1.Response) {
-	e.registering, e.eager = nil, false
+	e.registering = nil
+	e.eager = false
 	e.finish(c, nil, responseError(c, "", r, NotApplied), 0)
 	for e.writes.Len() > 0 {
-		w := e.writes.Front().Value.(*call)
-		err := responseError(w, "", r, NotApplied)
+		write := callAt(e.writes.Front())
+		err := responseError(write, "", r, NotApplied)
 		err.Message = "registration: " + err.Message
-		e.finish(w, nil, err, 0)
+		e.finish(write, nil, err, 0)
 	}
 }
 
@@ -333,7 +365,7 @@ func (e *engine) handleCloseResponse(s *stream, c *call, r *kvoncev1.Response, n
 	if c.finished {
 		return
 	}
-	c.attempts.refuse()
+	c.attempts.settle()
 	switch {
 	case r.GetOutcome() == kvoncev1.Outcome_APPLIED || endsIdentity(r.GetCode()):
 		e.recorder.record(journal.Ended())
@@ -341,7 +373,7 @@ func (e *engine) handleCloseResponse(s *stream, c *call, r *kvoncev1.Response, n
 	case isNonRetryable(r.GetCode()):
 		e.finish(c, nil, responseError(c, s.node, r, NotApplied), 0)
 	default:
-		c.refusal = r
+		c.rejection = r
 		e.retryWithBackoff(c, s, now)
 	}
 }
@@ -356,10 +388,10 @@ func (e *engine) drop(s *stream, now time.Time) {
 	if s.identity != nil {
 		s.identity.window.resetAcks()
 	}
-	for _, f := range s.takeAll() {
-		if f.kind != kindTouch && !f.call.finished {
-			f.call.attempts.lose()
-			e.lose(f.call, now)
+	for _, sent := range s.takeAll() {
+		if sent.kind != kindTouch && !sent.call.finished {
+			sent.call.attempts.lose()
+			e.lose(sent.call, now)
 		}
 	}
 }
@@ -383,7 +415,7 @@ func (s *stream) takeAll() []attempt {
 
 // lose retries or fails a call after one of its attempts was lost.
 func (e *engine) lose(c *call, now time.Time) {
-	c.refusal = nil
+	c.rejection = nil
 	switch {
 	case c.kind == kindUnregistered:
 		e.finish(c, nil, c.fail(CodeUnanswered, Unknown, "the connection was lost before the response arrived"), 0)
@@ -396,8 +428,11 @@ func (e *engine) lose(c *call, now time.Time) {
 
 // install makes s the current stream and lets queued retries be sent without further backoff.
 func (e *engine) install(s *stream, incarnation []byte) {
-	e.stream, e.streams[s] = s, struct{}{}
-	e.connErr, e.fatalRounds, s.dial = nil, 0, e.dials
+	e.stream = s
+	e.streams[s] = struct{}{}
+	e.connErr = nil
+	e.fatalRounds = 0
+	s.dial = e.dials
 	if e.incarnation == nil && len(incarnation) > 0 {
 		e.incarnation = incarnation
 	}

@@ -7,11 +7,12 @@ import (
 
 // resendQueue is a heap of calls that need another attempt. An unordered client resends each call
 // when its own backoff has elapsed. An ordered client waits until all backoffs have elapsed and
-// then resends in sequence order, because the cluster would refuse writes that are out of order.
+// then resends in sequence order, because the cluster would reject writes that are out of order.
 type resendQueue struct {
 	ordered   bool
 	notBefore time.Time // end of the latest backoff; ordered clients only
-	calls     []*call
+	// calls is the heap. For each element, calls[i].index == i. Client.mu guards the queue.
+	calls []*call
 }
 
 // Len implements heap.Interface.
@@ -30,7 +31,8 @@ func (q *resendQueue) Less(i, j int) bool {
 // Swap implements heap.Interface.
 func (q *resendQueue) Swap(i, j int) {
 	q.calls[i], q.calls[j] = q.calls[j], q.calls[i]
-	q.calls[i].index, q.calls[j].index = i, j
+	q.calls[i].index = i
+	q.calls[j].index = j
 }
 
 // Push implements heap.Interface.
@@ -86,7 +88,7 @@ func (q *resendQueue) head() (*call, time.Time) {
 func (q *resendQueue) clearBackoff() {
 	q.notBefore = time.Time{}
 	for _, c := range q.calls {
-		if c.refusal.GetRetryAfterMs() == 0 {
+		if c.rejection.GetRetryAfterMs() == 0 {
 			c.due = time.Time{}
 		} else if q.ordered && c.due.After(q.notBefore) {
 			q.notBefore = c.due

@@ -42,8 +42,10 @@ func (e *engine) fromOldCluster(id *identity) bool {
 // no record of a request that was sent to the old cluster. The old cluster may have run the
 // request.
 func (e *engine) translateOldClusterError(c *call, r *kvoncev1.Response) {
-	if r.GetCode() == kvoncev1.Code_CLIENT_EXPIRED && r.GetOutcome() == kvoncev1.Outcome_UNKNOWN && e.fromOldCluster(c.identity) {
-		r.Code, r.Message = kvoncev1.Code_WRONG_CLUSTER, clusterGone
+	noRecord := r.GetCode() == kvoncev1.Code_CLIENT_EXPIRED && r.GetOutcome() == kvoncev1.Outcome_UNKNOWN
+	if noRecord && e.fromOldCluster(c.identity) {
+		r.Code = kvoncev1.Code_WRONG_CLUSTER
+		r.Message = clusterGone
 	}
 }
 
@@ -53,6 +55,7 @@ func (e *engine) releaseUnapplied() {
 	for _, c := range slices.Clone(e.resends.calls) {
 		switch {
 		case !c.attempts.noEffect():
+			// The request may have run, so it must stay with its registration.
 		case e.closing || c.abandoned:
 			e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), NotApplied, ""), 0)
 		default:

@@ -24,17 +24,22 @@ const (
 	minDownloadBytes = 512
 	// maxSlowdowns limits how often a stream halves minBandwidth.
 	maxSlowdowns = 3
-	// minSpeedSample is the shortest expected transfer that, by ending early, shows a link to be fast.
+	// minSpeedSample is the shortest expected transfer that, by ending early, shows a link to be
+	// fast.
 	minSpeedSample = 250 * time.Millisecond
 )
 
 // stream is the engine's state for one gRPC stream, including the attempts in flight on it.
+// Client.mu guards it, except that addr, node, identity, welcomeTime, forwards and retiredCh do not
+// change after the handshake.
 type stream struct {
 	addr, node string
 	// identity is the registration that the stream's requests use, or nil if its handshake had no
 	// client ID.
 	identity *identity
 
+	// pending holds the attempts in flight by tag, and bytes is the sum of their sizes. Tags count
+	// up from 1 to lastTag.
 	pending map[uint64]attempt
 	lastTag uint64
 	bytes   int
@@ -47,10 +52,11 @@ type stream struct {
 	welcomeTime time.Duration
 	// authenticated reports that the node has accepted a request with this stream's token.
 	authenticated bool
-	// dial is the round of connection attempts that read the stream's credentials. See engine.dials.
+	// dial is the round of connection attempts that read the stream's credentials. See
+	// engine.dials.
 	dial uint64
 	// forwards reports that the node can forward requests to the leader, and forwarding that the
-	// client asks it to. term is the highest Raft term in any response.
+	// client uses it that way. term is the highest Raft term in any response.
 	forwards, forwarding bool
 	term                 uint64
 	// touching reports that a keepalive is in flight, and probeTag is the tag of the last one that
@@ -66,17 +72,17 @@ type stream struct {
 	// waitingSince is the later of two times: when the last response arrived, and when a request
 	// was last sent while no other request was in flight. Responses to probes do not count.
 	waitingSince time.Time
-	// checkedAt is the time of the last call to noteReceived, and downloadingAt that of the last one
-	// that found a frame arriving slowly.
+	// checkedAt is the time of the last call to noteReceived, and downloadingAt that of the last
+	// one that found a frame arriving slowly.
 	checkedAt, downloadingAt time.Time
-	// slowdowns is the most timeouts that any call had before it was sent on this stream. Each doubles
-	// the time allowed for uploads, in case the link was slow rather than the node silent.
+	// slowdowns is the most timeouts that any call had before it was sent on this stream. Each
+	// doubles the time allowed for uploads, in case the link was slow rather than the node silent.
 	slowdowns int
 	// leaderlessSince is the time at which the node first reported that it has no usable leader. It
 	// is zero if the node has a leader.
 	leaderlessSince time.Time
-	// served reports that a request has reached the log, and denied that the stream was retired to read
-	// the credentials again. failure is set if the node is why the stream ended.
+	// served reports that a request has reached the log, and denied that the stream was retired to
+	// read the credentials again. failure is set if the node is why the stream ended.
 	served, denied bool
 	failure        failureKind
 }
@@ -93,12 +99,24 @@ type attempt struct {
 	depth int
 }
 
-func (f attempt) isWrite() bool {
-	return f.kind == kindWrite || f.kind == kindCancel || f.kind == kindUnregistered
+func (a attempt) isWrite() bool {
+	return a.kind == kindWrite || a.kind == kindCancel || a.kind == kindUnregistered
+}
+
+// reachedLog reports whether the response shows that this attempt, rather than an earlier one,
+// became a log entry.
+func (a attempt) reachedLog(r *kvoncev1.Response) bool {
+	return r.GetIndex() > 0 && !r.GetReplayed() && a.kind != kindRead
 }
 
 func newStream(addr, node string, id *identity) *stream {
-	return &stream{addr: addr, node: node, identity: id, pending: make(map[uint64]attempt), retiredCh: make(chan struct{})}
+	return &stream{
+		addr:      addr,
+		node:      node,
+		identity:  id,
+		pending:   make(map[uint64]attempt),
+		retiredCh: make(chan struct{}),
+	}
 }
 
 // retire stops new requests on the stream, which makes the client open another one.
@@ -116,27 +134,27 @@ func (s *stream) renewCredentials() {
 }
 
 // send records an attempt and returns its tag.
-func (s *stream) send(f attempt) uint64 {
+func (s *stream) send(sent attempt) uint64 {
 	if len(s.pending) == 0 {
-		s.waitingSince = f.at
+		s.waitingSince = sent.at
 	}
 	s.lastTag++
-	s.bytes += f.size
-	if f.isWrite() {
+	s.bytes += sent.size
+	if sent.isWrite() {
 		s.writes++
 	}
-	f.transfer = s.transferTime()
-	if f.call != nil {
-		l := s.loadOf(f.call)
-		l.inFlight++
-		f.depth = l.inFlight
-		f.call.attempts.send()
-		s.slowdowns = max(s.slowdowns, min(f.call.timeouts, maxSlowdowns))
-		if f.call.sent.IsZero() {
-			f.call.sent = f.at
+	sent.transfer = s.transferTime()
+	if sent.call != nil {
+		load := s.loadOf(sent.call)
+		load.inFlight++
+		sent.depth = load.inFlight
+		sent.call.attempts.send()
+		s.slowdowns = max(s.slowdowns, min(sent.call.timeouts, maxSlowdowns))
+		if sent.call.sent.IsZero() {
+			sent.call.sent = sent.at
 		}
 	}
-	s.pending[s.lastTag] = f
+	s.pending[s.lastTag] = sent
 	return s.lastTag
 }
 
@@ -149,31 +167,36 @@ func (s *stream) loadOf(c *call) *load {
 
 // take removes and returns the attempt with the given tag.
 func (s *stream) take(tag uint64, now time.Time) (attempt, bool) {
-	f, ok := s.pending[tag]
+	sent, ok := s.pending[tag]
 	delete(s.pending, tag)
-	s.bytes -= f.size
-	if f.call != nil {
-		s.loadOf(f.call).inFlight--
+	s.bytes -= sent.size
+	if sent.call != nil {
+		s.loadOf(sent.call).inFlight--
 	}
 	if ok && tag != s.probeTag {
-		if f.isWrite() {
+		if sent.isWrite() {
 			s.writes--
 		}
 		s.waitingSince = now
-		if f.transfer >= minSpeedSample && now.Sub(f.at) < f.transfer {
+		linkIsFast := sent.transfer >= minSpeedSample && now.Sub(sent.at) < sent.transfer
+		if linkIsFast {
 			s.slowdowns = 0
 		}
 	}
-	return f, ok
+	return sent, ok
 }
 
 // hasCapacity reports whether an attempt of this size may be sent now.
 func (s *stream) hasCapacity(size int) bool {
-	return len(s.pending) == 0 || len(s.pending) < maxInFlight && s.bytes+size <= maxInFlightBytes
+	if len(s.pending) == 0 {
+		return true // A single request may exceed maxInFlightBytes.
+	}
+	return len(s.pending) < maxInFlight && s.bytes+size <= maxInFlightBytes
 }
 
-// noteReceived takes the number of bytes that have arrived since its last call. If they completed no
-// response, they belong to a large frame, which a new connection would only have to download again.
+// noteReceived takes the number of bytes that have arrived since its last call. If they completed
+// no response, they belong to a large frame, which a new connection would only have to download
+// again.
 func (s *stream) noteReceived(bytes uint64, now time.Time) {
 	if bytes >= minDownloadBytes && !s.waitingSince.After(s.checkedAt) {
 		s.downloadingAt = now
@@ -197,13 +220,13 @@ func (s *stream) probeDue() time.Time {
 	return later(s.waitingSince.Add(probeDelay), s.touchedAt.Add(probeInterval))
 }
 
-// silence returns how long the node has shown no progress. A probe says nothing about a read that
+// silence returns how long the node has shown no progress. A probe proves nothing about a read that
 // is pending, because a follower can forward writes while it is too far behind to serve reads.
 func (s *stream) silence(now time.Time) time.Duration {
 	proven := s.committedAt
-	for _, f := range s.pending {
-		if f.kind == kindRead && f.at.Before(proven) {
-			proven = f.at
+	for _, sent := range s.pending {
+		if sent.kind == kindRead && sent.at.Before(proven) {
+			proven = sent.at
 		}
 	}
 	return now.Sub(later(s.waitingSince, proven))
@@ -223,12 +246,14 @@ func (s *stream) unresponsive(t *timing, now time.Time) bool {
 		return false
 	}
 	sinceDownload := now.Sub(s.downloadingAt)
-	if min(s.silence(now), sinceDownload) > t.silence+s.uploadPause()<<s.slowdowns {
+	allowedSilence := t.silence + (s.uploadPause() << s.slowdowns)
+	if min(s.silence(now), sinceDownload) > allowedSilence {
 		return true
 	}
-	allowed := t.silence + s.transferTime()<<s.slowdowns
-	for _, f := range s.pending {
-		if min(now.Sub(f.at), sinceDownload) > max(t.response, allowed) {
+	// A node that responds to other requests may still have stalled on one.
+	allowedWait := max(t.response, t.silence+(s.transferTime()<<s.slowdowns))
+	for _, sent := range s.pending {
+		if min(now.Sub(sent.at), sinceDownload) > allowedWait {
 			return true
 		}
 	}
@@ -237,9 +262,9 @@ func (s *stream) unresponsive(t *timing, now time.Time) bool {
 
 // countTimeout records in each call in flight that its node was unresponsive.
 func (s *stream) countTimeout() {
-	for _, f := range s.pending {
-		if f.call != nil {
-			f.call.timeouts++
+	for _, sent := range s.pending {
+		if sent.call != nil {
+			sent.call.timeouts++
 		}
 	}
 }
@@ -249,20 +274,20 @@ func (s *stream) transferTime() time.Duration {
 }
 
 // uploadPause returns how much silence the uploads in flight can explain. A node responds to each
-// frame without waiting for the next, so only one counts, unless an earlier timeout suggests that the
-// link is slow.
+// frame without waiting for the next, so only one counts, unless an earlier timeout suggests that
+// the link is slow.
 func (s *stream) uploadPause() time.Duration {
 	if s.slowdowns > 0 {
 		return s.transferTime()
 	}
 	largest := frameBytes
-	for _, f := range s.pending {
-		if f.kind == kindUnregistered {
+	for _, sent := range s.pending {
+		if sent.kind == kindUnregistered {
 			// An unregistered write cannot be retried after a timeout, so allow time for all
 			// uploads.
 			return s.transferTime()
 		}
-		largest = max(largest, f.size)
+		largest = max(largest, sent.size)
 	}
 	return time.Duration(min(s.bytes, largest)) * time.Second / minBandwidth
 }
@@ -271,11 +296,15 @@ func (s *stream) uploadPause() time.Duration {
 const minPatience = time.Second
 
 // endangersLifetime reports whether the node has been silent for so long that the client's locks or
-// ephemeral keys could lapse before the node counts as unresponsive. A download does not extend this
-// limit, because the response to a keepalive waits behind it.
+// ephemeral keys could lapse before the node counts as unresponsive. A download does not extend
+// this limit, because the response to a keepalive waits behind it.
 func (s *stream) endangersLifetime(now time.Time) bool {
-	return len(s.pending) > 0 && s.identity != nil && s.identity.lifetime != nil &&
-		s.silence(now) > max(s.identity.ttl()/5, minPatience)+s.uploadPause()
+	hasLifetime := s.identity != nil && s.identity.lifetime != nil
+	if !hasLifetime || len(s.pending) == 0 {
+		return false
+	}
+	patience := max(s.identity.ttl()/5, minPatience) + s.uploadPause()
+	return s.silence(now) > patience
 }
 
 // redirect returns the leader's address if the leader is another node, and "" otherwise.

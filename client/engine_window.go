@@ -21,14 +21,17 @@ const (
 
 // window assigns sequence numbers to requests and tracks which are resolved. A request is resolved
 // when the cluster has applied, rejected or cancelled it, when its outcome can no longer be
-// determined, or when all of its attempts were refused and no more will be sent.
+// determined, or when all of its attempts were rejected and no more will be sent. Client.mu
+// guards the window.
 type window struct {
 	// width is the maximum number of sequence numbers in use, starting at w.first.
 	width uint64
 	// first is the lowest unresolved sequence number. All lower ones are resolved.
 	first uint64
-	// entries has one element for each assigned sequence number, starting at w.first.
-	entries    []entry
+	// entries has one element for each assigned sequence number, starting at w.first. The first
+	// element, if any, is unresolved.
+	entries []entry
+	// unresolved counts the entries that are not resolved.
 	unresolved int
 	// unackedBytes estimates the total size of the resolved responses that the cluster still stores
 	// because they have not been acknowledged.
@@ -67,7 +70,8 @@ func (w *window) assign() uint64 {
 // resolve marks a sequence number as resolved, and advances w.first past all resolved entries.
 // storedBytes is the estimated size of the stored response, or keepResponse.
 func (w *window) resolve(seq uint64, storedBytes int) {
-	if seq < w.first || seq >= w.next() || w.entries[seq-w.first].resolved {
+	inWindow := seq >= w.first && seq < w.next()
+	if !inWindow || w.entries[seq-w.first].resolved {
 		return
 	}
 	w.entries[seq-w.first] = entry{resolved: true, storedBytes: storedBytes}
@@ -98,6 +102,7 @@ func (w *window) takeAcks() []*kvoncev1.SequenceRange {
 	}
 	ranges := w.ranges()
 	if len(ranges) > maxAckRanges {
+		// Keep the ranges that free the most bytes.
 		slices.SortFunc(ranges, func(a, b seqRange) int { return cmp.Compare(b.bytes, a.bytes) })
 		ranges = ranges[:maxAckRanges]
 		slices.SortFunc(ranges, func(a, b seqRange) int { return cmp.Compare(a.low, b.low) })
@@ -117,17 +122,21 @@ type seqRange struct {
 	bytes     int
 }
 
+// ranges returns the runs of consecutive sequence numbers that may be acknowledged, in order.
 func (w *window) ranges() (found []seqRange) {
 	for i := range w.entries {
-		e, seq := &w.entries[i], w.first+uint64(i)
-		if !e.resolved || e.storedBytes == keepResponse {
+		entry := &w.entries[i]
+		if !entry.resolved || entry.storedBytes == keepResponse {
 			continue
 		}
-		if n := len(found); n > 0 && found[n-1].high+1 == seq {
-			found[n-1].high = seq
-			found[n-1].bytes += e.unackedBytes()
+		seq := w.first + uint64(i)
+		last := len(found) - 1
+		extendsLast := last >= 0 && found[last].high+1 == seq
+		if extendsLast {
+			found[last].high = seq
+			found[last].bytes += entry.unackedBytes()
 		} else {
-			found = append(found, seqRange{seq, seq, e.unackedBytes()})
+			found = append(found, seqRange{low: seq, high: seq, bytes: entry.unackedBytes()})
 		}
 	}
 	return found

@@ -118,7 +118,7 @@ func TestAttemptTrackerReportsNoEffectOnlyIfAllAttemptsWereRefused(t *testing.T)
 				if inFlight == 0 {
 					t.Skip()
 				}
-				c.refuse()
+				c.settle()
 				inFlight--
 			},
 			"lose": func(t *rapid.T) {

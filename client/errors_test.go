@@ -31,7 +31,7 @@ func TestClassifyCoversEveryCodeAndOutcome(t *testing.T) {
 				require.Contains(t, []responseClass{failed, expired}, v, "%v %v", code, outcome)
 				require.Equal(t, code == kvoncev1.Code_CLIENT_EXPIRED, v == expired)
 			case kvoncev1.Outcome_REFUSED:
-				require.Contains(t, []responseClass{refused, nonRetryable}, v, "%v %v", code, outcome)
+				require.Contains(t, []responseClass{rejected, nonRetryable}, v, "%v %v", code, outcome)
 				require.False(t, v.final())
 			default:
 				require.Contains(t, []responseClass{lost, unknowable}, v, "%v %v", code, outcome)
@@ -43,7 +43,7 @@ func TestClassifyCoversEveryCodeAndOutcome(t *testing.T) {
 	require.Equal(t, appliedWithResponse, classify(withResult))
 	require.Equal(t, nonRetryable, classify(&kvoncev1.Response{Code: kvoncev1.Code_UNKNOWN_COMMAND, Outcome: kvoncev1.Outcome_REFUSED}), "an upgrade takes longer than a call")
 	require.Equal(t, lost, classify(&kvoncev1.Response{Code: 999, Outcome: 99}), "from a node of a later version")
-	require.Equal(t, refused, classify(&kvoncev1.Response{Code: 999, Outcome: kvoncev1.Outcome_REFUSED}))
+	require.Equal(t, rejected, classify(&kvoncev1.Response{Code: 999, Outcome: kvoncev1.Outcome_REFUSED}))
 }
 
 // The table in the codes package refers to this package's sentinel errors by variable name. The

@@ -149,12 +149,12 @@ func (w *window) restore(s *journal.State) {
 // number has already been used, the journal is an old copy that lacks later requests. No new write
 // is sent, under this registration or the next, until the probe finishes.
 func (f *frame) probe() {
-	id := f.e.id
-	if id.probe != nil || f.e.deregistering || !id.window.hasCapacity() || !f.hasCapacity(frameOverhead) {
+	id := f.engine.id
+	if id.probe != nil || f.engine.deregistering || !id.window.hasCapacity() || !f.hasCapacity(frameOverhead) {
 		return
 	}
 	id.probe = newCommand(kindWrite, command{op: "resume", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: &kvoncev1.Txn{}}}})
-	f.e.orphan(id.probe)
+	f.engine.orphan(id.probe)
 	f.assignAndSend(id.probe)
 }
 
@@ -223,15 +223,15 @@ func (c *Client) sync() error {
 // journalFailed stops the client after a journal write error. The given frame was not sent, and no
 // more frames will be sent.
 func (s *session) journalFailed(frame []*kvoncev1.Request, err error) {
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
-	e := s.c.engine
+	s.client.mu.Lock()
+	defer s.client.mu.Unlock()
+	e := s.client.engine
 	e.journalErr = err
 	e.stop(CodeJournalFailed, err.Error())
 	unsent := slices.Concat(e.resends.calls, e.retries.calls)
 	for _, r := range frame {
 		if f, ok := s.stream.take(r.GetTag(), time.Now()); ok && f.call != nil && !f.call.finished {
-			f.call.attempts.refuse()
+			f.call.attempts.settle()
 			unsent = append(unsent, f.call)
 		}
 	}

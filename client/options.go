@@ -77,7 +77,7 @@ type timing struct {
 	check      time.Duration // interval between checks for an unresponsive node
 	probe      time.Duration // timeout for any data on a watch connection after a health check
 	reconnect  backoff.Policy
-	refused    backoff.Policy
+	rejected   backoff.Policy
 	maxRetry   time.Duration // upper limit on a retry_after delay, because capacity may be freed sooner
 	// leaderSearch is the delay between attempts to reach the leader while requests are forwarded.
 	leaderSearch backoff.Policy
@@ -89,7 +89,7 @@ func defaultTiming() timing {
 		response: 15 * time.Second, drain: time.Second, leaderless: 300 * time.Millisecond, check: 500 * time.Millisecond,
 		probe:     1500 * time.Millisecond,
 		reconnect: backoff.New(30*time.Millisecond, 500*time.Millisecond),
-		refused:   backoff.New(10*time.Millisecond, 250*time.Millisecond),
+		rejected:  backoff.New(10*time.Millisecond, 250*time.Millisecond),
 		maxRetry:  10 * time.Second,
 		redirect:  2 * staggerDelay, leaderSearch: backoff.New(time.Second, 30*time.Second),
 	}

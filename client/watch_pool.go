@@ -40,7 +40,7 @@ type watchPool struct {
 func newWatchPool(c *Client) *watchPool {
 	p := &watchPool{c: c, probed: map[*watchStream]struct{}{}, successors: map[string]string{},
 		searches: make(chan struct{}, maxWatchSearches), holderSearches: make(chan struct{}, maxHolderSearches)}
-	p.conns = &connPool{c: c, linger: watchLinger, redial: watchRedial, monitor: p.probe,
+	p.conns = &connPool{client: c, linger: watchLinger, redial: watchRedial, monitor: p.probe,
 		options: []grpc.DialOption{grpc.WithStaticStreamWindowSize(watchWindow)}}
 	return p
 }

@@ -12,8 +12,8 @@ import (
 // accessState holds the access control rules and their digest. Empty rules add nothing to snapshots
 // or digests, which preserves the format of feature level 1.
 type accessState struct {
-	rules *access.Rules
-	sum   uint64
+	rules *access.Rules // never nil; immutable, because copies of the state share it
+	sum   uint64        // the hash of rules, or 0 if they are empty
 }
 
 func newAccessState(rules *access.Rules) accessState {
@@ -40,7 +40,12 @@ func (s *State) loadAccess(b []byte) error {
 func (s *State) Access() *access.Rules { return s.access.rules }
 
 // accessFailures maps each error from changing the access rules to its Failure.
-var accessFailures = [...]Failure{access.Invalid: InvalidCommand, access.Unknown: NameUnknown, access.Full: AccessFull, access.NoAdministrator: NoAdministrator}
+var accessFailures = [...]Failure{
+	access.Invalid:         InvalidCommand,
+	access.Unknown:         NameUnknown,
+	access.Full:            AccessFull,
+	access.NoAdministrator: NoAdministrator,
+}
 
 // monitorLevel is the feature level that adds the monitor permission.
 const monitorLevel = 3
@@ -61,7 +66,8 @@ func (s *State) setAccess(changes []access.Change) *Answer {
 		return failed(accessFailures[reason], 0, detail)
 	}
 	old := s.access
-	s.oldAccess, s.access = &old, newAccessState(next)
+	s.oldAccess = &old
+	s.access = newAccessState(next)
 	return &Answer{Succeeded: true}
 }
 
@@ -70,10 +76,15 @@ func (s *State) setAccess(changes []access.Change) *Answer {
 // shared namespace before authentication was enabled remain valid, but no new shared key is
 // accepted. Once a node has applied the entry that enables authentication, it therefore knows every
 // shared record that will ever exist, and can decide which namespace a key belongs to.
-func (s *State) hasWrongKeyOwner(c *inbox.Call) bool {
-	if s.Level() < uint64(SetAccess.minLevel()) || c.Scope != inbox.ScopeHTTP || c.Owned() == s.access.rules.Enabled {
+func (s *State) hasWrongKeyOwner(call *inbox.Call) bool {
+	supportsUsers := s.Level() >= uint64(SetAccess.minLevel())
+	if !supportsUsers || call.Scope != inbox.ScopeHTTP {
 		return false
 	}
-	_, known := s.inbox.Get(c.Key)
+	inCurrentNamespace := call.Owned() == s.access.rules.Enabled
+	if inCurrentNamespace {
+		return false
+	}
+	_, known := s.inbox.Get(call.Key)
 	return !known
 }

@@ -54,28 +54,42 @@ func (s *State) Apply(index, term uint64, data []byte) ([]Result, error) {
 	}
 	s.index, s.term = index, term
 	s.keys.clearMutations()
-	e, err := DecodeEntry(data)
+	entry, err := DecodeEntry(data)
 	if err != nil {
 		return nil, &PoisonError{index, err}
 	}
-	previous := s.time
-	s.advance(e)
+	s.beginEntry(entry)
+	results := s.applyTouchesAndItems(entry)
+	s.removeDue(entry)
+	return results, nil
+}
+
+// beginEntry sets the time and the feature level at which the entry's touches and items run.
+func (s *State) beginEntry(entry *Entry) {
+	previousTime := s.time
+	s.advance(entry)
 	if s.jumpPending {
 		s.jump()
 	}
-	s.raiseLevel(e.Rise)
-	s.trackWallTime(previous)
+	s.raiseLevel(entry.Rise)
+	s.trackWallTime(previousTime)
 	s.inbox.DrainTail(s.time) // after trackWallTime, which can also advance time
-	a := applier{s: s, at: registry.Stamp{Time: s.time, Index: index, Term: term}, lim: s.settings.limits()}
-	a.results = make([]Result, 0, e.Results())
-	for i := range e.Touches {
-		a.touch(&e.Touches[i])
+}
+
+func (s *State) applyTouchesAndItems(entry *Entry) []Result {
+	a := applier{
+		state:   s,
+		at:      registry.Stamp{Time: s.time, Index: s.index, Term: s.term},
+		limits:  s.settings.limits(),
+		results: make([]Result, 0, entry.Results()),
 	}
-	for i := range e.Items {
-		a.item(&e.Items[i])
+	for i := range entry.Touches {
+		a.touch(&entry.Touches[i])
 	}
-	s.removeDue(e)
-	return a.results, nil
+	for i := range entry.Items {
+		a.item(&entry.Items[i])
+	}
+	return a.results
 }
 
 // advance moves cluster time forward by at most maxStep, so that time cannot jump even if a leader
@@ -88,21 +102,27 @@ func (s *State) advance(e *Entry) {
 
 // applier applies the touches and items of one log entry.
 type applier struct {
-	s       *State
-	at      registry.Stamp
-	lim     registry.Limits
-	results []Result
+	state *State
+	at    registry.Stamp // the entry's cluster time and log position
+	// limits is derived from state.settings. Any command can change the settings, so it is derived
+	// again after each one.
+	limits  registry.Limits
+	results []Result   // one for each touch, item or request so far, in the entry's order
 	running evaluation // the command being evaluated
 
-	responseBytes uint64 // total size of the responses so far
+	responseBytes uint64 // total size of the responses so far, including dropped ones
 }
 
 // evaluate prepares and returns the evaluation of the next command. Only one evaluation is active
 // at a time.
 func (a *applier) evaluate(client uint64, salt, command []byte) *evaluation {
-	a.s.caller = client
-	a.running = evaluation{s: a.s, salt: salt, command: command,
-		entrySpace: responseBudget - min(responseBudget, a.responseBytes)}
+	a.state.caller = client
+	a.running = evaluation{
+		state:      a.state,
+		salt:       salt,
+		command:    command,
+		entrySpace: responseBudget - min(responseBudget, a.responseBytes),
+	}
 	return &a.running
 }
 
@@ -112,11 +132,14 @@ func (a *applier) add(d registry.Decision) {
 	if d.Index == 0 {
 		d.Index, d.Term = a.at.Index, a.at.Term
 	}
-	a.results = append(a.results, Result{Decision: d, Time: a.s.time})
+	a.results = append(a.results, Result{Decision: d, Time: a.state.time})
 }
 
+// lastResult returns the result that was added last.
+func (a *applier) lastResult() *Result { return &a.results[len(a.results)-1] }
+
 func (a *applier) touch(t *Touch) {
-	client, d := a.s.clients.Open(t.Client, t.Verifier)
+	client, d := a.state.clients.Open(t.Client, t.Verifier)
 	if client != nil {
 		d = client.Touch(a.at, t.Progress)
 		client.End()
@@ -124,35 +147,36 @@ func (a *applier) touch(t *Touch) {
 	a.add(d)
 }
 
-func (a *applier) item(it *Item) {
+func (a *applier) item(item *Item) {
 	switch {
-	case it.Kind == ItemGenesis:
-		a.genesis(&it.Genesis)
-	case !a.s.initialized:
-		a.rejectNotReady(it)
-	case it.Kind == ItemGroup:
-		a.group(&it.Group)
-	case it.Kind == ItemRegister, it.Kind == ItemRegisterAs && a.s.Level() >= OperatorLevel:
-		a.add(a.s.clients.Register(a.at, a.lim, it.Register))
-	case it.Kind == ItemClose:
-		a.close(&it.Close)
-	case it.Kind == ItemUnregistered:
-		a.unregistered(it.Command)
-	case it.Kind == ItemNode:
-		a.node(&it.Node)
-	case it.Kind == ItemClaim:
+	case item.Kind == ItemGenesis:
+		a.genesis(&item.Genesis)
+	case !a.state.initialized:
+		a.rejectNotReady(item)
+	case item.Kind == ItemGroup:
+		a.group(&item.Group)
+	case item.Kind == ItemRegister,
+		item.Kind == ItemRegisterAs && a.state.Level() >= OperatorLevel:
+		a.add(a.state.clients.Register(a.at, a.limits, item.Register))
+	case item.Kind == ItemClose:
+		a.close(&item.Close)
+	case item.Kind == ItemUnregistered:
+		a.unregistered(item.Command)
+	case item.Kind == ItemNode:
+		a.node(&item.Node)
+	case item.Kind == ItemClaim:
 		a.add(registry.Decision{Code: registry.Done, Outcome: registry.Applied})
-		a.results[len(a.results)-1].Claim = &it.Claim
+		a.lastResult().Claim = &item.Claim
 	default:
 		a.add(failure(UnknownCommand))
 	}
 }
 
 func (a *applier) close(c *Close) {
-	d := a.s.clients.Close(a.at, c.Client, c.Verifier, c.First, c.Unresolved)
+	d := a.state.clients.Close(a.at, c.Client, c.Verifier, c.First, c.Unresolved)
 	if d.Code == registry.Done {
-		a.s.keys.removeOwned(c.Client)
-		a.s.keys.keep(a.s.time, EventDelete)
+		a.state.keys.removeOwned(c.Client)
+		a.state.keys.keep(a.state.time, EventDelete)
 	}
 	a.add(d)
 }
@@ -180,105 +204,122 @@ func (a *applier) rejectNotReady(it *Item) {
 }
 
 // genesis initializes the cluster. It has no effect if the state is already initialized.
-func (a *applier) genesis(g *Genesis) {
-	s := a.s
-	if g.Settings.check() != nil {
+func (a *applier) genesis(genesis *Genesis) {
+	if genesis.Settings.check() != nil {
 		a.add(failure(InvalidSetting))
 		return
 	}
-	if s.initialized {
+	if a.state.initialized {
 		a.add(registry.Decision{Code: registry.Done, Outcome: registry.NotApplied})
 		return
 	}
-	s.initialized, s.clusterName, s.incarnation, s.settings = true, g.ClusterName, g.Incarnation, g.Settings
-	a.lim = s.settings.limits()
+	a.state.initialized = true
+	a.state.adoptGenesis(genesis)
+	a.limits = a.state.settings.limits()
 	a.add(registry.Decision{Code: registry.Done, Outcome: registry.Applied})
+}
+
+// adoptGenesis sets the cluster's name, ID and settings.
+func (s *State) adoptGenesis(genesis *Genesis) {
+	s.clusterName = genesis.ClusterName
+	s.incarnation = genesis.Incarnation
+	s.settings = genesis.Settings
 }
 
 // node stores a node record. The data directory of a node ID can never change, because a node that
 // has lost its directory has also lost the record of its Raft vote.
-func (a *applier) node(n *Node) {
-	if old, ok := a.s.nodes.Get(n.ID); ok && old.Folder != n.Folder || n.ID == "" {
+func (a *applier) node(node *Node) {
+	old, known := a.state.nodes.Get(node.ID)
+	directoryChanged := known && old.Folder != node.Folder
+	if directoryChanged || node.ID == "" {
 		a.add(failure(InvalidCommand))
 		return
 	}
-	stored := *n // Copy the record, so that the state does not retain the whole entry.
-	a.s.nodes.Set(n.ID, &stored)
+	stored := *node // Copy the record, so that the state does not retain the whole entry.
+	a.state.nodes.Set(node.ID, &stored)
 	a.add(registry.Decision{Code: registry.Done, Outcome: registry.Applied})
 }
 
+// unregistered runs a command that belongs to no client, so the registry does not store its
+// response.
 func (a *applier) unregistered(command []byte) {
 	if a.rejectOverBudget(command) {
 		return
 	}
-	e := a.evaluate(0, nil, command)
-	outcome, bytes := e.Evaluate()
+	pending := a.evaluate(0, nil, command)
+	outcome, response := pending.Evaluate()
 	// Apply the same response size limit as for a registered client.
-	if limit := a.lim.MaxAnswer(); registry.AnswerOverhead+uint64(len(bytes)) > limit {
-		e.Discard()
+	if limit := a.limits.MaxAnswer(); registry.AnswerOverhead+uint64(len(response)) > limit {
+		pending.Discard()
 		a.add(registry.Decision{Code: registry.AnswerTooLarge, Outcome: registry.NotApplied, Limit: limit})
 		return
 	}
 	if outcome == registry.Applied {
-		e.Keep()
+		pending.Keep()
 	}
-	a.lim = a.s.settings.limits()
-	a.add(registry.Decision{Code: registry.Done, Outcome: outcome, Bytes: bytes})
-	a.finishResult(len(command) > 0 && inbox.Kind(command[0]).Valid())
+	a.limits = a.state.settings.limits()
+	a.add(registry.Decision{Code: registry.Done, Outcome: outcome, Bytes: response})
+	deduplicated := isInboxCall(command)
+	a.finishResult(deduplicated)
 }
 
 // finishResult attaches the decoded response to the latest result if its command has just run, and
 // charges the result to the entry's response budget.
 func (a *applier) finishResult(deduplicated bool) {
-	r := &a.results[len(a.results)-1]
-	if r.Code == registry.Done && r.Outcome == registry.Applied && !r.Replayed {
-		r.decoded = a.running.decoded
+	result := a.lastResult()
+	justApplied := result.Code == registry.Done && result.Outcome == registry.Applied && !result.Replayed
+	if justApplied {
+		result.decoded = a.running.decoded
 	}
 	a.running.decoded = nil
-	a.charge(r, deduplicated)
+	a.charge(result, deduplicated)
 }
 
-func (a *applier) group(g *Group) {
-	client, opened := a.s.clients.Open(g.Client, g.Verifier)
-	for i := range g.Requests {
-		q := &g.Requests[i]
-		if client == nil {
-			a.add(a.decideUnknownClient(opened, g, q))
+// group applies the requests of one client in order, and adds one result for each.
+func (a *applier) group(group *Group) {
+	client, opened := a.state.clients.Open(group.Client, group.Verifier)
+	if client == nil {
+		for i := range group.Requests {
+			a.add(a.decideUnknownClient(opened, group, &group.Requests[i]))
+		}
+		return
+	}
+	for i := range group.Requests {
+		request := &group.Requests[i]
+		if a.rejectRequestOverBudget(group, request) {
 			continue
 		}
-		if a.rejectRequestOverBudget(g, q) {
-			continue
-		}
-		a.add(a.request(g.Client, client, q))
-		a.finishResult(true)
+		a.add(a.request(group.Client, client, request))
+		const deduplicated = true // The registry recognizes a retry of any request.
+		a.finishResult(deduplicated)
 	}
-	if client != nil {
-		client.End()
-	}
+	client.End()
 }
 
 // decideUnknownClient returns the decision for a request whose client is not registered, or is no
 // longer registered.
-func (a *applier) decideUnknownClient(opened registry.Decision, g *Group, q *Request) registry.Decision {
-	d, ok := a.s.clients.Stored(g.Client, g.Verifier, q.Seq, func() registry.Fingerprint {
-		if q.Cancel {
-			return q.Fingerprint
+func (a *applier) decideUnknownClient(opened registry.Decision, group *Group, request *Request) registry.Decision {
+	fingerprint := func() registry.Fingerprint {
+		if request.Cancel {
+			return request.Fingerprint
 		}
-		return FingerprintOf(q.Salt, q.Command)
-	})
-	if ok {
-		return d
+		return FingerprintOf(request.Salt, request.Command)
 	}
-	return a.s.clients.Verdict(a.at, opened, g.Client, q.Seq, q.Progress.First)
+	if stored, ok := a.state.clients.Stored(group.Client, group.Verifier, request.Seq, fingerprint); ok {
+		return stored
+	}
+	return a.state.clients.Verdict(a.at, opened, group.Client, request.Seq, request.Progress.First)
 }
 
-func (a *applier) request(id uint64, client *registry.OpenClient, q *Request) registry.Decision {
-	if q.Cancel {
-		return client.Cancel(a.at, q.Seq, q.Progress, q.Fingerprint)
+// request passes a request to the registry, which evaluates its command only if the request is new.
+func (a *applier) request(clientID uint64, client *registry.OpenClient, request *Request) registry.Decision {
+	if request.Cancel {
+		return client.Cancel(a.at, request.Seq, request.Progress, request.Fingerprint)
 	}
-	e := a.evaluate(id, q.Salt, q.Command)
-	e.client, e.seq = client, q.Seq
-	d := client.Request(a.at, a.limitsFor(q.Command), q.Seq, q.Progress, e)
-	a.lim = a.s.settings.limits()
-	return d
+	command := a.evaluate(clientID, request.Salt, request.Command)
+	command.client = client
+	command.seq = request.Seq
+	decision := client.Request(a.at, a.limitsFor(request.Command), request.Seq, request.Progress, command)
+	a.limits = a.state.settings.limits()
+	return decision
 }

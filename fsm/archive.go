@@ -56,6 +56,7 @@ func (s *State) applyExpiryOrder() {
 	}
 }
 
+// earliestNextTime returns the minimum cluster time of the next entry; see maxBytesPerMillisecond.
 func (s *State) earliestNextTime() uint64 {
 	if s.inbox.FinishedBytesAt(s.time) >= maxBytesPerMillisecond && s.Archives() {
 		return s.time + 1
@@ -63,18 +64,21 @@ func (s *State) earliestNextTime() uint64 {
 	return s.time
 }
 
+// removedEnough reports whether the inbox has shrunk by maxRemovedBytes since it had the given size.
 func (s *State) removedEnough(inboxBytesBefore uint64) bool {
 	return inboxBytesBefore >= s.inbox.Bytes()+maxRemovedBytes && s.Archives()
 }
 
-func (s *State) addOptionalQuotas(l *inbox.Limits) {
+func (s *State) addOptionalQuotas(limits *inbox.Limits) {
 	if !s.Archives() {
 		return
 	}
-	l.MemoryBytes = s.settings[InboxMemoryBytes]
-	l.ConsumerRecords, l.ConsumerBytes = s.settings[InboxConsumerRecords], s.settings[InboxConsumerBytes]
-	l.HTTPRecords, l.HTTPBytes = s.settings[HTTPKeyRecords], s.settings[HTTPKeyBytes]
-	l.Shares = s.HasShares()
+	limits.MemoryBytes = s.settings[InboxMemoryBytes]
+	limits.ConsumerRecords = s.settings[InboxConsumerRecords]
+	limits.ConsumerBytes = s.settings[InboxConsumerBytes]
+	limits.HTTPRecords = s.settings[HTTPKeyRecords]
+	limits.HTTPBytes = s.settings[HTTPKeyBytes]
+	limits.Shares = s.HasShares()
 }
 
 // HasShares reports whether [inbox.Limits.Shares] applies.

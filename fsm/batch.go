@@ -17,6 +17,8 @@ const (
 	// maxBatchValueBytes ends a batch whose small calls read or rewrite large values, as appends do.
 	// It could otherwise delay all other writes and keepalives for seconds.
 	maxBatchValueBytes = 8 * mib
+	// callNotRun is the encoding of an empty response, which means that the call did not run.
+	callNotRun = 0
 )
 
 func isBatch(command []byte) bool { return len(command) > 0 && Kind(command[0]) == ProcessBatch }
@@ -30,7 +32,8 @@ func appendBatch(b []byte, parts [][]byte) []byte {
 }
 
 func decodeBatch(r *canon.Reader) [][]byte {
-	parts := canon.ReadList(r, inboxlimits.BatchMessages, func(r *canon.Reader) []byte { return r.Bytes(uint64(r.Len())) })
+	readPart := func(r *canon.Reader) []byte { return r.Bytes(uint64(r.Len())) }
+	parts := canon.ReadList(r, inboxlimits.BatchMessages, readPart)
 	if len(parts) == 0 {
 		r.Fail(canon.ErrNotCanonical)
 	}
@@ -50,41 +53,55 @@ func decodeBatchCalls(r *canon.Reader) [][]byte {
 
 // evaluateBatch runs a batch, unless it is invalid as a whole.
 func (e *evaluation) evaluateBatch() (registry.Outcome, []byte) {
-	c, err := DecodeCommand(e.command)
-	switch limit := e.s.settings[MaxRequestBytes]; {
-	case uint64(len(e.command)) > limit:
+	batch, err := DecodeCommand(e.command)
+	if limit := e.state.settings[MaxRequestBytes]; uint64(len(e.command)) > limit {
 		return registry.NotApplied, failed(CommandTooLarge, limit, "command").Encode()
-	case err != nil:
+	}
+	if err != nil {
 		return registry.NotApplied, failed(InvalidCommand, 0, "command").Encode()
 	}
-	return registry.Applied, clone(e.runCalls(c.Calls, min(e.responseSpace(), maxBatchResponse)))
+	space := min(e.responseSpace(), maxBatchResponse)
+	response := e.runCalls(batch.Calls, space)
+	return registry.Applied, clone(response)
 }
 
 // runCalls runs calls in order, and returns the encoded response of their batch. Each call is kept
 // or discarded at once, so the batch cannot be rolled back. A call is therefore kept only if the
-// response stays within the given space, with one byte reserved to report each later call as not run.
+// response stays within the given space, with one byte reserved to report each later call as not
+// run.
 func (e *evaluation) runCalls(calls [][]byte, space uint64) []byte {
-	s, unsettled := e.s, map[entity]bool{}
-	out := canon.AppendUint(append(make([]byte, 0, 32*len(calls)), batchMarker), uint64(len(calls)))
+	s := e.state
+	// Once a message of an entity is left unsettled, the entity's later messages must not run. If
+	// one did, the retry of the unsettled message would be dropped as stale.
+	unsettled := map[entity]bool{}
+	out := make([]byte, 0, 32*len(calls))
+	out = append(out, batchMarker)
+	out = canon.AppendUint(out, uint64(len(calls)))
 	s.valueBytes = 0
 	for i, call := range calls {
-		if s.valueBytes >= maxBatchValueBytes || len(unsettled) > 0 && unsettled[entityOf(call)] {
-			out = append(out, 0)
+		// The length check avoids decoding the call a second time in the common case.
+		blocked := len(unsettled) > 0 && unsettled[entityOf(call)]
+		if blocked || s.valueBytes >= maxBatchValueBytes {
+			out = append(out, callNotRun)
 			continue
 		}
-		a := s.evaluate(call)
-		s.scratch = a.append(s.scratch[:0])
-		longer, later := canon.AppendBytes(out, s.scratch), len(calls)-i-1
-		if uint64(len(longer)+later) > space {
+
+		response := s.evaluate(call)
+		s.scratch = response.append(s.scratch[:0])
+		withResponse := canon.AppendBytes(out, s.scratch)
+		laterCalls := len(calls) - i - 1
+		if uint64(len(withResponse)+laterCalls) > space {
 			e.Discard()
-			return append(out, make([]byte, 1+later)...)
+			return appendNotRun(out, 1+laterCalls)
 		}
-		out = longer
-		// If a later message of the entity ran, the retry of this one would be dropped as stale.
-		if s.call.Entity != "" && (a.Inbox == nil || !a.Inbox.Status.Settled()) {
+		out = withResponse
+
+		rejected := response.Inbox == nil
+		settled := !rejected && response.Inbox.Status.Settled()
+		if s.call.Entity != "" && !settled {
 			unsettled[entityOf(call)] = true
 		}
-		if a.Inbox == nil {
+		if rejected {
 			e.Discard()
 		} else {
 			e.Keep()
@@ -93,6 +110,15 @@ func (e *evaluation) runCalls(calls [][]byte, space uint64) []byte {
 	return out
 }
 
+// appendNotRun appends the responses to count calls that did not run.
+func appendNotRun(out []byte, count int) []byte {
+	for range count {
+		out = append(out, callNotRun)
+	}
+	return out
+}
+
+// entity identifies the object that a message changes. Each consumer has its own entities.
 type entity struct {
 	consumer inbox.ConsumerKey
 	name     string
@@ -106,7 +132,7 @@ func entityOf(call []byte) entity {
 // responseSpace returns the size up to which the command's response is certain to be accepted, and
 // stays within the entry's response budget.
 func (e *evaluation) responseSpace() uint64 {
-	limits := e.s.settings.limits()
+	limits := e.state.settings.limits()
 	if e.client == nil {
 		return min(e.entrySpace, limits.MaxAnswer()-registry.AnswerOverhead)
 	}
@@ -121,16 +147,17 @@ func (e *Entry) forEachInboxCall(f func(call []byte)) {
 			for _, call := range c.Calls {
 				f(call)
 			}
-		} else if len(command) > 0 && inbox.Kind(command[0]).Valid() {
+		} else if isInboxCall(command) {
 			f(command)
 		}
 	}
 	for i := range e.Items {
-		if e.Items[i].Kind == ItemUnregistered {
-			visit(e.Items[i].Command)
+		item := &e.Items[i]
+		if item.Kind == ItemUnregistered {
+			visit(item.Command)
 		}
-		for j := range e.Items[i].Group.Requests {
-			visit(e.Items[i].Group.Requests[j].Command)
+		for j := range item.Group.Requests {
+			visit(item.Group.Requests[j].Command)
 		}
 	}
 }

@@ -26,45 +26,57 @@ const (
 // whether the command was rejected. It decides without running the command, because running it
 // would copy the data only to discard it.
 func (a *applier) rejectOverBudget(command []byte) bool {
-	if a.responseBytes < responseBudget || a.s.Level() < budgetLevel || !a.s.returnsData(command) {
+	exhausted := a.responseBytes >= responseBudget && a.state.Level() >= budgetLevel
+	if !exhausted || !a.state.returnsData(command) {
 		return false
 	}
 	a.add(registry.Decision{Code: registry.AnswersFull, Outcome: registry.Refused, Limit: responseBudget})
-	a.results[len(a.results)-1].Retry = true
+	a.lastResult().Retry = true
 	return true
 }
 
 // rejectRequestOverBudget is like rejectOverBudget, but for a request of a registered client. As
 // with every limit, duplicates are exempt: returning a stored response needs no new memory.
-func (a *applier) rejectRequestOverBudget(g *Group, q *Request) bool {
-	if q.Cancel || a.responseBytes < responseBudget {
+func (a *applier) rejectRequestOverBudget(group *Group, request *Request) bool {
+	if request.Cancel || a.responseBytes < responseBudget {
 		return false
 	}
-	fingerprint := func() registry.Fingerprint { return FingerprintOf(q.Salt, q.Command) }
-	_, duplicate := a.s.clients.Stored(g.Client, g.Verifier, q.Seq, fingerprint)
-	return !duplicate && a.rejectOverBudget(q.Command)
+	fingerprint := func() registry.Fingerprint { return FingerprintOf(request.Salt, request.Command) }
+	if _, duplicate := a.state.clients.Stored(group.Client, group.Verifier, request.Seq, fingerprint); duplicate {
+		return false
+	}
+	return a.rejectOverBudget(request.Command)
 }
 
 // returnsData reports whether the response to a command can contain stored values or results.
-func (s *State) returnsData(command []byte) bool {
+func (s *State) returnsData(encoded []byte) bool {
 	defer s.resetCall()
-	c, err := s.decode(command)
+	command, err := s.decode(encoded)
+	if err != nil {
+		return false
+	}
+	if command.Inbox != nil || command.Kind == ProcessBatch {
+		return true // A duplicate message gets its stored response.
+	}
 	reads := func(o Op) bool { return o.Kind == Get || o.Kind == ReadRange || o.Kind == JoinLock || o.Previous }
-	return err == nil && (c.Inbox != nil || c.Kind == ProcessBatch || reads(c.Op) ||
-		slices.ContainsFunc(c.Txn.Then, reads) || slices.ContainsFunc(c.Txn.Else, reads))
+	return reads(command.Op) ||
+		slices.ContainsFunc(command.Txn.Then, reads) ||
+		slices.ContainsFunc(command.Txn.Else, reads)
 }
 
 // charge counts a response against the entry's budget. If the response is large, its decoded copy
 // is dropped. Below budgetLevel, the large response itself is also dropped once the total exceeds
 // dropThreshold. The deduplicated argument is true if the command came from a registered client or
 // is an inbox call.
-func (a *applier) charge(r *Result, deduplicated bool) {
-	a.responseBytes += uint64(len(r.Bytes))
-	if len(r.Bytes) <= smallResponse {
+func (a *applier) charge(result *Result, deduplicated bool) {
+	a.responseBytes += uint64(len(result.Bytes))
+	if len(result.Bytes) <= smallResponse {
 		return
 	}
-	r.decoded = nil
-	if a.responseBytes > dropThreshold && a.s.Level() < budgetLevel {
-		r.Code, r.Bytes, r.Retry = registry.AnswerGone, nil, deduplicated
+	result.decoded = nil
+	if a.responseBytes > dropThreshold && a.state.Level() < budgetLevel {
+		result.Code = registry.AnswerGone
+		result.Bytes = nil
+		result.Retry = deduplicated
 	}
 }

@@ -10,10 +10,12 @@ import (
 )
 
 // evaluation runs one command tentatively, so that its effects can be kept or discarded. It
-// implements registry.Command.
+// implements registry.Command. If Evaluate reports that the command was applied, Keep or Discard
+// must follow before the next command runs.
 type evaluation struct {
-	s              *State
-	salt, command  []byte
+	state         *State
+	salt, command []byte
+	// fingerprint is computed on first use, and is valid only if hasFingerprint is set.
 	fingerprint    registry.Fingerprint
 	hasFingerprint bool
 	// The response of a successful command. It is nil for inbox calls, because their responses
@@ -22,14 +24,15 @@ type evaluation struct {
 
 	// These fields determine the space for the response of a batch.
 	client     *registry.OpenClient // nil for an unregistered command
-	seq        uint64
-	entrySpace uint64
+	seq        uint64               // the request's sequence number, if client is set
+	entrySpace uint64               // what remains of the entry's response budget, in bytes
 }
 
 // Fingerprint implements registry.Command.
 func (e *evaluation) Fingerprint() registry.Fingerprint {
 	if !e.hasFingerprint {
-		e.fingerprint, e.hasFingerprint = FingerprintOf(e.salt, e.command), true
+		e.fingerprint = FingerprintOf(e.salt, e.command)
+		e.hasFingerprint = true
 	}
 	return e.fingerprint
 }
@@ -37,61 +40,70 @@ func (e *evaluation) Fingerprint() registry.Fingerprint {
 // Evaluate implements registry.Command. If the command fails, its changes are rolled back before
 // Evaluate returns. An inbox call that records a failure counts as applied.
 func (e *evaluation) Evaluate() (registry.Outcome, []byte) {
-	if isBatch(e.command) && e.s.Level() >= BatchLevel {
+	s := e.state
+	if isBatch(e.command) && s.Level() >= BatchLevel {
 		return e.evaluateBatch()
 	}
-	a := e.s.evaluate(e.command)
-	if a.Failure != NoFailure && a.Inbox == nil {
+	response := s.evaluate(e.command)
+	if response.Inbox != nil {
+		return registry.Applied, s.encodeResponse(response)
+	}
+	if response.Failure != NoFailure {
 		e.Discard()
-		return registry.NotApplied, e.s.encodeResponse(a)
+		return registry.NotApplied, s.encodeResponse(response)
 	}
-	if a.Inbox == nil {
-		e.decoded = a
-	}
-	return registry.Applied, e.s.encodeResponse(a)
+	e.decoded = response
+	return registry.Applied, s.encodeResponse(response)
 }
 
 // encodeResponse returns the canonical encoding of a response. The returned slice has no spare
 // capacity, because many responses are retained for a long time.
-func (s *State) encodeResponse(a *Answer) []byte {
-	s.scratch = a.append(s.scratch[:0])
+func (s *State) encodeResponse(response *Answer) []byte {
+	s.scratch = response.append(s.scratch[:0])
 	return clone(s.scratch)
 }
 
 // Keep implements registry.Command.
 func (e *evaluation) Keep() {
-	e.s.keys.keep(e.s.time, EventDelete)
-	if e.s.oldSettings != nil {
-		e.s.applyHTTPRetention()
+	s := e.state
+	s.keys.keep(s.time, EventDelete)
+	settingsChanged := s.oldSettings != nil
+	if settingsChanged {
+		s.applyHTTPRetention()
 	}
-	e.s.oldSettings, e.s.oldAccess = nil, nil
-	e.s.inbox.Commit(&e.s.message.Change)
-	e.s.resetCall()
+	s.oldSettings = nil
+	s.oldAccess = nil
+	s.inbox.Commit(&s.message.Change)
+	s.resetCall()
 }
 
 // Discard implements registry.Command.
 func (e *evaluation) Discard() {
-	e.s.keys.discard()
-	if e.s.oldSettings != nil {
-		e.s.settings, e.s.oldSettings = *e.s.oldSettings, nil
+	s := e.state
+	s.keys.discard()
+	if s.oldSettings != nil {
+		s.settings = *s.oldSettings
+		s.oldSettings = nil
 	}
-	if e.s.oldAccess != nil {
-		e.s.access, e.s.oldAccess = *e.s.oldAccess, nil
+	if s.oldAccess != nil {
+		s.access = *s.oldAccess
+		s.oldAccess = nil
 	}
-	e.s.resetCall()
+	s.resetCall()
 }
 
 // evaluate runs a command. Its effects remain pending in the state until they are kept or
 // discarded.
-func (s *State) evaluate(command []byte) *Answer {
-	c, err := s.decode(command)
+func (s *State) evaluate(encoded []byte) *Answer {
+	command, err := s.decode(encoded)
 	limit := s.settings[MaxRequestBytes]
-	tooLarge := uint64(len(command)) > limit
+	tooLarge := uint64(len(encoded)) > limit
 	switch {
-	case err == nil && inbox.Kind(c.Kind).Valid():
-		return s.inboxCall(&c, tooLarge)
-	case err == nil && c.Kind == ImportItems: // A stored response can be larger than any request.
-		return s.importItems(c.Calls)
+	case err == nil && inbox.Kind(command.Kind).Valid():
+		return s.inboxCall(&command, tooLarge)
+	case err == nil && command.Kind == ImportItems:
+		// The size limit does not apply, because a stored response can be larger than any request.
+		return s.importItems(command.Calls)
 	case tooLarge:
 		return failed(CommandTooLarge, limit, "command")
 	case err == errUnknownKind:
@@ -99,52 +111,64 @@ func (s *State) evaluate(command []byte) *Answer {
 	case err != nil:
 		return failed(InvalidCommand, 0, "command")
 	}
-	return s.run(&c)
+	return s.run(&command)
 }
 
 // run runs a command that is not an inbox call and enforces the key space quota.
-func (s *State) run(c *Command) *Answer {
-	before := s.keys.keys.Size()
-	return s.enforceKeySpaceQuota(before, s.dispatch(c))
+func (s *State) run(command *Command) *Answer {
+	sizeBefore := s.keys.keys.Size()
+	response := s.dispatch(command)
+	return s.enforceKeySpaceQuota(sizeBefore, response)
 }
 
 // enforceKeySpaceQuota fails the command if it grew the key space beyond its quota. Otherwise it
 // sets the revision of the response and returns it.
-func (s *State) enforceKeySpaceQuota(sizeBefore uint64, a *Answer) *Answer {
-	if a.Failure != NoFailure {
-		return a
+func (s *State) enforceKeySpaceQuota(sizeBefore uint64, response *Answer) *Answer {
+	if response.Failure != NoFailure {
+		return response
 	}
-	if limit, size := s.settings[KeySpaceBytes], s.keys.keys.Size(); size > limit && size > sizeBefore {
+	limit := s.settings[KeySpaceBytes]
+	size := s.keys.keys.Size()
+	grewBeyondQuota := size > limit && size > sizeBefore
+	if grewBeyondQuota {
 		return failed(KeySpaceFull, limit, "key space")
 	}
-	a.Revision = s.keys.revision
+	response.Revision = s.keys.revision
 	if s.keys.needsRevision() {
-		a.Revision++
+		response.Revision++
 	}
-	return a
+	return response
 }
 
-func (s *State) dispatch(c *Command) *Answer {
-	switch c.Kind {
+func (s *State) dispatch(command *Command) *Answer {
+	switch command.Kind {
 	case Transaction:
-		return s.txn(&c.Txn, new(Answer))
+		return s.txn(&command.Txn, new(Answer))
 	case SetSettings:
-		return s.setSettings(c.Changes)
+		return s.setSettings(command.Changes)
 	case SetAccess:
-		return s.setAccess(c.Access)
+		return s.setAccess(command.Access)
 	case ExpireClients, ResetClockMark:
-		return s.runRemedy(c)
+		return s.runRemedy(command)
 	}
-	a := &struct { // allocate the response and its result together
-		Answer
-		only [1]OpResult
-	}{}
-	a.Succeeded, a.Ops = true, a.only[:]
-	s.avoidQueueRevisions(c.Op)
-	if f := s.op(&c.Op, &a.Ops[0]); f != nil {
-		return f
+	return s.singleOp(&command.Op)
+}
+
+// singleOp runs an operation that is not part of a transaction.
+func (s *State) singleOp(op *Op) *Answer {
+	// One allocation holds both the response and its only result.
+	memory := new(struct {
+		response Answer
+		results  [1]OpResult
+	})
+	response := &memory.response
+	response.Succeeded = true
+	response.Ops = memory.results[:]
+	s.avoidQueueRevisions(*op)
+	if failure := s.op(op, &response.Ops[0]); failure != nil {
+		return failure
 	}
-	return &a.Answer
+	return response
 }
 
 func (s *State) setSettings(changes []Change) *Answer {
@@ -158,81 +182,111 @@ func (s *State) setSettings(changes []Change) *Answer {
 		return failed(InvalidSetting, 0, err.Name) // the error text must not become replicated state
 	}
 	old := s.settings
-	s.oldSettings, s.settings = &old, next
+	s.oldSettings = &old
+	s.settings = next
 	return &Answer{Succeeded: true}
 }
 
-// txn runs a transaction. It fills in and returns a, which must be empty, or returns a new failure.
-func (s *State) txn(t *Txn, a *Answer) *Answer {
+// txn runs a transaction. It fills in and returns response, which must be empty, or returns a new
+// failure.
+func (s *State) txn(txn *Txn, response *Answer) *Answer {
 	limit := s.settings[MaxTxnOps]
-	if uint64(max(len(t.Compares), len(t.Then), len(t.Else))) > limit {
+	longestList := max(len(txn.Compares), len(txn.Then), len(txn.Else))
+	if uint64(longestList) > limit {
 		return failed(TxnTooLarge, limit, "transaction")
 	}
-	a.Succeeded = true
-	for i := range t.Compares {
-		if f := s.checkKey(t.Compares[i].Key); f != nil {
-			return f
-		}
-		holds, f := s.holds(&t.Compares[i])
-		if f != nil {
-			return f
-		}
-		a.Succeeded = a.Succeeded && holds
+	succeeded, failure := s.allHold(txn.Compares)
+	if failure != nil {
+		return failure
 	}
-	ops := t.Then
-	if !a.Succeeded {
-		ops = t.Else
+	response.Succeeded = succeeded
+	ops := txn.Then
+	if !succeeded {
+		ops = txn.Else
 	}
 	s.avoidQueueRevisions(ops...)
-	return s.ops(ops, a)
+	return s.ops(ops, response)
+}
+
+// allHold reports whether all comparisons are true. It continues after a false one, because a later
+// comparison that cannot be evaluated still fails the transaction.
+func (s *State) allHold(compares []Compare) (bool, *Answer) {
+	all := true
+	for i := range compares {
+		if failure := s.checkKey(compares[i].Key); failure != nil {
+			return false, failure
+		}
+		holds, failure := s.holds(&compares[i])
+		if failure != nil {
+			return false, failure
+		}
+		all = all && holds
+	}
+	return all, nil
 }
 
 // ops runs the operations of a transaction. Once they have read more than the maximum response
 // size, data from further reads is dropped. The remaining operations still run, because if one of
 // them fails, that failure is reported instead of the oversized response.
-func (s *State) ops(ops []Op, a *Answer) *Answer {
+func (s *State) ops(ops []Op, response *Answer) *Answer {
 	limits := s.settings.limits()
-	maxBytes, readBytes := max(limits.MaxAnswer(), s.settings[InboxResultBytes]), uint64(0)
-	a.Ops = append(a.Ops, make([]OpResult, len(ops))...)
+	maxBytes := max(limits.MaxAnswer(), s.settings[InboxResultBytes])
+	var readBytes uint64
+	response.Ops = append(response.Ops, make([]OpResult, len(ops))...)
 	for i := range ops {
-		if f := s.op(&ops[i], &a.Ops[i]); f != nil {
-			return f
+		result := &response.Ops[i]
+		if failure := s.op(&ops[i], result); failure != nil {
+			return failure
 		}
-		read := a.Ops[i].Keys
+		size := result.dataBytes()
 		if readBytes > maxBytes {
-			a.Ops[i].Keys = nil
+			result.Keys = nil
 		}
-		for _, kv := range read {
-			size := uint64(len(kv.Key) + len(kv.Value))
-			readBytes, s.valueBytes = readBytes+size, s.valueBytes+size
-		}
+		readBytes += size
+		s.valueBytes += size
 	}
-	return a
+	return response
+}
+
+// dataBytes returns the total size of the keys and values in the result.
+func (o *OpResult) dataBytes() (size uint64) {
+	for i := range o.Keys {
+		size += uint64(len(o.Keys[i].Key) + len(o.Keys[i].Value))
+	}
+	return size
 }
 
 // holds reports whether a comparison is true, or returns a failure if it cannot be evaluated.
-func (s *State) holds(c *Compare) (bool, *Answer) {
-	r := s.keys.get(string(c.Key), s.time)
-	if c.Target != TargetInteger {
-		return c.holds(&r), nil
+func (s *State) holds(compare *Compare) (bool, *Answer) {
+	current := s.keys.get(string(compare.Key), s.time)
+	if compare.Target != TargetInteger {
+		return compare.holds(&current), nil
 	}
-	n, f := r.number()
-	return c.Relation.holds(cmp.Compare(n, c.Integer)), f
+	number, failure := current.number()
+	return compare.Relation.holds(cmp.Compare(number, compare.Integer)), failure
 }
 
-// holds reports whether the comparison is true for r. It handles every target except TargetInteger.
-func (c *Compare) holds(r *record) bool {
+// holds reports whether the comparison is true for a key's current record. It handles every target
+// except TargetInteger.
+func (c *Compare) holds(current *record) bool {
 	switch c.Target {
 	case TargetValue:
-		return r.exists() && c.Relation.holds(cmp.Compare(r.value, string(c.Value))) || !r.exists() && c.Relation == NotEqual
+		if !current.exists() {
+			return c.Relation == NotEqual
+		}
+		return c.Relation.holds(cmp.Compare(current.value, string(c.Value)))
 	case TargetVersion:
-		return c.Relation.holds(cmp.Compare(r.version, c.Number))
+		return c.Relation.holds(cmp.Compare(current.version, c.Number))
 	case TargetModRevision:
-		return c.Relation.holds(cmp.Compare(r.mod, c.Number))
+		return c.Relation.holds(cmp.Compare(current.mod, c.Number))
 	case TargetCreateRevision:
-		return c.Relation.holds(cmp.Compare(r.create, c.Number))
+		return c.Relation.holds(cmp.Compare(current.create, c.Number))
 	case TargetExists:
-		return (r.exists() == (c.Number == 1)) == (c.Relation == Equal)
+		wantExists := c.Number == 1
+		if c.Relation == Equal {
+			return current.exists() == wantExists
+		}
+		return current.exists() != wantExists
 	}
 	return false
 }
@@ -263,87 +317,106 @@ func (s *State) checkKey(key []byte) *Answer {
 
 // op runs one operation. It returns nil on success. On failure, the caller must discard the changes
 // made so far.
-func (s *State) op(o *Op, out *OpResult) *Answer {
-	switch o.Kind {
+func (s *State) op(op *Op, out *OpResult) *Answer {
+	switch op.Kind {
 	case DeleteRange:
-		out.Deleted = s.keys.removeRange(string(o.Key), string(o.End), s.time)
+		out.Deleted = s.keys.removeRange(string(op.Key), string(op.End), s.time)
 		return nil
 	case ReadRange:
-		s.readRange(o, out)
+		s.readRange(op, out)
 		return nil
 	}
-	if f := s.checkKey(o.Key); f != nil {
-		return f
+	if failure := s.checkKey(op.Key); failure != nil {
+		return failure
 	}
-	key := string(o.Key)
+	key := string(op.Key)
 	old := s.keys.get(key, s.time)
-	switch o.Kind {
+	switch op.Kind {
 	case Put:
-		return s.put(o, key, &old, out)
+		return s.put(op, key, &old, out)
 	case PutEphemeral:
-		out.setPrevious(o.Previous, &old, s.time)
-		return s.putEphemeral(key, &old, o.Value)
-	case PutKeepTTL:
-		return s.putKeepTTL(o, key, &old, out)
-	case Refresh:
-		return s.refresh(o, &old, out)
-	case JoinLock, TryLock:
-		return s.joinLock(o, out)
-	case CheckLock:
-		return s.checkLock(string(o.Key)) // passing key would move it to the heap for every operation
-	case Delete:
-		if old.exists() {
-			out.Deleted = 1
-			out.setPrevious(o.Previous, &old, s.time)
-			s.keys.remove(key)
+		if op.Previous {
+			out.setKey(&old, s.time)
 		}
+		return s.putEphemeral(key, &old, op.Value)
+	case PutKeepTTL:
+		return s.putKeepTTL(op, key, &old, out)
+	case Refresh:
+		return s.refresh(op, &old, out)
+	case JoinLock, TryLock:
+		return s.joinLock(op, out)
+	case CheckLock:
+		return s.checkLock(string(op.Key)) // passing key would move it to the heap for every operation
+	case Delete:
+		s.delete(op, key, &old, out)
 	case Increment, IncrementWithMin:
-		return s.increment(o, key, &old, out)
+		return s.increment(op, key, &old, out)
 	case Append:
-		return s.append(o, key, &old, out)
+		return s.append(op, key, &old, out)
 	case Get:
-		out.setPrevious(true, &old, s.time)
+		out.setKey(&old, s.time)
 	}
 	return nil
 }
 
-func (out *OpResult) setPrevious(wanted bool, old *record, now uint64) {
-	if wanted && old.exists() {
-		out.Keys = []KeyValue{old.keyValue(now)}
+// setKey puts a key with its value and metadata into the result, unless the key is absent.
+func (o *OpResult) setKey(r *record, now uint64) {
+	if r.exists() {
+		o.Keys = []KeyValue{r.keyValue(now)}
 	}
 }
 
-func (s *State) put(o *Op, key string, old *record, out *OpResult) *Answer {
-	var deadline uint64
-	if o.TTL > MaxKeyTTL {
+func (s *State) put(op *Op, key string, old *record, out *OpResult) *Answer {
+	if op.TTL > MaxKeyTTL {
 		return failed(InvalidCommand, MaxKeyTTL, "ttl_ms")
-	} else if o.TTL > 0 {
-		deadline = s.time + o.TTL
+	}
+	var deadline uint64
+	if op.TTL > 0 {
+		deadline = s.time + op.TTL
 	}
 	if s.keepsOwner(old) {
-		if o.TTL > 0 {
+		if op.TTL > 0 {
 			return failed(InvalidCommand, 0, DetailQueueKeyTTL)
 		}
-		deadline = old.deadline
+		deadline = old.deadline // This field holds the owner; see ownedFlag.
 	}
-	out.setPrevious(o.Previous, old, s.time)
-	return s.write(key, old, o.Value, deadline)
+	if op.Previous {
+		out.setKey(old, s.time)
+	}
+	return s.write(key, old, op.Value, deadline)
 }
 
-func (s *State) increment(o *Op, key string, old *record, out *OpResult) *Answer {
-	n, f := old.number()
-	if f != nil {
-		return f
+func (s *State) delete(op *Op, key string, old *record, out *OpResult) {
+	if !old.exists() {
+		return
 	}
-	if o.Delta > 0 && n > math.MaxInt64-o.Delta || o.Delta < 0 && n < math.MinInt64-o.Delta {
+	out.Deleted = 1
+	if op.Previous {
+		out.setKey(old, s.time)
+	}
+	s.keys.remove(key)
+}
+
+func (s *State) increment(op *Op, key string, old *record, out *OpResult) *Answer {
+	number, failure := old.number()
+	if failure != nil {
+		return failure
+	}
+	overflows := op.Delta > 0 && number > math.MaxInt64-op.Delta
+	underflows := op.Delta < 0 && number < math.MinInt64-op.Delta
+	if overflows || underflows {
 		return failed(Overflow, 0, "value")
 	}
-	out.Number = n + o.Delta
-	if o.Kind == IncrementWithMin && out.Number < o.Min {
+	out.Number = number + op.Delta
+	if op.Kind == IncrementWithMin && out.Number < op.Min {
 		return failed(BelowMin, 0, "value")
 	}
-	return s.write(key, old, strconv.AppendInt(make([]byte, 0, 20), out.Number, 10), old.deadline)
+	value := strconv.AppendInt(make([]byte, 0, maxDecimalBytes), out.Number, 10)
+	return s.write(key, old, value, old.deadline)
 }
+
+// maxDecimalBytes is the length of the longest int64 in decimal, including its sign.
+const maxDecimalBytes = 20
 
 // number parses the value as an integer, or returns a NotANumber failure. A missing key counts as
 // 0.
@@ -365,12 +438,14 @@ func parseDecimal(s string) (int64, bool) {
 	if err != nil {
 		return 0, false
 	}
-	var canonical [20]byte
+	var canonical [maxDecimalBytes]byte
 	return n, string(strconv.AppendInt(canonical[:0], n, 10)) == s
 }
 
 func (s *State) append(o *Op, key string, old *record, out *OpResult) *Answer {
-	value := append(append(make([]byte, 0, len(old.value)+len(o.Value)), old.value...), o.Value...)
+	value := make([]byte, 0, len(old.value)+len(o.Value))
+	value = append(value, old.value...)
+	value = append(value, o.Value...)
 	out.Length = uint64(len(value))
 	return s.write(key, old, value, old.deadline)
 }

@@ -12,22 +12,32 @@ const ImportLevel = 6
 func isImport(command []byte) bool { return len(command) > 0 && Kind(command[0]) == ImportItems }
 
 // importItems imports each item on its own, and responds with one [inbox.ImportStatus] for each, as
-// the result of an inbox call. Like the remedies, it cannot be rolled back and must be unregistered.
+// the result of an inbox call. Like the remedies, it cannot be rolled back and must be
+// unregistered.
 func (s *State) importItems(items [][]byte) *Answer {
 	if s.caller != 0 {
 		return failed(InvalidCommand, 0, DetailRegistered)
 	}
-	limits, at := s.importLimits(), inbox.Moment{Time: s.time, Index: s.index}
-	statuses := decideItems(items, func(item inbox.Item) inbox.ImportStatus { return s.inbox.Import(at, &limits, item) })
-	return &Answer{Revision: s.keys.revision, Succeeded: true, Inbox: &inbox.Answer{Status: inbox.Changed, Result: statuses}}
+	limits := s.importLimits()
+	at := inbox.Moment{Time: s.time, Index: s.index}
+	statuses := decideItems(items, func(item inbox.Item) inbox.ImportStatus {
+		return s.inbox.Import(at, &limits, item)
+	})
+	return &Answer{
+		Revision:  s.keys.revision,
+		Succeeded: true,
+		Inbox:     &inbox.Answer{Status: inbox.Changed, Result: statuses},
+	}
 }
 
-// CheckImport returns the statuses that a consumer's encoded items would get if there were no quotas,
-// and their demands on the quotas. It does not modify the state.
+// CheckImport returns the statuses that a consumer's encoded items would get if there were no
+// quotas, and their demands on the quotas. It does not modify the state.
 func (s *State) CheckImport(c inbox.ConsumerKey, items [][]byte) (statuses []byte, _ []inbox.Demand) {
 	var growth inbox.Usage
 	limits := s.importLimits()
-	statuses = decideItems(items, func(item inbox.Item) inbox.ImportStatus { return s.inbox.CheckImport(&limits, item, &growth) })
+	statuses = decideItems(items, func(item inbox.Item) inbox.ImportStatus {
+		return s.inbox.CheckImport(&limits, item, &growth)
+	})
 	demands := s.inbox.Demands(&limits, c, growth)
 	return statuses, slices.DeleteFunc(demands[:], func(d inbox.Demand) bool { return d.Needed == 0 })
 }

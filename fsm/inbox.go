@@ -13,9 +13,11 @@ const retryLevel = 3
 // versions, and the rules of [inbox.Limits.TrackLeases].
 const StopLevel = 4
 
-// intentLevel is the feature level that adds [inbox.Call.SequenceUnset], [inbox.Call.ElseBranch] and
-// [inbox.Answer.Resolved].
+// intentLevel is the feature level that adds [inbox.Call.SequenceUnset], [inbox.Call.ElseBranch]
+// and [inbox.Answer.Resolved].
 const intentLevel = 6
+
+func isInboxCall(command []byte) bool { return len(command) > 0 && inbox.Kind(command[0]).Valid() }
 
 // callLevel returns the feature level that the optional fields of an inbox call require.
 func callLevel(c *inbox.Call) atLevel {
@@ -32,105 +34,129 @@ func callLevel(c *inbox.Call) atLevel {
 // atomically with the call, so the record and the effects are committed or discarded together. The
 // tooLarge argument is true if the command exceeds the size limit. Limits apply only to new work:
 // lowering a limit must not make an already completed message appear unprocessed.
-func (s *State) inboxCall(c *Command, tooLarge bool) *Answer {
-	if s.hasWrongKeyOwner(c.Inbox) {
+func (s *State) inboxCall(command *Command, tooLarge bool) *Answer {
+	call := command.Inbox
+	if s.hasWrongKeyOwner(call) {
 		return failed(AccessChanged, 0, "Idempotency-Key")
 	}
 	if s.KeepsHorizons() {
-		s.inbox.InheritHorizon(c.Inbox)
+		s.inbox.InheritHorizon(call)
 	}
 	if s.KeepsRetentions() {
-		s.inbox.InheritRetention(c.Inbox, s.settings[InboxRetention])
+		s.inbox.InheritRetention(call, s.settings[InboxRetention])
 	}
-	limits, d := s.settings.inboxLimits(), &s.message
-	limits.TrackFailures, limits.TrackLeases = s.Level() >= retryLevel, s.Level() >= StopLevel
-	if s.exemptFromQuotas(c.Kind) {
+	limits := s.inboxLimitsFor(command.Kind)
+	at := inbox.Moment{Time: s.time, Wall: s.wall, EntryWall: s.entryWall, Index: s.index}
+	s.message = s.inbox.Decide(at, &limits, call) // The decision is pending until evaluation.Keep.
+	decision := &s.message
+	switch {
+	case decision.Problem != nil:
+		return inboxFailure(decision.Problem)
+	case !decision.Run:
+		return s.respondWithoutRunning(decision)
+	case tooLarge:
+		return failed(CommandTooLarge, s.settings[MaxRequestBytes], "command")
+	}
+
+	response := s.runMessageTxn(decision, command, &limits)
+	if response.Failure != NoFailure {
+		recorded := s.recordFailure(decision, call, &limits, response)
+		if !recorded {
+			return response
+		}
+	}
+	response.Inbox = &decision.Answer
+	return response
+}
+
+// inboxLimitsFor returns the limits that apply to an inbox call of the given kind.
+func (s *State) inboxLimitsFor(kind Kind) inbox.Limits {
+	limits := s.settings.inboxLimits()
+	limits.TrackFailures = s.Level() >= retryLevel
+	limits.TrackLeases = s.Level() >= StopLevel
+	if s.exemptFromQuotas(kind) {
 		limits.LiftQuotas()
 	} else {
 		s.addOptionalQuotas(&limits)
 	}
-	at := inbox.Moment{Time: s.time, Wall: s.wall, EntryWall: s.entryWall, Index: s.index}
-	*d = s.inbox.Decide(at, &limits, c.Inbox)
-	if d.Problem != nil {
-		return inboxFailure(d.Problem)
-	}
-	if d.Run && tooLarge {
-		return failed(CommandTooLarge, s.settings[MaxRequestBytes], "command")
-	}
-	if !d.Run {
-		return s.respondWithoutRunning(d)
-	}
-	a := s.runMessageTxn(d, c, &limits)
-	if a.Failure != NoFailure && !s.recordFailure(d, c, &limits, a) {
-		return a
-	}
-	a.Inbox = &d.Answer
-	return a
+	return limits
 }
 
 // respondWithoutRunning builds the response to a call whose transaction does not run. It replays
 // the message's original response if that is still stored and fits the response size limit.
-func (s *State) respondWithoutRunning(d *inbox.Decision) *Answer {
-	a := &Answer{Revision: s.keys.revision, Succeeded: d.Succeeded}
-	if d.Stored != nil {
-		if first, err := DecodeAnswer(d.Stored); err == nil {
-			a = first
+func (s *State) respondWithoutRunning(decision *inbox.Decision) *Answer {
+	response := &Answer{Revision: s.keys.revision, Succeeded: decision.Succeeded}
+	if decision.Stored != nil {
+		if original, err := DecodeAnswer(decision.Stored); err == nil {
+			response = original
 		}
 	}
+	duplicate := decision.Answer.Status == inbox.Duplicate
 	// A worker's completion always stores a response, even if its transaction is empty.
-	d.Answer.Resolved = d.Answer.Status == inbox.Duplicate && len(d.Stored) == 0 && s.Level() >= intentLevel
-	a.Inbox = &d.Answer
-	if d.Answer.Status == inbox.Duplicate && !s.fitsResponseLimit(a) {
-		d.Answer.Status, d.Answer.Result, d.Answer.Resolved = inbox.DuplicateResultGone, nil, false
-		return &Answer{Revision: s.keys.revision, Succeeded: d.Succeeded, Inbox: &d.Answer}
+	resolvedByOperator := duplicate && len(decision.Stored) == 0
+	decision.Answer.Resolved = resolvedByOperator && s.Level() >= intentLevel
+	response.Inbox = &decision.Answer
+	if duplicate && !s.fitsResponseLimit(response) {
+		decision.Answer.Status = inbox.DuplicateResultGone
+		decision.Answer.Result = nil
+		decision.Answer.Resolved = false
+		return &Answer{Revision: s.keys.revision, Succeeded: decision.Succeeded, Inbox: &decision.Answer}
 	}
-	return a
+	return response
 }
 
 // fitsResponseLimit reports whether a response is within the maximum response size.
-func (s *State) fitsResponseLimit(a *Answer) bool {
+func (s *State) fitsResponseLimit(response *Answer) bool {
 	limits := s.settings.limits()
-	s.scratch = a.append(s.scratch[:0])
+	s.scratch = response.append(s.scratch[:0])
 	return registry.AnswerOverhead+uint64(len(s.scratch)) <= limits.MaxAnswer()
 }
 
 // runMessageTxn runs a message's transaction and stores the response in the message's record.
-func (s *State) runMessageTxn(d *inbox.Decision, c *Command, limits *inbox.Limits) *Answer {
-	before := s.keys.keys.Size()
-	a := s.enforceKeySpaceQuota(before, s.txn(&c.Txn, s.messageAnswer()))
-	if a.Failure != NoFailure {
-		return a
+func (s *State) runMessageTxn(decision *inbox.Decision, command *Command, limits *inbox.Limits) *Answer {
+	call := command.Inbox
+	sizeBefore := s.keys.keys.Size()
+	response := s.txn(&command.Txn, s.messageResponse())
+	response = s.enforceKeySpaceQuota(sizeBefore, response)
+	if response.Failure != NoFailure {
+		return response
 	}
-	a.Sources = s.sourcesOf(c, a.Succeeded)
-	if c.Inbox.ElseBranch && a.Succeeded {
-		a.Succeeded = false
-		d.RecordFailed()
+	response.Sources = s.sourcesOf(command, response.Succeeded)
+	if call.ElseBranch && response.Succeeded {
+		response.Succeeded = false
+		decision.RecordFailed()
 	}
-	p := d.Ran(limits, c.Inbox.Result, s.encodeResponse(a), a.Succeeded)
-	if p != nil && a.Sources != nil { // If the sources do not fit, record the completed work without them.
-		a.Sources = nil
-		p = d.Ran(limits, c.Inbox.Result, s.encodeResponse(a), a.Succeeded)
+	problem := decision.Ran(limits, call.Result, s.encodeResponse(response), response.Succeeded)
+	if problem != nil && response.Sources != nil {
+		// If the sources do not fit, record the completed work without them.
+		response.Sources = nil
+		problem = decision.Ran(limits, call.Result, s.encodeResponse(response), response.Succeeded)
 	}
-	if p != nil {
-		return inboxFailure(p)
+	if problem != nil {
+		return inboxFailure(problem)
 	}
-	if d.Answer.Status == inbox.CompareFailed { // the message is not recorded, so undo its effects
+	if decision.Answer.Status == inbox.CompareFailed {
+		// The message is not recorded, so its effects must be undone.
 		s.keys.discard()
-		a.Revision = s.keys.revision
+		response.Revision = s.keys.revision
 	}
-	return a
+	return response
 }
 
 // recordFailure discards the transaction's effects, stores the failure as the permanent response,
 // and reports whether it did so. It applies only to HTTP requests. An HTTP caller learns that the
 // request was not applied, so a later retry must not run. A queue message, in contrast, is
 // redelivered and may succeed on a later attempt.
-func (s *State) recordFailure(d *inbox.Decision, c *Command, limits *inbox.Limits, a *Answer) bool {
-	if c.Inbox.Scope != inbox.ScopeHTTP || d.Ran(limits, nil, s.encodeResponse(a), false) != nil {
+func (s *State) recordFailure(decision *inbox.Decision, call *inbox.Call, limits *inbox.Limits, response *Answer) bool {
+	if call.Scope != inbox.ScopeHTTP {
+		return false
+	}
+	problem := decision.Ran(limits, nil, s.encodeResponse(response), false)
+	if problem != nil {
 		return false
 	}
 	s.keys.discard()
-	return d.Answer.Status != inbox.CompareFailed
+	return decision.Answer.Status != inbox.CompareFailed
 }
 
 func inboxFailure(p *inbox.Problem) *Answer {

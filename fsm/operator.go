@@ -34,11 +34,11 @@ func (s *State) exemptFromQuotas(k Kind) bool {
 // limitsFor returns the registry's limits for a command. An operator's response is still bounded by
 // its own client's quota.
 func (a *applier) limitsFor(command []byte) registry.Limits {
-	lim := a.lim
-	if len(command) > 0 && a.s.exemptFromQuotas(Kind(command[0])) {
-		lim.TotalAnswerBytes = math.MaxUint64
+	limits := a.limits
+	if len(command) > 0 && a.state.exemptFromQuotas(Kind(command[0])) {
+		limits.TotalAnswerBytes = math.MaxUint64
 	}
-	return lim
+	return limits
 }
 
 // runRemedy runs an ExpireClients or ResetClockMark command. Both are idempotent and need no client
@@ -63,7 +63,8 @@ func (s *State) expireClients(ids []uint64) *Answer {
 		if _, ok := s.clients.Client(id); !ok {
 			continue
 		}
-		if clients.More = clients.Deleted+keys.Deleted >= s.settings[RemovalsPerEntry]; clients.More {
+		if clients.Deleted+keys.Deleted >= s.settings[RemovalsPerEntry] {
+			clients.More = true
 			break
 		}
 		s.clients.RemoveDue(registry.Due{Kind: registry.KindClient, ID: id}, s.time)
@@ -82,7 +83,8 @@ func (s *State) resetClockMark(confirmed uint64) *Answer {
 	confirmed = max(min(confirmed, inbox.MaxTime), s.entryWall)
 	if skew := s.settings[MaxClockSkew]; s.wall > confirmed+skew {
 		lowered.Number = int64(s.wall - confirmed)
-		closed.Number = int64(s.inbox.LowerWall(inbox.Moment{Time: s.time, Wall: s.wall}, confirmed, skew))
+		before := inbox.Moment{Time: s.time, Wall: s.wall}
+		closed.Number = int64(s.inbox.LowerWall(before, confirmed, skew))
 		s.wall = confirmed
 		s.forgetWallTimesAhead(confirmed, skew)
 	}

@@ -12,7 +12,9 @@ func (s *State) putKeepTTL(o *Op, key string, old *record, out *OpResult) *Answe
 	if !old.exists() {
 		return failed(KeyNotFound, 0, "key")
 	}
-	out.setPrevious(o.Previous, old, s.time)
+	if o.Previous {
+		out.setKey(old, s.time)
+	}
 	return s.write(key, old, o.Value, old.deadline)
 }
 

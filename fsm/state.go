@@ -14,31 +14,43 @@ const maxStep = 2 * second
 // State is the replicated state. Create it with [New] and change it with [State.Apply]. It is not
 // safe for concurrent use, even for reads, but any number of goroutines may read a [State.Copy].
 type State struct {
-	index, term uint64 // position of the last applied entry
-	time, wall  uint64 // cluster time and highest leader wall time, in milliseconds
-	entryWall   uint64 // wall time of the entry being applied
-	initialized bool   // genesis has been applied
-	jumpPending bool   // see JumpPending
+	// The log position and the clocks. Times are in milliseconds.
+	index, term uint64  // position of the last applied entry
+	time        uint64  // cluster time; never decreases
+	wall        uint64  // highest leader wall time; only ResetClockMark lowers it
+	entryWall   uint64  // wall time of the entry being applied; not stored in snapshots
+	anchors     anchors // wall times of cluster times; see WallAt
+
+	// The cluster's identity and history. Copies of the state share the two slices, so their
+	// elements never change, and an append must reallocate.
+	initialized bool // genesis has been applied
+	jumpPending bool // see JumpPending; implies initialized
 	clusterName string
 	incarnation Incarnation
-	settings    Settings
 	replaced    []Replaced // predecessor clusters, oldest first
-	rises       []Rise     // feature level history, oldest first
-	anchors     anchors    // wall times of cluster times; see WallAt
-	oldSettings *Settings  // saved for rollback while a settings change is evaluated
-	access      accessState
-	oldAccess   *accessState // saved for rollback while an access change is evaluated
-	nodes       cow.Table[string, *Node]
-	keys        keyspace
-	locksFrom   uint64 // cluster time before which no lock is granted; 0 unless restored
-	caller      uint64 // the registered client whose command is being evaluated, if any
-	clients     *registry.Registry
-	inbox       *inbox.Inbox
-	*workspace         // nil until this copy of the state applies an entry
-	scratch     []byte // buffer for encoding responses
-	valueBytes  uint64 // stored data that transactions have read or written; each batch resets it
+	rises       []Rise     // feature level history, in strictly increasing order of level
 
-	expired [kindAccess + 1]uint64 // expiry counts by record kind; see Expired
+	// The data that commands read and change.
+	settings  Settings
+	access    accessState
+	nodes     cow.Table[string, *Node]
+	keys      keyspace
+	locksFrom uint64 // cluster time before which no lock is granted; 0 unless restored
+	clients   *registry.Registry
+	inbox     *inbox.Inbox
+
+	// The values to restore if the pending command is discarded. Each is nil unless that command
+	// has replaced the value, so both are nil between commands.
+	oldSettings *Settings
+	oldAccess   *accessState
+
+	// Working memory for evaluating commands. Neither snapshots nor the digest include it.
+	*workspace        // nil until this copy of the state applies an entry
+	caller     uint64 // the client whose command is being evaluated, or 0 if it is unregistered
+	scratch    []byte // buffer for encoding responses
+	valueBytes uint64 // stored data that transactions have read or written; each batch resets it
+
+	expired [kindAccess + 1]uint64 // expiry counts by record kind; not replicated; see Expired
 }
 
 // New returns the empty state that a cluster starts from.
@@ -56,10 +68,14 @@ func New() *State {
 // Copy returns an independent copy of the state in O(1). Copying counts as a write to s, so only
 // the goroutine that owns s may call it.
 func (s *State) Copy() *State {
-	c := *s
-	c.workspace, c.scratch = nil, nil
-	c.nodes, c.keys, c.clients, c.inbox = s.nodes.Copy(), s.keys.copy(), s.clients.Copy(), s.inbox.Copy()
-	return &c
+	copied := *s
+	copied.workspace = nil
+	copied.scratch = nil
+	copied.nodes = s.nodes.Copy()
+	copied.keys = s.keys.copy()
+	copied.clients = s.clients.Copy()
+	copied.inbox = s.inbox.Copy()
+	return &copied
 }
 
 // Index returns the index of the last entry that was applied.
@@ -126,7 +142,8 @@ func (s *State) ReadRange(start, end []byte, limit uint64, keysOnly bool) (page 
 	return s.page(s.keys.ascending(string(start), string(end)), limit, keysOnly)
 }
 
-// ReadReverse is like [State.ReadRange], but returns the last keys of the range, in descending order.
+// ReadReverse is like [State.ReadRange], but returns the last keys of the range, in descending
+// order.
 func (s *State) ReadReverse(start, end []byte, limit uint64, keysOnly bool) (page []KeyValue, more bool) {
 	return s.page(s.keys.descending(string(start), string(end)), limit, keysOnly)
 }
@@ -141,8 +158,9 @@ func (s *State) Expirable() bool {
 // Overdue reports whether some expired items have not been removed yet because the last entry
 // reached the removals_per_entry limit.
 func (s *State) Overdue() bool {
-	next, due := s.nextDue()
-	return due && next.Deadline <= s.time || s.clients.Excess(s.settings.limits())
+	next, found := s.nextDue()
+	pastDeadline := found && next.Deadline <= s.time
+	return pastDeadline || s.clients.Excess(s.settings.limits())
 }
 
 // Digest returns the sum of the hashes of all replicated state except the log position.
@@ -158,6 +176,8 @@ func (s *State) appendHead(b []byte) []byte {
 		b = canon.AppendUint(b, n)
 	}
 	b = s.appendPhase(b)
-	g := Genesis{s.clusterName, s.incarnation, s.settings}
-	return appendReplaced(appendRises(g.append(b), s.rises), s.replaced)
+	genesis := Genesis{s.clusterName, s.incarnation, s.settings}
+	b = genesis.append(b)
+	b = appendRises(b, s.rises)
+	return appendReplaced(b, s.replaced)
 }

@@ -5,7 +5,7 @@ import (
 	"github.com/kvonce/kvonce/internal/state/canon"
 )
 
-// workspaceOps is the number of operations that a workspace has room for. Larger transactions allocate.
+// workspaceOps is the number of operations that fit in a workspace. Larger transactions allocate.
 const workspaceOps = 4
 
 // workspace is the memory that commands, and the calls of a batch, use in turn. It is cleared when a
@@ -16,8 +16,8 @@ type workspace struct {
 	call    inbox.Call       // inbox call of the command being evaluated
 	message inbox.Decision   // pending decision for that call
 	// The response to that call's transaction, which leaves the state only in encoded form.
-	answer  Answer
-	results [workspaceOps]OpResult // backs answer.Ops
+	response Answer
+	results  [workspaceOps]OpResult // backs response.Ops
 }
 
 // decode decodes a command into the workspace.
@@ -25,10 +25,10 @@ func (s *State) decode(command []byte) (Command, error) {
 	return atLevel(s.Level()).decodeCommand(command, &s.reader, &s.call, s.then[:0])
 }
 
-// messageAnswer returns an empty response for the transaction of an inbox call.
-func (w *workspace) messageAnswer() *Answer {
-	w.answer = Answer{Ops: w.results[:0]}
-	return &w.answer
+// messageResponse returns an empty response for the transaction of an inbox call.
+func (w *workspace) messageResponse() *Answer {
+	w.response = Answer{Ops: w.results[:0]}
+	return &w.response
 }
 
 // resetCall clears the workspace, releasing the memory that it references.

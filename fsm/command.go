@@ -121,9 +121,16 @@ func (k Kind) allowedFields() (fields uint64, ok bool) {
 	return 0, false
 }
 
+// fields returns the flags of the fields that do not have their default values.
 func (o *Op) fields() uint64 {
-	return bit(len(o.Value) > 0, hasValue) | bit(len(o.End) > 0, hasEnd) | bit(o.Delta != 0, hasDelta) | bit(o.TTL != 0, hasTTL) |
-		bit(o.Previous, hasPrevious) | bit(o.Limit != 0, hasLimit) | bit(o.KeysOnly, hasKeysOnly) | bit(o.Min != 0, hasMin)
+	return bit(len(o.Value) > 0, hasValue) |
+		bit(len(o.End) > 0, hasEnd) |
+		bit(o.Delta != 0, hasDelta) |
+		bit(o.TTL != 0, hasTTL) |
+		bit(o.Previous, hasPrevious) |
+		bit(o.Limit != 0, hasLimit) |
+		bit(o.KeysOnly, hasKeysOnly) |
+		bit(o.Min != 0, hasMin)
 }
 
 func bit(set bool, field uint64) uint64 {
@@ -134,26 +141,26 @@ func bit(set bool, field uint64) uint64 {
 }
 
 func (o *Op) append(b []byte) []byte {
-	f := o.fields()
+	fields := o.fields()
 	b = append(b, byte(o.Kind))
 	b = canon.AppendBytes(b, o.Key)
-	b = canon.AppendUint(b, f)
-	if f&hasValue != 0 {
+	b = canon.AppendUint(b, fields)
+	if fields&hasValue != 0 {
 		b = canon.AppendBytes(b, o.Value)
 	}
-	if f&hasEnd != 0 {
+	if fields&hasEnd != 0 {
 		b = canon.AppendBytes(b, o.End)
 	}
-	if f&hasDelta != 0 {
+	if fields&hasDelta != 0 {
 		b = canon.AppendInt(b, o.Delta)
 	}
-	if f&hasTTL != 0 {
+	if fields&hasTTL != 0 {
 		b = canon.AppendUint(b, o.TTL)
 	}
-	if f&hasLimit != 0 {
+	if fields&hasLimit != 0 {
 		b = canon.AppendUint(b, o.Limit)
 	}
-	if f&hasMin != 0 {
+	if fields&hasMin != 0 {
 		b = canon.AppendInt(b, o.Min)
 	}
 	return b
@@ -164,37 +171,41 @@ var (
 	errField       = errors.New("command has an unexpected field or an explicitly encoded default")
 )
 
-func (l atLevel) decodeOp(r *canon.Reader) (o Op) {
-	o.Kind = Kind(r.Byte())
-	allowed, ok := o.Kind.allowedFields()
-	if !ok || o.Kind.minLevel() > l {
+func (l atLevel) decodeOp(r *canon.Reader) (op Op) {
+	op.Kind = Kind(r.Byte())
+	allowed, isOp := op.Kind.allowedFields()
+	if !isOp || !l.supports(op.Kind) {
 		r.Fail(errUnknownKind)
 	}
-	o.Key = r.Bytes(MaxCommandBytes)
-	f := r.Uint()
-	if f&hasValue != 0 {
-		o.Value = r.Bytes(MaxCommandBytes)
+	op.Key = r.Bytes(MaxCommandBytes)
+	fields := r.Uint()
+	if fields&hasValue != 0 {
+		op.Value = r.Bytes(MaxCommandBytes)
 	}
-	if f&hasEnd != 0 {
-		o.End = r.Bytes(MaxCommandBytes)
+	if fields&hasEnd != 0 {
+		op.End = r.Bytes(MaxCommandBytes)
 	}
-	if f&hasDelta != 0 {
-		o.Delta = r.Int()
+	if fields&hasDelta != 0 {
+		op.Delta = r.Int()
 	}
-	if f&hasTTL != 0 {
-		o.TTL = r.Uint()
+	if fields&hasTTL != 0 {
+		op.TTL = r.Uint()
 	}
-	if f&hasLimit != 0 {
-		o.Limit = r.Uint()
+	if fields&hasLimit != 0 {
+		op.Limit = r.Uint()
 	}
-	if f&hasMin != 0 {
-		o.Min = r.Int()
+	if fields&hasMin != 0 {
+		op.Min = r.Int()
 	}
-	o.Previous, o.KeysOnly = f&hasPrevious != 0, f&hasKeysOnly != 0
-	if f&^allowed != 0 || o.fields() != f {
+	op.Previous = fields&hasPrevious != 0
+	op.KeysOnly = fields&hasKeysOnly != 0
+
+	unexpectedField := fields&^allowed != 0
+	explicitDefault := op.fields() != fields
+	if unexpectedField || explicitDefault {
 		r.Fail(errField)
 	}
-	return o
+	return op
 }
 
 // Relation is a comparison operator.
@@ -248,24 +259,36 @@ func (c *Compare) append(b []byte) []byte {
 	return canon.AppendUint(b, c.Number)
 }
 
-func (l atLevel) decodeCompare(r *canon.Reader) (c Compare) {
-	c.Key = r.Bytes(MaxCommandBytes)
-	c.Relation, c.Target = Relation(r.Byte()), Target(r.Byte())
-	switch c.Target {
+func (l atLevel) decodeCompare(r *canon.Reader) (compare Compare) {
+	compare.Key = r.Bytes(MaxCommandBytes)
+	compare.Relation = Relation(r.Byte())
+	compare.Target = Target(r.Byte())
+	switch compare.Target {
 	case TargetValue:
-		c.Value = r.Bytes(MaxCommandBytes)
+		compare.Value = r.Bytes(MaxCommandBytes)
 	case TargetInteger:
-		c.Integer = r.Int()
+		compare.Integer = r.Int()
 	default:
-		c.Number = r.Uint()
+		compare.Number = r.Uint()
 	}
-	if c.Relation < Equal || c.Relation > Greater || c.Target < TargetValue || c.Target > TargetInteger || c.Target.minLevel() > l {
+	if !compare.validAt(l) {
 		r.Fail(errField)
 	}
-	if c.Target == TargetExists && (c.Relation > NotEqual || c.Number > 1) {
-		r.Fail(errField)
+	return compare
+}
+
+// validAt reports whether a feature level accepts the comparison.
+func (c *Compare) validAt(level atLevel) bool {
+	knownRelation := Equal <= c.Relation && c.Relation <= Greater
+	knownTarget := TargetValue <= c.Target && c.Target <= TargetInteger && c.Target.minLevel() <= level
+	if !knownRelation || !knownTarget {
+		return false
 	}
-	return c
+	if c.Target == TargetExists {
+		testsEquality := c.Relation == Equal || c.Relation == NotEqual
+		return testsEquality && c.Number <= 1
+	}
+	return true
 }
 
 // Txn is an atomic transaction. It runs the operations in Then if every comparison is true, and the
@@ -316,7 +339,9 @@ func (c *Command) Append(b []byte) []byte {
 	case SetAccess:
 		return canon.AppendList(append(b, byte(c.Kind)), c.Access, (*access.Change).Append)
 	case ExpireClients:
-		return canon.AppendList(append(b, byte(c.Kind)), c.Clients, func(id *uint64, b []byte) []byte { return canon.AppendUint(b, *id) })
+		return canon.AppendList(append(b, byte(c.Kind)), c.Clients, func(id *uint64, b []byte) []byte {
+			return canon.AppendUint(b, *id)
+		})
 	case ResetClockMark:
 		return canon.AppendUint(append(b, byte(c.Kind)), c.Wall)
 	case ProcessBatch, ImportItems:
@@ -334,7 +359,8 @@ func (c *Command) Append(b []byte) []byte {
 
 func (t *Txn) append(b []byte) []byte {
 	b = canon.AppendList(b, t.Compares, (*Compare).append)
-	return canon.AppendList(canon.AppendList(b, t.Then, (*Op).append), t.Else, (*Op).append)
+	b = canon.AppendList(b, t.Then, (*Op).append)
+	return canon.AppendList(b, t.Else, (*Op).append)
 }
 
 func (l atLevel) decodeTxn(r *canon.Reader, then []Op) Txn {
@@ -352,54 +378,61 @@ func DecodeCommand(b []byte) (Command, error) {
 
 // decodeCommand decodes b, reusing r as the reader. If the command is an inbox call, the result is
 // stored in *call. Txn.Then uses the memory of then if it fits.
-func (l atLevel) decodeCommand(b []byte, r *canon.Reader, call *inbox.Call, then []Op) (c Command, err error) {
+func (l atLevel) decodeCommand(b []byte, r *canon.Reader, call *inbox.Call, then []Op) (command Command, err error) {
 	*r = *canon.NewReader(b)
+	// The first byte is the kind. It is also part of the encoding of an operation or an inbox call,
+	// so it stays in the reader, and the other cases skip it.
+	var kind Kind
 	if len(b) > 0 {
-		c.Kind = Kind(b[0])
+		kind = Kind(b[0])
 	}
-	kind := inbox.Kind(c.Kind)
+	command.Kind = kind
 	switch {
-	case c.Kind == Transaction:
+	case kind == Transaction:
 		r.Byte()
-		c.Txn = l.decodeTxn(r, then)
-	case kind.Valid() && c.Kind.minLevel() <= l:
+		command.Txn = l.decodeTxn(r, then)
+	case inbox.Kind(kind).Valid() && l.supports(kind):
 		*call = inbox.DecodeCall(r)
-		c.Inbox = call
+		command.Inbox = call
 		if callLevel(call) > l {
 			r.Fail(canon.ErrNotCanonical) // older versions reject the field in the same way
 		}
-		if kind.HasTxn() {
-			c.Txn = l.decodeTxn(r, then)
+		if inbox.Kind(kind).HasTxn() {
+			command.Txn = l.decodeTxn(r, then)
 		}
-	case c.Kind == SetSettings:
+	case kind == SetSettings:
 		r.Byte()
-		c.Changes = canon.ReadList(r, maxListLen, func(r *canon.Reader) Change {
-			return Change{Setting(r.Count(maxListLen)), r.Uint()}
-		})
-	case c.Kind == SetAccess && c.Kind.minLevel() <= l:
+		command.Changes = canon.ReadList(r, maxListLen, decodeChange)
+	case kind == SetAccess && l.supports(kind):
 		r.Byte()
-		c.Access = canon.ReadList(r, maxListLen, access.DecodeChange)
-	case c.Kind == ExpireClients && c.Kind.minLevel() <= l:
+		command.Access = canon.ReadList(r, maxListLen, access.DecodeChange)
+	case kind == ExpireClients && l.supports(kind):
 		r.Byte()
-		c.Clients = canon.ReadList(r, MaxExpireClients, (*canon.Reader).Uint)
-	case c.Kind == ResetClockMark && c.Kind.minLevel() <= l:
+		command.Clients = canon.ReadList(r, MaxExpireClients, (*canon.Reader).Uint)
+	case kind == ResetClockMark && l.supports(kind):
 		r.Byte()
-		c.Wall = r.Uint()
-	case c.Kind == ProcessBatch && c.Kind.minLevel() <= l:
+		command.Wall = r.Uint()
+	case kind == ProcessBatch && l.supports(kind):
 		r.Byte()
-		c.Calls = decodeBatchCalls(r)
-	case c.Kind == ImportItems && c.Kind.minLevel() <= l:
+		command.Calls = decodeBatchCalls(r)
+	case kind == ImportItems && l.supports(kind):
 		r.Byte()
-		c.Calls = decodeBatch(r)
-	case c.Kind == Get, c.Kind == ReadRange:
+		command.Calls = decodeBatch(r)
+	case kind == Get, kind == ReadRange:
 		return Command{}, errUnknownKind // standalone reads do not go through the log
 	default:
-		c.Op = l.decodeOp(r)
+		command.Op = l.decodeOp(r) // This also rejects every kind that the level does not support.
 	}
 	if err := r.Done(); err != nil {
 		return Command{}, err
 	}
-	return c, nil
+	return command, nil
+}
+
+func decodeChange(r *canon.Reader) (change Change) {
+	change.Setting = Setting(r.Count(maxListLen))
+	change.Value = r.Uint()
+	return change
 }
 
 // fingerprintScheme is the first byte of every fingerprint returned by FingerprintOf.

@@ -42,10 +42,14 @@ func (s *State) jump() {
 // unusable, the result still exceeds the counter of the source cluster, by an offset that differs
 // between two restores of the same backup.
 func (s *State) jumped(counter uint64) uint64 {
-	if s.entryWall <= maxJump/1000 && s.entryWall*1000 > counter {
-		return s.entryWall * 1000
+	const microsPerMilli = 1000
+	wallMicros := s.entryWall * microsPerMilli
+	clockUsable := s.entryWall <= maxJump/microsPerMilli && wallMicros > counter
+	if clockUsable {
+		return wallMicros
 	}
-	return counter + fallbackJump + binary.BigEndian.Uint64(s.incarnation[:])%(fallbackJump/2)
+	offset := binary.BigEndian.Uint64(s.incarnation[:]) % (fallbackJump / 2)
+	return counter + fallbackJump + offset
 }
 
 // phaseRestored marks a restored state whose counter jump is pending. It is a third value of the
@@ -64,5 +68,6 @@ func (s *State) loadPhase(r *canon.Reader) {
 	if phase > phaseRestored {
 		r.Fail(canon.ErrNotCanonical)
 	}
-	s.initialized, s.jumpPending = phase != 0, phase == phaseRestored
+	s.initialized = phase != 0
+	s.jumpPending = phase == phaseRestored
 }

@@ -244,13 +244,15 @@ func decodeEntryHeader(r *canon.Reader) (e Entry) {
 	switch r.Byte() {
 	case entryVersion:
 	case raiseLevelVersion:
-		if e.Rise = r.Uint(); e.Rise < 2 {
+		e.Rise = r.Uint()
+		if e.Rise < 2 { // Every cluster starts at level 1.
 			r.Fail(canon.ErrNotCanonical)
 		}
 	default:
 		r.Fail(errVersion)
 	}
-	e.Time, e.Wall = r.Uint(), r.Uint()
+	e.Time = r.Uint()
+	e.Wall = r.Uint()
 	return e
 }
 
@@ -269,48 +271,70 @@ func decodeProgress(r *canon.Reader) (p registry.Progress) {
 	return p
 }
 
-func decodeItem(r *canon.Reader) (it Item) {
-	it.Kind = ItemKind(r.Byte())
+func decodeItem(r *canon.Reader) (item Item) {
+	item.Kind = ItemKind(r.Byte())
 	body := canon.NewReader(r.Bytes(uint64(r.Len())))
-	switch it.Kind {
+	switch item.Kind {
 	case ItemGroup:
-		it.Group.Client = body.Uint()
-		copy(it.Group.Verifier[:], body.Fixed(len(it.Group.Verifier)))
-		it.Group.Requests = canon.ReadList(body, body.Len(), decodeRequest)
+		item.Group = decodeGroup(body)
 	case ItemRegister:
-		it.Register = decodeRegistration(body)
+		item.Register = decodeRegistration(body)
 	case ItemRegisterAs:
-		it.Register = decodeRegistration(body)
-		it.Register.User, it.Register.Reserve = string(body.Bytes(registry.MaxNameBytes)), body.Uint()
+		item.Register = decodeRegistration(body)
+		item.Register.User = string(body.Bytes(registry.MaxNameBytes))
+		item.Register.Reserve = body.Uint()
 	case ItemClose:
-		it.Close.Client = body.Uint()
-		copy(it.Close.Verifier[:], body.Fixed(len(it.Close.Verifier)))
-		it.Close.First, it.Close.Unresolved = body.Uint(), body.Bool()
+		item.Close = decodeClose(body)
 	case ItemGenesis:
-		it.Genesis = decodeGenesis(body)
+		item.Genesis = decodeGenesis(body)
 	case ItemNode:
-		it.Node = *decodeNode(body)
+		item.Node = *decodeNode(body)
 	case ItemClaim:
-		it.Claim.Scheme = body.Byte()
-		it.Claim.Index, it.Claim.Sum = body.Uint(), body.Uint()
-	default: // The item is an unregistered command, or has an unknown kind from a later version. Keep its raw body.
-		it.Command = body.Fixed(body.Len())
+		item.Claim = decodeClaim(body)
+	default:
+		// The item is an unregistered command, or has an unknown kind from a later version. Keep
+		// its raw body.
+		item.Command = body.Fixed(body.Len())
 	}
 	if err := body.Done(); err != nil {
 		r.Fail(err)
 	}
-	return it
+	return item
+}
+
+func decodeGroup(r *canon.Reader) (group Group) {
+	group.Client = r.Uint()
+	copy(group.Verifier[:], r.Fixed(len(group.Verifier)))
+	group.Requests = canon.ReadList(r, r.Len(), decodeRequest)
+	return group
+}
+
+func decodeClose(r *canon.Reader) (c Close) {
+	c.Client = r.Uint()
+	copy(c.Verifier[:], r.Fixed(len(c.Verifier)))
+	c.First = r.Uint()
+	c.Unresolved = r.Bool()
+	return c
+}
+
+func decodeClaim(r *canon.Reader) (claim Claim) {
+	claim.Scheme = r.Byte()
+	claim.Index = r.Uint()
+	claim.Sum = r.Uint()
+	return claim
 }
 
 func decodeRegistration(r *canon.Reader) (reg registry.Registration) {
 	copy(reg.Verifier[:], r.Fixed(len(reg.Verifier)))
 	reg.Name = string(r.Bytes(registry.MaxNameBytes))
-	reg.TTL, reg.Ordered = r.Uint(), r.Bool()
+	reg.TTL = r.Uint()
+	reg.Ordered = r.Bool()
 	return reg
 }
 
 func decodeRequest(r *canon.Reader) (q Request) {
-	q.Cancel, q.Seq = r.Bool(), r.Uint()
+	q.Cancel = r.Bool()
+	q.Seq = r.Uint()
 	q.Progress = decodeProgress(r)
 	if q.Cancel {
 		copy(q.Fingerprint[:], r.Fixed(len(q.Fingerprint)))

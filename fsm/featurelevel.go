@@ -76,6 +76,9 @@ func (s *State) Rises() []Rise { return s.rises }
 // unknown, just as older versions treat them, so that all nodes return the same response.
 type atLevel uint64
 
+// supports reports whether the kind needs no later feature level than l.
+func (l atLevel) supports(kind Kind) bool { return kind.minLevel() <= l }
+
 // minLevel returns the feature level that introduced the kind.
 func (k Kind) minLevel() atLevel {
 	if k == PutKeepTTL || k == Refresh {

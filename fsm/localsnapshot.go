@@ -25,14 +25,16 @@ func (s *State) WriteLocalSnapshot(w io.Writer) error {
 // [State.WriteLocalSnapshot]. The caller must then provide the archived messages with
 // [State.UseArchive].
 func ReadLocalSnapshot(r io.Reader) (*State, error) {
-	s, extent := New(), inbox.NewExtent()
+	s := New()
+	extent := inbox.NewExtent()
 	load := func(kind byte, b []byte) error {
 		if describesExtent(kind) {
 			return extent.Load(kind, b)
 		}
 		return s.loadRecord(kind, b)
 	}
-	if err := readRecords(r, s.loadHead, load, func() (uint64, error) { return s.loadExtent(extent) }); err != nil {
+	finish := func() (uint64, error) { return s.loadExtent(extent) }
+	if err := readRecords(r, s.loadHead, load, finish); err != nil {
 		return nil, err
 	}
 	return s, nil
@@ -56,7 +58,8 @@ type SnapshotExtent struct {
 // ReadExtent returns the extent of a local snapshot. It reads only the start of the snapshot, so it
 // cannot verify the checksum.
 func ReadExtent(r io.Reader) (SnapshotExtent, error) {
-	s, extent := New(), inbox.NewExtent()
+	s := New()
+	extent := inbox.NewExtent()
 	in := openSnapshot(r, s.loadHead)
 	for in.err == nil {
 		kind, b := in.record()

@@ -152,40 +152,55 @@ func (k *KeyValue) append(b []byte) []byte {
 // DecodeAnswer decodes a response. Byte slices in the result alias b.
 func DecodeAnswer(b []byte) (*Answer, error) {
 	r := canon.NewReader(b)
-	a := &Answer{Failure: Failure(r.Byte())}
-	if a.Failure == sourcesMarker {
-		a.Sources = decodeSources(r)
-		a.Failure = Failure(r.Byte())
+	response := new(Answer)
+	// The tag is either a Failure or one of two markers, which no Failure equals.
+	tag := r.Byte()
+	if tag == sourcesMarker {
+		response.Sources = decodeSources(r)
+		tag = r.Byte()
 	}
-	switch {
-	case a.Failure == batchMarker && a.Sources == nil:
-		a.Failure, a.Batch = NoFailure, decodeBatch(r)
-	case a.Failure >= numFailures && a.Failure <= InboxFailure, a.Failure > maxFailure:
+	switch failure := Failure(tag); {
+	case tag == batchMarker && response.Sources == nil:
+		response.Batch = decodeBatch(r)
+	case !failure.known():
 		r.Fail(errors.New("unknown failure code"))
-	case a.Failure != NoFailure:
-		a.Limit = r.Uint()
-		a.Detail = string(r.Bytes(maxDetail))
+	case failure != NoFailure:
+		response.Failure = failure
+		response.Limit = r.Uint()
+		response.Detail = string(r.Bytes(maxDetail))
 	default:
-		a.Revision, a.Succeeded = r.Uint(), r.Bool()
-		a.Ops = canon.ReadList(r, r.Len(), decodeOpResult)
+		response.Revision = r.Uint()
+		response.Succeeded = r.Bool()
+		response.Ops = canon.ReadList(r, r.Len(), decodeOpResult)
 	}
-	if r.Len() > 0 && a.Batch == nil {
-		a.Inbox = inbox.DecodeAnswer(r)
+	if r.Len() > 0 && response.Batch == nil {
+		response.Inbox = inbox.DecodeAnswer(r)
 	}
 	if err := r.Done(); err != nil {
 		return nil, fmt.Errorf("cannot decode stored response: %w", err)
 	}
-	return a, nil
+	return response, nil
+}
+
+// known reports whether f is NoFailure or a failure that this version defines.
+func (f Failure) known() bool {
+	fromInbox := InboxFailure < f && f <= maxFailure
+	return f < numFailures || fromInbox
 }
 
 func decodeOpResult(r *canon.Reader) (o OpResult) {
-	o.Deleted, o.Number, o.Length, o.Page, o.More = r.Uint(), r.Int(), r.Uint(), r.Bool(), r.Bool()
+	o.Deleted = r.Uint()
+	o.Number = r.Int()
+	o.Length = r.Uint()
+	o.Page = r.Bool()
+	o.More = r.Bool()
 	o.Keys = canon.ReadList(r, r.Len(), decodeKeyValue)
 	return o
 }
 
 func decodeKeyValue(r *canon.Reader) (k KeyValue) {
-	k.Key, k.Value = r.Bytes(MaxCommandBytes), r.Bytes(MaxCommandBytes)
+	k.Key = r.Bytes(MaxCommandBytes)
+	k.Value = r.Bytes(MaxCommandBytes)
 	for _, n := range [...]*uint64{&k.CreateRevision, &k.ModRevision, &k.Version, &k.TTL} {
 		*n = r.Uint()
 	}

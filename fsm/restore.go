@@ -20,7 +20,9 @@ func (s *State) Restore(clusterName string, id Incarnation) {
 	} else {
 		s.replaced = nil
 	}
-	s.clusterName, s.incarnation, s.entryWall = clusterName, id, s.wall
+	s.clusterName = clusterName
+	s.incarnation = id
+	s.entryWall = s.wall // raiseLevel records this time, and no entry supplies one here.
 	s.nodes = New().nodes
 	s.raiseLevel(jumpLevel)
 	s.clients.Restore(s.time, s.clients.LastID())
@@ -59,7 +61,9 @@ func (s *State) Replaced() []Replaced { return s.replaced }
 // cluster that was never restored keeps the encoding of the first release.
 func appendReplaced(b []byte, list []Replaced) []byte {
 	return canon.AppendLater(b, list, func(x *Replaced, b []byte) []byte {
-		return canon.AppendUint(canon.AppendUint(append(b, x.Cluster[:]...), x.Index), x.Term)
+		b = append(b, x.Cluster[:]...)
+		b = canon.AppendUint(b, x.Index)
+		return canon.AppendUint(b, x.Term)
 	})
 }
 

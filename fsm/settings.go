@@ -165,7 +165,8 @@ func DefaultSettings() (s Settings) {
 // formatDefaults returns the values to assume for settings that an encoding omits.
 func formatDefaults() Settings {
 	s := DefaultSettings()
-	s[InboxRecords], s[InboxBytes] = 10_000_000, 4*gib
+	s[InboxRecords] = 10_000_000
+	s[InboxBytes] = 4 * gib
 	return s
 }
 
@@ -221,7 +222,9 @@ func (s Settings) cappedAt(level uint64) Settings {
 // feature level in the range (from, to]. The values are capped at their maxima for level to.
 func (s Settings) AddedBetween(from, to uint64) (changes []Change) {
 	for i, value := range s.cappedAt(to) {
-		if level := uint64(Setting(i).minLevel()); from < level && level <= to && value != settingInfos[i].Default {
+		level := uint64(Setting(i).minLevel())
+		added := from < level && level <= to
+		if added && value != settingInfos[i].Default {
 			changes = append(changes, Change{Setting(i), value})
 		}
 	}
@@ -233,7 +236,9 @@ func (s Settings) AddedBetween(from, to uint64) (changes []Change) {
 // that value.
 func (s Settings) UncappedBetween(from, to uint64, current Settings) (changes []Change) {
 	for i, value := range s.cappedAt(to) {
-		if limit := Setting(i).MaxAt(from); value > limit && current[i] == limit {
+		oldMax := Setting(i).MaxAt(from)
+		stillCapped := value > oldMax && current[i] == oldMax
+		if stillCapped {
 			changes = append(changes, Change{Setting(i), value})
 		}
 	}
@@ -271,17 +276,21 @@ func unknownSetting(s Setting) *SettingError {
 func (s Settings) check() *SettingError { return s.checkAt(1) }
 
 func (s Settings) checkAt(level uint64) *SettingError {
-	for i, v := range s {
-		if d, limit := settingInfos[i], Setting(i).MaxAt(level); v < d.Min || v > limit {
-			return &SettingError{d.Name, fmt.Sprintf("is %d, must be %d to %d", v, d.Min, limit)}
+	for i, value := range s {
+		info := settingInfos[i]
+		limit := Setting(i).MaxAt(level)
+		if value < info.Min || value > limit {
+			return &SettingError{info.Name, fmt.Sprintf("is %d, must be %d to %d", value, info.Min, limit)}
 		}
 	}
-	if s[ClientTTLMin] > s[ClientTTL] || s[ClientTTL] > s[ClientTTLMax] {
-		return &SettingError{settingInfos[ClientTTL].Name, fmt.Sprintf(
-			"is %d, must be between client_ttl_min_ms (%d) and client_ttl_max_ms (%d)", s[ClientTTL], s[ClientTTLMin], s[ClientTTLMax])}
+	if s[ClientTTL] < s[ClientTTLMin] || s[ClientTTL] > s[ClientTTLMax] {
+		reason := fmt.Sprintf("is %d, must be between client_ttl_min_ms (%d) and client_ttl_max_ms (%d)",
+			s[ClientTTL], s[ClientTTLMin], s[ClientTTLMax])
+		return &SettingError{settingInfos[ClientTTL].Name, reason}
 	}
 	if s[InboxLease] > s[InboxLeaseMax] {
-		return &SettingError{settingInfos[InboxLease].Name, fmt.Sprintf("is %d, must be at most inbox_lease_max_ms (%d)", s[InboxLease], s[InboxLeaseMax])}
+		reason := fmt.Sprintf("is %d, must be at most inbox_lease_max_ms (%d)", s[InboxLease], s[InboxLeaseMax])
+		return &SettingError{settingInfos[InboxLease].Name, reason}
 	}
 	return nil
 }
@@ -335,15 +344,18 @@ func appendValues(b []byte, values, defaults []uint64, required int) []byte {
 // decodeValues decodes the output of appendValues into values, which must already hold the
 // defaults.
 func decodeValues(r *canon.Reader, values []uint64, required int) {
-	n := r.Uint()
-	if r.Err() == nil && (n < uint64(required) || n > uint64(len(values))) {
-		r.Fail(fmt.Errorf("found %d settings, but this version supports %d to %d", n, required, len(values)))
+	count := r.Uint()
+	supported := uint64(required) <= count && count <= uint64(len(values))
+	if r.Err() == nil && !supported {
+		r.Fail(fmt.Errorf("found %d settings, but this version supports %d to %d", count, required, len(values)))
 	}
-	for i := range values[:min(n, uint64(len(values)))] {
-		v := r.Uint()
-		if i >= required && uint64(i) == n-1 && v == values[i] {
+	for i := range values[:min(count, uint64(len(values)))] {
+		value := r.Uint()
+		lastOptional := i >= required && uint64(i) == count-1
+		isDefault := value == values[i]
+		if lastOptional && isDefault { // appendValues would have omitted it.
 			r.Fail(canon.ErrNotCanonical)
 		}
-		values[i] = v
+		values[i] = value
 	}
 }

@@ -57,9 +57,8 @@ type recordScan func(func(kind byte, rec cow.Record) bool)
 func (s *State) writeSnapshot(w io.Writer, archived inbox.Extent, inboxRecords recordScan) error {
 	out := &snapshotWriter{w: bufio.NewWriterSize(w, 1<<18), sum: xxhash.New()}
 	out.write([]byte(snapshotMagic))
-	head := s.appendHead(nil)
-	out.record(kindHead, append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, s.index), s.term), head...))
-	out.digest = cow.Hash(kindHead, head) + archived.Digest()
+	out.headRecord(s.index, s.term, s.appendHead(nil))
+	out.digest += archived.Digest()
 	archived.Records(out.row)
 	s.nodes.Scan(func(n *Node) bool { return out.row(kindNode, n) })
 	if !s.access.rules.Empty() {
@@ -91,14 +90,15 @@ func digestOf(kind byte, record []byte) uint64 {
 	return cow.Hash(kind, record)
 }
 
+// snapshotWriter writes the records of a snapshot. A row is any record except the head and the end.
 type snapshotWriter struct {
 	w       *bufio.Writer
-	sum     hash.Hash64
-	head    []byte // buffer for a record's kind and length
-	scratch []byte
-	rows    uint64
-	digest  uint64
-	err     error
+	sum     hash.Hash64 // checksum of all bytes written so far
+	prefix  []byte      // buffer for a record's kind and length
+	scratch []byte      // buffer for a row's encoding
+	rows    uint64      // number of rows written so far
+	digest  uint64      // digest of the state written so far
+	err     error       // the first write error, after which nothing is written
 }
 
 func (o *snapshotWriter) write(b []byte) {
@@ -110,9 +110,20 @@ func (o *snapshotWriter) write(b []byte) {
 }
 
 func (o *snapshotWriter) record(kind byte, b []byte) {
-	o.head = binary.AppendUvarint(append(o.head[:0], kind), uint64(len(b)))
-	o.write(o.head)
+	o.prefix = append(o.prefix[:0], kind)
+	o.prefix = binary.AppendUvarint(o.prefix, uint64(len(b)))
+	o.write(o.prefix)
 	o.write(b)
+}
+
+// headRecord writes the log position and the output of State.appendHead as one record. The digest
+// does not cover the log position.
+func (o *snapshotWriter) headRecord(index, term uint64, head []byte) {
+	b := binary.BigEndian.AppendUint64(nil, index)
+	b = binary.BigEndian.AppendUint64(b, term)
+	b = append(b, head...)
+	o.record(kindHead, b)
+	o.digest += cow.Hash(kindHead, head)
 }
 
 // row writes a table record. It returns false once a write has failed, which stops the scan.
@@ -123,6 +134,7 @@ func (o *snapshotWriter) row(kind byte, r cow.Record) bool {
 // key writes a record of the key space.
 func (o *snapshotWriter) key(p packed) bool { return o.canonical(kindKey, append(o.scratch[:0], p...)) }
 
+// canonical is like row for a record that is already encoded. It reuses b as the next row's buffer.
 func (o *snapshotWriter) canonical(kind byte, b []byte) bool {
 	o.scratch = b
 	o.digest += digestOf(kind, b)
@@ -144,7 +156,8 @@ func (o *snapshotWriter) end() error {
 // returns no partial state if the snapshot is corrupt or has an unsupported version.
 func ReadSnapshot(r io.Reader) (*State, error) {
 	s := New()
-	if err := readRecords(r, s.loadHead, s.loadRecord, func() (uint64, error) { return s.Digest(), nil }); err != nil {
+	finish := func() (uint64, error) { return s.Digest(), nil }
+	if err := readRecords(r, s.loadHead, s.loadRecord, finish); err != nil {
 		return nil, err
 	}
 	return s, nil
@@ -153,7 +166,12 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 // readRecords reads a snapshot. It passes the head record to the loadHead callback, and every other
 // record to the load callback. At the end it verifies the checksum, and the digest returned by the
 // finish callback.
-func readRecords(r io.Reader, loadHead func([]byte) error, load func(kind byte, b []byte) error, finish func() (digest uint64, err error)) error {
+func readRecords(
+	r io.Reader,
+	loadHead func([]byte) error,
+	load func(kind byte, b []byte) error,
+	finish func() (digest uint64, err error),
+) error {
 	in := openSnapshot(r, loadHead)
 	for in.err == nil {
 		kind, b := in.record()
@@ -175,7 +193,8 @@ func readRecords(r io.Reader, loadHead func([]byte) error, load func(kind byte, 
 // record.
 func openSnapshot(r io.Reader, loadHead func([]byte) error) *snapshotReader {
 	in := &snapshotReader{r: bufio.NewReaderSize(r, 1<<18), sum: xxhash.New()}
-	if magic := in.read(len(snapshotMagic)); in.err == nil && string(magic) != snapshotMagic {
+	magic := in.read(len(snapshotMagic))
+	if in.err == nil && string(magic) != snapshotMagic {
 		in.err = errors.New("not a snapshot, or an unsupported snapshot version")
 	}
 	kind, head := in.record()
@@ -188,18 +207,24 @@ func openSnapshot(r io.Reader, loadHead func([]byte) error) *snapshotReader {
 	return in
 }
 
+// loadHead decodes the record that snapshotWriter.headRecord writes.
 func (s *State) loadHead(b []byte) error {
-	if len(b) < 16 {
+	const positionBytes = 16 // the index and the term
+	if len(b) < positionBytes {
 		return canon.ErrShort
 	}
-	s.index, s.term = binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])
-	r := canon.NewReader(b[16:])
-	s.time, s.wall, s.keys.revision = r.Uint(), r.Uint(), r.Uint()
+	s.index = binary.BigEndian.Uint64(b)
+	s.term = binary.BigEndian.Uint64(b[8:])
+	r := canon.NewReader(b[positionBytes:])
+	s.time = r.Uint()
+	s.wall = r.Uint()
+	s.keys.revision = r.Uint()
 	s.clients.SetLastID(r.Uint())
 	s.loadPhase(r)
-	g := decodeGenesis(r)
-	s.clusterName, s.incarnation, s.settings = g.ClusterName, g.Incarnation, g.Settings
-	s.rises, s.replaced = decodeRises(r), decodeReplaced(r)
+	genesis := decodeGenesis(r)
+	s.adoptGenesis(&genesis)
+	s.rises = decodeRises(r)
+	s.replaced = decodeReplaced(r)
 	s.applyExpiryOrder()
 	return r.Done()
 }
@@ -241,13 +266,14 @@ var tableOrder = [...]byte{inbox.KindBound, inbox.KindSegment,
 	inbox.KindFence, inbox.KindConsumer, inbox.KindRecord, inbox.KindFinished, inbox.KindEntity, inbox.KindDeadLetter,
 	inbox.KindPause, inbox.KindStop}
 
+// snapshotReader reads the records of a snapshot.
 type snapshotReader struct {
 	r     *bufio.Reader
-	sum   *xxhash.Digest
-	buf   []byte
-	rows  uint64
-	table int // index in tableOrder of the previous row
-	err   error
+	sum   *xxhash.Digest // checksum of all bytes read so far
+	buf   []byte         // backs the slice that read returned last
+	rows  uint64         // number of records so far, excluding the head and the end
+	table int            // index in tableOrder of the previous row; never decreases
+	err   error          // the first error, after which nothing is read
 }
 
 // checkOrder checks that a row belongs to the same table as the previous row, or to a later one.
@@ -301,22 +327,23 @@ func (in *snapshotReader) record() (kind byte, b []byte) {
 		return 0, nil
 	}
 	kind = head[0]
-	length := byteReader{in: in}
-	n, err := binary.ReadUvarint(&length)
+	varint := byteReader{in: in}
+	length, err := binary.ReadUvarint(&varint)
+	padded := varint.count > 1 && varint.last == 0 // A shorter encoding of the length exists.
 	switch {
 	case err != nil:
 		in.check(err)
-	case n > maxRecordBytes || length.n > 1 && length.last == 0:
+	case length > maxRecordBytes || padded:
 		in.fail("record length is too large or not canonical")
 	}
-	return kind, in.read(int(min(n, maxRecordBytes)))
+	return kind, in.read(int(min(length, maxRecordBytes)))
 }
 
 // byteReader reads a snapshot one byte at a time and includes the bytes in the checksum.
 type byteReader struct {
-	in   *snapshotReader
-	n    int
-	last byte
+	in    *snapshotReader
+	count int  // number of bytes read
+	last  byte // the byte read last
 }
 
 // ReadByte implements io.ByteReader.
@@ -326,28 +353,46 @@ func (b *byteReader) ReadByte() (byte, error) {
 		return 0, b.in.err
 	}
 	b.last = p[0]
-	b.n++
+	b.count++
 	return b.last, nil
 }
 
 // end verifies the record count, digest and checksum, and checks that there is no trailing data.
-func (in *snapshotReader) end(b []byte, digest uint64) error {
-	r := canon.NewReader(b)
-	rows := r.Uint()
+func (in *snapshotReader) end(endRecord []byte, digest uint64) error {
+	in.checkTotals(endRecord, digest)
+	in.checkChecksum()
+	in.checkEOF()
+	return in.err
+}
+
+// checkTotals compares the end record with the number of rows that were read, and their digest.
+func (in *snapshotReader) checkTotals(endRecord []byte, digest uint64) {
+	r := canon.NewReader(endRecord)
+	storedRows := r.Uint()
 	storedDigest := r.Fixed(8)
-	if r.Done() != nil || rows != in.rows || binary.BigEndian.Uint64(storedDigest) != digest {
+	matches := r.Done() == nil && storedRows == in.rows && binary.BigEndian.Uint64(storedDigest) == digest
+	if !matches {
 		in.fail("record count or digest mismatch")
 	}
-	want := in.sum.Sum64()
-	if sum := in.read(8); in.err == nil && binary.BigEndian.Uint64(sum) != want {
+}
+
+func (in *snapshotReader) checkChecksum() {
+	computed := in.sum.Sum64() // The checksum does not cover itself, so this must precede the read.
+	stored := in.read(8)
+	if in.err == nil && binary.BigEndian.Uint64(stored) != computed {
 		in.fail("checksum mismatch")
 	}
-	if in.err == nil {
-		if _, err := in.r.ReadByte(); isFileError(err) {
-			in.check(err)
-		} else if err != io.EOF { // A decompressor fails on such data.
-			in.fail("unexpected data after the end of the snapshot")
-		}
+}
+
+func (in *snapshotReader) checkEOF() {
+	if in.err != nil {
+		return
 	}
-	return in.err
+	_, err := in.r.ReadByte()
+	switch {
+	case isFileError(err):
+		in.check(err)
+	case err != io.EOF: // A decompressor reports trailing data as an error, instead of returning it.
+		in.fail("unexpected data after the end of the snapshot")
+	}
 }

@@ -30,18 +30,25 @@ type Contents struct {
 // ReadContents summarizes a snapshot and verifies its checksum and digest. It streams the records
 // instead of loading them into memory.
 func ReadContents(r io.Reader) (*Contents, error) {
-	c, s := &Contents{}, New()
-	head := func(b []byte) error {
-		err := s.loadHead(b)
-		c.Digest = cow.Hash(kindHead, s.appendHead(nil))
+	contents := &Contents{}
+	head := New() // This state receives only the head record.
+	loadHead := func(b []byte) error {
+		err := head.loadHead(b)
+		contents.Digest = cow.Hash(kindHead, head.appendHead(nil))
 		return err
 	}
-	if err := readRecords(r, head, c.count, func() (uint64, error) { return c.Digest, nil }); err != nil {
+	finish := func() (uint64, error) { return contents.Digest, nil }
+	if err := readRecords(r, loadHead, contents.count, finish); err != nil {
 		return nil, err
 	}
-	c.ClusterName, c.Incarnation, c.Index, c.Term = s.clusterName, s.incarnation, s.index, s.term
-	c.Time, c.Wall, c.Revision, c.Level = s.time, s.wall, s.keys.revision, s.Level()
-	return c, nil
+	contents.ClusterName = head.clusterName
+	contents.Incarnation = head.incarnation
+	contents.Index, contents.Term = head.index, head.term
+	contents.Time = head.time
+	contents.Wall = head.wall
+	contents.Revision = head.keys.revision
+	contents.Level = head.Level()
+	return contents, nil
 }
 
 func (c *Contents) count(kind byte, b []byte) error {

@@ -21,20 +21,27 @@ type Source struct {
 
 // sourcesOf returns the sources to store with a message's response. Sources use memory for as long
 // as the result is retained, so they are stored only if a permission check will need them.
-func (s *State) sourcesOf(c *Command, succeeded bool) (list []Source) {
-	if s.Level() < sourcesLevel || !s.Access().Enabled || c.Inbox.Scope != inbox.ScopeUser {
+func (s *State) sourcesOf(command *Command, succeeded bool) (list []Source) {
+	needed := s.Level() >= sourcesLevel && s.Access().Enabled && command.Inbox.Scope == inbox.ScopeUser
+	if !needed {
 		return nil
 	}
-	ops := c.Txn.Else
+	ops := command.Txn.Else
 	if succeeded {
-		ops = c.Txn.Then
+		ops = command.Txn.Then
 	}
 	for i := range ops {
-		if o := &ops[i]; o.Kind == JoinLock || o.Kind == TryLock {
-			start, end := LockRange(o.Key)
-			list = append(list, Source{[]byte(start), true, []byte(end)})
-		} else if o.Kind != Put && o.Kind != PutKeepTTL || o.Previous { // A plain put has an empty result, so it needs no source.
-			list = append(list, Source{o.Key, o.Kind == ReadRange || o.Kind == DeleteRange, o.End})
+		op := &ops[i]
+		plainPut := (op.Kind == Put || op.Kind == PutKeepTTL) && !op.Previous
+		switch {
+		case plainPut:
+			// The result is empty, so it needs no source.
+		case op.Kind == JoinLock, op.Kind == TryLock:
+			start, end := LockRange(op.Key)
+			list = append(list, Source{Key: []byte(start), Range: true, End: []byte(end)})
+		default:
+			isRange := op.Kind == ReadRange || op.Kind == DeleteRange
+			list = append(list, Source{Key: op.Key, Range: isRange, End: op.End})
 		}
 	}
 	return list
@@ -47,7 +54,9 @@ func appendSources(b []byte, list []Source) []byte {
 		return b
 	}
 	return canon.AppendList(append(b, sourcesMarker), list, func(s *Source, b []byte) []byte {
-		return canon.AppendBytes(canon.AppendBool(canon.AppendBytes(b, s.Key), s.Range), s.End)
+		b = canon.AppendBytes(b, s.Key)
+		b = canon.AppendBool(b, s.Range)
+		return canon.AppendBytes(b, s.End)
 	})
 }
 

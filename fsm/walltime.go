@@ -30,7 +30,7 @@ func (a anchor) offset() int64 { return int64(a.wall - a.time) }
 
 // anchors is an immutable table of anchors, oldest first.
 type anchors struct {
-	list []anchor
+	list []anchor // at most maxAnchors, in strictly increasing order of cluster time
 	// inboxDigest is the inbox's digest when the last anchor was added. While the digest is the
 	// same, no record refers to that anchor.
 	inboxDigest uint64
@@ -52,10 +52,12 @@ func (t anchors) Append(b []byte) []byte {
 
 func (s *State) loadAnchors(b []byte) error {
 	r := canon.NewReader(b)
-	inboxDigest, earliest := r.Uint(), uint64(0)
+	inboxDigest := r.Uint()
+	var earliest uint64 // the lowest cluster time that the next anchor may have
 	list := canon.ReadList(r, maxAnchors, func(r *canon.Reader) anchor {
 		a := anchor{time: r.Uint(), wall: r.Uint()}
-		if a.time < earliest || a.time > s.time || a.wall > inbox.MaxTime {
+		inOrder := earliest <= a.time && a.time <= s.time
+		if !inOrder || a.wall > inbox.MaxTime {
 			r.Fail(canon.ErrNotCanonical)
 		}
 		earliest = a.time + 1
@@ -85,22 +87,27 @@ func (s *State) WallAt(time uint64) uint64 {
 // trackWallTime adds an anchor if the last one does not predict the wall time of the entry being
 // applied. The argument is the cluster time of the previous entry.
 func (s *State) trackWallTime(previous uint64) {
-	if s.Level() < wallTimeLevel || s.entryWall == 0 || s.anchors.predicts(anchor{s.time, s.entryWall}) {
+	tracked := s.Level() >= wallTimeLevel && s.entryWall != 0
+	if !tracked || s.anchors.predicts(anchor{s.time, s.entryWall}) {
 		return
 	}
 	// A new leader resumes at the cluster time of the last entry. Records from before and after the
 	// outage need different times to get different anchors.
 	s.time = max(s.time, previous+1)
-	list, digest := s.anchors.list, s.inbox.Digest()
+	list := s.anchors.list
+	inboxDigest := s.inbox.Digest()
+	lastIsUnused := len(list) > 0 && inboxDigest == s.anchors.inboxDigest
 	switch {
-	case len(list) > 0 && digest == s.anchors.inboxDigest:
+	case lastIsUnused:
 		// An idle cluster's time pauses between any two writes. Those anchors must not displace
 		// the ones that records refer to.
 		list = list[:len(list)-1]
 	case len(list) == maxAnchors:
 		list = list[1:]
 	}
-	s.anchors = newAnchors(append(slices.Clip(list), anchor{s.time, s.entryWall}), digest)
+	// Copies of the state share the list, so the append must reallocate.
+	list = append(slices.Clip(list), anchor{s.time, s.entryWall})
+	s.anchors = newAnchors(list, inboxDigest)
 }
 
 func (t anchors) predicts(now anchor) bool {
@@ -119,9 +126,10 @@ func (s *State) forgetWallTimesAhead(confirmed, maxSkew uint64) {
 	if len(s.anchors.list) == 0 {
 		return
 	}
-	list, limit := slices.Clone(s.anchors.list), anchor{s.time, confirmed + maxSkew}.offset()
+	list := slices.Clone(s.anchors.list)
+	maxOffset := anchor{s.time, confirmed + maxSkew}.offset()
 	for i := range list {
-		if list[i].offset() > limit {
+		if list[i].offset() > maxOffset {
 			list[i].wall = 0
 		}
 	}

@@ -38,9 +38,15 @@ type ownedKey struct {
 }
 
 func newOwnerIndex() cow.Index[ownedKey] {
-	return cow.NewIndex(func(a, b ownedKey) bool { return a.client < b.client || a.client == b.client && a.key < b.key })
+	return cow.NewIndex(func(a, b ownedKey) bool {
+		if a.client != b.client {
+			return a.client < b.client
+		}
+		return a.key < b.key
+	})
 }
 
+// index adds a key to the index of ephemeral keys, if it has an owner.
 func (k *keyspace) index(p packed) {
 	if client := p.owner(); client != 0 {
 		// Clone the key, so that a stale index entry does not keep the value in memory.
@@ -53,10 +59,11 @@ func (k *keyspace) owns(o ownedKey) bool { return k.keys.Get(o.key).owner() == o
 // indexed returns a client's index entries, in key order.
 func (k *keyspace) indexed(client uint64) (entries []ownedKey) {
 	k.owners.Ascend(ownedKey{client: client}, func(o ownedKey) bool {
-		if o.client == client {
-			entries = append(entries, o)
+		if o.client != client {
+			return false
 		}
-		return o.client == client
+		entries = append(entries, o)
+		return true
 	})
 	return entries
 }
@@ -127,7 +134,8 @@ func (s *State) putEphemeral(key string, old *record, value []byte) *Answer {
 		return s.write(key, old, value, old.deadline)
 	}
 	limit := s.settings[EphemeralKeys]
-	if ownerOf(old.deadline) != s.caller && !s.keys.ownsFewerThan(s.caller, limit) {
+	alreadyOwned := ownerOf(old.deadline) == s.caller
+	if !alreadyOwned && !s.keys.ownsFewerThan(s.caller, limit) {
 		return failed(EphemeralFull, limit, "ephemeral")
 	}
 	return s.write(key, old, value, ownedFlag|s.caller)

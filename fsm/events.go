@@ -51,8 +51,9 @@ const eventOverhead = 40
 // Mutation describes the change that one operation made to the key space. Recording a mutation
 // takes constant time, even for a range deletion. Any goroutine may expand a mutation into events.
 type Mutation struct {
+	// event has type 0 if the revision was skipped, and no key if deleted is set.
 	event   Event
-	deleted *deletedRange
+	deleted *deletedRange // nil unless the mutation is a range deletion
 }
 
 // deletedRange refers to the key space as it was before a range was deleted.
@@ -79,19 +80,22 @@ func (m *Mutation) Range() (start, end string) {
 // Events yields the mutation's events in key order. The events do not keep deleted values in
 // memory.
 func (m *Mutation) Events(yield func(Event) bool) {
-	e := m.event
-	if d := m.deleted; d != nil {
-		ascendRange(d.keys, d.start, d.end, func(r record) bool {
-			e.data = strings.Clone(r.key)
-			return r.expired(d.now) || yield(e)
+	event := m.event
+	if deleted := m.deleted; deleted != nil {
+		ascendRange(deleted.keys, deleted.start, deleted.end, func(r record) bool {
+			event.data = strings.Clone(r.key)
+			if r.expired(deleted.now) {
+				return true // A range deletion leaves expired keys to expiry.
+			}
+			return yield(event)
 		})
 		return
 	}
-	if e.Type != EventPut {
-		e.data = strings.Clone(e.data)
+	if event.Type != EventPut {
+		event.data = strings.Clone(event.data)
 	}
-	if e.Type != 0 { // see skipRevision
-		yield(e)
+	if event.Type != 0 { // see skipRevision
+		yield(event)
 	}
 }
 
@@ -106,7 +110,8 @@ func (s *State) Mutations() []Mutation { return s.keys.mutations }
 
 func (k *keyspace) clearMutations() {
 	clear(k.mutations)
-	k.mutations, k.mutationBytes = k.mutations[:0], 0
+	k.mutations = k.mutations[:0]
+	k.mutationBytes = 0
 }
 
 // recordMutations derives the mutations of a revision from its undo list.
@@ -120,19 +125,20 @@ func (k *keyspace) recordMutations(now uint64, removal EventType) {
 		k.mutationBytes += event.Size()
 	}
 	for i := range k.undo {
-		u := &k.undo[i]
+		change := &k.undo[i]
 		switch {
-		case u.expiryOnly:
+		case change.expiryOnly:
 			continue
-		case u.deleted != nil:
-			add(EventDelete, "", u.deleted)
-		case u.before.expired(now): // This case includes an expired key that was overwritten before it was removed.
-			add(EventExpire, u.key, nil)
-		case u.after == "":
-			add(removal, u.key, nil)
+		case change.deleted != nil:
+			add(EventDelete, "", change.deleted)
+		case change.before.expired(now):
+			// This case includes an expired key that was overwritten before it was removed.
+			add(EventExpire, change.key, nil)
+		case change.after == "":
+			add(removal, change.key, nil)
 		}
-		if u.after != "" {
-			add(EventPut, string(u.after), nil)
+		if change.after != "" {
+			add(EventPut, string(change.after), nil)
 		}
 	}
 }
@@ -142,17 +148,27 @@ func (k *keyspace) recordMutations(now uint64, removal EventType) {
 // are included only if withExpired is set. The expiry events for such keys have not been emitted
 // yet.
 func (s *State) Listing(start, end string, withExpired bool) iter.Seq[KeyValue] {
-	keys, now := s.keys.keys, s.time
+	keys := s.keys.keys
+	now := s.time
 	return func(yield func(KeyValue) bool) {
 		ascendRange(keys, start, end, func(r record) bool {
 			if !r.expired(now) {
 				return yield(r.keyValue(now))
 			}
-			return !withExpired || yield(r.keyValue(r.deadline-1))
+			if withExpired {
+				// Report the key as it was just before it expired, with a TTL of 1 ms.
+				return yield(r.keyValue(r.deadline - 1))
+			}
+			return true
 		})
 	}
 }
 
+// ascendRange calls f for each record in [start, end), including expired ones, until f returns
+// false. An empty end means unbounded.
 func ascendRange(keys *cow.Ranges[packed], start, end string, f func(record) bool) {
-	keys.Ascend(start, func(p packed) bool { return (end == "" || p.Key() < end) && f(p.unpack()) })
+	keys.Ascend(start, func(p packed) bool {
+		inRange := end == "" || p.Key() < end
+		return inRange && f(p.unpack())
+	})
 }

@@ -15,7 +15,8 @@ type expiringItem struct {
 // first, then keys, then tokens, then inbox records. The inbox orders its own kinds.
 func (s *State) nextDue() (next expiringItem, found bool) {
 	consider := func(item expiringItem, ok bool) {
-		if ok && (!found || item.Deadline < next.Deadline) {
+		earliest := !found || item.Deadline < next.Deadline
+		if ok && earliest {
 			next, found = item, true
 		}
 	}
@@ -84,7 +85,8 @@ func (s *State) scaledBudget(e *Entry) uint64 {
 // left for the next entry. All keys removed in one call share one revision.
 func (s *State) removeDue(e *Entry) {
 	defer s.inbox.TrimReadAhead()
-	if budget := s.settings[RemovalsPerEntry]; s.Level() >= fairExpiryLevel {
+	budget := s.settings[RemovalsPerEntry]
+	if s.Level() >= fairExpiryLevel {
 		s.removeDueByKind(budget, s.scaledBudget(e))
 	} else {
 		s.removeDueByDeadline(budget)
@@ -110,7 +112,8 @@ func (s *State) removeWhileDue(budget uint64, next func() (expiringItem, bool)) 
 		if !ok || item.Deadline > s.time {
 			break
 		}
-		budget -= min(budget, s.remove(item))
+		removals := s.remove(item)
+		budget -= min(budget, removals)
 	}
 	return budget
 }

@@ -22,27 +22,35 @@ func (s *State) removeDueByKind(budget, scaled uint64) {
 
 // removeDueInTurns divides the budget equally between the consumers that have expired items. Each
 // consumer's items are removed in deadline order, which does not depend on what a node has
-// archived. The log index chooses who starts, so that everybody gets a turn even if the first
-// consumer uses up the entry's limit.
+// archived. The log index chooses the first consumer, so that each one gets a turn even if the
+// first uses up the entry's limit.
 func (s *State) removeDueInTurns(budget uint64) {
-	consumers := s.inbox.DueConsumers(s.time, maxConsumersPerEntry)
-	if len(consumers) == 0 {
+	queue := s.inbox.DueConsumers(s.time, maxConsumersPerEntry)
+	if len(queue) == 0 {
 		return
 	}
-	first := s.index % uint64(len(consumers))
-	consumers = append(consumers[first:], consumers[:first]...)
-	turn, inboxBytes := max(1, budget/uint64(len(consumers))), s.inbox.Bytes()
-	for removed := uint64(0); len(consumers) > 0 && budget > 0 && !s.removedEnough(inboxBytes); {
-		room := s.inbox.Bytes() + maxRemovedBytes - inboxBytes
-		kind, n := s.inbox.RemoveDueRun(consumers[0], s.time, min(budget, turn-removed), room)
-		if n == 0 {
-			consumers, removed = consumers[1:], 0
+	first := s.index % uint64(len(queue))
+	queue = append(queue[first:], queue[:first]...)
+	removalsPerTurn := max(1, budget/uint64(len(queue)))
+	inboxBytesBefore := s.inbox.Bytes()
+
+	var removedInTurn uint64 // by the consumer at the front of the queue
+	for len(queue) > 0 && budget > 0 && !s.removedEnough(inboxBytesBefore) {
+		consumer := queue[0]
+		maxItems := min(budget, removalsPerTurn-removedInTurn)
+		maxBytes := s.inbox.Bytes() + maxRemovedBytes - inboxBytesBefore
+		kind, removed := s.inbox.RemoveDueRun(consumer, s.time, maxItems, maxBytes)
+		if removed == 0 { // The consumer has no more expired items.
+			queue = queue[1:]
+			removedInTurn = 0
 			continue
 		}
-		s.expired[kind] += n
-		budget -= n
-		if removed += n; removed == turn {
-			consumers, removed = append(consumers[1:], consumers[0]), 0
+		s.expired[kind] += removed
+		budget -= removed
+		removedInTurn += removed
+		if removedInTurn == removalsPerTurn {
+			queue = append(queue[1:], consumer)
+			removedInTurn = 0
 		}
 	}
 }

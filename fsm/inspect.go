@@ -20,7 +20,10 @@ func (s *State) EachEphemeralKey(client uint64, from string, f func(EphemeralKey
 			return false
 		}
 		r := s.keys.get(o.key, s.time)
-		return ownerOf(r.deadline) != client || f(s.describeKey(&r))
+		if ownerOf(r.deadline) != client {
+			return true // Skip a stale index entry.
+		}
+		return f(s.describeKey(&r))
 	})
 }
 
@@ -28,7 +31,10 @@ func (s *State) EachEphemeralKey(client uint64, from string, f func(EphemeralKey
 func (s *State) EachQueueKey(from string, f func(EphemeralKey) bool) {
 	s.keys.queues.all.Descend(from, func(key string) bool { // The index is in descending order.
 		r := s.keys.get(key, s.time)
-		return !r.inQueue() || f(s.describeKey(&r))
+		if !r.inQueue() {
+			return true
+		}
+		return f(s.describeKey(&r))
 	})
 }
 

@@ -22,25 +22,29 @@ const (
 // keyspace is the ordered key-value map. Changes are pending until the keep method commits them or
 // the discard method rolls them back.
 type keyspace struct {
-	keys       *cow.Ranges[packed]
-	revision   uint64
-	undo       []undo
-	scratch    []byte // buffer for encoding a record
-	owners     cow.Index[ownedKey]
-	maybeStale []ownedKey // see pruneOwners
+	keys *cow.Ranges[packed] // includes the pending changes, and expired keys that await removal
+	// revision is the last committed revision. Pending writes carry revision+1.
+	revision uint64
+	// undo lists the pending changes, oldest first. It is empty between commands.
+	undo    []undo
+	scratch []byte // buffer for encoding a record
+
+	// The indexes are derived from keys, so neither snapshots nor the digest include them.
+	owners     cow.Index[ownedKey] // every ephemeral key, and possibly stale entries
+	maybeStale []ownedKey          // see pruneOwners
 	queues     queueIndex
 
-	mutations     []Mutation // changes made by the entry being applied
-	mutationBytes int
+	mutations     []Mutation // changes made by the entry being applied, in order of revision
+	mutationBytes int        // approximate size of mutations; see MaxMutationBytes
 }
 
 // undo records how to roll back one change: the previous record of a key, or the whole map before a
 // range deletion.
 type undo struct {
 	key           string
-	before, after packed // "" if the key is absent
-	deleted       *deletedRange
-	expiryOnly    bool // the change is a refresh, which has neither a revision nor an event
+	before, after packed        // "" if the key is absent
+	deleted       *deletedRange // set only for a range deletion, which sets no other field
+	expiryOnly    bool          // the change is a refresh, which has neither a revision nor an event
 }
 
 func newKeyspace() keyspace {
@@ -63,33 +67,48 @@ func (k *keyspace) get(key string, now uint64) record {
 // setDeadline, remove and removeRange.
 func (k *keyspace) set(r *record, value []byte) {
 	k.scratch = r.appendWithValue(k.scratch[:0], value)
-	p := packed(k.scratch)
-	key, old := p.Key(), k.keys.Set(p)
-	k.index(p)
+	after := packed(k.scratch)
+	key := after.Key()
+	before := k.keys.Set(after)
+	k.index(after)
 	k.reindexQueueKey(key)
-	if n := len(k.undo); n > 0 && k.undo[n-1].key == key && k.undo[n-1].after != "" && k.undo[n-1].after.owner() == p.owner() {
-		// Reuse the undo entry, so that repeated appends do not retain every intermediate value.
-		k.undo[n-1].after, k.undo[n-1].expiryOnly = p, false
+
+	// Reuse the undo entry of the previous write, so that repeated appends do not retain every
+	// intermediate value. A change of owner needs its own entry, so that pruneOwners sees both.
+	last := k.lastUndoOf(key)
+	reusable := last != nil && last.after != "" && last.after.owner() == after.owner()
+	if reusable {
+		last.after = after
+		last.expiryOnly = false
 		return
 	}
-	k.undo = append(k.undo, undo{key: key, before: old, after: p})
+	k.undo = append(k.undo, undo{key: key, before: before, after: after})
+}
+
+// lastUndoOf returns the latest pending change if it is a change of the given key, or else nil.
+func (k *keyspace) lastUndoOf(key string) *undo {
+	if n := len(k.undo); n > 0 && k.undo[n-1].key == key {
+		return &k.undo[n-1]
+	}
+	return nil
 }
 
 // setDeadline changes only the expiry of an existing key that is neither ephemeral nor in a queue.
 func (k *keyspace) setDeadline(r record, deadline uint64) {
 	r.deadline = deadline
 	k.scratch = r.appendWithValue(k.scratch[:0], []byte(r.value))
-	p := packed(k.scratch)
-	old := k.keys.Set(p)
-	if n := len(k.undo); n > 0 && k.undo[n-1].key == r.key {
-		k.undo[n-1].after = p
+	after := packed(k.scratch)
+	before := k.keys.Set(after)
+	if last := k.lastUndoOf(r.key); last != nil {
+		last.after = after
 		return
 	}
-	k.undo = append(k.undo, undo{key: p.Key(), before: old, after: p, expiryOnly: true})
+	k.undo = append(k.undo, undo{key: after.Key(), before: before, after: after, expiryOnly: true})
 }
 
 func (k *keyspace) remove(key string) {
-	if old := k.keys.Delete(key); old != "" {
+	old := k.keys.Delete(key)
+	if old != "" {
 		k.undo = append(k.undo, undo{key: old.Key(), before: old})
 	}
 }
@@ -160,18 +179,23 @@ func (k *keyspace) clearUndo() {
 	k.undo = k.undo[:0]
 }
 
+// load adds a key record from a snapshot. The records must arrive in key order.
 func (k *keyspace) load(b []byte) error {
-	p, err := pack(b)
+	stored, err := pack(b)
 	if err != nil {
 		return fmt.Errorf("key record: %w", err)
 	}
-	if r := p.unpack(); r.create == 0 || r.create > r.mod || r.mod > k.revision || r.version == 0 {
-		return fmt.Errorf("key %q has invalid revisions (created %d, modified %d, current %d)", r.key, r.create, r.mod, k.revision)
+	r := stored.unpack()
+	revisionsInOrder := 0 < r.create && r.create <= r.mod && r.mod <= k.revision
+	if !revisionsInOrder || !r.exists() {
+		return fmt.Errorf("key %q has invalid revisions (created %d, modified %d, current %d)",
+			r.key, r.create, r.mod, k.revision)
 	}
-	if !k.keys.Push(p) {
-		return fmt.Errorf("key %q is duplicated or out of order", p.Key())
+	pushed := k.keys.Push(stored)
+	if !pushed {
+		return fmt.Errorf("key %q is duplicated or out of order", stored.Key())
 	}
-	k.index(p)
-	k.reindexQueueKey(p.Key())
+	k.index(stored)
+	k.reindexQueueKey(stored.Key())
 	return nil
 }

@@ -42,10 +42,11 @@ func (s *State) joinLock(o *Op, out *OpResult) *Answer {
 	if s.time < s.locksFrom {
 		return failed(LocksSuspended, s.locksFrom-s.time, "lock")
 	}
-	name, token := string(o.Key), s.keys.revision+1
+	name := string(o.Key)
+	token := s.keys.revision + 1 // the revision at which the key will be created
 	key := lockKey(name, token)
-	if f := s.checkKey([]byte(key)); f != nil {
-		return f
+	if failure := s.checkKey([]byte(key)); failure != nil {
+		return failure
 	}
 	if old := s.keys.get(key, s.time); old.exists() {
 		if !old.inQueue() && s.Level() >= protectedQueueLevel {
@@ -57,9 +58,12 @@ func (s *State) joinLock(o *Op, out *OpResult) *Answer {
 	if o.Kind == TryLock && len(ahead) > 0 {
 		return failed(LockHeld, 0, "lock")
 	}
-	out.Number, out.Page, out.More = int64(token), true, len(ahead) > maxPredecessors
-	for _, key := range slices.Backward(ahead[:min(len(ahead), maxPredecessors)]) {
-		out.Keys = append(out.Keys, KeyValue{Key: []byte(key)})
+	out.Number = int64(token)
+	out.Page = true
+	out.More = len(ahead) > maxPredecessors
+	nearest := ahead[:min(len(ahead), maxPredecessors)]
+	for _, predecessor := range slices.Backward(nearest) { // The result is in queue order.
+		out.Keys = append(out.Keys, KeyValue{Key: []byte(predecessor)})
 	}
 	return s.putEphemeral(key, &record{}, o.Value)
 }
@@ -67,7 +71,9 @@ func (s *State) joinLock(o *Op, out *OpResult) *Answer {
 // checkLock fails unless a key is the first in its queue.
 func (s *State) checkLock(key string) *Answer {
 	name, token, _ := splitLockKey(key)
-	if r := s.keys.get(key, s.time); !r.inQueue() || len(s.predecessors(name, token, 1)) > 0 {
+	r := s.keys.get(key, s.time)
+	holdsLock := r.inQueue() && len(s.predecessors(name, token, 1)) == 0
+	if !holdsLock {
 		return failed(LockLost, 0, "lock")
 	}
 	return nil

@@ -72,10 +72,13 @@ func (k *keyspace) reindexQueueKey(key string) {
 // reindexQueueRange removes the keys that a range deletion has removed from the queue index.
 func (k *keyspace) reindexQueueRange(start, end string) {
 	if end == "" {
-		end, _ = k.queues.all.Min()
+		end, _ = k.queues.all.Min() // The index is in descending order, so this is the highest key.
 	}
 	var keys []string
-	k.queues.all.Ascend(end, func(key string) bool { keys = append(keys, key); return key >= start })
+	k.queues.all.Ascend(end, func(key string) bool { // This visits the keys from end down to start.
+		keys = append(keys, key)
+		return key >= start
+	})
 	for _, key := range keys {
 		k.reindexQueueKey(key)
 	}
@@ -89,7 +92,8 @@ func (s *State) predecessors(name string, token uint64, limit int) (keys []strin
 			return false
 		}
 		// A longer key belongs to another lock whose name starts with this queue's prefix.
-		if r := s.keys.get(key, s.time); len(key) == len(lowest) && r.inQueue() {
+		sameLock := len(key) == len(lowest)
+		if r := s.keys.get(key, s.time); sameLock && r.inQueue() {
 			keys = append(keys, key)
 		}
 		return len(keys) < limit

@@ -30,7 +30,8 @@ func (s *State) page(records iter.Seq[record], limit uint64, keysOnly bool) (pag
 			r.value = ""
 		}
 		size += uint64(len(r.key) + len(r.value))
-		if len(page) > 0 && (uint64(len(page)) >= limit || size > s.settings[PageBytes]) {
+		full := uint64(len(page)) >= limit || size > s.settings[PageBytes]
+		if full && len(page) > 0 {
 			return page, true
 		}
 		page = append(page, r.keyValue(s.time))

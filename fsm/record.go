@@ -4,8 +4,11 @@ import "github.com/kvonce/kvonce/internal/state/canon"
 
 // record is a key with its value and metadata. The zero record represents an absent key.
 type record struct {
-	key, value           string
-	create, mod, version uint64
+	key, value string
+	// create and mod are the revisions of the key's creation and last change, so create <= mod.
+	create, mod uint64
+	// version counts the writes since the key was created. It is 0 only if the key is absent.
+	version uint64
 	// deadline is the cluster time at which the key expires, or 0 if it never does. See also
 	// ownedFlag.
 	deadline uint64
@@ -106,8 +109,15 @@ func (r *record) expired(now uint64) bool { return r.deadline != 0 && r.deadline
 
 // keyValue converts the record to the KeyValue that a read returns.
 func (r *record) keyValue(now uint64) KeyValue {
-	kv := KeyValue{Key: []byte(r.key), Value: append([]byte(nil), r.value...), CreateRevision: r.create, ModRevision: r.mod, Version: r.version}
-	if r.deadline != 0 && ownerOf(r.deadline) == 0 {
+	kv := KeyValue{
+		Key:            []byte(r.key),
+		Value:          append([]byte(nil), r.value...), // nil if the value is empty
+		CreateRevision: r.create,
+		ModRevision:    r.mod,
+		Version:        r.version,
+	}
+	expires := r.deadline != 0 && ownerOf(r.deadline) == 0
+	if expires {
 		kv.TTL = r.deadline - now
 	}
 	return kv

@@ -237,7 +237,8 @@ func (s *State) loadRecord(kind byte, b []byte) error {
 		if err := r.Done(); err != nil {
 			return err
 		}
-		if !s.nodes.Push(n.ID, n) {
+		pushed := s.nodes.Push(n.ID, n)
+		if !pushed {
 			return fmt.Errorf("node %q is duplicated or out of order", n.ID)
 		}
 		return nil

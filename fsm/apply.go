@@ -7,7 +7,7 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// Result is the result of one touch (a client keep-alive), item or request in a log entry.
+// Result is the result of one touch (a client keepalive), item or request in a log entry.
 type Result struct {
 	registry.Decision
 	// Time is the cluster time after the entry was applied, in milliseconds.

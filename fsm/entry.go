@@ -25,7 +25,7 @@ type Entry struct {
 	Items   []Item
 }
 
-// Touch is a client keep-alive.
+// Touch is a client keepalive.
 type Touch struct {
 	Client   uint64
 	Verifier registry.Verifier

@@ -64,7 +64,8 @@ func (s *State) earliestNextTime() uint64 {
 	return s.time
 }
 
-// removedEnough reports whether the inbox has shrunk by maxRemovedBytes since it had the given size.
+// removedEnough reports whether the inbox has shrunk by maxRemovedBytes since it had the given
+// size.
 func (s *State) removedEnough(inboxBytesBefore uint64) bool {
 	return inboxBytesBefore >= s.inbox.Bytes()+maxRemovedBytes && s.Archives()
 }

@@ -14,8 +14,8 @@ const (
 	batchMarker = 0xfe
 	// maxBatchResponse bounds what a client must download before it can acknowledge any message.
 	maxBatchResponse = 256 * kib
-	// maxBatchValueBytes ends a batch whose small calls read or rewrite large values, as appends do.
-	// It could otherwise delay all other writes and keepalives for seconds.
+	// maxBatchValueBytes ends a batch whose small calls read or rewrite large values, as appends
+	// do. It could otherwise delay all other writes and keepalives for seconds.
 	maxBatchValueBytes = 8 * mib
 	// callNotRun is the encoding of an empty response, which means that the call did not run.
 	callNotRun = 0

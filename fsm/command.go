@@ -48,7 +48,8 @@ const (
 	TryLock  Kind = 11
 	// CheckLock fails unless Op.Key is the current holder of its lock.
 	CheckLock Kind = 12
-	// PutKeepTTL is a put that keeps the key's expiry and owner. It fails if the key does not exist.
+	// PutKeepTTL is a put that keeps the key's expiry and owner. It fails if the key does not
+	// exist.
 	PutKeepTTL Kind = 13
 	// Refresh sets the expiry of a key, without a revision or an event.
 	Refresh     Kind = 14

@@ -100,7 +100,8 @@ func (m *Mutation) Events(yield func(Event) bool) {
 }
 
 // MaxMutationBytes is the size above which unpublished mutations are dropped, which resets watches.
-// Each holds a whole value, so small appends to a large one could otherwise exhaust a node's memory.
+// Each holds a whole value, so small appends to a large one could otherwise exhaust a node's
+// memory.
 const MaxMutationBytes = 128 * mib
 
 // Mutations returns the key space changes made by the last call of [State.Apply], in order. The

@@ -30,8 +30,8 @@ func (s *State) nextDue() (next expiringItem, found bool) {
 }
 
 // NextKeyOrClientDeadline returns the earliest cluster time at which a key or a client expires, in
-// milliseconds. A client takes its ephemeral keys and locks with it. ok is false if there is no such
-// time.
+// milliseconds. A client takes its ephemeral keys and locks with it. ok is false if there is no
+// such time.
 func (s *State) NextKeyOrClientDeadline() (deadline uint64, ok bool) {
 	key, keyExpires := s.dueKey()
 	client, clientExpires := s.dueClient()
@@ -67,8 +67,8 @@ func (s *State) dueToken() (expiringItem, bool) {
 	return expiringItem{Due: registry.Due{Deadline: end, Kind: kindAccess}}, ok
 }
 
-// scaledBudget returns how many expired keys and inbox records an entry may remove. Batches put many
-// more messages into an entry, so the budget grows with their number to let expiry keep up.
+// scaledBudget returns how many expired keys and inbox records an entry may remove. Batches put
+// many more messages into an entry, so the budget grows with their number to let expiry keep up.
 func (s *State) scaledBudget(e *Entry) uint64 {
 	const messagesPerBudget, maxBudget = 100, 100_000
 	var messages uint64

@@ -5,7 +5,8 @@ type EphemeralKey struct {
 	Key string
 	// Client is the owner, or 0 for one of the [State.UnownedQueueKeys].
 	Client uint64
-	// Lock and Token are the lock's name and the fencing token. Token is 0 if the key is in no queue.
+	// Lock and Token are the lock's name and the fencing token. Token is 0 if the key is in no
+	// queue.
 	Lock  string
 	Token uint64
 	// Held reports whether the key is the first in its queue.

@@ -86,7 +86,7 @@ func (s *State) resetClockMark(confirmed uint64) *Answer {
 		before := inbox.Moment{Time: s.time, Wall: s.wall}
 		closed.Number = int64(s.inbox.LowerWall(before, confirmed, skew))
 		s.wall = confirmed
-		s.forgetWallTimesAhead(confirmed, skew)
+		s.invalidateWallTimesAhead(confirmed, skew)
 	}
 	return &Answer{Succeeded: true, Ops: []OpResult{lowered, closed}}
 }

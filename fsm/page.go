@@ -15,8 +15,8 @@ func (k *keyspace) descending(start, end string) iter.Seq[record] {
 	}
 }
 
-// page returns the first unexpired records, up to limit keys and the cluster's page size. It returns
-// at least one key if there is any.
+// page returns the first unexpired records, up to limit keys and the cluster's page size. It
+// returns at least one key if there is any.
 func (s *State) page(records iter.Seq[record], limit uint64, keysOnly bool) (page []KeyValue, more bool) {
 	if maxKeys := s.settings[PageKeys]; limit == 0 || limit > maxKeys {
 		limit = maxKeys

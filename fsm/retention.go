@@ -9,11 +9,12 @@ const retentionLevel = 3
 // later declaration omits it.
 func (s *State) KeepsHorizons() bool { return s.Level() >= retentionLevel }
 
-// keptRetentionLevel is the feature level from which an omitted period never shortens deduplication.
+// keptRetentionLevel is the feature level from which an omitted period never shortens
+// deduplication.
 const keptRetentionLevel = 6
 
-// KeepsRetentions reports whether the state machine keeps a consumer's longer retention periods when
-// a later declaration omits them.
+// KeepsRetentions reports whether the state machine keeps a consumer's longer retention periods
+// when a later declaration omits them.
 func (s *State) KeepsRetentions() bool { return s.Level() >= keptRetentionLevel }
 
 // applyHTTPRetention applies the current retention setting to the stored Idempotency-Keys. Below

@@ -72,7 +72,8 @@ func (s *State) loadAnchors(b []byte) error {
 
 // WallAt converts a cluster time from an inbox record or a dead letter to Unix milliseconds. The
 // result is within a second of the leader's clock at that time. It is 0 if the time is unknown: it
-// precedes feature level 4 or the oldest anchor, or [ResetClockMark] found that the clock was wrong.
+// precedes feature level 4 or the oldest anchor, or [ResetClockMark] found that the clock was
+// wrong.
 //
 // Results follow the order of cluster time only as far as the leaders' clocks did.
 func (s *State) WallAt(time uint64) uint64 {
@@ -119,10 +120,10 @@ func (t anchors) predicts(now anchor) bool {
 	return last.wall != 0 && -anchorTolerance <= change && change <= anchorTolerance
 }
 
-// forgetWallTimesAhead invalidates the anchors of clocks that were ahead of the confirmed wall time.
-// Cluster time never runs faster than real time, so no correct anchor has a larger offset than the
-// present.
-func (s *State) forgetWallTimesAhead(confirmed, maxSkew uint64) {
+// invalidateWallTimesAhead invalidates the anchors of clocks that were ahead of the confirmed wall
+// time. Cluster time never runs faster than real time, so no correct anchor has a larger offset
+// than the present.
+func (s *State) invalidateWallTimesAhead(confirmed, maxSkew uint64) {
 	if len(s.anchors.list) == 0 {
 		return
 	}

@@ -8,8 +8,8 @@ import (
 // workspaceOps is the number of operations that fit in a workspace. Larger transactions allocate.
 const workspaceOps = 4
 
-// workspace is the memory that commands, and the calls of a batch, use in turn. It is cleared when a
-// command is kept or discarded, so no record, result or event may point into it.
+// workspace is the memory that commands, and the calls of a batch, use in turn. It is cleared when
+// a command is kept or discarded, so no record, result or event may point into it.
 type workspace struct {
 	reader  canon.Reader
 	then    [workspaceOps]Op // backs the decoded Txn.Then

@@ -9,7 +9,7 @@
     <version>0.10.0-dev</version>
   </parent>
   <artifactId>kvonce-spring-boot-suite</artifactId>
-  <description>The starter's conformance worker, failover program and benchmark. Only .ci/spring builds them.</description>
+  <description>The starter's conformance worker, failover program and benchmarks. Only .ci/spring builds them.</description>
 
   <properties>
     <spring-boot.version>4.2.0</spring-boot.version>

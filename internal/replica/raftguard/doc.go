@@ -1,7 +1,8 @@
 // Package raftguard wraps hashicorp/raft v1.7.3 and its stores to fix safety and liveness faults.
+// Version 1.8.0 fixes none of them; docs/internals/design-notes.md explains why it is not used.
 //
-// Each guard below prevents a fault that was reproduced on that version. Each item names the guard
-// and then describes the fault. The numbers refer to hashicorp/raft issues.
+// Each guard below prevents a fault that was reproduced on v1.7.3. Each item names the guard and
+// then describes the fault. The numbers refer to hashicorp/raft issues.
 //
 //   - Transport, heartbeats (#695): logs diverge permanently after a partition. A connection's
 //     goroutine handles a heartbeat from a newer term just as the old leader stores an entry. The

@@ -33,6 +33,8 @@ func TestEveryFileIsSelfContainedAndHasCSP(t *testing.T) {
 			w.Header().Get("Content-Security-Policy"), path)
 		// This URL is an XML namespace, not a link.
 		content := strings.ReplaceAll(w.Body.String(), "http://www.w3.org/2000/svg", "")
+		// The page links to the manual, but loads nothing from it.
+		content = strings.ReplaceAll(content, "https://github.com/kvonce/kvonce/blob/main/docs/", "")
 		require.NotContains(t, content, "://", path)
 	}
 }

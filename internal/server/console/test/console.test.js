@@ -1,6 +1,7 @@
 // Uses the console in headless Chromium against a real cluster. The tests share it and run in order.
 
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import axe from "axe-core";
@@ -457,6 +458,10 @@ describe("console", () => {
   test("the registry lists a client with its sequence, responses and expiry", async (t) => {
     const page = await open(t, "monitor", "clients");
     await sees(page, "No registered clients.");
+    const example = await page.getByRole("link", { name: "See the stored responses" }).getAttribute("href");
+    const [file, anchor] = example.split("/blob/main/")[1].split("#");
+    assert.equal(anchor, "see-the-stored-responses");
+    assert.match(readFileSync(new URL(`../../../../${file}`, import.meta.url), "utf8"), /^## See the stored responses$/m);
     cluster.holdClient();
     await eventually(async () => {
       const [client] = (await cluster.call("GET", "clients")).clients;

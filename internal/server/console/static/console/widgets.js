@@ -37,8 +37,8 @@ export const block = (bytes) => (bytes ? h("pre", { tabindex: 0 }, toText(bytes)
 export const preview = (text) =>
   h("span", { class: "text" }, visible(text.length > previewLength ? `${text.slice(0, previewLength)}…` : text) || none);
 
-/** @type {(text: string) => HTMLElement} */
-export const empty = (text) => h("p", { class: "empty" }, text);
+/** @type {(...content: Child[]) => HTMLElement} */
+export const empty = (...content) => h("p", { class: "empty" }, ...content);
 
 /** @type {(...content: Child[]) => HTMLElement} */
 export const hint = (...content) => h("p", { class: "hint" }, ...content);

@@ -193,6 +193,29 @@ func TestBeginIsCancelledWhenCallerStopsWaiting(t *testing.T) {
 	})
 }
 
+// A Begin that fails before it is queued has no sequence number, so there is nothing to cancel.
+func TestBeginThatWasNeverQueuedSendsNothing(t *testing.T) {
+	for name, isRegistered := range map[string]bool{"unregistered": false, "registered": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFakeCluster(t, 1)
+				c := f.open()
+				if isRegistered {
+					require.NoError(t, err1(c.Increment(testCtx(t), "n", 1)))
+				}
+				cancelled, cancel := context.WithCancel(t.Context())
+				cancel()
+				_, _, err := c.Consumer("payments").Begin(cancelled, payment)
+				require.Equal(t, NotApplied, OutcomeOf(err))
+
+				require.NoError(t, err1(c.Increment(testCtx(t), "n", 1)))
+				require.NoError(t, c.Close(testCtx(t)))
+				require.Empty(t, f.requests(func(r *kvoncev1.Request) bool { return r.GetCancel() != nil }))
+			})
+		})
+	}
+}
+
 func (c *Client) isClosing() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -101,7 +101,9 @@ func (c *Client) disown(begin *call) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	begin.disowned = true
-	c.engine.cancel(begin, time.Now())
+	if begin.abandoned { // Any other call has finished, or was never queued.
+		c.engine.cancel(begin, time.Now())
+	}
 	c.engine.releaseDisowned(begin)
 	c.wakeLocked()
 }

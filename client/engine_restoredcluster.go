@@ -50,13 +50,13 @@ func (e *engine) translateOldClusterError(c *call, r *kvoncev1.Response) {
 }
 
 // releaseUnapplied handles the requests that are known to have had no effect. It moves them to the
-// next identity, or fails them if their callers have stopped waiting.
+// next identity, or fails them if a caller has stopped waiting.
 func (e *engine) releaseUnapplied() {
 	for _, c := range slices.Clone(e.resends.calls) {
 		switch {
 		case !c.attempts.noEffect():
 			// The request may have run, so it must stay with its registration.
-		case e.closing || c.abandoned:
+		case !e.mayOutliveRegistration(c):
 			e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), NotApplied, ""), 0)
 		default:
 			e.reissue(c)

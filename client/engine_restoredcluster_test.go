@@ -134,6 +134,39 @@ func TestG10AbandonedWritesAreNotResentToARestoredCluster(t *testing.T) {
 	})
 }
 
+// The same holds for a shared batch that only some of its callers have left.
+func TestPartlyAbandonedWritesAreNotResentToARestoredCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(t, 1)
+		c := f.open()
+		late := make(chan struct{})
+		f.setScript(writes(func() action {
+			a := refuse(kvoncev1.Code_NOT_READY)
+			a.until = late
+			return a
+		}))
+		put := &kvoncev1.Command{Kind: &kvoncev1.Command_Put{Put: &kvoncev1.Put{Key: []byte("shared")}}}
+		shared := newCommand(kindWrite, command{op: "put", pb: put})
+		require.Nil(t, c.begin(testCtx(t), shared))
+		synctest.Wait()
+		c.mu.Lock()
+		leaversError := c.engine.abandonPart(shared)
+		c.mu.Unlock()
+		require.Equal(t, Unknown, leaversError.Outcome)
+
+		close(late)
+		synctest.Wait()
+		f.registry.restoreAs(successor)
+		f.setScript(nil)
+		f.restart()
+		<-shared.done
+		require.NotNil(t, shared.err)
+		require.Equal(t, NotApplied, shared.err.Outcome)
+		require.Empty(t, f.registry.view().effects)
+	})
+}
+
 // A single restored 0.2.0 node claims to replace the cluster, even though it will never have a
 // quorum.
 func TestClientIgnoresARestoredClusterWithoutALeader(t *testing.T) {

@@ -102,7 +102,7 @@ func (d dedupRun) sustain(ctx context.Context, system deduplicator, m *messages,
 func (d dedupRun) observe(ctx context.Context, u upkeep, m *messages, s *servers) (peak float64, counts [nodes]int, err error) {
 	began := time.Now()
 	earlier, err := u.count(s, counts)
-	for err == nil && (time.Since(began) < d.sustained || u.missing(counts) && time.Since(began) < 2*d.sustained) {
+	for err == nil && (time.Since(began) < d.sustained || (u.missing(counts) && time.Since(began) < 2*d.sustained)) {
 		if err := harness.Sleep(ctx, min(sampleEvery, d.sustained)); err != nil {
 			return peak, counts, err
 		}

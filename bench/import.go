@@ -65,7 +65,7 @@ func (o importOptions) measure(ctx context.Context, c *cluster, dir string) erro
 		cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = dir, []string{}, &out, os.Stderr
 		begin := time.Now()
 		slowest, err := c.besideLockHolder(ctx, cmd.Run)
-		if err != nil || strings.HasPrefix(step.command, "import") && !coversAll(out.String(), o.keys) {
+		if err != nil || (strings.HasPrefix(step.command, "import") && !coversAll(out.String(), o.keys)) {
 			return errors.Join(fmt.Errorf("%s printed %q", step.command, &out), err)
 		}
 		rate := float64(o.keys) / time.Since(begin).Seconds()

@@ -147,7 +147,7 @@ func (c *Client) changeMembers(ctx context.Context, op string, change func(conte
 		switch {
 		case err == nil:
 			return nil
-		case ctx.Err() != nil || c.ctx.Err() != nil || code != codes.FailedPrecondition && code != codes.Unavailable:
+		case ctx.Err() != nil || c.ctx.Err() != nil || (code != codes.FailedPrecondition && code != codes.Unavailable):
 			return changeError(ctx, op, err, sent)
 		}
 		c.sleep(ctx, c.config.timing.reconnect.Delay(n))

@@ -16,7 +16,7 @@ type batchSize struct{ messages, bytes int }
 // add counts a message if it fits, and reports whether it does. The first message always fits.
 func (s *batchSize) add(consumer string, m *kvoncev1.BatchMessage) bool {
 	bytes := s.bytes + len(consumer) + m.SizeVT() // the log repeats the name for each message
-	if s.messages == inboxlimits.BatchMessages || s.messages > 0 && bytes > maxBatchBytes {
+	if s.messages == inboxlimits.BatchMessages || (s.messages > 0 && bytes > maxBatchBytes) {
 		return false
 	}
 	s.messages, s.bytes = s.messages+1, bytes

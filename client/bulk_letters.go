@@ -155,7 +155,7 @@ func (v letterVerdict) pick(found []DeadLetter, version string) (*DeadLetter, Bu
 	if len(found) == 0 {
 		return nil, BulkNotFound
 	}
-	i := slices.IndexFunc(found, func(d DeadLetter) bool { return len(found) == 1 || version != "" && d.Version == version })
+	i := slices.IndexFunc(found, func(d DeadLetter) bool { return len(found) == 1 || (version != "" && d.Version == version) })
 	if i < 0 {
 		i = v.choose(found)
 	}

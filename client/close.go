@@ -97,7 +97,7 @@ func (e *engine) deregister() (closeCall *call, unresolved *UnresolvedError) {
 	e.failUnsent(CodeClosed, "") // The unsent calls here are releases of grants that arrived late.
 	// A client with a journal stays registered while writes are unresolved, so that the next
 	// process can determine their outcomes.
-	stayRegistered := e.recorder != nil && (e.stopped != nil || e.id != nil && (e.id.resumed || e.id.window.unresolved > 0))
+	stayRegistered := e.recorder != nil && (e.stopped != nil || (e.id != nil && (e.id.resumed || e.id.window.unresolved > 0)))
 	if id := e.id; id != nil && !id.ended && !stayRegistered {
 		closeCall = newCall(kindClose, "close")
 		// Setting the Unresolved field makes the cluster keep a tombstone. A client with a journal

@@ -59,7 +59,7 @@ func (c *Consumer) replayStore(h Handler) consume.Store {
 // its dead letter does not expire and is deleted when m completes.
 func (c *Consumer) wasRetried(ctx context.Context, m *Message) (bool, error) {
 	for d, err := range c.client.Inbox().DeadLettersOf(ctx, c.name, m.Key) {
-		if err != nil || d.Retried && bytes.Equal(d.Fingerprint, fingerprintOf(m)) {
+		if err != nil || (d.Retried && bytes.Equal(d.Fingerprint, fingerprintOf(m))) {
 			return err == nil, err
 		}
 	}

@@ -38,7 +38,7 @@ func (t *task) attempt(ctx context.Context, h Handler) disposition {
 	}
 	// While an operator holds the message, requesting a grant keeps its handler from starting.
 	held := t.consumer.holds.covers(t.message.Key)
-	if held || t.consumer.exclusive || t.supervisor != nil && t.supervisor.Tracked() {
+	if held || t.consumer.exclusive || (t.supervisor != nil && t.supervisor.Tracked()) {
 		t.unrecorded = nil
 		return t.attemptWithGrant(ctx, h)
 	}
@@ -164,5 +164,5 @@ func mayCommitLater(err error) bool { return actionFor(err) == actionWait && !is
 // stillHoldsGrant reports whether the cluster rejected a completion without ending the grant.
 func stillHoldsGrant(err error) bool {
 	return isTxnFailure(err) ||
-		OutcomeOf(err) == NotApplied && !hasCodeOf(err, ErrUnavailable, ErrFenced, ErrStale, ErrDead)
+		(OutcomeOf(err) == NotApplied && !hasCodeOf(err, ErrUnavailable, ErrFenced, ErrStale, ErrDead))
 }

@@ -80,7 +80,7 @@ func isTxnFailure(err error) bool {
 	if !ok || e.Op == "begin" {
 		return false
 	}
-	return e.Outcome == NotApplied && codes.Of(string(e.Code)).Name == "" || e.Code == CodeNotFound ||
+	return (e.Outcome == NotApplied && codes.Of(string(e.Code)).Name == "") || e.Code == CodeNotFound ||
 		e.Code == wireCode(kvoncev1.Code_INVALID_ARGUMENT) || e.Code == wireCode(kvoncev1.Code_INVALID_COMMAND) ||
 		hasCodeOf(e, ErrCompareFailed, ErrNotANumber, ErrOverflow, ErrBelowMin, ErrKeyEmpty, ErrKeyTooLong,
 			ErrValueTooLarge, ErrTxnTooLarge, ErrTooLarge, ErrResultTooLarge, ErrAnswerTooLarge)

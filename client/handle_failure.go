@@ -45,7 +45,7 @@ func (t *task) handlerFailure(ctx, handlerCtx context.Context, w *Work, err erro
 	f := &attemptFailure{err: err, action: actionRetry, interrupted: handlerCtx.Err() != nil || isInterruption(err)}
 	// A deadline passed to Handle applies to one message, so exceeding it counts as a failure. A
 	// deadline passed to Run means a shutdown instead.
-	shutdown := errors.Is(ctx.Err(), context.Canceled) || ctx.Err() != nil && t.consumer.holdsMessages
+	shutdown := errors.Is(ctx.Err(), context.Canceled) || (ctx.Err() != nil && t.consumer.holdsMessages)
 	cause := context.Cause(handlerCtx)
 	renewalFailed := t.consumer.extended && (errors.Is(cause, ErrLeaseOver) || errors.Is(cause, ErrFenced))
 	switch _, readErr := w.reads.snapshot(); {

@@ -262,7 +262,7 @@ func (l listing[W, T]) read(ctx context.Context, x Inbox, options []ReadOption) 
 				}
 			}
 			next := view.GetNext()
-			if !r.GetRead().GetMore() || len(page) == 0 && next == nil || remaining > 0 && uint64(len(page)) == remaining {
+			if !r.GetRead().GetMore() || (len(page) == 0 && next == nil) || (remaining > 0 && uint64(len(page)) == remaining) {
 				return
 			}
 			if next != nil {

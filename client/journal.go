@@ -167,7 +167,7 @@ const outdatedMessage = "the journal is an outdated copy that lacks later reques
 // missing part of the journal.
 func (e *engine) recordResponse(c *call, class responseClass, r *kvoncev1.Response) {
 	e.recorder.now = max(e.recorder.now, r.GetClusterTimeMs())
-	if class.final() && class != expired && r.GetCode() != kvoncev1.Code_CANCELLED || class == nonRetryable && !c.attempts.noEffect() {
+	if (class.final() && class != expired && r.GetCode() != kvoncev1.Code_CANCELLED) || (class == nonRetryable && !c.attempts.noEffect()) {
 		c.decision = r
 	}
 	if c == c.identity.probe && (class.final() || class == nonRetryable) {

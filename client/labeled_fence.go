@@ -33,7 +33,7 @@ func (c *call) repeats(earlier *kvoncev1.Command) (fences int, same bool) {
 func isNotLockCheck(o *kvoncev1.Op) bool { return o.GetCheckLock() == nil }
 
 func sameOp(a, b *kvoncev1.Op) bool {
-	return a.GetCheckLock() != nil && b.GetCheckLock() != nil || proto.Equal(a, b)
+	return (a.GetCheckLock() != nil && b.GetCheckLock() != nil) || proto.Equal(a, b)
 }
 
 // hasNewFence reports whether c repeats a command that was rejected only because of its lock, and

@@ -104,7 +104,7 @@ func (l *Lock) watchKey() {
 		for batch, err := range owner.Watch(l.ctx, l.entry.key, WatchWithListing(), watchForHolder) {
 			if err != nil {
 				owner.config.log.Debug("the watch of a lock ended", "err", err)
-			} else if batch.Reset && len(batch.Events) == 0 || slices.ContainsFunc(batch.Events, l.entry.endedBy) {
+			} else if (batch.Reset && len(batch.Events) == 0) || slices.ContainsFunc(batch.Events, l.entry.endedBy) {
 				l.cancel(keyDeleted())
 				return
 			}

@@ -188,7 +188,7 @@ func (c *config) check() error {
 		return errors.New("client: at least one endpoint is required")
 	case len(c.name) > maxNameBytes || !utf8.ValidString(c.name):
 		return fmt.Errorf("client: the name must be valid UTF-8 of at most %d bytes", maxNameBytes)
-	case c.ttl < 0 || c.ttl > 0 && c.ttl < time.Millisecond:
+	case c.ttl < 0 || (c.ttl > 0 && c.ttl < time.Millisecond):
 		return fmt.Errorf("client: invalid TTL %v: must be 0 or at least 1ms", c.ttl)
 	case c.maxUnresolved < 0:
 		return fmt.Errorf("client: invalid WithMaxUnresolved value %d: must not be negative", c.maxUnresolved)

@@ -107,7 +107,7 @@ func firstSuccess[R any](ctx context.Context, c *Client, op string, final []code
 // permission error, or nil if neither is such an error. It prefers a permission error, because that
 // comes from a node that recognized the user.
 func bestDenial(earlier, err error) error {
-	if code := status.Code(err); code == codes.PermissionDenied || code == codes.Unauthenticated && earlier == nil {
+	if code := status.Code(err); code == codes.PermissionDenied || (code == codes.Unauthenticated && earlier == nil) {
 		return err
 	}
 	return earlier

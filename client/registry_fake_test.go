@@ -197,7 +197,7 @@ func (c *fakeClient) advance(p *kvoncev1.Progress) {
 			delete(c.responses, seq)
 		}
 		for _, r := range p.GetReceived() {
-			a.acked = a.acked || seq >= r.GetLow() && seq <= r.GetHigh()
+			a.acked = a.acked || (seq >= r.GetLow() && seq <= r.GetHigh())
 		}
 	}
 }

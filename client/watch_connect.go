@@ -113,7 +113,7 @@ func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
 				nodes.untried = distinct([]string{a.leader}, nodes.untried)
 			}
 		case !w.interrupted(ctx):
-			if r.record(err); r.final != nil || r.successor != "" || w.forHolder && errors.Is(err, errWatchSilent) {
+			if r.record(err); r.final != nil || r.successor != "" || (w.forHolder && errors.Is(err, errWatchSilent)) {
 				return follower
 			}
 		}

@@ -99,7 +99,7 @@ func (o *watchOptions) problem(key string) string {
 		return "the end of the range must be greater than its start, or empty for no upper bound"
 	case o.heartbeat < minWatchHeartbeat || o.heartbeat > maxWatchHeartbeat:
 		return fmt.Sprintf("invalid heartbeat %v: must be between %v and %v", o.heartbeat, minWatchHeartbeat, maxWatchHeartbeat)
-	case err != nil || len(cluster) != 0 && len(cluster) != clusterIDBytes:
+	case err != nil || (len(cluster) != 0 && len(cluster) != clusterIDBytes):
 		return fmt.Sprintf("invalid cluster ID %q: must be %d hexadecimal digits", o.cluster, 2*clusterIDBytes)
 	}
 	return ""

@@ -139,7 +139,7 @@ func (w *watcher) list(ctx context.Context, s *watchStream, yield func(WatchBatc
 			s.pool.stopProbing(s)
 		}
 		b := WatchBatch{Events: f.events, Revision: f.revision, Reset: first, Listing: true, More: f.partial}
-		if !yield(b) || !f.partial && w.mode == kvoncev1.WatchRequest_LIST_ONLY {
+		if !yield(b) || (!f.partial && w.mode == kvoncev1.WatchRequest_LIST_ONLY) {
 			return errWatchDone
 		}
 		if !f.partial {

@@ -85,7 +85,7 @@ func (m *model) op(o *Op) (out OpResult, changed, ok bool) {
 		out.Length = uint64(len(next.value))
 	case Increment:
 		n, err := strconv.ParseInt(cmp.Or(old.value, "0"), 10, 64)
-		if err != nil || old.version > 0 && old.value == "" {
+		if err != nil || (old.version > 0 && old.value == "") {
 			return out, false, false
 		}
 		out.Number = n + o.Delta

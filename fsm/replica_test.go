@@ -131,7 +131,7 @@ func call(t *rapid.T) inbox.Call {
 	if c.External {
 		c.Span = rapid.SampledFrom([]uint64{0, 4000}).Draw(t, "span")
 	}
-	if kind <= inbox.Begin || kind >= inbox.Redrive && kind <= inbox.Attach || kind == inbox.Retry {
+	if kind <= inbox.Begin || (kind >= inbox.Redrive && kind <= inbox.Attach) || kind == inbox.Retry {
 		c.Fingerprint = rapid.SampledFrom([]string{"x", "x", "x", "y"}).Draw(t, "content")
 	}
 	return c

@@ -78,7 +78,7 @@ func (a Queue) corrupt(problem string) error {
 }
 
 func (a Place) less(b Place) bool {
-	return a.Since < b.Since || a.Since == b.Since && a.Message < b.Message
+	return a.Since < b.Since || (a.Since == b.Since && a.Message < b.Message)
 }
 
 // Next returns the lowest Place that sorts after the receiver.

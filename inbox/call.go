@@ -347,7 +347,7 @@ func (c *Call) Check() *Problem {
 		return invalid("kind", 0)
 	case (c.Kind.changesPause() || c.Kind == Stop) && c.Scope != ScopeUser, !c.Kind.namesConsumer() && c.Name != "":
 		return invalid("consumer", 0)
-	case c.Kind.namesConsumer() && c.Name == "" || len(c.Name) > MaxConsumerBytes:
+	case (c.Kind.namesConsumer() && c.Name == "") || len(c.Name) > MaxConsumerBytes:
 		return invalid("consumer", MaxConsumerBytes)
 	case (c.Message != "") != c.Kind.namesMessage() || len(c.Message) > MaxMessageKeyBytes:
 		return invalid("message_key", MaxMessageKeyBytes)
@@ -361,7 +361,7 @@ func (c *Call) Check() *Problem {
 		return invalid("span_ms", MaxSpan)
 	case c.Lease > MaxSpan:
 		return invalid("lease_ms", MaxSpan)
-	case uint64(len(c.Payload)) > c.PayloadBytes || c.Kind == Attach && c.PayloadBytes == 0:
+	case uint64(len(c.Payload)) > c.PayloadBytes || (c.Kind == Attach && c.PayloadBytes == 0):
 		return invalid("payload", 0)
 	case c.Kind == Resolve && (c.Verdict < WasApplied || c.Verdict > GivenUp):
 		return invalid("verdict", 0)

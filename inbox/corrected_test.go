@@ -44,7 +44,7 @@ func TestCorrectedMessageTakesEffectOnce(t *testing.T) {
 func (w *retryWorld) remembers(key Key, content string) bool {
 	r, recorded := w.b.Get(key)
 	_, lettered := w.b.DeadLetter(key, content)
-	return lettered || recorded && r.Fingerprint == content
+	return lettered || (recorded && r.Fingerprint == content)
 }
 
 func (w *retryWorld) drawAfterCorrection(random *rand.Rand, key Key, content string) Call {

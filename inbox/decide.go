@@ -329,7 +329,7 @@ func (x *call) checkWindow(lease uint64) *Problem {
 // withinWindow reports whether a lease that starts now would end within r's downstream idempotency
 // window. It returns true if r has no window.
 func (x *call) withinWindow(r *Record, lease uint64) bool {
-	return r.Span == 0 || x.at.Wall+lease+x.lim.MaxSkew <= r.FirstWall+r.Span && x.at.Time+lease <= r.FirstTime+r.Span
+	return r.Span == 0 || (x.at.Wall+lease+x.lim.MaxSkew <= r.FirstWall+r.Span && x.at.Time+lease <= r.FirstTime+r.Span)
 }
 
 // markUncertain marks a message as uncertain, unless it is already in that state.
@@ -486,7 +486,7 @@ func (x *call) admitLetter(d *DeadLetter, c *Change) *Problem {
 // correction. From feature level 4 so does a redriven one, which could otherwise be redriven twice.
 func (x *call) rejectedAgain(d, fresh *DeadLetter) DeadLetter {
 	next := *d
-	if d.ReplacedBy != "" || x.lim.TrackLeases && d.Redrive != "" && fresh.Reason == ReasonConflict {
+	if d.ReplacedBy != "" || (x.lim.TrackLeases && d.Redrive != "" && fresh.Reason == ReasonConflict) {
 		return next
 	}
 	next.Retried, next.NeverSent = false, fresh.NeverSent

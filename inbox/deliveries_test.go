@@ -368,7 +368,7 @@ func (w *simulation) settle(t *rapid.T) {
 		}
 		r, _ := w.b.Get(d.Key)
 		done := d.effects == 1 || d.found
-		require.True(t, done || r.State == Stale || r.State == Uncertain && d.external, "the effect of a message is missing: %+v", r)
+		require.True(t, done || r.State == Stale || (r.State == Uncertain && d.external), "the effect of a message is missing: %+v", r)
 	}
 	w.at.Time += w.lim.Retention + testSpan
 	removeDue(w.b, w.at.Time, 100)

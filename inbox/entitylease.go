@@ -54,5 +54,5 @@ func (x *call) lostEntity(r *Record) bool {
 	if !x.lim.TrackLeases || x.at.Time < r.Lease {
 		return false
 	}
-	return x.entityHolder(r.Entity, r.External) != nil || r.External && x.isSuperseded(r)
+	return x.entityHolder(r.Entity, r.External) != nil || (r.External && x.isSuperseded(r))
 }

@@ -20,7 +20,7 @@ type expiryItem struct {
 // laneLess orders items by kind and consumer only, so an index that uses it holds one item per
 // consumer and lane.
 func (a expiryItem) laneLess(b expiryItem) bool {
-	return a.kind < b.kind || a.kind == b.kind && a.ConsumerKey.less(b.ConsumerKey)
+	return a.kind < b.kind || (a.kind == b.kind && a.ConsumerKey.less(b.ConsumerKey))
 }
 
 // less orders the items within one expiry queue.
@@ -114,7 +114,7 @@ func (r *Record) expiresBefore(o *Record) bool {
 	}
 	_, a := r.nextExpiry()
 	_, b := o.nextExpiry()
-	return a < b || a == b && r.Message < o.Message
+	return a < b || (a == b && r.Message < o.Message)
 }
 
 func (r *Record) expiry() expiryItem {

@@ -19,7 +19,7 @@ func (x *call) fenced(r *Record) Decision {
 	switch {
 	case r == nil:
 		return respond(Answer{Status: Fenced})
-	case r.Fence == x.Fence && (r.State.terminal() || r.State == Uncertain && x.Kind == Extend):
+	case r.Fence == x.Fence && (r.State.terminal() || (r.State == Uncertain && x.Kind == Extend)):
 		return x.replay(r)
 	}
 	return respond(responseFor(Fenced, r))
@@ -35,7 +35,7 @@ func (x *call) extend() Decision {
 		return reject(p)
 	}
 	_, stopped := x.b.Stopped(x.Key)
-	if stopped || r.External && !x.withinWindow(r, lease) || x.lostEntity(r) {
+	if stopped || (r.External && !x.withinWindow(r, lease)) || x.lostEntity(r) {
 		a := responseFor(NotExtended, r)
 		a.Until, a.Stopped = r.Lease, stopped
 		return respond(a)
@@ -75,7 +75,7 @@ func (x *call) abandon() Decision {
 	x.countFailure(&next)
 	if x.Kind == Release && r.State == InProgress && r.Span > 0 {
 		next.MaybeSent = true
-	} else if r.External && (!x.NotSent || r.MaybeSent && (x.GiveUp || r.State == Uncertain)) {
+	} else if r.External && (!x.NotSent || (r.MaybeSent && (x.GiveUp || r.State == Uncertain))) {
 		if r.State == Uncertain { // this call may be a retry, which must not count as another failure
 			return x.replay(r)
 		}

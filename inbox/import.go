@@ -70,7 +70,7 @@ func (b *Inbox) CheckImport(lim *Limits, item Item, growth *Usage) ImportStatus 
 		status = b.checkImportedLetter(item.Letter)
 	case item.Stop != nil:
 		_, stopped := b.Stopped(item.Stop.Key)
-		if r, ok := b.record(&item.Stop.Key); stopped || ok && r.State.finished() {
+		if r, ok := b.record(&item.Stop.Key); stopped || (ok && r.State.finished()) {
 			status = ImportFound
 		}
 	default:
@@ -116,15 +116,15 @@ func (b *Inbox) checkImportedRecord(lim *Limits, item Item) ImportStatus {
 // since been retried. A redrive of that dead letter would apply the message again.
 func (b *Inbox) checkImportedLetter(d *DeadLetter) ImportStatus {
 	if old, ok := b.DeadLetter(d.Key, d.Fingerprint); ok {
-		if d.Redrive != "" && d.Redriven != old.Redriven || d.ReplacedBy != "" && d.ReplacedBy != old.ReplacedBy ||
-			old.pending() && !d.pending() {
+		if (d.Redrive != "" && d.Redriven != old.Redriven) || (d.ReplacedBy != "" && d.ReplacedBy != old.ReplacedBy) ||
+			(old.pending() && !d.pending()) {
 			return ImportConflict
 		}
 		return ImportFound
 	}
 	r, ok := b.record(&d.Key)
 	switch {
-	case !ok || r.Fingerprint != d.Fingerprint && !(r.AnyFingerprint && d.pending()):
+	case !ok || (r.Fingerprint != d.Fingerprint && !(r.AnyFingerprint && d.pending())):
 		return Imported
 	case r.State == Completed && d.Redrive == "":
 		return ImportFound

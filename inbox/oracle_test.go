@@ -366,8 +366,8 @@ func (o *oracle) extend(at Moment, lim *Limits, c *Call, m *messageHistory) (Ans
 	}
 	stopped := slices.Contains(o.stops, c.Key)
 	overtaken := lim.TrackLeases && !m.leased(at) &&
-		(o.entityLeasedUntil(at, lim, &m.call, g.external) > 0 || g.external && o.isSuperseded(&m.call))
-	if stopped || overtaken || g.external && m.grantsSinceFirstSend()[0].span != 0 && !m.withinWindow(at, lim, lease, g.span) {
+		(o.entityLeasedUntil(at, lim, &m.call, g.external) > 0 || (g.external && o.isSuperseded(&m.call)))
+	if stopped || overtaken || (g.external && m.grantsSinceFirstSend()[0].span != 0 && !m.withinWindow(at, lim, lease, g.span)) {
 		a := m.response(InProgressMessage)
 		a.Status, a.Stopped = NotExtended, stopped
 		return a, 0
@@ -380,7 +380,7 @@ func (o *oracle) abandon(at Moment, c *Call, m *messageHistory) Answer {
 	g := m.last()
 	earlier := len(m.grantsSinceFirstSend()) > 1
 	switch {
-	case g.external && (!c.NotSent || earlier && m.end == UncertainMessage):
+	case g.external && (!c.NotSent || (earlier && m.end == UncertainMessage)):
 		if m.end == 0 {
 			m.end, m.since = UncertainMessage, at.Time
 		}
@@ -404,7 +404,7 @@ func (o *oracle) resolve(at Moment, c *Call) (Answer, Code) {
 	case m == nil:
 		m = &messageHistory{call: Call{Key: c.Key}, anyContent: true}
 		o.messages = append(o.messages, m)
-	case m.end != UncertainMessage && (m.end != 0 || m.grantsSinceFirstSend() == nil && !stopped), at.Time < m.last().until:
+	case m.end != UncertainMessage && (m.end != 0 || (m.grantsSinceFirstSend() == nil && !stopped)), at.Time < m.last().until:
 		return Answer{}, NotResolvable
 	}
 	o.fence++

@@ -73,7 +73,7 @@ type ConsumerKey struct {
 func (a ConsumerKey) Owned() bool { return a.Name != "" && a.Name[0] != 0 }
 
 func (a ConsumerKey) less(b ConsumerKey) bool {
-	return a.Scope < b.Scope || a.Scope == b.Scope && a.Name < b.Name
+	return a.Scope < b.Scope || (a.Scope == b.Scope && a.Name < b.Name)
 }
 
 func (a ConsumerKey) append(b []byte) []byte {
@@ -211,7 +211,7 @@ func (r *Record) size() uint64 {
 // EffectUnknown reports whether the message is unfinished and a previous attempt may have had an
 // external side effect.
 func (r *Record) EffectUnknown() bool {
-	return r.State == Uncertain || r.MaybeSent && !r.State.terminal()
+	return r.State == Uncertain || (r.MaybeSent && !r.State.terminal())
 }
 
 // hasResult reports whether the record stores a result. Only completed records do.

@@ -180,7 +180,7 @@ func (r *Record) valid() bool {
 	case r.State != Completed && (stored || r.ResultGone || r.Succeeded), r.ResultGone && stored:
 		return false
 	}
-	return r.External || !r.MaybeSent && r.Span == 0 && r.FirstTime == 0 && r.FirstWall == 0
+	return r.External || (!r.MaybeSent && r.Span == 0 && r.FirstTime == 0 && r.FirstWall == 0)
 }
 
 func (b *Inbox) loadEntity(e *Entity) error {
@@ -222,7 +222,7 @@ func (d *DeadLetter) valid() bool {
 	case d.NeverSent && d.Reason != ReasonResolved, d.unclaimed() && (!d.NeverSent || d.Fingerprint != ""):
 		return false
 	}
-	return !d.Retried || !redriven && !replaced && (d.retryable() || d.Reason == ReasonConflict)
+	return !d.Retried || (!redriven && !replaced && (d.retryable() || d.Reason == ReasonConflict))
 }
 
 func (b *Inbox) loadPause(m pauseMark) error {

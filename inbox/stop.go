@@ -80,7 +80,7 @@ func (x *call) unstop() Decision {
 // decideStopped makes a delivery of a stopped message wait, whatever its fingerprint. A dead
 // message does not wait, because it cannot run until it is retried.
 func (x *call) decideStopped(r *Record) (Decision, bool) {
-	if _, stopped := x.b.Stopped(x.Key); !stopped || r != nil && r.State.terminal() {
+	if _, stopped := x.b.Stopped(x.Key); !stopped || (r != nil && r.State.terminal()) {
 		return Decision{}, false
 	}
 	a := waitResponse(r, x.at.Time+stopPollDelay)
@@ -96,7 +96,7 @@ func (x *call) resolveUnrecorded(s *StopRecord) Decision {
 		return x.unstop()
 	}
 	r := &Record{Key: x.Key, Created: x.at.Time, AnyFingerprint: true}
-	if d := x.pendingLetter(); d != nil && (d.Retried || x.Verdict == GivenUp && !d.unclaimed()) {
+	if d := x.pendingLetter(); d != nil && (d.Retried || (x.Verdict == GivenUp && !d.unclaimed())) {
 		r.Fingerprint, r.AnyFingerprint = d.Fingerprint, false
 	}
 	return x.applyVerdict(r, s)
@@ -107,7 +107,7 @@ func (x *call) resolveUnrecorded(s *StopRecord) Decision {
 // In those cases the verdict only ends the stop.
 func (x *call) resolveDead(r *Record, s *StopRecord) Decision {
 	d, ok := x.b.letters.Get(letterKey{x.Key, r.Fingerprint})
-	if x.Verdict == WasApplied || x.Verdict == GivenUp && ok && d.open() {
+	if x.Verdict == WasApplied || (x.Verdict == GivenUp && ok && d.open()) {
 		return x.applyVerdict(r, s)
 	}
 	return x.unstop()

@@ -43,7 +43,7 @@ func (x *call) checkVersion() *Problem {
 	var version string
 	if x.Kind.allowedFields()&hasFingerprint != 0 {
 		d, p := x.deadLetter()
-		if p != nil || x.Kind == Redrive && d.Redrive == x.RedriveKey { // a repeated redrive gets the payload again
+		if p != nil || (x.Kind == Redrive && d.Redrive == x.RedriveKey) { // a repeated redrive gets the payload again
 			return p
 		}
 		version = d.Version()

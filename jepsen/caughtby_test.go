@@ -141,7 +141,7 @@ func needsFullRun(functions map[string][]*ast.FuncDecl, name string) bool {
 	delete(functions, name)
 	for _, f := range declarations {
 		for node := range ast.Preorder(f) {
-			if id, ok := node.(*ast.Ident); isFullRunCheck(node) || ok && needsFullRun(functions, id.Name) {
+			if id, ok := node.(*ast.Ident); isFullRunCheck(node) || (ok && needsFullRun(functions, id.Name)) {
 				return true
 			}
 		}

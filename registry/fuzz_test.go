@@ -24,7 +24,7 @@ func FuzzLoad(f *testing.F) {
 		}
 		found := false
 		r.Records(func(k byte, rec cow.Record) bool {
-			found = found || k == kind && string(rec.Append(nil)) == string(record)
+			found = found || (k == kind && string(rec.Append(nil)) == string(record))
 			return true
 		})
 		require.True(t, found, "a loaded record must re-encode to the same bytes")

@@ -323,7 +323,7 @@ func (d Decision) equal(other Decision) bool {
 	if hasPosition && (d.Index != other.Index || d.Term != other.Term) {
 		return false
 	}
-	if (d.Client == nil) != (other.Client == nil) || d.Client != nil && d.Client.ID != other.Client.ID {
+	if (d.Client == nil) != (other.Client == nil) || (d.Client != nil && d.Client.ID != other.Client.ID) {
 		return false
 	}
 	return d.Code == other.Code && d.Outcome == other.Outcome && d.Replayed == other.Replayed &&

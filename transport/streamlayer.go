@@ -231,7 +231,7 @@ func (l *StreamLayer) registerPeer(c *raftConn, remote *kvoncev1.PeerHello) erro
 func (l *StreamLayer) Recheck() {
 	l.mu.Lock()
 	open := slices.Collect(maps.Keys(l.conns))
-	open = slices.DeleteFunc(open, func(c *raftConn) bool { return c.remote == nil || l.options.Good(c.Conn) && l.check(c.remote) == nil })
+	open = slices.DeleteFunc(open, func(c *raftConn) bool { return c.remote == nil || (l.options.Good(c.Conn) && l.check(c.remote) == nil) })
 	l.mu.Unlock()
 	for _, c := range open {
 		_ = c.Close() // the peer may have closed it already

@@ -120,7 +120,7 @@ func (o options) validate() error {
 		return fmt.Errorf("--nodes is %d, must be 1 or 3", o.nodes)
 	case o.nodes == 1 && o.selected("catchup", "loss"):
 		return errors.New("catchup and loss need a follower; use --nodes 3 or omit them from --measure")
-	case o.rounds < 1 || o.rate < 1 && !o.versus || o.duration <= 0 || o.timeout <= 0:
+	case o.rounds < 1 || (o.rate < 1 && !o.versus) || o.duration <= 0 || o.timeout <= 0:
 		return errors.New("--rounds, --rate, --duration and --timeout must be positive")
 	case o.selected("catchup") && o.outage <= 0:
 		return errors.New("--outage must be positive")

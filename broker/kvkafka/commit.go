@@ -33,7 +33,7 @@ func (m *member) start(ctx context.Context, b batch) error {
 		if p.started = err == nil; p.started {
 			break
 		}
-		if ctx.Err() != nil || isFatal(err) && !m.grace.excuses(err, kerr.SaslAuthenticationFailed, kerr.UnknownTopicID) {
+		if ctx.Err() != nil || (isFatal(err) && !m.grace.excuses(err, kerr.SaslAuthenticationFailed, kerr.UnknownTopicID)) {
 			return cmp.Or(ctx.Err(), err)
 		}
 		m.logger.Warn("cannot record the start of a Kafka partition; retrying",

@@ -35,7 +35,7 @@ func (s *Source) deliveries(b batch) []*delivery {
 	deliveries := make([]*delivery, len(b.Records))
 	for i, record := range b.Records {
 		d := &delivery{source: s, partition: b.partition, record: cloneRecord(record)}
-		d.skipped = record.Attrs.IsControl() || s.config.SkipTombstones && record.Value == nil
+		d.skipped = record.Attrs.IsControl() || (s.config.SkipTombstones && record.Value == nil)
 		if !d.skipped {
 			d.envelope = adapter.Repeatable(d.record, s.config.envelope)
 			d.envelope.Settler, d.envelope.Ownership = d, b.partition.ownership

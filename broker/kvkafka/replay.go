@@ -112,7 +112,7 @@ func (r *replay) Receive(ctx context.Context, limit int) ([]consume.Envelope, er
 			backoff.Reset()
 		case err == io.EOF:
 			return nil, err
-		case ctx.Err() != nil || isPermanentReadError(err) && !logins.excuses(err, kerr.SaslAuthenticationFailed):
+		case ctx.Err() != nil || (isPermanentReadError(err) && !logins.excuses(err, kerr.SaslAuthenticationFailed)):
 			return nil, fmt.Errorf("kvkafka: read dead-letter topic %q: %w", r.reader.topic, cmp.Or(ctx.Err(), err))
 		default:
 			r.run.Logger.Warn("cannot read the dead-letter topic; retrying", "topic", r.reader.topic, "error", err)

@@ -82,7 +82,7 @@ func (d *delivery) hasPredecessor() bool {
 	key, entity := d.envelope.OrderKey, d.envelope.Message.Entity
 	for element := d.element.Prev(); element != nil; element = element.Prev() {
 		earlier := &element.Value.(*delivery).envelope
-		if key != "" && key == earlier.OrderKey || entity != "" && entity == earlier.Message.Entity {
+		if (key != "" && key == earlier.OrderKey) || (entity != "" && entity == earlier.Message.Entity) {
 			return true
 		}
 	}

@@ -59,7 +59,7 @@ func matchesAny(filters []string, subject string) bool {
 	return slices.ContainsFunc(filters, func(filter string) bool {
 		patterns := strings.Split(filter, ".")
 		for i, pattern := range patterns {
-			if i == len(tokens) || pattern != tokens[i] && pattern != "*" && pattern != ">" {
+			if i == len(tokens) || (pattern != tokens[i] && pattern != "*" && pattern != ">") {
 				return false
 			}
 		}

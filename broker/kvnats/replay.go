@@ -99,7 +99,7 @@ func (r *replaySource) afterFailedRead(ctx context.Context, failure error) error
 	if err := r.checkPermission("GET"); err != nil {
 		return err
 	}
-	if api, ok := errors.AsType[*jetstream.APIError](failure); ok && api.Code < 500 || r.config.JetStream.Conn().IsClosed() {
+	if api, ok := errors.AsType[*jetstream.APIError](failure); (ok && api.Code < 500) || r.config.JetStream.Conn().IsClosed() {
 		return fmt.Errorf("kvnats: read dead-letter stream %q: %w", r.settings.Name, failure)
 	}
 	r.run.Logger.Warn("failed to read a dead letter; retrying", "stream", r.settings.Name, "err", failure)

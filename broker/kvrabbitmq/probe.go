@@ -19,7 +19,7 @@ func (s *session) checkNode(ctx context.Context, queue string, logger *slog.Logg
 	err := s.call(ctx, func() error { return s.removeAbsentBinding(queue) })
 	failure, ok := errors.AsType[*amqp.Error](err)
 	s.atChannelLimit.Store(ok && failure.Code == amqp.NotAllowed) // The broker has closed the connection.
-	if ok && failure.Server && failure.Recover || errors.Is(err, amqp.ErrChannelMax) || s.atChannelLimit.Load() {
+	if (ok && failure.Server && failure.Recover) || errors.Is(err, amqp.ErrChannelMax) || s.atChannelLimit.Load() {
 		s.refusesChecks.Store(true) // The node is not silent, and the broker would log each rejection.
 		logger.Warn("RabbitMQ rejects the idle check, so this worker cannot detect a cut-off node", "error", err)
 		return nil

@@ -91,7 +91,7 @@ func (s *settler) remove(ctx context.Context, request lockRequest) error {
 	}
 	number := valueOf(s.message.SequenceNumber)
 	next, peekErr := s.receiver.peek(ctx, number, 1)
-	if peekErr != nil || len(next) > 0 && valueOf(next[0].SequenceNumber) == number {
+	if peekErr != nil || (len(next) > 0 && valueOf(next[0].SequenceNumber) == number) {
 		s.hold.Lose()
 		return err
 	}

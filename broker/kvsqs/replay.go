@@ -158,8 +158,8 @@ func (r *replay) choose(letters []types.Message, limit int) (chosen []types.Mess
 		if !fresh && (full || r.requeuing[letters[last].Attributes[groupAttribute]]) {
 			t.blocking = r.allInScope(letters, group)
 		}
-		t.more = len(t.blocking) == 0 && (r.fifo && fresh || cut && len(group) < maxBatchSize)
-		if fresh || r.fifo && r.inScope(letters[group[0]]) {
+		t.more = len(t.blocking) == 0 && ((r.fifo && fresh) || (cut && len(group) < maxBatchSize))
+		if fresh || (r.fifo && r.inScope(letters[group[0]])) {
 			r.progress = time.Now()
 		}
 		if t.unsettled == 0 {

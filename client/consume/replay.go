@@ -125,7 +125,7 @@ func (x *replay) screen(p *pendingMessage) (SkipReason, error) {
 // keyAge returns how long ago the message's key may have been used. If the key already had a record
 // when the copy was made, the copy's own age sets no limit on that.
 func (c *DeadLetterCopy) keyAge() time.Duration {
-	if c.Time.IsZero() || c.Consumer != "" && c.Reason == "" || isRecordState(c.Code) || isRecordState(c.codeInReason()) {
+	if c.Time.IsZero() || (c.Consumer != "" && c.Reason == "") || isRecordState(c.Code) || isRecordState(c.codeInReason()) {
 		return math.MaxInt64
 	}
 	return time.Since(c.Time)

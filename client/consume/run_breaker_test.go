@@ -272,7 +272,7 @@ func TestOutageAfterABrownoutDeadLettersNothing(t *testing.T) {
 			end := time.Now().Add(time.Minute)
 			f.Publish("m", 1000, Envelope{})
 			f.startWith(countingStore(new(atomic.Int64), func(string) error {
-				if repaired.Load() || time.Now().Before(end) && calls.Add(1)%oneIn == 0 {
+				if repaired.Load() || (time.Now().Before(end) && calls.Add(1)%oneIn == 0) {
 					return nil
 				}
 				return errInjected
@@ -293,7 +293,7 @@ func TestOutageAfterBriefTransientFailuresDeadLettersNothing(t *testing.T) {
 		end := time.Now().Add(3 * time.Second)
 		f.startWith(countingStore(new(atomic.Int64), func(key string) error {
 			_, again := failedOnce.LoadOrStore(key, true)
-			if repaired.Load() || lucky.Swap(false) || time.Now().Before(end) && (again || !strings.HasSuffix(key, "5")) {
+			if repaired.Load() || lucky.Swap(false) || (time.Now().Before(end) && (again || !strings.HasSuffix(key, "5"))) {
 				return nil
 			}
 			return errInjected

@@ -111,7 +111,7 @@ func (s *pendingSet) claim(p *pendingMessage) bool {
 }
 
 func (s *pendingSet) claimLocked(p *pendingMessage) bool {
-	if !p.waiting || p.hasPredecessor(byOrderKey) || p.hasPredecessor(byEntity) && p.Ownership.Err() == nil {
+	if !p.waiting || p.hasPredecessor(byOrderKey) || (p.hasPredecessor(byEntity) && p.Ownership.Err() == nil) {
 		return false
 	}
 	p.waiting = false

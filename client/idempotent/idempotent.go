@@ -323,7 +323,7 @@ func (r *run) do(ctx context.Context, w *client.Work) ([]byte, error) {
 	switch {
 	case interrupted && (!declared || missing > 0 || status >= http.StatusBadRequest) && !a.nothingDone.Load():
 		return nil, errCutShort
-	case a.nothingDone.Load() || r.panicked == nil && r.acceptRefusal(status):
+	case a.nothingDone.Load() || (r.panicked == nil && r.acceptRefusal(status)):
 		return nil, client.NotSent(errNotStored)
 	case r.panicked != nil:
 		return nil, r.notStored(fmt.Sprint("the handler panicked: ", r.panicked))

@@ -114,7 +114,7 @@ type handler struct {
 }
 
 func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
-	if httponce.IsSafe(r) || h.Skip != nil && h.Skip(r) {
+	if httponce.IsSafe(r) || (h.Skip != nil && h.Skip(r)) {
 		h.next.ServeHTTP(w, r)
 		return
 	}

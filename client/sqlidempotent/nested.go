@@ -27,7 +27,7 @@ func (h *handler) outerRun(ctx context.Context) *run {
 // coveringRun returns the outer run that already provides the transaction and the record, or nil.
 func (r *run) coveringRun() *run {
 	for outer := r.outer; outer != nil; outer = outer.outer {
-		if r.message.Key == "" || outer.message.Key == r.message.Key && outer.store.Consumer == r.store.Consumer {
+		if r.message.Key == "" || (outer.message.Key == r.message.Key && outer.store.Consumer == r.store.Consumer) {
 			return outer
 		}
 	}

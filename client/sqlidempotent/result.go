@@ -69,7 +69,7 @@ func (r *run) hasUsedTx() bool { return r.usedTx.Load() || r.scope.Used() }
 
 // warnIfTxUnused follows the handler's return, when its router has set the request's pattern.
 func (r *run) warnIfTxUnused(err error) {
-	if !r.hasUsedTx() && (r.timedOut || err == nil && r.response.Status() < http.StatusMultipleChoices) {
+	if !r.hasUsedTx() && (r.timedOut || (err == nil && r.response.Status() < http.StatusMultipleChoices)) {
 		r.request.WarnOnceForRoute("the handler ran without using its transaction; unless it writes through Join " +
 			"with the request's context, or through Tx, a retry can repeat its writes")
 	}

@@ -46,7 +46,7 @@ func (t *task) attempt(ctx context.Context) consume.Attempt {
 	if t.running { // If this fails, the next attempt tries again. Otherwise the attempt looks lost.
 		_ = t.updateFailures(ctx, t.endAttempt)
 	}
-	if result.Action == consume.ActionUncertain && t.message.Entity != "" || isUnsetSequence(result.Err) {
+	if (result.Action == consume.ActionUncertain && t.message.Entity != "") || isUnsetSequence(result.Err) {
 		if err := t.housekeep(ctx, func(s session) error { return s.pinEntity(&t.message) }); err != nil {
 			result = t.resultOf(err)
 		}

@@ -68,7 +68,7 @@ func (t *task) updateFailures(ctx context.Context, change func(*failures)) error
 	if err == nil {
 		t.counted = uint64(f.count)
 	}
-	t.running = bytes.Equal(f.running, t.name) || t.running && err != nil
+	t.running = bytes.Equal(f.running, t.name) || (t.running && err != nil)
 	return err
 }
 

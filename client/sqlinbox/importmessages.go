@@ -71,7 +71,7 @@ func (b messageBatch) write(s session, decisions []transfer.Decision, now int64)
 		if isNew {
 			positions, ids = append(positions, i), append(ids, []any{r.id})
 		}
-		if (isNew || decisions[i].Found && r.finished()) && !written[string(r.id)] {
+		if (isNew || (decisions[i].Found && r.finished())) && !written[string(r.id)] {
 			written[string(r.id)] = true
 			values = append(values, []any{r.id, []byte(s.consumer), []byte(r.item.Key), r.fingerprint, r.state, r.token,
 				r.result, sql.NullInt64{Int64: expiry, Valid: r.finished() || r.state == statePending}})

@@ -59,7 +59,7 @@ func isClosed(item *transfer.Item) bool {
 		return item.State == transfer.Dead && (item.Final || item.AnyFingerprint)
 	}
 	return item.RedrivenAs != "" || item.RedriveKey != "" || len(item.Fingerprint) == 0 ||
-		item.Reason != transfer.Rejected && !item.NeverSent
+		(item.Reason != transfer.Rejected && !item.NeverSent)
 }
 
 func (im *importer) unsupportedItem(item *transfer.Item) string {

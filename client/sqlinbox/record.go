@@ -167,8 +167,8 @@ func (s session) confirm(r *record, token []byte, found error) error {
 // dead-lettered. The transaction must then be committed although it has nothing to save: that row may
 // come from a commit that no standby has received, and only a later commit waits until one has.
 func foundFinished(err error) bool {
-	return err == errDuplicate || !isUnsetSequence(err) &&
-		slices.Contains([]consume.Code{codeStale, codeConflict, codeDead, codeUncertain}, codeOf(err))
+	return err == errDuplicate || (!isUnsetSequence(err) &&
+		slices.Contains([]consume.Code{codeStale, codeConflict, codeDead, codeUncertain}, codeOf(err)))
 }
 
 // reclaim takes over a readmitted row. An uncertain attempt may have advanced the entity, which
@@ -254,7 +254,7 @@ func (s session) finish(r *record, state string) error {
 // checkFinished explains the result of a statement that finishes claimed rows. It does not find them
 // if the handler has lost the transaction in which they were claimed.
 func checkFinished(found bool, err error) error {
-	if err == nil && !found || errors.Is(err, sql.ErrTxDone) {
+	if (err == nil && !found) || errors.Is(err, sql.ErrTxDone) {
 		e := handlerFailed(errEnded)
 		e.Outcome = consume.Unknown
 		return e

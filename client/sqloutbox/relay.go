@@ -58,7 +58,7 @@ func (o *Outbox) Relay(ctx context.Context, publish Publisher) error {
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case errors.Is(err, consume.ErrInvalid) || errors.Is(err, consume.ErrNotAllowed) && !sqldb.IsLoginRejected(err):
+		case errors.Is(err, consume.ErrInvalid) || (errors.Is(err, consume.ErrNotAllowed) && !sqldb.IsLoginRejected(err)):
 			r.logger.Error("the outbox relay has stopped", "err", err)
 			return err
 		case err != nil:

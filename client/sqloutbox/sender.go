@@ -160,13 +160,13 @@ func (s *sender) finish(b *batch, r *row, t *topic) {
 	b.page.progressed = b.page.progressed || r.err == nil || r.parked
 	othersWait := len(s.waiting) > 0
 	elapsed := time.Since(b.startedAt)
-	sliceIsOver := elapsed > timeSlice || othersWait && elapsed > contendedTimeSlice
+	sliceIsOver := elapsed > timeSlice || (othersWait && elapsed > contendedTimeSlice)
 	if b.next++; r.err != nil || b.next == len(b.rows) || sliceIsOver {
 		s.end(b)
 	} else {
 		s.startNext(b)
 	}
-	if s.startWaiting(); othersWait && len(s.waiting) == 0 || s.running == 0 && !s.isActive() {
+	if s.startWaiting(); (othersWait && len(s.waiting) == 0) || (s.running == 0 && !s.isActive()) {
 		s.wakeRelay()
 	}
 }
@@ -227,7 +227,7 @@ func (s *sender) usable(scans []*scan) []*scan {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(scans), func(sc *scan) bool {
-		return len(s.waiting) > 0 || sc.kind == due && s.roomForRetries() == 0
+		return len(s.waiting) > 0 || (sc.kind == due && s.roomForRetries() == 0)
 	})
 }
 

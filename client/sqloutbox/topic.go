@@ -58,7 +58,7 @@ func (t *topic) rowsPerSlice() int {
 // to start, and the used slots include all planned events.
 func (t *topic) admits(b *batch, planned, usedSlots, slots int) bool {
 	return t.isHealthy() || t.running[b.isRetry()]+planned == 0 || b.page.hidesOthers ||
-		2*usedSlots < slots || 10*usedSlots < 9*slots && t.isTrusted()
+		2*usedSlots < slots || (10*usedSlots < 9*slots && t.isTrusted())
 }
 
 // takeRetry reports whether a retry may start. It paces them during an outage, because each failure
@@ -68,7 +68,7 @@ func (t *topic) takeRetry(r *row) bool {
 	if r.failures <= 1 || !t.hasOutage() {
 		return true
 	}
-	if f := t.priorityRetry; f == nil || r.failures < f.failures || r.failures == f.failures && r.id > f.id {
+	if f := t.priorityRetry; f == nil || r.failures < f.failures || (r.failures == f.failures && r.id > f.id) {
 		t.priorityRetry = &row{id: r.id, failures: r.failures}
 	}
 	wait := probeInterval

@@ -117,7 +117,7 @@ var tokenCommands = []*command{{
 		ttl := fs.Duration("ttl", 0, "expire the token after this much cluster time; 0 for never")
 		file := fs.String("save-token", "", "save the token to this new `file` instead of printing it")
 		return func(ctx context.Context, a *app, args []string) error {
-			if *ttl < 0 || *ttl > 0 && *ttl < time.Millisecond {
+			if *ttl < 0 || (*ttl > 0 && *ttl < time.Millisecond) {
 				return usagef("--ttl is %v, must be 0 or at least 1ms", *ttl)
 			}
 			token, add := newToken(args[0], *ttl)

@@ -101,7 +101,7 @@ func (a *app) dispatch(ctx context.Context) error {
 		}
 		return &syntaxError{err, c}
 	}
-	if n := fs.NArg(); n < c.minArgs || c.maxArgs >= 0 && n > c.maxArgs {
+	if n := fs.NArg(); n < c.minArgs || (c.maxArgs >= 0 && n > c.maxArgs) {
 		return &syntaxError{usagef("%s takes %s%s", c.name, c.usage(), cli.SwitchHint(fs, args)), c}
 	}
 	err = run(ctx, a, fs.Args())

@@ -157,10 +157,10 @@ func memberSize(s *kvoncev1.StatusResponse, all []*kvoncev1.StatusResponse) capa
 	var onHost, onDisk float64
 	disk := storage.GetDiskFreeBytes() + own.GetLocalBackupBytes()
 	for _, other := range all {
-		if other == s || own.GetHostId() != "" && own.GetHostId() == other.GetSizing().GetHostId() {
+		if other == s || (own.GetHostId() != "" && own.GetHostId() == other.GetSizing().GetHostId()) {
 			onHost++
 		}
-		if other == s || own.GetDiskId() != "" && own.GetDiskId() == other.GetSizing().GetDiskId() {
+		if other == s || (own.GetDiskId() != "" && own.GetDiskId() == other.GetSizing().GetDiskId()) {
 			onDisk++
 			disk += other.GetStorage().GetArchiveDiskBytes() + other.GetSizing().GetSnapshotBytes()
 		}

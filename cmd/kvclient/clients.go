@@ -73,7 +73,7 @@ func holderName(command string) string { return "kvclient " + command + "@" + pr
 
 func (f *clientFilter) matches(c *kvoncev1.ClientInfo) bool {
 	named := f.name == c.GetName() || f.name == processInName.ReplaceAllString(c.GetName(), "$1") ||
-		f.name == "locks" && defaultLockName.MatchString(c.GetName())
+		(f.name == "locks" && defaultLockName.MatchString(c.GetName()))
 	return (f.user == "" || f.user == c.GetUser()) && (f.name == "" || named)
 }
 

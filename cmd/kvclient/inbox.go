@@ -158,7 +158,7 @@ func (l *messageListFlags) run(ctx context.Context, a *app, args []string, optio
 // explainEmpty omits the states after --state or --older-than, so that a scheduled check is silent.
 func (l *messageListFlags) explainEmpty(a *app) {
 	a.hintIfPattern(l.filters.filter.KeyPrefix)
-	if l.idempotencyKey != "" || !l.filters.fs.Changed("state") && !l.filters.fs.Changed("older-than") {
+	if l.idempotencyKey != "" || (!l.filters.fs.Changed("state") && !l.filters.fs.Changed("older-than")) {
 		a.hint("only state %s was searched; --state selects one of %s", l.state, strings.Join(messageStates(), ", "))
 	}
 }

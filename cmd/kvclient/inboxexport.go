@@ -48,7 +48,7 @@ func (a *app) writeTo(name string, write func(io.Writer) error) error {
 	if name == "-" {
 		return write(a.stdout)
 	}
-	if info, err := os.Stat(name); name == "" || err == nil && !info.Mode().IsRegular() {
+	if info, err := os.Stat(name); name == "" || (err == nil && !info.Mode().IsRegular()) {
 		return usagef("%q is not a regular file; use - to write to standard output", name)
 	}
 	file, err := durable.Create(name)

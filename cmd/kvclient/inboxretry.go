@@ -163,7 +163,7 @@ func (c *correctionFlags) checkBody(d *client.DeadLetter, conflicts []client.Dea
 	newline := []byte("\n")
 	var problem string
 	switch {
-	case len(d.Fingerprint) != sha256.Size || complete && !bytes.Equal(d.Fingerprint, bodyFingerprint(d.Payload)):
+	case len(d.Fingerprint) != sha256.Size || (complete && !bytes.Equal(d.Fingerprint, bodyFingerprint(d.Payload))):
 		return usagef("--corrected-body cannot be used, because this consumer's fingerprints are not the SHA-256 of the body; " +
 			"send the corrected body and use --corrected")
 	case len(conflicts) > 0:

@@ -87,7 +87,7 @@ var inboxUnstopCommand = &command{
 			}
 			return a.updateInbox(ctx, args, func(ctx context.Context, x client.Inbox) (client.Meta, error) {
 				// Unstop also succeeds for a misspelled key.
-				if m, err := x.Message(ctx, args[0], args[1]); err == nil && !m.Stopped || errors.Is(err, client.ErrNotFound) {
+				if m, err := x.Message(ctx, args[0], args[1]); (err == nil && !m.Stopped) || errors.Is(err, client.ErrNotFound) {
 					a.hint("message %s was not stopped", quoted(args[1]))
 				}
 				return version.apply(x).Unstop(ctx, args[0], args[1])

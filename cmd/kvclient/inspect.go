@@ -143,7 +143,7 @@ func (a *app) printClientSummary(v *kvoncev1.ClientView) {
 		a.printf("Idle:              %s (TTL %s)\n", ms(c.GetIdleMs()), ms(c.GetTtlMs()))
 		a.printf("Stored responses:  %d (the outcome of any other request is unknown)\n", len(v.GetResponses()))
 	}
-	if len(v.GetResponses()) > 0 || len(v.GetVerdicts()) > 0 && v.GetState() != kvoncev1.ClientView_UNKNOWN {
+	if len(v.GetResponses()) > 0 || (len(v.GetVerdicts()) > 0 && v.GetState() != kvoncev1.ClientView_UNKNOWN) {
 		a.print(outcomeCaveats)
 	}
 }

@@ -77,7 +77,7 @@ func awaitChange(ctx context.Context, c *client.Client, key string, revision uin
 		if err != nil {
 			return false, err
 		}
-		if n := len(batch.Events); n == 0 && batch.Reset || n > 0 && batch.Events[n-1].ModRevision != revision {
+		if n := len(batch.Events); (n == 0 && batch.Reset) || (n > 0 && batch.Events[n-1].ModRevision != revision) {
 			return true, nil
 		}
 	}

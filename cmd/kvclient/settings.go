@@ -23,7 +23,7 @@ var settingsCommand = &command{
 		yes := fs.Bool("yes", false, yesToCutUsage)
 		return func(ctx context.Context, a *app, args []string) error {
 			switch {
-			case len(args) == 0 || len(args) == 1 && args[0] == "list":
+			case len(args) == 0 || (len(args) == 1 && args[0] == "list"):
 				return a.settings(ctx)
 			case args[0] == "set" && len(args) > 1:
 				return a.setSettings(ctx, args[1:], *yes)

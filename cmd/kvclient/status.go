@@ -62,7 +62,7 @@ func checkHealth(all []nodeStatus) error {
 		}
 	}
 	for _, s := range all {
-		if id := s.response.GetIncarnation(); s.foreign || len(id) > 0 && string(id) != clusterID {
+		if id := s.response.GetIncarnation(); s.foreign || (len(id) > 0 && string(id) != clusterID) {
 			foreign = append(foreign, fmt.Sprintf("%s at %s", s.id, s.endpoint))
 			continue
 		}

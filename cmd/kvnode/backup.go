@@ -77,7 +77,7 @@ func (m *Main) runBackup(ctx context.Context, args []string) error {
 	} else if err != nil {
 		return err
 	}
-	if fs.NArg() != 2 || fs.Arg(0) != "list" && fs.Arg(0) != "verify" {
+	if fs.NArg() != 2 || (fs.Arg(0) != "list" && fs.Arg(0) != "verify") {
 		return badSubcommand("backup", fs.Arg(0), "list LOCATION", "verify LOCATION")
 	}
 	target, err := o.source.target(fs)

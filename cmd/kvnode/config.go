@@ -39,7 +39,7 @@ func (m *Main) runConfig(ctx context.Context, args []string) error {
 	} else if err != nil {
 		return err
 	}
-	if fs.NArg() != 1 || fs.Arg(0) != "check" && fs.Arg(0) != "show" {
+	if fs.NArg() != 1 || (fs.Arg(0) != "check" && fs.Arg(0) != "show") {
 		return badSubcommand("config", fs.Arg(0), "check", "show")
 	}
 	if err := o.loadSavedFlags(fs); err != nil {

@@ -33,7 +33,7 @@ func (c *clusterSettings) adopt(configured []fsm.Change, earlier clusterSettings
 	c.Adopted = map[string]uint64{}
 	for _, want := range configured {
 		name := fsm.SettingInfos()[want.Setting].Name
-		if value, ok := earlier.Adopted[name]; ok && value == want.Value || c.Values[name] == want.Value {
+		if value, ok := earlier.Adopted[name]; (ok && value == want.Value) || c.Values[name] == want.Value {
 			c.Adopted[name] = want.Value
 		}
 	}

@@ -80,7 +80,7 @@ func (m *Main) runLocal(ctx context.Context, args []string) error {
 		return err
 	}
 	dash := fs.ArgsLenAtDash()
-	if dash > 0 || dash < 0 && fs.NArg() > 0 {
+	if dash > 0 || (dash < 0 && fs.NArg() > 0) {
 		return usagef("unexpected argument %q; node flags go after --", fs.Arg(0))
 	}
 	nodeFlags, caFile, err := forwardedFlags(fs.Args(), m.Env)

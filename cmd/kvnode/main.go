@@ -152,7 +152,7 @@ func (m *Main) run(ctx context.Context) error {
 // checkPlatform returns an error on Windows for any command that uses a data directory, because
 // Windows cannot sync directories.
 func checkPlatform(goos string, args []string) error {
-	if goos != "windows" || len(args) > 0 && slices.Contains([]string{"help", "version", "certs"}, args[0]) {
+	if goos != "windows" || (len(args) > 0 && slices.Contains([]string{"help", "version", "certs"}, args[0])) {
 		return nil
 	}
 	return usagef("nodes do not run on Windows; run kvnode in WSL (Windows Subsystem for Linux)")

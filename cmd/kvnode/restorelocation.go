@@ -19,7 +19,7 @@ import (
 // isLocation reports whether a restore's argument names a continuous backup instead of a file.
 func isLocation(name string) bool {
 	info, err := os.Stat(name)
-	return name != "-" && (objectstore.IsURL(name) || err == nil && info.IsDir())
+	return name != "-" && (objectstore.IsURL(name) || (err == nil && info.IsDir()))
 }
 
 // restoreLocation restores a point of a continuous backup, and prints that point.

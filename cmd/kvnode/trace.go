@@ -32,7 +32,7 @@ func traceResource(c *node.Config) *resource.Resource {
 // flushes the remaining spans.
 func startTracing(endpoint string, c *node.Config, log *slog.Logger) (stop func(), err error) {
 	u, err := url.Parse(endpoint)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
 		return nil, usagef("--otlp-endpoint is %q, must be http://host:port or https://host:port", endpoint)
 	}
 	exporter, err := otlptracegrpc.New(context.Background(), otlptracegrpc.WithEndpointURL(endpoint)) // connects lazily

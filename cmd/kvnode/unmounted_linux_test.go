@@ -28,7 +28,7 @@ func TestUnmountedBackupVolumeIsNotReplacedByALocalDirectory(t *testing.T) {
 
 	require.NoError(t, syscall.Unmount(mount, syscall.MNT_DETACH))
 	log := runNodeUntil(t, args, func(log string) bool {
-		return backedUp(log) || strings.Contains(log, "cannot check the continuous backup") && strings.Contains(log, "warning=backup_dir")
+		return backedUp(log) || (strings.Contains(log, "cannot check the continuous backup") && strings.Contains(log, "warning=backup_dir"))
 	})
 	entries, err := os.ReadDir(mount)
 	require.NoError(t, err)

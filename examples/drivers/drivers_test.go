@@ -93,7 +93,7 @@ func consumeAll(t *testing.T, s service, js jetstream.JetStream, consumer jetstr
 	go func() { stopped <- s.Consume(ctx, source) }()
 	require.Eventually(t, func() bool {
 		info, err := consumer.Info(ctx)
-		return len(stopped) > 0 || err == nil && info.NumPending == 0 && info.NumAckPending == 0
+		return len(stopped) > 0 || (err == nil && info.NumPending == 0 && info.NumAckPending == 0)
 	}, 2*time.Minute, 20*time.Millisecond)
 	stop()
 	require.NoError(t, <-stopped)

@@ -158,7 +158,7 @@ func (x *lostData) consume(durable string, run func(context.Context, client.Sour
 	}()
 	require.Eventually(x.t, func() bool {
 		info, err := consumer.Info(ctx)
-		return len(stopped) > 0 || err == nil && info.NumPending == 0 && info.NumAckPending == 0
+		return len(stopped) > 0 || (err == nil && info.NumPending == 0 && info.NumAckPending == 0)
 	}, 2*time.Minute, 20*time.Millisecond)
 	stop()
 	require.NoError(x.t, <-stopped)

@@ -60,7 +60,7 @@ func readYAML(path string) (*yaml.Node, error) {
 	switch {
 	case limited.N == 0:
 		return nil, fmt.Errorf("the configuration file is larger than the limit of %d bytes", maxFile)
-	case errors.Is(err, io.EOF) || err == nil && doc.Content[0].Tag == "!!null":
+	case errors.Is(err, io.EOF) || (err == nil && doc.Content[0].Tag == "!!null"):
 		return &yaml.Node{}, nil
 	case err != nil:
 		return nil, err

@@ -44,7 +44,9 @@ func withSuggestion(fs *pflag.FlagSet, err error) error {
 func CommandFirst(fs *pflag.FlagSet, args []string) ([]string, error) {
 	fs.SetInterspersed(false)
 	ignore := func(*pflag.Flag, string) error { return nil }
-	onlyFlags := func(args []string) bool { return len(args) == 0 || fs.ParseAll(args, ignore) == nil && fs.NArg() == 0 }
+	onlyFlags := func(args []string) bool {
+		return len(args) == 0 || (fs.ParseAll(args, ignore) == nil && fs.NArg() == 0)
+	}
 	if i := slices.Index(args, "--version"); i >= 0 && onlyFlags(args[:i]) && onlyFlags(args[i+1:]) {
 		return slices.Concat([]string{"version"}, args[:i], args[i+1:]), nil
 	}

@@ -37,7 +37,7 @@ func Suggest(word string, names ...string) (hint string) {
 func distance(word, name string) int {
 	letters := func(s string) string { return string(slices.Sorted(slices.Values([]rune(s)))) }
 	d := levenshtein.ComputeDistance(word, name)
-	if len(word) >= minAbbreviation && strings.HasPrefix(name, word) || d == 2 && letters(word) == letters(name) {
+	if (len(word) >= minAbbreviation && strings.HasPrefix(name, word)) || (d == 2 && letters(word) == letters(name)) {
 		return min(d, 1)
 	}
 	return d

@@ -120,7 +120,7 @@ func (p *pins) uncounted(snapshot uint64) bool {
 func (p *pins) snapshotted(s *fsm.State) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if n := len(p.candidates); s.Index() < p.horizon || n > 0 && s.Index() < p.candidates[n-1].Index {
+	if n := len(p.candidates); s.Index() < p.horizon || (n > 0 && s.Index() < p.candidates[n-1].Index) {
 		return // a newer snapshot was stored while this one was being written
 	}
 	if len(p.candidates) == maxCandidates {

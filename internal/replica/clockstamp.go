@@ -68,7 +68,7 @@ func (m *ClockMonitor) readClocks(ctx context.Context) (clocks, *clockReading) {
 // unconfirmed. If no quorum agrees, it has only this node's clock to go by.
 func (m *ClockMonitor) entryWall(ctx context.Context) uint64 {
 	own, reading := m.now(), m.reading.Load()
-	if !reading.current(own) || !reading.confirmed && reading.ledTerm != m.raft.CurrentTerm() {
+	if !reading.current(own) || (!reading.confirmed && reading.ledTerm != m.raft.CurrentTerm()) {
 		if _, reading = m.readClocks(ctx); !reading.current(m.now()) { // it has stepped again
 			_, reading = m.readClocks(ctx)
 		}

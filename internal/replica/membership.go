@@ -182,7 +182,7 @@ func (r *Replica) remainingVoters(removed raft.Server, since time.Time) (voters,
 			continue
 		}
 		voters++
-		if at, acked := r.transport.LastAck(s.ID); s.ID == r.config.ID || acked && at.After(since) {
+		if at, acked := r.transport.LastAck(s.ID); s.ID == r.config.ID || (acked && at.After(since)) {
 			responding++
 		}
 	}

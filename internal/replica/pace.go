@@ -117,7 +117,7 @@ func (v *pacedVoter) await(ctx context.Context, index uint64) {
 		v.sleep(ctx, pacePollInterval)
 	}
 	for v.sleep(ctx, applyAllowance); time.Since(began) < maxEntryWait && ctx.Err() == nil; v.sleep(ctx, pacePollInterval) {
-		if !v.responds() || v.recovering() && time.Since(began) > deliveryAllowance {
+		if !v.responds() || (v.recovering() && time.Since(began) > deliveryAllowance) {
 			v.setBehind(false)
 			return
 		}

@@ -115,7 +115,7 @@ func (s *Snapshotter) snapshotDue(written uint64) bool {
 		return true
 	}
 	return s.machine.replay.exceeds(replaySnapshots, replayLimit) ||
-		time.Since(at) >= minSnapshotInterval && s.machine.View().Index() >= last.Index+s.tuning.SnapshotEntries
+		(time.Since(at) >= minSnapshotInterval && s.machine.View().Index() >= last.Index+s.tuning.SnapshotEntries)
 }
 
 // snapshotFreesSpace reports whether the retained snapshots keep many expired messages in the

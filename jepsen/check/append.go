@@ -85,7 +85,7 @@ func (l *list) longest() string {
 
 // isPrefix reports whether the first comma-separated list is a prefix of the second.
 func isPrefix(short, long string) bool {
-	return short == "" || strings.HasPrefix(long, short) && (len(long) == len(short) || long[len(short)] == ',')
+	return short == "" || (strings.HasPrefix(long, short) && (len(long) == len(short) || long[len(short)] == ','))
 }
 
 // listLength returns the number of elements in a comma-separated list.

@@ -139,8 +139,8 @@ func (c *backupChecker) missesTarget(p *history.Point) string {
 	}
 	for _, op := range c.own {
 		// Entries and targets have a resolution of 1 ms.
-		tooLate := t.Revision > 0 && op.Revision > t.Revision || t.At > 0 && op.Start > t.At+int64(time.Millisecond)
-		required := t.Revision > 0 && op.Index < straddles || t.At > 0 && op.End <= t.At
+		tooLate := (t.Revision > 0 && op.Revision > t.Revision) || (t.At > 0 && op.Start > t.At+int64(time.Millisecond))
+		required := (t.Revision > 0 && op.Index < straddles) || (t.At > 0 && op.End <= t.At)
 		switch included := op.Index <= p.Index; {
 		case op.Outcome != history.Applied:
 		case included && tooLate:

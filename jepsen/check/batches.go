@@ -99,8 +99,8 @@ func (f *findings) checkBatchDelivery(op *history.Operation, d history.Delivery,
 		if e.revision == 0 {
 			e.revision = d.Revision
 		}
-		lengthOK := d.Length == e.length || expect.WithheldOps && d.Duplicate && d.Length == 0
-		if d.Result != e.entry || !lengthOK || d.Revision != e.revision || !d.Duplicate && e.operation != op.ID {
+		lengthOK := d.Length == e.length || (expect.WithheldOps && d.Duplicate && d.Length == 0)
+		if d.Result != e.entry || !lengthOK || d.Revision != e.revision || (!d.Duplicate && e.operation != op.ID) {
 			f.add(WrongResponse, d.Entity, append(ids, e.operation), "the response %+v contradicts the effect %+v", d, *e)
 		}
 	}

@@ -58,7 +58,7 @@ func (s *streak) explainedBy(nodes []history.Health) bool {
 			return true
 		}
 		leads := slices.ContainsFunc(nodes, func(other history.Health) bool { return other.Leader == h.Node })
-		healthyLeader = healthyLeader || h.Healthy && leads
+		healthyLeader = healthyLeader || (h.Healthy && leads)
 	}
 	return !healthyLeader
 }

@@ -17,7 +17,7 @@ func Indices(ops []history.Operation) history.Verdict {
 	reads := 0
 	for _, op := range merged(ops) {
 		write := op.Kind.Writes() && op.Outcome == history.Applied
-		if op.Index == 0 || !write && !linearizable(op) {
+		if op.Index == 0 || (!write && !linearizable(op)) {
 			continue
 		}
 		byStart = append(byStart, op)

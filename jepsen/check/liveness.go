@@ -153,7 +153,7 @@ func (f *findings) checkWriteGaps(ops []history.Operation, w Window) (longest ti
 		if !op.Kind.Writes() {
 			continue
 		}
-		tried = tried || op.Start <= w.To && (op.End == 0 || op.End >= w.From)
+		tried = tried || (op.Start <= w.To && (op.End == 0 || op.End >= w.From))
 		if executed(op) && op.End >= w.From && op.End <= w.To {
 			times = append(times, op.End)
 		}

@@ -108,7 +108,7 @@ func (m *message) check() {
 // executions.
 func (m *message) observe(op *history.Operation) {
 	i := slices.IndexFunc(m.deliveries, func(d *history.Operation) bool { return d.Argument == op.Answer })
-	if i < 0 || !op.Duplicate && m.deliveries[i] != op {
+	if i < 0 || (!op.Duplicate && m.deliveries[i] != op) {
 		m.add(WrongResponse, m.name, []uint64{op.ID}, "no delivery could have stored the result %q", op.Answer)
 		return
 	}

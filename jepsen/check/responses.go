@@ -20,7 +20,7 @@ func Answers(ops []history.Operation) history.Verdict {
 	attempts, replays := 0, 0
 	for i := range ops {
 		op := &ops[i]
-		if !op.Kind.Writes() || op.Sequence == 0 && len(op.Attempts) == 0 {
+		if !op.Kind.Writes() || (op.Sequence == 0 && len(op.Attempts) == 0) {
 			continue
 		}
 		a := first[request{op.Client, op.Sequence}]

@@ -109,7 +109,7 @@ func (c *watchCheck) watch(op *history.Operation) {
 	}
 	c.ranges = append(c.ranges, w.covered)
 	c.resets += boolToInt(op.Watch.Gone)
-	if !slices.Contains(watchEndings, op.Code) || op.Watch.Gone && !op.Watch.NoReset {
+	if !slices.Contains(watchEndings, op.Code) || (op.Watch.Gone && !op.Watch.NoReset) {
 		w.report(WatchFailed, "", "the watch failed: %s", cmp.Or(op.Code, "the history is gone"))
 	}
 	if target := op.Watch.Target; w.covered.upTo < target {
@@ -158,7 +158,7 @@ func (w *watcher) startAt(revision uint64) {
 }
 
 func (w *watcher) changeBatch(b history.Batch) {
-	if b.Reset || w.partial != nil || !w.started && w.op.Watch.Listing {
+	if b.Reset || w.partial != nil || (!w.started && w.op.Watch.Listing) {
 		w.report(WrongReset, "", "changes arrived at %v instead of a listing", runTime(b.At))
 		w.partial = nil
 	}

@@ -74,7 +74,7 @@ func (l *statusLine) status(ctx context.Context) *kvoncev1.StatusResponse {
 		l.close()
 		l.pid = state.PID
 	}
-	if state.PID == 0 || state.Paused || l.conn == nil && l.open() != nil {
+	if state.PID == 0 || state.Paused || (l.conn == nil && l.open() != nil) {
 		return nil
 	}
 	status, err := kvoncev1.NewClusterClient(l.conn).Status(ctx, &kvoncev1.StatusRequest{})

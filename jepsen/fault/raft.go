@@ -71,7 +71,7 @@ func Compact(ctx context.Context, e *Env, n *cluster.Node, index uint64) error {
 		return err
 	}
 	s, err := n.Details(ctx)
-	if err == nil && (s.GetSnapshotIndex() < index || s.GetLastLogIndex() > 0 && s.GetFirstLogIndex() <= index) {
+	if err == nil && (s.GetSnapshotIndex() < index || (s.GetLastLogIndex() > 0 && s.GetFirstLogIndex() <= index)) {
 		err = fmt.Errorf("%s has not yet compacted log entry %d", n.ID(), index)
 	}
 	return err

@@ -84,7 +84,7 @@ func (f *pump) forward(p chunk) (last bool, err error) {
 // holds reports whether Flow.Hold stalls this connection, because p or an earlier chunk matched.
 func (f *pump) holds(p chunk) bool {
 	s := f.setting
-	f.held = f.held || s.Hold != "" && bytes.Contains(p.bytes, []byte(s.Hold)) && s.holding.CompareAndSwap(false, true)
+	f.held = f.held || (s.Hold != "" && bytes.Contains(p.bytes, []byte(s.Hold)) && s.holding.CompareAndSwap(false, true))
 	return f.held
 }
 

@@ -64,7 +64,7 @@ func operations(seconds float64) (all []history.Operation) {
 			Index: uint64(len(all) + 3), Term: 2, Node: "n1", Start: int64(at * float64(second)),
 		}
 		op.End = op.Start + took
-		if troubled := at > 5 && at < 6 || at > 11 && at < 12 || at > 16.5 && at < 17.5; troubled && random.IntN(3) > 0 {
+		if troubled := (at > 5 && at < 6) || (at > 11 && at < 12) || (at > 16.5 && at < 17.5); troubled && random.IntN(3) > 0 {
 			op.Outcome, op.Code, op.End = history.Unknown, "deadline", op.Start+second
 			op.Number, op.Index = 0, 0
 			if random.IntN(3) == 0 {

@@ -89,7 +89,7 @@ func (t *tenants) deal(ctx context.Context, d time.Duration) (err error) {
 		}
 		a := actions[deck[0]]
 		deck = deck[1:]
-		if wait := running[a.group()]; wait != nil && wait() != nil || !t.awaitProbes(ctx, stuckAfter) {
+		if wait := running[a.group()]; (wait != nil && wait() != nil) || !t.awaitProbes(ctx, stuckAfter) {
 			break
 		}
 		workload.Sleep(ctx, between(t.Random, 500*time.Millisecond, 2500*time.Millisecond))

@@ -192,7 +192,7 @@ func (m *harness) forbiddenLogLines(n *cluster.Node) (lines []string) {
 	scanner.Buffer(nil, 1<<20)
 	for scanner.Scan() {
 		line := scanner.Text()
-		expected := skewed && clockAlarm.MatchString(line) || m.scenario.Backup && gapAlarm.MatchString(line)
+		expected := (skewed && clockAlarm.MatchString(line)) || (m.scenario.Backup && gapAlarm.MatchString(line))
 		if forbiddenLogLine.MatchString(line) && !expected {
 			lines = append(lines, n.ID()+": "+withRaceReport(line, scanner))
 		}

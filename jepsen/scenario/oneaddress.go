@@ -106,7 +106,7 @@ func (r *Run) checkServes(ctx context.Context, n *cluster.Node, user string, may
 	}
 	defer func() { _ = c.Close(ctx) }()
 	_, err = c.Put(ctx, "one-address", nil)
-	if mayWrite && err != nil || !mayWrite && !errors.Is(err, client.ErrNotAllowed) {
+	if (mayWrite && err != nil) || (!mayWrite && !errors.Is(err, client.ErrNotAllowed)) {
 		return fmt.Errorf("a put ended with the error %v", err)
 	}
 	if err := c.PromoteMember(ctx, n.ID()); !errors.Is(err, client.ErrNotAllowed) {

@@ -183,7 +183,7 @@ func newestLog(ctx context.Context, r *Run) (survivor *cluster.Node, err error) 
 		if _, err := fmt.Sscan(lastEntry.ReplaceAllString(lastEntry.FindString(out), "$1 $2"), &last[0], &last[1]); err != nil {
 			return nil, fmt.Errorf("%q: %w", out, err)
 		}
-		if last[0] > best[0] || last[0] == best[0] && last[1] > best[1] {
+		if last[0] > best[0] || (last[0] == best[0] && last[1] > best[1]) {
 			survivor, best = n, last
 		}
 	}

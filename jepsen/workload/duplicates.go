@@ -190,7 +190,7 @@ func fillAttempt(a *history.Attempt, out *kvoncev1.Response) {
 // mergeOutcome copies an attempt's result into op in two cases: the attempt is the first with a
 // known outcome, or the attempt has a full response while op has only an error code.
 func mergeOutcome(op *history.Operation, a *history.Attempt) {
-	if a.Outcome == history.Unknown || op.Outcome != history.Unknown && (op.Code == "" || a.Code != "") {
+	if a.Outcome == history.Unknown || (op.Outcome != history.Unknown && (op.Code == "" || a.Code != "")) {
 		return
 	}
 	op.Outcome, op.Code, op.Number = a.Outcome, a.Code, a.Number

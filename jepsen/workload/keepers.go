@@ -116,7 +116,7 @@ func (k *keeper) increment(ctx context.Context, c *client.Client, lock *client.L
 	}
 	// A label's rejection is final. A message's rejection says nothing about its earlier
 	// deliveries.
-	if err == nil || k.lock == journalLock && client.OutcomeOf(err) == client.NotApplied {
+	if err == nil || (k.lock == journalLock && client.OutcomeOf(err) == client.NotApplied) {
 		op.Number, k.pending = number, nil
 		finish(k.Recorder, *op, err)
 	}

@@ -198,7 +198,7 @@ func (p *Postings) Retry(ctx context.Context, conn *grpc.ClientConn) (map[string
 func callUntilAdmitted(ctx context.Context, conn *grpc.ClientConn, call *kvoncev1.CallRequest) (*kvoncev1.Response, error) {
 	for ; ; Sleep(ctx, requestPause) {
 		out, err := kvoncev1.NewKVClient(conn).Call(ctx, call)
-		if err != nil || out.Response != nil && out.Response.Outcome != kvoncev1.Outcome_REFUSED {
+		if err != nil || (out.Response != nil && out.Response.Outcome != kvoncev1.Outcome_REFUSED) {
 			return out.GetResponse(), err
 		}
 	}

@@ -216,8 +216,8 @@ func runCases(t *testing.T, c *cluster, drivers []*driver, selected []testCase, 
 	timedDrivers := map[*driver]*driver{}
 	for _, tc := range selected {
 		for _, d := range drivers {
-			if released && !tc.released || tc.cancels && !d.cancellable || tc.advanced && d.basic ||
-				tc.entities && !d.entities {
+			if (released && !tc.released) || (tc.cancels && !d.cancellable) || (tc.advanced && d.basic) ||
+				(tc.entities && !d.entities) {
 				continue
 			}
 			if tc.timed {

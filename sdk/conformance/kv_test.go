@@ -122,7 +122,7 @@ func testInvalidKeys(e *env) {
 		e.Helper()
 		call := c.send(op, fields...)
 		got := call.fails()
-		require.True(e, got.Kind == "argument" || got.Kind == "kvonce" && got.Outcome == "not_applied", "%v: %+v", call, got)
+		require.True(e, got.Kind == "argument" || (got.Kind == "kvonce" && got.Outcome == "not_applied"), "%v: %+v", call, got)
 		require.Empty(e, p.received(anyRoute), "%v", call)
 	}
 	ops := map[string]object{

@@ -39,7 +39,7 @@ func testSeededRun(o *order) {
 	o.Logf("%s=%d", seedVariable, seed)
 	o.everywhere(func(o *order) { o.another("default").succeeds() }) // The services may still be starting.
 	random, results := rand.New(rand.NewPCG(seed, 0)), map[string]int{}
-	for end := time.Now().Add(duration); len(results) == 0 || time.Now().Before(end) && !o.Failed(); {
+	for end := time.Now().Add(duration); len(results) == 0 || (time.Now().Before(end) && !o.Failed()); {
 		var running sync.WaitGroup
 		var ledgers []*requestLedger
 		thawed := make(chan struct{})
@@ -154,7 +154,7 @@ func (l *requestLedger) run(thawed <-chan struct{}) {
 func (l *requestLedger) settle() {
 	for deadline := time.Now().Add(waitTimeout); time.Now().Before(deadline); time.Sleep(3 * pollEvery) {
 		d := l.add(l.deliveries[0].language, "commit")
-		if l.send(d); d.succeeded() || d.problem.Code == "UNCERTAIN" && !l.mustSucceed() {
+		if l.send(d); d.succeeded() || (d.problem.Code == "UNCERTAIN" && !l.mustSucceed()) {
 			return
 		}
 	}
@@ -196,7 +196,7 @@ func (l *requestLedger) effective() []*requestDelivery {
 // that is not rerunnable.
 func (l *requestLedger) mustSucceed() bool {
 	return l.rerunnable ||
-		!l.impatient && slices.ContainsFunc(l.effective(), func(d *requestDelivery) bool { return d.action == "commit" })
+		(!l.impatient && slices.ContainsFunc(l.effective(), func(d *requestDelivery) bool { return d.action == "commit" }))
 }
 
 func (l *requestLedger) check() {
@@ -206,9 +206,9 @@ func (l *requestLedger) check() {
 	last := l.last()
 	for _, d := range l.deliveries {
 		body := string(d.response.body)
-		l.verify(!d.succeeded() || l.happened(body+"-commit") && body == string(last.response.body),
+		l.verify(!d.succeeded() || (l.happened(body+"-commit") && body == string(last.response.body)),
 			"rule 1: a success was not committed, or was not replayed")
-		l.verify(d.problem.Outcome != "refused" && d.problem.Outcome != "not_applied" || !l.happened(d.name),
+		l.verify((d.problem.Outcome != "refused" && d.problem.Outcome != "not_applied") || !l.happened(d.name),
 			"rule 1: a refused delivery had an effect")
 	}
 	l.verify(l.rerunnable || len(l.effective()) <= 1, "rule 2: the handler ran again after an effect")

@@ -100,7 +100,7 @@ func testVolume(t *testing.T, c *cluster, drivers []*driver) {
 	for _, d := range drivers {
 		batches, size := slow.Size(2, 4), 250
 		// The other SDKs share one run of the suite, which has no time for 100,000 writes from each.
-		if os.Getenv("KVONCE_CONFORMANCE_FULL") != "" || slow.Full() && d.name == "java" {
+		if os.Getenv("KVONCE_CONFORMANCE_FULL") != "" || (slow.Full() && d.name == "java") {
 			batches, size = 50, 2000
 		}
 		// With this TTL, no keepalive acknowledges the last write before it is counted.

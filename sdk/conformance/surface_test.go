@@ -25,7 +25,7 @@ func (in installation) surfaces(t *testing.T) map[string][]string {
 	statuses := map[string]int{}
 	for row := range codes.Rows() {
 		// The SDKs retry the other responses until they time out.
-		if row.HTTP >= http.StatusBadRequest && row.HTTP < http.StatusServiceUnavailable || row.HTTP > http.StatusGatewayTimeout {
+		if (row.HTTP >= http.StatusBadRequest && row.HTTP < http.StatusServiceUnavailable) || row.HTTP > http.StatusGatewayTimeout {
 			statuses[row.Name] = row.HTTP
 		}
 	}

@@ -117,7 +117,7 @@ func (p *diffProgram) step(at diffPlace) {
 // transaction" in joinDifferences.
 func (p *diffProgram) failsNow(at diffPlace) bool {
 	aborts := p.dialect == sqlinbox.Postgres
-	if aborts && (!at.inTx || at.commits || p.aborted) || !p.oneIn(5) {
+	if (aborts && (!at.inTx || at.commits || p.aborted)) || !p.oneIn(5) {
 		return false
 	}
 	p.aborted = aborts
@@ -148,7 +148,7 @@ func (p *diffProgram) transaction(at diffPlace) {
 	if tx == nil {
 		return
 	}
-	inner := diffPlace{tx, at.depth + 1, true, at.commits || !at.inTx && p.oneIn(4)}
+	inner := diffPlace{tx, at.depth + 1, true, at.commits || (!at.inTx && p.oneIn(4))}
 	p.steps(inner, 5)
 	switch n := p.IntN(5); {
 	case inner.commits || n < 2:

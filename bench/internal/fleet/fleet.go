@@ -135,7 +135,7 @@ func (d *Driver) Offer(rate float64, _ *None) error {
 		for i := 0; ; i++ {
 			turn := i/len(d.members)*d.job.Clients + i%len(d.members)*d.job.Processes + d.job.Process
 			due := began.Add(time.Duration(float64(turn) / rate * float64(time.Second)))
-			if wait := time.Until(due); d.ctx.Err() != nil || wait > 0 && harness.Sleep(d.ctx, wait) != nil {
+			if wait := time.Until(due); d.ctx.Err() != nil || (wait > 0 && harness.Sleep(d.ctx, wait) != nil) {
 				return
 			}
 			d.loads.Go(func() { _ = d.write(d.members[i%len(d.members)]) }) // write records its error

@@ -94,7 +94,7 @@ func (m *mixedRun) run() {
 // deal returns the events that apply, in random order.
 func (m *mixedRun) deal(events []event) []event {
 	events = slices.DeleteFunc(slices.Clone(events), func(e event) bool {
-		return slices.Contains(m.lacks, e.name) || e.applies != nil && !e.applies(m)
+		return slices.Contains(m.lacks, e.name) || (e.applies != nil && !e.applies(m))
 	})
 	m.random.Shuffle(len(events), func(i, j int) { events[i], events[j] = events[j], events[i] })
 	return events

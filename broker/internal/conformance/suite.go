@@ -121,7 +121,7 @@ func (w Subject) mode() mode {
 // cases returns those of the given cases that the workers must pass.
 func (w Subject) cases(all []testCase) (cases []testCase) {
 	for _, c := range all {
-		if slices.Contains(w.Lacks, c.name) || w.Selects != nil && !w.Selects(c.name) {
+		if slices.Contains(w.Lacks, c.name) || (w.Selects != nil && !w.Selects(c.name)) {
 			continue
 		}
 		if w.Store != nil {

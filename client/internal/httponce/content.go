@@ -38,7 +38,7 @@ func (r *Request) Fingerprint() ([]byte, bool) {
 
 // hasParsedForm reports whether an outer handler has parsed the body as a form.
 func hasParsedForm(r *http.Request) bool {
-	return len(r.PostForm) > 0 || r.MultipartForm != nil && len(r.MultipartForm.File) > 0
+	return len(r.PostForm) > 0 || (r.MultipartForm != nil && len(r.MultipartForm.File) > 0)
 }
 
 // canonicalContent returns the request's content type and body in canonical form, because a client

@@ -89,7 +89,7 @@ func (r *Request) findKey() (key string, err error) {
 }
 
 func (r *Request) requiresKey() bool {
-	return slices.Contains(r.Required, r.method) || r.Required == nil && slices.Contains(defaultRequired, r.method)
+	return slices.Contains(r.Required, r.method) || (r.Required == nil && slices.Contains(defaultRequired, r.method))
 }
 
 // ReadBody sets Body, or responds with an error and returns false.

@@ -61,7 +61,7 @@ func lostResponses(responses *bbolt.Bucket, last *kvoncev1.Succession) (map[stri
 		if err := proto.Unmarshal(value[8:], &r); err != nil {
 			return err
 		}
-		later := r.GetTerm() > last.GetLastTerm() || r.GetTerm() == last.GetLastTerm() && r.GetIndex() > last.GetLastIndex()
+		later := r.GetTerm() > last.GetLastTerm() || (r.GetTerm() == last.GetLastTerm() && r.GetIndex() > last.GetLastIndex())
 		if later && r.GetOutcome() == kvoncev1.Outcome_APPLIED {
 			lost[string(label)] = slices.Clone(value[:8])
 		}

@@ -77,7 +77,7 @@ func (d DB) Transact(ctx context.Context, options TxOptions, f func(*sql.Conn, *
 	if err == nil {
 		err = f(conn, tx)
 	}
-	if err == nil || options.CommitsAfter != nil && options.CommitsAfter(err) {
+	if err == nil || (options.CommitsAfter != nil && options.CommitsAfter(err)) {
 		commitErr := d.commit(ctx, tx)
 		if commitErr == nil {
 			return err
@@ -133,7 +133,7 @@ func (d DB) rollBack(ctx context.Context, conn *sql.Conn, tx *sql.Tx) bool {
 	}
 	// The transaction has ended, or a failed commit has left it open.
 	_, err := conn.ExecContext(ctx, "ROLLBACK")
-	if err == nil || d.Dialect == SQLite && strings.Contains(err.Error(), "no transaction is active") {
+	if err == nil || (d.Dialect == SQLite && strings.Contains(err.Error(), "no transaction is active")) {
 		return true
 	}
 	discard(conn)

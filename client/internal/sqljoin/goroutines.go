@@ -71,7 +71,7 @@ func waitEnded(ctx context.Context) error {
 
 // blockerOf returns the savepoint that must end before a statement, or nil.
 func (s *Scope) blockerOf(in *Savepoint, text []string) *Savepoint {
-	if len(s.savepoints) == 0 || in != nil && in.name != "" || in == nil && !slices.ContainsFunc(text, isWrite) {
+	if len(s.savepoints) == 0 || (in != nil && in.name != "") || (in == nil && !slices.ContainsFunc(text, isWrite)) {
 		return nil
 	}
 	current := currentGoroutine()

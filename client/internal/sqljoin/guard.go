@@ -39,7 +39,7 @@ func (s *Scope) noteInGuards(ctx context.Context, text []string) {
 		switch {
 		case ctx.Value(g) != nil:
 			g.started = true
-			s.lostWrite = s.lostWrite || g.coversOthers && slices.Contains(text, g.undo)
+			s.lostWrite = s.lostWrite || (g.coversOthers && slices.Contains(text, g.undo))
 		case g.started && slices.ContainsFunc(text, mayWrite) && currentGoroutine() != g.goroutine:
 			g.coversOthers = true
 		}

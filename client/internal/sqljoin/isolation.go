@@ -21,7 +21,7 @@ func (t *Tx) checkIsolation(ctx context.Context, level sql.IsolationLevel) error
 		level = sql.LevelRepeatableRead
 	}
 	if t.db.Dialect == sqldb.SQLite || level <= sql.LevelReadUncommitted ||
-		t.db.Dialect == sqldb.Postgres && level == sql.LevelReadCommitted {
+		(t.db.Dialect == sqldb.Postgres && level == sql.LevelReadCommitted) {
 		return nil
 	}
 	if t.isolation == sql.LevelDefault {

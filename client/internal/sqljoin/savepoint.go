@@ -118,7 +118,7 @@ func (t *Tx) noteStatement(in *Savepoint, text []string) {
 	if in != nil && slices.ContainsFunc(text, rollsBackTo.MatchString) { // as for a nested transaction of GORM or pgx
 		t.lostWrite = t.lostWrite || in.coversOthers()
 	}
-	if in != nil && len(t.savepoints) == 1 && in.writers[in] || !slices.ContainsFunc(text, mayWrite) {
+	if (in != nil && len(t.savepoints) == 1 && in.writers[in]) || !slices.ContainsFunc(text, mayWrite) {
 		return
 	}
 	for _, p := range t.savepoints {
@@ -129,7 +129,7 @@ func (t *Tx) noteStatement(in *Savepoint, text []string) {
 // coversOthers reports whether a rollback to p would undo a write that is meant to stay.
 func (p *Savepoint) coversOthers() bool {
 	for writer := range p.writers {
-		if writer == nil || writer != p && writer.state != rolledBack {
+		if writer == nil || (writer != p && writer.state != rolledBack) {
 			return true
 		}
 	}

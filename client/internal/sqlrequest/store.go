@@ -79,7 +79,7 @@ func (s *Store) Apply(patience context.Context, r Request) (consume.Receipt, err
 		if err != nil && ctx.Err() != nil {
 			return receipt, fmt.Errorf("%w: %w", errStalled, err)
 		}
-		if handled || !errors.Is(err, ErrRunning) && !errors.Is(err, consume.ErrUnavailable) {
+		if handled || (!errors.Is(err, ErrRunning) && !errors.Is(err, consume.ErrUnavailable)) {
 			return receipt, err
 		}
 		select {

@@ -73,7 +73,7 @@ func (d *directory) walk(ctx context.Context, dir, prefix, after string, visit f
 	}
 	names = slices.DeleteFunc(names, func(name string) bool {
 		holdsAfter := strings.HasSuffix(name, "/") && strings.HasPrefix(after, name)
-		return !strings.HasPrefix(name, prefix) || name <= after && !holdsAfter
+		return !strings.HasPrefix(name, prefix) || (name <= after && !holdsAfter)
 	})
 	for batch := range slices.Chunk(names, filesPerCall) {
 		objects, err := d.describe(ctx, batch)
@@ -105,7 +105,7 @@ func (d *directory) entries(ctx context.Context, dir string) ([]string, error) {
 		for _, e := range entries {
 			switch name := dir + e.Name(); {
 			case name == "lost+found": // only root may read it
-			case e.IsDir() || e.Type()&fs.ModeSymlink != 0 && isDir(d.path(name)):
+			case e.IsDir() || (e.Type()&fs.ModeSymlink != 0 && isDir(d.path(name))):
 				names = append(names, name+"/")
 			default:
 				names = append(names, name)

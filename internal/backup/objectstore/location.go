@@ -68,7 +68,7 @@ func OpenWithEnv(location string, getenv func(string) string) (Store, error) {
 }
 
 func openFileURL(u *url.URL) (Store, error) {
-	if u.Host != "" && u.Host != "localhost" || u.User != nil || u.RawQuery != "" || u.Path == "" {
+	if (u.Host != "" && u.Host != "localhost") || u.User != nil || u.RawQuery != "" || u.Path == "" {
 		return nil, errors.New("a file URL takes only an absolute path, after three slashes: file:///PATH")
 	}
 	if filepath.VolumeName(u.Path[1:]) != "" { // file:///C:/backup on Windows
@@ -168,7 +168,7 @@ func chooseEndpoint(parameter string, getenv func(string) string) (*url.URL, err
 	switch {
 	case strings.Contains(value, "@"):
 		return nil, fmt.Errorf("%s must not contain credentials", source)
-	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "":
+	case err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "":
 		return nil, fmt.Errorf("%s must be a URL that starts with https:// or http://", source)
 	case u.RawQuery != "":
 		return nil, fmt.Errorf("%s must not contain a ?; separate parameters with &", source)

@@ -103,7 +103,7 @@ func (f *sharedFiles) RetrieveWithCredContext(cc *credentials.CredContext) (cred
 	// A service often has no home directory, or may not enter it.
 	text := err.Error()
 	file, ok := err.(*fs.PathError) // a wrapped one is about another file, such as an SSO token
-	if ok && file.Op == "open" || strings.HasPrefix(text, "section ") || strings.HasSuffix(text, " is not defined") {
+	if (ok && file.Op == "open") || strings.HasPrefix(text, "section ") || strings.HasSuffix(text, " is not defined") {
 		return value, fmt.Errorf("%w: %s", errNoKeys, text)
 	}
 	// The parser quotes a malformed line, which may hold the secret.

@@ -91,7 +91,7 @@ func eachRecord(content io.Reader, p history.Part, f func(*inbox.Record) bool) e
 		if err != nil {
 			return err
 		}
-		if r.Since < p.From || r.Since >= p.Before || last != nil && !last.Precedes(r) {
+		if r.Since < p.From || r.Since >= p.Before || (last != nil && !last.Precedes(r)) {
 			return errors.New("a record is duplicated or out of order")
 		}
 		if last = r; !f(r) {

@@ -47,7 +47,7 @@ func (n *node) Find(inbox.Key, inbox.Extent) (*inbox.Record, error) { return nil
 func (n *node) Read(q inbox.Queue, from inbox.Place, before, _ uint64) (found []*inbox.Record, _ error) {
 	rows := n.rows[q]
 	i := sort.Search(len(rows), func(i int) bool {
-		return rows[i].Since > from.Since || rows[i].Since == from.Since && rows[i].Message >= from.Message
+		return rows[i].Since > from.Since || (rows[i].Since == from.Since && rows[i].Message >= from.Message)
 	})
 	for ; i < len(rows) && rows[i].Since < before && len(found) < 8; i++ {
 		found = append(found, rows[i])

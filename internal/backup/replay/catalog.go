@@ -162,7 +162,7 @@ func rangesOf(bases []Base, segments []history.Segment) (ranges []Range) {
 		}
 		r := Range{b.Point(), b.Point()}
 		for ; len(segments) > 0 && segments[0].First <= r.To.Index+1; segments = segments[1:] {
-			if s := segments[0]; s.Last > r.To.Index || s.Last == r.To.Index && !r.To.HasRevision {
+			if s := segments[0]; s.Last > r.To.Index || (s.Last == r.To.Index && !r.To.HasRevision) {
 				r.To = endOf(s)
 			}
 		}

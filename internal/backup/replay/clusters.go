@@ -108,7 +108,7 @@ func (r *Reader) Relatives(ctx context.Context, c *Catalog) (relatives []Relativ
 			end = s.Time
 		}
 		// The indexes identify a successor whose clock was behind.
-		successor := end.After(c.end) || slices.Contains(line, own) && other.oldestBase >= c.Stored
+		successor := end.After(c.end) || (slices.Contains(line, own) && other.oldestBase >= c.Stored)
 		relatives = append(relatives, Relative{other.Cluster, other.Predecessor, end, successor})
 	}
 	return relatives, failure

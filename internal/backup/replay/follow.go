@@ -89,7 +89,7 @@ func (f *follower) loadBase(ctx context.Context, newArchive NewArchive) (_ Base,
 	for _, b := range slices.Backward(c.Bases) {
 		chosen := slices.ContainsFunc(f.chosen, func(w *witness) bool { return w.base != nil && w.base.Name == b.Name })
 		late := slices.ContainsFunc(f.chosen, func(w *witness) bool { return w.Last <= b.Index })
-		if !chosen && (late || c.Fork != nil && b.Index >= c.Fork.Index) {
+		if !chosen && (late || (c.Fork != nil && b.Index >= c.Fork.Index)) {
 			continue
 		}
 		if f.archive, err = newArchive(); err != nil {

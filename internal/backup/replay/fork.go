@@ -56,7 +56,7 @@ func witnessOf(b Base) *witness {
 func (c *Catalog) witnesses(yield func(*witness) bool) {
 	for bases, segments := c.Bases, c.segments; len(bases)+len(segments) > 0; {
 		var w *witness
-		if len(segments) == 0 || len(bases) > 0 && bases[0].Index < segments[0].First {
+		if len(segments) == 0 || (len(bases) > 0 && bases[0].Index < segments[0].First) {
 			w, bases = witnessOf(bases[0]), bases[1:]
 		} else {
 			w, segments = &witness{Segment: segments[0]}, segments[1:]
@@ -77,7 +77,7 @@ func (c *Catalog) nameOf(w *witness) string {
 // load reads a segment if it can. One that cannot be read must not prevent the restore of points
 // that do not need it.
 func (c *Catalog) load(ctx context.Context, w *witness) error {
-	if w.loaded || w.Encrypted && len(c.reader.keys) == 0 {
+	if w.loaded || (w.Encrypted && len(c.reader.keys) == 0) {
 		return nil
 	}
 	object, err := c.history.FetchSegment(ctx, w.Segment, c.reader.keys)
@@ -119,7 +119,7 @@ func (c *Catalog) findFork(ctx context.Context) (fork *Fork, err error) {
 
 // contradiction returns the index from which two objects may differ, or 0 if they are compatible.
 func (c *Catalog) contradiction(ctx context.Context, a, b *witness) (uint64, error) {
-	if a.Last > b.Last || a.Last == b.Last && b.base != nil {
+	if a.Last > b.Last || (a.Last == b.Last && b.base != nil) {
 		a, b = b, a
 	}
 	if a.Last >= b.First {
@@ -157,12 +157,12 @@ func (c *Catalog) endFits(a, b *witness) bool {
 	case a.Last < b.First:
 		return ascending
 	case a.Last == b.Last:
-		return a.Term == b.Term && (a.Time.Equal(b.Time) || a.base != nil && mayHoldState(b, a.base.Manifest))
+		return a.Term == b.Term && (a.Time.Equal(b.Time) || (a.base != nil && mayHoldState(b, a.base.Manifest)))
 	case b.content.Entries == nil:
 		return ascending && !a.Time.Before(b.Earliest)
 	}
 	e := &b.content.Entries[a.Last-b.First]
-	return e.Term == a.Term && (history.EntryTime(e).Equal(a.Time) || a.base != nil && c.clockWentBack(a.base, b, e))
+	return e.Term == a.Term && (history.EntryTime(e).Equal(a.Time) || (a.base != nil && c.clockWentBack(a.base, b, e)))
 }
 
 // clockWentBack reports whether a base may carry the highest time before e, an entry of w. That

@@ -132,7 +132,7 @@ func (r *partReader) read(ctx context.Context, p history.Part, add func(*inbox.R
 	defer r.mu.Unlock()
 	r.tally.Merge(tally)
 	// After a cancellation, the error may be that of another part.
-	if err == nil || ctx.Err() == nil && errors.As(err, new(*history.CorruptError)) {
+	if err == nil || (ctx.Err() == nil && errors.As(err, new(*history.CorruptError))) {
 		r.partOutcomes[useOf(p)] = err
 	}
 	return err

@@ -50,7 +50,7 @@ func (c *Catalog) Plan(ctx context.Context, t Target) (*Plan, error) {
 // Partial reports whether the plan is certain to leave out stored entries. For a revision that the
 // last segment does not record, only the replay can tell.
 func (p *Plan) Partial() bool {
-	return p.index < p.catalog.Stored || p.span.To.HasRevision && p.revision < p.span.To.Revision
+	return p.index < p.catalog.Stored || (p.span.To.HasRevision && p.revision < p.span.To.Revision)
 }
 
 func (c *Catalog) outside(target string) error {
@@ -74,7 +74,7 @@ func (c *Catalog) planRevision(revision uint64) (*Plan, error) {
 		if r.From.Revision > revision {
 			continue
 		}
-		if revision == noRevision || r.To.HasRevision && r.To.Revision < revision {
+		if revision == noRevision || (r.To.HasRevision && r.To.Revision < revision) {
 			break
 		}
 		return &Plan{c, r, r.To.Index, revision}, nil

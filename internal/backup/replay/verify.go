@@ -117,8 +117,8 @@ const logPatience = 5 * time.Minute
 // checkHole reports the points between two ranges, unless the log has simply not caught up with
 // the newest bases yet.
 func (v *Verification) checkHole(c *Catalog, end, next Point) {
-	passed := next.Index < c.Stored && c.end.Sub(next.Time) > logPatience ||
-		len(c.segments) > 0 && c.segments[len(c.segments)-1].First > end.Index
+	passed := (next.Index < c.Stored && c.end.Sub(next.Time) > logPatience) ||
+		(len(c.segments) > 0 && c.segments[len(c.segments)-1].First > end.Index)
 	if passed && next.Index > end.Index+1 {
 		v.add(fmt.Errorf("entry %d is missing, so no point between %v and %v is restorable", end.Index+1, end, next))
 	}
@@ -159,7 +159,7 @@ func (v *Verification) verifyRange(ctx context.Context, p *Plan, newArchive NewA
 		}
 		switch {
 		case err == nil:
-		case ctx.Err() != nil || lacksKey(err) && !v.skipsOtherKeys:
+		case ctx.Err() != nil || (lacksKey(err) && !v.skipsOtherKeys):
 			return err
 		case unusable(err) || errors.As(err, new(*logError)) || errors.As(err, new(*digestError)):
 			v.add(err)

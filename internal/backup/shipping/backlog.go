@@ -86,8 +86,8 @@ func (b *backlog) appliedAt(e *raft.Log) time.Time {
 
 // dueFor reports whether an upload has been due for at least the given time.
 func (b *backlog) dueFor(d time.Duration) bool {
-	return !b.firstWrite.IsZero() && time.Since(b.firstWrite) >= d ||
-		!b.firstEntry.IsZero() && time.Since(b.firstEntry) >= quietDelay+d
+	return (!b.firstWrite.IsZero() && time.Since(b.firstWrite) >= d) ||
+		(!b.firstEntry.IsZero() && time.Since(b.firstEntry) >= quietDelay+d)
 }
 
 // isWrite reports whether an entry holds more than a tick, keepalives and digest claims.

@@ -159,7 +159,7 @@ func (b *baseKeeper) findForeign(ctx context.Context, l *lister) (names, dispute
 		if err != nil {
 			return nil, nil, err
 		}
-		if o.origin == foreign || o.origin == unproven && o.Last >= f.first && o.First <= f.last {
+		if o.origin == foreign || (o.origin == unproven && o.Last >= f.first && o.First <= f.last) {
 			if names = append(names, o.Name); o.base != nil && o.base.Name != "" {
 				names = append(names, o.base.ManifestName())
 			}

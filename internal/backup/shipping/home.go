@@ -36,14 +36,14 @@ func OpenHome(file, address string) *Home {
 // read treats the directory as a copy for as long as its record cannot be read.
 func (h *Home) read() {
 	text, err := os.ReadFile(h.file)
-	recorded := len(text) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist)
+	recorded := len(text) > 0 || (err != nil && !errors.Is(err, fs.ErrNotExist))
 	var info fs.FileInfo
 	if err == nil {
 		info, err = os.Stat(h.file)
 	}
 	h.unread = recorded && err != nil
 	h.recorded.Store(recorded)
-	h.moved.Store(h.unread || recorded && string(text) != h.describe(info))
+	h.moved.Store(h.unread || (recorded && string(text) != h.describe(info)))
 }
 
 func (h *Home) describe(file fs.FileInfo) string {
@@ -86,7 +86,7 @@ func (b *baseKeeper) reviewHome() {
 		home.read()
 	}
 	isOriginal := func(m member) bool { return m.ships() && !m.copied }
-	if home.copied() && (k.verified && k.chain.requiredBase == 0 || slices.ContainsFunc(b.members.last(), isOriginal)) {
+	if home.copied() && ((k.verified && k.chain.requiredBase == 0) || slices.ContainsFunc(b.members.last(), isOriginal)) {
 		home.confirm()
 	}
 	if err := home.save(); err != nil {

@@ -96,7 +96,7 @@ func (l *logShipper) mayShip() bool {
 // leaderShips reports whether the leader last said that it writes to this node's location.
 func (l *logShipper) leaderShips() bool {
 	m := l.members.find(l.replica.Leader().GetNodeId())
-	return !m.known || m.ships() && m.backup.GetLocation() == l.config.Store.String() && m.backup.GetError() == ""
+	return !m.known || (m.ships() && m.backup.GetLocation() == l.config.Store.String() && m.backup.GetError() == "")
 }
 
 // leads reports whether this node is the leader, or just was.
@@ -120,7 +120,7 @@ func (l *logShipper) step(ctx context.Context) error {
 			return err
 		}
 	}
-	if !l.backlog.dueFor(0) && !l.refill || time.Since(l.uploaded) < uploadInterval {
+	if (!l.backlog.dueFor(0) && !l.refill) || time.Since(l.uploaded) < uploadInterval {
 		return nil
 	}
 	if l.leavesGap() && time.Since(l.ledSince) < gapPatience {

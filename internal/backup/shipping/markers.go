@@ -45,7 +45,7 @@ func (m *markers) othersWriting(ctx context.Context) (busy bool) {
 			s = sighting{o.Modified, time.Now()}
 		}
 		seen[o.Name] = s
-		busy = busy || o.Name != m.own() && time.Since(s.at) < markerExpiry
+		busy = busy || (o.Name != m.own() && time.Since(s.at) < markerExpiry)
 	}
 	m.seen = seen
 	return busy

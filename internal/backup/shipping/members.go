@@ -98,7 +98,7 @@ func (m *Members) poll(ctx context.Context) (list []member) {
 // locations, because two different ones may lead to the same store.
 func longestRetention(own time.Duration, others []member) (longest time.Duration, unknown string) {
 	for _, m := range others {
-		if own = max(own, m.retention()); !m.known || m.backup != nil && m.retention() == 0 {
+		if own = max(own, m.retention()); !m.known || (m.backup != nil && m.retention() == 0) {
 			unknown = m.id
 		}
 	}
@@ -109,14 +109,14 @@ func longestRetention(own time.Duration, others []member) (longest time.Duration
 func (s *Shipper) keysAgree(others []member) bool {
 	return !slices.ContainsFunc(others, func(m member) bool {
 		return m.ships() && m.backup.GetLocation() == s.config.Store.String() &&
-			(m.backup.GetRecipientsHash() != s.recipients || m.retention() == 0 && m.backup.GetEncrypted())
+			(m.backup.GetRecipientsHash() != s.recipients || (m.retention() == 0 && m.backup.GetEncrypted()))
 	})
 }
 
 // difference describes how the member's settings differ from own, or returns "".
 func (m member) difference(own *kvoncev1.ContinuousBackup) string {
 	switch {
-	case !m.responds || m.backup == nil && own == nil:
+	case !m.responds || (m.backup == nil && own == nil):
 	case m.backup == nil:
 		return m.id + " has no --backup-to"
 	case own == nil:

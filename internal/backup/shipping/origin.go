@@ -42,13 +42,13 @@ func (o object) described() bool { return o.Term > 0 }
 // no log. A revision alone proves nothing, because its writer's memory may have been corrupt.
 func (o object) contradicts(next object) bool {
 	switch {
-	case !o.described() || !next.described() || o.origin == own && next.origin == own:
+	case !o.described() || !next.described() || (o.origin == own && next.origin == own):
 		return false
 	case o.Term > next.Term, o.HasRevision && next.HasRevision && o.Revision > next.Revision && o.Time.After(next.Time):
 		return true
 	case o.Last == next.Last:
-		return o.Term != next.Term || !o.Time.Equal(next.Time) &&
-			(o.base == nil && next.base == nil || o.HasRevision && next.HasRevision && o.Revision != next.Revision)
+		return o.Term != next.Term || (!o.Time.Equal(next.Time) &&
+			((o.base == nil && next.base == nil) || (o.HasRevision && next.HasRevision && o.Revision != next.Revision)))
 	}
 	return o.Last >= next.First && o.Time.Before(next.Earliest)
 }

@@ -177,7 +177,7 @@ func (b *baseKeeper) mayBeACopy(ctx context.Context) bool {
 	}
 	k := b.knowledge()
 	// An idle cluster may never log another entry, and must still prune.
-	stored := b.startIndex > 0 && k.chain.log.reach > b.startIndex || time.Since(b.started) > 2*quietDelay
+	stored := (b.startIndex > 0 && k.chain.log.reach > b.startIndex) || time.Since(b.started) > 2*quietDelay
 	switch {
 	case !b.undisputedAt.IsZero():
 	case b.chain.requiredBase == 0: // there is no history to lose

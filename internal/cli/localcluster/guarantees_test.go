@@ -128,7 +128,7 @@ func TestG1G2CounterIsExactAfterTenLeaderKills(t *testing.T) {
 	c := start(t)
 	k := open(t, c)
 	l := startLoad(k, "n", 32)
-	for kills := 0; kills < 10 || l.replayed.Load() == 0 && kills < 30; kills++ {
+	for kills := 0; kills < 10 || (l.replayed.Load() == 0 && kills < 30); kills++ {
 		l.progress(t, 200)
 		f, err := c.KillLeader(within(t, clustertest.ReadyTimeout))
 		require.NoError(t, err)

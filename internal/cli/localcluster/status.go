@@ -146,7 +146,7 @@ func (c *Cluster) poll(ctx context.Context, check func(Survey) error) error {
 // expired also checks the deadline, because gRPC may notice it before the context is cancelled.
 func expired(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
-	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
+	return ctx.Err() != nil || (ok && !time.Now().Before(deadline))
 }
 
 // ready returns nil if the cluster is ready, and otherwise an error that gives the reason.

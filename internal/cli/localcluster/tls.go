@@ -119,7 +119,7 @@ func AuthorityFor(dataDir string, endpoints []string) string {
 	for _, e := range endpoints {
 		host, text, err := net.SplitHostPort(e)
 		port, _ := strconv.Atoi(text) // the port is 0 on error, so it fails the range check
-		if err != nil || host != loopback && host != "localhost" || port <= s.BasePort || port > s.BasePort+s.Nodes {
+		if err != nil || (host != loopback && host != "localhost") || port <= s.BasePort || port > s.BasePort+s.Nodes {
 			return ""
 		}
 	}

@@ -44,7 +44,7 @@ type compactor struct {
 }
 
 func (c *compactor) compact(ctx context.Context) error {
-	if !c.catalog.usesGenerations() || !c.catalog.compactionDue.Swap(false) && time.Since(c.compacted) < compactionRetry {
+	if !c.catalog.usesGenerations() || (!c.catalog.compactionDue.Swap(false) && time.Since(c.compacted) < compactionRetry) {
 		return nil
 	}
 	c.compacted = time.Now()
@@ -79,7 +79,7 @@ func (c *compactor) compactOnce(ctx context.Context) (worked bool, err error) {
 	room := (free - min(free, c.options.LogReserveBytes)) / 4
 	for _, g := range c.catalog.list() {
 		// A large generation 0 shrinks by row cleanup first.
-		if g.awaitsSealing() || g.number == 0 && !g.size().reaches(c.catalog.sizeLimit()) {
+		if g.awaitsSealing() || (g.number == 0 && !g.size().reaches(c.catalog.sizeLimit())) {
 			switch {
 			case c.rebuiltBytes(g) > room:
 				err = errNoSpace

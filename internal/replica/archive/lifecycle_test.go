@@ -278,7 +278,7 @@ func (l *life) compare() error {
 				key := keyOf(consumer, messageName(i))
 				want, exists := l.reference.Inbox().Get(key)
 				got, found := l.state.Inbox().Get(key)
-				if found != exists || found && !bytes.Equal(got.Result, want.Result) {
+				if found != exists || (found && !bytes.Equal(got.Result, want.Result)) {
 					return fmt.Errorf("%w for %v: found is %v", errWrongResult, key, found)
 				}
 			}

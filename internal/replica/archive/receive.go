@@ -65,7 +65,7 @@ func (r *receiver) discardIncoming(idle time.Duration) {
 // checkRequest rejects a request that could not be decoded, or that is from another cluster.
 func (r *receiver) checkRequest(own State, cluster [16]byte, err error) error {
 	if err == nil && (r.catalog.metadata.Load().belongsToAnother(cluster) ||
-		own.Cluster != [16]byte{} && own.Cluster != cluster) {
+		(own.Cluster != [16]byte{} && own.Cluster != cluster)) {
 		err = fmt.Errorf("this node has data from a cluster other than %x", cluster)
 	}
 	return badTransfer(err)

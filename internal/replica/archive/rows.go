@@ -140,7 +140,7 @@ func (q *queueRows) read(from inbox.Place, before, maxBytes uint64) (records []*
 	first := sort.Search(len(q.rows), func(i int) bool { return bytes.Compare(q.key(q.rows[i]), start) >= 0 })
 	var size uint64
 	for _, next := range q.rows[first:] {
-		if size += uint64(next.size); q.key(next).since() >= before || size > maxBytes && len(records) > 0 {
+		if size += uint64(next.size); q.key(next).since() >= before || (size > maxBytes && len(records) > 0) {
 			break
 		}
 		r, err := q.key(next).decode(q.queue, q.value(next))

@@ -22,7 +22,7 @@ func (c *catalog) findStored(k inbox.Key, hash messageHash, live inbox.Extent) (
 				continue
 			}
 			found, lacksRow, err := g.find(k, hash, live)
-			if r, orphaned = cmp.Or(found, r), lacksRow; err != nil || orphaned || r != nil && !r.ResultGone {
+			if r, orphaned = cmp.Or(found, r), lacksRow; err != nil || orphaned || (r != nil && !r.ResultGone) {
 				return err
 			}
 		}
@@ -61,7 +61,7 @@ func (s subset) Read(q inbox.Queue, from inbox.Place, before, maxBytes uint64) (
 	}
 	err = s.catalog.read(func(list []*generation) error {
 		for _, g := range list {
-			if !s.includes(g) || g.seal != nil && !g.seal.mayHave(q, from.Since, before) {
+			if !s.includes(g) || (g.seal != nil && !g.seal.mayHave(q, from.Since, before)) {
 				continue
 			}
 			next, err := g.read(q, from, before, maxBytes)
@@ -90,7 +90,7 @@ func mergePrefixes(a, b []*inbox.Record, maxBytes uint64) (merged []*inbox.Recor
 	}
 	for size := uint64(0); len(a) > 0 && len(b) > 0; {
 		order, next := byPlace(a[0], b[0]), a[0]
-		if order > 0 || order == 0 && next.ResultGone {
+		if order > 0 || (order == 0 && next.ResultGone) {
 			next = b[0]
 		}
 		if size += next.Size(); size > maxBytes && len(merged) > 0 {

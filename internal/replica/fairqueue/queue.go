@@ -264,7 +264,7 @@ func (q *Queue) isBusy() bool { return q.inFlight > EntryBudget }
 
 // fits reports whether a lane's first proposal may join the batch.
 func (q *Queue) fits(b *Batch, l *lane) bool {
-	return !q.isFull(b) && (b.cost+l.nextCost() <= EntryBudget || len(b.shares) == 0 && !q.isBusy())
+	return !q.isFull(b) && (b.cost+l.nextCost() <= EntryBudget || (len(b.shares) == 0 && !q.isBusy()))
 }
 
 // Finish records that a batch has left the log's pipeline. The took argument is the time that

@@ -70,7 +70,7 @@ func (n *modelNode) upToDate(voter *modelNode) bool {
 	if b > 0 {
 		lastB = voter.log[b-1]
 	}
-	return lastA > lastB || lastA == lastB && a >= b
+	return lastA > lastB || (lastA == lastB && a >= b)
 }
 
 // elect makes node i the leader with the vote of one other node.

@@ -184,7 +184,7 @@ func (b *batchBuilder) read(w *Watcher, c *chunk) (full bool) {
 		if i+1 == len(c.events) || c.events[i+1].Revision != e.Revision {
 			w.position = position{revision: e.Revision}
 		}
-		if b.bytes >= batchBytes || b.Large != (EventID{}) || b.Continued && w.events == 0 {
+		if b.bytes >= batchBytes || b.Large != (EventID{}) || (b.Continued && w.events == 0) {
 			return true
 		}
 	}

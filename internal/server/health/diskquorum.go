@@ -150,8 +150,8 @@ func (d *diskSurvey) collect(ctx context.Context) {
 // lost files would pass leadership on. Nor may it admit the writes that this node rejects.
 func (d *diskSurvey) mayLead(m *kvoncev1.Member) bool {
 	s := d.reports[m.GetId()].status
-	admitsMore := d.disks.full.Load() != nil && m.GetFeatureLevel() < admissionLevel ||
-		d.disks.filesLost.Load() != nil && !warns(s, clusterFilesLostWarning)
+	admitsMore := (d.disks.full.Load() != nil && m.GetFeatureLevel() < admissionLevel) ||
+		(d.disks.filesLost.Load() != nil && !warns(s, clusterFilesLostWarning))
 	return s.GetReady() && !s.GetClockAlarm() && !reportsFullDisk(s) && !warns(s, filesLostWarning) && !admitsMore
 }
 

@@ -146,7 +146,7 @@ func (p *projector) update(box inboxUsage, now sampleTime) projection {
 	p.baselines = slices.DeleteFunc(p.baselines, func(b *baseline) bool {
 		return b.at.restores != now.restores || now.clusterMs < b.at.clusterMs || now.since(b.at) >= maxRateWindow
 	})
-	if n := len(p.baselines); n == 0 || n == 1 && now.since(p.baselines[0].at) >= maxRateWindow/2 {
+	if n := len(p.baselines); n == 0 || (n == 1 && now.since(p.baselines[0].at) >= maxRateWindow/2) {
 		p.baselines = append(p.baselines, newBaseline(box, now))
 	}
 	oldest := p.baselines[0]

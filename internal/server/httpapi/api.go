@@ -105,7 +105,7 @@ func (r *request) findOperation() *problem.Details {
 		if !ok {
 			continue
 		}
-		if o.method == r.Method || o.method == http.MethodGet && r.Method == http.MethodHead {
+		if o.method == r.Method || (o.method == http.MethodGet && r.Method == http.MethodHead) {
 			r.operation = o
 			return r.readPath(consumer, key)
 		}
@@ -291,7 +291,7 @@ func (r *request) readHeader() *problem.Details {
 		"If-None-Match":    "preconditions apply only to /v1/kv/{key}; use comparisons in a transaction",
 	} {
 		value := r.Header.Get(name)
-		if value == "" || strings.EqualFold(value, "identity") || strings.HasPrefix(name, "If-") && r.operation.path == "/v1/kv/{key}" {
+		if value == "" || strings.EqualFold(value, "identity") || (strings.HasPrefix(name, "If-") && r.operation.path == "/v1/kv/{key}") {
 			continue
 		}
 		return badRequest("unsupported header %s (%s): %s", name, value, reason)

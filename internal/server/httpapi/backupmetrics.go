@@ -17,7 +17,7 @@ func collectBackupState(ch chan<- prometheus.Metric, b *kvoncev1.ContinuousBacku
 	// Deployed alert rules consider the lag only where current is 1.
 	lags := (b.GetState() == "rekeying" || b.GetState() == "unknown") && b.GetLagMs() >= alertingLagMs
 	for _, state := range []string{"starting", "current", "rekeying", "unknown", "broken", "conflict"} {
-		set := b.GetState() == state || state == "current" && lags
+		set := b.GetState() == state || (state == "current" && lags)
 		ch <- prometheus.MustNewConstMetric(backupState, prometheus.GaugeValue, flag(set), state)
 	}
 }

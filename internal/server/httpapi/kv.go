@@ -97,7 +97,7 @@ func (r *request) listedRange() *kvoncev1.Range {
 	if bytes.Compare(start, prefix) < 0 {
 		start = prefix
 	}
-	if limit := kvoncev1.PrefixEnd(prefix); len(end) == 0 || len(limit) > 0 && bytes.Compare(limit, end) < 0 {
+	if limit := kvoncev1.PrefixEnd(prefix); len(end) == 0 || (len(limit) > 0 && bytes.Compare(limit, end) < 0) {
 		end = limit
 	}
 	return &kvoncev1.Range{Start: start, End: end,

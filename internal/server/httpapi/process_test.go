@@ -55,7 +55,7 @@ func exchangeWithRetry(t *testing.T, method, target, headers, body string) (*htt
 	for end := time.Now().Add(clustertest.ReadyTimeout); ; <-time.After(20 * time.Millisecond) {
 		out, responseBody, err := exchange(method, target, headers, body)
 		require.NoError(t, err)
-		retryable := out.StatusCode == http.StatusServiceUnavailable || safe && out.StatusCode == http.StatusGatewayTimeout
+		retryable := out.StatusCode == http.StatusServiceUnavailable || (safe && out.StatusCode == http.StatusGatewayTimeout)
 		if !retryable || time.Now().After(end) {
 			return out, responseBody
 		}

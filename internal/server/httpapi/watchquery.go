@@ -63,7 +63,7 @@ func (r *request) watchedKeys() (start, end []byte, p *problem.Details) {
 	key, prefix := r.query.Get("key"), []byte(r.query.Get("prefix"))
 	start, end = []byte(r.query.Get("start")), []byte(r.query.Get("end"))
 	switch {
-	case hasKey && hasPrefix || hasRange == (hasKey || hasPrefix):
+	case (hasKey && hasPrefix) || hasRange == (hasKey || hasPrefix):
 		return nil, nil, badRequest("specify exactly one of key, prefix, or start and end; prefix= watches all keys")
 	case hasKey && key == "":
 		return nil, nil, reject(kvoncev1.Code_KEY_EMPTY, "the key is empty; prefix= watches all keys")

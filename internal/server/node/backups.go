@@ -94,7 +94,7 @@ func (n *Node) scheduleBackups(ctx context.Context) {
 		n.backupIO.End()
 		n.service.BackedUp(newest)
 		now = time.Now() // The directory may have been stalled for a long time.
-		if unmounted || k.Leads() != nil || now.Before(retryAt) || err == nil && now.Sub(newest) < c.Every {
+		if unmounted || k.Leads() != nil || now.Before(retryAt) || (err == nil && now.Sub(newest) < c.Every) {
 			continue
 		}
 		if err = n.backUp(ctx, store, now); err == nil {

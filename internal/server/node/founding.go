@@ -122,7 +122,7 @@ func (n *Node) foundingWarnings() []health.Warning {
 		own = fmt.Sprintf("%x", k.View().Incarnation())
 	}
 	others := n.founding.others(own)
-	if len(others) == 0 || k != nil && !k.View().Born() {
+	if len(others) == 0 || (k != nil && !k.View().Born()) {
 		return nil
 	}
 	evidence := fmt.Sprintf("--backup-to holds a cluster with the same name (%s)", strings.Join(others, ", "))

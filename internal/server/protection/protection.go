@@ -106,7 +106,7 @@ func (k *Keeper) adopt(p Policy) (changed bool) {
 	current := k.newest.Load()
 	sameSettings := p.RequireTLS == current.RequireTLS && p.ClosedMetrics == current.ClosedMetrics
 	// Rules are immutable, so comparing pointers is safe.
-	if p.Index <= current.Index || sameSettings && p.Rules == current.Rules {
+	if p.Index <= current.Index || (sameSettings && p.Rules == current.Rules) {
 		return false
 	}
 	k.newest.Store(new(p))

@@ -73,7 +73,7 @@ func (q *requestHandler) auditEvents(r *kvoncev1.Request, out *kvoncev1.Response
 	// An import begins with a CheckImport read, so a denial of that read is audited as an import.
 	case denied && r.GetRead().GetInbox().GetCheckImport() != nil:
 		return []audit.Event{eventOfImport(&kvoncev1.ImportItems{Consumer: r.GetRead().GetInbox().GetConsumer()}, out)}
-	case !denied && (m == nil || !q.audit.Writes() && !m.Privileged()):
+	case !denied && (m == nil || (!q.audit.Writes() && !m.Privileged())):
 		return nil
 	case m != nil:
 		c, err := commandOf(m)

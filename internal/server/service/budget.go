@@ -45,7 +45,7 @@ func (s *Service) Budgets() *budget.Node { return s.budgets }
 // identify returns the user of an authenticated caller.
 func (s *Service) identify(c access.Claim) (budget.User, bool) {
 	q := s.started.Load()
-	if q == nil || c.Token == "" && c.Name == "" {
+	if q == nil || (c.Token == "" && c.Name == "") {
 		return budget.User{}, false
 	}
 	view := q.replica.View()

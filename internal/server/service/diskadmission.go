@@ -107,5 +107,5 @@ func storesValue(o fsm.Op) bool {
 // operator may need a new token to save the data. Cluster time keeps running, so a worker that
 // could not extend its lease would lose its message to a second worker.
 func continuesWithoutFiles(c *fsm.Command) bool {
-	return c.Access != nil || c.Inbox != nil && c.Inbox.Kind == inbox.Extend
+	return c.Access != nil || (c.Inbox != nil && c.Inbox.Kind == inbox.Extend)
 }

@@ -22,7 +22,7 @@ const (
 func isSmallRead(m *kvoncev1.Read) bool {
 	r := m.GetRange()
 	return r.GetKeysOnly() &&
-		(r.GetLimit() > 0 && r.GetLimit() <= smallReadKeys || string(r.GetEnd()) == string(r.GetStart())+"\x00")
+		((r.GetLimit() > 0 && r.GetLimit() <= smallReadKeys) || string(r.GetEnd()) == string(r.GetStart())+"\x00")
 }
 
 // askLeaderIfLate also sends a linearizable read to the leader, unless the returned function is called

@@ -136,7 +136,7 @@ func scopeToUser(x *inbox.Call, user string, view *fsm.State) {
 	userKey.Name = string(canon.AppendBytes(nil, user)) + x.Name[1:]
 	_, inShared := view.Inbox().Get(x.Key)
 	_, inUser := view.Inbox().Get(userKey)
-	if inUser || view.Access().Enabled && !inShared {
+	if inUser || (view.Access().Enabled && !inShared) {
 		x.Key = userKey
 	}
 }
@@ -155,5 +155,5 @@ const identityPrefix = "identity "
 // recorded with it, perhaps while the level was rising.
 func usesLegacyFingerprint(x *inbox.Call, view *fsm.State) bool {
 	r, known := view.Inbox().Get(x.Key)
-	return view.Level() < identityLevel || known && r.Fingerprint == x.Fingerprint
+	return view.Level() < identityLevel || (known && r.Fingerprint == x.Fingerprint)
 }

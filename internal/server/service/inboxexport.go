@@ -31,7 +31,7 @@ func exportPage(view *fsm.State, c inbox.ConsumerKey, m *kvoncev1.ExportItems) (
 		Place: inbox.Place{Since: after.SinceMs, Message: string(after.Name)}}
 	view.Inbox().Export(c, after.StartMs, last, func(item inbox.Item, at inbox.ExportCursor) bool {
 		converted := itemTo(item)
-		if size += converted.SizeVT(); len(out.Items) == maxExportedItems || size > maxListedBytes && len(out.Items) > 0 {
+		if size += converted.SizeVT(); len(out.Items) == maxExportedItems || (size > maxListedBytes && len(out.Items) > 0) {
 			out.Next = &kvoncev1.ExportCursor{StartMs: after.StartMs, Incarnation: after.Incarnation, Section: last.Section,
 				SinceMs: last.Since, Name: []byte(last.Message), Fingerprint: []byte(last.Fingerprint)}
 			return false

@@ -28,7 +28,7 @@ func page[T proto.Message](limit uint64, each func(add func(T) bool)) (list []T,
 	size := 0
 	each(func(x T) bool {
 		size += proto.Size(x)
-		if more = uint64(len(list)) == limit || size > maxListedBytes && len(list) > 0; !more {
+		if more = uint64(len(list)) == limit || (size > maxListedBytes && len(list) > 0); !more {
 			list = append(list, x)
 		}
 		return !more
@@ -115,7 +115,7 @@ func (s *scan) deadLetters(c inbox.ConsumerKey, m *kvoncev1.ListDeadLetters, out
 	var last inbox.DeadLetter
 	out.DeadLetters, more = page(m.GetLimit(), func(add func(*kvoncev1.DeadLetter) bool) {
 		eachLetter(s.box, c, m, func(d *inbox.DeadLetter) bool {
-			if only != "" && d.Message != only || !strings.HasPrefix(d.Message, s.prefix) {
+			if (only != "" && d.Message != only) || !strings.HasPrefix(d.Message, s.prefix) {
 				return false // dead letters are sorted by key
 			}
 			match := s.matchesLetter(d)

@@ -51,7 +51,7 @@ func readableKeys(each keyIndex, grants []access.Grant, start string) iter.Seq[f
 		for i := 0; i < len(grants) && wanted; i++ {
 			g, last := grants[i], ""
 			each(max(from, g.Name), func(k fsm.EphemeralKey) bool {
-				if covered := k.Key == g.Name || g.Beginning && strings.HasPrefix(k.Key, g.Name); !covered {
+				if covered := k.Key == g.Name || (g.Beginning && strings.HasPrefix(k.Key, g.Name)); !covered {
 					return false
 				}
 				last, wanted = k.Key, yield(k)

@@ -94,7 +94,7 @@ func (q *requestHandler) respondToRead(view *fsm.State, claim access.Claim, m *k
 		}
 	}
 	bulk := i.GetExport() != nil || i.GetCheckImport() != nil
-	if !bulk && i.GetMessage() == nil && i.GetMessages() == nil && i.GetStopped() == nil || view.Inbox().Extent().Len() == 0 {
+	if (!bulk && i.GetMessage() == nil && i.GetMessages() == nil && i.GetStopped() == nil) || view.Inbox().Extent().Len() == 0 {
 		if !bulk && filterOf(i) == nil {
 			reply(readResponse(view, m))
 		} else {

@@ -78,7 +78,7 @@ func (g *Grant) covers(n Need) bool {
 		return false
 	case g.Right == Operate:
 		// Operators must be able to read messages in order to resolve them.
-		return n.Right == Operate || n.Operators || n.Right == Read && n.Space == Messages
+		return n.Right == Operate || n.Operators || (n.Right == Read && n.Space == Messages)
 	case g.Right < n.Right || g.Space != n.Space:
 		return false
 	case n.Range:

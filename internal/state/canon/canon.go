@@ -107,7 +107,7 @@ func consume[T any](r *Reader, v T, n int) T {
 	case n == 0:
 		r.Fail(ErrShort)
 		return zero
-	case n < 0 || n > 1 && r.rest[n-1] == 0:
+	case n < 0 || (n > 1 && r.rest[n-1] == 0):
 		r.Fail(ErrNotCanonical)
 		return zero
 	}

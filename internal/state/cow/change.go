@@ -179,7 +179,7 @@ func (c *change[R]) cut(n *node[R], from, to string, now uint64) *node[R] {
 	if n.leaf() {
 		left.records = make([]R, 0, full)
 		for _, r := range n.records {
-			if r.Key() < from || to != "" && r.Key() >= to || lastOf(r) < now {
+			if r.Key() < from || (to != "" && r.Key() >= to) || lastOf(r) < now {
 				left.records = append(left.records, r)
 			}
 		}

@@ -135,7 +135,7 @@ func (o *keyOrder) put(key []byte) bool {
 
 // descend records the key of a branch element and reports whether it is in order.
 func (o *keyOrder) descend(first bool, key []byte) bool {
-	if !first && bytes.Compare(key, o.last) <= 0 || !o.matchesBranch(key) {
+	if (!first && bytes.Compare(key, o.last) <= 0) || !o.matchesBranch(key) {
 		return false
 	}
 	o.branch = key

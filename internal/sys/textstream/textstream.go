@@ -67,7 +67,7 @@ func (u *utf16Reader) Read(p []byte) (int, error) {
 func (u *utf16Reader) convertRune() error {
 	b, err := u.in.Peek(4)
 	switch {
-	case len(b) == 0 || err != nil && !errors.Is(err, io.EOF):
+	case len(b) == 0 || (err != nil && !errors.Is(err, io.EOF)):
 		return err
 	case len(b) == 1:
 		return errUTF16

@@ -103,7 +103,7 @@ func Size(text string) (uint64, error) {
 	unit = strings.ToLower(unit)
 	switch {
 	// Reject a decimal point without a unit, because 4.000 may mean 4000.
-	case n == nil || rest != "" || unit == "" && strings.Contains(text, "."):
+	case n == nil || rest != "" || (unit == "" && strings.Contains(text, ".")):
 		return 0, errSize
 	case sizeUnits[unit+"ib"] != 0:
 		return 0, fmt.Errorf("but the unit is ambiguous; use %[1]siB (base 1024) or %[1]sB (base 1000)",

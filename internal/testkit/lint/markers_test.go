@@ -61,7 +61,7 @@ func validMarker(b doctest.Block, tests, ci string) bool {
 	if b.Marker == "ci" {
 		return regexp.MustCompile(regexp.QuoteMeta(strings.TrimSpace(b.Text)) + `(\n| \|\|| "\$@")`).MatchString(ci)
 	}
-	return strings.HasPrefix(b.Marker, "manual, ") || b.Marker != "" && strings.Contains(tests, `"`+b.Marker+`"`)
+	return strings.HasPrefix(b.Marker, "manual, ") || (b.Marker != "" && strings.Contains(tests, `"`+b.Marker+`"`))
 }
 
 func testSources(t *testing.T) string {

@@ -71,7 +71,7 @@ func (r *remotes) Clock(_ context.Context, id string) (time.Time, error) {
 // Succession implements replica.Remotes.
 func (r *remotes) Succession(ctx context.Context, id, leader string, term uint64) (*kvoncev1.SuccessionResponse, error) {
 	k, _, err := r.at(id, "")
-	if err != nil || r.c.Starting.Load() && id == leader {
+	if err != nil || (r.c.Starting.Load() && id == leader) {
 		return nil, errors.New("the node is not responding")
 	}
 	return k.Succession(ctx, leader, term), nil

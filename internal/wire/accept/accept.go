@@ -36,7 +36,7 @@ func parse(header []string) (list []preference) {
 // covers reports whether the preference matches a value that the server offers.
 func (w *preference) covers(offer string) bool {
 	kind, ranged := strings.CutSuffix(w.name, "*")
-	return w.name == offer || w.name == "*/*" || ranged && strings.HasPrefix(offer, kind)
+	return w.name == offer || w.name == "*/*" || (ranged && strings.HasPrefix(offer, kind))
 }
 
 // Type returns the offered media type that an Accept header prefers, or "" if none is acceptable.

@@ -149,7 +149,7 @@ func (c *Conn) End(operation bool) {
 }
 
 func (c *Conn) inUse() bool {
-	return c.operations.Load() > 0 || !c.spare.Load() && c.requests.Load() > 0
+	return c.operations.Load() > 0 || (!c.spare.Load() && c.requests.Load() > 0)
 }
 
 // Spare reports whether only operators and probes may use the connection. It first moves the

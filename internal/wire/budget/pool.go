@@ -82,7 +82,7 @@ func (p *Pool) fits(u User, size int64) bool {
 	if u.Operator {
 		quarters = 6
 	}
-	return 4*(p.used+size)+p.users[u]+size <= quarters*p.limit || p.used == 0 && p.limit > 0
+	return 4*(p.used+size)+p.users[u]+size <= quarters*p.limit || (p.used == 0 && p.limit > 0)
 }
 
 func (p *Pool) add(u User, size int64) {

@@ -90,7 +90,7 @@ func escape(segment string) string {
 	const unescaped = "-._~!$&'()*+,;=:@[]"
 	var b strings.Builder
 	for _, c := range []byte(segment) {
-		if '0' <= c && c <= '9' || 'a' <= c|0x20 && c|0x20 <= 'z' || strings.IndexByte(unescaped, c) >= 0 {
+		if ('0' <= c && c <= '9') || ('a' <= c|0x20 && c|0x20 <= 'z') || strings.IndexByte(unescaped, c) >= 0 {
 			b.WriteByte(c)
 		} else {
 			const hex = "0123456789ABCDEF"

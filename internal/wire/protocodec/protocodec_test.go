@@ -17,7 +17,7 @@ func fill(r *rand.Rand, m protoreflect.Message) (parts int) {
 	fields := m.Descriptor().Fields()
 	for _, i := range r.Perm(fields.Len()) {
 		f := fields.Get(i)
-		if o := f.ContainingOneof(); r.IntN(4) == 0 || o != nil && m.WhichOneof(o) != nil {
+		if o := f.ContainingOneof(); r.IntN(4) == 0 || (o != nil && m.WhichOneof(o) != nil) {
 			continue
 		}
 		if !f.IsList() {

@@ -97,7 +97,7 @@ func run(ctx context.Context, args []string) int {
 	var o options
 	fs := o.flags()
 	err := fs.Parse(args)
-	if errors.Is(err, pflag.ErrHelp) || err == nil && fs.NArg() == 0 {
+	if errors.Is(err, pflag.ErrHelp) || (err == nil && fs.NArg() == 0) {
 		fmt.Print(usage, fs.FlagUsages())
 		return 0
 	}

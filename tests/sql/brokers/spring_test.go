@@ -102,7 +102,7 @@ func runSpringCases(t *testing.T, driver conformance.Driver, version string, lac
 	conformance.RunWith(t, driver, worker)
 	worker.Command = java("-XX:SharedArchiveFile=")
 	worker.Selects = func(name string) bool {
-		return slices.Contains(springCommitCases, name) || slow.Full() && name != "poison"
+		return slices.Contains(springCommitCases, name) || (slow.Full() && name != "poison")
 	}
 	conformance.RunWith(t, driver, worker)
 	return worker

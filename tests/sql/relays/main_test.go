@@ -124,7 +124,7 @@ func onEach(t *testing.T, test func(*fixture), traits ...trait) {
 				if slices.Contains(traits, onlyPostgres) {
 					selected = dialect == sqloutbox.Postgres
 				}
-				if !selected || dialect == sqloutbox.SQLite && slices.Contains(traits, onlyServers) {
+				if !selected || (dialect == sqloutbox.SQLite && slices.Contains(traits, onlyServers)) {
 					continue
 				}
 				t.Run(string(dialect), func(t *testing.T) {

@@ -146,7 +146,7 @@ func (q *queue) peek(from int64, limit int32) (int32, map[string]any, *refusal) 
 		peeked := *m
 		peeked.holder = nil // As in the service, a peek does not show a lock.
 		encoded := peeked.encode()
-		if size += len(encoded); len(page) == int(min(limit, maxPeek)) || len(page) > 0 && size > maxMessageBytes/2 {
+		if size += len(encoded); len(page) == int(min(limit, maxPeek)) || (len(page) > 0 && size > maxMessageBytes/2) {
 			break
 		}
 		page = append(page, map[string]any{"message": encoded})

@@ -109,7 +109,7 @@ var internalStore = regexp.MustCompile(`[\w./]+/client/internal/store\.Store\[[\
 // replacesInternalStore reports whether only that parameter has changed. No program could pass one.
 func replacesInternalStore(message string) bool {
 	name, from, to := parseChange(message)
-	if name != "RunStore" && name != "ReplayStore" || !internalStore.MatchString(from) {
+	if (name != "RunStore" && name != "ReplayStore") || !internalStore.MatchString(from) {
 		return false
 	}
 	unqualified := strings.NewReplacer("github.com/kvonce/kvonce/client/consume.", "")

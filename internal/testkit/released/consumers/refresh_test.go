@@ -109,7 +109,7 @@ func (u *securedUpgrade) awaitEqualDigests(upgraded bool) {
 		indexes, digests := map[uint64]bool{}, map[string]bool{}
 		for _, endpoint := range u.cluster.Endpoints() {
 			s, err := u.root.Status(u.ctx, endpoint)
-			if err != nil || !s.GetReady() || upgraded && s.GetFeatureLevel() < 7 {
+			if err != nil || !s.GetReady() || (upgraded && s.GetFeatureLevel() < 7) {
 				return false
 			}
 			indexes[s.GetAppliedIndex()], digests[s.GetDigest()] = true, true

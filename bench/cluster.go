@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -154,6 +155,22 @@ func (c *cluster) leader(ctx context.Context) (*node, error) {
 			return nil, errors.New("there is no leader")
 		}
 	}
+}
+
+// directToLeader restricts etcd's clients to the leader, so that no follower forwards their writes.
+// kvonce's clients find the leader themselves.
+func (c *cluster) directToLeader(ctx context.Context, stores []store) error {
+	leader, err := c.leader(ctx)
+	if err != nil {
+		return err
+	}
+	endpoint := c.endpoints[slices.Index(c.nodes, leader)]
+	for _, s := range stores {
+		if client, isEtcd := s.(etcd); isEtcd {
+			client.SetEndpoints(endpoint)
+		}
+	}
+	return nil
 }
 
 // memory returns the average resident set size of the nodes, in bytes.

@@ -52,7 +52,7 @@ func (d dedupRun) compareDelayed(ctx context.Context) (err error) {
 		d.roundTrip, milliseconds(echoes.percentile(0.5)), milliseconds(echoes.percentile(0.99)))
 	d.deployment.peerOffset = relayOffset
 	results := d.newResults()
-	err = d.alternate(ctx, results, func(r *dedupResult, m *messages) error {
+	err = d.alternate(ctx, results, func(r *dedupResult, m *messages, _ *servers) error {
 		before := writtenBytes(relay.cmd.Process.Pid)
 		if err := r.measure(ctx, d.duration, m.run); err != nil {
 			return err

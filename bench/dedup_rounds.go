@@ -87,6 +87,7 @@ type dedupResult struct {
 	name               string
 	system             deduplicator
 	single, busy, tail []float64   // messages/s with 1 and 256 in flight; p99 of the latter in ms
+	separate           []float64   // writes/s from separate clients, in the row writes
 	batches            []*batching // in the order of batchedInFlight
 }
 
@@ -169,33 +170,24 @@ func (d dedupRun) newResults() (results []*dedupResult) {
 	return results
 }
 
+// roundFunc adds one round of measurements to a system's result.
+type roundFunc func(*dedupResult, *messages, *servers) error
+
 // alternate measures every system in every round, one at a time and on fresh data. Every other
 // round reverses the order.
-func (d dedupRun) alternate(ctx context.Context, results []*dedupResult, measure func(*dedupResult, *messages) error) error {
+func (d dedupRun) alternate(ctx context.Context, results []*dedupResult, measure roundFunc) error {
 	order := slices.Clone(results)
 	for round := range d.rounds {
 		for _, r := range order {
 			logf("round %d of %d: %s", round+1, d.rounds, r.name)
-			if err := d.onNewServers(ctx, r.system, func(m *messages, _ *servers) error { return measure(r, m) }); err != nil {
+			err := d.onNewServers(ctx, r.system, func(m *messages, s *servers) error { return measure(r, m, s) })
+			if err != nil {
 				return err
 			}
 		}
 		slices.Reverse(order)
 	}
 	return nil
-}
-
-func (d dedupRun) compareWrites(ctx context.Context) error {
-	results := slices.DeleteFunc(d.newResults(), func(r *dedupResult) bool { return !r.system.writes })
-	err := d.alternate(ctx, results, func(r *dedupResult, m *messages) error {
-		put := func(ctx context.Context, i int64) error { return m.processor.(store).put(ctx, key(i), value) }
-		return r.measure(ctx, d.duration, func(ctx context.Context, l load) (outcome, error) { return l.run(ctx, put) })
-	})
-	if err != nil {
-		return err
-	}
-	fmt.Print("\nEach message is one Put, which only kvonce deduplicates, in its client registry:\n\n")
-	return writeDedup(os.Stdout, results)
 }
 
 func (d dedupRun) compareMessages(ctx context.Context) error {
@@ -205,7 +197,9 @@ func (d dedupRun) compareMessages(ctx context.Context) error {
 			return err
 		}
 	}
-	err := d.alternate(ctx, results, func(r *dedupResult, m *messages) error { return d.deliver(ctx, r, m, 0) })
+	err := d.alternate(ctx, results, func(r *dedupResult, m *messages, _ *servers) error {
+		return d.deliver(ctx, r, m, 0)
+	})
 	if err == nil && d.stored > 0 {
 		large := &dedupResult{name: fmt.Sprintf("kvonce with %d records", d.stored)}
 		logf("last round: %s", large.name)

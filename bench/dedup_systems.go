@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -22,7 +21,7 @@ type deduplicator struct {
 	installed bool
 	// singleOnly leaves the system out of the batch rows. All others are a [workload.Batcher].
 	singleOnly bool
-	// writes includes the system in the row of plain writes. Its processor is also a [store].
+	// writes includes the system in the row of plain writes. Its servers have a [cluster].
 	writes bool
 	upkeep upkeep
 	// prepare builds or finds the server, and returns its path. It may use the empty directory dir.
@@ -72,6 +71,7 @@ func starter(sys system, newProcessor func(store) processor) startFunc {
 	return func(ctx context.Context, s *servers, d deployment) (processor, error) {
 		c, err := start(sys.withPeersAt(d.firstPort+d.peerOffset), d.server, s.dir, d.firstPort, nil)
 		s.stops = append(s.stops, c.close)
+		s.cluster = c
 		if err != nil {
 			return nil, err
 		}
@@ -83,7 +83,7 @@ func starter(sys system, newProcessor func(store) processor) startFunc {
 }
 
 // prepareForMessages waits for every node, because a new kvonce cluster accepts batches only once it is
-// ready. It directs etcd's client to the leader, which the clients of all other systems use too.
+// ready. It directs etcd's clients to the leader, which the clients of all other systems use too.
 func (c *cluster) prepareForMessages(ctx context.Context) error {
 	if err := c.waitReady(ctx); err != nil {
 		return err
@@ -94,11 +94,7 @@ func (c *cluster) prepareForMessages(ctx context.Context) error {
 			return err
 		}
 	}
-	leader, err := c.leader(ctx)
-	if e, ok := c.clients[0].(etcd); ok && err == nil {
-		e.SetEndpoints(c.endpoints[slices.Index(c.nodes[:], leader)])
-	}
-	return err
+	return c.directToLeader(ctx, c.clients)
 }
 
 type kvonceInbox struct {
@@ -173,6 +169,8 @@ type servers struct {
 	stops []func() error
 	pids  []int    // of each replica's main process
 	logs  []string // the path of each replica's log
+	// cluster is set for kvonce and etcd.
+	cluster *cluster
 }
 
 func (s *servers) stop() (err error) {

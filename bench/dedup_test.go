@@ -74,6 +74,15 @@ func TestDedupTableShowsRatiosOfMediansWithTheirRange(t *testing.T) {
 	require.Contains(t, table.String(), "| peer | 1000 | 0.60 (0.50 to 0.90) | 10.0 | 3.00 | 20.0 | 0.25 |\n")
 }
 
+func TestWritesTableShowsSharedAndSeparateClients(t *testing.T) {
+	var table strings.Builder
+	require.NoError(t, writeWrites(&table, []*dedupResult{
+		{name: "kvonce", single: []float64{900, 1100}, busy: []float64{30, 30}, separate: []float64{12, 12}},
+		{name: "etcd", single: []float64{1000, 1000}, busy: []float64{10, 10}, separate: []float64{6, 6}},
+	}))
+	require.Contains(t, table.String(), "| etcd | 1000 | 1.00 (0.90 to 1.10) | 10.0 | 3.00 | 6.00 | 2.00 |\n")
+}
+
 func TestDedupErrorsNameTheArgument(t *testing.T) {
 	for args, want := range map[string]string{
 		"-rounds 0": "-rounds is 0", "-duration 0s": "-duration is 0s", "-stored -1": "-stored is -1",

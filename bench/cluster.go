@@ -164,13 +164,25 @@ func (c *cluster) directToLeader(ctx context.Context, stores []store) error {
 	if err != nil {
 		return err
 	}
-	endpoint := c.endpoints[slices.Index(c.nodes, leader)]
+	setEtcdEndpoints(stores, c.endpoints[slices.Index(c.nodes, leader)])
+	return nil
+}
+
+// throughLeader calls f while etcd's clients are restricted to the leader.
+func (c *cluster) throughLeader(ctx context.Context, stores []store, f func() error) error {
+	if err := c.directToLeader(ctx, stores); err != nil {
+		return err
+	}
+	defer setEtcdEndpoints(stores, c.endpoints...)
+	return f()
+}
+
+func setEtcdEndpoints(stores []store, endpoints ...string) {
 	for _, s := range stores {
 		if client, isEtcd := s.(etcd); isEtcd {
-			client.SetEndpoints(endpoint)
+			client.SetEndpoints(endpoints...)
 		}
 	}
-	return nil
 }
 
 // memory returns the average resident set size of the nodes, in bytes.

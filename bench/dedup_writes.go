@@ -28,10 +28,7 @@ func (d dedupRun) measureWrites(ctx context.Context, r *dedupResult, c *cluster)
 		return err
 	}
 	return c.withSeparateClients(ctx, func(stores []store) error {
-		if err := c.directToLeader(ctx, stores); err != nil {
-			return err
-		}
-		rate, err := rateOfSeparate(ctx, stores, d.duration, putThrough)
+		rate, err := c.writeRateOfSeparate(ctx, stores, d.duration)
 		if err != nil {
 			return err
 		}

@@ -49,12 +49,19 @@ func round(ctx context.Context, steps []step, e *encryption, dir string, port in
 // step takes one measurement on a cluster and reports the results through the add callback.
 type step func(ctx context.Context, c *cluster, add func(name, unit string, value float64)) error
 
+// atLeader returns a step whose shared clients send all requests to the leader.
+func atLeader(s step) step {
+	return func(ctx context.Context, c *cluster, add func(string, string, float64)) error {
+		return c.throughLeader(ctx, c.clients, func() error { return s(ctx, c, add) })
+	}
+}
+
 // encrypted returns the steps that are repeated over TLS, for comparison with plaintext.
 func encrypted(o options) []step {
 	return []step{
 		writeAllKeys,
-		measure("writes over TLS", (*cluster).put, load{inFlight: 1, duration: o.duration}),
-		measure("writes over TLS", (*cluster).put, load{inFlight: 256, duration: o.duration}),
+		atLeader(measure("writes over TLS", (*cluster).put, load{inFlight: 1, duration: o.duration})),
+		atLeader(measure("writes over TLS", (*cluster).put, load{inFlight: 256, duration: o.duration})),
 		measure("linearizable reads over TLS", (*cluster).get, load{inFlight: 256, duration: o.duration}),
 	}
 }
@@ -64,7 +71,7 @@ func encrypted(o options) []step {
 func coordination(o options) []step {
 	d := min(o.duration, 3*time.Second)
 	return []step{watcherMemory, writeAllKeys, watchLatency(2 * d), lockHandoffs(d),
-		watchThroughput(1, d), watchThroughput(1000, d), idleWatches(4 * d), renewals(d)}
+		watchThroughput(1, d), watchThroughput(1000, d), idleWatches(4 * d), atLeader(renewals(d))}
 }
 
 // writeAllKeys writes every key once, so that later reads find existing keys.
@@ -84,7 +91,7 @@ func writeKeys(ctx context.Context, c *cluster, writes int64) error {
 func steps(o options) []step {
 	list := []step{fill(o.fill)}
 	for _, n := range []int{1, 64, 256, 1000} {
-		list = append(list, measure("writes", (*cluster).put, load{inFlight: n, duration: o.duration}))
+		list = append(list, atLeader(measure("writes", (*cluster).put, load{inFlight: n, duration: o.duration})))
 	}
 	for _, n := range []int{1, 256} {
 		list = append(list, measure("linearizable reads", (*cluster).get, load{inFlight: n, duration: o.duration}))

@@ -236,6 +236,9 @@ func (s *session) journalFailed(frame []*kvoncev1.Request, err error) {
 		}
 	}
 	for _, c := range unsent {
+		if c.finished {
+			continue // A cancelled write can be both in the frame and in a queue.
+		}
 		e.dequeue(c)
 		e.resend(c, time.Time{})
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/kvonce/kvonce/client/internal/journal"
 )
 
 // fillDisk makes all further writes to the open file at path fail, as on a full disk.
@@ -97,4 +99,39 @@ func TestJournalFailureFailsUnresolvedWritesAsUnknown(t *testing.T) {
 			}
 		}
 	})
+}
+
+// While the journal write stalls, a cancelled write is both in the unsent frame and in the resend
+// queue. This test runs in real time, because the sender waits for a mutex.
+func TestWriteCancelledDuringAFailingJournalWriteFinishesOnce(t *testing.T) {
+	f, path := newFakeCluster(t, 1), journalPath(t)
+	c := f.open(WithJournal(path))
+	require.NoError(t, c.put(testCtx(t), "earlier"))
+
+	stalled, resume := make(chan struct{}), make(chan struct{})
+	go c.journal.Write(func() []journal.Change {
+		close(stalled)
+		<-resume
+		return nil
+	})
+	<-stalled
+
+	ctx, giveUp := context.WithCancel(testCtx(t))
+	ended := make(chan error, 1)
+	go func() { ended <- c.put(ctx, "k") }()
+	require.Eventually(t, func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return c.engine.open == 1 && c.engine.writes.Len() == 0
+	}, testTimeout, time.Millisecond, "the sender must have taken the write")
+	giveUp()
+	var unknown *UnknownError
+	require.ErrorAs(t, <-ended, &unknown)
+	c.cancelCall(unknown.call)
+
+	fillDisk(t, path)
+	close(resume)
+	_, err := unknown.Wait(testCtx(t))
+	require.ErrorIs(t, err, ErrJournalFailed)
+	require.Equal(t, NotApplied, OutcomeOf(err))
 }

@@ -21,8 +21,8 @@ const maxReissues = 8
 // client's mutex. It does no I/O, starts no goroutines and takes the time as an argument, so tests
 // can simulate long histories quickly.
 //
-// Client.mu guards every field except config, log and lookups. It also guards the calls, streams,
-// identities and endpoints that the engine refers to.
+// Client.mu guards every field except config, log, lookups and drained. It also guards the calls,
+// streams, identities and endpoints that the engine refers to.
 type engine struct {
 	config    *config
 	log       logthrottle.Logger
@@ -310,8 +310,8 @@ func (e *engine) waitError(c *call) *Error {
 	return c.fail(CodeNotSent, NotApplied, "")
 }
 
-// registrationRejected reports whether a write is waiting because reachable nodes rejected to
-// register the client.
+// registrationRejected reports whether a write is waiting because reachable nodes rejected the
+// client's registration.
 func (e *engine) registrationRejected(c *call) bool {
 	awaitsRegistration := c.kind == kindWrite && e.id == nil && e.registering != nil
 	connectionFailed := e.stream == nil && e.connErr != nil
@@ -371,7 +371,7 @@ func (e *engine) reissue(c *call) {
 	e.dequeue(c)
 	e.writes.insertReissued(c)
 
-	// Under the next registration, this is a new request without a history.
+	// Under the next registration, the attempts start again.
 	c.attempts = attemptTracker{}
 	c.rejection = nil
 	c.backoffs = 0

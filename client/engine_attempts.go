@@ -9,8 +9,8 @@ type attemptTracker struct {
 
 func (a *attemptTracker) send() { a.inFlight++ }
 
-// settle records that an attempt's result is known. Either the attempt had no effect, or its result
-// is final and the engine finishes the call.
+// settle records that an attempt has ended without being lost. Either it had no effect, or the
+// engine finishes the call with its response.
 func (a *attemptTracker) settle() { a.inFlight-- }
 
 // lose records that an attempt's result is unknown, because its stream closed or the node could not

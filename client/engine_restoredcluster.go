@@ -50,7 +50,7 @@ func (e *engine) translateOldClusterError(c *call, r *kvoncev1.Response) {
 }
 
 // releaseUnapplied handles the requests that are known to have had no effect. It moves them to the
-// next identity, or fails them if a caller has stopped waiting.
+// next identity if mayOutliveRegistration allows it, and otherwise fails them.
 func (e *engine) releaseUnapplied() {
 	for _, c := range slices.Clone(e.resends.calls) {
 		switch {

@@ -79,9 +79,13 @@ func (e *evaluation) runCalls(calls [][]byte, space uint64) []byte {
 	out = canon.AppendUint(out, uint64(len(calls)))
 	s.valueBytes = 0
 	for i, call := range calls {
+		if s.valueBytes >= maxBatchValueBytes {
+			out = append(out, callNotRun)
+			continue
+		}
 		// The length check avoids decoding the call a second time in the common case.
 		blocked := len(unsettled) > 0 && unsettled[entityOf(call)]
-		if blocked || s.valueBytes >= maxBatchValueBytes {
+		if blocked {
 			out = append(out, callNotRun)
 			continue
 		}

@@ -57,7 +57,7 @@ func (r *Registry) Verdict(at Stamp, rejection Decision, id, seq, first uint64) 
 	decision.Outcome = tombstone.Verdict(seq)
 	isAcknowledged := seq < tombstone.First
 	if tombstone.Reason == ReasonRestored && isAcknowledged {
-		decision.Code = Stale // as it would have been without the restore
+		decision.Code = Stale // The client has already acknowledged this request.
 	}
 	return decision
 }

@@ -10,7 +10,8 @@ type Progress struct {
 	// First is the first outstanding sequence number. It acknowledges all lower ones.
 	First uint64
 	// Received selectively acknowledges responses whose sequence numbers are at or above
-	// Progress.First. It frees their quota while an earlier request is still outstanding.
+	// Progress.First. It frees their bytes, but not their overhead, while an earlier request is
+	// still outstanding.
 	Received []Range
 }
 

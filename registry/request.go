@@ -88,7 +88,8 @@ func (o *OpenClient) run(at Stamp, limits Limits, seq uint64, command Command) D
 	response.outcome = outcome
 	response.bytes = encodedResponse
 
-	// No acknowledgement can free enough space for such a response, so its rejection is final.
+	// No acknowledgement can free enough space for such a response, so a final rejection is stored
+	// in its place, if the quota allows.
 	if limit := limits.MaxAnswer(); response.size() > limit {
 		response.kind = tooLarge
 		response.outcome = NotApplied

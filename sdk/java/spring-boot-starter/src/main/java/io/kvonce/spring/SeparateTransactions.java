@@ -1,55 +1,91 @@
 package io.kvonce.spring;
 
-import java.util.HashSet;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionManager;
+import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.support.TransactionTemplate;
 
 /**
- * Warns of the services of one attempt that commit outside the listener's transaction. That may be
- * intended, as for an audit log, so it never stops the listener.
+ * Warns of the services that commit outside the listener's transaction. That may be intended, as
+ * for an audit log, so it never stops the listener.
  */
 final class SeparateTransactions {
-    private static final String CONSEQUENCE =
-            ", so it commits without the message's key, and repeats after a crash or a failed attempt";
+    private static final String CONSEQUENCE = ", so anything that it writes commits without the message's key, "
+            + "and repeats after a crash or a failed attempt";
+    private static final String USE_REQUIRED = "unless that is intended, use the propagation REQUIRED";
+    /** The propagations that begin a transaction if their manager has none. */
+    private static final Set<Integer> BEGINNING = Set.of(TransactionDefinition.PROPAGATION_REQUIRED,
+            TransactionDefinition.PROPAGATION_REQUIRES_NEW, TransactionDefinition.PROPAGATION_NESTED);
 
     private final TransactionPlan plan;
-    /** Only a manager's first caller is reported, and not the repositories that it calls in turn. */
-    private final Set<TransactionManager> otherManagers = new HashSet<>();
 
     SeparateTransactions(TransactionPlan plan) {
         this.plan = plan;
     }
 
     void check(String participant, @Nullable TransactionManager manager, TransactionDefinition wanted) {
-        if (manager == null || wanted.isReadOnly()) {
-            return;
-        }
         if (manager == plan.manager()) {
             checkPropagation(participant, wanted);
-        } else if (otherManagers.add(manager)) {
-            checkOtherManager(participant, manager, wanted);
+        } else if (manager instanceof PlatformTransactionManager other) {
+            checkOtherManager(participant, other, wanted);
         }
     }
 
     private void checkPropagation(String participant, TransactionDefinition wanted) {
-        if (wanted.getPropagationBehavior() == TransactionDefinition.PROPAGATION_REQUIRES_NEW) {
-            plan.method().warnOnce(participant + " uses REQUIRES_NEW" + CONSEQUENCE,
-                    "unless that is intended, use the propagation REQUIRED");
+        if (wanted.isReadOnly()) {
+            return;
+        }
+        int propagation = wanted.getPropagationBehavior();
+        if (propagation == TransactionDefinition.PROPAGATION_REQUIRES_NEW) {
+            plan.method().warnOnce(participant + " uses REQUIRES_NEW" + CONSEQUENCE, USE_REQUIRED);
+        } else if (propagation == TransactionDefinition.PROPAGATION_NOT_SUPPORTED) {
+            plan.method().warnOnce(participant + " uses NOT_SUPPORTED" + CONSEQUENCE, USE_REQUIRED);
         }
     }
 
-    private void checkOtherManager(String participant, TransactionManager manager, TransactionDefinition wanted) {
+    private void checkOtherManager(String participant, PlatformTransactionManager manager,
+            TransactionDefinition wanted) {
         Database database = Database.of(manager);
         if (database == null) {
             return; // A broker's manager, for example, could not store the key.
         }
-        if (database.source == plan.database().source) {
-            checkPropagation(participant, wanted); // Spring binds a connection to its data source.
-        } else {
+        if (hasTransaction(manager)) {
+            // That is the listener's transaction, or that of a calling service that has been checked.
+            checkPropagation(participant, wanted);
+        } else if (database.source == plan.database().source) {
+            checkEarlyCommit(participant, manager, wanted);
+        } else if (!wanted.isReadOnly()) {
             plan.method().warnOnce(participant + " uses another transaction manager" + CONSEQUENCE,
-                    "unless that is intended, name that manager in the listener's @Transactional");
+                    "unless that is intended, name that manager in the listener's @Transactional, after you have "
+                            + "copied the inbox's keys to its database (docs/sql/spring-inbox.md#services)");
         }
+    }
+
+    /**
+     * A JDBC manager does not recognize JPA's transaction. It begins its own on the same connection,
+     * and commits it, even if it is read-only. In the opposite case, JPA's manager throws an exception.
+     */
+    private void checkEarlyCommit(String participant, TransactionManager manager, TransactionDefinition wanted) {
+        boolean begins = BEGINNING.contains(wanted.getPropagationBehavior());
+        if (begins && manager instanceof DataSourceTransactionManager) {
+            plan.method().warnOnce(participant + " uses a JDBC transaction manager that cannot join the listener's "
+                    + "transaction, and commits the listener's connection early, so a later failure or crash leaves "
+                    + "the message UNCERTAIN", "use the listener's transaction manager for it");
+        }
+    }
+
+    /**
+     * Asks the manager with SUPPORTS, which begins nothing. A bound connection would not prove a
+     * transaction, because Spring also binds one for a plain JDBC statement.
+     */
+    private static boolean hasTransaction(PlatformTransactionManager manager) {
+        TransactionTemplate probe = new TransactionTemplate(manager);
+        probe.setPropagationBehavior(TransactionDefinition.PROPAGATION_SUPPORTS);
+        probe.setReadOnly(true); // A manager that validates its participants accepts this in any transaction.
+        return Boolean.TRUE.equals(probe.execute(TransactionStatus::hasTransaction));
     }
 }

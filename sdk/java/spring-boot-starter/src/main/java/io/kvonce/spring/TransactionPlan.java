@@ -63,8 +63,8 @@ record TransactionPlan(OnceMethod method, TransactionDefinition definition, Plat
         TransactionAttribute declared = source.getTransactionAttribute(method.method(), method.beanType());
         if (declared == null) {
             method.warnOnce("it has no @Transactional, so the starter supplies one transaction that its services "
-                    + "join, unless they use REQUIRES_NEW or another transaction manager. Those that join commit "
-                    + "only after it returns, so a message that it sends can overtake their rows, "
+                    + "join, unless they use REQUIRES_NEW, NOT_SUPPORTED or another transaction manager. Those that "
+                    + "join commit only after it returns, so a message that it sends can overtake their rows, "
                     + "JPA stores unsaved changes, and a service's exception rolls back everything, even if caught",
                     "if that matters, replace @Once with Inbox.once in each service that writes, each with its own "
                             + "consumer name");

@@ -67,6 +67,14 @@ class SeparateTransactionsTest extends WithBroker<RabbitBroker> {
         @Transactional(propagation = Propagation.REQUIRES_NEW)
         public void audit() { }
 
+        @Transactional(propagation = Propagation.NOT_SUPPORTED)
+        public void suspend() { }
+
+        /** Spring binds this connection to the listener's transaction, but begins none on it. */
+        public void queryWithoutTransaction() {
+            jdbc.execute("SELECT 1");
+        }
+
         public void auditWithTemplate() {
             template.executeWithoutResult(status -> { });
         }
@@ -98,7 +106,67 @@ class SeparateTransactionsTest extends WithBroker<RabbitBroker> {
         awaitLedger("a", "booked", "b", "booked");
         assertThat(warnings(log)).singleElement().asString()
                 .contains("Bare.on: Ledger.book", "name that manager in the listener's @Transactional");
-        assertThat(log.getAll()).contains("unless they use REQUIRES_NEW or another transaction manager");
+        assertThat(log.getAll()).contains("unless they use REQUIRES_NEW, NOT_SUPPORTED or another transaction manager");
+    }
+
+    @Test
+    void warnsOfEachServiceOfAnotherManager(CapturedOutput log) throws Exception {
+        Ledger ledger = startWithLedger(RabbitTest.Plain.class);
+        script.action = body -> {
+            ledger.queryWithoutTransaction();
+            ledger.book(() -> { });
+            ledger.save();
+        };
+        send("a");
+        awaitLedger("a", "booked");
+        assertThat(warnings(log)).satisfiesExactly(
+                line -> assertThat(line).contains("Ledger.book"),
+                line -> assertThat(line).contains("Ledger.save"));
+    }
+
+    @Test
+    void warnsOnceOfAServiceThatSuspendsTheTransaction(CapturedOutput log) throws Exception {
+        Ledger ledger = startWithLedger(RabbitTest.Plain.class);
+        script.action = body -> ledger.suspend();
+        send("a", "b");
+        awaitLedger("a", "b");
+        assertThat(warnings(log)).singleElement().asString()
+                .contains("Ledger.suspend uses NOT_SUPPORTED, so anything that it writes");
+    }
+
+    static class JdbcManager {
+        @Bean(defaultCandidate = false)
+        JdbcTransactionManager jdbcTx(DataSource source) {
+            return new JdbcTransactionManager(source);
+        }
+    }
+
+    static class Reports {
+        @Transactional("jdbcTx")
+        public void write() { }
+
+        @Transactional(transactionManager = "jdbcTx", readOnly = true)
+        public void read() { }
+
+        @Transactional(transactionManager = "jdbcTx", propagation = Propagation.SUPPORTS)
+        public void beginNothing() { }
+    }
+
+    @Test
+    void warnsOnceOfAJdbcManagerThatCommitsTheConnectionOfJpa(CapturedOutput log) throws Exception {
+        start(List.of(RabbitTest.Plain.class, JpaServicesTest.Jpa.class, JdbcManager.class, Reports.class));
+        Reports reports = app.getBean(Reports.class);
+        script.action = body -> {
+            reports.beginNothing();
+            reports.read();
+            reports.write();
+        };
+        send("a", "b");
+        awaitCount("applied", 2);
+        assertThat(log.getAll().lines()).filteredOn(line -> line.contains("commits the listener's connection"))
+                .satisfiesExactly(
+                        line -> assertThat(line).contains("Reports.read", "use the listener's transaction manager"),
+                        line -> assertThat(line).contains("Reports.write"));
     }
 
     @Test

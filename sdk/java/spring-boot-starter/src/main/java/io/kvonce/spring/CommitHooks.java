@@ -95,6 +95,7 @@ final class CommitHooks implements TransactionSynchronization {
             String name = describeFollowUp(hook);
             if (name != null) {
                 followUp = name;
+                delivery.countsSends = false; // Waiting for a follow-up's send would not make it safe.
                 delivery.listener.method.warnOnce(name + " runs after the database commit, so a crash in between "
                         + "loses it: the redelivery is a duplicate", "only the Outbox bean survives such a crash");
             }

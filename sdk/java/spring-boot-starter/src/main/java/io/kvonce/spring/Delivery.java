@@ -24,8 +24,10 @@ final class Delivery {
     final byte[] body;
     final Map<String, @Nullable String> headers;
     final long started = System.nanoTime();
-    /** The method's Kafka sends that have neither been confirmed nor failed. */
+    /** The application's Kafka sends that have neither been confirmed nor failed. */
     final AtomicInteger unfinishedSends = new AtomicInteger();
+    /** Whether this thread's sends are those of the method, its advice or its commit hooks. */
+    boolean countsSends;
     volatile String key = "";
     @Nullable Message message;
     @Nullable String correlationId;
@@ -92,7 +94,7 @@ final class Delivery {
     }
 
     /** Waiting here would block a callback that needs the commit, and with it the producer's only thread. */
-    private void warnOfUnfinishedSends() {
+    void warnOfUnfinishedSends() {
         if (unfinishedSends.get() > 0) {
             listener.method.warnOnce("it returns before Kafka has confirmed a KafkaTemplate send, so a crash can lose "
                     + "that record: the redelivery is a duplicate",
@@ -175,6 +177,7 @@ final class Delivery {
 
     /** Runs the method with its other advice, and fails unless the method itself has succeeded. */
     void proceed(MethodInvocation invocation) {
+        countsSends = true;
         try {
             invocation.proceed();
         } catch (Throwable e) {

@@ -7,11 +7,13 @@ import org.apache.kafka.clients.producer.Callback;
 import org.apache.kafka.clients.producer.Producer;
 import org.jspecify.annotations.Nullable;
 import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.kafka.core.DefaultKafkaProducerFactory;
 import org.springframework.kafka.core.KafkaTemplate;
 import org.springframework.kafka.core.ProducerPostProcessor;
 import org.springframework.kafka.core.RoutingKafkaTemplate;
+import org.springframework.util.ClassUtils;
 
 /**
  * Counts the Kafka sends that a {@link Once} method has not finished. It decorates the producers,
@@ -19,12 +21,18 @@ import org.springframework.kafka.core.RoutingKafkaTemplate;
  * may need.
  */
 final class KafkaSends implements BeanPostProcessor {
+    private final ObjectProvider<Settings> settings;
+
+    KafkaSends(ObjectProvider<Settings> settings) {
+        this.settings = settings;
+    }
+
     @Override
     public Object postProcessBeforeInitialization(Object bean, String name) {
         // A template's factory need not be a bean. A routing template has no single factory.
         Object factory = bean instanceof KafkaTemplate<?, ?> template && !(bean instanceof RoutingKafkaTemplate)
                 ? template.getProducerFactory() : bean;
-        if (factory instanceof DefaultKafkaProducerFactory<?, ?> producers) {
+        if (factory instanceof DefaultKafkaProducerFactory<?, ?> producers && settings.getObject().enabled()) {
             watch(producers);
         }
         return bean;
@@ -40,9 +48,12 @@ final class KafkaSends implements BeanPostProcessor {
         @Override
         @SuppressWarnings("unchecked")
         public Producer<K, V> apply(Producer<K, V> producer) {
-            ProxyFactory proxy = new ProxyFactory(producer);
+            // The proxy needs Spring's classes, which the producer's own class loader may not see.
+            ClassLoader loader = KafkaSends.class.getClassLoader();
+            ProxyFactory proxy = new ProxyFactory(ClassUtils.getAllInterfacesForClass(producer.getClass(), loader));
+            proxy.setTarget(producer);
             proxy.addAdvice(new SendCounter());
-            return (Producer<K, V>) proxy.getProxy(producer.getClass().getClassLoader());
+            return (Producer<K, V>) proxy.getProxy(loader);
         }
     }
 
@@ -61,7 +72,8 @@ final class KafkaSends implements BeanPostProcessor {
                 return call.proceed();
             }
             Delivery delivery = Delivery.CURRENT.get();
-            return delivery != null && delivery.entered ? count(call, delivery.unfinishedSends) : call.proceed();
+            boolean counted = delivery != null && delivery.countsSends;
+            return counted ? count(call, delivery.unfinishedSends) : call.proceed();
         }
 
         /**

@@ -132,8 +132,8 @@ public final class KvonceAutoConfiguration {
         }
 
         @Bean
-        static KafkaSends kvonceKafkaSends() {
-            return new KafkaSends();
+        static KafkaSends kvonceKafkaSends(ObjectProvider<Settings> settings) {
+            return new KafkaSends(settings);
         }
 
         @Bean

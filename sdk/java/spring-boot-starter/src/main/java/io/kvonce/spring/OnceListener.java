@@ -84,6 +84,7 @@ final class OnceListener {
             }
             boolean tooOld = delivery.letter != null && !store.canReplay(message, delivery.letter.keyAge());
             delivery.outcome = tooOld ? "too_old" : store.apply(message, delivery, invocation);
+            delivery.warnOfUnfinishedSends(); // Aspects, JPA's callbacks and commit hooks send after the method.
             return null;
         } catch (RuntimeException | Error e) {
             delivery.failure = e instanceof KvonceException call ? Failure.ofStore(call) : Failure.ofHandler(e);
@@ -91,6 +92,7 @@ final class OnceListener {
             boolean own = delivery.thrown instanceof Exception && delivery.failure.original() == delivery.thrown;
             throw own ? delivery.thrown : delivery.failure;
         } finally {
+            delivery.countsSends = false;
             delivery.bookkeeping.run();
         }
     }

@@ -3,12 +3,14 @@ package io.kvonce.spring;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.catchThrowable;
 
+import java.lang.reflect.Proxy;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Semaphore;
 import java.util.regex.Pattern;
+import org.apache.kafka.clients.producer.Producer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
 import org.apache.kafka.common.serialization.StringSerializer;
@@ -16,6 +18,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.boot.test.context.FilteredClassLoader;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.context.annotation.Bean;
 import org.springframework.kafka.annotation.KafkaListener;
@@ -24,6 +27,8 @@ import org.springframework.kafka.core.KafkaTemplate;
 import org.springframework.kafka.core.ProducerFactory;
 import org.springframework.kafka.core.RoutingKafkaTemplate;
 import org.springframework.kafka.support.ProducerListener;
+import org.springframework.transaction.event.TransactionPhase;
+import org.springframework.transaction.event.TransactionalEventListener;
 
 /** The warning about a method that returns before Kafka has confirmed its send. */
 class UnfinishedSendsTest extends WithBroker<KafkaBroker> {
@@ -104,6 +109,68 @@ class UnfinishedSendsTest extends WithBroker<KafkaBroker> {
         send("a");
         awaitCount("applied", 1);
         assertThat(log.getAll()).doesNotContain(WARNING);
+    }
+
+    record BeforeCommit(Runnable work) { }
+
+    record AfterCommit(Runnable work) { }
+
+    static class Hooks {
+        @TransactionalEventListener(phase = TransactionPhase.BEFORE_COMMIT)
+        public void before(BeforeCommit event) {
+            event.work().run();
+        }
+
+        @TransactionalEventListener
+        public void after(AfterCommit event) {
+            event.work().run();
+        }
+    }
+
+    @Test
+    void warnsOfASendBetweenTheMethodAndTheCommit(CapturedOutput log) throws Exception {
+        start(List.of(KafkaTest.Plain.class, Hooks.class), LINGER);
+        script.action = body -> app.publishEvent(new BeforeCommit(() -> template().send(replies, body)));
+        send("a");
+        awaitCount("applied", 1);
+        assertThat(log.getAll()).containsOnlyOnce(WARNING);
+        template().flush();
+    }
+
+    @Test
+    void leavesASendAfterTheCommitToItsOwnWarning(CapturedOutput log) throws Exception {
+        start(List.of(KafkaTest.Plain.class, Hooks.class), LINGER);
+        script.action = body -> app.publishEvent(new AfterCommit(() -> template().send(replies, body)));
+        send("a");
+        awaitCount("applied", 1);
+        assertThat(log.getAll()).contains("runs after the database commit").doesNotContain(WARNING);
+        template().flush();
+    }
+
+    @Test
+    void ignoresDeadLetters(CapturedOutput log) throws Exception {
+        start(KafkaTest.Plain.class);
+        script.fail("a", new IllegalStateException("always fails"));
+        send("a", "b");
+        awaitCount("dead_lettered", 1);
+        awaitCount("applied", 1);
+        assertThat(log.getAll()).doesNotContain(WARNING);
+    }
+
+    @Test
+    void leavesProducersAloneIfTheStarterIsDisabled() {
+        start(KafkaTest.Plain.class, "kvonce.enabled=false");
+        assertThat(template().getProducerFactory().getPostProcessors()).isEmpty();
+    }
+
+    @Test
+    @SuppressWarnings("unchecked")
+    void decoratesAProducerWhoseClassLoaderLacksSpring() {
+        start(KafkaTest.Plain.class);
+        var producer = (Producer<Object, Object>) Proxy.newProxyInstance(new FilteredClassLoader("org.springframework"),
+                new Class<?>[] {Producer.class}, (proxy, method, arguments) -> Map.of());
+        var decorator = template().getProducerFactory().getPostProcessors().get(0);
+        assertThat(decorator.apply(producer).metrics()).isEmpty();
     }
 
     static class TransactionalTemplate {

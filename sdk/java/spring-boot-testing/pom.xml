@@ -16,6 +16,7 @@
     <spring-boot.version>4.2.0</spring-boot.version>
     <kafka.starter>spring-boot-starter-kafka</kafka.starter>
     <flyway.starter>spring-boot-starter-flyway</flyway.starter>
+    <test.starter>spring-boot-starter-jdbc-test</test.starter>
     <variant>boot4</variant>
   </properties>
 
@@ -63,7 +64,7 @@
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>
-      <artifactId>spring-boot-starter-test</artifactId>
+      <artifactId>${test.starter}</artifactId>
       <scope>test</scope>
     </dependency>
     <dependency>
@@ -96,8 +97,22 @@
         <spring-boot.version>3.5.16</spring-boot.version>
         <kafka.starter>spring-boot-starter-json</kafka.starter>
         <flyway.starter>spring-boot-starter</flyway.starter>
+        <test.starter>spring-boot-starter-test</test.starter>
         <variant>boot3</variant>
       </properties>
+      <build>
+        <plugins>
+          <plugin>
+            <artifactId>maven-compiler-plugin</artifactId>
+            <configuration>
+              <!-- Boot 3.5 has the annotations of this test in another package. -->
+              <testExcludes>
+                <testExclude>shop/SliceTest.java</testExclude>
+              </testExcludes>
+            </configuration>
+          </plugin>
+        </plugins>
+      </build>
     </profile>
   </profiles>
 </project>

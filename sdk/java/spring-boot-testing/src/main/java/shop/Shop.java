@@ -1,30 +1,8 @@
 package shop;
 
-import io.kvonce.Event;
-import io.kvonce.spring.Once;
-import io.kvonce.spring.Outbox;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
-import org.springframework.jdbc.core.JdbcTemplate;
-import org.springframework.kafka.annotation.KafkaListener;
-import org.springframework.transaction.annotation.Transactional;
 
-/** Reserves each order once, and replies through the outbox. */
+/** The application. Every test slice loads this class, so it depends on no bean. */
 @SpringBootApplication
 public class Shop {
-    private final JdbcTemplate jdbc;
-    private final Outbox outbox;
-
-    Shop(JdbcTemplate jdbc, Outbox outbox) {
-        this.jdbc = jdbc;
-        this.outbox = outbox;
-    }
-
-    /** The table has no unique key, so only the inbox prevents a second row. */
-    @KafkaListener(topics = "orders", groupId = "reservations")
-    @Once(consumer = "reservations", key = "#orderId")
-    @Transactional
-    public void reserve(String orderId) {
-        jdbc.update("INSERT INTO reservations (order_id) VALUES (?)", orderId);
-        outbox.add(Event.of(orderId + "/reserved", "replies", orderId));
-    }
 }

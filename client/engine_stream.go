@@ -149,8 +149,13 @@ func (s *stream) send(sent attempt) uint64 {
 		load.inFlight++
 		sent.depth = load.inFlight
 		sent.call.attempts.send()
-		s.slowdowns = max(s.slowdowns, min(sent.call.timeouts, maxSlowdowns))
-		if sent.call.sent.IsZero() {
+
+		// The call's earlier timeouts may have come from a slow link, so allow more time for uploads.
+		slowdowns := min(sent.call.timeouts, maxSlowdowns)
+		s.slowdowns = max(s.slowdowns, slowdowns)
+
+		isFirstAttempt := sent.call.sent.IsZero()
+		if isFirstAttempt {
 			sent.call.sent = sent.at
 		}
 	}
@@ -295,15 +300,20 @@ func (s *stream) uploadPause() time.Duration {
 // minPatience is the shortest silence after which a client tries another node.
 const minPatience = time.Second
 
+// nodesPerTTL is the number of silent nodes that a client can wait for within its TTL. Waiting for
+// only that fraction leaves time to reach the leader through another node.
+const nodesPerTTL = 5
+
 // endangersLifetime reports whether the node has been silent for so long that the client's locks or
-// ephemeral keys could lapse before the node counts as unresponsive. A download does not extend
-// this limit, because the response to a keepalive waits behind it.
+// ephemeral keys could lapse before the node counts as unresponsive. Unlike
+// [stream.unresponsive], it makes no allowance for a large frame that is still arriving, because the
+// response to a keepalive waits behind that frame.
 func (s *stream) endangersLifetime(now time.Time) bool {
 	hasLifetime := s.identity != nil && s.identity.lifetime != nil
 	if !hasLifetime || len(s.pending) == 0 {
 		return false
 	}
-	patience := max(s.identity.ttl()/5, minPatience) + s.uploadPause()
+	patience := max(s.identity.ttl()/nodesPerTTL, minPatience) + s.uploadPause()
 	return s.silence(now) > patience
 }
 

@@ -259,12 +259,13 @@ func (a *applier) unregistered(command []byte) {
 	}
 	a.limits = a.state.settings.limits()
 	a.add(registry.Decision{Code: registry.Done, Outcome: outcome, Bytes: response})
-	deduplicated := isInboxCall(command)
+	deduplicated := isInboxCall(command) // The inbox recognizes a retry by its message's key.
 	a.finishResult(deduplicated)
 }
 
 // finishResult attaches the decoded response to the latest result if its command has just run, and
-// charges the result to the entry's response budget.
+// charges the result to the entry's response budget. The argument reports whether a retry of the
+// command would be recognized, and is therefore safe.
 func (a *applier) finishResult(deduplicated bool) {
 	result := a.lastResult()
 	justApplied := result.Code == registry.Done && result.Outcome == registry.Applied && !result.Replayed

@@ -38,7 +38,8 @@ func (s *State) removeDueInTurns(budget uint64) {
 	for len(queue) > 0 && budget > 0 && !s.removedEnough(inboxBytesBefore) {
 		consumer := queue[0]
 		maxItems := min(budget, removalsPerTurn-removedInTurn)
-		maxBytes := s.inbox.Bytes() + maxRemovedBytes - inboxBytesBefore
+		removedBytes := inboxBytesBefore - s.inbox.Bytes()
+		maxBytes := maxRemovedBytes - removedBytes
 		kind, removed := s.inbox.RemoveDueRun(consumer, s.time, maxItems, maxBytes)
 		if removed == 0 { // The consumer has no more expired items.
 			queue = queue[1:]

@@ -231,12 +231,12 @@ func (s Settings) AddedBetween(from, to uint64) (changes []Change) {
 	return changes
 }
 
-// UncappedBetween returns the values of s that were capped at feature level from, as far as level
-// to accepts them. It omits a setting whose current value is not the cap, because an operator chose
-// that value.
-func (s Settings) UncappedBetween(from, to uint64, current Settings) (changes []Change) {
-	for i, value := range s.cappedAt(to) {
-		oldMax := Setting(i).MaxAt(from)
+// UncappedBetween returns the changes that an upgrade from oldLevel to newLevel makes possible. The
+// receiver holds the configured values, some of which oldLevel had capped. A setting whose current
+// value is not that cap is omitted, because an operator chose that value.
+func (s Settings) UncappedBetween(oldLevel, newLevel uint64, current Settings) (changes []Change) {
+	for i, value := range s.cappedAt(newLevel) {
+		oldMax := Setting(i).MaxAt(oldLevel)
 		stillCapped := value > oldMax && current[i] == oldMax
 		if stillCapped {
 			changes = append(changes, Change{Setting(i), value})
@@ -304,6 +304,8 @@ func (s *Settings) limits() registry.Limits {
 	}
 }
 
+// inboxLimits returns the limits that every feature level has. [State.inboxLimitsFor] adds those of
+// later levels.
 func (s *Settings) inboxLimits() inbox.Limits {
 	return inbox.Limits{
 		Records: s[InboxRecords], Bytes: s[InboxBytes], Consumers: s[InboxConsumers], Entities: s[InboxEntities],

@@ -113,9 +113,10 @@ func (r *Registry) dropTombstone(id uint64) {
 // Restore replaces all clients of a predecessor cluster with tombstones that keep the clients'
 // stored responses. The predecessor is the cluster whose backup this one was restored from.
 //
-// Existing tombstones are also marked with ReasonRestored, because the predecessor may have
-// continued from a log entry at which those clients had not yet expired. New clients get IDs above
-// lastID.
+// Existing tombstones are also marked with ReasonRestored, so that [Tombstone.Verdict] never
+// reports NotApplied for them. A recovered log can end with entries that were never committed. If
+// one of those expired a client, the predecessor may have kept that client and applied more of its
+// requests. New clients get IDs above lastID.
 func (r *Registry) Restore(now, lastID uint64) {
 	// Both scans read a copy, because they change the table.
 	r.tombstones.Copy().Scan(func(tombstone *Tombstone) bool {

@@ -55,9 +55,12 @@ func (r *Registry) Verdict(at Stamp, rejection Decision, id, seq, first uint64) 
 		return decision
 	}
 	decision.Outcome = tombstone.Verdict(seq)
+
+	// A restore ends clients that were still registered. If one resends a request that it has
+	// acknowledged, its journal is outdated, and it must learn that as it would have before.
 	isAcknowledged := seq < tombstone.First
 	if tombstone.Reason == ReasonRestored && isAcknowledged {
-		decision.Code = Stale // The client has already acknowledged this request.
+		decision.Code = Stale
 	}
 	return decision
 }

@@ -30,8 +30,9 @@ func (r *Registry) Register(at Stamp, limits Limits, registration Registration) 
 		return refused(Invalid)
 	}
 	rejection, needsReservedSlot := r.ordinarySlotsFull(limits, registration.User)
-	hasReservedSlot := r.reservedSlots < registration.Reserve
-	if needsReservedSlot && !hasReservedSlot {
+	maxReservedSlots := registration.Reserve
+	reservedSlotIsFree := r.reservedSlots < maxReservedSlots
+	if needsReservedSlot && !reservedSlotIsFree {
 		rejection.RetryAfter = r.untilNextExpiry(at)
 		return rejection
 	}

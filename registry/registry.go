@@ -131,7 +131,8 @@ func (r *Registry) responsesOf(id uint64, sequences Range) []*storedResponse {
 // Stored returns the stored decision for a duplicate request, if the verifier and fingerprint
 // match. A stored response never changes, so a node may replay it without a log entry. However, a
 // node must not reject a request without a log entry, because the node's state may be out of date.
-// The fingerprint function is called only if a response is found.
+// That includes a request whose response has been dropped, so Stored does not report one. The
+// fingerprint function is called only if a response is found.
 func (r *Registry) Stored(id uint64, verifier Verifier, seq uint64, fingerprint func() Fingerprint) (Decision, bool) {
 	response, found := r.findResponse(id, seq)
 	if !found || response.dropped {
@@ -142,10 +143,11 @@ func (r *Registry) Stored(id uint64, verifier Verifier, seq uint64, fingerprint 
 	if !isRetry {
 		return Decision{}, false
 	}
-	return response.replay(response.fingerprint), true
+	return response.replayed(), true
 }
 
-// findResponse also finds a response that a tombstone has kept since a restore.
+// findResponse also looks in the client's tombstone, because [Registry.Restore] moves responses
+// there.
 func (r *Registry) findResponse(id, seq uint64) (*storedResponse, bool) {
 	if response, ok := r.responses.Get(responseKey{id, seq}); ok {
 		return response, true

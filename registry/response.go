@@ -53,6 +53,11 @@ func (s *storedResponse) replay(fingerprint Fingerprint) Decision {
 	if fingerprint != s.fingerprint {
 		return Decision{Code: Reused, Outcome: Unknown, Index: s.index, Term: s.term}
 	}
+	return s.replayed()
+}
+
+// replayed returns the decision for a retry of the request that created the response.
+func (s *storedResponse) replayed() Decision {
 	decision := s.decision()
 	decision.Replayed = true
 	return decision

@@ -127,9 +127,11 @@ func (t *Tombstone) check() error {
 	if t.Reason < ReasonIdle || t.Reason > ReasonRestored {
 		return errors.New("tombstone has an unknown reason")
 	}
-	hasTrailingZero := bytes.HasSuffix(t.Applied, []byte{0})
-	if !validSequence(t.First) || hasTrailingZero {
+	if !validSequence(t.First) {
 		return errors.New("tombstone sequence number is out of range")
+	}
+	if bytes.HasSuffix(t.Applied, []byte{0}) {
+		return errors.New("tombstone bitmap ends with a zero byte")
 	}
 	previous := t.First - 1
 	for _, response := range t.responses {

@@ -47,6 +47,25 @@ test("nestjs: more concurrent messages than connections are each applied once", 
   assert.deepEqual(strayWrites(), []);
 });
 
+test("nestjs: a message that outlasts the provider's shutdown hook still joins its transaction", async (t) => {
+  const { inbox, repository, service, strayWrites } = await startApplication(t);
+  t.mock.method(service, "create", async () => {
+    inbox.onApplicationShutdown(); // NestJS can call it before it closes a queue's workers.
+    await repository.save({ event: "written" });
+    throw new Error("out of stock");
+  });
+  await assert.rejects(inbox.receive({ id: randomUUID() }), /out of stock/);
+  assert.equal(await repository.count(), 0);
+  assert.deepEqual(strayWrites(), []);
+});
+
+test("nestjs: a test can start an application while an earlier one is still open", async (t) => {
+  await startApplication(t);
+  const { inbox, repository } = await startApplication(t);
+  await inbox.receive({ id: randomUUID() });
+  assert.equal(await repository.count(), 1);
+});
+
 test("nestjs: a consumer undoes a failed attempt's write to an injected repository", async (t) => {
   const { dataSource, repository, service } = await startApplication(t);
   let attempts = 0;
@@ -93,6 +112,7 @@ const separateWrites = {
     return runner.query(INSERT).finally(() => runner.release());
   },
   "an injected manager's save": ({ injectedManager }) => save(injectedManager),
+  "an injected manager's insert": ({ injectedManager }) => injectedManager.insert(Order, { event: "written" }),
   "an injected manager's transaction": ({ injectedManager }) => injectedManager.transaction(save),
   "the propagation REQUIRES_NEW": saveWith(Propagation.REQUIRES_NEW),
   "the propagation NESTED": saveWith(Propagation.NESTED),

@@ -21,6 +21,7 @@ from test_sql import DRIVERS, ENGINES, Database, add_effect, concurrently, throw
 UNDONE_COMMIT = "after its handler called commit()"
 SECOND_SESSION = "another session"
 LOST_WRITE = "undid a write of another session"
+COMMIT_HOOK = "has commit hooks"
 MESSAGE = kvonce.BrokerMessage(b"{}")
 
 every_driver = pytest.mark.parametrize("db", ENGINES, indirect=True)
@@ -645,3 +646,191 @@ with sessions.begin() as session:
 def test_an_inbox_that_precedes_the_import_of_sqlalchemy_warns_too(db):
     command = [sys.executable, "-c", LATE_IMPORT, db.prefix]
     assert SECOND_SESSION in subprocess.run(command, capture_output=True, text=True, timeout=120, check=True).stderr
+
+
+@pytest.mark.parametrize("mode", ["conditional_savepoint", "create_savepoint"])
+def test_a_bound_session_can_commit_and_then_close(db, engine, add, mode):
+    def unit_of_work(n):
+        with session:
+            add(n)(session)
+            session.commit()
+            session.execute(sqlalchemy.select(1))
+            add(9)(session)  # Closing discards it.
+
+    with engine.begin() as connection:
+        session = orm.Session(connection, join_transaction_mode=mode)
+        for n in (1, 2):
+            db.inbox.once(connection, f"k{n}", lambda _, n=n: unit_of_work(n))
+        assert "close" not in vars(session)
+    assert (states(db), db.effects()) == (["done", "done"], [1, 2])
+
+
+@pytest.mark.parametrize("write", ["flush", "statement"])
+def test_closing_a_bound_session_never_keeps_a_write_that_follows_its_commit(db, engine, add, write):
+    def unit_of_work(_):
+        with session:
+            add(1)(session)
+            session.commit()
+            if write == "flush":
+                add(2)(session)
+                session.flush()
+            else:
+                session.execute(insert(db, 2))
+
+    with engine.begin() as connection:
+        session = orm.Session(connection)
+        with pytest.raises(kvonce.HandlerError):
+            db.inbox.once(connection, "k", unit_of_work)
+    assert (states(db), db.effects()) == ([], [])
+
+
+def test_a_failed_flush_of_a_bound_session_does_not_expose_later_statements(db, engine, add):
+    def continue_on_connection(connection):
+        add(1)(session)
+        with pytest.raises(sqlalchemy.exc.IntegrityError):
+            session.flush()
+        session.rollback()
+        connection.execute(insert(db, 2))
+
+    with engine.begin() as connection:
+        connection.execute(insert(db, 1))
+        session = orm.Session(connection)
+        with pytest.raises(kvonce.KvonceError):
+            db.inbox.once(connection, "k", continue_on_connection)
+    assert (states(db), db.effects()) == ([], [1])
+
+
+def test_a_retry_does_not_write_the_objects_of_a_failed_attempts_open_session(db, engine, add):
+    leaked = []
+
+    def fail_before_closing(connection):
+        leaked.append(savepoint_sessions(connection)())
+        add(1)(leaked[0])
+        raise BusinessError
+
+    with engine.connect() as connection:
+        with pytest.raises(BusinessError), connection.begin():
+            db.inbox.once(connection, "k", fail_before_closing)
+        with connection.begin():
+            db.inbox.once(connection, "k", lambda c: c.execute(insert(db, 2)).rowcount)
+    assert (states(db), db.effects()) == (["done"], [2])
+
+
+def test_a_reader_that_undoes_an_atomic_increment_fails_the_attempt(db, wallets):
+    def overlap(connection):
+        sessions = savepoint_sessions(connection)
+        with sessions() as reader:
+            reader.execute(sqlalchemy.text("SELECT 1"))
+            with sessions.begin() as writer:
+                writer.get_one(wallets.Wallet, 1).cents = wallets.Wallet.cents + 10
+
+    with wallets.engine.begin() as connection, pytest.raises(kvonce.HandlerError, match=LOST_WRITE):
+        db.inbox.once(connection, "k", overlap)
+
+
+def test_an_undone_write_that_a_retry_repeats_causes_only_a_warning(db, engine, add, caplog):
+    def retry_everything(connection):
+        sessions = savepoint_sessions(connection)
+        for end_attempt in (orm.Session.rollback, orm.Session.commit):
+            with sessions() as outer:
+                outer.execute(sqlalchemy.text("SELECT 1"))
+                with sessions.begin() as helper:
+                    add(1)(helper)
+                end_attempt(outer)
+
+    with engine.begin() as connection:
+        db.inbox.once(connection, "k", retry_everything)
+    assert (states(db), db.effects()) == (["done"], [1])
+    assert caplog.text.count(LOST_WRITE) == 1
+
+
+class SessionWithOwnCommit(orm.Session):
+    def commit(self):
+        super().commit()
+
+
+@pytest.mark.parametrize("hook", ["before_commit", "after_commit", "override"])
+@pytest.mark.parametrize("caller", ["once", "consumer"])
+def test_a_sessions_commit_hook_causes_one_warning(db, engine, add, caplog, hook, caller):
+    if hook == "override":
+        sessions = orm.sessionmaker(engine, class_=SessionWithOwnCommit)
+    else:
+        sessions = orm.sessionmaker(engine)
+        sqlalchemy.event.listen(sessions, hook, lambda _: None)
+
+    if caller == "consumer":
+        consumer(db, sessions, lambda session, _: add(1)(session)).attempt(MESSAGE)
+    else:
+        for n in (1, 2):
+            with sessions.begin() as session:
+                db.inbox.once(session, f"k{n}", add(n))
+    assert caplog.text.count(COMMIT_HOOK) == 1
+    assert set(states(db)) == {"done"}
+
+
+@every_async_driver
+def test_the_inboxs_own_listeners_cause_no_warning_about_commit_hooks(db, async_engine, add, caplog):
+    async def apply(session):
+        add(1)(session)
+        await session.commit()
+
+    async def main():
+        async with AsyncSession(async_engine) as session:
+            await db.inbox.once_async(session, "k", apply)
+
+    asyncio.run(main())
+    assert db.effects() == [1]
+    assert COMMIT_HOOK not in caplog.text
+
+
+def test_the_unit_of_work_recipe_shows_new_objects_to_a_before_commit_listener(db, engine, add, caplog):
+    def audit(session):
+        if session.new:
+            add(2)(session)
+
+    def apply(connection):
+        sessions = savepoint_sessions(connection)
+        sqlalchemy.event.listen(sessions, "before_commit", audit)
+        with sessions.begin() as session:
+            add(1)(session)
+
+    with engine.begin() as connection:
+        db.inbox.once(connection, "k", apply)
+    assert db.effects() == [1, 2]
+    assert COMMIT_HOOK not in caplog.text
+
+
+@pytest.mark.parametrize("recipe", ["receiver", "ledger"])
+def test_importing_a_recipe_leaves_no_connection_for_forked_workers(wallets, recipe):
+    program = f"import {recipe}; print({recipe}.engine.pool.checkedin())"
+    command = [sys.executable, "-c", program]
+    assert subprocess.run(command, capture_output=True, text=True, timeout=120, check=True).stdout == "0\n"
+
+
+def test_the_recipe_for_an_imported_factory_joins_only_the_running_call(db, wallets, caplog):
+    import joining
+
+    def receive(key, error=None):
+        def apply(connection):
+            with joining.joined(connection):
+                wallets.credit_with_retries(joining.SessionLocal, {"wallet": 1, "cents": 5})
+                if error:
+                    raise error
+
+        with wallets.engine.begin() as connection:
+            db.inbox.once(connection, key, apply)
+
+    with pytest.raises(BusinessError):
+        receive("k0", BusinessError())
+    assert balance(wallets) == 0
+    assert joining.SessionLocal().bind is wallets.engine
+
+    concurrently(receive, [f"k{n % 3}" for n in range(6)])
+    assert balance(wallets) == 15
+    assert SECOND_SESSION not in caplog.text
+
+
+def test_a_passed_sessions_uncommitted_change_commits_with_the_key(db, engine, add):
+    with orm.sessionmaker(engine).begin() as session:
+        db.inbox.once(session, "k", lambda s: add(1)(s) and "rejected")
+    assert db.effects() == [1]

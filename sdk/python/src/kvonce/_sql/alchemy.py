@@ -41,23 +41,36 @@ class SqlAlchemyCursor:
 
 
 @contextmanager
-def nested_transaction(sessions: list[Any], connection: Any, on_second_session: Callable[[], None]) -> Iterator[None]:
+def nested_transaction(owner: Any, sessions: list[Any], connection: Any, warn: Callable[[str], None]) -> Iterator[None]:
     """A session must flush its buffered objects on both sides of the savepoint, or discard them."""
     with ExitStack() as stack:
         for session in sessions:  # One that joined inside the savepoint would open another, and not release it.
             stack.enter_context(_joined(session, connection))
         for session in sessions:  # Their earlier objects must not be rolled back with the savepoint.
             session.flush()
-        if not sessions:
+        if owner is connection:  # A failed flush ends a session's savepoint, but the connection stays usable.
             stack.enter_context(connection.begin_nested())
+            stack.enter_context(_discarding_new_sessions_on_error(connection, sessions))
         for session in sessions:
             stack.enter_context(_savepoint(session))
             session.connection(bind_arguments={"bind": connection})  # sends the SAVEPOINT
-        stack.enter_context(watching_sessions(connection, on_second_session))
+        stack.enter_context(watching_sessions(connection, warn))
         yield
         for session in sessions:  # An error must reach every session before any releases its savepoint.
             with without_rollback([connection, *sessions]):  # The flush runs the application's listeners.
                 session.flush()
+
+
+@contextmanager
+def _discarding_new_sessions_on_error(connection: Any, earlier_sessions: list[Any]) -> Iterator[None]:
+    """The next call would flush the objects of a session that a failed block has left open."""
+    try:
+        yield
+    except BaseException:
+        for session in find_sessions(connection):
+            if session not in earlier_sessions:
+                session.expunge_all()
+        raise
 
 
 @contextmanager

@@ -2,11 +2,12 @@
 
 import inspect
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
 from .alchemy import is_in_block
+from .deferred_close import DeferredClose
 
 UNDONE_COMMIT = (
     "consumer %r: an attempt failed after its handler called commit(), which kvonce defers, so those changes "
@@ -28,14 +29,26 @@ def deferring_commits(owners: Sequence[Any], on_commit: Callable[[Any], None]) -
 
 
 @contextmanager
-def committing_afterwards(owners: Sequence[Any], on_undone: Callable[[], None]) -> Iterator[None]:
+def committing_afterwards(
+    owners: Sequence[Any], closable: Sequence[Any], on_undone: Callable[[], None]
+) -> Iterator[None]:
     """Defer the commits of SQLAlchemy's sessions and connections until the block has succeeded.
 
     The caller may rely on those commits, and send none itself. They run in the order of `owners`.
+    The block may close the sessions in `closable` after it has committed them.
     """
     deferred: set[Any] = set()
+    closes = {session: DeferredClose(session) for session in closable}
+
+    def record_commit(owner: Any) -> None:
+        if owner in closes:
+            if owner not in deferred:  # Listeners are costly, so only a session that commits gets them.
+                stack.enter_context(closes[owner].installed())
+            closes[owner].record_commit()
+        deferred.add(owner)
+
     try:
-        with deferring_commits(owners, deferred.add):
+        with ExitStack() as stack, deferring_commits(owners, record_commit):
             yield
         for owner in owners:
             # A begin() block commits at its end, and rejects any statement after an earlier commit.

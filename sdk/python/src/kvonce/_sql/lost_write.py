@@ -5,6 +5,7 @@ sessions have written since. Closing a session without a commit is such a rollba
 """
 
 import importlib
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -16,6 +17,7 @@ _LOST_WRITE = (
     "connection while it was open; commit or close the first session before the other one writes, or use one "
     "session for both (docs/sql/python.md)"
 )
+_POSSIBLY_LOST_WRITE = f"consumer %r: unless its handler has repeated that write, it is lost: {_LOST_WRITE}"
 # The function always runs in a savepoint, so the conditional mode creates one too.
 _SAVEPOINT_MODES = ("create_savepoint", "conditional_savepoint")
 
@@ -27,6 +29,7 @@ class _Overlap:
     writer: Any  # the flushing session's innermost transaction
     enclosing: Any  # the other session's transaction
     savepoint: Any  # the connection's savepoint for `enclosing`
+    models: frozenset[type]  # the classes of the flushed objects
 
 
 class LostWrites:
@@ -39,6 +42,7 @@ class LostWrites:
         self._connection = connection
         self._calls_savepoint = connection.get_nested_transaction()
         self._overlaps: set[_Overlap] = set()
+        self._repeated: set[_Overlap] = set()  # Their models were written again after the rollback.
         self._followed: set[Any] = set()  # sessions
         self._committed: set[Any] = set()  # their transactions
         self._ended: set[Any] = set()
@@ -46,25 +50,43 @@ class LostWrites:
     def record_flush(self, writer: Any) -> None:
         if self._connection.get_nested_transaction() is self._calls_savepoint:
             return  # No session has a savepoint inside the call.
-        for other in find_sessions(self._connection):
-            if other is writer:
-                continue
-            savepoint = _open_savepoint(other, self._connection)
-            if savepoint is not None and _has_changes(writer):
-                self._overlaps.add(_Overlap(_innermost_transaction(writer), other.get_transaction(), savepoint))
-                self._follow(writer)
-                self._follow(other)
+        self._record_repeats(writer)
+        self._record_overlaps(writer)
 
-    def require_none(self) -> None:
-        for overlap in self._overlaps:
-            is_undone = not overlap.savepoint.is_active and overlap.enclosing not in self._committed
-            if is_undone and not self._is_abandoned(overlap.writer):
-                raise HandlerError(_LOST_WRITE, "HANDLER_FAILED", "not_applied")
+    def check(self, warn: Callable[[str], None]) -> None:
+        """Raise an error for a write that is certainly lost, and warn of one that may have been repeated."""
+        undone = set(filter(self._is_undone, self._overlaps))
+        if undone - self._repeated:
+            raise HandlerError(_LOST_WRITE, "HANDLER_FAILED", "not_applied")
+        if undone:
+            warn(_POSSIBLY_LOST_WRITE)
 
     def close(self) -> None:
         for session in self._followed:
             _events().remove(session, "after_commit", self._after_commit)
             _events().remove(session, "after_transaction_end", self._after_transaction_end)
+
+    def _record_repeats(self, writer: Any) -> None:
+        for overlap in filter(self._is_undone, self._overlaps):
+            if overlap.models & _changed_models(writer):
+                self._repeated.add(overlap)
+
+    def _record_overlaps(self, writer: Any) -> None:
+        for other in find_sessions(self._connection):
+            if other is writer:
+                continue
+            savepoint = _open_savepoint(other, self._connection)
+            if savepoint is None:
+                continue
+            models = _changed_models(writer)
+            if models:
+                self._overlaps.add(_Overlap(_innermost_transaction(writer), other.get_transaction(), savepoint, models))
+                self._follow(writer)
+                self._follow(other)
+
+    def _is_undone(self, overlap: _Overlap) -> bool:
+        is_rolled_back = not overlap.savepoint.is_active and overlap.enclosing not in self._committed
+        return is_rolled_back and not self._is_abandoned(overlap.writer)
 
     def _follow(self, session: Any) -> None:
         if session in self._followed:
@@ -106,6 +128,13 @@ def _innermost_transaction(session: Any) -> Any:
     return session.get_nested_transaction() or session.get_transaction()
 
 
-def _has_changes(session: Any) -> bool:
+def _changed_models(session: Any) -> frozenset[type]:
     """An object is dirty after any assignment, even of the value that it had."""
-    return bool(session.new or session.deleted) or any(map(session.is_modified, session.dirty))
+    modified = [instance for instance in session.dirty if _is_modified(session, instance)]
+    return frozenset(map(type, [*session.new, *session.deleted, *modified]))
+
+
+def _is_modified(session: Any, instance: object) -> bool:
+    """A flush expires an attribute that held a SQL expression, and so forgets that change."""
+    state = importlib.import_module("sqlalchemy").inspect(instance)
+    return bool(session.is_modified(instance) or state.expired_attributes)

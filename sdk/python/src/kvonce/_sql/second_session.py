@@ -26,7 +26,7 @@ SECOND_SESSION = (
 @dataclass
 class _Call:
     connection: Any
-    on_second_session: Callable[[], None]
+    warn: Callable[[str], None]
     lost_writes: LostWrites
     is_running: bool = True  # A task that the function starts inherits this object, and can outlast the call.
 
@@ -45,17 +45,17 @@ def listen_to_sessions() -> None:
 
 
 @contextmanager
-def watching_sessions(connection: Any, on_second_session: Callable[[], None]) -> Iterator[None]:
+def watching_sessions(connection: Any, warn: Callable[[str], None]) -> Iterator[None]:
     """Report each flush in this thread or task that uses another connection of the same engine.
 
     Fail the block if one session on this connection has undone the write of another.
     """
     listen_to_sessions()  # The inbox may have been constructed before SQLAlchemy was imported.
-    call = _Call(connection, on_second_session, LostWrites(connection))
+    call = _Call(connection, warn, LostWrites(connection))
     token = _current_call.set(call)
     try:
         yield
-        call.lost_writes.require_none()
+        call.lost_writes.check(warn)
     finally:
         call.is_running = False
         call.lost_writes.close()
@@ -77,4 +77,4 @@ def _after_flush(session: Any, _: object) -> None:
             call.lost_writes.record_flush(session)
         # Engine.execution_options returns another engine with the same pool.
         elif connection.engine.pool is call.connection.engine.pool:
-            call.on_second_session()
+            call.warn(SECOND_SESSION)

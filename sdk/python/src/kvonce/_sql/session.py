@@ -15,11 +15,11 @@ from typing import Any, Protocol, TypeVar
 
 from .._errors import HandlerError, InvalidArgumentError, KvonceError, OutcomeUnknownError, UnavailableError, invalid
 from .alchemy import SqlAlchemyCursor, flush, has_begun, has_unflushed_objects, is_in_block, nested_transaction
+from .commit_hooks import COMMIT_HOOK, has_commit_hooks
 from .deferred_commit import UNDONE_COMMIT, committing_afterwards
 from .find_sessions import find_sessions
 from .private import private_member
 from .rollback import without_rollback
-from .second_session import SECOND_SESSION
 from .watcher import calls
 
 T = TypeVar("T")
@@ -204,12 +204,16 @@ class Session:
         transaction = connection.get_transaction()
         sessions = find_sessions(self._connection)
         self._savepoint_users = [connection, *sessions]
+        if any(map(has_commit_hooks, sessions)):
+            warn(COMMIT_HOOK)
         committers = sessions[::-1]  # The last session has the innermost savepoint.
+        closable = []
         if connection is self._connection:  # Otherwise a session controls the connection's transaction.
             committers.append(connection)
-        with committing_afterwards(committers, partial(warn, UNDONE_COMMIT)):
+            closable = sessions
+        with committing_afterwards(committers, closable, partial(warn, UNDONE_COMMIT)):
             try:
-                with nested_transaction(sessions, connection, partial(warn, SECOND_SESSION)):
+                with nested_transaction(self._connection, sessions, connection, warn):
                     yield
             except Exception as error:
                 if not transaction.is_active and not connection.invalidated:

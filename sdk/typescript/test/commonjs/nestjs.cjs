@@ -11,17 +11,18 @@ const { SqlConsumer, SqlInbox } = require("kvonce");
 const { DataSource, EntityManager } = require("typeorm");
 const { Propagation, runInTransaction } = require("typeorm-transactional");
 
-const { OrdersInbox } = require("./orders.inbox.js");
+const { OrdersInbox, inboxProvider } = require("./orders.inbox.js");
 const { Order, OrdersService } = require("./orders.service.js");
 
 const POOL_SIZE = 10;
 
 /** Starts an application with an empty table of orders, for the duration of a test. */
-async function startApplication(t) {
+async function startApplication(t, workers = []) {
   const options = { type: "postgres", entities: [Order], synchronize: true, poolSize: POOL_SIZE };
   const database = TypeOrmModule.forRoot({ ...options, connectTimeoutMS: 60_000 }); // A deadlock fails the test.
   const imports = [database, TypeOrmModule.forFeature([Order])];
-  const root = { module: function AppModule() {}, imports, providers: [OrdersService, OrdersInbox] };
+  const providers = [...workers, OrdersService, OrdersInbox, inboxProvider];
+  const root = { module: function AppModule() {}, imports, providers };
   const application = await NestFactory.createApplicationContext(root, { logger: ["error"] });
   t.after(() => application.close());
 
@@ -50,13 +51,19 @@ test("nestjs: more concurrent messages than connections are each applied once", 
 test("nestjs: a message that outlasts the provider's shutdown hook still joins its transaction", async (t) => {
   const { inbox, repository, service, strayWrites } = await startApplication(t);
   t.mock.method(service, "create", async () => {
-    inbox.onApplicationShutdown(); // NestJS can call it before it closes a queue's workers.
+    inbox.onApplicationShutdown?.(); // NestJS can call such a hook before it closes a queue's workers.
     await repository.save({ event: "written" });
     throw new Error("out of stock");
   });
   await assert.rejects(inbox.receive({ id: randomUUID() }), /out of stock/);
   assert.equal(await repository.count(), 0);
   assert.deepEqual(strayWrites(), []);
+});
+
+test("nestjs: a worker can receive a message before any provider is initialized", async (t) => {
+  const receiveAtOnce = (inbox) => inbox.receive({ id: randomUUID() }).then(() => "received");
+  const worker = { provide: "worker", inject: [OrdersInbox], useFactory: receiveAtOnce };
+  await assert.doesNotReject(startApplication(t, [worker]));
 });
 
 test("nestjs: a test can start an application while an earlier one is still open", async (t) => {

@@ -5,6 +5,7 @@ import java.io.IOException;
 import javax.sql.DataSource;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
+import org.springframework.context.annotation.Primary;
 
 @Configuration
 class TestDatabase {
@@ -14,7 +15,8 @@ class TestDatabase {
     }
 
     @Bean
-    DataSource dataSource(EmbeddedPostgres postgres) {
+    @Primary
+    DataSource embeddedDataSource(EmbeddedPostgres postgres) {
         return postgres.getPostgresDatabase();
     }
 }

@@ -17,11 +17,11 @@ const { Order, OrdersService } = require("./orders.service.js");
 const POOL_SIZE = 10;
 
 /** Starts an application with an empty table of orders, for the duration of a test. */
-async function startApplication(t, workers = []) {
+async function startApplication(t, otherProviders = []) {
   const options = { type: "postgres", entities: [Order], synchronize: true, poolSize: POOL_SIZE };
   const database = TypeOrmModule.forRoot({ ...options, connectTimeoutMS: 60_000 }); // A deadlock fails the test.
   const imports = [database, TypeOrmModule.forFeature([Order])];
-  const providers = [...workers, OrdersService, OrdersInbox, inboxProvider];
+  const providers = [...otherProviders, OrdersService, OrdersInbox, inboxProvider];
   const root = { module: function AppModule() {}, imports, providers };
   const application = await NestFactory.createApplicationContext(root, { logger: ["error"] });
   t.after(() => application.close());
@@ -30,6 +30,7 @@ async function startApplication(t, workers = []) {
   await service.repository.clear();
   const { mock } = t.mock.method(process, "emitWarning", () => {});
   return {
+    application,
     service,
     repository: service.repository,
     inbox: application.get(OrdersInbox),
@@ -64,6 +65,12 @@ test("nestjs: a worker can receive a message before any provider is initialized"
   const receiveAtOnce = (inbox) => inbox.receive({ id: randomUUID() }).then(() => "received");
   const worker = { provide: "worker", inject: [OrdersInbox], useFactory: receiveAtOnce };
   await assert.doesNotReject(startApplication(t, [worker]));
+});
+
+test("nestjs: the sample's provider does not replace another consumer's inbox", async (t) => {
+  const refunds = new SqlInbox("postgres", "refunds");
+  const { application } = await startApplication(t, [{ provide: SqlInbox, useValue: refunds }]);
+  assert.equal(application.get(SqlInbox), refunds);
 });
 
 test("nestjs: a test can start an application while an earlier one is still open", async (t) => {

@@ -81,7 +81,8 @@ final class ServiceCalls {
         } else if (!startedEmpty && !readOnly) {
             // Clearing would lose the listener's changes to the entities that it holds.
             method.warnOnce(service + " sees the JPA entities that earlier calls have loaded, which can be stale even "
-                    + "after it locks them", "return plain values from those calls, or lock at the first read");
+                    + "after it locks them", "return plain values from those calls, or lock at the first read; "
+                    + "if it needs no fresh data, add @Transactional to the listener");
         }
         unshared = 0;
         hooks = hookCount();

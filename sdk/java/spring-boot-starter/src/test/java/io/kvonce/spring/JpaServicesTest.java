@@ -124,6 +124,7 @@ class JpaServicesTest extends WithBroker<RabbitBroker> {
             held.amount++;
         })).as("a change to a managed entity").isEqualTo(11);
         awaitLog("Bank.credit sees the JPA entities that earlier calls have loaded");
+        awaitLog("if it needs no fresh data, add @Transactional to the listener");
         balanceAfter(body -> bank.preview());
         awaitLog("Bank.preview is readOnly, but its changes");
 

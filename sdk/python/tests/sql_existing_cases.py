@@ -834,3 +834,75 @@ def test_a_passed_sessions_uncommitted_change_commits_with_the_key(db, engine, a
     with orm.sessionmaker(engine).begin() as session:
         db.inbox.once(session, "k", lambda s: add(1)(s) and "rejected")
     assert db.effects() == [1]
+
+
+@every_driver
+@pytest.mark.parametrize("mode", ["conditional_savepoint", "create_savepoint"])
+def test_closing_a_bound_session_without_a_commit_names_the_remedy(db, engine, mode):
+    def read(_):
+        with session:
+            session.execute(sqlalchemy.select(1))
+
+    with engine.connect() as connection:
+        session = orm.Session(connection, join_transaction_mode=mode)
+        with pytest.raises(kvonce.HandlerError, match="create_savepoint"):
+            db.inbox.once(connection, "k", read)
+    assert states(db) == []
+
+
+def test_an_update_of_another_row_does_not_excuse_an_undone_one(db, wallets):
+    def credit(sessions, wallet):
+        wallets.credit_with_retries(sessions, {"wallet": wallet, "cents": 5})
+
+    def overlap(connection):
+        sessions = savepoint_sessions(connection)
+        with sessions() as reader:
+            reader.execute(sqlalchemy.text("SELECT 1"))
+            credit(sessions, 1)
+        credit(sessions, 2)
+
+    write_separately(wallets.engine, lambda session: session.add(wallets.Wallet(id=2, cents=0)))
+    with wallets.engine.begin() as connection, pytest.raises(kvonce.HandlerError, match=LOST_WRITE):
+        db.inbox.once(connection, "k", overlap)
+
+
+def test_the_recipe_for_an_imported_factory_replaces_a_scoped_session(db, wallets, caplog):
+    import joining
+
+    scoped = orm.scoped_session(joining.SessionLocal)
+
+    def apply(connection):
+        with joining.joined(connection):
+            scoped.remove()
+            try:
+                wallets.credit_wallet(scoped(), {"wallet": 1, "cents": 5})
+            finally:
+                scoped.remove()
+
+    for key in ("k1", "k2", "k1"):
+        scoped()  # The thread has a session from earlier work.
+        with wallets.engine.begin() as connection:
+            db.inbox.once(connection, key, apply)
+    assert balance(wallets) == 10
+    assert SECOND_SESSION not in caplog.text
+
+
+@every_async_driver
+def test_the_recipe_for_an_imported_factory_with_asyncio(db, wallets, async_engine, add, caplog):
+    import joining
+
+    sessions = async_sessionmaker(async_engine, sync_session_class=joining.JoiningSession)
+
+    async def apply(connection):
+        with joining.joined(connection.sync_connection):
+            async with sessions.begin() as session:
+                add(1)(session)
+        assert db.effects() == []
+
+    async def main():
+        async with async_engine.begin() as connection:
+            await db.inbox.once_async(connection, "k", apply)
+
+    asyncio.run(main())
+    assert db.effects() == [1]
+    assert SECOND_SESSION not in caplog.text

@@ -29,7 +29,7 @@ class _Overlap:
     writer: Any  # the flushing session's innermost transaction
     enclosing: Any  # the other session's transaction
     savepoint: Any  # the connection's savepoint for `enclosing`
-    models: frozenset[type]  # the classes of the flushed objects
+    targets: frozenset[object]  # see _flushed_targets
 
 
 class LostWrites:
@@ -42,7 +42,7 @@ class LostWrites:
         self._connection = connection
         self._calls_savepoint = connection.get_nested_transaction()
         self._overlaps: set[_Overlap] = set()
-        self._repeated: set[_Overlap] = set()  # Their models were written again after the rollback.
+        self._repeated: set[_Overlap] = set()  # Their targets were written again after the rollback.
         self._followed: set[Any] = set()  # sessions
         self._committed: set[Any] = set()  # their transactions
         self._ended: set[Any] = set()
@@ -68,7 +68,7 @@ class LostWrites:
 
     def _record_repeats(self, writer: Any) -> None:
         for overlap in filter(self._is_undone, self._overlaps):
-            if overlap.models & _changed_models(writer):
+            if overlap.targets & _flushed_targets(writer):
                 self._repeated.add(overlap)
 
     def _record_overlaps(self, writer: Any) -> None:
@@ -78,9 +78,10 @@ class LostWrites:
             savepoint = _open_savepoint(other, self._connection)
             if savepoint is None:
                 continue
-            models = _changed_models(writer)
-            if models:
-                self._overlaps.add(_Overlap(_innermost_transaction(writer), other.get_transaction(), savepoint, models))
+            targets = _flushed_targets(writer)
+            if targets:
+                overlap = _Overlap(_innermost_transaction(writer), other.get_transaction(), savepoint, targets)
+                self._overlaps.add(overlap)
                 self._follow(writer)
                 self._follow(other)
 
@@ -128,13 +129,21 @@ def _innermost_transaction(session: Any) -> Any:
     return session.get_nested_transaction() or session.get_transaction()
 
 
-def _changed_models(session: Any) -> frozenset[type]:
-    """An object is dirty after any assignment, even of the value that it had."""
+def _flushed_targets(session: Any) -> frozenset[object]:
+    """Identify each changed row by its key, and each new one by its class, since a retry gives it another key."""
     modified = [instance for instance in session.dirty if _is_modified(session, instance)]
-    return frozenset(map(type, [*session.new, *session.deleted, *modified]))
+    changed_rows = [_state(instance).identity_key for instance in [*modified, *session.deleted]]
+    new_models = [type(instance) for instance in session.new]
+    return frozenset([*changed_rows, *new_models])
 
 
 def _is_modified(session: Any, instance: object) -> bool:
-    """A flush expires an attribute that held a SQL expression, and so forgets that change."""
-    state = importlib.import_module("sqlalchemy").inspect(instance)
-    return bool(session.is_modified(instance) or state.expired_attributes)
+    """An object is dirty after any assignment, even of the value that it had.
+
+    A flush expires an attribute that held a SQL expression, and so forgets that change.
+    """
+    return bool(session.is_modified(instance) or _state(instance).expired_attributes)
+
+
+def _state(instance: object) -> Any:
+    return importlib.import_module("sqlalchemy").inspect(instance)

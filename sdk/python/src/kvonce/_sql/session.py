@@ -27,6 +27,7 @@ Work = Callable[["Session"], Coroutine[Any, Any, T]]
 
 # After a deadlock, a serialization failure or the loss of its savepoint, a call's changes can no longer be committed.
 _ENDED = re.compile(r"\[(40001|40P01|1213|25P01|3B001|1305)\]|\[None\] no such savepoint")
+_MISSING_SAVEPOINT = re.compile(r"\[(3B001|1305)\]|\[None\] no such savepoint")
 _MYSQL_IN_TRANSACTION = 1
 _LIBPQ_ACTIVE = 1
 _LIBPQ_IN_TRANSACTION = 2
@@ -217,6 +218,8 @@ class Session:
                     yield
             except Exception as error:
                 if not transaction.is_active and not connection.invalidated:
+                    raise ended(error) from error
+                if closable and _MISSING_SAVEPOINT.match(describe(error)):  # One closed, and undid its own savepoint.
                     raise ended(error) from error
                 raise
 

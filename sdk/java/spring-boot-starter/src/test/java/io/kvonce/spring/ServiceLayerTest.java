@@ -171,6 +171,20 @@ class ServiceLayerTest extends WithBroker<RabbitBroker> {
         assertThat(script.calls).containsExactly("a");
     }
 
+    /** Hibernate's find can hide a lost connection, and report that the entity does not exist. */
+    @Test
+    void retriesAListedExceptionThatFollowsALostConnection() throws Exception {
+        start(GivingUp.class);
+        script.action = body -> {
+            script.repair();
+            catchThrowable(() -> script.jdbc.execute("SELECT pg_terminate_backend(pg_backend_pid())"));
+            throw new ArithmeticException("no such account");
+        };
+        send("a");
+        awaitLedger("a");
+        assertThat(count("failed")).isZero();
+    }
+
     @Test
     void rollsBackIfACommitHookCatchesAServicesException() throws Exception {
         start(List.of(Bare.class, Accounts.class), "kvonce.retry.max-attempts=1");

@@ -10,11 +10,11 @@ import (
 	"github.com/kvonce/kvonce/jepsen/planted"
 )
 
-func TestReadmeTestFailsWithoutDeduplication(t *testing.T) {
+func TestManualsTestFailsWithoutDeduplication(t *testing.T) {
 	slow.FullOnly(t)
 	overlay, err := planted.Overlay("no-duplicate-check", t.TempDir())
 	require.NoError(t, err)
-	out, err := exec.CommandContext(t.Context(), "go", "test", "-vet=off", overlay, "readme_test.go").CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), "go", "test", "-vet=off", overlay, "manual_test.go").CombinedOutput()
 	require.Error(t, err, "%s", out)
 	require.Regexp(t, `want the stored response with value 1, got .*Replayed:false.* Value:[2-9]`, string(out))
 }

@@ -19,8 +19,7 @@ const readme = "README.md"
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
 func TestReadmeShowsTheSourceAndOutput(t *testing.T) {
-	doctest.Excerpts(t, readme, "examples/counter/main.go", "kvoncetest/readme_test.go",
-		"tests/sql/readme_test.go")
+	doctest.Excerpts(t, readme, "examples/counter/main.go", "tests/sql/readme_test.go")
 	cluster := clustertest.Start(t, localcluster.Config{})
 	cmd := exec.Command("sh", "-ec", strings.Join(doctest.Commands(t, readme, "counter-command"), "\n"))
 	cmd.Dir, cmd.Stderr = doctest.Path(t, "."), logtest.Writer(t)

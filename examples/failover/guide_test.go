@@ -20,7 +20,7 @@ import (
 const localClusterGuide = "docs/store/local-cluster.md"
 
 func TestGuideShowsTheTestedCode(t *testing.T) {
-	doctest.Excerpts(t, localClusterGuide, "kvoncetest/readme_test.go")
+	doctest.Excerpts(t, localClusterGuide, "kvoncetest/manual_test.go")
 }
 
 func TestGuideResetsTheLocalCluster(t *testing.T) {

@@ -25,7 +25,8 @@ const (
 	Invalid
 	// WrongSecret means that the verifier does not match the client's registration.
 	WrongSecret
-	// Expired means that the client expired or was closed. The outcome comes from its tombstone.
+	// Expired means that the client expired or was closed. A request's outcome comes from its
+	// tombstone.
 	Expired
 	// UnknownClient means that there is no client or tombstone with the given ID.
 	UnknownClient
@@ -99,7 +100,7 @@ type Stamp struct {
 
 // Limits holds the settings that the registry's decisions depend on.
 type Limits struct {
-	// MaxClients is the maximum number of registered clients.
+	// MaxClients is the maximum number of registered clients, apart from those in reserved slots.
 	MaxClients uint64
 	// MaxUserClients is the maximum number of clients of one user, or 0 for no separate limit.
 	MaxUserClients uint64

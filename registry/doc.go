@@ -16,13 +16,13 @@
 //  4. [Registry.Close] or expiry removes the client (expiry.go). A [Tombstone] retains the outcomes
 //     of its last requests for late retries, until it expires too.
 //
-// Exported names say "answer" for a stored response.
+// Most exported names say "answer" for a stored response.
 //
 // # Determinism
 //
-// A registry changes only while the state machine applies a log entry. The state machine passes
-// cluster time, limits and log position as arguments. Two registries that receive the same calls
-// are equal.
+// Apart from loading and restoring, a registry changes only while the state machine applies a log
+// entry. The state machine passes cluster time, limits and log position as arguments. Two
+// registries that receive the same calls are equal.
 //
 // Records are immutable and live in ordered copy-on-write tables, so [Registry.Copy] is O(1).
 package registry

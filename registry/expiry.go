@@ -116,7 +116,7 @@ func (r *Registry) dropTombstone(id uint64) {
 // Existing tombstones are also marked with ReasonRestored, so that [Tombstone.Verdict] never
 // reports NotApplied for them. A recovered log can end with entries that were never committed. If
 // one of those expired a client, the predecessor may have kept that client and applied more of its
-// requests. New clients get IDs above lastID.
+// requests. New clients get IDs above lastID, which must be at least [Registry.LastID].
 func (r *Registry) Restore(now, lastID uint64) {
 	// Both scans read a copy, because they change the table.
 	r.tombstones.Copy().Scan(func(tombstone *Tombstone) bool {

@@ -1,7 +1,8 @@
 package registry
 
 // OpenClient is a handle for applying one client's requests within one log entry. Call
-// [OpenClient.End] before any other use of the registry.
+// [OpenClient.End] before any other change to the registry. Until then, other readers see the old
+// client record.
 type OpenClient struct {
 	registry *Registry
 	// saved is the record in the registry's table of clients.
@@ -56,8 +57,9 @@ func (r *Registry) Verdict(at Stamp, rejection Decision, id, seq, first uint64) 
 	}
 	decision.Outcome = tombstone.Verdict(seq)
 
-	// A restore ends clients that were still registered. If one resends a request that it has
-	// acknowledged, its journal is outdated, and it must learn that as it would have before.
+	// A restore ends clients that were still registered. One that resends a request which it has
+	// acknowledged has restarted from an outdated journal, its own record of requests on disk. It
+	// gets Stale, as it would from the cluster in which it was registered.
 	isAcknowledged := seq < tombstone.First
 	if tombstone.Reason == ReasonRestored && isAcknowledged {
 		decision.Code = Stale

@@ -129,7 +129,7 @@ func (r *Registry) responsesOf(id uint64, sequences Range) []*storedResponse {
 }
 
 // Stored returns the stored decision for a duplicate request, if the verifier and fingerprint
-// match. A stored response never changes, so a node may replay it without a log entry. However, a
+// match. A stored outcome never changes, so a node may replay it without a log entry. However, a
 // node must not reject a request without a log entry, because the node's state may be out of date.
 // That includes a request whose response has been dropped, so Stored does not report one. The
 // fingerprint function is called only if a response is found.

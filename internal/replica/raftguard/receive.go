@@ -11,9 +11,9 @@ import (
 // before other nodes can send RPCs.
 func (t *Transport) SetApplied(index func() uint64) { t.applied.Store(&index) }
 
-// Hold decides whether a request with entries may reach Raft. If not, it returns a function that waits
-// for a limited time. The request then fails with that function's error, or is decided again. Other RPCs
-// continue meanwhile.
+// Hold provides backpressure while the state machine lags. It returns nil if a request with entries
+// may reach Raft, and otherwise a function that waits for a limited time. The request then fails
+// with that function's error, or is decided again. Other RPCs continue meanwhile.
 type Hold func() (wait func() error)
 
 // SetHold sets the Hold for all later requests.

@@ -744,6 +744,41 @@ def test_an_undone_write_that_a_retry_repeats_causes_only_a_warning(db, engine, 
     assert caplog.text.count(LOST_WRITE) == 1
 
 
+def undo_a_write(sessions, write):
+    with sessions() as reader:
+        reader.execute(sqlalchemy.text("SELECT 1"))
+        with sessions.begin() as writer:
+            write(writer)
+
+
+def test_each_message_with_a_possibly_lost_write_is_logged(db, engine, add, caplog):
+    def undo_one_and_add_another(n, connection):
+        sessions = savepoint_sessions(connection)
+        undo_a_write(sessions, add(-n))
+        with sessions.begin() as session:
+            add(n)(session)
+
+    for n in (1, 2):
+        with engine.begin() as connection:
+            db.inbox.once(connection, f"key-{n}", functools.partial(undo_one_and_add_another, n))
+    first, second = [message for message in caplog.messages if LOST_WRITE in message]
+    assert "'key-1'" in first
+    assert "'key-2'" in second
+
+
+def test_a_discarded_repeat_does_not_excuse_an_undone_write(db, engine, add):
+    def overlap(connection):
+        sessions = savepoint_sessions(connection)
+        undo_a_write(sessions, add(1))
+        with sessions() as session:
+            add(1)(session)
+            session.flush()
+
+    with engine.begin() as connection, pytest.raises(kvonce.HandlerError, match=LOST_WRITE):
+        db.inbox.once(connection, "k", overlap)
+    assert (states(db), db.effects()) == ([], [])
+
+
 class SessionWithOwnCommit(orm.Session):
     def commit(self):
         super().commit()

@@ -17,7 +17,7 @@ _LOST_WRITE = (
     "connection while it was open; commit or close the first session before the other one writes, or use one "
     "session for both (docs/sql/python.md)"
 )
-_POSSIBLY_LOST_WRITE = f"consumer %r: unless its handler has repeated that write, it is lost: {_LOST_WRITE}"
+POSSIBLY_LOST_WRITE = f"consumer %r, key %r: unless the handler has repeated that write, it is lost: {_LOST_WRITE}"
 # The function always runs in a savepoint, so the conditional mode creates one too.
 _SAVEPOINT_MODES = ("create_savepoint", "conditional_savepoint")
 
@@ -42,7 +42,8 @@ class LostWrites:
         self._connection = connection
         self._calls_savepoint = connection.get_nested_transaction()
         self._overlaps: set[_Overlap] = set()
-        self._repeated: set[_Overlap] = set()  # Their targets were written again after the rollback.
+        # Each has an undone overlap, and a transaction that wrote one of its targets again.
+        self._repeats: set[tuple[_Overlap, Any]] = set()
         self._followed: set[Any] = set()  # sessions
         self._committed: set[Any] = set()  # their transactions
         self._ended: set[Any] = set()
@@ -56,10 +57,11 @@ class LostWrites:
     def check(self, warn: Callable[[str], None]) -> None:
         """Raise an error for a write that is certainly lost, and warn of one that may have been repeated."""
         undone = set(filter(self._is_undone, self._overlaps))
-        if undone - self._repeated:
+        repeated = {overlap for overlap, transaction in self._repeats if not self._is_abandoned(transaction)}
+        if undone - repeated:
             raise HandlerError(_LOST_WRITE, "HANDLER_FAILED", "not_applied")
         if undone:
-            warn(_POSSIBLY_LOST_WRITE)
+            warn(POSSIBLY_LOST_WRITE)
 
     def close(self) -> None:
         for session in self._followed:
@@ -69,7 +71,8 @@ class LostWrites:
     def _record_repeats(self, writer: Any) -> None:
         for overlap in filter(self._is_undone, self._overlaps):
             if overlap.targets & _flushed_targets(writer):
-                self._repeated.add(overlap)
+                self._repeats.add((overlap, _innermost_transaction(writer)))
+                self._follow(writer)
 
     def _record_overlaps(self, writer: Any) -> None:
         for other in find_sessions(self._connection):

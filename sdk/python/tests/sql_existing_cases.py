@@ -779,6 +779,57 @@ def test_a_discarded_repeat_does_not_excuse_an_undone_write(db, engine, add):
     assert (states(db), db.effects()) == ([], [])
 
 
+def test_a_repeat_of_one_model_does_not_excuse_another_undone_write(db, wallets, add):
+    def credit_and_log(session):
+        session.get_one(wallets.Wallet, 1).cents += 5
+        add(1)(session)
+
+    def overlap(connection):
+        sessions = savepoint_sessions(connection)
+        undo_a_write(sessions, credit_and_log)
+        with sessions.begin() as session:
+            add(2)(session)
+
+    with wallets.engine.begin() as connection, pytest.raises(kvonce.HandlerError, match=LOST_WRITE):
+        db.inbox.once(connection, "k", overlap)
+
+
+@pytest.mark.parametrize("mode", ["conditional_savepoint", "rollback_only"])
+def test_a_session_may_undo_the_writes_of_a_helper_on_its_connection(db, engine, add, caplog, mode):
+    def reject(connection):
+        with savepoint_sessions(connection)() as session:
+            with orm.Session(session.connection(), join_transaction_mode=mode) as history:
+                add(1)(history)
+                history.commit()
+            session.rollback()
+
+    with engine.begin() as connection:
+        db.inbox.once(connection, "k", reject)
+    assert (states(db), db.effects()) == (["done"], [])
+    assert LOST_WRITE not in caplog.text
+
+
+def commit_a_sessions_connection(db, end_session, connection, *_):
+    with savepoint_sessions(connection)() as session:
+        session.execute(insert(db, 1))
+        session.connection().commit()
+        end_session(session)
+
+
+def test_a_session_that_undoes_its_connections_commit_fails_the_attempt(db, engine):
+    apply = functools.partial(commit_a_sessions_connection, db, orm.Session.close)
+    with engine.begin() as connection, pytest.raises(kvonce.HandlerError, match=r"call session\.commit"):
+        db.inbox.once(connection, "k", apply)
+    assert consumer(db, engine.connect, apply).attempt(MESSAGE).retry
+    assert (states(db), db.effects()) == ([], [])
+
+
+def test_a_session_may_commit_after_its_connection(db, engine):
+    with engine.begin() as connection:
+        db.inbox.once(connection, "k", functools.partial(commit_a_sessions_connection, db, orm.Session.commit))
+    assert (states(db), db.effects()) == (["done"], [1])
+
+
 class SessionWithOwnCommit(orm.Session):
     def commit(self):
         super().commit()
@@ -941,3 +992,36 @@ def test_the_recipe_for_an_imported_factory_with_asyncio(db, wallets, async_engi
     asyncio.run(main())
     assert db.effects() == [1]
     assert SECOND_SESSION not in caplog.text
+
+
+@every_async_driver
+@pytest.mark.filterwarnings("ignore::sqlalchemy.exc.SAWarning")  # As an error, it would hide the lost commit.
+def test_the_recipe_for_an_imported_factory_keeps_a_background_task_out(db, wallets, async_engine, add):
+    import joining
+
+    sessions = async_sessionmaker(async_engine, sync_session_class=joining.JoiningSession)
+
+    async def main():
+        has_read, may_close = asyncio.Event(), asyncio.Event()
+        tasks = []
+
+        async def read():
+            async with sessions() as session:
+                await session.execute(sqlalchemy.text("SELECT 1"))
+                has_read.set()
+                await may_close.wait()
+
+        async def apply(connection):
+            with joining.joined(connection.sync_connection):
+                async with sessions.begin() as session:
+                    add(1)(session)
+                tasks.append(asyncio.create_task(read()))
+                await has_read.wait()
+
+        async with async_engine.begin() as connection:
+            await db.inbox.once_async(connection, "k", apply)
+            may_close.set()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    asyncio.run(main())
+    assert (states(db), db.effects()) == (["done"], [1])

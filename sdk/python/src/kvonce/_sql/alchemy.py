@@ -54,7 +54,7 @@ def nested_transaction(owner: Any, sessions: list[Any], connection: Any, warn: C
         for session in sessions:
             stack.enter_context(_savepoint(session))
             session.connection(bind_arguments={"bind": connection})  # sends the SAVEPOINT
-        stack.enter_context(watching_sessions(connection, warn))
+        stack.enter_context(watching_sessions(connection, sessions, warn))
         yield
         for session in sessions:  # An error must reach every session before any releases its savepoint.
             with without_rollback([connection, *sessions]):  # The flush runs the application's listeners.

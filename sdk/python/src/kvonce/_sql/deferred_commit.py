@@ -8,6 +8,7 @@ from typing import Any
 
 from .alchemy import is_in_block
 from .deferred_close import DeferredClose
+from .second_session import report_deferred_commit
 
 UNDONE_COMMIT = (
     "consumer %r: an attempt failed after its handler called commit(), which kvonce defers, so those changes "
@@ -76,4 +77,5 @@ def _flush(owner: Any, on_commit: Callable[[Any], None]) -> None:
         owner.flush()
         if owner.expire_on_commit:
             owner.expire_all()
+    report_deferred_commit(owner)
     on_commit(owner)

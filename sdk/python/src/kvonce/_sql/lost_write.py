@@ -17,9 +17,21 @@ _LOST_WRITE = (
     "connection while it was open; commit or close the first session before the other one writes, or use one "
     "session for both (docs/sql/python.md)"
 )
+_LOST_COMMIT = (
+    "a session that closed or rolled back also undid its connection's commit(), which kvonce defers; call "
+    "session.commit() instead (docs/sql/python.md)"
+)
 POSSIBLY_LOST_WRITE = f"consumer %r, key %r: unless the handler has repeated that write, it is lost: {_LOST_WRITE}"
 # The function always runs in a savepoint, so the conditional mode creates one too.
 _SAVEPOINT_MODES = ("create_savepoint", "conditional_savepoint")
+
+
+@dataclass(frozen=True)
+class _Savepoint:
+    """What closing a session would roll back to."""
+
+    on_connection: Any  # the connection's nested transaction
+    in_session: Any  # the session's transaction
 
 
 @dataclass(frozen=True)
@@ -27,9 +39,17 @@ class _Overlap:
     """A flush inside another session's savepoint."""
 
     writer: Any  # the flushing session's innermost transaction
-    enclosing: Any  # the other session's transaction
-    savepoint: Any  # the connection's savepoint for `enclosing`
+    enclosing: _Savepoint
     targets: frozenset[object]  # see _flushed_targets
+
+
+@dataclass(frozen=True)
+class _Repeat:
+    """A later flush of something that an undone overlap had written."""
+
+    overlap: _Overlap
+    target: object
+    writer: Any  # the flushing session's innermost transaction
 
 
 class LostWrites:
@@ -38,12 +58,13 @@ class LostWrites:
     Only those sessions get listeners, because one on the Session class slows the whole program.
     """
 
-    def __init__(self, connection: Any) -> None:
+    def __init__(self, connection: Any, earlier_sessions: list[Any]) -> None:
         self._connection = connection
+        self._earlier_sessions = earlier_sessions
         self._calls_savepoint = connection.get_nested_transaction()
         self._overlaps: set[_Overlap] = set()
-        # Each has an undone overlap, and a transaction that wrote one of its targets again.
-        self._repeats: set[tuple[_Overlap, Any]] = set()
+        self._repeats: set[_Repeat] = set()
+        self._around_commits: set[_Savepoint] = set()  # They were open at the connection's commit().
         self._followed: set[Any] = set()  # sessions
         self._committed: set[Any] = set()  # their transactions
         self._ended: set[Any] = set()
@@ -54,14 +75,26 @@ class LostWrites:
         self._record_repeats(writer)
         self._record_overlaps(writer)
 
+    def record_connections_commit(self) -> None:
+        """The deferred commit releases no savepoint, so a session can still undo what preceded it."""
+        for session in find_sessions(self._connection):
+            savepoint = _open_savepoint(session, self._connection)
+            if savepoint is not None:
+                self._around_commits.add(savepoint)
+                self._follow(session)
+
     def check(self, warn: Callable[[str], None]) -> None:
         """Raise an error for a write that is certainly lost, and warn of one that may have been repeated."""
-        undone = set(filter(self._is_undone, self._overlaps))
-        repeated = {overlap for overlap, transaction in self._repeats if not self._is_abandoned(transaction)}
+        if any(map(self._is_rolled_back, self._around_commits)):
+            raise HandlerError(_LOST_COMMIT, "HANDLER_FAILED", "not_applied")
+        undone = {(overlap, target) for overlap in self._undone_overlaps() for target in overlap.targets}
+        if not undone:
+            return
+        kept_repeats = [repeat for repeat in self._repeats if not self._is_abandoned(repeat.writer)]
+        repeated = {(repeat.overlap, repeat.target) for repeat in kept_repeats}
         if undone - repeated:
             raise HandlerError(_LOST_WRITE, "HANDLER_FAILED", "not_applied")
-        if undone:
-            warn(POSSIBLY_LOST_WRITE)
+        warn(POSSIBLY_LOST_WRITE)
 
     def close(self) -> None:
         for session in self._followed:
@@ -69,28 +102,39 @@ class LostWrites:
             _events().remove(session, "after_transaction_end", self._after_transaction_end)
 
     def _record_repeats(self, writer: Any) -> None:
-        for overlap in filter(self._is_undone, self._overlaps):
-            if overlap.targets & _flushed_targets(writer):
-                self._repeats.add((overlap, _innermost_transaction(writer)))
+        for overlap in self._undone_overlaps():
+            for target in overlap.targets & _flushed_targets(writer):
+                self._repeats.add(_Repeat(overlap, target, _innermost_transaction(writer)))
                 self._follow(writer)
 
     def _record_overlaps(self, writer: Any) -> None:
         for other in find_sessions(self._connection):
-            if other is writer:
+            if other is writer or self._is_helper(writer, other):
                 continue
             savepoint = _open_savepoint(other, self._connection)
             if savepoint is None:
                 continue
             targets = _flushed_targets(writer)
             if targets:
-                overlap = _Overlap(_innermost_transaction(writer), other.get_transaction(), savepoint, targets)
-                self._overlaps.add(overlap)
+                self._overlaps.add(_Overlap(_innermost_transaction(writer), savepoint, targets))
                 self._follow(writer)
                 self._follow(other)
 
-    def _is_undone(self, overlap: _Overlap) -> bool:
-        is_rolled_back = not overlap.savepoint.is_active and overlap.enclosing not in self._committed
-        return is_rolled_back and not self._is_abandoned(overlap.writer)
+    def _is_helper(self, writer: Any, other: Any) -> bool:
+        """Report whether the application itself has opened the writer on `other.connection()`.
+
+        Its writes then roll back with `other` without kvonce too, which libraries for history tables
+        rely on. A session that has been redirected to this connection has the mode create_savepoint.
+        """
+        is_writer_redirected = _join_mode(writer) == "create_savepoint" or writer in self._earlier_sessions
+        return _join_mode(other) == "create_savepoint" and not is_writer_redirected
+
+    def _undone_overlaps(self) -> list[_Overlap]:
+        rolled_back = [overlap for overlap in self._overlaps if self._is_rolled_back(overlap.enclosing)]
+        return [overlap for overlap in rolled_back if not self._is_abandoned(overlap.writer)]
+
+    def _is_rolled_back(self, savepoint: _Savepoint) -> bool:
+        return not savepoint.on_connection.is_active and savepoint.in_session not in self._committed
 
     def _follow(self, session: Any) -> None:
         if session in self._followed:
@@ -118,14 +162,17 @@ def _events() -> Any:
     return importlib.import_module("sqlalchemy.event")
 
 
-def _open_savepoint(session: Any, connection: Any) -> Any:
-    """Return the savepoint that closing the session would roll back to, or None."""
-    if getattr(session, "join_transaction_mode", None) not in _SAVEPOINT_MODES:
+def _join_mode(session: Any) -> str | None:
+    return getattr(session, "join_transaction_mode", None)  # SQLAlchemy 1.4 has none.
+
+
+def _open_savepoint(session: Any, connection: Any) -> _Savepoint | None:
+    if _join_mode(session) not in _SAVEPOINT_MODES:
         return None
     savepoint = joined_transactions(session).get(connection)
     if savepoint is None or not savepoint.is_active:  # A failed flush rolls back at once.
         return None
-    return savepoint
+    return _Savepoint(savepoint, session.get_transaction())
 
 
 def _innermost_transaction(session: Any) -> Any:

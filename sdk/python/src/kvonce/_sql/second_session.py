@@ -45,13 +45,13 @@ def listen_to_sessions() -> None:
 
 
 @contextmanager
-def watching_sessions(connection: Any, warn: Callable[[str], None]) -> Iterator[None]:
+def watching_sessions(connection: Any, earlier_sessions: list[Any], warn: Callable[[str], None]) -> Iterator[None]:
     """Report each flush in this thread or task that uses another connection of the same engine.
 
     Fail the block if one session on this connection has undone the write of another.
     """
     listen_to_sessions()  # The inbox may have been constructed before SQLAlchemy was imported.
-    call = _Call(connection, warn, LostWrites(connection))
+    call = _Call(connection, warn, LostWrites(connection, earlier_sessions))
     token = _current_call.set(call)
     try:
         yield
@@ -60,6 +60,12 @@ def watching_sessions(connection: Any, warn: Callable[[str], None]) -> Iterator[
         call.is_running = False
         call.lost_writes.close()
         _current_call.reset(token)
+
+
+def report_deferred_commit(owner: Any) -> None:
+    call = _current_call.get()
+    if call is not None and call.is_running and owner is call.connection:
+        call.lost_writes.record_connections_commit()
 
 
 @cache  # once for each process

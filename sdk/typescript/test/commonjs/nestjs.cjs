@@ -4,6 +4,7 @@
 const assert = require("node:assert/strict");
 const { randomUUID } = require("node:crypto");
 const { test } = require("node:test");
+const { setTimeout: sleep } = require("node:timers/promises");
 
 const { NestFactory } = require("@nestjs/core");
 const { TypeOrmModule } = require("@nestjs/typeorm");
@@ -15,6 +16,14 @@ const { OrdersInbox, inboxProvider } = require("./orders.inbox.js");
 const { Order, OrdersService } = require("./orders.service.js");
 
 const POOL_SIZE = 10;
+
+/** Connects outside the application's pool, for the duration of a test. */
+async function connect(t, database) {
+  const dataSource = new DataSource({ type: "postgres", database });
+  await dataSource.initialize();
+  t.after(() => dataSource.destroy());
+  return dataSource;
+}
 
 /** Starts an application with an empty table of orders, for the duration of a test. */
 async function startApplication(t, otherProviders = []) {
@@ -79,6 +88,41 @@ test("nestjs: a test can start an application while an earlier one is still open
   await inbox.receive({ id: randomUUID() });
   assert.equal(await repository.count(), 1);
 });
+
+test("nestjs: a second database cannot take over the first one's repositories", async (t) => {
+  const { dataSource } = await startApplication(t);
+  await dataSource.query("CREATE DATABASE billing");
+  const billing = await connect(t, "billing");
+  await assert.rejects(inboxProvider.useFactory(billing), /"default" has already added/);
+});
+
+// Each of these prevents the commit without an error, if it starts just after once's last statement.
+const lateCalls = {
+  "a failing query": (manager) => manager.query("SELECT 1 / 0"),
+  "a nested transaction": (manager) => manager.transaction(() => sleep(500)),
+};
+
+for (const [name, lateCall] of Object.entries(lateCalls)) {
+  // The queries of the listener and of once alternate, so the number of reads selects the moment.
+  for (const reads of [0, 1, 2, 3]) {
+    test(`nestjs: receive returns only after a commit, despite ${name} after ${reads} unawaited reads`, async (t) => {
+      const { dataSource, inbox, repository, service } = await startApplication(t);
+      const observer = await connect(t);
+      dataSource.subscribers.push({ beforeTransactionCommit: () => sleep(50) });
+      async function listener() {
+        for (let i = 0; i < reads; i++) await repository.query("SELECT 1");
+        await lateCall(repository.manager);
+      }
+      t.mock.method(service, "create", async () => {
+        await repository.insert({ event: "written" });
+        listener().catch(() => {});
+      });
+      const [outcome] = await Promise.allSettled([inbox.receive({ id: randomUUID() })]);
+      const orders = await observer.query("SELECT event FROM orders");
+      assert.equal(orders.length, outcome.status === "fulfilled" ? 1 : 0);
+    });
+  }
+}
 
 test("nestjs: a consumer undoes a failed attempt's write to an injected repository", async (t) => {
   const { dataSource, repository, service } = await startApplication(t);

@@ -4,6 +4,7 @@
 const assert = require("node:assert/strict");
 const { execFileSync } = require("node:child_process");
 const { readFileSync } = require("node:fs");
+const { dirname } = require("node:path");
 const { test } = require("node:test");
 
 const manifestPath = require.resolve("kvonce").replace(/dist\/(cjs\/)?index\.js$/, "package.json");
@@ -23,6 +24,11 @@ test("require and import share their classes if Node.js can require an ES module
   const { GiveUp } = require("kvonce");
   const imported = await import("kvonce");
   assert.equal(new GiveUp() instanceof imported.GiveUp, process.features.require_module);
+});
+
+test("a loader that ignores exports, such as Jest 27, gets the CommonJS build", () => {
+  const packageDirectory = dirname(manifestPath); // Node.js ignores exports for a path.
+  assert.match(require.resolve(packageDirectory), /dist\/cjs\/index\.js$/);
 });
 
 /** Returns the file to which require resolves each entry point, relative to the package's dist. */

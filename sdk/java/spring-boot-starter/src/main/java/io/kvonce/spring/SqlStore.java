@@ -106,8 +106,7 @@ final class SqlStore implements KeyStore {
         }
         // After a lost connection, the error of Spring's rollback can hide the method's.
         boolean outage = DatabaseOutage.caused(error, tables.dialect())
-                || DatabaseOutage.caused(delivery.thrown, tables.dialect())
-                || hasLostConnection();
+                || DatabaseOutage.caused(delivery.thrown, tables.dialect());
         if (!outage || failure.isFollowUp()) {
             return failure;
         }
@@ -116,16 +115,6 @@ final class SqlStore implements KeyStore {
         return delivery.entered && failure.kind != Failure.Kind.WAIT
                 ? new Failure(Failure.Kind.SUSPECT, Failure.HANDLER_FAILED, reason, error)
                 : Failure.waiting(reason, error);
-    }
-
-    /** Hibernate's find can hide a lost connection and return no entity, so no exception shows the outage. */
-    private boolean hasLostConnection() {
-        ConnectionHolder holder = plan.get().database().holder();
-        try {
-            return holder != null && holder.getConnection().isClosed();
-        } catch (SQLException e) {
-            return true;
-        }
     }
 
     private PlatformTransactionManager manager() {

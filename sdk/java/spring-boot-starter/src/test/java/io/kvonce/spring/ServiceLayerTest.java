@@ -154,6 +154,19 @@ class ServiceLayerTest extends WithBroker<RabbitBroker> {
         awaitLedger();
     }
 
+    /** Hikari closes a connection after SQLSTATE 0A000, which bad data can cause without an outage. */
+    @Test
+    void givesUpAfterThePoolHasClosedTheConnection() throws Exception {
+        start(Bare.class);
+        script.action = body -> {
+            catchThrowable(() -> script.jdbc.execute("SELECT 'NaN'::numeric::integer"));
+            throw new GiveUp("the amount is not a number");
+        };
+        send("a");
+        awaitLetters("HANDLER_FAILED");
+        assertThat(script.calls).containsExactly("a");
+    }
+
     static class GivingUp extends Scripted {
         @RabbitListener(queues = "${test.name}")
         @Once(consumer = "${test.name}", key = KEY, giveUpOn = ArithmeticException.class)
@@ -169,20 +182,6 @@ class ServiceLayerTest extends WithBroker<RabbitBroker> {
         send("a");
         awaitLetters("HANDLER_FAILED");
         assertThat(script.calls).containsExactly("a");
-    }
-
-    /** Hibernate's find can hide a lost connection, and report that the entity does not exist. */
-    @Test
-    void retriesAListedExceptionThatFollowsALostConnection() throws Exception {
-        start(GivingUp.class);
-        script.action = body -> {
-            script.repair();
-            catchThrowable(() -> script.jdbc.execute("SELECT pg_terminate_backend(pg_backend_pid())"));
-            throw new ArithmeticException("no such account");
-        };
-        send("a");
-        awaitLedger("a");
-        assertThat(count("failed")).isZero();
     }
 
     @Test

@@ -17,6 +17,8 @@ final class SeparateTransactions {
     private static final String CONSEQUENCE = ", so anything that it writes commits without the message's key, "
             + "and repeats after a crash or a failed attempt";
     private static final String USE_REQUIRED = "unless that is intended, use the propagation REQUIRED";
+    private static final String SIZE_THE_POOL = ". If you keep it, the connection pool must be larger than the "
+            + "number of listener threads, or they can deadlock while each waits for a second connection";
     /** The propagations that begin a transaction if their manager has none. */
     private static final Set<Integer> BEGINNING = Set.of(TransactionDefinition.PROPAGATION_REQUIRED,
             TransactionDefinition.PROPAGATION_REQUIRES_NEW, TransactionDefinition.PROPAGATION_NESTED);
@@ -41,7 +43,7 @@ final class SeparateTransactions {
         }
         int propagation = wanted.getPropagationBehavior();
         if (propagation == TransactionDefinition.PROPAGATION_REQUIRES_NEW) {
-            plan.method().warnOnce(participant + " uses REQUIRES_NEW" + CONSEQUENCE, USE_REQUIRED);
+            plan.method().warnOnce(participant + " uses REQUIRES_NEW" + CONSEQUENCE, USE_REQUIRED + SIZE_THE_POOL);
         } else if (propagation == TransactionDefinition.PROPAGATION_NOT_SUPPORTED) {
             plan.method().warnOnce(participant + " uses NOT_SUPPORTED" + CONSEQUENCE, USE_REQUIRED);
         }

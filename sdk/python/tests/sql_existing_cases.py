@@ -794,19 +794,39 @@ def test_a_repeat_of_one_model_does_not_excuse_another_undone_write(db, wallets,
         db.inbox.once(connection, "k", overlap)
 
 
-@pytest.mark.parametrize("mode", ["conditional_savepoint", "rollback_only"])
-def test_a_session_may_undo_the_writes_of_a_helper_on_its_connection(db, engine, add, caplog, mode):
+@pytest.mark.parametrize("mode", ["conditional_savepoint", "create_savepoint"])
+@pytest.mark.parametrize("history_mode", ["conditional_savepoint", "rollback_only"])
+def test_a_session_may_undo_what_its_flush_listener_wrote(db, engine, add, caplog, mode, history_mode):
+    def write_history(session, _):
+        with orm.Session(session.connection(), join_transaction_mode=history_mode) as history:
+            add(2)(history)
+            history.commit()
+
     def reject(connection):
-        with savepoint_sessions(connection)() as session:
-            with orm.Session(session.connection(), join_transaction_mode=mode) as history:
-                add(1)(history)
-                history.commit()
+        with orm.Session(connection, join_transaction_mode=mode) as session:
+            sqlalchemy.event.listen(session, "after_flush", write_history)
+            add(1)(session)
+            session.flush()
             session.rollback()
 
     with engine.begin() as connection:
         db.inbox.once(connection, "k", reject)
     assert (states(db), db.effects()) == (["done"], [])
     assert LOST_WRITE not in caplog.text
+
+
+@pytest.mark.parametrize("get_bind", [orm.Session.connection, orm.Session.get_bind])
+def test_an_undone_write_of_a_helper_causes_a_warning(db, engine, add, caplog, get_bind):
+    def reject(connection):
+        with savepoint_sessions(connection)() as session:
+            session.execute(sqlalchemy.text("SELECT 1"))
+            write_separately(get_bind(session), add(1))
+            session.rollback()
+
+    with engine.begin() as connection:
+        db.inbox.once(connection, "k", reject)
+    assert (states(db), db.effects()) == (["done"], [])
+    assert caplog.text.count(LOST_WRITE) == 1
 
 
 def commit_a_sessions_connection(db, end_session, connection, *_):

@@ -6,8 +6,8 @@ import re
 import sys
 from typing import Any
 
-from .._sql.alchemy import SqlAlchemyCursor, is_flushing
-from .._sql.find_sessions import find_sessions
+from .._sql.alchemy import SqlAlchemyCursor
+from .._sql.find_sessions import find_sessions, is_flushing
 
 # Attributes that we set on SQLAlchemy's objects: a connection's list of deferred inserts, and a
 # session's mark that it has our listener. Deferred inserts always belong to the connection's

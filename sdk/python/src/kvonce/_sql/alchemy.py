@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
-from .find_sessions import find_sessions
+from .find_sessions import find_sessions, is_flushing
 from .private import private_member
 from .rollback import without_rollback
 from .second_session import watching_sessions
@@ -91,10 +91,6 @@ def flush(owner: Any) -> None:
     for session in find_sessions(owner):
         if not is_flushing(session):  # The caller may be a listener such as after_insert.
             session.flush()
-
-
-def is_flushing(session: Any) -> bool:
-    return bool(private_member("SQLAlchemy", session, "_flushing"))
 
 
 def is_in_block(owner: Any) -> bool:

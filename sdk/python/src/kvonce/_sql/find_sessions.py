@@ -1,4 +1,4 @@
-"""Finds the SQLAlchemy sessions of a connection, and the connections of a session."""
+"""Finds the SQLAlchemy sessions of a connection, and the connections and state of a session."""
 
 import sys
 from typing import Any
@@ -22,6 +22,10 @@ def joined_transactions(session: Any) -> dict[Any, Any]:
     """Return the session's connections, each with the transaction or savepoint that it uses there."""
     joined = private_member("SQLAlchemy", session.get_transaction(), "_connections") or {}
     return {connection: transaction for connection, transaction, *_ in joined.values()}
+
+
+def is_flushing(session: Any) -> bool:
+    return bool(private_member("SQLAlchemy", session, "_flushing"))
 
 
 def _may_use(session: Any, connection: Any) -> bool:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from .._errors import HandlerError
-from .find_sessions import find_sessions, joined_transactions
+from .find_sessions import find_sessions, is_flushing, joined_transactions
 
 _LOST_WRITE = (
     "a session that closed or rolled back also undid a write of another session, which was made on the same "
@@ -21,7 +21,7 @@ _LOST_COMMIT = (
     "a session that closed or rolled back also undid its connection's commit(), which kvonce defers; call "
     "session.commit() instead (docs/sql/python.md)"
 )
-POSSIBLY_LOST_WRITE = f"consumer %r, key %r: unless the handler has repeated that write, it is lost: {_LOST_WRITE}"
+POSSIBLY_LOST_WRITE = f"consumer %r, key %r: a write is lost, unless repeated or undone on purpose: {_LOST_WRITE}"
 # The function always runs in a savepoint, so the conditional mode creates one too.
 _SAVEPOINT_MODES = ("create_savepoint", "conditional_savepoint")
 
@@ -41,6 +41,7 @@ class _Overlap:
     writer: Any  # the flushing session's innermost transaction
     enclosing: _Savepoint
     targets: frozenset[object]  # see _flushed_targets
+    may_be_intended: bool  # Without kvonce, the write might roll back with the other session too.
 
 
 @dataclass(frozen=True)
@@ -84,15 +85,17 @@ class LostWrites:
                 self._follow(session)
 
     def check(self, warn: Callable[[str], None]) -> None:
-        """Raise an error for a write that is certainly lost, and warn of one that may have been repeated."""
+        """Raise an error for a write that is certainly lost, and warn of one that may be lost."""
         if any(map(self._is_rolled_back, self._around_commits)):
             raise HandlerError(_LOST_COMMIT, "HANDLER_FAILED", "not_applied")
-        undone = {(overlap, target) for overlap in self._undone_overlaps() for target in overlap.targets}
+        undone = self._undone_overlaps()
         if not undone:
             return
+        unintended = [overlap for overlap in undone if not overlap.may_be_intended]
+        missing = {(overlap, target) for overlap in unintended for target in overlap.targets}
         kept_repeats = [repeat for repeat in self._repeats if not self._is_abandoned(repeat.writer)]
         repeated = {(repeat.overlap, repeat.target) for repeat in kept_repeats}
-        if undone - repeated:
+        if missing - repeated:
             raise HandlerError(_LOST_WRITE, "HANDLER_FAILED", "not_applied")
         warn(POSSIBLY_LOST_WRITE)
 
@@ -108,26 +111,29 @@ class LostWrites:
                 self._follow(writer)
 
     def _record_overlaps(self, writer: Any) -> None:
+        is_helper = self._is_helper(writer)
         for other in find_sessions(self._connection):
-            if other is writer or self._is_helper(writer, other):
+            if other is writer:
+                continue
+            if is_helper and is_flushing(other):  # A listener's write, such as a history row, is part of that flush.
                 continue
             savepoint = _open_savepoint(other, self._connection)
             if savepoint is None:
                 continue
             targets = _flushed_targets(writer)
-            if targets:
-                self._overlaps.add(_Overlap(_innermost_transaction(writer), savepoint, targets))
-                self._follow(writer)
-                self._follow(other)
+            if not targets:
+                continue
+            may_be_intended = is_helper and _join_mode(other) == "create_savepoint"
+            self._overlaps.add(_Overlap(_innermost_transaction(writer), savepoint, targets, may_be_intended))
+            self._follow(writer)
+            self._follow(other)
 
-    def _is_helper(self, writer: Any, other: Any) -> bool:
-        """Report whether the application itself has opened the writer on `other.connection()`.
+    def _is_helper(self, session: Any) -> bool:
+        """Report whether the function may have opened the session on another session's connection.
 
-        Its writes then roll back with `other` without kvonce too, which libraries for history tables
-        rely on. A session that has been redirected to this connection has the mode create_savepoint.
+        A session that was redirected from the engine to this connection has the mode create_savepoint.
         """
-        is_writer_redirected = _join_mode(writer) == "create_savepoint" or writer in self._earlier_sessions
-        return _join_mode(other) == "create_savepoint" and not is_writer_redirected
+        return _join_mode(session) != "create_savepoint" and session not in self._earlier_sessions
 
     def _undone_overlaps(self) -> list[_Overlap]:
         rolled_back = [overlap for overlap in self._overlaps if self._is_rolled_back(overlap.enclosing)]

@@ -96,6 +96,13 @@ test("nestjs: a second database cannot take over the first one's repositories", 
   await assert.rejects(inboxProvider.useFactory(billing), /"default" has already added/);
 });
 
+test("nestjs: a second schema cannot take over the first one's repositories", async (t) => {
+  const { dataSource } = await startApplication(t);
+  const billing = await new DataSource({ ...dataSource.options, entities: [], schema: "billing" }).initialize();
+  t.after(() => billing.destroy());
+  await assert.rejects(inboxProvider.useFactory(billing), /"default" has already added/);
+});
+
 // Each of these prevents the commit without an error, if it starts just after once's last statement.
 const lateCalls = {
   "a failing query": (manager) => manager.query("SELECT 1 / 0"),

@@ -3,7 +3,6 @@ package routers
 import (
 	"database/sql"
 	"errors"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -69,7 +68,7 @@ func dataSource(t *testing.T, dialect sqlinbox.Dialect) (driver, dsn string) {
 		return "mysql", "root@unix(" + startServer(t, sqlserver.StartSelected).Socket() + ")/mysql"
 	default:
 		const settings = "?_journal_mode=WAL&_sync=FULL&_busy_timeout=60000&_txlock=immediate"
-		return "sqlite", filepath.Join(t.TempDir(), "shop.db") + settings
+		return "sqlite", sqlserver.SQLitePath(t, "shop.db") + settings
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"log"
 	"net"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -135,7 +134,7 @@ func newDatabase(t testing.TB, dialect sqlinbox.Dialect, start func() (*sqlserve
 	d := &database{t: t, address: address{Dialect: dialect}}
 	name := fmt.Sprint("test", databases.Add(1))
 	if dialect == sqlinbox.SQLite {
-		d.Path = filepath.Join(t.TempDir(), name)
+		d.Path = sqlserver.SQLitePath(t, name)
 		d.db = d.connect(d.address)
 		require.NoError(t, d.db.Ping())
 		return d

@@ -14,7 +14,7 @@ const separateClientCount = 256
 func separateClients(duration time.Duration) step {
 	return func(ctx context.Context, c *cluster, add func(string, string, float64)) error {
 		return c.withSeparateClients(ctx, func(stores []store) error {
-			writes, err := c.writeRateOfSeparate(ctx, stores, duration)
+			writes, err := rateOfSeparate(ctx, stores, duration, putThrough)
 			if err != nil {
 				return err
 			}
@@ -26,7 +26,7 @@ func separateClients(duration time.Duration) step {
 	}
 }
 
-// withSeparateClients calls f with new clients that have connected and registered.
+// withSeparateClients calls f with new clients that have connected to the leader and registered.
 func (c *cluster) withSeparateClients(ctx context.Context, f func([]store) error) error {
 	var stores []store
 	for range separateClientCount {
@@ -40,17 +40,10 @@ func (c *cluster) withSeparateClients(ctx context.Context, f func([]store) error
 		}
 		stores = append(stores, s)
 	}
-	return f(stores)
-}
-
-// writeRateOfSeparate returns the writes per second that separate clients send to the leader.
-func (c *cluster) writeRateOfSeparate(ctx context.Context, stores []store, duration time.Duration) (float64, error) {
-	var rate float64
-	err := c.throughLeader(ctx, stores, func() (err error) {
-		rate, err = rateOfSeparate(ctx, stores, duration, putThrough)
+	if err := c.directToLeader(ctx, stores...); err != nil {
 		return err
-	})
-	return rate, err
+	}
+	return f(stores)
 }
 
 // rateOfSeparate returns the requests per second with one request in flight on each client.

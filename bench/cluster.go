@@ -157,32 +157,20 @@ func (c *cluster) leader(ctx context.Context) (*node, error) {
 	}
 }
 
-// directToLeader restricts etcd's clients to the leader, so that no follower forwards their writes.
+// directToLeader restricts etcd's clients to the leader, so that no follower forwards their requests.
 // kvonce's clients find the leader themselves.
-func (c *cluster) directToLeader(ctx context.Context, stores []store) error {
+func (c *cluster) directToLeader(ctx context.Context, stores ...store) error {
 	leader, err := c.leader(ctx)
 	if err != nil {
 		return err
 	}
-	setEtcdEndpoints(stores, c.endpoints[slices.Index(c.nodes, leader)])
-	return nil
-}
-
-// throughLeader calls f while etcd's clients are restricted to the leader.
-func (c *cluster) throughLeader(ctx context.Context, stores []store, f func() error) error {
-	if err := c.directToLeader(ctx, stores); err != nil {
-		return err
-	}
-	defer setEtcdEndpoints(stores, c.endpoints...)
-	return f()
-}
-
-func setEtcdEndpoints(stores []store, endpoints ...string) {
+	endpoint := c.endpoints[slices.Index(c.nodes, leader)]
 	for _, s := range stores {
 		if client, isEtcd := s.(etcd); isEtcd {
-			client.SetEndpoints(endpoints...)
+			client.SetEndpoints(endpoint)
 		}
 	}
+	return nil
 }
 
 // memory returns the average resident set size of the nodes, in bytes.

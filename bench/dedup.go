@@ -69,8 +69,8 @@ func (m *messages) fill(ctx context.Context, records int64) error {
 	return nil
 }
 
-// redeliverOld checks that messages from any earlier time are still duplicates, and have had their
-// effect exactly once.
+// redeliverOld checks that messages from any earlier time are still duplicates, and change
+// nothing.
 func (m *messages) redeliverOld(ctx context.Context, count int) error {
 	sent := m.sent.Load()
 	if sent == 0 {

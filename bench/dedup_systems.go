@@ -94,7 +94,7 @@ func (c *cluster) prepareForMessages(ctx context.Context) error {
 			return err
 		}
 	}
-	return c.directToLeader(ctx, c.clients)
+	return c.directToLeader(ctx, c.clients...)
 }
 
 type kvonceInbox struct {

@@ -28,7 +28,7 @@ func (d dedupRun) measureWrites(ctx context.Context, r *dedupResult, c *cluster)
 		return err
 	}
 	return c.withSeparateClients(ctx, func(stores []store) error {
-		rate, err := c.writeRateOfSeparate(ctx, stores, d.duration)
+		rate, err := rateOfSeparate(ctx, stores, d.duration, putThrough)
 		if err != nil {
 			return err
 		}

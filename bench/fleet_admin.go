@@ -126,5 +126,6 @@ func (e etcd) versions(ctx context.Context, prefix string) (map[string]int64, er
 }
 
 func (etcd) profiler(c *fleetCluster, node int) (*http.Client, string) {
-	return &http.Client{Transport: &http.Transport{TLSClientConfig: c.encryption.client}}, "https://" + c.endpoints[node]
+	connections := &http.Client{Transport: &http.Transport{TLSClientConfig: c.encryption.client}}
+	return connections, "https://" + c.port(node, etcdSecureHTTPService)
 }

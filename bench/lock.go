@@ -23,6 +23,9 @@ func lockHandoffs(duration time.Duration) step {
 				return err
 			}
 			defer s.close()
+			if err := c.directToLeader(ctx, s); err != nil {
+				return err
+			}
 			cycle, err := s.locker()
 			if err != nil {
 				return err

@@ -49,29 +49,35 @@ func round(ctx context.Context, steps []step, e *encryption, dir string, port in
 // step takes one measurement on a cluster and reports the results through the add callback.
 type step func(ctx context.Context, c *cluster, add func(name, unit string, value float64)) error
 
-// atLeader returns a step whose shared clients send all requests to the leader.
-func atLeader(s step) step {
-	return func(ctx context.Context, c *cluster, add func(string, string, float64)) error {
-		return c.throughLeader(ctx, c.clients, func() error { return s(ctx, c, add) })
+// atLeader returns the steps, each preceded by one that directs the shared clients to the current
+// leader.
+func atLeader(steps ...step) []step {
+	direct := func(ctx context.Context, c *cluster, _ func(string, string, float64)) error {
+		return c.directToLeader(ctx, c.clients...)
 	}
+	var directed []step
+	for _, s := range steps {
+		directed = append(directed, direct, s)
+	}
+	return directed
 }
 
 // encrypted returns the steps that are repeated over TLS, for comparison with plaintext.
 func encrypted(o options) []step {
-	return []step{
+	return atLeader(
 		writeAllKeys,
-		atLeader(measure("writes over TLS", (*cluster).put, load{inFlight: 1, duration: o.duration})),
-		atLeader(measure("writes over TLS", (*cluster).put, load{inFlight: 256, duration: o.duration})),
+		measure("writes over TLS", (*cluster).put, load{inFlight: 1, duration: o.duration}),
+		measure("writes over TLS", (*cluster).put, load{inFlight: 256, duration: o.duration}),
 		measure("linearizable reads over TLS", (*cluster).get, load{inFlight: 256, duration: o.duration}),
-	}
+	)
 }
 
 // coordination returns the steps for watches and locks. Their durations are multiples of at most
 // 3 s, to limit the length of a run.
 func coordination(o options) []step {
 	d := min(o.duration, 3*time.Second)
-	return []step{watcherMemory, writeAllKeys, watchLatency(2 * d), lockHandoffs(d),
-		watchThroughput(1, d), watchThroughput(1000, d), idleWatches(4 * d), atLeader(renewals(d))}
+	return atLeader(watcherMemory, writeAllKeys, watchLatency(2*d), lockHandoffs(d),
+		watchThroughput(1, d), watchThroughput(1000, d), idleWatches(4*d), renewals(d))
 }
 
 // writeAllKeys writes every key once, so that later reads find existing keys.
@@ -91,12 +97,13 @@ func writeKeys(ctx context.Context, c *cluster, writes int64) error {
 func steps(o options) []step {
 	list := []step{fill(o.fill)}
 	for _, n := range []int{1, 64, 256, 1000} {
-		list = append(list, atLeader(measure("writes", (*cluster).put, load{inFlight: n, duration: o.duration})))
+		list = append(list, measure("writes", (*cluster).put, load{inFlight: n, duration: o.duration}))
 	}
 	for _, n := range []int{1, 256} {
 		list = append(list, measure("linearizable reads", (*cluster).get, load{inFlight: n, duration: o.duration}))
 	}
-	return append(list, separateClients(o.duration), httpWrites(o.duration))
+	list = append(list, separateClients(o.duration), httpWrites(o.duration))
+	return atLeader(list...)
 }
 
 // fill writes every key and then measures memory, at a point where both systems have received the

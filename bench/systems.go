@@ -21,6 +21,9 @@ var systems = []system{
 		httpPut: etcdHTTPPut},
 }
 
+// etcdSecureHTTPService selects the port of etcd's HTTP server in a cluster with TLS.
+const etcdSecureHTTPService = 2
+
 var errNotReady = errors.New("the node is not ready")
 
 // largeKey returns key i of the large dataset.
@@ -55,6 +58,8 @@ func etcdFlags(node int, dir string, port func(node, service int) string, e *enc
 		"--listen-client-urls=" + forClients, "--advertise-client-urls=" + forClients,
 		"--listen-peer-urls=" + forPeers, "--initial-advertise-peer-urls=" + forPeers}
 	if e != nil {
+		// If gRPC and HTTP share a TLS port, etcd serves gRPC through net/http, which is slower.
+		flags = append(flags, "--listen-client-http-urls="+scheme+port(node, etcdSecureHTTPService))
 		flags = append(flags, "--cert-file="+e.certificate, "--key-file="+e.key,
 			"--peer-cert-file="+e.certificate, "--peer-key-file="+e.key, "--peer-trusted-ca-file="+e.ca, "--peer-client-cert-auth")
 	}

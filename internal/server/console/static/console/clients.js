@@ -10,7 +10,7 @@ const exampleURL = "https://github.com/kvonce/kvonce/blob/main/docs/concepts/cli
 
 /** A newcomer's programs have usually exited, so the list is empty when they first open it. */
 const noClients = () => empty(
-  "No registered clients. A client leaves this list when it closes. To register one yourself, follow ",
+  "No registered clients. A client leaves this list when it closes or expires. To register one, follow ",
   h("a", { href: exampleURL, rel: "noreferrer" }, "See the stored responses"),
   " in docs/concepts/client-registry.md.");
 

@@ -13,7 +13,10 @@ const (
 	// lossPeriod is long enough for every worker to send a request whose response is then lost.
 	lossPeriod = 300 * time.Millisecond
 
-	failedTransfer = "failed-transfer"
+	failedTransfer   = "failed-transfer"
+	transferAttempts = 5
+	// catchUpTime lets a follower receive the entries that it missed during a short cut.
+	catchUpTime = 200 * time.Millisecond
 )
 
 // fault may stop the cluster, and may overlap with other faults, so only safety is required during it.
@@ -161,14 +164,26 @@ func (r *round) transfer(*member) {
 	_, _ = r.admin.TransferLeader(ctx, "") // An earlier fault may prevent it.
 }
 
+// transferToSilentTarget makes several attempts. A write that commits during the leader's probe
+// leaves the silenced target behind, and the leader then rejects the transfer before Raft begins it.
 func (r *round) transferToSilentTarget(m *member) {
-	if m == r.claimant() {
+	leader := r.claimant()
+	if m == leader {
 		m = r.anotherThan(m)
 	}
-	ctx, cancel := context.WithTimeout(r.t.Context(), longestFault)
-	defer cancel()
-	if r.failTransfer(ctx, r.admin, m) {
-		r.recorder.Event(history.Event{Type: history.FaultConfirmed, Fault: failedTransfer})
-		time.Sleep(2 * time.Second) // Healing sooner would let the transfer complete.
+	for range transferAttempts {
+		ctx, cancel := context.WithTimeout(r.t.Context(), longestFault)
+		began := r.failTransfer(ctx, r.admin, m)
+		cancel()
+		if began {
+			r.recorder.Event(history.Event{Type: history.FaultConfirmed, Fault: failedTransfer})
+			time.Sleep(2 * time.Second) // Healing sooner would let the transfer complete.
+			return
+		}
+		if leader == nil || r.claimant() != leader {
+			return
+		}
+		r.healLink(leader.id, m.id)
+		time.Sleep(catchUpTime)
 	}
 }

@@ -109,6 +109,9 @@ func (n *network) timeToAccept(c *conn) time.Duration {
 	return n.acceptTime
 }
 
+// healLink undoes cut, cutAfterProbe and limit in one direction.
+func (n *network) healLink(from, to string) { n.change(func() { n.link(from, to).repair() }) }
+
 // heal undoes cut, limit and delay, and delivers what healLate has held back.
 func (n *network) heal() {
 	n.change(func() {

@@ -97,6 +97,7 @@ func New(c Config) (*Replica, error) {
 	r.raft.RegisterObserver(raft.NewObserver(nil, false, r.observeLeader))
 	r.transport.SetApplied(r.raft.AppliedIndex)
 	r.transport.SetTerm(r.raft.CurrentTerm)
+	r.transport.SetRaft(r.raft)
 	r.ahead.SetLeads(func() bool { return r.raft.State() == raft.Leader })
 	leads := r.leadsMember
 	r.reconnect.leadsMember.Store(&leads)

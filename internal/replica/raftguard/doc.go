@@ -30,6 +30,8 @@
 //   - Transport, votes: an election times out because its only vote request used a pooled
 //     connection to a restarted peer. Transport.Stand starts an election once the leader is known
 //     to be gone.
+//   - Transport, candidates: a quorum elects no leader, because a node that has missed a promotion
+//     denies its vote to the new voter, which has the longest log.
 //   - VoteStore (#661): after a power failure, a node with a full log votes for a node with an
 //     empty log, because a vote's term and candidate are written separately.
 //   - CheckedLog, CheckedStable, VerifyBolt: the stores have no checksums, so an entry with a

@@ -79,6 +79,10 @@ func (t *Transport) receive(rpc raft.RPC) {
 			rpc.Reader = t.filter(rpc.Reader)
 		}
 		defer t.awaitInstall(req)
+	case *raft.RequestPreVoteRequest:
+		rpc.Command = t.admitPreVote(req)
+	case *raft.RequestVoteRequest:
+		rpc.Command = t.admitVote(req)
 	}
 	t.deliver(rpc)
 }

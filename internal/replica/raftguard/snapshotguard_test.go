@@ -59,6 +59,7 @@ func startFollower(t *testing.T, guarded bool, logs raft.LogStore, snapshots raf
 	n.logs, n.snapshots, n.transport = guard.Logs(), guard.Snapshots(), tr
 	r := n.start(t)
 	tr.SetApplied(r.AppliedIndex)
+	tr.SetRaft(r)
 	return &follower{n, r, trs[0]}
 }
 

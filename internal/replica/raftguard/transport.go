@@ -43,6 +43,7 @@ type Transport struct {
 	applied atomic.Pointer[func() uint64]
 	term    atomic.Pointer[func() uint64]
 	hold    atomic.Pointer[Hold]
+	raft    atomic.Pointer[raft.Raft]
 
 	// Only the goroutine that runs forward sends on consumer. The channel is unbuffered, so a
 	// completed send shows that Raft has finished the previous RPC.

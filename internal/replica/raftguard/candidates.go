@@ -12,15 +12,17 @@ import (
 // quorum that needs this node's vote then elects nobody.
 //
 // The guard skips that check if the candidate's log is more up to date than this node's. Safety does
-// not depend on the check (Ongaro's dissertation, section 4.1). Raft keeps it against removed nodes,
-// and it still applies to them: their logs end before the removal that this node has stored.
+// not depend on the check (Ongaro's dissertation, section 4.1). Raft has it to stop removed nodes,
+// and it still does: such a node either lacks its removal, so that its log is behind, or has stored
+// it and does not campaign.
 
 // SetRaft gives the transport access to the membership and the log position of its own node.
 // SetRaft must be called right after Raft starts.
 func (t *Transport) SetRaft(r *raft.Raft) { t.raft.Store(r) }
 
 // admitVote removes the ID of a candidate whose log is ahead. Raft checks no membership for a
-// request without an ID, and records the vote by the candidate's address.
+// request without an ID. It records the vote by the request's address, which in kvonce is the
+// node's ID too, so a reused network address cannot get a second vote.
 func (t *Transport) admitVote(req *raft.RequestVoteRequest) *raft.RequestVoteRequest {
 	if !t.isBehind(logPosition{term: req.LastLogTerm, index: req.LastLogIndex}) {
 		return req

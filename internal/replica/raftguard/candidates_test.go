@@ -1,6 +1,7 @@
 package raftguard
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 
@@ -44,13 +45,15 @@ func withNonVoters(c raft.Configuration, ids ...raft.ServerID) raft.Configuratio
 
 func TestNodeWithOutdatedMembershipVotesForTheNewVoter(t *testing.T) {
 	longer := logPosition{term: snapTerm, index: snapIndex + 1}
+	nonVoterFirst := withNonVoters(voters("l"), "f", "new")
+	slices.Reverse(nonVoterFirst.Servers)
 	for name, c := range map[string]struct {
 		members   raft.Configuration
 		candidate logPosition
 	}{
 		"missed the addition":          {voters("l", "f"), longer},
 		"missed the promotion":         {withNonVoters(voters("l", "f"), "new"), longer},
-		"missed its own promotion too": {withNonVoters(voters("l"), "f", "new"), longer},
+		"missed its own promotion too": {nonVoterFirst, longer},
 		"has uncommitted entries":      {voters("l", "f"), logPosition{term: snapTerm + 1, index: snapIndex - 5}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -61,6 +64,15 @@ func TestNodeWithOutdatedMembershipVotesForTheNewVoter(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestNodeWithoutMembershipVotes(t *testing.T) {
+	withAndWithoutGuardSynctest(t, func(t *testing.T, guarded bool) {
+		f := startFollower(t, guarded, raft.NewInmemStore(), raft.NewInmemSnapshotStore())
+		preVote, vote := f.askForVotes(t, "l", logPosition{term: snapTerm, index: snapIndex})
+		require.True(t, preVote)
+		require.True(t, vote)
+	})
 }
 
 func TestUnknownCandidatesGetOneVotePerTerm(t *testing.T) {
@@ -82,7 +94,10 @@ func TestRemovedNodeCannotRaiseTheTerm(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				startVoter(t, true, voters("l", "f")).requireIgnores(t, last)
+				f := startVoter(t, true, voters("l", "f"))
+				preVote, _ := f.askForVotes(t, "removed", last)
+				require.False(t, preVote)
+				f.requireIgnores(t, last)
 
 				onlySnapshot := startFollower(t, true, raft.NewInmemStore(), raft.NewInmemSnapshotStore())
 				onlySnapshot.install(t)

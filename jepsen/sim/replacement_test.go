@@ -2,7 +2,6 @@ package sim
 
 import (
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -37,7 +36,6 @@ func TestVoterThatMissedAReplacementElectsTheNewVoter(t *testing.T) {
 				_, err := c.Put(ctx, "key", []byte("value"))
 				require.NoError(w.t, err)
 				require.NoError(w.t, c.Close(ctx))
-				time.Sleep(time.Second)
 
 				w.crash(leader)
 				w.start(absent)

@@ -35,6 +35,10 @@ import (
 //	7  PutKeepTTL and Refresh
 const FeatureLevel = 7
 
+// MinServingLevel is the lowest feature level at which a cluster accepts requests. The state machine
+// still supports the lower levels, because old logs and continuous backups replay at their own.
+const MinServingLevel = 7
+
 // GenerationsLevel is the feature level from which the archive and the continuous backup may use
 // formats that divide the finished messages into immutable parts.
 const GenerationsLevel = 5

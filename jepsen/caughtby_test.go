@@ -51,7 +51,7 @@ func TestCaughtByMustNameSomethingThatRunsOnEachCommit(t *testing.T) {
 		assert.ErrorContains(t, checkCaughtBy(&planted.Fault{Scenario: name}), "does not run on each commit", name)
 	}
 	assert.ErrorContains(t, checkCaughtBy(&planted.Fault{Package: "sdk/typescript", Test: "Test"}), "does not test")
-	assert.ErrorContains(t, checkSDKTestRuns("sdk/python/tests/surface.py", "main"), "does not test")
+	assert.ErrorContains(t, checkSDKTestRuns("sdk/python/tests/driver.py", "main"), "does not test")
 	assert.ErrorContains(t, checkSDKTestRuns("sdk/python/tests/test_consumer.py", "test_missing"), "has no test")
 }
 

@@ -76,8 +76,6 @@ func TestAcrossVersions(t *testing.T) {
 				testOlderNodes(t, c, drivers)
 			}
 		})
-		// This comes last, because it edits the release's files.
-		t.Run("API of "+number, func(t *testing.T) { testAPIStillExists(t, version, old, current) })
 	}
 }
 

@@ -29,7 +29,7 @@ snapshot:
   version_template: "0.11.0-dev.{{ .CommitTimestamp }}.g{{ .ShortCommit }}"
 
 archives:
-  - files: [LICENSE, README.md, CHANGELOG.md, docs/operations/upgrade-steps.md, deploy/kvonce.service,
+  - files: [LICENSE, README.md, CHANGELOG.md, deploy/kvonce.service,
       deploy/kvnode.yaml, deploy/kvnode.env, deploy/kvonce-verify.service, deploy/kvonce-verify.timer, deploy/verify.env]
 
 nfpms:

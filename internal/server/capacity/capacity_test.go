@@ -23,7 +23,7 @@ func TestManualStatesTheConstants(t *testing.T) {
 	} {
 		require.Contains(t, page, text)
 	}
-	require.Contains(t, doctest.Read(t, "docs/operations/upgrade-steps.md"), fmt.Sprintf("Plan %v bytes of disk", recordDiskUnsealed))
+	require.Contains(t, doctest.Read(t, "CHANGELOG.md"), fmt.Sprintf("Plan %v bytes of disk", recordDiskUnsealed))
 }
 
 func TestResultsAndLongKeysTakeTheirFullSize(t *testing.T) {

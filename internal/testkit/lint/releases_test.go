@@ -16,10 +16,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
-const (
-	upgradePage  = "docs/operations/upgrade.md"
-	upgradeSteps = "docs/operations/upgrade-steps.md"
-)
+const changelog = "CHANGELOG.md"
 
 // versionOrCommit matches whole dotted numbers, so that a part of an IP address is not a version.
 var versionOrCommit = regexp.MustCompile(`\b[0-9a-f]{7,40}\b|\d+(?:\.\d+)+`)
@@ -33,12 +30,10 @@ func releasesIn(text string) []string {
 	})
 }
 
-// The reader has installed this tree, so what differs in a release belongs in the upgrade steps.
-func TestOnlyTheUpgradePageNamesReleases(t *testing.T) {
+// The reader has installed this tree, so what differs in a release belongs in the changelog.
+func TestManualNamesNoRelease(t *testing.T) {
 	for _, page := range checkedPages(t, "README.md", "README.pt-BR.md") {
-		if page != upgradePage && page != upgradeSteps {
-			assert.Empty(t, releasesIn(doctest.Read(t, page)), "%s names a release; move that to %s", page, upgradeSteps)
-		}
+		assert.Empty(t, releasesIn(doctest.Read(t, page)), "%s names a release; move that to %s", page, changelog)
 	}
 }
 
@@ -48,11 +43,10 @@ func TestReleasesAreFoundInText(t *testing.T) {
 	require.Empty(t, releasesIn("10.0.1.0, 10.2.0.1:4101, 10.3.0, 0.3.01, 1000000 and deadbeef"))
 }
 
-func TestUpgradePageListsEveryVersion(t *testing.T) {
-	table := doctest.Paragraph(t, upgradePage, "releases")
-	if strings.HasSuffix(cli.Version(), "-dev") { // A release cannot name its own commit.
-		assert.Contains(t, table, fmt.Sprintf("| %s | `main` | %d |", cli.Version(), fsm.FeatureLevel))
-	}
+func TestChangelogListsEveryVersion(t *testing.T) {
+	current := fmt.Sprintf("## %s\n\nFeature level %d.", cli.Version(), fsm.FeatureLevel)
+	assert.Contains(t, doctest.Read(t, changelog), current)
+	table := doctest.Paragraph(t, changelog, "releases")
 	for _, commit := range released.Versions {
 		row := fmt.Sprintf("\\| %s \\| `%.7s\\w*` \\| %d \\|", released.Numbers[commit], commit, released.Levels[commit])
 		assert.Regexp(t, row, table)

@@ -95,7 +95,6 @@ func TestBulkRetryContinuesThroughLeaderChange(t *testing.T) {
 	memcluster.Run(t, 3, nil, func(t *testing.T, cluster *memcluster.Cluster) {
 		f := &inboxFixture{t: t, cluster: cluster}
 		cluster.Leader()
-		cluster.RaiseLevel()
 		f.serve()
 		defer f.stopServing()
 		f.Client = f.connect()

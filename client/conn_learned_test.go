@@ -22,7 +22,6 @@ func withTunnel(t *testing.T, test func(t *testing.T, c *Client, own, other *mem
 		defer other.Close()
 		defer n.close()
 		other.Leader()
-		other.RaiseLevel()
 		other.WaitRecords()
 		own.Settled(transport.Caller{}, memcluster.Put("app/k", "own value"))
 		other.Settled(transport.Caller{}, memcluster.Put("app/k", "other value"))

@@ -12,9 +12,6 @@ func TestOmittedRetentionIsKeptOrItsLossIsLogged(t *testing.T) {
 	const day = 24 * time.Hour
 	for level, want := range map[uint64]time.Duration{5: 14 * day, 6: 35 * day} {
 		withInbox(t, level == 6, func(t *testing.T, f *inboxFixture) {
-			if level == 5 {
-				f.cluster.RaiseLevelTo(level)
-			}
 			for _, s := range []Spans{{Retention: 40 * day}, {Retention: 35 * day}, {ResultRetention: day}} {
 				require.NotContains(t, f.log.String(), "omitted")
 				_, err := f.Inbox().DeclareConsumer(t.Context(), "c", s)

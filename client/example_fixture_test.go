@@ -55,7 +55,6 @@ func connect() (context.Context, *client.Client, func()) { return startNode().co
 // connectWithLocks also raises the feature level, which takes much longer than starting the node.
 func connectWithLocks() (context.Context, *client.Client, func()) {
 	n := startNode()
-	n.cluster.RaiseLevel()
 	return n.connect()
 }
 

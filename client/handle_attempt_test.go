@@ -33,7 +33,6 @@ func TestTaskCanBeRetriedAfterExhaustingItsAttempts(t *testing.T) {
 		for mode := range allModes {
 			exhaust(mode)
 		}
-		f.cluster.RaiseLevel()
 		for mode, options := range allModes {
 			readmit(mode)
 			exhaust(mode)

@@ -56,10 +56,7 @@ func atBothLevels(t *testing.T, test func(*testing.T, *inboxFixture)) {
 func withInbox(t *testing.T, level3 bool, test func(*testing.T, *inboxFixture)) {
 	memcluster.Run(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
 		f := &inboxFixture{t: t, cluster: c, level3: level3}
-		require.EqualValues(t, 1, c.Leader().View().Level())
-		if level3 {
-			c.RaiseLevel()
-		}
+		c.Leader()
 		f.serve()
 		defer f.stopServing()
 		f.Client = f.connect()

@@ -57,7 +57,6 @@ func TestMessageWithoutSequenceIsDeadLetteredIfOvertakenDuringItsLease(t *testin
 
 func TestMessageWithoutSequenceIsCopiedButStaysStaleAtLevel5(t *testing.T) {
 	withInbox(t, false, func(t *testing.T, f *inboxFixture) {
-		f.cluster.RaiseLevelTo(5)
 		for mode, options := range allModes {
 			c, m := f.Consumer(mode, options...), Message{Key: "second", Entity: "e"}
 			require.NoError(t, handleOnce(t.Context(), c, Message{Key: "first", Entity: "e"}, countMessage).err)

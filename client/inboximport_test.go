@@ -65,7 +65,6 @@ func TestImportChecksLevelAndQuotasFirst(t *testing.T) {
 	withInbox(t, false, func(t *testing.T, f *inboxFixture) {
 		_, err := f.importText("c", "k0")
 		require.ErrorContains(t, err, "feature level 6")
-		f.cluster.RaiseLevel()
 		f.set("inbox_consumer_records", 1500)
 		f.set("inbox_consumers", 1)
 		_, err = f.importText("c", keyLines(1501))

@@ -36,7 +36,6 @@ type clientNetwork struct {
 func withNetwork(t *testing.T, test func(*testing.T, *memcluster.Cluster, *clientNetwork)) {
 	memcluster.Run(t, 3, nil, func(t *testing.T, c *memcluster.Cluster) {
 		c.Leader()
-		c.RaiseLevel()
 		c.WaitRecords()
 		n := &clientNetwork{t: t, routes: map[string]*memcluster.Node{},
 			listeners: map[*memcluster.Node]*bufconn.Listener{}, servers: map[*memcluster.Node]*transport.Server{}}

@@ -87,7 +87,6 @@ func TestLabeledRefreshReplaysAMissingKey(t *testing.T) {
 
 func TestKeepTTLAndRefreshRequireFeatureLevel7(t *testing.T) {
 	withInbox(t, false, func(t *testing.T, f *inboxFixture) {
-		f.cluster.RaiseLevelTo(refreshLevel - 1)
 		f.store("s", "v")
 		for _, c := range []Commands{f.Commands, f.Unregistered().Commands} {
 			_, putErr := c.Put(t.Context(), "s", nil, KeepTTL())

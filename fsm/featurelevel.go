@@ -72,6 +72,9 @@ func (s *State) Level() uint64 {
 	return 1
 }
 
+// CanServe reports whether the state is initialized and has reached [MinServingLevel].
+func (s *State) CanServe() bool { return s.Level() >= MinServingLevel }
+
 // Rises returns the feature level history, oldest first. The history shows which level was in
 // effect when a record was written. The caller must not modify it.
 func (s *State) Rises() []Rise { return s.rises }

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"crypto/rand"
 	"log/slog"
 	"sync"
 	"time"
@@ -35,7 +34,7 @@ type leadRaft interface {
 }
 
 // leadership runs the tasks that only a leader performs. It opens and closes the gate that admits
-// requests, and proposes the leader's internal entries: the genesis, node records and ticks.
+// requests, and proposes the leader's internal entries, such as node records and ticks.
 type leadership struct {
 	raft    leadRaft
 	gate    *gate
@@ -85,8 +84,8 @@ func (l *leadership) stop() {
 	}
 }
 
-// lead waits until all entries from earlier terms are applied, then opens the gate and runs the
-// leader's background work until ctx is done.
+// lead waits until all entries from earlier terms are applied and the state can serve. It then opens
+// the gate, and runs the leader's background work until ctx is done.
 func (l *leadership) lead(ctx context.Context) {
 	if !l.barrier(ctx) {
 		return
@@ -107,31 +106,19 @@ func (l *leadership) barrier(ctx context.Context) bool {
 		attempt, cancel := context.WithTimeout(ctx, barrierTimeout)
 		err := raftguard.Await(attempt, l.raft.Barrier(barrierTimeout))
 		if err == nil {
-			err = l.commitJump(attempt)
+			err = l.commitOpeningEntries(attempt)
 		}
 		cancel()
 		if err == nil {
 			return true
 		}
-		l.log.Warn("could not commit the barrier entry of the new term", "error", err)
+		l.log.Warn("could not commit the first entries of the new term", "error", err)
 		select {
 		case <-time.After(barrierRetryDelay):
 		case <-ctx.Done():
 		}
 	}
 	return false
-}
-
-// commitJump commits the first entry of a cluster that was restored from a backup. This entry makes
-// the revision and other counters jump ahead. Any entry would have that effect, but committing one
-// before the gate opens keeps linearizable reads from reporting the backup's revision.
-func (l *leadership) commitJump(ctx context.Context) error {
-	view := l.machine.View()
-	if !view.JumpPending() {
-		return nil
-	}
-	entry := fsm.Entry{Time: view.Time(), Wall: l.propose.wall(ctx)}
-	return raftguard.Await(ctx, l.raft.Apply(entry.Encode(nil), enqueueTimeout))
 }
 
 // serve runs the leader's periodic tasks until ctx is done. Each task has its own goroutine,
@@ -195,41 +182,30 @@ func (l *leadership) removeExpired(ctx context.Context) {
 	}
 }
 
-// housekeeping proposes any pending internal updates: the genesis, node records, a feature level
-// upgrade, and the digest that the voters agree on.
+// housekeeping proposes any pending internal updates: node records, a feature level upgrade, and the
+// digest that the voters agree on.
 func (l *leadership) housekeeping(ctx context.Context) {
 	view := l.machine.View()
-	if !view.Born() {
-		l.proposeGenesis(ctx)
-		return
-	}
 	l.proposeRecords(ctx, view)
 	if level := l.upgrader.due(ctx, view); level > 0 {
-		l.proposeLevelUpgrade(view, level)
+		item := l.settingsForRise(view, level)
+		l.propose.Propose(Proposal{Internal: true, NewLevel: level, Item: item, Reply: func(fsm.Result, error) {}})
 	}
 	if claim, ok := l.digestCheck.claim(ctx); ok {
 		l.proposeAndWait(ctx, fsm.Item{Kind: fsm.ItemClaim, Claim: claim})
 	}
 }
 
-// proposeLevelUpgrade proposes an entry that raises the feature level. The same entry initializes
-// the settings that the new level adds or uncaps, because the genesis entry could not include them.
-func (l *leadership) proposeLevelUpgrade(view *fsm.State, to uint64) {
-	p := Proposal{Internal: true, NewLevel: to, Reply: func(fsm.Result, error) {}}
+// settingsForRise returns the item that initializes the settings which a higher feature level adds
+// or uncaps, because the genesis entry could not include them. It returns nil if there are none.
+func (l *leadership) settingsForRise(view *fsm.State, to uint64) *fsm.Item {
 	initial, from := l.genesis.Settings, view.Level()
 	changes := append(initial.AddedBetween(from, to), initial.UncappedBetween(from, to, view.Settings())...)
-	if len(changes) > 0 {
-		command := fsm.Command{Kind: fsm.SetSettings, Changes: changes}
-		p.Item = &fsm.Item{Kind: fsm.ItemUnregistered, Command: command.Encode()}
+	if len(changes) == 0 {
+		return nil
 	}
-	l.propose.Propose(p)
-}
-
-func (l *leadership) proposeGenesis(ctx context.Context) {
-	g := l.genesis
-	g.Settings = g.Settings.ForGenesis()
-	_, _ = rand.Read(g.Incarnation[:]) // never fails
-	l.proposeAndWait(ctx, fsm.Item{Kind: fsm.ItemGenesis, Genesis: g})
+	command := fsm.Command{Kind: fsm.SetSettings, Changes: changes}
+	return &fsm.Item{Kind: fsm.ItemUnregistered, Command: command.Encode()}
 }
 
 // proposeRecords proposes each node record that is missing from the state or has changed.

@@ -195,7 +195,7 @@ func (r *reader) lastCommand(commit uint64) uint64 {
 func (r *Replica) remoteIndex(ctx context.Context) (uint64, error) {
 	ctx, cancel := r.UntilNextLeader(ctx)
 	defer cancel()
-	leader, _ := r.OtherLeader()
+	leader := r.OtherLeader()
 	if leader == "" {
 		return 0, ErrNotLeader
 	}

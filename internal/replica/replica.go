@@ -205,13 +205,12 @@ func (r *Replica) Leader() *kvoncev1.Leader {
 	return l
 }
 
-// OtherLeader returns the leader's ID and client address. Both are empty if this node is the leader
-// or no leader is known.
-func (r *Replica) OtherLeader() (id, clientAddress string) {
-	if l := r.Leader(); l.GetNodeId() != string(r.config.ID) {
-		return l.GetNodeId(), l.GetClientAddress()
+// OtherLeader returns the leader's ID, or "" if this node is the leader or no leader is known.
+func (r *Replica) OtherLeader() string {
+	if id := r.Leader().GetNodeId(); id != string(r.config.ID) {
+		return id
 	}
-	return "", ""
+	return ""
 }
 
 // Members returns Raft's latest configuration, which may not be committed yet.

@@ -53,7 +53,6 @@ func TestG9TTLIsALowerBound(t *testing.T) {
 		for kindName, kind := range expirings {
 			t.Run(kindName+" after "+eventName, func(t *testing.T) {
 				Run(t, 3, nil, func(t *testing.T, c *Cluster) {
-					c.RaiseLevel()
 					leader := c.Leader()
 					declareShortRetention(t, leader)
 					// The TTL starts at three different moments between two steps of the clock.
@@ -116,7 +115,6 @@ func TestG9ReadsSeeAnExpiryPromptlyOnAQuietCluster(t *testing.T) {
 	for _, kindName := range []string{"key", "client", "lock"} {
 		t.Run(kindName, func(t *testing.T) {
 			Run(t, 3, nil, func(t *testing.T, c *Cluster) {
-				c.RaiseLevel()
 				leader, kind := c.Leader(), expirings[kindName]
 				time.Sleep(5 * time.Second)
 				kind.start(t, leader, "name")

@@ -14,9 +14,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
-	"github.com/kvonce/kvonce/internal/replica"
-	"github.com/kvonce/kvonce/internal/testkit/memcluster"
 	"github.com/kvonce/kvonce/internal/wire/certs"
 	"github.com/kvonce/kvonce/internal/wire/secure"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -59,10 +59,12 @@ func (l *partitionListener) partition(t *testing.T) {
 }
 
 // okServer responds to every call with OK.
-type okServer struct{ kvoncev1.UnimplementedKVServer }
+type okServer struct {
+	kvoncev1.UnimplementedClusterServer
+}
 
-func (okServer) Call(context.Context, *kvoncev1.CallRequest) (*kvoncev1.CallResponse, error) {
-	return &kvoncev1.CallResponse{Welcome: &kvoncev1.Welcome{Code: kvoncev1.Code_OK}, Response: &kvoncev1.Response{Code: kvoncev1.Code_OK}}, nil
+func (okServer) Status(context.Context, *kvoncev1.StatusRequest) (*kvoncev1.StatusResponse, error) {
+	return &kvoncev1.StatusResponse{}, nil
 }
 
 // After a partition, the kernel's retransmission backoff on an existing connection grows to
@@ -77,7 +79,7 @@ func TestPartitionedConnectionIsReplaced(t *testing.T) {
 			l, err := net.Listen("tcp", "127.0.0.1:0")
 			require.NoError(t, err)
 			port, server := &partitionListener{Listener: l}, grpc.NewServer(grpc.Creds(keys.Credentials()))
-			kvoncev1.RegisterKVServer(server, okServer{})
+			kvoncev1.RegisterClusterServer(server, okServer{})
 			go func() { _ = server.Serve(port) }()
 			defer server.Stop()
 			config := &Config{DialMap: func(a string) string { return a }, Keys: keys}
@@ -88,7 +90,7 @@ func TestPartitionedConnectionIsReplaced(t *testing.T) {
 			call := func() error {
 				ctx, cancel := context.WithTimeout(t.Context(), pingAfter-time.Second)
 				defer cancel()
-				_, err := r.Call(ctx, l.Addr().String(), memcluster.Put("k", "v"))
+				_, err := r.Status(ctx, l.Addr().String())
 				return err
 			}
 			works := func() bool { return call() == nil }
@@ -96,7 +98,7 @@ func TestPartitionedConnectionIsReplaced(t *testing.T) {
 			port.partition(t)
 			err = call()
 			require.Error(t, err, "the only connection is partitioned")
-			require.NotErrorIs(t, err, replica.ErrTimeout, "the TCP timeout must fire before keepalive pings start")
+			require.NotEqual(t, codes.DeadlineExceeded, status.Code(err), "the TCP timeout must fire before keepalive pings start")
 			require.Eventually(t, works, time.Minute, time.Millisecond, "without the TCP timeout this takes about 15 minutes")
 		})
 	}

@@ -114,7 +114,25 @@ func (hs *handshake) Cluster() fsm.Incarnation {
 // appears to support nothing newer, so leaders of every version respect the hold. The caller must
 // hold hs.mu.
 func (hs *handshake) levelLocked() uint64 {
-	return max(cmp.Or(hs.config.HoldLevel, fsm.FeatureLevel), hs.identity.FeatureLevel)
+	return max(cmp.Or(hs.config.HoldLevel, fsm.FeatureLevel), requiredLevel(hs.identity))
+}
+
+// requiredLevel returns the feature level that every node must support, including this one.
+func requiredLevel(id datadir.Identity) uint64 { return max(fsm.MinServingLevel, id.FeatureLevel) }
+
+// checkLevel rejects a peer that lacks the required feature level. The caller must hold hs.mu.
+func (hs *handshake) checkLevel(h *kvoncev1.PeerHello) error {
+	required := requiredLevel(hs.identity)
+	if uint64(h.GetFeatureLevel()) >= required {
+		return nil
+	}
+	remedy := "upgrade it, or start it with --hold-feature-level 0 if it holds the level"
+	if hs.identity.FeatureLevel < fsm.MinServingLevel {
+		remedy = "a cluster below that level cannot be upgraded node by node: save a backup, and then either " +
+			"stop all nodes and upgrade them, or first reach the level with all nodes on version 0.10.0"
+	}
+	return fmt.Errorf("node %s (version %s) supports feature level %d, but level %d is required; %s",
+		h.GetNodeId(), h.GetVersion(), h.GetFeatureLevel(), required, remedy)
 }
 
 // Local implements transport.Hellos.
@@ -168,10 +186,9 @@ func (hs *handshake) Check(h *kvoncev1.PeerHello) error {
 			"this is harmless while that member is being replaced or moved", h.GetNodeId())
 	case h.GetNodeId() == hs.config.ID:
 		return fmt.Errorf("duplicate node id %s; each node needs its own --id", h.GetNodeId())
-	case uint64(h.GetFeatureLevel()) < hs.identity.FeatureLevel:
-		return fmt.Errorf("node %s (version %s) supports feature level %d, but the cluster requires %d; "+
-			"upgrade it, or start it with --hold-feature-level 0 if it holds the level",
-			h.GetNodeId(), h.GetVersion(), h.GetFeatureLevel(), hs.identity.FeatureLevel)
+	}
+	if err := hs.checkLevel(h); err != nil {
+		return err
 	}
 	if err := hs.checkDirectory(h); err != nil {
 		return err

@@ -22,7 +22,7 @@ const (
 // it can again. Raft does not notice that, because it uses connections that the leader has opened.
 // Such a follower replicates, but can neither forward a write nor serve a linearizable read.
 func (p *Peers) WatchLeaderAccess(ctx context.Context, k *replica.Replica, report func(leader, why string)) {
-	leader := func() string { id, _ := k.OtherLeader(); return id }
+	leader := k.OtherLeader
 	call := func(ctx context.Context, id string) error { _, err := p.Remotes.Clock(ctx, id); return err }
 	watchAccess(ctx, leader, call, func(leader, why string) {
 		if why != "" {

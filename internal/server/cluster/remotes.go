@@ -13,7 +13,6 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica"
-	"github.com/kvonce/kvonce/internal/server/service"
 	"github.com/kvonce/kvonce/internal/wire/forwarding"
 	"github.com/kvonce/kvonce/internal/wire/protocodec"
 	"github.com/kvonce/kvonce/transport"
@@ -117,25 +116,8 @@ func (r *Remotes) Process(ctx context.Context, id string, m *kvoncev1.ProcessKey
 	return out, forwardError(err)
 }
 
-// Call forwards a request to a node's client address and never retries it. It returns a rejection
+// CallFor forwards a request with the caller's identity, and never retries it. It returns a rejection
 // only if the request was not executed.
-func (r *Remotes) Call(ctx context.Context, address string, m *kvoncev1.Request) (*kvoncev1.Response, error) {
-	conn, err := r.client.ready(ctx, address)
-	if err != nil {
-		return nil, err
-	}
-	call := &kvoncev1.CallRequest{Hello: &kvoncev1.Hello{Incarnation: r.clusterID()}, Request: m}
-	out, err := kvoncev1.NewKVClient(conn).Call(ctx, call, grpc.MaxCallRecvMsgSize(transport.MaxMessageBytes))
-	switch {
-	case err != nil:
-		return nil, forwardError(err)
-	case out.GetWelcome().GetCode() != kvoncev1.Code_OK:
-		return nil, fmt.Errorf("%w: %s", replica.ErrNotReady, out.GetWelcome().GetMessage())
-	}
-	return out.GetResponse(), nil
-}
-
-// CallFor is like Call, but uses the Raft port and carries the caller's identity.
 func (r *Remotes) CallFor(ctx context.Context, id string, m *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
 	conn, err := r.raft.ready(ctx, id)
 	if err != nil {
@@ -143,9 +125,6 @@ func (r *Remotes) CallFor(ctx context.Context, id string, m *kvoncev1.CallForReq
 	}
 	m.Incarnation = r.clusterID()
 	out, err := conn.forwarding.CallFor(ctx, m)
-	if status.Code(err) == codes.Unimplemented {
-		return nil, service.ErrFirstRelease
-	}
 	return out, forwardError(err)
 }
 
@@ -166,11 +145,7 @@ func (r *Remotes) Change(ctx context.Context, id string, m *kvoncev1.ClusterChan
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
 	m.Incarnation = r.clusterID()
-	out, err := kvoncev1.NewForwardingClient(conn).Change(ctx, m)
-	if status.Code(err) == codes.Unimplemented {
-		return nil, status.Errorf(codes.FailedPrecondition, "connect to the leader, %s, which accepts forwarded changes only after an upgrade", id)
-	}
-	return out, err
+	return kvoncev1.NewForwardingClient(conn).Change(ctx, m)
 }
 
 // forwardError converts the error from a forwarded request that was already sent. The request's

@@ -16,7 +16,6 @@ import (
 
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/server/datadir"
-	"github.com/kvonce/kvonce/internal/server/service"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
 	"github.com/kvonce/kvonce/internal/wire/secure"
@@ -28,14 +27,29 @@ func newRemotes(raft, client dialer) *Remotes {
 		handshake: newHandshake(&Config{}, datadir.Identity{})}
 }
 
+// remotesOf serves a peer, and returns Remotes that reach it under any node id.
+func remotesOf(t *testing.T, peer kvoncev1.PeerServer) (*Remotes, *grpc.Server) {
+	port, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	server := grpc.NewServer()
+	kvoncev1.RegisterPeerServer(server, peer)
+	go func() { _ = server.Serve(port) }()
+	t.Cleanup(server.Stop)
+	r := newRemotes(func(ctx context.Context, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", port.Addr().String())
+	}, nil)
+	t.Cleanup(func() { require.NoError(t, r.Close()) })
+	return r, server
+}
+
 // hangingServer is a leader that receives requests and never responds.
 type hangingServer struct {
-	kvoncev1.UnimplementedKVServer
+	kvoncev1.UnimplementedPeerServer
 	calls    atomic.Int32
 	received chan struct{}
 }
 
-func (m *hangingServer) Call(ctx context.Context, _ *kvoncev1.CallRequest) (*kvoncev1.CallResponse, error) {
+func (m *hangingServer) CallFor(ctx context.Context, _ *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
 	m.calls.Add(1)
 	m.received <- struct{}{}
 	<-ctx.Done()
@@ -63,15 +77,10 @@ func (o manualDeadline) Err() error {
 // that was never sent has the outcome "refused".
 func TestG4RequestIsForwardedAtMostOnce(t *testing.T) {
 	t.Parallel()
-	port, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	leader, server := &hangingServer{received: make(chan struct{}, 2)}, grpc.NewServer()
-	kvoncev1.RegisterKVServer(server, leader)
-	go func() { _ = server.Serve(port) }()
-	r := newRemotes(nil, (&Config{DialMap: func(a string) string { return a }, Keys: &secure.Keys{}}).dialClientPort)
-	defer func() { require.NoError(t, r.Close()) }()
+	leader := &hangingServer{received: make(chan struct{}, 2)}
+	r, server := remotesOf(t, leader)
 	send := func(ctx context.Context) error {
-		_, err := r.Call(ctx, port.Addr().String(), memcluster.Put("k", "v"))
+		_, err := r.CallFor(ctx, "n2", &kvoncev1.CallForRequest{Request: memcluster.Put("k", "v")})
 		require.Error(t, err)
 		return err
 	}
@@ -84,41 +93,27 @@ func TestG4RequestIsForwardedAtMostOnce(t *testing.T) {
 	require.NotErrorIs(t, send(t.Context()), replica.ErrNotReady, "the outcome is unknown, not refused")
 	require.EqualValues(t, 2, leader.calls.Load(), "each was sent once")
 
-	conn, err := r.client.get(port.Addr().String())
+	conn, err := r.raft.get("n2")
 	require.NoError(t, err)
 	require.True(t, conn.WaitForStateChange(t.Context(), connectivity.Ready))
 	require.ErrorIs(t, send(t.Context()), replica.ErrNotReady, "refused: the server is down")
 }
 
-// rejectingPeer fails every CallFor RPC with a fixed gRPC code. The code Unimplemented simulates a
-// node that runs the first release, which lacks that RPC. The code FailedPrecondition simulates a
-// node that does not recognize the caller's cluster id.
+// rejectingPeer is a node that does not recognize the caller's cluster id.
 type rejectingPeer struct {
 	kvoncev1.UnimplementedPeerServer
-	code codes.Code
 }
 
-func (o rejectingPeer) CallFor(context.Context, *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
-	return nil, status.Error(o.code, "")
+func (rejectingPeer) CallFor(context.Context, *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
+	return nil, status.Error(codes.FailedPrecondition, "")
 }
 
 // G4: if a peer rejects a forwarded request before processing it, the outcome is "refused", not
 // "unknown".
 func TestG4OutcomeIsRefusedWhenPeerRejectsForwardedRequest(t *testing.T) {
-	for code, want := range map[codes.Code]error{codes.Unimplemented: service.ErrFirstRelease, codes.FailedPrecondition: replica.ErrNotReady} {
-		port, err := net.Listen("tcp", "127.0.0.1:0")
-		require.NoError(t, err)
-		server := grpc.NewServer()
-		kvoncev1.RegisterPeerServer(server, rejectingPeer{code: code})
-		go func() { _ = server.Serve(port) }()
-		r := newRemotes(func(ctx context.Context, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", port.Addr().String())
-		}, nil)
-		_, err = r.CallFor(t.Context(), "n2", &kvoncev1.CallForRequest{})
-		require.ErrorIs(t, err, want)
-		require.NoError(t, r.Close())
-		server.Stop()
-	}
+	r, _ := remotesOf(t, rejectingPeer{})
+	_, err := r.CallFor(t.Context(), "n2", &kvoncev1.CallForRequest{})
+	require.ErrorIs(t, err, replica.ErrNotReady)
 }
 
 // If the leader's advertised address is unreachable, the error includes that address.

@@ -34,7 +34,6 @@ type served struct {
 func serveUsers(t *testing.T, test func(*testing.T, *served)) {
 	memcluster.Run(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
 		c.Leader()
-		c.RaiseLevel()
 		var changes []*kvoncev1.AccessChange
 		for _, name := range []string{"greedy", "quiet", "root"} {
 			grant := &kvoncev1.Grant{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_KEYS, Name: []byte("k"), Beginning: true}

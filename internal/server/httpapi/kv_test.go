@@ -18,7 +18,6 @@ import (
 // Idempotency-Key.
 func withStore(t *testing.T, test func(t *testing.T, c httpClient, send func(route, key string) *httptest.ResponseRecorder)) {
 	memcluster.Run(t, 3, nil, func(t *testing.T, cluster *memcluster.Cluster) {
-		cluster.RaiseLevel()
 		c := newHTTPClient(t, handlerOf(cluster.Others(cluster.Leader())[0].Service))
 		test(t, c, func(route, key string) *httptest.ResponseRecorder {
 			method, target, _ := strings.Cut(route, " ")

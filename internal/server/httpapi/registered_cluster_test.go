@@ -120,8 +120,6 @@ func withClient(t *testing.T, test func(t *testing.T, cluster *memcluster.Cluste
 	memcluster.Run(t, 3, nil, func(t *testing.T, cluster *memcluster.Cluster) {
 		c := newHTTPClient(t, nil).at(cluster.Others(cluster.Leader())[0])
 		cluster.WaitRecords()
-		c.want("501 UNKNOWN_COMMAND refused", c.send("POST /v1/clients/register", ""))
-		cluster.RaiseLevel()
 		test(t, cluster, c)
 	})
 }
@@ -291,7 +289,6 @@ func TestRegistrationBelongsToItsUser(t *testing.T) {
 func TestFullDiskResolvesSequencedWrites(t *testing.T) {
 	memcluster.Run(t, 1, nil, func(t *testing.T, cluster *memcluster.Cluster) {
 		leader := cluster.Leader()
-		cluster.RaiseLevel()
 		c := newHTTPClient(t, handlerOf(leader.Service)).registered("ordered")
 		c.want("200 final", c.write(1, incr, ""))
 

@@ -80,7 +80,7 @@ func New(c Config) (*Node, error) {
 	// Load the policy now, because HTTP requests may arrive before Run is called. Run loads the
 	// policy again and reports any error.
 	_ = n.protection.Load()
-	n.service = service.New(service.Identity{Log: n.log,
+	n.service = service.New(service.Identity{
 		ID: c.ID, ClusterName: c.ClusterName, Version: c.Version, Networked: c.networked(), Exposed: n.exposed,
 		Protection: n.protection, KeepsTLS: c.RequireTLS, BackupEvery: c.Backups.interval(),
 		ConflictingCluster: n.conflictingCluster, Memory: memoryUsage, Disk: n.diskSpace, Inodes: n.inodes,

@@ -49,7 +49,6 @@ func enable(on bool) *kvoncev1.AccessChange {
 // authentication, and returns the leader.
 func enableAuth(t *testing.T, c *Cluster) *Node {
 	t.Helper()
-	c.RaiseLevel()
 	var list []*kvoncev1.AccessChange
 	list = append(list, user("chief", grant(kvoncev1.Grant_ADMINISTER, 0, ""))...)
 	list = append(list, user("operator", grant(kvoncev1.Grant_OPERATE, 0, ""))...)
@@ -168,7 +167,6 @@ func TestClusterMethodsRequirePermissions(t *testing.T) {
 
 func TestChangeThatLocksOutAdministratorsIsRejected(t *testing.T) {
 	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
-		c.RaiseLevel()
 		l := c.Leader()
 		try := func(who string, list ...*kvoncev1.AccessChange) kvoncev1.Code {
 			return l.Do(transport.Caller{Claim: bearer(who)}, changes(list...)).GetCode()
@@ -208,7 +206,6 @@ func TestConcurrentTokenRemovalsCannotLockOutAdministrators(t *testing.T) {
 // causes a write to run twice.
 func TestG1IdempotencyKeysAreScopedToUsers(t *testing.T) {
 	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
-		c.RaiseLevel()
 		send := func(m *Node, who, key string) kvoncev1.InboxResult_Status {
 			ctx := t.Context()
 			if who != "" {
@@ -318,7 +315,7 @@ func (p *scriptedLeader) Process(context.Context, string, *kvoncev1.ProcessKeyed
 func TestG4DenialAfterUnknownOutcomeStaysUnknown(t *testing.T) {
 	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		follower := c.Others(c.Leader())[0]
-		require.Eventually(t, func() bool { address, _ := follower.OtherLeader(); return address != "" }, time.Minute, time.Millisecond)
+		require.Eventually(t, func() bool { return follower.OtherLeader() != "" }, time.Minute, time.Millisecond)
 		lost := &kvoncev1.Response{Code: kvoncev1.Code_LEADERSHIP_LOST, Outcome: kvoncev1.Outcome_UNKNOWN}
 		for code, index := range map[kvoncev1.Code]uint64{kvoncev1.Code_NOT_ALLOWED: 0, kvoncev1.Code_UNAUTHENTICATED: 0, kvoncev1.Code_INBOX_FULL: 7} {
 			refused := &kvoncev1.Response{Code: code, Outcome: kvoncev1.Outcome_REFUSED, Index: index}

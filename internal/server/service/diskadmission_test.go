@@ -41,7 +41,6 @@ func withTunedDisks(t *testing.T, nodes int, tune func(*Node), test func(*testin
 	Run(t, nodes, tune, func(t *testing.T, c *Cluster) {
 		c.Leader()
 		c.WaitRecords()
-		c.RaiseLevel()
 		d := &disks{nodes: map[string]*diskNode{}}
 		for _, m := range c.Nodes {
 			n := &diskNode{}

@@ -1,11 +1,9 @@
 package service
 
 import (
-	"context"
 	"fmt"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -30,28 +28,6 @@ func (q *requestHandler) checkLevel(view *fsm.State, needs uint64) error {
 		return nil
 	}
 	return &levelError{needs: needs, has: view.Level(), pending: q.replica.MayUpgradeLevel(view)}
-}
-
-// requireLevel returns an error unless this node has applied the given feature level. It catches up
-// with the leader before it rejects, because the local state may be from before the level rose.
-func (q *requestHandler) requireLevel(ctx context.Context, level uint64) error {
-	if q.replica.View().Level() >= level {
-		return nil
-	}
-	view, err := q.replica.Newest(ctx)
-	if err != nil {
-		return replica.ErrNotReady
-	}
-	return q.checkLevel(view, level)
-}
-
-// dropUnsupportedHints removes what the cluster's feature level cannot record and the caller can do
-// without. An older leader ignores the same fields. It is only for unregistered commands: a
-// registered write's fingerprint must be the same for a retry after the level has risen.
-func dropUnsupportedHints(c *fsm.Command, level uint64) {
-	if c.Inbox != nil && level < fsm.StopLevel {
-		c.Inbox.Alone = false
-	}
 }
 
 // clarifyLevelError returns the leader's response to a forwarded command. A leader that runs an

@@ -2,7 +2,6 @@ package service
 
 import (
 	"context"
-	"errors"
 
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/wire/tracecontext"
@@ -29,23 +28,19 @@ func (s *Service) Call(ctx context.Context, r *kvoncev1.Request) *kvoncev1.Respo
 	return await(ctx, func(reply func(*kvoncev1.Response)) { q.Do(transport.Caller{Claim: claim}, r, reply) })
 }
 
-// ErrFirstRelease means that a node runs release 0.1.0, which cannot accept a request on behalf of
-// another caller. The request had no effect.
-var ErrFirstRelease = errors.New("the node runs release 0.1.0 and cannot accept forwarded credentials")
-
 // callLeader forwards a request to the leader's Raft port, where the leader trusts the caller
-// identity that this node sends. Release 0.1.0 has no users, so a 0.1.0 leader gets the request
-// anonymously on its client port.
+// identity that this node sends.
 func (q *requestHandler) callLeader(ctx context.Context, c transport.Caller, r *kvoncev1.Request) *kvoncev1.Response {
-	leader, clientAddress := q.replica.OtherLeader()
-	send := func(ctx context.Context, id string, m *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
-		out, err := q.remotes.CallFor(ctx, id, m)
-		if errors.Is(err, ErrFirstRelease) {
-			return q.remotes.Call(ctx, clientAddress, r)
-		}
-		return out, err
+	return forward(ctx, q.leaderForRequests(), q.remotes.CallFor, callFor(c, r))
+}
+
+// leaderForRequests returns the node to which requests are forwarded, or "" if there is none. A leader
+// of an older release would execute them even below fsm.MinServingLevel.
+func (q *requestHandler) leaderForRequests() string {
+	if !q.replica.View().CanServe() {
+		return ""
 	}
-	return forward(ctx, leader, send, callFor(c, r))
+	return q.replica.OtherLeader()
 }
 
 // callFor adds the caller's identity to a request. forwardedCaller extracts it again.

@@ -20,7 +20,7 @@ func (s *Service) leaderToForwardTo(ctx context.Context, requested bool) string 
 	if !requested || q == nil || ctx.Value(forwardedKey{}) != nil {
 		return ""
 	}
-	leader, _ := q.replica.OtherLeader()
+	leader := q.replica.OtherLeader()
 	return leader
 }
 

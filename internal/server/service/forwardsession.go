@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvonce/kvonce/internal/replica"
@@ -41,7 +40,7 @@ type leaderLink struct {
 // the request. The leader passes it directly to Do, so it takes at most one hop.
 func (q *requestHandler) doOrForward(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
 	if r.GetForward() && r.GetRead() == nil && q.replica.Leads() != nil && !q.replica.Closed() {
-		if leader, _ := q.replica.OtherLeader(); leader != "" {
+		if leader := q.leaderForRequests(); leader != "" {
 			q.forwardInOrder(leader, c, r, reply)
 			return
 		}
@@ -82,8 +81,6 @@ func forwardingError(err error) error {
 		return err
 	case errors.Is(err, forwarding.ErrTooLarge):
 		return replica.ErrTooLarge
-	case status.Code(err) == codes.Unimplemented:
-		return fmt.Errorf("%w, and the leader accepts forwarded clients only after an upgrade", replica.ErrNotLeader)
 	}
 	return fmt.Errorf("%w: %v", replica.ErrNotReady, err)
 }

@@ -111,7 +111,6 @@ func TestForwardedRequestTakesNoSecondHop(t *testing.T) {
 func TestFollowerThatCannotCallItsLeaderIsNotReady(t *testing.T) {
 	Run(t, 2, nil, func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
-		c.RaiseLevel()
 		follower := c.Others(leader)[0].Service
 		require.Eventually(t, func() bool { return service.Ready(follower.Checks()) }, time.Minute, time.Millisecond)
 		follower.LeaderUnreachable(leader.ID, "blocked")

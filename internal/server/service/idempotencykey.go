@@ -34,8 +34,7 @@ func (q *requestHandler) processOrForward(ctx context.Context, r *kvoncev1.Proce
 	// Stop waiting when the leader changes, because a frozen leader would never respond.
 	ctx, cancel := q.replica.UntilNextLeader(ctx)
 	defer cancel()
-	leader, _ := q.replica.OtherLeader()
-	out := forward(ctx, leader, q.remotes.Process, r)
+	out := forward(ctx, q.leaderForRequests(), q.remotes.Process, r)
 	return q.clarifyLevelError(out, &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: r.GetCall()}})
 }
 
@@ -88,9 +87,8 @@ func (q *requestHandler) proposeIdempotent(r *kvoncev1.ProcessKeyedRequest, comm
 }
 
 // commandIsOutdated reports whether a write with an Idempotency-Key would now produce a different
-// command. The command changes if the feature level rose while an earlier attempt was in flight,
-// because the two attempts then use different fingerprint formats. It also changes if
-// authentication was enabled or disabled, which moves the key to a different namespace.
+// command. The command changes if authentication was enabled or disabled, which moves the key to a
+// different namespace.
 func (q *requestHandler) commandIsOutdated(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command) bool {
 	current, err := q.idempotentCommand(r)
 	return err == nil && !bytes.Equal(current.Encode(), command.Encode())
@@ -141,19 +139,14 @@ func scopeToUser(x *inbox.Call, user string, view *fsm.State) {
 	}
 }
 
-// identityLevel is the first feature level at which requests with the same Idempotency-Key are
-// distinguished by their identity hash, instead of by the fingerprint that release 0.1.0 uses.
-const identityLevel = 2
-
 // identityPrefix marks a stored fingerprint as an identity hash. Without the prefix, an identity
 // hash would be indistinguishable from a 0.1.0 fingerprint: they have the same length, and are
 // equal for a typical request.
 const identityPrefix = "identity "
 
-// usesLegacyFingerprint reports whether a request must still use the 0.1.0 fingerprint. That
-// fingerprint is required if the feature level is below identityLevel, or if an earlier attempt was
-// recorded with it, perhaps while the level was rising.
+// usesLegacyFingerprint reports whether an earlier attempt was stored at feature level 1, whose
+// records have the request's fingerprint instead of its identity hash.
 func usesLegacyFingerprint(x *inbox.Call, view *fsm.State) bool {
 	r, known := view.Inbox().Get(x.Key)
-	return view.Level() < identityLevel || (known && r.Fingerprint == x.Fingerprint)
+	return known && r.Fingerprint == x.Fingerprint
 }

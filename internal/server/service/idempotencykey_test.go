@@ -82,10 +82,9 @@ func TestG4KeyedWriteOutcomeStaysUnknownUntilRetried(t *testing.T) {
 	})
 }
 
-// Once the feature level rises, requests with the same key are distinguished by their identity
-// hash. Earlier records hold the 0.1.0 fingerprint, and retries are still matched against that
-// fingerprint.
-func TestIdentityReplacesFingerprintAfterFeatureLevelRises(t *testing.T) {
+// Requests with the same key are distinguished by their identity hash. The records of feature level 1
+// hold the request's fingerprint instead, and their retries are matched against that.
+func TestKeyedWriteMatchesRecordsOfFeatureLevel1(t *testing.T) {
 	s, index := fsm.New(), uint64(0)
 	apply := func(e *fsm.Entry) []fsm.Result {
 		index++
@@ -110,10 +109,8 @@ func TestIdentityReplacesFingerprintAfterFeatureLevelRises(t *testing.T) {
 	send := func(key, fingerprint, identity string) inbox.Status {
 		return decide(command(key, fingerprint, identity))
 	}
-	require.Equal(t, inbox.Processed, send("before", "f", "if a"))
-	require.Equal(t, inbox.Conflict, send("before", "g", "if a"), "same behavior as release 0.1.0")
-	inFlight := command("overtaken", "f", "if a")
-	apply(&fsm.Entry{Rise: service.IdentityLevel})
+	require.Equal(t, inbox.Processed, send("before", "f", ""), "level 1 stored no identity")
+	apply(&fsm.Entry{Rise: fsm.MinServingLevel})
 	require.Equal(t, inbox.Duplicate, send("before", "f", "if a"))
 	require.Equal(t, inbox.Conflict, send("before", "g", "if b"))
 	apply(&fsm.Entry{Time: 1})
@@ -121,31 +118,6 @@ func TestIdentityReplacesFingerprintAfterFeatureLevelRises(t *testing.T) {
 	require.Equal(t, inbox.Duplicate, send("after", "g", "if a"), "the same request, encoded differently")
 	require.Equal(t, inbox.Conflict, send("after", "f", "if b"))
 	require.Equal(t, inbox.Duplicate, send("before", "f", "if a"), "the old record matches until it expires")
-	require.Equal(t, inbox.Processed, decide(inFlight))
-	require.Equal(t, inbox.Duplicate, send("overtaken", "f", "if a"), "the first attempt was in flight when the level rose")
 	require.Equal(t, inbox.Processed, send("ordinary", "f", "f"))
 	require.Equal(t, inbox.Conflict, send("ordinary", "f", "f if a"), "the request has an additional precondition")
-}
-
-// A retry that arrives while the first attempt is in flight is a duplicate, even if the feature
-// level rose between the two attempts.
-func TestG1RetryIsDeduplicatedAcrossFeatureLevelRise(t *testing.T) {
-	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
-		l := c.Leader()
-		r := keyedWrite("k", "f")
-		r.Identity = []byte("i")
-		first, err := service.IdempotentCommand(r, l.View())
-		require.NoError(t, err)
-		c.RaiseLevel()
-		second, err := service.IdempotentCommand(r, l.View()) // the first attempt is not applied yet
-		require.NoError(t, err)
-		require.NotEqual(t, first, second)
-		out := l.Service.ProposeIdempotent(t.Context(), r, &first)
-		require.Equal(t, kvoncev1.InboxResult_PROCESSED, out.GetCommand().GetInbox().GetStatus())
-		out = l.Service.ProposeIdempotent(t.Context(), r, &second)
-		require.Equal(t, kvoncev1.InboxResult_DUPLICATE, out.GetCommand().GetInbox().GetStatus())
-		r.Identity = []byte("j")
-		r.Call.GetProcess().Delivery.Fingerprint = []byte("g")
-		require.Equal(t, kvoncev1.InboxResult_CONFLICT, l.Service.Process(t.Context(), r).GetCommand().GetInbox().GetStatus())
-	})
 }

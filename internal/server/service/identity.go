@@ -1,7 +1,6 @@
 package service
 
 import (
-	"log/slog"
 	"time"
 
 	"go.opentelemetry.io/otel/trace"
@@ -21,8 +20,6 @@ type Identity struct {
 	Protection *protection.Keeper
 	// KeepsTLS reports that the node keeps the require_tls setting at 1 (--require-tls).
 	KeepsTLS bool
-	// Log receives warnings about requests. It may be nil.
-	Log *slog.Logger
 	// Exposed reports whether other machines can currently reach the node without TLS. If Exposed
 	// is nil, the node is never reachable without TLS.
 	Exposed func() bool

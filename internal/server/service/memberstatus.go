@@ -5,9 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -39,17 +36,9 @@ func (q *requestHandler) pollMember(ctx context.Context, m *kvoncev1.Member) *kv
 }
 
 func memberStatus(ctx context.Context, remotes Remotes, m *kvoncev1.Member) *kvoncev1.StatusResponse {
-	out, err := fetchMemberStatus(ctx, remotes, m)
+	out, err := remotes.PeerStatus(ctx, m.GetId())
 	if err != nil {
 		return &kvoncev1.StatusResponse{NodeId: m.GetId()}
 	}
 	return out
-}
-
-func fetchMemberStatus(ctx context.Context, remotes Remotes, m *kvoncev1.Member) (*kvoncev1.StatusResponse, error) {
-	out, err := remotes.PeerStatus(ctx, m.GetId())
-	if status.Code(err) == codes.Unimplemented { // the member runs release 0.1.0
-		out, err = remotes.Status(ctx, m.GetClientAddress())
-	}
-	return out, err
 }

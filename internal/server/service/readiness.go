@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -65,10 +66,6 @@ func (q *requestHandler) checks(caughtUp bool, leader *kvoncev1.Leader) []Check 
 	if caughtUp {
 		applied.Detail = fmt.Sprintf("entry %d of %d", view.Index(), max(view.Index(), q.replica.Stats().CommitIndex))
 	}
-	level := Check{"level", true, fmt.Sprintf("feature level %d", view.Level())}
-	if caughtUp && view.Born() && q.replica.AwaitsLevel() {
-		level.OK, level.Detail = false, level.Detail+", waiting for the leader to raise it"
-	}
 	loop := Check{"raft", true, "the Raft loop is responsive"}
 	if err := q.replica.Responsive(); err != nil {
 		loop.OK, loop.Detail = false, err.Error()
@@ -79,9 +76,24 @@ func (q *requestHandler) checks(caughtUp bool, leader *kvoncev1.Leader) []Check 
 		{"genesis", view.Established(), "cluster initialization entry"},
 		q.leaderKnownCheck(leader),
 		applied,
-		level,
+		q.levelCheck(view, caughtUp),
 		q.filesCheck(),
 	}
+}
+
+// levelCheck judges the feature level only once the node has caught up, because a node that replays
+// its log passes through the earlier levels.
+func (q *requestHandler) levelCheck(view *fsm.State, caughtUp bool) Check {
+	detail := fmt.Sprintf("feature level %d", view.Level())
+	switch {
+	case !caughtUp || !view.Born():
+	case !view.CanServe():
+		return Check{"level", false, fmt.Sprintf("%s, but this version serves only from level %d; "+
+			"upgrade the other members, or release their --hold-feature-level", detail, fsm.MinServingLevel)}
+	case q.replica.AwaitsLevel():
+		return Check{"level", false, detail + ", waiting for the leader to raise it"}
+	}
+	return Check{"level", true, detail}
 }
 
 func (q *requestHandler) filesCheck() Check {

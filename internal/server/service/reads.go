@@ -33,7 +33,7 @@ func (q *requestHandler) read(claim access.Claim, m *kvoncev1.Read, reply func(*
 		reply = q.askLeaderIfLate(claim, m, reply)
 	}
 	q.replica.Read(func(view *fsm.State, err error) {
-		if err == nil && !view.Born() {
+		if err == nil && !view.CanServe() {
 			err = replica.ErrNotReady
 		}
 		if err == nil {
@@ -64,7 +64,7 @@ func (q *requestHandler) readLocal(claim access.Claim, m *kvoncev1.Read, reply f
 		return errTooOld
 	}
 	view := q.replica.View()
-	if !view.Born() {
+	if !view.CanServe() {
 		return replica.ErrNotReady
 	}
 	if err := authorize(view, claim, needOfRead(m)); err != nil {
@@ -87,12 +87,6 @@ func (q *requestHandler) respondToRead(view *fsm.State, claim access.Claim, m *k
 		return
 	}
 	i := m.GetInbox()
-	if i.GetCheckImport() != nil {
-		if err := q.checkLevel(view, fsm.ImportLevel); err != nil {
-			reply(responseToError(err))
-			return
-		}
-	}
 	bulk := i.GetExport() != nil || i.GetCheckImport() != nil
 	if (!bulk && i.GetMessage() == nil && i.GetMessages() == nil && i.GetStopped() == nil) || view.Inbox().Extent().Len() == 0 {
 		if !bulk && filterOf(i) == nil {

@@ -12,10 +12,6 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// forwardedClientLevel is the first feature level at which every leader reads the client in a
-// CallForRequest.
-const forwardedClientLevel = 4
-
 // CallRegistered executes a request of the client registry on any node, and forwards it to the
 // leader if necessary. The hello identifies the client, and is empty for a registration.
 //
@@ -43,16 +39,13 @@ func (s *Service) CallRegistered(ctx context.Context, h *kvoncev1.Hello, r *kvon
 func (s *Service) callInCluster(
 	ctx context.Context, q *requestHandler, h *kvoncev1.Hello, c transport.Caller, r *kvoncev1.Request,
 ) *kvoncev1.Response {
-	if !q.replica.View().Born() {
+	if !q.replica.View().CanServe() {
 		return responseToError(replica.ErrNotReady)
 	}
 	w := s.Welcome(h)
 	replaced := w.GetSuccession() != nil
 	if w.GetCode() != kvoncev1.Code_OK && !replaced {
 		return &kvoncev1.Response{Code: w.GetCode(), Outcome: kvoncev1.Outcome_REFUSED, Message: w.GetMessage()}
-	}
-	if err := q.requireLevel(ctx, forwardedClientLevel); err != nil {
-		return responseToError(err)
 	}
 	out := s.callOrForward(ctx, q, c, r)
 	ended := out.GetCode() == kvoncev1.Code_CLIENT_EXPIRED || out.GetCode() == kvoncev1.Code_UNKNOWN_CLIENT

@@ -32,10 +32,6 @@ func TestG4ForwardedWriteIsNotRefusedAfterALostAttempt(t *testing.T) {
 		call := func() *kvoncev1.Response {
 			return service.Beside(follower.Replica, leader).CallRegistered(t.Context(), &kvoncev1.Hello{ClientId: 1}, Increment(1, "n"))
 		}
-		requireResponse(t, kvoncev1.Code_UNKNOWN_COMMAND, kvoncev1.Outcome_REFUSED, call())
-		require.Zero(t, leader.calls, "below feature level 4, the leader might ignore the client")
-
-		c.RaiseLevel()
 		out := call()
 		requireResponse(t, kvoncev1.Code_WINDOW_EXCEEDED, kvoncev1.Outcome_UNKNOWN, out)
 		require.Zero(t, out.GetIndex(), "an index would resolve the sequence number")

@@ -19,7 +19,6 @@ func TestFullHTTPKeyQuotaIsRemediedByAShorterRetention(t *testing.T) {
 	t.Parallel()
 	for quota, limit := range map[string]uint64{"http_key_records": 3, "http_key_bytes": 2000, "inbox_records": 4} {
 		Run(t, 1, nil, func(t *testing.T, c *Cluster) {
-			c.RaiseLevel()
 			setSetting(t, c, quota, limit)
 			write := func(i int) *kvoncev1.Response {
 				return c.Leader().Service.Process(t.Context(), keyedWrite(strconv.Itoa(i), "x"))

@@ -2,7 +2,6 @@ package service
 
 import (
 	"errors"
-	"log/slog"
 	"sync/atomic"
 
 	"go.opentelemetry.io/otel/trace"
@@ -21,8 +20,7 @@ import (
 type requestHandler struct {
 	replica *replica.Replica
 	remotes Remotes
-	log     *slog.Logger // may be nil
-	audit   *audit.Log   // nil if audit logging is disabled
+	audit   *audit.Log // nil if audit logging is disabled
 	// replayed counts the retries that got a stored response.
 	replayed atomic.Uint64
 	// duplicates counts the responses that were replayed or that reported a duplicate message. A

@@ -24,7 +24,7 @@ func (s *Service) RequireTLS(ctx context.Context) {
 		return
 	}
 	view, change := q.replica.View(), &fsm.Command{Changes: []fsm.Change{{Setting: fsm.RequireTLS, Value: 1}}}
-	if view.Settings()[fsm.RequireTLS] == 1 || view.Level() < change.Level() || q.checkMemberCertificates(change) != nil {
+	if view.Settings()[fsm.RequireTLS] == 1 || q.checkMemberCertificates(change) != nil {
 		return
 	}
 	set := &kvoncev1.SetSettings{Settings: []*kvoncev1.SetSettings_Setting{{Name: "require_tls", Value: 1}}}

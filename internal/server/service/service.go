@@ -42,7 +42,7 @@ func New(self Identity, log *audit.Log) *Service {
 // through the given Remotes.
 func (s *Service) Start(r *replica.Replica, remotes Remotes) {
 	s.started.Store(&requestHandler{replica: r, remotes: remotes, audit: s.audit, budgets: s.budgets,
-		latency: newLatencyHistogram(), tracer: s.self.Tracer, keepsTLS: s.self.KeepsTLS, log: s.self.Log,
+		latency: newLatencyHistogram(), tracer: s.self.Tracer, keepsTLS: s.self.KeepsTLS,
 		disks: health.NewDiskMonitor(r, s.self.Disk, s.self.Inodes),
 		usage: health.NewUsageMonitor(r)})
 }
@@ -54,11 +54,8 @@ func (s *Service) Leaderless(reason string) { s.started.Load().leaderless.Store(
 // Remotes sends requests to other nodes. Any error other than an explicit rejection leaves the
 // outcome unknown.
 type Remotes interface {
-	// Call forwards an unregistered caller's request to a node's client address. The request is
-	// sent at most once.
-	Call(ctx context.Context, clientAddress string, r *kvoncev1.Request) (*kvoncev1.Response, error)
 	// CallFor forwards a request and the caller's identity to a node. The request is sent at most
-	// once. The error is ErrFirstRelease if the node's release is too old to accept the request.
+	// once.
 	CallFor(ctx context.Context, id string, r *kvoncev1.CallForRequest) (*kvoncev1.Response, error)
 	// Process forwards a write with an Idempotency-Key to a node. It is safe to retry.
 	Process(ctx context.Context, id string, r *kvoncev1.ProcessKeyedRequest) (*kvoncev1.Response, error)
@@ -66,9 +63,7 @@ type Remotes interface {
 	OpenForwarding(ctx context.Context, id string) (forwarding.Stream, error)
 	// Change forwards a cluster change. Its errors are the gRPC statuses of the Cluster service.
 	Change(ctx context.Context, id string, m *kvoncev1.ClusterChange) (*kvoncev1.ClusterChangeResponse, error)
-	// Status anonymously fetches the public status of the node at a client address. PeerStatus
-	// fetches a node's full status by its ID.
-	Status(ctx context.Context, clientAddress string) (*kvoncev1.StatusResponse, error)
+	// PeerStatus fetches a node's full status by its ID.
 	PeerStatus(ctx context.Context, id string) (*kvoncev1.StatusResponse, error)
 	// Uncertified returns the members that have no known certificate. It sends no requests.
 	Uncertified(members []string) []string

@@ -76,7 +76,7 @@ func targetWait(ctx context.Context) time.Duration {
 func (s *Service) appliedBy(ctx context.Context, m *kvoncev1.Member) (index uint64, responded bool) {
 	ctx, cancel := context.WithTimeout(ctx, targetSilence)
 	defer cancel()
-	out, err := fetchMemberStatus(ctx, s.started.Load().remotes, m)
+	out, err := s.started.Load().remotes.PeerStatus(ctx, m.GetId())
 	starting := errors.Is(err, errNotReady) || status.Code(err) == codes.FailedPrecondition
 	return out.GetAppliedIndex(), err == nil || starting
 }

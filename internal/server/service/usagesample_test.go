@@ -21,7 +21,6 @@ import (
 // is called.
 func watchedService(t *testing.T, c *Cluster, self service.Identity) (s *service.Service, stop func()) {
 	c.Leader()
-	c.RaiseLevel()
 	self.ID = c.Leader().ID
 	s = service.New(self, nil)
 	s.Start(c.Leader().Replica, nil)

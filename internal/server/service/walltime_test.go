@@ -13,7 +13,6 @@ import (
 func TestInboxReportsWallTimesAcrossAnOutage(t *testing.T) {
 	t.Parallel()
 	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
-		c.RaiseLevel()
 		l := c.Leader()
 		created := time.Now()
 		fence := mustCall(t, l, "", beginExternal("m", 1)).GetCommand().GetInbox().GetFence()

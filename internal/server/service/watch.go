@@ -108,7 +108,7 @@ func (w *watchStream) open(ctx context.Context) (watcher *watch.Watcher, listing
 	r := w.request
 	keys := watch.Range{Start: string(r.GetStart()), End: string(r.GetEnd())}
 	view, err := w.replica.Newest(ctx)
-	if err == nil && !view.Born() {
+	if err == nil && !view.CanServe() {
 		err = replica.ErrNotReady
 	}
 	if err == nil {

@@ -112,8 +112,7 @@ func (q *requestHandler) admit(claim access.Claim, c *fsm.Command) error {
 			return err
 		}
 	}
-	q.warnOfOmittedRetention(view, c)
-	return cmp.Or(checkLockout(view, claim, c.Access), q.checkMemberCertificates(c), q.checkTLSFlag(c), checkRetention(view, c))
+	return cmp.Or(checkLockout(view, claim, c.Access), q.checkMemberCertificates(c), q.checkTLSFlag(c))
 }
 
 // proposalFor returns a proposal with the fields that determine a command's turn and pace.
@@ -187,9 +186,6 @@ func (q *requestHandler) unregistered(c transport.Caller, r *kvoncev1.Request, r
 	if command.Kind == fsm.ResetClockMark {
 		return q.resetClockMark(c, command, r.GetTrace(), reply)
 	}
-	view := q.replica.View()
-	inheritHorizon(view, &command)
-	dropUnsupportedHints(&command, view.Level())
 	return q.proposeUnregistered(c, &command, r.GetTrace(), reply)
 }
 

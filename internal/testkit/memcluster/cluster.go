@@ -30,8 +30,7 @@ type Cluster struct {
 	// OnClockQuery, if set, is called while a node queries the clock of another.
 	OnClockQuery atomic.Pointer[func()]
 	t            testing.TB
-	level        atomic.Uint64 // feature level that the nodes advertise
-	mu           sync.Mutex    // Guards each node's Replica field, which the methods of the remotes type read concurrently.
+	mu           sync.Mutex // Guards each node's Replica field, which the methods of the remotes type read concurrently.
 }
 
 // New starts a cluster of n nodes. If the change function is not nil, it is called to configure
@@ -85,26 +84,10 @@ func (c *Cluster) Wipe(m *Node) {
 func (c *Cluster) records() (list []fsm.Node) {
 	for _, m := range c.Nodes {
 		if !m.Unheard.Load() {
-			list = append(list, fsm.Node{ID: m.ID, ClientAddress: m.ID + ":client", FeatureLevel: c.level.Load()})
+			list = append(list, fsm.Node{ID: m.ID, ClientAddress: m.ID + ":client", FeatureLevel: fsm.FeatureLevel})
 		}
 	}
 	return list
-}
-
-// RaiseLevel makes the nodes advertise the latest feature level, and waits until the cluster
-// reaches it.
-func (c *Cluster) RaiseLevel() {
-	c.t.Helper()
-	c.RaiseLevelTo(fsm.FeatureLevel)
-}
-
-// RaiseLevelTo is like RaiseLevel, for a given level.
-func (c *Cluster) RaiseLevelTo(level uint64) {
-	c.t.Helper()
-	c.level.Store(level)
-	for _, m := range c.Nodes {
-		require.Eventually(c.t, func() bool { return m.View().Level() == level }, time.Minute, time.Millisecond)
-	}
 }
 
 // WaitRecords waits until every node knows the address of every other node.
@@ -170,8 +153,8 @@ func (c *Cluster) Close() {
 	}
 }
 
-// Leader waits until one of the given nodes is the leader of an initialized cluster, and returns
-// that node. If no nodes are given, it considers all nodes.
+// Leader waits until one of the given nodes accepts requests as the leader, and returns that node.
+// If no nodes are given, it considers all nodes.
 func (c *Cluster) Leader(among ...*Node) *Node {
 	c.t.Helper()
 	if len(among) == 0 {
@@ -180,7 +163,7 @@ func (c *Cluster) Leader(among ...*Node) *Node {
 	var found *Node
 	require.Eventually(c.t, func() bool {
 		for _, m := range among {
-			if m.Replica != nil && m.Leads() == nil && m.View().Born() && m.Role() == "leader" {
+			if m.Replica != nil && m.Leads() == nil && m.Role() == "leader" {
 				found = m
 				return true
 			}

@@ -1,7 +1,6 @@
 package memcluster
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/hashicorp/raft"
@@ -23,8 +22,8 @@ func (peers) Verify(context.Context, string, string) error   { return nil }
 func (peers) Probe(context.Context, string) error            { return nil }
 func (peers) NewAddress(context.Context, raft.Server) string { return "" }
 
-func (p peers) FeatureLevel(context.Context, raft.Server) (uint64, error) {
-	return cmp.Or(p.others.c.level.Load(), fsm.FeatureLevel), nil
+func (peers) FeatureLevel(context.Context, raft.Server) (uint64, error) {
+	return fsm.FeatureLevel, nil
 }
 
 func (p peers) Exited(_ context.Context, id string) (exited, responds bool) {

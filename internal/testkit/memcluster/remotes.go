@@ -7,7 +7,6 @@ import (
 
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/server/service"
-	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -93,22 +92,6 @@ func (r *remotes) PeerStatus(_ context.Context, id string) (*kvoncev1.StatusResp
 		return nil, err
 	}
 	return s.Describe(), nil
-}
-
-// Call implements service.Remotes. Like a real client port, it does not forward the request.
-func (r *remotes) Call(ctx context.Context, address string, m *kvoncev1.Request) (*kvoncev1.Response, error) {
-	_, s, err := r.at(address, ":client")
-	if err != nil {
-		return nil, err
-	}
-	response := make(chan *kvoncev1.Response, 1)
-	s.Do(transport.Caller{}, m, func(out *kvoncev1.Response) { response <- out })
-	select {
-	case out := <-response:
-		return out, nil
-	case <-ctx.Done():
-		return nil, replica.ErrTimeout
-	}
 }
 
 // Uncertified implements service.Remotes. It returns nil because in-memory nodes have no ports.

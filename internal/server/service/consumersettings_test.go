@@ -15,25 +15,19 @@ func setConsumerRequest(s *kvoncev1.Spans) *kvoncev1.Request {
 		Kind: &kvoncev1.InboxCall_SetConsumer{SetConsumer: &kvoncev1.SetConsumer{Spans: s}}}}})
 }
 
-func TestOmittedRedeliveryHorizonIsEnforcedAtEveryFeatureLevel(t *testing.T) {
+func TestOmittedRedeliveryHorizonIsEnforced(t *testing.T) {
 	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		caller := Register(t, l, "worker", 0).Caller
 		short := setConsumerRequest(&kvoncev1.Spans{RetentionMs: 720})
 		write := Increment(1, "")
 		write.GetWrite().Command = short.GetUnregistered()
-		check := func(registered kvoncev1.Code) {
-			mustCall(t, l, "", setConsumerRequest(&kvoncev1.Spans{RetentionMs: 9000, RedeliveryHorizonMs: 5000}))
-			mustCall(t, l, "", setConsumerRequest(&kvoncev1.Spans{RetentionMs: 8000}))
-			require.Equal(t, kvoncev1.Code_RETENTION_TOO_SHORT, l.Do(transport.Caller{}, short).GetCode())
-			require.Equal(t, registered, l.Do(caller, write).GetCode())
-			mustCall(t, l, "", setConsumerRequest(nil))
-			mustCall(t, l, "", short)
-		}
-		require.EqualValues(t, 1, l.View().Level())
-		check(kvoncev1.Code_INVALID_ARGUMENT)
-		c.RaiseLevel()
-		check(kvoncev1.Code_RETENTION_TOO_SHORT)
+		mustCall(t, l, "", setConsumerRequest(&kvoncev1.Spans{RetentionMs: 9000, RedeliveryHorizonMs: 5000}))
+		mustCall(t, l, "", setConsumerRequest(&kvoncev1.Spans{RetentionMs: 8000}))
+		require.Equal(t, kvoncev1.Code_RETENTION_TOO_SHORT, l.Do(transport.Caller{}, short).GetCode())
+		require.Equal(t, kvoncev1.Code_RETENTION_TOO_SHORT, l.Do(caller, write).GetCode())
+		mustCall(t, l, "", setConsumerRequest(nil))
+		mustCall(t, l, "", short)
 	})
 }
 

@@ -1,5 +1,6 @@
-// Command record saves each release's public interface and sample data in testdata. This package's
-// tests check that the current version is compatible with both. Run the command after each release:
+// Command record saves the last release's public interface and sample data in testdata, next to the
+// data of the earlier releases. This package's tests check that the current version is compatible
+// with all of it. Run the command after each release:
 //
 //	go run ./internal/testkit/released/record
 package main
@@ -13,7 +14,6 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 
@@ -21,7 +21,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
-// interfaceFile is in testdata, and holds the union of all releases' public interfaces.
+// interfaceFile is in testdata, and holds the last release's public interface, one item per line.
+// To remove an item on purpose, delete its line, and give users an upgrade step in the changelog.
 const interfaceFile = "interface.txt"
 
 // File names in the directory of a recorded version.
@@ -41,7 +42,7 @@ func main() {
 	if len(os.Args) == 4 { // The recordVersion function started this process in a release's source tree.
 		err = record(ctx, released.Programs{Node: os.Args[1], Client: os.Args[2]}, os.Args[3])
 	} else {
-		err = recordAll(ctx)
+		err = recordLatest(ctx)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "record:", err)
@@ -49,22 +50,16 @@ func main() {
 	}
 }
 
-func recordAll(ctx context.Context) error {
+// recordLatest never replaces a recording, because tests rely on the bytes that were committed.
+func recordLatest(ctx context.Context) error {
 	releasedDir, err := filepath.Abs("internal/testkit/released")
 	if err != nil {
 		return err
 	}
-	for _, version := range released.Versions {
-		// Never replace an existing recording, because older releases lack commands that this
-		// program uses.
-		if _, err := os.Stat(filepath.Join(releasedDir, "record", recordDir(version), dataFile)); err == nil {
-			continue
-		}
-		if err := recordVersion(ctx, version, releasedDir); err != nil {
-			return fmt.Errorf("%s: %w", version, err)
-		}
+	if _, err := os.Stat(filepath.Join(releasedDir, "record", recordDir(released.Latest), dataFile)); err == nil {
+		return nil
 	}
-	return nil
+	return recordVersion(ctx, released.Latest, releasedDir)
 }
 
 // recordVersion runs this program inside the source tree of a version, so that the recording uses
@@ -132,34 +127,19 @@ func record(ctx context.Context, programs released.Programs, out string) (err er
 	return save(out, dir, s, items)
 }
 
-// save writes the data in dir and its state to the output directory, and extends the interface.
+// save writes the data in dir and its state to the output directory, and replaces the interface.
 func save(out, dir string, s *recordedState, items []string) error {
 	text, err := json.MarshalIndent(s, "", "\t")
 	if err != nil {
 		return err
 	}
-	return errors.Join(extendInterface(filepath.Join(filepath.Dir(out), interfaceFile), items),
-		os.WriteFile(filepath.Join(out, stateFile), append(text, '\n'), 0o644), pack(dir, filepath.Join(out, dataFile)))
+	return errors.Join(
+		os.WriteFile(filepath.Join(filepath.Dir(out), interfaceFile), []byte(strings.Join(items, "\n")+"\n"), 0o644),
+		os.WriteFile(filepath.Join(out, stateFile), append(text, '\n'), 0o644),
+		pack(dir, filepath.Join(out, dataFile)))
 }
 
-func readInterface(path string) ([]string, error) {
-	text, err := os.ReadFile(path)
-	return strings.Split(strings.TrimSpace(string(text)), "\n"), err
-}
-
-// extendInterface adds a release's items to those of the earlier releases, and removes none.
-func extendInterface(path string, items []string) error {
-	union, err := readInterface(path)
-	if err != nil {
-		return err
-	}
-	union = append(union, items...)
-	slices.Sort(union)
-	return os.WriteFile(path, []byte(strings.Join(slices.Compact(union), "\n")+"\n"), 0o644)
-}
-
-// atCurrentLevel reports whether the node has reached the current feature level. A 0.2.0 node
-// reports ready before it reaches that level.
+// atCurrentLevel reports whether the node has reached the current feature level.
 func atCurrentLevel(metrics result) bool {
 	return strings.Contains(metrics.Text, fmt.Sprintf("\nkvonce_feature_level %d\n", fsm.FeatureLevel))
 }

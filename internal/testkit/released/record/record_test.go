@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -64,24 +65,16 @@ func forEachVersion(t *testing.T, versions []string, f func(t *testing.T, data s
 	}
 }
 
-// Everything in a release's public interface still exists. Additions are allowed.
-func TestPublicInterfacesOfEarlierReleasesStillExist(t *testing.T) {
+// Everything in the last release's public interface still exists. Additions are allowed.
+func TestPublicInterfaceOfLastReleaseStillExists(t *testing.T) {
 	n := startCurrent(t, clustertest.TempDir(t))
 	now, err := n.publicInterface(within(t))
 	require.NoError(t, err)
-	now = append(now, hiddenFlags(t, n, now)...)
-	was, err := readInterface(filepath.Join("testdata", interfaceFile))
+	recorded, err := os.ReadFile(filepath.Join("testdata", interfaceFile))
 	require.NoError(t, err)
-	require.Empty(t, missing(was, now), "an earlier release had these in its public interface")
-}
-
-func TestRecordingAReleaseKeepsTheInterfaceOfEarlierOnes(t *testing.T) {
-	path := filepath.Join(t.TempDir(), interfaceFile)
-	require.NoError(t, os.WriteFile(path, []byte("kvnode --kept\nkvnode --old\n"), 0o644))
-	require.NoError(t, extendInterface(path, []string{"kvnode --new", "kvnode --kept"}))
-	union, err := readInterface(path)
-	require.NoError(t, err)
-	require.Equal(t, []string{"kvnode --kept", "kvnode --new", "kvnode --old"}, union)
+	was := strings.Split(strings.TrimSpace(string(recorded)), "\n")
+	require.Empty(t, missing(was, now), "the last release had these; if you removed them on purpose, "+
+		"delete their lines from %s and add an upgrade step to the changelog", interfaceFile)
 }
 
 // missing returns the elements of the first list that are not in the second list.

@@ -1,0 +1,3 @@
+INSERT INTO kvonce_outbox_events (outbox, event_key, topic, order_key, headers, body, created_at, failures, retry_at, last_error) VALUES ('events', 'alice/failing', 'payments', 'alice', '{}', '\x', 1799218972986, 1, 1799218973663, 'no such topic');
+INSERT INTO kvonce_outbox_events (outbox, event_key, topic, order_key, headers, body, created_at, failures, retry_at, last_error) VALUES ('events', 'alice/blocked', 'payments', 'alice', '{}', '\x', 1799218972987, 0, 0, NULL);
+INSERT INTO kvonce_outbox_events (outbox, event_key, topic, order_key, headers, body, created_at, failures, retry_at, last_error) VALUES ('events', 'alice/new', 'payments', 'alice', '{"Trace-Id":"\"é\""}', '\x0001ff', 1799218973108, 0, 0, NULL);

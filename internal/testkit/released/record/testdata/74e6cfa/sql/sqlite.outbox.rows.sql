@@ -1,0 +1,3 @@
+INSERT INTO kvonce_outbox_events (outbox, event_key, topic, order_key, headers, body, created_at, failures, retry_at, last_error) VALUES ('events', 'alice/failing', 'payments', 'alice', '{}', X'', 1799218973719, 1, 1799218974496, 'no such topic');
+INSERT INTO kvonce_outbox_events (outbox, event_key, topic, order_key, headers, body, created_at, failures, retry_at, last_error) VALUES ('events', 'alice/blocked', 'payments', 'alice', '{}', X'', 1799218973723, 0, 0, NULL);
+INSERT INTO kvonce_outbox_events (outbox, event_key, topic, order_key, headers, body, created_at, failures, retry_at, last_error) VALUES ('events', 'alice/new', 'payments', 'alice', '{"Trace-Id":"\"é\""}', X'0001ff', 1799218973781, 0, 0, NULL);

@@ -29,15 +29,3 @@ func TestConfigurationErrorReturns503(t *testing.T) {
 	m.Service = strings.Repeat("s", 1025)
 	require.Panics(t, func() { m.Wrap(http.NotFoundHandler()) })
 }
-
-func TestNewHasNoLegacyBehavior(t *testing.T) {
-	s := newSupervised(t)
-	s.Middleware = idempotent.New(s.Client, s.Service, s.Principal)
-	s.post(t.Context(), httptest.NewRecorder(), func(w http.ResponseWriter, _ *http.Request) {
-		w.WriteHeader(http.StatusTooManyRequests)
-	})
-	require.Contains(t, s.retry().Body.String(), "UNCERTAIN")
-	record, err := s.Client.Inbox().Message(t.Context(), s.Service, "request 9:sk_secret,4:POST,1:/,1:k,")
-	require.NoError(t, err)
-	require.Equal(t, client.MessageUncertain, record.State, "a reference to a legacy key would be completed")
-}

@@ -177,22 +177,20 @@ func TestFingerprintFuncIgnoresIrrelevantDifferences(t *testing.T) {
 
 func TestFingerprintFuncWithTheIdempotencyKeyHeader(t *testing.T) {
 	t.Parallel()
-	for _, noOlderProcess := range []bool{false, true} {
-		handled, m := &counter{}, webhooks(open(t))
-		m.KeyFunc, m.FingerprintFunc, m.NoOlderProcess = nil, eventType, noOlderProcess
-		h := m.Wrap(handled)
-		expect(t, h, "/orders", `{"type":"a","sent":1}`, 200, "")
-		expect(t, h, "/orders?attempt=2", `{"type":"a","sent":2}`, 200, "true")
-		expect(t, h, "/orders", `{"type":"b","sent":1}`, 422, "IDEMPOTENCY_KEY_REUSED refused")
+	handled, m := &counter{}, webhooks(open(t))
+	m.KeyFunc, m.FingerprintFunc = nil, eventType
+	h := m.Wrap(handled)
+	expect(t, h, "/orders", `{"type":"a","sent":1}`, 200, "")
+	expect(t, h, "/orders?attempt=2", `{"type":"a","sent":2}`, 200, "true")
+	expect(t, h, "/orders", `{"type":"b","sent":1}`, 422, "IDEMPOTENCY_KEY_REUSED refused")
 
-		m.Service += " without responses"
-		expireResponses(t, m)
-		h = m.Wrap(handled)
-		expect(t, h, "/orders", `{"type":"a","sent":1}`, 200, "")
-		awaitExpiredResponses(t, m)
-		expect(t, h, "/orders", `{"type":"a","sent":3}`, 410, "ANSWER_GONE applied")
-		require.EqualValues(t, 2, handled.runs.Load())
-	}
+	m.Service += " without responses"
+	expireResponses(t, m)
+	h = m.Wrap(handled)
+	expect(t, h, "/orders", `{"type":"a","sent":1}`, 200, "")
+	awaitExpiredResponses(t, m)
+	expect(t, h, "/orders", `{"type":"a","sent":3}`, 410, "ANSWER_GONE applied")
+	require.EqualValues(t, 2, handled.runs.Load())
 }
 
 func TestDuplicateWebhookGetsOriginalStatusWithoutBody(t *testing.T) {

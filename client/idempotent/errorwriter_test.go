@@ -31,7 +31,7 @@ func TestErrorWriterFormatsEveryErrorOfTheMiddleware(t *testing.T) {
 	}
 	var concurrent *httptest.ResponseRecorder
 	wrapped = idempotent.Middleware{Client: c, Service: rand.Text(), Principal: func(*http.Request) string { return "" },
-		NoOlderProcess: true, Wait: -1, MaxRequest: 10, MaxResponse: 5, ErrorWriter: stripeError,
+		Wait: -1, MaxRequest: 10, MaxResponse: 5, ErrorWriter: stripeError,
 	}.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		concurrent = post("a", "USD 1")
 		_, _ = io.WriteString(w, "too large to store")

@@ -25,10 +25,10 @@ import (
 //   - A retry gets the stored response, with an Idempotent-Replayed header and without cookies.
 //   - A retry waits briefly for a running attempt, and then gets 409 with Retry-After; see Wait.
 //   - A different request with the same key gets 422.
-//   - Responses with a status below 500 are stored, except 408, 425 and 429; see StrictRefusals.
+//   - Responses with a status below 500 are stored, except 408, 425 and 429.
 //   - After a status in Refusals, or a call to [NothingDone], a retry runs the handler again.
-//   - If the handler returns 408 or 5xx, panics or crashes, the request becomes uncertain, unless
-//     Rerunnable is set. Retries get 409 until an operator runs "kvclient inbox resolve".
+//   - If the handler returns any other status, panics or crashes, the request becomes uncertain,
+//     unless Rerunnable is set. Retries get 409 until an operator runs "kvclient inbox resolve".
 //
 // The middleware affects a handler in only two ways. First, the response is buffered until it has
 // been stored, even if the handler flushes; of a body above 8 MiB, only the end is held back.
@@ -75,11 +75,6 @@ type Middleware struct {
 	// Deciding lists application headers that affect what a request does, such as Account. Like
 	// If-Match and other standard headers, they must be equal in a request and its retries.
 	Deciding []string
-	// NoOlderProcess turns off compatibility with version 0.1.0 of this package. Set it only after
-	// all instances have run a later version for a full retention period. While compatibility is
-	// on, each request costs one extra write, and a key is scoped to the route pattern instead of a
-	// single path. [New] sets it, and KeyFunc implies it.
-	NoOlderProcess bool
 	// Rerunnable lets a retry run the handler again after a failure. Set it only if every side
 	// effect is idempotent, or is deduplicated by a downstream system using the result of [Key].
 	Rerunnable bool
@@ -93,12 +88,9 @@ type Middleware struct {
 	// longer than Grace is logged. The default is 1 minute.
 	Grace time.Duration
 	// Refusals lists statuses that the wrapped handler returns only before any side effect, such as
-	// 401 and 403 from an authentication or CSRF check. They have the effect of [NothingDone].
+	// 401 and 403 from an authentication or CSRF check, or 429 from a rate limiter. They have the
+	// effect of [NothingDone]. Do not list a status that the handler passes on from a later call.
 	Refusals []int
-	// StrictRefusals makes 425 and 429 count like 5xx, unless they are listed in Refusals. [New]
-	// sets it. Without it, they let a retry run the handler again, which repeats a side effect
-	// if the handler has passed on the status of a later downstream call.
-	StrictRefusals bool
 	// MaxRequest is the maximum body size of a request that has a key (default 8 MiB). Larger
 	// requests get 413.
 	MaxRequest int64
@@ -112,12 +104,9 @@ type Middleware struct {
 	ErrorWriter func(w http.ResponseWriter, r *http.Request, e Problem)
 }
 
-// New returns the middleware for a new service. Set any other fields before calling Wrap.
-//
-// A service that already uses a struct literal should read about NoOlderProcess and StrictRefusals
-// before it switches, because New sets both.
+// New returns a middleware with the required fields. Set any others before calling Wrap.
 func New(c *client.Client, service string, principal func(*http.Request) string) Middleware {
-	return Middleware{Client: c, Service: service, Principal: principal, NoOlderProcess: true, StrictRefusals: true}
+	return Middleware{Client: c, Service: service, Principal: principal}
 }
 
 // maxServiceBytes is the maximum length of a consumer name.
@@ -173,9 +162,6 @@ func (m Middleware) Wrap(next http.Handler) http.Handler {
 }
 
 func (m *Middleware) setDefaults() {
-	if m.KeyFunc != nil {
-		m.NoOlderProcess = true // version 0.1.0 did not support KeyFunc
-	}
 	if m.Lease == 0 {
 		m.Lease = 10 * time.Second
 	}
@@ -231,7 +217,7 @@ func (h *handler) serveOnce(r *httponce.Request) {
 	defer cancel()
 	run := &run{handler: h, request: r, message: message, claim: claim, timeout: time.AfterFunc(clusterTimeout, cancel)}
 	defer run.timeout.Stop()
-	receipt, err := h.handle(ctx, run, r.LegacyMessage(fingerprint))
+	receipt, err := run.handle(ctx)
 	run.finish(&receipt, err)
 }
 
@@ -344,28 +330,15 @@ func (r *run) do(ctx context.Context, w *client.Work) ([]byte, error) {
 	return r.result, nil
 }
 
-// acceptRefusal reports whether the status means that the handler did nothing, and warns if that is
-// only assumed. An inner rate limiter relies on the assumption, but a timeout proves nothing.
+// acceptRefusal reports whether the status means that the handler did nothing.
 func (r *run) acceptRefusal(status int) bool {
 	if slices.Contains(r.Refusals, status) {
 		return true
 	}
-	assumed := slices.Contains(r.assumedRefusals(), status)
-	if assumed && !r.Rerunnable {
-		r.request.WarnOnce("status %d lets a retry run the handler again, even after a side effect; "+
-			"set StrictRefusals, and list the status in Refusals only if it never follows a side effect", status)
-	}
-	if status == http.StatusTooManyRequests && !assumed && !r.Rerunnable {
+	if status == http.StatusTooManyRequests && !r.Rerunnable {
 		r.request.WarnOnce("status 429 makes a request uncertain; if only a rate limiter returns it, list it in Refusals")
 	}
-	return assumed
-}
-
-func (h *handler) assumedRefusals() []int {
-	if h.StrictRefusals {
-		return nil
-	}
-	return []int{http.StatusTooEarly, http.StatusTooManyRequests}
+	return false
 }
 
 // notStored logs and returns the error for a failed handler that may have had side effects.

@@ -108,7 +108,7 @@ func TestRetryResponseDependsOnFirstResponse(t *testing.T) {
 	}{
 		{"ok", httpResult{status: 201, body: "charged for a", location: "/charges/17"}, httpResult{status: 201, body: "charged for a", location: "/charges/17", replayed: "true"}, 1},
 		{"declined", httpResult{status: 402, body: "no money\n", location: "/charges/17"}, httpResult{status: 402, body: "no money\n", location: "/charges/17", replayed: "true"}, 1},
-		{"busy", httpResult{status: 429, body: "later\n", location: "/charges/17"}, httpResult{status: 429, body: "later\n", location: "/charges/17"}, 2},
+		{"busy", httpResult{status: 429, body: "later\n", location: "/charges/17"}, httpResult{status: 409, code: "UNCERTAIN", retryAfter: "60"}, 1},
 		{"overloaded", httpResult{status: 503, body: "no connection to the bank\n", location: "/charges/17"}, httpResult{status: 503, body: "no connection to the bank\n", location: "/charges/17"}, 2},
 		{"fail", httpResult{status: 502, body: "the bank is down\n", location: "/charges/17"}, httpResult{status: 409, code: "UNCERTAIN", retryAfter: "60"}, 1},
 		{"long", httpResult{status: 200, body: strings.Repeat("x", 1001), location: "/charges/17"}, httpResult{status: 410, code: "ANSWER_GONE", replayed: "true"}, 1},

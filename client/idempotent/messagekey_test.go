@@ -2,7 +2,7 @@ package idempotent_test
 
 import (
 	"bytes"
-	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
 	"io"
@@ -18,6 +18,7 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/idempotent"
+	"github.com/kvonce/kvonce/internal/testkit/legacyrequest"
 )
 
 // counter is a handler that counts how often it runs.
@@ -57,12 +58,14 @@ func routed(pattern string, h http.Handler) http.Handler {
 // A new version of the service may be deployed between a request and its retry. That version may
 // rename routes or move the middleware within the handler chain.
 func TestRetryIsRecognizedAfterRoutesChange(t *testing.T) {
-	for _, noOlderProcess := range []bool{false, true} {
-		charge := &counter{}
-		keys := newMiddleware(t, map[bool]string{false: "program", true: "new program"}[noOlderProcess])
-		keys.NoOlderProcess = noOlderProcess
+	for _, legacy := range []bool{false, true} {
+		charge, keys := &counter{}, newMiddleware(t, rand.Text())
+		first := keys.Wrap(charge)
+		if legacy {
+			first = legacyrequest.Wrap(t, keys, charge)
+		}
 		for i, h := range []http.Handler{
-			routed("POST /shops/{id}/charges", keys.Wrap(charge)),
+			routed("POST /shops/{id}/charges", first),
 			routed("POST /shops/{shop}/charges", keys.Wrap(charge)),
 			routed("/shops/", http.StripPrefix("/shops", routed("/{shop}/charges", keys.Wrap(charge)))),
 			keys.Wrap(routed("POST /shops/{shop}/charges", charge)),
@@ -134,34 +137,72 @@ func TestConsumedBodyIsRejected(t *testing.T) {
 	require.Zero(t, charge.runs.Load())
 }
 
-// Version 0.1.0 identifies a request by its route pattern. A request that either 0.1.0 or the
-// current version has processed must not be run again by the other version.
-func TestDeduplicationIsCompatibleWithFirstRelease(t *testing.T) {
-	charge, keys := &counter{}, newMiddleware(t, "upgraded")
-	h := routed("POST /{kind}", keys.Wrap(charge))
-	content := sha256.Sum256([]byte("8:/charges,0:,5:USD 5,"))
-	older := keys.Client.Consumer("upgraded", client.WithExternal(0))
-	named := client.Message{Key: "5:alice,4:POST,12:POST /{kind},1:k,", Fingerprint: content[:]}
-	_, err := older.Handle(t.Context(), named, func(context.Context, *client.Work) ([]byte, error) {
-		return []byte("HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nold"), nil
-	})
-	require.NoError(t, err)
-	for range 2 {
-		_, replayed := send(h, "/charges", "text/plain", "USD 5")
-		require.Equal(t, "true", replayed)
+func TestNewRequestIsStoredOnlyUnderItsCurrentKey(t *testing.T) {
+	charge, keys := &counter{}, newMiddleware(t, rand.Text())
+	longPath := "/" + strings.Repeat("x", 5000) // too long for a legacy key
+	send(keys.Wrap(charge), longPath, "text/plain", "USD 5")
+	for _, path := range []string{"/charges", "/refunds"} {
+		send(routed("POST /{kind}", keys.Wrap(charge)), path, "text/plain", "USD 5")
 	}
-	require.Zero(t, charge.runs.Load())
+	require.EqualValues(t, 3, charge.runs.Load())
+	var stored []string
+	for m, err := range keys.Client.Inbox().Messages(t.Context(), keys.Service, client.MessageCompleted, 0) {
+		require.NoError(t, err)
+		stored = append(stored, m.Key)
+	}
+	require.Len(t, stored, 3)
+	require.Subset(t, stored, []string{"request 5:alice,4:POST,8:/charges,1:k,", "request 5:alice,4:POST,8:/refunds,1:k,"})
+}
 
-	_, replayed := send(h, "/refunds", "text/plain", "USD 5")
-	require.Equal(t, "IDEMPOTENCY_KEY_REUSED refused", replayed, "version 0.1.0 also rejects the key on another path of the same route")
-	named.Key = strings.Replace(named.Key, "1:k,", "1:l,", 1)
-	r := httptest.NewRequest(http.MethodPost, "/charges", strings.NewReader("USD 5"))
-	r.Header.Set("Idempotency-Key", "l")
-	h.ServeHTTP(httptest.NewRecorder(), r)
-	receipt, err := older.Process(t.Context(), named, nil)
+// beginFirstReleaseRequest starts a request to /charges as 0.1.0 did, without a reference.
+func beginFirstReleaseRequest(t *testing.T, keys idempotent.Middleware) *client.Grant {
+	content := sha256.Sum256([]byte("8:/charges,0:,5:USD 5,"))
+	m := client.Message{Key: "5:alice,4:POST,12:POST /{kind},1:k,", Fingerprint: content[:]}
+	grant, _, err := keys.Client.Consumer(keys.Service, client.WithExternal(0)).Begin(t.Context(), m)
 	require.NoError(t, err)
-	require.True(t, receipt.Duplicate)
-	require.Contains(t, string(receipt.Result), "charged")
+	return grant
+}
+
+func TestRequestOfFirstReleaseIsReplayed(t *testing.T) {
+	charge, keys := &counter{}, newMiddleware(t, rand.Text())
+	keys.Wait = -1
+	h := routed("POST /{kind}", keys.Wrap(charge))
+	grant := beginFirstReleaseRequest(t, keys)
+	expect := func(path, body, want string) {
+		t.Helper()
+		_, got := send(h, path, "text/plain", body)
+		require.Regexp(t, "^"+want, got)
+	}
+	expect("/charges", "USD 5", "IN_PROGRESS")
+	_, err := grant.Complete(t.Context(), nil, client.RecordResult([]byte("HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nold")))
+	require.NoError(t, err)
+	expect("/charges", "USD 6", "IDEMPOTENCY_KEY_REUSED") // It must not take the key from the real retry.
+	expect("/charges", "USD 5", "true")
+	expect("/refunds", "USD 5", "IDEMPOTENCY_KEY_REUSED") // The record cannot tell another path from another body.
+	require.Zero(t, charge.runs.Load())
+}
+
+func TestUnfinishedRequestOfFirstReleaseKeepsItsDownstreamKey(t *testing.T) {
+	keys := newMiddleware(t, rand.Text())
+	grant := beginFirstReleaseRequest(t, keys)
+	require.NoError(t, grant.Abandon(t.Context(), client.NotSent(io.EOF)))
+	var ranWith []string
+	h := keys.Wrap(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		ranWith = append(ranWith, idempotent.Key(r.Context()))
+	}))
+	for range 2 {
+		send(routed("POST /{kind}", h), "/charges", "text/plain", "USD 5")
+	}
+	require.Equal(t, []string{grant.IdempotencyKey()}, ranWith)
+}
+
+func TestLegacyRecordOfAnotherPathDoesNotHideARequest(t *testing.T) {
+	charge, keys := &counter{}, newMiddleware(t, rand.Text())
+	h := routed("POST /{kind}", keys.Wrap(charge))
+	send(h, "/refunds", "text/plain", "USD 5")
+	beginFirstReleaseRequest(t, keys)
+	_, replayed := send(h, "/refunds", "text/plain", "USD 5")
+	require.Equal(t, "true", replayed)
 }
 
 // The reference to a request's legacy key is stored as a message result, so it may expire before
@@ -171,13 +212,14 @@ func TestRequestIsNotRerunAfterLegacyReferenceExpires(t *testing.T) {
 	const service = "forgetful"
 	failing := &counter{}
 	keys := newMiddleware(t, service)
-	h := keys.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	refuseOnce := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		failing.ServeHTTP(w, r)
 		if failing.runs.Load() == 1 {
 			idempotent.NothingDone(r.Context())
 		}
-	}))
-	inbox := keys.Client.Inbox()
+	})
+	send(routed("POST /{kind}", legacyrequest.Wrap(t, keys, refuseOnce)), "/charges", "text/plain", "USD 5")
+	h, inbox := keys.Wrap(refuseOnce), keys.Client.Inbox()
 	_, err := inbox.DeclareConsumer(t.Context(), service, client.Spans{Retention: time.Hour, ResultRetention: time.Millisecond})
 	require.NoError(t, err)
 	awaitExpired := func(want int) {
@@ -191,10 +233,10 @@ func TestRequestIsNotRerunAfterLegacyReferenceExpires(t *testing.T) {
 			return n == want
 		}, time.Minute, 10*time.Millisecond)
 	}
-	for i, want := range []string{"", "", "ANSWER_GONE applied"} {
+	for i, want := range []string{"", "ANSWER_GONE applied"} {
+		awaitExpired(i + 1)
 		_, what := send(routed("POST /{kind}", h), "/charges", "text/plain", "USD 5")
 		require.Equal(t, want, what, i)
-		awaitExpired(min(i+1, 2))
 	}
 	_, what := send(routed("POST /{renamed}", h), "/charges", "text/plain", "USD 5")
 	require.Equal(t, "ANSWER_GONE unknown", what)

@@ -2,7 +2,6 @@ package idempotent_test
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -37,30 +36,27 @@ func (s *supervised) thrice(wrapped http.Handler) (status int) {
 	return status
 }
 
+// A handler may pass on such a status from a downstream call that follows a side effect.
 func TestStatusesThatAskForARetry(t *testing.T) {
 	for name, c := range map[string]struct {
-		status, runs, warnings int
-		strict, rerunnable     bool
-		refusals               []int
+		status, runs int
+		rerunnable   bool
+		refusals     []int
 	}{
-		"408":                 {status: 408, runs: 1},
-		"declared 408":        {status: 408, refusals: []int{408}, runs: 3},
-		"425":                 {status: 425, runs: 3, warnings: 1},
-		"429":                 {status: 429, runs: 3, warnings: 1},
-		"declared 429":        {status: 429, refusals: []int{429}, runs: 3},
-		"rerunnable 429":      {status: 429, rerunnable: true, runs: 3},
-		"strict 425":          {status: 425, strict: true, runs: 1},
-		"strict 429":          {status: 429, strict: true, runs: 1},
-		"strict declared 429": {status: 429, strict: true, refusals: []int{429}, runs: 3},
+		"408":            {status: 408, runs: 1},
+		"425":            {status: 425, runs: 1},
+		"429":            {status: 429, runs: 1},
+		"declared 408":   {status: 408, refusals: []int{408}, runs: 3},
+		"declared 429":   {status: 429, refusals: []int{429}, runs: 3},
+		"rerunnable 429": {status: 429, rerunnable: true, runs: 3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, handler := newSupervised(t), &counting{status: c.status}
-			s.StrictRefusals, s.Refusals, s.Rerunnable = c.strict, c.refusals, c.rerunnable
+			s.Refusals, s.Rerunnable = c.refusals, c.rerunnable
 			last := s.thrice(s.Wrap(handler))
 			require.Equal(t, c.runs, handler.runs)
 			require.Equal(t, c.runs == 1, last == http.StatusConflict)
-			require.Equal(t, c.warnings, strings.Count(s.log.String(), "StrictRefusals"))
-			require.Equal(t, name == "strict 429", strings.Contains(s.log.String(), "rate limiter"))
+			require.Equal(t, name == "429", strings.Contains(s.log.String(), "rate limiter"))
 		})
 	}
 }
@@ -75,18 +71,13 @@ func TestStoredRejectionOfAWebhookIsLogged(t *testing.T) {
 }
 
 func TestMountedTwice(t *testing.T) {
-	for name, noOlderProcess := range map[string]bool{"current keys": true, "legacy keys": false} {
-		t.Run(name, func(t *testing.T) {
-			s, handler := newSupervised(t), &counting{status: http.StatusCreated}
-			s.NoOlderProcess = noOlderProcess
-			other := s.Middleware
-			other.Service += " other"
-			require.Equal(t, http.StatusCreated, s.thrice(s.Wrap(other.Wrap(s.Wrap(handler)))))
-			require.Equal(t, http.StatusCreated, s.thrice(other.Wrap(handler)), "another service keeps its own record")
-			require.Equal(t, 1, handler.runs)
-			require.Equal(t, 1, strings.Count(s.log.String(), "mounted twice"))
-		})
-	}
+	s, handler := newSupervised(t), &counting{status: http.StatusCreated}
+	other := s.Middleware
+	other.Service += " other"
+	require.Equal(t, http.StatusCreated, s.thrice(s.Wrap(other.Wrap(s.Wrap(handler)))))
+	require.Equal(t, http.StatusCreated, s.thrice(other.Wrap(handler)), "another service keeps its own record")
+	require.Equal(t, 1, handler.runs)
+	require.Equal(t, 1, strings.Count(s.log.String(), "mounted twice"))
 }
 
 func TestOuterInstanceCannotMakeAHandlerRerunnable(t *testing.T) {
@@ -99,16 +90,12 @@ func TestOuterInstanceCannotMakeAHandlerRerunnable(t *testing.T) {
 }
 
 func TestOuterInstanceCannotAddARefusal(t *testing.T) {
-	for _, refusals := range [][]int{nil, {http.StatusTooManyRequests}} {
-		t.Run(fmt.Sprint(refusals), func(t *testing.T) {
-			s, handler := newSupervised(t), &counting{status: http.StatusTooManyRequests}
-			strict := s.Middleware
-			strict.StrictRefusals, s.Refusals = true, refusals
-			require.Equal(t, http.StatusInternalServerError, s.thrice(s.Wrap(strict.Wrap(handler))))
-			require.Contains(t, s.log.String(), "more refusals")
-			require.Zero(t, handler.runs)
-		})
-	}
+	s, handler := newSupervised(t), &counting{status: http.StatusTooManyRequests}
+	inner := s.Wrap(handler)
+	s.Refusals = []int{http.StatusTooManyRequests}
+	require.Equal(t, http.StatusInternalServerError, s.thrice(s.Wrap(inner)))
+	require.Contains(t, s.log.String(), "more refusals")
+	require.Zero(t, handler.runs)
 }
 
 func TestContextOfAFinishedRequestDoesNotBypassTheMiddleware(t *testing.T) {

@@ -21,10 +21,7 @@ func (c claim) holder(ctx context.Context) *attempt {
 
 // rerunsMoreThan reports whether h would repeat a handler that inner would not repeat.
 func (h *handler) rerunsMoreThan(inner *handler) bool {
-	allowed := slices.Concat(inner.Refusals, inner.assumedRefusals())
-	addsRefusal := slices.ContainsFunc(slices.Concat(h.Refusals, h.assumedRefusals()), func(status int) bool {
-		return !slices.Contains(allowed, status)
-	})
+	addsRefusal := slices.ContainsFunc(h.Refusals, func(status int) bool { return !slices.Contains(inner.Refusals, status) })
 	return !inner.Rerunnable && (h.Rerunnable || addsRefusal)
 }
 

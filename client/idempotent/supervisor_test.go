@@ -38,7 +38,7 @@ func newSupervised(t *testing.T) *supervised {
 	c, err := client.Open(t.Context(), cluster)
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, c.Close(context.Background())) })
-	return &supervised{t: t, Middleware: idempotent.Middleware{Client: c, Service: rand.Text(), NoOlderProcess: true, Wait: -1,
+	return &supervised{t: t, Middleware: idempotent.Middleware{Client: c, Service: rand.Text(), Wait: -1,
 		Lease: time.Minute, Grace: 10 * time.Millisecond, Principal: func(*http.Request) string { return "sk_secret" }}}
 }
 
@@ -264,7 +264,7 @@ func TestClientDoesNotLogThePrincipal(t *testing.T) {
 	c, err := client.Open(t.Context(), cluster, client.WithLogger(logger))
 	require.NoError(t, err)
 	defer func() { assert.NoError(t, c.Close(context.Background())) }()
-	s.Client, s.NoOlderProcess = c, false
+	s.Client = c
 	s.post(t.Context(), httptest.NewRecorder(), func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(500) })
 	require.Contains(t, s.retry().Body.String(), "UNCERTAIN")
 	s.awaitLog("inbox decision")

@@ -19,6 +19,7 @@ import (
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/idempotent"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
+	"github.com/kvonce/kvonce/internal/testkit/legacyrequest"
 	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
 )
 
@@ -27,7 +28,9 @@ const inboxRunbook = "docs/operations/incidents.md"
 // webService sends requests through the middleware.
 type webService struct {
 	idempotent.Middleware
-	log *lockedbuffer.Buffer
+	t          *testing.T
+	log        *lockedbuffer.Buffer
+	legacyKeys bool
 }
 
 // startOrders starts a node with authentication and the shipped settings, but the smallest memory
@@ -52,16 +55,20 @@ func (s *site) startOrders() webService {
 		client.WithToken(strings.TrimSpace(string(token))), client.WithLogger(slog.New(slog.DiscardHandler)))
 	require.NoError(s.t, err)
 	s.t.Cleanup(func() { assert.NoError(s.t, c.Close(context.Background())) })
-	return webService{idempotent.Middleware{Client: c, Service: "orders", Refusals: []int{429}, StrictRefusals: true,
-		NoOlderProcess: true, Lease: 5 * time.Minute,
-		Principal: func(*http.Request) string { return strings.Repeat("ada", 400) }}, new(lockedbuffer.Buffer)}
+	return webService{t: s.t, log: new(lockedbuffer.Buffer), Middleware: idempotent.Middleware{
+		Client: c, Service: "orders", Refusals: []int{429}, Lease: 5 * time.Minute,
+		Principal: func(*http.Request) string { return strings.Repeat("ada", 400) }}}
 }
 
 func (w webService) serve(key string, handler http.HandlerFunc) *httptest.ResponseRecorder {
 	ctx := context.WithValue(context.Background(), http.ServerContextKey, &http.Server{ErrorLog: log.New(w.log, "", 0)})
 	r, response := httptest.NewRequestWithContext(ctx, http.MethodPost, "/charges", nil), httptest.NewRecorder()
 	r.Header.Set("Idempotency-Key", key)
-	w.Wrap(handler).ServeHTTP(response, r)
+	wrapped := w.Wrap(handler)
+	if w.legacyKeys {
+		wrapped = legacyrequest.Wrap(w.t, w.Middleware, handler)
+	}
+	wrapped.ServeHTTP(response, r)
 	return response
 }
 
@@ -156,7 +163,7 @@ func TestRequestRemedies(t *testing.T) {
 // variants returns a service for each form of message key: current, legacy and two for webhooks.
 func (w webService) variants(id string) []webService {
 	legacy, webhook := w, w
-	legacy.NoOlderProcess, legacy.Principal = false, func(*http.Request) string { return "bob" }
+	legacy.legacyKeys, legacy.Principal = true, func(*http.Request) string { return "bob" }
 	webhook.KeyFunc = func(*http.Request, []byte) (string, error) { return id, nil }
 	anonymous := webhook
 	anonymous.Principal = func(*http.Request) string { return "" }

@@ -140,8 +140,7 @@ func TestMountings(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close(context.Background())
 	t.Run("adapters", func(t *testing.T) { testAdaptersOnCluster(t, c) })
-	// Without NoOlderProcess, a catch-all route pattern would make all paths share their keys.
-	keys := idempotent.Middleware{Client: c, Principal: userOf, StrictRefusals: true, Lease: 5 * time.Minute}
+	keys := idempotent.Middleware{Client: c, Principal: userOf, Lease: 5 * time.Minute}
 	for name, mount := range mountings {
 		keys.Service = name
 		t.Run(name+"/rate limit", func(t *testing.T) { testRateLimit(t, mount(&shop{}, keys, time.Hour)) })
@@ -153,7 +152,7 @@ func TestMountings(t *testing.T) {
 			})
 		}
 	}
-	keys.Service, keys.NoOlderProcess = "adapter", true
+	keys.Service = "adapter"
 	t.Run("echo.WrapMiddleware", func(t *testing.T) { testEchoAdapter(t, keys) })
 }
 

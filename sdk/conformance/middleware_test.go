@@ -268,7 +268,7 @@ func testPlaceholderPrincipal(o *order) {
 	o.with("X-User", "null:42").succeeds() // a user without a tenant
 }
 
-// Unless NoOlderProcess is set, Go stores a response under a second key, to which the first refers.
+// Go's middleware of 0.2.0 to 0.10.0 stored a response under a second key, to which the first refers.
 func testLegacyKeys(o *order) {
 	o = o.another("legacy")
 	o.succeeds()
@@ -277,9 +277,9 @@ func testLegacyKeys(o *order) {
 	o.ran(1)
 
 	retry := o.another("legacy")
-	first := retry.with("X-Status", "429")
+	first := retry.with("X-Status", "401")
 	first.service = o.services["go"]
-	first.responds(http.StatusTooManyRequests, doneBody)
+	first.responds(http.StatusUnauthorized, doneBody)
 	retry.withBody(" " + retry.body).succeeds()
 	retry.replays(http.StatusCreated, doneBody)
 	retry.ran(2)

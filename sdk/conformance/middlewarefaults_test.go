@@ -114,7 +114,7 @@ func (o *order) fail() {
 
 func testHandlerFailures(o *order) {
 	requests := append(failing(o, "default"), o.another("default").with("X-Status", "408"),
-		o.another("strict").with("X-Status", "425"), o.another("strict").with("X-Status", "429"))
+		o.another("default").with("X-Status", "425"), o.another("default").with("X-Status", "429"))
 	for _, o := range requests {
 		o.fail()
 		for _, r := range o.with("X-Do").with("X-Status").rejected("409 UNCERTAIN unknown") {
@@ -128,10 +128,7 @@ func testRetryableFailures(o *order) {
 	requests := append(failing(o, "rerunnable"), o.another("default").with("X-Do", "nothing done").with("X-Status", "502"),
 		o.another("default").with("X-Do", "nothing done"), o.another("default").with("X-Status", "401"))
 	for _, status := range []string{"408", "425", "429"} {
-		request := o.another("default").with("X-Status", status)
-		if status == "408" || o.service == o.services["express"] { // In Express, it may come from an uncaught error.
-			request = request.with("X-Do", "nothing done")
-		}
+		request := o.another("default").with("X-Status", status).with("X-Do", "nothing done")
 		requests = append(requests, request, o.another("rerunnable").with("X-Status", status))
 	}
 	for _, o := range requests {

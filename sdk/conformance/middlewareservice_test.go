@@ -25,6 +25,7 @@ import (
 
 	goclient "github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/idempotent"
+	"github.com/kvonce/kvonce/internal/testkit/legacyrequest"
 )
 
 // This file has the service that TestMiddleware runs in Go. service.py and service.mjs in
@@ -66,9 +67,7 @@ func goVariants(common idempotent.Middleware) map[string]idempotent.Middleware {
 		err := json.Unmarshal(body, &fields)
 		return fields[name], err
 	}
-	legacy, rerunnable, formatted, custom, fingerprinted, strict := common, common, common, common, common, common
-	strict.StrictRefusals = true
-	legacy.NoOlderProcess = false
+	rerunnable, formatted, custom, fingerprinted := common, common, common, common
 	rerunnable.Rerunnable = true
 	formatted.ErrorWriter = func(w http.ResponseWriter, _ *http.Request, p idempotent.Problem) {
 		w.Header().Set("Content-Type", "application/json")
@@ -80,7 +79,7 @@ func goVariants(common idempotent.Middleware) map[string]idempotent.Middleware {
 		text, err := field(body, "type")
 		return []byte(text), err
 	}
-	variants := map[string]idempotent.Middleware{"default": common, "parser-first": common, "legacy": legacy, "strict": strict,
+	variants := map[string]idempotent.Middleware{"default": common, "parser-first": common, "legacy": common,
 		"rerunnable": rerunnable, "formatted": formatted, "custom": custom, "fingerprinted": fingerprinted, "twice": common}
 	for suffix, m := range map[string]idempotent.Middleware{"": common, "-rerunnable": rerunnable} {
 		m.Lease = briefLease
@@ -88,7 +87,7 @@ func goVariants(common idempotent.Middleware) map[string]idempotent.Middleware {
 		m.Grace = 200 * time.Millisecond
 		variants["impatient"+suffix] = m
 	}
-	for suffix, m := range map[string]idempotent.Middleware{"": common, "-legacy": legacy, "-custom": custom} {
+	for suffix, m := range map[string]idempotent.Middleware{"": common, "-legacy": common, "-custom": custom} {
 		m.Wait = 10 * time.Minute
 		variants["waiting"+suffix] = m
 	}
@@ -108,11 +107,14 @@ func startGoService(t *testing.T, c *cluster, d *downstream) string {
 	for name, m := range goVariants(idempotent.Middleware{
 		Client: kv, Service: middlewareConsumer, Principal: func(r *http.Request) string { return r.Header.Get("X-User") },
 		Lease: time.Minute, MaxRequest: maxRequestBytes, MaxResponse: maxResponseBytes, Deciding: []string{"account"},
-		NoOlderProcess: true, Refusals: []int{http.StatusUnauthorized}, Wait: 20 * time.Millisecond,
+		Refusals: []int{http.StatusUnauthorized}, Wait: 20 * time.Millisecond,
 	}) {
 		handlers[name] = m.Wrap(goHandler{d})
 		if name == "twice" {
 			handlers[name] = m.Wrap(handlers[name])
+		}
+		if strings.HasSuffix(name, "legacy") {
+			handlers[name] = legacyrequest.Wrap(t, m, goHandler{d})
 		}
 	}
 	server := newServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -13,10 +13,10 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/requestkey"
 )
 
-// A request has two message keys. The current one is independent of routing. The legacy one, used
-// by version 0.1.0, includes the route pattern. Until NoOlderProcess is set, the cluster's
-// middleware stores the response under the legacy key, and the record under the current key refers
-// to it.
+// A request has two message keys. New requests are stored under the current one, which is
+// independent of routing. The legacy one includes the route pattern. Version 0.1.0 stored requests
+// only under that key. By default, 0.2.0 to 0.10.0 did so too, and added a record under the current
+// key that refers to it.
 
 // maxPath is the longest path that a message key includes verbatim. Longer paths are hashed,
 // because the length of message keys is limited.
@@ -75,12 +75,6 @@ func FitKey(key string) string {
 const referencePrefix = "idempotent: see "
 
 type legacyReference struct{ Key, Fingerprint []byte }
-
-// EncodeReference returns the result that refers to the legacy message m.
-func EncodeReference(m *consume.Message) []byte {
-	b, _ := json.Marshal(legacyReference{[]byte(m.Key), m.Fingerprint}) // marshaling byte slices cannot fail
-	return append([]byte(referencePrefix), b...)
-}
 
 // DecodeReference returns the legacy message that a stored result refers to, if it refers to one.
 func DecodeReference(result []byte) (consume.Message, bool) {

@@ -254,12 +254,8 @@ var middleware = section{
 		row("A retry gets the stored response, even from a service in another language.", allMiddlewares("replay")),
 		row("A retry waits briefly for the response of a running attempt.", allMiddlewares("waiting retries")),
 		row("A changed request that reuses a key is told to use a new one.", allMiddlewares("amended request")),
-		row("After an uncaught error or status 408 or 500, a retry does not run the handler by default.",
+		row("After an uncaught error or status 408, 425, 429 or 500, a retry does not run the handler by default.",
 			allMiddlewares("failures")),
-		row("After status 425 or 429, as after 408 or 500, a retry does not run the handler by default.",
-			times(2, no("These statuses free the key and cause a warning, so that an inner rate limiter works. "+
-				"For the rule of Express, use `idempotent.New`, or set `StrictRefusals` or `strict_refusals`.")),
-			passes(sharedSuite, "TestMiddleware/express/failures")),
 		row("A dependency that could commit after the response causes a warning.",
 			onlyFastAPI, pytest("test_a_dependency_that_ends_after_the_response_causes_one_warning_per_route"),
 			onlyFastAPI),

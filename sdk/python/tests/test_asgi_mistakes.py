@@ -16,24 +16,21 @@ def responding(status):
 
 
 @pytest.mark.parametrize(
-    ("status", "options", "freed", "warnings"),
+    ("status", "options", "freed"),
     [
-        (408, {}, False, 0),
-        (408, {"refusals": [408]}, True, 0),
-        (425, {}, True, 1),
-        (429, {}, True, 1),
-        (429, {"refusals": [429]}, True, 0),
-        (429, {"rerunnable": True}, True, 0),
-        (425, {"strict_refusals": True}, False, 0),
-        (429, {"strict_refusals": True}, False, 0),
-        (429, {"strict_refusals": True, "refusals": [429]}, True, 0),
+        (408, {}, False),
+        (425, {}, False),
+        (429, {}, False),
+        (429, {"strict_refusals": True}, False),
+        (408, {"refusals": [408]}, True),
+        (429, {"refusals": [429]}, True),
+        (429, {"rerunnable": True}, True),
     ],
 )
-def test_statuses_that_ask_for_a_retry(caplog, status, options, freed, warnings):
+def test_statuses_that_ask_for_a_retry(caplog, status, options, freed):
     server = Server(responding(status), **options)
     assert (server.run(), server.run()) == (status, status)
     assert [body.get("not_sent", False) for body in server.nodes.bodies("abandon")] == [freed, freed]
-    assert caplog.text.count("strict_refusals") == warnings
     assert ("rate limiter" in caplog.text) == (status == 429 and not freed)
 
 
@@ -89,9 +86,13 @@ def test_an_outer_instance_cannot_make_a_handler_rerunnable():
     assert server.nodes.calls() == ["begin", "abandon"]
 
 
-@pytest.mark.parametrize("outer", [{}, {"strict_refusals": True, "refusals": [429]}])
-def test_an_outer_instance_cannot_add_a_refusal(outer):
-    server = Server(Server(responding(429), strict_refusals=True).middleware, **outer)
+def test_strict_refusals_cannot_be_turned_off():
+    with pytest.raises(kvonce.KvonceError, match="in refusals"):
+        Server(responding(429), strict_refusals=False)
+
+
+def test_an_outer_instance_cannot_add_a_refusal():
+    server = Server(Server(responding(429)).middleware, refusals=[429])
     with pytest.raises(ValueError, match="more refusals"):
         server.run()
     assert [body.get("not_sent") for body in server.nodes.bodies("abandon")] == [True]

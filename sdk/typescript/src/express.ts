@@ -102,7 +102,7 @@ const SAFE_METHODS = ["GET", "HEAD", "OPTIONS", "TRACE"];
 const TRANSIENT_STATUSES = [408, 425, 429];
 const BUFFER_BYTES = 8 << 20; // of a response, unless maxResponse is larger
 const MAX_GRACE_MS = 2 ** 31 - 1; // the limit of setTimeout
-const REFERENCE = "idempotent: see "; // Go's middleware stores the response under another key by default
+const REFERENCE = "idempotent: see "; // Go's middleware up to 0.10.0 could store a response under another key
 const REPLAYED = "Idempotent-Replayed";
 const RAW = { encode: (stored: Buffer) => stored, decode: (stored: Uint8Array): Buffer => Buffer.from(stored) };
 

@@ -15,12 +15,13 @@ import (
 	"github.com/kvonce/kvonce/client/idempotent"
 	"github.com/kvonce/kvonce/client/sqlidempotent"
 	"github.com/kvonce/kvonce/client/sqlinbox"
+	"github.com/kvonce/kvonce/internal/testkit/legacyrequest"
 )
 
 // setup describes a service that moves to SQL.
 type setup struct {
 	name       string
-	legacyKeys bool // NoOlderProcess is off.
+	legacyKeys bool // The requests are stored as 0.2.0 to 0.10.0 did by default.
 	onlyLegacy bool // The records lack the references to their legacy keys, as in version 0.1.0.
 	renamed    bool // The route pattern changes in the move.
 	unrouted   bool // The middleware sees no route pattern.
@@ -68,13 +69,13 @@ func (s setup) mount(renamed bool, h http.Handler) http.Handler {
 }
 
 // oldService calls onRun with the downstream key whenever its handler runs.
-func (s setup) oldService(c *client.Client, does behavior, onRun func(string)) http.Handler {
+func (s setup) oldService(t *testing.T, c *client.Client, does behavior, onRun func(string)) http.Handler {
 	once := idempotent.Middleware{Client: c, Service: s.name, Principal: s.principal, KeyFunc: s.keyFunc(),
-		NoOlderProcess: !s.legacyKeys, Rerunnable: s.rerunnable, Deciding: []string{"Currency"}}
+		Rerunnable: s.rerunnable, Deciding: []string{"Currency"}}
 	if does == crash {
 		once.Lease = 3 * time.Second
 	}
-	return s.mount(false, once.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		onRun(idempotent.Key(r.Context()))
 		switch does {
 		case succeed:
@@ -92,7 +93,11 @@ func (s setup) oldService(c *client.Client, does behavior, onRun func(string)) h
 		case fail:
 			w.WriteHeader(http.StatusInternalServerError)
 		}
-	})))
+	})
+	if s.legacyKeys {
+		return s.mount(false, legacyrequest.Wrap(t, once, handler))
+	}
+	return s.mount(false, once.Wrap(handler))
 }
 
 func (s setup) newService(t *testing.T, inbox *sqlinbox.Inbox, onRun func(string)) http.Handler {

@@ -51,7 +51,7 @@ func (m *move) recordHistory(t *testing.T) {
 			m.run(t, "operator", "echo "+importedKey+" | kvclient inbox import debits -")
 			continue
 		}
-		old := m.oldService(m.connect(t, "service"), request.does, func(key string) { m.downstreamKeys[request.key] = key })
+		old := m.oldService(t, m.connect(t, "service"), request.does, func(key string) { m.downstreamKeys[request.key] = key })
 		m.responses[request.key], _ = m.post(old, request, originalBody)
 		require.NotEmpty(t, m.downstreamKeys[request.key], "%s did not run: %v", request.key, m.responses[request.key])
 		switch request.key {

@@ -14,7 +14,6 @@ const VARIANTS = {
   default: {},
   "parser-first": {},
   legacy: {},
-  strict: {},
   twice: {},
   rerunnable: { rerunnable: true },
   brief: { leaseMs: 2000 },

@@ -18,7 +18,6 @@ VARIANTS = {
     "default": {},
     "parser-first": {},
     "legacy": {},
-    "strict": {"strict_refusals": True},
     "twice": {},
     "rerunnable": {"rerunnable": True},
     "brief": {"lease": 2},

@@ -42,9 +42,8 @@ __all__ = ["IdempotencyMiddleware", "Problem", "nothing_done"]
 _log = logging.getLogger("kvonce")
 
 _SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
-_REFERENCE = b"idempotent: see "  # Go's middleware stores the response under another key by default
+_REFERENCE = b"idempotent: see "  # Go's middleware up to 0.10.0 could store a response under another key
 _REPLAYED = ("idempotent-replayed", "true")
-_ASSUMED_REFUSALS = (425, 429)  # an inner rate limiter relies on this default
 _BUFFER_BYTES = 8 << 20  # of a response, unless max_response is larger
 _MAX_INLINE_BYTES = 64 << 10  # fingerprinting a larger body would stall the event loop
 
@@ -66,15 +65,15 @@ class IdempotencyMiddleware:
         fingerprint: Returns the data that a retry must repeat, instead of the request's content.
         required: The methods that require a key.
         deciding: Headers of your own that a retry must repeat.
-        rerunnable: A retry may run the handler again after status 408 or 5xx, an exception or a crash.
+        rerunnable: A retry may run the handler again after an exception, a crash, or a status of 408,
+            425, 429 or 5xx.
         lease: How long a crashed instance blocks the retries of its requests.
         wait: How long a retry waits for a running attempt before it gets 409. 0 turns waiting off.
         grace: How long a handler may continue to stream after its caller has disconnected. It is
             then cancelled, as it is when another attempt takes over.
         refusals: Statuses that the application returns only before any side effect, such as 401
-            and 403. They have the effect of `nothing_done`.
-        strict_refusals: 425 and 429 count like 5xx, unless they are in `refusals`. Set it for every
-            new service. Without it, they let a retry run the handler again, even after a side effect.
+            and 403, or 429 from a rate limiter. They have the effect of `nothing_done`.
+        strict_refusals: Must be true: 425 and 429 count like 5xx, unless they are in `refusals`.
         max_request: The largest body of a request that has a key, in bytes.
         max_response: The largest body that is stored. The retries of a larger one get 410.
         format_error: Returns the JSON body for one of the middleware's own errors.
@@ -97,7 +96,7 @@ class IdempotencyMiddleware:
         wait: Duration = 2,
         grace: Duration = 60,
         refusals: Iterable[int] = (),
-        strict_refusals: bool = False,
+        strict_refusals: bool = True,
         max_request: int = 8 << 20,
         max_response: int = 256 << 10,
         format_error: Callable[[Problem], object] | None = None,
@@ -112,6 +111,8 @@ class IdempotencyMiddleware:
                 raise invalid(f"{name} must be a function that is not async")
         if isinstance(required, str) or isinstance(deciding, str):
             raise invalid("required and deciding must be lists of names, not a str")
+        if not to_flag("strict_refusals", strict_refusals):
+            raise invalid("strict_refusals must be true; list 425 or 429 in refusals if it never follows a side effect")
         self._app, self._client, self._service, self._principal = app, client, service, principal
         self._key, self._fingerprint, self._format_error = key, fingerprint, format_error
         self._required, self._deciding = [method.upper() for method in required], list(deciding)
@@ -119,9 +120,7 @@ class IdempotencyMiddleware:
         self._max_response = to_integer("max_response", max_response, 1)
         self._applies_to, self._grace = applies_to or (lambda _: True), to_seconds("grace", grace)
         self._wait = to_seconds("wait", wait, allow_zero=True)
-        self._refusals = [to_integer("refusals", status, 100) for status in refusals]
-        assumed = () if to_flag("strict_refusals", strict_refusals) else _ASSUMED_REFUSALS
-        self._all_refusals = frozenset([*self._refusals, *assumed])
+        self._refusals = frozenset(to_integer("refusals", status, 100) for status in refusals)
         options = OnceOptions(rerunnable=rerunnable, lease=lease, wait=0, serializer=_Raw())
         self._policy = Policy(client._cluster, service, options)
         self._codec = self._policy.codec(record)
@@ -210,7 +209,7 @@ class IdempotencyMiddleware:
         if outer := run.outer_claim(self._service, name):
             await self._serve_nested(run, outer)
             return None
-        run.label, run.claim = name.label, Claim(self._service, name, self._policy.rerunnable, self._all_refusals)
+        run.label, run.claim = name.label, Claim(self._service, name, self._policy.rerunnable, self._refusals)
         try:
             stored = await self._handle(run, name, await self._digest(run, request))
         except (KvonceError, InterruptedHandlerError) as error:
@@ -237,7 +236,7 @@ class IdempotencyMiddleware:
         remedy = "mount it once for each route"
         if outer.rerunnable and not self._policy.rerunnable:
             raise ValueError(f"the middleware is mounted twice, and only the outer instance is rerunnable; {remedy}")
-        if outer.refusals - self._all_refusals and not self._policy.rerunnable:
+        if outer.refusals - self._refusals and not self._policy.rerunnable:
             nothing_done()
             raise ValueError(f"the middleware is mounted twice, and the outer instance has more refusals; {remedy}")
         self._warn_once("the middleware of %r is mounted twice, so the inner options are ignored; %s", remedy)
@@ -303,20 +302,13 @@ class IdempotencyMiddleware:
         return stored
 
     def _accept_refusal(self, status: int) -> bool:
-        """Report whether the status means that the handler did nothing, and warn if that is only assumed."""
+        """Report whether the status means that the handler did nothing."""
         if status in self._refusals:
             return True
-        assumed = status in self._all_refusals
-        if assumed and not self._policy.rerunnable:
-            self._warn_once(
-                "in %r, status %d lets a retry run the handler again, even after a side effect; "
-                "set strict_refusals, and list the status in refusals only if it never follows a side effect",
-                status,
-            )
-        if status == 429 and not assumed and not self._policy.rerunnable:
+        if status == 429 and not self._policy.rerunnable:
             remedy = "if only a rate limiter returns it, list it in refusals"
             self._warn_once("in %r, status 429 makes a request uncertain; %s", remedy)
-        return assumed
+        return False
 
     def _check_response(self, run: Run) -> None:
         if self._key and run.buffer.status >= 400:
